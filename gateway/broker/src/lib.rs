@@ -109,6 +109,7 @@ pub use types::message::{
 };
 pub use types::name::Name;
 pub use types::name_pattern::{InvalidPattern, NamePattern};
+pub use types::presence_key::PRESENCE_PREFIX;
 pub use types::principal::{
     AccessRules, Grant, LoginValidator, Principal, PrivateGroups, Revocation, VhostGrant,
 };

@@ -104,6 +104,8 @@ pub(crate) const PRESENCE_PAGE_INFO_BYTES_MAX: usize = 256 * 1024;
 pub(crate) const PRESENCE_CHANGES_MAX: usize = 1024;
 /// Internal: the number of joins and leaves that all topics keep. Above it, each keeps only its newest.
 pub(crate) const PRESENCE_CHANGES_TOTAL_MAX: usize = 65_536;
+/// Maximum memory of the presence events that wait to be published, per shard. Further ones are dropped.
+pub(crate) const PRESENCE_BACKLOG_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Maximum number of exclusive and non-durable queues per shard. Their ids are reused.
 pub const VOLATILE_QUEUES_MAX: u32 = 1 << 20;
 /// Number of deliveries that a consumer's protocol cannot carry, after which the message is dead-lettered.

@@ -5,6 +5,7 @@ use crate::AMQ_TOPIC;
 use crate::feed::{Subscribe, TopicAuthorizer};
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::name::Name;
+use crate::types::presence_key;
 use crate::types::principal::{Principal, ReadScope};
 
 const PATTERNS_MAX: usize = 100;
@@ -52,7 +53,10 @@ impl AuthorizedSubscribe {
 
     /// Returns the topics that are named without a wildcard.
     pub(crate) fn topics(&self) -> impl Iterator<Item = &Name> {
-        self.request.patterns.iter().filter(|pattern| !is_wildcard(pattern))
+        self.request
+            .patterns
+            .iter()
+            .filter(|pattern| !is_wildcard(pattern) && !presence_key::is_reserved(pattern))
     }
 
     /// Returns whether the subscription creates a missing topic. If not, it waits for another user to do so.

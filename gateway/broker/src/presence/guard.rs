@@ -11,12 +11,13 @@ use crate::limits::PRESENCE_USERS_MAX;
 use crate::sort::SharedSort as _;
 use crate::types::fence::Fence;
 use crate::types::name::Name;
+use crate::types::presence_key;
 use crate::types::principal::Principal;
 
 /// The login name of clients without credentials.
 const ANONYMOUS: &str = "anonymous";
 
-/// Lists a user in the rooms of some topics until it is dropped. The default has no topics.
+/// Counts a subscription, and lists its user, in the rooms of some topics until it is dropped. The default has no topics.
 #[derive(Default)]
 pub(crate) struct PresenceGuard {
     rooms: Option<Arc<Rooms>>,
@@ -37,6 +38,7 @@ impl Registry {
         fence: &Fence,
         now_ms: u64,
     ) -> PresenceGuard {
+        topics.retain(|topic| !presence_key::is_reserved(topic));
         if topics.is_empty() {
             return PresenceGuard::default();
         }
@@ -49,13 +51,15 @@ impl Registry {
             && !principal.may_be_forged()
             && *principal.name() != ANONYMOUS;
         let user = if is_listed { principal.name().clone() } else { Name::default() };
-        if !user.is_empty() {
-            let name = principal.display_name().and_then(|name| Name::new(name).ok());
-            let info = principal.presence_info();
-            let joining = PresentUser { user: user.clone(), name, info, connections: 1, since_ms: now_ms };
-            for topic in &topics {
-                rooms.join(topic, &joining);
-            }
+        let joining = (!user.is_empty()).then(|| PresentUser {
+            user: user.clone(),
+            name: principal.display_name().and_then(|name| Name::new(name).ok()),
+            info: principal.presence_info(),
+            connections: 1,
+            since_ms: now_ms,
+        });
+        for topic in &topics {
+            rooms.join(topic, joining.as_ref());
         }
         let mut topics = SmallVec::from_vec(topics);
         topics.shrink_to_fit();
@@ -73,7 +77,7 @@ impl PresenceGuard {
 
 impl Drop for PresenceGuard {
     fn drop(&mut self) {
-        if let Some(rooms) = self.rooms.as_ref().filter(|_| !self.user.is_empty()) {
+        if let Some(rooms) = &self.rooms {
             for topic in &self.topics {
                 rooms.leave(topic, &self.user);
             }

@@ -17,12 +17,14 @@ const FEW_MAX: usize = 32;
 #[derive(Default)]
 pub(super) struct Room {
     pub(super) users: Users,
+    /// Includes the subscriptions of anonymous clients, which `users` omits.
+    pub(super) subscriptions: u32,
     pub(super) changes: Option<Box<Changes>>,
 }
 
 impl Room {
     pub(super) fn is_unused(&self) -> bool {
-        self.users.len() == 0 && self.changes.is_none()
+        self.subscriptions == 0 && self.changes.is_none()
     }
 }
 

@@ -5,6 +5,7 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex, Weak};
 
+use super::backlog::{Backlog, Transition};
 use super::changes::{Changes, Waiting};
 use super::event::{PresenceChange, PresentUser, UserPage};
 use super::room::Room;
@@ -24,6 +25,7 @@ pub(crate) struct Registry {
     vhosts: Mutex<HashMap<Name, Weak<Rooms>>>,
     /// The number of changes that watchers have not read.
     pub(super) buffered: Arc<AtomicUsize>,
+    pub(crate) backlog: Arc<Backlog>,
 }
 
 impl Registry {
@@ -35,6 +37,8 @@ impl Registry {
         }
         vhosts.retain(|_, rooms| rooms.strong_count() > 0);
         let rooms = Arc::new(Rooms {
+            vhost: vhost.clone(),
+            backlog: Arc::clone(&self.backlog),
             stripes: (0..STRIPES).map(|_| Mutex::default()).collect(),
             hasher: RandomState::new(),
             buffered: Arc::clone(&self.buffered),
@@ -64,6 +68,8 @@ impl Registry {
 
 /// The rooms of one vhost, by topic name.
 pub(super) struct Rooms {
+    vhost: Name,
+    backlog: Arc<Backlog>,
     stripes: Box<[Mutex<HashMap<Name, Room>>]>,
     hasher: RandomState,
     buffered: Arc<AtomicUsize>,
@@ -71,17 +77,31 @@ pub(super) struct Rooms {
 }
 
 impl Rooms {
-    pub(super) fn join(&self, topic: &Name, user: &PresentUser) {
+    /// Adds a subscription, and its user unless that is not listed.
+    pub(super) fn join(&self, topic: &Name, user: Option<&PresentUser>) {
         notify(self.edit(topic, |room| {
-            let changes = room.users.add(user).then_some(&mut room.changes)?.as_mut()?;
-            Some(changes.push(PresenceChange::Join(user.clone())))
+            room.subscriptions += 1;
+            if room.subscriptions == 1 {
+                self.backlog.push(&self.vhost, topic, || Transition::Occupied);
+            }
+            let joined = user.filter(|user| room.users.add(user))?;
+            self.backlog.push(&self.vhost, topic, || Transition::Join(joined.clone()));
+            Some(room.changes.as_mut()?.push(PresenceChange::Join(joined.clone())))
         }));
     }
 
+    /// Removes a subscription. `user` is empty if it is not listed.
     pub(super) fn leave(&self, topic: &Name, user: &Name) {
         notify(self.edit(topic, |room| {
-            let user = room.users.remove(user)?;
-            Some(room.changes.as_mut()?.push(PresenceChange::Leave(user)))
+            let left = room.users.remove(user);
+            if let Some(left) = &left {
+                self.backlog.push(&self.vhost, topic, || Transition::Leave(left.clone()));
+            }
+            room.subscriptions -= 1;
+            if room.subscriptions == 0 {
+                self.backlog.push(&self.vhost, topic, || Transition::Vacated);
+            }
+            Some(room.changes.as_mut()?.push(PresenceChange::Leave(left?)))
         }));
     }
 

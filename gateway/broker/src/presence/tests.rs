@@ -4,8 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
-use super::{PresenceChange, PresenceGuard, PresenceWatcher, Registry, UserPage};
-use crate::limits::{PRESENCE_CHANGES_MAX, PRESENCE_CHANGES_TOTAL_MAX, PRESENCE_USERS_MAX};
+use super::{EventPublisher, PresenceChange, PresenceGuard, PresenceWatcher, Registry, UserPage};
+use crate::limits::{
+    PRESENCE_BACKLOG_BYTES_MAX, PRESENCE_CHANGES_MAX, PRESENCE_CHANGES_TOTAL_MAX, PRESENCE_USERS_MAX,
+};
 use crate::types::fence::Fence;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
@@ -152,4 +154,33 @@ fn a_change_wakes_a_waiting_watcher_once() {
     let _others = ["bob", "cy"].map(|login| join(&registry, login));
     assert_eq!(counter.0.load(Ordering::Relaxed), 1);
     assert_eq!(drain(&mut watcher), ["room join bob", "room join cy"]);
+}
+
+#[test]
+fn the_backlog_holds_only_events_that_have_a_receiver_and_fit_its_budget() {
+    struct Stalled(Arc<AtomicUsize>);
+    impl EventPublisher for Stalled {
+        fn has_receiver(&self, _: &Name, topic: &Name) -> bool {
+            *topic == "room"
+        }
+        fn wake(&self) {}
+        fn count_dropped(&self) {
+            self.0.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+    let (registry, dropped) = (Registry::default(), Arc::new(AtomicUsize::new(0)));
+    registry.backlog.set_publisher(Box::new(Stalled(Arc::clone(&dropped))));
+    let mut ann = user("ann");
+    ann.set_presence_info(&serde_json::json!({"a": "x".repeat(1016)})).unwrap();
+    drop(join_topics(&registry, &ann, &["room.b"]));
+    assert!(registry.backlog.is_empty());
+
+    let _bob = join(&registry, "bob");
+    for _ in 0..20_000 {
+        drop(join_topics(&registry, &ann, &["room"]));
+    }
+    let kept = std::iter::from_fn(|| registry.backlog.pop()).count();
+    assert!((20_000..PRESENCE_BACKLOG_BYTES_MAX / 1024).contains(&kept), "{kept}");
+    assert_eq!(kept + dropped.load(Ordering::Relaxed), 40_002);
+    assert!(registry.backlog.is_empty());
 }

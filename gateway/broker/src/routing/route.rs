@@ -14,6 +14,7 @@ use crate::types::error::{BrokerError, Kind};
 use crate::types::ids::{QueueId, WatchId};
 use crate::types::internal;
 use crate::types::name::Name;
+use crate::types::presence_key::{self, PRESENCE_PREFIX};
 
 /// The bindings of one exchange that match a message.
 #[derive(Debug, Default)]
@@ -95,6 +96,31 @@ impl Topology {
         }
         targets.dedup();
         (targets, alternates)
+    }
+
+    /// Returns the routing key and the targets of a topic's presence events, if there are any targets.
+    ///
+    /// Only patterns that start with `$presence` match, so that `#` receives only what clients publish.
+    pub(crate) fn route_presence(&self, vhost: &str, topic: &str) -> Option<(Name, Targets)> {
+        let EntryExchange { version, vhost, first } = self.entry_exchange(vhost, crate::AMQ_TOPIC).ok()?;
+        let Table::AmqTopic(bindings) = &first.table else { return None };
+        let tries = [bindings, &vhost.watches, &vhost.sessions];
+        if !tries.iter().any(|trie| trie.has_first_word(presence_key::FIRST_WORD)) {
+            return None;
+        }
+        let key = Name::new(&format!("{PRESENCE_PREFIX}{topic}")).ok()?;
+        let mut targets = Targets { version, ..Targets::default() };
+        vhost.route_to_watches(&key, &mut targets);
+        vhost.route_to_sessions(&key, &mut targets);
+
+        let keys = std::slice::from_ref(&key);
+        let input =
+            &RoutingInput { keys, headers: &|_| {}, property: &|_| None, delayed: false, from_engine: false };
+        let (pending, visited) = (SmallVec::new(), VisitedSet::default());
+        Traversal { vhost, input, out: &mut targets, pending, visited }
+            .run(first, Traversal::visit_for_presence);
+        targets.dedup();
+        (!targets.is_empty()).then_some((key, targets))
     }
 
     /// Looks up the exchange that a message is published to.
@@ -202,6 +228,9 @@ impl<'t> Traversal<'t, '_> {
         let mut reached = false;
         let keys = self.input.keys;
         match &exchange.table {
+            // Permissions refuse such a publish. This also stops indirect ones, such as dead letters.
+            Table::DefaultExchange | Table::AmqTopic(_)
+                if keys.iter().any(|key| presence_key::is_reserved(key)) => {}
             Table::DefaultExchange => {
                 keys.iter().for_each(|key| reached |= self.vhost.route_by_name(key, self.out));
             }
@@ -238,6 +267,15 @@ impl<'t> Traversal<'t, '_> {
         }
         self.collect(&matches);
         reached || !matches.entries.is_empty()
+    }
+
+    /// Like `visit`, for a presence event. It never takes the alternate exchange of `amq.topic`.
+    fn visit_for_presence(&mut self, exchange: &'t Exchange) -> bool {
+        let Table::AmqTopic(trie) = &exchange.table else { return self.visit(exchange) };
+        let mut matches = Matches::default();
+        self.input.keys.iter().for_each(|key| trie.find_by_first_word(key, &mut matches));
+        self.collect(&matches);
+        true
     }
 
     /// Collects the possible targets of one exchange. Returns `false`, because its bindings may be removed before the
@@ -331,7 +369,11 @@ impl Vhost {
     /// Adds the watches whose patterns match `key`.
     fn route_to_watches(&self, key: &str, out: &mut Targets) -> bool {
         let mut matches = Matches::default();
-        self.watches.find(key, &mut matches);
+        if presence_key::is_reserved(key) {
+            self.watches.find_by_first_word(key, &mut matches);
+        } else {
+            self.watches.find(key, &mut matches);
+        }
         out.comparisons += matches.comparisons;
         matches.entries.sort_unstable_by_key(|entry| entry.order);
         out.watches.extend(matches.entries.iter().filter_map(|entry| match entry.destination {

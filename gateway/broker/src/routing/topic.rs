@@ -73,6 +73,11 @@ impl Trie {
         }
     }
 
+    /// Returns whether any pattern starts with this literal word.
+    pub(super) fn has_first_word(&self, word: &str) -> bool {
+        self.root.words.get(word).is_some()
+    }
+
     /// Like `find`, without the patterns that start with a wildcard.
     pub(super) fn find_by_first_word<'t>(&'t self, key: &str, matches: &mut Matches<'t>) {
         let mut words = words(key);

@@ -20,6 +20,7 @@ pub(crate) use self::scans::{Scan, Sweep};
 use super::context::Context;
 use super::ids::IdMap;
 use super::timers::{Deadline, Timer};
+use crate::presence::PresenceGuard;
 use crate::routing::{ORDER_STEP, order_flags, session_matches};
 use crate::types::footprint;
 use crate::types::ids::{ConnectionId, QueueId};
@@ -214,6 +215,8 @@ pub(crate) struct Sessions {
     /// By the vhost, the protocol's namespace, and the name and pattern.
     pub(crate) groups: BTreeMap<ScopedKey, Group>,
     pub(crate) backlogs: Backlogs,
+    /// The topics in which connected sessions are present.
+    pub(crate) presence: BTreeMap<(QueueId, Name), PresenceGuard>,
     pub(crate) retained_writers: RetainedWriters,
     /// What the last login of each session may receive, if that is not everything.
     filters: IdMap<QueueId, ReadFilter>,

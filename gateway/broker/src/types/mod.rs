@@ -27,6 +27,7 @@ pub(crate) mod name;
 pub(crate) mod name_pattern;
 mod pcre;
 pub(crate) mod policy;
+pub(crate) mod presence_key;
 pub(crate) mod principal;
 pub(crate) mod properties;
 pub(crate) mod read_filter;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use regex_lite::Regex;
 
 use crate::types::name_pattern::NamePattern;
+use crate::types::presence_key;
 
 /// The number of filters that stay compiled.
 const COMPILED_MAX: usize = 256;
@@ -79,8 +80,8 @@ impl FilterCache {
             lists.iter().map(|list| list.iter().map(|text| compile(text)).collect()).collect()
         });
         keys.iter().any(|key| {
-            let is_match =
-                |pattern: &Option<NamePattern>| pattern.as_ref().is_none_or(|p| p.is_match(key.as_ref()));
+            let key = presence_key::topic_of(key.as_ref());
+            let is_match = |pattern: &Option<NamePattern>| pattern.as_ref().is_none_or(|p| p.is_match(key));
             lists.iter().all(|list| list.iter().any(is_match))
         })
     }

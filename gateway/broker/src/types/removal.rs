@@ -95,14 +95,15 @@ impl MessageCounters {
         self.undeliverable.load(Relaxed)
     }
 
-    /// Broker events that were too large for a frame or for a block of the store.
+    /// Broker events that were too large for a frame or for a block of the store, and presence events that found
+    /// no space.
     #[must_use]
     pub fn dropped_events(&self) -> u64 {
         self.dropped_events.load(Relaxed)
     }
 
     pub(crate) fn count_dropped_event(&self) {
-        add_in_pass(&self.dropped_events, 1);
+        self.dropped_events.fetch_add(1, Relaxed);
     }
 
     pub(crate) fn count_added(&self, count: u64) {

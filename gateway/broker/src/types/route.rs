@@ -11,6 +11,7 @@ use crate::types::error::{BrokerError, Kind};
 use crate::types::ids::{ConsumerId, Seq};
 use crate::types::message::Delivery;
 use crate::types::name::Name;
+use crate::types::presence_key;
 use crate::types::request::{Browsed, Fetch};
 
 /// The consumer id that holds the leases on a route's connection.
@@ -49,9 +50,9 @@ impl Endpoint {
         }
     }
 
-    /// Returns whether this is a topic name with wildcards.
+    /// Returns whether this is a topic name with wildcards, or selects presence events.
     pub(crate) fn is_pattern(&self) -> bool {
-        matches!(self, Self::Topic(name) if name.contains(['*', '#']))
+        matches!(self, Self::Topic(name) if name.contains(['*', '#']) || presence_key::is_reserved(name))
     }
 }
 

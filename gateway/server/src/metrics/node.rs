@@ -53,7 +53,7 @@ fn collect_shard(samples: &mut Samples, shard: &LocalShard) {
     samples.counter("messages_undeliverable", help, messages.undeliverable());
     samples.counter(
         "events_dropped",
-        "Broker events that were too large to publish",
+        "Broker events that were too large to publish, and presence events that found no space",
         messages.dropped_events(),
     );
     for (reason, count) in messages.removed() {

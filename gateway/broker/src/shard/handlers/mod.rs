@@ -28,6 +28,7 @@ mod memory;
 mod overflow;
 mod pass;
 mod policy;
+mod presence;
 mod publish;
 mod pull;
 mod query;
@@ -125,6 +126,7 @@ impl Shard {
         now: Now,
     ) -> Result<Self, StartError> {
         let log = ShardLog::new(recovered.state, store, claim, Arc::clone(&shared));
+        presence::start(&shared, commands);
         startup::recover(log, recovered.time_ms, recovered.clock_skew_ms, Context::new(shared, now), commands)
     }
 
@@ -167,7 +169,10 @@ impl Shard {
     }
 
     fn has_unfinished_work(&self) -> bool {
-        !self.work.is_empty() || self.queues.has_pending_overflow() || self.policies.has_waiting()
+        !self.work.is_empty()
+            || self.queues.has_pending_overflow()
+            || self.policies.has_waiting()
+            || presence::is_due(self)
     }
 
     pub(crate) fn log(&self) -> &ShardLog {

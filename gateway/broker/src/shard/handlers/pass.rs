@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering;
 use framegate_storage::Lsn;
 
 use super::{
-    Shard, bodies, connection, define, dispatch, expiry, group, job, overflow, policy, publish, pull,
-    removal, request, session, session_store, settle, storage, topic,
+    Shard, bodies, connection, define, dispatch, expiry, group, job, overflow, policy, presence, publish,
+    pull, removal, request, session, session_store, settle, storage, topic,
 };
 use crate::clock::Now;
 use crate::metrics::Metrics;
@@ -115,6 +115,7 @@ pub(super) fn end(shard: &mut Shard) {
         pull::end_abandoned(shard);
         continue_work(shard);
         session::replay::continue_replays(shard);
+        presence::publish_due(shard);
         dispatch::run_pending(shard);
         session_store::grant_claims(shard);
         publish::flush_events(shard);

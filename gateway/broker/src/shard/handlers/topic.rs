@@ -21,6 +21,7 @@ use crate::types::error::{BrokerError, Kind};
 use crate::types::group::HistoryQuery;
 use crate::types::ids::{ConnectionId, TopicId};
 use crate::types::name::Name;
+use crate::types::presence_key;
 use crate::types::request::{Query, Reply};
 
 pub(super) fn find<'a>(shard: &'a Shard, vhost: &Name, name: &Name) -> Option<&'a TopicState> {
@@ -65,6 +66,9 @@ pub(super) fn find_or_create_for_dead_letter(
 
 fn create(shard: &mut Shard, vhost: &Name, spec: TopicSpec) -> Result<TopicId, BrokerError> {
     Name::topic(&spec.name)?;
+    if presence_key::is_reserved(&spec.name) {
+        return Err(BrokerError::Reserved { kind: Kind::Topic, name: spec.name });
+    }
     topic_limit::make_room(shard, vhost)?;
     insert(shard, vhost, spec)
 }

@@ -17,6 +17,7 @@ use crate::shard::context::Context;
 use crate::shard::log::ShardLog;
 use crate::types::cursor::Cursor;
 use crate::types::name::Name;
+use crate::types::presence_key;
 
 /// The maximum number of names whose unretained events are tracked individually. Each costs one log record
 /// per run.
@@ -71,7 +72,12 @@ impl Cursors {
 
     /// Counts an unretained event that becomes visible, and returns its cursor.
     pub(super) fn advance_unretained(&mut self, vhost: &Name, name: &Name) -> Cursor {
-        self.record_unretained(self.key(vhost, name), self.visible);
+        if presence_key::is_reserved(name) {
+            // These names would fill the table, after which every pattern would get loss notices.
+            self.ordinal += 1;
+        } else {
+            self.record_unretained(self.key(vhost, name), self.visible);
+        }
         self.live()
     }
 

@@ -13,6 +13,7 @@ use crate::AMQ_TOPIC;
 use crate::types::callback::{DropGuard, contain};
 use crate::types::error::{Access, Kind};
 use crate::types::name::Name;
+use crate::types::presence_key;
 
 const DISPLAY_NAME_BYTES_MAX: usize = 128;
 const VALIDATOR: &str = "login validator";
@@ -238,7 +239,8 @@ impl Principal {
         let Some(topics) = self.grant(vhost).and_then(|grant| grant.pattern(access, Kind::Topic)) else {
             return false;
         };
-        self.allows(access, Kind::Topic, key, vhost) && (access != Access::Read || topics.covers_binding(key))
+        self.allows(access, Kind::Topic, key, vhost)
+            && (access != Access::Read || topics.covers_binding(presence_key::topic_of(key)))
     }
 
     /// Returns whether [`with_topic_keys`](Self::with_topic_keys) gives this user a right on `amq.topic`.

@@ -20,6 +20,7 @@ use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::internal;
 use crate::types::name::Name;
 use crate::types::name_pattern::NamePattern;
+use crate::types::presence_key;
 use crate::types::topic_grant::{self, TopicGrant};
 
 /// An authenticated user.
@@ -294,6 +295,16 @@ impl Principal {
     }
 
     fn allows_key(&self, access: Access, exchange: &str, key: Option<&str>, vhost: &str) -> bool {
+        let key = match key {
+            Some(key) if presence_key::is_reserved(key) && exchange == crate::AMQ_TOPIC => {
+                // Presence events name users, whom an anonymous reader must not see.
+                if access != Access::Read || self.is_anonymous_reader() {
+                    return false;
+                }
+                Some(presence_key::topic_of(key))
+            }
+            key => key,
+        };
         let is_granted = match self.client_keys.as_ref().filter(|_| exchange == crate::AMQ_TOPIC) {
             Some(keys) => topic_grant::allows(keys, access, key),
             None => {
@@ -317,7 +328,11 @@ impl Principal {
             return false;
         }
         self.grant(vhost).is_some_and(|grant| {
-            let subject = if kind == Kind::Exchange && name.is_empty() { DEFAULT_EXCHANGE } else { name };
+            let subject = match kind {
+                Kind::Exchange if name.is_empty() => DEFAULT_EXCHANGE,
+                Kind::Topic if access == Access::Read => presence_key::topic_of(name),
+                _ => name,
+            };
             grant.pattern(access, kind).is_some_and(|pattern| pattern.is_match(subject))
         })
     }

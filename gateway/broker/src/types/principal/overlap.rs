@@ -3,6 +3,7 @@
 use super::Principal;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::name::Name;
+use crate::types::presence_key;
 
 /// One step of a topic pattern or a glob.
 #[derive(Clone, Copy, PartialEq)]
@@ -25,6 +26,10 @@ impl Principal {
     pub fn check_patterns(&self, patterns: &[Name], vhost: &Name) -> Result<(), BrokerError> {
         let readable = self.grant(vhost).and_then(|grant| grant.pattern(Access::Read, Kind::Topic));
         let can_deliver = |pattern: &Name| {
+            if presence_key::is_reserved(pattern) && self.is_anonymous_reader() {
+                return false;
+            }
+            let pattern = presence_key::topic_of(pattern);
             readable.is_some_and(|readable| {
                 if !pattern.contains(['*', '#']) {
                     return readable.is_match(pattern);

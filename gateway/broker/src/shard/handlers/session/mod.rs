@@ -7,6 +7,7 @@ pub(super) mod admission;
 pub(super) mod audience;
 mod backlog;
 pub(super) mod outages;
+mod presence;
 mod readers;
 mod recovery;
 pub(super) mod replay;
@@ -141,6 +142,7 @@ fn open(
         }
     };
     shard.sessions.attach(queue, connection);
+    presence::join_all(shard, queue, principal);
     audience::update(shard, queue);
     if let Some(session) = shard.sessions.get_mut(queue) {
         session.user = principal.name().clone();
@@ -244,6 +246,7 @@ fn save(shard: &mut Shard, id: QueueId) {
 pub(super) fn detach(shard: &mut Shard, connection: ConnectionId) {
     shard.sessions.backlogs.remove_connection(connection);
     let Some(queue) = shard.sessions.detach(connection, &shard.ctx) else { return };
+    presence::leave_all(shard, queue);
     let total_ms =
         shard.sessions.get(queue).map_or(0, |session| outages::total_ms(shard, &session.key.vhost));
     if let Some(session) = shard.sessions.get_mut(queue) {

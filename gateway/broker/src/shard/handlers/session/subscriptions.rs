@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::super::{Shard, kv, memory, not_found, quota, session_store};
-use super::{backlog, create_queue, delete_queue, length_limit, readers, replay, stored};
+use super::{backlog, create_queue, delete_queue, length_limit, presence, readers, replay, stored};
 use crate::limits::SESSION_SUBSCRIPTIONS_MAX;
 use crate::record::Record;
 use crate::routing::order_flags;
@@ -31,6 +31,9 @@ pub(super) fn add_all(
         let (owner, earlier) =
             (session.key.clone(), session.subscription(&group, &pattern).map(|s| s.options));
         add(shard, queue, &group, &pattern, options)?;
+        if group.is_empty() {
+            presence::join(shard, queue, &pattern, principal);
+        }
         if !group.is_empty() && earlier.is_some_and(|earlier| earlier != options) {
             if let Some(shared) = shard.sessions.groups.get(&stored::group_key(&owner, &group, &pattern)) {
                 let shared = shared.queue;
@@ -159,6 +162,7 @@ pub(super) fn remove(shard: &mut Shard, queue: QueueId, group: &Name, pattern: &
         stored::delete(shard, stored::subscription_key(&owner, group, pattern, removed.options));
     }
     if group.is_empty() {
+        presence::leave(shard, queue, pattern);
         replay::store_position(shard, queue, pattern, None);
         return shard.topology.remove_session_pattern(&owner.vhost, pattern, removed.order);
     }
