@@ -11,6 +11,7 @@ use harness::messagex::MessageX;
 use harness::peers::amqp::Amqp;
 use harness::sharding::{TWO_SHARDS, check_vhost_selection, get, log_in};
 use harness::sse::Sse;
+use harness::websocket::Ws;
 use harness::{Gateway, Options, http, wait_until};
 use serde_json::{Value, json};
 
@@ -218,6 +219,41 @@ fn an_edge_needs_jetstream_and_the_cluster_listener() {
         let env = [("FRAMEGATE_CLUSTER__EDGE", "true"), ("FRAMEGATE_STORAGE__BACKEND", backend)];
         let (code, _, error) = run(&["serve", "--check"], &env, home.path());
         assert!(code == Some(2) && error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn presence_events_and_info_pass_through_an_edge() {
+    let config = "[auth.jwt]\nissuer = 'i'\naudience = 'a'\n\
+        keys = [{ algorithm = 'HS256', secret = 'a-secret-for-tests-0123456789abcdef' }]\n";
+    let nats = Nats::single();
+    let [owner] = start(&nats, config);
+    let edge = Gateway::start_with(edge(&nats, config));
+    edge.wait_until_ready();
+    let info = json!({"avatar": "/ann.png"});
+    let sign =
+        format!("jwt sign --config framegate.toml --sub ann --scope read:topic:rooms.* --claim info={info}");
+    let (code, token, error) = run(&sign.split(' ').collect::<Vec<_>>(), &[], edge.home());
+    assert_eq!(code, Some(0), "{error}");
+    let login = format!("access_token={}", token.trim());
+    let observers = [&owner, &edge]
+        .map(|node| Sse::open(&node.address("http"), &format!("topic=$presence.rooms.*&{login}"), &[]));
+
+    let mut ann = Ws::try_connect(&edge.address("http"), &format!("?{login}"), "framegate.v1.json")
+        .expect("a WebSocket");
+    let subscribe = json!({"op": "subscribe", "sub": "s", "topic": "rooms.a", "presence": true});
+    assert_eq!(ann.call(subscribe)["op"], "ok");
+    assert_eq!(ann.message()["users"][0]["info"], info);
+    assert_eq!(ann.call(json!({"op": "presence", "topic": "rooms.a"}))["users"][0]["info"], info);
+    drop(ann);
+    for mut observer in observers {
+        for (change, info) in
+            [("occupied", None), ("join", Some(&info)), ("leave", Some(&info)), ("vacated", None)]
+        {
+            let event = observer.next_event().json();
+            assert_eq!(event["type"], format!("framegate.presence.{change}"));
+            assert_eq!(event["data"].get("info"), info);
+        }
     }
 }
 

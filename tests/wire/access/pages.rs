@@ -22,6 +22,11 @@ fn is_read(row: &Row) -> bool {
     is_v1(row) && row.topic_scopes == ["read"] && !row.name.starts_with("POST")
 }
 
+/// Whether an anonymous reader may use the row. Presence events would show it the names of users.
+fn is_anonymous_read(row: &Row) -> bool {
+    is_read(row) && !format!("{} {}", row.name, row.fields).contains("$presence")
+}
+
 /// A client whose only credentials are in `headers`.
 fn page<'a>(fixture: &'a Fixture, headers: &'a [(&'a str, &'a str)]) -> Client<'a> {
     Client { headers: Some(headers), ..Client::new(fixture, "nobody") }
@@ -63,14 +68,14 @@ fn an_anonymous_reader_only_reads_public_topics() {
     fixture.ok("alice", "http", "GET /v1/topics/alice.topic/events?group=g&wait=0", serde_json::Value::Null);
     let touches_nothing =
         |row: &Row| is_v1(row) && (matches!(row.name, "ping" | "pong") || row.name.starts_with("HEAD"));
-    let is_other = |row: &Row| needs_login(row) && !is_read(row) && !touches_nothing(row);
+    let is_other = |row: &Row| needs_login(row) && !is_anonymous_read(row) && !touches_nothing(row);
     check_rows(&client, "alice.queue", is_other, |row, outcome| {
         outcome
             .as_ref()
             .is_err_and(|error| !row.name.contains(" /v1/") || !is_v1(row) || error.contains("HTTP 401"))
     });
 
-    let reads: Vec<Row> = rows().into_iter().filter(is_read).collect();
+    let reads: Vec<Row> = rows().into_iter().filter(is_anonymous_read).collect();
     assert!(reads.len() >= 12);
     for mut row in reads {
         assert_succeeds(&client, &row);

@@ -14,6 +14,7 @@ mod origins;
 mod passwords;
 mod polls;
 mod presence;
+mod presence_events;
 mod renewal;
 mod slow_links;
 mod streams;

@@ -2,10 +2,12 @@
 
 use harness::http;
 use harness::sse::Sse;
+use serde_json::{Value, json};
 
 use super::restarts;
 use crate::access::fixture::jwt;
 use crate::rules::conservation::ledger::{Id, Kind};
+use crate::rules::conservation::server::ROOT;
 use crate::rules::conservation::world::World;
 
 /// Returns the next events, and updates the cursor from which the page would resume.
@@ -63,4 +65,37 @@ pub(super) fn follow(world: &mut World) {
     assert_eq!(read(&mut stream, 4, &mut cursor), [last, live].concat());
     drop(stream);
     topics.iter().for_each(|topic| world.retire(topic));
+}
+
+/// A queue receives each presence event of a visit once and in order, through a kill. The topic receives none.
+pub(super) fn report_presence(world: &mut World) {
+    let (topic, queue) = (world.unused(Kind::Topic, "page"), format!("visits.{}", world.next_id().0));
+    world.create_by_publishing(&topic);
+    let key = format!("$presence.{}", topic.name);
+    world.server.admin("POST /queues", json!({"name": queue}));
+    world.server.admin("POST /bindings", json!({"exchange": "amq.topic", "queue": queue, "key": key}));
+
+    let bearer = format!("Bearer {}", jwt("ann", "read:topic:page.*", 3600.0));
+    let address = world.server.gateway().address("http");
+    let open = |name: &str| Sse::open(&address, &format!("topic={name}"), &[("Authorization", &bearer)]);
+    let mut observer = open(&key);
+    drop(open(&topic.name));
+    let seen = ["occupied", "join", "leave", "vacated"].map(|change| {
+        let mut event = observer.next_event().json();
+        assert_eq!(event["type"], format!("framegate.presence.{change}"));
+        event["id"].take()
+    });
+    // The confirm of a later message shows that the events are durable.
+    world.publish(&topic);
+    restarts::kill(world);
+
+    let (route, mut stored) = (format!("GET /v1/queues/{queue}/events?ack=auto&max=10"), Vec::new());
+    harness::wait_until("the stored events", || {
+        let events = world.server.login(ROOT).http("http").ok(&route, &Value::Null);
+        stored.extend(events.as_array()?.iter().map(|event| event["id"].clone()));
+        (stored.len() >= seen.len()).then_some(())
+    });
+    assert_eq!(stored, seen);
+    world.server.admin(&format!("DELETE /queues/{queue}"), Value::Null);
+    world.retire(&topic);
 }

@@ -1,0 +1,221 @@
+//! The events under `$presence`, from which a backend learns who joins and leaves.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use framegate_broker::{
+    BindTarget, BindingSpec, Broker, ConsumerId, Define, Fetch, Name, Principal, QueueSpec, Reply, Request,
+    Startup, Subscribe, feed,
+};
+use framegate_storage_memory::MemoryStore;
+use harness::peers::mqtt::v5;
+use harness::receiver::Receiver;
+use harness::sse::Sse;
+use harness::{Gateway, http};
+use serde_json::{Value, json};
+
+use super::presence::{BACKEND, get, options, sse, stomp, token, token_with_info, websocket};
+use crate::webhooks::ALLOW_LOOPBACK;
+
+const ROOMS: &str = "read:topic:rooms.*";
+const VISIT: [&str; 4] = ["occupied", "join", "leave", "vacated"];
+
+fn post(gateway: &Gateway, token: &str, path: &str, body: &Value) -> http::Response {
+    let bearer = format!("Bearer {token}");
+    let headers = [("Authorization", bearer.as_str()), ("Content-Type", "application/json")];
+    http::request(&gateway.address("http"), "POST", path, &headers, body.to_string().as_bytes())
+}
+
+fn post_ok(gateway: &Gateway, token: &str, path: &str, body: &Value) {
+    let response = post(gateway, token, path, body);
+    assert!(response.status < 300, "{path}: {}", response.text());
+}
+
+#[track_caller]
+fn assert_event(event: &Value, change: &str, topic: &str) {
+    assert_eq!(event["type"], format!("framegate.presence.{change}"), "{event}");
+    assert_eq!([&event["subject"], &event["data"]["topic"]], [topic, topic]);
+}
+
+#[track_caller]
+fn expect(stream: &mut Sse, changes: &[&str], topic: &str) {
+    for change in changes {
+        assert_event(&stream.next_event().json(), change, topic);
+    }
+}
+
+#[test]
+fn subscribers_of_every_protocol_cause_presence_events() {
+    let gateway = Gateway::start_with(options("anonymous_read = ['rooms.public']"));
+    let (ann, observer) = (token("ann", "Ann", ROOMS), token("observer", "", ROOMS));
+    let mut events = sse(&gateway, &observer, "topic=$presence.rooms.*");
+    let mut over_mqtt = v5("observer").with_login("backend", &observer).open(&gateway);
+    over_mqtt.subscribe("$presence/rooms/+", 0);
+
+    drop(sse(&gateway, &ann, "topic=rooms.sse"));
+    expect(&mut events, &VISIT, "rooms.sse");
+    assert_eq!(over_mqtt.take().topic, "$presence/rooms/sse");
+    let mut socket = websocket(&gateway, &ann);
+    socket.subscribe("first", "rooms.ws");
+    socket.subscribe("second", "rooms.ws");
+    drop(socket);
+    expect(&mut events, &VISIT, "rooms.ws");
+    stomp(&gateway, &ann).call("SUBSCRIBE", &[("id", "1"), ("destination", "/topic/rooms.stomp")], b"");
+    expect(&mut events, &VISIT, "rooms.stomp");
+
+    // A stored session is present only while it is connected.
+    let connect = v5("phone").stored().with_login("backend", &ann);
+    let mut phone = connect.open(&gateway);
+    for filter in ["rooms/+", "rooms/mqtt", "rooms/mqtt"] {
+        phone.subscribe(filter, 1);
+    }
+    phone.disconnect();
+    expect(&mut events, &VISIT, "rooms.mqtt");
+    let mut phone = connect.resume(&gateway);
+    phone.unsubscribe("rooms/mqtt");
+    expect(&mut events, &VISIT, "rooms.mqtt");
+
+    drop(sse(&gateway, "", "topic=rooms.public"));
+    expect(&mut events, &["occupied", "vacated"], "rooms.public");
+}
+
+#[test]
+fn a_webhook_of_an_ordinary_user_takes_presence_events() {
+    let gateway = Gateway::start_with(options(ALLOW_LOOPBACK));
+    let receivers = ["$presence.rooms.*", "$presence.rooms.a"].map(|topic| {
+        let receiver = Receiver::start();
+        let webhook = json!({"config": {"topic": topic}, "sink": receiver.url()});
+        post_ok(&gateway, &token("app", "", ROOMS), "/v1/subscriptions", &webhook);
+        receiver
+    });
+    let info = json!({"avatar": "/ann.png"});
+    drop(sse(&gateway, &token_with_info("ann", "Ann", ROOMS, &info), "topic=rooms.a"));
+    for receiver in receivers {
+        let mut events = VISIT.map(|_| receiver.post().json());
+        // A webhook's requests may overlap, and ids increase.
+        events.sort_by_key(|event| event["id"].to_string());
+        events.iter().zip(VISIT).for_each(|(event, change)| assert_event(event, change, "rooms.a"));
+        assert_eq!(
+            events[2]["data"],
+            json!({"topic": "rooms.a", "user": "jwt:ann", "name": "Ann", "info": info})
+        );
+    }
+}
+
+#[test]
+fn a_route_takes_presence_events_including_the_leaves_of_a_shutdown() {
+    let gateway = Gateway::start_with(options(""));
+    for (from, to) in [("topic:$presence.rooms.*", "queue:all"), ("topic:$presence.rooms.a", "topic:log")] {
+        post_ok(&gateway, BACKEND, "/admin/v1/routes", &json!({"from": from, "to": to}));
+    }
+    let _ann = sse(&gateway, &token("ann", "", ROOMS), "topic=rooms.a");
+    let gateway = gateway.restart();
+    for query in ["queue=all&ack=auto", "topic=log&from=earliest"] {
+        expect(&mut sse(&gateway, BACKEND, query), &VISIT, "rooms.a");
+    }
+}
+
+#[test]
+fn presence_events_reach_only_readers_who_ask_for_them_and_may_see_the_users() {
+    let gateway = Gateway::start_with(options("anonymous_read = ['rooms.#']"));
+    post_ok(&gateway, BACKEND, "/admin/v1/queues", &json!({"name": "all"}));
+    post_ok(
+        &gateway,
+        BACKEND,
+        "/admin/v1/bindings",
+        &json!({"exchange": "amq.topic", "queue": "all", "key": "#"}),
+    );
+    let without_events = [
+        sse(&gateway, BACKEND, "topic=%23"),
+        sse(&gateway, BACKEND, "queue=all"),
+        sse(&gateway, "", "topic=rooms.*&topic=$presence.%23"),
+    ];
+    let mut reader = sse(&gateway, &token("ann", "", ROOMS), "topic=$presence.%23");
+    let _present = ["topic=secret", "topic=rooms.a"].map(|query| sse(&gateway, BACKEND, query));
+    expect(&mut reader, &["occupied", "join"], "rooms.a");
+    post_ok(&gateway, BACKEND, "/v1/topics/rooms.a/events", &json!("first"));
+    for mut stream in without_events {
+        assert_eq!(stream.next_event().json()["data"], "first");
+    }
+    assert_eq!(get(&gateway, "", "/v1/sse?topic=$presence.rooms.*").status, 401);
+}
+
+#[test]
+fn not_even_an_administrator_can_publish_a_presence_event() {
+    let gateway = Gateway::start_with(options(""));
+    let mut events = sse(&gateway, BACKEND, "topic=$presence.%23");
+    let binding = json!({"exchange": "amq.fanout", "to_exchange": "amq.topic", "key": ""});
+    post_ok(&gateway, BACKEND, "/admin/v1/bindings", &binding);
+    for key in ["$presence.rooms.a", "$presence"] {
+        for path in [format!("/v1/topics/{key}/events"), format!("/v1/exchanges/amq.topic/events?key={key}")]
+        {
+            assert_eq!(post(&gateway, BACKEND, &path, &json!(1)).status, 403, "{path}");
+        }
+        post_ok(&gateway, BACKEND, &format!("/v1/exchanges/amq.fanout/events?key={key}"), &json!(1));
+        let declared = post(&gateway, BACKEND, "/admin/v1/topics", &json!({"name": key})).text();
+        assert!(declared.contains("is reserved"), "{declared}");
+    }
+    drop(sse(&gateway, BACKEND, "topic=rooms.b"));
+    expect(&mut events, &VISIT, "rooms.b");
+}
+
+/// Uses the broker's subscriptions without sockets. An event beyond the memory budget would be missing.
+#[tokio::test]
+async fn ten_thousand_users_who_leave_at_once_cause_as_many_events() {
+    const USERS: usize = 10_000;
+    let name = |text: &str| Name::new(text).expect("a name");
+    let (vhost, backend) = (name("/"), Principal::unrestricted(name("backend")));
+    let store = Arc::new(MemoryStore::new());
+    let startup = Startup {
+        store,
+        limits: Default::default(),
+        headers: Default::default(),
+        vhosts: vec![vhost.clone()],
+    };
+    let broker = Broker::start(startup).expect("a broker");
+    let (largest_info, mut subscriptions) = (json!({"a": "x".repeat(1016)}), Vec::new());
+    for number in 0..USERS {
+        let mut user = Principal::unrestricted(name(&format!("user{number}")));
+        user.set_presence_info(&largest_info).expect("a valid object");
+        let request = Subscribe::new([name("rooms.a")], feed::From::Latest);
+        subscriptions.push(broker.subscribe(&user, &vhost, request).await.expect("a subscription"));
+    }
+    let page = broker.present_users(&backend, &vhost, &name("rooms.a"), None, 1000);
+    assert_eq!((page.total, page.users.len(), page.next.is_some()), (USERS, 256, true));
+
+    let queue = QueueSpec { name: name("left"), durable: true, ..QueueSpec::default() };
+    let binding = BindingSpec {
+        exchange: name("amq.topic"),
+        target: BindTarget::Queue(name("left")),
+        key: name("$presence.rooms.*"),
+        arguments: Default::default(),
+    };
+    for define in [Define::Queue(queue), Define::Bind(binding)] {
+        broker.call(&backend, &vhost, Request::Define(define)).await.expect("a definition");
+    }
+    drop(subscriptions);
+
+    let mut frames = Vec::new();
+    while frames.len() <= USERS {
+        let fetch = Fetch {
+            consumer: ConsumerId(0),
+            queue: name("left"),
+            max: 100,
+            wait_ms: 30_000,
+            auto_ack: true,
+            lease_ms: None,
+            tokens: false,
+        };
+        match broker.call(&backend, &vhost, Request::Fetch(fetch)).await {
+            Ok(Reply::Fetched { messages, .. }) if !messages.is_empty() => {
+                frames.extend(messages.into_iter().map(|message| message.frame))
+            }
+            other => panic!("{other:?} after {} events", frames.len()),
+        }
+    }
+    assert_eq!(frames.pop().expect("an event").attr("type"), Some("framegate.presence.vacated"));
+    assert!(frames.iter().all(|frame| frame.attr("type") == Some("framegate.presence.leave")));
+    let distinct: BTreeSet<_> = frames.iter().map(|frame| frame.data().to_vec()).collect();
+    assert_eq!((frames.len(), distinct.len()), (USERS, USERS));
+    broker.stop().await.expect("a clean stop");
+}
