@@ -65,6 +65,51 @@ fn an_edge_serves_every_vhost_and_shows_its_role() {
 }
 
 #[test]
+fn ephemeral_events_and_filtered_starts_work_through_an_edge() {
+    let nats = Nats::single();
+    let [owner] = start(&nats, "");
+    let edge = Gateway::start_with(edge(&nats, ""));
+    let address = edge.address("http");
+    let mut streams = [&owner, &edge].map(|node| Sse::open(&node.address("http"), "topic=t", &[]));
+    let [mut publisher, mut slow] = [(); 2].map(|()| Ws::connect(&address));
+    slow.subscribe("s", "t");
+    slow.call(json!({"op": "pause", "sub": "s"}));
+    let event = |id: u32| json!({"specversion": "1.0", "id": id.to_string(), "source": "/t", "type": "t"});
+    let mut cursor = String::new();
+    // These are more events than the edge keeps for the paused subscriber.
+    for _ in 0..5 {
+        let events: Vec<_> = (0..1000).map(event).collect();
+        let response =
+            publisher.call(json!({"op": "publish", "topic": "t", "events": events, "ephemeral": true}));
+        assert_eq!(response["op"], "ok", "{response}");
+        for stream in &mut streams {
+            for id in 0..1000 {
+                let received = stream.next_event();
+                assert_eq!(received.json()["id"], id.to_string());
+                cursor = received.id;
+            }
+        }
+    }
+    let stored = publish(&edge, b"x");
+    for from in ["earliest", &cursor] {
+        assert_eq!(
+            Sse::open(&address, &format!("topic=t&from={from}"), &[]).next_event().json()["id"],
+            stored
+        );
+    }
+    slow.send(json!({"op": "resume", "sub": "s"}));
+    let mut earlier =
+        std::iter::repeat_with(|| slow.message()).take_while(|message| message["event"]["id"] != stored);
+    assert_eq!(earlier.find(|message| message["code"] == "lost"), None);
+
+    publisher.call(json!({"op": "publish", "topic": "t", "events": Vec::from_iter((0..20).map(event))}));
+    let filters = json!({"exact": {"id": stored}});
+    publisher
+        .call(json!({"op": "subscribe", "sub": "s", "topic": "t", "from": {"last": 1}, "filters": filters}));
+    assert_eq!(publisher.message()["event"]["id"], stored);
+}
+
+#[test]
 fn an_edge_neither_creates_nor_claims_a_shard() {
     let nats = Nats::single();
     let edge = Gateway::spawn(edge(&nats, ""));

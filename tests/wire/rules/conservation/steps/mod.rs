@@ -26,6 +26,7 @@ const fn step(name: &'static str, per_round: usize, run: fn(&mut World)) -> Step
 pub(super) const STEPS: &[Step] = &[
     step("publish", 6, traffic::publish),
     step("consume", super::CONSUMERS.len(), traffic::consume),
+    step("ephemeral", 1, traffic::publish_ephemeral),
     step("move", 5, traffic::move_messages),
     step("renew-topic", 1, traffic::renew_topic),
     step("repeat", 2, traffic::repeat_event),

@@ -17,6 +17,26 @@ pub(super) fn publish(world: &mut World) {
     }
 }
 
+/// An ephemeral event reaches the subscribers of every protocol. The ledger omits it, so nothing may store it.
+pub(super) fn publish_ephemeral(world: &mut World) {
+    const STREAM_CONSUMERS: [&str; 3] = ["amqp/consume", "messagex/tcp", "stomp/stream"];
+    let topic = world.place(|_, place| place.is_topic());
+    let route = format!("POST /v1/topics/{}/events?ephemeral=true", topic.name);
+    let subscribers: Vec<_> = CONSUMERS
+        .iter()
+        .filter(|consumer| consumer.reads.contains(&Source::NewEvents))
+        .map(|consumer| (consumer, world.subscribe(consumer, &topic.name, Source::NewEvents)))
+        .collect();
+    let ephemeral = world.next_id();
+    world.server.login(ROOT).http("http").ok(&route, &event(ephemeral));
+    let stored = world.publish(&topic);
+    for (consumer, mut receive) in subscribers {
+        let expected =
+            if STREAM_CONSUMERS.contains(&consumer.name) { vec![stored] } else { vec![ephemeral, stored] };
+        assert_eq!(world.receive(consumer, &mut receive, expected.len()), expected, "{}", consumer.name);
+    }
+}
+
 /// Reads two sources with the next consumer in turn.
 pub(super) fn consume(world: &mut World) {
     let consumer = &CONSUMERS[world.totals.get("steps", "consume") % CONSUMERS.len()];
