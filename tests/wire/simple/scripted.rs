@@ -140,6 +140,7 @@ impl SimpleProtocol for Quiet {
         let command = match input.array()? {
             [b'l'] => Command::Login { credentials: Credentials::Anonymous, vhost: None },
             [b'f'] => Command::Fail("unknown"),
+            [b'e'] => Command::PublishEphemeral { topic: "t", body: b"", attributes: &[] },
             _ => Command::Noop,
         };
         commands.push(command, ());
@@ -227,4 +228,16 @@ fn a_second_login_explains_that_its_vhost_may_be_on_another_shard() {
         output(&mut script),
         "OK\nERR not_found vhost 'other' does not exist on this shard; try a new connection\n"
     );
+}
+
+#[test]
+fn a_protocol_can_publish_an_ephemeral_event() {
+    let mut script = SessionScript::new(simple::open::<Quiet>("lines", &context(true), None));
+    script.open();
+    script.feed(b"e");
+    let Some((_, Request::Publish(publish))) = script.take_requests().pop() else {
+        panic!("expected a publish")
+    };
+    let expected = publish.clone().into_ephemeral();
+    assert_eq!((publish.exchange, publish.create_topic), (expected.exchange, expected.create_topic));
 }
