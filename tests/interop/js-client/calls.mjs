@@ -236,7 +236,8 @@ export async function checkCalls(context) {
     async (s) => {
       const client = s.client();
       assert.deepEqual(await client.history(s.id, { from: "latest" }), { events: [], next: undefined });
-      assert.deepEqual(await client.presence(s.id), { topic: s.id, subscribers: 0, users: [], userCount: 0 });
+      const nobody = { topic: s.id, subscribers: 0, members: [], users: [], userCount: 0, next: null };
+      assert.deepEqual(await client.presence(s.id), nobody);
       await assert.rejects(s.client({ url: `${s.network.url}/wrong` }).history(s.id), { status: 404 });
       await s.publish(s.id, 1, 2, 3);
       assert.deepEqual((await client.history(s.id, { until: new Date(1000) })).events, []);
