@@ -100,8 +100,8 @@ fn logins_are_required_checked_and_renewed() {
     client.write("AUTH ann wrong\nPING\n");
     assert_eq!(client.rest(), ["ERR login_refused login refused"]);
     let mut client = connect(&gateway);
-    client.write("x".repeat(16 * 1024));
-    assert_eq!(client.rest(), ["BYE too_large a packet exceeds 16384 bytes"]);
+    client.write("x".repeat(32 * 1024));
+    assert_eq!(client.rest(), ["BYE too_large a packet exceeds 32768 bytes"]);
 }
 
 #[test]

@@ -39,6 +39,8 @@ struct Active<F> {
     patterns: Box<[Name]>,
     feed: F,
     paused: bool,
+    /// Whether the session has been told that the replay is complete.
+    is_caught_up: bool,
     buffered: VecDeque<FeedItem>,
     /// Set if the connection tracks wake-ups.
     waker: Option<Arc<FeedWaker>>,
@@ -80,12 +82,14 @@ impl<F: Feed> Active<F> {
             return Ok(FeedOutcome::Idle);
         }
         if self.buffered.is_empty() {
+            self.report_caught_up(session);
             let mut items = SPARE_ITEMS.take();
             match self.feed.poll_next(cx, &mut items, FEED_ITEMS_MAX) {
                 Poll::Ready(true) => self.buffered = items.into(),
                 Poll::Ready(false) => return Ok(FeedOutcome::Stopped),
                 Poll::Pending => {
                     SPARE_ITEMS.set(items);
+                    self.report_caught_up(session);
                     return Ok(FeedOutcome::Idle);
                 }
             }
@@ -104,6 +108,13 @@ impl<F: Feed> Active<F> {
             self.buffered.shrink_to_fit();
         }
         Ok(FeedOutcome::Delivered)
+    }
+
+    fn report_caught_up(&mut self, session: &mut dyn Session) {
+        if !self.is_caught_up && self.feed.is_caught_up() {
+            self.is_caught_up = true;
+            session.feed_caught_up(self.consumer);
+        }
     }
 
     /// Makes a later call of [`Feeds::feed`] visit the subscription.
@@ -351,7 +362,16 @@ impl<F: Feed + 'static> Feeds<F> {
         let buffered = VecDeque::new();
         self.active.insert(
             index,
-            Active { consumer, patterns, feed, paused: false, buffered, waker, presence: None },
+            Active {
+                consumer,
+                patterns,
+                feed,
+                paused: false,
+                is_caught_up: false,
+                buffered,
+                waker,
+                presence: None,
+            },
         );
         subscribed
     }

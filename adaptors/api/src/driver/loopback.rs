@@ -122,6 +122,10 @@ impl Feed for LossyFeed {
         self.inner.resumed_exactly()
     }
 
+    fn is_caught_up(&self) -> bool {
+        self.inner.is_caught_up()
+    }
+
     fn set_slow_consumer_policy(&mut self, slow: SlowConsumerPolicy) {
         self.inner.set_slow_consumer_policy(slow);
     }

@@ -113,6 +113,10 @@ pub(super) trait Feed: Send {
     fn cursor(&self) -> Cursor;
     /// Returns whether the subscription started exactly at the requested position.
     fn exact(&self) -> bool;
+    /// Returns whether every event from before the subscription started has been returned.
+    fn is_caught_up(&self) -> bool {
+        true
+    }
     fn set_slow_consumer_policy(&mut self, _slow: SlowConsumerPolicy) {}
     /// Returns the furthest cursor from which the subscriber can resume.
     fn position(&mut self) -> Cursor {
@@ -282,6 +286,10 @@ impl Feed for Subscription {
 
     fn exact(&self) -> bool {
         self.resumed_exactly()
+    }
+
+    fn is_caught_up(&self) -> bool {
+        Subscription::is_caught_up(self)
     }
 
     fn set_slow_consumer_policy(&mut self, slow: SlowConsumerPolicy) {

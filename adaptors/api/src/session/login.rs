@@ -3,7 +3,7 @@
 use framegate_broker::{BrokerError, ConnectionId, Name};
 
 /// The size of a token or password that every protocol must accept, which is enough for a JWT.
-pub const CREDENTIAL_BYTES_MAX: usize = 8 * 1024;
+pub const CREDENTIAL_BYTES_MAX: usize = 16 * 1024;
 
 /// The credentials of a client.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -294,6 +294,9 @@ pub trait Session: Send {
     /// [`Outbound::request_feed_positions`]. It follows every item that [`feed`](Self::feed) has received.
     fn feed_position(&mut self, _consumer: ConsumerId, _cursor: Cursor, _out: &mut Outbound) {}
 
+    /// Called once for each subscription, when [`feed`](Self::feed) has received all of its past events.
+    fn feed_caught_up(&mut self, _consumer: ConsumerId) {}
+
     /// Receives the next event that [`Outbound::watch_presence`] asked for, even during a pause.
     ///
     /// # Errors

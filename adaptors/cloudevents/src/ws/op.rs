@@ -80,6 +80,8 @@ pub(crate) struct Subscribe {
     pub(crate) filter_bytes: usize,
     /// Whether join and leave events are sent.
     pub(crate) has_presence: bool,
+    /// Whether past events get the member `replayed`.
+    pub(crate) marks_replayed: bool,
     /// The names of the members in the request that apply only to some sources. Used to warn about ignored
     /// ones.
     pub(crate) source_options: Vec<&'static str>,
@@ -125,6 +127,7 @@ pub(super) struct Members<'a> {
     pub(super) encoding: Option<String>,
     pub(super) accept: Option<String>,
     pub(super) presence: Option<bool>,
+    pub(super) mark_replayed: Option<bool>,
     pub(super) ack_ids: Option<Vec<String>>,
     pub(super) up_to: Option<String>,
     pub(super) delay: Option<u64>,
@@ -236,11 +239,15 @@ fn read(op: &str, mut members: Members<'_>) -> Result<Op, Problem> {
                 source_options: source_options(&members),
                 filter_bytes: members.filters.map_or(0, |json| json_tree_bytes(json.get().as_bytes())),
                 has_presence: members.presence.unwrap_or(false),
+                marks_replayed: members.mark_replayed.unwrap_or(false),
                 source: source(members, &filters)?,
                 filters,
             };
             if request.has_presence {
                 request.source.check_presence()?;
+            }
+            if request.marks_replayed && matches!(request.source, Source::Leased(_)) {
+                return Err(bad_request("markReplayed applies to topics, not to queues or groups"));
             }
             Op::Subscribe(request)
         }

@@ -460,6 +460,10 @@ impl Session for JsonSession {
         Ok(self.subscriptions.on_feed_item(consumer, item, &self.pipeline, out))
     }
 
+    fn feed_caught_up(&mut self, consumer: ConsumerId) {
+        self.subscriptions.on_caught_up(consumer);
+    }
+
     fn feed_position(&mut self, consumer: ConsumerId, cursor: Cursor, out: &mut Outbound) {
         self.subscriptions.on_position(consumer, cursor, &self.pipeline, out);
     }

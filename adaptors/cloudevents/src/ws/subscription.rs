@@ -51,6 +51,8 @@ pub(crate) struct Subscription {
     pub(crate) sent: Option<Cursor>,
     /// Whether join and leave events are wanted but have not been started.
     pub(crate) awaits_presence: bool,
+    /// Whether events are marked as replayed, which ends when the feed has caught up.
+    pub(crate) marks_replayed: bool,
     /// Held until the subscription ends.
     _charge: Option<Box<Charge>>,
     /// Whether the driver has stopped reading the feed and must be asked to resume.
@@ -94,6 +96,7 @@ impl Subscription {
             confirmation,
             sent: None,
             awaits_presence: has_presence,
+            marks_replayed: request.marks_replayed,
             _charge: charge.map(Box::new),
             is_suspended: false,
             generation,
@@ -113,8 +116,14 @@ impl Subscription {
             self.outstanding.push_back(Outstanding { ack, cursor: event.cursor.to_string() });
         }
         let ack = ack.map(|number| AckId { number, generation: self.generation });
-        let header =
-            EventHeader { sub: &self.name, cursor: event.cursor, seq: self.seq, ack, attempt: event.attempt };
+        let header = EventHeader {
+            sub: &self.name,
+            cursor: event.cursor,
+            seq: self.seq,
+            ack,
+            attempt: event.attempt,
+            is_replayed: self.marks_replayed,
+        };
         let separator: &[u8] = match self.encoding {
             Encoding::Structured => b",\"event\":",
             Encoding::Data if event.json.head.is_empty() => b"",

@@ -325,6 +325,12 @@ impl Subscriptions {
         }
     }
 
+    pub(super) fn on_caught_up(&mut self, consumer: ConsumerId) {
+        if let Some(entry) = find(&mut self.entries, consumer) {
+            entry.marks_replayed = false;
+        }
+    }
+
     pub(super) fn on_presence(&mut self, consumer: ConsumerId, event: &PresenceEvent, out: &mut Outbound) {
         if let Some(entry) = find(&mut self.entries, consumer) {
             send(&message("presence", None, Some(&entry.name), crate::presence::ws_members(event)), out);

@@ -104,6 +104,7 @@ pub(super) struct EventHeader<'a> {
     pub(super) seq: u64,
     pub(super) ack: Option<AckId>,
     pub(super) attempt: u32,
+    pub(super) is_replayed: bool,
 }
 
 impl EventHeader<'_> {
@@ -111,7 +112,7 @@ impl EventHeader<'_> {
     pub(super) fn write(&self, out: &mut BytesMut) {
         use std::fmt::Write as _;
 
-        let Self { sub, cursor, seq, ack, attempt } = self;
+        let Self { sub, cursor, seq, ack, attempt, is_replayed } = self;
         // Writing to memory cannot fail.
         out.extend_from_slice(br#"{"op":"event","sub":"#);
         let _ = serde_json::to_writer(out.writer(), sub);
@@ -122,6 +123,9 @@ impl EventHeader<'_> {
             Some(AckId { number, generation }) => write!(out, r#","ackId":"a{number}.{generation}""#),
         };
         let _ = write!(out, r#","attempt":{attempt}"#);
+        if *is_replayed {
+            out.extend_from_slice(br#","replayed":true"#);
+        }
     }
 }
 

@@ -59,7 +59,7 @@ fn signed_tokens_log_in_with_the_settings_of_the_configuration_or_of_flags() {
         (format!("{configured} --algorithm RS256"), "needs --private-key-file"),
         (format!("{configured} --scope read:topics:a"), "invalid --scope: \"read:topics:a\""),
         (format!("{configured} --expires 0s"), "must be at least 1s"),
-        (format!("{configured} --claim x={}", "x".repeat(8000)), "the limit is 8192"),
+        (format!("{configured} --claim x={}", "x".repeat(16_000)), "the limit is 16384"),
     ] {
         let error = jwt_sign(&gateway, &flags).expect_err(expected);
         assert!(error.contains(expected) && !error.contains("hunter2"), "{error}");

@@ -90,8 +90,8 @@ fn invalid_tokens_are_refused() {
         json!({"iss": null}),
         json!({"sub": null}),
         json!({"sub": "a\nb"}),
-        json!({"scope": "read:topic:t ".repeat(129)}),
-        json!({"padding": "x".repeat(8192)}),
+        json!({"scope": "tag:t ".repeat(1025)}),
+        json!({"padding": "x".repeat(16_384)}),
     ] {
         assert!(!accepts(&gateway, &token(changes.clone())), "{changes}");
     }

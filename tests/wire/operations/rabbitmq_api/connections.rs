@@ -98,8 +98,8 @@ fn update_secret_accepts_only_a_token_of_the_same_user() {
     let update = |client: &mut Amqp, token: &str| {
         client.send_method(0, CONNECTION_UPDATE_SECRET, args().long_text(token.as_bytes()).text("refresh"));
     };
-    // The first token is close to the limit of 8 KiB.
-    let mut client = server.connect_as("/", "", &token("ann", 5900));
+    // The first token is close to the limit of 16 KiB.
+    let mut client = server.connect_as("/", "", &token("ann", 12_000));
     update(&mut client, &token("ann", 0));
     client.send_declare(1, "q", 0, &[]);
     client.expect_method(CONNECTION_UPDATE_SECRET_OK);

@@ -131,6 +131,11 @@ fn invalid_operations_get_errors_without_closing() {
             400,
         ),
         (json!({"op": "history", "id": 1, "topic": "t", "limit": 0}), "bad_request", 400),
+        (
+            json!({"op": "subscribe", "id": 1, "sub": "r", "queue": "q", "markReplayed": true}),
+            "bad_request",
+            400,
+        ),
         (json!({"op": "presence", "id": 1}), "bad_request", 400),
         (json!(5), "bad_request", 400),
         (json!([[]]), "bad_request", 400),

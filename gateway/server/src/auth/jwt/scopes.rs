@@ -8,8 +8,9 @@ use super::grants;
 use super::scope::{Scope, decode_name, split_access};
 use crate::config::JwtSection;
 
-/// Counts only the scopes that grant something.
-const SCOPES_MAX: usize = 128;
+/// Counts only the scopes that grant something. It exceeds the topic scopes that fit in a token, so that a client
+/// can tell from the size alone whether a token is too large.
+const SCOPES_MAX: usize = 1024;
 /// The length of a scope after its variables are replaced.
 const EXPANDED_BYTES_MAX: usize = 4096;
 /// The variable of RabbitMQ's scopes that is not a claim.
