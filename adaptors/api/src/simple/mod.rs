@@ -18,7 +18,7 @@
 //!
 //! | Limit | Value |
 //! |---|---|
-//! | A packet before login | 16 KiB |
+//! | A packet before login | 32 KiB |
 //! | A packet without a message, and all delimited fields of any packet | 64 KiB |
 //! | The bodies that one packet reads with [`Input::take`] | 64 MiB, or less under `limits.message_bytes_max` |
 //! | Commands per packet, and unanswered commands before reading pauses | 1,024 |
