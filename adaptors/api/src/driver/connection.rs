@@ -571,15 +571,14 @@ where
         }
         let close = self.out.close.take();
         if before_login {
-            let close = Close { code: close_code::ERROR, reason: "internal error".to_owned() };
+            let close = Close::new(close_code::ERROR, "internal error");
             return self.close(CloseReason::RequestBeforeLogin, close, now);
         }
         match (result, close) {
             (Ok(()), None) => {}
             (Ok(()), Some(close)) => self.close(CloseReason::Session(close.reason.clone()), close, now),
             (Err(error), close) => {
-                let close = close
-                    .unwrap_or_else(|| Close { code: close_code::PROTOCOL, reason: error.reason.clone() });
+                let close = close.unwrap_or_else(|| Close::new(close_code::PROTOCOL, &error.reason));
                 self.close(CloseReason::ProtocolError(error.reason), close, now);
             }
         }

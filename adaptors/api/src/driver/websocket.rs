@@ -184,7 +184,7 @@ fn weight(message: &Message) -> usize {
 
 /// Closes with 1003 (unsupported data), for a message of the wrong type.
 fn unsupported(reason: &str) -> Input {
-    Input::Close(Close { code: close_code::UNSUPPORTED, reason: reason.to_owned() })
+    Input::Close(Close::new(close_code::UNSUPPORTED, reason))
 }
 
 /// Maps a read error to a close code.
@@ -469,7 +469,7 @@ where
             self.missed_pongs = 0;
         }
         if self.missed_pongs >= PONGS_MISSED_MAX {
-            return Some(Close { code: close_code::TIMEOUT, reason: "heartbeat lost".to_owned() });
+            return Some(Close::new(close_code::TIMEOUT, "heartbeat lost"));
         }
         // Once its input has failed, tungstenite refuses a ping, which would end the remaining output.
         if self.unwritten() == 0 && !self.read_failed {

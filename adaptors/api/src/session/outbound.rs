@@ -46,6 +46,10 @@ pub struct Close {
 }
 
 impl Close {
+    pub(crate) fn new(code: u16, reason: &str) -> Self {
+        Self { code, reason: reason.to_owned() }
+    }
+
     pub(crate) fn normal() -> Self {
         Self { code: close_code::NORMAL, reason: String::new() }
     }

@@ -101,8 +101,6 @@ pub(crate) struct MqttSession {
     /// Whether the subscriptions have No Local and Retain As Published, which 3.1.1 cannot ask for.
     is_bridge: bool,
     arrival: Arrival,
-    /// Whether the input ends within a packet.
-    has_partial_packet: bool,
     keep_alive: KeepAlive,
     acks: Acks,
     publishing: Publishing,
@@ -140,7 +138,6 @@ impl MqttSession {
             is_stored: false,
             is_bridge: false,
             arrival: Arrival::new(Instant::now(), None),
-            has_partial_packet: false,
             keep_alive: KeepAlive::default(),
             acks: Acks::default(),
             publishing: Publishing::default(),
@@ -166,7 +163,6 @@ impl MqttSession {
     /// Handles the complete packets at the start of the input.
     fn read_packets(&mut self, input: &[u8], out: &mut Outbound) -> Result<Progress, Fault> {
         let mut consumed = 0;
-        self.has_partial_packet = false;
         while !self.is_paused() {
             let rest = &input[consumed..];
             let Some(header) = Header::parse(rest, self.packet_bytes_max)? else {
@@ -176,7 +172,6 @@ impl MqttSession {
                 return Err(Fault::protocol("expected CONNECT as the first packet"));
             }
             let Some(body) = header.body(rest) else {
-                self.has_partial_packet = true;
                 return Ok(Progress { consumed, need: header.packet_len });
             };
             // A reply that waits for the log would hold back that of the change, but not its messages.
@@ -410,8 +405,7 @@ impl Session for MqttSession {
             State::New => Ok(CONNECT_TIMEOUT - now),
             State::Connecting(_) | State::Closed => Ok(Duration::MAX),
             State::Connected | State::Changing(_) | State::Draining => {
-                // A large packet arrives without calls to `read`. The driver times it out if it stalls.
-                if self.is_paused() || self.awaits_replies() || self.has_partial_packet {
+                if self.is_paused() || self.awaits_replies() {
                     self.keep_alive.record_activity();
                 }
                 self.keep_alive.tick(now)

@@ -39,10 +39,7 @@ where
                 format!("{bytes} bytes of incomplete messages do not fit unfinished_bytes_max of {max}");
             return (CloseReason::ProtocolError(reason.clone()), Close { code: close_code::SIZE, reason });
         }
-        (
-            CloseReason::Unfinished { bytes },
-            Close { code: close_code::POLICY, reason: "message not finished in time".to_owned() },
-        )
+        (CloseReason::Unfinished { bytes }, Close::new(close_code::POLICY, "message not finished in time"))
     }
 
     /// Returns whether the session has left input unconsumed while it waits for a reply or for its own work.
@@ -68,11 +65,8 @@ where
         if size > UNAUTHENTICATED_BYTES_MAX && self.uplink.idle() {
             let reason =
                 format!("packet of {size} bytes before login: the limit is {UNAUTHENTICATED_BYTES_MAX}");
-            self.close(
-                CloseReason::ProtocolError(reason.clone()),
-                Close { code: close_code::SIZE, reason },
-                now,
-            );
+            let close = Close::new(close_code::SIZE, &reason);
+            self.close(CloseReason::ProtocolError(reason), close, now);
         }
     }
 

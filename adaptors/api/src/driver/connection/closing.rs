@@ -264,8 +264,7 @@ where
     pub(super) fn close_slow_consumer(&mut self, now: Instant) {
         DriverMetrics::add(&self.metrics.slow_closed_total, 1);
         let reason = CloseReason::SlowConsumer { unwritten: self.transport.unwritten() };
-        let close =
-            Close { code: close_code::TIMEOUT, reason: "the client read nothing for 30 s".to_owned() };
+        let close = Close::new(close_code::TIMEOUT, "the client read nothing for 30 s");
         let has_auto_ack = self.uplink.auto_ack.is_some();
         if has_auto_ack && matches!(self.phase, Phase::Closing { until: None, .. }) {
             return self.abandon_output(now);
@@ -303,11 +302,8 @@ where
     pub(super) fn on_broker_stopped(&mut self, error: Option<BrokerError>, now: Instant) {
         self.drain(now);
         let error = error.unwrap_or(BrokerError::Stopping);
-        self.close(
-            CloseReason::Broker(error.clone()),
-            Close { code: close_code::RESTART, reason: error.to_string() },
-            now,
-        );
+        let close = Close::new(close_code::RESTART, &error.to_string());
+        self.close(CloseReason::Broker(error), close, now);
     }
 
     /// Closes the socket without flushing output. Requests are flushed only if the session adds last ones, or
@@ -379,8 +375,7 @@ where
         let is_output_acked = self.uplink.is_output_acked();
         self.session.disconnect(&disconnect, &mut self.out);
         let close = self.out.close.take();
-        let close =
-            close.unwrap_or_else(|| Close { code: close_code::POLICY, reason: disconnect.reason.clone() });
+        let close = close.unwrap_or_else(|| Close::new(close_code::POLICY, &disconnect.reason));
         if disconnect.is_access_lost() {
             self.discard_requests();
         }

@@ -159,7 +159,7 @@ where
             }
             Cause::Login => self.apply_output(result, now),
             Cause::Panic => {
-                let close = Close { code: close_code::ERROR, reason: "internal error".to_owned() };
+                let close = Close::new(close_code::ERROR, "internal error");
                 self.begin_closing(&CloseReason::Session(close.reason.clone()), close, now);
             }
             Cause::Session => {
