@@ -34,6 +34,11 @@ impl KeepAlive {
         std::mem::take(&mut self.is_quiet)
     }
 
+    /// Records activity for a caller that cannot ask for a tick, so that the next packet still does.
+    pub(super) fn postpone(&mut self) {
+        self.has_received = true;
+    }
+
     /// Returns the time until the next call.
     pub(super) fn tick(&mut self, now: Duration) -> Result<Duration, Fault> {
         if self.seconds == 0 {

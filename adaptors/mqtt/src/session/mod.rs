@@ -396,7 +396,7 @@ impl Session for MqttSession {
     }
 
     fn unread(&mut self) {
-        self.keep_alive.record_activity();
+        self.keep_alive.postpone();
     }
 
     fn tick(&mut self, now: Duration, out: &mut Outbound) -> Result<Duration, SessionError> {
