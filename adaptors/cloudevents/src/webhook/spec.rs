@@ -259,6 +259,7 @@ impl Spec {
 
     /// Requires read permission on the topic and write permission on the dead-letter topic.
     pub(crate) fn check_permissions(&self, user: &Principal, vhost: &Name) -> Result<(), BrokerError> {
+        let user = user.service_rights();
         user.check(Access::Read, Kind::Topic, &Name::topic(&self.config.topic)?, vhost)?;
         match &self.dead_letter_topic {
             Some(topic) => user.check(Access::Write, Kind::Topic, &Name::topic(topic)?, vhost),

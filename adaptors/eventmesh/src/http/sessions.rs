@@ -94,7 +94,12 @@ pub(crate) async fn agent(state: &HttpState, action: &str, request: Request) -> 
 
 /// Checks access to an agent's request topic: the agent reads it, and its clients write to it.
 fn check_agent_topic(client: &Client, access: Access, agent: &str) -> Result<(), BrokerError> {
-    client.principal.check(access, Kind::Topic, &lite::topic(AGENTS, &address(agent))?, &client.vhost)
+    client.principal.service_rights().check(
+        access,
+        Kind::Topic,
+        &lite::topic(AGENTS, &address(agent))?,
+        &client.vhost,
+    )
 }
 
 /// Checks that the caller may read the replies to a client id.

@@ -48,7 +48,9 @@ pub(super) fn spawn(
 ) -> Result<(AbortHandle, OwnerAccess), Box<dyn Error>> {
     let group = hook.group()?;
     let (topic, vhost) = (group.topic.clone(), context.vhost.clone());
-    let may_read = move |login: &Principal| login.check(Access::Read, Kind::Topic, &topic, &vhost).is_ok();
+    let may_read = move |login: &Principal| {
+        login.service_rights().check(Access::Read, Kind::Topic, &topic, &vhost).is_ok()
+    };
     let access = OwnerAccess::of(context, &hook.owner, &format!("EventMesh webhook {}", hook.id), may_read);
     let endpoint = Endpoint::new(http.clone(), Sink::parse(&hook.target.url, true)?);
     let converter = Converter::new(&context.adaptors).with_accept(parse_accept(hook.accept.as_deref())?);

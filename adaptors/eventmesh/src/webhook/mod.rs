@@ -104,7 +104,8 @@ impl Webhook {
 
     /// Returns whether the client owns the subscription, and is not a login with too few rights for it.
     fn is_managed_by(&self, Client { principal, vhost, .. }: &Client) -> bool {
-        let may_read = |topic: Name| principal.check(Access::Read, Kind::Topic, &topic, vhost).is_ok();
+        let may_read =
+            |topic: Name| principal.service_rights().check(Access::Read, Kind::Topic, &topic, vhost).is_ok();
         self.owner.is(principal)
             && (!principal.has_partial_rights() || Name::topic(&self.topic).is_ok_and(may_read))
     }
@@ -227,7 +228,7 @@ impl Webhooks {
             has_heartbeats: false,
             is_expired: false,
         };
-        client.principal.check(Access::Read, Kind::Topic, &item.topic, &client.vhost)?;
+        client.principal.service_rights().check(Access::Read, Kind::Topic, &item.topic, &client.vhost)?;
         if !hook.is_broadcast {
             client.principal.check_group(&item.topic, &target.group, &client.vhost)?;
         }

@@ -33,9 +33,13 @@ pub(crate) fn filter_list(principal: &Principal, vhost: &Name, reply: &mut Reply
         Reply::Exchanges(exchanges) => exchanges.retain(|exchange| visible(Kind::Exchange, &exchange.name)),
         Reply::Topics(topics) => topics.retain(|topic| visible(Kind::Topic, &topic.name)),
         // Group members have user names and addresses.
-        Reply::Presence(presence) if principal.is_anonymous_reader() => presence.members.clear(),
+        Reply::Presence(presence)
+            if principal.is_anonymous_reader() || !principal.service_rights().may_enter(vhost) =>
+        {
+            presence.members.clear()
+        }
         Reply::Groups(groups) if principal.is_anonymous_reader() => groups.clear(),
-        Reply::Groups(groups) => groups.retain(|group| visible(Kind::Topic, &group.spec.topic)),
+        Reply::Groups(groups) => groups.retain(|group| visible(Kind::Group, &group.spec.topic)),
         Reply::Bindings(bindings) => bindings.retain(|binding| {
             let (kind, target) = binding_target(&binding.target);
             visible(Kind::Exchange, &binding.exchange) && visible(kind, target)
@@ -44,12 +48,18 @@ pub(crate) fn filter_list(principal: &Principal, vhost: &Name, reply: &mut Reply
     }
 }
 
-/// Removes the name of a full queue that a publish has reached by routing, unless the principal may see it.
+/// Removes the name of a full queue or a lagging group that a publish has reached, unless the principal may see it.
 pub(crate) fn filter_error(principal: &Principal, vhost: &Name, error: &mut BrokerError) {
     if let BrokerError::QueueFull { name } = error
         && !principal.may_see(Kind::Queue, name, vhost)
     {
         *name = Name::from_static(HIDDEN_NAME);
+    }
+    if let BrokerError::GroupBehind { topic, group } = error
+        && principal.has_browser_scopes()
+        && !principal.may_see(Kind::Group, topic, vhost)
+    {
+        *group = Name::from_static(HIDDEN_NAME);
     }
 }
 
@@ -65,7 +75,7 @@ pub(crate) fn authorize(
     })?;
     if let Request::Define(define) = &request {
         let topology = &shared.topology.load();
-        check_stream_target(topology, principal, vhost, define)?;
+        check_stream_target(topology, principal.service_rights(), vhost, define)?;
         Forwarding { shared, topology, principal, vhost }.check_define(define)?;
     }
     if let Request::Define(Define::Queue(spec)) = &mut request {
@@ -130,7 +140,28 @@ fn check_stream_target(
     }
 }
 
+/// Keeps browser scopes from looking up groups, and from allowing a definition or a reply queue.
+pub(crate) fn check_browser_scopes(
+    principal: &Principal,
+    vhost: &Name,
+    request: &Request,
+) -> Result<(), BrokerError> {
+    if !principal.has_browser_scopes() {
+        return Ok(());
+    }
+    match request {
+        Request::Define(_) | Request::Mailbox { .. } => check(principal.service_rights(), vhost, request),
+        Request::Query(Query::Group { topic, .. } | Query::Groups(Some(topic)))
+            if !principal.may_see(Kind::Group, topic, vhost) =>
+        {
+            Err(principal.forbidden(Access::Read, Kind::Group, topic, vhost))
+        }
+        _ => Ok(()),
+    }
+}
+
 fn check(principal: &Principal, vhost: &Name, request: &Request) -> Result<(), BrokerError> {
+    check_browser_scopes(principal, vhost, request)?;
     let require = |access, kind, name: &Name| principal.check(access, kind, name, vhost);
     let require_publish = |exchange: &Name, key: Option<&Name>| {
         if !key.is_some_and(|key| principal.covers_key(Access::Write, exchange, key, vhost)) {

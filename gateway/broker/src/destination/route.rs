@@ -20,6 +20,7 @@ pub(crate) fn check_route_endpoint(
     access: Access,
     endpoint: &Endpoint,
 ) -> Result<(), BrokerError> {
+    let principal = principal.service_rights();
     if endpoint.is_pattern() {
         // A pattern covers topics that do not exist yet, so it needs the permissions of a binding.
         if !principal.covers_key(access, AMQ_TOPIC, endpoint.name(), vhost) {

@@ -22,8 +22,8 @@ pub(crate) fn authorize_session(
             check_text("session id", &spec.id)?;
             spec.will =
                 spec.will.take().map(|will| resolve_will(shared, principal, vhost, will)).transpose()?;
-            // As with queues and topics, half of the limit is reserved for users who may do more than read.
-            if !principal.may_write(vhost) {
+            // As with queues and topics, half of the limit is reserved for services that may do more than read.
+            if !principal.service_rights().may_write(vhost) {
                 spec.sessions_max = spec.sessions_max.div_ceil(2);
             }
         }

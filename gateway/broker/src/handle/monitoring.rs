@@ -78,7 +78,7 @@ impl Broker {
             }
             stats.queues.retain(|queue| principal.may_see(Kind::Queue, &queue.name, &queue.vhost));
             stats.topics.retain(|topic| principal.may_see(Kind::Topic, &topic.name, &topic.vhost));
-            stats.groups.retain(|group| principal.may_see(Kind::Topic, &group.topic, &group.vhost));
+            stats.groups.retain(|group| principal.may_see(Kind::Group, &group.topic, &group.vhost));
             for vhost in &remaining {
                 stats.topics.append(&mut self.read_topic_range(principal, vhost, 0..usize::MAX).await?);
             }
@@ -139,7 +139,7 @@ impl Broker {
         let mut consumers =
             self.ask(|reply| Command::Monitor(MonitorRequest::Consumers { vhosts, reply })).await?;
         consumers.retain(|consumer| {
-            let kind = if consumer.group.is_some() { Kind::Topic } else { Kind::Queue };
+            let kind = if consumer.group.is_some() { Kind::Group } else { Kind::Queue };
             (principal.may_monitor() || principal.is_owner(&consumer.user, Some(consumer.account)))
                 && principal.may_see(kind, &consumer.queue, &consumer.vhost)
         });

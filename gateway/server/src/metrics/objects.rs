@@ -120,7 +120,7 @@ impl<'a> Selection<'a> {
             .filter(|topic| is_visible(Kind::Topic, &topic.name, &topic.vhost));
         let groups = all()
             .flat_map(|statistics| &statistics.groups)
-            .filter(|group| is_visible(Kind::Topic, &group.topic, &group.vhost));
+            .filter(|group| is_visible(Kind::Group, &group.topic, &group.vhost));
         let unlisted_topics = all()
             .flat_map(|statistics| {
                 statistics.topic_summaries.iter().map(move |summary| (statistics, summary))

@@ -32,8 +32,8 @@ impl Principal {
     /// Checks that the user may be a member of a consumer group.
     ///
     /// # Errors
-    /// `Forbidden` if the user may not read the topic, reads it only because it is public, or the group is
-    /// [private](PrivateGroups).
+    /// `Forbidden` if the user may not read the topic, reads it only through a browser scope or because it is
+    /// public, or the group is [private](PrivateGroups).
     pub fn check_group(&self, topic: &Name, group: &str, vhost: &Name) -> Result<(), BrokerError> {
         self.check(Access::Read, Kind::Topic, topic, vhost)?;
         if self.is_anonymous_reader() || !self.own_rights().allows(Access::Read, Kind::Topic, topic, vhost) {

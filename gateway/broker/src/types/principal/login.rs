@@ -103,7 +103,9 @@ pub(super) struct LoginTerms {
     has_partial_rights: bool,
     #[serde(default)]
     may_be_forged: bool,
-    /// The rights without those on public topics, if there are any.
+    #[serde(default)]
+    has_browser_scopes: bool,
+    /// The rights without public topics and browser scopes, if there are any.
     #[serde(default)]
     own_rights: Option<Principal>,
     /// A validator only reads, so a panic in it cannot expose a broken state.
@@ -119,7 +121,26 @@ impl Principal {
         self
     }
 
-    /// Returns the user without its right to read public topics.
+    /// Marks a login that has browser scopes, and sets the rights that it has without them. These are also its
+    /// [own rights](Self::with_own_rights).
+    #[must_use]
+    pub fn with_service_rights(mut self, service: Self) -> Self {
+        Arc::make_mut(&mut self.inner).terms.has_browser_scopes = true;
+        self.with_own_rights(service)
+    }
+
+    /// Returns the login without its browser scopes, which allow only subscribing, history, presence and
+    /// publishing. Check any other use of a topic, such as a webhook, against the result.
+    #[must_use]
+    pub fn service_rights(&self) -> &Self {
+        if self.has_browser_scopes() { self.own_rights() } else { self }
+    }
+
+    pub(crate) fn has_browser_scopes(&self) -> bool {
+        self.inner.terms.has_browser_scopes
+    }
+
+    /// Returns the user without its right to read public topics, and without its browser scopes.
     #[must_use]
     pub fn own_rights(&self) -> &Self {
         self.inner.terms.own_rights.as_ref().unwrap_or(self)

@@ -210,7 +210,8 @@ impl Principal {
         if kind == Kind::Queue && !self.is_internal && internal::is_internal(name) {
             return false;
         }
-        let allows = |access| self.allows_name(access, kind, name, vhost);
+        let rights = if kind == Kind::Group { self.service_rights() } else { self };
+        let allows = |access| rights.allows_name(access, kind, name, vhost);
         (self.may_monitor() && self.may_enter(vhost))
             || [Access::Read, Access::Write, Access::Configure].into_iter().any(allows)
     }

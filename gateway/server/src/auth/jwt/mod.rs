@@ -135,6 +135,7 @@ impl JwtLogins {
                 .with_publisher_identity()
                 .with_partial_rights()
         };
+        let has_browser_scopes = scopes.has_browser_scopes();
         let mut principal = scopes.principal(user.clone(), &vhosts).map_err(|detail| malformed(&detail))?;
         // The token stays valid, because its issuer may use the claim for another purpose.
         if let Some(info) = claims.first(&section.info_claim)
@@ -144,9 +145,15 @@ impl JwtLogins {
             let suppressed = (suppressed > 0).then_some(suppressed);
             tracing::warn!(user = user.as_str(), suppressed, "JWT claim ignored: {error}");
         }
-        if !public_topics.is_empty() {
-            let own = Scopes::of(&claims, section).and_then(|scopes| scopes.principal(user, &vhosts));
-            principal = principal.with_own_rights(with_claims(own.map_err(|detail| malformed(&detail))?));
+        if has_browser_scopes || !public_topics.is_empty() {
+            let own = Scopes::of(&claims, section)
+                .and_then(|scopes| scopes.without_browser_scopes().principal(user, &vhosts));
+            let own = with_claims(own.map_err(|detail| malformed(&detail))?);
+            principal = if has_browser_scopes {
+                principal.with_service_rights(own)
+            } else {
+                principal.with_own_rights(own)
+            };
         }
         let validator =
             Validator { logins: Arc::downgrade(self), rules_id: settings.rules_id, key, public_topics };

@@ -1,7 +1,8 @@
 //! The syntax of one scope.
 //!
 //! framegate's are `ACCESS:vhost:VHOST` and `ACCESS:KIND:NAME[@VHOST]`, and RabbitMQ's are
-//! `ACCESS:VHOST/NAME[/KEY]`.
+//! `ACCESS:VHOST/NAME[/KEY]`. The *browser scopes* `subscribe:topic:NAME[@VHOST]` and `publish:topic:NAME[@VHOST]`
+//! are `read` and `write` without consumer groups, webhooks and queues.
 //!
 //! framegate's topic scope is a permission on names, not on routing keys. If an exchange or queue that the token may
 //! write to forwards into `amq.topic`, every key passes.
@@ -25,6 +26,7 @@ pub(super) struct Scope {
     pub(super) vhost: String,
     pub(super) name: String,
     pub(super) form: Form,
+    pub(super) is_browser: bool,
 }
 
 pub(super) enum Form {
@@ -37,6 +39,10 @@ pub(super) enum Form {
 impl Scope {
     pub(super) fn parse(text: &str) -> Option<Self> {
         let (access, rest) = split_access(text)?;
+        let is_browser = text.starts_with("subscribe:") || text.starts_with("publish:");
+        if is_browser && !rest.starts_with("topic:") {
+            return None;
+        }
         let (kind, (name, vhost)) = match rest.split_once(':') {
             Some(("queue", target)) => (Some(Kind::Queue), split_vhost(target)),
             Some(("topic", target)) => (Some(Kind::Topic), split_vhost(target)),
@@ -51,6 +57,7 @@ impl Scope {
             vhost: vhost.into(),
             name: name.into(),
             form: Form::Native(kind),
+            is_browser,
         })
     }
 
@@ -66,6 +73,7 @@ impl Scope {
             vhost: vhost.into(),
             name: name.into(),
             form: Form::RabbitMq(key),
+            is_browser: false,
         })
     }
 
@@ -78,8 +86,8 @@ impl Scope {
 pub(super) fn split_access(text: &str) -> Option<(Access, &str)> {
     match text.split_once(':')? {
         ("configure", rest) => Some((Access::Configure, rest)),
-        ("write", rest) => Some((Access::Write, rest)),
-        ("read", rest) => Some((Access::Read, rest)),
+        ("write" | "publish", rest) => Some((Access::Write, rest)),
+        ("read" | "subscribe", rest) => Some((Access::Read, rest)),
         _ => None,
     }
 }

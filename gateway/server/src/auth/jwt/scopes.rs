@@ -111,8 +111,8 @@ impl Scopes {
     }
 
     fn add(&mut self, text: &str) -> Result<(), &'static str> {
-        let invalid =
-            "expected ACCESS:KIND:NAME[@VHOST], ACCESS:vhost:VHOST, ACCESS:VHOST/NAME[/KEY] or tag:TAG";
+        let invalid = "expected ACCESS:KIND:NAME[@VHOST], ACCESS:vhost:VHOST, ACCESS:VHOST/NAME[/KEY], \
+             subscribe:topic:NAME[@VHOST], publish:topic:NAME[@VHOST] or tag:TAG";
         match text.strip_prefix("tag:") {
             Some(tag) => self.tags.push(decode_name(tag).ok_or(invalid)?),
             None => self.permissions.push(Scope::parse(text).ok_or(invalid)?),
@@ -128,6 +128,15 @@ impl Scopes {
     /// only for vhosts that are known.
     pub(super) fn depends_on(&self, vhost: &str) -> bool {
         self.permissions.iter().any(|scope| grants::is_dynamic(scope) && grants::applies(scope, vhost))
+    }
+
+    pub(super) fn has_browser_scopes(&self) -> bool {
+        self.permissions.iter().any(|scope| scope.is_browser)
+    }
+
+    pub(super) fn without_browser_scopes(mut self) -> Self {
+        self.permissions.retain(|scope| !scope.is_browser);
+        self
     }
 
     pub(super) fn is_dynamic(&self) -> bool {

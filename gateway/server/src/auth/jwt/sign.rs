@@ -26,7 +26,7 @@ pub(crate) struct SignArgs {
     /// The user, who logs in as jwt:SUBJECT.
     #[arg(long, alias = "sub")]
     subject: String,
-    /// A scope, such as read:topic:users.ann.#, or several separated by spaces. May be repeated.
+    /// A scope, such as subscribe:topic:users.ann.#, or several separated by spaces. May be repeated.
     #[arg(long)]
     scope: Vec<String>,
     /// How long the token is valid.

@@ -102,7 +102,7 @@ pub(super) fn check(
             }
             None => filter_bytes(filter.as_ref()) + 2 * key.key.len() as u64,
         };
-    memory::admit_subscriptions(shard, &key.vhost, growth, principal.may_write(&key.vhost))?;
+    memory::admit_subscriptions(shard, &key.vhost, growth, principal.service_rights().may_write(&key.vhost))?;
     let will = spec.will.take().map(|will| will::admit(shard, key, will, principal)).transpose()?;
     Ok(Admitted { resumed, filter, will })
 }

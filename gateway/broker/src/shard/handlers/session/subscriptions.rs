@@ -79,7 +79,12 @@ fn admit(
             quota::check_reserve(shard)?;
         }
     }
-    memory::admit_subscriptions(shard, &session.key.vhost, bytes, principal.may_write(&session.key.vhost))
+    memory::admit_subscriptions(
+        shard,
+        &session.key.vhost,
+        bytes,
+        principal.service_rights().may_write(&session.key.vhost),
+    )
 }
 
 /// Routes a subscription, or replaces its options. The caller stores it.
