@@ -111,7 +111,7 @@ pub use types::name::Name;
 pub use types::name_pattern::{InvalidPattern, NamePattern};
 pub use types::presence_key::PRESENCE_PREFIX;
 pub use types::principal::{
-    AccessRules, Grant, LoginValidator, Principal, PrivateGroups, Revocation, VhostGrant,
+    AccessRules, Grant, LoginValidator, Principal, PrivateGroups, Revocation, UserLimits, VhostGrant,
 };
 pub use types::refusals::LimitRefusals;
 pub use types::removal::MessageCounters;

@@ -316,6 +316,11 @@ pub(crate) const JOB_WORKERS_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Maximum number of vhosts that can be reached by adding them at run time.
 pub const VHOSTS_MAX: usize = 10_000;
 
+/// A user with a publish rate may send the messages of this many seconds at once.
+pub(crate) const USER_PUBLISH_BURST_S: u64 = 10;
+/// Maximum number of users per shard whose allowance of publishes, or of new topics, is refilling at one time.
+pub(crate) const RATE_LIMITED_USERS_MAX: usize = 50_000;
+
 /// Maximum number of backups that read a shard at the same time.
 pub const BACKUPS_MAX: usize = 4;
 

@@ -73,6 +73,10 @@ impl RateLimiter {
         }
     }
 
+    fn is_idle(&self, now: Duration) -> bool {
+        self.full_at <= self.ticks(now)
+    }
+
     fn ticks(&self, time: Duration) -> u128 {
         time.as_nanos().saturating_mul(self.rate.into())
     }
@@ -96,22 +100,27 @@ impl KeyedRateLimiter {
         Self { limiters: Mutex::default(), keys_max }
     }
 
-    /// Acquires one permit for `key`. If the key is not tracked yet, it gets a rate of `per_second`.
+    /// Acquires one permit for `key`. If the key is new or idle, it gets a rate of `per_second`.
     ///
     /// A full table evicts its idle keys. If there are none, new keys are rejected.
     pub fn try_acquire(&self, key: &str, per_second: u64, now: Duration) -> bool {
+        self.try_acquire_with(key, RateLimiter::per_second(per_second), now)
+    }
+
+    /// Like `try_acquire`. A key that is new or idle gets the limiter `initial`.
+    pub(crate) fn try_acquire_with(&self, key: &str, initial: RateLimiter, now: Duration) -> bool {
         let mut limiters = self.limiters.locked();
         if let Some(limiter) = limiters.get_mut(key) {
+            if limiter.is_idle(now) {
+                *limiter = initial;
+            }
             return limiter.try_acquire(1, now);
         }
         if limiters.len() >= self.keys_max {
-            limiters.retain(|_, limiter| limiter.full_at > limiter.ticks(now));
+            limiters.retain(|_, limiter| !limiter.is_idle(now));
         }
         limiters.len() < self.keys_max
-            && limiters
-                .entry(key.to_owned())
-                .or_insert(RateLimiter::per_second(per_second))
-                .try_acquire(1, now)
+            && limiters.entry(key.to_owned()).or_insert(initial).try_acquire(1, now)
     }
 }
 

@@ -335,6 +335,9 @@ impl Service {
         webhook.creator = Some(Creator { owner: Owner::new(principal), read_pattern });
         authorize(principal, Access::Read, &self.client.vhost)?;
         authorize(principal, Access::Write, &self.client.vhost)?;
+        let creators = self.webhooks.values().filter_map(|entry| entry.webhook.creator.as_ref());
+        let owned = creators.filter(|creator| creator.owner.is(principal)).count();
+        self.client.broker.admit_webhook(principal, owned)?;
         if self.webhooks.len() >= WEBHOOKS_MAX as usize {
             return Err(format!("Too many webhooks (max {WEBHOOKS_MAX})").into());
         }

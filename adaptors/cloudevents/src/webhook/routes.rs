@@ -186,7 +186,7 @@ impl Routes {
         if let Ok(location) = HeaderValue::try_from(format!("/v1/subscriptions/{}", record.id)) {
             response.headers_mut().insert(header::LOCATION, location);
         }
-        self.webhooks.apply(Change::Create(record)).await?;
+        self.webhooks.apply(Change::Create(record, client.principal.clone())).await?;
         Ok(response)
     }
 

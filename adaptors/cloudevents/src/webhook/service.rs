@@ -23,7 +23,8 @@ use crate::http::problem::Problem;
 use crate::limits::WEBHOOK_STORE_TIMEOUT;
 
 pub(super) enum Change {
-    Create(Record),
+    /// Counts against the limit of the login.
+    Create(Record, Principal),
     /// Fails with 409 unless the version directly follows the current one.
     Update(Record),
     Delete(String),
@@ -137,7 +138,7 @@ impl Webhooks {
             let task = task::run(async move {
                 let _guard = guard;
                 match change {
-                    Change::Create(record) => service.create(record).await,
+                    Change::Create(record, login) => service.create(record, &login).await,
                     Change::Update(record) => service.update(record).await,
                     Change::Delete(id) => service.delete(&id).await,
                 }
@@ -153,7 +154,9 @@ impl Webhooks {
         Ok(self.define(Define::SeekGroup { topic: group.topic, group: group.name, to }).await?)
     }
 
-    async fn create(self: &Arc<Self>, record: Record) -> Result<(), Problem> {
+    async fn create(self: &Arc<Self>, record: Record, login: &Principal) -> Result<(), Problem> {
+        let owned = self.entries().values().filter(|entry| entry.record.owner.is(login)).count();
+        self.context.http.broker.admit_webhook(login, owned)?;
         let max = self.context.settings.webhooks.subscriptions_max;
         if self.entries().len() >= max {
             return Err(Problem::new(429, "limit", format!("limit of {max} webhook subscriptions reached")));

@@ -237,7 +237,7 @@ impl Webhooks {
         }
         self.store.loaded().await;
         let _changing = self.changes.read().await;
-        let previous = self.renew(&hook, &client.principal)?;
+        let previous = self.renew(&hook, client)?;
         if let Some(previous) = &previous {
             hook.id.clone_from(&previous.id);
             hook.owner.clone_from(&previous.owner);
@@ -272,13 +272,16 @@ impl Webhooks {
     }
 
     /// Renews and returns the subscription that `hook` repeats. If there is none, checks the limit.
-    fn renew(&self, hook: &Webhook, user: &Principal) -> Result<Option<Arc<Webhook>>, BrokerError> {
+    fn renew(&self, hook: &Webhook, client: &Client) -> Result<Option<Arc<Webhook>>, BrokerError> {
+        let user = &client.principal;
         let mut running = self.running.locked();
         if let Some(existing) = running.values_mut().find(|existing| existing.hook.is_repeated_by(hook, user))
         {
             existing.last_seen = Instant::now();
             return Ok(Some(Arc::clone(&existing.hook)));
         }
+        let owned = running.values().filter(|existing| existing.hook.owner.is(user)).count();
+        client.broker.admit_webhook(user, owned)?;
         if running.len() >= HOOKS_MAX {
             return Err(BrokerError::Limit { what: "webhook subscriptions", max: HOOKS_MAX as u64 });
         }

@@ -19,13 +19,22 @@ use crate::types::reply_address::has_reply_prefix;
 pub(crate) enum Creation {
     Nothing,
     Topic,
+    /// A topic that counts against this user's limit.
+    CountedTopic(Principal),
     /// A queue, on behalf of this user.
     Queue(Principal),
 }
 
 impl Creation {
+    pub(super) fn topic(publisher: &Principal) -> Self {
+        match publisher.limits().new_topics_per_hour {
+            Some(_) => Self::CountedTopic(publisher.clone()),
+            None => Self::Topic,
+        }
+    }
+
     pub(crate) fn is_topic(&self) -> bool {
-        matches!(self, Self::Topic)
+        matches!(self, Self::Topic | Self::CountedTopic(_))
     }
 
     pub(crate) fn is_queue(&self) -> bool {

@@ -251,7 +251,7 @@ impl Resolver<'_> {
             targets.has_reply_candidate && targets.queues.last().is_some_and(|id| id.0 & VOLATILE_BIT != 0);
         // Only reading the engine adds events to the local topic.
         let is_external = targets.external.iter().any(|target| target.topic == *key);
-        Ok(if is_reply || is_external { Creation::Nothing } else { Creation::Topic })
+        Ok(if is_reply || is_external { Creation::Nothing } else { Creation::topic(self.principal) })
     }
 
     /// Needs the permissions of a stored event, and keeps only the targets that store nothing.

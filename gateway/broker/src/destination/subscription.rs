@@ -47,6 +47,10 @@ impl AuthorizedSubscribe {
         Self { request, principal: Principal::unrestricted(Name::from_static("test")), is_filtered: false }
     }
 
+    pub(crate) fn principal(&self) -> &Principal {
+        &self.principal
+    }
+
     pub(crate) fn request(&self) -> &Subscribe {
         &self.request
     }

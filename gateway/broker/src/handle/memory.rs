@@ -6,19 +6,35 @@ use std::sync::atomic::Ordering;
 
 use arc_swap::ArcSwap;
 
-use super::{Broker, route};
+use super::Broker;
+use crate::destination::resolve_publish;
 use crate::runtime::Executor;
-use crate::shard::command::{RoutedPublish, Task};
+use crate::shard::command::RoutedPublish;
 use crate::state::has_durable_target;
 use crate::types::error::{BrokerError, Kind};
 use crate::types::event::ConnectionEvent;
 use crate::types::ids::ConnectionId;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
-use crate::types::request::{Publish, Request};
+use crate::types::request::Publish;
 use crate::types::targets::KeptRoute;
 
 impl Broker {
+    /// Checks that a user who has `owned` webhooks may add another, and counts a refusal.
+    ///
+    /// # Errors
+    /// `Limit` otherwise.
+    #[doc(hidden)]
+    pub fn admit_webhook(&self, user: &Principal, owned: usize) -> Result<(), BrokerError> {
+        let max = user.limits().webhooks_max.map_or(u64::MAX, |max| max.get().into());
+        if (owned as u64) < max {
+            return Ok(());
+        }
+        let error = BrokerError::Limit { what: "webhooks per user", max };
+        self.shared().refusals.observe(&error);
+        Err(error)
+    }
+
     /// Returns the estimated memory of exchanges, bindings and queue arguments, and the limit for new ones.
     #[must_use]
     pub fn definition_bytes(&self) -> (u64, u64) {
@@ -74,14 +90,13 @@ impl PublishCheck {
     #[doc(hidden)]
     pub fn route(&self, publish: &Publish) -> Result<Option<ConnectionEvent>, BrokerError> {
         let (shared, principal) = (self.executor.shared(), self.principal.load());
-        let task = route::route(shared, &principal, &self.vhost, Request::Publish(publish.clone()));
-        let error = match task {
-            Task::Publish(routed) if keeps_route(&routed) => {
+        let error = match resolve_publish(shared, &principal, &self.vhost, publish.clone()) {
+            Ok(routed) if keeps_route(&routed) => {
                 let kept = KeptRoute { delay_ms: routed.publish.delay_ms, targets: Box::new(routed.targets) };
                 return Ok(Some(ConnectionEvent::Routed(kept)));
             }
-            Task::RefusedPublish(error, _) => error,
-            _ => return Ok(None),
+            Err(error) => error,
+            Ok(_) => return Ok(None),
         };
         match error {
             // The last three are found before the permissions are checked.

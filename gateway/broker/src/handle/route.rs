@@ -29,6 +29,9 @@ pub(crate) fn route(shared: &Shared, principal: &Principal, vhost: &Name, mut re
     match request {
         Request::Publish(publish) => {
             let answer = publish.answer;
+            if let Err(error) = shared.user_rates.admit_publish(principal) {
+                return Task::RefusedPublish(error, answer);
+            }
             match destination::resolve_publish(shared, principal, vhost, publish) {
                 Ok(routed) => Task::Publish(routed),
                 Err(error) => Task::RefusedPublish(error, answer),
@@ -110,6 +113,10 @@ pub(super) fn route_repeats(
     else {
         return 0;
     };
+    // Only `route` counts publishes.
+    if principal.limits().publishes_per_second.is_some() {
+        return 0;
+    }
     let Some(route) = RepeatedRoute::of(last, next) else { return 0 };
     let (shared, blob_bytes_min) = (executor.shared(), executor.blob_bytes_min());
     let (mut count, mut bytes) = (0, 0);

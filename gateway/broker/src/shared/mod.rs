@@ -12,6 +12,7 @@ mod route_links;
 mod sinks;
 mod space;
 mod unread;
+mod user_rates;
 mod vhosts;
 mod window;
 
@@ -28,6 +29,7 @@ use tokio::sync::watch;
 pub(crate) use self::route_links::{Hop, RouteLink};
 use self::route_links::{RouteLinks, RouteTargets};
 use self::space::Space;
+use self::user_rates::UserRates;
 use self::vhosts::ServedVhosts;
 use crate::clock::CalendarClock;
 use crate::feed::{FeedSource, Hub};
@@ -90,6 +92,7 @@ pub(crate) struct Shared {
     /// Counts added messages, and removed messages by reason.
     pub(crate) messages: MessageCounters,
     pub(crate) refusals: LimitRefusals,
+    pub(crate) user_rates: UserRates,
     pub(crate) churn: ChurnCounter,
     /// Set once the broker rejects new publishes.
     pub(crate) stopping: AtomicBool,
@@ -173,6 +176,7 @@ impl Shared {
             meter: Arc::default(),
             messages: MessageCounters::default(),
             refusals: LimitRefusals::default(),
+            user_rates: UserRates::new(),
             churn: ChurnCounter::default(),
             stopping: AtomicBool::new(false),
             unread: Arc::default(),

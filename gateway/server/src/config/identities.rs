@@ -59,6 +59,8 @@ pub(crate) struct JwtSection {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) rabbitmq_scopes: Option<bool>,
     pub(crate) keys: Vec<JwtKeySection>,
+    pub(crate) browser_limits: BrowserLimitsSection,
+    pub(crate) service_limits: ServiceLimitsSection,
 }
 
 impl JwtSection {
@@ -87,8 +89,35 @@ impl Default for JwtSection {
             default_scopes: OneOrMany::default(),
             rabbitmq_scopes: None,
             keys: Vec::new(),
+            browser_limits: BrowserLimitsSection::default(),
+            service_limits: ServiceLimitsSection::default(),
         }
     }
+}
+
+/// `[auth.jwt.browser_limits]`: the limits per user for tokens that have only browser scopes. Zero is unlimited.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(crate) struct BrowserLimitsSection {
+    pub(crate) connections_max: u32,
+    pub(crate) publishes_per_second: u32,
+    pub(crate) new_topics_per_hour: u32,
+}
+
+impl Default for BrowserLimitsSection {
+    fn default() -> Self {
+        Self { connections_max: 100, publishes_per_second: 100, new_topics_per_hour: 1000 }
+    }
+}
+
+/// `[auth.jwt.service_limits]`: the limits per user for all other tokens. Zero is unlimited.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(crate) struct ServiceLimitsSection {
+    pub(crate) connections_max: u32,
+    pub(crate) publishes_per_second: u32,
+    pub(crate) new_topics_per_hour: u32,
+    pub(crate) webhooks_max: u32,
 }
 
 /// `[[auth.jwt.keys]]`: a public key, or the shared secret of an HMAC algorithm.

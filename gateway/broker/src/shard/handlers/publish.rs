@@ -229,6 +229,11 @@ pub(super) fn create_targets(
     targets: &mut Targets,
 ) -> Result<(), BrokerError> {
     let Some(key) = publish.keys.first() else { return Ok(()) };
+    if let Creation::CountedTopic(publisher) = creation
+        && topic::find(shard, vhost, key).is_none()
+    {
+        shard.ctx.shared.user_rates.admit_topic(publisher, shard.ctx.now.mono_ms)?;
+    }
     if creation.is_topic() {
         let topic = topic::find_or_create(shard, vhost, key)?;
         if !targets.topics.contains(&topic) {

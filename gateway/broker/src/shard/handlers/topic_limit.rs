@@ -57,8 +57,8 @@ pub(super) fn has_dead_letter_reserve(shard: &Shard, vhost: &Name) -> bool {
     state.topic_totals(vhost).topics < topics_max && state.all_topic_totals().memory_bytes < bytes_max
 }
 
-/// Creates a topic that a subscription names, unless it exists, subscribers have had their share or the store is
-/// nearly full. The subscription then waits for a publisher to create it.
+/// Creates a topic that a subscription names, unless it exists, subscribers or the user have had their share, or the
+/// store is nearly full. The subscription then waits for a publisher to create it.
 pub(super) fn create_for_subscriber(
     shard: &mut Shard,
     vhost: &Name,
@@ -78,7 +78,11 @@ pub(super) fn create_for_subscriber(
     let has_share = blank < max.div_ceil(2)
         && state.all_topic_totals().blank_bytes < limits.index_bytes_max as u64 / INDEX_DIVISOR;
     let has_room = quota::check_reserve(shard).is_ok();
-    if has_share && has_room && request.may_create(name, vhost, Usage { count: topics, max }) {
+    if has_share
+        && has_room
+        && request.may_create(name, vhost, Usage { count: topics, max })
+        && admit_for_user(shard, request)
+    {
         let id = topic::find_or_create(shard, vhost, name)?;
         if let Some(topic) = shard.log.logged().topic(id) {
             shard.topics.retention().allow_eviction(topic);
@@ -93,4 +97,11 @@ pub(super) fn create_for_subscriber(
         shard.log.append_synced(Record::Feed(FeedRecord::Deleted(None, Lsn(0))));
     }
     Ok(())
+}
+
+/// Counts a new topic against the subscriber's own limit. Returns `false` at the limit.
+fn admit_for_user(shard: &Shard, request: &AuthorizedSubscribe) -> bool {
+    let shared = &shard.ctx.shared;
+    let admitted = shared.user_rates.admit_topic(request.principal(), shard.ctx.now.mono_ms);
+    admitted.inspect_err(|error| shared.refusals.observe(error)).is_ok()
 }

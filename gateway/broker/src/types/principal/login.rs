@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::Principal;
 use super::info::PresenceInfo;
+use super::{Principal, UserLimits};
 use crate::AMQ_TOPIC;
 use crate::types::callback::{DropGuard, contain};
 use crate::types::error::{Access, Kind};
@@ -86,6 +86,8 @@ pub(super) struct LoginTerms {
     #[serde(default)]
     issued_at_ms: Option<u64>,
     connections_max: Option<u32>,
+    #[serde(default)]
+    limits: UserLimits,
     is_loopback_only: bool,
     #[serde(default)]
     has_topic_keys: bool,
@@ -234,6 +236,18 @@ impl Principal {
     pub fn with_connections_max(mut self, max: u32) -> Self {
         Arc::make_mut(&mut self.inner).terms.connections_max = Some(max);
         self
+    }
+
+    /// Limits the user's publishes, new topics and webhooks.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_limits(mut self, limits: UserLimits) -> Self {
+        Arc::make_mut(&mut self.inner).terms.limits = limits;
+        self
+    }
+
+    pub(crate) fn limits(&self) -> &UserLimits {
+        &self.inner.terms.limits
     }
 
     /// Accepts the user only from loopback addresses.

@@ -5,6 +5,7 @@ mod grant;
 mod groups;
 mod info;
 mod key_rules;
+mod limits;
 mod login;
 mod overlap;
 mod session;
@@ -14,6 +15,7 @@ use std::sync::Arc;
 
 pub use self::grant::{AccessRules, Grant, VhostGrant};
 pub use self::groups::PrivateGroups;
+pub use self::limits::UserLimits;
 use self::login::LoginTerms;
 pub use self::login::{LoginValidator, Revocation};
 use crate::types::error::{Access, BrokerError, Kind};

@@ -9,6 +9,7 @@ mod scopes;
 mod settings;
 mod sign;
 mod token;
+mod user_limits;
 mod verified;
 
 use std::fmt;
@@ -117,6 +118,7 @@ impl JwtLogins {
         let expires_at_ms = claims.check(section, now_ms())?;
         let user = claims.user(&section.user_claim)?;
         let mut scopes = Scopes::of(&claims, section).map_err(|detail| malformed(&detail))?;
+        let is_browser = scopes.has_only_browser_scopes();
         let public_topics = Arc::clone(&settings.public_topics);
         scopes.add_readable(&public_topics).map_err(|detail| malformed(&detail))?;
         let vhosts = self.selected_vhosts(&scopes);
@@ -145,6 +147,7 @@ impl JwtLogins {
             let suppressed = (suppressed > 0).then_some(suppressed);
             tracing::warn!(user = user.as_str(), suppressed, "JWT claim ignored: {error}");
         }
+        principal = user_limits::apply(principal, section, is_browser);
         if has_browser_scopes || !public_topics.is_empty() {
             let own = Scopes::of(&claims, section)
                 .and_then(|scopes| scopes.without_browser_scopes().principal(user, &vhosts));

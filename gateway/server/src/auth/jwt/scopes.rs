@@ -134,6 +134,12 @@ impl Scopes {
         self.permissions.iter().any(|scope| scope.is_browser)
     }
 
+    pub(super) fn has_only_browser_scopes(&self) -> bool {
+        self.has_browser_scopes()
+            && self.tags.is_empty()
+            && self.permissions.iter().all(|scope| scope.is_browser)
+    }
+
     pub(super) fn without_browser_scopes(mut self) -> Self {
         self.permissions.retain(|scope| !scope.is_browser);
         self
