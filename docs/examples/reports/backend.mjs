@@ -37,7 +37,7 @@ export function createBackend(broker) {
     if (!user) return [401, "Sign in first."];
 
     if (request.url === "/api/token") {
-      const token = broker.sign(user, `read:topic:users.${user}.#`);
+      const token = broker.sign(user, `subscribe:topic:users.${user}.#`);
       return [200, token];
     }
     if (request.url === "/api/reports") {
