@@ -347,3 +347,40 @@ fn a_stream_that_a_foreign_page_may_have_forged_creates_no_topic_through_an_edge
         assert_eq!(shown.status, expected, "{headers:?}");
     }
 }
+
+#[test]
+fn browser_scopes_and_their_limits_hold_through_an_edge() {
+    let config = "[auth.jwt]\nissuer = 'test'\naudience = 'framegate'\nbrowser_limits.new_topics_per_hour = 1\n\
+                  keys = [{ algorithm = 'HS256', secret = 'a-secret-that-has-at-least-32-bytes' }]\n";
+    let nats = Nats::single();
+    let [owner] = start(&nats, config);
+    let edge = Gateway::start_with(edge(&nats, config));
+    edge.wait_until_ready();
+    let log_in = |user: &str, scope: &str| {
+        let args = ["jwt", "sign", "--config", "framegate.toml", "--subject", user, "--scope", scope];
+        let query = format!("?access_token={}", run(&args, &[], owner.home()).1.trim());
+        Ws::try_connect(&edge.address("http"), &query, "framegate.v1.json").expect("a WebSocket")
+    };
+    let join = |group: &str| json!({"op": "subscribe", "sub": group, "topic": "room", "group": group});
+    let mut backend = log_in("backend", "read:topic:room configure:topic:room");
+    assert_eq!(backend.call(join("archive"))["op"], "ok");
+
+    let mut ann = log_in("ann", "subscribe:topic:* publish:topic:*");
+    let event = json!({"specversion": "1.0", "id": "1", "source": "/", "type": "t"});
+    let send = |op: &str, topic: &str| json!({"op": op, "topic": topic, "event": event});
+    for (op, code) in [
+        (join("archive"), Some("forbidden")),
+        (join("missing"), Some("forbidden")),
+        (send("request", "room"), Some("forbidden")),
+        (send("publish", "first"), None),
+        (send("publish", "second"), Some("limit")),
+        (send("publish", "room"), None),
+        (json!({"op": "history", "topic": "room"}), None),
+        (json!({"op": "subscribe", "sub": "s", "topic": "room"}), None),
+    ] {
+        let reply = ann.call(op.clone());
+        assert_eq!(reply["code"].as_str(), code, "{op}: {reply}");
+    }
+    assert_eq!(ann.call(json!({"op": "presence", "topic": "room"}))["members"], json!([]));
+    assert_eq!(backend.message()["event"]["framegateuser"], "jwt:ann");
+}

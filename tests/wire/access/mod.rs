@@ -5,6 +5,7 @@ mod a2a_queues;
 mod a2a_tasks;
 mod ack_ids;
 mod before_login;
+mod browser_scopes;
 pub(crate) mod clients;
 pub(crate) mod fixture;
 mod inventory;

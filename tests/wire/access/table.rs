@@ -26,6 +26,8 @@ pub(super) struct Row {
     pub(super) needs_topic_permission: bool,
     /// The kinds of access to `alice.topic` that the row needs, if it publishes or subscribes to it.
     pub(super) topic_scopes: Vec<&'static str>,
+    /// Whether browser scopes are not enough in place of `topic_scopes`.
+    pub(super) is_for_services: bool,
     pub(super) waiting: Waiting,
     /// The request's JSON fields, which may contain placeholders such as `$queue`.
     pub(super) fields: Value,
@@ -79,9 +81,19 @@ impl Row {
             other => panic!("invalid column {other:?} in {heading:?}"),
         };
         assert!(matches!(permission, "refused" | "hidden"), "invalid column {permission:?} in {heading:?}");
-        let topic_scopes = scopes.split(' ').filter(|access| *access != "-").collect();
+        let topic_scopes = scopes.split(' ').filter(|access| !matches!(*access, "-" | "service")).collect();
+        let is_for_services = scopes.contains("service") || scopes.contains("configure");
         let needs_topic_permission = permission == "refused";
-        Self { transport, name, expected, needs_topic_permission, topic_scopes, waiting, fields }
+        Self {
+            transport,
+            name,
+            expected,
+            needs_topic_permission,
+            topic_scopes,
+            is_for_services,
+            waiting,
+            fields,
+        }
     }
 
     /// Describes an unexpected outcome.

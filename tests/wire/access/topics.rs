@@ -15,6 +15,18 @@ pub(super) fn topic_scopes(row: &Row, topic: &str) -> String {
     scopes.chain(dead_letters).chain([all_access("queue", "bob.*")]).collect()
 }
 
+/// Like `topic_scopes`, with browser scopes. Only a row that names one of bob's queues gets the scopes for those.
+pub(super) fn browser_scopes(row: &Row, topic: &str) -> String {
+    let scopes = topic_scopes(row, topic)
+        .replace("read:topic:", "subscribe:topic:")
+        .replace("write:topic:", "publish:topic:");
+    if row.fields.to_string().contains("bob.") {
+        scopes
+    } else {
+        scopes.replace(&all_access("queue", "bob.*"), "")
+    }
+}
+
 #[test]
 fn topic_permission_holds_on_every_command_and_route() {
     let fixture = Fixture::populated();
@@ -49,4 +61,40 @@ fn topic_scope_covers_its_topic_on_every_protocol() {
         }
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+/// `waiting.rs` sends the allowed rows that wait.
+#[test]
+fn browser_scopes_allow_no_groups_webhooks_or_queues_on_any_protocol() {
+    let fixture = Fixture::populated();
+    fixture.messagex("bob").declare("bob.q");
+    let is_answered = |row: &Row| row.is_for_services || row.waiting == Waiting::AtOnce;
+    let mut failures = Vec::new();
+    for row in rows().iter().filter(|row| !row.topic_scopes.is_empty() && is_answered(row)) {
+        let token = jwt("ann", &browser_scopes(row, "alice.topic"), 3600.0);
+        let outcome = row.try_send(&Client::new(&fixture, &token), "alice.queue");
+        let is_expected = if row.is_for_services { is_refused(&outcome) } else { outcome.is_ok() };
+        if !is_expected {
+            failures.push(row.failure(&outcome));
+        }
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+#[test]
+fn no_command_or_route_shows_a_browser_the_name_of_a_group() {
+    let fixture = Fixture::populated();
+    let member = fixture.open(
+        "alice",
+        "http",
+        "GET /v1/sse?topic=alice.topic&group=archivist",
+        &serde_json::Value::Null,
+    );
+    assert_eq!(member.status, 200);
+    let token = jwt("ann", "subscribe:topic:# publish:topic:#", 3600.0);
+    for row in rows().iter().filter(|row| row.waiting == Waiting::AtOnce) {
+        let outcome = row.try_send(&Client::new(&fixture, &token), "alice.queue");
+        let (Ok(text) | Err(text)) = &outcome;
+        assert!(!text.contains("archivist"), "{}", row.failure(&outcome));
+    }
 }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::clients::{Client, OPEN_STREAM};
 use super::fixture::{Fixture, all_access, jwt};
 use super::table::{NO_RESPONSE, Row, Waiting, rows};
-use super::topics::topic_scopes;
+use super::topics::{browser_scopes, topic_scopes};
 
 /// How long the rows have to start waiting. A slow machine may miss the first time, and gets the second.
 const START_TIMES_S: [f64; 2] = [1.5, 8.0];
@@ -84,6 +84,18 @@ fn every_waiting_request_ends_when_its_token_expires() {
             _ => jwt("alice", &topic_scopes(row, &format!("{queue}.topic")), start_s),
         };
         failures(&fixture, &prepare(&fixture, &owner), token, || {}, Revocation::Expired)
+    });
+}
+
+#[test]
+fn a_browser_scope_subscribes_on_every_protocol_until_it_expires() {
+    assert_no_failures(|start_s| {
+        let fixture = Fixture::populated_by("root");
+        let mut rows = prepare(&fixture, "root");
+        rows.retain(|(row, _)| !row.topic_scopes.is_empty() && !row.is_for_services);
+        let token =
+            |row: &Row, queue: &str| jwt("ann", &browser_scopes(row, &format!("{queue}.topic")), start_s);
+        failures(&fixture, &rows, token, || {}, Revocation::Expired)
     });
 }
 

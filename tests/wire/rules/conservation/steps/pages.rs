@@ -37,7 +37,7 @@ pub(super) fn follow(world: &mut World) {
         stream
     };
     let publish_to_both = |world: &mut World| topics.each_ref().map(|topic| world.publish(topic));
-    let (token, mut cursor) = (jwt("ann", "read:topic:page.*", 3600.0), String::new());
+    let (token, mut cursor) = (jwt("ann", "subscribe:topic:page.*", 3600.0), String::new());
 
     let mut stream = open(world, "&presence=true", &[("Authorization", &format!("Bearer {token}"))]);
     topics.iter().for_each(|topic| world.create_by_publishing(topic));
@@ -46,7 +46,7 @@ pub(super) fn follow(world: &mut World) {
 
     let mut unread = publish_to_both(world).to_vec();
     let path = format!("/v1/sse/refresh?stream={}", stream.header("framegate-stream").expect("a stream id"));
-    let renewed = format!("Bearer {}", jwt("ann", "read:topic:page.#", 7200.0));
+    let renewed = format!("Bearer {}", jwt("ann", "subscribe:topic:page.#", 7200.0));
     let address = world.server.gateway().address("http");
     let response = http::request(&address, "POST", &path, &[("Authorization", &renewed)], b"");
     assert_eq!(response.status, 204, "{}", response.text());
@@ -75,7 +75,7 @@ pub(super) fn report_presence(world: &mut World) {
     world.server.admin("POST /queues", json!({"name": queue}));
     world.server.admin("POST /bindings", json!({"exchange": "amq.topic", "queue": queue, "key": key}));
 
-    let bearer = format!("Bearer {}", jwt("ann", "read:topic:page.*", 3600.0));
+    let bearer = format!("Bearer {}", jwt("ann", "subscribe:topic:page.*", 3600.0));
     let address = world.server.gateway().address("http");
     let open = |name: &str| Sse::open(&address, &format!("topic={name}"), &[("Authorization", &bearer)]);
     let mut observer = open(&key);

@@ -1,0 +1,151 @@
+//! Browser scopes beside a backend, and the limits per user.
+
+use harness::http::{self, Response};
+use harness::peers::mqtt;
+use harness::sse::Sse;
+use harness::{Gateway, wait_until};
+use serde_json::{Value, json};
+
+use super::clients::Client;
+use super::fixture::{Fixture, all_access, jwt};
+
+const BROWSER: &str = "subscribe:topic:rooms.* publish:topic:rooms.*";
+
+fn start(config: &str) -> Fixture {
+    Fixture::with(Gateway::start_with(Fixture::options(None).config(config)))
+}
+
+fn send(fixture: &Fixture, token: &str, route: &str, body: &Value) -> Response {
+    fixture.open(token, "http", route, body).finish().expect(route)
+}
+
+/// Publishes one batch, with an event for each of the rooms.
+fn publish(fixture: &Fixture, token: &str, rooms: impl IntoIterator<Item = u32>) -> Response {
+    let event = |(id, room): (usize, u32)| json!({"specversion": "1.0", "id": id.to_string(), "source": "/", "type": "t", "subject": format!("rooms.{room}")});
+    let body: Value = rooms.into_iter().enumerate().map(event).collect();
+    let bearer = format!("Bearer {token}");
+    let headers =
+        [("Authorization", bearer.as_str()), ("Content-Type", "application/cloudevents-batch+json")];
+    http::request(
+        &fixture.gateway.address("http"),
+        "POST",
+        "/v1/events",
+        &headers,
+        body.to_string().as_bytes(),
+    )
+}
+
+fn refusals(fixture: &Fixture, limit: &str) -> f64 {
+    fixture.gateway.metric(&format!("framegate_limit_refusals_total{{limit=\"{limit}\"}}"))
+}
+
+fn assert_limited(fixture: &Fixture, response: &Response, max: u32, limit: &str) {
+    assert_eq!(response.status, 429, "{}", response.text());
+    assert!(response.text().contains(&format!("at most {max} {limit}")), "{}", response.text());
+    assert_eq!(refusals(fixture, limit), 1.0);
+}
+
+#[test]
+fn a_browser_cannot_take_the_events_of_a_backend() {
+    let fixture = &start("[auth]\nanonymous_read = ['news']\n");
+    let poll = |token: &str, group: &str| {
+        send(
+            fixture,
+            token,
+            &format!("GET /v1/topics/rooms.1/events?group={group}&ack=auto&wait=0"),
+            &Value::Null,
+        )
+    };
+    assert!(poll("root", "archive").status < 300);
+    let ann = jwt("ann", BROWSER, 3600.0);
+    fixture.ok(&ann, "http", "POST /v1/topics/rooms.1/events", json!("hello"));
+    // A wider scope on another topic changes nothing.
+    for token in [&ann, &jwt("ann", &format!("{BROWSER} read:topic:other"), 3600.0)] {
+        let [existing, missing] = ["archive", "missing"].map(|group| poll(token, group));
+        assert_eq!((existing.status, existing.text()), (403, missing.text()));
+        for topic in ["rooms.1", "news"] {
+            let webhook = json!({"config": {"topic": topic}, "sink": fixture.receiver.url()});
+            assert_eq!(send(fixture, token, "POST /v1/subscriptions", &webhook).status, 403, "{topic}");
+        }
+    }
+    let worker = jwt("worker", &format!("{BROWSER} read:topic:rooms.1"), 3600.0);
+    assert_eq!(poll(&worker, "archive").json()[0]["data"], "hello");
+
+    let device = |id, token: &str| mqtt::v5(id).with_login("", token).open(&fixture.gateway);
+    let mut page = device("page", &ann);
+    page.subscribe("rooms/+", 1);
+    device("other", &ann).publish(&mqtt::message("rooms/2", "x"));
+    assert_eq!(page.take().topic, "rooms/2");
+    let shared = Client::new(fixture, &ann).send("mqtt", "SUBSCRIBE", json!({"topic": "$share/g/#"}));
+    assert!(shared.is_err(), "{shared:?}");
+}
+
+#[test]
+fn a_browser_creates_a_limited_number_of_topics_and_a_backend_any_number() {
+    let fixture = &start("[auth.jwt.browser_limits]\npublishes_per_second = 0\n");
+    let ann = jwt("ann", BROWSER, 3600.0);
+    assert_eq!(publish(fixture, &ann, 0..1000).status, 202);
+    let renewed = jwt("ann", BROWSER, 7200.0);
+    assert_limited(fixture, &publish(fixture, &renewed, 1000..2000), 1000, "new topics per hour per user");
+    assert_eq!(publish(fixture, &ann, 0..100).status, 202);
+    assert_eq!(publish(fixture, &jwt("bob", BROWSER, 3600.0), 2000..2100).status, 202);
+    let backend = jwt("backend", "write:topic:rooms.* subscribe:topic:news", 3600.0);
+    for first in [3000, 4000, 5000] {
+        assert_eq!(publish(fixture, &backend, first..first + 1000).status, 202);
+    }
+}
+
+#[test]
+fn a_browser_has_limits_on_subscribed_topics_connections_and_publishes() {
+    let fixture = &start(
+        "[auth.jwt.browser_limits]\nconnections_max = 1\npublishes_per_second = 1\nnew_topics_per_hour = 1\n",
+    );
+    let [ann, bob] = ["ann", "bob"].map(|user| jwt(user, BROWSER, 3600.0));
+    let route = "GET /v1/sse?topic=rooms.1&topic=rooms.2";
+    let mut stream = Sse::of(fixture.open(&ann, "http", route, &Value::Null));
+    assert_eq!((stream.status, refusals(fixture, "new topics per hour per user")), (200, 1.0));
+    assert_eq!(send(fixture, "root", "GET /admin/v1/topics/rooms.2", &Value::Null).status, 404);
+    assert_eq!(publish(fixture, &bob, [2; 5]).status, 202);
+    let event = std::iter::repeat_with(|| stream.next_event()).find(|event| event.name != "framegate");
+    assert!(event.unwrap().data.contains("rooms.2"));
+
+    assert_limited(fixture, &send(fixture, &ann, route, &Value::Null), 1, "connections per user");
+    drop(stream);
+
+    assert_limited(fixture, &publish(fixture, &bob, [1; 100]), 1, "publishes per second per user");
+    assert_eq!(publish(fixture, &ann, [1; 10]).status, 202);
+    let mut client = fixture.messagex(&bob);
+    let refusal = wait_until("a refusal", || {
+        client.call("TOPIC_PUBLISH", json!({"topic": "rooms.1", "body": 1})).err()
+    });
+    assert_eq!(refusal.code, "RATE_LIMITED");
+}
+
+#[test]
+fn a_user_at_its_webhook_limit_leaves_room_for_others() {
+    let fixture = &start("[auth.jwt.service_limits]\nwebhooks_max = 1\n");
+    let [ann, backend] = ["ann", "backend"].map(|user| jwt(user, &all_access("vhost", "/"), 3600.0));
+    let requests = |topic: &str| {
+        let url = fixture.receiver.url();
+        [
+            ("http", "POST /v1/subscriptions", json!({"config": {"topic": topic}, "sink": url})),
+            ("bunqueue-http", "POST /webhooks", json!({"url": url, "events": ["job.failed"]})),
+            (
+                "eventmesh-http",
+                "POST /eventmesh/subscribe",
+                json!({"url": url, "consumerGroup": "g", "topics": [topic]}),
+            ),
+        ]
+    };
+    for (token, topic, is_refused) in [(&ann, "a", false), (&ann, "b", true), (&backend, "c", false)] {
+        for (listener, route, body) in requests(topic) {
+            match Client::new(fixture, token).send(listener, route, body) {
+                Ok(reply) => assert!(!is_refused, "{route}: {reply}"),
+                Err(error) => {
+                    assert!(is_refused && error.contains("at most 1 webhooks per user"), "{route}: {error}")
+                }
+            }
+        }
+    }
+    assert_eq!(refusals(fixture, "webhooks per user"), 3.0);
+}
