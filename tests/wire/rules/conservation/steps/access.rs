@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::names::queue_creators;
+use crate::access::fixture::jwt;
 use crate::rules::conservation::consumers::{CONSUMERS, Consumer, Source};
 use crate::rules::conservation::ledger::Kind;
 use crate::rules::conservation::publishers::PUBLISHERS;
@@ -81,5 +82,22 @@ pub(super) fn create(world: &mut World) {
         let outcome = world.try_publish(NO_CONFIGURE_USER, publisher, &queue);
         assert!(outcome.is_ok(), "{} to {queue}: {outcome:?}", publisher.name);
         world.retire(&queue);
+    }
+}
+
+/// A browser publishes to a topic with every protocol, and cannot take the messages of a group or a queue.
+pub(super) fn browser(world: &mut World) {
+    let token: &'static str = jwt("browser", "subscribe:topic:# publish:topic:#", 3600.0).leak();
+    let topic = world.pick(pool().into_iter().filter(|place| place.kind == Kind::Topic));
+    for publisher in PUBLISHERS.iter().filter(|publisher| publisher.reaches.contains(&Kind::Topic)) {
+        let outcome = world.try_publish(token, publisher, &topic);
+        assert!(outcome.is_ok(), "{} to {topic}: {outcome:?}", publisher.name);
+    }
+    let queue = world.pick(pool().into_iter().filter(|place| place.kind == Kind::Queue));
+    for (source, place) in [(Source::Group, &topic), (Source::Queue, &queue)] {
+        for consumer in CONSUMERS.iter().filter(|consumer| consumer.reads.contains(&source)) {
+            let outcome = (consumer.open)(world.server.login(token), &place.name, source);
+            assert!(outcome.is_err(), "a browser may read {source:?} of {place} over {}", consumer.name);
+        }
     }
 }

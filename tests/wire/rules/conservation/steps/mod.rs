@@ -43,6 +43,7 @@ pub(super) const STEPS: &[Step] = &[
     step("restricted-publish", 1, access::publish),
     step("restricted-read", 1, access::read),
     step("restricted-create", 1, access::create),
+    step("browser-scopes", 1, access::browser),
     step("follow-in-a-page", 1, pages::follow),
     step("report-presence", 1, pages::report_presence),
     step("kill", 3, restarts::kill),
