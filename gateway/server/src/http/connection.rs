@@ -25,7 +25,7 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::sync::{Notify, watch};
 use tower::BoxError;
 
-use super::detect::{HttpStream, Version, detect_version};
+use super::detect::{HttpStream, Output, Version, detect_version};
 use super::drain::{DRAIN_TIMEOUT, PendingWork, linger, peer_stalled};
 use super::event_stream::{EventStream, is_event_stream};
 use super::half_close::HalfClose;
