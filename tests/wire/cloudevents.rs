@@ -40,6 +40,67 @@ fn publish_response_contains_id_source_and_offset() {
 }
 
 #[test]
+fn a_type_and_data_are_enough_to_publish_and_to_retry() {
+    let gateway = Gateway::start();
+    let mut sse = Sse::open(&gateway.address("http"), "topic=c", &[]);
+    let (json, short) = (("Content-Type", "application/json"), r#"{"type":"piece","data":1}"#);
+    let (key, pair) = (|key| ("Idempotency-Key", key), format!("[{short},{short}]"));
+    // Each request is sent twice. The last column is the number of events that this stores.
+    let cases = [
+        ("", vec![json, ("ce-type", "piece")], "1", 2),
+        ("?type=piece", vec![json], "1", 2),
+        ("", vec![STRUCTURED], short, 2),
+        ("", vec![BATCH], pair.as_str(), 4),
+        ("?type=piece", vec![json, key("a")], "1", 1),
+        ("", vec![json, ("ce-type", "piece"), ("ce-id", "b")], "1", 1),
+        ("", vec![STRUCTURED], r#"{"id":"c","type":"piece","data":1}"#, 1),
+        ("", vec![BATCH, key("a")], pair.as_str(), 2),
+    ];
+    let mut ids = std::collections::BTreeSet::new();
+    for (query, headers, body, stored) in cases {
+        for _ in 0..2 {
+            let response = post(&gateway, &format!("/v1/topics/c/events{query}"), &headers, body.as_bytes());
+            assert_eq!((response.status, response.json().get("warnings")), (202, None), "{headers:?}");
+        }
+        for _ in 0..stored {
+            let event = sse.next_event().json();
+            assert_eq!(
+                json!([event["type"], event["source"], event["data"]]),
+                json!(["piece", "/clients/anonymous", 1])
+            );
+            assert!(ids.insert(event["id"].to_string()), "{event}");
+        }
+        assert!(round_trip(&gateway, &mut sse, r#"{"type":"end"}"#).contains(r#""end""#), "{headers:?}");
+    }
+    assert_eq!(post(&gateway, "/v1/topics/c/events?type=a%0Ab", &[json], b"1").status, 400);
+}
+
+#[test]
+fn a_wrong_content_type_is_accepted_with_a_warning() {
+    let gateway = Gateway::start();
+    let (json, complete) = ("application/json", event("1").to_string());
+    let (batch, short) = (format!("[{complete}]"), r#"{"type":"piece","data":1}"#);
+    for (query, content_type, body, advice) in [
+        ("", "", r#"{"a":1}"#, Some("Content-Type: application/json")),
+        ("?type=t", "application/x-www-form-urlencoded", "[1]", Some("Content-Type: application/json")),
+        ("", json, complete.as_str(), Some(STRUCTURED.1)),
+        ("", json, short, Some(STRUCTURED.1)),
+        ("", json, batch.as_str(), Some(BATCH.1)),
+        ("?type=other", STRUCTURED.1, short, Some("type is ignored")),
+        ("?type=t", json, short, None),
+        ("", json, r#"{"type":"data"}"#, None),
+        ("", "", "{not JSON", None),
+        ("", "text/plain", r#"{"a":1}"#, None),
+    ] {
+        let headers = Vec::from_iter((!content_type.is_empty()).then_some(("Content-Type", content_type)));
+        let response = post(&gateway, &format!("/v1/topics/c/events{query}"), &headers, body.as_bytes());
+        let warning = response.json()["warnings"][0].to_string();
+        assert_eq!(response.status, 202);
+        assert!(warning.contains(advice.unwrap_or("null")), "{body}: {warning}");
+    }
+}
+
+#[test]
 fn data_is_delivered_byte_for_byte() {
     let gateway = Gateway::start();
     let mut sse = Sse::open(&gateway.address("http"), "topic=c", &[]);
@@ -155,7 +216,12 @@ fn invalid_event_is_rejected_with_a_pointer() {
     }
     let both = r#"{"specversion":"1.0","id":"1","source":"/t","type":"t","data":1,"data_base64":"AA=="}"#;
     assert_eq!(post(&gateway, "/v1/topics/t/events", &[STRUCTURED], both.as_bytes()).status, 400);
-    let incomplete = post(&gateway, "/v1/topics/t/events", &[("ce-id", "1"), ("ce-type", "t")], b"x");
+    let incomplete = post(
+        &gateway,
+        "/v1/topics/t/events",
+        &[("ce-specversion", "1.0"), ("ce-id", "1"), ("ce-type", "t")],
+        b"x",
+    );
     assert_eq!(incomplete.status, 400);
     assert!(incomplete.text().contains("ce-source"), "{}", incomplete.text());
     let repeated = [

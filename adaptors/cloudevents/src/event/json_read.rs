@@ -19,18 +19,23 @@ use serde_json::value::RawValue;
 
 use super::attribute_list::AttributeList;
 use super::error::{EventError, Location, Violations};
-use super::model::{Data, Event, Scalar};
+use super::model::{Data, Event, Form, Scalar};
 use super::rules::integer_text;
 use crate::limits::MEMBERS_MAX;
 
 /// Up to this many names, comparing all pairs is cheaper than sorting a copy.
 const PAIRWISE_MEMBERS_MAX: usize = 16;
 
-/// Parses one event, skipping a byte order mark.
+/// Parses one complete event.
 pub(crate) fn read_event(text: &Bytes) -> Result<Event, EventError> {
+    read_event_as(text, Form::Complete)
+}
+
+/// Parses one event, skipping a byte order mark.
+pub(crate) fn read_event_as(text: &Bytes, form: Form) -> Result<Event, EventError> {
     let start = bom_len(text);
     let members = parse_members(&text[start..], "")?;
-    from_members(text, members, "")
+    from_members(text, members, form, "")
 }
 
 /// Parses a possibly empty batch. An invalid event fails only its own element, with pointers that start with
@@ -48,7 +53,7 @@ pub(crate) fn read_batch(
     let read = |(index, element): (usize, &&RawValue)| {
         let prefix = format!("/{index}");
         let members = parse_members(element.get().as_bytes(), &prefix)?;
-        from_members(text, members, &prefix)
+        from_members(text, members, Form::CompleteOrShort, &prefix)
     };
     Ok(elements.iter().enumerate().map(read).collect())
 }
@@ -145,7 +150,7 @@ impl Members<'_> {
     }
 }
 
-fn from_members(text: &Bytes, members: Members<'_>, prefix: &str) -> Result<Event, EventError> {
+fn from_members(text: &Bytes, members: Members<'_>, form: Form, prefix: &str) -> Result<Event, EventError> {
     let location = |name: &str| Location::member(prefix, name);
     let mut violations = Violations::default();
     for name in members.duplicates() {
@@ -192,7 +197,7 @@ fn from_members(text: &Bytes, members: Members<'_>, prefix: &str) -> Result<Even
             }
         }
     };
-    Event::validate(attributes, data, &location, violations)
+    Event::validate(attributes, data, form, &location, violations)
 }
 
 /// Returns an attribute's canonical string and type, or `None` for `null`, which means unset.

@@ -4,7 +4,9 @@ use bytes::Bytes;
 use framegate_adaptor_api::metadata::TOPIC;
 use framegate_adaptor_api::payload::MediaClass;
 use framegate_frame::is_reserved_from_clients;
-use framegate_frame::names::{CONTENTENCODING, DATACONTENTTYPE, EMTTL, is_user_header};
+use framegate_frame::names::{
+    CONTENTENCODING, DATACONTENTTYPE, EMTTL, SOURCE, SPECVERSION, TYPE, is_user_header,
+};
 use serde_json::value::RawValue;
 
 use super::EventError;
@@ -19,6 +21,15 @@ pub(crate) enum Scalar {
     Text,
     Integer,
     Boolean,
+}
+
+/// The attributes that an event must have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Form {
+    /// All that CloudEvents requires.
+    Complete,
+    /// Also allows the short form: a `type` without `specversion` and `source`. Publishing completes it.
+    CompleteOrShort,
 }
 
 /// The event data, distinguished by its wire representation.
@@ -55,6 +66,7 @@ impl Event {
     pub(crate) fn validate(
         attributes: AttributeList,
         data: Data,
+        form: Form,
         location: &dyn Fn(&str) -> Location,
         mut violations: Violations,
     ) -> Result<Self, EventError> {
@@ -63,9 +75,11 @@ impl Event {
                 violations.add(location(name), detail);
             }
         }
+        let has = |name: &str| attributes.get(name).is_some();
+        let is_short = form == Form::CompleteOrShort && !has(SPECVERSION) && !has(SOURCE) && has(TYPE);
         for name in REQUIRED {
             // An attribute that failed to parse has already been reported.
-            if attributes.get(name).is_none() && !violations.has(&location(name)) {
+            if !is_short && !has(name) && !violations.has(&location(name)) {
                 violations.add(location(name), "is missing");
             }
         }

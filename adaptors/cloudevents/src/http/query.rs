@@ -50,6 +50,7 @@ const PARAMETERS: &[&str] = &[
     "slow",
     "stream",
     "topic",
+    "type",
     "until",
     "vhost",
     "wait",

@@ -81,6 +81,18 @@ pub(crate) fn event(subject: Value) -> Value {
     })
 }
 
+/// An event that is published, which may have the short form.
+pub(crate) fn new_event(subject: Value) -> Value {
+    let mut event = event(subject);
+    event["required"] = json!(["type"]);
+    event["dependentRequired"] = json!({"specversion": ["id", "source"], "source": ["specversion", "id"]});
+    event
+}
+
+pub(crate) fn event_type() -> Value {
+    json!({"type": "string", "pattern": format!("^[^{FORBIDDEN_CHARS}]*$")})
+}
+
 pub(crate) fn subject() -> Value {
     json!({"anyOf": [{"type": "string", "minLength": 1, "pattern": format!("^[^{FORBIDDEN_CHARS}]+$")}, {"type": "null"}]})
 }
@@ -154,6 +166,7 @@ pub(crate) fn published() -> Value {
             "id": {"type": "string"},
             "source": {"type": "string"},
             "offset": {"type": ["integer", "null"]},
+            "warnings": {"type": "array", "items": {"type": "string"}, "description": "Likely mistakes in the request."},
             "duplicate": {"type": "boolean", "description": "Whether the event was already stored; the offset is then the original's."},
             "cursor": {"type": ["string", "null"], "description": "Null if an engine stored the event."},
             "partition": {"type": "integer", "minimum": 0, "description": "Present if an engine stored the event; the offset is then the engine's."},

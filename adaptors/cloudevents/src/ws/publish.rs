@@ -9,7 +9,7 @@ use framegate_broker::Name;
 
 use super::op::bad_request;
 use crate::codec::Codec;
-use crate::event::{BatchError, read_event};
+use crate::event::{BatchError, Form, read_event_as};
 use crate::http::problem::Problem;
 use crate::http::publish::{PreparedEvent, PublishContext, Target, prepare};
 use crate::settings::Settings;
@@ -69,6 +69,7 @@ impl Publisher {
             headers,
             target: target.as_ref(),
             fallback: None,
+            event_type: None,
             vhost,
             user,
             // A WebSocket has no idempotency keys.
@@ -78,7 +79,8 @@ impl Publisher {
         };
         let read = |(index, text): (usize, &Bytes)| {
             let prefix = if single { String::new() } else { format!("/{index}") };
-            let event = read_event(text).map_err(|error| Problem::from(error.with_prefix(&prefix)))?;
+            let event = read_event_as(text, Form::CompleteOrShort)
+                .map_err(|error| Problem::from(error.with_prefix(&prefix)))?;
             prepare(&context, event, &prefix)
         };
         events.iter().enumerate().map(read).collect()

@@ -22,12 +22,12 @@ const PER_ATTEMPT: [&str; 2] = ["traceparent", "tracestate"];
 /// Identifies an event within a target by its `source` and `id`.
 pub(crate) fn for_event(vhost: &str, target: &Target, event: &Event) -> Dedup {
     let (source, id) = (event.get(SOURCE).unwrap_or_default(), event.get(ID).unwrap_or_default());
-    Dedup { key: key(&[vhost], target, &[source, id]), content: content(event, true) }
+    Dedup { key: key(&[vhost], target, &[source, id]), content: content(event) }
 }
 
-/// Identifies a plain body by its source, which names the user, the user's account id and the `Idempotency-Key`.
-/// The generated id is not part of the content.
-pub(crate) fn for_plain_body(
+/// Identifies an event without an id by its source, which names the user, the user's account id and the
+/// `Idempotency-Key`.
+pub(crate) fn for_idempotency_key(
     vhost: &str,
     account: u64,
     target: &Target,
@@ -37,7 +37,7 @@ pub(crate) fn for_plain_body(
     let source = event.get(SOURCE).unwrap_or_default();
     Dedup {
         key: key(&["idempotency-key", vhost], target, &[source, &account.to_string(), idempotency_key]),
-        content: content(event, false),
+        content: content(event),
     }
 }
 
@@ -55,10 +55,10 @@ fn key(scope: &[&str], target: &Target, identity: &[&str]) -> [u8; 16] {
     truncate(&hash.finalize())
 }
 
-fn content(event: &Event, with_id: bool) -> u64 {
+fn content(event: &Event) -> u64 {
     let mut pairs: Vec<(&str, &str)> =
         event.attributes.iter().map(|attribute| (attribute.name, attribute.value)).collect();
-    pairs.retain(|(name, _)| !PER_ATTEMPT.contains(name) && (with_id || *name != ID));
+    pairs.retain(|(name, _)| !PER_ATTEMPT.contains(name));
     pairs.sort_unstable();
     let mut hash = Sha256::new();
     for (name, value) in pairs {

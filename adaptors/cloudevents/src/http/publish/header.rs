@@ -7,46 +7,33 @@ use axum::http::header::CONTENT_TYPE;
 use bytes::Bytes;
 use framegate_frame::names::{DATACONTENTTYPE, ID, SOURCE, SPECVERSION, TYPE};
 
+use super::PublishContext;
 use crate::codec::Codec;
-use crate::event::{AttributeList, Data, Event, EventError, Location, Scalar, Violations};
+use crate::event::{AttributeList, Data, Event, EventError, Form, Location, Scalar, Violations};
 
 const PREFIX: &str = "ce-";
 
-/// Whether a binary-mode request carries a CloudEvent or a plain body.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum BodyKind {
-    /// None of the four required headers is present.
-    Plain,
-    /// At least one required header is present.
-    Event,
-}
+/// The type of a body that was published without one.
+pub(super) const PLAIN_TYPE: &str = "framegate.plain";
 
-pub(crate) fn classify(headers: &HeaderMap) -> BodyKind {
-    let mut attributes = headers.keys().filter_map(|name| name.as_str().strip_prefix(PREFIX));
-    if attributes.any(|name| matches!(name, SPECVERSION | ID | SOURCE | TYPE)) {
-        BodyKind::Event
-    } else {
-        BodyKind::Plain
-    }
-}
-
-/// Parses an event in binary mode.
-pub(crate) fn read_binary(
-    codec: &Codec,
-    headers: &HeaderMap,
-    body: Bytes,
-    strict: bool,
-) -> Result<Event, EventError> {
+/// Parses an event in binary mode. A body with none of the four required attributes gets [`PLAIN_TYPE`].
+pub(super) fn read_binary(context: &PublishContext<'_>, body: Bytes) -> Result<Event, EventError> {
+    let PublishContext { codec, headers, settings, .. } = *context;
     let mut violations = Violations::default();
     let mut attributes = AttributeList::new();
-    read_attributes(codec, headers, strict, &mut attributes, &mut violations);
+    read_attributes(codec, headers, settings.strict_headers, &mut attributes, &mut violations);
     read_content_type(headers, &mut attributes, &mut violations);
+    if let Some(event_type) = context.event_type.filter(|_| attributes.get(TYPE).is_none()) {
+        attributes.push(TYPE, event_type, Scalar::Text);
+    } else if [SPECVERSION, ID, SOURCE, TYPE].iter().all(|name| attributes.get(name).is_none()) {
+        attributes.push(TYPE, PLAIN_TYPE, Scalar::Text);
+    }
     let data = if body.is_empty() { Data::Absent } else { Data::Binary(body) };
-    Event::validate(attributes, data, &header_of, violations)
+    Event::validate(attributes, data, Form::CompleteOrShort, &header_of, violations)
 }
 
 /// Parses the `ce-` headers. A repeated header is an error.
-pub(crate) fn read_attributes(
+fn read_attributes(
     codec: &Codec,
     headers: &HeaderMap,
     strict: bool,
@@ -74,11 +61,7 @@ pub(crate) fn read_attributes(
     }
 }
 
-pub(crate) fn read_content_type(
-    headers: &HeaderMap,
-    attributes: &mut AttributeList,
-    violations: &mut Violations,
-) {
+fn read_content_type(headers: &HeaderMap, attributes: &mut AttributeList, violations: &mut Violations) {
     match headers.get(CONTENT_TYPE).map(|value| std::str::from_utf8(value.as_bytes()).map(str::trim)) {
         None | Some(Ok("")) => {}
         Some(Ok(text)) => attributes.push(DATACONTENTTYPE, text, Scalar::Text),

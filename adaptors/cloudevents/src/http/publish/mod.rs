@@ -10,6 +10,7 @@
 mod dedup;
 mod header;
 mod metadata;
+mod mistakes;
 pub(super) mod route;
 mod target;
 
@@ -25,13 +26,14 @@ use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use self::header::{BodyKind, header_of};
+use self::header::header_of;
 pub(crate) use self::target::Target;
 use super::problem::Problem;
 use super::query::Query;
 use crate::codec::Codec;
 use crate::event::{
-    AttributeList, BatchError, Data, Event, EventError, Location, Scalar, Violations, read_batch, read_event,
+    AttributeList, BatchError, Event, EventError, Form, Location, Scalar, check_value, read_batch,
+    read_event_as,
 };
 use crate::settings::Settings;
 
@@ -97,6 +99,8 @@ pub(crate) struct PublishContext<'a> {
     pub(crate) target: Option<&'a Target>,
     /// The topic for events without a `subject`.
     pub(crate) fallback: Option<&'a str>,
+    /// The parameter `type`: the type of a binary-mode event without `ce-type`.
+    pub(crate) event_type: Option<&'a str>,
     pub(crate) vhost: &'a str,
     pub(crate) user: &'a str,
     /// Separates the idempotency keys of users and tokens that have the same name.
@@ -146,15 +150,15 @@ impl Submission {
 
 /// Parses a request body. An invalid event in a batch fails only its own element.
 pub(crate) fn read(context: &PublishContext<'_>, mode: Mode, body: Bytes) -> Result<Submission, Problem> {
+    if let Some(event_type) = context.event_type {
+        check_value(TYPE, event_type).map_err(|detail| EventError::new(Location::Query(TYPE), detail))?;
+    }
     match mode {
-        Mode::Structured => Ok(Submission::Single(prepare(context, read_event(&body)?, "")?)),
+        Mode::Structured => {
+            Ok(Submission::Single(prepare(context, read_event_as(&body, Form::CompleteOrShort)?, "")?))
+        }
         Mode::Binary => {
-            let strict = context.settings.strict_headers;
-            if header::classify(context.headers) == BodyKind::Plain {
-                return Ok(Submission::Single(prepare_plain(context, body)?));
-            }
-            let event = header::read_binary(context.codec, context.headers, body, strict)?;
-            Ok(Submission::Single(prepare_at(context, event, &header_of)?))
+            Ok(Submission::Single(prepare_at(context, header::read_binary(context, body)?, "", &header_of)?))
         }
         Mode::Batched => {
             let max = context.settings.batch_events_max;
@@ -185,52 +189,51 @@ pub(crate) fn prepare(
     event: Event,
     prefix: &str,
 ) -> Result<PreparedEvent, Problem> {
-    prepare_at(context, event, &|name| Location::member(prefix, name))
+    prepare_at(context, event, prefix, &|name| Location::member(prefix, name))
 }
 
 /// Converts a parsed event to a publish. `location` locates an attribute in the request, for errors.
 fn prepare_at(
     context: &PublishContext<'_>,
     mut event: Event,
+    prefix: &str,
     location: &dyn Fn(&str) -> Location,
 ) -> Result<PreparedEvent, Problem> {
-    if context.headers.contains_key(IDEMPOTENCY_KEY) {
-        context.codec.warn_ignored("Idempotency-Key", "events are deduplicated by their source and id");
-    }
-    if event.get(SOURCE) == Some(OWN_SOURCE) {
-        let user = utf8_percent_encode(context.user, NON_ALPHANUMERIC);
-        event.attributes.replace(SOURCE, &format!("/clients/{user}"));
+    let PublishContext { headers, vhost, account, .. } = *context;
+    let user = utf8_percent_encode(context.user, NON_ALPHANUMERIC);
+    match event.get(SOURCE) {
+        Some(OWN_SOURCE) => event.attributes.replace(SOURCE, &format!("/clients/{user}")),
+        Some(_) => {}
+        // The event has the short form.
+        None => {
+            event.attributes.push(SPECVERSION, "1.0", Scalar::Text);
+            event.attributes.push_formatted(SOURCE, format_args!("/clients/{user}"));
+        }
     }
     apply_metadata_and_validate(context, &mut event)?;
     let target = select_target(context, &event, location)?;
-    let dedup = (!prefers(context.headers, "dedupe", "none"))
-        .then(|| dedup::for_event(context.vhost, &target, &event));
+    let (key, deduplicates) = (headers.get(IDEMPOTENCY_KEY), !prefers(headers, "dedupe", "none"));
+    let dedup = if event.get(ID).is_some() {
+        if key.is_some() {
+            context.codec.warn_ignored("Idempotency-Key", "events are deduplicated by their source and id");
+        }
+        deduplicates.then(|| dedup::for_event(vhost, &target, &event))
+    } else {
+        let dedup = key.map(|key| {
+            let mut key = String::from_utf8_lossy(key.as_bytes());
+            // Each event of a batch has its own key. No header contains the separator.
+            if !prefix.is_empty() {
+                key = format!("{key}\n{prefix}").into();
+            }
+            dedup::for_idempotency_key(vhost, account, &target, &key, &event)
+        });
+        // The id is derived from the key, so that the response to a duplicate has the id of the stored event.
+        let id =
+            dedup.map_or_else(Uuid::now_v7, |dedup| uuid::Builder::from_custom_bytes(dedup.key).into_uuid());
+        event.attributes.push(ID, id.hyphenated().encode_lower(&mut Uuid::encode_buffer()), Scalar::Text);
+        dedup.filter(|_| deduplicates)
+    };
     build_publish(context, event, target, dedup)
-}
-
-/// Wraps a body without CloudEvents attributes in a generated event.
-fn prepare_plain(context: &PublishContext<'_>, body: Bytes) -> Result<PreparedEvent, Problem> {
-    let PublishContext { codec, headers, settings, .. } = *context;
-    let key = headers.get(IDEMPOTENCY_KEY).map(|key| String::from_utf8_lossy(key.as_bytes()));
-    let user = utf8_percent_encode(context.user, NON_ALPHANUMERIC);
-    let (mut list, mut violations) = (AttributeList::new(), Violations::default());
-    list.push(SPECVERSION, "1.0", Scalar::Text);
-    list.push(ID, Uuid::now_v7().hyphenated().encode_lower(&mut Uuid::encode_buffer()), Scalar::Text);
-    list.push_formatted(SOURCE, format_args!("/clients/{user}"));
-    list.push(TYPE, "framegate.plain", Scalar::Text);
-    header::read_content_type(headers, &mut list, &mut violations);
-    header::read_attributes(codec, headers, settings.strict_headers, &mut list, &mut violations);
-    let data = if body.is_empty() { Data::Absent } else { Data::Binary(body) };
-    let mut event = Event::validate(list, data, &header_of, violations)?;
-    apply_metadata_and_validate(context, &mut event)?;
-    let target = select_target(context, &event, &header_of)?;
-    let dedup = key.map(|key| dedup::for_plain_body(context.vhost, context.account, &target, &key, &event));
-    if let Some(dedup) = dedup {
-        // Derive the id from the key, so that the response to a duplicate request has the id of the stored
-        // event.
-        event.attributes.replace(ID, &uuid::Builder::from_custom_bytes(dedup.key).into_uuid().to_string());
-    }
-    build_publish(context, event, target, dedup.filter(|_| !prefers(headers, "dedupe", "none")))
 }
 
 /// Adds the request's metadata and, with `prefer_json`, validates JSON data.

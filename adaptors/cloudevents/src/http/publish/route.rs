@@ -17,8 +17,8 @@ use serde_json::{Value, json};
 
 use super::target::{Target, publish_error};
 use super::{
-    Accepted, Mode, PreparedEvent, PublishContext, Submission, batch_accepted, batch_error, partial, prefers,
-    read, with_position,
+    Accepted, Mode, PreparedEvent, PublishContext, Submission, batch_accepted, batch_error, mistakes,
+    partial, prefers, read, with_position,
 };
 use crate::http::problem::Problem;
 use crate::http::query::Query;
@@ -34,21 +34,26 @@ pub(crate) async fn publish(
     target: Option<&Target>,
 ) -> Result<Response<Body>, Problem> {
     let (mut headers, submission) = read_request(context, client, query, request, target).await?;
-    let PreparedEvent { attributes, publish } = match submission.with_ephemeral(query, target)? {
+    let event = match submission.with_ephemeral(query, target)? {
         Submission::Single(prepared) => prepared,
         // Boxed, so that the future of a single event stays small.
         Submission::Batch(events) => {
+            query.warn_unused(&context.codec, |parameter| parameter != "type");
             return publish_batch(context, client, &headers, target, events).boxed().await;
         }
     };
+    let warnings = mistakes::find(&context.codec, &headers, query.get("type"), &event);
+    let PreparedEvent { attributes, publish } = event;
     // The values keep the connection's read buffer from being reused. The map itself serves the response.
     headers.clear();
     let (published, position) =
         client.publish_with_position(publish).await.map_err(|error| publish_error(target, error))?;
     let accepted = Accepted::new(&attributes, &published);
+    warnings.log(&context.codec.state);
     let body = match position {
-        None => accepted.encode(),
-        Some(position) => with_position(json!(accepted), position).to_string().into(),
+        None if warnings.as_slice().is_empty() => accepted.encode(),
+        None => json!(warnings.attach(accepted)).to_string().into(),
+        Some(position) => with_position(json!(warnings.attach(accepted)), position).to_string().into(),
     };
     Ok(accepted_response(headers, body))
 }
@@ -76,6 +81,7 @@ pub(crate) async fn read_request(
         headers: &headers,
         target,
         fallback: query.get("topic"),
+        event_type: query.get("type").filter(|text| !text.is_empty()),
         vhost: &client.vhost,
         user: client.principal.name(),
         account: client.principal.account(),

@@ -32,6 +32,7 @@ fn parse(
         headers: &headers,
         target: target.as_ref(),
         fallback,
+        event_type: None,
         vhost: "/",
         user: "ann b",
         account: 0,
@@ -92,9 +93,9 @@ fn all_modes_produce_the_same_publish() {
 
 #[test]
 fn incomplete_binary_events_name_their_headers() {
-    let problem = parse(&[("ce-id", "1"), ("ce-type", "t")], Some("t"), None, "x").unwrap_err();
+    let problem = parse(&[("ce-source", "/t"), ("ce-type", "t")], Some("t"), None, "x").unwrap_err();
     let places: Vec<_> = problem.violations.iter().map(|violation| violation.location.clone()).collect();
-    assert_eq!(places, [Location::Header("ce-specversion".into()), Location::Header("ce-source".into())]);
+    assert_eq!(places, [Location::Header("ce-specversion".into()), Location::Header("ce-id".into())]);
     let mut twice = REQUIRED_HEADERS.to_vec();
     twice.extend([("ce-x", "1"), ("ce-x", "2")]);
     assert_eq!(
@@ -267,6 +268,7 @@ fn random_headers_never_panic() {
             headers: &headers,
             target: None,
             fallback: Some("t"),
+            event_type: None,
             vhost: "/",
             user: "u",
             account: 0,

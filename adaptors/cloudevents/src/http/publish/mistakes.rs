@@ -1,0 +1,77 @@
+//! Warnings about a publish that succeeds, but whose subscribers will not receive what its sender meant.
+
+use axum::http::HeaderMap;
+use axum::http::header::CONTENT_TYPE;
+use framegate_adaptor_api::Warnings;
+use framegate_adaptor_api::payload::has_media_prefix;
+use framegate_frame::names::TYPE;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+
+use super::PreparedEvent;
+use super::header::PLAIN_TYPE;
+use crate::codec::Codec;
+use crate::limits::INSPECTED_BODY_BYTES_MAX;
+
+/// The default content type of curl, PHP and Python's `urllib`.
+const FORM: &str = "application/x-www-form-urlencoded";
+
+/// Checks a single event. `event_type` is the parameter `type`.
+pub(super) fn find(
+    codec: &Codec,
+    headers: &HeaderMap,
+    event_type: Option<&str>,
+    event: &PreparedEvent,
+) -> Warnings {
+    let mut warnings = Warnings::default();
+    let actual_type = event.attributes.get(TYPE).unwrap_or_default();
+    if event_type.is_some_and(|requested| requested != actual_type) {
+        warnings.push(format_args!(
+            "the parameter type is ignored, because the event has the type {actual_type:?}"
+        ));
+    }
+    let body = event.publish.frame.data().trim_ascii_start();
+    if body.len() > INSPECTED_BODY_BYTES_MAX || !matches!(body.first(), Some(b'{' | b'[')) {
+        return warnings;
+    }
+    let content_type = headers.get(CONTENT_TYPE).map(|value| value.as_bytes()).unwrap_or_default();
+    let (first, format) = match body.strip_prefix(b"[") {
+        Some(elements) => (elements, "cloudevents-batch"),
+        None => (body, "cloudevents"),
+    };
+    if actual_type == PLAIN_TYPE
+        && !has_media_prefix(content_type, "application/cloudevents")
+        && starts_with_event(first)
+    {
+        warnings.push(format_args!(
+            "the body looks like a CloudEvent, but became the data of a {PLAIN_TYPE} event; send it with \
+             Content-Type: application/{format}+json, or add ?type=TYPE if it is data"
+        ));
+    } else if (content_type.is_empty() || has_media_prefix(content_type, FORM))
+        && !codec.prefers_json()
+        && serde_json::from_slice::<IgnoredAny>(body).is_ok()
+    {
+        warnings.push(
+            "the body is JSON, but subscribers receive it as a string or as data_base64; send it with \
+             Content-Type: application/json",
+        );
+    }
+    warnings
+}
+
+/// Returns whether the text starts with a JSON object that has `type`, and `specversion` or `data`.
+fn starts_with_event(json: &[u8]) -> bool {
+    #[derive(Deserialize)]
+    struct Members {
+        r#type: Option<IgnoredAny>,
+        specversion: Option<IgnoredAny>,
+        data: Option<IgnoredAny>,
+    }
+
+    // Searching first spares ordinary data the parser, which may allocate.
+    let text = std::str::from_utf8(json).unwrap_or_default();
+    text.contains(r#""type""#)
+        && (text.contains(r#""data""#) || text.contains(r#""specversion""#))
+        && Members::deserialize(&mut serde_json::Deserializer::from_slice(json))
+            .is_ok_and(|has| has.r#type.is_some() && (has.specversion.is_some() || has.data.is_some()))
+}
