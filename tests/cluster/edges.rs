@@ -384,3 +384,41 @@ fn browser_scopes_and_their_limits_hold_through_an_edge() {
     assert_eq!(ann.call(json!({"op": "presence", "topic": "room"}))["members"], json!([]));
     assert_eq!(backend.message()["event"]["framegateuser"], "jwt:ann");
 }
+
+#[test]
+fn a_revocation_reaches_every_node_and_survives_a_takeover() {
+    let config = format!(
+        "{TWO_SHARDS}[auth.jwt]\nissuer = 'i'\naudience = 'a'\n\
+         keys = [{{ algorithm = 'HS256', secret = 'a-secret-for-tests-0123456789abcdef' }}]\n"
+    );
+    let nats = Nats::single();
+    let [mut owner, standby] = start(&nats, &config);
+    let edge = Gateway::start_with(edge(&nats, &config));
+    edge.wait_until_ready();
+    let bearer = |user: &str, scope: &str| {
+        let args = ["jwt", "sign", "--config", "framegate.toml", "--subject", user, "--scope", scope];
+        format!("Bearer {}", run(&args, &[], edge.home()).1.trim())
+    };
+    let open = |node: &Gateway, bearer: &str| {
+        Sse::open(&node.address("http"), "topic=t&vhost=billing", &[("Authorization", bearer)])
+    };
+    let earlier = bearer("ann", "subscribe:topic:t@billing");
+    let streams = [&owner, &standby, &edge].map(|node| (node, open(node, &earlier)));
+
+    let (path, backend) =
+        ("/v1/users/jwt:ann/revoke?vhost=billing", bearer("backend", "tag:revoker write:vhost:billing"));
+    let response = http::request(&edge.address("http"), "POST", path, &[("Authorization", &backend)], b"");
+    assert_eq!(response.status, 204, "{}", response.text());
+    let later = bearer("ann", "subscribe:topic:t@billing");
+    let statuses = |node: &Gateway| [&earlier, &later].map(|bearer| open(node, bearer).status);
+    for (node, mut stream) in streams {
+        let mut events = std::iter::from_fn(|| stream.try_next().expect("a readable stream"));
+        assert!(events.any(|event| event.data.contains("the token was revoked")));
+        assert_eq!(statuses(node), [401, 200]);
+    }
+    stop(&mut owner);
+    for node in [&standby, &edge] {
+        wait_until("the takeover", || (open(node, &later).status == 200).then_some(()));
+        assert_eq!(statuses(node), [401, 200]);
+    }
+}

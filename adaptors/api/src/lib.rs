@@ -155,7 +155,7 @@ pub use plugin::state::ServerState;
 pub use plugin::views::Views;
 pub use plugin::warnings::Warnings;
 pub use plugin::wire_ref::{WireField, WireRef};
-pub use session::auth::Authenticator;
+pub use session::auth::{Authenticator, RevokeError};
 pub use session::budget::{Reservation, UNFINISHED_BYTES_MAX, UnfinishedBudget};
 pub use session::consume::ConsumeOrDeclare;
 pub use session::framing::{FramingError, PREFIX_BYTES, Packet, next_packet, put_packet};

@@ -7,7 +7,7 @@ use framegate_broker::Principal;
 use serde::ser::SerializeMap as _;
 use serde::{Deserialize, Serialize, Serializer};
 
-use crate::{Authenticator, HttpContext, now_ms};
+use crate::{HttpContext, now_ms};
 
 /// The login that created a stored object. A record includes it with `#[serde(flatten)]`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,9 +37,9 @@ impl Grant {
         Some(Self { login: login.own_rights().clone(), reference: login.login_reference()? })
     }
 
-    fn is_valid(&self, authenticator: &dyn Authenticator) -> bool {
+    fn is_valid(&self, context: &HttpContext) -> bool {
         self.login.expires_at_ms().is_none_or(|at_ms| now_ms() < at_ms)
-            && authenticator.accepts_grant(&self.login, &self.reference)
+            && context.authenticator.accepts_grant(&self.login, &self.reference, &context.vhost)
     }
 }
 
@@ -105,7 +105,7 @@ impl Owner {
         is_allowed: &dyn Fn(&Principal) -> bool,
     ) -> Option<Vec<Principal>> {
         if let Some(grant) = &self.grant
-            && grant.is_valid(&*context.authenticator)
+            && grant.is_valid(context)
             && is_allowed(&grant.login)
         {
             return Some(vec![grant.login.clone()]);

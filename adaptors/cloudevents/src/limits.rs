@@ -4,8 +4,6 @@ use std::time::Duration;
 
 /// Members of a JSON event, including its data.
 pub(crate) const MEMBERS_MAX: usize = framegate_frame::ATTRIBUTES_CEILING;
-/// The largest published body that is checked for a wrong `Content-Type`.
-pub(crate) const INSPECTED_BODY_BYTES_MAX: usize = 64 * 1024;
 /// `Framegate-Header` items per request.
 pub(crate) const HEADERS_MAX: usize = 64;
 /// The length of a `Framegate-Header` name, which must fit in an AMQP short string.
@@ -114,3 +112,8 @@ pub(crate) const WEBHOOK_HISTORY_MAX: usize = 100;
 pub(crate) const WEBHOOK_ROTATION: Duration = Duration::from_secs(24 * 3600);
 /// Internal: how long a request waits for subscriptions to be loaded or written.
 pub(crate) const WEBHOOK_STORE_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// How long the earlier tokens of a revoked JWT user are refused by default.
+pub(crate) const REVOCATION_TTL_DEFAULT: Duration = Duration::from_secs(30 * 24 * 3600);
+/// The longest time for which the earlier tokens of a revoked JWT user are refused.
+pub(crate) const REVOCATION_TTL_MAX: Duration = Duration::from_secs(366 * 24 * 3600);

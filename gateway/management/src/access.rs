@@ -167,6 +167,7 @@ fn describe(change: &Change) -> (&'static str, Option<String>, String) {
         Change::SetTokenSecret { name, .. } => ("rotate token", None, name),
         Change::PutVhost { name, .. } => ("set vhost", None, name),
         Change::DeleteVhost { name } => ("delete vhost", None, name),
+        Change::RevokeJwts { user, vhost, .. } => ("revoke JWTs", Some(vhost), user),
         Change::SetClusterName { name } => ("set cluster name", None, name),
     };
     (action, vhost.cloned(), object.clone())

@@ -44,7 +44,7 @@ pub(crate) enum Command {
     Import(ImportArgs),
     /// Print the hash of a password, for `password_hash` in the configuration.
     HashPassword(HashPasswordArgs),
-    /// Sign JSON Web Tokens for development.
+    /// Sign JSON Web Tokens for development, or revoke a user's tokens.
     #[command(subcommand)]
     Jwt(crate::auth::JwtCommand),
     /// Print the completion script of a shell.

@@ -117,6 +117,23 @@ fn every_waiting_request_ends_when_its_user_is_deleted() {
 }
 
 #[test]
+fn every_waiting_request_ends_when_its_jwt_is_revoked() {
+    assert_no_failures(|start_s| {
+        let owner = jwt("alice", &all_access("vhost", "/"), 3600.0);
+        let fixture = Fixture::populated_by(&owner);
+        let revoke = || {
+            let token = jwt("clock", "read:topic:clock", start_s);
+            fixture.open(&token, "http", "GET /v1/sse?topic=clock", &Value::Null).finish().expect("the end");
+            assert_eq!(
+                fixture.open("root", "http", "POST /v1/users/jwt:alice/revoke", &Value::Null).status,
+                204
+            );
+        };
+        failures(&fixture, &prepare(&fixture, &owner), |_, _| owner.clone(), revoke, Revocation::TokenRevoked)
+    });
+}
+
+#[test]
 fn every_download_is_aborted_when_its_token_is_deleted() {
     let fixture = Fixture::empty();
     fixture.messagex("root").declare("q");

@@ -132,6 +132,7 @@ fn watch_body(mut response: Response) -> Response {
 fn refusal(revocation: Revocation) -> Response {
     let reason = match revocation {
         Revocation::Expired => "token_expired",
+        Revocation::TokenRevoked => "token_revoked",
         Revocation::LoginRequired => "missing",
         _ => "invalid",
     };

@@ -1,9 +1,11 @@
 //! The authentication interface. The server implements it once for all protocols.
 
-use std::future::Future;
+use std::future::{Future, ready};
 use std::pin::Pin;
+use std::time::Duration;
 
 use framegate_broker::Principal;
+use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
 use crate::session::{Credentials, LoginError};
@@ -34,10 +36,24 @@ pub trait Authenticator: Send + Sync + 'static {
         None
     }
 
-    /// Returns whether the token behind a [stored grant](crate::Owner) is still trusted, apart from its expiry.
-    /// `reference` is from [`LoginValidator::reference`](framegate_broker::LoginValidator::reference).
-    fn accepts_grant(&self, _login: &Principal, _reference: &str) -> bool {
+    /// Returns whether the token behind a [stored grant](crate::Owner) is still trusted in `vhost`, apart from its
+    /// expiry. `reference` is from [`LoginValidator::reference`](framegate_broker::LoginValidator::reference).
+    fn accepts_grant(&self, _login: &Principal, _reference: &str, _vhost: &str) -> bool {
         false
+    }
+
+    /// Closes the connections of a JWT user, such as `jwt:ann`, in `vhost`, and refuses the user's earlier tokens
+    /// there for `ttl`. Returns once that is durable and in effect on every node.
+    ///
+    /// The caller must authorize `actor`, which is only logged.
+    fn revoke<'a>(
+        &'a self,
+        _actor: &'a Principal,
+        _vhost: &'a str,
+        _user: &'a str,
+        _ttl: Duration,
+    ) -> BoxFuture<'a, Result<(), RevokeError>> {
+        Box::pin(ready(Err(RevokeError::NotFound("this server has no JWT users".to_owned()))))
     }
 
     /// Returns whether a vhost is known to exist. [`select_vhost`](crate::sharding::select_vhost) asks after
@@ -55,4 +71,19 @@ pub trait Authenticator: Send + Sync + 'static {
     fn changes(&self) -> Option<watch::Receiver<()>> {
         None
     }
+}
+
+/// Why [`Authenticator::revoke`] failed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum RevokeError {
+    /// The name is not that of a JWT user, the vhost does not exist, or the server accepts no JWTs.
+    #[error("{0}")]
+    NotFound(String),
+    /// Too many users are revoked already.
+    #[error("{0}")]
+    Limit(String),
+    /// The revocation may not have been stored. It is safe to retry.
+    #[error("{0}")]
+    Unavailable(String),
 }

@@ -142,6 +142,8 @@ pub enum TokenFault {
     WrongAudience,
     /// A required claim is absent or invalid.
     MissingClaim,
+    /// The token was issued before its user was revoked.
+    Revoked,
 }
 
 impl TokenFault {
@@ -157,6 +159,7 @@ impl TokenFault {
             Self::WrongIssuer => "wrong_issuer",
             Self::WrongAudience => "wrong_audience",
             Self::MissingClaim => "missing_claim",
+            Self::Revoked => "token_revoked",
         }
     }
 }

@@ -11,6 +11,7 @@ pub(crate) mod publish;
 pub(crate) mod query;
 pub(crate) mod resource;
 pub(crate) mod response;
+mod revoke;
 mod routes;
 pub(crate) mod table;
 pub(crate) mod topic_info;

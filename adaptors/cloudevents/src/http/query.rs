@@ -50,7 +50,7 @@ const PARAMETERS: &[&str] = &[
     "slow",
     "stream",
     "topic",
-    "type",
+    "ttl",
     "until",
     "vhost",
     "wait",

@@ -23,7 +23,7 @@ use super::resource::{Resource, decoded};
 use super::response::{json_response, typed_response};
 use super::table::{Action, RESOURCES};
 use super::topic_info::{HistoryRequest, PresenceRequest, history, presence};
-use super::{Context, acks, body, call, poll};
+use super::{Context, acks, body, call, poll, revoke};
 use crate::limits::ACKS_BYTES_MAX;
 use crate::settings::Settings;
 use crate::{sse, webhook};
@@ -157,7 +157,7 @@ fn publish_target(action: Action, name: &str, query: &Query) -> Result<Option<Ta
     }))
 }
 
-/// Authenticates a request and runs its action. `name` is the topic, queue or exchange in the path, and is
+/// Authenticates a request and runs its action. `name` is the topic, queue, exchange or user in the path, and is
 /// empty for routes without one.
 async fn dispatch(
     context: &Context,
@@ -229,6 +229,7 @@ async fn dispatch(
             let credentials = super::access::credentials(request.headers(), request.extensions(), query);
             sse::refresh(context, &client, credentials, query).await
         }
+        Action::Revoke => revoke::revoke(context, &client, name, query).await,
         Action::Describe => Ok(typed_response("application/json", context.openapi())),
     }
 }
@@ -242,19 +243,19 @@ fn track_poll(context: &Context, client: &Client, request: &Request) -> Result<T
 /// Returns whether a query parameter can have an effect on `action`.
 fn may_use(action: Action, parameter: &str) -> bool {
     match action {
-        Action::Publish => matches!(parameter, "ephemeral" | "type"),
-        Action::PublishBySubject => matches!(parameter, "ephemeral" | "topic" | "type"),
-        Action::PublishToExchange => matches!(parameter, "key" | "type"),
+        Action::Publish => parameter == "ephemeral",
+        Action::PublishBySubject => matches!(parameter, "ephemeral" | "topic"),
+        Action::PublishToExchange => parameter == "key",
         Action::RefreshStream => parameter == "stream",
-        Action::Call | Action::CallQueue => matches!(parameter, "accept" | "type"),
+        Action::Revoke => parameter == "ttl",
+        Action::Call | Action::CallQueue => parameter == "accept",
         Action::Presence => matches!(parameter, "limit" | "after"),
         Action::History => {
             matches!(parameter, "from" | "since" | "before" | "until" | "limit" | "reverse" | "accept")
         }
         // Which parameters these actions use depends on the source, so they are checked after parsing.
         Action::Poll | Action::PollQueue | Action::Stream | Action::StreamHead => true,
-        Action::PublishToQueue => parameter == "type",
-        Action::Settle | Action::Describe => false,
+        Action::PublishToQueue | Action::Settle | Action::Describe => false,
     }
 }
 

@@ -24,6 +24,8 @@ pub(crate) enum Action {
     StreamHead,
     /// Replaces the credentials of a running stream.
     RefreshStream,
+    /// Revokes the tokens of a JWT user.
+    Revoke,
     /// Serves the OpenAPI document.
     Describe,
 }
@@ -61,5 +63,6 @@ pub(crate) const RESOURCES: &[Resource<Action>] = &[
     Resource { path: "/v1/acks", actions: &[("POST", Action::Settle)] },
     Resource { path: "/v1/sse", actions: &[("GET", Action::Stream), ("HEAD", Action::StreamHead)] },
     Resource { path: "/v1/sse/refresh", actions: &[("POST", Action::RefreshStream)] },
+    Resource { path: "/v1/users/{*user}/revoke", actions: &[("POST", Action::Revoke)] },
     Resource { path: "/v1/openapi.json", actions: &[("GET", Action::Describe)] },
 ];

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::http::table::{Action, RESOURCES};
 use crate::limits::{
     CREDIT_MAX, CURSOR_BYTES_MAX, DELAY_MAX, HISTORY_EVENTS_DEFAULT, HISTORY_EVENTS_MAX, PAD_BYTES_MAX,
-    POLL_EVENTS_DEFAULT, POLL_EVENTS_MAX, POLL_WAIT_MAX, REWIND_MAX, SLOW_EVENTS_MAX,
+    POLL_EVENTS_DEFAULT, POLL_EVENTS_MAX, POLL_WAIT_MAX, REVOCATION_TTL_MAX, REWIND_MAX, SLOW_EVENTS_MAX,
 };
 use crate::settings::Settings;
 use crate::ws;
@@ -27,7 +27,6 @@ const EVENT: &str = "application/cloudevents+json";
 const BATCH: &str = "application/cloudevents-batch+json";
 const JSON: &str = "application/json";
 const QUEUE: &str = "The queue; escaping slashes is optional";
-const TYPE: &str = "The type of the event, if the body is only its data";
 const ACCEPT: &str = "`json` converts untyped data to JSON or text; the default follows `prefer_json`";
 
 /// Builds the document. `anonymous` is whether the listener accepts requests without credentials.
@@ -44,8 +43,7 @@ pub(super) fn document(settings: &Settings, anonymous: bool) -> Document {
         )
         .schemas([
             ("Event", schemas::event(schemas::subject())),
-            ("NewEvent", schemas::new_event(schemas::subject())),
-            ("AddressedEvent", schemas::new_event(schemas::topic_subject())),
+            ("AddressedEvent", schemas::event(schemas::topic_subject())),
             ("Filter", schemas::filter("Filter", true)),
             ("MemberFilter", schemas::filter("MemberFilter", false)),
             ("Published", schemas::published()),
@@ -74,8 +72,8 @@ pub(super) fn document(settings: &Settings, anonymous: bool) -> Document {
 
 fn describe(action: Action, settings: &Settings) -> Operation {
     match action {
-        Action::Publish => publish("publish", "Publishes one event or a batch to a topic", "NewEvent", settings)
-            .query("ephemeral", EPHEMERAL, json!({"type": "boolean"}))
+        Action::Publish => publish("publish", "Publishes one event or a batch to a topic", "Event", settings)
+.query("ephemeral", EPHEMERAL, json!({"type": "boolean"}))
             .path("topic", "The topic; escaping slashes is optional", schemas::topic()),
         Action::PublishBySubject => publish(
             "publishBySubject",
@@ -84,18 +82,18 @@ fn describe(action: Action, settings: &Settings) -> Operation {
             settings,
         )
         .query("topic", "The topic of events without a subject", schemas::topic())
-            .query("ephemeral", EPHEMERAL, json!({"type": "boolean"})),
+.query("ephemeral", EPHEMERAL, json!({"type": "boolean"})),
         Action::PublishToQueue => publish(
             "publishToQueue",
             "Publishes one event or a batch to an existing queue",
-            "NewEvent",
+            "Event",
             settings,
         )
         .path("queue", QUEUE, schemas::name()),
         Action::PublishToExchange => publish(
             "publishToExchange",
             "Publishes one event or a batch to an exchange; fails with 422 if no binding matches",
-            "NewEvent",
+            "Event",
             settings,
         )
         .path("exchange", "The exchange; escaping slashes is optional", schemas::name())
@@ -135,6 +133,7 @@ fn describe(action: Action, settings: &Settings) -> Operation {
             .error_responses("Refused", &[404]),
         Action::StreamHead => stream("streamHead", "Validates a stream request without subscribing")
             .response(200, "The request is valid", []),
+        Action::Revoke => revoke(),
         Action::Describe => Operation::new("describe", "This document")
             .response(
                 200,
@@ -156,7 +155,7 @@ fn publish(id: &str, summary: &str, event: &str, settings: &Settings) -> Operati
     Operation::new(id, summary)
         .description(&format!(
             "Binary mode has the attributes in headers: `ce-id`, `ce-source`, `ce-type`, `ce-specversion` and \
-             others. A type is enough, and a body without one gets `framegate.plain`. A batch has at most {} \
+             others. A body without these four becomes an event of type `framegate.plain`. A batch has at most {} \
              events and is stored atomically, unless the request prefers `return=representation`. \
              A topic engine such as Kafka may keep part of a batch that fails. \
              `Framegate-Header: NAME=VALUE` adds a message header of any name. `traceparent` and `tracestate` \
@@ -164,8 +163,7 @@ fn publish(id: &str, summary: &str, event: &str, settings: &Settings) -> Operati
             settings.batch_events_max
         ))
         .header("Prefer", "`return=representation`, `dedupe=none`", json!({"type": "string"}))
-        .header("Idempotency-Key", "Deduplicates retries of events without an id", json!({"type": "string"}))
-        .query("type", TYPE, schemas::event_type())
+        .header("Idempotency-Key", "Deduplicates retries of a body without attributes", json!({"type": "string"}))
         .body(false, [(EVENT, schema(event)), (BATCH, batch), ("*/*", json!({}))])
         .response(202, "Stored durably, unless ephemeral", [(JSON, schema("Published"))])
         .response(200, "The result of a partially accepted batch", [(JSON, schema("PartlyPublished"))])
@@ -177,8 +175,7 @@ fn request(operation: Operation) -> Operation {
     operation
         .header("Prefer", "`wait=30`: how many seconds to wait, at most 300", json!({"type": "string"}))
         .query("accept", ACCEPT, schemas::accept())
-        .query("type", TYPE, schemas::event_type())
-        .body(false, [(EVENT, schema("NewEvent")), ("*/*", json!({}))])
+        .body(false, [(EVENT, schema("Event")), ("*/*", json!({}))])
         .response(200, "The reply", [(EVENT, schema("Event"))])
         .error_responses("Refused", COMMON_ERRORS)
         .error_responses("Refused", &[404, 409, 413, 415, 502, 504])
@@ -279,6 +276,20 @@ fn stream(id: &str, summary: &str) -> Operation {
         .query("errors", "Reports errors as events with status 200, for browsers", one_of(&["inband"]))
         .json_query("filter", "Delivers only matching events", filters("Filter"))
         .error_responses("Refused", COMMON_ERRORS)
+}
+
+fn revoke() -> Operation {
+    Operation::new("revokeUser", "Closes the connections of a JWT user, and refuses its earlier tokens")
+        .description("Applies to one vhost. The caller needs the tag `revoker` or `administrator`.")
+        .path("user", "`jwt:` followed by the subject", schemas::name())
+        .query(
+            "ttl",
+            "Seconds to refuse the tokens for; 30 days by default",
+            number(1, REVOCATION_TTL_MAX.as_secs()),
+        )
+        .response(204, "The revocation is stored and in effect", [])
+        .error_responses("Refused", COMMON_ERRORS)
+        .error_responses("Refused", &[404])
 }
 
 fn websocket() -> Operation {

@@ -11,41 +11,58 @@ use crate::state::KvIndex;
 use crate::types::kv::{KeyRange, KvEntry, ScopedKey};
 use crate::types::name::Name;
 
-/// The entries of one namespace, held in memory and updated by
+/// The index of a range, and a key in that range.
+type RangeKey = (usize, Arc<str>);
+
+/// The entries of a namespace, held in memory and updated by
 /// [`Follower::update_replica`](crate::Follower::update_replica), which reads only the changed values.
 pub struct KvReplica {
-    range: KeyRange,
+    ranges: Vec<KeyRange>,
     /// A value is `None` if a repair discarded it.
-    entries: BTreeMap<Arc<str>, (BodyRef, Option<Bytes>)>,
+    entries: BTreeMap<RangeKey, (BodyRef, Option<Bytes>)>,
 }
 
 impl KvReplica {
     /// Creates an empty replica.
     #[must_use]
     pub fn new(vhost: Name, namespace: Name) -> Self {
+        Self { ranges: Vec::new(), entries: BTreeMap::new() }.with_namespace(vhost, namespace)
+    }
+
+    /// Also follows another namespace, whose entries come after those of the earlier ones.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_namespace(mut self, vhost: Name, namespace: Name) -> Self {
         let prefix = ScopedKey { vhost, namespace, key: "".into() };
-        Self { range: KeyRange::Prefix { prefix, after: None }, entries: BTreeMap::new() }
+        self.ranges.push(KeyRange::Prefix { prefix, after: None });
+        self
     }
 
     /// Iterates over the entries in key order.
     pub fn entries(&self) -> impl Iterator<Item = KvEntry> {
-        self.entries
-            .iter()
-            .filter_map(|(key, (_, value))| Some(KvEntry { key: Arc::clone(key), value: value.clone()? }))
+        self.entries.iter().filter_map(|((_, key), (_, value))| {
+            Some(KvEntry { key: Arc::clone(key), value: value.clone()? })
+        })
     }
 
     pub(super) fn update(&mut self, index: &KvIndex, store: &dyn ShardStore) -> Result<bool, StoreError> {
-        let current = || index.range(&self.range).map(|value| (&value.key.key, value.body));
-        if current().eq(self.entries.iter().map(|(key, (body, _))| (key, *body))) {
+        let current = || {
+            self.ranges
+                .iter()
+                .enumerate()
+                .flat_map(|(at, range)| index.range(range).map(move |value| (at, &value.key.key, value.body)))
+        };
+        if current().eq(self.entries.iter().map(|((at, key), (body, _))| (*at, key, *body))) {
             return Ok(false);
         }
         let mut entries = BTreeMap::new();
-        for (key, body) in current() {
-            let value = match self.entries.get(key) {
+        for (at, key, body) in current() {
+            let key = (at, Arc::clone(key));
+            let value = match self.entries.get(&key) {
                 Some((known, value)) if *known == body => value.clone(),
                 _ => read(store, body)?,
             };
-            entries.insert(Arc::clone(key), (body, value));
+            entries.insert(key, (body, value));
         }
         self.entries = entries;
         Ok(true)

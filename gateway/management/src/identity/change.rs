@@ -114,6 +114,18 @@ pub enum Change {
         /// The new expiry, in ms since the Unix epoch. `None` keeps the current one.
         expires_at_ms: Option<u64>,
     },
+    /// Revokes the tokens of a JWT user. Use [`Identity::revoke_jwts`](super::Identity::revoke_jwts).
+    #[non_exhaustive]
+    RevokeJwts {
+        /// The user, such as `jwt:ann`.
+        user: String,
+        /// The vhost in which the tokens are refused.
+        vhost: String,
+        /// Tokens that were issued before this time, in ms since the Unix epoch, are refused.
+        issued_before_ms: u64,
+        /// When the revocation is forgotten.
+        expires_at_ms: u64,
+    },
 }
 
 /// The password in [`Change::PutUser`].

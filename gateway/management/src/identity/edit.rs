@@ -15,6 +15,7 @@ use super::limits::{
 use super::model::{Permission, Source, Token, TopicPermission, User, Vhost};
 use super::password::PasswordHash;
 use super::records::{Records, TokenRecord, VhostDeletion, VhostRecord};
+use super::revocations::{self, Cutoff};
 use super::totals::Totals;
 use super::{ADMINISTRATOR, ANY_VHOST, GUEST, JWT_USER_PREFIX};
 
@@ -144,6 +145,11 @@ impl Editor<'_> {
                 Ok(Outcome::Updated)
             }
             Change::DeleteVhost { name } => self.delete_vhost(name),
+            Change::RevokeJwts { user, vhost, issued_before_ms, expires_at_ms } => {
+                self.check_vhost(vhost)?;
+                let cutoff = Cutoff { issued_before_ms: *issued_before_ms, expires_at_ms: *expires_at_ms };
+                revocations::add(&mut self.records.revocations, user, vhost, cutoff, self.now_ms)
+            }
             Change::SetClusterName { name } => {
                 check_name("cluster name", name)?;
                 self.records.settings.cluster_name = Some(name.clone());
@@ -456,7 +462,7 @@ fn read_only(kind: &str, name: &str) -> IdentityError {
     IdentityError::Conflict(format!("{kind} {name:?} is defined in the configuration file; change it there"))
 }
 
-fn check_count(what: &str, count: usize, max: usize) -> Result<()> {
+pub(super) fn check_count(what: &str, count: usize, max: usize) -> Result<()> {
     if count <= max {
         return Ok(());
     }

@@ -14,6 +14,10 @@ pub(super) const VHOST_DELETIONS_MAX: usize = 256;
 pub(super) const ACCOUNT_DELETIONS_MAX: usize = 256;
 /// The permissions and topic permissions of all stored users and tokens together.
 pub(super) const PERMISSIONS_MAX: usize = 100_000;
+/// JWT users that are revoked in one vhost at the same time.
+pub(super) const VHOST_REVOCATIONS_MAX: usize = 10_000;
+/// The revocations of JWT users in all vhosts together.
+pub(super) const REVOCATIONS_MAX: usize = 100_000;
 /// Tags of one user, token or vhost.
 pub(super) const TAGS_MAX: usize = 32;
 /// The length of a vhost's description.

@@ -17,6 +17,7 @@ mod login;
 mod model;
 mod password;
 mod records;
+mod revocations;
 mod service;
 mod totals;
 mod vhosts;

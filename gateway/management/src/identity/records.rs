@@ -9,8 +9,12 @@ use serde::{Deserialize, Serialize};
 
 use super::change::IdentityError;
 use super::model::{Token, User, Vhost};
+use super::revocations::Cutoffs;
 
 pub(super) const NAMESPACE: &str = "identity";
+/// Revocations are stored apart, because release 0.1.2 refuses to start on an unknown key in [`NAMESPACE`]. The
+/// suffix is the version of their format.
+pub(super) const REVOCATIONS_NAMESPACE: &str = "identity.revocations.1";
 const FORMAT: u32 = 1;
 const SETTINGS_KEY: &str = "settings";
 
@@ -28,6 +32,7 @@ pub(super) struct Records {
     pub(super) users: Table<User>,
     pub(super) tokens: Table<TokenRecord>,
     pub(super) vhosts: Table<VhostRecord>,
+    pub(super) revocations: Table<Cutoffs>,
 }
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -108,6 +113,9 @@ impl Records {
                 Some(("vhost", name)) => {
                     records.vhosts.insert(name.into(), Arc::new(parse(&entry)?));
                 }
+                Some(("revocation", name)) => {
+                    records.revocations.insert(name.into(), Arc::new(parse(&entry)?));
+                }
                 None if &*entry.key == SETTINGS_KEY => records.settings = parse(&entry)?,
                 _ => return Err(unreadable(&entry.key, "unknown key")),
             }
@@ -120,7 +128,7 @@ impl Records {
         Ok(records)
     }
 
-    /// Returns every key with its value, as [`decode`](Self::decode) reads them.
+    /// Returns every key of [`NAMESPACE`] with its value, as [`decode`](Self::decode) reads them.
     pub(super) fn entries(&self) -> Result<Vec<(String, String)>, IdentityError> {
         let mut entries = vec![entry(SETTINGS_KEY.to_owned(), &self.settings)];
         entries.extend(self.users.iter().map(|(name, user)| entry(format!("user/{name}"), &**user)));
@@ -129,12 +137,22 @@ impl Records {
         entries.into_iter().collect()
     }
 
+    /// Like [`entries`](Self::entries), for [`REVOCATIONS_NAMESPACE`].
+    pub(super) fn revocation_entries(&self) -> Result<Vec<(String, String)>, IdentityError> {
+        self.revocations
+            .iter()
+            .map(|(name, cutoffs)| entry(format!("revocation/{name}"), &**cutoffs))
+            .collect()
+    }
+
     /// Adds the writes that turn `previous` into these records.
     pub(super) fn encode_changes(
         &self,
         previous: &Self,
         batch: &mut WriteBatch,
+        revocations: &mut WriteBatch,
     ) -> Result<(), IdentityError> {
+        encode_table(revocations, "revocation", &previous.revocations, &self.revocations)?;
         put(batch, SETTINGS_KEY, &self.settings)?;
         encode_table(batch, "user", &previous.users, &self.users)?;
         encode_table(batch, "token", &previous.tokens, &self.tokens)?;

@@ -19,7 +19,7 @@ use super::directory::Directory;
 use super::edit;
 use super::hasher::Hasher;
 use super::password::{digest, random_bytes};
-use super::records::{NAMESPACE, Records, system_vhost};
+use super::records::{NAMESPACE, REVOCATIONS_NAMESPACE, Records, system_vhost};
 use super::vhosts::ServedVhosts;
 
 /// Lets secret scanners recognize a generated token.
@@ -259,7 +259,9 @@ impl Identity {
     pub async fn attach(&self, broker: &Broker) -> Result<(), IdentityError> {
         let turn = self.write_turn.lock().await;
         let mut entries = Vec::new();
-        broker.kv_store(&system_vhost(), NAMESPACE).for_each("", |entry| entries.push(entry)).await?;
+        for namespace in [NAMESPACE, REVOCATIONS_NAMESPACE] {
+            broker.kv_store(&system_vhost(), namespace).for_each("", |entry| entries.push(entry)).await?;
+        }
         self.advance(Records::decode(entries)?);
         *self.served() = None;
         *self.store() = Some(broker.clone());
@@ -277,6 +279,7 @@ impl Identity {
     #[must_use]
     pub fn replica() -> KvReplica {
         KvReplica::new(system_vhost(), Name::from_static(NAMESPACE))
+            .with_namespace(system_vhost(), Name::from_static(REVOCATIONS_NAMESPACE))
     }
 
     /// Takes the stored entries from a replica, unless newer ones are known.
@@ -347,7 +350,9 @@ impl Change {
 async fn save(broker: &Broker, previous: &Records, records: &Records) -> Result<(), IdentityError> {
     let store = broker.kv_store(&system_vhost(), NAMESPACE);
     let mut writes = store.batch();
-    records.encode_changes(previous, &mut writes)?;
+    let mut revocations = broker.kv_store(&system_vhost(), REVOCATIONS_NAMESPACE).batch();
+    records.encode_changes(previous, &mut writes, &mut revocations)?;
+    writes.append_writes(revocations);
     // Release 0.1.2 keeps a copy of each user. After going back, an outdated copy would make it treat a user
     // without an id as a new one.
     let mut copies = broker.kv_store(&system_vhost(), "identity.accounts.1").batch();

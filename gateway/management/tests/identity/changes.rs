@@ -81,6 +81,28 @@ async fn entries_survive_a_restart_and_reach_a_follower() {
 }
 
 #[tokio::test]
+async fn revocations_of_format_1_are_read_and_hidden_from_release_0_1_2() {
+    const STORED: &str = r#"{"/":{"issued_before_ms":2000,"expires_at_ms":9000000000000},"old":{"issued_before_ms":2000,"expires_at_ms":3000}}"#;
+    let server = Server::secured().await;
+    let store = server.broker.kv_store(&Name::default(), "identity.revocations.1");
+    let mut batch = store.batch();
+    batch.put("revocation/jwt:ann", STORED.as_bytes());
+    store.commit(&Principal::internal(Name::from_static("test")), batch).await.unwrap();
+
+    let server = server.restart(with_root("secret")).await;
+    let directory = server.identity.directory();
+    let revoked = |at_ms: u64| -> Vec<&str> {
+        directory.revoked_vhosts(&admin("jwt:ann").with_issue_time_ms(at_ms)).collect()
+    };
+    assert_eq!([1999, 2000].map(revoked), [vec!["/"], vec![]]);
+    assert_eq!(
+        directory.stored_revocations().unwrap(),
+        [("revocation/jwt:ann".to_owned(), STORED.to_owned())]
+    );
+    assert!(directory.stored_entries().unwrap().iter().all(|(key, _)| key == "settings"));
+}
+
+#[tokio::test]
 async fn first_user_must_be_an_administrator_and_ends_anonymous_access_for_good() {
     let server = Server::open().await;
     let anonymous = server.identity.authenticate(&Credentials::Anonymous, true).await.unwrap();

@@ -5,15 +5,16 @@ mod settings;
 #[cfg(test)]
 mod tests;
 
-use std::future::Future;
+use std::future::{Future, ready};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use framegate_adaptor_api::{Authenticator, Credentials, LoginError, now_ms};
+use framegate_adaptor_api::{Authenticator, Credentials, LoginError, RevokeError, now_ms};
 use framegate_broker::{Principal, Revocation};
 use framegate_management::identity::{Identity, JWT_USER_PREFIX};
+use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -167,10 +168,24 @@ impl Authenticator for Logins {
         Some(principals)
     }
 
-    fn accepts_grant(&self, login: &Principal, reference: &str) -> bool {
+    fn accepts_grant(&self, login: &Principal, reference: &str, vhost: &str) -> bool {
         match &self.supplied {
-            Some(supplied) => supplied.accepts_grant(login, reference),
-            None => self.jwt.restore_login(reference).is_some(),
+            Some(supplied) => supplied.accepts_grant(login, reference, vhost),
+            None => self.jwt.restore_login(reference).is_some() && !self.jwt.is_revoked(login, vhost),
+        }
+    }
+
+    fn revoke<'a>(
+        &'a self,
+        actor: &'a Principal,
+        vhost: &'a str,
+        user: &'a str,
+        ttl: Duration,
+    ) -> BoxFuture<'a, Result<(), RevokeError>> {
+        match &self.supplied {
+            Some(supplied) => supplied.revoke(actor, vhost, user, ttl),
+            None if self.jwt.is_configured() => Box::pin(self.identity.revoke_jwts(actor, vhost, user, ttl)),
+            None => Box::pin(ready(Err(RevokeError::NotFound("[auth.jwt] is not configured".to_owned())))),
         }
     }
 

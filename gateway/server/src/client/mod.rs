@@ -19,6 +19,7 @@ mod policies;
 mod publish;
 mod queue;
 mod rabbitmq;
+mod revoke;
 mod routes;
 mod sessions;
 mod status;
@@ -37,6 +38,7 @@ pub(crate) use definitions::import as import_definitions;
 pub(crate) use output::print_line;
 pub(crate) use password::{HashPasswordArgs, hash_password};
 pub(crate) use rabbitmq::{RabbitArgs, import as import_rabbitmq};
+pub(crate) use revoke::RevokeArgs;
 pub(crate) use target::{Target, VhostTarget};
 
 use crate::exit::{Exit, FatalError};

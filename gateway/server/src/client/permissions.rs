@@ -12,7 +12,7 @@ use super::target::selected_vhost;
 use crate::exit::{Exit, FatalError};
 
 /// The tags that grant access to the management APIs.
-pub(super) const TAGS: [&str; 4] = ["administrator", "monitoring", "policymaker", "management"];
+pub(super) const TAGS: [&str; 5] = ["administrator", "monitoring", "policymaker", "management", "revoker"];
 const PERMISSIONS: &Columns = &[
     ("user", "user", Left),
     ("vhost", "vhost", Left),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use framegate_adaptor_api::task;
-use framegate_management::identity::Identity;
+use framegate_management::identity::{Identity, IdentityError};
 use framegate_management::{Error, Management, ShardCall, ShardService};
 use framegate_storage::ShardStore;
 use serde::{Deserialize, Serialize};
@@ -85,12 +85,18 @@ struct Version {
     /// The generation of shard 0, in which the revision counts.
     generation: u64,
     revision: u64,
+    /// Whether the state includes the revoked JWT users, which an owner of release 0.1.2 leaves out.
+    #[serde(default)]
+    has_revocations: bool,
 }
 
 /// Reads the directory of the owner of shard 0. The call passes the fence, so no other node has a newer one.
 #[derive(Serialize, Deserialize)]
 struct ReadDirectory {
     known: Option<Version>,
+    /// An edge of release 0.1.2 would stop on the entries of revoked JWT users.
+    #[serde(default)]
+    reads_revocations: bool,
 }
 
 /// The answer to [`ReadDirectory`], unless the edge already has this version.
@@ -108,11 +114,22 @@ impl ShardCall for ReadDirectory {
         let identity =
             Identity::of(shard.state()).ok_or_else(|| Error::unavailable("the shard is starting"))?;
         let directory = identity.directory();
-        let version = Version { generation: shard.broker().generation().0, revision: directory.revision() };
+        let version = Version {
+            generation: shard.broker().generation().0,
+            revision: directory.revision(),
+            has_revocations: self.reads_revocations,
+        };
         if self.known == Some(version) {
             return Ok(None);
         }
-        let entries = task::run_blocking(move || directory.stored_entries()).await;
+        let read = move || {
+            let mut entries = directory.stored_entries()?;
+            if version.has_revocations {
+                entries.extend(directory.stored_revocations()?);
+            }
+            Ok::<_, IdentityError>(entries)
+        };
+        let entries = task::run_blocking(read).await;
         let entries = entries.map_err(|_| Error::unavailable("the server is shutting down"))?;
         Ok(Some(Update { version, entries: entries.map_err(|error| Error::internal(error.to_string()))? }))
     }
@@ -168,7 +185,8 @@ async fn read_directory(
     let interval = node.lease().min(DIRECTORY_AGE_MAX) / POLLS_PER_LEASE;
     loop {
         let started = Instant::now();
-        let request = serde_json::to_vec(&ReadDirectory { known: *known }).map_err(|error| failed(&error))?;
+        let request = serde_json::to_vec(&ReadDirectory { known: *known, reads_revocations: true })
+            .map_err(|error| failed(&error))?;
         let reply = timeout(DIRECTORY_AGE_MAX, call::send(&mut link.io, &request)).await??;
         let reply = reply.map_err(|error| failed(&error))?;
         // serde's own message may quote a secret.

@@ -11,7 +11,7 @@ use super::text::read_text;
 
 /// The variables that commands read and that are not configuration keys.
 const COMMAND_VARIABLES: [&str; 7] = ["CONFIG", "DEFAULTS", "URL", "TOKEN", "USER", "PASSWORD", "VHOST"];
-const TAGS: [&str; 4] = ["administrator", "monitoring", "policymaker", "management"];
+const TAGS: [&str; 5] = ["administrator", "monitoring", "policymaker", "management", "revoker"];
 
 /// Warns about an ignored variable whose name is close to a known one. Other names stay silent, because
 /// container platforms set variables such as `FRAMEGATE_SERVICE_HOST`.

@@ -41,6 +41,19 @@ fn deleting_credentials_closes_every_kind_of_client() {
 }
 
 #[test]
+fn revoking_a_jwt_user_closes_every_kind_of_client() {
+    let gateway = start_with_jwt();
+    let clients = connect_all(&gateway, &jwt("configure:vhost:/ write:vhost:/ read:vhost:/", 0));
+    wait_for_connections(&gateway, "jwt:app", clients.len());
+    // The caller revokes itself too.
+    let (url, token) = (gateway.address("http"), jwt("tag:revoker write:topic:t", 0));
+    let args = ["jwt", "revoke", "jwt:app", "--ttl", "1h", "--url", &url, "--token", &token];
+    let (code, _, error) = harness::gateway::run(&args, &[], gateway.home());
+    assert_eq!(code, Some(0), "{error}");
+    assert_farewells(clients, &Revocation::TokenRevoked.to_string());
+}
+
+#[test]
 fn every_kind_of_client_can_present_a_jwt_of_the_largest_size() {
     let gateway = start_with_jwt();
     let scope = "configure:vhost:/ write:vhost:/ read:vhost:/";

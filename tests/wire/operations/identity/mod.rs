@@ -3,6 +3,7 @@
 mod jwt;
 mod reload;
 mod reused_names;
+mod revocations;
 mod shared_names;
 mod stored;
 mod webhooks;

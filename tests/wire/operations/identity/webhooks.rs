@@ -76,6 +76,21 @@ fn grant_of_a_jwt_survives_narrower_tokens_and_a_restart() {
 }
 
 #[test]
+fn grants_of_a_revoked_user_end_until_a_later_token_logs_in() {
+    let gateway = start(&(LOOPBACK_RECEIVERS.to_owned() + &jwt::hmac_config()));
+    let receivers = register_receivers(&gateway, &bearer(ALL_SCOPES, 3600));
+    ok(&gateway, "http", ROOT, "POST /v1/users/jwt:ann/revoke", Value::Null);
+    for kind in ["webhook", "EventMesh webhook", "A2A delivery", "job webhook"] {
+        wait_for_log(&gateway, &format!("suspending {kind}"));
+    }
+    let later = jwt::token(json!({"scope": ALL_SCOPES, "iat": jsonwebtoken::get_current_timestamp()}));
+    assert!(is_accepted(&gateway, &format!("Bearer {later}")));
+    // A change of users makes the server check all owners at once.
+    admin(&gateway, "PUT /users/bob", json!({"password": "secret"}));
+    assert_delivered(&gateway, &receivers, "resumed");
+}
+
+#[test]
 fn grant_ends_with_its_token_and_only_its_owner_renews_it() {
     let gateway = start(&(LOOPBACK_RECEIVERS.to_owned() + &jwt::hmac_config()));
     let receiver = Receiver::start();

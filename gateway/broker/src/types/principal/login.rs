@@ -40,6 +40,9 @@ pub enum Revocation {
     /// The token has expired.
     #[error("the token has expired")]
     Expired,
+    /// The tokens of the user were revoked.
+    #[error("the token was revoked")]
+    TokenRevoked,
 }
 
 /// Compares an earlier login with the current users and permissions.
@@ -107,6 +110,9 @@ pub(super) struct LoginTerms {
     may_be_forged: bool,
     #[serde(default)]
     has_browser_scopes: bool,
+    /// The vhosts to which no grant applies, not even that for `*`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) excluded_vhosts: Vec<Box<str>>,
     /// The rights without public topics and browser scopes, if there are any.
     #[serde(default)]
     own_rights: Option<Principal>,
@@ -146,6 +152,25 @@ impl Principal {
     #[must_use]
     pub fn own_rights(&self) -> &Self {
         self.inner.terms.own_rights.as_ref().unwrap_or(self)
+    }
+
+    /// Removes every permission in `vhost`. Returns `None` if that was the login's last vhost.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_vhost(mut self, vhost: &str) -> Option<Self> {
+        if !self.may_enter(vhost) {
+            return Some(self);
+        }
+        self.exclude_vhost(vhost);
+        self.inner.grants.iter().any(|grant| self.may_enter(&grant.vhost)).then_some(self)
+    }
+
+    fn exclude_vhost(&mut self, vhost: &str) {
+        let terms = &mut Arc::make_mut(&mut self.inner).terms;
+        terms.excluded_vhosts.push(vhost.into());
+        if let Some(own) = &mut terms.own_rights {
+            own.exclude_vhost(vhost);
+        }
     }
 
     /// Sets the time, in ms since the Unix epoch, at which this login's connections are closed.

@@ -372,6 +372,9 @@ impl Principal {
     }
 
     fn grant(&self, vhost: &str) -> Option<&VhostGrant> {
+        if self.inner.terms.excluded_vhosts.iter().any(|excluded| **excluded == *vhost) {
+            return None;
+        }
         self.inner.grants.iter().find(|g| g.vhost == *vhost || g.vhost == "*")
     }
 

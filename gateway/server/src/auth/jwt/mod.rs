@@ -20,7 +20,7 @@ use arc_swap::ArcSwapOption;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use framegate_adaptor_api::connections::LogLimit;
-use framegate_adaptor_api::{Authenticator as _, LoginError, now_ms};
+use framegate_adaptor_api::{Authenticator as _, LoginError, TokenFault, now_ms};
 use framegate_broker::{LoginValidator, Name, Principal, Revocation};
 use framegate_management::identity::{Identity, JWT_USER_PREFIX};
 use tokio::sync::Notify;
@@ -69,6 +69,10 @@ impl JwtLogins {
         self.reconfigured.notify_one();
     }
 
+    pub(super) fn is_configured(&self) -> bool {
+        self.settings.load().is_some()
+    }
+
     /// Returns whether JWTs are accepted and `secret` has the form of one.
     pub(super) fn recognizes(&self, secret: &str) -> bool {
         let has_header = |(header, _): (&str, &str)| {
@@ -76,7 +80,7 @@ impl JwtLogins {
                 .decode(header)
                 .is_ok_and(|json| json.starts_with(b"{") && json.trim_ascii_end().ends_with(b"}"))
         };
-        self.settings.load().is_some()
+        self.is_configured()
             && secret.split('.').count() == 3
             && secret.split_once('.').is_some_and(has_header)
     }
@@ -84,7 +88,7 @@ impl JwtLogins {
     /// Like [`recognizes`](Self::recognizes), but also true for a damaged JWT, whose refusal should say so.
     pub(super) fn resembles(&self, secret: &str) -> bool {
         // This is how `{"` starts in base64.
-        self.settings.load().is_some() && (secret.starts_with("eyJ") || secret.split('.').count() == 3)
+        self.is_configured() && (secret.starts_with("eyJ") || secret.split('.').count() == 3)
     }
 
     /// Returns the login of a token that has been verified before, if a verification would accept it now.
@@ -101,7 +105,7 @@ impl JwtLogins {
         let settings = self.settings.load_full().ok_or(LoginError::Refused)?;
         // Taken first, so that a change during the verification outdates its result.
         let basis = Basis::new(&settings, &self.identity);
-        let principal = self.verify(&settings, text).await?;
+        let principal = self.apply_revocations(self.verify(&settings, text).await?)?;
         // A stored token of the same text takes precedence as a bearer token.
         if self.identity.authenticate_now(Some(text), false).is_none() {
             let verified = Verified { principal: principal.clone(), basis, at_ms: now_ms() };
@@ -163,6 +167,23 @@ impl JwtLogins {
         Ok(with_claims(principal).with_validator(Arc::new(validator)))
     }
 
+    /// Removes the vhosts in which a token is revoked from its login, and refuses the token if none is left.
+    fn apply_revocations(&self, login: Principal) -> Result<Principal, LoginError> {
+        let detail = match login.issued_at_ms() {
+            Some(0) => "the token was revoked; a new token of this user needs the claim iat",
+            _ => "the token was revoked",
+        };
+        let directory = self.identity.directory();
+        let remaining = directory.revoked_vhosts(&login).try_fold(login, Principal::without_vhost);
+        remaining.ok_or_else(|| LoginError::Token(TokenFault::Revoked, detail.to_owned()))
+    }
+
+    /// Returns whether a login still has permissions in a vhost in which its token is revoked.
+    pub(super) fn is_revoked(&self, login: &Principal, vhost: &str) -> bool {
+        self.identity.directory().revoked_vhosts(login).any(|revoked| revoked == vhost)
+            && login.may_enter(vhost)
+    }
+
     /// Returns the existing vhosts that scopes select by a pattern.
     fn selected_vhosts(&self, scopes: &Scopes) -> Vec<Name> {
         if !scopes.is_dynamic() {
@@ -176,10 +197,10 @@ impl JwtLogins {
     /// Returns the cached logins of `name` that are still valid. They serve the objects without a valid grant, such
     /// as the webhooks of earlier releases.
     pub(super) fn principals(&self, name: &str) -> Vec<Principal> {
-        let mut principals = self.verified.logins_of(name, now_ms());
+        let cached = self.verified.logins_of(name, now_ms()).into_iter();
+        let logins = cached.filter_map(|login| self.apply_revocations(login).ok());
         // The default vhost always exists, so only the token itself is checked.
-        principals.retain(|principal| principal.revocation("/").is_none());
-        principals
+        logins.filter(|login| login.revocation("/").is_none()).collect()
     }
 
     /// Restores a login from its reference, if its key and the rules are still trusted. A token's scopes cannot
@@ -206,7 +227,7 @@ impl JwtLogins {
     }
 }
 
-/// Ends the logins of a key or issuer that is no longer trusted.
+/// Ends the logins of a revoked user, and those of a key or issuer that is no longer trusted.
 struct Validator {
     logins: Weak<JwtLogins>,
     rules_id: Digest,
@@ -215,8 +236,11 @@ struct Validator {
 }
 
 impl LoginValidator for Validator {
-    fn revocation(&self, _: &Principal, vhost: &str) -> Option<Revocation> {
+    fn revocation(&self, login: &Principal, vhost: &str) -> Option<Revocation> {
         let logins = self.logins.upgrade()?;
+        if logins.is_revoked(login, vhost) {
+            return Some(Revocation::TokenRevoked);
+        }
         let trusted = logins
             .settings
             .load_full()

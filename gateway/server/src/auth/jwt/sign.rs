@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 use super::claims::Claims;
 use super::keys::{parse_algorithm, read_hmac_secret};
 use super::scopes::Scopes;
-use crate::client::print_line;
+use crate::client::{RevokeArgs, print_line};
 use crate::config::{Flags, JwtKeySection, JwtSection, Origins, Unit, read_text};
 use crate::exit::{Exit, FatalError};
 use crate::terminal;
@@ -19,6 +19,8 @@ use crate::terminal;
 pub(crate) enum JwtCommand {
     /// Print a signed token. The key, issuer and audience come from [auth.jwt] unless flags name them.
     Sign(Box<SignArgs>),
+    /// Close a user's connections to a vhost, and refuse the user's earlier tokens there.
+    Revoke(Box<RevokeArgs>),
 }
 
 #[derive(Debug, Args)]
@@ -75,7 +77,10 @@ fn claim(text: &str) -> Result<(String, Value), String> {
 
 impl JwtCommand {
     pub(crate) fn run(&self) -> Result<Exit, FatalError> {
-        let Self::Sign(args) = self;
+        let args = match self {
+            Self::Sign(args) => args,
+            Self::Revoke(args) => return args.run(),
+        };
         let (config, origins) = crate::serve::configuration(args.config.as_deref(), &Flags::default())?;
         let token = args.sign(&config.auth.jwt.unwrap_or_default(), &origins).map_err(FatalError::usage)?;
         print_line(&token)?;

@@ -21,7 +21,7 @@ const TEXT_BYTES_PER_SET_MAX: usize = 32 * 1024;
 pub(super) struct Basis {
     settings: Weak<JwtSettings>,
     fetched_keys: Weak<Vec<Arc<Key>>>,
-    /// Its vhosts expand the scopes, and its tokens take precedence over JWTs.
+    /// Its vhosts expand the scopes, its revocations restrict them, and its tokens take precedence over JWTs.
     directory: Weak<Directory>,
 }
 

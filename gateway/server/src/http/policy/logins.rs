@@ -8,13 +8,15 @@ use std::cell::RefCell;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::Response;
 use framegate_adaptor_api::connections::LogLimit;
 use framegate_adaptor_api::http::{until_revoked, watch_login};
-use framegate_adaptor_api::{Authenticator, Credentials, LoginError};
+use framegate_adaptor_api::{Authenticator, Credentials, LoginError, RevokeError};
 use framegate_broker::{Name, Principal};
+use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
 use crate::listeners::ListenerStats;
@@ -174,8 +176,18 @@ impl Authenticator for AuditedAuthenticator {
         self.inner.principals(name, anonymous)
     }
 
-    fn accepts_grant(&self, login: &Principal, reference: &str) -> bool {
-        self.inner.accepts_grant(login, reference)
+    fn accepts_grant(&self, login: &Principal, reference: &str, vhost: &str) -> bool {
+        self.inner.accepts_grant(login, reference, vhost)
+    }
+
+    fn revoke<'a>(
+        &'a self,
+        actor: &'a Principal,
+        vhost: &'a str,
+        user: &'a str,
+        ttl: Duration,
+    ) -> BoxFuture<'a, Result<(), RevokeError>> {
+        self.inner.revoke(actor, vhost, user, ttl)
     }
 
     fn allows_anonymous(&self) -> bool {

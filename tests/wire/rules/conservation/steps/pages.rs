@@ -99,3 +99,28 @@ pub(super) fn report_presence(world: &mut World) {
     world.server.admin(&format!("DELETE /queues/{queue}"), Value::Null);
     world.retire(&topic);
 }
+
+/// A message that a revoked user has not acknowledged stays in its queue, and the token is refused after a kill.
+pub(super) fn revoke(world: &mut World) {
+    let queue = world.unused(Kind::Queue, "revoked");
+    world.server.admin("POST /queues", json!({"name": queue.name}));
+    world.ledger.create(&queue);
+    let id = world.publish(&queue);
+    let bearer = format!("Bearer {}", jwt(&queue.name, "read:queue:revoked.*", 3600.0));
+    let query = format!("queue={}&ack=explicit", queue.name);
+    let open = |world: &World| {
+        Sse::open(&world.server.gateway().address("http"), &query, &[("Authorization", &bearer)])
+    };
+    let mut stream = open(world);
+    assert_eq!(read(&mut stream, 1, &mut String::new()), [id]);
+
+    let (path, root) = (format!("/v1/users/jwt:{}/revoke", queue.name), format!("Bearer {ROOT}"));
+    let address = world.server.gateway().address("http");
+    assert_eq!(http::request(&address, "POST", &path, &[("Authorization", &root)], b"").status, 204);
+    while let Ok(Some(event)) = stream.try_next() {
+        assert_eq!(event.name, "framegate");
+    }
+    restarts::kill(world);
+    assert_eq!(open(world).status, 401);
+    world.retire(&queue);
+}

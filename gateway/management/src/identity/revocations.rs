@@ -1,0 +1,158 @@
+//! Revokes the earlier tokens of a JWT user in one vhost.
+//!
+//! A revocation is a change of the directory, so it reaches every node and closes connections in the same way as the
+//! deletion of a user.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use framegate_adaptor_api::{RevokeError, now_ms};
+use framegate_broker::{Name, Principal};
+use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
+
+use super::edit::check_count;
+use super::limits::{REVOCATIONS_MAX, VHOST_REVOCATIONS_MAX};
+use super::records::Table;
+use super::{Change, Directory, Identity, IdentityError, JWT_USER_PREFIX, Outcome};
+
+/// The revocations of one user, by vhost.
+pub(super) type Cutoffs = BTreeMap<String, Cutoff>;
+
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub(super) struct Cutoff {
+    pub(super) issued_before_ms: u64,
+    pub(super) expires_at_ms: u64,
+}
+
+/// Records a revocation, and removes those that have expired. Revoking a user again never makes a token valid sooner.
+pub(super) fn add(
+    table: &mut Table<Cutoffs>,
+    user: &str,
+    vhost: &str,
+    new: Cutoff,
+    now_ms: u64,
+) -> Result<Outcome, IdentityError> {
+    remove_expired(table, now_ms);
+    let cutoffs = Arc::make_mut(table.entry(user.into(), Arc::default));
+    if let Some(old) = cutoffs.get_mut(vhost) {
+        old.issued_before_ms = old.issued_before_ms.max(new.issued_before_ms);
+        old.expires_at_ms = old.expires_at_ms.max(new.expires_at_ms);
+        return Ok(Outcome::Updated);
+    }
+    cutoffs.insert(vhost.to_owned(), new);
+    let in_vhost = table.values().filter(|cutoffs| cutoffs.contains_key(vhost)).count();
+    check_count("revoked users in this vhost", in_vhost, VHOST_REVOCATIONS_MAX)?;
+    check_count("revoked users", table.values().map(|cutoffs| cutoffs.len()).sum(), REVOCATIONS_MAX)?;
+    Ok(Outcome::Created)
+}
+
+fn remove_expired(table: &mut Table<Cutoffs>, now_ms: u64) {
+    let is_current = |cutoff: &Cutoff| now_ms < cutoff.expires_at_ms;
+    for (user, cutoffs) in table.clone().iter().filter(|(_, cutoffs)| !cutoffs.values().all(is_current)) {
+        let mut kept = Cutoffs::clone(cutoffs);
+        kept.retain(|_, cutoff| is_current(cutoff));
+        if kept.is_empty() {
+            table.remove(user);
+        } else {
+            table.insert(Arc::clone(user), Arc::new(kept));
+        }
+    }
+}
+
+impl Identity {
+    /// Revokes a JWT user, as [`Authenticator::revoke`](framegate_adaptor_api::Authenticator::revoke) describes.
+    ///
+    /// # Errors
+    /// See [`RevokeError`].
+    pub async fn revoke_jwts(
+        &self,
+        actor: &Principal,
+        vhost: &str,
+        user: &str,
+        ttl: Duration,
+    ) -> Result<(), RevokeError> {
+        if !user.starts_with(JWT_USER_PREFIX) || Name::declared(user).is_err() {
+            let user: String = user.chars().take(80).collect();
+            return Err(RevokeError::NotFound(format!("{user:?} is not a JWT user; expected jwt:SUBJECT")));
+        }
+        // `iat` usually counts whole seconds, so only the start of a second separates earlier tokens from later ones.
+        // Waiting for it lets a client that is disconnected log in with a new token at once.
+        let called_at_ms = now_ms();
+        let issued_before_ms = (called_at_ms + 1).next_multiple_of(1000);
+        sleep(Duration::from_millis(issued_before_ms - called_at_ms)).await;
+
+        let expires_at_ms =
+            issued_before_ms.saturating_add(u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
+        let change =
+            Change::RevokeJwts { user: user.into(), vhost: vhost.into(), issued_before_ms, expires_at_ms };
+        self.apply(actor, vec![change]).await.map_err(|error| match error {
+            IdentityError::NotFound { .. } => RevokeError::NotFound(error.to_string()),
+            IdentityError::Conflict(detail) => RevokeError::Limit(detail),
+            IdentityError::Invalid(detail) | IdentityError::Unavailable(detail) => {
+                RevokeError::Unavailable(detail)
+            }
+        })?;
+        let actor = actor.name().as_str();
+        tracing::info!(user = actor, action = "revoke JWTs", vhost, object = user, "administrative change");
+        Ok(())
+    }
+}
+
+impl Directory {
+    /// Iterates over the vhosts in which the JWT of `login` is revoked.
+    #[doc(hidden)]
+    pub fn revoked_vhosts(&self, login: &Principal) -> impl Iterator<Item = &str> + use<'_> {
+        let issued_at_ms = login.issued_at_ms().unwrap_or(0);
+        let cutoffs = self.records.revocations.get(login.name().as_str());
+        cutoffs
+            .into_iter()
+            .flat_map(|cutoffs| cutoffs.iter())
+            .filter(move |(_, cutoff)| {
+                issued_at_ms < cutoff.issued_before_ms && now_ms() < cutoff.expires_at_ms
+            })
+            .map(|(vhost, _)| vhost.as_str())
+    }
+
+    /// Returns the revocations in the form of [`stored_entries`](Self::stored_entries).
+    #[doc(hidden)]
+    pub fn stored_revocations(&self) -> Result<Vec<(String, String)>, IdentityError> {
+        self.records.revocation_entries()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const CUTOFF: Cutoff = Cutoff { issued_before_ms: 1000, expires_at_ms: 5000 };
+
+    #[test]
+    fn full_vhost_refuses_only_new_users_until_revocations_expire() {
+        let cutoffs = Arc::new(Cutoffs::from([("/".to_owned(), CUTOFF)]));
+        let full: Table<Cutoffs> = (0..VHOST_REVOCATIONS_MAX)
+            .map(|n| (Arc::from(format!("jwt:{n}")), Arc::clone(&cutoffs)))
+            .collect();
+        for (user, vhost, now_ms, users) in [
+            ("jwt:ann", "/", 4999, None),
+            ("jwt:0", "/", 4999, Some(VHOST_REVOCATIONS_MAX)),
+            ("jwt:ann", "other", 4999, Some(VHOST_REVOCATIONS_MAX + 1)),
+            ("jwt:ann", "/", 5000, Some(1)),
+        ] {
+            let mut table = full.clone();
+            let result = add(&mut table, user, vhost, CUTOFF, now_ms);
+            assert_eq!(result.ok().map(|_| table.len()), users, "{user} in {vhost} at {now_ms}");
+        }
+    }
+
+    #[test]
+    fn second_revocation_does_not_shorten_the_first() {
+        let mut table = Table::<Cutoffs>::default();
+        for cutoff in [CUTOFF, Cutoff { issued_before_ms: 2000, expires_at_ms: 3000 }] {
+            add(&mut table, "jwt:ann", "/", cutoff, 2000).unwrap();
+        }
+        let merged = table.get("jwt:ann").unwrap()["/"];
+        assert_eq!((merged.issued_before_ms, merged.expires_at_ms), (2000, 5000));
+    }
+}

@@ -1,0 +1,65 @@
+//! Revoking the tokens of a JWT user.
+
+use jsonwebtoken::get_current_timestamp;
+
+use super::*;
+
+fn token(subject: &str, scope: &str) -> String {
+    jwt::token(json!({"sub": subject, "scope": scope, "iat": get_current_timestamp()}))
+}
+
+fn post(gateway: &Gateway, token: &str, path: &str) -> Response {
+    send(gateway, "http", &format!("Bearer {token}"), &format!("POST /v1/{path}"), &json!(1))
+}
+
+fn publish(gateway: &Gateway, token: &str, vhost: &str) -> Response {
+    post(gateway, token, &format!("topics/t/events?vhost={vhost}"))
+}
+
+#[test]
+fn only_earlier_tokens_are_refused_also_after_a_kill() {
+    let gateway = start(&jwt::hmac_config());
+    let [earlier, bob] = ["ann", "bob"].map(|subject| token(subject, "publish:topic:t"));
+    assert_eq!(publish(&gateway, &earlier, "/").status, 202);
+    let backend = token("backend", "tag:revoker write:topic:t");
+    assert_eq!(post(&gateway, &backend, "users/jwt:ann/revoke").status, 204);
+    let (later, undated) = (token("ann", "publish:topic:t"), jwt::token(json!({"scope": "publish:topic:t"})));
+    let check = |gateway: &Gateway| {
+        let statuses = [&earlier, &undated, &later, &bob].map(|token| publish(gateway, token, "/").status);
+        assert_eq!(statuses, [401, 401, 202, 202]);
+        assert_eq!(publish(gateway, &earlier, "/").json()["reason"], "token_revoked");
+        assert!(publish(gateway, &undated, "/").text().contains("needs the claim iat"));
+        MessageX::connect(&gateway.address("messagex")).fails("AUTH", json!({"token": earlier}));
+    };
+    check(&gateway);
+    let gateway = gateway.kill_and_restart();
+    check(&gateway);
+
+    assert_eq!(post(&gateway, &backend, "users/jwt:bob/revoke?ttl=1").status, 204);
+    wait_until("the end of the revocation", || (publish(&gateway, &bob, "/").status == 202).then_some(()));
+}
+
+#[test]
+fn only_a_revoker_revokes_and_only_in_its_vhost() {
+    let gateway = start(&format!("vhosts = ['/', 'other']\n{}", jwt::hmac_config()));
+    let tokens = ["/", "other", "*"].map(|vhost| token("ann", &format!("write:topic:t@{vhost}")));
+    let [mut kept, closed] = ["/", "other"].map(|vhost| log_in(&gateway, "ann", &tokens[2], vhost));
+    for (scope, path, status) in [
+        ("subscribe:topic:# publish:topic:#", "jwt:ann/revoke", 403),
+        ("read:vhost:/ write:vhost:/ configure:vhost:/ tag:monitoring", "jwt:ann/revoke", 403),
+        ("tag:revoker write:vhost:other", "jwt:ann/revoke", 403),
+        ("tag:revoker write:vhost:other subscribe:topic:t", "jwt:ann/revoke", 403),
+        ("tag:revoker write:vhost:/", "ann/revoke", 404),
+        ("tag:revoker write:vhost:*", "jwt:ann/revoke?vhost=missing", 404),
+        ("tag:revoker write:vhost:/", "jwt:ann/revoke?ttl=0", 400),
+        ("tag:revoker write:vhost:/", "jwt:ann/revoke?ttl=99999999", 400),
+        ("tag:revoker write:vhost:other", "jwt:ann/revoke?vhost=other", 204),
+    ] {
+        let response = post(&gateway, &token("backend", scope), &format!("users/{path}"));
+        assert_eq!(response.status, status, "{path} with {scope}: {}", response.text());
+    }
+    assert_closed(closed, "the token was revoked");
+    kept.ok("PING", json!({}));
+    let statuses = tokens.map(|token| ["/", "other"].map(|vhost| publish(&gateway, &token, vhost).status));
+    assert_eq!(statuses, [[202, 403], [401, 401], [202, 403]]);
+}
