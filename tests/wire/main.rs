@@ -86,5 +86,6 @@ mod tls;
 mod tls_authority;
 mod webhook_batches;
 mod webhook_faults;
+mod webhook_patterns;
 mod webhooks;
 mod websocket;

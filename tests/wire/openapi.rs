@@ -138,7 +138,7 @@ fn every_bunqueue_route_is_recorded_or_requested_here() {
 fn invalid_parameters_are_rejected_on_every_route() {
     let gateway = Gateway::start();
     for (method, path) in [
-        ("GET", "/v1/subscriptions?topic=a.%2A"),
+        ("GET", "/v1/subscriptions?topic=a%0A"),
         ("GET", "/v1/topics/t/history?reverse=no"),
         ("GET", "/v1/sse?topic=t&errors=out"),
         ("POST", "/v1/events?topic=a.%2A"),

@@ -75,6 +75,7 @@ pub use shard::log::recovery::StartError;
 pub use types::arguments::{
     ARGUMENTS_BYTES_MAX, ArgumentError, ArgumentKind, DeclarationRules, QueueArgument, QueueType, span_ms,
 };
+pub use types::backlog::BACKLOG_TOPIC_PREFIX;
 pub use types::blocking::BlockedReason;
 #[doc(hidden)]
 pub use types::callback::{contain, report_panic};

@@ -95,6 +95,11 @@ def before_call(context, case, kwargs):
         case.headers["Prefer"] = "wait=0"
     if is_good:
         case.body = plain(case.body)
+        config = case.body.get("config") if isinstance(case.body, dict) else None
+        if isinstance(config, dict) and {"*", "#"} & set(str(config.get("topic"))):
+            # A pattern starts at the latest event, and must not match its dead-letter topic.
+            config.pop("from", None)
+            case.body.pop("deadLetterTopic", None)
         if isinstance(case.body, dict) and case.body.get("deadLetterTopic"):
             # not the topic that the subscription is to
             case.body["deadLetterTopic"] = "dead-letters-of-all"

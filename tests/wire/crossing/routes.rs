@@ -544,3 +544,22 @@ fn filter_sees_the_content_type_that_subscribers_see() {
         wait_for_route(&gateway, &json!({"forwarded": forwarded, "skipped": 2 - forwarded}));
     }
 }
+
+#[test]
+fn a_routed_event_names_the_topic_that_it_came_from() {
+    let gateway =
+        Gateway::start_with(config(&[("topic:rooms.*", "topic:archive"), ("topic:rooms.*", "queue:q")]));
+    let mut forged = event(1);
+    forged["framegatefromtopic"] = "rooms.x".into();
+    publish(&gateway, "rooms.a", 0..1);
+    assert_eq!(http::publish(&gateway.address("http"), "rooms.b", &forged).status, 202);
+    let gateway = gateway.restart();
+    for (query, attribute) in
+        [("topic=archive&from=earliest", "framegatefromtopic"), ("queue=q", "framegatetopic")]
+    {
+        let mut stream = Sse::open(&gateway.address("http"), query, &[]);
+        for topic in ["rooms.a", "rooms.b"] {
+            assert_eq!(stream.next_event().json()[attribute], topic, "{query}");
+        }
+    }
+}

@@ -1,8 +1,8 @@
 //! Lists connections and consumers, and closes connections.
 //!
 //! A connection's `id` is the one in broker events, and is unique only within a shard. `log_id` is the value of
-//! `connection=` in the log, and the routes accept either. The filter `topic` finds a topic's subscribers, except
-//! stored sessions.
+//! `connection=` in the log, and the routes accept either. The filter `topic` finds the subscribers of a topic or
+//! pattern, except stored sessions.
 
 use axum::Router;
 use axum::extract::Path;
@@ -39,9 +39,7 @@ async fn list(admin: Admin) -> ApiResult {
 fn is_subscriber(connection: &Connection, topic: &str) -> bool {
     // MQTT filters have another syntax, and belong to stored sessions, which a topic does not count.
     connection.protocol.as_deref() != Some("mqtt")
-        && connection.subscriptions.iter().any(|pattern| {
-            pattern == topic || (pattern.contains(['*', '#']) && patterns_overlap(pattern, topic))
-        })
+        && connection.subscriptions.iter().any(|pattern| pattern == topic || patterns_overlap(pattern, topic))
 }
 
 async fn show(admin: Admin, Path(id): Path<String>) -> ApiResult {

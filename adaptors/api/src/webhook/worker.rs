@@ -198,7 +198,7 @@ impl<H: Handler> Worker<H> {
             };
             match result {
                 Ok(Exit::Finished) | Err(BrokerError::Stopping | BrokerError::StorageFailed) => return,
-                Ok(Exit::GroupDeleted) => {}
+                Ok(Exit::Rejoin) => {}
                 Err(error) => tracing::warn!(webhook = label, %error, "failed to consume events; retrying"),
             }
             tokio::select! {
@@ -248,10 +248,10 @@ struct Completion {
     request: Option<(String, Attempt)>,
 }
 
-/// Why a session ended. After `GroupDeleted`, the worker defines the group again and rejoins it.
+/// Why a session ended. After `Rejoin`, the worker defines the group again and rejoins it.
 enum Exit {
     Finished,
-    GroupDeleted,
+    Rejoin,
 }
 
 #[derive(PartialEq, Eq)]
@@ -350,10 +350,14 @@ impl<H: Handler> Session<'_, H> {
                     self.backlog.push(delivery);
                 }
                 Effect::Delivery(delivery) => filtered.push(delivery),
-                Effect::Cancelled { .. } if self.state == State::Running => exit = Some(Exit::GroupDeleted),
+                Effect::Cancelled { .. } if self.state == State::Running => exit = Some(Exit::Rejoin),
                 Effect::Cancelled { .. } => exit = Some(Exit::Finished),
                 _ => {}
             }
+        }
+        // A handler may refuse what the owner cannot read. If the owner has just lost all access, the events must wait.
+        if !filtered.is_empty() && self.worker.access.as_ref().is_some_and(|access| !access.is_granted()) {
+            return Ok(Some(Exit::Rejoin));
         }
         self.settle(&filtered, std::iter::repeat(Outcome::Ack)).await?;
         Ok(exit)

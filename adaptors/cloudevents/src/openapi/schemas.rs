@@ -28,6 +28,12 @@ pub(crate) fn topic() -> Value {
     json!({"type": "string", "minLength": 1, "maxLength": NAME_BYTES_MAX, "pattern": "^[^\\u0000-\\u001f\\u007f-\\u009f*#]+$"})
 }
 
+/// A topic, or a pattern whose wildcards are whole words.
+pub(crate) fn pattern() -> Value {
+    let word = "(?:[*#]|[^\\u0000-\\u001f\\u007f-\\u009f*#.]*)";
+    json!({"type": "string", "minLength": 1, "maxLength": NAME_BYTES_MAX, "pattern": format!("^{word}(?:\\.{word})*$")})
+}
+
 pub(crate) fn routing_key() -> Value {
     json!({"type": "string", "maxLength": NAME_BYTES_MAX})
 }

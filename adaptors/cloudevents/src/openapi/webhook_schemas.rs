@@ -3,7 +3,7 @@
 use framegate_adaptor_api::openapi::{closed, nullable, number, one_of, schema, time};
 use serde_json::{Value, json};
 
-use super::schemas::{accept, start_position, topic};
+use super::schemas::{accept, pattern, start_position, topic};
 use crate::limits::{
     WEBHOOK_ATTEMPTS_MAX, WEBHOOK_BATCH_MAX, WEBHOOK_BATCH_WAIT_MAX, WEBHOOK_HEADER_BYTES_MAX,
     WEBHOOK_HEADERS_MAX, WEBHOOK_INFLIGHT_MAX, WEBHOOK_TYPES_MAX, WEBHOOK_WAIT_MAX,
@@ -94,7 +94,7 @@ fn spec_properties() -> Value {
     let method = json!({"enum": ["POST", null]});
     let mut properties = json!({
         "types": {"type": "array", "items": text, "maxItems": WEBHOOK_TYPES_MAX},
-        "config": closed(&["topic"], json!({"topic": topic(), "from": start_position()})),
+        "config": closed(&["topic"], json!({"topic": pattern(), "from": start_position()})),
         "filters": {"type": "array", "items": schema("Filter")},
         "sink": {"type": "string", "format": "uri", "description": "The receiver's URL; https, unless `plain_http` is set."},
         "protocol": {"const": "HTTP"},

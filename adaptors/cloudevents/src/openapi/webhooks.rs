@@ -3,7 +3,7 @@
 use framegate_adaptor_api::openapi::{Document, Operation, closed, schema};
 use serde_json::{Value, json};
 
-use super::schemas::{start_position, topic};
+use super::schemas::{name, start_position};
 use super::{COMMON_ERRORS, JSON};
 use crate::webhook::table::{Action, RESOURCES};
 
@@ -22,7 +22,7 @@ fn operation(action: Action, method: &str) -> Operation {
             "listSubscriptions",
             "Lists the caller's webhook subscriptions, or all for an administrator",
         )
-        .query("topic", "Filters by topic", topic())
+        .query("topic", "Filters by topic or pattern", name())
         .response(200, "Subscriptions", [(JSON, list_of("subscriptions", schema("SubscriptionView")))])
         .error_responses("Refused", COMMON_ERRORS),
         Action::Create => {

@@ -18,8 +18,9 @@ use framegate_adaptor_api::webhook::{
     Signature, Throttle, Verdict, Worker,
 };
 use framegate_adaptor_api::{Client, Egress, now_ms, task};
+use framegate_broker::external::patterns_overlap;
 use framegate_broker::{
-    Delivery, Envelope, Filter, GroupStart, HeaderTable, Name, Origin, Outcome, Principal,
+    Access, Delivery, Envelope, Filter, GroupStart, HeaderTable, Kind, Name, Origin, Outcome, Principal,
 };
 use framegate_frame::{Frame, FrameKind, names};
 use serde_json::{Value, json};
@@ -154,8 +155,10 @@ impl Dispatcher {
             let linger = Duration::from_millis(spec.batch_wait_ms);
             worker = worker.batching(Batching::new(spec.batch_max, WEBHOOK_BATCH_BYTES, linger, combine));
         }
-        let principal = Principal::unrestricted(Name::new(record.owner.name())?)
-            .with_account(record.owner.account().unwrap_or(0));
+        let name = Name::new(record.owner.name())?;
+        let principal =
+            if spec.config.is_pattern() { Principal::internal(name) } else { Principal::unrestricted(name) };
+        let principal = principal.with_account(record.owner.account().unwrap_or(0));
         let client = Client { broker: http.broker.clone(), principal, vhost: http.vhost.clone() };
         let (cancel, cancelled) = watch::channel(false);
         task::spawn(worker.run(client, label, cancelled, http.stopping.clone()));
@@ -200,6 +203,16 @@ struct SubscriptionHandler {
 }
 
 impl SubscriptionHandler {
+    /// Returns whether the owner may read a topic by which an event matches the pattern. It has several with AMQP's `CC`.
+    fn may_read(&self, delivery: &Delivery) -> bool {
+        let (http, pattern) = (&self.context.http, &self.record.spec.config.topic);
+        delivery.envelope.keys.iter().filter(|topic| patterns_overlap(pattern, topic)).any(|topic| {
+            self.record.owner.is_authorized(http, &|login| {
+                login.service_rights().check(Access::Read, Kind::Topic, topic, &http.vhost).is_ok()
+            })
+        })
+    }
+
     fn log_attempt(&self, report: &Report<'_>) {
         let duration_ms = u64::try_from(report.attempt.duration.as_millis()).unwrap_or(u64::MAX);
         self.history.push(Attempt {
@@ -232,14 +245,14 @@ impl Handler for SubscriptionHandler {
 
     fn accepts(&self, delivery: &Delivery) -> bool {
         let codec = &self.codec;
-        let is_match = self.filters.matches_message(codec, codec.delivery(delivery));
+        let is_match = self.filters.matches_message(codec, codec.delivery(delivery))
+            && (!self.record.spec.config.is_pattern() || self.may_read(delivery));
         codec.counters.webhook_filtered.add(u64::from(!is_match));
         is_match
     }
 
     fn filter(&self) -> Option<Arc<dyn Filter>> {
-        let (vhost, topic) =
-            (self.context.http.vhost.clone(), Name::topic(&self.record.spec.config.topic).ok()?);
+        let (vhost, topic) = (self.context.http.vhost.clone(), self.record.topic().ok()?);
         Some(member_filter(vhost, topic, self.filters.clone(), Arc::clone(&self.codec)))
     }
 

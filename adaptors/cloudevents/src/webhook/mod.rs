@@ -3,6 +3,9 @@
 //! `routes` validates changes and passes them to `service`, which stores them and runs one
 //! worker per active subscription. The worker consumes the topic through a consumer group, which tracks
 //! deliveries and retries. `delivery` configures it with the `payload` format and the retry `policy`.
+//!
+//! A subscription to a pattern has its group on a private *backlog* topic, which is bound to the pattern. The worker
+//! checks the owner's permission on the topic of each event.
 
 mod delivery;
 mod handshake;

@@ -2,7 +2,9 @@
 
 use framegate_adaptor_api::webhook::Secret;
 use framegate_adaptor_api::{Owner, inventory, store};
-use framegate_broker::{BrokerError, GroupSpec, GroupStart, InternalQueue, Name, PrivateGroups, Retry};
+use framegate_broker::{
+    BACKLOG_TOPIC_PREFIX, BrokerError, GroupSpec, GroupStart, InternalQueue, Name, PrivateGroups, Retry,
+};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -124,10 +126,19 @@ impl Record {
         [self.spec.rate, self.allowed_rate].into_iter().flatten().min()
     }
 
+    /// Returns the topic that the worker consumes, which is the backlog if the source is a pattern.
+    pub(crate) fn topic(&self) -> Result<Name, BrokerError> {
+        if self.spec.config.is_pattern() {
+            Name::topic(&format!("{BACKLOG_TOPIC_PREFIX}{}", self.id))
+        } else {
+            Name::topic(&self.spec.config.topic)
+        }
+    }
+
     /// Returns the consumer group that tracks deliveries.
     pub(crate) fn group(&self, start: GroupStart) -> Result<GroupSpec, BrokerError> {
         let dead_letter_topic = self.spec.dead_letter_topic.as_deref().map(Name::topic).transpose()?;
-        let topic = Name::topic(&self.spec.config.topic)?;
+        let topic = self.topic()?;
         Ok(GroupSpec {
             start,
             // The group only counts attempts. The worker enforces the limit.

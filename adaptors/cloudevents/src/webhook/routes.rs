@@ -137,7 +137,7 @@ impl Routes {
     }
 
     fn list(&self, client: &Client, query: &Query) -> Result<Value, Problem> {
-        let topic = query.get("topic").map(Name::topic).transpose()?;
+        let topic = query.get("topic").map(Name::declared).transpose()?;
         let views: Vec<Value> = self
             .webhooks
             .list()
@@ -167,10 +167,10 @@ impl Routes {
         }
         let id = Uuid::now_v7().to_string();
         let (status, allowed_rate) = self.webhooks.dispatcher().handshake(&id, &spec).await?;
-        client
-            .broker
-            .ensure_topic(&client.principal, &client.vhost, &Name::topic(&spec.config.topic)?)
-            .await?;
+        if !spec.config.is_pattern() {
+            let topic = Name::topic(&spec.config.topic)?;
+            client.broker.ensure_topic(&client.principal, &client.vhost, &topic).await?;
+        }
         let owner = Owner::new(&client.principal);
         let record = Record {
             id,

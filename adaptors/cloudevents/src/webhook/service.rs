@@ -8,7 +8,9 @@ use framegate_adaptor_api::webhook::WebhookStatus;
 use framegate_adaptor_api::{Cleanup, HttpContext, OwnedObjects, OwnedServices, StatusLists, now_ms, task};
 use framegate_broker::lock::LockExt as _;
 use framegate_broker::sort::SharedSort as _;
-use framegate_broker::{BrokerError, Define, GroupStart, Name, Principal, Request};
+use framegate_broker::{
+    AMQ_TOPIC, Arguments, BindTarget, BindingSpec, BrokerError, Define, GroupStart, Name, Principal, Request,
+};
 use futures_util::future::BoxFuture;
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -161,15 +163,33 @@ impl Webhooks {
         if self.entries().len() >= max {
             return Err(Problem::new(429, "limit", format!("limit of {max} webhook subscriptions reached")));
         }
-        // The group is created first, so that a stored subscription never misses an event.
-        self.define(Define::Group(record.group(record.spec.start()?)?)).await?;
-        if let Err(error) = self.store.put(&record).await {
+        if let Err(problem) = self.store_new(&record).await {
             // Ignore a failure of the cleanup, and report the original error.
-            let _ = self.delete_group(&record).await;
-            return Err(error.into());
+            let _ = self.finish_delete(&record).await;
+            return Err(problem);
         }
         self.install(record);
         Ok(())
+    }
+
+    /// Stores the record last, so that a stored subscription never misses an event.
+    async fn store_new(&self, record: &Record) -> Result<(), Problem> {
+        let config = &record.spec.config;
+        if config.is_pattern() {
+            // After a crash, this tombstone removes the backlog, which no user could delete.
+            self.store.put(&record.with_status(Status::Deleting)).await?;
+        }
+        self.define(Define::Group(record.group(record.spec.start()?)?)).await?;
+        if config.is_pattern() {
+            let binding = BindingSpec {
+                exchange: Name::from_static(AMQ_TOPIC),
+                target: BindTarget::Topic(record.topic()?),
+                key: Name::declared(&config.topic)?,
+                arguments: Arguments::default(),
+            };
+            self.define(Define::Bind(binding)).await?;
+        }
+        Ok(self.store.put(record).await?)
     }
 
     async fn update(self: &Arc<Self>, record: Record) -> Result<(), Problem> {
@@ -200,7 +220,12 @@ impl Webhooks {
 
     async fn delete_group(&self, record: &Record) -> Result<(), BrokerError> {
         let group = record.group(GroupStart::Earliest)?;
-        match self.define(Define::DeleteGroup { topic: group.topic, group: group.name }).await {
+        let deletion = if record.spec.config.is_pattern() {
+            Define::DeleteTopic(group.topic)
+        } else {
+            Define::DeleteGroup { topic: group.topic, group: group.name }
+        };
+        match self.define(deletion).await {
             Err(BrokerError::NotFound { .. }) => Ok(()),
             result => result,
         }

@@ -7,7 +7,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use framegate_adaptor_api::payload::Accept;
 use framegate_adaptor_api::webhook::{Secret, Sink};
-use framegate_broker::{Access, BrokerError, GroupStart, Kind, Name, Principal};
+use framegate_broker::external::patterns_overlap;
+use framegate_broker::{Access, BrokerError, GroupStart, Kind, Name, PRESENCE_PREFIX, Principal};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -77,10 +78,30 @@ pub(crate) struct Spec {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Config {
+    /// A topic or a pattern.
     pub(crate) topic: String,
     /// The start position in the topic.
     #[serde(default = "default_start")]
     pub(crate) from: String,
+}
+
+impl Config {
+    /// Returns whether the source is a pattern. Presence events count as one, because no topic stores them.
+    pub(crate) fn is_pattern(&self) -> bool {
+        self.topic.contains(['*', '#']) || self.topic.starts_with(PRESENCE_PREFIX)
+    }
+
+    fn check(&self) -> Result<(), Problem> {
+        Name::declared(&self.topic).map_err(|error| invalid_member("config/topic", &error.to_string()))?;
+        if let Some(word) = self.topic.split('.').find(|word| word.len() > 1 && word.contains(['*', '#'])) {
+            let detail = format!("has a wildcard inside {word:?}: expected a whole word, as in rooms.*");
+            return Err(invalid_member("config/topic", &detail));
+        }
+        if self.is_pattern() && parse_start(&self.from) != Some(GroupStart::Latest) {
+            return Err(invalid_member("config/from", "must be latest for a pattern"));
+        }
+        Ok(())
+    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -222,8 +243,7 @@ impl Spec {
     }
 
     fn check(&self, settings: &WebhookSettings) -> Result<(), Problem> {
-        Name::topic(&self.config.topic)
-            .map_err(|error| invalid_member("config/topic", &error.to_string()))?;
+        self.config.check()?;
         self.start()?;
         self.accept()?;
         let sink = self.sink(settings)?;
@@ -235,8 +255,8 @@ impl Spec {
         }
         if let Some(topic) = &self.dead_letter_topic {
             Name::topic(topic).map_err(|error| invalid_member("deadLetterTopic", &error.to_string()))?;
-            if *topic == self.config.topic {
-                return Err(invalid_member("deadLetterTopic", "must differ from the subscription's topic"));
+            if patterns_overlap(&self.config.topic, topic) {
+                return Err(invalid_member("deadLetterTopic", "must differ from the subscription's topics"));
             }
         }
         if self.protocol != "HTTP" {
@@ -257,10 +277,21 @@ impl Spec {
         self.check_numbers()
     }
 
-    /// Requires read permission on the topic and write permission on the dead-letter topic.
+    /// Requires read permission on the topic, or on some topic of the pattern, and write permission on the
+    /// dead-letter topic.
     pub(crate) fn check_permissions(&self, user: &Principal, vhost: &Name) -> Result<(), BrokerError> {
-        let user = user.service_rights();
-        user.check(Access::Read, Kind::Topic, &Name::topic(&self.config.topic)?, vhost)?;
+        let (has_partial_rights, user) = (user.has_partial_rights(), user.service_rights());
+        let source = Name::declared(&self.config.topic)?;
+        if source.contains(['*', '#']) {
+            user.check_patterns(std::slice::from_ref(&source), vhost)?;
+            // The worker's check of each event is not enough in two cases: it knows the owner but not the token, and the
+            // broker dead-letters expired events without it.
+            if has_partial_rights || self.dead_letter_topic.is_some() {
+                user.check_whole_pattern(&source, vhost)?;
+            }
+        } else {
+            user.check(Access::Read, Kind::Topic, &source, vhost)?;
+        }
         match &self.dead_letter_topic {
             Some(topic) => user.check(Access::Write, Kind::Topic, &Name::topic(topic)?, vhost),
             None => Ok(()),
@@ -440,7 +471,9 @@ mod tests {
     #[test]
     fn invalid_members_are_reported_with_their_pointer() {
         for (members, pointer) in [
-            (json!({"config": {"topic": "a.*"}}), "/config/topic"),
+            (json!({"config": {"topic": "a*"}}), "/config/topic"),
+            (json!({"config": {"topic": "a.*", "from": "earliest"}}), "/config/from"),
+            (json!({"config": {"topic": "a.*"}, "deadLetterTopic": "a.dead"}), "/deadLetterTopic"),
             (json!({"config": {"topic": "t", "from": "yesterday"}}), "/config/from"),
             (json!({"sink": "http://a.example/"}), "/sink"),
             (json!({"sink": "https://127.0.0.1/"}), "/sink"),

@@ -3,6 +3,8 @@
 //! Words are separated by dots. `*` matches one word and `#` matches zero or more. As in RabbitMQ, the empty
 //! string has no words, while `a.` has two, the second of them empty.
 
+use crate::types::backlog::is_backlog;
+
 /// Splits a key or pattern into words.
 pub(super) fn words(text: &str) -> impl Iterator<Item = &str> + Clone {
     text.split('.').filter(move |_| !text.is_empty())
@@ -11,6 +13,9 @@ pub(super) fn words(text: &str) -> impl Iterator<Item = &str> + Clone {
 /// Returns whether `key` matches `pattern`. Only the last `#` needs backtracking, so this takes quadratic
 /// time at worst and constant memory.
 pub(crate) fn pattern_matches(pattern: &str, key: &str) -> bool {
+    if is_backlog(key) {
+        return false;
+    }
     let (mut pattern, mut key) = (words(pattern), words(key));
     // On a mismatch, resume after the last `#` and one word further into the key.
     let mut retry = None;

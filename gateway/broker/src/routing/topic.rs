@@ -13,6 +13,7 @@ use super::pattern::words;
 use super::route::Matches;
 use super::seen::VisitedSet;
 use crate::shared_map::SharedMap;
+use crate::types::backlog::is_backlog;
 use crate::types::name::Name;
 
 /// A persistent trie. Cloning copies one pointer, and a change copies the nodes on its path.
@@ -61,7 +62,9 @@ impl Trie {
 
     /// Adds each entry whose pattern matches `key` once, in arbitrary order.
     pub(super) fn find<'t>(&'t self, key: &str, matches: &mut Matches<'t>) {
-        Self::find_below(&self.root, words(key), matches);
+        if !is_backlog(key) {
+            Self::find_below(&self.root, words(key), matches);
+        }
     }
 
     /// Adds every entry.

@@ -1,6 +1,7 @@
 //! Plain data types of the broker API: identifiers, definitions, messages, requests and errors.
 
 pub(crate) mod arguments;
+pub(crate) mod backlog;
 pub(crate) mod blocking;
 pub(crate) mod callback;
 pub(crate) mod churn;

@@ -19,6 +19,7 @@ use crate::shard::ids::{AnswerTo, ConsumerKey, IdMap};
 use crate::shard::log::frame_len;
 use crate::shard::queue::death_history::{record_move, unmark_reply_copy};
 use crate::types::arguments::DeclarationRules;
+use crate::types::backlog::with_source_topic;
 use crate::types::definition::{QueueProperties, QueueSpec};
 use crate::types::error::{BrokerError, Kind};
 use crate::types::event::AMQ_EVENT;
@@ -224,7 +225,7 @@ fn forward(
     key: ConsumerKey,
     target: &Endpoint,
     action: RouteAction,
-    (mut envelope, frame, origin): (Envelope, Frame, Origin),
+    (mut envelope, mut frame, origin): (Envelope, Frame, Origin),
     acked: &mut Vec<Seq>,
 ) -> Result<Lsn, BrokerError> {
     let (connection, source, seq, vhost) = (key.0, QueueId(origin.id), Seq(origin.seq), &origin.vhost);
@@ -249,6 +250,7 @@ fn forward(
     // The stored expiry time may come from the source's TTL, which does not apply to the target.
     envelope.expires_at_ms = envelope.ttl_ms.map_or(0, |ttl_ms| envelope.time_ms.saturating_add(ttl_ms));
 
+    let mut is_rewritten = false;
     let targets = if action == RouteAction::Move {
         let queue = define::resolve_queue(shard, connection, vhost, target.name())?;
         // Unlike a publish, a move must not make the target drop its head.
@@ -259,6 +261,11 @@ fn forward(
     } else if let Some(queue) = find_or_create(shard, connection, vhost, target)? {
         Targets { queues: smallvec![queue], ..Targets::default() }
     } else {
+        if QueueRole::of(&origin.name) == QueueRole::RouteBacklog
+            && let Some(named) = with_source_topic(&frame, envelope.key())
+        {
+            (frame, is_rewritten) = (named, true);
+        }
         let exchange = std::mem::replace(&mut envelope.exchange, Name::from_static(AMQ_TOPIC));
         envelope.keys = smallvec![target.name().clone()];
         // The message becomes an event of the target, whose permissions apply from now on.
@@ -281,11 +288,11 @@ fn forward(
         job::transfer(shard, entry, queue, target.name(), envelope);
         return Ok(shard.log.last_lsn());
     }
-    // The copies share the stored body, unless the delivery added attributes to it.
+    // The copies share the stored body, unless the delivery or the route changed its attributes.
     let body = shard
         .log
         .body_reference(source, seq)
-        .filter(|body| matches!(body, Body::At(stored) if stored.len == frame_len(&frame)));
+        .filter(|body| !is_rewritten && matches!(body, Body::At(stored) if stored.len == frame_len(&frame)));
     if body.is_none() {
         shard.ctx.shared.check_body(&frame)?;
     }

@@ -18,6 +18,7 @@ pub use self::groups::PrivateGroups;
 pub use self::limits::UserLimits;
 use self::login::LoginTerms;
 pub use self::login::{LoginValidator, Revocation};
+use crate::types::backlog::is_backlog;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::internal;
 use crate::types::name::Name;
@@ -320,6 +321,10 @@ impl Principal {
 
     /// Like `allows`, without topic permissions.
     fn allows_name(&self, access: Access, kind: Kind, name: &str, vhost: &str) -> bool {
+        // This covers every kind, because a queue's name can stand for a topic.
+        if is_backlog(name) && !self.is_internal {
+            return false;
+        }
         let is_relay_operator = || {
             access != Access::Write && internal::is_local_relay_queue(name) && self.has_tag("administrator")
         };

@@ -1,7 +1,9 @@
 //! What a user may see of the topics in lists, and through the queues of their names.
 
 use super::Principal;
-use crate::types::error::{Access, Kind};
+use crate::types::error::{Access, BrokerError, Kind};
+use crate::types::name::Name;
+use crate::types::presence_key;
 
 impl Principal {
     /// Returns whether a queue must not give the user the events of the topic of its name: a topic permission
@@ -10,6 +12,19 @@ impl Principal {
         !self.allows_key(Access::Read, crate::AMQ_TOPIC, Some(name), vhost)
             || (self.allows(Access::Read, Kind::Queue, name, vhost)
                 && !self.allows(Access::Read, Kind::Topic, name, vhost))
+    }
+
+    /// Checks that the user may read every topic that a pattern matches. Of the permissions that
+    /// exclude some names, only [globs](crate::NamePattern::from_globs) are analysed.
+    ///
+    /// # Errors
+    /// `Forbidden` unless that is certain.
+    pub fn check_whole_pattern(&self, pattern: &Name, vhost: &Name) -> Result<(), BrokerError> {
+        let readable = self.grant(vhost).and_then(|grant| grant.pattern(Access::Read, Kind::Topic));
+        if !readable.is_some_and(|readable| readable.covers_binding(presence_key::topic_of(pattern))) {
+            return Err(self.forbidden(Access::Read, Kind::Topic, pattern, vhost));
+        }
+        self.check_key(Access::Read, crate::AMQ_TOPIC, None, vhost)
     }
 
     /// Returns `true` if [`may_see`](Self::may_see) holds for every topic name in the vhost.

@@ -10,6 +10,7 @@ use crate::record::{Body, SeqSet, Settled};
 use crate::shard::group::{Group, GroupView};
 use crate::shard::handlers::{Shard, publish, topic};
 use crate::shard::queue::death_history::record_death;
+use crate::types::backlog::{is_backlog, with_source_topic};
 use crate::types::error::BrokerError;
 use crate::types::ids::{Offset, QueueId, Seq, TopicId};
 use crate::types::message::DeathReason;
@@ -137,10 +138,16 @@ fn publish_copy(
     let GroupView { group, topic: source } = GroupView::new(shard.log.logged(), id)?;
     let target_name = group.spec.dead_letter_topic.clone()?;
     let (vhost, group_name) = (group.vhost.clone(), group.spec.name.clone());
-    let body = Body::At(source.entries.get(offset)?.body());
-    let frame = shard.bodies.frame(id, offset)?.clone();
+    let mut body = Some(Body::At(source.entries.get(offset)?.body()));
+    let mut frame = shard.bodies.frame(id, offset)?.clone();
 
     let mut envelope = source.envelope(Offset(offset));
+    if is_backlog(&source.spec.name)
+        && let Some(named) = with_source_topic(&frame, envelope.key())
+        && shard.ctx.shared.check_body(&named).is_ok()
+    {
+        (frame, body) = (named, None);
+    }
     record_death(&mut envelope, &group_name, reason, shard.ctx.now.wall_ms);
     envelope.exchange = Name::from_static(crate::AMQ_TOPIC);
     envelope.keys = smallvec::smallvec![target_name.clone()];
@@ -155,7 +162,7 @@ fn publish_copy(
     if targets.external.is_empty() && !targets.topics.contains(&target) {
         targets.topics.insert(0, target);
     }
-    publish::distribute(shard, &vhost, envelope, &frame, Some(body), &targets);
+    publish::distribute(shard, &vhost, envelope, &frame, body, &targets);
     Metrics::add(&shard.ctx.shared.metrics.dead_lettered, 1);
     Some(Ok(()))
 }
