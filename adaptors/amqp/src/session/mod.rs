@@ -29,7 +29,7 @@ mod tx;
 
 use std::time::Duration;
 
-use framegate_adaptor_api::connections::{ConnectionDetails, Disconnect};
+use framegate_adaptor_api::connections::{CloseNotice, ConnectionDetails, Disconnect};
 use framegate_adaptor_api::{
     Credentials, Login, LoginError, Outbound, Progress, Session, SessionContext, SessionError, Subscribed,
     Welcome, close_code,
@@ -541,6 +541,13 @@ impl Session for AmqpSession {
 
     fn describe(&self, details: &mut ConnectionDetails) {
         status::describe(self, details);
+    }
+
+    fn input_refused(&mut self, notice: &CloseNotice, out: &mut Outbound) {
+        if !matches!(self.state, State::Header | State::Closing { .. } | State::Closed) {
+            self.send_close(&Failure::new(Code::FrameError, MethodId::NONE, &notice.detail), out);
+        }
+        self.end_call(out);
     }
 
     fn disconnect(&mut self, disconnect: &Disconnect, out: &mut Outbound) {

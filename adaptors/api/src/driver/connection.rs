@@ -9,6 +9,7 @@
 
 mod abandonment;
 mod backpressure;
+mod bad_input;
 mod buffered;
 mod closing;
 mod effects;

@@ -26,7 +26,7 @@ use super::port::{BrokerConnection, BrokerPort, Effects, Feed, NO_BROKER, Port};
 use super::stream::StreamTransport;
 use super::{DriverDeps, DriverMetrics, drive, endpoint_of};
 use crate::close_code;
-use crate::connections::{ConnectionEnd, ConnectionHandle, Endpoint, Registration, Transport};
+use crate::connections::{CloseNotice, ConnectionEnd, ConnectionHandle, Endpoint, Registration, Transport};
 use crate::session::auth::Authenticator;
 use crate::session::outbound::Outbound;
 use crate::session::{Credentials, LoginError, Progress, Session, SessionContext, SessionError, Welcome};
@@ -219,6 +219,10 @@ impl Session for SelectingSession {
 
     fn woken(&mut self, out: &mut Outbound) -> Result<(), SessionError> {
         self.inner.woken(out)
+    }
+
+    fn input_refused(&mut self, notice: &CloseNotice, out: &mut Outbound) {
+        self.inner.input_refused(notice, out);
     }
 
     fn closed(&mut self, end: &ConnectionEnd, out: &mut Outbound) {

@@ -30,6 +30,8 @@ pub(super) struct StreamTransport<S> {
     rest: BytesMut,
     /// The length that `rest` must reach before the session is called again.
     need: usize,
+    /// Whether the session has consumed any input.
+    has_consumed: bool,
     output: Output,
     read_closed: bool,
     /// The input bytes that were read and dropped while closing.
@@ -45,6 +47,7 @@ impl<S> StreamTransport<S> {
             unwatch: |_| {},
             rest: BytesMut::new(),
             need: 0,
+            has_consumed: false,
             output,
             read_closed: false,
             discarded: 0,
@@ -113,6 +116,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> StreamTransport<S> {
             let input = buffer.get(..buffered + bytes).unwrap_or_default();
             let (offset, need, result) = feed_session(input, session, out);
             self.need = need;
+            self.has_consumed |= offset > 0;
             match input.get(offset..) {
                 None | Some([]) => self.rest = BytesMut::new(),
                 Some(remaining) => {
@@ -180,6 +184,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Transport for StreamTransport<S> 
         let mut input = std::mem::take(&mut self.rest);
         let (offset, need, result) = feed_session(&input, session, out);
         self.need = need;
+        self.has_consumed |= offset > 0;
         input.advance(offset);
         self.rest =
             if offset > 0 && input.len() < OWN_BUFFER_BYTES { BytesMut::from(&input[..]) } else { input };
@@ -192,6 +197,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Transport for StreamTransport<S> 
 
     fn allocated_bytes(&self) -> usize {
         if self.rest.len() > 2 * READ_BUFFER_BYTES { self.rest.capacity() } else { self.rest.len() }
+    }
+
+    fn unread_opening(&self) -> &[u8] {
+        if self.has_consumed { &[] } else { &self.rest[..] }
     }
 
     fn announced(&self) -> usize {

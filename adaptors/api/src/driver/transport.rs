@@ -60,6 +60,11 @@ pub(super) trait Transport: Send {
         self.buffered_bytes()
     }
 
+    /// Returns the first bytes of a byte stream, or nothing once the session has consumed any.
+    fn unread_opening(&self) -> &[u8] {
+        &[]
+    }
+
     /// The size that the unfinished message declares, or 0 if it is unknown.
     fn announced(&self) -> usize {
         0

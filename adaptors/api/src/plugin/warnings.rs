@@ -52,6 +52,23 @@ impl Warnings {
         }
     }
 
+    /// Warns of a topic pattern with a wildcard that has no effect, as in `orders*`, `orders/#` or `orders.+`.
+    pub fn check_pattern(&mut self, pattern: &str) {
+        let is_inside_word = pattern.split('.').any(|word| word.len() > 1 && word.contains(['*', '#']));
+        // These are wildcards in MQTT and NATS.
+        let is_foreign = pattern.split(['.', '/']).any(|word| matches!(word, "+" | ">"));
+        if is_inside_word || is_foreign {
+            let prefix = pattern.split(['*', '#', '+', '>']).next().unwrap_or_default();
+            let words = prefix.split(['.', '/']).filter(|word| !word.is_empty());
+            let example = words.chain(["#"]).collect::<Vec<_>>().join(".");
+            self.push(format_args!(
+                "topic '{}' has a wildcard without effect; write * or # as a whole word between dots, as in '{}'",
+                pattern.escape_debug(),
+                example.escape_debug()
+            ));
+        }
+    }
+
     /// Returns the warnings, for a reply that is not encoded with serde.
     #[must_use]
     pub fn as_slice(&self) -> &[String] {

@@ -368,6 +368,14 @@ pub trait Session: Send {
         let _ = (disconnect, out);
     }
 
+    /// Writes the protocol's error before the driver closes the connection for bad input: a packet has stalled, is too
+    /// large to buffer, or has a length in the wrong byte order. Only the bytes in `out` are used.
+    ///
+    /// A session that reports every close in [`closing`](Self::closing) does not need this.
+    fn input_refused(&mut self, notice: &CloseNotice, out: &mut Outbound) {
+        let _ = (notice, out);
+    }
+
     /// Lets the session write a last message before the server closes the connection, for any reason. Only
     /// the bytes in `out` are used. It may be called twice, and the first notice is then the cause.
     ///

@@ -6,7 +6,7 @@
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use framegate_adaptor_api::connections::{ConnectionEnd, Disconnect};
+use framegate_adaptor_api::connections::{CloseNotice, ConnectionEnd, Disconnect};
 use framegate_adaptor_api::{
     Credentials, Login, LoginError, Outbound, Progress, Secret, Session, SessionContext, SessionError,
     Welcome, close_code,
@@ -198,6 +198,11 @@ impl Session for BunqueueSession {
                     consumed += bytes;
                 }
                 Framing::Partial { need } => return Ok(Progress { consumed, need }),
+                Framing::TooLong { .. } if input.get(consumed) == Some(&b'{') => {
+                    let error = "received JSON, but this port expects MessagePack; send JSON lines to the messagex listener";
+                    put_error(&ReqId::default(), error, out);
+                    return Err(SessionError::new(error));
+                }
                 Framing::TooLong { bytes } => {
                     let error = format!("Frame too large: {bytes} bytes exceeds maximum {PAYLOAD_BYTES_MAX}");
                     put_error(&ReqId::default(), &error, out);
@@ -267,6 +272,10 @@ impl Session for BunqueueSession {
         self.handler.effect(effect, out);
         self.close_when_done(out);
         Ok(())
+    }
+
+    fn input_refused(&mut self, notice: &CloseNotice, out: &mut Outbound) {
+        put_error(&ReqId::default(), &format!("Connection closed: {}", notice.detail), out);
     }
 
     fn disconnect(&mut self, disconnect: &Disconnect, out: &mut Outbound) {

@@ -11,7 +11,7 @@ mod subscribe;
 
 use std::time::Duration;
 
-use framegate_adaptor_api::connections::{ConnectionDetails, Disconnect};
+use framegate_adaptor_api::connections::{CloseNotice, ConnectionDetails, Disconnect};
 use framegate_adaptor_api::{
     Credentials, Login, LoginError, Outbound, Progress, Session, SessionContext, SessionError, Subscribed,
     Welcome, close_code,
@@ -337,6 +337,10 @@ impl Session for EventMeshSession {
         if let Some(client) = &self.client {
             client.describe(details);
         }
+    }
+
+    fn input_refused(&mut self, notice: &CloseNotice, out: &mut Outbound) {
+        self.send_goodbye(out, FAIL, &notice.detail);
     }
 
     fn disconnect(&mut self, disconnect: &Disconnect, out: &mut Outbound) {

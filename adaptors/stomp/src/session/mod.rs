@@ -18,7 +18,7 @@ use std::time::Duration;
 use framegate_adaptor_api::broker::{
     BrokerError, ConnectionEvent, ConsumerId, Effect, FeedItem, Principal, Reply, Request, RequestId,
 };
-use framegate_adaptor_api::connections::{ConnectionDetails, Disconnect};
+use framegate_adaptor_api::connections::{CloseNotice, ConnectionDetails, Disconnect};
 use framegate_adaptor_api::{
     Credentials, FrameAdaptor, LoginError, Outbound, Progress, Session, SessionContext, SessionError,
     Subscribed, Welcome, close_code,
@@ -368,6 +368,10 @@ impl Session for StompSession {
         let tags =
             self.subscriptions.iter().map(|(consumer, subscription)| (consumer.0, subscription.id.clone()));
         details.consumer_tags.extend(tags);
+    }
+
+    fn input_refused(&mut self, notice: &CloseNotice, out: &mut Outbound) {
+        self.fail(&notice.detail, None, out);
     }
 
     fn disconnect(&mut self, disconnect: &Disconnect, out: &mut Outbound) {

@@ -335,6 +335,7 @@ where
                 return self.begin_ending(Cause::Close(reason, close), now);
             }
             self.announce(&reason, &close);
+            self.name_mistake(&mut reason);
             self.begin_closing(&reason, close, now);
         }
     }
@@ -343,6 +344,7 @@ where
     pub(super) fn announce(&mut self, reason: &CloseReason, close: &Close) -> bool {
         let Some(notice) = reason.to_notice(close).filter(|_| self.opened) else { return false };
         self.feeds.report_positions(&mut *self.session, &mut self.out);
+        self.report_refused_input(reason, close);
         self.session.closing(&notice, &mut self.out);
         self.enqueue_output()
     }
