@@ -5,14 +5,17 @@
 //! 0       4      payload length n, unsigned, big-endian, 1 to 1,048,576, not counting itself
 //! 4       n      payload: UTF-8, one JSON object
 //! ```
+//!
+//! With [`Framing::Lines`], a line feed follows each payload instead. Payloads are compact JSON, so they contain none.
 
-use bytes::{BufMut as _, Bytes, BytesMut};
-use framegate_adaptor_api::{FramingError, Outbound, PREFIX_BYTES, Packet as ParsedPacket};
+use bytes::{BufMut as _, Bytes};
+use framegate_adaptor_api::{FramingError, PREFIX_BYTES, Packet as ParsedPacket};
 use serde::Serialize;
 
 use crate::errors::{Code, Failure};
 use crate::json;
 use crate::limits::PAYLOAD_BYTES_MAX;
+use crate::output::{Framing, Output};
 
 /// Parses the next packet. The length is validated before the payload is buffered.
 ///
@@ -32,6 +35,7 @@ pub(crate) fn next_packet(input: &[u8]) -> Result<ParsedPacket<'_>, Failure> {
 #[must_use]
 pub(crate) struct Packet {
     start: usize,
+    payload_start: usize,
 }
 
 /// The packet exceeded the size limit and was removed from the buffer.
@@ -39,52 +43,59 @@ pub(crate) struct Packet {
 pub(crate) struct TooLarge;
 
 impl Packet {
-    /// Reserves the length prefix.
-    pub(crate) fn begin(out: &mut Outbound) -> Self {
+    /// Reserves the length prefix, if the connection uses one.
+    pub(crate) fn begin(out: &mut Output<'_>) -> Self {
         let start = out.buffer().len();
-        out.buffer().put_u32(0);
-        Self { start }
+        if out.framing == Framing::LengthPrefix {
+            out.buffer().put_u32(0);
+        }
+        Self { start, payload_start: out.buffer().len() }
     }
 
     /// Payload bytes written so far.
-    pub(crate) fn payload_bytes(&self, out: &mut Outbound) -> usize {
-        out.buffer().len() - self.start - PREFIX_BYTES
+    pub(crate) fn payload_bytes(&self, out: &mut Output<'_>) -> usize {
+        out.buffer().len() - self.payload_start
     }
 
     /// Completes a packet whose whole payload is in the buffer.
-    pub(crate) fn end(self, out: &mut Outbound) -> Result<(), TooLarge> {
+    pub(crate) fn end(self, out: &mut Output<'_>) -> Result<(), TooLarge> {
         self.end_with(Bytes::new(), &[], out)
     }
 
     /// Appends `body` and `tail`, and completes the packet. A large body is not copied.
-    pub(crate) fn end_with(self, body: Bytes, tail: &[u8], out: &mut Outbound) -> Result<(), TooLarge> {
+    pub(crate) fn end_with(self, body: Bytes, tail: &[u8], out: &mut Output<'_>) -> Result<(), TooLarge> {
         let length = self.payload_bytes(out) + body.len() + tail.len();
         let buffer = out.buffer();
         if length > PAYLOAD_BYTES_MAX {
             buffer.truncate(self.start);
             return Err(TooLarge);
         }
-        if let Some(prefix) = buffer.get_mut(self.start..self.start + PREFIX_BYTES) {
+        if let Some(prefix) = buffer.get_mut(self.start..self.payload_start)
+            && prefix.len() == PREFIX_BYTES
+        {
             prefix.copy_from_slice(&(length as u32).to_be_bytes());
         }
         if !body.is_empty() {
             out.put_bytes(body);
         }
         out.put(tail);
+        if out.framing == Framing::Lines {
+            out.put(b"\n");
+        }
         Ok(())
     }
 }
 
 /// Writes a successful response up to its payload.
-pub(crate) fn begin_success(request_id: &str, out: &mut Outbound) -> Packet {
+pub(crate) fn begin_success(request_id: &str, out: &mut Output<'_>) -> Packet {
     let packet = Packet::begin(out);
-    put_response_head(out.buffer(), Some(request_id), true);
+    put_response_head(Some(request_id), true, out);
     out.put(b",\"payload\":");
     packet
 }
 
 /// Writes a successful response, or `INTERNAL_ERROR` if the payload is too large.
-pub(crate) fn put_success(request_id: &str, out: &mut Outbound, payload: &impl Serialize) {
+pub(crate) fn put_success(request_id: &str, out: &mut Output<'_>, payload: &impl Serialize) {
     let packet = begin_success(request_id, out);
     json::put(out.buffer(), payload);
     out.put(b"}");
@@ -95,10 +106,10 @@ pub(crate) fn put_success(request_id: &str, out: &mut Outbound, payload: &impl S
 }
 
 /// Writes a failure response.
-pub(crate) fn put_failure(request_id: Option<&str>, failure: &Failure, out: &mut Outbound) {
+pub(crate) fn put_failure(request_id: Option<&str>, failure: &Failure, out: &mut Output<'_>) {
     let packet = Packet::begin(out);
+    put_response_head(request_id, false, out);
     let buffer = out.buffer();
-    put_response_head(buffer, request_id, false);
     buffer.put_slice(b",\"error\":");
     json::put(buffer, &failure.to_json());
     buffer.put_u8(b'}');
@@ -107,7 +118,7 @@ pub(crate) fn put_failure(request_id: Option<&str>, failure: &Failure, out: &mut
 }
 
 /// Writes an event up to its payload.
-pub(crate) fn begin_event(event: &str, out: &mut Outbound) -> Packet {
+pub(crate) fn begin_event(event: &str, out: &mut Output<'_>) -> Packet {
     let packet = Packet::begin(out);
     let buffer = out.buffer();
     buffer.put_slice(b"{\"version\":1,\"type\":\"EVENT\",\"event\":");
@@ -117,7 +128,7 @@ pub(crate) fn begin_event(event: &str, out: &mut Outbound) -> Packet {
 }
 
 /// Writes an event with a small payload.
-pub(crate) fn put_event(event: &str, out: &mut Outbound, payload: &impl Serialize) {
+pub(crate) fn put_event(event: &str, out: &mut Output<'_>, payload: &impl Serialize) {
     let packet = begin_event(event, out);
     json::put(out.buffer(), payload);
     out.put(b"}");
@@ -125,19 +136,26 @@ pub(crate) fn put_event(event: &str, out: &mut Outbound, payload: &impl Serializ
     let _ = packet.end(out);
 }
 
-fn put_response_head(buffer: &mut BytesMut, request_id: Option<&str>, success: bool) {
+fn put_response_head(request_id: Option<&str>, success: bool, out: &mut Output<'_>) {
+    let warnings = request_id.and_then(|id| out.take_warnings(id));
+    let buffer = out.buffer();
     buffer.put_slice(b"{\"version\":1,\"type\":\"RESPONSE\",\"requestId\":");
     json::put(buffer, &request_id);
     buffer.put_slice(b",\"success\":");
     json::put(buffer, &success);
+    if let Some(warnings) = warnings {
+        buffer.put_slice(b",\"warnings\":");
+        json::put(buffer, warnings.as_slice());
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use framegate_adaptor_api::Chunk;
+    use crate::output::PendingWarnings;
+    use framegate_adaptor_api::{Chunk, Outbound};
 
-    fn written(out: &mut Outbound) -> Vec<u8> {
+    fn written(out: &mut Output<'_>) -> Vec<u8> {
         out.take_chunks()
             .into_iter()
             .flat_map(|chunk| match chunk {
@@ -162,7 +180,8 @@ mod tests {
 
     #[test]
     fn packet_above_the_limit_is_rolled_back() {
-        let mut out = Outbound::default();
+        let (mut outbound, mut warnings) = (Outbound::default(), PendingWarnings::default());
+        let mut out = Output::new(&mut outbound, Framing::LengthPrefix, &mut warnings);
         out.put(b"before");
         let packet = Packet::begin(&mut out);
         let body = Bytes::from(vec![b'x'; PAYLOAD_BYTES_MAX - 1]);
@@ -177,7 +196,8 @@ mod tests {
 
     #[test]
     fn response_that_does_not_fit_becomes_a_failure() {
-        let mut out = Outbound::default();
+        let (mut outbound, mut warnings) = (Outbound::default(), PendingWarnings::default());
+        let mut out = Output::new(&mut outbound, Framing::LengthPrefix, &mut warnings);
         put_success("r", &mut out, &" ".repeat(PAYLOAD_BYTES_MAX));
         let bytes = written(&mut out);
         assert!(String::from_utf8_lossy(&bytes[4..]).contains("\"code\":\"INTERNAL_ERROR\""));

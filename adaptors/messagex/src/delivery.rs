@@ -13,7 +13,7 @@ use std::borrow::Cow;
 
 use bytes::{BufMut as _, BytesMut};
 use framegate_adaptor_api::payload::{Accept, Converter};
-use framegate_adaptor_api::{Egress, FrameAdaptor, Outbound};
+use framegate_adaptor_api::{Egress, FrameAdaptor};
 use framegate_broker::{Delivery, HeaderTable, Position};
 use framegate_frame::Frame;
 use uuid::Uuid;
@@ -24,6 +24,7 @@ use crate::commands::Dialect;
 use crate::headers::ADAPTOR;
 use crate::json::{self, Object};
 use crate::limits::PAYLOAD_BYTES_MAX;
+use crate::output::Output;
 
 /// What the connection contributes to a delivery's packet.
 pub(crate) struct DeliveryContext<'p> {
@@ -50,12 +51,12 @@ pub(crate) struct Conversion<'p> {
 pub(crate) fn put_delivery(
     delivery: &Delivery,
     context: &DeliveryContext<'_>,
-    begin: impl Fn(&mut Outbound) -> Packet,
+    begin: impl Fn(&mut Output<'_>) -> Packet,
     format: &mut DeliveryFormat,
-    out: &mut Outbound,
+    out: &mut Output<'_>,
 ) -> Result<(), TooLarge> {
     let &DeliveryContext { adaptor, converter, accept, .. } = context;
-    let begin = |out: &mut Outbound| {
+    let begin = |out: &mut Output<'_>| {
         let packet = begin(out);
         put_head(out.buffer(), context);
         packet
@@ -78,10 +79,10 @@ pub(crate) fn put_delivery(
 pub(crate) fn put_message(
     message: Egress<'_>,
     conversion: &Conversion<'_>,
-    begin: impl Fn(&mut Outbound) -> Packet,
+    begin: impl Fn(&mut Output<'_>) -> Packet,
     end: impl Fn(&mut BytesMut),
     format: &mut DeliveryFormat,
-    out: &mut Outbound,
+    out: &mut Output<'_>,
 ) -> Result<(), TooLarge> {
     // The encoded body is almost never shorter than the data.
     if message.frame.data().len() > PAYLOAD_BYTES_MAX {

@@ -3,6 +3,8 @@
 //! ```text
 //! {"version":1,"type":"COMMAND","command":"...","requestId":"...","payload":{...}}
 //! ```
+//!
+//! A line of JSON may omit `version`, `type` and `requestId`. The default request id is `line-N`.
 
 use std::borrow::Cow;
 
@@ -24,6 +26,8 @@ pub(crate) struct Envelope<'a> {
     pub(crate) name: Cow<'a, str>,
     /// A JSON object.
     pub(crate) payload: &'a str,
+    /// The name of the first unknown member.
+    pub(crate) unknown: Option<Cow<'a, str>>,
 }
 
 /// An invalid envelope, with its request id if that is readable.
@@ -33,27 +37,33 @@ pub(crate) struct InvalidEnvelope<'a> {
     pub(crate) failure: Failure,
 }
 
-/// Parses the envelope of a packet, and reports the first invalid field.
-pub(crate) fn parse(payload: &[u8]) -> Result<Envelope<'_>, InvalidEnvelope<'_>> {
+/// Parses the envelope of a packet, and reports the first invalid field. `line` is the number of a line of JSON.
+pub(crate) fn parse(payload: &[u8], line: Option<u64>) -> Result<Envelope<'_>, InvalidEnvelope<'_>> {
     let reject =
         |code, message: String| InvalidEnvelope { request_id: None, failure: Failure::new(code, message) };
     let text = std::str::from_utf8(payload).map_err(|error| {
         reject(Code::InvalidJson, format!("Payload is not UTF-8 at byte {}", error.valid_up_to()))
     })?;
-    let fields = Fields::read(text).map_err(|error| {
+    let mut fields = Fields::read(text).map_err(|error| {
         if json::is_valid(text) {
             reject(Code::InvalidMessage, "Message must be a JSON object".to_owned())
         } else {
             reject(Code::InvalidJson, format!("Payload is not JSON: {error}"))
         }
     })?;
+    if line.is_some() {
+        fields.version.get_or_insert("1");
+        fields.kind.get_or_insert("\"COMMAND\"");
+    }
     // The error echoes a valid request id even if an earlier field is invalid.
-    let request_id =
-        fields.request_id.and_then(json::text).filter(|id| (1..=REQUEST_ID_BYTES_MAX).contains(&id.len()));
+    let request_id = match fields.request_id {
+        Some(raw) => json::text(raw).filter(|id| (1..=REQUEST_ID_BYTES_MAX).contains(&id.len())),
+        None => line.map(|number| Cow::Owned(format!("line-{number}"))),
+    };
     match fields.check(request_id.is_some()) {
         Ok((command, name, payload)) => {
             let request_id = request_id.unwrap_or_default();
-            Ok(Envelope { request_id, command, name, payload })
+            Ok(Envelope { request_id, command, name, payload, unknown: fields.unknown })
         }
         Err(failure) => Err(InvalidEnvelope { request_id, failure }),
     }
@@ -67,6 +77,7 @@ struct Fields<'a> {
     request_id: Option<&'a str>,
     command: Option<&'a str>,
     payload: Option<&'a str>,
+    unknown: Option<Cow<'a, str>>,
 }
 
 impl<'a> Fields<'a> {
@@ -79,7 +90,10 @@ impl<'a> Fields<'a> {
                 "requestId" => &mut fields.request_id,
                 "command" => &mut fields.command,
                 "payload" => &mut fields.payload,
-                _ => return,
+                _ => {
+                    fields.unknown.get_or_insert(name);
+                    return;
+                }
             };
             *field = Some(value);
         })?;
@@ -122,7 +136,7 @@ mod tests {
     use super::*;
 
     fn parse_error(text: &str) -> (Code, Option<String>) {
-        let error = parse(text.as_bytes()).unwrap_err();
+        let error = parse(text.as_bytes(), None).unwrap_err();
         (error.failure.code, error.request_id.map(Cow::into_owned))
     }
 
@@ -166,7 +180,7 @@ mod tests {
         ] {
             assert_eq!(parse_error(text), (code, request_id), "{text}");
         }
-        assert_eq!(parse(b"\"\xff\"").unwrap_err().failure.code, Code::InvalidJson);
+        assert_eq!(parse(b"\"\xff\"", None).unwrap_err().failure.code, Code::InvalidJson);
         let long = format!(r#"{{"version":1,"type":"COMMAND","requestId":"{}"}}"#, "r".repeat(256));
         assert_eq!(parse_error(&long), (Code::InvalidMessage, None));
     }
@@ -175,7 +189,7 @@ mod tests {
     fn unknown_duplicate_and_absent_members_are_tolerated() {
         let text =
             r#"{"x":{},"version":2,"version":1,"type":"COMMAND","requestId":"\u0072","command":"PING"}"#;
-        let envelope = parse(text.as_bytes()).unwrap();
+        let envelope = parse(text.as_bytes(), None).unwrap();
         assert_eq!((&*envelope.request_id, envelope.command.name, envelope.payload), ("r", "PING", "{}"));
     }
 }

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use framegate_adaptor_api::payload::Converter;
-use framegate_adaptor_api::{FrameAdaptor, Outbound, ServerState, SessionContext};
+use framegate_adaptor_api::{FrameAdaptor, ServerState, SessionContext};
 use framegate_broker::{
-    BrokerError, CancelReason, ConsumerId, Delivery, Effect, HeaderTable, Kind, Lease, Name, Outcome,
+    Access, BrokerError, CancelReason, ConsumerId, Delivery, Effect, HeaderTable, Kind, Lease, Name, Outcome,
     Position, Principal, Query, Reply, Request, RequestId, Settle,
 };
 use serde_json::json;
@@ -18,6 +18,7 @@ use crate::consumers::{Consumer, Consumers, Phase};
 use crate::delivery::{DeliveryContext, put_delivery};
 use crate::errors::Failure;
 use crate::headers::ADAPTOR;
+use crate::output::Output;
 use crate::pending::{Continuation, InProgress, Pending};
 use crate::streams::Streams;
 use crate::topics::Topics;
@@ -34,6 +35,8 @@ pub(crate) struct Handler {
     pub(crate) user: Name,
     pub(crate) principal: Option<Principal>,
     pub(crate) vhost: Name,
+    /// Whether the user may publish to every queue by name.
+    pub(crate) may_use_default_exchange: bool,
     pub(crate) dialect: Dialect,
     /// Whether to send MESSAGE_RETURNED, CONNECTION_BLOCKED and CONNECTION_UNBLOCKED.
     pub(crate) return_events: bool,
@@ -64,6 +67,7 @@ impl Handler {
             user: Name::default(),
             principal: None,
             vhost: Name::default(),
+            may_use_default_exchange: false,
             dialect: Dialect::Standard,
             return_events: false,
             prefetch: 0,
@@ -78,7 +82,11 @@ impl Handler {
         }
     }
 
-    pub(crate) fn effect(&mut self, effect: Effect, out: &mut Outbound) {
+    pub(crate) fn may_write(&self, kind: Kind, name: &Name) -> bool {
+        self.principal.as_ref().is_some_and(|user| user.check(Access::Write, kind, name, &self.vhost).is_ok())
+    }
+
+    pub(crate) fn effect(&mut self, effect: Effect, out: &mut Output<'_>) {
         match effect {
             Effect::Reply(id, result) => self.reply(id, result, out),
             Effect::Delivery(delivery) => self.delivery(delivery, out),
@@ -100,7 +108,7 @@ impl Handler {
         }
     }
 
-    pub(crate) fn reply(&mut self, id: RequestId, result: Result<Reply, BrokerError>, out: &mut Outbound) {
+    pub(crate) fn reply(&mut self, id: RequestId, result: Result<Reply, BrokerError>, out: &mut Output<'_>) {
         match (self.in_progress.take_part(id).map(|pending| &mut pending.continuation), &result) {
             (Some(Continuation::Settled(settlement)), _) => return settlement.add(&result),
             (Some(Continuation::Unbound(unbinding)), Ok(reply)) => return unbinding.add(reply),
@@ -157,7 +165,7 @@ impl Handler {
         }
     }
 
-    fn delivery(&mut self, delivery: Delivery, out: &mut Outbound) {
+    fn delivery(&mut self, delivery: Delivery, out: &mut Output<'_>) {
         match self.consumers.get_mut(delivery.consumer) {
             Some(Consumer { phase: Phase::Starting(buffered), .. }) => buffered.push(delivery),
             Some(_) => self.send(&delivery, out),
@@ -167,7 +175,7 @@ impl Handler {
     }
 
     /// Sends the deliveries that were buffered until the CONSUME response.
-    pub(crate) fn activate_consumer(&mut self, consumer: ConsumerId, out: &mut Outbound) {
+    pub(crate) fn activate_consumer(&mut self, consumer: ConsumerId, out: &mut Output<'_>) {
         let Some(entry) = self.consumers.get_mut(consumer) else { return };
         let buffered = match std::mem::replace(&mut entry.phase, Phase::Running) {
             Phase::Starting(buffered) => buffered,
@@ -181,7 +189,7 @@ impl Handler {
         }
     }
 
-    fn send(&mut self, delivery: &Delivery, out: &mut Outbound) {
+    fn send(&mut self, delivery: &Delivery, out: &mut Output<'_>) {
         let Some(consumer) = self.consumers.get(delivery.consumer) else { return };
         let seq = match delivery.position {
             Position::Queue(seq) if !consumer.auto_ack => Some(seq),
@@ -199,7 +207,7 @@ impl Handler {
             dialect: self.dialect,
             end: "}",
         };
-        let begin = |out: &mut Outbound| begin_event("MESSAGE_DELIVERED", out);
+        let begin = |out: &mut Output<'_>| begin_event("MESSAGE_DELIVERED", out);
         if put_delivery(delivery, &context, begin, &mut self.format, out).is_err() {
             self.unsettled.discard(tag);
             if seq.is_some() || delivery.token.is_some() {
@@ -212,7 +220,7 @@ impl Handler {
 
     /// Settles a delivery on behalf of the client: one that was not sent, or an auto-ack delivery with a
     /// token, which the broker leased because it might be undeliverable.
-    pub(crate) fn settle_for_client(&mut self, delivery: &Delivery, outcome: Outcome, out: &mut Outbound) {
+    pub(crate) fn settle_for_client(&mut self, delivery: &Delivery, outcome: Outcome, out: &mut Output<'_>) {
         if let Position::Queue(seq) = delivery.position {
             let lease = Lease::Positions(delivery.consumer, vec![seq]);
             let id = self.in_progress.untracked();
@@ -221,7 +229,7 @@ impl Handler {
     }
 
     /// Requeues the deliveries that have been unsettled for `timeout`. Their tags become invalid.
-    pub(crate) fn requeue_overdue(&mut self, now: Duration, timeout: Duration, out: &mut Outbound) {
+    pub(crate) fn requeue_overdue(&mut self, now: Duration, timeout: Duration, out: &mut Output<'_>) {
         for (consumer, seqs) in
             self.unsettled.take_overdue(now, timeout, |consumer| self.streams.contains(consumer))
         {
@@ -233,7 +241,7 @@ impl Handler {
         }
     }
 
-    fn cancelled(&mut self, consumer: ConsumerId, reason: CancelReason, out: &mut Outbound) {
+    fn cancelled(&mut self, consumer: ConsumerId, reason: CancelReason, out: &mut Output<'_>) {
         let Some(removed) = self.consumers.remove(consumer) else { return };
         self.unsettled.end(consumer);
         let reason = match reason {
@@ -251,7 +259,7 @@ impl Handler {
         );
     }
 
-    fn complete(&mut self, request_id: &str, continuation: Continuation, reply: Reply, out: &mut Outbound) {
+    fn complete(&mut self, request_id: &str, continuation: Continuation, reply: Reply, out: &mut Output<'_>) {
         let result = match continuation {
             Continuation::Published(publication) => {
                 return self.published(request_id, &publication, reply, out);

@@ -1,4 +1,4 @@
-//! MessageX protocol version 1: length-prefixed JSON over TCP.
+//! MessageX protocol version 1: length-prefixed JSON, or lines of JSON, over TCP.
 //!
 //! `docs/protocols/messagex.md` describes the commands. `commands/sdk.rs` describes the dialect of the MessageX SDKs.
 //!
@@ -28,7 +28,10 @@ mod headers;
 mod http;
 mod json;
 mod limits;
+mod lines;
+mod mistakes;
 mod outgoing;
+mod output;
 mod pending;
 mod plugin;
 mod preview;

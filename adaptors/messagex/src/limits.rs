@@ -18,6 +18,8 @@ pub(crate) const REQUEST_ID_BYTES_MAX: usize = 255;
 pub(crate) const CREDENTIAL_BYTES_MAX: usize = 16 * 1024;
 /// Commands in progress per connection. Reading pauses at this limit.
 pub(crate) const COMMANDS_IN_PROGRESS_MAX: usize = 1024;
+/// Commands in progress whose responses carry warnings. Further warnings are only logged.
+pub(crate) const WARNED_COMMANDS_MAX: usize = 8;
 /// Consumers per connection.
 pub(crate) const CONSUMERS_MAX: usize = 1024;
 /// Unsettled deliveries per connection.

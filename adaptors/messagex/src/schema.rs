@@ -121,6 +121,7 @@ enum Value<'a> {
 pub(crate) struct Payload<'a> {
     fields: &'static [Field],
     values: [Value<'a>; FIELDS_MAX],
+    unknown: Option<Cow<'a, str>>,
 }
 
 impl<'a> Payload<'a> {
@@ -138,12 +139,14 @@ impl<'a> Payload<'a> {
     }
 
     fn read(fields: &'static [Field], object: &'a str, is_strict: bool) -> Result<Self, Failure> {
-        let mut raw = [None; FIELDS_MAX];
+        let (mut raw, mut unknown) = ([None; FIELDS_MAX], None);
         json::members(object, |name, value| {
             let position =
                 fields.iter().position(|field| field.name == name || field.aliases.contains(&&*name));
             if let Some(slot) = position.and_then(|index| raw.get_mut(index)) {
                 *slot = Some(value);
+            } else if unknown.is_none() {
+                unknown = Some(name);
             }
         })
         .map_err(|error| Failure::field("payload", format!("cannot be read: {error}")))?;
@@ -151,7 +154,12 @@ impl<'a> Payload<'a> {
         for ((field, raw), value) in fields.iter().zip(raw).zip(&mut values) {
             *value = field.read(raw, is_strict)?;
         }
-        Ok(Self { fields, values })
+        Ok(Self { fields, values, unknown })
+    }
+
+    /// Returns the name of the first member that is not in the schema.
+    pub(crate) fn unknown(&self) -> Option<&str> {
+        self.unknown.as_deref()
     }
 
     pub(crate) fn text(&self, key: Key) -> Option<&str> {

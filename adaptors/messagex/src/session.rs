@@ -6,12 +6,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use framegate_adaptor_api::connections::{ConnectionDetails, Disconnect};
+use framegate_adaptor_api::connections::{CloseNotice, ConnectionDetails, Disconnect};
 use framegate_adaptor_api::{
     Credentials, Login, LoginError, Outbound, Packet as ParsedPacket, Progress, Session, SessionContext,
     SessionError, Subscribed, Welcome, close_code,
 };
-use framegate_broker::{BrokerError, ConsumerId, Cursor, Effect, FeedItem, Principal};
+use framegate_broker::{BrokerError, ConsumerId, Cursor, Effect, FeedItem, Kind, Name, Principal};
 use serde_json::json;
 use uuid::Uuid;
 
@@ -26,6 +26,9 @@ use crate::limits::{
     ACK_CHECKS_PER_TIMEOUT, AUTH_FAILURES_MAX, AUTH_TIMEOUT, BAD_JSON_MAX, COMMANDS_IN_PROGRESS_MAX,
     DRAIN_TIMEOUT, SAFE_DELIVERY_BYTES,
 };
+use crate::lines::LineReader;
+use crate::mistakes;
+use crate::output::{Framing, Output, PendingWarnings};
 use crate::schema::Payload;
 use crate::settings::Settings;
 
@@ -58,6 +61,10 @@ enum PacketOutcome {
 
 pub(crate) struct MessagexSession {
     state: State,
+    /// Selected by the connection's first byte.
+    framing: Option<Framing>,
+    lines: LineReader,
+    warnings: PendingWarnings,
     /// Whether anonymous logins are allowed.
     anonymous: bool,
     has_layers: bool,
@@ -85,6 +92,9 @@ impl MessagexSession {
     pub(crate) fn new(context: &SessionContext) -> Self {
         Self {
             state: State::AwaitingAuth,
+            framing: None,
+            lines: LineReader::default(),
+            warnings: PendingWarnings::default(),
             anonymous: context.anonymous,
             has_layers: context.adaptors.has_layers(),
             // The settings were validated at startup.
@@ -102,8 +112,13 @@ impl MessagexSession {
         }
     }
 
-    fn handle_packet(&mut self, payload: &[u8], out: &mut Outbound) -> Result<PacketOutcome, SessionError> {
-        let envelope = match envelope::parse(payload) {
+    fn handle_packet(&mut self, payload: &[u8], out: &mut Output<'_>) -> Result<PacketOutcome, SessionError> {
+        // Only a blank line is empty.
+        if payload.is_empty() {
+            return Ok(PacketOutcome::Consumed);
+        }
+        let line = (out.framing == Framing::Lines).then(|| self.lines.number());
+        let envelope = match envelope::parse(payload, line) {
             Ok(envelope) => envelope,
             Err(mut invalid) => {
                 let is_fatal = invalid.failure.code == Code::InvalidJson && self.bad_json >= BAD_JSON_MAX;
@@ -164,7 +179,7 @@ impl MessagexSession {
     }
 
     /// Starts an anonymous login if the command needs one, and returns whether it did.
-    fn start_implicit_login(&mut self, envelope: &Envelope<'_>, out: &mut Outbound) -> bool {
+    fn start_implicit_login(&mut self, envelope: &Envelope<'_>, out: &mut Output<'_>) -> bool {
         let allowed_before_login = matches!(envelope.command.op, Op::Auth | Op::Ping | Op::Disconnect);
         if allowed_before_login
             || !self.anonymous
@@ -178,7 +193,7 @@ impl MessagexSession {
         true
     }
 
-    fn command(&mut self, envelope: &Envelope<'_>, out: &mut Outbound) -> Result<(), Failure> {
+    fn command(&mut self, envelope: &Envelope<'_>, out: &mut Output<'_>) -> Result<(), Failure> {
         let request_id = &*envelope.request_id;
         let op = envelope.command.op;
         if matches!(self.state, State::AwaitingAuth) && !matches!(op, Op::Auth | Op::Ping | Op::Disconnect) {
@@ -199,7 +214,12 @@ impl MessagexSession {
                 }
             }
         }
-        let payload = self.handler.dialect.parse(envelope.command, envelope.payload)?;
+        let payload = self.handler.dialect.parse(envelope.command, envelope.payload);
+        // The users of an SDK do not choose its members.
+        if self.client_name.is_none() {
+            out.warn(request_id, mistakes::find(envelope, payload.as_ref().ok()), &self.handler.server);
+        }
+        let payload = payload?;
         match op {
             Op::Ping => {
                 put_success(request_id, out, &pong_json());
@@ -221,7 +241,7 @@ impl MessagexSession {
         request_id: &str,
         payload: &Payload<'_>,
         is_sdk: bool,
-        out: &mut Outbound,
+        out: &mut Output<'_>,
     ) -> Result<(), Failure> {
         if !is_sdk && !matches!(self.state, State::AwaitingAuth) {
             return Err(Failure::new(Code::PreconditionFailed, "This connection is logged in already"));
@@ -240,7 +260,7 @@ impl MessagexSession {
     }
 
     /// Closes a draining connection once no command is in progress, and no auto-ack delivery is on its way.
-    fn close_when_done(&mut self, out: &mut Outbound) {
+    fn close_when_done(&mut self, out: &mut Output<'_>) {
         if !self.handler.in_progress.is_empty() {
             return;
         }
@@ -260,18 +280,8 @@ impl MessagexSession {
         let is_receiving = !self.handler.consumers.is_empty() || !self.handler.topics.is_empty();
         !idle.is_zero() && !is_receiving && now.saturating_sub(self.last_input) >= idle
     }
-}
 
-impl Session for MessagexSession {
-    /// The anonymous login waits for the first command, so that a client that sends AUTH logs in only once.
-    fn open(&mut self, _out: &mut Outbound) {}
-
-    fn may_select_vhost(&self) -> bool {
-        matches!(self.state, State::AwaitingAuth)
-    }
-
-    fn read(&mut self, input: &[u8], out: &mut Outbound) -> Result<Progress, SessionError> {
-        self.received_input = true;
+    fn read_packets(&mut self, input: &[u8], out: &mut Output<'_>) -> Result<Progress, SessionError> {
         let mut consumed = 0;
         loop {
             match self.state {
@@ -286,10 +296,18 @@ impl Session for MessagexSession {
             {
                 return Ok(Progress { consumed, need: 0 });
             }
-            match next_packet(input.get(consumed..).unwrap_or_default()) {
+            let rest = input.get(consumed..).unwrap_or_default();
+            let packet = match out.framing {
+                Framing::LengthPrefix => next_packet(rest),
+                Framing::Lines => self.lines.peek(rest),
+            };
+            match packet {
                 Ok(ParsedPacket::Whole { payload, consumed: bytes }) => {
                     match self.handle_packet(payload, out)? {
-                        PacketOutcome::Consumed => consumed += bytes,
+                        PacketOutcome::Consumed => {
+                            consumed += bytes;
+                            self.lines.advance();
+                        }
                         PacketOutcome::RetryAfterLogin => {}
                         PacketOutcome::RetryWhenIdle => return Ok(Progress { consumed, need: 0 }),
                     }
@@ -304,14 +322,10 @@ impl Session for MessagexSession {
         }
     }
 
-    fn authenticated(&mut self, principal: &Principal) {
-        self.handler.principal = Some(principal.clone());
-    }
-
-    fn logged_in(
+    fn finish_login(
         &mut self,
         result: Result<Welcome, LoginError>,
-        out: &mut Outbound,
+        out: &mut Output<'_>,
     ) -> Result<(), SessionError> {
         let request_id = match &mut self.state {
             State::LoggingIn(request_id) => request_id.take(),
@@ -323,6 +337,8 @@ impl Session for MessagexSession {
                 self.state = State::Open;
                 self.handler.user = welcome.user.clone();
                 self.handler.vhost = welcome.vhost.clone();
+                self.handler.may_use_default_exchange =
+                    self.handler.may_write(Kind::Exchange, &Name::default());
                 self.handler.return_events = self.return_events;
                 if let Some(request_id) = request_id {
                     let mut response = welcome_json(&welcome);
@@ -359,10 +375,53 @@ impl Session for MessagexSession {
         Ok(())
     }
 
+    /// Calls `write` with an output that has this connection's framing and warnings.
+    fn with_output<T>(
+        &mut self,
+        out: &mut Outbound,
+        write: impl FnOnce(&mut Self, &mut Output<'_>) -> T,
+    ) -> T {
+        let (framing, mut warnings) = (self.framing.unwrap_or_default(), std::mem::take(&mut self.warnings));
+        let result = write(self, &mut Output::new(out, framing, &mut warnings));
+        self.warnings = warnings;
+        result
+    }
+}
+
+impl Session for MessagexSession {
+    /// The anonymous login waits for the first command, so that a client that sends AUTH logs in only once.
+    fn open(&mut self, _out: &mut Outbound) {}
+
+    fn may_select_vhost(&self) -> bool {
+        matches!(self.state, State::AwaitingAuth)
+    }
+
+    fn read(&mut self, input: &[u8], out: &mut Outbound) -> Result<Progress, SessionError> {
+        self.received_input = true;
+        if let Some(first) = input.first() {
+            self.framing.get_or_insert(if *first == b'{' { Framing::Lines } else { Framing::LengthPrefix });
+        }
+        self.with_output(out, |session, out| session.read_packets(input, out))
+    }
+
+    fn authenticated(&mut self, principal: &Principal) {
+        self.handler.principal = Some(principal.clone());
+    }
+
+    fn logged_in(
+        &mut self,
+        result: Result<Welcome, LoginError>,
+        out: &mut Outbound,
+    ) -> Result<(), SessionError> {
+        self.with_output(out, |session, out| session.finish_login(result, out))
+    }
+
     fn effect(&mut self, effect: Effect, out: &mut Outbound) -> Result<(), SessionError> {
-        self.handler.effect(effect, out);
-        self.close_when_done(out);
-        Ok(())
+        self.with_output(out, |session, out| {
+            session.handler.effect(effect, out);
+            session.close_when_done(out);
+            Ok(())
+        })
     }
 
     fn subscribed(
@@ -371,9 +430,11 @@ impl Session for MessagexSession {
         result: Result<Subscribed, BrokerError>,
         out: &mut Outbound,
     ) -> Result<(), SessionError> {
-        self.handler.subscribed(consumer, result, out);
-        self.close_when_done(out);
-        Ok(())
+        self.with_output(out, |session, out| {
+            session.handler.subscribed(consumer, result, out);
+            session.close_when_done(out);
+            Ok(())
+        })
     }
 
     fn feed(
@@ -382,20 +443,22 @@ impl Session for MessagexSession {
         item: &FeedItem,
         out: &mut Outbound,
     ) -> Result<bool, SessionError> {
-        if self.handler.topic_item(consumer, item, out) {
-            return Ok(true);
-        }
-        Ok(match item {
-            FeedItem::Event(event) => self.handler.stream_event(consumer, event, out),
-            // The client can detect the gap from the offsets.
-            FeedItem::Lost { .. } => true,
+        self.with_output(out, |session, out| {
+            if session.handler.topic_item(consumer, item, out) {
+                return Ok(true);
+            }
+            Ok(match item {
+                FeedItem::Event(event) => session.handler.stream_event(consumer, event, out),
+                // The client can detect the gap from the offsets.
+                FeedItem::Lost { .. } => true,
+            })
         })
     }
 
     fn feed_position(&mut self, consumer: ConsumerId, cursor: Cursor, out: &mut Outbound) {
         // The response to DISCONNECT is the last packet.
         if !matches!(self.state, State::Closed) {
-            self.handler.topic_position(consumer, cursor, out);
+            self.with_output(out, |session, out| session.handler.topic_position(consumer, cursor, out));
         }
     }
 
@@ -409,8 +472,10 @@ impl Session for MessagexSession {
     }
 
     fn woken(&mut self, out: &mut Outbound) -> Result<(), SessionError> {
-        self.close_when_done(out);
-        Ok(())
+        self.with_output(out, |session, out| {
+            session.close_when_done(out);
+            Ok(())
+        })
     }
 
     fn unread(&mut self) {
@@ -429,7 +494,7 @@ impl Session for MessagexSession {
             State::AwaitingAuth | State::LoggingIn(_) if !self.anonymous => {
                 if now >= AUTH_TIMEOUT {
                     let failure = Failure::new(Code::Unauthorized, "Timed out waiting for AUTH");
-                    put_failure(None, &failure, out);
+                    self.with_output(out, |_, out| put_failure(None, &failure, out));
                     return Err(SessionError::new("no AUTH within 10 s"));
                 }
                 return Ok(AUTH_TIMEOUT - now);
@@ -451,7 +516,8 @@ impl Session for MessagexSession {
         let Settings { idle_close, ack_timeout } = self.settings;
         let mut wait = if idle_close.is_zero() { TICK_MAX } else { TICK_MAX.min(idle_close) };
         if self.handler.dialect == Dialect::Sdk && !ack_timeout.is_zero() {
-            self.handler.requeue_overdue(now.saturating_sub(self.unserved), ack_timeout, out);
+            let served = now.saturating_sub(self.unserved);
+            self.with_output(out, |session, out| session.handler.requeue_overdue(served, ack_timeout, out));
             wait = wait.min(ack_timeout / ACK_CHECKS_PER_TIMEOUT);
         }
         Ok(wait)
@@ -463,15 +529,27 @@ impl Session for MessagexSession {
     }
 
     fn disconnect(&mut self, disconnect: &Disconnect, out: &mut Outbound) {
-        if disconnect.is_access_lost() {
-            put_failure(None, &Failure::new(Code::Unauthorized, disconnect.reason.clone()), out);
-        } else {
-            put_event(
-                "SERVER_SHUTDOWN",
-                out,
-                &json!({"reason": "CONNECTION_FORCED", "message": disconnect.reason}),
-            );
-        }
+        self.with_output(out, |_, out| {
+            if disconnect.is_access_lost() {
+                put_failure(None, &Failure::new(Code::Unauthorized, disconnect.reason.clone()), out);
+            } else {
+                put_event(
+                    "SERVER_SHUTDOWN",
+                    out,
+                    &json!({"reason": "CONNECTION_FORCED", "message": disconnect.reason}),
+                );
+            }
+        });
+    }
+
+    fn input_refused(&mut self, notice: &CloseNotice, out: &mut Outbound) {
+        let code = if notice.code == "too_large" { Code::FrameTooLarge } else { Code::InvalidMessage };
+        let rule = match self.framing.unwrap_or_default() {
+            Framing::LengthPrefix => "a length is big-endian, and does not count its own four bytes",
+            Framing::Lines => "a command ends with a line feed",
+        };
+        let failure = Failure::new(code, format!("{} ({rule})", notice.detail));
+        self.with_output(out, |_, out| put_failure(None, &failure, out));
     }
 
     fn safe_delivery_size(&self) -> Option<(usize, usize)> {
@@ -479,13 +557,15 @@ impl Session for MessagexSession {
     }
 
     fn drain(&mut self, out: &mut Outbound) {
-        if matches!(self.state, State::Closed) {
-            return;
-        }
-        put_event("SERVER_SHUTDOWN", out, &json!({"reason": "SHUTDOWN"}));
-        if !matches!(self.state, State::Draining { .. }) {
-            self.state = State::Draining { disconnect_id: None, since: None };
-        }
-        self.close_when_done(out);
+        self.with_output(out, |session, out| {
+            if matches!(session.state, State::Closed) {
+                return;
+            }
+            put_event("SERVER_SHUTDOWN", out, &json!({"reason": "SHUTDOWN"}));
+            if !matches!(session.state, State::Draining { .. }) {
+                session.state = State::Draining { disconnect_id: None, since: None };
+            }
+            session.close_when_done(out);
+        });
     }
 }

@@ -1,6 +1,5 @@
 //! Handles CONSUME, CANCEL, QOS and GET.
 
-use framegate_adaptor_api::Outbound;
 use framegate_adaptor_api::payload::{Accept, InvalidAccept};
 use framegate_broker::{Consume, ConsumerId, Credit, Fetch, Name, Outcome, PoolId, Position, Reply, Request};
 use serde_json::{Value, json};
@@ -14,6 +13,7 @@ use crate::delivery::{DeliveryContext, put_delivery};
 use crate::errors::{Code, Failure, truncated};
 use crate::handler::{Handler, UnexpectedReply};
 use crate::limits::{CONSUMERS_MAX, UNSETTLED_MAX};
+use crate::output::Output;
 use crate::pending::Continuation;
 use crate::schema::{Key, Payload};
 
@@ -41,7 +41,7 @@ fn consumer_json(consumer: &Consumer, dialect: Dialect) -> Value {
 }
 
 impl Handler {
-    pub(super) fn consume(&mut self, call: &mut Call<'_>) -> Result<(), Failure> {
+    pub(super) fn consume(&mut self, call: &mut Call<'_, '_>) -> Result<(), Failure> {
         let payload = call.payload;
         let queue = Name::new(payload.text_or_empty(Key::QueueName))?;
         // MessageX has one consumer for each connection and queue.
@@ -90,7 +90,7 @@ impl Handler {
         Ok(())
     }
 
-    pub(crate) fn consume_reply(&mut self, request_id: &str, consumer: ConsumerId, out: &mut Outbound) {
+    pub(crate) fn consume_reply(&mut self, request_id: &str, consumer: ConsumerId, out: &mut Output<'_>) {
         let Some(entry) = self.consumers.get_mut(consumer) else {
             // The queue was deleted before the reply arrived.
             let failure = Failure::new(Code::QueueNotFound, "Queue was deleted");
@@ -101,7 +101,7 @@ impl Handler {
         self.activate_consumer(consumer, out);
     }
 
-    pub(super) fn cancel(&mut self, call: &mut Call<'_>) -> Result<(), Failure> {
+    pub(super) fn cancel(&mut self, call: &mut Call<'_, '_>) -> Result<(), Failure> {
         let tag = call.payload.text_or_empty(Key::ConsumerTag);
         let missing = || {
             let message = format!("Consumer '{}' does not exist on this connection", truncated(tag));
@@ -123,7 +123,12 @@ impl Handler {
         Ok(())
     }
 
-    pub(crate) fn cancelled_by_client(&mut self, request_id: &str, consumer: ConsumerId, out: &mut Outbound) {
+    pub(crate) fn cancelled_by_client(
+        &mut self,
+        request_id: &str,
+        consumer: ConsumerId,
+        out: &mut Output<'_>,
+    ) {
         let Some(removed) = self.consumers.remove(consumer) else {
             let failure = Failure::new(Code::ConsumerNotFound, "Consumer is already cancelled");
             return put_failure(Some(request_id), &self.dialect.translate(Op::Cancel, failure), out);
@@ -138,7 +143,7 @@ impl Handler {
     }
 
     /// Sets the prefetch of future consumers or, with `global`, the limit that all consumers share.
-    pub(super) fn qos(&mut self, call: &mut Call<'_>) -> Result<(), Failure> {
+    pub(super) fn qos(&mut self, call: &mut Call<'_, '_>) -> Result<(), Failure> {
         let prefetch = call.payload.integer(Key::Prefetch).and_then(|prefetch| u32::try_from(prefetch).ok());
         let prefetch = prefetch.unwrap_or_default();
         if call.payload.flag(Key::Global) {
@@ -150,7 +155,7 @@ impl Handler {
         Ok(())
     }
 
-    pub(super) fn get(&mut self, call: &mut Call<'_>) -> Result<(), Failure> {
+    pub(super) fn get(&mut self, call: &mut Call<'_, '_>) -> Result<(), Failure> {
         let queue = Name::new(call.payload.text_or_empty(Key::QueueName))?;
         let auto_ack = call.payload.flag(Key::AutoAck);
         let accept = parse_accept(call.payload)?;
@@ -182,7 +187,7 @@ impl Handler {
         holder: Option<ConsumerId>,
         accept: Accept,
         reply: Reply,
-        out: &mut Outbound,
+        out: &mut Output<'_>,
     ) -> Result<(), UnexpectedReply> {
         let Reply::Fetched { messages, remaining } = reply else { return Err(UnexpectedReply) };
         let mut messages = messages.into_iter();
@@ -211,7 +216,7 @@ impl Handler {
             dialect: self.dialect,
             end: &closing_json,
         };
-        let begin = |out: &mut Outbound| {
+        let begin = |out: &mut Output<'_>| {
             let packet = begin_success(request_id, out);
             out.put(b"{\"message\":");
             packet
@@ -230,7 +235,7 @@ impl Handler {
     }
 
     /// Sets the prefetch limit that all consumers of the connection share.
-    fn set_pool(&mut self, limit: u32, out: &mut Outbound) {
+    fn set_pool(&mut self, limit: u32, out: &mut Output<'_>) {
         self.pool_configured = true;
         let id = self.in_progress.untracked();
         out.request(id, Request::Credit(Credit::Pool(POOL, Some(limit))));

@@ -1,6 +1,5 @@
 //! Handles the commands that declare, delete, list and bind exchanges.
 
-use framegate_adaptor_api::Outbound;
 use framegate_broker::{
     BindTarget, BindingSpec, Define, ErrorCase, ExchangeInfo, ExchangeKind, ExchangeSpec, Name, Query, Reply,
     Request,
@@ -14,11 +13,12 @@ use crate::codec::put_success;
 use crate::errors::{Code, Failure, truncated};
 use crate::handler::{Handler, UnexpectedReply};
 use crate::headers::HeaderJson;
+use crate::output::Output;
 use crate::pending::Continuation;
 use crate::schema::Key;
 
 impl Handler {
-    pub(super) fn exchange_declare(&mut self, call: &mut Call<'_>) -> Result<(), Failure> {
+    pub(super) fn exchange_declare(&mut self, call: &mut Call<'_, '_>) -> Result<(), Failure> {
         let payload = call.payload;
         let name = Name::new(payload.text_or_empty(Key::Name))?;
         let define = if payload.flag(Key::Passive) {
@@ -44,7 +44,7 @@ impl Handler {
         Ok(())
     }
 
-    pub(super) fn exchange_delete(&mut self, call: &mut Call<'_>) -> Result<(), Failure> {
+    pub(super) fn exchange_delete(&mut self, call: &mut Call<'_, '_>) -> Result<(), Failure> {
         let name = Name::new(call.payload.text_or_empty(Key::Name))?;
         let define =
             Define::DeleteExchange { name: name.clone(), if_unused: call.payload.flag(Key::IfUnused) };
@@ -55,7 +55,7 @@ impl Handler {
     /// Adds or removes an exchange-to-exchange binding, depending on `operation`.
     pub(super) fn exchange_bind(
         &mut self,
-        call: &mut Call<'_>,
+        call: &mut Call<'_, '_>,
         operation: fn(BindingSpec) -> Define,
     ) -> Result<(), Failure> {
         let payload = call.payload;
@@ -77,7 +77,7 @@ impl Handler {
         Ok(())
     }
 
-    pub(super) fn exchange_list(&mut self, call: &mut Call<'_>) -> Result<(), Failure> {
+    pub(super) fn exchange_list(&mut self, call: &mut Call<'_, '_>) -> Result<(), Failure> {
         self.request(call, Request::Query(Query::Exchanges), Continuation::Exchanges);
         Ok(())
     }
@@ -87,7 +87,7 @@ impl Handler {
         request_id: &str,
         continuation: &Continuation,
         reply: &Reply,
-        out: &mut Outbound,
+        out: &mut Output<'_>,
     ) -> Result<(), UnexpectedReply> {
         match (continuation, reply) {
             (Continuation::ExchangeDeclared, Reply::Exchange(exchange)) => {

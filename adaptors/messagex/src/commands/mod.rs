@@ -26,12 +26,12 @@ pub(crate) use settle::{Settlement, Verb};
 pub(crate) use stream::{queue_entries, queue_entry_json};
 pub(crate) use table::{Command, find};
 
-use framegate_adaptor_api::Outbound;
 use framegate_broker::Define;
 
 use crate::errors::{Code, Failure};
 use crate::handler::Handler;
 use crate::limits::{LIST_RESERVE_BYTES, PAYLOAD_BYTES_MAX};
+use crate::output::Output;
 use crate::schema::Payload;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,12 +68,12 @@ pub(crate) enum Op {
 }
 
 /// The context of one command.
-pub(crate) struct Call<'c> {
+pub(crate) struct Call<'c, 'o> {
     /// Echoed in the response.
     pub(crate) request_id: &'c str,
     /// Already validated against the command's schema.
     pub(crate) payload: &'c Payload<'c>,
-    pub(crate) out: &'c mut Outbound,
+    pub(crate) out: &'c mut Output<'o>,
 }
 
 impl Handler {
@@ -81,7 +81,7 @@ impl Handler {
     ///
     /// # Errors
     /// Returns the failure to send as the response.
-    pub(crate) fn start(&mut self, op: Op, call: &mut Call<'_>) -> Result<(), Failure> {
+    pub(crate) fn start(&mut self, op: Op, call: &mut Call<'_, '_>) -> Result<(), Failure> {
         match op {
             Op::Publish => self.publish(call),
             Op::Ack => self.settle(Verb::Ack, call),

@@ -2,8 +2,7 @@
 
 use std::cell::Cell;
 
-use framegate_adaptor_api::Outbound;
-use framegate_broker::{AMQ_TOPIC, Answer, BrokerError, Name, Publish, Reply, Request};
+use framegate_broker::{AMQ_TOPIC, Answer, BrokerError, Kind, Name, Publish, Reply, Request};
 use serde::Serialize;
 use serde_json::json;
 use uuid::Uuid;
@@ -14,6 +13,7 @@ use crate::codec::{put_event, put_failure, put_success};
 use crate::errors::{Code, Failure};
 use crate::handler::{Handler, UnexpectedReply};
 use crate::limits::{DELIVERY_RESERVE_BYTES, PAYLOAD_BYTES_MAX};
+use crate::output::Output;
 use crate::pending::Continuation;
 use crate::schema::{Key, Payload};
 
@@ -52,20 +52,27 @@ struct TopicConfirm<'a> {
 }
 
 impl Handler {
-    pub(super) fn publish(&mut self, call: &mut Call<'_>) -> Result<(), Failure> {
+    pub(super) fn publish(&mut self, call: &mut Call<'_, '_>) -> Result<(), Failure> {
         let (exchange, key) = self.destination(call.payload)?;
-        let (publish, message_id) = self.decode(call.payload, exchange.clone(), key.clone())?;
+        let (mut publish, message_id) = self.decode(call.payload, exchange.clone(), key.clone())?;
+        let uses_queue_permission = !self.may_use_default_exchange
+            && call.payload.text(Key::QueueName).is_some()
+            && self.may_write(Kind::Queue, &key);
         let publication = Publication {
             message_id,
             sdk_exchange: (self.dialect == Dialect::Sdk).then(|| exchange.clone()),
             mandatory: publish.mandatory.then(|| Box::new((exchange, key))),
             was_returned: false,
         };
+        if uses_queue_permission {
+            // Together, these flags address an existing queue or stream instead of the default exchange.
+            publish = Publish { create_queue: true, needs_queue: true, mandatory: true, ..publish };
+        }
         self.request(call, Request::Publish(publish), Continuation::Published(publication));
         Ok(())
     }
 
-    pub(super) fn topic_publish(&mut self, call: &mut Call<'_>) -> Result<(), Failure> {
+    pub(super) fn topic_publish(&mut self, call: &mut Call<'_, '_>) -> Result<(), Failure> {
         let topic = cached_name(&mut self.last_key, call.payload.text_or_empty(Key::Topic))?;
         let (mut publish, message_id) = self.decode(call.payload, Name::from_static(AMQ_TOPIC), topic)?;
         publish.create_topic = true;
@@ -142,7 +149,7 @@ impl Handler {
         request_id: &str,
         publication: &Publication,
         reply: Reply,
-        out: &mut Outbound,
+        out: &mut Output<'_>,
     ) {
         let published = match reply {
             Reply::Published(published) => published,
@@ -184,7 +191,7 @@ impl Handler {
         request_id: &str,
         message_id: &str,
         reply: &Reply,
-        out: &mut Outbound,
+        out: &mut Output<'_>,
     ) -> Result<(), UnexpectedReply> {
         let Reply::Published(published) = reply else { return Err(UnexpectedReply) };
         let offset = published.offset.map(|offset| offset.0);

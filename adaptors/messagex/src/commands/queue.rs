@@ -1,6 +1,5 @@
 //! Handles the commands for queues and their bindings.
 
-use framegate_adaptor_api::Outbound;
 use framegate_broker::{
     Arguments, BindTarget, BindingInfo, BindingSpec, Define, Name, Query, QueueInfo, QueueSpec, Reply,
     Request,
@@ -14,6 +13,7 @@ use crate::codec::{begin_success, put_success};
 use crate::errors::{Code, Failure};
 use crate::handler::{Handler, UnexpectedReply};
 use crate::headers::HeaderJson;
+use crate::output::Output;
 use crate::pending::Continuation;
 use crate::schema::Key;
 
@@ -34,7 +34,7 @@ pub(super) fn check_not_reserved(kind: &str, name: &str) -> Result<(), Failure> 
 }
 
 impl Handler {
-    pub(super) fn queue_declare(&mut self, call: &mut Call<'_>) -> Result<(), Failure> {
+    pub(super) fn queue_declare(&mut self, call: &mut Call<'_, '_>) -> Result<(), Failure> {
         let payload = call.payload;
         let name = Name::new(payload.text_or_empty(Key::Name))?;
         let passive = payload.flag(Key::Passive);
@@ -69,7 +69,7 @@ impl Handler {
         Ok(())
     }
 
-    pub(super) fn queue_delete(&mut self, call: &mut Call<'_>) -> Result<(), Failure> {
+    pub(super) fn queue_delete(&mut self, call: &mut Call<'_, '_>) -> Result<(), Failure> {
         let name = Name::new(call.payload.text_or_empty(Key::Name))?;
         let (if_unused, if_empty) = (call.payload.flag(Key::IfUnused), call.payload.flag(Key::IfEmpty));
         let define = Define::DeleteQueue { name: name.clone(), if_unused, if_empty };
@@ -77,25 +77,25 @@ impl Handler {
         Ok(())
     }
 
-    pub(super) fn queue_purge(&mut self, call: &mut Call<'_>) -> Result<(), Failure> {
+    pub(super) fn queue_purge(&mut self, call: &mut Call<'_, '_>) -> Result<(), Failure> {
         let name = Name::new(call.payload.text_or_empty(Key::Name))?;
         self.request(call, Request::Define(Define::Purge(name.clone())), Continuation::Purged(name));
         Ok(())
     }
 
-    pub(super) fn queue_list(&mut self, call: &mut Call<'_>) -> Result<(), Failure> {
+    pub(super) fn queue_list(&mut self, call: &mut Call<'_, '_>) -> Result<(), Failure> {
         self.request(call, Request::Query(Query::Queues), Continuation::Queues);
         Ok(())
     }
 
-    pub(super) fn queue_get(&mut self, call: &mut Call<'_>) -> Result<(), Failure> {
+    pub(super) fn queue_get(&mut self, call: &mut Call<'_, '_>) -> Result<(), Failure> {
         let name = Name::new(call.payload.text_or_empty(Key::Name))?;
         self.request(call, Request::Query(Query::Queue(name)), Continuation::QueueInfo);
         Ok(())
     }
 
     /// Adds or removes a binding, depending on `op`.
-    pub(super) fn bind(&mut self, call: &mut Call<'_>, op: Op) -> Result<(), Failure> {
+    pub(super) fn bind(&mut self, call: &mut Call<'_, '_>, op: Op) -> Result<(), Failure> {
         let payload = call.payload;
         let [queue, exchange, key] =
             [Key::QueueName, Key::ExchangeName, Key::Routing].map(|key| payload.text_or_empty(key));
@@ -116,7 +116,7 @@ impl Handler {
         Ok(())
     }
 
-    pub(super) fn binding_list(&mut self, call: &mut Call<'_>) -> Result<(), Failure> {
+    pub(super) fn binding_list(&mut self, call: &mut Call<'_, '_>) -> Result<(), Failure> {
         let name = |key| call.payload.text(key).map(Name::new).transpose();
         let query = Query::Bindings { exchange: name(Key::ExchangeName)?, queue: name(Key::QueueName)? };
         self.request(call, Request::Query(query), Continuation::Bindings);
@@ -124,7 +124,7 @@ impl Handler {
     }
 
     /// Sends the broker request whose reply completes the command.
-    pub(super) fn request(&mut self, call: &mut Call<'_>, request: Request, continuation: Continuation) {
+    pub(super) fn request(&mut self, call: &mut Call<'_, '_>, request: Request, continuation: Continuation) {
         let id = self.in_progress.add(call.request_id, continuation);
         call.out.request(id, request);
     }
@@ -134,7 +134,7 @@ impl Handler {
         request_id: &str,
         continuation: &Continuation,
         reply: &Reply,
-        out: &mut Outbound,
+        out: &mut Output<'_>,
     ) -> Result<(), UnexpectedReply> {
         let removed = |name: &Name, messages: u64| json!({"name": name.as_str(), "messageCount": messages});
         let response = match (continuation, reply) {
@@ -157,7 +157,7 @@ impl Handler {
     pub(crate) fn bindings_reply(
         request_id: &str,
         reply: &Reply,
-        out: &mut Outbound,
+        out: &mut Output<'_>,
     ) -> Result<(), UnexpectedReply> {
         let Reply::Bindings(bindings) = reply else { return Err(UnexpectedReply) };
         put_list(request_id, "bindings", bindings, binding_json, out);
@@ -171,7 +171,7 @@ pub(super) fn put_list<T>(
     name: &str,
     items: &[T],
     to_json: impl Fn(&T) -> Value,
-    out: &mut Outbound,
+    out: &mut Output<'_>,
 ) {
     let packet = begin_success(request_id, out);
     out.put(b"{\"");

@@ -7,7 +7,6 @@
 //! In a topic exchange, `*` matches the empty key. Where that differs from AMQP, the binding gets the argument
 //! `x-literal-match`, which other protocols must give to remove it. Its rules apply whichever protocol publishes.
 
-use framegate_adaptor_api::Outbound;
 use framegate_broker::{BindTarget, BindingSpec, Define, Name, Query, Reply, Request};
 use serde_json::{Map, Value, json};
 
@@ -15,6 +14,7 @@ use super::Call;
 use crate::codec::put_success;
 use crate::errors::Failure;
 use crate::handler::Handler;
+use crate::output::Output;
 use crate::pending::Continuation;
 use crate::schema::Key;
 
@@ -29,7 +29,7 @@ pub(crate) struct Unbinding {
     response: Value,
 }
 
-fn criteria(call: &Call<'_>) -> Result<Map<String, Value>, Failure> {
+fn criteria(call: &Call<'_, '_>) -> Result<Map<String, Value>, Failure> {
     serde_json::from_str(call.payload.raw(Key::Arguments).unwrap_or("{}"))
         .map_err(|error| Failure::field("arguments", format!("cannot be read: {error}")))
 }
@@ -37,7 +37,7 @@ fn criteria(call: &Call<'_>) -> Result<Map<String, Value>, Failure> {
 impl Handler {
     pub(super) fn sdk_bind(
         &mut self,
-        call: &mut Call<'_>,
+        call: &mut Call<'_, '_>,
         ordinary: BindingSpec,
         mut response: Value,
     ) -> Result<(), Failure> {
@@ -73,7 +73,7 @@ impl Handler {
         request_id: &str,
         ordinary: BindingSpec,
         response: Value,
-        out: &mut Outbound,
+        out: &mut Output<'_>,
     ) {
         let id = self.in_progress.add(request_id, Continuation::Bound(response));
         out.request(id, Request::Define(Define::Unbind(ordinary)));
@@ -81,7 +81,7 @@ impl Handler {
 
     pub(super) fn sdk_unbind(
         &mut self,
-        call: &mut Call<'_>,
+        call: &mut Call<'_, '_>,
         ordinary: BindingSpec,
         mut response: Value,
     ) -> Result<(), Failure> {
@@ -119,7 +119,7 @@ impl Unbinding {
         self.response["removed"] = self.forms.iter().any(exists).into();
     }
 
-    pub(crate) fn finish(&self, request_id: &str, out: &mut Outbound) {
+    pub(crate) fn finish(&self, request_id: &str, out: &mut Output<'_>) {
         put_success(request_id, out, &self.response);
     }
 }

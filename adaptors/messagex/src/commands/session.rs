@@ -1,6 +1,6 @@
 //! Handles STATS, and builds the payloads of AUTH and PING.
 
-use framegate_adaptor_api::{Credentials, Login, Outbound, Secret, Welcome, now_ms};
+use framegate_adaptor_api::{Credentials, Login, Secret, Welcome, now_ms};
 use framegate_broker::{Query, Reply, Request, Stats};
 use serde_json::{Value, json};
 
@@ -9,11 +9,12 @@ use crate::codec::put_success;
 use crate::errors::Failure;
 use crate::handler::{Handler, UnexpectedReply};
 use crate::limits::PAYLOAD_BYTES_MAX;
+use crate::output::Output;
 use crate::pending::Continuation;
 use crate::schema::{Key, Payload};
 
 impl Handler {
-    pub(super) fn stats(&mut self, call: &mut Call<'_>) -> Result<(), Failure> {
+    pub(super) fn stats(&mut self, call: &mut Call<'_, '_>) -> Result<(), Failure> {
         self.request(call, Request::Query(Query::Stats), Continuation::Stats);
         Ok(())
     }
@@ -21,7 +22,7 @@ impl Handler {
     pub(crate) fn stats_reply(
         request_id: &str,
         reply: &Reply,
-        out: &mut Outbound,
+        out: &mut Output<'_>,
     ) -> Result<(), UnexpectedReply> {
         let Reply::Stats(stats) = reply else { return Err(UnexpectedReply) };
         put_success(request_id, out, &stats_json(stats));

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use framegate_adaptor_api::Outbound;
 use framegate_broker::{
     BrokerError, ConsumerId, Lease, Outcome, Reply, Request, Seq, Settle, SettleDetails, SettleVerb,
 };
@@ -13,6 +12,7 @@ use super::{Call, Dialect, Op};
 use crate::codec::{put_failure, put_success};
 use crate::errors::Failure;
 use crate::handler::{Handler, UnexpectedReply};
+use crate::output::Output;
 use crate::pending::Continuation;
 use crate::schema::Key;
 use crate::unsettled::Tag;
@@ -56,7 +56,7 @@ fn settle_details(verb: Verb, outcome: Outcome) -> Option<SettleDetails> {
 }
 
 impl Handler {
-    pub(super) fn settle(&mut self, verb: Verb, call: &mut Call<'_>) -> Result<(), Failure> {
+    pub(super) fn settle(&mut self, verb: Verb, call: &mut Call<'_, '_>) -> Result<(), Failure> {
         let payload = call.payload;
         let find = |tag: &str| self.unsettled.find(tag).ok_or_else(|| Failure::unknown_tag(tag));
         let tags: Vec<Tag> = match (payload.text(Key::DeliveryTag), payload.texts(Key::DeliveryTags)) {
@@ -106,7 +106,7 @@ impl Handler {
     }
 
     /// Sends one request per consumer. The reply to the last one completes the command.
-    fn submit_settles(&mut self, verb: Verb, count: u64, mut settles: Vec<Request>, call: &mut Call<'_>) {
+    fn submit_settles(&mut self, verb: Verb, count: u64, mut settles: Vec<Request>, call: &mut Call<'_, '_>) {
         let Some(last) = settles.pop() else { return };
         let mut parts = Vec::with_capacity(settles.len());
         for settle in settles {
@@ -124,7 +124,7 @@ impl Handler {
         }
     }
 
-    pub(super) fn recover(&mut self, call: &mut Call<'_>) -> Result<(), Failure> {
+    pub(super) fn recover(&mut self, call: &mut Call<'_, '_>) -> Result<(), Failure> {
         self.request(call, Request::Recover(None), Continuation::Recovered);
         Ok(())
     }
@@ -133,7 +133,7 @@ impl Handler {
         &mut self,
         request_id: &str,
         reply: &Reply,
-        out: &mut Outbound,
+        out: &mut Output<'_>,
     ) -> Result<(), UnexpectedReply> {
         let Reply::Settled { count } = reply else { return Err(UnexpectedReply) };
         // Effects are ordered, so every delivery received before this reply has been requeued.
@@ -162,7 +162,7 @@ impl Settlement {
     }
 
     /// Sends the response after the last reply.
-    pub(crate) fn finish(mut self, request_id: &str, reply: &Reply, out: &mut Outbound) {
+    pub(crate) fn finish(mut self, request_id: &str, reply: &Reply, out: &mut Output<'_>) {
         if let Some(failure) = self.failure.take() {
             return put_failure(Some(request_id), &failure, out);
         }

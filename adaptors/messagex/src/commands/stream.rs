@@ -10,7 +10,7 @@
 
 use std::borrow::Cow;
 
-use framegate_adaptor_api::{Egress, Outbound, Subscribed, span_ms};
+use framegate_adaptor_api::{Egress, Subscribed, span_ms};
 use framegate_broker::{
     BrokerError, ConnectionEvent, ConsumerId, Define, Delivery, FeedEvent, Kind, Name, Offset, Position,
     Query, QueueInfo, Reply, Request, Seq, Subscribe, TopicInfo, feed,
@@ -25,6 +25,7 @@ use crate::errors::{Code, Failure};
 use crate::handler::{Handler, UnexpectedReply};
 use crate::json::{self, JsonType};
 use crate::limits::FILTER_VALUES_MAX;
+use crate::output::Output;
 use crate::pending::Continuation;
 use crate::streams::{Filter, StreamOptions};
 
@@ -89,7 +90,7 @@ impl Handler {
         request_id: &str,
         continuation: Continuation,
         name: &Name,
-        out: &mut Outbound,
+        out: &mut Output<'_>,
     ) -> Option<Continuation> {
         let applies_to_streams = matches!(
             continuation,
@@ -114,7 +115,7 @@ impl Handler {
         request_id: &str,
         continuation: Continuation,
         reply: Reply,
-        out: &mut Outbound,
+        out: &mut Output<'_>,
     ) -> Result<(), UnexpectedReply> {
         let Reply::Topic(topic) = reply else { return Err(UnexpectedReply) };
         let failure = match continuation {
@@ -152,7 +153,7 @@ impl Handler {
         Ok(())
     }
 
-    fn subscribe(&mut self, request_id: &str, consumer: ConsumerId, out: &mut Outbound) {
+    fn subscribe(&mut self, request_id: &str, consumer: ConsumerId, out: &mut Output<'_>) {
         let entry = self.consumers.get_mut(consumer);
         let Some((queue, start)) = entry.and_then(|entry| Some((entry.queue.clone(), entry.start.take()?)))
         else {
@@ -169,7 +170,7 @@ impl Handler {
         &mut self,
         consumer: ConsumerId,
         result: Result<Subscribed, BrokerError>,
-        out: &mut Outbound,
+        out: &mut Output<'_>,
     ) {
         if self.topics.get_mut(consumer).is_some()
             && let Some(command) = self.topics.starting.take()
@@ -189,7 +190,7 @@ impl Handler {
         &mut self,
         consumer: ConsumerId,
         event: &FeedEvent,
-        out: &mut Outbound,
+        out: &mut Output<'_>,
     ) -> bool {
         let Some(entry) = self.consumers.get(consumer) else { return false };
         let (envelope, frame, origin) = (&event.envelope, &event.frame, &event.origin);
@@ -224,7 +225,7 @@ impl Handler {
             dialect: self.dialect,
             end: "}",
         };
-        let begin = |out: &mut Outbound| begin_event("MESSAGE_DELIVERED", out);
+        let begin = |out: &mut Output<'_>| begin_event("MESSAGE_DELIVERED", out);
         if put_delivery(&delivery, &context, begin, &mut self.format, out).is_err() {
             // The event stays in the stream for other consumers.
             self.unsettled.discard(tag);
@@ -236,7 +237,7 @@ impl Handler {
     }
 
     /// Cancels a stream consumer.
-    pub(super) fn unsubscribe(&mut self, request_id: &str, consumer: ConsumerId, out: &mut Outbound) {
+    pub(super) fn unsubscribe(&mut self, request_id: &str, consumer: ConsumerId, out: &mut Output<'_>) {
         if let Some(consume) = self.streams.take_pending_consume(consumer) {
             self.reply(consume, Ok(Reply::Done), out);
         }
@@ -250,7 +251,7 @@ impl Handler {
         request_id: &str,
         queues: &[QueueInfo],
         reply: &Reply,
-        out: &mut Outbound,
+        out: &mut Output<'_>,
     ) -> Result<(), UnexpectedReply> {
         let Reply::Topics(topics) = reply else { return Err(UnexpectedReply) };
         put_list(request_id, "queues", &queue_entries(queues, topics), queue_entry_json, out);

@@ -4,7 +4,7 @@
 //! before the server closes the connection.
 
 use bytes::{BufMut as _, BytesMut};
-use framegate_adaptor_api::{Egress, Held, Outbound, Subscribed};
+use framegate_adaptor_api::{Egress, Held, Subscribed};
 use framegate_broker::{
     BrokerError, ConnectionEvent, ConsumerId, Cursor, FeedEvent, FeedItem, Request, RequestId, Subscribe,
 };
@@ -19,12 +19,13 @@ use crate::errors::{Code, Failure, truncated};
 use crate::handler::Handler;
 use crate::json::{self, Object};
 use crate::limits::{PATTERN_BYTES, PATTERNS_MAX, PATTERNS_UNCHARGED};
+use crate::output::Output;
 use crate::pending::Continuation;
 use crate::schema::Key;
 use crate::topics::Subscription;
 
 impl Handler {
-    pub(super) fn topic_subscribe(&mut self, call: &mut Call<'_>) -> Result<(), Failure> {
+    pub(super) fn topic_subscribe(&mut self, call: &mut Call<'_, '_>) -> Result<(), Failure> {
         let payload = call.payload;
         let patterns = parse_patterns(payload)?;
         let from = parse_start(payload, &patterns)?;
@@ -51,7 +52,7 @@ impl Handler {
         Ok(())
     }
 
-    fn charge_patterns(&self, count: usize, out: &Outbound) -> Result<Held, BrokerError> {
+    fn charge_patterns(&self, count: usize, out: &Output<'_>) -> Result<Held, BrokerError> {
         let (total, mut memory) = (self.topics.patterns() + count, Held::default());
         if total > PATTERNS_MAX {
             return Err(BrokerError::Limit {
@@ -71,7 +72,7 @@ impl Handler {
         command: RequestId,
         consumer: ConsumerId,
         result: Result<Subscribed, BrokerError>,
-        out: &mut Outbound,
+        out: &mut Output<'_>,
     ) {
         let (Some(command), Some(subscription)) =
             (self.in_progress.take(command), self.topics.get_mut(consumer))
@@ -92,7 +93,7 @@ impl Handler {
         }
     }
 
-    pub(super) fn topic_unsubscribe(&mut self, call: &mut Call<'_>) -> Result<(), Failure> {
+    pub(super) fn topic_unsubscribe(&mut self, call: &mut Call<'_, '_>) -> Result<(), Failure> {
         let id = call.payload.text_or_empty(Key::SubscriptionId);
         let consumer = self.topics.find(id).ok_or_else(|| {
             let message = format!("Subscription '{}' does not exist on this connection", truncated(id));
@@ -105,7 +106,7 @@ impl Handler {
     }
 
     /// Writes an item of a topic subscription. Returns `false` if `consumer` is not such a subscription.
-    pub(crate) fn topic_item(&mut self, consumer: ConsumerId, item: &FeedItem, out: &mut Outbound) -> bool {
+    pub(crate) fn topic_item(&mut self, consumer: ConsumerId, item: &FeedItem, out: &mut Output<'_>) -> bool {
         let Some(subscription) = self.topics.get_mut(consumer) else { return false };
         let event = match item {
             FeedItem::Event(event) => event,
@@ -118,7 +119,7 @@ impl Handler {
         let message = Egress { envelope, frame, origin, headers: &self.headers };
         let conversion =
             Conversion { adaptor: &*self.adaptor, converter: &self.converter, accept: subscription.accept };
-        let begin = |out: &mut Outbound| {
+        let begin = |out: &mut Output<'_>| {
             let packet = begin_event("TOPIC_MESSAGE", out);
             let mut object = Object::begin(out.buffer());
             object.field("subscriptionId", &*subscription.id);
@@ -139,7 +140,7 @@ impl Handler {
     }
 
     /// Sends a subscription's position if it has advanced past events that the client did not get.
-    pub(crate) fn topic_position(&mut self, consumer: ConsumerId, cursor: Cursor, out: &mut Outbound) {
+    pub(crate) fn topic_position(&mut self, consumer: ConsumerId, cursor: Cursor, out: &mut Output<'_>) {
         if let Some(subscription) = self.topics.get_mut(consumer)
             && subscription.sent.is_some_and(|sent| cursor.position > sent.position)
         {
@@ -150,7 +151,7 @@ impl Handler {
     }
 }
 
-fn put_loss(subscription: &mut Subscription, cursor: Cursor, reason: &str, out: &mut Outbound) {
+fn put_loss(subscription: &mut Subscription, cursor: Cursor, reason: &str, out: &mut Output<'_>) {
     subscription.sent = Some(cursor);
     let loss = json!({"subscriptionId": &*subscription.id, "cursor": cursor.to_string(), "reason": reason});
     put_event("TOPIC_LOST", out, &loss);
