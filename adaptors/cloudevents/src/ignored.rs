@@ -4,6 +4,8 @@
 //! `ce-datacontenttype`, a webhook's `User-Agent`, and the WebSocket members `since` in `subscribe` and `heartbeat`
 //! in `hello` are always ignored.
 
+use framegate_adaptor_api::Warnings;
+
 use crate::codec::Codec;
 use crate::source::{Leased, Source};
 
@@ -32,4 +34,11 @@ pub(crate) fn warn_unused<'a>(
     for name in names.into_iter().filter(|name| !is_used(name)) {
         codec.warn_ignored(name, "it does not apply to this kind of request or subscription");
     }
+}
+
+/// Warns the client of a name that the server does not know. `kind` is `member` or `parameter`.
+pub(crate) fn warn_unknown(kind: &str, name: &str, warnings: &mut Warnings) {
+    let advice = if name == "cursor" { "; to resume, pass the cursor as 'from'" } else { "" };
+    let name: String = name.escape_debug().take(40).collect();
+    warnings.push(format_args!("unknown {kind} '{name}' is ignored{advice}"));
 }

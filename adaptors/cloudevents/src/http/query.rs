@@ -120,6 +120,11 @@ impl Query {
         })
     }
 
+    /// Iterates over the names that no route knows. Names of one character, such as `_`, are taken for cache busters.
+    pub(crate) fn unknown_names(&self) -> impl Iterator<Item = &str> {
+        self.names().filter(|name| name.len() > 1 && !PARAMETERS.contains(name))
+    }
+
     /// Warns about names that resemble a known parameter.
     pub(crate) fn warn_misspelled(&self, codec: &Codec) {
         KnownParameters::new("cloudevents", PARAMETERS).check_names(&codec.state, self.names());

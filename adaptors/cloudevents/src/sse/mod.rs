@@ -51,7 +51,7 @@ pub(crate) async fn open(
     let codec = context.codec.with_accept(request.accept);
     let lifetime = lifetime(settings, Uuid::new_v4());
     let options = |start| StreamOptions {
-        opening: request.opening(settings, start),
+        opening: request.opening(settings, query, start),
         clocks: Clocks::new(settings.heartbeat(), lifetime, context.http.stopping.clone()),
         id: id.as_str().into(),
         broker: Some(client.broker.clone()),

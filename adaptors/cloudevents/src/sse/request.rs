@@ -25,6 +25,7 @@ use crate::event::Location;
 use crate::filter::Filters;
 use crate::http::problem::Problem;
 use crate::http::query::Query;
+use crate::ignored::warn_unknown;
 use crate::limits::{ACK_WAIT, CREDIT_MAX, DELAY_MAX, PAD_BYTES_MAX, STREAM_PREFETCH};
 use crate::settings::Settings;
 use crate::source::{Leased, Source, filters, source};
@@ -108,11 +109,12 @@ impl StreamRequest {
         Ok(Self { source, filters, credit, lease, format, has_presence, announces_live, pad, accept })
     }
 
-    /// Warns of each pattern that ends with a dot, which is what an unescaped `#` leaves of `orders.#`.
-    /// Such a name is valid, so it cannot be refused.
+    /// Warns of each pattern that has a misplaced wildcard or ends with a dot, which is what an unescaped `#` leaves of
+    /// `orders.#`. Such names are valid, so they cannot be refused.
     pub(crate) fn warnings(&self) -> Warnings {
         let mut warnings = Warnings::default();
         let Source::Topics(patterns, ..) = &self.source else { return warnings };
+        patterns.iter().for_each(|pattern| warnings.check_pattern(pattern));
         for pattern in patterns.iter().filter(|pattern| pattern.ends_with('.')) {
             warnings.push(format_args!(
                 "topic '{pattern}' ends with a dot; in a URL, write the wildcard # as %23"
@@ -125,13 +127,16 @@ impl StreamRequest {
     ///
     /// `start` is sent to a client that has no cursor yet, so that it misses nothing if it is disconnected
     /// before the first event.
-    pub(crate) fn opening(&self, settings: &Settings, start: Option<Cursor>) -> Bytes {
+    pub(crate) fn opening(&self, settings: &Settings, query: &Query, start: Option<Cursor>) -> Bytes {
         let mut out = Vec::new();
         put_opening(&mut out, settings.retry_ms, self.pad);
         if let Some(cursor) = start {
             out.extend_from_slice(&control(Some(&cursor.to_string()), &json!({"subscribed": true})));
         }
-        if let all @ [first, ..] = self.warnings().as_slice() {
+        let mut warnings = self.warnings();
+        // Only the client hears of these, because a parameter may be meant for a proxy.
+        query.unknown_names().for_each(|name| warn_unknown("parameter", name, &mut warnings));
+        if let all @ [first, ..] = warnings.as_slice() {
             // Earlier releases sent only `warning`, which clients may still read.
             out.extend_from_slice(&control(None, &json!({"warning": first, "warnings": all})));
         }

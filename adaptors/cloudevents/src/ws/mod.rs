@@ -3,6 +3,7 @@
 mod binding;
 mod budget;
 mod calls;
+mod header;
 mod op;
 mod pipeline;
 mod publish;

@@ -4,15 +4,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use framegate_adaptor_api::payload::Accept;
-use framegate_adaptor_api::{Secret, json_tree_bytes, read_array, read_object};
+use framegate_adaptor_api::{Secret, Warnings, json_tree_bytes, read_array, read_object};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
+use super::header::Header;
 use super::source::{position_text, source};
 use crate::filter::Filters;
 use crate::http::problem::Problem;
 use crate::http::query::Query;
 use crate::http::topic_info::{HistoryRequest, PresenceRequest};
+use crate::ignored::warn_unknown;
 use crate::limits::{
     ACK_WAIT, CALL_WAIT_DEFAULT, CLIENT_NAME_CHARS_MAX, CREDIT_MAX, DELAY_MAX, OPS_MAX, POLL_WAIT_MAX,
     SUB_NAME_BYTES_MAX, TREE_BYTES_MAX,
@@ -24,6 +26,13 @@ use crate::source::Source;
 pub(crate) struct Command {
     pub(crate) id: Option<Box<RawValue>>,
     pub(crate) op: Result<Op, Problem>,
+    pub(crate) warnings: Warnings,
+}
+
+impl Command {
+    fn invalid(id: Option<Box<RawValue>>, problem: Problem) -> Self {
+        Self { id, op: Err(problem), warnings: Warnings::default() }
+    }
 }
 
 #[derive(Debug)]
@@ -152,14 +161,6 @@ pub(super) struct Members<'a> {
     pub(super) client: Option<&'a RawValue>,
 }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct Header<'a> {
-    op: Option<String>,
-    #[serde(borrow)]
-    id: Option<&'a RawValue>,
-}
-
 /// Returns the name that a client gives itself in `hello`. A value that is not a string is kept as JSON.
 fn client_name(client: &RawValue) -> Box<str> {
     let name = serde_json::from_str(client.get()).unwrap_or_else(|_| client.get().to_owned());
@@ -180,7 +181,7 @@ pub(crate) fn parse(message: &[u8]) -> Result<Vec<Command>, Problem> {
             "too_large",
             format!("message of {count} operations exceeds the limit of {OPS_MAX}"),
         ));
-        return Ok(vec![Command { id: None, op }]);
+        return Ok(vec![Command { id: None, op, warnings: Warnings::default() }]);
     }
     Ok(objects.into_iter().map(parse_one).collect())
 }
@@ -189,21 +190,28 @@ fn parse_one(object: &RawValue) -> Command {
     let header: Header<'_> = match read_object(object.get().as_bytes()) {
         Ok(header) => header,
         Err(error) => {
-            return Command { id: None, op: Err(bad_request(format!("not an operation: {error}"))) };
+            return Command::invalid(None, bad_request(format!("not an operation: {error}")));
         }
     };
     let id = match header.id {
         None => None,
         Some(id) if is_id(id.get()) => Some(id.to_owned()),
         Some(_) => {
-            return Command { id: None, op: Err(bad_request("invalid id: expected a string or an integer")) };
+            return Command::invalid(None, bad_request("invalid id: expected a string or an integer"));
         }
     };
-    let Some(op) = header.op else { return Command { id, op: Err(bad_request("op is missing")) } };
+    let Some(op) = header.op else { return Command::invalid(id, bad_request("op is missing")) };
     let op = serde_json::from_str(object.get())
         .map_err(|error| bad_request(format!("{}: {error}", quote(&op))))
         .and_then(|members| read(&op, members));
-    Command { id, op }
+    let mut warnings = Warnings::default();
+    if let Some(name) = header.unknown {
+        warn_unknown("member", &name, &mut warnings);
+    }
+    if let Ok(Op::Subscribe(Subscribe { source: Source::Topics(patterns, ..), .. })) = &op {
+        patterns.iter().for_each(|pattern| warnings.check_pattern(pattern));
+    }
+    Command { id, op, warnings }
 }
 
 fn is_id(json: &str) -> bool {

@@ -5,13 +5,13 @@
 use std::collections::{HashMap, VecDeque};
 
 use bytes::Bytes;
-use framegate_adaptor_api::Outbound;
 use framegate_adaptor_api::payload::Accept;
+use framegate_adaptor_api::{Outbound, Warnings};
 use framegate_broker::{ConsumerId, Lease, Request, RequestId};
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-use super::write::{error, message};
+use super::write::{add_warnings, error, message};
 use crate::http::problem::Problem;
 use crate::http::topic_info::PresenceRequest;
 use crate::limits::INFLIGHT_MAX;
@@ -28,6 +28,7 @@ pub(super) struct Ticket {
     pub(super) id: Option<Box<RawValue>>,
     /// The subscription that the response names.
     pub(super) sub: Option<String>,
+    pub(super) warnings: Warnings,
 }
 
 /// What to do with a broker reply.
@@ -90,7 +91,7 @@ impl Pipeline {
     pub(super) fn reserve(&mut self, id: Option<Box<RawValue>>) -> Ticket {
         let slot = Slot(self.first_slot + self.responses.len() as u64);
         self.responses.push_back(None);
-        Ticket { slot, id, sub: None }
+        Ticket { slot, id, sub: None, warnings: Warnings::default() }
     }
 
     /// Completes an operation with an encoded response, or with none if `response` is empty.
@@ -98,7 +99,8 @@ impl Pipeline {
         self.complete_segmented(ticket, response, Vec::new());
     }
 
-    pub(super) fn complete_segmented(&mut self, ticket: Ticket, head: Vec<u8>, segments: Vec<Bytes>) {
+    pub(super) fn complete_segmented(&mut self, ticket: Ticket, mut head: Vec<u8>, segments: Vec<Bytes>) {
+        add_warnings(&mut head, &ticket.warnings);
         if let Some(slot) = self.responses.get_mut((ticket.slot.0 - self.first_slot) as usize) {
             *slot = Some(Response { head, segments });
         }

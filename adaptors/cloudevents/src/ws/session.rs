@@ -141,12 +141,13 @@ impl JsonSession {
 
     fn execute_all(&mut self, commands: Vec<Command>, out: &mut Outbound) {
         let mut commands = commands.into_iter();
-        while let Some(Command { id, mut op }) = commands.next() {
+        while let Some(Command { id, mut op, warnings }) = commands.next() {
             if self.pipeline.is_full() {
                 let detail = format!("more than {INFLIGHT_MAX} operations are outstanding");
                 op = Err(Problem { retry_after_s: Some(1), ..Problem::new(429, "too_many", detail) });
             }
-            let ticket = self.pipeline.reserve(id);
+            warnings.log(&self.codec.state);
+            let ticket = Ticket { warnings, ..self.pipeline.reserve(id) };
             match op {
                 Ok(op) => self.execute(op, ticket, out),
                 Err(problem) => self.pipeline.fail(ticket, problem),

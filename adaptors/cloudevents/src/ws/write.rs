@@ -4,7 +4,7 @@
 //! is 1012.
 
 use bytes::{BufMut as _, Bytes, BytesMut};
-use framegate_adaptor_api::Outbound;
+use framegate_adaptor_api::{Outbound, Warnings};
 use framegate_broker::FeedEvent;
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -53,6 +53,16 @@ pub(super) fn error(id: Option<&RawValue>, sub: Option<&str>, problem: &Problem)
 
 pub(super) fn notice(sub: Option<&str>, members: &Value) -> Vec<u8> {
     message("notice", None, sub, members)
+}
+
+/// Inserts any warnings as the first member of an encoded message, unless that is empty.
+pub(super) fn add_warnings(message: &mut Vec<u8>, warnings: &Warnings) {
+    if !warnings.as_slice().is_empty()
+        && let Some(members) = message.strip_prefix(b"{")
+    {
+        let opening = format!("{{\"warnings\":{},", json!(warnings.as_slice()));
+        *message = [opening.as_bytes(), members].concat();
+    }
 }
 
 /// Reopens a message and starts the member `name`. The caller appends its value and the closing brace.
