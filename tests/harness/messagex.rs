@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 /// One connection.
 pub struct MessageX {
     socket: TcpStream,
+    has_lines: bool,
     next_request: u64,
     events: VecDeque<Value>,
     responses: VecDeque<Value>,
@@ -34,7 +35,19 @@ impl MessageX {
         let socket = TcpStream::connect(address).expect("messagex connects");
         socket.set_read_timeout(Some(Duration::from_secs(30))).expect("set timeout");
         socket.set_nodelay(true).expect("set TCP_NODELAY");
-        Self { socket, next_request: 0, events: VecDeque::new(), responses: VecDeque::new() }
+        Self {
+            socket,
+            has_lines: false,
+            next_request: 0,
+            events: VecDeque::new(),
+            responses: VecDeque::new(),
+        }
+    }
+
+    /// Connects, and exchanges lines of JSON instead of length-prefixed packets.
+    #[must_use]
+    pub fn connect_with_lines(address: &str) -> Self {
+        Self { has_lines: true, ..Self::connect(address) }
     }
 
     /// The socket, for tests that write raw bytes.
@@ -55,11 +68,14 @@ impl MessageX {
         Ok(id)
     }
 
-    /// Writes one length-prefixed payload.
+    /// Writes one payload with its length or line feed.
     ///
     /// # Errors
     /// If the connection is closed.
     pub fn write_frame(&mut self, payload: &[u8]) -> io::Result<()> {
+        if self.has_lines {
+            return self.socket.write_all(&[payload, &b"\n"[..]].concat());
+        }
         let mut bytes = u32::try_from(payload.len()).expect("length fits").to_be_bytes().to_vec();
         bytes.extend_from_slice(payload);
         self.socket.write_all(&bytes)
@@ -70,6 +86,19 @@ impl MessageX {
     /// # Errors
     /// If the connection is closed.
     pub fn read_message(&mut self) -> io::Result<Value> {
+        if self.has_lines {
+            let (mut line, mut buffer) = (Vec::new(), [0; 4096]);
+            while !line.ends_with(b"\n") {
+                let available = self.socket.peek(&mut buffer)?;
+                let count = buffer[..available]
+                    .iter()
+                    .position(|byte| *byte == b'\n')
+                    .map_or(available.max(1), |end| end + 1);
+                self.socket.read_exact(&mut buffer[..count])?;
+                line.extend_from_slice(&buffer[..count]);
+            }
+            return serde_json::from_slice(&line).map_err(io::Error::other);
+        }
         let mut length = [0; 4];
         self.socket.read_exact(&mut length)?;
         let mut payload = vec![0; u32::from_be_bytes(length) as usize];

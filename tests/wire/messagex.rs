@@ -486,6 +486,24 @@ permissions = [{ vhost = "/", configure = "^own-.*", write = ".*", read = ".*" }
 "#;
 
 #[test]
+fn write_permission_on_a_queue_allows_publishing_to_it_by_name() {
+    let users = USERS.replace(r#"write = ".*""#, r#"write = "own-.*""#);
+    let gateway = Gateway::start_with(Options::default().config(&users));
+    let mut client = connect(&gateway);
+    client.ok("AUTH", json!({"username": "ann", "password": "secret"}));
+    client.declare("own-q");
+    assert_eq!(client.ok("PUBLISH", json!({"queueName": "own-q", "body": 7}))["routed"], true);
+    assert_eq!(client.get("own-q").expect("a message")["body"], 7);
+    for (member, queue, code) in [
+        ("queueName", "own-missing", "QUEUE_NOT_FOUND"),
+        ("queueName", "other", "FORBIDDEN"),
+        ("routingKey", "own-q", "FORBIDDEN"),
+    ] {
+        assert_eq!(client.fails("PUBLISH", json!({member: queue, "body": 7})), code);
+    }
+}
+
+#[test]
 fn configured_users_make_auth_mandatory() {
     let gateway = Gateway::start_with(Options::default().config(USERS));
     let mut client = connect(&gateway);

@@ -20,6 +20,7 @@ fn announcing_a_large_packet_before_login_closes_the_connection() {
     for (listener, prefix) in [
         ("bunqueue", length.to_vec()),
         ("messagex", length.to_vec()),
+        ("messagex", vec![b'{'; LIMIT + 1]),
         ("eventmesh", [b"EventMesh0000", length, &[0, 0, 0, 2]].concat()),
         ("mqtt", vec![0x10, 0x80, 0x80, 0x04]),
         ("amqp", [b"AMQP\0\0\x09\x01\x01\0\0", length].concat()),
@@ -28,7 +29,11 @@ fn announcing_a_large_packet_before_login_closes_the_connection() {
         // Shorter than every login timeout, which would also close the connection.
         socket.set_read_timeout(Some(Duration::from_secs(8))).expect("set timeout");
         socket.write_all(&prefix).expect("write");
-        socket.read_to_end(&mut Vec::new()).expect(listener);
+        let mut output = Vec::new();
+        socket.read_to_end(&mut output).expect(listener);
+        // MQTT has no error message before CONNECT.
+        let output = String::from_utf8_lossy(&output);
+        assert!(listener == "mqtt" || output.contains("before login"), "{listener}: {output:?}");
     }
 }
 

@@ -133,6 +133,12 @@ impl FakeSession {
 }
 
 impl Session for FakeSession {
+    fn input_refused(&mut self, notice: &CloseNotice, out: &mut Outbound) {
+        if notice.code == "protocol_error" {
+            out.put(notice.detail.as_bytes());
+        }
+    }
+
     fn open(&mut self, out: &mut Outbound) {
         if !self.user.is_empty() {
             out.login = login(self.user);

@@ -81,7 +81,7 @@ async fn stalled_message_closes_the_connection() {
     tokio::time::sleep(Duration::from_secs(50)).await;
     let started = Instant::now();
     let metrics = Arc::clone(&fixture.metrics);
-    fixture.expect_end("").await;
+    fixture.expect_end("an incomplete message of 12 bytes stalled for 60 s").await;
     assert_eq!(started.elapsed().as_secs(), 10);
     assert_eq!(metrics.stalled_closed_total.load(Ordering::Relaxed), 1);
 }

@@ -1,0 +1,102 @@
+//! A beginner's mistakes get an error or a warning that names them.
+
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::time::Duration;
+
+use harness::matrix::with_optional_listeners;
+use harness::messagex::MessageX;
+use harness::sse::Sse;
+use harness::websocket::Ws;
+use harness::{Gateway, Options, wait_until};
+use serde_json::{Value, json};
+
+#[test]
+fn wrong_protocol_is_named_to_the_client_and_in_the_log() {
+    let all = &["messagex", "bunqueue", "eventmesh", "amqp", "mqtt", "stomp"][..];
+    for (listeners, input, reply, logged) in [
+        (all, "GET / HTTP/1.1\r\nHost: a\r\n\r\n", "HTTP/1.1 400 ", "does not serve HTTP"),
+        (all, "\x16\x03\x01\0\x05\x01\0\0\x01\n", "\x15\x03\x01\0\x02\x02\x28", "a TLS handshake"),
+        (&all[..3], "\x55\0\0\0", "little-endian length 85", "little-endian length 85"),
+        (&all[1..2], "{\"command\":\"PING\"}\n", "expects MessagePack", "expects MessagePack"),
+        (&all[2..3], "{\"command\":\"PING\"}\n", "begin with EventMesh0000", "begin with EventMesh0000"),
+    ] {
+        // Each case has a server of its own, because the log's rate is limited.
+        let gateway = Gateway::start_with(with_optional_listeners(Options::default()));
+        for listener in listeners {
+            let (mut socket, mut output) =
+                (TcpStream::connect(gateway.address(listener)).expect("connect"), Vec::new());
+            socket.set_read_timeout(Some(Duration::from_secs(30))).expect("set timeout");
+            socket.write_all(input.as_bytes()).expect("write");
+            socket.read_to_end(&mut output).expect(listener);
+            let output = String::from_utf8_lossy(&output);
+            let is_expected =
+                if listeners == all { output.starts_with(reply) } else { output.contains(reply) };
+            assert!(is_expected, "{listener}: {output:?}");
+        }
+        wait_until(logged, || (gateway.log().matches(logged).count() >= listeners.len()).then_some(()));
+    }
+}
+
+#[track_caller]
+fn assert_warning(reply: &Value, expected: Option<&str>) {
+    match expected {
+        Some(text) => assert!(reply["warnings"].to_string().contains(text), "{reply} lacks {text}"),
+        None => assert_eq!(reply.get("warnings"), None),
+    }
+}
+
+#[test]
+fn subscription_with_a_likely_mistake_starts_with_a_warning() {
+    let gateway = Gateway::start();
+    let http = gateway.address("http");
+    for (topic, member, warning) in [
+        ("orders*", "from", Some("as in 'orders.#'")),
+        ("orders/#", "from", Some("as in 'orders.#'")),
+        ("orders/eu/+", "from", Some("as in 'orders.eu.#'")),
+        ("orders", "cursor", Some("cursor as 'from'")),
+        ("orders", "start", Some("'start' is ignored")),
+        ("a/b.c++.*.#", "from", None),
+    ] {
+        let mut client = MessageX::connect(&gateway.address("messagex"));
+        client.try_send("TOPIC_SUBSCRIBE", json!({"topic": topic, member: "latest"})).expect("send");
+        let response = client.read_message().expect("a response");
+        assert_eq!(response["success"], true, "{response}");
+        assert_warning(&response, warning);
+
+        let response =
+            Ws::connect(&http).call(json!({"op": "subscribe", "sub": "s", "topic": topic, member: "latest"}));
+        assert_ne!(response["op"], "error", "{response}");
+        assert_warning(&response, warning);
+
+        let topic = topic.replace('#', "%23").replace('+', "%2B");
+        let mut stream = Sse::open(&http, &format!("topic={topic}&{member}=latest&live=true&_=1"), &[]);
+        let mut next = || stream.try_next().expect("a read").expect("an event").json();
+        assert_eq!(next()["subscribed"], true);
+        assert_warning(&next(), warning);
+    }
+    wait_until("a warning for each protocol", || {
+        (gateway.log().matches("topic 'orders*'").count() == 3).then_some(())
+    });
+}
+
+#[test]
+fn unknown_member_is_named_in_the_response_to_its_own_command() {
+    let gateway = Gateway::start();
+    let mut client = MessageX::connect_with_lines(&gateway.address("messagex"));
+    let cases = [
+        (
+            json!({"command": "QUEUE_DECLARE", "payload": {"name": "q", "messageTtl": 5}}),
+            Some("'messageTtl'"),
+        ),
+        (json!({"command": "PING"}), None),
+        (json!({"command": "TOPIC_SUBSCRIBE", "topic": "t"}), Some("belong in 'payload'")),
+    ];
+    let input = cases.each_ref().map(|(command, _)| command.to_string()).join("\n");
+    client.write_frame(input.as_bytes()).expect("write");
+    let mut responses = cases.each_ref().map(|_| client.read_message().expect("a response"));
+    responses.sort_by_key(|response| response["requestId"].to_string());
+    for (response, (_, warning)) in responses.iter().zip(cases) {
+        assert_warning(response, warning);
+    }
+}
