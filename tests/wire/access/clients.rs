@@ -56,7 +56,8 @@ impl<'a> Client<'a> {
         match transport {
             "amqp" => self.amqp(name, &fields),
             "bunqueue" => self.bunqueue(name, &fields),
-            "messagex" => self.messagex(name, fields),
+            "messagex" => self.messagex(MessageX::connect, name, fields),
+            "messagex-lines" => self.messagex(MessageX::connect_with_lines, name, fields),
             "mqtt" => self.mqtt(name, &fields),
             "stomp" => self.stomp(name, &fields),
             "lines" | "redis" => self.lines(transport, name, &fields),
@@ -162,8 +163,8 @@ impl<'a> Client<'a> {
         call(&mut client, command, fields)
     }
 
-    fn messagex(&self, command: &str, fields: Value) -> Outcome {
-        let mut client = MessageX::connect(&self.address("messagex"));
+    fn messagex(&self, connect: fn(&str) -> MessageX, command: &str, fields: Value) -> Outcome {
+        let mut client = connect(&self.address("messagex"));
         let login = client.call("AUTH", json!({"token": self.user, "vhost": self.vhost}));
         if self.stays && login.is_ok() {
             client.try_send(command, fields).expect("send");

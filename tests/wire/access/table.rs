@@ -188,7 +188,8 @@ fn administrator_of_another_vhost_is_denied_access() {
         },
     );
     // In the user's own vhost, the same names refer to different objects.
-    let names_vhost = |row: &Row| matches!(row.transport, "amqp" | "messagex" | "mqtt" | "stomp");
+    let names_vhost =
+        |row: &Row| matches!(row.transport, "amqp" | "messagex" | "messagex-lines" | "mqtt" | "stomp");
     check_rows(&Client { vhost: "other", ..client }, "alice.queue", names_vhost, |_, outcome| {
         !is_refused(outcome)
     });

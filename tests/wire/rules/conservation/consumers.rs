@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use harness::amqp_spec::*;
 use harness::bunqueue::Value as Packed;
+use harness::messagex::MessageX;
 use harness::peers::amqp::{Field, args};
 use harness::peers::mqtt;
 use harness::sse::Sse;
@@ -72,6 +73,7 @@ pub(super) const CONSUMERS: &[Consumer] = &[
     Consumer::new("cloudevents/websocket", &[Queue, Jobs, Group, NewEvents, History, Pattern], websocket),
     Consumer::new("eventmesh/tcp", &[Group, NewEvents], eventmesh),
     Consumer::new("lines/tcp", &[Queue, Jobs, NewEvents, Pattern], lines),
+    Consumer::new("messagex/lines", &[Queue, Jobs, NewEvents, History], messagex_lines).confirming(),
     Consumer::new("messagex/topic", &[NewEvents, History, Pattern], messagex_topic),
     Consumer::new("messagex/tcp", &[Queue, Jobs, NewEvents, History], messagex).confirming(),
     Consumer::new("mqtt/session", &[NewEvents, Pattern], mqtt_session),
@@ -201,11 +203,18 @@ fn messagex_topic(login: Login<'_>, name: &str, source: Source) -> Result<Receiv
 }
 
 fn messagex(login: Login<'_>, name: &str, source: Source) -> Result<Receive, Refusal> {
+    messagex_consume(login.messagex(), name, source)
+}
+
+fn messagex_lines(login: Login<'_>, name: &str, source: Source) -> Result<Receive, Refusal> {
+    messagex_consume(login.messagex_with(MessageX::connect_with_lines), name, source)
+}
+
+fn messagex_consume(mut client: MessageX, name: &str, source: Source) -> Result<Receive, Refusal> {
     let mut request = json!({"queueName": name, "prefetch": 10});
     if source == History {
         request["arguments"] = json!({"streamOffset": "first"});
     }
-    let mut client = login.messagex();
     client.call("CONSUME", request).map_err(|failure| format!("{failure:?}"))?;
     Ok(Box::new(move |ids| {
         let delivery = client.delivery();

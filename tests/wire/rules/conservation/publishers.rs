@@ -1,6 +1,7 @@
 //! The ways to publish a persistent message and wait for its confirm.
 
 use harness::amqp_spec::*;
+use harness::messagex::MessageX;
 use harness::peers::a2a::text_message;
 use harness::peers::amqp::args;
 use harness::peers::mqtt;
@@ -46,6 +47,7 @@ pub(super) const PUBLISHERS: &[Publisher] = &[
     Publisher::new("eventmesh/http", &[Topic], &[Topic], eventmesh_http),
     Publisher::new("eventmesh/tcp", &[Topic], &[Topic], eventmesh_tcp),
     Publisher::new("lines/tcp", ANY, &[Queue, Topic], lines),
+    Publisher::new("messagex/lines", &[Topic], &[Topic], messagex_lines),
     Publisher::new("messagex/topic", &[Topic], &[Topic], messagex_topic),
     Publisher::new("messagex/tcp", ANY, &[], messagex),
     Publisher::new("mqtt/qos-1", &[Topic], &[], mqtt_qos_1),
@@ -122,6 +124,12 @@ fn eventmesh_tcp(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal>
     let message = json!({"topic": place.name, "properties": {}, "headers": {}, "body": id.body()});
     let reply = login.eventmesh("pub").call("ASYNC_MESSAGE_TO_SERVER", &message);
     accepted_if(reply.code() == 0, reply)
+}
+
+fn messagex_lines(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> {
+    let message = json!({"topic": place.name, "body": id.body()});
+    let mut client = login.messagex_with(MessageX::connect_with_lines);
+    client.call("TOPIC_PUBLISH", message).map(drop).map_err(|failure| format!("{failure:?}"))
 }
 
 fn messagex_topic(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> {

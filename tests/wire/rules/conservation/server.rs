@@ -91,7 +91,11 @@ impl Login<'_> {
     }
 
     pub(super) fn messagex(&self) -> MessageX {
-        let mut client = MessageX::connect(&self.gateway.address("messagex"));
+        self.messagex_with(MessageX::connect)
+    }
+
+    pub(super) fn messagex_with(&self, connect: fn(&str) -> MessageX) -> MessageX {
+        let mut client = connect(&self.gateway.address("messagex"));
         client.ok("AUTH", serde_json::json!({"token": self.user}));
         client
     }
