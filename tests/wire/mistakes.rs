@@ -16,7 +16,7 @@ fn wrong_protocol_is_named_to_the_client_and_in_the_log() {
     let all = &["messagex", "bunqueue", "eventmesh", "amqp", "mqtt", "stomp"][..];
     for (listeners, input, reply, logged) in [
         (all, "GET / HTTP/1.1\r\nHost: a\r\n\r\n", "HTTP/1.1 400 ", "does not serve HTTP"),
-        (all, "\x16\x03\x01\0\x05\x01\0\0\x01\n", "\x15\x03\x01\0\x02\x02\x28", "a TLS handshake"),
+        (all, "\x16\x03\x01\0\x05\x01\0\0\x01\0", "\x15\x03\x01\0\x02\x02\x28", "a TLS handshake"),
         (&all[..3], "\x55\0\0\0", "little-endian length 85", "little-endian length 85"),
         (&all[1..2], "{\"command\":\"PING\"}\n", "expects MessagePack", "expects MessagePack"),
         (&all[2..3], "{\"command\":\"PING\"}\n", "begin with EventMesh0000", "begin with EventMesh0000"),

@@ -189,6 +189,10 @@ impl Scanner {
         while let [b'\r' | b'\n', rest @ ..] = *input {
             *input = rest;
         }
+        // Binary input, such as a TLS handshake, would otherwise wait for a blank line.
+        if let Some(byte @ 1..=0x1f) = input.first().copied() {
+            return Err(format!("invalid command: it starts with the byte {byte:#04x}"));
+        }
         let window = &input[..input.len().min(HEAD_BYTES_MAX)];
         let is_end = |end: &usize| matches!(window[..=*end], [.., b'\n', b'\n'] | [.., b'\n', b'\r', b'\n']);
         let Some(end) = (self.searched..window.len()).find(is_end) else {

@@ -31,9 +31,12 @@ fn announcing_a_large_packet_before_login_closes_the_connection() {
         socket.write_all(&prefix).expect("write");
         let mut output = Vec::new();
         socket.read_to_end(&mut output).expect(listener);
-        // MQTT has no error message before CONNECT.
+        // MQTT has no error message before CONNECT, and AMQP has a lower limit of its own.
         let output = String::from_utf8_lossy(&output);
-        assert!(listener == "mqtt" || output.contains("before login"), "{listener}: {output:?}");
+        assert!(
+            matches!(listener, "mqtt" | "amqp") || output.contains("before login"),
+            "{listener}: {output:?}"
+        );
     }
 }
 

@@ -19,7 +19,7 @@ pub(super) fn publish(world: &mut World) {
 
 /// An ephemeral event reaches the subscribers of every protocol. The ledger omits it, so nothing may store it.
 pub(super) fn publish_ephemeral(world: &mut World) {
-    const STREAM_CONSUMERS: [&str; 3] = ["amqp/consume", "messagex/tcp", "stomp/stream"];
+    const STREAM_CONSUMERS: [&str; 4] = ["amqp/consume", "messagex/lines", "messagex/tcp", "stomp/stream"];
     let topic = world.place(|_, place| place.is_topic());
     let route = format!("POST /v1/topics/{}/events?ephemeral=true", topic.name);
     let subscribers: Vec<_> = CONSUMERS
