@@ -11,8 +11,8 @@ stream = socket.create_connection(("127.0.0.1", port)).makefile("rwb")
 
 
 def send(command: str, payload: dict[str, Any]) -> None:
-    packet = {"version": 1, "type": "COMMAND", "command": command, "requestId": command, "payload": payload}
-    data = json.dumps(packet).encode()
+    packet = {"version": 1, "type": "COMMAND", "requestId": os.urandom(8).hex()}
+    data = json.dumps(packet | {"command": command, "payload": payload}).encode()
     stream.write(len(data).to_bytes(4, "big") + data)
     stream.flush()
 

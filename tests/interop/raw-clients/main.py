@@ -55,6 +55,30 @@ def json_client_receives_its_own_event_and_one_from_http():
             client.kill()
 
 
+def changed_command(name, old, new):
+    python, path, port = command(name)
+    assert old in path.read_text()
+    return [python, "-c", path.read_text().replace(old, new), port]
+
+
+def json_client_can_publish_repeatedly():
+    repeated = changed_command("json_client.py", 'send("TOPIC_PUBLISH"', 'for _ in range(20): send("TOPIC_PUBLISH"')
+    with subprocess.Popen(repeated, stdout=subprocess.PIPE, text=True) as client:
+        watchdog = threading.Timer(TIMEOUT_SECONDS, client.kill)
+        watchdog.start()
+        lines = [client.stdout.readline() for _ in range(20)]
+        watchdog.cancel()
+        client.kill()
+    assert all(line.startswith("TOPIC_MESSAGE") for line in lines), lines
+
+
+def msgpack_client_sends_a_timestamp_as_a_float():
+    for value, expected in [("1767225600000", "must be JSON serializable"), ("1767225600000.0", "000.0} completed")]:
+        changed = changed_command("msgpack_client.py", '"month": 7', f'"at": {value}')
+        result = subprocess.run(changed, capture_output=True, text=True, timeout=TIMEOUT_SECONDS, check=False)
+        assert expected in result.stdout + result.stderr, result
+
+
 def msgpack_client_completes_its_job():
     result = run("msgpack_client.py")
     assert (result.returncode, result.stdout) == (0, "monthly {'month': 7} completed\n"), result
@@ -75,6 +99,8 @@ CHECKS = [
     manual_leads_with_each_client,
     json_client_receives_its_own_event_and_one_from_http,
     msgpack_client_completes_its_job,
+    json_client_can_publish_repeatedly,
+    msgpack_client_sends_a_timestamp_as_a_float,
     json_client_reports_a_refused_login,
     msgpack_client_reports_a_refused_login,
 ]
