@@ -28,6 +28,7 @@ fn a_pattern_takes_new_topics_and_loses_nothing_through_a_kill() {
     }
     let gateway = gateway.kill_and_restart();
     publish(&gateway, "rooms.later", "same");
+    assert_eq!(get(&gateway, "/admin/v1/webhooks").json()["webhooks"][0]["pending"], 3);
     for action in ["enable", "replay?from=earliest"] {
         assert!(call(&gateway, "POST", &format!("{path}/{action}"), &Value::Null).status < 300);
         let ids = ["rooms.old", "rooms.new", "rooms.later"].map(|topic| {

@@ -8,6 +8,7 @@ use axum::Router;
 use axum::routing::get;
 use framegate_adaptor_api::StatusLists;
 use framegate_adaptor_api::webhook::WebhookStatus;
+use framegate_broker::BACKLOG_TOPIC_PREFIX;
 use framegate_broker::sort::SharedSort as _;
 use framegate_management::Error;
 use serde_json::Value;
@@ -38,8 +39,10 @@ async fn webhooks(admin: Admin) -> ApiResult {
     let groups = admin.vhost()?.groups(None).await?;
     let groups: HashMap<_, _> = groups.iter().map(|group| ((&*group.topic, &*group.name), group)).collect();
     for webhook in &mut webhooks {
-        let key = webhook.source.as_deref().zip(webhook.group.as_deref());
-        if let Some(group) = key.and_then(|key| groups.get(&key)) {
+        // A webhook for a pattern has its group on a backlog.
+        let backlog = format!("{BACKLOG_TOPIC_PREFIX}{}", webhook.id);
+        let find = |topic: &str| groups.get(&(topic, webhook.group.as_deref()?)).copied();
+        if let Some(group) = webhook.source.as_deref().and_then(find).or_else(|| find(&backlog)) {
             (webhook.pending, webhook.failed) = (Some(group.lag), Some(group.failed));
             webhook.delivered.get_or_insert(group.counts.acked);
         }

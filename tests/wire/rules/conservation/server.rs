@@ -40,6 +40,9 @@ limits.snapshot_every_ms = 200
 [http]
 allowed_origins = ["https://app.example.org"]
 login_cookie = "login"
+[protocols.cloudevents.webhooks]
+plain_http = true
+allow_addresses = ["127.0.0.1"]
 [auth]
 anonymous_read = ["page.#"]
 [listeners]

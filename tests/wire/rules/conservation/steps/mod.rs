@@ -46,6 +46,7 @@ pub(super) const STEPS: &[Step] = &[
     step("browser-scopes", 1, access::browser),
     step("follow-in-a-page", 1, pages::follow),
     step("report-presence", 1, pages::report_presence),
+    step("pattern-webhook", 1, pages::archive_by_webhook),
     step("revoke", 1, pages::revoke),
     step("kill", 3, restarts::kill),
     step("stop", 1, restarts::stop),

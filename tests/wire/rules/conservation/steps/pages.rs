@@ -1,6 +1,7 @@
 //! What a web page does: it follows its own topics with a token, a cookie or no credentials.
 
 use harness::http;
+use harness::receiver::Receiver;
 use harness::sse::Sse;
 use serde_json::{Value, json};
 
@@ -123,4 +124,26 @@ pub(super) fn revoke(world: &mut World) {
     restarts::kill(world);
     assert_eq!(open(world).status, 401);
     world.retire(&queue);
+}
+
+/// A webhook for a pattern receives the events of a new topic once and in order, through a kill.
+pub(super) fn archive_by_webhook(world: &mut World) {
+    let (topic, receiver) = (world.unused(Kind::Topic, "archived"), Receiver::start());
+    let call =
+        |world: &World, route: &str, body: Value| world.server.login(ROOT).http("http").ok(route, &body);
+    let webhook = json!({"config": {"topic": "archived.*"}, "sink": receiver.url(), "maxInflight": 1});
+    let created = call(world, "POST /v1/subscriptions", webhook);
+    let path = format!("/v1/subscriptions/{}", created["id"].as_str().expect("an id"));
+    call(world, &format!("POST {path}/pause"), Value::Null);
+    world.create_by_publishing(&topic);
+    world.publish(&topic);
+    restarts::kill(world);
+
+    call(world, &format!("POST {path}/enable"), Value::Null);
+    world.publish(&topic);
+    for id in world.ledger.contents(&topic) {
+        assert_eq!(Id::of_delivery(&receiver.post().json().to_string()), id);
+    }
+    call(world, &format!("DELETE {path}"), Value::Null);
+    world.retire(&topic);
 }
