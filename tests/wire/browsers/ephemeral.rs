@@ -25,6 +25,10 @@ fn post(address: &str, path: &str, body: &Value) -> http::Response {
     http::request(address, "POST", path, &[("Content-Type", format)], body.to_string().as_bytes())
 }
 
+fn publish_stored(address: &str, topic: &str, data: u32) {
+    assert_eq!(http::publish(address, topic, &event(data)).status, 202);
+}
+
 fn publish_ephemeral(address: &str, topic: &str, data: Range<u32>) {
     let response =
         post(address, &format!("/v1/events?topic={topic}&ephemeral=true"), &data.map(event).collect());
@@ -36,7 +40,7 @@ fn every_publisher_reaches_subscribers_without_creating_a_topic_or_a_gap() {
     let gateway = Gateway::start();
     let address = gateway.address("http");
     let mut stream = Sse::open(&address, "topic=rooms.*", &[]);
-    http::publish(&address, "rooms.stored", &event(0));
+    publish_stored(&address, "rooms.stored", 0);
     let reply = post(&address, "/v1/topics/rooms.a/events?ephemeral=true", &event(1)).json();
     assert_eq!(reply, json!({"id": "1", "source": "/tests", "offset": null, "duplicate": false}));
     publish_ephemeral(&address, "rooms.a", 1..3);
@@ -60,7 +64,7 @@ fn every_publisher_reaches_subscribers_without_creating_a_topic_or_a_gap() {
         assert_eq!(post(&address, path, &event(9)).status, 400, "{path}");
     }
 
-    http::publish(&address, "rooms.stored", &event(6));
+    publish_stored(&address, "rooms.stored", 6);
     let assert_resumes = |gateway: &Gateway| {
         for cursor in &cursors {
             let mut stream =
@@ -124,10 +128,10 @@ fn a_slow_subscriber_misses_ephemeral_events_without_a_notice() {
     amqp.consume("live", "", 0);
 
     for batch in 0..5 {
-        http::publish(&address, "other", &event(batch));
+        publish_stored(&address, "other", batch);
         publish_ephemeral(&address, "t", 0..1000);
     }
-    http::publish(&address, "t", &event(9999));
+    publish_stored(&address, "t", 9999);
     publish_ephemeral(&address, "t", 0..1);
 
     for mut socket in sockets {
