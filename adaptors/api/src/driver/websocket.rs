@@ -262,6 +262,10 @@ where
         let (mut total, mut is_pending) = (None, false);
         for _ in 0..MESSAGES_MAX {
             let message = match self.readiness.poll(cx, |cx| Pin::new(&mut self.socket).poll_next(cx)) {
+                // The reply to the close frame waits behind other output. Lingering sends it, so the consumer can end now.
+                Poll::Pending if self.has_peer_closed && self.has_auto_ack && S::CAN_LINGER => {
+                    return self.end_input(total, Input::Closed);
+                }
                 Poll::Pending => {
                     is_pending = true;
                     break;
