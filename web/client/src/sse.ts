@@ -107,7 +107,8 @@ class Lane {
         if (token) tokens.review(error, token, Math.max(...this.#requested.map(({ since }) => since)));
         if (!error.retryable && (await this.#endRefused(error, token!))) continue;
         // While a new subscription waits for its token, the old stream keeps the user present.
-        if (!isDenial(error) || !this.#main || this.#main.failure) {
+        const awaitsToken = this.#main ? isDenial(error) && !this.#main.failure : error.status === 403;
+        if (!awaitsToken) {
           this.#main?.close();
           for (const subscriber of this.#remaining(subscribers)) subscriber.onDown(error);
         }
