@@ -4,6 +4,8 @@ use std::time::Duration;
 
 /// Members of a JSON event, including its data.
 pub(crate) const MEMBERS_MAX: usize = framegate_frame::ATTRIBUTES_CEILING;
+/// The largest published body that is checked for a wrong `Content-Type`.
+pub(crate) const INSPECTED_BODY_BYTES_MAX: usize = 64 * 1024;
 /// `Framegate-Header` items per request.
 pub(crate) const HEADERS_MAX: usize = 64;
 /// The length of a `Framegate-Header` name, which must fit in an AMQP short string.

@@ -51,6 +51,7 @@ const PARAMETERS: &[&str] = &[
     "stream",
     "topic",
     "ttl",
+    "type",
     "until",
     "vhost",
     "wait",

@@ -243,19 +243,20 @@ fn track_poll(context: &Context, client: &Client, request: &Request) -> Result<T
 /// Returns whether a query parameter can have an effect on `action`.
 fn may_use(action: Action, parameter: &str) -> bool {
     match action {
-        Action::Publish => parameter == "ephemeral",
-        Action::PublishBySubject => matches!(parameter, "ephemeral" | "topic"),
-        Action::PublishToExchange => parameter == "key",
+        Action::Publish => matches!(parameter, "ephemeral" | "type"),
+        Action::PublishBySubject => matches!(parameter, "ephemeral" | "topic" | "type"),
+        Action::PublishToExchange => matches!(parameter, "key" | "type"),
         Action::RefreshStream => parameter == "stream",
         Action::Revoke => parameter == "ttl",
-        Action::Call | Action::CallQueue => parameter == "accept",
+        Action::Call | Action::CallQueue => matches!(parameter, "accept" | "type"),
         Action::Presence => matches!(parameter, "limit" | "after"),
         Action::History => {
             matches!(parameter, "from" | "since" | "before" | "until" | "limit" | "reverse" | "accept")
         }
         // Which parameters these actions use depends on the source, so they are checked after parsing.
         Action::Poll | Action::PollQueue | Action::Stream | Action::StreamHead => true,
-        Action::PublishToQueue | Action::Settle | Action::Describe => false,
+        Action::PublishToQueue => parameter == "type",
+        Action::Settle | Action::Describe => false,
     }
 }
 

@@ -27,6 +27,7 @@ const EVENT: &str = "application/cloudevents+json";
 const BATCH: &str = "application/cloudevents-batch+json";
 const JSON: &str = "application/json";
 const QUEUE: &str = "The queue; escaping slashes is optional";
+const TYPE: &str = "The type of the event, if the body is only its data";
 const ACCEPT: &str = "`json` converts untyped data to JSON or text; the default follows `prefer_json`";
 
 /// Builds the document. `anonymous` is whether the listener accepts requests without credentials.
@@ -43,7 +44,8 @@ pub(super) fn document(settings: &Settings, anonymous: bool) -> Document {
         )
         .schemas([
             ("Event", schemas::event(schemas::subject())),
-            ("AddressedEvent", schemas::event(schemas::topic_subject())),
+            ("NewEvent", schemas::new_event(schemas::subject())),
+            ("AddressedEvent", schemas::new_event(schemas::topic_subject())),
             ("Filter", schemas::filter("Filter", true)),
             ("MemberFilter", schemas::filter("MemberFilter", false)),
             ("Published", schemas::published()),
@@ -72,8 +74,8 @@ pub(super) fn document(settings: &Settings, anonymous: bool) -> Document {
 
 fn describe(action: Action, settings: &Settings) -> Operation {
     match action {
-        Action::Publish => publish("publish", "Publishes one event or a batch to a topic", "Event", settings)
-.query("ephemeral", EPHEMERAL, json!({"type": "boolean"}))
+        Action::Publish => publish("publish", "Publishes one event or a batch to a topic", "NewEvent", settings)
+            .query("ephemeral", EPHEMERAL, json!({"type": "boolean"}))
             .path("topic", "The topic; escaping slashes is optional", schemas::topic()),
         Action::PublishBySubject => publish(
             "publishBySubject",
@@ -82,18 +84,18 @@ fn describe(action: Action, settings: &Settings) -> Operation {
             settings,
         )
         .query("topic", "The topic of events without a subject", schemas::topic())
-.query("ephemeral", EPHEMERAL, json!({"type": "boolean"})),
+            .query("ephemeral", EPHEMERAL, json!({"type": "boolean"})),
         Action::PublishToQueue => publish(
             "publishToQueue",
             "Publishes one event or a batch to an existing queue",
-            "Event",
+            "NewEvent",
             settings,
         )
         .path("queue", QUEUE, schemas::name()),
         Action::PublishToExchange => publish(
             "publishToExchange",
             "Publishes one event or a batch to an exchange; fails with 422 if no binding matches",
-            "Event",
+            "NewEvent",
             settings,
         )
         .path("exchange", "The exchange; escaping slashes is optional", schemas::name())
@@ -155,7 +157,7 @@ fn publish(id: &str, summary: &str, event: &str, settings: &Settings) -> Operati
     Operation::new(id, summary)
         .description(&format!(
             "Binary mode has the attributes in headers: `ce-id`, `ce-source`, `ce-type`, `ce-specversion` and \
-             others. A body without these four becomes an event of type `framegate.plain`. A batch has at most {} \
+             others. A type is enough, and a body without one gets `framegate.plain`. A batch has at most {} \
              events and is stored atomically, unless the request prefers `return=representation`. \
              A topic engine such as Kafka may keep part of a batch that fails. \
              `Framegate-Header: NAME=VALUE` adds a message header of any name. `traceparent` and `tracestate` \
@@ -163,7 +165,8 @@ fn publish(id: &str, summary: &str, event: &str, settings: &Settings) -> Operati
             settings.batch_events_max
         ))
         .header("Prefer", "`return=representation`, `dedupe=none`", json!({"type": "string"}))
-        .header("Idempotency-Key", "Deduplicates retries of a body without attributes", json!({"type": "string"}))
+        .header("Idempotency-Key", "Deduplicates retries of events without an id", json!({"type": "string"}))
+        .query("type", TYPE, schemas::event_type())
         .body(false, [(EVENT, schema(event)), (BATCH, batch), ("*/*", json!({}))])
         .response(202, "Stored durably, unless ephemeral", [(JSON, schema("Published"))])
         .response(200, "The result of a partially accepted batch", [(JSON, schema("PartlyPublished"))])
@@ -175,7 +178,8 @@ fn request(operation: Operation) -> Operation {
     operation
         .header("Prefer", "`wait=30`: how many seconds to wait, at most 300", json!({"type": "string"}))
         .query("accept", ACCEPT, schemas::accept())
-        .body(false, [(EVENT, schema("Event")), ("*/*", json!({}))])
+        .query("type", TYPE, schemas::event_type())
+        .body(false, [(EVENT, schema("NewEvent")), ("*/*", json!({}))])
         .response(200, "The reply", [(EVENT, schema("Event"))])
         .error_responses("Refused", COMMON_ERRORS)
         .error_responses("Refused", &[404, 409, 413, 415, 502, 504])
