@@ -20,6 +20,7 @@ import { checkScale } from "./scale.mjs";
 import { ADMIN, Server, TOKEN } from "./server.mjs";
 import { checkSessions } from "./sessions.mjs";
 import { checkStuckConsumer, checkTasks } from "./tasks.mjs";
+import { checkWebApp } from "./web-app.mjs";
 
 const [home, web] = process.argv.slice(2);
 const server = new Server(home);
@@ -55,6 +56,7 @@ await checkJobs(ui, clients);
 await checkDefinitions(ui, clients);
 await checkAccess(browser, clients, pages);
 await checkNumbers(ui, clients);
+await checkWebApp(browser, clients);
 
 const tokenUi = await Console.open(browser, server.url, { token: TOKEN });
 await checkPlayground(tokenUi, clients, server);

@@ -26,6 +26,9 @@ export class Server {
     fs.writeFileSync(
       `${home}/framegate.toml`,
       `
+      [http]
+      trusted_proxies = ["127.0.0.1"]
+
       [listeners.http.tls]
       certificate_file = "${home}/server.pem"
       key_file = "${home}/server.key"

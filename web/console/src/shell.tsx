@@ -8,7 +8,7 @@ import { closeDialog, DialogHost } from "./components/action";
 import { Brand, Icon } from "./components/icon";
 import { Badge, Page } from "./components/layout";
 import { Failure } from "./components/states";
-import { dismissToast, Toast } from "./components/toast";
+import { dismissToasts, Toast } from "./components/toast";
 import { href, navigate, useLocation } from "./lib/router";
 import { useStore } from "./lib/store";
 import { theme, toggleTheme } from "./lib/theme";
@@ -140,7 +140,7 @@ export function Shell(): JSX.Element {
     // Arrow keys change a closed select, which must keep the focus for the next key.
     if (document.activeElement?.id !== "vhost") focusHeading();
   }, [place]);
-  useLayoutEffect(() => () => (closeDialog(), dismissToast()), []);
+  useLayoutEffect(() => () => (closeDialog(), dismissToasts()), []);
 
   let page = found?.page ?? (
     <Problem title="Unknown page" error={new ApiError(404, "This link leads nowhere.")} />

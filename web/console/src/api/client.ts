@@ -27,6 +27,9 @@ export class UnreachableError extends Error {
 
 export const isConnected = new Store(true);
 
+/** The `warnings` of the last reply that had any, until the user dismisses them. */
+export const warnings = new Store<string[]>([]);
+
 let isReplacingLogin = false;
 
 /** Builds a path, and percent-encodes the names in it. */
@@ -47,6 +50,8 @@ export interface RequestOptions {
   body?: unknown;
   headers?: Record<string, string>;
   signal?: AbortSignal;
+  /** Whether the caller shows the reply's `warnings` itself. */
+  showsWarnings?: boolean;
 }
 
 async function errorOf(response: Response): Promise<Error> {
@@ -87,7 +92,10 @@ export async function request<T>(method: string, target: string, options: Reques
   if (method === "GET") signals.push(AbortSignal.timeout(READ_TIMEOUT_MS));
   const response = await send(method, target, { ...options, signal: AbortSignal.any(signals) });
   const text = await response.text().catch(() => Promise.reject(new UnreachableError()));
-  return parse(text || "null");
+  const reply: T & { warnings?: string[] } = parse(text || "null");
+  // Reads are polled, so their warnings could not be dismissed.
+  if (method !== "GET" && !options.showsWarnings && reply?.warnings?.length) warnings.set(reply.warnings);
+  return reply;
 }
 
 export function admin<T>(method: string, target: string, options?: RequestOptions): Promise<T> {

@@ -22,6 +22,7 @@ interface Props {
   rates?: Labels;
   backlog?: Labels;
   backlogTitle?: string;
+  hidesBacklog?: boolean;
 }
 
 export function HistoryCharts(props: Props): JSX.Element {
@@ -49,7 +50,7 @@ export function HistoryCharts(props: Props): JSX.Element {
     </Loaded>
   );
   const ranges = (
-    <div class="segmented" role="group" aria-label="Time range of both charts">
+    <div class="segmented" role="group" aria-label="Time range of the charts">
       {RANGES.map(([value, label]) => (
         <button
           key={value}
@@ -67,7 +68,9 @@ export function HistoryCharts(props: Props): JSX.Element {
       <Card title="Message rates" actions={ranges}>
         {chart("message rates", rates, rate)}
       </Card>
-      <Card title={backlogTitle}>{chart(backlogTitle.toLowerCase(), backlog, count)}</Card>
+      {!props.hidesBacklog && (
+        <Card title={backlogTitle}>{chart(backlogTitle.toLowerCase(), backlog, count)}</Card>
+      )}
     </div>
   );
 }

@@ -1,6 +1,7 @@
 // Reports the result of the last action.
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
+import { warnings } from "../api/client";
 import { Store, useStore } from "../lib/store";
 import { Icon } from "./icon";
 
@@ -8,13 +9,20 @@ const toast = new Store<{ text: string; isError: boolean } | null>(null);
 
 export const notify = (text: string): void => toast.set({ text, isError: false });
 export const notifyError = (text: string): void => toast.set({ text, isError: true });
-export const dismissToast = (): void => toast.set(null);
+const dismissToast = (): void => toast.set(null);
+const dismissWarnings = (): void => warnings.set([]);
+
+export function dismissToasts(): void {
+  dismissToast();
+  dismissWarnings();
+}
 
 const SUCCESS_VISIBLE_MS = 8000;
 
-/** The live region. A success fades by itself, while an error stays until it is dismissed. */
+/** The live region. A success fades by itself, while errors and warnings stay until they are dismissed. */
 export function Toast(): JSX.Element {
   const shown = useStore(toast);
+  const shownWarnings = useStore(warnings);
   useEffect(() => {
     if (!shown || shown.isError) return;
     const timer = setTimeout(dismissToast, SUCCESS_VISIBLE_MS);
@@ -22,6 +30,19 @@ export function Toast(): JSX.Element {
   }, [shown]);
   return (
     <div class="toasts" role="status">
+      {shownWarnings.length > 0 && (
+        <div class="toast warn">
+          <Icon name="alert" />
+          <div class="stack" role="group" aria-label="Warnings" tabIndex={0}>
+            {shownWarnings.map((warning) => (
+              <p key={warning}>Warning: {warning}</p>
+            ))}
+          </div>
+          <button type="button" class="quiet" aria-label="Dismiss the warnings" onClick={dismissWarnings}>
+            <Icon name="close" />
+          </button>
+        </div>
+      )}
       {shown && (
         <div class={`toast ${shown.isError ? "bad" : "good"}`}>
           <Icon name={shown.isError ? "alert" : "check"} />

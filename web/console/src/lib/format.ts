@@ -60,3 +60,6 @@ export const truncate = (value: string, max: number): string =>
   value.length > max ? `${value.slice(0, max - 1)}…` : value;
 
 export const errorText = (error: unknown): string => (error instanceof Error ? error.message : String(error));
+
+/** A proxy reports a client's address without its port, which the API gives as 0. */
+export const address = (peer: string | null): string | undefined => peer?.replace(/:0$/, "");

@@ -7,11 +7,12 @@ import { actionColumn, Actions } from "../components/action";
 import { Badge, Card, DetailPage, Facts, members, Page, Stats, Tabs, useTab } from "../components/layout";
 import { Link } from "../components/links";
 import { type Column, Filter, List, numeric, SubList } from "../components/table";
-import { bytes, count, NONE, plural, time, truncate } from "../lib/format";
+import { address, bytes, count, NONE, plural, time, truncate } from "../lib/format";
 import { href, useLocation } from "../lib/router";
 import { closing, CONSUMER_LIST, Consumers } from "./consumers";
 
-const nameOf = (connection: Connection): string => connection.name ?? connection.peer ?? connection.label;
+const nameOf = (connection: Connection): string =>
+  connection.name ?? address(connection.peer) ?? connection.label;
 
 function Protocol({ connection }: { connection: Connection }): JSX.Element {
   return (
@@ -161,7 +162,7 @@ export function ConnectionPage({ id }: { id: string }): JSX.Element {
               <Facts
                 items={[
                   ["User", connection.user],
-                  ["Peer", connection.peer],
+                  ["Peer", address(connection.peer)],
                   ["Listener", connection.listener],
                   ["Transport", transportOf(connection)],
                   ["Node", connection.node],

@@ -6,7 +6,7 @@ import { type Action, actionColumn } from "../components/action";
 import { Badge, Card } from "../components/layout";
 import { Link } from "../components/links";
 import { type Column, type ListProps, numeric, SubList } from "../components/table";
-import { duration, NONE } from "../lib/format";
+import { address, duration, NONE } from "../lib/format";
 import { navigate, type Params } from "../lib/router";
 
 /** Closes a connection. `then` is the page to show afterwards. */
@@ -28,7 +28,8 @@ export function closing(id: number, name: string, then?: string): Action {
   };
 }
 
-const nameOf = (consumer: Consumer): string => consumer.connection_name ?? consumer.peer ?? consumer.label;
+const nameOf = (consumer: Consumer): string =>
+  consumer.connection_name ?? address(consumer.peer) ?? consumer.label;
 
 function source({ queue, topic, group }: Consumer): JSX.Element | null {
   if (topic && group) return <Link to={["topics", topic, "groups", group]} label={`${topic} / ${group}`} />;

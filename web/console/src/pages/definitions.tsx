@@ -36,7 +36,7 @@ function exporting(scope: Scope): Action {
 }
 
 const upload = (file: File, scope: Scope, dry_run: boolean, signal?: AbortSignal): Promise<Report> =>
-  admin("POST", "definitions", { params: { vhost: scope, dry_run }, body: file, signal });
+  admin("POST", "definitions", { params: { vhost: scope, dry_run }, body: file, signal, showsWarnings: true });
 
 function Summary({ report }: { report: Report }): JSX.Element {
   const counts = Object.entries(report.counts)

@@ -14,6 +14,9 @@ import { href, setParams, useLocation } from "../lib/router";
 const SIZES = [20, 50, 100] as const;
 const ZOOM_STEP = 1.5;
 const SCALE_MAX = 2;
+/** In pixels: the space that stays free below the diagram, and the least height into which it is fitted. */
+const MARGIN_BELOW = 32;
+const HEIGHT_MIN = 240;
 
 const nameOf = (node: FlowNode): string => node.name || "(default)";
 
@@ -78,6 +81,7 @@ function Zoom(props: {
 function Diagram({ flow }: { flow: Flow }): JSX.Element {
   const frame = useRef<HTMLDivElement>(null);
   const [width, setWidth] = useState(0);
+  const [height, setHeight] = useState(HEIGHT_MIN);
   const [zoom, setZoom] = useState<number | null>(null);
   const [selected, setSelected] = useState<string | null>(null);
   useLayoutEffect(() => {
@@ -85,6 +89,15 @@ function Diagram({ flow }: { flow: Flow }): JSX.Element {
     if (frame.current) observer.observe(frame.current);
     return () => observer.disconnect();
   }, []);
+  useLayoutEffect(() => {
+    const measure = () => {
+      const top = (frame.current?.getBoundingClientRect().top ?? 0) + scrollY;
+      setHeight(Math.max(HEIGHT_MIN, Math.round(innerHeight - top - MARGIN_BELOW)));
+    };
+    measure();
+    addEventListener("resize", measure);
+    return () => removeEventListener("resize", measure);
+  }, [width]);
   // A node's height depends on how its name wraps, which only the browser knows.
   const [heights, setHeights] = useState(new Map<string, number>());
   useLayoutEffect(() => {
@@ -102,7 +115,7 @@ function Diagram({ flow }: { flow: Flow }): JSX.Element {
   const peak = Math.max(1, ...flow.edges.map((edge) => edge.rate ?? 0));
   const isDimmed = (edge: FlowEdge) => selected !== null && edge.from !== selected && edge.to !== selected;
   const keyOf = (edge: FlowEdge) => JSON.stringify([edge.from, edge.to]);
-  const fitting = Math.min(1, width / layout.width);
+  const fitting = Math.min(1, width / layout.width, height / layout.height);
   const scale = Math.max(zoom ?? 0, fitting);
   const size = (factor: number) => ({
     width: `${layout.width * factor}px`,

@@ -1,19 +1,19 @@
-// The start page: alarms, rates, backlog, traffic by protocol, the deepest queues, nodes and engines.
+// The start page: alarms, totals, charts, the leading topics and queues, nodes and engines. Empty panels are hidden.
 import type { JSX } from "preact";
 import { useMemo } from "preact/hooks";
 import { useHistory } from "../api/history";
 import { useResource } from "../api/resource";
-import type { History, Queue } from "../api/types";
+import type { History, Queue, Topic } from "../api/types";
 import { HistoryCharts } from "../components/history";
 import { Card, Page, Stats } from "../components/layout";
 import { Link } from "../components/links";
-import { Empty, Loaded } from "../components/states";
+import { Empty } from "../components/states";
 import { type Column, numeric, Table } from "../components/table";
 import { count, rate } from "../lib/format";
 import { href } from "../lib/router";
 import { Alarms, Engines, Nodes } from "./cluster";
 
-const DEEPEST_QUEUES = 6;
+const LISTED_ROWS = 6;
 
 function Bar({ value, max, series, text }: { value: number; max: number; series: number; text: string }) {
   return (
@@ -34,7 +34,6 @@ function Protocols({ history }: { history: History }): JSX.Element {
       out: delivered.at(-1) ?? 0,
     }))
     .sort((a, b) => a.name.localeCompare(b.name));
-  if (rows.length === 0) return <Empty title="No traffic">Nothing was published in the last hour.</Empty>;
   const max = Math.max(...rows.flatMap((row) => [row.in, row.out]));
   const bar = (value: number, series: number) => <Bar {...{ value, max, series }} text={rate(value)} />;
   const columns: Column<(typeof rows)[number]>[] = [
@@ -45,9 +44,14 @@ function Protocols({ history }: { history: History }): JSX.Element {
   return <Table label="Traffic by protocol" columns={columns} rows={rows} rowKey={(row) => row.name} />;
 }
 
-function DeepestQueues({ queues }: { queues: Queue[] }): JSX.Element {
-  const rows = queues.filter((queue) => queue.messages > 0);
-  if (rows.length === 0) return <Empty title="No backlog">Every queue is empty.</Empty>;
+const TOPIC_COLUMNS: Column<Topic>[] = [
+  { title: "Topic", kind: "name", cell: (topic) => <Link to={["topics", topic.name]} /> },
+  { title: "Published", kind: "number", cell: (topic) => rate(topic.rates.published) },
+  numeric("Subscribers", "subscribers"),
+  numeric("Events", "events", { secondary: true }),
+];
+
+function DeepestQueues({ rows }: { rows: Queue[] }): JSX.Element {
   const max = rows[0]?.messages ?? 0;
   const columns: Column<Queue>[] = [
     { title: "Queue", kind: "name", cell: (queue) => <Link to={["queues", queue.name]} /> },
@@ -76,11 +80,46 @@ export function OverviewPage(): JSX.Element {
   const history = { ...stored, data };
   const queues = useResource<{ queues: Queue[]; total: number }>("queues", {
     sort: "-messages",
-    max: DEEPEST_QUEUES,
+    max: LISTED_ROWS,
   });
   // The totals of `/overview` cover the whole shard, so the vhost's come from the lists.
   const connections = useResource<{ total: number }>("connections", { max: 0, clients_only: true });
-  const allQueues = <a href={href(["queues"])}>All queues</a>;
+  const subscribers = useResource<{ total: number }>("connections", { max: 0, topic: "#" });
+  // A sorted list omits topics in a large vhost, so it cannot give the total.
+  const topics = useResource<{ total: number }>("topics", { max: 0 });
+  const busiest = useResource<{ topics: Topic[] }>("topics", { sort: "-rates.published", max: LISTED_ROWS });
+
+  const deepest = queues.data?.queues.filter((queue) => queue.messages > 0) ?? [];
+  // Consumer groups and sessions have a backlog too.
+  const hasBacklog = Boolean(queues.data?.total || data?.ready.some(Boolean) || data?.unacked.some(Boolean));
+  const backlog: [string, string][] = [
+    ["Queues", count(queues.data?.total)],
+    ["Ready", count(data?.ready.at(-1))],
+    ["Unacked", count(data?.unacked.at(-1))],
+  ];
+  const panels = [
+    data?.protocols?.length ? (
+      <Card key="traffic" title="Traffic by protocol" actions={<a href={href(["flow"])}>Show the flow</a>}>
+        <Protocols history={data} />
+      </Card>
+    ) : null,
+    busiest.data?.topics.length ? (
+      <Card key="topics" title="Busiest topics" actions={<a href={href(["topics"])}>All topics</a>}>
+        <Table
+          label="Busiest topics"
+          columns={TOPIC_COLUMNS}
+          rows={busiest.data.topics}
+          rowKey={(topic) => topic.name}
+        />
+      </Card>
+    ) : null,
+    deepest.length ? (
+      <Card key="queues" title="Deepest queues" actions={<a href={href(["queues"])}>All queues</a>}>
+        <DeepestQueues rows={deepest} />
+      </Card>
+    ) : null,
+  ].filter(Boolean);
+  const isUnused = topics.data?.total === 0 && queues.data?.total === 0 && data && panels.length === 0;
   return (
     <Page title="Overview">
       <Alarms />
@@ -88,21 +127,20 @@ export function OverviewPage(): JSX.Element {
         items={[
           ["Published", rate(history.data?.published.at(-1))],
           ["Delivered", rate(history.data?.delivered.at(-1))],
-          ["Ready", count(history.data?.ready.at(-1))],
-          ["Unacked", count(history.data?.unacked.at(-1))],
-          ["Queues", count(queues.data?.total)],
           ["Connections", count(connections.data?.total)],
+          ["Topics", count(topics.data?.total)],
+          ["Subscribers", count(subscribers.data?.total)],
+          ...(hasBacklog ? backlog : []),
         ]}
       />
-      <HistoryCharts history={history} />
-      <div class="columns">
-        <Card title="Traffic by protocol" actions={<a href={href(["flow"])}>Show the flow</a>}>
-          <Loaded resource={history}>{(data) => <Protocols history={data} />}</Loaded>
-        </Card>
-        <Card title="Deepest queues" actions={allQueues}>
-          <Loaded resource={queues}>{(data) => <DeepestQueues queues={data.queues} />}</Loaded>
-        </Card>
-      </div>
+      {isUnused ? (
+        <div class="card">
+          <Empty title="No topics or queues yet">Publish a message, for example from the playground.</Empty>
+        </div>
+      ) : (
+        <HistoryCharts history={history} hidesBacklog={!hasBacklog} />
+      )}
+      {panels.length > 0 && <div class="columns">{panels}</div>}
       <Nodes />
       <Engines hideIfEmpty />
     </Page>

@@ -25,6 +25,7 @@ function snippets({ topic, data }: Draft, amqpPort: string, defaultVhost: string
   const contentType = isJson(data) ? "application/json" : "text/plain";
   const curl = hasLogin ? 'curl -H "Authorization: Bearer $FRAMEGATE_TOKEN"' : "curl";
   const lines = (...all: (string | false)[]) => all.filter((line) => line !== false).join("\n");
+  const options = [hasLogin && "token", scope.vhost && `vhost: ${literal(scope.vhost)}`].filter(Boolean);
   return {
     curl: lines(
       "# Subscribe",
@@ -33,6 +34,13 @@ function snippets({ topic, data }: Draft, amqpPort: string, defaultVhost: string
       "# Publish",
       `${curl} -w '\\n' ${shell(publishUrl)} \\`,
       `  -H 'Content-Type: ${contentType}' --data-raw ${shell(data)}`,
+    ),
+    "JavaScript client": lines(
+      `import { Client } from ${literal(urlOf("v1/client.js"))};`,
+      "",
+      `const client = new Client(${options.length > 0 ? `{ ${options.join(", ")} }` : ""});`,
+      `await client.publish(${literal(topic)}, ${isJson(data) ? data : literal(data)});`,
+      `client.subscribe(${literal(topic)}, (event) => console.log(event.data), { from: { last: 1 } });`,
     ),
     EventSource: lines(
       `const source = new EventSource(${literal(streamUrl)}` +
