@@ -5,13 +5,8 @@
 use serde_json::{Map, Value, json};
 
 use super::state::State;
+use super::to_v1::convert_each;
 use crate::document;
-
-fn convert_each(object: &mut Value, list: &str, convert: fn(&mut Value)) {
-    if let Some(Value::Array(items)) = object.get_mut(list) {
-        items.iter_mut().for_each(convert);
-    }
-}
 
 /// Inserts the `kind` discriminator as the first member.
 fn set_kind(object: &mut Value, kind: &str) {

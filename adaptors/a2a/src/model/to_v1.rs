@@ -4,7 +4,7 @@ use serde_json::{Map, Value, json};
 
 use super::state::State;
 
-fn convert_each(object: &mut Value, list: &str, convert: fn(&mut Value)) {
+pub(super) fn convert_each(object: &mut Value, list: &str, convert: fn(&mut Value)) {
     if let Some(Value::Array(items)) = object.get_mut(list) {
         items.iter_mut().for_each(convert);
     }

@@ -9,7 +9,7 @@ use super::fields::{CommandError, Fields, Range};
 use super::numbers::{duration_ms, javascript_number, numeric};
 use super::options::check_group_id;
 use super::queue_name::checked_queue;
-use crate::codec::{Item, Raw, to_json_lossy};
+use crate::codec::{Item, Raw, as_text, to_json_lossy};
 use crate::limits::{PULL_JOBS_MAX, PULL_WAIT_MS_MAX, STACK_LINES_MAX};
 
 /// The default lock duration.
@@ -140,10 +140,7 @@ pub(crate) fn parse_ack_batch<'a>(fields: &Fields<'a>) -> Result<Vec<Ack<'a>>, C
     let mut acks = Vec::with_capacity(ids.len());
     for (index, id) in ids.into_iter().enumerate() {
         let item_of = |list: &Option<Vec<Raw<'a>>>| list.as_ref().and_then(|items| items.get(index)).copied();
-        let token = match item_of(&tokens).map(Raw::item) {
-            Some(Item::Text(token)) if !token.is_empty() => Some(token),
-            _ => None,
-        };
+        let token = item_of(&tokens).and_then(as_text).filter(|token| !token.is_empty());
         let remove = match item_of(&force_remove).map(Raw::item) {
             Some(Item::Bool(true)) => Some(true),
             _ => None,
@@ -179,12 +176,8 @@ pub(crate) struct Fail<'a> {
 
 impl<'a> Fail<'a> {
     pub(crate) fn read(fields: &Fields<'a>) -> Result<Self, CommandError> {
-        let text = |raw: Raw<'a>| match raw.item() {
-            Item::Text(text) => Some(text),
-            _ => None,
-        };
         let stack = match fields.item("stack") {
-            Some(Item::List(lines)) => lines.take(STACK_LINES_MAX).filter_map(text).collect(),
+            Some(Item::List(lines)) => lines.take(STACK_LINES_MAX).filter_map(as_text).collect(),
             _ => Vec::new(),
         };
         Ok(Self {
@@ -201,10 +194,7 @@ impl<'a> Fail<'a> {
 pub(crate) fn parse_locks<'a>(fields: &Fields<'a>) -> Result<Vec<LockRef<'a>>, CommandError> {
     let ids = fields.texts("ids")?.ok_or("ids is required")?;
     let tokens: Vec<_> = fields.list("tokens")?.into_iter().flatten().collect();
-    let token = |index: usize| match tokens.get(index).copied().map(Raw::item) {
-        Some(Item::Text(token)) if !token.is_empty() => Some(token),
-        _ => None,
-    };
+    let token = |index: usize| tokens.get(index).copied().and_then(as_text).filter(|token| !token.is_empty());
     Ok(ids
         .into_iter()
         .enumerate()

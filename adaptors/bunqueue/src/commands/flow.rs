@@ -10,7 +10,7 @@ use super::fields::{CommandError, Fields, utf16_len};
 use super::numbers::{OptionSource, check_numeric_options};
 use super::options::{JobInput, Policies};
 use super::queue_name::checked_queue;
-use crate::codec::{Item, Map, Raw, json_units};
+use crate::codec::{Item, Raw, json_units, parse_map};
 use crate::limits::{FLOW_DATA_UNITS_MAX, FLOW_ID_UNITS_MAX, FLOW_JOBS_MAX};
 
 /// One job of a flow.
@@ -109,7 +109,7 @@ fn flow_job<'a>(job: &Fields<'a>, ids: &mut HashSet<&'a str>) -> Result<FlowJob<
             None => CommandError(text),
         }
     })?;
-    if data_map(&input.data).is_none() {
+    if parse_map(&input.data).is_none() {
         return Err("flow job data must be an object".into());
     }
     check_policies(&input)?;
@@ -137,13 +137,6 @@ fn check_policies(input: &JobInput<'_>) -> Result<(), CommandError> {
         1 if input.parent_id.is_some() => Ok(()),
         1 => Err("a flow failure policy requires a parent".into()),
         _ => Err("flow failure policies are mutually exclusive".into()),
-    }
-}
-
-fn data_map(data: &[u8]) -> Option<Map<'_>> {
-    match Raw::parse(data)?.item() {
-        Item::Map(map) => Some(map),
-        _ => None,
     }
 }
 
@@ -184,7 +177,7 @@ fn check_links(job: &FlowJob<'_>, by_id: &HashMap<&str, &FlowJob<'_>>) -> Result
             return Err(format!("flow child {child} does not point back to parent {id}").into());
         }
     }
-    let data = data_map(&input.data);
+    let data = parse_map(&input.data);
     let data_field = |name: &str| data.and_then(|data| data.get(name)).map(Raw::item);
     if let Some(parent) = input.parent_id {
         let Some(owner) = by_id.get(parent) else {

@@ -3,7 +3,7 @@
 use bytes::{BufMut as _, BytesMut};
 use framegate_broker::JobDependencies;
 
-use crate::codec::{Item, Map, MapWriter, Raw, put_string_array};
+use crate::codec::{Item, MapWriter, as_text, parse_map, put_string_array};
 use crate::commands::CommandError;
 
 const PARENT: &str = "__parentId";
@@ -15,24 +15,14 @@ const RESERVED: [&str; 5] = [PARENT, PARENT_QUEUE, CHILDREN, "__flowParentId", "
 /// Returns the parent's queue if `data` contains both that queue and the id `parent`. Clients use these keys
 /// to link a new job to an existing parent.
 pub(crate) fn parent_queue<'a>(data: &'a [u8], parent: &str) -> Option<&'a str> {
-    let map = map_of(data)?;
-    let text_field = |name: &str| match map.get(name).map(Raw::item) {
-        Some(Item::Text(text)) if !text.is_empty() => Some(text),
-        _ => None,
-    };
+    let map = parse_map(data)?;
+    let text_field = |name: &str| map.get(name).and_then(as_text).filter(|text| !text.is_empty());
     text_field(PARENT_QUEUE).filter(|_| text_field(PARENT) == Some(parent))
-}
-
-fn map_of(data: &[u8]) -> Option<Map<'_>> {
-    match Raw::parse(data)?.item() {
-        Item::Map(map) => Some(map),
-        _ => None,
-    }
 }
 
 /// Rewrites `data` with the job's current parent and children. Returns `None` if `data` is not a map.
 pub(crate) fn with_dependencies(data: &[u8], dependencies: &JobDependencies) -> Option<Vec<u8>> {
-    let map = map_of(data)?;
+    let map = parse_map(data)?;
     let mut buffer = BytesMut::with_capacity(data.len() + 128);
     let mut writer = MapWriter::begin(&mut buffer);
     for (key, value) in map {
@@ -60,12 +50,12 @@ pub(crate) fn with_dependencies(data: &[u8], dependencies: &JobDependencies) -> 
 /// # Errors
 /// If `new` is not a map or sets a reserved key.
 pub(crate) fn preserve_links(old: &[u8], new: &[u8]) -> Result<Option<Vec<u8>>, CommandError> {
-    let Some(old) = map_of(old) else { return Ok(None) };
+    let Some(old) = parse_map(old) else { return Ok(None) };
     let preserved = RESERVED.into_iter().filter_map(|name| Some((name, old.get(name)?))).collect::<Vec<_>>();
     if preserved.is_empty() {
         return Ok(None);
     }
-    let Some(new) = map_of(new) else { return Err("flow job data must be an object".into()) };
+    let Some(new) = parse_map(new) else { return Err("flow job data must be an object".into()) };
     let mut buffer = BytesMut::new();
     let mut writer = MapWriter::begin(&mut buffer);
     for (key, value) in new {

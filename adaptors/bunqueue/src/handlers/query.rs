@@ -8,7 +8,7 @@ use framegate_broker::{
 
 use super::consume::{fits_packet, id};
 use super::{Call, Pending, ReplyContext};
-use crate::codec::{Item, JobCodec, Raw, put_array_header};
+use crate::codec::{Item, JobCodec, as_text, put_array_header};
 use crate::commands::{CommandError, Fields, Op, Range, lenient_queue};
 use crate::limits::{JOB_WAIT_MS_MAX, LIST_JOBS_MAX};
 use crate::reply::job::{JobDetail, parse_state, put_dlq_entry, put_job, reason, state_name, to_i64};
@@ -258,16 +258,10 @@ pub(super) fn reply_counts(req_id: &ReqId, pending: &Pending, counts: &JobCounts
 }
 
 /// Parses the state filter, ignoring unknown names. The flag is set if it includes "paused".
-fn states<'a>(fields: &Fields<'a>) -> Result<Option<(Vec<JobState>, bool)>, CommandError> {
+fn states(fields: &Fields<'_>) -> Result<Option<(Vec<JobState>, bool)>, CommandError> {
     let names = match fields.item("state").unwrap_or(Item::Nil) {
         Item::Text(text) => vec![text],
-        Item::List(list) if list.count() > 0 => {
-            let text = |raw: Raw<'a>| match raw.item() {
-                Item::Text(text) => Some(text),
-                _ => None,
-            };
-            fields.required_list("state")?.filter_map(text).collect()
-        }
+        Item::List(list) if list.count() > 0 => fields.required_list("state")?.filter_map(as_text).collect(),
         _ => return Ok(None),
     };
     Ok(Some((names.iter().filter_map(|name| parse_state(name)).collect(), names.contains(&PAUSED))))

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use framegate_broker::{Job, JobFailure, JobPhase, JobReason, JobStep, JobUnique, NewJob, RestoredJob};
 
 use super::dependencies::list_dependencies;
-use crate::codec::{Item, JobCodec, Map, Raw};
+use crate::codec::{Item, JobCodec, Map, Raw, as_map};
 use crate::commands::{CommandError, Fields, JobInput, checked_queue};
 use crate::handlers::new_job;
 use crate::reply::job::{parse_state, reason};
@@ -157,10 +157,7 @@ fn unsigned(fields: &Fields<'_>, name: &str) -> Option<u64> {
 /// Iterates over the maps in an optional list.
 fn maps<'a>(fields: &Fields<'a>, name: &str) -> impl Iterator<Item = Map<'a>> + use<'a> {
     let list = fields.list(name).ok().flatten();
-    list.into_iter().flatten().filter_map(|raw: Raw<'a>| match raw.item() {
-        Item::Map(map) => Some(map),
-        _ => None,
-    })
+    list.into_iter().flatten().filter_map(as_map)
 }
 
 fn step(map: Map<'_>) -> Option<JobStep> {

@@ -14,7 +14,7 @@ use framegate_adaptor_api::{
 use framegate_broker::{BrokerError, Effect, Principal};
 use subtle::ConstantTimeEq as _;
 
-use crate::codec::{Framing, Item, JobCodec, Raw, next_packet};
+use crate::codec::{Framing, JobCodec, Raw, as_map, next_packet};
 use crate::commands::{Command, Fields, Op, command};
 use crate::events::Presence;
 use crate::handlers::Handler;
@@ -88,10 +88,7 @@ impl BunqueueSession {
 
     fn on_packet(&mut self, payload: &[u8], out: &mut Outbound) -> PacketOutcome {
         let map = match Raw::parse(payload) {
-            Some(raw) => match raw.item() {
-                Item::Map(map) => Some(map),
-                _ => None,
-            },
+            Some(raw) => as_map(raw),
             // 0xC1 is reserved in MessagePack. bunqueue treats it as a value that is not a map, not as
             // malformed input.
             None if payload == [0xC1] => None,

@@ -317,9 +317,5 @@ impl Session for BindingSession {
 
 /// Truncates to the 123 bytes that a close frame allows.
 fn close_reason(reason: &str) -> String {
-    let mut end = reason.len().min(123);
-    while !reason.is_char_boundary(end) {
-        end -= 1;
-    }
-    reason.get(..end).unwrap_or_default().to_owned()
+    reason.get(..reason.floor_char_boundary(123)).unwrap_or_default().to_owned()
 }

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use framegate_adaptor_api::connections::{Connections, Disconnect, DisconnectCause};
 use framegate_adaptor_api::http::EngineTopics;
-use framegate_adaptor_api::{HttpContext, ServerState, Views, task};
+use framegate_adaptor_api::{HttpContext, ServerState, task};
 use framegate_broker::lock::LockExt as _;
 use framegate_broker::mirror::Mirror;
 use framegate_broker::{Broker, Name, Revocation, Startup};
@@ -69,19 +69,7 @@ impl MirrorShard {
         let draining = watch::Sender::new(false);
         let (waker, mut on_drain) = (Box::pin(broker.wake_subscribers()), draining.subscribe());
         task::spawn(async move { until_signalled(&mut on_drain, waker).await });
-        let context = HttpContext {
-            broker: broker.clone(),
-            authenticator: node.users.clone(),
-            adaptors,
-            budget: node.budget.clone(),
-            vhost: Name::from_static("/"),
-            anonymous: node.allows_anonymous(),
-            settings: Arc::default(),
-            message_bytes_max: config.limits.message_bytes_max,
-            stopping: draining.subscribe(),
-            listeners: Arc::new(OnceLock::from(node.addresses.clone())),
-            views: Views::default(),
-        };
+        let context = node.http_context(broker, adaptors, draining.subscribe());
         let mut routes = BTreeMap::new();
         for listener in node.listeners.iter().filter(|l| matches!(l.plan.kind, ListenerKind::Http(_))) {
             let context = HttpContext { vhost: listener.plan.vhost.clone(), ..context.clone() };

@@ -11,11 +11,12 @@ mod table;
 mod upstream;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use framegate_adaptor_api::connections::LogLimit;
-use framegate_adaptor_api::{Adaptors, UnfinishedBudget};
+use framegate_adaptor_api::{Adaptors, HttpContext, UnfinishedBudget, Views};
+use framegate_broker::{Broker, Name};
 use tokio::sync::watch;
 
 pub(crate) use self::exclusive::ExclusiveShards;
@@ -81,6 +82,28 @@ pub(crate) struct Listener {
 }
 
 impl Node {
+    /// Returns the context of a shard or mirror. Each listener then sets its own vhost.
+    pub(crate) fn http_context(
+        &self,
+        broker: &Broker,
+        adaptors: Adaptors,
+        stopping: watch::Receiver<bool>,
+    ) -> HttpContext {
+        HttpContext {
+            broker: broker.clone(),
+            authenticator: self.users.clone(),
+            adaptors,
+            budget: self.budget.clone(),
+            vhost: Name::from_static("/"),
+            anonymous: self.allows_anonymous(),
+            settings: Arc::default(),
+            message_bytes_max: self.config.limits.message_bytes_max,
+            stopping,
+            listeners: Arc::new(OnceLock::from(self.addresses.clone())),
+            views: Views::default(),
+        }
+    }
+
     /// Returns a protocol's settings without the keys that only the server knows.
     pub(crate) fn session_settings(&self, protocol: &str) -> Arc<serde_json::Value> {
         let section = self.settings(protocol);

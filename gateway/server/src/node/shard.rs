@@ -1,7 +1,7 @@
 //! A shard that runs on this node: its broker, and the routers, plugin state and tasks that end with it.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use framegate_adaptor_api::connections::Connections;
@@ -97,19 +97,7 @@ impl LocalShard {
         };
         let bridges = blocking(start_bridges).await?;
         let bridges = state.get_or_init(|| bridges);
-        let context = HttpContext {
-            broker: broker.clone(),
-            authenticator: node.users.clone(),
-            adaptors,
-            budget: node.budget.clone(),
-            vhost: Name::from_static("/"),
-            anonymous: node.allows_anonymous(),
-            settings: Arc::default(),
-            message_bytes_max: config.limits.message_bytes_max,
-            stopping: draining.subscribe(),
-            listeners: Arc::new(OnceLock::from(node.addresses.clone())),
-            views: Views::default(),
-        };
+        let context = node.http_context(&broker, adaptors, draining.subscribe());
         let management = crate::management::start_shard(node, index, &context);
         let services = match start_services(node, index, &context) {
             Ok(services) => services,

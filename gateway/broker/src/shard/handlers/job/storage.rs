@@ -15,7 +15,7 @@ use crate::shard::context::Context;
 use crate::shard::handlers::{Shard, enqueue, removal};
 use crate::shard::job::flows::job_key;
 use crate::shard::job::{Location, lifecycle};
-use crate::shard::log::ShardLog;
+use crate::shard::log::{ShardLog, frame_len};
 use crate::state::JobEntry;
 use crate::types::ids::QueueId;
 use crate::types::job::{Job, JobId, JobPhase};
@@ -59,10 +59,6 @@ impl JobMessage {
         );
         (queue, seq)
     }
-}
-
-fn frame_len(frame: &Frame) -> u32 {
-    u32::try_from(frame.as_bytes().len()).unwrap_or(u32::MAX)
 }
 
 pub(super) fn new_job_id(ctx: &mut Context) -> JobId {
