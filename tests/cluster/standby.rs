@@ -4,6 +4,7 @@ use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{Shutdown, TcpStream};
 use std::time::Duration;
 
+use harness::lines::Lines;
 use harness::matrix::{check_all_pairs, with_optional_listeners};
 use harness::peers::amqp::{Amqp, args};
 use harness::receiver::Receiver;
@@ -338,6 +339,19 @@ fn a_tls_link_carries_the_certificate_name_of_the_client_only() {
     plain.send(0, 10, 11, args().table(&[]).text("EXTERNAL").long_text(b"").text("en_US"));
     assert_eq!(plain.next_frame(), None);
     assert_eq!(get(&standby, "/admin/v1/queues").status, 401);
+}
+
+#[test]
+fn the_anonymous_user_of_a_listener_applies_through_a_link() {
+    let nats = Nats::single();
+    let config = "shards = 2\n\
+        auth.users = [{ name = 'devices', permissions = [{ vhost = '/', configure = '^logs$', write = '^logs$' }] }]\n\
+        [listeners.lines]\naddr = '127.0.0.1:0'\nanonymous_user = 'devices'";
+    for gateway in &start::<2>(&nats, config) {
+        let mut device = Lines::open(&gateway.address("lines"));
+        device.ok("PUB logs x");
+        assert!(device.call("PUB other x").starts_with("ERR forbidden"));
+    }
 }
 
 #[test]

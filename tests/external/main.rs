@@ -1,4 +1,4 @@
-//! Builds a binary outside the checkout from the packaged crates. It links the line protocol of
+//! Builds docs/examples/syslog outside the checkout from the packaged crates. It also links the line protocol of
 //! docs/guides/plugins.md, the other examples, the harness's plugin for the session store, the codec of docs/operations/engines.md,
 //! and a plugin of each release, which replace the bundled protocols of the same names.
 
@@ -130,33 +130,30 @@ fn assert_codec_is_selectable(binary: &Path, other: &Path, directory: &Path) {
     }
 }
 
-/// Writes a project whose binary is framegate with the outside plugins and the codec.
+/// Copies the example project, and adds the other outside plugins and the codec, so that one build tests them all.
 fn write_external_project(project: &Path, patch: &str) {
-    // The same profiles let cargo reuse compiled dependencies.
-    let workspace = fs::read_to_string(root().join("Cargo.toml")).expect("manifest");
-    let [start, end] = ["[profile.dev]", "[profile.test"].map(|table| workspace.find(table).expect(table));
-    let profiles = &workspace[start..end];
-    let manifest = format!(
-        "[package]\nname = \"mine\"\nversion = \"0.1.0\"\nedition = \"2024\"\n\n[workspace]\n\n\
-         [dependencies]\nframegate = {{ version = \"*\", features = [\"rocketmq\"] }}\n\
-         lines = {{ path = \"lines\" }}\nresp = {{ path = \"resp\" }}\n\
-         sequence = {{ path = \"sequence\" }}\nstateful = {{ path = \"stateful\" }}\n\
-         old-stomp = {{ path = \"old-stomp\" }}\nold-messagex = {{ path = \"old-messagex\" }}\n\
-         old-redis = {{ path = \"old-redis\" }}\nmarked = {{ path = \"marked\" }}\n\n{patch}\n{profiles}"
-    );
-    fs::create_dir_all(project.join("src")).expect("directory");
-    fs::write(project.join("Cargo.toml"), manifest).expect("write failed");
-    fs::create_dir_all(project.join("lines/src")).expect("directory");
-    let files = code_blocks("docs/guides/plugins.md", "file");
-    assert_eq!(files.len(), 3);
-    for (path, text) in files {
-        let others = if path == "src/main.rs" {
-            "use {marked as _, old_messagex as _, old_redis as _, old_stomp as _, sequence as _, stateful as _};\n"
-        } else {
-            ""
-        };
-        fs::write(project.join(path), format!("{others}{text}")).expect("write failed");
+    copy(&root().join("docs/examples/syslog"), project, &["target"]);
+    // Its debug profile equals the workspace's, so cargo reuses compiled dependencies.
+    let mut manifest = fs::read_to_string(project.join("Cargo.toml")).expect("manifest");
+    for (folder, packaged) in
+        [("gateway/server", "version = '0.1', features = ['rocketmq']"), ("adaptors/api", "version = '0.1'")]
+    {
+        let path = format!("path = \"../framegate/{folder}\"");
+        assert!(manifest.contains(&path) && root().join(folder).join("Cargo.toml").exists(), "{path}");
+        manifest = manifest.replace(&path, packaged);
     }
+    let mut main = fs::read_to_string(project.join("src/main.rs")).expect("source");
+    for name in
+        ["lines", "marked", "old-messagex", "old-redis", "old-stomp", "packets", "sequence", "stateful"]
+    {
+        writeln!(manifest, "[dependencies.{name}]\npath = '{name}'").expect("write failed");
+        writeln!(main, "use {} as _;", name.replace('-', "_")).expect("write failed");
+    }
+    writeln!(manifest, "[dependencies.resp]\npath = 'resp'\n{patch}").expect("write failed");
+    fs::write(project.join("Cargo.toml"), manifest).expect("write failed");
+    fs::write(project.join("src/main.rs"), main).expect("write failed");
+    write_crate(project, "lines", include_str!("../../docs/examples/lines.rs"));
+    write_crate(project, "packets", include_str!("../harness/packets.rs"));
     let [(_, codec)] = &code_blocks("docs/operations/engines.md", "file")[..] else {
         panic!("expected one example")
     };
@@ -246,9 +243,17 @@ fn the_documented_plugin_works_with_the_packaged_crates() {
     );
     let project = sources.path().join("mine");
     write_external_project(&project, &unpack_crates(target, sources.path()));
-    let config = cargo(&project, target, "run --offline -- --check");
+    // This also builds the server.
+    cargo(&project, target, "test --offline --test logger");
+    let built = target.join("debug/my-server");
+    let size = |path: &Path| fs::metadata(path).map(|file| file.len());
+    // If the README's `cargo build` has not run, the server under test stands in for its binary.
+    let usual = size(&binary.with_file_name("framegate")).or_else(|_| size(&binary)).expect("a server");
+    let actual = size(&built).expect("the project's server");
+    assert!(actual <= 2 * usual, "the binary has {actual} bytes, and the README's has {usual}");
+    let config = run(Command::new(&built).arg("--check").current_dir(&project));
     assert!(config.contains("[listeners.stomp]"), "{config}");
     assert_eq!(config, run(Command::new(&binary).arg("--check")), "every protocol is linked");
-    assert_plugin_delivers(&target.join("debug/mine"), &project);
-    assert_codec_is_selectable(&target.join("debug/mine"), &binary, &project);
+    assert_plugin_delivers(&built, &project);
+    assert_codec_is_selectable(&built, &binary, &project);
 }

@@ -6,7 +6,7 @@ use std::net::{Shutdown, TcpStream};
 use crate::wait::WAIT_MAX;
 
 /// The example plugins that the server under test links in addition to the product's protocols.
-pub const EXAMPLES: [&str; 2] = ["lines", "redis"];
+pub const EXAMPLES: [&str; 4] = ["lines", "packets", "redis", "syslog"];
 
 /// A connection that exchanges lines of text.
 pub struct Lines(BufReader<TcpStream>);

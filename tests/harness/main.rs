@@ -6,6 +6,7 @@ mod counting;
 #[path = "../../docs/examples/lines.rs"]
 mod lines;
 mod memory_engine;
+mod packets;
 #[path = "../../docs/examples/redis.rs"]
 mod redis;
 mod refusing;
@@ -13,6 +14,8 @@ mod reversed;
 #[path = "../../docs/examples/sequence.rs"]
 mod sequence;
 mod stateful;
+#[path = "../../docs/examples/syslog/src/syslog.rs"]
+mod syslog;
 
 fn main() -> std::process::ExitCode {
     framegate::main()

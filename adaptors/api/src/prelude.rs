@@ -1,7 +1,9 @@
 //! The names that most plugins need: `use framegate_adaptor_api::prelude::*;`.
 
 // For a `SimpleProtocol`.
-pub use crate::simple::{Command, Commands, Event, Input, Message, Output, ParseError, SimpleProtocol};
+pub use crate::simple::{
+    Command, Commands, Event, Input, Message, Opening, Output, ParseError, SimpleProtocol,
+};
 pub use crate::{Credentials, MessageFormat, register_protocol};
 
 // For a `Session` and its adaptor.

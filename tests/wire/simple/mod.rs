@@ -1,5 +1,6 @@
 //! The session behind `SimpleProtocol`, and the plugins in `docs/examples`.
 
+mod deployment;
 mod examples;
 mod lines;
 mod mistakes;

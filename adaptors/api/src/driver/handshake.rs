@@ -237,6 +237,11 @@ impl Session for SelectingSession {
         self.inner.read(input, out)
     }
 
+    fn input_ended(&mut self) -> bool {
+        // After the selection, the recorder reports an end that is not the client's.
+        self.selection.get().is_none() && self.inner.input_ended()
+    }
+
     fn may_select_vhost(&self) -> bool {
         self.inner.may_select_vhost()
     }

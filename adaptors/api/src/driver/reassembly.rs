@@ -25,6 +25,7 @@ impl Reassembly {
         if message.is_empty() {
             return Ok(());
         }
+        session.message_arrived(message.len());
         if !self.rest.is_empty() || message.len() < self.need {
             self.rest.extend_from_slice(message);
             return self.process(session, out);

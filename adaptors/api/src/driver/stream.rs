@@ -207,6 +207,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Transport for StreamTransport<S> 
         self.need
     }
 
+    fn clear_need(&mut self) {
+        self.need = 0;
+    }
+
     fn has_deferred_input(&self) -> bool {
         !self.rest.is_empty() && self.need <= self.rest.len()
     }

@@ -73,6 +73,9 @@ pub(super) trait Transport: Send {
     /// Returns whether the session left input unconsumed without asking for more.
     fn has_deferred_input(&self) -> bool;
 
+    /// Lets `process_buffered` pass on input that is shorter than the session asked for.
+    fn clear_need(&mut self) {}
+
     /// Lifts any limit that the transport applies before login.
     fn logged_in(&mut self) {}
 

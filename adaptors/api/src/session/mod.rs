@@ -209,6 +209,16 @@ pub trait Session: Send {
     /// An error closes the connection after `out` is written.
     fn read(&mut self, input: &[u8], out: &mut Outbound) -> Result<Progress, SessionError>;
 
+    /// Receives the length of each WebSocket message of a [byte stream](Self::is_byte_stream), before `read` gets
+    /// its bytes. Empty messages are left out.
+    fn message_arrived(&mut self, _len: usize) {}
+
+    /// Reports that a TCP client has finished sending. Return `true` to have unconsumed input passed to `read`
+    /// again, even if it is shorter than [`Progress::need`].
+    fn input_ended(&mut self) -> bool {
+        false
+    }
+
     /// Offers the credentials to use if the client sends none: the token in its login cookie, `Anonymous` for an
     /// anonymous reader, or a password that its browser remembers. Returns whether the session accepts them.
     ///

@@ -10,17 +10,19 @@ use bytes::{Bytes, BytesMut};
 use super::command::{Action, COMMANDS_MAX, Packet, Pushed};
 use super::event::Failure;
 use super::input::{FIELD_BYTES_MAX, Shortfall};
-use super::{Commands, Event, Input, Message, Output, ParseError, SimpleProtocol};
+use super::{Commands, Event, Input, Message, Opening, Output, ParseError, SimpleProtocol};
 use crate::payload::{Accept, Converter};
 use crate::{Adaptors, Egress, FrameAdaptor, MessageFormat, Outbound, metadata};
 
 /// A [`SimpleProtocol`] that keeps the contexts of its unanswered commands.
 pub(super) trait Protocol: Send {
+    fn open(&mut self, opening: &Opening, packet: Packet<'_>) -> Result<(), ParseError>;
     fn parse(&mut self, input: &mut Input<'_>, packet: Packet<'_>) -> Result<(), ParseError>;
     /// Drops the contexts of the latest `count` commands.
     fn discard(&mut self, count: usize);
     fn write(&mut self, event: Event<'_, ()>, out: &mut Output<'_>);
     fn message_format(&self) -> MessageFormat;
+    fn reads_whole_messages(&self) -> bool;
 }
 
 /// The only code that is compiled for each protocol.
@@ -36,6 +38,10 @@ impl<P: SimpleProtocol> Default for Typed<P> {
 }
 
 impl<P: SimpleProtocol> Protocol for Typed<P> {
+    fn open(&mut self, opening: &Opening, packet: Packet<'_>) -> Result<(), ParseError> {
+        self.protocol.on_open(opening, &mut Commands { packet, contexts: &mut self.contexts })
+    }
+
     fn parse(&mut self, input: &mut Input<'_>, packet: Packet<'_>) -> Result<(), ParseError> {
         self.protocol.parse(input, &mut Commands { packet, contexts: &mut self.contexts })
     }
@@ -52,6 +58,10 @@ impl<P: SimpleProtocol> Protocol for Typed<P> {
 
     fn message_format(&self) -> MessageFormat {
         P::WEBSOCKET_FORMAT
+    }
+
+    fn reads_whole_messages(&self) -> bool {
+        P::WHOLE_MESSAGES
     }
 }
 
@@ -71,10 +81,25 @@ impl Codec {
         self.protocol.message_format()
     }
 
-    /// Parses one packet of at most `bytes_max` bytes. Its commands are added to `actions` only if it is valid.
-    pub(super) fn parse(&mut self, bytes: &[u8], bytes_max: usize, actions: &mut VecDeque<Action>) -> Parsed {
-        let (mut input, mut pushed, earlier) =
-            (Input::new(bytes, bytes_max), Pushed::default(), actions.len());
+    pub(super) fn reads_whole_messages(&self) -> bool {
+        self.protocol.reads_whole_messages()
+    }
+
+    /// Returns the actions with which a connection starts.
+    pub(super) fn open(&mut self, opening: &Opening) -> VecDeque<Action> {
+        let (mut actions, mut pushed) = (VecDeque::new(), Pushed::default());
+        let packet = Packet { adaptor: &*self.adaptor, actions: &mut actions, pushed: &mut pushed };
+        let reason = match self.protocol.open(opening, packet) {
+            Ok(()) if pushed.commands <= COMMANDS_MAX => return actions,
+            Ok(()) => format!("a connection starts with more than {COMMANDS_MAX} commands"),
+            Err(error) => error.0,
+        };
+        VecDeque::from([Action::Abort(Failure::new("protocol_error", reason))])
+    }
+
+    /// Parses one packet. Its commands are added to `actions` only if it is valid.
+    pub(super) fn parse(&mut self, mut input: Input<'_>, actions: &mut VecDeque<Action>) -> Parsed {
+        let (mut pushed, earlier) = (Pushed::default(), actions.len());
         let packet = Packet { adaptor: &*self.adaptor, actions, pushed: &mut pushed };
         let result = self.protocol.parse(&mut input, packet);
         let too_large =
@@ -106,6 +131,7 @@ impl Codec {
         &mut self,
         stored: Egress<'_>,
         subscription: &str,
+        group: Option<&str>,
         wrap: &dyn Fn(Message<'_>) -> Event<'_, ()>,
         out: &mut Outbound,
     ) -> bool {
@@ -122,7 +148,7 @@ impl Codec {
             key if key.contains(char::is_control) => Cow::Owned(key.replace(char::is_control, "\u{fffd}")),
             key => Cow::Borrowed(key),
         };
-        let message = Message { subscription, topic: &topic, body: &body, frame };
+        let message = Message { subscription, group, topic: &topic, body: &body, frame };
         write(&mut *self.protocol, wrap(message), Some(&body), out)
     }
 }

@@ -106,6 +106,23 @@ pub enum Command<'a> {
         /// As for `Publish`.
         attributes: &'a [(&'a str, &'a str)],
     },
+    /// Like `Consume`, for a consumer group, whose members share a topic's messages. A missing group is created,
+    /// and starts with the next message.
+    ConsumeGroup {
+        /// As for `Publish`.
+        topic: &'a str,
+        /// The group's name.
+        group: &'a str,
+        /// As for `Consume`.
+        prefetch: u16,
+    },
+    /// Like `Cancel`, for a consumer group. The group keeps its position.
+    CancelGroup {
+        /// The topic of `ConsumeGroup`.
+        topic: &'a str,
+        /// The group of `ConsumeGroup`.
+        group: &'a str,
+    },
 }
 
 /// Collects the commands of one packet. They are discarded if the parser then returns an error.
@@ -125,6 +142,23 @@ impl<C> Commands<'_, C> {
     }
 }
 
+/// What a consumer reads: a queue, or a topic through one of its groups.
+#[derive(PartialEq)]
+pub(super) struct Source {
+    pub(super) name: Name,
+    pub(super) group: Option<Name>,
+}
+
+impl Source {
+    fn queue(queue: &str) -> Result<Self, Failure> {
+        Ok(Self { name: Name::declared(queue)?, group: None })
+    }
+
+    fn group(topic: &str, group: &str) -> Result<Self, Failure> {
+        Ok(Self { name: Name::topic(topic)?, group: Some(Name::declared(group)?) })
+    }
+}
+
 /// A command that has not started.
 #[allow(clippy::large_enum_variant, reason = "most actions are publishes, which a box would slow down")]
 pub(super) enum Action {
@@ -136,8 +170,8 @@ pub(super) enum Action {
     Flush,
     Subscribe(Name, Start),
     Unsubscribe(Name),
-    Consume(Name, u16),
-    Cancel(Name),
+    Consume(Source, u16),
+    Cancel(Source),
     Close,
     /// The server closes the connection. This is not a command, so it has no context.
     Abort(Failure),
@@ -206,12 +240,16 @@ impl Packet<'_> {
                 Action::Subscribe(Name::declared(pattern)?, start)
             }
             Command::Unsubscribe { pattern } => Action::Unsubscribe(Name::declared(pattern)?),
-            Command::Consume { prefetch: 0, .. } => {
+            Command::Consume { prefetch: 0, .. } | Command::ConsumeGroup { prefetch: 0, .. } => {
                 let reason = "must be at least 1";
                 return Err(BrokerError::Invalid { what: "prefetch", value: "0".to_owned(), reason }.into());
             }
-            Command::Consume { queue, prefetch } => Action::Consume(Name::declared(queue)?, prefetch),
-            Command::Cancel { queue } => Action::Cancel(Name::declared(queue)?),
+            Command::Consume { queue, prefetch } => Action::Consume(Source::queue(queue)?, prefetch),
+            Command::Cancel { queue } => Action::Cancel(Source::queue(queue)?),
+            Command::ConsumeGroup { topic, group, prefetch } => {
+                Action::Consume(Source::group(topic, group)?, prefetch)
+            }
+            Command::CancelGroup { topic, group } => Action::Cancel(Source::group(topic, group)?),
             Command::Ack(tag) => Action::Settle(tag, Outcome::Ack),
             Command::Requeue(tag) => Action::Settle(tag, Outcome::Requeue { delay_ms: 0 }),
             Command::Reject(tag) => Action::Settle(tag, Outcome::Reject),

@@ -78,7 +78,7 @@ pub enum Event<'a, C> {
     /// closes.
     #[non_exhaustive]
     Cancelled {
-        /// The queue of `Consume`.
+        /// The queue of `Consume`, or the topic of `ConsumeGroup`.
         queue: &'a str,
     },
     /// The server is closing the connection. This is the last event, and commands that are still unanswered
@@ -115,8 +115,10 @@ impl<'a> Event<'a, ()> {
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub struct Message<'a> {
-    /// The pattern of `Subscribe`, or the queue of `Consume`.
+    /// The pattern of `Subscribe`, the queue of `Consume`, or the topic of `ConsumeGroup`.
     pub subscription: &'a str,
+    /// The group of `ConsumeGroup`.
+    pub group: Option<&'a str>,
     /// The topic or routing key that it was published to. It has no control characters, but may have spaces.
     pub topic: &'a str,
     /// The payload, which may hold any bytes, including the protocol's delimiters.

@@ -34,6 +34,8 @@ pub(super) enum Shortfall {
 #[derive(Debug)]
 pub struct Input<'a> {
     bytes: &'a [u8],
+    /// Whether `bytes` reach the end of a whole message or of the connection's input.
+    is_complete: bool,
     position: usize,
     packet_bytes_max: usize,
     delimited_bytes: usize,
@@ -41,8 +43,8 @@ pub struct Input<'a> {
 }
 
 impl<'a> Input<'a> {
-    pub(super) fn new(bytes: &'a [u8], packet_bytes_max: usize) -> Self {
-        Self { bytes, position: 0, packet_bytes_max, delimited_bytes: 0, shortfall: None }
+    pub(super) fn new(bytes: &'a [u8], is_complete: bool, packet_bytes_max: usize) -> Self {
+        Self { bytes, is_complete, position: 0, packet_bytes_max, delimited_bytes: 0, shortfall: None }
     }
 
     /// Reads a line, and returns it without its `\n` or `\r\n`.
@@ -74,6 +76,27 @@ impl<'a> Input<'a> {
             _ if rest.len() < room => Err(self.stop(Shortfall::Incomplete(self.bytes.len() + 1))),
             _ => Err(self.stop(Shortfall::TooLarge(FIELD_BYTES_MAX.min(self.packet_bytes_max)))),
         }
+    }
+
+    /// Like [`until`](Self::until), but also accepts a last field without a delimiter, as [`rest`](Self::rest) does.
+    ///
+    /// # Errors
+    /// Fails until the delimiter or the end has arrived.
+    pub fn until_or_end(&mut self, delimiter: u8) -> Result<&'a [u8], ParseError> {
+        if self.is_complete && !self.bytes[self.position..].contains(&delimiter) {
+            return self.rest();
+        }
+        self.until(delimiter)
+    }
+
+    /// Reads to the end of the WebSocket message, with [`WHOLE_MESSAGES`](super::SimpleProtocol::WHOLE_MESSAGES).
+    /// Over TCP, it reads until the client has finished sending.
+    ///
+    /// # Errors
+    /// Fails until the end has arrived.
+    pub fn rest(&mut self) -> Result<&'a [u8], ParseError> {
+        let available = self.bytes.len() - self.position;
+        self.take(if self.is_complete { available } else { available + 1 })
     }
 
     /// Reads `len` bytes. The length may come straight from the client, because it is checked first.

@@ -22,18 +22,19 @@
 //! | A packet without a message, and all delimited fields of any packet | 64 KiB |
 //! | The bodies that one packet reads with [`Input::take`] | 64 MiB, or less under `limits.message_bytes_max` |
 //! | Commands per packet, and unanswered commands before reading pauses | 1,024 |
-//! | Topic subscriptions per connection | 100 |
+//! | Topic subscriptions per connection | 1,000; those beyond 100 count against `limits.unfinished_bytes_max` |
 //!
-//! Implement [`Session`] instead if the protocol needs timers, pulls, priorities, delays, consumer groups,
-//! transactions, exchanges, the key-value store, more subscriptions, a configuration section or an adaptor of
-//! its own.
+//! Implement [`Session`] instead if the protocol needs timers, pulls, priorities, delays, transactions,
+//! exchanges, the key-value store or an adaptor of its own.
 
 mod adaptor;
 mod codec;
 mod command;
 mod event;
 mod flush;
+mod group;
 mod input;
+mod opening;
 mod session;
 
 use std::sync::Arc;
@@ -42,8 +43,9 @@ use self::codec::Typed;
 pub use self::command::{Command, Commands};
 pub use self::event::{Event, Message, Output};
 pub use self::input::{Input, ParseError};
+pub use self::opening::{Opening, read_settings};
 use self::session::SimpleSession;
-use crate::{Credentials, FrameAdaptor, MessageFormat, Session, SessionContext};
+use crate::{Credentials, FrameAdaptor, MessageFormat, Session, SessionContext, WebSocketRequest};
 
 /// The parser and the writer of a protocol. Each connection has its own value, which starts as the default.
 pub trait SimpleProtocol: Default + Send + 'static {
@@ -54,6 +56,24 @@ pub trait SimpleProtocol: Default + Send + 'static {
     /// The type of the WebSocket messages that the server sends. Output that is not UTF-8 is always binary.
     /// Clients may send either type.
     const WEBSOCKET_FORMAT: MessageFormat = MessageFormat::Text;
+
+    /// Whether the input of [`parse`](Self::parse) ends with each WebSocket message, so that [`Input::rest`] reads
+    /// a whole message. A read beyond that end closes the connection. By default, the messages form one byte stream.
+    const WHOLE_MESSAGES: bool = false;
+
+    /// Prepares a new connection, before [`Event::Opened`]. Read the settings here, and push the commands that
+    /// need no input, such as a login.
+    ///
+    /// # Errors
+    /// An error closes the connection with [`Event::Closing`].
+    fn on_open(
+        &mut self,
+        opening: &Opening,
+        commands: &mut Commands<'_, Self::Context>,
+    ) -> Result<(), ParseError> {
+        let _ = (opening, commands);
+        Ok(())
+    }
 
     /// Reads one packet from `input`, and pushes the commands that it stands for: usually one, or none for a
     /// packet that gets no reply.
@@ -88,6 +108,15 @@ pub trait SimpleProtocol: Default + Send + 'static {
 /// Both are off until an operator gives them an address, as in `--listen lines=127.0.0.1:7000`, and accept
 /// the TLS settings of any listener. The ports are the protocol's usual ones. The name is a lowercase literal.
 ///
+/// Every part after the name is optional. They have this order:
+///
+/// | Part | Adds |
+/// |---|---|
+/// | `tcp: PORT` | The listener `NAME`. |
+/// | `websocket: PORT` | The listener `NAME-ws`. |
+/// | `http: PORT, routes: FUNCTION` | The listener `NAME-http`; see [`Mount::http`](crate::Mount::http). |
+/// | `settings: TYPE` | The section `[protocols.NAME]`, which is checked at startup; see [`Opening::settings`]. |
+///
 /// # Examples
 ///
 /// If the protocol's clients expect another WebSocket path or a subprotocol, give both:
@@ -110,31 +139,33 @@ pub trait SimpleProtocol: Default + Send + 'static {
 /// ```
 #[macro_export]
 macro_rules! register_protocol {
-    ($protocol:ty, name: $name:literal, tcp: $tcp:expr, websocket: $websocket:expr $(,)?) => {
-        $crate::register_protocol!(
-            $protocol, name: $name, tcp: $tcp, websocket: $websocket, path: concat!("/", $name), subprotocols: []
-        );
-    };
     (
-        $protocol:ty, name: $name:literal, tcp: $tcp:expr, websocket: $websocket:expr,
-        path: $path:expr, subprotocols: $subprotocols:expr $(,)?
+        $protocol:ty, name: $name:literal
+        $(, tcp: $tcp:expr)?
+        $(, websocket: $websocket:expr $(, path: $path:expr, subprotocols: $subprotocols:expr)?)?
+        $(, http: $http:expr, routes: $routes:expr)?
+        $(, settings: $settings:ty)?
+        $(,)?
     ) => {
         const _: () = {
             const MOUNTS: &[$crate::Mount] = &[
-                $crate::Mount::stream($name, $crate::DefaultListener::Off($tcp), |context| {
+                $($crate::Mount::stream($name, $crate::DefaultListener::Off($tcp), |context| {
                     $crate::simple::open::<$protocol>($name, context, None)
-                }),
-                $crate::Mount::websocket(
+                }),)?
+                $($crate::Mount::websocket(
                     concat!($name, "-ws"),
                     $crate::DefaultListener::Off($websocket),
-                    $path,
-                    &$subprotocols,
-                    |context, request| {
-                        Ok($crate::simple::open::<$protocol>($name, context, request.credentials.clone()))
-                    },
-                ),
+                    // The first element is the given value, or else the default.
+                    [$($path,)? concat!("/", $name)][0],
+                    [$(&$subprotocols as &[&str],)? &[] as &[&str]][0],
+                    |context, request| Ok($crate::simple::open_websocket::<$protocol>($name, context, request)),
+                ),)?
+                $($crate::Mount::http(concat!($name, "-http"), $crate::DefaultListener::Off($http), $routes),)?
             ];
-            $crate::inventory::submit! { $crate::ProtocolPlugin::new($name, MOUNTS) }
+            $crate::inventory::submit! {
+                $crate::ProtocolPlugin::new($name, MOUNTS)
+                    $(.with_check(|section| $crate::simple::read_settings::<$settings>(section).map(|_| ())))?
+            }
             $crate::inventory::submit! { $crate::AdaptorPlugin::new($name, || $crate::simple::adaptor($name)) }
         };
     };
@@ -147,7 +178,18 @@ pub fn open<P: SimpleProtocol>(
     context: &SessionContext,
     credentials: Option<Credentials>,
 ) -> Box<dyn Session> {
-    SimpleSession::boxed(name, Box::new(Typed::<P>::default()), context, credentials)
+    SimpleSession::boxed(name, Box::new(Typed::<P>::default()), context, credentials, Vec::new())
+}
+
+#[doc(hidden)]
+#[must_use]
+pub fn open_websocket<P: SimpleProtocol>(
+    name: &'static str,
+    context: &SessionContext,
+    request: &WebSocketRequest,
+) -> Box<dyn Session> {
+    let (credentials, query) = (request.credentials.clone(), request.query.clone());
+    SimpleSession::boxed(name, Box::new(Typed::<P>::default()), context, credentials, query)
 }
 
 #[doc(hidden)]

@@ -14,16 +14,17 @@ use framegate_broker::{
 };
 use framegate_frame::Limits;
 
-use super::Event;
 use super::codec::{Codec, Parsed, Protocol};
-use super::command::{Action, COMMANDS_MAX};
+use super::command::{Action, COMMANDS_MAX, Source};
 use super::event::Failure;
 use super::flush::Flush;
+use super::group::Join;
 use super::input::FIELD_BYTES_MAX;
+use super::{Event, Input, Opening};
 use crate::connections::{CloseNotice, ConnectionDetails};
 use crate::{
-    CREDENTIAL_BYTES_MAX, ConsumeOrDeclare, Credentials, Egress, Login, LoginError, MessageFormat, Outbound,
-    Progress, Session, SessionContext, SessionError, Subscribed, Unacked, Welcome, close_code,
+    CREDENTIAL_BYTES_MAX, ConsumeOrDeclare, Credentials, Egress, Held, Login, LoginError, MessageFormat,
+    Outbound, Progress, Session, SessionContext, SessionError, Subscribed, Unacked, Welcome, close_code,
 };
 
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -32,6 +33,11 @@ const BYTES_BEFORE_LOGIN_MAX: usize = 2 * CREDENTIAL_BYTES_MAX;
 const FRAME_HEADER_BYTES: usize = 14;
 /// An idle connection keeps room for at most this many commands.
 const IDLE_CAPACITY_MAX: usize = 16;
+const SUBSCRIPTIONS_MAX: usize = 1000;
+/// The subscriptions of a connection that are not charged to the server's memory budget.
+const SUBSCRIPTIONS_UNCHARGED: usize = crate::SUBSCRIPTIONS_MAX;
+/// The memory of a subscription, including the broker's share.
+const SUBSCRIPTION_BYTES: usize = 2048;
 /// The id of requests that belong to no command.
 const NO_COMMAND: RequestId = RequestId(0);
 
@@ -46,6 +52,7 @@ enum Step {
     },
     Subscribe(ConsumerId),
     Consume(ConsumerId),
+    Join(Box<Join>),
     Cancel(ConsumerId),
     /// Precedes the first action.
     Flush(Flush),
@@ -53,6 +60,11 @@ enum Step {
 
 pub(super) struct SimpleSession {
     codec: Codec,
+    /// Kept until the connection opens.
+    opening: Option<Box<Opening>>,
+    /// The unread length of each buffered WebSocket message, if the protocol reads whole messages.
+    message_lengths: VecDeque<usize>,
+    has_input_ended: bool,
     headers: HeaderTable,
     message_bytes_max: usize,
     /// The credentials for a client that sends none.
@@ -70,9 +82,11 @@ pub(super) struct SimpleSession {
     /// hold copies of them.
     control_bytes: usize,
     topics: BTreeMap<ConsumerId, Name>,
+    /// One for each subscription beyond the uncharged ones.
+    charges: Vec<Held>,
     /// The cursor of the last publish since the last flush, while there were subscriptions.
     unflushed: Option<Cursor>,
-    queues: BTreeMap<ConsumerId, Name>,
+    queues: BTreeMap<ConsumerId, Source>,
     last_consumer: u32,
     declarations: ConsumeOrDeclare,
     unacked: Unacked,
@@ -85,9 +99,13 @@ impl SimpleSession {
         protocol: Box<dyn Protocol>,
         context: &SessionContext,
         credentials: Option<Credentials>,
+        query: Vec<(String, String)>,
     ) -> Box<dyn Session> {
         Box::new(Self {
             codec: Codec::new(name, protocol, &context.adaptors),
+            opening: Some(Box::new(Opening::new(context, query))),
+            message_lengths: VecDeque::new(),
+            has_input_ended: false,
             headers: context.headers.clone(),
             message_bytes_max: context.message_bytes_max,
             implicit: credentials.or(context.anonymous.then_some(Credentials::Anonymous)),
@@ -99,6 +117,7 @@ impl SimpleSession {
             first_id: NO_COMMAND.0 + 1,
             control_bytes: 0,
             topics: BTreeMap::new(),
+            charges: Vec::new(),
             unflushed: None,
             queues: BTreeMap::new(),
             last_consumer: 0,
@@ -117,6 +136,29 @@ impl SimpleSession {
             && !self.has_pending_work()
             && self.replies.len() < COMMANDS_MAX
             && self.control_bytes < FIELD_BYTES_MAX
+    }
+
+    /// Parses the packet at the start of `bytes`.
+    fn parse(&mut self, bytes: &[u8]) -> Parsed {
+        let is_admitted = self.vhost.is_some() || self.implicit.is_some();
+        let bytes_max = if is_admitted { self.packet_bytes_max() } else { BYTES_BEFORE_LOGIN_MAX };
+        let Some(message) = self.message_lengths.pop_front().and_then(|len| bytes.get(..len)) else {
+            return self.codec.parse(Input::new(bytes, self.has_input_ended, bytes_max), &mut self.actions);
+        };
+        let parsed = self.codec.parse(Input::new(message, true, bytes_max), &mut self.actions);
+        match parsed {
+            Parsed::Packet { len, .. } if len < message.len() => {
+                self.message_lengths.push_front(message.len() - len);
+            }
+            Parsed::Incomplete { .. } => {
+                return Parsed::Invalid(Failure::new("protocol_error", "a message ends within a packet"));
+            }
+            _ => {}
+        }
+        if self.message_lengths.is_empty() {
+            self.message_lengths.shrink_to(IDLE_CAPACITY_MAX);
+        }
+        parsed
     }
 
     /// Answers the commands that have finished, and starts those whose turn has come.
@@ -146,6 +188,7 @@ impl SimpleSession {
         }
         if self.replies.is_empty() && self.actions.is_empty() {
             self.control_bytes = 0;
+            self.charges.truncate(self.topics.len().saturating_sub(SUBSCRIPTIONS_UNCHARGED));
             self.replies.shrink_to(IDLE_CAPACITY_MAX);
             self.actions.shrink_to(IDLE_CAPACITY_MAX);
         }
@@ -293,6 +336,13 @@ impl SimpleSession {
         {
             return Some(Err(error.into()));
         }
+        if self.topics.len() >= SUBSCRIPTIONS_UNCHARGED + self.charges.len() {
+            let mut charge = Held::default();
+            if let Err(error) = out.hold(&mut charge, SUBSCRIPTION_BYTES) {
+                return Some(Err(error.into()));
+            }
+            self.charges.push(charge);
+        }
         let consumer = match self.next_consumer() {
             Ok(consumer) => consumer,
             Err(failure) => return Some(Err(failure)),
@@ -306,19 +356,26 @@ impl SimpleSession {
     fn consume(
         &mut self,
         id: RequestId,
-        queue: Name,
+        source: Source,
         prefetch: u16,
         out: &mut Outbound,
     ) -> Result<(), Failure> {
-        if let Some(consumer) = find(&self.queues, &queue) {
+        if let Some(consumer) = find(&self.queues, &source) {
             out.request(id, Request::Credit(Credit::Consumer(consumer, Some(prefetch.into()))));
             return Ok(());
         }
         let consumer = self.next_consumer()?;
-        let consume = Consume { prefetch: Some(prefetch.into()), ..Consume::new(consumer, queue.clone()) };
-        self.declarations.start(id, consume, QueueSpec { durable: true, ..QueueSpec::default() }, out);
-        self.queues.insert(consumer, queue);
-        self.step = Some(Step::Consume(consumer));
+        let name = source.name.clone();
+        if let Some(group) = &source.group {
+            let join = Join::new(consumer, name, group.clone(), prefetch);
+            out.request(id, join.request());
+            self.step = Some(Step::Join(Box::new(join)));
+        } else {
+            let consume = Consume { prefetch: Some(prefetch.into()), ..Consume::new(consumer, name) };
+            self.declarations.start(id, consume, QueueSpec { durable: true, ..QueueSpec::default() }, out);
+            self.step = Some(Step::Consume(consumer));
+        }
+        self.queues.insert(consumer, source);
         Ok(())
     }
 
@@ -335,6 +392,7 @@ impl SimpleSession {
         match self.step.take() {
             Some(Step::Subscribe(consumer)) if answer.is_err() => drop(self.topics.remove(&consumer)),
             Some(Step::Consume(consumer)) if answer.is_err() => drop(self.queues.remove(&consumer)),
+            Some(Step::Join(join)) if answer.is_err() => drop(self.queues.remove(&join.consumer)),
             Some(Step::Cancel(consumer)) => {
                 // It fails only if the broker has just ended the consumer itself.
                 answer = Ok(None);
@@ -346,7 +404,7 @@ impl SimpleSession {
     }
 
     fn deliver(&mut self, delivery: &Delivery, out: &mut Outbound) {
-        let Some(queue) = self.queues.get(&delivery.consumer) else { return };
+        let Some(source) = self.queues.get(&delivery.consumer) else { return };
         let tag = match delivery.position {
             Position::Queue(seq) => self.unacked.push(delivery.consumer, seq),
             Position::Topic(..) => self.unacked.skip(),
@@ -354,7 +412,8 @@ impl SimpleSession {
         let (stored, redelivered) = (Egress::from_delivery(delivery, &self.headers), delivery.redelivered);
         if !self.codec.write_message(
             stored,
-            queue,
+            &source.name,
+            source.group.as_deref(),
             &|message| Event::Delivery { message, tag, redelivered },
             out,
         ) && let Ok(settle) = self.take_lease(tag, Outcome::Undeliverable)
@@ -372,7 +431,7 @@ impl SimpleSession {
     }
 }
 
-fn find(consumers: &BTreeMap<ConsumerId, Name>, name: &Name) -> Option<ConsumerId> {
+fn find<T: PartialEq>(consumers: &BTreeMap<ConsumerId, T>, name: &T) -> Option<ConsumerId> {
     consumers.iter().find(|(_, other)| *other == name).map(|(consumer, _)| *consumer)
 }
 
@@ -384,9 +443,30 @@ impl Session for SimpleSession {
     }
 
     fn open(&mut self, out: &mut Outbound) {
+        if let Some(opening) = self.opening.take() {
+            self.actions = self.codec.open(&opening);
+        }
         let body_bytes_max =
             self.message_bytes_max.saturating_sub(FRAME_HEADER_BYTES).min(Limits::GATEWAY.data_bytes_max);
         self.codec.write(Event::Opened { login_required: self.implicit.is_none(), body_bytes_max }, out);
+        if let Err(error) = self.advance(out) {
+            out.close(close_code::POLICY, error.reason);
+        }
+    }
+
+    fn message_arrived(&mut self, len: usize) {
+        if self.codec.reads_whole_messages() {
+            self.message_lengths.push_back(len);
+        }
+    }
+
+    fn input_ended(&mut self) -> bool {
+        self.has_input_ended = true;
+        true
+    }
+
+    fn subscriptions_max(&self) -> usize {
+        SUBSCRIPTIONS_MAX
     }
 
     fn may_select_vhost(&self) -> bool {
@@ -396,14 +476,15 @@ impl Session for SimpleSession {
     fn read(&mut self, input: &[u8], out: &mut Outbound) -> Result<Progress, SessionError> {
         let mut consumed = 0;
         while self.accepts_input() && consumed < input.len() {
-            let is_admitted = self.vhost.is_some() || self.implicit.is_some();
-            let bytes_max = if is_admitted { self.packet_bytes_max() } else { BYTES_BEFORE_LOGIN_MAX };
-            match self.codec.parse(&input[consumed..], bytes_max, &mut self.actions) {
+            match self.parse(&input[consumed..]) {
                 Parsed::Packet { len, has_message } => {
                     consumed += len;
                     self.control_bytes += if has_message { 0 } else { len };
                 }
                 Parsed::Incomplete { need } => {
+                    if self.has_input_ended {
+                        out.log_error("the input ended within a packet, which was discarded");
+                    }
                     // A large packet is buffered only for a known user.
                     if need > BYTES_BEFORE_LOGIN_MAX {
                         self.log_in_implicitly(out);
@@ -416,6 +497,9 @@ impl Session for SimpleSession {
         }
         let is_ending =
             self.is_closed || matches!(self.actions.back(), Some(Action::Abort(_) | Action::Close));
+        if is_ending {
+            self.message_lengths.clear();
+        }
         Ok(Progress { consumed: if is_ending { input.len() } else { consumed }, need: 0 })
     }
 
@@ -443,6 +527,13 @@ impl Session for SimpleSession {
     fn effect(&mut self, effect: Effect, out: &mut Outbound) -> Result<(), SessionError> {
         match self.declarations.filter(effect).filter(|_| !self.is_closed) {
             Some(Effect::Reply(id, result)) => {
+                if let Some(Step::Join(join)) = &mut self.step
+                    && id.0 == self.first_id
+                    && let Some(request) = join.on_reply(&result)
+                {
+                    out.request(id, request);
+                    return Ok(());
+                }
                 let cursor =
                     |reply| if let Reply::Published(published) = reply { published.cursor } else { None };
                 let answer = result.map(cursor).map_err(Failure::from);
@@ -457,7 +548,7 @@ impl Session for SimpleSession {
             Some(Effect::Delivery(delivery)) => self.deliver(&delivery, out),
             Some(Effect::Cancelled { consumer, .. }) => {
                 self.unacked.forget(consumer);
-                if let Some(queue) = self.queues.remove(&consumer)
+                if let Some(Source { name: queue, .. }) = self.queues.remove(&consumer)
                     && !self.codec.write(Event::Cancelled { queue: &queue }, out)
                 {
                     let reason = format!("the consumer of '{queue}' was cancelled");
@@ -496,6 +587,7 @@ impl Session for SimpleSession {
                 if self.codec.write_message(
                     stored,
                     pattern,
+                    None,
                     &|message| Event::Message { message, cursor },
                     out,
                 ) {
@@ -552,7 +644,7 @@ impl Session for SimpleSession {
     }
 
     fn describe(&self, details: &mut ConnectionDetails) {
-        let tags = self.queues.iter().map(|(consumer, queue)| (consumer.0, queue.to_string()));
+        let tags = self.queues.iter().map(|(consumer, source)| (consumer.0, source.name.to_string()));
         details.consumer_tags.extend(tags);
     }
 

@@ -17,6 +17,9 @@ pub(crate) struct ListenerSection {
     /// The vhost of clients that do not select one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) vhost: Option<String>,
+    /// The user as whom clients without credentials log in.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) anonymous_user: Option<String>,
     /// If set, the listener accepts only TLS.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) tls: Option<TlsSection>,

@@ -154,9 +154,12 @@ fn check_listeners(config: &Config, origins: &Origins) -> Result<(), ConfigError
     Ok(())
 }
 
-/// Returns `true` if a listener accepts client certificates, in which case users need no password.
-fn accepts_client_certificates(config: &Config) -> bool {
-    config.listeners.values().any(|l| l.tls.as_ref().is_some_and(|tls| tls.client_authority_file.is_some()))
+/// Returns `true` if `user` needs no password, because a listener accepts client certificates or names that user.
+fn logs_in_without_password(config: &Config, user: &str) -> bool {
+    config.listeners.values().any(|listener| {
+        listener.anonymous_user.as_deref() == Some(user)
+            || listener.tls.as_ref().is_some_and(|tls| tls.client_authority_file.is_some())
+    })
 }
 
 fn check_auth(config: &Config, origins: &Origins) -> Result<(), ConfigError> {
@@ -164,7 +167,8 @@ fn check_auth(config: &Config, origins: &Origins) -> Result<(), ConfigError> {
     for (index, user) in config.auth.users.iter().enumerate() {
         let path = format!("auth.users[{index}]");
         let has_no_password = user.password.is_empty() && user.password_file.is_none();
-        if user.password_hash.is_empty() && !(has_no_password && accepts_client_certificates(config)) {
+        if user.password_hash.is_empty() && !(has_no_password && logs_in_without_password(config, &user.name))
+        {
             check_secret_source(
                 origins,
                 &path,

@@ -200,7 +200,12 @@ fn differing<'a>(
 fn describe_listener(listener: &ListenerPlan) -> Value {
     let tls = listener.tls.as_ref().map(|tls| (tls.client_authority_file.is_some(), tls.client_name));
     let mounts: Vec<_> = listener.mounts().iter().map(|http| http.mount.name).collect();
-    json!([listener.name, listener.kind_name, listener.vhost.as_str(), mounts, tls])
+    let description = json!([listener.name, listener.kind_name, listener.vhost.as_str(), mounts, tls]);
+    // Without the setting, the digest must equal that of release 0.1.2.
+    match &listener.anonymous_user {
+        Some(user) => json!([description, user]),
+        None => description,
+    }
 }
 
 /// Returns a truncated HMAC of the entries, independent of their order.

@@ -113,6 +113,7 @@ mod tests {
             addr,
             is_default: false,
             vhost: Name::from_static("/"),
+            anonymous_user: None,
             tls: None,
             proxy: None,
             kind: ListenerKind::Http(Vec::new()),

@@ -14,6 +14,7 @@ use framegate_adaptor_api::{Authenticator, Credentials, LoginError, SessionConte
 use framegate_broker::{BrokerError, Name, Principal};
 use futures_util::future::BoxFuture;
 
+use super::anonymous_user;
 use super::plan::OpenSession;
 use super::socket::AcceptedStream;
 use crate::link::{Client, Purpose, tunnel, write_frame};
@@ -117,13 +118,15 @@ impl StreamDispatcher {
         if !self.selects_vhost {
             return Some((self.context.vhost.clone(), Handshake::default()));
         }
-        let context =
-            SessionContext { peer, anonymous: self.node.allows_anonymous(), ..self.context.clone() };
+        let user = self.listener.plan.anonymous_user.as_deref();
+        let anonymous = user.is_some() || self.node.allows_anonymous();
+        let context = SessionContext { peer, anonymous, ..self.context.clone() };
         let mut session = (self.open)(&context);
         if let Some(name) = stream.certificate_name() {
             session.certified(&name);
         }
         let (users, stopping) = (Arc::new(CurrentLogins(Arc::clone(&self.node))), self.node.stopping.clone());
+        let users = anonymous_user::authenticator(users, user);
         let metrics = self.listener.stats.driver();
         let endpoint = Endpoint::new(self.protocol, context.listener, peer);
         let selected =

@@ -2,6 +2,7 @@
 
 mod accept;
 mod accept_queue;
+mod anonymous_user;
 mod bind;
 mod dispatch;
 mod failure_log;

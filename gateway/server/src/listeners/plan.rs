@@ -10,6 +10,7 @@ use framegate_adaptor_api::{DefaultListener, Mount, ProtocolPlugin, Serve, Sessi
 use framegate_broker::Name;
 use framegate_broker::sort::SharedSort as _;
 
+use super::anonymous_user;
 use super::proxy::ProxyList;
 use crate::config::{
     Config, ConfigError, ListenerSection, Origins, ProxyProtocolSection, TlsSection, masked,
@@ -34,6 +35,8 @@ pub(crate) struct ListenerPlan {
     pub(crate) is_default: bool,
     /// The vhost of clients that do not select one.
     pub(crate) vhost: Name,
+    /// The user as whom clients without credentials log in.
+    pub(crate) anonymous_user: Option<String>,
     pub(crate) tls: Option<TlsSection>,
     /// The peers that send a PROXY header. `None` if the listener does not have that protocol.
     pub(crate) proxy: Option<ProxyList>,
@@ -88,6 +91,7 @@ pub(crate) fn plan(
     origins: &Origins,
 ) -> Result<Vec<ListenerPlan>, ConfigError> {
     check_names(protocols, config, origins)?;
+    anonymous_user::check(protocols, config, origins)?;
     let mut streams = Vec::new();
     let mut http_listeners: BTreeMap<&'static str, (Address, Vec<HttpMount>)> = BTreeMap::new();
     http_listeners.insert(HTTP, (resolve_address(config, HTTP, Some(HTTP_PORT)), Vec::new()));
@@ -230,7 +234,14 @@ pub(crate) fn effective(
             .map(|list| ProxyProtocolSection { trusted_proxies: list.entries().to_vec() });
         all.insert(
             listener.name.to_owned(),
-            ListenerSection { kind, addr, vhost, tls: listener.tls.clone(), proxy_protocol },
+            ListenerSection {
+                kind,
+                addr,
+                vhost,
+                anonymous_user: listener.anonymous_user.clone(),
+                tls: listener.tls.clone(),
+                proxy_protocol,
+            },
         );
     }
     all
@@ -270,6 +281,7 @@ fn listener(
         addr,
         is_default: address.is_default,
         vhost,
+        anonymous_user: config.listeners.get(name).and_then(|l| l.anonymous_user.clone()),
         tls,
         proxy: None,
         kind,

@@ -8,6 +8,7 @@ use framegate_adaptor_api::sharding::{Handshake, resume_stream};
 use framegate_adaptor_api::{DriverDeps, HttpContext, SessionContext};
 use tokio::sync::watch;
 
+use super::anonymous_user;
 use super::plan::OpenSession;
 use super::socket::AcceptedStream;
 use super::stats::ListenerStats;
@@ -27,9 +28,12 @@ impl StreamServer {
     pub(crate) fn new(
         protocol: &'static str,
         open: OpenSession,
-        context: HttpContext,
+        mut context: HttpContext,
         listener: &Listener,
     ) -> Self {
+        let user = listener.plan.anonymous_user.as_deref();
+        context.anonymous |= user.is_some();
+        context.authenticator = anonymous_user::authenticator(context.authenticator, user);
         let (stats, is_tls) = (Arc::clone(&listener.stats), listener.plan.tls.is_some());
         Self { open, context: Arc::new(context), stats, protocol, is_tls }
     }

@@ -120,3 +120,15 @@ fn the_defaults_file_is_the_lowest_layer() {
     let error = check("limits.topics_max = 22", &env, &[]).expect_err("refused");
     assert!(error.contains(&format!("{path}: limits.waiters_max = 0")), "{error}");
 }
+
+#[test]
+fn typed_plugin_settings_and_anonymous_users_are_checked() {
+    for (file, expected) in [
+        ("protocols.syslog.topik = 'a'", "unknown field `topik`"),
+        ("protocols.syslog.topic = 1", "topic: invalid type"),
+        ("listeners.http.anonymous_user = 'a'", "applies only to TCP protocols"),
+    ] {
+        let error = check(file, &[], &[]).expect_err(file);
+        assert!(error.contains(expected), "{error}");
+    }
+}

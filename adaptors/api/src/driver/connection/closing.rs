@@ -41,6 +41,10 @@ where
     }
 
     pub(super) fn on_eof(&mut self, now: Instant) {
+        if self.session.input_ended() {
+            self.transport.clear_need();
+            self.retry_input = true;
+        }
         let deadline = now + HALF_CLOSED_TIMEOUT;
         match &mut self.phase {
             Phase::SocketLost { until, has_unread_input, .. } => {

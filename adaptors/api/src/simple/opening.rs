@@ -1,0 +1,52 @@
+//! What a protocol knows when a connection opens, including its settings.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value};
+
+use crate::SessionContext;
+
+/// A new connection, as [`SimpleProtocol::on_open`](super::SimpleProtocol::on_open) sees it.
+pub struct Opening {
+    peer: SocketAddr,
+    settings: Arc<Value>,
+    query: Vec<(String, String)>,
+}
+
+impl Opening {
+    pub(super) fn new(context: &SessionContext, query: Vec<(String, String)>) -> Self {
+        Self { peer: context.peer, settings: Arc::clone(&context.settings), query }
+    }
+
+    /// Returns the client's address.
+    #[must_use]
+    pub fn peer(&self) -> SocketAddr {
+        self.peer
+    }
+
+    /// Returns a query parameter of the WebSocket's URL.
+    #[must_use]
+    pub fn query(&self, name: &str) -> Option<&str> {
+        self.query.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
+    }
+
+    /// Reads `[protocols.NAME]` as the `settings` type of [`register_protocol!`](crate::register_protocol).
+    ///
+    /// # Errors
+    /// Fails if the section does not fit `T`. The error has no details, because the client receives it.
+    pub fn settings<T: DeserializeOwned>(&self) -> Result<T, &'static str> {
+        read_settings(&self.settings).map_err(|_| "the protocol's settings are missing or invalid")
+    }
+}
+
+/// Deserializes a protocol's configuration section. An absent section counts as an empty one.
+///
+/// # Errors
+/// Names the key that is unknown, missing or invalid.
+pub fn read_settings<T: DeserializeOwned>(section: &Value) -> Result<T, String> {
+    let empty = Value::Object(Map::new());
+    let section = if section.is_null() { &empty } else { section };
+    serde_path_to_error::deserialize(section).map_err(|error| error.to_string())
+}
