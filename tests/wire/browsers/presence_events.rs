@@ -151,7 +151,9 @@ fn not_even_an_administrator_can_publish_a_presence_event() {
         {
             assert_eq!(post(&gateway, BACKEND, &path, &json!(1)).status, 403, "{path}");
         }
-        post_ok(&gateway, BACKEND, &format!("/v1/exchanges/amq.fanout/events?key={key}"), &json!(1));
+        let indirect =
+            post(&gateway, BACKEND, &format!("/v1/exchanges/amq.fanout/events?key={key}"), &json!(1));
+        assert_eq!(indirect.json()["code"], "unroutable");
         let declared = post(&gateway, BACKEND, "/admin/v1/topics", &json!({"name": key})).text();
         assert!(declared.contains("is reserved"), "{declared}");
     }
