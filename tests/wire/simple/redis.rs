@@ -28,9 +28,9 @@ fn each_channel_and_pattern_is_confirmed_and_receives_its_messages() {
     expect(&mut client, "*4 $8 pmessage $3 n.* $5 n.x.y $4 deep");
     let large = "x".repeat(200_000);
     let mut publisher = connect(&gateway);
-    publisher.write(format!("*3\r\n$7\r\npublish\r\n$1\r\nb\r\n$400000\r\n{large}\r\n"));
+    publisher.write(format!("*3\r\n$7\r\npublish\r\n$1\r\nb\r\n$200000\r\n{large}\r\n"));
     expect(&mut publisher, ":1");
-    expect(&mut client, &format!("*3 $7 message $1 b $400000 {large}"));
+    expect(&mut client, &format!("*3 $7 message $1 b $200000 {large}"));
     client.write("UNSUBSCRIBE\r\nUNSUBSCRIBE\r\nSUBSCRIBE c *\r\nPSUBSCRIBE a*\r\nGET a\r\nQUIT\r\n");
     expect(&mut client, "*3 $11 unsubscribe $1 a :2 *3 $11 unsubscribe $1 b :1 *3 $11 unsubscribe $-1 :1");
     assert_starts(
