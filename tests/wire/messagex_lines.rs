@@ -25,6 +25,7 @@ fn each_line_is_one_command_with_an_optional_envelope() {
     for (input, expected) in [
         (format!("{full}\n"), json!([["1", null]])),
         (format!("{publish}\r\n\r\n{publish}\n"), json!([["line-1", null], ["line-3", null]])),
+        (publish.to_owned(), json!([["line-1", null]])),
         (format!("{{oops\n{ping}\n"), json!([[null, "INVALID_JSON"], ["line-2", null]])),
         ("{\"version\":2}\n".to_owned(), json!([["line-1", "UNSUPPORTED_VERSION"]])),
         (format!("{largest}\r\n"), json!([["line-1", null]])),

@@ -10,6 +10,7 @@ pub(crate) struct LineReader {
     /// The bytes of the current line that are known to have no line feed, so that a long line is scanned once.
     scanned: usize,
     lines_consumed: u64,
+    has_input_ended: bool,
 }
 
 impl LineReader {
@@ -24,10 +25,15 @@ impl LineReader {
         if line.strip_suffix(b"\r").unwrap_or(line).len() > PAYLOAD_BYTES_MAX {
             return Err(Failure::new(Code::FrameTooLarge, format!("Line exceeds {PAYLOAD_BYTES_MAX} bytes")));
         }
-        if line.len() == input.len() {
+        if input.is_empty() || (line.len() == input.len() && !self.has_input_ended) {
             return Ok(Packet::Partial { need: line.len() + 1 });
         }
-        Ok(Packet::Whole { payload: line.trim_ascii(), consumed: line.len() + 1 })
+        Ok(Packet::Whole { payload: line.trim_ascii(), consumed: input.len().min(line.len() + 1) })
+    }
+
+    /// Makes the last line complete without a line feed.
+    pub(crate) fn end_input(&mut self) {
+        self.has_input_ended = true;
     }
 
     /// Moves to the next line.

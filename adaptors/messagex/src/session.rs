@@ -404,6 +404,11 @@ impl Session for MessagexSession {
         self.with_output(out, |session, out| session.read_packets(input, out))
     }
 
+    fn input_ended(&mut self) -> bool {
+        self.lines.end_input();
+        self.framing == Some(Framing::Lines)
+    }
+
     fn authenticated(&mut self, principal: &Principal) {
         self.handler.principal = Some(principal.clone());
     }
