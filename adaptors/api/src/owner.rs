@@ -5,9 +5,13 @@
 
 use framegate_broker::Principal;
 use serde::ser::SerializeMap as _;
-use serde::{Deserialize, Serialize, Serializer};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::Value;
 
 use crate::{HttpContext, now_ms};
+
+/// The format of a stored grant, which includes the serialized form of [`Principal`].
+const GRANT_VERSION: u32 = 1;
 
 /// The login that created a stored object. A record includes it with `#[serde(flatten)]`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,12 +22,13 @@ pub struct Owner {
     #[serde(skip_serializing_if = "Option::is_none")]
     account: Option<u64>,
     /// Stored since 0.1.3. Earlier releases ignore it.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "Grant::read", skip_serializing_if = "Option::is_none")]
     grant: Option<Grant>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct Grant {
+    version: u32,
     /// The token's permissions, issue time and expiry.
     login: Principal,
     /// Identifies the key and the settings that accepted the token. It contains no secret.
@@ -34,7 +39,17 @@ impl Grant {
     fn of(login: &Principal) -> Option<Self> {
         login.issued_at_ms()?;
         // Public topics are left out, because the configuration can withdraw them.
-        Some(Self { login: login.own_rights().clone(), reference: login.login_reference()? })
+        Some(Self {
+            version: GRANT_VERSION,
+            login: login.own_rights().clone(),
+            reference: login.login_reference()?,
+        })
+    }
+
+    /// Ignores a grant of another format, so that its object is kept and waits for the owner's next login.
+    fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
+        let grant = serde_json::from_value::<Self>(Value::deserialize(deserializer)?).ok();
+        Ok(grant.filter(|grant| grant.version == GRANT_VERSION))
     }
 
     fn is_valid(&self, context: &HttpContext) -> bool {
@@ -134,6 +149,7 @@ impl Owner {
 
 #[cfg(test)]
 mod tests {
+    use framegate_broker::{Access, Kind, Name};
     use serde_json::json;
 
     use super::*;
@@ -157,8 +173,30 @@ mod tests {
     }
 
     #[test]
+    fn grant_of_format_1_keeps_its_permissions_and_other_formats_are_ignored() {
+        let read = |grant: &Value| {
+            serde_json::from_value::<Record>(json!({"owner": "jwt:ann", "grant": grant})).unwrap().owner.grant
+        };
+        let mut stored: Value =
+            serde_json::from_str(include_str!("../../../tests/compat/formats/grant.json")).unwrap();
+        let (login, vhost) = (read(&stored).unwrap().login, Name::from_static("/"));
+        for (access, kind, name, is_allowed) in [
+            (Access::Read, Kind::Topic, "rooms.a", true),
+            (Access::Read, Kind::Topic, "other", false),
+            (Access::Read, Kind::Queue, "rooms.a", false),
+            (Access::Write, Kind::Topic, "rooms.a", false),
+        ] {
+            assert_eq!(login.check(access, kind, &Name::from_static(name), &vhost).is_ok(), is_allowed);
+        }
+        stored["version"] = json!(2);
+        for other in [stored, json!({"version": 2}), Value::Null] {
+            assert!(read(&other).is_none(), "{other}");
+        }
+    }
+
+    #[test]
     fn stored_grant_keeps_the_times_of_its_token() {
-        let stored = r#"{"owner": "jwt:ann", "account": 0, "grant": {"reference": "jwt a b", "login": {
+        let stored = r#"{"owner": "jwt:ann", "account": 0, "grant": {"version": 1, "reference": "jwt a b", "login": {
             "name": "jwt:ann", "tags": [], "grants": [], "topic_grants": [],
             "terms": {"issued_at_ms": 1, "expires_at_ms": 2, "is_loopback_only": false}}}}"#;
         let login = serde_json::from_str::<Record>(stored).unwrap().owner.grant.unwrap().login;

@@ -2,6 +2,7 @@
 
 use harness::Gateway;
 use harness::messagex::MessageX;
+use harness::receiver::Receiver;
 use harness::sse::Sse;
 use harness::wait::wait_until;
 use harness::websocket::Ws;
@@ -9,7 +10,7 @@ use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
 use super::origins::{ADMIN, LOGINS, refusal, send, socket, start, status};
-use crate::access::fixture::jwt;
+use crate::access::fixture::{Fixture, jwt};
 
 const PAGE: (&str, &str) = ("Origin", "https://other.example");
 
@@ -66,6 +67,21 @@ fn readers_receive_only_public_topics_and_create_none() {
     let consumed =
         MessageX::connect(&gateway.address("messagex")).call("CONSUME", json!({"queueName": "public.a"}));
     assert!(format!("{consumed:?}").to_lowercase().contains("auth"), "{consumed:?}");
+}
+
+#[test]
+fn a_webhook_on_a_public_topic_needs_a_read_scope() {
+    let webhooks = "[protocols.cloudevents.webhooks]\nplain_http = true\nhandshake_required = false\n\
+        allow_addresses = ['127.0.0.1']";
+    let fixture = Fixture::with(start(&format!("{}\n{webhooks}", config("['news']"))));
+    publish(&fixture.gateway, "news");
+    let receiver = Receiver::start();
+    let webhook = json!({"config": {"topic": "news"}, "sink": receiver.url(), "handshake": false});
+    for (scope, expected) in [("", 403), ("read:topic:other", 403), ("read:topic:news", 201)] {
+        let token = jwt("ann", scope, 3600.0);
+        let response = fixture.open(&token, "http", "POST /v1/subscriptions", &webhook).finish();
+        assert_eq!(response.expect("a response").status, expected, "{scope}");
+    }
 }
 
 #[test]

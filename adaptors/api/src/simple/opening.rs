@@ -44,9 +44,20 @@ impl Opening {
 /// Deserializes a protocol's configuration section. An absent section counts as an empty one.
 ///
 /// # Errors
-/// Names the key that is unknown, missing or invalid.
+/// Names the key that is unknown, missing or invalid. A value of the wrong type is left out, because it may be a secret.
 pub fn read_settings<T: DeserializeOwned>(section: &Value) -> Result<T, String> {
     let empty = Value::Object(Map::new());
     let section = if section.is_null() { &empty } else { section };
-    serde_path_to_error::deserialize(section).map_err(|error| error.to_string())
+    serde_path_to_error::deserialize(section).map_err(|error| {
+        let message = error.inner().to_string();
+        let problem = ["invalid type", "invalid value", "unknown variant"]
+            .into_iter()
+            .find(|problem| message.starts_with(*problem));
+        match (problem, message.rsplit_once(", expected ")) {
+            (Some(problem), Some((_, expected))) => {
+                format!("{}: {problem}, expected {expected}", error.path())
+            }
+            _ => error.to_string(),
+        }
+    })
 }

@@ -157,7 +157,8 @@ impl Routes {
 
     async fn create(&self, client: &Client, json: Value) -> Result<Response, Problem> {
         let mut spec = self.read_spec(json)?;
-        spec.check_permissions(&client.principal, &client.vhost)?;
+        // Public topics do not count, or any visitor could use up the limit on webhooks.
+        spec.check_permissions(client.principal.own_rights(), &client.vhost)?;
         let mut generated = None;
         if spec.secret.is_none() {
             let secret = Secret::generate()

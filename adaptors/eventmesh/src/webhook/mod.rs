@@ -228,7 +228,8 @@ impl Webhooks {
             has_heartbeats: false,
             is_expired: false,
         };
-        client.principal.service_rights().check(Access::Read, Kind::Topic, &item.topic, &client.vhost)?;
+        // Public topics do not count, or any visitor could use up the limit on webhooks.
+        client.principal.own_rights().check(Access::Read, Kind::Topic, &item.topic, &client.vhost)?;
         if !hook.is_broadcast {
             client.principal.check_group(&item.topic, &target.group, &client.vhost)?;
         }

@@ -125,7 +125,7 @@ fn the_defaults_file_is_the_lowest_layer() {
 fn typed_plugin_settings_and_anonymous_users_are_checked() {
     for (file, expected) in [
         ("protocols.syslog.topik = 'a'", "unknown field `topik`"),
-        ("protocols.syslog.topic = 1", "topic: invalid type"),
+        ("protocols.syslog.topic = 1", "topic: invalid type, expected a string"),
         ("listeners.http.anonymous_user = 'a'", "applies only to TCP protocols"),
     ] {
         let error = check(file, &[], &[]).expect_err(file);
