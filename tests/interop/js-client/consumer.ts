@@ -11,6 +11,7 @@ const client = new Client({
   token: async ({ topics, queues }) => [...topics, ...queues].join(),
   onState: (state: State, error) => seen.push(state, error?.code),
   onError: (error) => seen.push(error instanceof FramegateError, error.status, error.reason),
+  onWarning: (message) => seen.push(message),
 });
 
 const room: Subscription = client.subscribe<Chat>(
@@ -19,10 +20,11 @@ const room: Subscription = client.subscribe<Chat>(
   {
     from: "last_per_topic",
     filter: { any: [{ exact: { type: "chat" } }, { sql: "TRUE" }] },
-    onPresence: ({ change, users }) => seen.push(change, users[0]?.name),
+    onPresence: ({ change, users }) => seen.push(change, users[0]?.name, typeof users[0]?.info?.avatar),
   },
 );
 await room.ready;
+await client.publish("rooms.a", null, { ephemeral: true });
 
 client.consume<Chat>({ queue: "work" }, async (event, delivery) => {
   await client.reply(event, event.data?.text);

@@ -9,6 +9,7 @@ import { checkFrameworks } from "./frameworks.mjs";
 import { checkLogins } from "./logins.mjs";
 import { checkPackage, installPackage } from "./package.mjs";
 import { checkPages, COOKIE } from "./pages.mjs";
+import { checkRooms } from "./rooms.mjs";
 import { ADMIN, LOGINS, Server } from "./server.mjs";
 import { Site } from "./site.mjs";
 import { checkSubscriptions, checkUnknownKey } from "./subscriptions.mjs";
@@ -45,6 +46,7 @@ await Promise.all([
   checkRenewal(context),
   ...TRANSPORTS.map((transport) => checkLongHandler(context, transport)),
   ...TRANSPORTS.map((transport) => checkUnknownKey(context, transport)),
+  ...TRANSPORTS.map((transport) => checkRooms(context, transport)),
   checkApi(),
   checkFallback(context),
   checkPages(context),

@@ -1,5 +1,5 @@
 // The client: its subscriptions, their combined state, and the calls that use plain HTTP requests.
-import { closedError, FramegateError, invalid } from "./error.js";
+import { closedError, FramegateError, guard, invalid, isDenial } from "./error.js";
 import { type Call, Http, type Query, TIMEOUT_MS } from "./http.js";
 import { checkOptions } from "./options.js";
 import { Pool } from "./pool.js";
@@ -109,8 +109,27 @@ export class Client {
   }
 
   /** Publishes an event, and resolves once it is durable. Retries are deduplicated, and keep a target's order. */
-  publish(target: Target, data?: unknown, options?: PublishOptions): Promise<Published> {
-    return this.#publish(target, data, options);
+  async publish(target: Target, data?: unknown, options: PublishOptions = {}): Promise<Published> {
+    const { ephemeral } = checkOptions("publish", options);
+    return ephemeral ? this.#publishEphemeral(target, data, options) : this.#publish(target, data, options);
+  }
+
+  /** Sends an event at once, and only once: a late typing indicator or pointer position would be wrong. */
+  async #publishEphemeral(topic: Target, data: unknown, options: PublishOptions): Promise<Published> {
+    if (typeof topic !== "string") throw invalid("target", topic, "a topic for an ephemeral event");
+    const timeoutMs = checkRange("timeout", options.timeout ?? TIMEOUT_MS, 1, TIMEOUT_MAX_MS);
+    const [need, path] = route(topic, "events");
+    const event = toEvent(data, options);
+    const http = this.#http;
+    const socket = this.#pool.socketFor(topic);
+    try {
+      if (socket) return await socket.publish(topic, event, timeoutMs);
+    } catch (error) {
+      // An HTTP request gets a new token if the socket's lacks the permission.
+      if (!isDenial(error as FramegateError)) throw http.closedBy ?? error;
+    }
+    const call = { path, query: { ephemeral: true }, ...encode(event), once: true, timeoutMs };
+    return (await http.call<Published>(need, call))[0];
   }
 
   async #publish(
@@ -121,7 +140,7 @@ export class Client {
   ): Promise<Published> {
     const deadline = Date.now() + checkRange("timeout", timeout, 1, TIMEOUT_MAX_MS);
     const [need, path] = route(target, "events");
-    const call = { path, ...encode(data, options) };
+    const call = { path, ...encode(toEvent(data, options)) };
     // A publish that waits for an earlier one keeps the login with which it was made.
     const http = this.#http;
     const send = () => http.call<Published>(right ?? need, { ...call, timeoutMs: Math.max(deadline - Date.now(), 1) });
@@ -138,13 +157,14 @@ export class Client {
   async request<T = unknown>(
     target: Target,
     data?: unknown,
-    { timeout = TIMEOUT_MS, ...options }: PublishOptions = {},
+    { timeout = TIMEOUT_MS, ...options }: Omit<PublishOptions, "ephemeral"> = {},
   ): Promise<CloudEvent<T>> {
+    checkOptions("request", options);
     const seconds = Math.ceil(checkRange("timeout", timeout, 1, TIMEOUT_MAX_MS) / 1000);
     const [need, path] = route(target, "request");
     const call = {
       path,
-      ...encode(data, options, { prefer: `wait=${seconds}` }),
+      ...encode(toEvent(data, options), { prefer: `wait=${seconds}` }),
       once: true,
       timeoutMs: seconds * 1000 + REPLY_GRACE_MS,
     };
@@ -152,7 +172,12 @@ export class Client {
   }
 
   /** Answers a request of any protocol. Resolves with `undefined` if the caller is gone. */
-  async reply(request: CloudEvent, data?: unknown, options: PublishOptions = {}): Promise<Published | undefined> {
+  async reply(
+    request: CloudEvent,
+    data?: unknown,
+    options: Omit<PublishOptions, "ephemeral"> = {},
+  ): Promise<Published | undefined> {
+    checkOptions("request", options);
     const { replyto, emcorrelationid } = request;
     if (typeof replyto !== "string") throw invalid("replyto", replyto, "a request");
     const attributes = { ...options.attributes, emcorrelationid: emcorrelationid as string };
@@ -224,15 +249,6 @@ export class Client {
   }
 }
 
-/** Runs a callback whose exception has nowhere else to go. */
-function guard(callback: () => void): void {
-  try {
-    callback();
-  } catch (error) {
-    console.error(error);
-  }
-}
-
 /** Returns a function that rethrows any error but a missing object of this kind. A wrong URL also gives 404. */
 const unlessMissing =
   (kind: string) =>
@@ -257,9 +273,8 @@ function randomId(): string {
   return (globalThis.crypto?.getRandomValues(words) ?? words.map(() => Math.random() * 2 ** 32)).join("-");
 }
 
-/** Encodes a structured CloudEvent. Its random id lets the server recognize a retry. */
-function encode(data: unknown, options: PublishOptions, headers?: Call["headers"]): Pick<Call, "body" | "headers"> {
-  const { id, attributes } = checkOptions("publish", options);
+/** Builds a CloudEvent. Its random id lets the server recognize a retry. */
+function toEvent(data: unknown, { id, attributes }: PublishOptions): Pick<CloudEvent, "id" | "source"> {
   const kind = {}.toString.call(data).slice(8, -1);
   // JSON would silently turn a `Blob`, an `ArrayBuffer` or a `Map` into an empty object.
   if (!/^(Object|Array|Date|String|Number|Boolean|Null|Undefined|Uint8Array)$/.test(kind))
@@ -270,11 +285,15 @@ function encode(data: unknown, options: PublishOptions, headers?: Call["headers"
     source: "/clients/~",
     type: "message",
     ...attributes,
-    id: id ?? attributes?.id ?? randomId(),
+    id: id ?? (attributes?.id as string | undefined) ?? randomId(),
     ...(kind === "Uint8Array"
       ? { data_base64: btoa([...(data as Uint8Array)].map((byte) => String.fromCharCode(byte)).join("")) }
       : { data }),
   };
+  return event;
+}
+
+function encode(event: object, headers?: Call["headers"]): Pick<Call, "body" | "headers"> {
   return {
     body: JSON.stringify(event),
     headers: { ...headers, "content-type": "application/cloudevents+json" },

@@ -9,7 +9,7 @@ export class FramegateError extends Error {
   declare retryable: boolean;
   /** The HTTP status of a refusal. */
   declare status?: number;
-  /** Why a login was refused, such as `token_expired`. */
+  /** Why a login was refused, such as `token_expired` or `token_revoked`. */
   declare reason?: string;
   /** The topic or queue of the subscription concerned. */
   declare target?: string;
@@ -43,6 +43,19 @@ export const networkError = (message: string, cause?: unknown): FramegateError =
 
 /** @internal */
 export const closedError = (what: string): FramegateError => new FramegateError("closed", `the ${what} is closed`);
+
+/** @internal */
+export const timeoutError = (timeoutMs: number): FramegateError =>
+  new FramegateError("timeout", `no response within ${timeoutMs} ms`, { retryable: true });
+
+/** @internal Runs a callback whose exception has nowhere else to go. */
+export function guard(callback: () => void): void {
+  try {
+    callback();
+  } catch (error) {
+    console.error(error);
+  }
+}
 
 /** @internal Treats a failure of `fetch` or of a response's body as one of the network. */
 export const asError = (cause: unknown): FramegateError =>

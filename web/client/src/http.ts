@@ -1,5 +1,5 @@
 // HTTP requests, with their credentials, timeouts and retries.
-import { asError, FramegateError, fromProblem, invalid, isDenial } from "./error.js";
+import { asError, type FramegateError, fromProblem, guard, invalid, isDenial, timeoutError } from "./error.js";
 import { Backoff, Timers } from "./timers.js";
 import { type Need, type Token, Tokens } from "./tokens.js";
 import type { ClientOptions } from "./types.js";
@@ -7,6 +7,8 @@ import type { ClientOptions } from "./types.js";
 export const TIMEOUT_MS = 30_000;
 /** The number of names whose own tokens are kept for later requests. */
 const OWN_TOKENS_MAX = 32;
+/** The number of warnings that are remembered, so that a reconnection does not repeat them. */
+const WARNINGS_MAX = 100;
 
 /** Query parameters. An array repeats its parameter, and `undefined` omits it. */
 export type Query = Record<string, unknown>;
@@ -27,7 +29,8 @@ export class Http {
   readonly timers: Timers;
   readonly tokens: Tokens;
   readonly #ownTokens = new Map<string, Tokens>();
-  #closedBy?: FramegateError;
+  readonly #warnings = new Set<string>();
+  closedBy?: FramegateError;
   readonly #base: string;
   readonly #options: ClientOptions;
 
@@ -52,13 +55,26 @@ export class Http {
 
   /** Fails the running requests, and all later ones. */
   close(error: FramegateError): void {
-    this.#closedBy = error;
+    this.closedBy = error;
     this.timers.expire();
   }
 
   discardTokens(): void {
     this.tokens.discard();
     this.#ownTokens.clear();
+  }
+
+  /** Passes on the new warnings in a message from the server. */
+  reportWarnings({ warnings }: { warnings?: unknown }): void {
+    // The reply to `request` is an event, which may have an attribute of this name.
+    if (!Array.isArray(warnings)) return;
+    const report = this.#options.onWarning ?? console.warn;
+    for (const warning of warnings) {
+      if (this.#warnings.has(warning)) continue;
+      if (this.#warnings.size >= WARNINGS_MAX) this.#warnings.clear();
+      this.#warnings.add(warning);
+      guard(() => report(warning));
+    }
   }
 
   /** Returns whether a request for an event stream reaches the server, which refuses it for lack of a topic or login. */
@@ -118,20 +134,22 @@ export class Http {
         const controller = new AbortController();
         // A connection may have died silently, so the first attempt leaves time for a second.
         const limitMs = once || attempt ? deadline - Date.now() : Math.min(timeoutMs / 3, timers.silenceMs);
-        const expired = new FramegateError("timeout", `no response within ${timeoutMs} ms`, { retryable: true });
+        const expired = timeoutError(timeoutMs);
         let token: Token | undefined, cancel!: () => void, error: FramegateError;
         const timeout = new Promise<never>((_, reject) => (cancel = timers.after(limitMs, () => reject(expired))));
         const send = async (): Promise<[T, Headers]> => {
-          if (this.#closedBy) throw this.#closedBy;
+          if (this.closedBy) throw this.closedBy;
           const response = await this.fetch(call, (token = await getToken()), controller.signal);
           wasGranted = true;
-          return [await response.json(), response.headers];
+          const reply = await response.json();
+          this.reportWarnings(reply);
+          return [reply, response.headers];
         };
         try {
           return await Promise.race([timeout, send()]);
         } catch (cause) {
           controller.abort();
-          error = this.#closedBy ?? asError(cause);
+          error = this.closedBy ?? asError(cause);
         } finally {
           cancel();
         }

@@ -43,7 +43,7 @@ export abstract class Link {
 
   /** Handles the server's last message. Whether it still accepts the client shows at the next login. */
   protected onClosing({ code, detail }: Problem): void {
-    if (code === "token_expired") this.#tokens.discard(this.token);
+    if (code === "token_expired" || code === "revoked") this.#tokens.discard(this.token);
     // Joining a deleted group would create it again.
     this.close(fromProblem({ code, detail, retryable: code !== "gone" }));
   }

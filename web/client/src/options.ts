@@ -2,14 +2,28 @@
 // deliver the wrong events.
 import { invalid } from "./error.js";
 
+// `lease` and `since` are parameters of the server, which the client passes on although its types omit them.
 const NAMES = {
-  client: ["url", "token", "cookies", "transport", "WebSocket", "vhost", "silenceTimeout", "backoff", "onState", "onError"],
+  client: [
+    "url",
+    "token",
+    "cookies",
+    "transport",
+    "WebSocket",
+    "vhost",
+    "silenceTimeout",
+    "backoff",
+    "onState",
+    "onError",
+    "onWarning",
+  ],
   backoff: ["min", "max"],
   subscribe: ["from", "filter", "onLoss", "onPresence", "onError"],
-  source: ["queue", "topic", "group", "from", "member", "distribution", "filter", "accept"],
+  source: ["queue", "topic", "group", "from", "member", "distribution", "filter", "accept", "lease"],
   consume: ["concurrency", "retryDelay", "onError"],
   nack: ["delay", "requeue"],
-  publish: ["id", "attributes", "timeout"],
+  publish: ["id", "attributes", "timeout", "ephemeral"],
+  request: ["id", "attributes", "timeout"],
   history: ["from", "since", "before", "until", "limit", "reverse", "accept"],
   presence: ["limit", "after"],
 };

@@ -4,8 +4,8 @@
 // group. If a group's token becomes too large, its newest subscriptions move to a later group.
 import { FramegateError, invalid, networkError } from "./error.js";
 import type { Http } from "./http.js";
-import { isPattern } from "./positions.js";
-import type { SocketConstructor } from "./socket.js";
+import { isPattern, matches } from "./positions.js";
+import type { Socket, SocketConstructor } from "./socket.js";
 import { SseTransport } from "./sse.js";
 import type { Subscriber, Transport } from "./subscriber.js";
 import { type Need, TOKEN_BYTES_MAX, type Tokens } from "./tokens.js";
@@ -45,6 +45,14 @@ export class Pool {
 
   get subscribers(): Subscriber[] {
     return [...this.#members.keys()];
+  }
+
+  /** Returns the WebSocket that receives a topic. Its token is the one most likely to allow publishing there. */
+  socketFor(topic: string): Socket | undefined {
+    for (const [{ source, state }, group] of this.#members) {
+      if (state === "up" && source.topic && matches(source.topic, topic)) return group?.transport.socket;
+    }
+    return undefined;
   }
 
   add(subscriber: Subscriber): void {

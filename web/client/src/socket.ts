@@ -1,9 +1,9 @@
 // One WebSocket with the subprotocol `framegate.v1.json`, which is the server's default.
-import { asError, type FramegateError, fromProblem, type Problem } from "./error.js";
+import { asError, type FramegateError, fromProblem, type Problem, timeoutError } from "./error.js";
 import type { Http } from "./http.js";
 import { Link } from "./link.js";
 import type { Token, Tokens } from "./tokens.js";
-import type { ClientOptions, CloudEvent, PresenceChange } from "./types.js";
+import type { ClientOptions, CloudEvent, PresenceChange, Published } from "./types.js";
 
 export type SocketConstructor = NonNullable<ClientOptions["WebSocket"]>;
 
@@ -21,6 +21,7 @@ export interface Message extends Problem, PresenceChange {
   event: CloudEvent;
   ackId: string;
   attempt: number;
+  warnings?: string[];
 }
 
 export class Socket extends Link {
@@ -72,6 +73,17 @@ export class Socket extends Link {
     });
   }
 
+  /** Publishes an ephemeral event, and waits until the server has accepted it. */
+  publish(topic: string, event: Pick<CloudEvent, "id" | "source">, timeoutMs: number): Promise<Published> {
+    const { id, source } = event;
+    return new Promise((resolve, reject) => {
+      const cancel = this.http.timers.after(timeoutMs, () => reject(timeoutError(timeoutMs)));
+      this.call({ op: "publish", topic, event, ephemeral: true })
+        .then(() => resolve({ id, source, offset: null, duplicate: false }), reject)
+        .finally(cancel);
+    });
+  }
+
   send(operation: object): void {
     if (!this.failure) this.#socket.send(JSON.stringify(operation));
   }
@@ -88,6 +100,7 @@ export class Socket extends Link {
     } catch (cause) {
       return this.close(asError(cause));
     }
+    this.http.reportWarnings(message);
     const { op, id, sub } = message;
     if (op === "error" && !this.#isWelcomed) this.close(fromProblem(message));
     else if (id) {

@@ -12,6 +12,7 @@ export interface Control extends Problem, Partial<PresenceChange> {
   lost?: boolean;
   live?: boolean;
   presence?: PresenceChange["change"];
+  warnings?: string[];
   topic?: string;
 }
 
@@ -53,6 +54,7 @@ export class Stream extends Link {
       else if (!line && data) {
         if (name !== "framegate") return { id, topic, event: JSON.parse(data) };
         const control: Control = JSON.parse(data);
+        this.http.reportWarnings(control);
         if (control.closing) {
           this.onClosing(control);
           continue;

@@ -3,6 +3,7 @@ import { asError, closedError, FramegateError, fromProblem } from "./error.js";
 import type { Link } from "./link.js";
 import { checkOptions } from "./options.js";
 import { isCursor, isPattern, type Start, toStart } from "./positions.js";
+import type { Socket } from "./socket.js";
 import type { Need } from "./tokens.js";
 import type {
   CloudEvent,
@@ -31,10 +32,14 @@ export type Settings = SubscribeOptions & ConsumeOptions & Required<Pick<Subscri
 
 /** Carries subscriptions over one kind of connection. */
 export interface Transport {
+  /** The WebSocket, while it is logged in. */
+  readonly socket?: Socket;
   add(subscriber: Subscriber): void;
   /** Stops calling the subscriber, which may continue on another transport. */
   remove(subscriber: Subscriber): void;
 }
+
+const toUser = ({ user, name, info }: Partial<User>): User => ({ user: user!, name, ...(info && { info }) });
 
 export class Subscriber implements Subscription {
   readonly ready: Promise<void>;
@@ -186,12 +191,13 @@ export class Subscriber implements Subscription {
     });
   }
 
-  onPresence(change: PresenceChange["change"], { user, name, users = [], userCount = 0 }: Partial<PresenceChange>): void {
-    if (change === "sync") this.#users = new Map(users.map(({ user, name }) => [user, { user, name }]));
-    else if (change === "join") this.#users.set(user!, { user: user!, name });
+  onPresence(change: PresenceChange["change"], message: Partial<PresenceChange>): void {
+    const { user, users = [], userCount = 0 } = message;
+    if (change === "sync") this.#users = new Map(users.map((entry) => [entry.user, toUser(entry)]));
+    else if (change === "join") this.#users.set(user!, toUser(message));
     else this.#users.delete(user!);
     this.#userCount = change === "sync" ? userCount : this.#userCount + (change === "join" ? 1 : -1);
-    const update = { change, user, name, users: [...this.#users.values()], userCount: this.#userCount };
+    const update = { change, ...toUser(message), users: [...this.#users.values()], userCount: this.#userCount };
     if (!this.isEnded) void this.#run(() => this.#settings.onPresence?.(update));
   }
 

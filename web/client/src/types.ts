@@ -21,6 +21,8 @@ export interface ClientOptions {
   onState?: (state: State, error?: FramegateError) => void;
   /** Receives the errors of subscriptions that have no `onError`. Defaults to `console.error`. */
   onError?: (error: FramegateError) => void;
+  /** Receives the server's warnings about likely mistakes, such as the pattern `orders*`. Defaults to `console.warn`. */
+  onWarning?: (message: string) => void;
 }
 
 /** Gets a token for the names in present and recent use. Returning `undefined` logs in with a cookie, or anonymously. */
@@ -126,6 +128,8 @@ export interface PublishOptions {
   attributes?: Record<string, string | number | boolean>;
   /** How long to retry a publish, or to wait for a reply. Default 30,000, and at most 300,000. */
   timeout?: number;
+  /** Makes `publish` send the event only to a topic's current subscribers. It is neither stored nor retried. */
+  ephemeral?: boolean;
 }
 
 export interface Published {
@@ -158,6 +162,8 @@ export interface User {
   user: string;
   /** The `name` claim of the user's token. */
   name?: string;
+  /** The `info` claim of the user's token, such as `{ avatar: "/ann.png" }`. */
+  info?: Record<string, unknown>;
 }
 
 export interface Presence {

@@ -30,6 +30,10 @@ export class WebSocketTransport implements Transport {
     this.#Constructor = Constructor;
   }
 
+  get socket(): Socket | undefined {
+    return this.#isWelcomed ? this.#socket : undefined;
+  }
+
   add(subscriber: Subscriber): void {
     this.#names.set(subscriber, `${++this.#lastName}`);
     if (this.#isWelcomed) void this.#attach(this.#socket!, subscriber);
