@@ -98,7 +98,7 @@ fn invalid_connect_is_refused() {
         ("Receive Maximum 0", v5("c").with_number(RECEIVE_MAX, 0).encode(), true, Some(PROTOCOL_ERROR)),
         ("NUL in the client id", v5("a\0b").encode(), true, Some(MALFORMED)),
         ("PINGREQ first", vec![0xc0, 0], false, None),
-        ("HTTP", b"GET / HTTP/1.1\r\n\r\n".to_vec(), false, None),
+        ("text", b"GET key\r\n".to_vec(), false, None),
     ] {
         let mut client = Mqtt::new(tcp(&gateway.address("mqtt")), is_v5);
         client.write(&packet);
