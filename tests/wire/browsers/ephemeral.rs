@@ -12,7 +12,7 @@ use harness::peers::amqp::{Amqp, args};
 use harness::peers::mqtt;
 use harness::sse::Sse;
 use harness::websocket::Ws;
-use harness::{Gateway, http, wait_until};
+use harness::{Gateway, Options, http, wait_until};
 use serde_json::{Value, json};
 
 fn event(data: u32) -> Value {
@@ -79,7 +79,7 @@ fn every_publisher_reaches_subscribers_without_creating_a_topic_or_a_gap() {
 
 #[test]
 fn an_ephemeral_event_causes_no_write_and_no_sync() {
-    let gateway = Gateway::start();
+    let gateway = Gateway::start_with(Options::default().config("listeners.mqtt.addr = '127.0.0.1:0'"));
     let address = gateway.address("http");
     let mut stream = Sse::open(&address, "topic=t", &[]);
     let mut device = mqtt::v5("device").stored().open(&gateway);

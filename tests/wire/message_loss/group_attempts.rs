@@ -17,7 +17,8 @@ fn an_event_outlives_any_number_of_disconnects() {
         drop(member);
         wait_until("the member to leave", || {
             let listed = http::request(&address, "GET", "/admin/v1/consumers", &[], b"").json();
-            listed["consumers"].as_array()?.is_empty().then_some(())
+            // The holder of the remaining lease is listed too, as an inactive consumer.
+            listed["consumers"].as_array()?.iter().all(|consumer| consumer["active"] == false).then_some(())
         });
         // The lease outlives the stream, so shorten it instead of waiting.
         let body = json!({"extends": [{"id": event["framegateackid"], "by": 1}]}).to_string();

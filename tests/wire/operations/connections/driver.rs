@@ -157,9 +157,22 @@ async fn stored_session_keeps_the_rights_of_its_widest_renewal() {
     assert_eq!(client.call("NARROW narrow").await, "ERR login refused");
     client.hang_up().await;
 
-    assert_eq!(server.log_in("bob").await.call("PUB b.new kept").await, "OK");
-    let refusal = server.log_in("narrow").await.call("RESUME #").await;
-    assert!(refusal.starts_with("ERR access to"), "{refusal}");
+    // A later login with fewer rights resumes the session without the messages that it may not read.
+    let mut publisher = server.log_in("bob").await;
+    for (token, publishes, delivery) in [
+        ("ann", &["PUB b.new kept"][..], "MSG 1 kept"),
+        ("narrow", &["PUB b.new secret", "PUB a.new readable"][..], "MSG 1 readable"),
+    ] {
+        for publish in publishes {
+            assert_eq!(publisher.call(publish).await, "OK");
+        }
+        let mut client = server.log_in(token).await;
+        let mut lines =
+            [client.call("RESUME #").await, client.line().await, client.line().await, client.line().await];
+        lines.sort();
+        assert_eq!(lines, [delivery, "OK", "OK", "OK"]);
+        client.hang_up().await;
+    }
 }
 
 #[tokio::test]

@@ -141,16 +141,19 @@ fn a_new_user_does_not_resume_the_push_notifications_of_a_deleted_one() {
     let id = task["taskId"].as_str().expect("a task ID");
     let route = format!("POST /a2a/agents/private/tasks/{id}/pushNotificationConfigs");
     ok(&gateway, "http", &login, &route, json!({"url": receiver.url()}));
-    let wait_for_suspensions = |gateway: &Gateway, count| {
-        let has_count = || (gateway.log().matches("suspending A2A delivery").count() == count).then_some(());
-        wait_until("the notifier to be suspended", has_count);
+    let status = |gateway: &Gateway| {
+        send(gateway, "http", &login, &format!("GET /a2a/tasks/{id}"), &Value::Null).status
     };
+    assert_eq!(status(&gateway), 200);
     admin(&gateway, "DELETE /users/ann", Value::Null);
-    wait_for_suspensions(&gateway, 1);
     put_user(&gateway, "ann");
 
-    let gateway = gateway.kill_and_restart();
-    wait_for_suspensions(&gateway, 2);
+    // The task is deleted with its account, and so is its push configuration.
+    let gateway = with_broker(gateway, async |broker| {
+        let entries = read(&broker.kv_store(&Name::from_static("/"), "a2a")).await;
+        assert!(!entries.keys().any(|key| key.starts_with("task/")), "{entries:?}");
+    });
+    assert_eq!(status(&gateway), 404);
     assert!(!gateway.log().contains("resuming A2A delivery"), "{}", gateway.log());
 }
 
@@ -244,7 +247,7 @@ fn a_rotated_token_keeps_its_session_and_tasks() {
 fn a_vhost_that_left_the_configuration_is_listed_until_it_is_deleted_or_added_with_a_warning() {
     let gateway = start("vhosts = ['/', 'empty', 'old', 'shop']");
     for vhost in ["old", "shop"] {
-        admin(&gateway, &format!("PUT /queues/q?vhost={vhost}"), json!({}));
+        admin(&gateway, &format!("POST /queues?vhost={vhost}"), json!({"name": "q"}));
     }
     admin(&gateway, "PUT /users/ann", json!({"password": "pw", "permissions": full_access("old")}));
     let gateway = gateway.kill_and_restart_with(options(""));

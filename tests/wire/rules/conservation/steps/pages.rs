@@ -80,8 +80,11 @@ pub(super) fn report_presence(world: &mut World) {
     let address = world.server.gateway().address("http");
     let open = |name: &str| Sse::open(&address, &format!("topic={name}"), &[("Authorization", &bearer)]);
     let mut observer = open(&key);
-    drop(open(&topic.name));
+    let mut visitor = Some(open(&topic.name));
     let seen = ["occupied", "join", "leave", "vacated"].map(|change| {
+        if change == "leave" {
+            drop(visitor.take());
+        }
         let mut event = observer.next_event().json();
         assert_eq!(event["type"], format!("framegate.presence.{change}"));
         event["id"].take()

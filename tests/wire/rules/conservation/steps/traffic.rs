@@ -17,9 +17,11 @@ pub(super) fn publish(world: &mut World) {
     }
 }
 
-/// An ephemeral event reaches the subscribers of every protocol. The ledger omits it, so nothing may store it.
+/// An ephemeral event reaches only live subscribers. The ledger omits it, so nothing may store it.
 pub(super) fn publish_ephemeral(world: &mut World) {
-    const STREAM_CONSUMERS: [&str; 4] = ["amqp/consume", "messagex/lines", "messagex/tcp", "stomp/stream"];
+    // The MQTT session is offline, and the others read the topic's log.
+    const STORED_ONLY: [&str; 5] =
+        ["amqp/consume", "messagex/lines", "messagex/tcp", "mqtt/session", "stomp/stream"];
     let topic = world.place(|_, place| place.is_topic());
     let route = format!("POST /v1/topics/{}/events?ephemeral=true", topic.name);
     let subscribers: Vec<_> = CONSUMERS
@@ -27,12 +29,16 @@ pub(super) fn publish_ephemeral(world: &mut World) {
         .filter(|consumer| consumer.reads.contains(&Source::NewEvents))
         .map(|consumer| (consumer, world.subscribe(consumer, &topic.name, Source::NewEvents)))
         .collect();
+    // The broker can learn of a disconnect after the socket has closed.
+    harness::wait_until("the MQTT session to be offline", || {
+        (world.server.admin("GET /sessions/totals", Value::Null)["connected"] == 0).then_some(())
+    });
     let ephemeral = world.next_id();
     world.server.login(ROOT).http("http").ok(&route, &event(ephemeral));
     let stored = world.publish(&topic);
     for (consumer, mut receive) in subscribers {
         let expected =
-            if STREAM_CONSUMERS.contains(&consumer.name) { vec![stored] } else { vec![ephemeral, stored] };
+            if STORED_ONLY.contains(&consumer.name) { vec![stored] } else { vec![ephemeral, stored] };
         assert_eq!(world.receive(consumer, &mut receive, expected.len()), expected, "{}", consumer.name);
     }
 }
