@@ -138,6 +138,8 @@ pub(super) fn archive_by_webhook(world: &mut World) {
     let created = call(world, "POST /v1/subscriptions", webhook);
     let path = format!("/v1/subscriptions/{}", created["id"].as_str().expect("an id"));
     call(world, &format!("POST {path}/pause"), Value::Null);
+    // A pause does not wait for the worker to end, and a kill could repeat a last delivery.
+    restarts::kill(world);
     world.create_by_publishing(&topic);
     world.publish(&topic);
     restarts::kill(world);
