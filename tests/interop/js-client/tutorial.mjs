@@ -8,7 +8,7 @@ import { Console, PHONE } from "./browser.mjs";
 import { check, eventually, WAIT_MS } from "./harness.mjs";
 
 /** The code blocks of a guide, which the checks take in order, so that none is left out. */
-class Guide {
+export class Guide {
   constructor(root, name) {
     const text = fs.readFileSync(`${root}/docs/guides/${name}.md`, "utf8");
     this.blocks = [...text.matchAll(/^```(\w+)\n(.*?)^```$/gms)].map(([, language, code]) => ({ language, code }));
@@ -22,7 +22,7 @@ class Guide {
 }
 
 /** The reader's second terminal, and the tabs of one browser profile. */
-class Reader {
+export class Reader {
   errors = [];
   /** What an earlier block has set up in the terminal. */
   prelude = "";
@@ -40,6 +40,16 @@ class Reader {
         (error ? error.code : 0) === exitCode ? resolve(stdout + stderr) : reject(new Error(script + stdout + stderr)),
       ),
     );
+  }
+
+  /** Starts a shell block whose last command keeps running. */
+  start(script) {
+    const options = { cwd: this.directory, env: { PATH: process.env.PATH } };
+    const child = spawn("bash", ["--norc", "-ec", this.prelude + script.replace(/.*\n$/, "exec $&")], options);
+    const command = { output: "", stop: () => child.kill() };
+    process.on("exit", command.stop);
+    for (const stream of [child.stdout, child.stderr]) stream.on("data", (text) => (command.output += text));
+    return command;
   }
 
   async open(url) {
@@ -143,6 +153,49 @@ async function visitConsole(browser, reader, url) {
   await ui.close();
 }
 
+/** Follows the chat recipe, with pages that connect to `serverUrl`. The suite `chat-edge` also calls it. */
+export async function followChat(guide, reader, serverUrl) {
+  fs.writeFileSync(`${reader.directory}/chat.mjs`, guide.next("js"));
+  fs.writeFileSync(`${reader.directory}/chat.html`, guide.next("html").replace("http://127.0.0.1:3001/", serverUrl));
+  const backend = reader.start(guide.next("sh"));
+  const printed = (pattern) => eventually(() => pattern.exec(backend.output) ?? assert.fail(backend.output));
+  const [, ...links] = await printed(/ann: (\S+)\nbob: (\S+)\n/);
+  const enter = (room) => Promise.all(links.map((link) => reader.open(link.replace("lobby", room))));
+  const hasAlert = (page, text) => hasText(page.getByRole("alert"), [text]);
+
+  const [ann, bob] = await enter("lobby");
+  for (const page of [ann, bob]) {
+    for (const color of ["teal", "orange"]) await page.locator(`img[src*=${color}]`).evaluate((image) => image.decode());
+  }
+  await eventually(async () => {
+    await bob.getByLabel("Message").press("a");
+    assert.equal(await ann.locator("#typing").textContent(), "bob is typing");
+  });
+  assert.equal(await bob.locator("#typing").textContent(), "");
+  await submit(bob, "Message", "<i>hello</i>");
+  await hasItems(ann, ["bob: <i>hello</i>"]);
+
+  const [member, outsider] = await enter("staff");
+  await hasAlert(outsider, "This room is private.");
+  await submit(member, "Message", "secret");
+  await hasItems(member, ["ann: secret"]);
+  await Promise.all([member.close(), outsider.close()]);
+  await printed(/ann left rooms.staff/);
+
+  await submit(bob, "Message", "/ban ann");
+  await hasAlert(bob, "The ban failed.");
+  await submit(ann, "Message", "/ban bob");
+  await hasAlert(bob, "You are signed out or banned.");
+  await hasText(ann.locator("#online"), [" ann "]);
+  await printed(/bob left rooms.lobby/);
+
+  await Promise.all([ann.reload(), bob.reload()]);
+  await hasAlert(bob, "You are signed out or banned.");
+  await hasItems(ann, ["bob: <i>hello</i>"]);
+  assert.equal(await ann.locator("#typing").textContent(), "");
+  backend.stop();
+}
+
 async function followRecipes(guide, reader, consoleUrl) {
   /** Saves the next page, runs the commands after it, and opens the links that they print. */
   async function openNext(file) {
@@ -151,14 +204,7 @@ async function followRecipes(guide, reader, consoleUrl) {
     return Promise.all(links.map((link) => reader.open(link)));
   }
 
-  await check("recipe: chat with presence", async () => {
-    const [ann, bob] = await openNext("chat.html");
-    for (const page of [ann, bob]) await page.getByText(/^Online: (ann, bob|bob, ann)$/).waitFor();
-    await submit(bob, "Message", "<i>hello</i>");
-    await hasItems(ann, ["bob: <i>hello</i>"]);
-    await bob.close();
-    await hasText(ann.locator("#online"), ["Online: ann"]);
-  });
+  await check("recipe: chat with presence", () => followChat(guide, reader, consoleUrl));
 
   await check("recipe: sensor dashboard", async () => {
     const [page] = await openNext("sensors.html");
