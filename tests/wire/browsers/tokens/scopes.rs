@@ -188,7 +188,7 @@ fn scopes_that_grant_nothing_are_reported_at_a_limited_rate() {
     let gateway = start(&hmac_config(""));
     let started = std::time::Instant::now();
     assert_eq!(publish(&gateway, &scoped("openid write:messages https://example.org/mail.read"), "t"), 403);
-    let suspects = ["write:*/*", "rabbitmq.write:*/*", "write:topics:t", "publish:topic:t", "WRITE:topic:t"];
+    let suspects = ["write:*/*", "rabbitmq.write:*/*", "write:topics:t", "produce:topic:t", "WRITE:topic:t"];
     for scope in suspects {
         assert_eq!(publish(&gateway, &scoped(scope), "t"), 403, "{scope}");
     }
