@@ -890,7 +890,7 @@ export type TokenTopicPermission = {
   read: string;
 };
 
-/** A new token, with the secret that only this response shows. */
+/** A token, with the new secret that only this response shows. */
 export type TokenWithSecret = {
   /** The token's name, which is also the user name of its connections. */
   name: string;
