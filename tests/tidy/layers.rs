@@ -30,9 +30,9 @@ const SHARD: Layers<'_> = &[
 
 #[rustfmt::skip]
 const PLUGIN_API: Layers<'_> = &[
-    "counter", "task", "time", "json", "msgpack", "store",
+    "close_code", "counter", "task", "time", "json", "msgpack", "store",
     "connections driver http metadata payload plugin session sharding",
-    "codec", "webhook", "compat", "simple", "host", "prelude", "testing",
+    "codec", "owner", "webhook", "compat", "simple", "host", "prelude", "testing",
 ];
 
 #[rustfmt::skip]

@@ -10,7 +10,7 @@ use framegate_frame::names::{
 };
 
 use super::headers::{header_text, visit_headers};
-use crate::payload::has_media_prefix;
+use crate::payload::{STRUCTURED_PREFIX, has_media_prefix};
 
 /// The header prefixes of the CloudEvents bindings for RabbitMQ, AMQP 1.0 (two) and Kafka.
 pub const EVENT_PREFIXES: [&str; 4] = ["ce-", "cloudEvents:", "cloudEvents_", "ce_"];
@@ -162,7 +162,7 @@ impl EventHeaders {
         let is_copied = self.is_copied(properties);
         let properties = properties.iter().filter_map(|&(name, value)| Some((name, value?)));
         let is_structured = |(name, value): (&str, &str)| {
-            name == DATACONTENTTYPE && has_media_prefix(value, "application/cloudevents")
+            name == DATACONTENTTYPE && has_media_prefix(value, STRUCTURED_PREFIX)
         };
         let is_ignored = self.attributes.is_empty() || is_copied || properties.clone().any(is_structured);
         let headers = if is_ignored { &[][..] } else { &self.attributes };

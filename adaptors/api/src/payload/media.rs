@@ -10,6 +10,8 @@ pub const TEXT: &str = "text/plain";
 pub const MSGPACK: &str = "application/msgpack";
 /// The media type of a CloudEvent in structured mode.
 pub const CLOUDEVENTS_JSON: &str = "application/cloudevents+json";
+/// The prefix of the media types of structured events, in any format.
+pub const STRUCTURED_PREFIX: &str = "application/cloudevents";
 pub(super) const BINARY: &str = "application/octet-stream";
 /// curl's default, which says nothing about the data.
 pub(super) const FORM: &str = "application/x-www-form-urlencoded";

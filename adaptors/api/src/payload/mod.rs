@@ -23,4 +23,7 @@ mod tests;
 
 pub use accept::{Accept, InvalidAccept};
 pub use converter::Converter;
-pub use media::{CLOUDEVENTS_JSON, JSON, MSGPACK, MediaClass, TEXT, compression, essence, has_media_prefix};
+pub use media::{
+    CLOUDEVENTS_JSON, JSON, MSGPACK, MediaClass, STRUCTURED_PREFIX, TEXT, compression, essence,
+    has_media_prefix,
+};

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use framegate_adaptor_api::metadata::{attribute_name, strip_event_prefix};
+use framegate_adaptor_api::payload::{STRUCTURED_PREFIX, has_media_prefix};
 use framegate_engine::Record;
 use framegate_frame::names::{CONTEXT, DATACONTENTTYPE, DATASCHEMA, ID, SOURCE, SPECVERSION, TYPE};
 
@@ -150,8 +151,7 @@ pub(super) fn has_event_prefixes(record: &Record) -> bool {
 /// Returns whether the headers hold a whole CloudEvent, so that the value is its data. A structured event may repeat
 /// its attributes as headers, and is recognized by its content type.
 pub(super) fn is_binary_mode(record: &Record) -> bool {
-    let is_structured =
-        |content_type: &str| content_type.to_ascii_lowercase().starts_with("application/cloudevents");
+    let is_structured = |content_type: &str| has_media_prefix(content_type, STRUCTURED_PREFIX);
     has_event_prefixes(record)
         && read_binary_mode(record).is_ok_and(|event| !event.get(DATACONTENTTYPE).is_some_and(is_structured))
 }
