@@ -157,6 +157,7 @@ fn new_token_acknowledges_an_event_of_a_stream_whose_token_has_expired() {
     };
     assert_eq!(ack(&jwt("ann", "read:topic:news")).status, 404);
     assert_eq!(ack(&lasting).json()["settled"], 1);
+    assert!(ack(&lasting).text().contains("lease may have expired"));
 }
 
 /// Publishes numbered messages until some wait, unacknowledged, behind the full socket of the consumer of `work`.

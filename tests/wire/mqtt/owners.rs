@@ -123,6 +123,8 @@ fn narrower_login_resumes_its_session_without_what_it_may_not_read() {
     ["a/y", "a/x"].iter().for_each(|topic| publisher.publish(&message(topic, "x")));
     assert_eq!(v5("c").with_login("", &jwt("bob", "read:topic:#", 3600.0)).code(&gateway), 0x87);
     assert_eq!(narrow.resume(&gateway).take().topic, "a/x");
+    let is_warning = |line: &str| line.contains("MQTT client may not read") && line.contains("client_id");
+    wait_until("a warning", || gateway.log().lines().any(is_warning).then_some(()));
     let metrics = harness::http::request(
         &gateway.address("http"),
         "GET",

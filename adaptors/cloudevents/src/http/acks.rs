@@ -120,8 +120,10 @@ pub(crate) async fn settle_all(client: &Client, codec: &Codec, body: &[u8]) -> R
     }
     if settled == 0 {
         let first: String = unknown.first().copied().unwrap_or_default().chars().take(40).collect();
-        let detail =
-            format!("none of the {} ids is an outstanding delivery (first: {first:?})", unknown.len());
+        let detail = format!(
+            "none of the {} ids is an outstanding delivery (first: {first:?}); its lease may have expired",
+            unknown.len()
+        );
         return Err(Problem::new(404, "unknown_delivery", detail));
     }
     Ok(json!({"settled": settled, "unknown": unknown}))

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use framegate_adaptor_api::broker::{Delivery, Name, Outcome, Seq};
 use framegate_adaptor_api::bytes::{BufMut as _, BytesMut};
 use framegate_adaptor_api::payload::Accept;
-use framegate_adaptor_api::{Egress, Outbound};
+use framegate_adaptor_api::{Egress, Outbound, tracing};
 
 use super::MqttSession;
 use super::inflight::settle_delivery;
@@ -75,6 +75,9 @@ impl MqttSession {
             Err(Omission::IdInUse) => Outcome::Requeue { delay_ms: ID_RETRY_MS },
             Err(Omission::Skipped(reason, qos)) => {
                 self.services.counters.count(reason);
+                if matches!(reason, Skipped::Forbidden) {
+                    self.warn_of_forbidden();
+                }
                 // The client may hold the id from an earlier connection, and would take the next message
                 // with that id for a duplicate.
                 if qos == 2
@@ -135,6 +138,19 @@ impl MqttSession {
             }
         }
         Err(omission)
+    }
+
+    /// Warns once per connection, because a wide wildcard can skip messages all the time.
+    fn warn_of_forbidden(&mut self) {
+        if !std::mem::replace(&mut self.has_skipped_forbidden, true)
+            && let Some(suppressed) = self.services.forbidden_log.acquire()
+        {
+            tracing::warn!(
+                client_id = ?self.client_id,
+                suppressed = (suppressed > 0).then_some(suppressed),
+                "skipping messages that an MQTT client may not read"
+            );
+        }
     }
 
     /// Writes a packet, and returns its QoS.

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use framegate_adaptor_api::broker::{
     Arrival, BrokerError, Effect, HeaderTable, Name, Principal, Reply, RequestId, SessionRequest,
 };
-use framegate_adaptor_api::connections::{CloseNotice, ConnectionDetails};
+use framegate_adaptor_api::connections::{CloseNotice, ConnectionDetails, LogLimit};
 use framegate_adaptor_api::payload::Converter;
 use framegate_adaptor_api::{
     Credentials, FrameAdaptor, LoginError, MessageFormat, Outbound, Progress, Session, SessionContext,
@@ -79,6 +79,7 @@ struct Services {
     converter: Converter,
     clock: SteadyClock,
     counters: Arc<Counters>,
+    forbidden_log: LogLimit,
 }
 
 pub(crate) struct MqttSession {
@@ -100,6 +101,7 @@ pub(crate) struct MqttSession {
     is_stored: bool,
     /// Whether the subscriptions have No Local and Retain As Published, which 3.1.1 cannot ask for.
     is_bridge: bool,
+    has_skipped_forbidden: bool,
     arrival: Arrival,
     keep_alive: KeepAlive,
     acks: Acks,
@@ -119,6 +121,7 @@ impl MqttSession {
             converter: context.adaptors.converter().clone(),
             clock: state.broker_clock(),
             counters: state.get(),
+            forbidden_log: LogLimit::default(),
         });
         Self {
             services,
@@ -137,6 +140,7 @@ impl MqttSession {
             expiry_seconds: 0,
             is_stored: false,
             is_bridge: false,
+            has_skipped_forbidden: false,
             arrival: Arrival::new(Instant::now(), None),
             keep_alive: KeepAlive::default(),
             acks: Acks::default(),

@@ -212,8 +212,12 @@ impl Editor<'_> {
     fn create_token(&mut self, new: &NewToken, digest: &str, now_ms: u64) -> Result<()> {
         let NewToken { name, tags, permissions, topic_permissions, expires_at_ms } = new;
         self.check_login_name("token name", name)?;
-        if self.records.tokens.contains_key(name.as_str()) || self.has_configured_token(name) {
+        if self.has_configured_token(name) {
             return Err(IdentityError::Conflict(format!("token {name:?} exists already")));
+        }
+        if self.records.tokens.contains_key(name.as_str()) {
+            let hint = "use `framegate tokens rotate` to replace its secret";
+            return Err(IdentityError::Conflict(format!("token {name:?} exists already; {hint}")));
         }
         if let Some(at) = expires_at_ms.filter(|at| *at <= now_ms) {
             let expected = "expected a future time in milliseconds since 1970";

@@ -51,7 +51,7 @@ enum Action {
         #[arg(long, value_name = "DURATION", value_parser = parse_ms)]
         expires: Option<u64>,
     },
-    /// Delete a token and close its connections.
+    /// Delete a token with its MQTT sessions and A2A tasks, and close its connections.
     Delete {
         /// Name of the token.
         name: String,

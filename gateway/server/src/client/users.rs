@@ -61,7 +61,7 @@ enum Action {
         #[arg(value_name = "N", value_parser = parse_limit)]
         max: Value,
     },
-    /// Delete a user and close its connections.
+    /// Delete a user with its MQTT sessions and A2A tasks, and close its connections.
     Delete {
         /// Name of the user.
         name: String,

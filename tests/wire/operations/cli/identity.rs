@@ -124,6 +124,10 @@ fn a_token_works_until_it_is_deleted() {
     let admin = Cli::new(&gateway).login("admin", "s3cret");
     admin.fails("tokens create idle", 2, "grant nothing");
     let secret = admin.ok("tokens create ci --all --expires 30d");
+    admin.fails("tokens create ci --all", 1, "tokens rotate");
+    for help in ["tokens delete --help", "users delete --help"] {
+        assert!(admin.ok(help).contains("MQTT sessions"), "{help}");
+    }
     let holder = Cli::new(&gateway).env("FRAMEGATE_TOKEN", secret.trim());
     holder.ok("pub builds 1");
     holder.fails("queues", 1, "403");
