@@ -103,6 +103,12 @@ impl Owner {
         login.may_manage_owned(&self.user, self.account)
     }
 
+    /// Returns when the grant of a JWT expires, in Unix milliseconds.
+    #[must_use]
+    pub fn grant_expires_at_ms(&self) -> Option<u64> {
+        self.grant.as_ref()?.login.expires_at_ms()
+    }
+
     /// Replaces the grant with that of `login`, if `login` is this owner.
     pub fn renew(&mut self, login: &Principal) {
         if self.is(login) {

@@ -130,8 +130,9 @@ impl Codec {
         self.adaptor.encode(message, format, &mut BytesMut::new())
     }
 
-    pub(crate) fn json(&self, message: Egress<'_>) -> Result<Bytes, AdaptError> {
-        Ok(self.encode_json(message, JsonFormat::default())?.head)
+    pub(crate) fn json(&self, event: &FeedEvent) -> Result<Bytes, AdaptError> {
+        let format = JsonFormat { allows_chunks: false, ..JsonFormat::for_feed(event) };
+        Ok(self.encode_json(self.feed_event(event), format)?.head)
     }
 
     /// Like [`Self::json`], but without buffering large data.
@@ -140,12 +141,17 @@ impl Codec {
         message: Egress<'_>,
         receipt: Option<Receipt>,
     ) -> Result<ChunkedEvent, AdaptError> {
-        self.encode_json(message, JsonFormat { receipt, allows_chunks: true, ..JsonFormat::default() })
+        self.encode_json(message, JsonFormat::for_delivery(receipt))
     }
 
     /// Like [`Self::json`], but without a copy of large data for each consumer.
     pub(crate) fn split_json(&self, message: Egress<'_>) -> Result<SplitJson, AdaptError> {
         Ok(self.share(self.chunked_json(message, None)?))
+    }
+
+    /// Like [`Self::split_json`], for a topic's subscribers.
+    pub(crate) fn split_feed_json(&self, event: &FeedEvent) -> Result<SplitJson, AdaptError> {
+        Ok(self.share(self.encode_json(self.feed_event(event), JsonFormat::for_feed(event))?))
     }
 
     /// Like [`Self::chunked_json`], with the event's offset, cursor and time.
@@ -190,7 +196,11 @@ impl Codec {
         }))
     }
 
-    fn encode_json(&self, message: Egress<'_>, mut format: JsonFormat) -> Result<ChunkedEvent, AdaptError> {
+    pub(crate) fn encode_json(
+        &self,
+        message: Egress<'_>,
+        mut format: JsonFormat,
+    ) -> Result<ChunkedEvent, AdaptError> {
         let head = self.encode(Egress { frame: &self.to_event(message.frame), ..message }, &mut format)?;
         self.counters.dropped_attributes.add(format.dropped_attributes);
         Ok(ChunkedEvent { head, rest: format.rest })

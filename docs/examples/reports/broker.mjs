@@ -19,8 +19,8 @@ export class Broker {
    */
   sign(subject, scope, seconds = 900) {
     const encode = (value) => Buffer.from(JSON.stringify(value)).toString("base64url");
-    const exp = Math.floor(Date.now() / 1000) + seconds;
-    const claims = { iss: "reports", aud: "framegate", sub: subject, scope, exp };
+    const iat = Math.floor(Date.now() / 1000);
+    const claims = { iss: "reports", aud: "framegate", sub: subject, scope, iat, exp: iat + seconds };
     const text = `${encode({ alg: "HS256", typ: "JWT" })}.${encode(claims)}`;
     return `${text}.${createHmac("sha256", this.#secret).update(text).digest("base64url")}`;
   }

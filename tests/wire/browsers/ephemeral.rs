@@ -55,6 +55,7 @@ fn every_publisher_reaches_subscribers_without_creating_a_topic_or_a_gap() {
     let cursors = [0, 1, 1, 2, 3, 4, 5].map(|data| {
         let received = stream.next_event();
         assert_eq!(received.json()["data"], data);
+        assert_eq!(received.json()["framegateephemeral"], json!((data > 0).then_some(true)));
         received.id
     });
     // The JavaScript client acknowledges by cursor, which therefore must identify one event.
@@ -144,4 +145,32 @@ fn a_slow_subscriber_misses_ephemeral_events_without_a_notice() {
     let bodies = std::iter::repeat_with(|| amqp.delivery().2.body);
     let unacknowledged: Vec<_> = bodies.take_while(|body| body != b"9999").collect();
     assert_eq!((&unacknowledged[0][..], unacknowledged.len()), (&b"0"[..], 1024));
+}
+
+#[test]
+fn only_the_server_marks_events_of_any_size() {
+    let gateway = Gateway::start();
+    let address = gateway.address("http");
+    let mut stream = Sse::open(&address, "topic=t", &[]);
+    for (is_ephemeral, size) in [(false, 1), (true, 1), (true, 300_000)] {
+        let body = json!({"type": "t", "framegateephemeral": !is_ephemeral, "data": "x".repeat(size)});
+        let path = format!("/v1/topics/t/events?ephemeral={is_ephemeral}");
+        assert_eq!(post(&address, &path, &body).status, 202);
+        assert_eq!(stream.next_event().json()["framegateephemeral"], json!(is_ephemeral.then_some(true)));
+    }
+}
+
+#[test]
+fn replies_point_out_unknown_parameters_and_a_wrong_content_type() {
+    let gateway = Gateway::start();
+    let address = gateway.address("http");
+    for body in [event(1), json!([event(2)])] {
+        let reply = post(&address, "/v1/topics/t/events?ephemral=true", &body).json();
+        assert_eq!(reply["warnings"], json!(["unknown parameter 'ephemral' is ignored"]));
+    }
+    let page = http::request(&address, "GET", "/v1/topics/t/history?last=2", &[], b"");
+    assert_eq!(page.header("framegate-warning"), Some("unknown parameter 'last' is ignored"));
+    let headers = [("Content-Type", "application/json")];
+    let refusal = http::request(&address, "POST", "/v1/events", &headers, br#"{"subject":"t"}"#);
+    assert!(refusal.text().contains("Content-Type: application/cloudevents+json"), "{}", refusal.text());
 }

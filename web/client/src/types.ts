@@ -51,6 +51,8 @@ export interface CloudEvent<T = unknown> {
   framegatetopic: string;
   /** The publisher, as the server authenticated it. */
   framegateuser?: string;
+  /** Whether the event is ephemeral, so that history and webhooks lack it. Only topic subscriptions have it. */
+  framegateephemeral?: boolean;
   /** The `from` that continues after this event. Events of queues and groups have none. */
   framegatecursor?: string;
   /** Whether a topic subscription was catching up, from its `from` or after a reconnection, when it got this event. */

@@ -7,7 +7,7 @@ use framegate_broker::Principal;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use crate::{HttpContext, Owner};
+use crate::{HttpContext, Owner, now_ms};
 
 /// How often owners are checked without a notification, which an expiring token does not send.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -76,7 +76,12 @@ impl OwnerAccess {
     pub async fn granted(&self) {
         if !self.is_granted() {
             let (owner, label) = (self.owner.name(), &*self.label);
-            tracing::warn!(owner, "suspending {label}: its owner lacks permission");
+            let reason = if self.owner.grant_expires_at_ms().is_some_and(|at_ms| at_ms <= now_ms()) {
+                "its owner's JWT has expired; use a newer token to POST to its /enable, or to register it again"
+            } else {
+                "its owner lacks permission"
+            };
+            tracing::warn!(owner, "suspending {label}: {reason}");
             self.wait_for(true).await;
             tracing::info!(owner, "resuming {label}");
         }

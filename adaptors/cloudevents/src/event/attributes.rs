@@ -29,8 +29,9 @@ pub(super) const ATTEMPT: &str = "framegateattempt";
 pub(super) const OFFSET: &str = "framegateoffset";
 pub(super) const CURSOR: &str = "framegatecursor";
 pub(super) const ACCEPTED_AT: &str = "framegatetime";
+pub(super) const EPHEMERAL: &str = "framegateephemeral";
 /// The attributes that describe a delivery. Readers trust them, so a publisher's own are never presented.
-const SET_BY_SERVER: [&str; 6] = [TOPIC, ACK_ID, ATTEMPT, OFFSET, CURSOR, ACCEPTED_AT];
+const SET_BY_SERVER: [&str; 7] = [TOPIC, ACK_ID, ATTEMPT, OFFSET, CURSOR, ACCEPTED_AT, EPHEMERAL];
 
 /// Receives the attributes of a message.
 pub(crate) trait AttributeVisitor {

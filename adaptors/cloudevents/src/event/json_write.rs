@@ -15,7 +15,9 @@ use framegate_frame::{Frame, FrameKind};
 use serde::ser::{SerializeMap, Serializer as _};
 use serde_json::value::RawValue;
 
-use super::attributes::{ACCEPTED_AT, ACK_ID, ATTEMPT, AttributeVisitor, CURSOR, OFFSET, hints_of, visit};
+use super::attributes::{
+    ACCEPTED_AT, ACK_ID, ATTEMPT, AttributeVisitor, CURSOR, EPHEMERAL, OFFSET, hints_of, visit,
+};
 use super::chunks::{ChunkEncoding, DataChunks};
 use super::model::Scalar;
 use super::rules::check_value;
@@ -60,6 +62,7 @@ impl LogPosition {
 pub(crate) struct JsonFormat {
     pub(crate) receipt: Option<Receipt>,
     pub(crate) position: Option<LogPosition>,
+    pub(crate) is_ephemeral: bool,
     /// Whether the caller can write large data from `rest`.
     pub(crate) allows_chunks: bool,
     /// Output: the remainder of the event, if its data is chunked.
@@ -69,6 +72,16 @@ pub(crate) struct JsonFormat {
 }
 
 impl JsonFormat {
+    /// Returns the format for a topic's subscribers, which allows chunks.
+    pub(crate) fn for_feed(event: &FeedEvent) -> Self {
+        Self { is_ephemeral: event.is_ephemeral(), allows_chunks: true, ..Self::default() }
+    }
+
+    /// Returns the format for the consumer of a queue or group, which allows chunks.
+    pub(crate) fn for_delivery(receipt: Option<Receipt>) -> Self {
+        Self { receipt, allows_chunks: true, ..Self::default() }
+    }
+
     pub(crate) fn encode(&mut self, message: Egress<'_>) -> Result<Bytes, AdaptError> {
         let frame = message.frame;
         require_event(frame)?;
@@ -103,6 +116,9 @@ impl JsonFormat {
             map.serialize_entry(OFFSET, &format_args!("{offset}"))?;
             map.serialize_entry(CURSOR, &format_args!("{cursor}"))?;
             map.serialize_entry(ACCEPTED_AT, &format_time(time_ms))?;
+        }
+        if self.is_ephemeral {
+            map.serialize_entry(EPHEMERAL, &true)?;
         }
         if self.rest.is_none() {
             payload.data.serialize_into(&mut map)?;

@@ -2,6 +2,7 @@
 
 use std::ops::Deref;
 
+use framegate_adaptor_api::Warnings;
 use framegate_adaptor_api::http::{self, KnownParameters};
 use framegate_adaptor_api::payload::Accept;
 use framegate_broker::Name;
@@ -124,6 +125,13 @@ impl Query {
     /// Iterates over the names that no route knows. Names of one character, such as `_`, are taken for cache busters.
     pub(crate) fn unknown_names(&self) -> impl Iterator<Item = &str> {
         self.names().filter(|name| name.len() > 1 && !PARAMETERS.contains(name))
+    }
+
+    /// Adds a warning for the client about each unknown parameter.
+    pub(crate) fn warn_unknown(&self, warnings: &mut Warnings) {
+        for name in self.unknown_names() {
+            ignored::warn_unknown("parameter", name, warnings);
+        }
     }
 
     /// Warns about names that resemble a known parameter.

@@ -13,12 +13,7 @@ use super::problem::Problem;
 use super::query::Query;
 use crate::limits::{REVOCATION_TTL_DEFAULT, REVOCATION_TTL_MAX};
 
-pub(super) async fn revoke(
-    context: &Context,
-    client: &Client,
-    user: &str,
-    query: &Query,
-) -> Result<Response<Body>, Problem> {
+pub(super) fn authorize(client: &Client) -> Result<(), Problem> {
     let Client { principal, vhost, .. } = client;
     // No permission on names is enough, because browsers may have those too. Public topics admit every user to
     // their vhost, so they do not count.
@@ -28,6 +23,17 @@ pub(super) async fn revoke(
             format!("revoking needs the tag revoker, and read, write or configure access in vhost '{vhost}'");
         return Err(Problem::new(403, "forbidden", detail));
     }
+    Ok(())
+}
+
+/// Revokes a user for a client that has passed [`authorize`].
+pub(super) async fn revoke(
+    context: &Context,
+    client: &Client,
+    user: &str,
+    query: &Query,
+) -> Result<Response<Body>, Problem> {
+    let Client { principal, vhost, .. } = client;
     let ttl_s = query.number("ttl", 1, REVOCATION_TTL_MAX.as_secs())?;
     let ttl = ttl_s.map_or(REVOCATION_TTL_DEFAULT, Duration::from_secs);
     // A caller that revokes itself still gets the result.

@@ -22,7 +22,7 @@ use super::query::Query;
 use super::resource::{Resource, decoded};
 use super::response::{json_response, typed_response};
 use super::table::{Action, RESOURCES};
-use super::topic_info::{HistoryRequest, PresenceRequest, history, presence};
+use super::topic_info::{PresenceRequest, history, presence};
 use super::{Context, acks, body, call, poll, revoke};
 use crate::limits::ACKS_BYTES_MAX;
 use crate::settings::Settings;
@@ -138,6 +138,10 @@ async fn authorize(
     if let Some(vhost) = query.vhost()? {
         client.vhost = vhost;
     }
+    if action == Action::Revoke {
+        // Its refusal names the permissions that revoking needs.
+        revoke::authorize(&client)?;
+    }
     client.check_vhost()?;
     Ok(client)
 }
@@ -208,9 +212,7 @@ async fn dispatch(
         Action::Presence => {
             Ok(json_response(StatusCode::OK, &presence(&client, &PresenceRequest::read(name, query)?).await?))
         }
-        Action::History => {
-            history(&client, HistoryRequest::read(name, query)?, &codec.with_accept(query.accept()?)).await
-        }
+        Action::History => history(&client, name, query, &codec.with_accept(query.accept()?)).await,
         Action::Settle => {
             let (parts, body) = request.into_parts();
             let body = body::read(&parts.headers, body, ACKS_BYTES_MAX, &context.http.budget).await?;

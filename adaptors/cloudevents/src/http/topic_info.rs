@@ -5,8 +5,8 @@
 //! 4 MiB plus one event.
 
 use axum::body::Body;
-use axum::http::Response;
-use framegate_adaptor_api::Client;
+use axum::http::{HeaderValue, Response};
+use framegate_adaptor_api::{Client, Warnings};
 use framegate_broker::limits::PRESENCE_USERS_MAX;
 use framegate_broker::{
     Access, BrokerError, GroupStart, HistoryQuery, Kind, MemberInfo, MemberState, Name, Offset, Presence,
@@ -24,6 +24,8 @@ use crate::source::group::{START_POSITIONS, parse_start};
 
 /// The header with the offset of the next page. The last page has none.
 const NEXT: &str = "framegate-next";
+/// The header with a warning. A page is an array, so it cannot have the member `warnings`.
+const WARNING: &str = "framegate-warning";
 
 /// A query for the presence of a topic, with one page of its users.
 #[derive(Debug)]
@@ -125,9 +127,11 @@ impl HistoryRequest {
 /// Returns a page of retained events, omitting those that CloudEvents cannot represent.
 pub(crate) async fn history(
     client: &Client,
-    request: HistoryRequest,
+    topic: &str,
+    query: &Query,
     codec: &Codec,
 ) -> Result<Response<Body>, Problem> {
+    let request = HistoryRequest::read(topic, query)?;
     let reply = client.call(Request::Query(framegate_broker::Query::History(request.query))).await?;
     let Reply::History(mut history) = reply else { return Err(BrokerError::Stopping.into()) };
     if request.reverse {
@@ -137,6 +141,11 @@ pub(crate) async fn history(
     let mut response = batch_response(events.collect());
     if let Some(next) = history.next {
         response.headers_mut().insert(NEXT, next.0.into());
+    }
+    let mut warnings = Warnings::default();
+    query.warn_unknown(&mut warnings);
+    for warning in warnings.as_slice().iter().filter_map(|text| HeaderValue::from_str(text).ok()) {
+        response.headers_mut().append(WARNING, warning);
     }
     Ok(response)
 }

@@ -244,6 +244,7 @@ fn history() -> Operation {
             "Offset of the next page; absent on the last page",
             json!({"type": "integer"}),
         )
+        .response_header(200, "Framegate-Warning", "Names an unknown parameter", json!({"type": "string"}))
         .error_responses("Refused", COMMON_ERRORS)
         .error_responses("Refused", &[404])
 }

@@ -172,7 +172,7 @@ pub(crate) fn published() -> Value {
             "id": {"type": "string"},
             "source": {"type": "string"},
             "offset": {"type": ["integer", "null"]},
-            "warnings": {"type": "array", "items": {"type": "string"}, "description": "Likely mistakes in the request."},
+            "warnings": warnings(),
             "duplicate": {"type": "boolean", "description": "Whether the event was already stored; the offset is then the original's."},
             "cursor": {"type": ["string", "null"], "description": "Null if an engine stored the event."},
             "partition": {"type": "integer", "minimum": 0, "description": "Present if an engine stored the event; the offset is then the engine's."},
@@ -188,7 +188,12 @@ pub(crate) fn published() -> Value {
         "items": {"anyOf": [position, {"type": "null"}]},
         "description": "Present if an engine stored any event: the position of each, or null for one that is stored locally.",
     });
-    json!({"anyOf": [single, closed(&["accepted"], json!({"accepted": natural, "positions": positions}))]})
+    let batch = json!({"accepted": natural, "positions": positions, "warnings": warnings()});
+    json!({"anyOf": [single, closed(&["accepted"], batch)]})
+}
+
+fn warnings() -> Value {
+    json!({"type": "array", "items": {"type": "string"}, "description": "Likely mistakes in the request."})
 }
 
 pub(crate) fn partly_published() -> Value {
@@ -202,7 +207,11 @@ pub(crate) fn partly_published() -> Value {
             "errors": {"type": "array", "items": {"type": "object"}},
         }),
     );
-    let members = json!({"accepted": {"type": "integer", "minimum": 0}, "rejected": {"type": "array", "items": rejected}});
+    let members = json!({
+        "accepted": {"type": "integer", "minimum": 0},
+        "rejected": {"type": "array", "items": rejected},
+        "warnings": warnings(),
+    });
     closed(&["accepted", "rejected"], members)
 }
 

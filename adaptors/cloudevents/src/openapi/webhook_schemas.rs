@@ -44,6 +44,7 @@ pub(crate) fn view() -> Value {
         "status": one_of(&["pending", "active", "paused", "disabled", "deleting"]),
         "reason": {"type": "string"},
         "lastError": {"type": "string", "description": "Why the latest request failed, if it did."},
+        "warnings": {"type": "array", "items": {"type": "string"}},
         "disabledAt": time(),
         "owner": {"type": "string"},
         "created": time(),

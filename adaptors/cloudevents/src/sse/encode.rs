@@ -23,7 +23,7 @@ use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde_json::Value;
 
 use crate::codec::{ChunkedEvent, Codec};
-use crate::event::{BareData, DataChunks, Receipt, check_value};
+use crate::event::{BareData, DataChunks, JsonFormat, check_value};
 use crate::limits::STREAM_COALESCE_BYTES;
 
 /// The keep-alive comment. It has no trailing blank line, because some clients would report an empty message.
@@ -71,9 +71,7 @@ impl Format {
                     builder(is_json, &id, name.as_deref()).encode(&chunks.collect::<Vec<_>>().concat())
                 })
             } else {
-                codec
-                    .json(codec.feed_event(event))
-                    .map(|json| builder(true, &id, name.as_deref()).encode(&json))
+                codec.json(event).map(|json| builder(true, &id, name.as_deref()).encode(&json))
             };
             match (encoded, topic_comment(event, codec)) {
                 (Ok(bytes), Some(comment)) => [comment, bytes].concat().into(),
@@ -88,7 +86,7 @@ impl Format {
         output: &mut Output,
         id: &str,
         message: Egress<'_>,
-        receipt: Option<Receipt>,
+        json_format: JsonFormat,
         codec: &Codec,
     ) -> Result<(), AdaptError> {
         let name = self.name(message.frame, codec);
@@ -102,7 +100,7 @@ impl Format {
             }
             return Ok(());
         }
-        let ChunkedEvent { head, rest } = codec.chunked_json(message, receipt)?;
+        let ChunkedEvent { head, rest } = codec.encode_json(message, json_format)?;
         if let Some(rest) = rest {
             output.push_chunks(event(true).encode_chunks(once(head).chain(rest)));
         } else {

@@ -21,7 +21,7 @@ use super::body::{EventSource, Step};
 use super::encode::{Format, Output};
 use super::request::StreamRequest;
 use crate::codec::Codec;
-use crate::event::Receipt;
+use crate::event::{JsonFormat, Receipt};
 use crate::limits::{DELAY_MAX, STREAM_PREFETCH};
 use crate::source::Leased;
 
@@ -159,7 +159,8 @@ impl QueueSource {
         // The id is stable but is not a cursor: a reconnecting client receives whatever is unsettled.
         let id = format!("{}-{}", delivery.origin.id, delivery.origin.seq);
         let (codec, receipt) = (&self.codec, Receipt::for_delivery(delivery));
-        if self.format.push(output, &id, codec.delivery(delivery), receipt, codec).is_err() {
+        let json_format = JsonFormat::for_delivery(receipt);
+        if self.format.push(output, &id, codec.delivery(delivery), json_format, codec).is_err() {
             codec.counters.undeliverable.add(1);
             self.undeliverable.push(seq);
         } else if self.auto_ack {

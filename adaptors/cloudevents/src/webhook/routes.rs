@@ -18,7 +18,7 @@ use super::service::{Change, Webhooks, not_found};
 use super::spec::Spec;
 use super::table::{Action, RESOURCES};
 use super::{handshake, merge};
-use crate::event::Location;
+use crate::event::{Location, format_time};
 use crate::http::problem::Problem;
 use crate::http::query::Query;
 use crate::http::resource::Resource;
@@ -129,6 +129,16 @@ impl Routes {
         if record.status == Status::Active && !self.webhooks.is_authorized(record) {
             view["status"] = "paused".into();
             view["reason"] = "forbidden".into();
+        }
+        // The status cannot tell the owner of the expiry, because the login that asks also resumes the webhook.
+        if let Some(at_ms) = record.owner.grant_expires_at_ms() {
+            let (verb, time) = (if at_ms <= now_ms() { "expired" } else { "expires" }, format_time(at_ms));
+            let warning = format!(
+                "this webhook's JWT {verb} at {time}, after which it pauses unless its owner keeps logging in; \
+                 POST to /v1/subscriptions/{}/enable with a newer token, or create it with a long-lived token",
+                record.id
+            );
+            view["warnings"] = json!([warning]);
         }
         if let Some(error) = self.webhooks.history(&record.id).last_error() {
             view["lastError"] = error.into();

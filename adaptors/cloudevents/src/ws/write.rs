@@ -145,12 +145,12 @@ pub(super) fn shared_json(event: &FeedEvent, codec: &Codec) -> Option<SplitJson>
     // `FeedEvent`.
     if DataChunks::applies_to(&event.frame) {
         codec.counters.ws_encoded.add(1);
-        return codec.split_json(codec.feed_event(event)).ok();
+        return codec.split_feed_json(event).ok();
     }
     let cache_key = if codec.wants_json() { "cloudevents/json+converted" } else { "cloudevents/json" };
     let json = event.encoded(cache_key, |event| {
         codec.counters.ws_encoded.add(1);
-        codec.json(codec.feed_event(event)).unwrap_or_default()
+        codec.json(event).unwrap_or_default()
     });
     (!json.is_empty()).then(|| json.into())
 }

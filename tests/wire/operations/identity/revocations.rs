@@ -58,6 +58,8 @@ fn only_a_revoker_revokes_and_only_in_its_vhost() {
         let response = post(&gateway, &token("backend", scope), &format!("users/{path}"));
         assert_eq!(response.status, status, "{path} with {scope}: {}", response.text());
     }
+    let refusal = post(&gateway, &token("backend", "tag:revoker"), "users/jwt:ann/revoke");
+    assert!(refusal.text().contains("read, write or configure"), "{}", refusal.text());
     assert_closed(closed, "the token was revoked");
     kept.ok("PING", json!({}));
     let statuses = tokens.map(|token| ["/", "other"].map(|vhost| publish(&gateway, &token, vhost).status));

@@ -98,6 +98,7 @@ fn grant_ends_with_its_token_and_only_its_owner_renews_it() {
     let created =
         send(&gateway, "http", &bearer(ALL_SCOPES, 4), "POST /v1/subscriptions", &subscription).json();
     let path = format!("/v1/subscriptions/{}", created["id"].as_str().expect("an id"));
+    assert!(created["warnings"].to_string().contains("JWT expires at"), "{created}");
     let is_active = |gateway: &Gateway| {
         send(gateway, "http", ROOT, &format!("GET {path}"), &Value::Null).json()["status"] == "active"
     };
@@ -106,6 +107,11 @@ fn grant_ends_with_its_token_and_only_its_owner_renews_it() {
 
     let login = bearer(ALL_SCOPES, 3600);
     assert!(is_accepted(&gateway, &login) && is_active(&gateway));
+    assert!(
+        send(&gateway, "http", &login, "GET /v1/subscriptions", &Value::Null)
+            .text()
+            .contains("JWT expired at")
+    );
     ok(&gateway, "http", &login, &format!("POST {path}/enable"), Value::Null);
     assert!(is_active(&gateway.restart()));
 }

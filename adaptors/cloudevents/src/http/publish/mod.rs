@@ -260,7 +260,14 @@ fn select_target(
         return Ok(target.clone());
     }
     let Some(topic) = event.get(SUBJECT).or(context.fallback) else {
-        return Err(Problem::at(location(SUBJECT), "is missing, and no topic is given in path or query"));
+        let location = location(SUBJECT);
+        let hint = if matches!(location, Location::Header(_)) {
+            "; if the body is an event, send it with Content-Type: application/cloudevents+json"
+        } else {
+            ""
+        };
+        let detail = format!("is missing, and no topic is given in path or query{hint}");
+        return Err(Problem::at(location, &detail));
     };
     Ok(Target::Topic(Name::topic(topic)?))
 }

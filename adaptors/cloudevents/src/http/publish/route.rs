@@ -7,8 +7,8 @@ use axum::body::Body;
 use axum::extract::Request as HttpRequest;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Response, StatusCode};
-use framegate_adaptor_api::Client;
 use framegate_adaptor_api::http::EngineTopics;
+use framegate_adaptor_api::{Client, Warnings};
 use framegate_broker::external::EngineFailure;
 use framegate_broker::sort::SharedSort as _;
 use framegate_broker::{Answer, BrokerError, Effect, Publish, Request, RequestId};
@@ -39,10 +39,10 @@ pub(crate) async fn publish(
         // Boxed, so that the future of a single event stays small.
         Submission::Batch(events) => {
             query.warn_unused(&context.codec, |parameter| parameter != "type");
-            return publish_batch(context, client, &headers, target, events).boxed().await;
+            return publish_batch(context, client, query, &headers, target, events).boxed().await;
         }
     };
-    let warnings = mistakes::find(&context.codec, &headers, query.get("type"), &event);
+    let mut warnings = mistakes::find(&context.codec, &headers, query.get("type"), &event);
     let PreparedEvent { attributes, publish } = event;
     // The values keep the connection's read buffer from being reused. The map itself serves the response.
     headers.clear();
@@ -50,6 +50,8 @@ pub(crate) async fn publish(
         client.publish_with_position(publish).await.map_err(|error| publish_error(target, error))?;
     let accepted = Accepted::new(&attributes, &published);
     warnings.log(&context.codec.state);
+    // Misspelled parameters are already in the log.
+    query.warn_unknown(&mut warnings);
     let body = match position {
         None if warnings.as_slice().is_empty() => accepted.encode(),
         None => json!(warnings.attach(accepted)).to_string().into(),
@@ -95,15 +97,21 @@ pub(crate) async fn read_request(
 async fn publish_batch(
     context: &Context,
     client: &Client,
+    query: &Query,
     headers: &HeaderMap,
     target: Option<&Target>,
     events: Vec<Result<PreparedEvent, Problem>>,
 ) -> Result<Response<Body>, Problem> {
-    let (status, body) = if prefers(headers, "return", "representation") {
+    let (status, mut body) = if prefers(headers, "return", "representation") {
         publish_valid(context, client, target, events).await?
     } else {
         publish_all(client, target, events).await?
     };
+    let mut warnings = Warnings::default();
+    query.warn_unknown(&mut warnings);
+    if !warnings.as_slice().is_empty() {
+        body["warnings"] = json!(warnings.as_slice());
+    }
     Ok(json_response(status, &body))
 }
 

@@ -11,7 +11,7 @@ use serde_json::json;
 use super::body::{EventSource, Step};
 use super::encode::{Format, Output, control, topic_comment};
 use crate::codec::Codec;
-use crate::event::DataChunks;
+use crate::event::{DataChunks, JsonFormat};
 use crate::limits::STREAM_ITEMS_MAX;
 
 thread_local! {
@@ -123,7 +123,8 @@ impl<F: Feed> TopicSource<F> {
             return Some(format.shared(event, codec)).filter(|bytes| !bytes.is_empty());
         }
         output.push(topic_comment(event, codec).unwrap_or_default());
-        format.push(output, &event.cursor.to_string(), codec.feed_event(event), None, codec).ok()?;
+        let json_format = JsonFormat::for_feed(event);
+        format.push(output, &event.cursor.to_string(), codec.feed_event(event), json_format, codec).ok()?;
         codec.counters.sse_encoded.add(1);
         Some(Bytes::new())
     }
