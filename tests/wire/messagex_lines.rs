@@ -25,6 +25,9 @@ fn each_line_is_one_command_with_an_optional_envelope() {
     for (input, expected) in [
         (format!("{full}\n"), json!([["1", null]])),
         (format!("{publish}\r\n\r\n{publish}\n"), json!([["line-1", null], ["line-3", null]])),
+        (format!("\u{feff}{publish}\n"), json!([["line-1", null]])),
+        (format!("\n {publish}\n"), json!([["line-2", null]])),
+        (format!("help\n{publish}\n"), json!([[null, "INVALID_MESSAGE"]])),
         (publish.to_owned(), json!([["line-1", null]])),
         (format!("{{oops\n{ping}\n"), json!([[null, "INVALID_JSON"], ["line-2", null]])),
         ("{\"version\":2}\n".to_owned(), json!([["line-1", "UNSUPPORTED_VERSION"]])),
@@ -37,6 +40,19 @@ fn each_line_is_one_command_with_an_optional_envelope() {
             expected,
             "{input:.200}"
         );
+    }
+}
+
+#[test]
+fn mistaken_line_is_answered_with_advice() {
+    let gateway = Gateway::start();
+    for (line, advice) in [
+        (r#"[{"command":"PING"}]"#, "must start with '{'"),
+        ("{", "one object per line"),
+        (r#"{"command":"TOPIC_PUBLISH","payload":{"topic":"t","data":1}}"#, "unknown member 'data'"),
+    ] {
+        let responses = Value::from(exchange(&gateway, &format!("{line}\n"))).to_string();
+        assert!(responses.contains(advice), "{responses}");
     }
 }
 

@@ -48,7 +48,8 @@ pub(crate) fn parse(payload: &[u8], line: Option<u64>) -> Result<Envelope<'_>, I
         if json::is_valid(text) {
             reject(Code::InvalidMessage, "Message must be a JSON object".to_owned())
         } else {
-            reject(Code::InvalidJson, format!("Payload is not JSON: {error}"))
+            let advice = if line.is_some() { "; send one object per line" } else { "" };
+            reject(Code::InvalidJson, format!("Payload is not JSON: {error}{advice}"))
         }
     })?;
     if line.is_some() {

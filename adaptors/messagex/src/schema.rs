@@ -116,6 +116,22 @@ enum Value<'a> {
     Raw(&'a str),
 }
 
+fn field_index(fields: &[Field], name: &str) -> Option<usize> {
+    fields.iter().position(|field| field.name == name || field.aliases.contains(&name))
+}
+
+/// Like [`Payload::unknown`], for an object that failed validation.
+pub(crate) fn first_unknown<'a>(fields: &[Field], object: &'a str) -> Option<Cow<'a, str>> {
+    let mut unknown = None;
+    json::members(object, |name, _| {
+        if unknown.is_none() && field_index(fields, &name).is_none() {
+            unknown = Some(name);
+        }
+    })
+    .ok()?;
+    unknown
+}
+
 /// A validated payload. Getters treat a key outside the schema as absent.
 #[derive(Debug)]
 pub(crate) struct Payload<'a> {
@@ -141,9 +157,7 @@ impl<'a> Payload<'a> {
     fn read(fields: &'static [Field], object: &'a str, is_strict: bool) -> Result<Self, Failure> {
         let (mut raw, mut unknown) = ([None; FIELDS_MAX], None);
         json::members(object, |name, value| {
-            let position =
-                fields.iter().position(|field| field.name == name || field.aliases.contains(&&*name));
-            if let Some(slot) = position.and_then(|index| raw.get_mut(index)) {
+            if let Some(slot) = field_index(fields, &name).and_then(|index| raw.get_mut(index)) {
                 *slot = Some(value);
             } else if unknown.is_none() {
                 unknown = Some(name);

@@ -26,7 +26,7 @@ use crate::limits::{
     ACK_CHECKS_PER_TIMEOUT, AUTH_FAILURES_MAX, AUTH_TIMEOUT, BAD_JSON_MAX, COMMANDS_IN_PROGRESS_MAX,
     DRAIN_TIMEOUT, SAFE_DELIVERY_BYTES,
 };
-use crate::lines::LineReader;
+use crate::lines::{LineReader, detect_framing};
 use crate::mistakes;
 use crate::output::{Framing, Output, PendingWarnings};
 use crate::schema::Payload;
@@ -217,7 +217,8 @@ impl MessagexSession {
         let payload = self.handler.dialect.parse(envelope.command, envelope.payload);
         // The users of an SDK do not choose its members.
         if self.client_name.is_none() {
-            out.warn(request_id, mistakes::find(envelope, payload.as_ref().ok()), &self.handler.server);
+            let warnings = mistakes::find(envelope, payload.as_ref().ok(), out.framing);
+            out.warn(request_id, warnings, &self.handler.server);
         }
         let payload = payload?;
         match op {
@@ -398,9 +399,7 @@ impl Session for MessagexSession {
 
     fn read(&mut self, input: &[u8], out: &mut Outbound) -> Result<Progress, SessionError> {
         self.received_input = true;
-        if let Some(first) = input.first() {
-            self.framing.get_or_insert(if *first == b'{' { Framing::Lines } else { Framing::LengthPrefix });
-        }
+        self.framing = self.framing.or_else(|| detect_framing(input));
         self.with_output(out, |session, out| session.read_packets(input, out))
     }
 

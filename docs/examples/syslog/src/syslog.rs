@@ -8,7 +8,7 @@ use framegate_adaptor_api::axum::http::{HeaderMap, StatusCode};
 use framegate_adaptor_api::axum::{Router, routing};
 use framegate_adaptor_api::broker::BrokerError;
 use framegate_adaptor_api::prelude::*;
-use framegate_adaptor_api::serde::Deserialize;
+use framegate_adaptor_api::serde::{Deserialize, Deserializer, de};
 use framegate_adaptor_api::simple::read_settings;
 use framegate_adaptor_api::{HttpContext, WireField, read_body};
 
@@ -20,7 +20,14 @@ const BODY_BYTES_MAX: usize = 64 * 1024;
 #[derive(Deserialize)]
 #[serde(crate = "framegate_adaptor_api::serde", default, deny_unknown_fields)]
 struct Settings {
+    #[serde(deserialize_with = "topic_name")]
     topic: String,
+}
+
+/// Rejects an invalid topic, such as `logs.*`, at startup.
+fn topic_name<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+    let topic = String::deserialize(deserializer)?;
+    Name::topic(&topic).map(|_| topic).map_err(de::Error::custom)
 }
 
 impl Default for Settings {

@@ -162,6 +162,20 @@ fn logs_in_without_password(config: &Config, user: &str) -> bool {
     })
 }
 
+/// Reports an unknown `anonymous_user` as the likely reason why no listener names `user`, who has no password.
+/// An unknown name is otherwise valid, because users can be created at runtime.
+fn check_anonymous_user_spelling(config: &Config, origins: &Origins, user: &str) -> Result<(), ConfigError> {
+    for (name, listener) in &config.listeners {
+        let Some(named) = &listener.anonymous_user else { continue };
+        if !config.auth.users.iter().any(|known| known.name == *named) {
+            let key = format!("listeners.{name}.anonymous_user");
+            let detail = format!("is not in auth.users; name {user:?} here, or give {user:?} a password");
+            return Err(origins.error(&key, format!("{named:?}"), detail));
+        }
+    }
+    Ok(())
+}
+
 fn check_auth(config: &Config, origins: &Origins) -> Result<(), ConfigError> {
     let mut names = BTreeSet::new();
     for (index, user) in config.auth.users.iter().enumerate() {
@@ -169,6 +183,9 @@ fn check_auth(config: &Config, origins: &Origins) -> Result<(), ConfigError> {
         let has_no_password = user.password.is_empty() && user.password_file.is_none();
         if user.password_hash.is_empty() && !(has_no_password && logs_in_without_password(config, &user.name))
         {
+            if has_no_password {
+                check_anonymous_user_spelling(config, origins, &user.name)?;
+            }
             check_secret_source(
                 origins,
                 &path,

@@ -126,6 +126,8 @@ fn typed_plugin_settings_and_anonymous_users_are_checked() {
     for (file, expected) in [
         ("protocols.syslog.topik = 'a'", "unknown field `topik`"),
         ("protocols.syslog.topic = 1", "topic: invalid type, expected a string"),
+        ("protocols.syslog.topic = 'logs.*'", "has a wildcard"),
+        ("listeners.messagex.anonymous_user = 'devcies'\nauth.users = [{ name = 'devices' }]", "devcies"),
         ("listeners.http.anonymous_user = 'a'", "applies only to TCP protocols"),
     ] {
         let error = check(file, &[], &[]).expect_err(file);
