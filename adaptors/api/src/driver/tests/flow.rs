@@ -259,9 +259,10 @@ async fn forwarded_reader_with_automatic_acks_gets_its_output_although_its_link_
         let mut fixture = Fixture::with_link(64, 1 << 20, FakeSession::default(), 1_u64.try_into().ok());
         fixture.send(&format!("mailbox\nflood 1\n{last}")).await;
         fixture.broker.batch().await;
-        for _ in 0..16 {
+        // Each pause exceeds the write timeout, and together they stay within `LAST_OUTPUT_TIMEOUT`.
+        for _ in 0..4 {
             tokio::time::sleep(Duration::from_secs(50)).await;
-            fixture.expect(&"x".repeat(64)).await;
+            fixture.expect(&"x".repeat(256)).await;
         }
     }
 }
