@@ -440,7 +440,8 @@ where
         self.replies.add(0, self.out.len());
         self.apply_output(result, now);
         self.track_unfinished(now);
-        progressed
+        // A login that the input has started is first polled in the next round.
+        progressed || self.uplink.is_logging_in()
     }
 
     fn read(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {

@@ -36,7 +36,7 @@ pub(crate) fn filter_list(principal: &Principal, vhost: &Name, reply: &mut Reply
         Reply::Presence(presence)
             if principal.is_anonymous_reader() || !principal.service_rights().may_enter(vhost) =>
         {
-            presence.members.clear()
+            presence.members.clear();
         }
         Reply::Groups(groups) if principal.is_anonymous_reader() => groups.clear(),
         Reply::Groups(groups) => groups.retain(|group| visible(Kind::Group, &group.spec.topic)),
