@@ -324,7 +324,7 @@ where
         }
         match self.phase {
             Phase::HalfClosed { .. } | Phase::SocketLost { .. } if is_phase_due => {
-                self.expire_half_close(now)
+                self.expire_half_close(now);
             }
             Phase::Closing { until, .. } if due(until) => self.uplink.disconnect(),
             Phase::Lingering { .. } if is_phase_due => self.phase = Phase::Closed,

@@ -48,7 +48,7 @@ where
         let deadline = now + HALF_CLOSED_TIMEOUT;
         match &mut self.phase {
             Phase::SocketLost { until, has_unread_input, .. } => {
-                (*until, *has_unread_input) = (deadline, false)
+                (*until, *has_unread_input) = (deadline, false);
             }
             phase => *phase = Phase::HalfClosed { until: deadline },
         }
