@@ -142,7 +142,7 @@ fn a_user_at_its_webhook_limit_leaves_room_for_others() {
             match Client::new(fixture, token).send(listener, route, body) {
                 Ok(reply) => assert!(!is_refused, "{route}: {reply}"),
                 Err(error) => {
-                    assert!(is_refused && error.contains("at most 1 webhooks per user"), "{route}: {error}")
+                    assert!(is_refused && error.contains("at most 1 webhooks per user"), "{route}: {error}");
                 }
             }
         }

@@ -210,7 +210,7 @@ async fn ten_thousand_users_who_leave_at_once_cause_as_many_events() {
         };
         match broker.call(&backend, &vhost, Request::Fetch(fetch)).await {
             Ok(Reply::Fetched { messages, .. }) if !messages.is_empty() => {
-                frames.extend(messages.into_iter().map(|message| message.frame))
+                frames.extend(messages.into_iter().map(|message| message.frame));
             }
             other => panic!("{other:?} after {} events", frames.len()),
         }

@@ -19,8 +19,8 @@ use crate::types::reply_address::has_reply_prefix;
 pub(crate) enum Creation {
     Nothing,
     Topic,
-    /// A topic that counts against this user's limit.
-    CountedTopic(Principal),
+    /// A topic that counts against this user's limit. The box keeps every other publish small.
+    CountedTopic(Box<Principal>),
     /// A queue, on behalf of this user.
     Queue(Principal),
 }
@@ -28,7 +28,7 @@ pub(crate) enum Creation {
 impl Creation {
     pub(super) fn topic(publisher: &Principal) -> Self {
         match publisher.limits().new_topics_per_hour {
-            Some(_) => Self::CountedTopic(publisher.clone()),
+            Some(_) => Self::CountedTopic(Box::new(publisher.clone())),
             None => Self::Topic,
         }
     }
