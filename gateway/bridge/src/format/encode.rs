@@ -75,7 +75,7 @@ impl RecordFormat {
         let key_name = key.map(|(name, _)| name);
         let key = key.map(|(name, key)| binary.to_bytes(name, key));
 
-        // A routed raw record gets no headers for the attributes that reading generated.
+        // A routed raw record gets no headers for the attributes that reading or the route generated.
         let is_routed_raw = position.is_some() && self.codecs.is_none();
         let is_plain = is_routed_raw && is_id_generated && frame.attr(SPECVERSION).is_none();
         // The record itself expresses these attributes, and reading it restores them.
@@ -86,6 +86,7 @@ impl RecordFormat {
             BASE64 => !is_event || !has_binary_headers,
             NO_KEY => !is_event,
             ID => !is_plain,
+            "framegatefromtopic" => !is_routed_raw,
             PARTITIONKEY => !(is_plain && key_name == Some(PARTITIONKEY)),
             KEY => !(is_routed_raw && key_name == Some(KEY)),
             _ => true,
