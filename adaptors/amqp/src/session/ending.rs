@@ -29,6 +29,8 @@ impl AmqpSession {
     pub(super) fn on_client_close(&mut self, out: &mut Outbound) {
         if !self.postpone(Ending::ClientClose, out) {
             put_method(out.buffer(), 0, &Method::ConnectionCloseOk {});
+            // amqp091-go reports an error if it reads the end of the stream before it has handled the reply.
+            out.let_peer_close_first();
             self.close(out);
         }
     }

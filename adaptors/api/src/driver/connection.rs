@@ -234,6 +234,7 @@ where
                 busy = busy || self.ending.is_some() || self.finish_half_close(now);
             }
             Phase::Closing { .. } => busy |= self.poll_closing(cx, now),
+            Phase::AwaitingPeer { .. } => busy |= self.poll_awaiting_peer(cx, now),
             Phase::Sending { .. } => busy |= self.poll_sending(cx, now),
             Phase::Lingering { .. } => self.poll_lingering(cx),
             Phase::Aborting { .. } => {

@@ -11,6 +11,8 @@
 //! | Any | `Ending` | A session with automatic acks panics. |
 //! | `Open`, `HalfClosed`, `Ending` | `Closing` | The session, the server or a timeout closes the connection. |
 //! | `Closing` | `Lingering`, or `Sending` with automatic acks | The output is written. |
+//! | `Closing` | `AwaitingPeer` | The output is written, and the session lets the peer close first. |
+//! | `AwaitingPeer` | `Lingering`, or `Sending` with automatic acks | The peer closes its side, or the time is up. |
 //! | `Closing` | `Closed`, or `Sending` with automatic acks | The time for writing the output is up. |
 //! | `Sending` | `Lingering` | The kernel has sent the output, or the time is up. |
 //! | `Lingering` | `Closed` | The peer closes its side, or the time is up. |
@@ -52,6 +54,11 @@ pub(super) enum Phase {
         /// When a forced close gives up on the unwritten output.
         abort_at: Option<Instant>,
     },
+    /// All output is written, and the server keeps its side open so that the peer can close first.
+    AwaitingPeer {
+        close: Close,
+        until: Instant,
+    },
     /// The kernel has yet to send deliveries with automatic acks.
     Sending {
         close: Close,
@@ -75,6 +82,7 @@ impl Phase {
             Self::Open | Self::Ending | Self::Closed => None,
             Self::HalfClosed { until }
             | Self::SocketLost { until, .. }
+            | Self::AwaitingPeer { until, .. }
             | Self::Lingering { until, .. }
             | Self::Aborting { until } => Some(*until),
             Self::Closing { until, .. } => *until,

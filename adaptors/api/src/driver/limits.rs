@@ -64,6 +64,8 @@ pub(super) const STOP_FLUSH_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) const FORCED_FLUSH_TIMEOUT: Duration = Duration::from_millis(250);
 /// How long a connection that was ordered to close may take to send the reason.
 pub(super) const FORCED_CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a client that has said goodbye may take to close the socket, if its protocol leaves that to the client.
+pub(super) const PEER_CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The shortest time that a closing connection gives the peer to close its side.
 pub(super) const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a closing connection waits for a consumer with automatic acks to receive its last messages.

@@ -247,6 +247,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Transport for StreamTransport<S> 
             self.read_closed |= failed;
         }
         // Closing with unread input sends a reset, which can destroy output that the peer has not read.
+        self.poll_input_end(cx)
+    }
+
+    fn poll_input_end(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         while !self.read_closed {
             if self.discarded >= LINGER_BYTES_MAX {
                 // The driver's deadline ends the wait.

@@ -113,6 +113,11 @@ pub(super) trait Transport: Send {
     /// Waits until the kernel has sent the written output. The driver applies a timeout.
     fn poll_sent(&mut self, cx: &mut Context<'_>) -> Poll<()>;
 
+    /// Discards the input of a byte stream until the peer closes its side. The driver applies a timeout.
+    fn poll_input_end(&mut self, _cx: &mut Context<'_>) -> Poll<()> {
+        Poll::Ready(())
+    }
+
     /// Performs the closing handshake after all output is written. The driver applies a timeout.
     fn poll_close(&mut self, cx: &mut Context<'_>, close: &Close) -> Poll<()>;
 

@@ -87,6 +87,7 @@ pub struct Outbound {
     pub(crate) has_acked_deliveries: bool,
     pub(crate) wants_delivery_flush: bool,
     pub(crate) is_at_most_once: bool,
+    pub(crate) peer_closes_first: bool,
     extras: Option<Box<Extras>>,
     /// Set by the driver at each login.
     pub(crate) account: Option<Arc<Account>>,
@@ -308,6 +309,12 @@ impl Outbound {
         if self.close.is_none() {
             self.close = Some(Close { code, reason: reason.into() });
         }
+    }
+
+    /// Gives the client a few seconds to close its TCP connection before a [`close`](Self::close) does. Some clients
+    /// report an error if the end of the stream arrives together with the last reply. The session still ends at once.
+    pub fn let_peer_close_first(&mut self) {
+        self.peer_closes_first = true;
     }
 
     /// Returns the number of buffered bytes.

@@ -20,7 +20,7 @@ use crate::connections::{ConnectionEnd, Disconnect, DisconnectCause};
 use crate::driver::lifecycle::{CloseReason, Phase};
 use crate::driver::limits::{
     CLOSING_TIMEOUT, FORCED_CLOSE_TIMEOUT, FORCED_FLUSH_TIMEOUT, HALF_CLOSED_TIMEOUT, LAST_OUTPUT_TIMEOUT,
-    LINGER_TIMEOUT, WRITE_TIMEOUT,
+    LINGER_TIMEOUT, PEER_CLOSE_TIMEOUT, WRITE_TIMEOUT,
 };
 use crate::driver::linger::linger_deadline;
 use crate::driver::metrics::DriverMetrics;
@@ -147,11 +147,30 @@ where
         if self.transport.unwritten() > 0 {
             return false;
         }
-        self.phase = match self.uplink.auto_ack {
-            Some(_) => Phase::Sending { close: close.clone(), since: now },
-            None => Phase::Lingering { close: close.clone(), until: now + LINGER_TIMEOUT },
+        let close = close.clone();
+        self.phase = match self.out.peer_closes_first {
+            true => Phase::AwaitingPeer { close, until: now + PEER_CLOSE_TIMEOUT },
+            false => self.shutdown_phase(close, now),
         };
         true
+    }
+
+    /// Waits for the peer to close first. Returns whether the wait has ended.
+    pub(super) fn poll_awaiting_peer(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
+        let Phase::AwaitingPeer { close, until } = &self.phase else { return false };
+        let is_over = self.transport.poll_input_end(cx).is_ready() || *until <= now;
+        if is_over {
+            self.phase = self.shutdown_phase(close.clone(), now);
+        }
+        is_over
+    }
+
+    /// Returns the phase that starts to close the server's side of the socket.
+    fn shutdown_phase(&self, close: Close, now: Instant) -> Phase {
+        match self.uplink.auto_ack {
+            Some(_) => Phase::Sending { close, since: now },
+            None => Phase::Lingering { close, until: now + LINGER_TIMEOUT },
+        }
     }
 
     /// Waits until the kernel has sent the output. Returns whether the wait has ended.

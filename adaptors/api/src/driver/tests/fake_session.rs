@@ -118,6 +118,7 @@ impl FakeSession {
                     out.put(&[b'x'; 1024]);
                 }
             }
+            ("peer-first", _) => out.let_peer_close_first(),
             ("quit", _) => {
                 write_line(out, "bye");
                 out.close(1000, "quit");

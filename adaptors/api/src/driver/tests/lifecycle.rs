@@ -46,6 +46,21 @@ async fn half_closed_peer_without_requests_closes_immediately() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn peer_may_close_first_until_a_timeout() {
+    for (peer_closes, seconds) in [(true, 0), (false, 3)] {
+        let mut fixture = Fixture::start();
+        fixture.send("peer-first\nquit\n").await;
+        fixture.expect("bye\n").await;
+        let started = Instant::now();
+        if peer_closes {
+            fixture.client.shutdown().await.unwrap();
+        }
+        assert_eq!(fixture.client.read_to_end(&mut Vec::new()).await.unwrap(), 0);
+        assert_eq!(started.elapsed().as_secs(), seconds);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn half_closed_peer_times_out() {
     let mut fixture = Fixture::start();
     fixture.send("ask\n").await;
