@@ -23,7 +23,7 @@ pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The default time after which an unacknowledged delivery closes its channel.
 pub(crate) const ACK_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// The longest acknowledgement timeout that can be configured.
-pub(crate) const ACK_TIMEOUT_MS_MAX: u64 = 7 * 24 * 3600 * 1000;
+pub(crate) const ACK_TIMEOUT_MS_MAX: u64 = 3650 * 24 * 3600 * 1000;
 /// Internal: shortest interval between checks for acknowledgement timeouts.
 pub(crate) const ACK_CHECK_MIN: Duration = Duration::from_millis(50);
 /// Internal: longest interval between those checks.

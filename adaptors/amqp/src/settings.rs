@@ -66,6 +66,12 @@ mod tests {
     use serde_json::json;
 
     #[test]
+    fn the_ack_timeout_can_be_a_year() {
+        let settings = Settings::parse(&json!({"ack_timeout_ms": 31_622_400_000_u64})).unwrap();
+        assert_eq!(settings.ack_timeout.as_secs(), 366 * 86_400);
+    }
+
+    #[test]
     fn errors_name_the_invalid_key() {
         assert_eq!(Settings::parse(&Value::Null), Ok(Settings::default()));
         assert_eq!(Settings::parse(&json!({"heartbeat_s": 0})).unwrap().heartbeat_s, 0);
