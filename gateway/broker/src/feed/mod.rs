@@ -42,7 +42,7 @@ pub(crate) use hub::{Hub, yield_now};
 pub(crate) use loss_table::{LossKey, LossTable, NAMES_MAX};
 pub(crate) use parts::{Start, SubscriptionParts};
 pub(crate) use plan::Plan;
-pub(crate) use replay::{Page, PageFuture, PageQuery, Replay};
+pub(crate) use replay::{Page, PageFuture, PageQuery, Replay, RetainedQuery};
 pub(crate) use runs::{Run, Runs};
 pub(crate) use source::{FeedSource, SubscribeFuture};
 pub(crate) use watch::Watch;

@@ -16,6 +16,7 @@ use crate::types::cursor::Cursor;
 use crate::types::error::BrokerError;
 use crate::types::ids::WatchId;
 use crate::types::message::SharedEvent;
+use crate::types::name::Name;
 
 /// A request for the next retained events of a subscription.
 pub(crate) struct PageQuery {
@@ -32,6 +33,23 @@ pub(crate) struct PageQuery {
     pub(crate) authorizer: Option<Box<TopicAuthorizer>>,
     /// What the shard keeps between the pages of one replay.
     pub(crate) plan: Arc<Mutex<Option<Plan>>>,
+    /// If set, the page has retained messages in the order of their names, instead of stored events.
+    pub(crate) retained: Option<Box<RetainedQuery>>,
+}
+
+/// Selects the retained messages of a page.
+pub(crate) struct RetainedQuery {
+    /// The name after which the page starts. It is empty for the first page.
+    pub(crate) after: Name,
+    /// A vhost and a pattern whose messages are all listed. Without them, the page has the watch's messages, except
+    /// for those whose topic has a stored event.
+    pub(crate) listing: Option<(Name, Name)>,
+}
+
+impl RetainedQuery {
+    pub(crate) fn of_watch(after: Name) -> Box<Self> {
+        Box::new(Self { after, listing: None })
+    }
 }
 
 impl PageQuery {
@@ -53,6 +71,8 @@ pub(crate) struct Page {
     pub(crate) trimmed_to: Option<Lsn>,
     /// The log's newest LSN when the page was read. The page reports all losses up to it.
     pub(crate) reported_to: Lsn,
+    /// The name after which more retained messages may follow. The user may have no permission to read it.
+    pub(crate) retained_after: Option<Name>,
 }
 
 pub(crate) type PageFuture = Pin<Box<dyn Future<Output = Result<Page, BrokerError>> + Send>>;

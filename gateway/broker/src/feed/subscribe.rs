@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use crate::types::cursor::Cursor;
 use crate::types::feed_event::FeedEvent;
 use crate::types::ids::Offset;
 use crate::types::name::Name;
@@ -38,6 +39,9 @@ impl From {
     ///
     /// Resuming from one of the subscription's cursors replays all events after that cursor, so it misses no
     /// topic's last event.
+    ///
+    /// The [retained messages](crate::Retain) of the matching names that have no stored event come first.
+    /// Resuming from the cursor of such a message starts again with the last values.
     #[must_use]
     pub fn last_per_topic() -> Self {
         Self::After(LAST_PER_TOPIC.to_owned())
@@ -47,6 +51,11 @@ impl From {
     #[must_use]
     pub fn is_last_per_topic(&self) -> bool {
         matches!(self, Self::After(text) if text == LAST_PER_TOPIC)
+    }
+
+    /// Returns whether this resumes from the cursor of a retained message.
+    pub(crate) fn is_after_retained_message(&self) -> bool {
+        matches!(self, Self::After(text) if text.parse::<Cursor>().is_ok_and(Cursor::is_of_retained_message))
     }
 
     /// Makes a start at a removed offset begin with a loss notice, as a cursor does. Other starts are unchanged.

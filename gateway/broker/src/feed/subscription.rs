@@ -267,7 +267,7 @@ impl Subscription {
     /// Returns the cursor for resuming after the last item returned.
     #[must_use]
     pub fn cursor(&self) -> Cursor {
-        self.cursor
+        if self.has_unread_retained_messages() { Cursor::of_retained_message(0) } else { self.cursor }
     }
 
     /// Returns the furthest cursor from which the subscriber can resume, once it has handled every item
@@ -286,7 +286,7 @@ impl Subscription {
             }
             self.cursor = self.cursor_at(self.position);
         }
-        self.cursor
+        self.cursor()
     }
 
     /// Returns whether every event from before the subscription started has been returned, and no replay is

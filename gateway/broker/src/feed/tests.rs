@@ -101,7 +101,13 @@ impl Store {
             let complete_to = if truncated { last } else { Lsn(store.visible.max(after.0)) };
             let is_new = store.trimmed_to > after.0 && store.trim_count > reported_to.0;
             let trimmed_to = is_new.then_some(Lsn(store.trimmed_to));
-            Ok(Page { events, complete_to, trimmed_to, reported_to: Lsn(store.trim_count) })
+            Ok(Page {
+                events,
+                complete_to,
+                trimmed_to,
+                reported_to: Lsn(store.trim_count),
+                retained_after: None,
+            })
         })
     }
 }

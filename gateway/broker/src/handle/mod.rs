@@ -14,6 +14,7 @@ mod monitoring;
 mod pending_call;
 mod policy;
 mod presence;
+mod retained;
 mod route;
 mod sessions;
 mod startup;
@@ -285,21 +286,27 @@ impl Broker {
         &self,
         principal: &Principal,
         vhost: &Name,
-        request: Subscribe,
+        mut request: Subscribe,
     ) -> Result<Subscription, BrokerError> {
         self.check_vhost(principal, vhost)?;
+        if request.from.is_after_retained_message() {
+            request.from = feed::From::last_per_topic();
+        }
         let request = AuthorizedSubscribe::new(principal, vhost, request)?;
         let patterns = &request.request().patterns;
         let count = |protocol| self.shared().meter.subscription((vhost.clone(), protocol), patterns);
         let counter = principal.protocol().map(count);
-        if let Some(source) = self.shared().feed_source.get() {
+        let mut subscription = if let Some(source) = self.shared().feed_source.get() {
             let started =
                 source.subscribe(principal, vhost, request.request().clone(), request.authorizer(vhost));
-            return Ok(started.await?.with_fence(self.fence().clone()).with_counter(counter));
-        }
-        let topics = request.topics().cloned().collect();
-        let subscription = self.start_subscription(vhost, request).await?.with_counter(counter);
-        Ok(subscription.with_presence_guard(self.join_presence(principal, vhost, topics)))
+            started.await?.with_fence(self.fence().clone())
+        } else {
+            let topics = request.topics().cloned().collect();
+            let subscription = self.start_subscription(vhost, request).await?;
+            subscription.with_presence_guard(self.join_presence(principal, vhost, topics))
+        };
+        subscription.start_retained_messages().await?;
+        Ok(subscription.with_counter(counter))
     }
 
     async fn start_subscription(

@@ -14,6 +14,9 @@ use crate::types::error::BrokerError;
 
 /// The length of `u64::MAX` in base 36.
 const DIGITS_MAX: usize = 13;
+/// The cursors of retained messages have position 0 and this generation, apart from the bits of their id.
+const RETAINED_GENERATION: u64 = 0xa5a5_a500_0000_0000;
+const RETAINED_ID_MASK: u64 = (1 << 40) - 1;
 
 /// A log position after which a subscription can resume.
 ///
@@ -35,6 +38,18 @@ pub struct Cursor {
     pub generation: Generation,
     /// Position in shard 0.
     pub position: Lsn,
+}
+
+impl Cursor {
+    /// Returns the cursor of a retained message, which has no position in the log. Resuming from it starts again
+    /// with the last value of each topic. `id` keeps the cursors distinct, because clients acknowledge by them.
+    pub(crate) fn of_retained_message(id: u64) -> Self {
+        Self { generation: Generation(RETAINED_GENERATION | (id & RETAINED_ID_MASK)), position: Lsn(0) }
+    }
+
+    pub(crate) fn is_of_retained_message(self) -> bool {
+        self == Self::of_retained_message(self.generation.0)
+    }
 }
 
 impl fmt::Display for Cursor {

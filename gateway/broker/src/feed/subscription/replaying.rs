@@ -1,4 +1,7 @@
 //! The phase in which a subscription reads pages of retained events, until its ring has the rest.
+//!
+//! A subscription to the last value of each topic first reads pages of retained messages. It has joined the ring by
+//! then, so a message that changes meanwhile may arrive twice, but its newest value always arrives last.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -7,9 +10,10 @@ use framegate_storage::Lsn;
 
 use super::{Phase, Subscription};
 use crate::feed::budget::Reservation;
-use crate::feed::{FeedItem, Page, PageFuture, PageQuery, Plan, StartFilter, Watch};
+use crate::feed::{FeedItem, Page, PageFuture, PageQuery, Plan, RetainedQuery, StartFilter, Watch};
 use crate::limits::READ_AHEAD_BYTES;
 use crate::types::error::BrokerError;
+use crate::types::name::Name;
 
 /// The maximum events and frame bytes of a page.
 const FULL_PAGE: (usize, usize) = (256, READ_AHEAD_BYTES);
@@ -25,6 +29,8 @@ pub(super) struct Replaying {
     loss_reported: bool,
     /// Up to this position, only the last event of each topic is replayed.
     last_events_at: Option<Lsn>,
+    /// The name after which retained messages have yet to be read.
+    retained_after: Option<Name>,
     plan: Arc<Mutex<Option<Plan>>>,
     /// The memory of the latest page, until the subscriber has taken its events.
     memory: Reservation,
@@ -34,7 +40,14 @@ impl Replaying {
     pub(super) fn start(watch: &Watch, last_events_at: Option<Lsn>) -> Phase {
         let memory = Reservation::new(&watch.state().ring.budget().pages);
         let plan = Arc::default();
-        Phase::Replaying(Box::new(Self { page: None, loss_reported: false, last_events_at, plan, memory }))
+        Phase::Replaying(Box::new(Self {
+            page: None,
+            loss_reported: false,
+            last_events_at,
+            retained_after: None,
+            plan,
+            memory,
+        }))
     }
 
     /// Makes the next page select its topics anew.
@@ -51,6 +64,46 @@ impl Replaying {
 }
 
 impl Subscription {
+    /// Makes a new subscription to last values start with the retained messages. This reads the first of them,
+    /// because the start cursor depends on whether there are any.
+    pub(crate) async fn start_retained_messages(&mut self) -> Result<(), BrokerError> {
+        if let Phase::Replaying(replaying) = &mut self.phase
+            && replaying.last_events_at.is_some()
+        {
+            replaying.retained_after = Some(Name::default());
+        }
+        while self.ready.is_empty() {
+            let Some(page) = self.request_retained_messages() else { break };
+            let page = page.await?;
+            self.apply_page(page);
+        }
+        Ok(())
+    }
+
+    /// Requests the next page of retained messages, unless all have been read.
+    fn request_retained_messages(&mut self) -> Option<PageFuture> {
+        let Phase::Replaying(replaying) = &mut self.phase else { return None };
+        let (name, at) = replaying.retained_after.clone().zip(replaying.last_events_at)?;
+        let (events_max, bytes_max) = replaying.reserve_page();
+        Some(self.replay.page(PageQuery {
+            watch: self.watch.id(),
+            // A shard owner of release 0.1.2 ignores `retained`, and finds no event in this empty range.
+            after: at,
+            last_events_at: Some(at),
+            reported_to: self.reported_to,
+            events_max,
+            bytes_max,
+            authorizer: self.authorizer.clone(),
+            plan: Arc::default(),
+            retained: Some(RetainedQuery::of_watch(name)),
+        }))
+    }
+
+    pub(super) fn has_unread_retained_messages(&self) -> bool {
+        matches!(&self.phase, Phase::Replaying(replaying) if replaying.retained_after.is_some())
+            || matches!(self.ready.front(), Some(FeedItem::Event(event)) if event.cursor.is_of_retained_message())
+    }
+
     /// Moves the start of a new subscription to the last `count` matches among its first `window` events.
     /// Returns `false` if the window is full and has too few matches, so that earlier events may have more.
     pub(crate) async fn skip_to_last_matches(
@@ -74,6 +127,7 @@ impl Subscription {
                 bytes_max,
                 authorizer: self.authorizer.clone(),
                 plan: Arc::clone(&replaying.plan),
+                retained: None,
             });
             let events = page.await?.events;
             if events.is_empty() {
@@ -96,7 +150,12 @@ impl Subscription {
 
     /// Goes live if the ring holds every event after the position, and otherwise requests the next page.
     pub(super) fn request_page_or_go_live(&mut self) {
+        let retained = self.request_retained_messages();
         let Phase::Replaying(replaying) = &mut self.phase else { return };
+        if retained.is_some() {
+            replaying.page = retained;
+            return;
+        }
         replaying.last_events_at.take_if(|at| *at <= self.position);
         let mut state = self.watch.state();
         let (first, floor) = (state.ring.first(), state.ring.floor());
@@ -133,6 +192,7 @@ impl Subscription {
                 bytes_max,
                 authorizer: self.authorizer.clone(),
                 plan: Arc::clone(&replaying.plan),
+                retained: None,
             }));
         }
         if lost {
@@ -146,6 +206,11 @@ impl Subscription {
         let bytes: usize = page.events.iter().map(|event| event.memory_bytes()).sum();
         // Large frames count against the budget for unread deliveries instead.
         replaying.memory.resize(bytes.min(FULL_PAGE_BYTES));
+        if replaying.retained_after.is_some() {
+            replaying.retained_after = page.retained_after;
+            self.ready.extend(page.events.into_iter().map(FeedItem::Event));
+            return;
+        }
         // Read events above the floor from the ring instead, to share their cached encodings.
         let end = replaying.last_events_at.unwrap_or_else(|| self.watch.state().ring.floor());
         let before = self.position;

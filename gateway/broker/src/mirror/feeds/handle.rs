@@ -44,6 +44,7 @@ impl Replay for RemoteSubscriptionHandle {
                 bytes_max: query.bytes_max,
                 principal,
                 is_new: !remote.plan.ptr_eq(&plan),
+                retained_after: query.retained.as_ref().map(|retained| retained.after.to_string()),
             };
             (remote.page, remote.plan) = (Some(Box::new((order.clone(), reply))), plan);
             if remote.is_joined {

@@ -303,12 +303,13 @@ impl MirroredFeeds {
                     self.has_orders.notify_one();
                 }
             }
-            Notice::Page { id, complete_to, trimmed_to, reported_to } => {
+            Notice::Page { id, complete_to, trimmed_to, reported_to, retained_after } => {
                 let page = Page {
                     events: std::mem::take(events),
                     complete_to: Lsn(complete_to),
                     trimmed_to: trimmed_to.map(Lsn),
                     reported_to: Lsn(reported_to),
+                    retained_after: retained_after.as_deref().map(Name::new).transpose().ok()?,
                 };
                 if let Some(request) = table.subscriptions.get_mut(&id).and_then(|remote| remote.page.take())
                 {

@@ -78,6 +78,8 @@ pub(super) struct PageOrder {
     pub(super) principal: Option<String>,
     /// Whether the plan of the previous page no longer applies.
     pub(super) is_new: bool,
+    /// Asks for the retained messages after this name. Release 0.1.2 ignores it.
+    pub(super) retained_after: Option<String>,
 }
 
 /// A [`From`].
@@ -128,6 +130,7 @@ pub(super) enum Notice {
         complete_to: u64,
         trimmed_to: Option<u64>,
         reported_to: u64,
+        retained_after: Option<String>,
     },
     Presence {
         #[serde(rename = "seat")]

@@ -14,8 +14,8 @@ use super::messages::{Change, Joined, Notice, Order, Output, PageOrder, Position
 use super::ready::{Key, ReadyQueue};
 use crate::destination::AuthorizedSubscribe;
 use crate::feed::{
-    Cursor, FeedItem, From, Page, PageQuery, Plan, Replay, Start, Subscribe, Subscription, SubscriptionParts,
-    TopicAuthorizer,
+    Cursor, FeedItem, From, Page, PageQuery, Plan, Replay, RetainedQuery, Start, Subscribe, Subscription,
+    SubscriptionParts, TopicAuthorizer,
 };
 use crate::handle::Broker;
 use crate::mirror::wire::Reader;
@@ -237,8 +237,18 @@ impl Server {
     }
 
     fn read_page(&mut self, order: PageOrder) -> Option<()> {
-        let PageOrder { id, after, reported_to, last_events_at, events_max, bytes_max, principal, is_new } =
-            order;
+        let retained_after = order.retained_after.as_deref().map(Name::new).transpose().ok()?;
+        let PageOrder {
+            id,
+            after,
+            reported_to,
+            last_events_at,
+            events_max,
+            bytes_max,
+            principal,
+            is_new,
+            ..
+        } = order;
         let principal = match principal {
             Some(json) => Some(self.principal(json)?),
             None => None,
@@ -260,6 +270,7 @@ impl Server {
             bytes_max,
             authorizer: principal.map(|principal| Box::new(TopicAuthorizer::new(principal, vhost.clone()))),
             plan: kept,
+            retained: retained_after.map(RetainedQuery::of_watch),
         });
         self.tasks.spawn(async move { Outcome::Page { id, page: page.await } });
         Some(())
@@ -305,6 +316,7 @@ impl Server {
                     complete_to: page.complete_to.0,
                     trimmed_to: page.trimmed_to.map(|position| position.0),
                     reported_to: page.reported_to.0,
+                    retained_after: page.retained_after.as_ref().map(Name::to_string),
                 });
             }
         }

@@ -317,7 +317,9 @@ impl Reader {
             return self.failed_pages.locked().push(request);
         }
         let ReadEvents { events, skipped, failed_at } = self.read_events(read.events);
-        if events.is_empty() && !skipped {
+        // A page of retained messages has no position at which it could end early.
+        let is_incomplete = failed_at.is_some() && request.query.retained.is_some();
+        if is_incomplete || (events.is_empty() && !skipped) {
             return self.failed_pages.locked().push(request);
         }
         let mut page = Page { events, ..read.page };
@@ -345,7 +347,8 @@ impl Reader {
                     let frame =
                         if is_large { self.shared.unread.charge(frame, Some(body)) } else { detach(frame) };
                     let name = origin.name.clone();
-                    let event = FeedEvent::new(name, Some((topic, offset)), cursor, envelope, frame, origin);
+                    let kept = (!cursor.is_of_retained_message()).then_some((topic, offset));
+                    let event = FeedEvent::new(name, kept, cursor, envelope, frame, origin);
                     read.events.push(Arc::new(event));
                 }
                 BodyRead::Discarded => read.skipped = true,

@@ -3,7 +3,8 @@
 use std::sync::atomic::Ordering;
 
 use super::{
-    Shard, arguments, define, exchange, external, group, not_found, policy, query, quota, reply, topic_limit,
+    Shard, arguments, define, exchange, external, group, not_found, policy, query, quota, reply, session,
+    topic_limit,
 };
 use crate::destination::AuthorizedSubscribe;
 use crate::feed::SubscriptionParts;
@@ -252,7 +253,11 @@ fn advance_subscription(
 }
 
 pub(super) fn read_page(shard: &mut Shard, request: PageRequest) {
-    match shard.topics.page(&request.query, &shard.topology, &shard.log) {
+    let selection = match &request.query.retained {
+        Some(retained) => session::retained_page::select(shard, &request.query, retained),
+        None => shard.topics.page(&request.query, &shard.topology, &shard.log),
+    };
+    match selection {
         PageSelection::Ready(read) => shard.bodies.readers().page(request, read),
         PageSelection::NeedsScan(scan) => shard.topics.push_scan(Scan::Page(scan, request)),
         PageSelection::InOpenBlock => match shard.deferred_reads.check_capacity() {

@@ -12,6 +12,7 @@ mod readers;
 mod recovery;
 pub(super) mod replay;
 pub(super) mod retained;
+pub(super) mod retained_page;
 pub(super) mod status;
 mod stored;
 mod subscriptions;

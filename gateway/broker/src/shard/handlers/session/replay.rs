@@ -157,7 +157,7 @@ fn replay(shard: &mut Shard, queue: QueueId, replays: &mut VecDeque<Replay>, bud
 }
 
 /// Returns the start of every stored key that a pattern can match.
-fn key_prefix(pattern: &str) -> String {
+pub(super) fn key_prefix(pattern: &str) -> String {
     match pattern.split('.').position(|word| matches!(word, "*" | "#")) {
         // The last dot is left out, because `a.#` also matches `a`.
         Some(words) => pattern.split('.').take(words).collect::<Vec<_>>().join("."),

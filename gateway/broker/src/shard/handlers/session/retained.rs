@@ -87,7 +87,7 @@ pub(super) fn admit_writer(shard: &mut Shard, session: QueueId, key: &str) -> bo
     writer.is_none_or(|writer| shard.sessions.retained_writers.admit(writer, key))
 }
 
-/// Routes a publish that changes a retained message to the sessions as they are now. One that has subscribed
+/// Routes a publish that changes a retained message to the subscribers as they are now. One that has subscribed
 /// since the publish was routed would otherwise keep the earlier value.
 pub(crate) fn reroute(shard: &Shard, vhost: &Name, routed: &mut RoutedPublish) {
     if routed.retain != Retain::Unchanged
@@ -95,6 +95,7 @@ pub(crate) fn reroute(shard: &Shard, vhost: &Name, routed: &mut RoutedPublish) {
         && let [key] = &routed.publish.keys[..]
     {
         routed.targets.sessions = shard.topology.current().sessions(vhost, key);
+        shard.topology.current().watches(vhost, key, &mut routed.targets.watches);
     }
 }
 
