@@ -56,12 +56,19 @@ def member(query):
     query["group"] = f"{query['group']}-{query.get('distribution')}"[:60]
 
 
+def published(query):
+    """An ephemeral event cannot be retained."""
+    if "ephemeral" in query:
+        query.pop("retain", None)
+
+
 def addressed(query):
     """The topic of an event without a subject."""
     query.setdefault("topic", "t")
+    published(query)
 
 
-TOGETHER = {"stream": stream, "streamHead": stream, "poll": member, "publishBySubject": addressed}
+TOGETHER = {"stream": stream, "streamHead": stream, "poll": member, "publish": published, "publishBySubject": addressed}
 
 
 def plain(value):

@@ -45,6 +45,7 @@ const PARAMETERS: &[&str] = &[
     "pad",
     "presence",
     "queue",
+    "retain",
     "reverse",
     "rewind",
     "since",

@@ -245,8 +245,8 @@ fn track_poll(context: &Context, client: &Client, request: &Request) -> Result<T
 /// Returns whether a query parameter can have an effect on `action`.
 fn may_use(action: Action, parameter: &str) -> bool {
     match action {
-        Action::Publish => matches!(parameter, "ephemeral" | "type"),
-        Action::PublishBySubject => matches!(parameter, "ephemeral" | "topic" | "type"),
+        Action::Publish => matches!(parameter, "ephemeral" | "retain" | "type"),
+        Action::PublishBySubject => matches!(parameter, "ephemeral" | "retain" | "topic" | "type"),
         Action::PublishToExchange => matches!(parameter, "key" | "type"),
         Action::RefreshStream => parameter == "stream",
         Action::Revoke => parameter == "ttl",

@@ -18,6 +18,7 @@ use crate::settings::Settings;
 use crate::ws;
 
 const EPHEMERAL: &str = "Sends the events only to current subscribers, without storing them";
+const RETAIN: &str = "Makes each event its topic's retained message, or clears that if the event has no data";
 const DESCRIPTION: &str = "CloudEvents 1.0 over HTTP, Server-Sent Events and WebSocket. A topic is created by the first publish or subscription \
     that names it. The query parameter `vhost` overrides the listener's vhost, except for webhook \
     subscriptions. Errors are problem documents (RFC 9457).";
@@ -75,6 +76,7 @@ pub(super) fn document(settings: &Settings, anonymous: bool) -> Document {
 fn describe(action: Action, settings: &Settings) -> Operation {
     match action {
         Action::Publish => publish("publish", "Publishes one event or a batch to a topic", "NewEvent", settings)
+            .query("retain", RETAIN, json!({"type": "boolean"}))
             .query("ephemeral", EPHEMERAL, json!({"type": "boolean"}))
             .path("topic", "The topic; escaping slashes is optional", schemas::topic()),
         Action::PublishBySubject => publish(
@@ -84,6 +86,7 @@ fn describe(action: Action, settings: &Settings) -> Operation {
             settings,
         )
         .query("topic", "The topic of events without a subject", schemas::topic())
+            .query("retain", RETAIN, json!({"type": "boolean"}))
             .query("ephemeral", EPHEMERAL, json!({"type": "boolean"})),
         Action::PublishToQueue => publish(
             "publishToQueue",

@@ -68,7 +68,6 @@ pub(crate) struct RoutedPublish {
     /// The dead-letter history of a message that was read from a topic engine.
     pub(crate) deaths: Vec<Death>,
     pub(crate) source: MessageSource,
-    /// Only a publish of an atomic request changes a retained message.
     pub(crate) retain: Retain,
     pub(crate) relayed: Option<Relayed>,
 }
@@ -108,6 +107,9 @@ pub(crate) fn resolve_publish(
     vhost: &Name,
     mut publish: Publish,
 ) -> Result<RoutedPublish, BrokerError> {
+    if publish.is_retained() {
+        return super::session::resolve_retained(shared, principal, vhost, publish);
+    }
     internal::check_publisher(principal, publish.publisher.as_ref())?;
     identify(&shared.headers, &mut publish.frame, principal.publisher_identity().map(Name::as_str))?;
     let (topology, address) = (shared.topology.load(), Address::of(principal, &publish));

@@ -1,6 +1,7 @@
 //! Authorizes the requests of stored sessions, and changes of retained messages.
 
 use super::Authorized;
+use super::creation::Creation;
 use super::publish::{RoutedPublish, resolve_publish};
 use crate::AMQ_TOPIC;
 use crate::limits::SESSION_VALUE_BYTES_MAX;
@@ -8,6 +9,7 @@ use crate::shared::Shared;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::name::Name;
 use crate::types::principal::Principal;
+use crate::types::request::Publish;
 use crate::types::session::{Retain, SessionRequest, Will};
 
 /// Checks a request. The shard checks the owner of a session, which only it knows.
@@ -44,6 +46,29 @@ pub(crate) fn authorize_session(
         | SessionRequest::SetExpiry(_) => {}
     }
     Ok(Authorized(request))
+}
+
+/// Authorizes and routes a publish that [`Publish::into_retained`] has marked.
+#[cold]
+pub(super) fn resolve_retained(
+    shared: &Shared,
+    principal: &Principal,
+    vhost: &Name,
+    mut publish: Publish,
+) -> Result<RoutedPublish, BrokerError> {
+    // Retained messages share a budget and need not expire, so a browser's scope does not allow them.
+    for key in &publish.keys {
+        principal.service_rights().check(Access::Write, Kind::Topic, key, vhost)?;
+    }
+    publish.exchange = Name::from_static(AMQ_TOPIC);
+    let mut routed = resolve_publish(shared, principal, vhost, publish)?;
+    if routed.publish.frame.data().is_empty() {
+        routed.creation = Creation::Nothing;
+        retain(&mut routed, Retain::Clear)?;
+    } else {
+        retain(&mut routed, Retain::Replace)?;
+    }
+    Ok(routed)
 }
 
 /// Makes an authorized publish change the retained message of its key.

@@ -44,6 +44,9 @@ pub(crate) struct PubArgs {
     /// Send the event only to the topic's current subscribers, without storing it or creating the topic.
     #[arg(long, conflicts_with_all = ["queue", "exchange"])]
     ephemeral: bool,
+    /// Also keep the event as the topic's retained message. An event without data clears that message.
+    #[arg(long, conflicts_with_all = ["queue", "exchange", "ephemeral"])]
+    retain: bool,
     /// Header of the message. May be repeated.
     #[arg(long, value_name = "NAME=VALUE", value_parser = parse_pair)]
     header: Vec<(String, String)>,
@@ -175,6 +178,7 @@ fn path_and_data(args: &PubArgs) -> Result<(String, Option<&str>), FatalError> {
             Ok((format!("/v1/exchanges/{}/events?key={name}", segment(exchange)), second))
         }
         (None, None, _) if args.ephemeral => Ok((format!("/v1/topics/{name}/events?ephemeral=true"), second)),
+        (None, None, _) if args.retain => Ok((format!("/v1/topics/{name}/events?retain=true"), second)),
         (None, None, _) => Ok((format!("/v1/topics/{name}/events"), second)),
     }
 }

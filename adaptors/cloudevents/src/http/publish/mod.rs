@@ -120,6 +120,10 @@ impl PreparedEvent {
     pub(crate) fn into_ephemeral(self) -> Self {
         Self { publish: self.publish.into_ephemeral(), ..self }
     }
+
+    fn into_retained(self) -> Self {
+        Self { publish: self.publish.into_retained(), ..self }
+    }
 }
 
 /// The events in a request.
@@ -131,19 +135,23 @@ pub(crate) enum Submission {
 }
 
 impl Submission {
-    /// Applies the parameter `ephemeral`. Fails with 400 if it is set for a queue or an exchange.
-    fn with_ephemeral(self, query: &Query, target: Option<&Target>) -> Result<Self, Problem> {
-        if !query.flag("ephemeral")? {
-            return Ok(self);
-        }
+    /// Applies the parameter `ephemeral` or `retain`. Fails with 400 if it is set for a queue or an exchange.
+    fn with_topic_option(self, query: &Query, target: Option<&Target>) -> Result<Self, Problem> {
+        let (name, apply): (_, fn(PreparedEvent) -> PreparedEvent) =
+            match (query.flag("ephemeral")?, query.flag("retain")?) {
+                (false, false) => return Ok(self),
+                (true, false) => ("ephemeral", PreparedEvent::into_ephemeral),
+                (false, true) => ("retain", PreparedEvent::into_retained),
+                (true, true) => {
+                    return Err(Problem::at(Location::Query("retain"), "cannot be combined with ephemeral"));
+                }
+            };
         if let Some(Target::Queue(_) | Target::Exchange { .. }) = target {
-            return Err(Problem::at(Location::Query("ephemeral"), "applies only to topics"));
+            return Err(Problem::at(Location::Query(name), "applies only to topics"));
         }
         Ok(match self {
-            Self::Single(event) => Self::Single(event.into_ephemeral()),
-            Self::Batch(events) => Self::Batch(
-                events.into_iter().map(|event| event.map(PreparedEvent::into_ephemeral)).collect(),
-            ),
+            Self::Single(event) => Self::Single(apply(event)),
+            Self::Batch(events) => Self::Batch(events.into_iter().map(|event| event.map(apply)).collect()),
         })
     }
 }

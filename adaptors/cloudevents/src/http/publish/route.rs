@@ -34,7 +34,7 @@ pub(crate) async fn publish(
     target: Option<&Target>,
 ) -> Result<Response<Body>, Problem> {
     let (mut headers, submission) = read_request(context, client, query, request, target).await?;
-    let event = match submission.with_ephemeral(query, target)? {
+    let event = match submission.with_topic_option(query, target)? {
         Submission::Single(prepared) => prepared,
         // Boxed, so that the future of a single event stays small.
         Submission::Batch(events) => {

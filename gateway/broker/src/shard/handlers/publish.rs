@@ -26,6 +26,7 @@ use crate::types::ids::{ConnectionId, Offset, QueueId};
 use crate::types::message::{Envelope, clone_keys};
 use crate::types::name::Name;
 use crate::types::request::{Answer, Effect, Publish, Published, Reply};
+use crate::types::session::Retain;
 
 /// The result of distributing a message.
 #[derive(Default)]
@@ -63,11 +64,14 @@ pub(super) fn handle(
     shard.outboxes.register_publisher(connection, &shard.flow_control);
     // A call always waits for a reply.
     let answer = if matches!(to, AnswerTo::Call(_)) { Answer::Reply } else { routed.publish.answer };
-    let outcome =
-        match check_space(shard, to, routed).and_then(|()| apply(shard, to, connection, vhost, routed)) {
-            Ok(outcome) => outcome,
-            Err(error) => return failure::refuse(shard, to, answer, error),
-        };
+    let result = check_space(shard, to, routed).and_then(|()| match routed.retain {
+        Retain::Unchanged => apply(shard, to, connection, vhost, routed),
+        Retain::Replace | Retain::Clear => apply_retained(shard, to, connection, vhost, routed),
+    });
+    let outcome = match result {
+        Ok(outcome) => outcome,
+        Err(error) => return failure::refuse(shard, to, answer, error),
+    };
     if let (Some(receipt), AnswerTo::Request(_, id)) = (routed.receipt.take(), to)
         && outcome.rejected_by.is_empty()
     {
@@ -115,6 +119,26 @@ fn check_space(shard: &mut Shard, to: AnswerTo, routed: &mut RoutedPublish) -> R
         return Ok(());
     }
     overflow::reserve(shard, targets, &publish.frame, &mut IdMap::default())
+}
+
+/// Like [`apply`], and then changes the retained message of the key.
+#[cold]
+fn apply_retained(
+    shard: &mut Shard,
+    to: AnswerTo,
+    connection: ConnectionId,
+    vhost: &Name,
+    routed: &mut RoutedPublish,
+) -> Result<PublishOutcome, BrokerError> {
+    if let Some(key) = routed.publish.keys.first().filter(|_| routed.retain == Retain::Replace) {
+        session::retained::admit(shard, vhost, key, frame_len(&routed.publish.frame), &mut 0)?;
+    }
+    session::retained::reroute(shard, vhost, routed);
+    let mut outcome = apply(shard, to, connection, vhost, routed)?;
+    if !outcome.published.duplicate && outcome.rejected_by.is_empty() {
+        outcome.gate = outcome.gate.max(session::retained::apply(shard, vhost, routed));
+    }
+    Ok(outcome)
 }
 
 /// Publishes a message unless it is a duplicate. An unroutable mandatory message is returned to its sender.

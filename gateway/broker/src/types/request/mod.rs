@@ -165,6 +165,8 @@ pub struct Publish {
 /// Marks an ephemeral publish, because `Publish` cannot gain a field. No exchange has this name, so a shard owner
 /// of release 0.1.2 refuses such a publish instead of storing it.
 const EPHEMERAL_EXCHANGE: &str = "amq.ephemeral";
+/// Marks a retained publish in the same way.
+const RETAIN_EXCHANGE: &str = "amq.retain";
 
 impl Publish {
     /// Creates a transient, unconfirmed publish with default options.
@@ -214,6 +216,19 @@ impl Publish {
 
     pub(crate) fn is_ephemeral(&self) -> bool {
         self.create_topic && self.exchange == EPHEMERAL_EXCHANGE
+    }
+
+    /// Makes a publish to a topic also replace the topic's [retained message](crate::Retain). A message without
+    /// data clears it instead, and creates no topic.
+    ///
+    /// The choice is kept in `exchange` and `create_topic`, so do not change those afterwards.
+    #[must_use]
+    pub fn into_retained(self) -> Self {
+        Self { exchange: Name::from_static(RETAIN_EXCHANGE), create_topic: true, ..self }
+    }
+
+    pub(crate) fn is_retained(&self) -> bool {
+        self.create_topic && self.exchange == RETAIN_EXCHANGE
     }
 }
 
