@@ -35,6 +35,12 @@ impl SteadyClock {
         millis(self.started_since_epoch + self.started.elapsed())
     }
 
+    /// Returns the time since the clock started.
+    #[must_use]
+    pub fn elapsed(&self) -> Duration {
+        self.started.elapsed()
+    }
+
     pub(crate) fn shifted(self, offset_ms: i64) -> Self {
         let started_ms = millis(self.started_since_epoch).saturating_add_signed(offset_ms);
         Self { started_since_epoch: Duration::from_millis(started_ms), ..self }

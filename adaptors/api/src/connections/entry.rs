@@ -36,6 +36,8 @@ pub(super) struct Entry {
 #[derive(Default)]
 pub(super) struct State {
     pub(super) login: Option<(Principal, Name)>,
+    /// The id that the client has chosen, for the log.
+    pub(super) client_id: Option<Box<str>>,
     /// Whether the login counts towards the connection limit of its vhost.
     pub(super) is_counted_in_vhost: bool,
     pub(super) broker_connection: Option<ConnectionId>,

@@ -9,7 +9,7 @@ use tracing::Level;
 use super::entry::Entry;
 use super::truncate;
 
-/// The longest logged reason or user name.
+/// The longest logged reason, user name or client id.
 const TEXT_BYTES_MAX: usize = 512;
 
 /// The level of a line. Each has its own rate limit, so that one kind cannot crowd out another.
@@ -58,6 +58,7 @@ impl ConnectionLog {
         let Some(suppressed) = suppressed else { return };
         let (principal, vhost) = entry.state().login.clone().unzip();
         let user = user.or(principal.as_ref().map(|principal| principal.name().as_str()));
+        let client_id = entry.state().client_id.clone();
         // String fields are quoted and escaped by the subscriber.
         macro_rules! line {
             ($level:expr) => {
@@ -68,6 +69,7 @@ impl ConnectionLog {
                     transport = entry.transport.as_str(),
                     listener = entry.endpoint.listener,
                     peer = %entry.endpoint.peer,
+                    client_id = client_id.as_deref().map(|id| truncate(id, TEXT_BYTES_MAX)),
                     user = user.map(|user| truncate(user, TEXT_BYTES_MAX)),
                     vhost = vhost.as_ref().map(|vhost| vhost.as_str()),
                     reason = reason.map(|reason| truncate(reason, TEXT_BYTES_MAX)),

@@ -106,6 +106,10 @@ impl Registration {
         self.registry.log_out(&self.entry);
     }
 
+    pub(crate) fn set_client_id(&self, id: &str) {
+        self.entry.state().client_id = Some(id.into());
+    }
+
     pub(crate) fn set_broker_connection(&self, id: ConnectionId) {
         self.entry.state().broker_connection = Some(id);
         if let Some(unreported) = &mut self.registry.table().unreported {

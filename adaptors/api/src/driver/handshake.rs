@@ -29,7 +29,9 @@ use crate::close_code;
 use crate::connections::{CloseNotice, ConnectionEnd, ConnectionHandle, Endpoint, Registration, Transport};
 use crate::session::auth::Authenticator;
 use crate::session::outbound::Outbound;
-use crate::session::{Credentials, LoginError, Progress, Session, SessionContext, SessionError, Welcome};
+use crate::session::{
+    Credentials, Login, LoginError, Progress, Session, SessionContext, SessionError, Welcome,
+};
 
 /// The part of a connection that precedes the selection of its vhost. The default is empty.
 #[derive(Default)]
@@ -246,6 +248,14 @@ impl Session for SelectingSession {
         self.inner.may_select_vhost()
     }
 
+    fn logged_client_id(&self) -> Option<&str> {
+        self.inner.logged_client_id()
+    }
+
+    fn adjust_login(&self, login: &mut Login, users: &dyn Authenticator) {
+        self.inner.adjust_login(login, users);
+    }
+
     fn authenticated(&mut self, principal: &Principal) {
         self.inner.authenticated(principal);
     }
@@ -290,6 +300,10 @@ struct LoginPort {
 impl Port for LoginPort {
     type BrokerConnection = NoBroker;
     type Feed = Infallible;
+
+    fn authenticator(&self) -> Option<&dyn Authenticator> {
+        Some(&*self.authenticator)
+    }
 
     fn authenticate(&self, credentials: Credentials) -> BoxFuture<'static, Result<Principal, LoginError>> {
         let (authenticator, anonymous) = (Arc::clone(&self.authenticator), self.anonymous);

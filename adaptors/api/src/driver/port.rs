@@ -30,6 +30,10 @@ pub(super) trait Port: Send {
     type BrokerConnection: BrokerConnection;
     type Feed: Feed;
 
+    fn authenticator(&self) -> Option<&dyn Authenticator> {
+        None
+    }
+
     fn authenticate(&self, credentials: Credentials) -> BoxFuture<'static, Result<Principal, LoginError>>;
 
     fn connect(
@@ -154,6 +158,10 @@ impl Drop for BrokerPort {
 impl Port for BrokerPort {
     type BrokerConnection = Connection;
     type Feed = Subscription;
+
+    fn authenticator(&self) -> Option<&dyn Authenticator> {
+        Some(&*self.authenticator)
+    }
 
     fn authenticate(&self, credentials: Credentials) -> BoxFuture<'static, Result<Principal, LoginError>> {
         let (authenticator, anonymous) = (Arc::clone(&self.authenticator), self.anonymous);

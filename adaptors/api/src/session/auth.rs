@@ -62,6 +62,12 @@ pub trait Authenticator: Send + Sync + 'static {
         false
     }
 
+    /// Returns whether `credentials` can identify nobody, because the server has no users, tokens or JWT keys.
+    #[doc(hidden)]
+    fn has_no_use_for(&self, _credentials: &Credentials) -> bool {
+        false
+    }
+
     /// Returns `false` once clients must log in, even on a listener that started with anonymous access.
     fn allows_anonymous(&self) -> bool {
         true

@@ -25,6 +25,7 @@ pub use self::login::{CREDENTIAL_BYTES_MAX, Credentials, Login, LoginError, Secr
 use crate::connections::{CloseNotice, ConnectionDetails, ConnectionEnd, ConnectionHandle, Disconnect};
 use crate::plugin::registry::Adaptors;
 use crate::plugin::state::ServerState;
+use crate::session::auth::Authenticator;
 use crate::session::budget::UnfinishedBudget;
 use crate::session::outbound::Outbound;
 
@@ -194,6 +195,17 @@ pub trait Session: Send {
     fn client_id(&self) -> Option<String> {
         None
     }
+
+    /// Returns the client id as the client wrote it, for the connection's log lines. Called when the session
+    /// requests a login.
+    #[doc(hidden)]
+    fn logged_client_id(&self) -> Option<&str> {
+        None
+    }
+
+    /// Lets the session change a login that it has requested, if its meaning depends on the server's users or vhosts.
+    #[doc(hidden)]
+    fn adjust_login(&self, _login: &mut Login, _users: &dyn Authenticator) {}
 
     /// Called before `logged_in` if a byte-stream client with a [`Self::client_id`] has closed the connection
     /// during a stall. It may have reconnected since, so the session must not open or claim that id.

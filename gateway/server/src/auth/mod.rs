@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use framegate_adaptor_api::{Authenticator, Credentials, LoginError, RevokeError, now_ms};
 use framegate_broker::{Principal, Revocation};
-use framegate_management::identity::{Identity, JWT_USER_PREFIX};
+use framegate_management::identity::{GUEST, Identity, JWT_USER_PREFIX};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -187,6 +187,15 @@ impl Authenticator for Logins {
             None if self.jwt.is_configured() => Box::pin(self.identity.revoke_jwts(actor, vhost, user, ttl)),
             None => Box::pin(ready(Err(RevokeError::NotFound("[auth.jwt] is not configured".to_owned())))),
         }
+    }
+
+    fn has_vhost(&self, vhost: &str) -> bool {
+        self.identity.directory().vhost(vhost).is_some()
+    }
+
+    fn has_no_use_for(&self, credentials: &Credentials) -> bool {
+        // A server without users still has the built-in guest.
+        !self.has_credentials() && *credentials != Credentials::password(GUEST, GUEST)
     }
 
     fn allows_anonymous(&self) -> bool {

@@ -8,11 +8,13 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use axum::Router;
+use axum::extract::Request;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use framegate_adaptor_api::sharding::VhostRoutes;
-use framegate_adaptor_api::{Authenticator, HttpContext, Serve, problem, websocket_router};
+use framegate_adaptor_api::{Authenticator, DefaultListener, HttpContext, Serve, problem, websocket_router};
 use framegate_broker::Name;
+use tower::ServiceExt as _;
 
 use self::mounted_paths::MountedPaths;
 use super::fence::ShardFence;
@@ -20,6 +22,7 @@ use super::middleware::Middleware;
 use super::policy::AuditedAuthenticator;
 use super::policy::limits::Limits;
 use super::service::{DirectRoutes, Routes, Shortcut};
+use super::subscribers::asks_for_websocket;
 use super::{handover, health};
 use crate::exit::FatalError;
 use crate::listeners::{HTTP, HttpMount};
@@ -73,11 +76,35 @@ pub(crate) fn build_routes(
         }
         // Refusing these would keep released plugins from starting.
         paths.shadowed().for_each(|warning| tracing::warn!(listener = plan.name, "{warning}"));
-        let router = router.fallback(not_found).method_not_allowed_fallback(not_allowed);
+        let router = with_fallback(router, listener).method_not_allowed_fallback(not_allowed);
         let own_routes = unlimited.apply(node_routes(node, listener));
         try_merge(middleware.clone().apply(router), own_routes, plan.name, "health")?
     };
     Ok(Routes::new(router, Shortcut::Own(Arc::new(DirectRoutes { routes: direct, middleware }))))
+}
+
+/// Answers unknown paths with 404. The exception is a listener that serves only the WebSocket form of a TCP
+/// protocol: it upgrades on any path, because the clients of such protocols have different default paths.
+fn with_fallback(router: Router, listener: &Listener) -> Router {
+    if let [HttpMount { mount, .. }] = listener.plan.mounts()
+        && let Serve::WebSocket { path, .. } = mount.serve
+        && matches!(mount.default, DefaultListener::Shared(host) if host != HTTP)
+    {
+        let routes = router.clone();
+        return router.fallback(move |request: Request| upgrade_at(path, routes, request));
+    }
+    router.fallback(not_found)
+}
+
+/// Serves a WebSocket request as if it had asked for `path`.
+async fn upgrade_at(path: &'static str, routes: Router, mut request: Request) -> Response {
+    let uri = request.uri().clone();
+    match format!("{path}?{}", uri.query().unwrap_or_default()).parse::<Uri>() {
+        Ok(target) if asks_for_websocket(request.headers()) => *request.uri_mut() = target,
+        _ => return not_found(uri).await,
+    }
+    let Ok(response) = routes.oneshot(request).await;
+    response
 }
 
 /// Builds the routes of one listener on a mirror: its WebSockets, and the mounts that select requests for it.

@@ -161,6 +161,10 @@ impl Authenticator for CurrentLogins {
     }
 
     fn has_vhost(&self, vhost: &str) -> bool {
-        self.0.users.identity().directory().vhost(vhost).is_some()
+        self.0.users.has_vhost(vhost)
+    }
+
+    fn has_no_use_for(&self, credentials: &Credentials) -> bool {
+        self.0.users.has_no_use_for(credentials)
     }
 }

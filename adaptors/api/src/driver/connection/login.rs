@@ -18,7 +18,13 @@ impl<P: Port, W: Transport> Connection<P, W>
 where
     P::Feed: 'static,
 {
-    pub(super) fn start_login(&mut self, login: Login) {
+    pub(super) fn start_login(&mut self, mut login: Login) {
+        if let Some(users) = self.uplink.port().authenticator() {
+            self.session.adjust_login(&mut login, users);
+        }
+        if let Some(id) = self.session.logged_client_id() {
+            self.uplink.registration.set_client_id(id);
+        }
         let stage = if self.session.may_select_vhost() { LoginStage::Provisional } else { LoginStage::Final };
         let kind = if !self.out.take_renewal() {
             LoginKind::New
