@@ -9,20 +9,22 @@ use crate::types::request::Answer;
 #[derive(Clone, Copy)]
 pub(crate) enum FailureScope {
     Channel { mask: u32 },
-    Connection { last_id: u64 },
+    Connection { last_id: u64, last_exempt_id: u64 },
 }
 
 impl FailureScope {
     fn is_ended_by(self, id: RequestId, answer: Answer, error: &BrokerError) -> bool {
-        use BrokerError::{Conflict, Engine, NotFound, QueueFull, StorageFailed};
+        use BrokerError::{Conflict, Engine, Forbidden, NotFound, QueueFull, StorageFailed};
         match self {
             Self::Channel { .. } => {
                 let is_nack = matches!(error, QueueFull { .. } | Engine { .. } | Conflict | StorageFailed);
                 answer == Answer::Reply || !is_nack
             }
-            Self::Connection { last_id } => {
-                (1..=last_id).contains(&id.0) && !matches!(error, NotFound { .. })
-            }
+            Self::Connection { last_id, last_exempt_id } => match error {
+                NotFound { .. } => false,
+                Forbidden { .. } if id.0 <= last_exempt_id => false,
+                _ => (1..=last_id).contains(&id.0),
+            },
         }
     }
 
@@ -45,6 +47,13 @@ pub(crate) struct FailedChannels {
 impl FailedChannels {
     pub(crate) fn add_connection(&mut self, connection: ConnectionId, scope: FailureScope) {
         self.scopes.insert(connection, scope);
+    }
+
+    /// Keeps a forbidden request with an id up to `last_id` from ending its connection.
+    pub(crate) fn exempt_forbidden(&mut self, connection: ConnectionId, last_id: u64) {
+        if let Some(FailureScope::Connection { last_exempt_id, .. }) = self.scopes.get_mut(&connection) {
+            *last_exempt_id = last_id;
+        }
     }
 
     pub(crate) fn remove_connection(&mut self, connection: ConnectionId) {

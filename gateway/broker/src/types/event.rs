@@ -168,6 +168,13 @@ pub enum ConnectionEvent {
     /// failure ends the connection, and a mirror does not support it.
     #[doc(hidden)]
     DetachLeases,
+    /// Follows [`ClosesAtFailedPublish`](Self::ClosesAtFailedPublish), and exempts publishes that fail with
+    /// `Forbidden`.
+    #[doc(hidden)]
+    ContinuesAtForbiddenPublish {
+        /// The exemption covers the requests with an id up to this one.
+        last_id: u64,
+    },
 }
 
 impl ConnectionEvent {

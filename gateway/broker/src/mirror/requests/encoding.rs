@@ -191,7 +191,7 @@ enums! {
         4 Closing(reason), 5 SafeDeliverySize { data_bytes, attribute_bytes }, 6 EventSkipped { topic },
         7 AcksOnWrite, 8 Draining, 9 GatewayLost, 10 StopsAtFailedPublish { channel_mask },
         11 ClosesAtFailedPublish { last_id };
-        Self::Routed(_) | Self::PullsUnanswered(_) | Self::DetachLeases
+        Self::Routed(_) | Self::PullsUnanswered(_) | Self::DetachLeases | Self::ContinuesAtForbiddenPublish { .. }
     }
     Answer { 0 None, 1 Watermark, 2 Reply }
     Lease { 0 Positions(consumer, positions), 1 Token(token) }

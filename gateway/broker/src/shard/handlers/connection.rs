@@ -90,8 +90,12 @@ pub(super) fn on_event(shard: &mut Shard, id: ConnectionId, event: ConnectionEve
         }
         ConnectionEvent::ClosesAtFailedPublish { last_id } => {
             if shard.outboxes.peer(id).is_some() {
-                shard.failed_channels.add_connection(id, FailureScope::Connection { last_id });
+                let scope = FailureScope::Connection { last_id, last_exempt_id: 0 };
+                shard.failed_channels.add_connection(id, scope);
             }
+        }
+        ConnectionEvent::ContinuesAtForbiddenPublish { last_id } => {
+            shard.failed_channels.exempt_forbidden(id, last_id);
         }
         ConnectionEvent::PullsUnanswered(consumers) => pull::on_pulls_unanswered(shard, id, &consumers),
         ConnectionEvent::DetachLeases => detach_leases(shard, id),
