@@ -112,8 +112,35 @@ fn retained_set_is_larger_than_a_queue_and_a_slice() {
 }
 
 #[test]
+fn retained_set_that_fits_the_queue_precedes_all_live_messages() {
+    for (config, count) in [("", 4000), ("protocols.mqtt.queued_messages_max = 12000", 5000)] {
+        let gateway = start(&format!("storage.backend = 'memory'\n{config}"));
+        let mut publisher = v5("").open(&gateway);
+        let retain = |index: usize| message(&format!("t/{index}"), "x").retained().encode(true);
+        publisher.write(&(0..count).flat_map(retain).collect::<Vec<_>>());
+        (0..count).for_each(|_| drop(publisher.expect(PUBACK)));
+
+        // Few messages fit the window, so the others wait in the queue.
+        let mut client = subscriber(&gateway, &v5("").with_number(RECEIVE_MAX, 100), "#", 1);
+        publisher.publish(&message("live", "x"));
+        assert_eq!(std::iter::repeat_with(|| client.take()).take_while(|m| m.retain).count(), count);
+    }
+}
+
+#[test]
+fn retained_message_under_a_reply_address_is_refused() {
+    let gateway = start("");
+    let reply = message("stomp/reply/1", "x");
+    for (connect, code) in [(v3(""), 0), (v5(""), 0x90)] {
+        let mut client = connect.open(&gateway);
+        client.publish(&reply);
+        assert_eq!(client.try_publish(&reply.clone().retained()).expect_err("refused").code, code);
+    }
+}
+
+#[test]
 fn replay_never_sends_an_older_value_after_a_newer_one() {
-    let gateway = start("storage.backend = 'memory'");
+    let gateway = start("protocols.mqtt.queued_messages_max = 1024\nstorage.backend = 'memory'");
     let (mut publisher, names) = (v5("").open(&gateway), numbers(1000..1600));
     let retain = |name: &String, body| message(&format!("t/{name}"), body).retained();
     publisher.write(&names.iter().flat_map(|name| retain(name, "old").encode(true)).collect::<Vec<_>>());

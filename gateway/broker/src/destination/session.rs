@@ -9,6 +9,7 @@ use crate::shared::Shared;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::name::Name;
 use crate::types::principal::Principal;
+use crate::types::reply_address::has_reply_prefix;
 use crate::types::request::Publish;
 use crate::types::session::{Retain, SessionRequest, Will};
 
@@ -69,6 +70,19 @@ pub(super) fn resolve_retained(
         retain(&mut routed, Retain::Replace)?;
     }
     Ok(routed)
+}
+
+/// Refuses to retain a message under a reply address. This precedes routing, which would only report that the
+/// requester has gone, and publishers take that for success.
+pub(crate) fn check_retained_key(key: &str, retain: Retain) -> Result<(), BrokerError> {
+    if retain != Retain::Unchanged && has_reply_prefix(key) {
+        return Err(BrokerError::Invalid {
+            what: "retained message's key",
+            value: key.to_owned(),
+            reason: "is not a topic",
+        });
+    }
+    Ok(())
 }
 
 /// Makes an authorized publish change the retained message of its key.

@@ -205,6 +205,13 @@ impl Store<'_> {
         let Submitter { executor, principal, vhost, .. } = self.submitter;
         let (shared, writes) = (executor.shared(), self.write_tasks(&batch)?);
         let publishes = batch.requests.iter().any(|request| matches!(request, Request::Publish(_)));
+        for (index, retain) in &batch.retained {
+            if let Some(Request::Publish(publish)) = batch.requests.get(*index)
+                && let Some(key) = publish.keys.first()
+            {
+                destination::check_retained_key(key, *retain)?;
+            }
+        }
         let request = Request::Atomic(batch.requests);
         // Writes and settlements proceed while publishers are blocked, because they may drain the backlog.
         if let Some(hold) = self.submitter.blocked_reason().filter(|_| publishes) {

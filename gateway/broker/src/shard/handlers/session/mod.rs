@@ -379,12 +379,7 @@ pub(super) fn distribute(
     outcome: &mut PublishOutcome,
 ) -> Option<Body> {
     let mut add = |shard: &mut Shard, queues: &[QueueId], envelope: &Envelope| {
-        // A wide fan-out can fill the index between two periodic checks.
-        shard.sessions.unchecked_messages += queues.len();
-        if shard.sessions.unchecked_messages > shard.ctx.shared.limits.index_bytes_max / INDEX_BYTES_PER_CHECK
-        {
-            measure_share(shard);
-        }
+        count_queued(shard, queues.len());
         for &queue in queues {
             outcome.published.routed = true;
             // Transient messages must not displace the confirmed ones that wait for an absent client.
@@ -431,6 +426,15 @@ pub(super) fn distribute(
         }
     }
     body
+}
+
+/// Counts new messages of sessions. A wide fan-out or a replay can fill the index between two periodic checks.
+#[inline]
+fn count_queued(shard: &mut Shard, count: usize) {
+    shard.sessions.unchecked_messages += count;
+    if shard.sessions.unchecked_messages > shard.ctx.shared.limits.index_bytes_max / INDEX_BYTES_PER_CHECK {
+        measure_share(shard);
+    }
 }
 
 #[inline]

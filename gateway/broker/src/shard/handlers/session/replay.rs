@@ -28,8 +28,12 @@ use crate::types::message::Envelope;
 use crate::types::name::Name;
 use crate::types::session::RETAINED_EXCHANGE;
 
-/// A replay waits while its queue has this many messages, so that it cannot overflow it.
-const READY_MAX: u64 = 256;
+/// A replay waits while its queue has this many messages, however long the queue may be. This limits a pass.
+const READY_MAX: u64 = 16_384;
+/// The same limit while sessions fill their share of the index.
+const CROWDED_READY_MAX: u64 = 256;
+/// The room that a replay leaves for `overtake`, in the half of a queue that retained messages may take.
+const OVERTAKE_ROOM: u64 = 1000;
 
 /// Starts a replay after the session's other ones, or restarts that of the same pattern.
 pub(super) fn start(shard: &mut Shard, queue: QueueId, pattern: Name) {
@@ -97,12 +101,18 @@ pub(crate) fn continue_replays(shard: &mut Shard) {
     }
 }
 
+/// Returns the length up to which a replay fills a queue. What it queues at once precedes all live messages.
+fn ready_max(shard: &Shard, length_max: Option<u64>) -> u64 {
+    let limit = if shard.sessions.crowded_length.is_some() { CROWDED_READY_MAX } else { READY_MAX };
+    let half = length_max.unwrap_or(u64::MAX).div_ceil(2);
+    (half - OVERTAKE_ROOM.min(half / 2)).min(limit)
+}
+
 /// Runs a session's replays until the budget is spent. Returns `true` if they must wait for its queue.
 fn replay(shard: &mut Shard, queue: QueueId, replays: &mut VecDeque<Replay>, budget: &mut usize) -> bool {
     let Some(state) = shard.log.queue(queue) else { return true };
     let (vhost, now_ms) = (state.vhost.clone(), shard.ctx.now.wall_ms);
-    // Retained messages get half of the queue, and `overtake` needs a part of that.
-    let ready_max = state.spec.properties.length_max.map_or(READY_MAX, |max| max.div_ceil(4).min(READY_MAX));
+    let ready_max = ready_max(shard, state.spec.properties.length_max);
     let mut room = ready_max.saturating_sub(shard.queues.ready_count(queue, &shard.log));
     while let Some(Replay { pattern, after, started_at }) = replays.front_mut().filter(|_| *budget > 0) {
         *budget -= 1;
@@ -129,6 +139,9 @@ fn replay(shard: &mut Shard, queue: QueueId, replays: &mut VecDeque<Replay>, bud
                 if !is_queued {
                     room -= 1;
                     found.push((envelope(retained, pattern, now_ms), value.body));
+                    // The budget is charged after the loop, because a pause would let live messages in.
+                    *after = Some(Arc::clone(&value.key.key));
+                    continue;
                 }
             }
             *after = Some(Arc::clone(&value.key.key));
@@ -139,6 +152,8 @@ fn replay(shard: &mut Shard, queue: QueueId, replays: &mut VecDeque<Replay>, bud
             }
         }
         let (has_found, is_done) = (!found.is_empty(), is_done && !is_blocked);
+        *budget = budget.saturating_sub(found.len());
+        super::count_queued(shard, found.len());
         for (envelope, body) in found {
             add(shard, queue, envelope, body);
         }
