@@ -110,6 +110,8 @@ pub(crate) const PRESENCE_BACKLOG_BYTES_MAX: usize = 32 * 1024 * 1024;
 pub const VOLATILE_QUEUES_MAX: u32 = 1 << 20;
 /// Number of deliveries that a consumer's protocol cannot carry, after which the message is dead-lettered.
 pub const UNDELIVERABLE_MAX: u32 = 3;
+/// The default delivery limit of a quorum queue. In one without a limit, a message that has failed this often goes to the back.
+pub(crate) const QUORUM_FAILURES_MAX: u32 = 20;
 /// Maximum number of overflow-rejected messages waiting to be dead-lettered. Further ones are dropped.
 pub const PENDING_DEAD_LETTERS_MAX: usize = 16_384;
 /// Maximum number of messages that one request can browse.

@@ -43,7 +43,7 @@ pub(crate) struct Extras {
     ttl_ms: Option<u64>,
     dedup: Option<Dedup>,
     publisher: Option<Name>,
-    attempts: u32,
+    pub(crate) attempts: u32,
     pub(crate) data_bytes: u32,
     deaths: Vec<Death>,
 }

@@ -332,6 +332,7 @@ fn queue_page(encoder: &mut Encoder, state: &QueueState, from: u64, next: &mut u
         envelopes: _,
         has_reply_copies: _,
         has_parked: _,
+        has_high_priority: _,
     } = state;
     let queue = *id;
     let mut at = from;

@@ -6,6 +6,7 @@ use framegate_storage::{BodyRef, Pos};
 
 use super::envelopes::Envelopes;
 use super::pages::{Pages, Vacant};
+use crate::limits::QUORUM_FAILURES_MAX;
 use crate::record::{Body, Extras, reason_code, reason_from_code};
 use crate::types::definition::{PriorityMode, QueueProperties, QueueSpec};
 use crate::types::ids::{QueueId, Seq};
@@ -136,6 +137,13 @@ pub(crate) struct DeliveryAttrs {
     pub(crate) due_ms: u64,
 }
 
+/// Returns whether a quorum queue delivers a message before the normal ones. `attempts` are those with which it was
+/// enqueued, so a poison message that was moved to the back does not overtake again.
+fn is_high_priority(priority: Option<i32>, attempts: u32) -> bool {
+    const NORMAL_PRIORITY_MAX: i32 = 4;
+    priority.is_some_and(|priority| priority > NORMAL_PRIORITY_MAX) && attempts < QUORUM_FAILURES_MAX
+}
+
 /// A queue's definition and message index.
 #[derive(Debug, Clone)]
 pub(crate) struct QueueState {
@@ -161,6 +169,8 @@ pub(crate) struct QueueState {
     pub(super) has_reply_copies: bool,
     /// Whether the queue has ever parked a message. A start need not scan other queues.
     pub(super) has_parked: bool,
+    /// Whether a quorum queue has ever held a message of high priority. Until then, it is a cheaper FIFO queue.
+    pub(super) has_high_priority: bool,
 }
 
 impl QueueState {
@@ -181,6 +191,7 @@ impl QueueState {
             envelopes: Envelopes::default(),
             has_reply_copies: false,
             has_parked: false,
+            has_high_priority: false,
         }
     }
 
@@ -260,6 +271,8 @@ impl QueueState {
             }
         }
         *flags |= FULL_ENVELOPE;
+        self.has_high_priority |=
+            is_high_priority(envelope.priority, envelope.attempts) && self.is_client_quorum();
         self.has_reply_copies |= envelope.reply_topic().is_some();
         self.envelopes.insert(seq.0, envelope, &self.spec.name);
         0
@@ -303,9 +316,22 @@ impl QueueState {
         self.properties().length_max.is_some() || self.properties().bytes_max.is_some()
     }
 
+    /// Returns whether this is a quorum queue of a client. The broker's own queues keep a strict order.
+    pub(crate) fn is_client_quorum(&self) -> bool {
+        self.role == QueueRole::Client && self.spec.properties.is_quorum()
+    }
+
+    /// Returns the mode that covers the priorities in [`DeliveryAttrs`].
+    pub(crate) fn priority_mode(&self) -> PriorityMode {
+        match self.spec.properties.priority {
+            PriorityMode::None if self.has_high_priority => PriorityMode::Max(1),
+            declared => declared,
+        }
+    }
+
     /// Returns whether messages can have a non-default [`DeliveryAttrs`].
     pub(crate) fn has_delivery_attrs(&self) -> bool {
-        self.spec.properties.priority != PriorityMode::None || self.properties().bytes_max.is_some()
+        self.priority_mode() != PriorityMode::None || self.properties().bytes_max.is_some()
     }
 
     pub(crate) fn delivery_attrs(&self, seq: Seq) -> DeliveryAttrs {
@@ -314,13 +340,21 @@ impl QueueState {
         }
         let slot = self.slots.get(seq.0);
         let extras = slot.filter(|s| s.flags & FULL_ENVELOPE != 0).and_then(|_| self.envelopes.extras(seq.0));
+        let bytes = match extras.as_ref().map_or(0, |e| e.data_bytes) {
+            0 => slot.map_or(0, Slot::payload_bytes),
+            recorded => recorded,
+        };
+        if self.spec.properties.priority == PriorityMode::None {
+            // The first message of high priority must not change the attributes of the waiting ones.
+            let bytes = if self.properties().bytes_max.is_some() { bytes } else { 0 };
+            let is_high =
+                self.has_high_priority && extras.is_some_and(|e| is_high_priority(e.priority, e.attempts));
+            return DeliveryAttrs { priority: is_high.into(), bytes, ..DeliveryAttrs::default() };
+        }
         let priority = self.spec.properties.priority.rank(extras.as_ref().and_then(|e| e.priority));
         DeliveryAttrs {
             priority,
-            bytes: match extras.as_ref().map_or(0, |e| e.data_bytes) {
-                0 => slot.map_or(0, Slot::payload_bytes),
-                recorded => recorded,
-            },
+            bytes,
             newest_first: extras.as_ref().is_some_and(|e| e.newest_first),
             due_ms: extras
                 .as_ref()

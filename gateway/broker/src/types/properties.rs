@@ -1,7 +1,12 @@
 //! Queue properties: ordering, TTLs, length limits and dead-lettering.
 
+use serde_json::{Map, Value};
+
+use crate::limits::QUORUM_FAILURES_MAX;
 use crate::types::arguments::names::*;
-use crate::types::arguments::{RETAINS_EXHAUSTED, is_reserved};
+use crate::types::arguments::{
+    LIMITED_BY_DEFAULT, LIMITED_IF_DEAD_LETTERING, RETAINS_EXHAUSTED, is_reserved,
+};
 use crate::types::definition::QueueSpec;
 use crate::types::error::BrokerError;
 use crate::types::name::Name;
@@ -145,6 +150,32 @@ impl QueueProperties {
     #[must_use]
     pub fn delivery_limit_or_default(&self) -> Option<u32> {
         self.delivery_limit.or(self.argument(RETAINS_EXHAUSTED).map(|_| RETAINING_DELIVERY_LIMIT))
+    }
+
+    /// Returns the default delivery limit of a quorum queue, if it is in force under the effective `policy`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn quorum_default_limit(&self, policy: &Map<String, Value>) -> Option<u32> {
+        let dead_letters = self.dead_letter_exchange.is_some() || policy.contains_key("dead-letter-exchange");
+        let has_default = self.is_limited_by_default()
+            || (dead_letters && self.argument(LIMITED_IF_DEAD_LETTERING).is_some());
+        (has_default && !policy.contains_key("delivery-limit")).then_some(QUORUM_FAILURES_MAX)
+    }
+
+    /// Makes the default delivery limit of a new quorum queue apply even without a dead-letter exchange. This has
+    /// no effect on another type of queue, or on one that declares a limit.
+    #[doc(hidden)]
+    pub fn limit_by_default(&mut self) {
+        if self.argument(LIMITED_IF_DEAD_LETTERING).is_some() {
+            self.set_argument(LIMITED_BY_DEFAULT, String::new());
+        }
+    }
+
+    /// Returns whether the default delivery limit applies even without a dead-letter exchange.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_limited_by_default(&self) -> bool {
+        self.argument(LIMITED_BY_DEFAULT).is_some()
     }
 
     /// Returns the dead-letter queue that must exist when a queue is created with these properties.

@@ -20,7 +20,8 @@ macro_rules! reasons {
 reasons! {
     /// A consumer acknowledged the message, or received it in auto-ack mode.
     Acked = "acked",
-    /// A job changed state, or a delayed message was routed. The message is still stored.
+    /// A job changed state, a delayed message was routed, or a failing one went to the back of its queue.
+    /// The message is still stored.
     Moved = "moved",
     /// A dead-letter target accepted the message.
     DeadLettered = "dead_lettered",

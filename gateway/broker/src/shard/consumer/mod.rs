@@ -100,8 +100,8 @@ impl Consumers {
 
     pub(crate) fn add_queue(&mut self, queue: QueueId, log: &ShardLog) {
         self.wait_lists.reset(queue);
-        if log.properties(queue).is_some_and(|properties| properties.single_active) {
-            *self.wait_lists.get_or_add(queue) = WaitList::with_single_active();
+        if let Some(properties) = log.properties(queue).filter(|properties| properties.single_active) {
+            *self.wait_lists.get_or_add(queue) = WaitList::with_single_active(properties.is_quorum());
         }
     }
 
@@ -236,7 +236,11 @@ impl Consumers {
     /// Adds a consumer to its queue's wait list if it can receive again, and then returns that queue.
     pub(crate) fn wake(&mut self, key: ConsumerKey) -> Option<QueueId> {
         let consumer = self.connections.get_mut(&key.0)?.consumer_to_wake(key.1)?;
-        let list = self.wait_lists.get_mut(consumer.queue).filter(|list| !list.is_standby(key))?;
+        let list = self.wait_lists.get_mut(consumer.queue)?;
+        if list.is_standby(key) {
+            let queue = consumer.queue;
+            return self.replace_preempted(queue).and_then(|successor| self.wake(successor));
+        }
         consumer.is_waiting = true;
         list.push_back(WaitEntry::consumer(key, consumer.priority));
         Some(consumer.queue)

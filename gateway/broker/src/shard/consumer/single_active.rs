@@ -1,39 +1,75 @@
 //! Single active consumer: one consumer receives all messages while the others stand by.
+//!
+//! In a quorum queue, a consumer of higher priority *preempts* the active one. That one receives nothing more, and
+//! is replaced once it has settled its messages, so that two consumers never work at the same time.
 
 use std::cmp::Reverse;
 
+use super::{Consumers, WaitEntry};
 use crate::shard::ids::ConsumerKey;
+use crate::types::ids::QueueId;
 
 #[derive(Debug, Default)]
 pub(super) struct SingleActive {
-    active: Option<ConsumerKey>,
+    allows_preemption: bool,
+    /// The active consumer with its priority.
+    active: Option<(i32, ConsumerKey)>,
     /// Standby consumers with their priorities, oldest first.
     standby: Vec<(i32, ConsumerKey)>,
 }
 
 impl SingleActive {
-    /// Adds a consumer. It never preempts the active one, even with a higher priority.
+    pub(super) fn new(allows_preemption: bool) -> Self {
+        Self { allows_preemption, ..Self::default() }
+    }
+
     pub(super) fn join(&mut self, priority: i32, key: ConsumerKey) {
         if self.active.is_none() {
-            self.active = Some(key);
+            self.active = Some((priority, key));
         } else {
             self.standby.push((priority, key));
         }
     }
 
-    /// Removes a consumer. If it was active, promotes and returns the oldest one of the highest priority.
+    /// Removes a consumer. Returns the consumer to wake: its successor, or the one that it may have preempted.
     pub(super) fn leave(&mut self, key: ConsumerKey) -> Option<ConsumerKey> {
+        let preempted = self.preempted().map(|(_, active)| active);
         self.standby.retain(|(_, other)| *other != key);
-        if !self.is_active(key) {
-            return None;
+        if self.active.take_if(|(_, active)| *active == key).is_some() { self.promote() } else { preempted }
+    }
+
+    /// Activates and returns the oldest standby consumer of the highest priority. The active one stands by.
+    fn promote(&mut self) -> Option<ConsumerKey> {
+        let index = (0..self.standby.len()).min_by_key(|&index| Reverse(self.standby[index].0))?;
+        let next = self.standby.remove(index);
+        if let Some(previous) = self.active.replace(next) {
+            self.standby.insert(0, previous);
         }
-        let next = (0..self.standby.len()).min_by_key(|&index| Reverse(self.standby[index].0));
-        self.active = next.map(|index| self.standby.remove(index).1);
-        self.active
+        Some(next.1)
+    }
+
+    /// Returns the active consumer if another one waits to replace it.
+    fn preempted(&self) -> Option<(i32, ConsumerKey)> {
+        let active = self.active.filter(|_| self.allows_preemption)?;
+        self.standby.iter().any(|(priority, _)| *priority > active.0).then_some(active)
     }
 
     pub(super) fn is_active(&self, key: ConsumerKey) -> bool {
-        self.active == Some(key)
+        self.active.is_some_and(|(_, active)| active == key) && self.preempted().is_none()
+    }
+}
+
+impl Consumers {
+    /// Stops deliveries to a preempted consumer. If it holds no message, activates and returns its successor.
+    pub(super) fn replace_preempted(&mut self, queue: QueueId) -> Option<ConsumerKey> {
+        let list = self.wait_lists.get_mut(queue)?;
+        let (priority, key) = list.single_active_mut()?.preempted()?;
+        list.remove(WaitEntry::consumer(key, priority));
+        self.get_mut(key)?.is_waiting = false;
+        if self.lease_count(key) > 0 {
+            return None;
+        }
+        self.wait_lists.get_mut(queue)?.single_active_mut()?.promote()
     }
 }
 

@@ -45,8 +45,12 @@ pub(super) struct WaitList {
 }
 
 impl WaitList {
-    pub(super) fn with_single_active() -> Self {
-        Self { single_active: Some(Box::default()), ..Self::default() }
+    pub(super) fn with_single_active(allows_preemption: bool) -> Self {
+        Self { single_active: Some(Box::new(SingleActive::new(allows_preemption))), ..Self::default() }
+    }
+
+    pub(super) fn single_active_mut(&mut self) -> Option<&mut SingleActive> {
+        self.single_active.as_deref_mut()
     }
 
     /// Returns whether the default list could replace this one.

@@ -9,7 +9,7 @@ use crate::invariant::Invariant as _;
 use crate::shared::{ArgumentRecord, ObjectKind};
 use crate::state::{QueueState, StoredValue};
 use crate::types::arguments::names::{DELIVER, DELIVERY_LIMIT};
-use crate::types::arguments::{DECLARED, RETAINS_EXHAUSTED};
+use crate::types::arguments::{DECLARED, LIMITED_BY_DEFAULT, LIMITED_IF_DEAD_LETTERING, RETAINS_EXHAUSTED};
 use crate::types::definition::QueueSpec;
 use crate::types::kv::WriteBatch;
 use crate::types::name::Name;
@@ -104,6 +104,11 @@ pub(super) fn declared_spec(shard: &Shard, state: &QueueState) -> QueueSpec {
     }
     if restrictions::applies(shard, state.id, RETAINS_EXHAUSTED) {
         spec.properties.retain_exhausted();
+    }
+    for mark in [LIMITED_IF_DEAD_LETTERING, LIMITED_BY_DEFAULT] {
+        if spec.properties.is_quorum() && restrictions::applies(shard, state.id, mark) {
+            spec.properties.set_argument(mark, String::new());
+        }
     }
     spec
 }

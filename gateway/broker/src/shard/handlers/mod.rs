@@ -27,6 +27,7 @@ mod kv;
 mod memory;
 mod overflow;
 mod pass;
+mod poison;
 mod policy;
 mod presence;
 mod publish;

@@ -1,5 +1,5 @@
 //! Keeps the marks of a queue: the restrictions of its declarer's topic permission, whether it retains
-//! exhausted messages, and whether it is exempt from regular policies.
+//! exhausted messages or has a default delivery limit, and whether it is exempt from regular policies.
 //!
 //! A mark arrives as an entry of the queue's arguments. That of a durable queue becomes the key `MARK/QUEUE` of
 //! the key-value store, because release 0.1.1 would compare an argument on redeclaration.
@@ -7,14 +7,13 @@
 use super::{Shard, kv};
 use crate::invariant::Invariant as _;
 use crate::shard::ids::is_volatile;
-use crate::types::arguments::{DEAD_LETTERS_TO_QUEUE, NO_TOPIC_EVENTS, POLICY_EXEMPT, RETAINS_EXHAUSTED};
+use crate::types::arguments::MARKS;
 use crate::types::ids::QueueId;
 use crate::types::kv::{ScopedKey, WriteBatch};
 use crate::types::name::Name;
 use crate::types::properties::QueueProperties;
 
 const NAMESPACE: &str = "framegate.restrictions";
-const MARKS: [&str; 4] = [DEAD_LETTERS_TO_QUEUE, NO_TOPIC_EVENTS, POLICY_EXEMPT, RETAINS_EXHAUSTED];
 
 /// Returns whether a queue has a mark.
 pub(super) fn applies(shard: &Shard, queue: QueueId, mark: &str) -> bool {

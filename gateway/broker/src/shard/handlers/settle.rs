@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use framegate_storage::Lsn;
 
-use super::{Shard, consume, dead_letter, expiry, group, job, removal, reply, undeliverable};
+use super::{Shard, consume, dead_letter, expiry, group, job, poison, removal, reply, undeliverable};
 use crate::metrics::Metrics;
 use crate::record::{SeqSet, Settled};
 use crate::shard::consumer::{Leases, Released};
@@ -155,12 +155,13 @@ pub(super) fn requeue_uncounted(shard: &mut Shard, key: ConsumerKey, seqs: Vec<S
     }
 }
 
-/// Counts a failed delivery, and makes the messages ready again at their original positions.
+/// Counts a failed delivery, and makes the messages ready again, usually at their original positions.
 pub(super) fn requeue(shard: &mut Shard, queue: QueueId, seqs: &SeqSet) {
     if is_group(queue) {
         return group::retry(shard, queue, seqs, RetryDelay::None);
     }
     let seqs = count_failure(shard, queue, seqs);
+    let seqs = poison::move_to_back(shard, queue, &seqs);
     shard.queues.requeue(queue, &seqs, &shard.log);
 }
 
@@ -216,6 +217,7 @@ fn count_failure<'a>(shard: &mut Shard, queue: QueueId, seqs: &'a SeqSet) -> Cow
     Metrics::add(&shard.ctx.shared.metrics.requeued, seqs.len());
     let Some(state) = shard.log.queue(queue) else { return Cow::Borrowed(seqs) };
     let limit = state.properties().delivery_limit.or_else(|| dead_letter::default_limit(shard, state, seqs));
+    let limit = limit.or_else(|| poison::default_limit(shard, state, seqs));
     let Some(limit) = limit else { return Cow::Borrowed(seqs) };
     let (mut remaining, mut exhausted) = (SeqSet::default(), SeqSet::default());
     for seq in seqs.iter() {

@@ -90,7 +90,7 @@ impl Queue {
             owner: None,
             definition_lsn,
             first_topology_version: 0,
-            ready: Ready::new(first, properties.map_or(PriorityMode::None, |p| p.priority)),
+            ready: Ready::new(first, state.map_or(PriorityMode::None, QueueState::priority_mode)),
             visible_up_to: u64::MAX,
             delivered_before_restart: state.map_or(0, |state| state.delivered),
             leased: 0,
@@ -220,6 +220,10 @@ impl Queue {
 
     pub(super) fn add_ready(&mut self, seq: u64, attrs: DeliveryAttrs) {
         self.ready.insert(seq, attrs);
+    }
+
+    pub(super) fn ensure_lanes(&mut self, state: &QueueState) {
+        self.ready.ensure_lanes(state);
     }
 
     /// Returns the next message outside any job group, and adds the number of index entries examined to

@@ -243,6 +243,7 @@ impl Queues {
         if !is_delayed && state.has_delivery_attrs() {
             queue.add_ready(seq.0, state.delivery_attrs(seq));
         }
+        queue.ensure_lanes(state);
         if times.expires_at_ms != 0 && times.expires_at_ms <= ctx.now.wall_ms {
             queue.allow_immediate_delivery(seq.0);
         }

@@ -66,6 +66,19 @@ impl Ready {
         ready
     }
 
+    /// Sorts the ready messages into lanes when a quorum queue gets its first message of high priority.
+    pub(super) fn ensure_lanes(&mut self, queue: &QueueState) {
+        if self.lanes.is_some() || queue.priority_mode() == PriorityMode::None {
+            return;
+        }
+        let mut lanes = BTreeMap::<_, Lane>::new();
+        for seq in self.upcoming(queue).filter(|seq| !self.delayed.contains(*seq)) {
+            let attrs = queue.delivery_attrs(Seq(seq));
+            lanes.entry(Reverse(attrs.priority)).or_default().insert(seq, attrs);
+        }
+        (self.lanes, self.requeued) = (Some(lanes), BitSet::default());
+    }
+
     /// Returns one past the highest sequence number that may have been delivered.
     pub(crate) fn cursor(&self) -> u64 {
         self.cursor

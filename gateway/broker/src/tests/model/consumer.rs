@@ -166,6 +166,13 @@ impl Model {
                 over_limit.push(message.uid);
             }
         }
+        if queue.declared.is_quorum() && limit == u32::MAX && delay_ms == 0 && queue.messages.len() > 1 {
+            let is_poison = |m: &mut Message| uids.contains(&m.uid) && m.attempts >= 20;
+            let poison: Vec<_> = queue.messages.extract_if(.., is_poison).collect();
+            for message in poison {
+                queue.push_again(message);
+            }
+        }
         if !over_limit.is_empty() {
             self.record_coverage("delivery limit exceeded");
             self.record_policy_effect(name, "policy's delivery limit exceeded", |p| p.delivery_limit);

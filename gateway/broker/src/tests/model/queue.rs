@@ -237,6 +237,13 @@ impl Queue {
         });
     }
 
+    /// Appends a message that was taken out of this queue, under a new sequence number.
+    pub(super) fn push_again(&mut self, message: Message) {
+        let (run, ordinal) = (self.first_seq_by_run.len() - 1, self.next);
+        self.next += 1;
+        self.messages.push(Message { run, ordinal, undeliverable: 0, refused_by: Vec::new(), ..message });
+    }
+
     /// Makes this a job queue, which forgets the refusals of its messages.
     pub(super) fn enable_job_order(&mut self) {
         if std::mem::replace(&mut self.spec.properties.priority, PriorityMode::Full) != PriorityMode::Full {
@@ -269,10 +276,20 @@ impl Queue {
         message.envelope.job_group.filter(|_| self.spec.properties.priority != PriorityMode::None)
     }
 
+    /// Returns a message's effective priority. A quorum queue has two levels.
+    pub(crate) fn rank(&self, message: &Message) -> i32 {
+        match self.spec.properties.priority {
+            PriorityMode::None if self.declared.is_quorum() => {
+                i32::from(message.envelope.priority > Some(4) && message.attempts < 20)
+            }
+            mode => mode.rank(message.envelope.priority),
+        }
+    }
+
     /// Returns the index of the next ungrouped message. Within the highest priority, LIFO messages go first,
     /// newest first, followed by the others, oldest first. In a job queue, age counts from the due time.
     pub(super) fn first(&self, is_eligible: impl Fn(&Message) -> bool) -> Option<usize> {
-        let rank = |m: &Message| self.spec.properties.priority.rank(m.envelope.priority);
+        let rank = |m: &Message| self.rank(m);
         let is_eligible = |m: &Message| self.group_of(m).is_none() && is_eligible(m);
         let eligible = |m: &&Message| is_eligible(m);
         let highest = self.messages.iter().filter(eligible).map(rank).max()?;
@@ -401,7 +418,7 @@ impl Queue {
         self.kept_until_ms = self.spec.properties.expires_ms.map_or(0, |_| mono_ms + 180_000);
         self.group_usage = GroupUsage::default();
         self.standbys.clear();
-        let has_priorities = self.spec.properties.priority != PriorityMode::None;
+        let has_priorities = self.spec.properties.priority != PriorityMode::None || self.declared.is_quorum();
         self.gate = Gate::Immediate;
         for message in &mut self.messages {
             message.prior_delivery = match message.delivered_ms.take() {

@@ -47,6 +47,7 @@ mod overload;
 mod policy_slices;
 mod priorities;
 mod queue_lifetime;
+mod quorum;
 mod quota;
 mod read_ahead;
 mod regressions;

@@ -25,6 +25,20 @@ pub(crate) const NO_TOPIC_EVENTS: &str = "framegate.no-topic-events";
 pub(crate) const RETAINS_EXHAUSTED: &str = "framegate.retains-exhausted";
 /// Marks the queue of a relay behind a URL, whose login could have exempted it from the regular policies itself.
 pub(crate) const POLICY_EXEMPT: &str = "framegate.policy-exempt";
+/// Marks a quorum queue that has the default delivery limit while it has a dead-letter exchange. The queues of
+/// releases up to 0.1.2 lack the mark, and so stay unlimited.
+pub(crate) const LIMITED_IF_DEAD_LETTERING: &str = "framegate.limited-if-dead-lettering";
+/// Marks a quorum queue that has the default delivery limit even without a dead-letter exchange.
+pub(crate) const LIMITED_BY_DEFAULT: &str = "framegate.limited-by-default";
+/// The entries that are stored beside the definition of a durable queue.
+pub(crate) const MARKS: [&str; 6] = [
+    DEAD_LETTERS_TO_QUEUE,
+    NO_TOPIC_EVENTS,
+    POLICY_EXEMPT,
+    RETAINS_EXHAUSTED,
+    LIMITED_IF_DEAD_LETTERING,
+    LIMITED_BY_DEFAULT,
+];
 /// Holds the size of arguments that are too large for a record. They can still redeclare an existing queue.
 const OVERSIZED: &str = "framegate.oversized";
 
@@ -32,8 +46,7 @@ type Arguments = Map<String, Value>;
 
 /// Returns whether an entry of `QueueProperties::arguments` belongs to this module.
 pub(crate) fn is_reserved(name: &str) -> bool {
-    [DECLARED, OVERSIZED, DEAD_LETTERS_TO_QUEUE, NO_TOPIC_EVENTS, POLICY_EXEMPT, RETAINS_EXHAUSTED]
-        .contains(&name)
+    [DECLARED, OVERSIZED].contains(&name) || MARKS.contains(&name)
 }
 
 /// Adds a record to `properties` if they need one, and returns whether they did.

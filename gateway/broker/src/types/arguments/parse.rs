@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value};
 
-use super::declared::{attach, effective_stream_arguments};
+use super::declared::{LIMITED_IF_DEAD_LETTERING, attach, effective_stream_arguments};
 use super::names::*;
 use super::table::{QueueArgument, QueueType, Support, format_span, span_ms};
 use crate::types::definition::{QueueSpec, TopicSpec};
@@ -190,12 +190,14 @@ impl DeclarationRules {
             );
         }
         let timeout_ms = number(CONSUMER_TIMEOUT).map(|ms| ms.to_string());
+        let lacks_limit = !arguments.contains_key(DELIVERY_LIMIT) && self.quorum_delivery_limit.is_none();
         let without_field = [
             (QUEUE_TYPE, (queue_type != QueueType::Classic).then_some(queue_type.as_str())),
             (CONSUMER_TIMEOUT, timeout_ms.as_deref()),
             // An explicit default takes precedence over a policy, so it must differ from an absent argument.
             (OVERFLOW, overflow.filter(|overflow| *overflow == Overflow::default()).map(Overflow::as_str)),
             (DEAD_LETTER_STRATEGY, strategy.filter(|_| is_quorum)),
+            (LIMITED_IF_DEAD_LETTERING, (is_quorum && lacks_limit).then_some("")),
         ];
         let priority = number(MAX_PRIORITY).and_then(|max| u8::try_from(max).ok()).filter(|max| *max > 0);
         QueueProperties {

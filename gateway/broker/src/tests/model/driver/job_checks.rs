@@ -49,11 +49,7 @@ impl Simulation {
                 let state = match message.status {
                     MessageStatus::Leased(_) => JobState::Active,
                     MessageStatus::Delayed(_) => JobState::Delayed,
-                    MessageStatus::Ready
-                        if queue.spec.properties.priority.rank(message.envelope.priority) > 0 =>
-                    {
-                        JobState::Prioritized
-                    }
+                    MessageStatus::Ready if queue.rank(message) > 0 => JobState::Prioritized,
                     MessageStatus::Ready => JobState::Waiting,
                 };
                 expected.push((state, message.frame.as_bytes()));

@@ -259,10 +259,8 @@ impl Model {
     /// Counts jobs by state. Messages from other protocols count as jobs.
     pub(super) fn count_jobs(&self, name: &Name) -> JobCounts {
         let Some(queue) = self.state.queues.get(name) else { return JobCounts::default() };
-        let rank =
-            |message: &super::super::Message| queue.spec.properties.priority.rank(message.envelope.priority);
         let ready = queue.messages.iter().filter(|message| message.status == MessageStatus::Ready);
-        let prioritized = ready.filter(|message| rank(message) > 0).count() as u64;
+        let prioritized = ready.filter(|message| queue.rank(message) > 0).count() as u64;
         let delayed = queue
             .messages
             .iter()

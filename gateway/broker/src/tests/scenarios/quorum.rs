@@ -1,0 +1,117 @@
+//! Poison messages, message priorities and consumer priorities in quorum queues.
+
+use serde_json::{Value, json};
+
+use super::rig::{
+    Peer, Rig, consumer, dead_letter_to, info, message, name, pull, queue, seq, settlement, text,
+};
+use crate::types::arguments::{DeclarationRules, QueueType};
+use crate::types::definition::{QueueProperties, QueueSpec};
+use crate::types::ids::{ConsumerId, Seq};
+use crate::types::request::{Consume, Outcome, Publish, Request};
+
+const REQUEUE: Outcome = Outcome::Requeue { delay_ms: 0 };
+
+fn declaration(arguments: &Value) -> Request {
+    let spec = QueueSpec { name: name("q"), durable: true, ..QueueSpec::default() };
+    let arguments = arguments.as_object().expect("an object").clone();
+    let define = DeclarationRules::standard(QueueType::Quorum).parse(spec, arguments, &mut |_, _| {});
+    Request::Define(define.expect("valid arguments"))
+}
+
+fn setup(declaration: Request) -> (Rig, Peer) {
+    let mut rig = Rig::new();
+    let mut peer = rig.connect();
+    rig.call(&mut peer, queue("dead", QueueProperties::default())).expect("declare failed");
+    rig.call(&mut peer, declaration).expect("declare failed");
+    (rig, peer)
+}
+
+fn restart(rig: &mut Rig) -> Peer {
+    rig.run_until_idle();
+    *rig = Rig::on(&rig.store, rig.now);
+    rig.connect()
+}
+
+/// Settles the next message, and returns its body and attempt.
+fn settle_next(rig: &mut Rig, peer: &mut Peer, outcome: Outcome) -> (String, u32) {
+    rig.send(peer, vec![pull(1, "q", 1, 1000, false)]);
+    let delivery = rig.wait_for_fetch(peer).remove(0);
+    rig.call(peer, Request::Settle(settlement(1, &[seq(&delivery)], outcome))).expect("settle failed");
+    (text(&delivery), delivery.attempt)
+}
+
+#[test]
+fn a_poison_message_is_dead_lettered_by_a_new_queue_and_otherwise_goes_to_the_back() {
+    let plain = json!({});
+    let dead_lettering = json!({"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "dead"});
+    let mut unlimited = dead_lettering.clone();
+    unlimited["x-delivery-limit"] = json!(-1);
+    let stored =
+        QueueProperties { arguments: QueueProperties::always_durable().arguments, ..dead_letter_to("dead") };
+    for (case, first, arguments, priority, is_limited) in [
+        ("new", declaration(&dead_lettering), &dead_lettering, None, true),
+        ("of an earlier release", queue("q", stored), &dead_lettering, None, false),
+        ("unlimited", declaration(&unlimited), &unlimited, None, false),
+        ("no dead-letter exchange", declaration(&plain), &plain, None, false),
+        ("high priority", declaration(&plain), &plain, Some(9), false),
+    ] {
+        let (mut rig, mut peer) = setup(first);
+        rig.put(&mut peer, Publish { priority, ..message("q", "bad") });
+        rig.put(&mut peer, message("q", "good"));
+        peer = restart(&mut rig);
+        rig.call(&mut peer, declaration(arguments)).expect("redeclare failed");
+        for attempt in 1..=20 + u32::from(is_limited) {
+            assert_eq!(settle_next(&mut rig, &mut peer, REQUEUE), ("bad".to_owned(), attempt), "{case}");
+        }
+        assert_eq!(settle_next(&mut rig, &mut peer, Outcome::Ack).0, "good", "{case}");
+        rig.run_until_idle();
+        rig.assert_log_matches_state();
+        if !is_limited {
+            peer = restart(&mut rig);
+            assert_eq!(settle_next(&mut rig, &mut peer, REQUEUE), ("bad".to_owned(), 21), "{case}");
+        }
+        let ready = ["q", "dead"].map(|queue| info(&mut rig, &mut peer, queue).ready);
+        assert_eq!(ready, if is_limited { [0, 1] } else { [1, 0] }, "{case}");
+    }
+}
+
+#[test]
+fn priorities_above_four_are_delivered_first() {
+    for restarts in [false, true] {
+        let (mut rig, mut peer) = setup(declaration(&json!({})));
+        rig.put(&mut peer, message("q", "returned"));
+        settle_next(&mut rig, &mut peer, REQUEUE);
+        for priority in [0, 4, 5, 1, 9] {
+            rig.put(&mut peer, Publish { priority: Some(priority), ..message("q", &priority.to_string()) });
+        }
+        if restarts {
+            peer = restart(&mut rig);
+        }
+        for expected in ["5", "9", "returned", "0", "4", "1"] {
+            assert_eq!(settle_next(&mut rig, &mut peer, Outcome::Ack).0, expected);
+        }
+    }
+}
+
+#[test]
+fn a_consumer_of_higher_priority_takes_over_once_the_active_one_has_settled() {
+    let (mut rig, mut publisher) = setup(declaration(&json!({"x-single-active-consumer": true})));
+    let (mut low, mut high) = (rig.connect(), rig.connect());
+    let consume = |id, priority| Request::Consume(Consume { priority, ..consumer(id, "q", None) });
+    let ack = |seqs: &[Seq]| Request::Settle(settlement(1, seqs, Outcome::Ack));
+    let cancel = |id| Request::Cancel(ConsumerId(id));
+    // Each step publishes one message, and counts the deliveries to `low` and `high`.
+    for (step, is_high, request, expected) in [
+        ("the first consumer is active", false, consume(1, 0), [1, 0]),
+        ("an unsettled message delays the change", true, consume(2, 5), [0, 0]),
+        ("the waiting consumer leaves", true, cancel(2), [2, 0]),
+        ("another one waits", true, consume(3, 5), [0, 0]),
+        ("everything is settled", false, ack(&[Seq(1), Seq(2), Seq(3)]), [0, 2]),
+        ("the first consumer resumes", true, cancel(3), [1, 0]),
+    ] {
+        rig.call(if is_high { &mut high } else { &mut low }, request).expect(step);
+        rig.put(&mut publisher, message("q", step));
+        assert_eq!([low.texts().len(), high.texts().len()], expected, "{step}");
+    }
+}
