@@ -50,7 +50,7 @@
 //!   destination was deleted. A connection's commits can settle up to 65,536 deliveries of deleted queues.
 //! - Messages beyond a connection's `limits.window_bytes` wait in their queue whatever the prefetch, and can
 //!   expire or overflow there. No-ack consumers ignore the channel's prefetch.
-//! - As in RabbitMQ 3, `x-priority` does not displace the single active consumer of a quorum queue.
+//! - A quorum queue delivers all messages of high priority first. RabbitMQ 4.2 lets every third one be normal.
 //! - `x-death` keeps 16 entries, so that it fits a frame. A republished message starts a new history, as in
 //!   RabbitMQ 4. A dead-letter routing key removes the `CC` header.
 //! - `if-empty` is allowed on a quorum queue, and counts its unacknowledged messages. On every queue, it

@@ -92,6 +92,7 @@ impl Queue {
     pub(crate) fn new(vhost: &str, info: QueueInfo, stats: Option<&QueueStats>, applied: Applied) -> Self {
         let properties = info.properties;
         let parked = stats.map_or(0, |stats| stats.parked);
+        let default_limit = properties.quorum_default_limit(&applied.definition);
         let declared_arguments = properties.declared_arguments();
         let arguments = properties.other_arguments();
         let arguments = arguments.map(|(key, value)| (key.to_string(), value.as_str().into())).collect();
@@ -113,7 +114,7 @@ impl Queue {
             bytes_max: properties.bytes_max,
             overflow: properties.overflow.as_str().to_owned(),
             single_active: properties.single_active,
-            delivery_limit: properties.delivery_limit,
+            delivery_limit: properties.delivery_limit.or(default_limit),
             arguments,
             declared_arguments,
             policy: text(applied.policy),

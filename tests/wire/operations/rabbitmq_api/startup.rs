@@ -35,7 +35,8 @@ fn the_files_of_a_directory_refer_to_each_other_and_a_restart_keeps_messages() {
     let binding =
         json!({"vhost": "shop", "source": "amq.fanout", "destination": "q", "destination_type": "queue"});
     write(directory.path(), "1.json", &json!({"bindings": [binding]}));
-    let queues = ["billing", "shop"].map(|vhost| json!({"vhost": vhost, "name": "q"}));
+    let queues = ["billing", "shop"]
+        .map(|vhost| json!({"vhost": vhost, "name": "q", "arguments": {"x-queue-type": "quorum"}}));
     write(directory.path(), "2.json", &json!({"rabbit_version": "4.2.5", "queues": queues}));
     write(directory.path(), "3.json", &administrator());
     fs::write(directory.path().join(".2.json.swp"), "not JSON").expect("a file");
@@ -49,6 +50,7 @@ fn the_files_of_a_directory_refer_to_each_other_and_a_restart_keeps_messages() {
 
     let server = Server(server.0.kill_and_restart());
     assert_eq!(column(&server.get("queues"), "messages"), [0, 1]);
+    assert_eq!(column(&server.get("queues"), "delivery_limit"), [20, 20], "the default of RabbitMQ 4");
 }
 
 #[test]

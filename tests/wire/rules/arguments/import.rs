@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{amqp, call, publish, queue, send, start};
+use super::{amqp, call, over_amqp, publish, queue, send, start};
 
 #[test]
 fn an_import_defaults_to_durable() {
@@ -29,4 +29,51 @@ fn an_import_defaults_to_durable() {
     for path in ["queues/%2F/transient", "queues/%2F/put", "exchanges/%2F/put"] {
         assert_eq!(send(&gateway, &format!("GET /api/{path}"), &Value::Null).status, 404, "{path}");
     }
+}
+
+#[test]
+fn a_quorum_queue_has_a_default_delivery_limit_if_it_dead_letters_or_comes_from_rabbitmq_4() {
+    let gateway = start();
+    let (none, unlimited) = (json!({}), json!("unlimited"));
+    let cases = [
+        ("four", "4.2.5", &none, &none, &json!(20)),
+        ("three", "3.13.7", &none, &none, &unlimited),
+        ("argument", "3.13.7", &json!({"x-dead-letter-exchange": "x"}), &none, &json!(20)),
+        ("policy", "3.13.7", &none, &json!({"dead-letter-exchange": "x"}), &json!(20)),
+        ("declined", "4.2.5", &json!({"x-delivery-limit": -1}), &none, &unlimited),
+        ("lifted", "4.2.5", &none, &json!({"delivery-limit": -1}), &unlimited),
+        ("raised", "4.2.5", &none, &json!({"delivery-limit": 50}), &json!(50)),
+    ];
+    for (name, version, arguments, policy, limit) in cases {
+        let mut arguments = arguments.clone();
+        arguments["x-queue-type"] = json!("quorum");
+        let queues = json!([{"vhost": "/", "name": name, "arguments": arguments}]);
+        call(&gateway, "POST /api/definitions", &json!({"rabbit_version": version, "queues": queues}));
+        if *policy != none {
+            call(
+                &gateway,
+                &format!("PUT /api/policies/%2F/{name}"),
+                &json!({"pattern": name, "definition": policy}),
+            );
+        }
+        assert_eq!(over_amqp(&gateway, name, &arguments), Ok(()), "{name}");
+        publish(&gateway, "amq.default", name);
+        let get = json!({"count": 1, "ackmode": "reject_requeue_true", "encoding": "auto"});
+        let route = format!("POST /api/queues/%2F/{name}/get");
+        let deliveries = (0..22).filter(|_| call(&gateway, &route, &get) != json!([])).count();
+        assert_eq!(deliveries, if *limit == 20 { 21 } else { 22 }, "{name}");
+        let row = queue(&gateway, name);
+        assert_eq!([&row["delivery_limit"], &row["arguments"]], [limit, &arguments], "{name}");
+    }
+
+    let export = call(&gateway, "GET /api/definitions/%2F", &Value::Null);
+    call(&gateway, "DELETE /api/queues/%2F/four", &Value::Null);
+    call(&gateway, "POST /api/definitions/%2F", &export);
+    assert_eq!(queue(&gateway, "four")["delivery_limit"], 20, "an export keeps the limit");
+    call(
+        &gateway,
+        "POST /api/definitions/%2F",
+        &json!({"rabbit_version": "4.2.5", "queues": export["queues"]}),
+    );
+    assert_eq!(queue(&gateway, "three")["delivery_limit"], unlimited, "an existing queue gets no limit");
 }

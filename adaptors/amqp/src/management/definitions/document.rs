@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::files::origin;
+use super::retries;
 use crate::management::fields::Fields;
 use crate::management::limits::{MAX_CONNECTIONS, MAX_QUEUES, set_user_limit};
 use crate::management::policies::{LENIENT, OPERATOR_POLICY, VHOST_LIMITS};
@@ -147,6 +148,9 @@ impl<'a> Document<'a> {
                 }
                 Some(Some(entries)) => document.read_section(name, entries, read),
             }
+        }
+        if retries::implies_default_limit(file.0) {
+            document.vhosts.values_mut().for_each(|vhost| retries::add_default_limit(&mut vhost.queues));
         }
         for (name, value) in
             file.members().filter(|(name, _)| sections.iter().all(|(known, ..)| known != name))

@@ -8,6 +8,7 @@ use framegate_management::{Caller, DefinitionsImporter, Error};
 use serde_json::{Map, Value};
 
 use super::import::{Options, import};
+use super::retries;
 
 /// The member with which an entry of the merged document names its file and position.
 const ORIGIN: &str = "framegate_origin";
@@ -36,6 +37,7 @@ async fn import_files(caller: Caller, files: Vec<(String, Value)>) -> Result<(),
 fn merge(files: Vec<(String, Value)>) -> Result<Value, String> {
     let mut merged = Map::new();
     for (file, content) in files {
+        let has_default_limit = retries::implies_default_limit(&content);
         let Value::Object(sections) = content else { return Err(format!("{file}: expected a JSON object")) };
         for (section, entries) in sections {
             let is_known = SECTIONS.contains(&section.as_str());
@@ -50,6 +52,9 @@ fn merge(files: Vec<(String, Value)>) -> Result<Value, String> {
                 let origin = format!("{file}: {section}[{index}]");
                 let members = entry.as_object_mut().ok_or_else(|| format!("{origin}: expected an object"))?;
                 members.insert(ORIGIN.to_owned(), origin.into());
+            }
+            if has_default_limit && section == "queues" {
+                retries::add_default_limit(&mut entries);
             }
             if let Value::Array(all) = merged.entry(section).or_insert_with(|| Value::Array(Vec::new())) {
                 all.append(&mut entries);

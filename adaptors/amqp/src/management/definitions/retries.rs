@@ -12,12 +12,31 @@ use crate::management::fields::Fields;
 const LIMIT: &str = "framegate_delivery_limit";
 /// Whether the queue has the rules of a MessageX SDK.
 const RETAINS: &str = "framegate_retains_exhausted";
+/// Whether a quorum queue has the default delivery limit even without a dead-letter exchange, as in RabbitMQ 4.
+const DEFAULT_LIMIT: &str = "framegate_default_delivery_limit";
 const ARGUMENT: &str = "x-delivery-limit";
+
+/// Returns whether a file was exported by RabbitMQ 4 or later, whose quorum queues have a default delivery limit.
+pub(super) fn implies_default_limit(file: &Value) -> bool {
+    let version = file["rabbit_version"].as_str().or(file["rabbitmq_version"].as_str());
+    let major = version.and_then(|version| version.split('.').next()?.parse::<u32>().ok());
+    major.is_some_and(|major| major >= 4)
+}
+
+/// States the default delivery limit in the queue entries of such a file.
+pub(super) fn add_default_limit(queues: &mut [Value]) {
+    for entry in queues.iter_mut().filter_map(Value::as_object_mut) {
+        entry.entry(DEFAULT_LIMIT).or_insert(Value::Bool(true));
+    }
+}
 
 /// Adds the rules of a queue to its entry.
 pub(super) fn export(properties: &QueueProperties, entry: &mut Value) {
     if let Some(limit) = properties.delivery_limit.filter(|_| !properties.is_quorum()) {
         entry[LIMIT] = limit.into();
+    }
+    if properties.is_limited_by_default() {
+        entry[DEFAULT_LIMIT] = true.into();
     }
     if properties.retains_exhausted() {
         entry[RETAINS] = true.into();
@@ -39,6 +58,9 @@ pub(super) fn without_argument(entry: Fields<'_>) -> Cow<'_, Value> {
 pub(super) fn import(entry: Fields<'_>, properties: &mut QueueProperties) -> Result<(), String> {
     if let Some(limit) = entry.integer::<u32>(LIMIT, "an integer from 0 to 4294967295")? {
         properties.delivery_limit = Some(limit);
+    }
+    if entry.flag(DEFAULT_LIMIT)? == Some(true) {
+        properties.limit_by_default();
     }
     if entry.flag(RETAINS)? == Some(true) {
         properties.restore_retain_exhausted();
