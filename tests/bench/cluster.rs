@@ -54,6 +54,20 @@ impl Cluster {
         status["shards"][0]["owner"].as_str()?.strip_prefix('g')?.parse().ok()
     }
 
+    /// Returns the bytes that a gateway has sent on its open connections, except those to NATS and to HTTP clients.
+    pub(crate) fn link_bytes_sent(&self, gateway: &Server) -> io::Result<u64> {
+        let output = Command::new("ss").arg("-tinpOH").output();
+        let output = output.map_err(|error| io::Error::other(format!("ss: {error}; install iproute2")))?;
+        let (sockets, process) =
+            (String::from_utf8_lossy(&output.stdout), format!("pid={},", gateway.tree().0));
+        let is_other =
+            |word: &str| word == gateway.http || self.nats.iter().any(|node| word == node.native_address);
+        let links =
+            sockets.lines().filter(|line| line.contains(&process) && !line.split_whitespace().any(is_other));
+        let words = links.flat_map(str::split_whitespace);
+        Ok(words.filter_map(|word| word.strip_prefix("bytes_sent:")?.parse::<u64>().ok()).sum())
+    }
+
     /// Replaces a stopped gateway, and waits until the new one has caught up with the log.
     pub(crate) fn replace(&mut self, index: usize) -> io::Result<()> {
         self.gateways[index] = self.start_gateway(index)?;

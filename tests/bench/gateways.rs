@@ -36,17 +36,23 @@ const COMPARED_GATEWAYS: usize = 2;
 const OWNER_CORES: &str = "owner_cores";
 const OWNER_SOCKETS: &str = "owner_sockets";
 const DIRECT_RATIO: &str = "cpu_ratio_to_direct";
+const OWNER_BYTES: &str = "owner_bytes_per_event";
+const BYTES_RATIO: &str = "bytes_ratio_to_one_topic";
 /// The owner's CPU time relative to that of release 0.1.1, which forwards every subscriber.
 const OWNER_RATIO_TARGET: f64 = 0.1;
 const OWNER_SOCKETS_TARGET: f64 = 99.0;
 const DIRECT_RATIO_TARGET: f64 = 1.2;
+const BYTES_RATIO_TARGET: f64 = 1.2;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Topics {
     Shared,
     PerSubscriber,
+    /// Each stream also has a topic of its own, which gets no events.
+    SharedAndPersonal,
 }
 
+#[derive(Clone)]
 struct Workload {
     name: String,
     transport: Transport,
@@ -64,6 +70,7 @@ pub(crate) fn run(runtime: &Runtime, options: &Options) -> io::Result<()> {
     let workloads = [
         (Transport::Sse, Topics::Shared, COMPARED_GATEWAYS),
         (Transport::Sse, Topics::PerSubscriber, COMPARED_GATEWAYS),
+        (Transport::Sse, Topics::SharedAndPersonal, COMPARED_GATEWAYS),
         (Transport::WebSocket, Topics::Shared, COMPARED_GATEWAYS),
         (Transport::Sse, Topics::Shared, 1),
         (Transport::Sse, Topics::Shared, 4),
@@ -72,7 +79,11 @@ pub(crate) fn run(runtime: &Runtime, options: &Options) -> io::Result<()> {
     ]
     .map(|(transport, topics, gateways)| {
         let protocol = if transport == Transport::Sse { "sse" } else { "ws" };
-        let layout = if topics == Topics::Shared { "one topic" } else { "own topics" };
+        let layout = match topics {
+            Topics::Shared => "one topic",
+            Topics::PerSubscriber => "own topics",
+            Topics::SharedAndPersonal => "shared and personal topics",
+        };
         let name = format!("{protocol}, {layout}, {gateways} x {subscribers_per_gateway} subscribers");
         Workload { name, transport, topics, gateways, subscribers_per_gateway, duration: options.duration(8) }
     });
@@ -86,6 +97,7 @@ pub(crate) fn run(runtime: &Runtime, options: &Options) -> io::Result<()> {
             let (ours, baselines) =
                 alternate(options, &workload.name, &binaries, |binary| measure(runtime, *binary, workload))?;
             ours.check(OWNER_SOCKETS, OWNER_SOCKETS_TARGET);
+            ours.check(BYTES_RATIO, BYTES_RATIO_TARGET);
             for baseline in &baselines {
                 ours.compare(baseline, RatioTargets::NONE);
             }
@@ -114,31 +126,38 @@ fn measure(runtime: &Runtime, binary: Binary, workload: &Workload) -> io::Result
     let owner_index = cluster.owner()?;
     let mut others: Vec<&Server> = cluster.gateways().iter().collect();
     let owner = others.remove(owner_index);
-    let phase = |hosts: &[&Server], topic: &str| {
-        let work = deliver(ServerKind::Framegate(binary), workload, owner, hosts, topic);
+    let phase = |workload: &Workload, hosts: &[&Server], topic: &str| {
+        let work = deliver(ServerKind::Framegate(binary), workload, &cluster, owner, hosts, topic);
         runtime.block_on(within(PHASE_TIMEOUT, work))
     };
-    let mut spread = phase(&others, "spread")?;
+    let (mut spread, bytes) = phase(workload, &others, "spread")?;
     cluster.wait_until_idle()?;
-    let direct = phase(&[owner], "direct")?;
+    if workload.topics == Topics::SharedAndPersonal {
+        let (_, single) = phase(&Workload { topics: Topics::Shared, ..workload.clone() }, &others, "single")?;
+        spread.figures.extend([("one_topic_bytes_per_event", single), (BYTES_RATIO, bytes / single)]);
+        cluster.wait_until_idle()?;
+    }
+    let (direct, _) = phase(workload, &[owner], "direct")?;
     if cluster.owner()? != owner_index {
         return Err(io::Error::other("the shard moved during the run"));
     }
     let ratio = spread.cpu_us() / direct.cpu_us();
-    spread.figures.extend([("direct_cpu_us", direct.cpu_us()), (DIRECT_RATIO, ratio)]);
+    spread.figures.extend([("direct_cpu_us", direct.cpu_us()), (DIRECT_RATIO, ratio), (OWNER_BYTES, bytes)]);
     Ok(spread)
 }
 
-/// Connects subscribers to each of `hosts`, and publishes to them through `owner`.
+/// Connects subscribers to each of `hosts`, and publishes to them through `owner`. Also returns the bytes per event
+/// that the owner sends to other gateways.
 async fn deliver(
     kind: ServerKind,
     workload: &Workload,
+    cluster: &Cluster,
     owner: &Server,
     hosts: &[&Server],
     topic: &str,
-) -> io::Result<Measurement> {
+) -> io::Result<(Measurement, f64)> {
     let subscribers = workload.subscribers_per_gateway * hosts.len() as u64;
-    let is_shared = workload.topics == Topics::Shared;
+    let is_shared = workload.topics != Topics::PerSubscriber;
     let seconds = workload.duration.as_secs();
     let events_each =
         if is_shared { seconds * u64::from(EVENTS_PER_SECOND) } else { seconds.div_ceil(ROUND.as_secs()) };
@@ -147,7 +166,9 @@ async fn deliver(
 
     let mut readers = JoinSet::new();
     for (n, host) in (0..subscribers).zip(hosts.iter().cycle()) {
-        let (topic, bodies) = if is_shared {
+        let (topic, bodies) = if workload.topics == Topics::SharedAndPersonal {
+            (format!("{topic}&topic={topic}.{n}"), Arc::clone(&shared_bodies))
+        } else if is_shared {
             (topic.to_owned(), Arc::clone(&shared_bodies))
         } else {
             let bodies = (0..events_each).map(|round| body(round * subscribers + n));
@@ -161,6 +182,7 @@ async fn deliver(
     }
     progress.ready(subscribers).await?;
 
+    let bytes_before = cluster.link_bytes_sent(owner)?;
     let before = Usage::of(owner, hosts);
     if is_shared {
         let mut publisher = Publisher::http(&owner.http, kind.publish_path(topic)).await?;
@@ -171,6 +193,7 @@ async fn deliver(
         progress.wait_for_deliveries(events_each).await?;
     }
     let after = Usage::of(owner, hosts);
+    let bytes = cluster.link_bytes_sent(owner)?.saturating_sub(bytes_before);
 
     let (count, seconds) = (subscribers * progress.events(), (after.at - before.at).as_secs_f64());
     let published = if is_shared { progress.events() } else { count };
@@ -198,7 +221,7 @@ async fn deliver(
     while let Some(result) = readers.join_next().await {
         measurement.latencies_us.extend(result.map_err(io::Error::other)??.0);
     }
-    Ok(measurement)
+    Ok((measurement, bytes as f64 / published as f64))
 }
 
 /// Publishes one event per round to each subscriber's topic, over one WebSocket.

@@ -71,6 +71,8 @@ fn streams_stay_open_through_a_kill_a_freeze_and_a_stop_of_the_owner() {
         .map(|n| Gateway::start_with(with_short_lease(options(&nats, &format!("g{n}"), USERS))))
         .collect();
     let mut streams: Vec<_> = nodes.iter().map(|node| open(node, "topic=t")).collect();
+    // These share each event with the streams above.
+    let _others: Vec<_> = nodes.iter().map(|node| open(node, "topic=t&topic=users.ann")).collect();
     assert!(nodes.iter().all(|node| node.metric("framegate_cluster_links_open") == 0.0));
     let mut gone = Vec::new();
     for (round, signal) in (0..).zip([Signal::SIGKILL, Signal::SIGSTOP, Signal::SIGTERM]) {

@@ -25,6 +25,8 @@ pub(crate) struct RingBudget {
     bytes: Arc<AtomicI64>,
     /// The number of entries pushed to any ring, which orders them by age.
     pushed: AtomicU64,
+    /// The entries below this number belong to events that have reached all their rings.
+    distributed: AtomicU64,
     /// The rings that are not empty. Each key is at most the number of the ring's oldest entry.
     rings: Mutex<BTreeMap<u64, WatchId>>,
     pub(super) pages: Arc<Pool>,
@@ -33,7 +35,13 @@ pub(crate) struct RingBudget {
 impl Default for RingBudget {
     fn default() -> Self {
         let pages = Pool::new(PAGES_BYTES_MAX);
-        Self { bytes: Arc::default(), pushed: AtomicU64::new(0), rings: Mutex::default(), pages }
+        Self {
+            bytes: Arc::default(),
+            pushed: AtomicU64::new(0),
+            distributed: AtomicU64::new(0),
+            rings: Mutex::default(),
+            pages,
+        }
     }
 }
 
@@ -58,6 +66,15 @@ impl RingBudget {
         event.hold(&self.bytes);
         self.bytes.fetch_add(ENTRY_BYTES, Ordering::Relaxed);
         self.pushed.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// Records that the latest event has reached all its rings. Call it before waking their subscribers.
+    pub(crate) fn mark_distributed(&self) {
+        self.distributed.store(self.pushed.load(Ordering::Relaxed), Ordering::Release);
+    }
+
+    pub(super) fn is_distributed(&self, number: u64) -> bool {
+        number < self.distributed.load(Ordering::Acquire)
     }
 
     pub(super) fn remove(&self, event: &FeedEvent) {

@@ -111,6 +111,13 @@ impl Ring {
         self.entries.range((index - self.first) as usize..).map(|entry| &entry.event)
     }
 
+    /// Returns the number and the event of the entry at `index`, which must be at least `first`, once the event has
+    /// reached all its rings.
+    pub(super) fn get_distributed(&self, index: u64) -> Option<(u64, SharedEvent)> {
+        let entry = self.entries.get((index - self.first) as usize)?;
+        self.budget.is_distributed(entry.number).then(|| (entry.number, Arc::clone(&entry.event)))
+    }
+
     /// Returns the index of the first event after `position`, or `end`.
     pub(super) fn index_above(&self, position: Lsn) -> u64 {
         self.first + self.entries.partition_point(|entry| entry.event.cursor.position <= position) as u64

@@ -38,6 +38,7 @@ use crate::types::cursor::Cursor;
 use crate::types::feed_event::FeedItem;
 use crate::types::fence::{Fence, Wait};
 use crate::types::ids::WatchId;
+use crate::types::message::SharedEvent;
 use crate::types::principal::Principal;
 
 /// The number of consecutive, fully filtered batches after which the task yields.
@@ -262,6 +263,21 @@ impl Subscription {
                 Phase::Ended => return Poll::Ready(false),
             }
         }
+    }
+
+    /// Waits for the next live event without taking it, and returns it with a number that orders the entries of all
+    /// rings of the shard. Returns `None` if [`poll_next`](Self::poll_next) has other work, such as a replay.
+    pub(crate) fn poll_peek(&self, context: &Context<'_>) -> Poll<Option<(u64, SharedEvent)>> {
+        let is_live = matches!(self.phase, Phase::Live) && self.ready.is_empty() && self.fence_wait.is_none();
+        let mut state = self.watch.state();
+        if !is_live || state.closed || state.ring.first() > self.next {
+            return Poll::Ready(None);
+        }
+        if let Some(next) = state.ring.get_distributed(self.next) {
+            return Poll::Ready(Some(next));
+        }
+        state.waiters.wait(self.slot, context.waker(), true);
+        Poll::Pending
     }
 
     /// Returns the cursor for resuming after the last item returned.

@@ -31,6 +31,7 @@ mod tests;
 mod topic;
 mod topology;
 mod value;
+mod watch_index;
 mod watches;
 
 pub(crate) use editor::{Removed, TopologyEditor};
@@ -40,3 +41,4 @@ pub(crate) use route::RoutingInput;
 pub(crate) use sessions::{ORDER_STEP, order_flags, session_matches};
 pub(crate) use targets::Targets;
 pub(crate) use topology::{Topology, is_predeclared};
+pub(crate) use watch_index::WatchIndex;

@@ -18,6 +18,7 @@ use crate::invariant::Invariant as _;
 use crate::lock::LockExt as _;
 use crate::mirror::wire::{Reader, Writer};
 use crate::mirror::{Channel, error};
+use crate::routing::WatchIndex;
 use crate::sort::SharedSort as _;
 use crate::types::error::BrokerError;
 use crate::types::fence::Fence;
@@ -44,6 +45,8 @@ pub(crate) struct MirroredFeeds {
 pub(super) struct Table {
     feeds: HashMap<WatchId, Feed>,
     by_patterns: HashMap<Arc<Patterns>, WatchId>,
+    /// The feeds that the current owner has opened.
+    opened: WatchIndex,
     pub(super) subscriptions: BTreeMap<u64, RemoteSubscription>,
     last_watch: u32,
     last_subscription: u64,
@@ -230,6 +233,14 @@ impl MirroredFeeds {
                     self.push(watch, events);
                     events.clear();
                 }
+                Item::Shared { except } => {
+                    let event = events.first()?;
+                    let matching = self.table().opened.find(&event.origin.vhost, &event.topic);
+                    for watch in matching.into_iter().filter(|watch| except.binary_search(watch).is_err()) {
+                        self.push(WatchId(watch), events);
+                    }
+                    events.clear();
+                }
                 Item::Notice(notice) => self.apply(notice, events)?,
             }
         }
@@ -266,7 +277,9 @@ impl MirroredFeeds {
             }
             Notice::Opened { watch, cursor } => {
                 let (id, cursor) = (WatchId(watch), cursor.parse::<Cursor>().ok()?);
-                if let Some(feed) = table.feeds.get_mut(&id) {
+                let Table { feeds, opened, .. } = &mut *table;
+                if let Some(feed) = feeds.get_mut(&id) {
+                    opened.insert(id, &feed.patterns.0, &feed.patterns.1);
                     feed.ring.get_or_insert_with(|| (Watch::new(id, cursor.position, &self.budget), cursor));
                 }
             }
@@ -380,6 +393,7 @@ impl Table {
 
     /// Replaces the orders with those that register everything with a new owner.
     fn restart(&mut self) {
+        self.opened = WatchIndex::default();
         let watches = self.feeds.iter().map(|(id, feed)| feed.watch(*id));
         let joins = self.subscriptions.iter_mut().map(|(id, remote)| {
             remote.is_joined = false;
@@ -417,6 +431,7 @@ impl Table {
     fn remove_feed(&mut self, id: WatchId) {
         let Some(feed) = self.feeds.remove(&id) else { return };
         self.by_patterns.remove(&feed.patterns);
+        self.opened.remove(id, &feed.patterns.0, &feed.patterns.1);
         self.order(Order::Unwatch { watch: id.0 });
         if let Some((watch, _)) = feed.ring {
             watch.close();
@@ -442,6 +457,7 @@ impl Feed {
             vhost: vhost.to_string(),
             patterns: patterns.iter().map(Name::to_string).collect(),
             after: self.ring.as_ref().map(|(_, cursor)| cursor.to_string()),
+            shares_events: true,
         }
     }
 }

@@ -24,6 +24,7 @@ const MESSAGE_BYTES: usize = 256 * 1024;
 const EVENT: u8 = 0;
 const LIVE: u8 = 1;
 const NOTICE: u8 = 2;
+const SHARED: u8 = 3;
 
 // The kinds of event. Release 0.1.2 reads an ephemeral event as a live-only one.
 const LIVE_ONLY: u8 = 0;
@@ -39,6 +40,9 @@ pub(super) enum Order {
         vhost: String,
         patterns: Vec<String>,
         after: Option<String>,
+        /// Whether the mirror reads [`Item::Shared`]. Release 0.1.2 does not, and as an owner ignores this field.
+        #[serde(default)]
+        shares_events: bool,
     },
     Unwatch {
         watch: u32,
@@ -225,6 +229,11 @@ pub(super) enum Item {
     Event(SharedEvent),
     /// The preceding events are the next ones of an upstream subscription.
     Live(WatchId),
+    /// The preceding event is the next one of every upstream subscription that has been opened on this channel and
+    /// matches its topic, except for those in the ascending list.
+    Shared {
+        except: Vec<u32>,
+    },
     Notice(Notice),
 }
 
@@ -233,6 +242,13 @@ impl Item {
         match reader.number::<u8>()? {
             EVENT => read_event(reader).map(|event| Self::Event(Arc::new(event))),
             LIVE => reader.number().map(|watch| Self::Live(WatchId(watch))),
+            SHARED => {
+                let mut except = Vec::new();
+                for _ in 0..reader.number::<u32>()? {
+                    except.push(reader.number::<u32>()?);
+                }
+                Some(Self::Shared { except })
+            }
             NOTICE => reader.json().map(Self::Notice),
             _ => None,
         }
@@ -285,6 +301,14 @@ impl Output {
 
     pub(super) fn live(&mut self, watch: u32) {
         self.open.number(LIVE).number(watch);
+        self.end_item();
+    }
+
+    pub(super) fn shared(&mut self, except: &[u32]) {
+        self.open.number(SHARED).number(except.len() as u64);
+        for watch in except {
+            self.open.number(*watch);
+        }
         self.end_item();
     }
 

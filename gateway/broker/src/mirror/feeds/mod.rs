@@ -2,7 +2,8 @@
 //!
 //! For each set of patterns, the owner runs one *upstream* subscription, whose events fill a ring on the mirror.
 //! It is an ordinary subscription, so it sends only durable events, replays them if the channel is slow, and
-//! reports what it has lost. With a new owner, it resumes from its cursor.
+//! reports what it has lost. With a new owner, it resumes from its cursor. A live event crosses the channel once,
+//! however many upstream subscriptions it matches.
 //!
 //! Each subscription on the mirror has a `RemoteSubscription` at the owner, which costs nothing per event. It finds
 //! the start, counts as a subscriber, is listed as present, and reads the pages of a replay.

@@ -1,13 +1,15 @@
 //! The owner's end of the feeds channel.
 
-use std::collections::HashMap;
+mod sharing;
+
+use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
 use framegate_storage::Lsn;
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, yield_now};
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::messages::{Change, Joined, Notice, Order, Output, PageOrder, Position};
@@ -21,6 +23,7 @@ use crate::handle::Broker;
 use crate::mirror::wire::Reader;
 use crate::mirror::{Channel, error};
 use crate::presence::{PresenceGuard, PresenceWatcher};
+use crate::routing::WatchIndex;
 use crate::shard::command::Command;
 use crate::types::error::BrokerError;
 use crate::types::ids::WatchId;
@@ -43,6 +46,14 @@ pub async fn serve_feeds(broker: &Broker, channel: Channel) {
     upkeep.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let has_room = !server.output.is_full();
+        let has_due = !server.due.is_empty();
+        let readable = async {
+            if has_due {
+                yield_now().await;
+            } else {
+                ready.wait().await;
+            }
+        };
         // Starts and pages are answers of the shard too, so they pass the fence.
         let writable = async { broker.fence().opened().await.ok().and(outgoing.reserve().await.ok()) };
         tokio::select! {
@@ -56,7 +67,7 @@ pub async fn serve_feeds(broker: &Broker, channel: Channel) {
                 let Some(permit) = permit else { return };
                 permit.send(server.output.take());
             }
-            () = ready.wait(), if has_room => {
+            () = readable, if has_room => {
                 if server.read_ready().is_none() {
                     return;
                 }
@@ -128,6 +139,12 @@ struct Presence {
 struct Server {
     broker: Broker,
     upstreams: HashMap<u32, Upstream>,
+    /// The upstream subscriptions that have started.
+    opened: WatchIndex,
+    /// The upstream subscriptions with a live event to send, by the age of that event.
+    due: BTreeSet<(u64, u32)>,
+    /// Whether the mirror takes one copy of an event for several upstream subscriptions.
+    shares_events: bool,
     subscriptions: HashMap<u64, RemoteSubscription>,
     principals: HashMap<String, Principal>,
     ready: Arc<ReadyQueue>,
@@ -149,6 +166,9 @@ impl Server {
         Self {
             broker,
             upstreams: HashMap::new(),
+            opened: WatchIndex::default(),
+            due: BTreeSet::new(),
+            shares_events: false,
             subscriptions: HashMap::new(),
             principals: HashMap::new(),
             ready: Arc::default(),
@@ -163,10 +183,11 @@ impl Server {
         let mut reader = Reader::new(message);
         while !reader.is_empty() {
             match reader.json()? {
-                Order::Watch { watch, vhost, patterns, after } => {
+                Order::Watch { watch, vhost, patterns, after, shares_events } => {
+                    self.shares_events = shares_events;
                     self.watch(watch, &vhost, &patterns, after)?;
                 }
-                Order::Unwatch { watch } => drop(self.upstreams.remove(&watch)),
+                Order::Unwatch { watch } => self.unwatch(watch),
                 Order::Join { id, watch, principal, from: Position(from) } => {
                     let principal = self.principal(principal)?;
                     self.join(id, watch, principal, from);
@@ -213,6 +234,12 @@ impl Server {
         };
         self.upstreams.insert(watch, upstream);
         Some(())
+    }
+
+    fn unwatch(&mut self, watch: u32) {
+        if let Some(upstream) = self.upstreams.remove(&watch) {
+            self.opened.remove(WatchId(watch), &upstream.vhost, &upstream.patterns);
+        }
     }
 
     fn join(&mut self, id: u64, watch: u32, principal: Principal, from: From) {
@@ -340,6 +367,7 @@ impl Server {
         let subscription = Subscription::new(SubscriptionParts { authorizer: None, ..parts });
         let cursor = subscription.cursor();
         self.output.notice(&Notice::Opened { watch, cursor: cursor.to_string() });
+        self.opened.insert(WatchId(watch), &upstream.vhost, &upstream.patterns);
         upstream.subscription = Some(subscription.with_fence(self.broker.fence().clone()));
         upstream.spare = (upstream.members == 0).then_some(membership);
         upstream.sent_to = cursor.position;
@@ -347,7 +375,7 @@ impl Server {
     }
 
     fn close(&mut self, watch: u32, error: &BrokerError) {
-        self.upstreams.remove(&watch);
+        self.unwatch(watch);
         self.output.notice(&Notice::Closed { watch, error: error::encode(error) });
     }
 
@@ -387,7 +415,7 @@ impl Server {
         let mut items = Vec::new();
         for _ in 0..BATCH_MAX {
             match self.ready.pop() {
-                Some(Key::Upstream(watch)) => self.read_upstream(watch, &mut items)?,
+                Some(Key::Upstream(watch)) => self.schedule(watch, &mut items)?,
                 Some(Key::Presence(id)) => self.read_presence(id),
                 None => break,
             }
@@ -395,25 +423,34 @@ impl Server {
                 break;
             }
         }
-        Some(())
+        self.send_due(&mut items)
     }
 
-    fn read_upstream(&mut self, watch: u32, items: &mut Vec<FeedItem>) -> Option<()> {
-        let Some(Upstream { subscription: Some(subscription), waker, sent_to, joined, vhost, .. }) =
+    /// Takes up to `max` items from an upstream subscription. Returns `None` if the broker has stopped.
+    fn read_upstream(&mut self, watch: u32, items: &mut Vec<FeedItem>, max: usize) -> Option<()> {
+        let Some(Upstream { subscription: Some(subscription), waker, vhost, .. }) =
             self.upstreams.get_mut(&watch)
         else {
             return Some(());
         };
-        match subscription.poll_next(&mut Context::from_waker(waker), items, BATCH_MAX) {
+        match subscription.poll_next(&mut Context::from_waker(waker), items, max) {
             Poll::Ready(true) => waker.wake_by_ref(),
             Poll::Ready(false) => {
                 // Unless its vhost was deleted, the subscription has ended with the broker.
                 let error = self.broker.shared().served_vhosts.check(vhost).err()?;
                 self.close(watch, &error);
-                return Some(());
             }
             Poll::Pending => {}
         }
+        Some(())
+    }
+
+    /// Sends the items of one upstream subscription, and then the starts that wait for them.
+    fn send_items(&mut self, watch: u32, items: &mut Vec<FeedItem>) {
+        let Some(Upstream { subscription: Some(_), sent_to, joined, .. }) = self.upstreams.get_mut(&watch)
+        else {
+            return;
+        };
         let mut has_events = false;
         for item in items.drain(..) {
             match item {
@@ -436,7 +473,6 @@ impl Server {
         for joined in std::mem::take(joined) {
             self.output.notice(&Notice::Joined(joined));
         }
-        Some(())
     }
 
     fn read_presence(&mut self, id: u64) {

@@ -228,6 +228,7 @@ impl Topics {
                 self.to_wake.push(id);
             }
         }
+        self.ring_budget.mark_distributed();
     }
 
     /// Begins the search for a subscription's start.

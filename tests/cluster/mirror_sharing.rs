@@ -1,0 +1,112 @@
+//! An event crosses the channel to a mirror once, whatever other topics its subscribers have.
+
+use std::cell::Cell;
+use std::sync::Arc;
+
+use framegate_broker::feed::From;
+use framegate_broker::mirror::{Channel, Mirror, serve_feeds};
+use framegate_broker::{
+    Broker, FeedItem, Name, Principal, Publish, Request, Startup, Subscribe, Subscription,
+};
+use framegate_frame::{Frame, FrameKind, Limits};
+use framegate_storage_memory::MemoryStore;
+
+const USERS: usize = 40;
+const ROUNDS: usize = 10;
+const DATA_BYTES: usize = 1024;
+
+fn name(text: &str) -> Name {
+    Name::new(text).expect("a name")
+}
+
+fn startup() -> Startup {
+    let (limits, headers) = Default::default();
+    Startup { store: Arc::new(MemoryStore::new()), limits, headers, vhosts: vec![name("/"), name("other")] }
+}
+
+fn event(topic: &str) -> Publish {
+    let frame = Frame::build(FrameKind::Event, [("id", "1")], &[0; DATA_BYTES], &Limits::GATEWAY);
+    Publish::to_topic(name(topic), frame.expect("a frame"))
+}
+
+/// Returns the topic and cursor of each event before the one on the topic `end`.
+async fn read(subscription: &mut Subscription) -> Vec<String> {
+    let (mut events, mut items) = (Vec::new(), Vec::new());
+    loop {
+        assert!(subscription.next(&mut items, 1).await);
+        match items.remove(0) {
+            FeedItem::Event(event) if event.topic == "end" => return events,
+            FeedItem::Event(event) => events.push(format!("{} {}", event.topic, event.cursor)),
+            lost => panic!("{lost:?}"),
+        }
+    }
+}
+
+/// Checks that subscribers on the mirror get the same as those on the owner. Returns the bytes sent per event.
+async fn compare_subscribers(owner: &Broker, mirror: &Broker, sent_bytes: &Cell<usize>) -> usize {
+    let (user, mut pairs) = (Principal::unrestricted(name("ann")), Vec::new());
+    for n in 0..USERS {
+        let vhost = name(if n == 0 { "other" } else { "/" });
+        let patterns = [name(["news", "*", "sport"][n % 3]), name(&format!("users.{n}")), name("end")];
+        let request = Subscribe::new(patterns, From::Latest);
+        let direct = owner.subscribe(&user, &vhost, request.clone()).await.expect("subscribed");
+        pairs.push((direct, mirror.subscribe(&user, &vhost, request).await.expect("subscribed")));
+    }
+    sent_bytes.set(0);
+    for round in 0..ROUNDS {
+        let batch =
+            [event("news"), event(&format!("users.{round}")), event("sport"), event("news").into_ephemeral()];
+        let request = Request::Atomic(batch.into_iter().map(Request::Publish).collect());
+        owner.call(&user, &name("/"), request).await.expect("published");
+        // A subscriber that leaves must not disturb the others.
+        pairs.pop();
+    }
+    for vhost in ["/", "other"] {
+        owner.call(&user, &name(vhost), Request::Publish(event("end"))).await.expect("published");
+    }
+    for (direct, mirrored) in &mut pairs {
+        assert_eq!(read(mirrored).await, read(direct).await);
+    }
+    sent_bytes.get() / (4 * ROUNDS + 2)
+}
+
+/// `field` replaces the name of the field with which a mirror asks for shared events.
+async fn bytes_per_event(field: &str) -> usize {
+    let owner = Broker::start(startup()).expect("a broker");
+    let mirror = Mirror::start(startup(), Box::new(|| true)).expect("a mirror");
+    let ((at_mirror, mut down), (at_owner, mut up)) = (Channel::pair(), Channel::pair());
+    let sent_bytes = Cell::new(0);
+    let orders = async {
+        while let Some(message) = down.incoming.recv().await {
+            let mut bytes = message.to_vec();
+            for at in (0..message.len()).filter(|at| message[*at..].starts_with(b"shares_events")) {
+                bytes[at..at + field.len()].copy_from_slice(field.as_bytes());
+            }
+            up.outgoing.send(bytes.into()).await.expect("an open channel");
+        }
+    };
+    let events = async {
+        while let Some(message) = up.incoming.recv().await {
+            sent_bytes.set(sent_bytes.get() + message.len());
+            down.outgoing.send(message).await.expect("an open channel");
+        }
+    };
+    tokio::select! {
+        () = mirror.run_feeds(at_mirror) => panic!("the mirror's end has stopped"),
+        () = serve_feeds(&owner, at_owner) => panic!("the owner's end has stopped"),
+        _ = futures_util::future::join(orders, events) => panic!("the channel has ended"),
+        bytes = Box::pin(compare_subscribers(&owner, mirror.broker(), &sent_bytes)) => bytes,
+    }
+}
+
+#[tokio::test]
+async fn subscribers_with_shared_and_personal_topics_cost_one_copy_of_each_event() {
+    let bytes = bytes_per_event("shares_events").await;
+    assert!(bytes < DATA_BYTES * 6 / 5, "{bytes} bytes per event");
+}
+
+#[tokio::test]
+async fn a_mirror_of_the_previous_release_gets_a_copy_for_each_set_of_patterns() {
+    let bytes = bytes_per_event("unknown_field").await;
+    assert!(bytes > 10 * DATA_BYTES, "{bytes} bytes per event");
+}
