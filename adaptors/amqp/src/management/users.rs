@@ -73,7 +73,7 @@ pub(super) async fn delete_many(call: Call) -> ApiResult {
 
 pub(super) fn user_row(user: &User) -> Value {
     let portable = user.password.as_ref().and_then(PasswordHash::to_rabbitmq);
-    let own = user.password.as_ref().filter(|_| portable.is_none());
+    let own = user.password.as_ref().filter(|hash| hash.algorithm() == "argon2id");
     let (algorithm, hash) = portable.unwrap_or((DEFAULT_ALGORITHM, String::new()));
     let mut row = json!({
         "name": user.name,

@@ -39,3 +39,5 @@ pub(super) const HASHING_WAIT_MAX: Duration = Duration::from_secs(30);
 pub(super) const ARGON2_MEMORY_KIB_MAX: u32 = 256 * 1024;
 /// The passes that an imported Argon2 hash may have.
 pub(super) const ARGON2_PASSES_MAX: u32 = 16;
+/// The iterations that a `$7$` hash of Mosquitto may have.
+pub(super) const PBKDF2_ITERATIONS_MAX: u32 = 1_000_000;

@@ -15,6 +15,7 @@ mod hasher;
 mod limits;
 mod login;
 mod model;
+mod mosquitto_hash;
 mod password;
 mod records;
 mod revocations;

@@ -1,4 +1,4 @@
-//! Password hashes: Argon2id, and the salted digests that RabbitMQ exports.
+//! Password hashes: Argon2id, the salted digests that RabbitMQ exports, and Mosquitto's hashes.
 //!
 //! The server remembers a digest of each verified password, so HTTP Basic costs one hash rather than one per request. A
 //! failed login takes as long as a hash, which hides whether the user exists.
@@ -20,7 +20,8 @@ use sha2::{Digest, Sha256, Sha512};
 use subtle::ConstantTimeEq as _;
 
 use super::change::IdentityError;
-use super::limits::{ARGON2_MEMORY_KIB_MAX, ARGON2_PASSES_MAX};
+use super::limits::{ARGON2_MEMORY_KIB_MAX, ARGON2_PASSES_MAX, PBKDF2_ITERATIONS_MAX};
+use super::mosquitto_hash::MosquittoHash;
 
 /// The length of the salt that precedes a digest.
 const SALT_BYTES: usize = 4;
@@ -47,6 +48,8 @@ enum Form {
     Argon2(String),
     /// The salt, followed by the digest of the salt and the password.
     Salted(Algorithm, Vec<u8>),
+    /// The text of a [`MosquittoHash`].
+    Mosquitto(String),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -122,6 +125,12 @@ impl PasswordHash {
         if text.len() > ENCODED_BYTES_MAX {
             return Err(invalid(format_args!("longer than {ENCODED_BYTES_MAX} bytes")));
         }
+        if text.starts_with("$6$") || text.starts_with("$7$") {
+            return Err(invalid(format_args!(
+                "a $6$ or $7$ hash must come from mosquitto_passwd, have at most {PBKDF2_ITERATIONS_MAX} \
+                 iterations, and be set in the configuration file"
+            )));
+        }
         if text.starts_with('$') {
             check_argon2(text)?;
             return Ok(Self(Form::Argon2(text.to_owned())));
@@ -130,6 +139,16 @@ impl PasswordHash {
         match Algorithm::ALL.into_iter().find(|known| known.names().0 == name) {
             Some(algorithm) => Self::salted(algorithm, base64),
             None => Err(invalid("expected the prefix $argon2id$, sha256:, sha512: or md5:")),
+        }
+    }
+
+    /// Like [`parse`](Self::parse), but also reads the hashes of `mosquitto_passwd`. Those must not be stored,
+    /// because release 0.1.2 could not read the user.
+    #[doc(hidden)]
+    pub fn parse_configured(text: &str) -> Result<Self, IdentityError> {
+        match Self::parse(text) {
+            Err(_) if MosquittoHash::parse(text).is_some() => Ok(Self(Form::Mosquitto(text.to_owned()))),
+            result => result,
         }
     }
 
@@ -143,11 +162,11 @@ impl PasswordHash {
         }
     }
 
-    /// Returns RabbitMQ's `hashing_algorithm` and `password_hash`, or `None` for Argon2, which it lacks.
+    /// Returns RabbitMQ's `hashing_algorithm` and `password_hash`, or `None` for an algorithm that it lacks.
     #[must_use]
     pub fn to_rabbitmq(&self) -> Option<(&'static str, String)> {
         match &self.0 {
-            Form::Argon2(_) => None,
+            Form::Argon2(_) | Form::Mosquitto(_) => None,
             Form::Salted(algorithm, bytes) => Some((algorithm.names().1, STANDARD.encode(bytes))),
         }
     }
@@ -156,16 +175,17 @@ impl PasswordHash {
     #[must_use]
     pub fn encode(&self) -> String {
         match &self.0 {
-            Form::Argon2(text) => text.clone(),
+            Form::Argon2(text) | Form::Mosquitto(text) => text.clone(),
             Form::Salted(algorithm, bytes) => format!("{}:{}", algorithm.names().0, STANDARD.encode(bytes)),
         }
     }
 
-    /// Returns `argon2id`, `sha256`, `sha512` or `md5`.
+    /// Returns `argon2id`, `sha256`, `sha512`, `md5` or `mosquitto`.
     #[must_use]
     pub fn algorithm(&self) -> &'static str {
         match &self.0 {
             Form::Argon2(_) => "argon2id",
+            Form::Mosquitto(_) => "mosquitto",
             Form::Salted(algorithm, _) => algorithm.names().0,
         }
     }
@@ -177,6 +197,9 @@ impl PasswordHash {
             Form::Argon2(text) => password_hash::PasswordHash::new(text)
                 .and_then(|hash| Argon2::default().verify_password(password.as_bytes(), &hash))
                 .is_ok(),
+            Form::Mosquitto(text) => {
+                MosquittoHash::parse(text).is_some_and(|hash| hash.verify(password.as_bytes()))
+            }
             Form::Salted(algorithm, bytes) => {
                 algorithm.hash(&bytes[..SALT_BYTES], password).ct_eq(bytes).into()
             }
@@ -185,7 +208,7 @@ impl PasswordHash {
 
     /// Returns whether [`verify`](Self::verify) is too slow for an async thread.
     pub(super) fn is_slow(&self) -> bool {
-        matches!(self.0, Form::Argon2(_))
+        matches!(self.0, Form::Argon2(_) | Form::Mosquitto(_))
     }
 }
 
@@ -238,7 +261,7 @@ impl TryFrom<String> for PasswordHash {
     type Error = IdentityError;
 
     fn try_from(text: String) -> Result<Self, IdentityError> {
-        Self::parse(&text)
+        Self::parse_configured(&text)
     }
 }
 

@@ -28,6 +28,29 @@ fn rabbitmq_hashes_verify_and_are_exported_unchanged() {
 }
 
 #[test]
+fn mosquitto_hashes_are_verified_but_only_for_configured_users() {
+    // The first two are from mosquitto_passwd 2.0.11. The third is from libargon2, with the lengths of Mosquitto 2.1.
+    let hashes = [
+        "$6$HQPnMKEs5ioRuPUl$Q1VIrUaDmPbfcuqYiUG8VXvHJJCSSq7yMVsvSzveXr/VE1GmRspI8vtWBOZm1P7g3im+DTKBLG1cTdIm//30gw==",
+        "$7$101$L+kLBgz8PPWYfyqI$D8IWTDAEBGIZtkZpzoSnbrrDk9hTBIhgxLSDOWkKjoY5HybbP9LfM9Ra04FGZBGLZFZwieHctt4ImTS36wX6pw==",
+        "$argon2id$v=19$m=64,t=1,p=1$dxWRlZJORxz9CxMEreMPJ3bG/HHUkyd8cojhLfoi8UeXlY4QLxisZKAGebaSaB68LiZTauj/2z+n4b6QG0NPGw$c/1xcRIl6PK7y/W9dg6tf2AKpPbs0tLRuUEhUG54kDMYqUua1lX3A2XT1rleUPTtvrk4MS8P3ZjvggFhGco8hA",
+    ];
+    for text in hashes {
+        let hash = PasswordHash::parse_configured(text).unwrap();
+        assert!(hash.verify("secret") && !hash.verify("Secret") && !hash.verify(""), "{text}");
+        assert!(PasswordHash::parse(text).is_err(), "{text}");
+        assert!(PasswordHash::parse_configured(&text[..text.len() - 4]).is_err(), "{text}");
+    }
+    for text in [
+        hashes[1].replace("$101$", "$0$"),
+        hashes[1].replace("$101$", "$1000001$"),
+        hashes[2].replace("m=64", "m=4194304"),
+    ] {
+        assert!(PasswordHash::parse_configured(&text).is_err(), "{text}");
+    }
+}
+
+#[test]
 fn malformed_and_expensive_hashes_are_refused_without_being_quoted() {
     let argon2 = |variant, costs| format!("${variant}$v=19${costs}$c29tZXNhbHQ$c2VjcmV0aGFzaHNlY3JldA");
     assert!(PasswordHash::parse(&argon2("argon2id", "m=64,t=1,p=1")).is_ok());

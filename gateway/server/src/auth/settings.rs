@@ -59,9 +59,9 @@ impl AuthSettings {
                 |detail: String| origins.error(&format!("{path}.password_hash"), "***", detail);
             let password = match (plain.is_empty(), hash.is_empty()) {
                 (_, true) => Password::Plain(plain),
-                (true, false) => {
-                    Password::Hash(PasswordHash::parse(hash).map_err(|e| invalid_hash(e.to_string()))?)
-                }
+                (true, false) => Password::Hash(
+                    PasswordHash::parse_configured(hash).map_err(|e| invalid_hash(e.to_string()))?,
+                ),
                 (false, false) => {
                     return Err(invalid_hash(
                         "set only one of password, password_file and password_hash".into(),
