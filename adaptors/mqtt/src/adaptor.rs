@@ -7,6 +7,7 @@
 //! ```
 //!
 //! The first four bits are the version of the layout. A message that needs none of it has no private attribute.
+//! In that attribute, an empty Content Type records that the publisher sent none, although the frame has one.
 //!
 //! No Local also covers retained, routed and dead-lettered copies of a client's message. A responder that
 //! sends to the Response Topic as if it were a queue reaches the requester if the reply has a correlation id,
@@ -21,6 +22,8 @@ use framegate_adaptor_api::frame::{
     Frame, FrameBuilder, FrameHead, FrameKind, Limits, Private, names, unescape_bytes,
 };
 use framegate_adaptor_api::metadata::{EventHeaders, header_text, visit_headers};
+use framegate_adaptor_api::payload::{Accept, Converter, TEXT};
+use framegate_adaptor_api::serde_json::{self, value::RawValue};
 use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Inbound, WireMessage, WireRef};
 
 use crate::codec::property::{self, Value};
@@ -88,6 +91,20 @@ pub(crate) fn private(frame: &Frame) -> Option<Cow<'_, [u8]>> {
         .and_then(|(_, escaped)| unescape_bytes(escaped).ok())
 }
 
+/// Applies `conversion.prefer_json` to the messages of other protocols. An MQTT message stays as it was published.
+pub(crate) fn convert_foreign<'f>(converter: &Converter, frame: &'f Frame) -> Cow<'f, Frame> {
+    let is_foreign = || match frame.private() {
+        Some((adaptor, _)) => adaptor != NAME,
+        // A message without properties has at most the publisher's identity.
+        None => frame.attrs().any(|(name, _)| name != names::FRAMEGATEUSER),
+    };
+    if converter.wants_json(Accept::Default) && is_foreign() {
+        converter.convert(frame, Accept::Json)
+    } else {
+        Cow::Borrowed(frame)
+    }
+}
+
 pub(crate) struct Mqtt;
 
 impl FrameAdaptor for Mqtt {
@@ -132,7 +149,7 @@ impl FrameAdaptor for Mqtt {
         if version.is_none() && !format.is::<()>() {
             return Err(AdaptError::Undeliverable { reason: "unknown output format".to_owned() });
         }
-        if version != Some(&Version::V3_1_1) {
+        if matches!(version, None | Some(Version::V5)) {
             let private = private(message.frame);
             let head = private.as_deref().and_then(|bytes| Head::parse(bytes).ok());
             if version.is_none() {
@@ -144,7 +161,10 @@ impl FrameAdaptor for Mqtt {
                     put_expiry(out, ttl_ms);
                 }
             }
-            put_attribute(out, property::CONTENT_TYPE, message.frame.attr(names::DATACONTENTTYPE));
+            let was_sent =
+                || head.as_ref().is_none_or(|head| head.properties.get(property::CONTENT_TYPE).is_none());
+            let content_type = message.frame.attr(names::DATACONTENTTYPE).filter(|_| was_sent());
+            put_attribute(out, property::CONTENT_TYPE, content_type);
             match head {
                 Some(head) => put_own_properties(out, head.properties),
                 None => put_foreign_properties(out, message),
@@ -169,9 +189,16 @@ fn build_frame(head: &Head<'_>, body: &[u8]) -> Result<Frame, AdaptError> {
         let name = if is_attribute { Cow::Owned(format!("ce_{name}")) } else { Cow::Borrowed(name) };
         event.add(&name, || HeaderValue::Text(value.into()));
     }
+    let mut content_type = properties.text(property::CONTENT_TYPE);
+    if content_type.is_none() {
+        let from_event = event.merge(&[]).find(|(name, _)| *name == names::DATACONTENTTYPE);
+        content_type =
+            from_event.map(|(_, value)| value).or_else(|| is_plain_text(properties, body).then_some(TEXT));
+        put_attribute(&mut private, property::CONTENT_TYPE, content_type.and(Some("")));
+    }
     let reply_to = properties.text(property::RESPONSE_TOPIC).map(topic::swapped);
     let attributes = [
-        (names::DATACONTENTTYPE, properties.text(property::CONTENT_TYPE)),
+        (names::DATACONTENTTYPE, content_type),
         (names::EMCORRELATIONID, properties.text(property::CORRELATION_DATA)),
         (names::REPLYTO, reply_to.as_deref()),
     ];
@@ -180,6 +207,12 @@ fn build_frame(head: &Head<'_>, body: &[u8]) -> Result<Frame, AdaptError> {
         FrameBuilder::new(head, event.merge(&attributes), body.len(), &Limits::GATEWAY.public())?;
     builder.push(body)?;
     Ok(builder.finish()?)
+}
+
+/// Returns whether a payload is marked as UTF-8, and is not JSON, which consumers recognize without a content type.
+fn is_plain_text(properties: Properties<'_>, body: &[u8]) -> bool {
+    properties.number(property::PAYLOAD_FORMAT) == Some(1)
+        && str::from_utf8(body).is_ok_and(|text| serde_json::from_str::<&RawValue>(text).is_err())
 }
 
 /// Forwards the properties of an MQTT publisher, who may have used characters that a subscriber refuses.

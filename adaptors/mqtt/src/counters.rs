@@ -1,4 +1,4 @@
-//! Counts the messages that a subscriber does not receive, although they match its filter.
+//! Counts the messages that the adaptor drops, or does not send to a subscriber whose filter they match.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -10,6 +10,7 @@ pub(crate) const HELP: &[(&str, &str)] = &[
     ("skipped_unnamed", "Messages of other protocols whose key is not a valid MQTT topic."),
     ("skipped_forbidden", "Messages that matched a wildcard of a subscriber who may not read their topic."),
     ("skipped_refused", "Messages that a subscriber refused with an error code in PUBACK or PUBREC."),
+    ("dropped_forbidden", "Forbidden publishes and wills that were dropped without telling the client."),
 ];
 
 /// The reason for skipping a message, in the order of [`HELP`].
@@ -19,6 +20,7 @@ pub(crate) enum Skipped {
     Unnamed,
     Forbidden,
     Refused,
+    ForbiddenPublish,
 }
 
 #[derive(Default)]

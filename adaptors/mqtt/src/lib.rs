@@ -1,4 +1,4 @@
-//! MQTT 3.1.1 and 5.0 over TCP, TLS and WebSocket.
+//! MQTT 3.1, 3.1.1 and 5.0 over TCP, TLS and WebSocket.
 //!
 //! Topics are keys of `amq.topic`, and the broker keeps sessions, wills and retained messages. This crate uses
 //! nothing but [`framegate_adaptor_api`].

@@ -1,9 +1,9 @@
 //! Shows the message inspector the topic, QoS, properties and payload that a 5.0 subscriber receives.
 
-use framegate_adaptor_api::payload::{Accept, Converter};
+use framegate_adaptor_api::payload::Converter;
 use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Preview, PreviewPlugin};
 
-use crate::adaptor::Head;
+use crate::adaptor::{Head, convert_foreign};
 use crate::codec::property::{self, Property, Value};
 use crate::{NAME, topic};
 
@@ -15,7 +15,7 @@ fn render(
     message: Egress<'_>,
 ) -> Result<Preview, AdaptError> {
     let key = message.envelope.keys.iter().find(|key| topic::has_name(key));
-    let frame = &converter.convert(message.frame, Accept::Default);
+    let frame = &convert_foreign(converter, message.frame);
     let wire = adaptor.to_wire(Egress { frame, ..message })?;
     let head =
         Head::parse(&wire.head).map_err(|fault| AdaptError::Undeliverable { reason: fault.message })?;

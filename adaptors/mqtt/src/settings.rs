@@ -10,6 +10,7 @@ const KEYS: &[&str] = &[
     "keep_alive_seconds_max",
     "receive_max",
     "inflight_max",
+    "acknowledge_forbidden",
 ];
 
 #[derive(Clone, Copy)]
@@ -22,6 +23,8 @@ pub(crate) struct Settings {
     pub(crate) keep_alive_seconds_max: u16,
     pub(crate) receive_max: u16,
     pub(crate) inflight_max: u16,
+    /// Whether a forbidden QoS 1 or 2 publish is acknowledged if the client's version cannot express a refusal.
+    pub(crate) acknowledge_forbidden: bool,
 }
 
 impl Default for Settings {
@@ -33,6 +36,7 @@ impl Default for Settings {
             keep_alive_seconds_max: 0,
             receive_max: 8192,
             inflight_max: 1024,
+            acknowledge_forbidden: false,
         }
     }
 }
@@ -49,6 +53,10 @@ impl Settings {
                 "session_expiry_seconds_max" => settings.session_expiry_seconds_max = long(0)?,
                 "keep_alive_seconds_max" => settings.keep_alive_seconds_max = short(0, u16::MAX)?,
                 "receive_max" => settings.receive_max = short(1, u16::MAX)?,
+                "acknowledge_forbidden" => {
+                    let invalid = || format!("{} = {}: must be true or false", setting.key, setting.value);
+                    settings.acknowledge_forbidden = setting.value.as_bool().ok_or_else(invalid)?;
+                }
                 _ => settings.inflight_max = short(1, crate::session::INFLIGHT_MAX)?,
             }
             Ok(())

@@ -48,9 +48,27 @@ pub(crate) fn to_key(topic: &str) -> Result<Name, Fault> {
     Name::new(&swapped(topic)).map_err(too_long)
 }
 
-/// Returns whether a key is that of a valid topic name.
+/// Returns whether only the server may publish to a key. Mosquitto's bridges report their state below
+/// `$SYS/broker/connection/`.
+pub(crate) fn is_reserved(key: &str) -> bool {
+    key.strip_prefix("$SYS.broker.").is_some_and(|rest| !matches("connection.*.state", rest))
+}
+
+/// Checks the syntax of a topic filter, without the rules for shared subscriptions.
+pub(crate) fn check_filter(filter: &str) -> Result<(), Fault> {
+    let is_valid = |(from_end, level): (usize, &str)| {
+        level == "+" || (level == "#" && from_end == 0) || !level.contains(['+', '#'])
+    };
+    if filter.is_empty() || !filter.rsplit('/').enumerate().all(is_valid) {
+        let problem = "is empty or has a misplaced wildcard";
+        return Err(Fault::invalid(reason::TOPIC_FILTER_INVALID, "topic filter", filter, problem));
+    }
+    Ok(())
+}
+
+/// Returns whether a key is that of a valid topic name that clients may publish to.
 pub(crate) fn has_name(key: &str) -> bool {
-    !key.is_empty() && !key.contains(|c| matches!(c, '*' | '#') || is_disallowed(c))
+    !key.is_empty() && !key.contains(|c| matches!(c, '*' | '#') || is_disallowed(c)) && !is_reserved(key)
 }
 
 /// A topic filter, as a pattern of keys.
@@ -66,18 +84,14 @@ impl Filter {
         let invalid = |problem| Fault::invalid(reason::TOPIC_FILTER_INVALID, "topic filter", text, problem);
         let (group, filter) = match text.strip_prefix("$share/") {
             Some(rest) => {
-                let is_valid = |(group, _): &(&str, &str)| !group.is_empty() && !group.contains(['+', '#']);
+                let is_valid = |(group, filter): &(&str, &str)| {
+                    !group.is_empty() && !filter.is_empty() && !group.contains(['+', '#'])
+                };
                 rest.split_once('/').filter(is_valid).ok_or_else(|| invalid("must be $share/NAME/FILTER"))?
             }
             None => ("", text),
         };
-        let mut levels = filter.rsplit('/').enumerate();
-        let is_valid = |(from_end, level): (usize, &str)| {
-            level == "+" || (level == "#" && from_end == 0) || !level.contains(['+', '#'])
-        };
-        if filter.is_empty() || !levels.all(is_valid) {
-            return Err(invalid("is empty or has a misplaced wildcard"));
-        }
+        check_filter(text)?;
         let name = |text: &str| Name::new(text).map_err(|_| invalid("is longer than 255 bytes"));
         Ok(Self { group: name(group)?, pattern: name(&swapped(filter))? })
     }

@@ -1,4 +1,4 @@
-//! Reads and writes the packets of both protocol versions, without copying their fields.
+//! Reads and writes the packets of all protocol versions, without copying their fields.
 //!
 //! ```text
 //! type and flags | remaining length: 1 to 4 bytes | variable header, with properties in 5.0 | payload
@@ -22,6 +22,8 @@ pub(crate) const LENGTH_MAX: usize = 268_435_455;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Version {
+    /// Handled like 3.1.1, apart from `CONNECT`, `CONNACK` and the DUP flag.
+    V3_1,
     V3_1_1,
     V5,
 }

@@ -1,13 +1,15 @@
 //! Parses the packets that a client sends.
 
 use super::property::{self, OF_MESSAGE, set};
+use super::reader::check_shortest;
 use super::{Ack, Fault, Properties, Reader, Version, reason};
 
 /// The largest packet without a message, and the most properties of one with a message.
 const CONTROL_BYTES_MAX: usize = 256 * 1024;
 
-/// The protocol level with which a Mosquitto bridge speaks 3.1.1.
-const BRIDGE_LEVEL: u8 = 0x84;
+/// The bit that a Mosquitto bridge adds to the protocol level of 3.1 or 3.1.1.
+const BRIDGE_BIT: u8 = 0x80;
+const DUP: u8 = 0x08;
 
 const OF_CONNECT: u64 = set(&[
     property::SESSION_EXPIRY,
@@ -84,7 +86,7 @@ impl Header {
         let Some((&first, rest)) = input.split_first() else { return Ok(None) };
         let is_valid = match first >> 4 {
             1 | 4 | 5 | 7 | 12 | 14 | 15 => first & 0x0f == 0,
-            6 | 8 | 10 => first & 0x0f == 2,
+            6 | 8 | 10 => first & 0x0f & !DUP == 2,
             // QoS 3 does not exist, and QoS 0 is never repeated.
             3 => first & 0x06 != 0x06 && first & 0x0e != 0x08,
             0 => false,
@@ -105,6 +107,18 @@ impl Header {
         Ok(Some(Self { first, len, packet_len }))
     }
 
+    /// Checks the rules that depend on the protocol version.
+    pub(crate) fn check(self, version: Version) -> Result<(), Fault> {
+        // 3.1 also marks a repeated PUBREL, SUBSCRIBE or UNSUBSCRIBE.
+        if self.first & DUP != 0 && !self.is_publish() && version != Version::V3_1 {
+            return Err(Fault::malformed(format_args!(
+                "packet type {} cannot have the DUP flag",
+                self.first >> 4
+            )));
+        }
+        if version == Version::V5 { check_shortest(self.packet_len - self.len, self.len - 1) } else { Ok(()) }
+    }
+
     pub(crate) fn is_connect(self) -> bool {
         self.first == 0x10
     }
@@ -119,7 +133,7 @@ impl Header {
 
     /// Returns whether the packet is a `SUBSCRIBE` or an `UNSUBSCRIBE`.
     pub(crate) fn changes_subscriptions(self) -> bool {
-        matches!(self.first, 0x82 | 0xa2)
+        matches!(self.first >> 4, 8 | 10)
     }
 
     /// Returns what follows the header, if the input has all of the packet.
@@ -130,8 +144,16 @@ impl Header {
 
 impl Version {
     /// Returns whether the body of a `CONNECT` is that of a Mosquitto bridge.
-    pub(crate) fn is_bridge(body: &Reader<'_>) -> bool {
-        body.0.get(b"\0\x04MQTT".len()) == Some(&BRIDGE_LEVEL)
+    pub(crate) fn is_bridge(mut body: Reader<'_>) -> bool {
+        body.binary().is_ok() && body.byte().is_ok_and(|level| level & BRIDGE_BIT != 0)
+    }
+
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            Self::V3_1 => "3.1",
+            Self::V3_1_1 => "3.1.1",
+            Self::V5 => "5.0",
+        }
     }
 
     /// Reads the start of a `CONNECT`. A later version is answered in the format of 5.0.
@@ -139,11 +161,12 @@ impl Version {
         let (name, level) =
             body.text().and_then(|name| Ok((name, body.byte()?))).map_err(|f| (Self::V3_1_1, f))?;
         let unsupported = |code| {
-            let problem = format!("with level {level} is not supported; use MQTT 3.1.1 or 5.0");
+            let problem = format!("with level {level} is not supported; use MQTT 3.1, 3.1.1 or 5.0");
             Fault::invalid(code, "protocol", name, &problem)
         };
         match (name, level) {
-            ("MQTT", 4 | BRIDGE_LEVEL) => Ok(Self::V3_1_1),
+            ("MQIsdp", _) if level & !BRIDGE_BIT == 3 => Ok(Self::V3_1),
+            ("MQTT", _) if level & !BRIDGE_BIT == 4 => Ok(Self::V3_1_1),
             ("MQTT", 5) => Ok(Self::V5),
             ("MQTT", 6..0x80) | (_, 5) => Err((Self::V5, unsupported(reason::UNSUPPORTED_VERSION))),
             ("MQTT" | "MQIsdp", _) => Err((Self::V3_1_1, unsupported(reason::UNSUPPORTED_VERSION))),
@@ -152,7 +175,7 @@ impl Version {
     }
 
     fn properties<'a>(self, body: &mut Reader<'a>, allowed: u64) -> Result<Properties<'a>, Fault> {
-        if self == Self::V3_1_1 {
+        if self != Self::V5 {
             return Ok(Properties::default());
         }
         let len = body.varint()? as usize;
@@ -166,7 +189,7 @@ impl Version {
 
     /// Reads a reason code and properties, of which 5.0 may omit the last or both.
     fn outcome<'a>(self, body: &mut Reader<'a>, allowed: u64) -> Result<(u8, Properties<'a>), Fault> {
-        let code = if self == Self::V3_1_1 || body.is_empty() { reason::SUCCESS } else { body.byte()? };
+        let code = if self != Self::V5 || body.is_empty() { reason::SUCCESS } else { body.byte()? };
         Ok((code, if body.is_empty() { Properties::default() } else { self.properties(body, allowed)? }))
     }
 }
@@ -177,7 +200,7 @@ impl<'a> Connect<'a> {
         let flags = body.byte()?;
         let has = |bit: u8| flags & bit != 0;
         let qos = (flags >> 3) & 3;
-        let lacks_user = version == Version::V3_1_1 && has(0x40) && !has(0x80);
+        let lacks_user = version != Version::V5 && has(0x40) && !has(0x80);
         if has(0x01) || qos == 3 || (!has(0x04) && has(0x38)) || lacks_user {
             return Err(Fault::malformed(format_args!("{flags:#04x} are not valid flags of CONNECT")));
         }
@@ -199,6 +222,7 @@ impl<'a> Connect<'a> {
 impl<'a> Packet<'a> {
     /// Parses a packet that follows `CONNECT`.
     pub(crate) fn parse(header: Header, mut body: Reader<'a>, version: Version) -> Result<Self, Fault> {
+        header.check(version)?;
         let packet = match header.first >> 4 {
             3 => return PublishPacket::parse(header.first, body, version).map(Self::Publish),
             kind @ 4..=7 => {

@@ -1,6 +1,6 @@
 //! Reads the data types of a packet.
 
-use super::Fault;
+use super::{Fault, varint_len};
 
 /// The unread part of a packet.
 #[derive(Clone, Copy)]
@@ -35,19 +35,19 @@ impl<'a> Reader<'a> {
         for shift in [0, 7, 14, 21] {
             let Some(&byte) = self.0.split_off_first() else { return Ok(None) };
             value |= u32::from(byte & 0x7f) << shift;
-            match byte {
-                0 if shift > 0 => {
-                    return Err(Fault::malformed(format_args!("{value} is not in its shortest form")));
-                }
-                ..0x80 => return Ok(Some(value)),
-                _ => {}
+            if byte < 0x80 {
+                return Ok(Some(value));
             }
         }
         Err(Fault::malformed("a variable byte integer is longer than 4 bytes"))
     }
 
     pub(crate) fn varint(&mut self) -> Result<u32, Fault> {
-        self.partial_varint()?.ok_or_else(|| Fault::malformed("a variable byte integer is incomplete"))
+        let unread = self.0.len();
+        let value = self
+            .partial_varint()?
+            .ok_or_else(|| Fault::malformed("a variable byte integer is incomplete"))?;
+        check_shortest(value as usize, unread - self.0.len()).map(|()| value)
     }
 
     pub(crate) fn binary(&mut self) -> Result<&'a [u8], Fault> {
@@ -70,4 +70,12 @@ impl<'a> Reader<'a> {
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
+}
+
+/// Checks that a variable byte integer of `len` bytes is in its shortest form, as 5.0 requires.
+pub(super) fn check_shortest(value: usize, len: usize) -> Result<(), Fault> {
+    if len > varint_len(value) {
+        return Err(Fault::malformed(format_args!("{value} is not in its shortest form")));
+    }
+    Ok(())
 }

@@ -1,4 +1,4 @@
-//! Writes the packets that the server sends, apart from `PUBLISH`.
+//! Writes the packets that the server sends, apart from the broker's deliveries.
 
 use framegate_adaptor_api::Outbound;
 use framegate_adaptor_api::bytes::{BufMut as _, BytesMut};
@@ -60,6 +60,8 @@ impl Writer {
     }
 
     pub(crate) fn accept(self, out: &mut Outbound, session_present: bool, properties: &[u8]) {
+        // The flag's byte is reserved in 3.1.
+        let session_present = session_present && self.version != Version::V3_1;
         self.put(out, 0x20, &[session_present.into(), reason::SUCCESS], properties, "", &[]);
     }
 
@@ -108,6 +110,23 @@ impl Writer {
 
     pub(crate) fn unsubscribed(self, out: &mut Outbound, id: u16, codes: &[u8]) {
         self.put(out, 0xb0, &id.to_be_bytes(), &[], "", if self.is_v5() { codes } else { &[] });
+    }
+
+    /// Writes a message of the server itself with QoS 0, unless it exceeds the client's limit.
+    pub(crate) fn publish(
+        self,
+        out: &mut Outbound,
+        topic: &str,
+        payload: &str,
+        retain: bool,
+        properties: &[u8],
+    ) {
+        let mut head = BytesMut::new();
+        put_text(&mut head, topic);
+        let remaining = head.len() + varint_len(properties.len()) + properties.len() + payload.len();
+        if 1 + varint_len(remaining) + remaining <= self.packet_bytes_max {
+            self.put(out, 0x30 | u8::from(retain), &head, properties, "", payload.as_bytes());
+        }
     }
 
     pub(crate) fn pong(self, out: &mut Outbound) {

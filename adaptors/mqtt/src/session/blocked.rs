@@ -12,6 +12,7 @@ use std::task::{Context, Poll, ready};
 use framegate_adaptor_api::broker::Name;
 use framegate_adaptor_api::{Held, Outbound, close_code};
 
+use super::forbidden::check_publish;
 use super::publishing::TOPIC_ALIASES_MAX;
 use super::{MqttSession, State};
 use crate::codec::{Fault, Header, Packet, property};
@@ -20,6 +21,16 @@ use crate::topic;
 /// Reading pauses when the packets and the requests that they will become reach this size.
 const BYTES_MAX: usize = 1024 * 1024;
 const REQUEST_BYTES: usize = 256;
+
+/// What is expected to become of a `PUBLISH` packet.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Forecast {
+    /// It is accepted, or refused in its acknowledgement.
+    Proceeds,
+    Dropped,
+    /// Its refusal closes the connection.
+    Closes,
+}
 
 pub(super) struct Blocked {
     /// Whole `PUBLISH` packets, in order.
@@ -60,36 +71,42 @@ impl Blocked {
 }
 
 impl MqttSession {
-    /// Returns whether a `PUBLISH` packet is invalid or forbidden, and its refusal can close the connection.
+    /// Checks a `PUBLISH` packet without publishing it.
     /// During an alarm, this also records the alias that the packet defines.
-    pub(super) fn closes_connection(&mut self, header: Header, input: &[u8], out: &Outbound) -> bool {
+    pub(super) fn forecast(&mut self, header: Header, input: &[u8], out: &Outbound) -> Forecast {
         let parsed = header.body(input).map(|body| Packet::parse(header, body, self.writer.version));
-        let Some(Ok(Packet::Publish(packet))) = parsed else { return true };
+        let Some(Ok(Packet::Publish(packet))) = parsed else { return Forecast::Closes };
         let alias = packet.properties.number(property::TOPIC_ALIAS).map(|alias| alias as u16);
         if alias.is_some_and(|alias| alias > TOPIC_ALIASES_MAX) {
-            return true;
+            return Forecast::Closes;
         }
         let key = match alias.filter(|_| packet.topic.is_empty()) {
             Some(alias) => {
                 let kept = self.blocked.as_ref().and_then(|blocked| blocked.aliases.get(&alias).cloned());
-                let Some(key) = kept.or_else(|| self.publishing.key_of_alias(alias)) else { return true };
+                let Some(key) = kept.or_else(|| self.publishing.key_of_alias(alias)) else {
+                    return Forecast::Closes;
+                };
                 Ok(key)
             }
-            None if topic::check_name(packet.topic).is_err() => return true,
+            None if topic::check_name(packet.topic).is_err() => return Forecast::Closes,
             None => topic::to_key(packet.topic),
         };
         if let Some(alias) = alias {
-            let Ok(key) = &key else { return true };
+            let Ok(key) = &key else { return Forecast::Closes };
             if let Some(blocked) = &mut self.blocked {
                 blocked.aliases.insert(alias, key.clone());
             }
         }
         // 5.0 refuses a valid QoS 1 or 2 packet in its acknowledgement.
         if self.writer.is_v5() && packet.qos > 0 {
-            return false;
+            return Forecast::Proceeds;
         }
         let publish = key.and_then(|key| self.convert(key, &packet));
-        !publish.is_ok_and(|publish| out.hold_publish(&mut Held::default(), &publish).is_ok())
+        match publish.and_then(|publish| check_publish(&publish, out)) {
+            Ok(()) => Forecast::Proceeds,
+            Err(fault) if self.drops(&fault, packet.qos > 0) => Forecast::Dropped,
+            Err(_) => Forecast::Closes,
+        }
     }
 
     /// Publishes the kept packets once the alarm has ended.

@@ -16,14 +16,17 @@ use framegate_adaptor_api::broker::{
 };
 use framegate_adaptor_api::bytes::{BufMut as _, BytesMut};
 use framegate_adaptor_api::uuid::Uuid;
-use framegate_adaptor_api::{Credentials, Login, Outbound};
+use framegate_adaptor_api::{Authenticator, Credentials, Login, Outbound};
 
 use super::deliveries::OutboundAliases;
+use super::forbidden::check_publish;
 use super::inflight::Inflight;
 use super::keep_alive::KeepAlive;
 use super::publishing::{TOPIC_ALIASES_MAX, retain_of};
 use super::{MqttSession, State, request};
-use crate::codec::{Ack, Connect, Fault, LastWill, Reader, Version, Writer, property, put_text, reason};
+use crate::codec::{
+    Ack, Connect, Fault, Header, LastWill, Reader, Version, Writer, property, put_text, reason,
+};
 use crate::{adaptor, topic};
 
 /// The id and the longest stored key that follows it must fit the store's limit of 1 KiB.
@@ -62,13 +65,32 @@ fn generate_client_id() -> String {
     format!("auto-{}", Uuid::new_v4().simple())
 }
 
+/// Admits the logins that Mosquitto admits, because a device's firmware often fixes them.
+pub(super) fn adjust_login(login: &mut Login, users: &dyn Authenticator) {
+    // A colon that follows no vhost is part of the user name, as in a MAC address.
+    if let Credentials::Password { user, .. } = &mut login.credentials
+        && let Some(prefix) = login.vhost.take_if(|vhost| !users.has_vhost(vhost))
+    {
+        *user = format!("{prefix}:{user}");
+    }
+    if users.has_no_use_for(&login.credentials) {
+        login.credentials = Credentials::Anonymous;
+    }
+}
+
 impl MqttSession {
-    pub(super) fn connect(&mut self, mut body: Reader<'_>, out: &mut Outbound) -> Result<(), Fault> {
+    pub(super) fn connect(
+        &mut self,
+        header: Header,
+        mut body: Reader<'_>,
+        out: &mut Outbound,
+    ) -> Result<(), Fault> {
         self.state = State::Connecting(Box::default());
-        self.is_bridge = Version::is_bridge(&body);
+        self.is_bridge = Version::is_bridge(body);
         let version = Version::parse(&mut body);
         self.writer = Writer::new(*version.as_ref().unwrap_or_else(|(version, _)| version));
         let connect = Connect::parse(body, version.map_err(|(_, fault)| fault)?)?;
+        header.check(self.writer.version)?;
         let number = |id| connect.properties.number(id);
         if let Some(max) = number(property::PACKET_SIZE_MAX) {
             self.writer.packet_bytes_max = self.writer.packet_bytes_max.min(max as usize);
@@ -187,8 +209,14 @@ impl MqttSession {
 
     pub(super) fn open_session(&mut self, out: &mut Outbound) {
         if let State::Connecting(handshake) = &mut self.state
-            && let Some(spec) = handshake.spec.take()
+            && let Some(mut spec) = handshake.spec.take()
         {
+            if let Some(Err(fault)) = spec.will.as_ref().map(|will| check_publish(&will.publish, out))
+                && fault.code == reason::NOT_AUTHORIZED
+            {
+                self.record_dropped("will", &fault);
+                spec.will = None;
+            }
             out.session(request::HANDSHAKE, SessionRequest::Open(spec));
         }
     }

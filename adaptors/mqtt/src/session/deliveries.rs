@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use framegate_adaptor_api::broker::{Delivery, Name, Outcome, Seq};
 use framegate_adaptor_api::bytes::{BufMut as _, BytesMut};
-use framegate_adaptor_api::payload::Accept;
 use framegate_adaptor_api::{Egress, Outbound, tracing};
 
 use super::MqttSession;
@@ -160,7 +159,7 @@ impl MqttSession {
         plan: &Plan<'_>,
         out: &mut Outbound,
     ) -> Result<u8, Omission> {
-        let frame = self.services.converter.convert(&delivery.frame, Accept::Default);
+        let frame = adaptor::convert_foreign(&self.services.converter, &delivery.frame);
         let message = Egress { frame: &frame, ..Egress::from_delivery(delivery, &self.services.headers) };
         let (mut version, mut properties) = (self.writer.version, BytesMut::new());
         let body = self.adaptor.encode(message, &mut version, &mut properties).map_err(|error| {
@@ -224,9 +223,13 @@ impl MqttSession {
             let remaining_ms = delivery.envelope.expires_at_ms.saturating_sub(self.services.clock.now_ms());
             adaptor::put_expiry(properties, remaining_ms.max(1).min(ttl_ms));
         }
-        for id in &plan.subscription_ids {
-            properties.put_u8(property::SUBSCRIPTION_ID);
-            put_varint(properties, *id as usize);
-        }
+        put_subscription_ids(properties, &plan.subscription_ids);
+    }
+}
+
+pub(super) fn put_subscription_ids(properties: &mut BytesMut, ids: &[u32]) {
+    for id in ids {
+        properties.put_u8(property::SUBSCRIPTION_ID);
+        put_varint(properties, *id as usize);
     }
 }

@@ -4,12 +4,14 @@ mod acks;
 mod blocked;
 mod connect;
 mod deliveries;
+mod forbidden;
 mod inflight;
 mod keep_alive;
 mod publishing;
 mod sent_qos;
 mod subscribing;
 mod subscriptions;
+mod system_topics;
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -18,15 +20,15 @@ use std::time::{Duration, Instant};
 use framegate_adaptor_api::broker::{
     Arrival, BrokerError, Effect, HeaderTable, Name, Principal, Reply, RequestId, SessionRequest,
 };
-use framegate_adaptor_api::connections::{CloseNotice, ConnectionDetails, LogLimit};
+use framegate_adaptor_api::connections::{CloseNotice, ConnectionDetails, ConnectionEnd, LogLimit};
 use framegate_adaptor_api::payload::Converter;
 use framegate_adaptor_api::{
-    Credentials, FrameAdaptor, LoginError, MessageFormat, Outbound, Progress, Session, SessionContext,
-    SessionError, SteadyClock, Welcome, close_code,
+    Authenticator, Credentials, FrameAdaptor, Login, LoginError, MessageFormat, Outbound, Progress, Session,
+    SessionContext, SessionError, SteadyClock, Welcome, close_code,
 };
 
 use self::acks::Acks;
-use self::blocked::Blocked;
+use self::blocked::{Blocked, Forecast};
 use self::connect::Handshake;
 use self::deliveries::OutboundAliases;
 pub(crate) use self::inflight::INFLIGHT_MAX;
@@ -36,6 +38,7 @@ use self::publishing::Publishing;
 use self::sent_qos::SentQos;
 use self::subscribing::Change;
 use self::subscriptions::Subscriptions;
+use self::system_topics::ClientCounts;
 use crate::codec::{Ack, Fault, Header, LENGTH_MAX, Packet, Version, Writer, reason};
 use crate::counters::Counters;
 use crate::settings::Settings;
@@ -80,6 +83,7 @@ struct Services {
     clock: SteadyClock,
     counters: Arc<Counters>,
     forbidden_log: LogLimit,
+    clients: ClientCounts,
 }
 
 pub(crate) struct MqttSession {
@@ -92,6 +96,7 @@ pub(crate) struct MqttSession {
     state: State,
     writer: Writer,
     client_id: Box<str>,
+    /// Empty until the client has logged in.
     vhost: Name,
     /// The user, unless it may read every topic.
     restricted: Option<Principal>,
@@ -111,6 +116,8 @@ pub(crate) struct MqttSession {
     inflight: Inflight,
     sent_qos: Option<Box<SentQos>>,
     aliases: OutboundAliases,
+    /// The age of the connection at the next update of the `$SYS` topics, if the client has subscribed to any.
+    system_topics_due: Option<Duration>,
 }
 
 impl MqttSession {
@@ -122,6 +129,7 @@ impl MqttSession {
             clock: state.broker_clock(),
             counters: state.get(),
             forbidden_log: LogLimit::default(),
+            clients: ClientCounts::default(),
         });
         Self {
             services,
@@ -150,6 +158,7 @@ impl MqttSession {
             inflight: Inflight::default(),
             sent_qos: None,
             aliases: OutboundAliases::default(),
+            system_topics_due: None,
         }
     }
 
@@ -187,7 +196,7 @@ impl MqttSession {
             }
             if header.is_publish() {
                 self.blocked = self.blocked.take().or_else(|| Blocked::start(out));
-                let is_fatal = self.blocked.is_some() && self.closes_connection(header, rest, out);
+                let is_fatal = self.blocked.is_some() && self.forecast(header, rest, out) == Forecast::Closes;
                 if let Some(blocked) = &mut self.blocked {
                     if is_fatal {
                         // Later packets must not take effect, so this one waits in the input.
@@ -200,7 +209,7 @@ impl MqttSession {
             }
             consumed += header.packet_len;
             match self.state {
-                State::New => self.connect(body, out)?,
+                State::New => self.connect(header, body, out)?,
                 _ => self.execute(Packet::parse(header, body, self.writer.version)?, out)?,
             }
         }
@@ -219,7 +228,7 @@ impl MqttSession {
         while let Ok(Some(header)) = Header::parse(earlier, self.packet_bytes_max)
             && let Some((packet, rest)) = earlier.split_at_checked(header.packet_len)
         {
-            if header.is_publish() && self.closes_connection(header, packet, out) {
+            if header.is_publish() && self.forecast(header, packet, out) != Forecast::Proceeds {
                 // This request changes nothing. Its reply ends the wait if the broker accepts the publish after all.
                 out.session(self.acks.push(None), SessionRequest::Unsubscribe(Vec::new()));
                 self.acks.delays_disconnect = true;
@@ -240,7 +249,7 @@ impl MqttSession {
             Packet::Subscribe { id, subscription_id, filters } => {
                 self.subscribe(id, subscription_id, filters, out)?;
             }
-            Packet::Unsubscribe { id, filters } => self.unsubscribe(id, filters, out),
+            Packet::Unsubscribe { id, filters } => self.unsubscribe(id, filters, out)?,
             Packet::Ping => self.writer.pong(out),
             Packet::Disconnect { code, session_expiry } => {
                 match session_expiry {
@@ -285,6 +294,7 @@ impl MqttSession {
             }
             // The client that asked for this reply has gone.
             (request::QOS_0, Err(BrokerError::NotFound { .. })) => Ok(()),
+            (request::QOS_0, Err(error)) => self.refuse_qos_0(error.into()),
             (request::ESSENTIAL | request::QOS_0, result) => Ok(result.map(drop)?),
             (request::HANDSHAKE, result) => self.continue_handshake(result?, out),
             (request::CHANGE, result) => self.continue_change(result, out),
@@ -347,6 +357,14 @@ impl Session for MqttSession {
         Some(topic::swapped(&self.client_id))
     }
 
+    fn logged_client_id(&self) -> Option<&str> {
+        Some(&*self.client_id)
+    }
+
+    fn adjust_login(&self, login: &mut Login, users: &dyn Authenticator) {
+        connect::adjust_login(login, users);
+    }
+
     fn abandoned(&mut self) {
         self.detach_from_client_id();
     }
@@ -367,6 +385,7 @@ impl Session for MqttSession {
     ) -> Result<(), SessionError> {
         self.vhost = result.map_err(|error| self.fail(error.into(), out))?.vhost;
         self.restricted.take_if(|principal| principal.own_rights().may_receive_all(&self.vhost));
+        self.services.clients.add(&self.vhost);
         self.open_session(out);
         Ok(())
     }
@@ -412,7 +431,7 @@ impl Session for MqttSession {
                 if self.is_paused() || self.awaits_replies() {
                     self.keep_alive.record_activity();
                 }
-                self.keep_alive.tick(now)
+                self.keep_alive.tick(now).map(|wait| wait.min(self.update_system_topics(now, out)))
             }
         };
         result.map_err(|fault| self.fail(fault, out))
@@ -428,8 +447,7 @@ impl Session for MqttSession {
 
     fn describe(&self, details: &mut ConnectionDetails) {
         details.name = Some(self.client_id.to_string());
-        let version = if self.writer.is_v5() { "5.0" } else { "3.1.1" };
-        details.protocol.insert("version".to_owned(), version.into());
+        details.protocol.insert("version".to_owned(), self.writer.version.as_str().into());
         details.protocol.insert("keep_alive_seconds".to_owned(), self.keep_alive.seconds().into());
         details.protocol.insert("session_expiry_seconds".to_owned(), self.expiry_seconds.into());
         details.subscriptions.extend(self.subscriptions.filters().map(|filter| filter.to_text()));
@@ -437,6 +455,10 @@ impl Session for MqttSession {
 
     fn closing(&mut self, notice: &CloseNotice, out: &mut Outbound) {
         self.announce(&Fault::new(reason::of_notice(notice.code), &notice.detail), out);
+    }
+
+    fn closed(&mut self, _: &ConnectionEnd, _: &mut Outbound) {
+        self.services.clients.remove(&self.vhost);
     }
 
     fn is_byte_stream(&self) -> bool {

@@ -18,6 +18,7 @@ use framegate_adaptor_api::broker::{
 
 use super::acks::Waiting;
 use super::connect::Stored;
+use super::forbidden::check_unreserved;
 use super::{MqttSession, request};
 use crate::codec::{Ack, Fault, PublishPacket, property, reason};
 use crate::{adaptor, topic};
@@ -119,6 +120,11 @@ impl MqttSession {
                 request::IGNORED,
                 Request::Report(ConnectionEvent::ClosesAtFailedPublish { last_id }),
             );
+            let last_id = if self.acknowledges_forbidden() { u64::MAX } else { request::QOS_0.0 };
+            out.request(
+                request::IGNORED,
+                Request::Report(ConnectionEvent::ContinuesAtForbiddenPublish { last_id }),
+            );
         }
         let key = self.publishing.resolve(packet)?;
         let ack = (if packet.qos == 1 { Ack::Acknowledged } else { Ack::Received }, packet.id);
@@ -135,9 +141,9 @@ impl MqttSession {
             key.as_ref().ok().filter(|_| stores_id).map(|key| fingerprint(key, packet.payload));
         let publish = match key.and_then(|key| self.convert(key, packet)) {
             Ok(publish) => publish,
-            Err(fault) if packet.qos == 0 => return Err(fault),
+            Err(fault) if packet.qos == 0 => return self.refuse_qos_0(fault),
             Err(fault) => {
-                self.acks.is_closing = !self.writer.is_v5();
+                self.acks.is_closing = !self.writer.is_v5() && !self.drops(&fault, true);
                 self.acks.push_finished(ack, Err(fault));
                 return self.acknowledge(request::IGNORED, None, out);
             }
@@ -178,6 +184,7 @@ impl MqttSession {
     }
 
     pub(super) fn convert(&mut self, key: Name, packet: &PublishPacket<'_>) -> Result<Publish, Fault> {
+        check_unreserved(&key)?;
         // A later subscription can find a retained message.
         let publisher =
             if packet.retain || self.subscriptions.has_no_local() { &*self.client_id } else { "" };
@@ -222,10 +229,13 @@ impl MqttSession {
                 // Any other refusal has no packet, and an acknowledgement would claim that the message is safe.
                 let is_publish = matches!(packet, Some((Ack::Acknowledged | Ack::Received, _)));
                 let ends_connection = matches!(fault.code, reason::PACKET_TOO_LARGE | reason::SHUTTING_DOWN);
-                if !self.writer.is_v5() || !is_publish || ends_connection {
+                if is_publish && self.drops(fault, true) {
+                    self.record_dropped("publish", fault);
+                } else if is_publish && self.writer.is_v5() && !ends_connection {
+                    out.log_error(&fault.message);
+                } else {
                     return Err(fault.clone());
                 }
-                out.log_error(&fault.message);
                 if let Some((Ack::Received, id)) = packet {
                     self.publishing.received.remove(&id);
                 }

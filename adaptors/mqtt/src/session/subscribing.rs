@@ -32,6 +32,8 @@ pub(super) struct Change {
     problem: Option<String>,
     /// The accepted filters, each with its consumer if it is shared.
     filters: BTreeMap<Filter, (Options, Option<ConsumerId>)>,
+    /// The patterns below `$SYS` whose values follow the `SUBACK`.
+    system_patterns: Vec<Name>,
     replies_due: usize,
     /// Whether the change can alter the QoS of a message that is in flight.
     affects_qos: bool,
@@ -54,6 +56,7 @@ impl MqttSession {
         filters: Vec<(&str, u8)>,
         out: &mut Outbound,
     ) -> Result<(), Fault> {
+        filters.iter().try_for_each(|(text, _)| self.check_syntax(text))?;
         let mut change = Change { packet_id, is_subscribe: true, ..Change::default() };
         let (mut requests, mut consumers) = (Vec::new(), Vec::new());
         let mut wildcards = self.subscriptions.wildcard_count();
@@ -99,6 +102,9 @@ impl MqttSession {
                 let earlier = self.subscriptions.own(&filter.pattern);
                 change.affects_qos |= earlier.map_or(qos > 0, |earlier| earlier.0 != options.0);
                 self.consume_own(qos > 0, out);
+                if self.watch_system_topics(&filter.pattern, out) && stored.wants_retained {
+                    change.system_patterns.push(filter.pattern.clone());
+                }
                 None
             };
             requests.push(stored);
@@ -118,6 +124,11 @@ impl MqttSession {
         Ok(())
     }
 
+    /// Before 5.0, a malformed filter closes the connection (MQTT-4.8.0-1). 5.0 has a reason code for it.
+    fn check_syntax(&self, filter: &str) -> Result<(), Fault> {
+        if self.writer.is_v5() { Ok(()) } else { topic::check_filter(filter) }
+    }
+
     /// Returns the rights of a user who may not read everything. A topic's being public does not open its shared
     /// subscriptions, whose members take messages from each other.
     pub(super) fn restrictions(&self, is_shared: bool) -> Option<&Principal> {
@@ -135,7 +146,13 @@ impl MqttSession {
         }
     }
 
-    pub(super) fn unsubscribe(&mut self, packet_id: u16, filters: Vec<&str>, out: &mut Outbound) {
+    pub(super) fn unsubscribe(
+        &mut self,
+        packet_id: u16,
+        filters: Vec<&str>,
+        out: &mut Outbound,
+    ) -> Result<(), Fault> {
+        filters.iter().try_for_each(|text| self.check_syntax(text))?;
         let mut change = Change { packet_id, replies_due: 1, ..Change::default() };
         for text in filters {
             match Filter::parse(text) {
@@ -159,6 +176,7 @@ impl MqttSession {
         }
         out.session(request::CHANGE, SessionRequest::Unsubscribe(ended));
         self.state = State::Changing(Box::new(change));
+        Ok(())
     }
 
     /// Handles the reply to the change, or to the start of one of its consumers.
@@ -204,6 +222,9 @@ impl MqttSession {
                 }
                 false => self.writer.unsubscribed(out, change.packet_id, &change.codes),
             }
+            for pattern in std::mem::take(&mut change.system_patterns) {
+                self.send_system_topics(Some(&pattern), out);
+            }
             self.state = State::Connected;
         }
         Ok(())
@@ -214,6 +235,7 @@ impl MqttSession {
         // Whatever its QoS is now, the session may have to repeat the messages of a subscription that has ended.
         self.consume_own(true, out);
         for stored in subscriptions {
+            self.watch_system_topics(&stored.pattern, out);
             let filter = Filter { group: stored.group.clone(), pattern: stored.pattern.clone() };
             let consumer = (!filter.group.is_empty()).then(|| self.subscriptions.next_consumer());
             self.subscriptions.insert(filter, Options(stored.options), consumer);
