@@ -36,6 +36,14 @@ fn sample_imports_repeatably_and_survives_a_restart_and_a_round_trip() {
 
     server.expect(204, "POST definitions", sample());
     let export = server.get("definitions");
+    let mut imported = sample();
+    for queue in imported["queues"].as_array_mut().expect("queues") {
+        if queue["arguments"]["x-queue-type"] == "quorum"
+            && queue["arguments"].get("x-delivery-limit").is_none()
+        {
+            queue["framegate_default_delivery_limit"] = json!(true);
+        }
+    }
     for section in [
         "users",
         "permissions",
@@ -46,7 +54,7 @@ fn sample_imports_repeatably_and_survives_a_restart_and_a_round_trip() {
         "exchanges",
         "bindings",
     ] {
-        let (exported, expected) = (export[section].as_array().expect(section), &sample()[section]);
+        let (exported, expected) = (export[section].as_array().expect(section), &imported[section]);
         let expected = expected.as_array().expect(section);
         assert!(
             exported.len() == expected.len() && expected.iter().all(|entry| exported.contains(entry)),

@@ -169,9 +169,11 @@ impl Model {
         if queue.declared.is_quorum() && limit == u32::MAX && delay_ms == 0 && queue.messages.len() > 1 {
             let is_poison = |m: &mut Message| uids.contains(&m.uid) && m.attempts >= 20;
             let poison: Vec<_> = queue.messages.extract_if(.., is_poison).collect();
+            let moved = poison.len();
             for message in poison {
                 queue.push_again(message);
             }
+            self.count_removed(RemovalReason::Moved, moved);
         }
         if !over_limit.is_empty() {
             self.record_coverage("delivery limit exceeded");
