@@ -83,6 +83,8 @@ fn invalid_setting_is_named() {
         ("keep_alive_seconds_max", "65536"),
         ("receive_max", "0"),
         ("inflight_max", "4097"),
+        ("history_topics", r#"["sensors.*"]"#),
+        ("history_topics", r#"["sensors.#"]"#),
     ] {
         std::fs::write(dir.path().join("c.toml"), format!("protocols.mqtt.{key} = {value}")).expect("a file");
         let (code, _, error) = run(&["--config", "c.toml", "--check"], &[], dir.path());

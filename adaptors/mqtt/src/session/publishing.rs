@@ -193,7 +193,8 @@ impl MqttSession {
         if self.publishing.exchange.is_empty() {
             self.publishing.exchange = Name::from_static(AMQ_TOPIC);
         }
-        Ok(message.into_publish(self.publishing.exchange.clone(), key))
+        let create_topic = self.settings.keeps_history(&key) && retain_of(packet) != Retain::Clear;
+        Ok(Publish { create_topic, ..message.into_publish(self.publishing.exchange.clone(), key) })
     }
 
     /// Handles `PUBREL`. The client may reuse the id after `PUBCOMP`, so its removal must be durable by then.

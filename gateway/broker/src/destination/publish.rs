@@ -15,6 +15,7 @@ use crate::metrics::Metrics;
 use crate::routing::{RoutingInput, Targets, Topology};
 use crate::shared::Shared;
 use crate::state::VOLATILE_BIT;
+use crate::types::backlog::is_backlog;
 use crate::types::callback::contain;
 use crate::types::definition::{ExchangeKind, HeaderValue};
 use crate::types::error::{Access, BrokerError, Kind};
@@ -246,7 +247,11 @@ impl Resolver<'_> {
     fn resolve_topic(&self, publish: &Publish, targets: &mut Targets) -> Result<Creation, BrokerError> {
         let key = &publish.keys[0];
         Name::topic(key)?;
-        self.check_names(Kind::Topic, AMQ_TOPIC, publish)?;
+        // The client of a session needs the same permission whether or not its publish creates the topic.
+        let is_session = self.principal.has_client_id() && publish.exchange == AMQ_TOPIC;
+        if !is_session || is_backlog(key) || self.check_exchange(publish).is_err() {
+            self.check_names(Kind::Topic, AMQ_TOPIC, publish)?;
+        }
         self.route(publish, targets)?;
         // A durable queue may share its name with a topic by chance, so the topic still retains the event.
         let is_reply =

@@ -51,6 +51,7 @@ pub(crate) fn authorize_session(
 
 /// Authorizes and routes a publish that [`Publish::into_retained`] has marked.
 #[cold]
+#[inline(never)]
 pub(super) fn resolve_retained(
     shared: &Shared,
     principal: &Principal,
