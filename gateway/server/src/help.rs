@@ -7,7 +7,7 @@ use crate::cli::Cli;
 /// The heading and the commands of each group. All other commands follow under "Other commands".
 const GROUPS: [(&str, &str); 6] = [
     ("Server", "serve status health nodes handover"),
-    ("Message", "pub sub peek move purge jobs"),
+    ("Message", "pub sub peek retained move purge jobs"),
     (
         "Topology",
         "queues topics exchanges bindings declare delete bind unbind retention routes policies definitions",

@@ -54,7 +54,7 @@ async fn peek_topic(admin: Admin, Path(topic): Path<String>) -> ApiResult {
     page(&admin, admin.vhost()?.peek_topic(&name(&topic)?, after, max).await?)
 }
 
-fn page_size(admin: &Admin) -> Result<u32, Error> {
+pub(super) fn page_size(admin: &Admin) -> Result<u32, Error> {
     Ok(u32::try_from(integer(&admin.query, "max")?.unwrap_or(DEFAULT_PAGE_SIZE)).unwrap_or(u32::MAX))
 }
 
@@ -134,7 +134,7 @@ async fn move_messages(admin: Admin, Path(source): Path<String>, bytes: Bytes) -
 pub(super) struct PublishBody {
     data: Option<String>,
     data_base64: Option<String>,
-    key: Option<String>,
+    pub(super) key: Option<String>,
     #[serde(default)]
     headers: Map<String, Value>,
     content_type: Option<String>,
@@ -145,7 +145,7 @@ pub(super) struct PublishBody {
 }
 
 impl PublishBody {
-    fn into_publish(self, exchange: Name, key: Name) -> Result<Publish, Error> {
+    pub(super) fn into_publish(self, exchange: Name, key: Name) -> Result<Publish, Error> {
         let (data, default_type) = match (self.data, self.data_base64) {
             (Some(text), None) => (text.into_bytes(), Some("text/plain")),
             (None, Some(encoded)) => {
@@ -202,7 +202,7 @@ async fn publish_to_exchange(admin: Admin, Path(exchange): Path<String>, bytes: 
     send(&vhost, message.into_publish(exchange_name(&exchange)?, key)?).await
 }
 
-async fn send(vhost: &VhostAdmin, publish: Publish) -> ApiResult {
+pub(super) async fn send(vhost: &VhostAdmin, publish: Publish) -> ApiResult {
     let published = vhost.publish(publish).await?;
     Ok(Json::ok(json!({ "routed": published.routed, "queues": published.queues })))
 }

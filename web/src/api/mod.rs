@@ -20,6 +20,7 @@ mod payload;
 mod plugins;
 mod policies;
 mod queues;
+mod retained;
 mod routes;
 mod schedules;
 mod sessions;
@@ -70,6 +71,7 @@ pub fn router(context: &HttpContext) -> Router {
         .merge(schedules::routes())
         .merge(exchanges::routes())
         .merge(topics::routes())
+        .merge(retained::routes())
         .merge(routes::routes())
         .merge(clients::routes())
         .merge(sessions::routes())

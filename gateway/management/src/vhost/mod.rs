@@ -5,6 +5,7 @@ mod history;
 mod jobs;
 mod messages;
 mod queries;
+mod retained;
 mod sessions;
 
 use framegate_adaptor_api::Client;

@@ -19,6 +19,7 @@ mod policies;
 mod publish;
 mod queue;
 mod rabbitmq;
+mod retained;
 mod revoke;
 mod routes;
 mod sessions;
@@ -52,6 +53,8 @@ pub(crate) enum ClientCommand {
     Sub(subscribe::SubArgs),
     /// Show the messages of a queue, with their headers, without consuming them.
     Peek(peek::PeekArgs),
+    /// List, show, add or delete retained messages.
+    Retained(retained::RetainedArgs),
     /// Move messages from one queue to another.
     Move(transfer::MoveArgs),
     /// Show listeners, totals, resources and alarms; exit with code 1 during an alarm.
@@ -120,6 +123,7 @@ impl ClientCommand {
             Self::Pub(args) => publish::publish(args),
             Self::Sub(args) => subscribe::subscribe(args),
             Self::Peek(args) => peek::peek(args),
+            Self::Retained(args) => retained::retained(args),
             Self::Move(args) => transfer::move_messages(args),
             Self::Status(target) => status::status(target),
             Self::Health(args) => status::health(args),

@@ -213,7 +213,7 @@ fn is_json_lines(data: &[u8]) -> bool {
     lines().nth(1).is_some() && lines().all(is_json)
 }
 
-fn media_type(data: &[u8]) -> &'static str {
+pub(super) fn media_type(data: &[u8]) -> &'static str {
     if is_json(data) {
         "application/json"
     } else if std::str::from_utf8(data).is_ok() {

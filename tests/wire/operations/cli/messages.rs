@@ -150,3 +150,22 @@ fn json_bodies_may_start_with_a_byte_order_mark() {
     }
     Cli::new(&gateway).prints("jobs", "mail 1");
 }
+
+#[test]
+fn retained_messages_are_added_listed_shown_and_deleted() {
+    let gateway = Gateway::start();
+    let cli = Cli::new(&gateway);
+    cli.ok("retained add sensors.freezer -18");
+    cli.ok("pub plugs.desk ON --retain");
+    cli.ok("pub plugs.desk passing");
+    assert_eq!(column(&cli.json("retained")["messages"], "data"), ["ON", "-18"]);
+    assert_eq!(column(&cli.json("retained list sensors.*")["messages"], "topic"), ["sensors.freezer"]);
+    cli.prints("retained list", "plugs.desk");
+    cli.prints("retained show plugs.desk", "data ON");
+    cli.fails("retained delete plugs.*", 1, "has a wildcard");
+    cli.ok("retained delete plugs.desk");
+    for action in ["show", "delete"] {
+        cli.fails(&format!("retained {action} plugs.desk"), 1, "has no retained message");
+    }
+    cli.fails("pub --queue q x --retain", 2, "--retain");
+}

@@ -79,6 +79,11 @@ const OPERATIONS: &[Row] = {
         "vhost", "", Ok("Inspection")),
     ("GET /topics/{name}/history", "getTopicHistory", "Show the last hour of a topic",
         "vhost since_ms", "", Ok("History")),
+    ("GET /retained", "listRetained", "List the retained messages by topic",
+        "vhost topic after max data_max", "", Ok("RetainedPage")),
+    ("POST /retained", "setRetained", "Publish a retained message to the topic in `key`",
+        "vhost", "NewMessage", Ok("Published")),
+    ("DELETE /retained", "clearRetained", "Clear a retained message", "vhost topic", "", Ok("Empty")),
     ("GET /groups", "listGroups", "List the consumer groups",
         "vhost all_vhosts topic", "", Page("groups", "Group")),
     ("GET /topics/{name}/groups/{group}", "getGroup", "Show a group", "vhost", "", Ok("Group")),
@@ -180,6 +185,8 @@ fn parameter(path: &str, name: &str) -> (&'static str, Value) {
         "protocol" if of_sessions => ("The session's protocol.", text()),
         "id" if of_sessions => ("The session's id.", text()),
         "topic" if path == "/connections" => ("Only the subscribers of this topic.", text()),
+        "topic" if path == "/retained" => ("The topic. A list also takes a pattern.", text()),
+        "after" if path == "/retained" => ("The last topic of the previous page.", text()),
         "clients_only" => ("Leave out the server's own connections, such as those of routes.", boolean()),
         "vhost" => ("The vhost. The default is that of the listener.", text()),
         "all_vhosts" => ("Cover every vhost that the user may enter.", boolean()),
@@ -222,7 +229,8 @@ fn operation(path: &str, (_, id, summary, parameters, body, returns): Row) -> Op
     let paging = if matches!(returns, Returns::Page(..)) { "search sort offset max" } else { "" };
     for name in parameters.split_whitespace().chain(paging.split_whitespace()) {
         let (description, schema) = parameter(path, name);
-        let is_required = matches!((path, name), (_, "node") | ("/sessions", "protocol" | "id"));
+        let is_required = matches!((path, name), (_, "node") | ("/sessions", "protocol" | "id"))
+            || (id, name) == ("clearRetained", "topic");
         let add = if is_required { Operation::required_query } else { Operation::query };
         operation = add(operation, name, description, schema);
     }

@@ -135,6 +135,17 @@ fn envelopes() -> Vec<(&'static str, Value)> {
         ("Limits", record(&[(or_null(count()), "queues_max connections_max")])),
         ("Removed", json!({"type": "object", "properties": {"messages": count()}})),
         ("Peeked", record(&[(list(schema("Message")), "messages"), (boolean(), "more")])),
+        ("RetainedPage", record(&[(list(schema("RetainedMessage")), "messages"), (boolean(), "more")])),
+        (
+            "RetainedMessage",
+            record(&[
+                (text(), "topic"),
+                (or_null(text()), "content_type data data_base64"),
+                (or_null(count()), "expires_at_ms"),
+                (count(), "bytes"),
+                (boolean(), "truncated"),
+            ]),
+        ),
         ("Taken", record(&[(list(schema("Message")), "messages"), (count(), "remaining")])),
         ("Moved", record(&[(count(), "moved remaining"), (or_null(text()), "stopped_by")])),
         ("Published", record(&[(boolean(), "routed"), (count(), "queues")])),

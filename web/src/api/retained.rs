@@ -1,0 +1,66 @@
+//! Lists, sets and clears retained messages.
+//!
+//! Setting or clearing one is a publish, so that the current subscribers see the change. The topic is not in the path,
+//! because browsers and proxies rewrite path segments such as `..`.
+
+use axum::Router;
+use axum::body::Bytes;
+use axum::routing::get;
+use framegate_broker::{AMQ_TOPIC, FeedEvent, Name, Publish};
+use framegate_frame::names::DATACONTENTTYPE;
+use framegate_management::Error;
+use serde_json::{Value, json};
+
+use super::input::{body, integer};
+use super::messages::{PublishBody, build_frame, page_size, send};
+use super::payload::Excerpt;
+use super::{Admin, ApiResult, Json};
+
+pub(super) fn routes() -> Router {
+    Router::new().route("/retained", get(list).post(set).delete(clear))
+}
+
+async fn list(admin: Admin) -> ApiResult {
+    let vhost = admin.vhost()?;
+    let pattern = Name::new(admin.query.get("topic").map_or("#", String::as_str))?;
+    let after = Name::new(admin.query.get("after").map_or("", String::as_str))?;
+    let (max, data_max) = (page_size(&admin)?, integer(&admin.query, "data_max")?.unwrap_or(usize::MAX));
+    let (messages, more) = vhost.retained_messages(&pattern, after, max).await?;
+    let messages: Vec<_> = messages.iter().map(|message| describe(message, data_max)).collect();
+    Ok(Json::ok(json!({ "messages": messages, "more": more })))
+}
+
+fn describe(message: &FeedEvent, data_max: usize) -> Value {
+    let (data, expires_at_ms) =
+        (Excerpt::new(message.frame.data(), data_max), message.envelope.expires_at_ms);
+    json!({
+        "topic": message.topic.as_str(),
+        "content_type": message.frame.attr(DATACONTENTTYPE),
+        "expires_at_ms": (expires_at_ms != 0).then_some(expires_at_ms),
+        "bytes": data.bytes,
+        "truncated": data.truncated,
+        "data": data.text,
+        "data_base64": data.base64,
+    })
+}
+
+async fn set(admin: Admin, bytes: Bytes) -> ApiResult {
+    let (vhost, message) = (admin.vhost()?, body::<PublishBody>(&bytes)?);
+    let key = message.key.as_deref().ok_or_else(|| Error::bad_request("missing key: expected the topic"))?;
+    let topic = Name::topic(key)?;
+    send(&vhost, message.into_publish(Name::from_static(AMQ_TOPIC), topic)?.into_retained()).await
+}
+
+async fn clear(admin: Admin) -> ApiResult {
+    let vhost = admin.vhost()?;
+    let topic =
+        admin.query.get("topic").ok_or_else(|| Error::bad_request("missing query parameter topic"))?;
+    let topic = Name::topic(topic)?;
+    // The publish succeeds without a retained message, which would hide a typing error.
+    if vhost.retained_messages(&topic, Name::default(), 1).await?.0.is_empty() {
+        return Err(Error::not_found(format!("topic '{topic}' has no retained message")));
+    }
+    let publish = Publish::to_topic(topic, build_frame(&[], b"")?).into_retained();
+    vhost.publish(publish).await?;
+    Ok(Json::empty())
+}
