@@ -9,6 +9,7 @@ use std::net::{Shutdown, TcpStream};
 use harness::Gateway;
 use harness::matrix::with_optional_listeners;
 use harness::peers::mqtt::{Packet, message, v3, v5};
+use harness::sse::Sse;
 use harness::wait::WAIT_MAX;
 
 use self::stream::Stream;
@@ -28,6 +29,12 @@ fn sessions_wills_and_retained_messages_survive_a_failover() {
     });
     let mut device = v3("device").with_will(message("wills", "gone")).open(&owner);
     device.publish(&message("state", "on").retained());
+    device.publish(&message("plugs/desk", "on").retained());
+    let edge = Gateway::start_with(options(&nats, "e0", "").env("FRAMEGATE_CLUSTER__EDGE", "true"));
+    for gateway in [&standby, &edge] {
+        let mut page = Sse::open(&gateway.address("http"), "topic=plugs.*&from=last_per_topic", &[]);
+        assert_eq!(page.next_event().json()["framegatetopic"], "plugs.desk");
+    }
     let mut streams = [1, 2].map(|qos| Stream::new(&owner, qos, 1));
     // The second run takes the sessions over through the other node.
     let _direct = streams.each_mut().map(|stream| stream.run(&owner));

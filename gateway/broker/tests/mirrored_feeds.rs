@@ -8,8 +8,8 @@ use framegate_broker::feed::From;
 use framegate_broker::limits::RING_FRAMES_MAX;
 use framegate_broker::mirror::{Channel, Mirror, serve_feeds};
 use framegate_broker::{
-    Broker, BrokerError, FeedItem, HeaderTable, Limits, PresenceChange, PresenceWatcher, Principal, Publish,
-    Query, Reply, Request, Startup, Subscribe, Subscription,
+    Broker, BrokerError, Define, FeedItem, HeaderTable, Limits, PresenceChange, PresenceWatcher, Principal,
+    Publish, Query, Reply, Request, Startup, Subscribe, Subscription,
 };
 use framegate_storage_memory::MemoryStore;
 use rand::rngs::StdRng;
@@ -144,6 +144,31 @@ async fn every_start_gives_the_same_events_and_cursors_as_on_the_owner() {
             assert_eq!(mirrored.cursor(), direct.cursor(), "{from:?}");
         }
     }
+}
+
+#[tokio::test]
+async fn readable_retained_messages_precede_the_last_events_through_a_change_of_owner() {
+    let ((owner, store), mirror) = (start(), start_mirror());
+    let link = Link::open(&mirror, &owner);
+    let mut topics: Vec<_> = (100..400).map(|n| format!("t.{n}")).collect();
+    for topic in topics.iter().map(String::as_str).chain(["t.secret"]) {
+        let publish = Publish::to_topic(name(topic), frame(topic)).into_retained();
+        for request in [Request::Publish(publish), Request::Define(Define::DeleteTopic(name(topic)))] {
+            owner.call(&anyone(), &name("/"), request).await.expect("accepted");
+        }
+    }
+    publish(&owner, &topics.remove(0), "stored").await;
+    topics.push("stored".to_owned());
+    let ann = Principal::reader(name("ann"), name("/"), "^t\\.[0-9]+$");
+    let mut feed = subscribe_as(&ann, mirror.broker(), "t.*", From::last_per_topic()).await;
+    let from_start = From::After(feed.position().to_string());
+
+    link.cut().await;
+    let owner = restart(owner, &store).await;
+    let _link = Link::open(&mirror, &owner);
+    assert_eq!(read_to(&mut feed, "stored").await, topics);
+    let mut resumed = subscribe_as(&ann, mirror.broker(), "t.*", from_start).await;
+    assert_eq!(read_to(&mut resumed, "stored").await, topics);
 }
 
 #[tokio::test]

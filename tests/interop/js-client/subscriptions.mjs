@@ -44,6 +44,21 @@ export async function checkSubscriptions(context, transport) {
     await last.has(["a2", "b2", "a3"]);
   });
 
+  await check("last values include more retained messages than the client's credit", async (s) => {
+    const values = Array.from({ length: 300 }, (_, n) => `v${100 + n}`);
+    const retain = async (data) => {
+      await s.server.admin("POST", "retained", { key: `${s.id}.${data}`, data });
+      await s.server.admin("DELETE", `topics/${s.id}.${data}`);
+    };
+    for (let n = 0; n < values.length; n += 50) await Promise.all(values.slice(n, n + 50).map(retain));
+    const client = s.client();
+    await s.collect(client, `${s.id}-other`);
+    const last = await s.collect(client, `${s.id}.*`, { from: "last_per_topic" });
+    await last.has(values);
+    await s.publish(`${s.id}.v100`, "live");
+    await last.has([...values, "live"]);
+  });
+
   await check("patterns on one connection match as they do on the server", async (s) => {
     const client = s.client();
     const topics = ["", ".a", ".a.b", ".b", ".a.a.b", ".a..b", ".ü/ %"].map((rest) => s.id + rest);

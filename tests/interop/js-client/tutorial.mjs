@@ -208,9 +208,14 @@ async function followRecipes(guide, reader, consoleUrl) {
 
   await check("recipe: sensor dashboard", async () => {
     const [page] = await openNext("sensors.html");
-    await hasText(page.locator("#values"), ["sensors.cellar: 12 °C\nsensors.kitchen: 21 °C"]);
+    await hasText(page.locator("#values"), ["sensors.cellar: 12\nsensors.kitchen: 21\nsensors.plug: ON"]);
     await reader.run(guide.next("sh"));
-    await hasText(page.locator("#values"), ["sensors.cellar: 13 °C\nsensors.kitchen: 21 °C"]);
+    await hasText(page.locator("#values"), ["sensors.cellar: 13\nsensors.plug: ON"]);
+    await page.reload();
+    await hasText(page.locator("#values"), ["sensors.cellar: 13\nsensors.plug: ON"]);
+    // These settings need a restart. tests/wire/mqtt/last_values.rs runs them with a device.
+    guide.next("toml");
+    guide.next("sh");
   });
 
   await check("recipe: streaming an agent's answer", async () => {

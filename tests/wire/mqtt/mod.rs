@@ -6,6 +6,7 @@ mod crossing;
 mod delivery;
 mod displacement;
 mod engines;
+mod last_values;
 mod limits;
 mod listeners;
 mod logins;

@@ -45,6 +45,7 @@ pub(super) const STEPS: &[Step] = &[
     step("restricted-create", 1, access::create),
     step("browser-scopes", 1, access::browser),
     step("follow-in-a-page", 1, pages::follow),
+    step("keep-retained", 1, pages::keep_retained),
     step("report-presence", 1, pages::report_presence),
     step("pattern-webhook", 1, pages::archive_by_webhook),
     step("revoke", 1, pages::revoke),

@@ -68,6 +68,18 @@ pub(super) fn follow(world: &mut World) {
     topics.iter().for_each(|topic| world.retire(topic));
 }
 
+/// A confirmed retained message outlives its topic and a kill, and is a new page's first value.
+pub(super) fn keep_retained(world: &mut World) {
+    let prefix = format!("page.retained{}", world.next_id().0);
+    world.server.admin("POST /retained", json!({"key": format!("{prefix}.plug"), "data": "ON"}));
+    world.server.admin(&format!("DELETE /topics/{prefix}.plug"), Value::Null);
+    restarts::kill(world);
+    let (query, bearer) = (format!("topic={prefix}.*&from=last_per_topic"), format!("Bearer {ROOT}"));
+    let mut page = Sse::open(&world.server.gateway().address("http"), &query, &[("Authorization", &bearer)]);
+    assert_eq!(page.next_event().json()["data"], "ON");
+    world.server.admin(&format!("DELETE /retained?topic={prefix}.plug"), Value::Null);
+}
+
 /// A queue receives each presence event of a visit once and in order, through a kill. The topic receives none.
 pub(super) fn report_presence(world: &mut World) {
     let (topic, queue) = (world.unused(Kind::Topic, "page"), format!("visits.{}", world.next_id().0));

@@ -1,0 +1,120 @@
+//! Retained messages and the history of devices, as pages and HTTP clients see them.
+
+use std::collections::BTreeSet;
+
+use harness::peers::mqtt::{message, v3, v5};
+use harness::sse::{Event, Sse};
+use harness::websocket::Ws;
+use harness::{Gateway, http};
+use serde_json::{Value, json};
+
+use super::{call, numbers, start, subscriber};
+
+/// Opens a stream of last values, and returns the events that precede the live ones.
+fn last_values(gateway: &Gateway, query: &str) -> Vec<Event> {
+    let mut stream =
+        Sse::open(&gateway.address("http"), &format!("{query}&from=last_per_topic&live=true"), &[]);
+    let mut events = Vec::new();
+    loop {
+        let event = stream.try_next().expect("a readable stream").expect("an open stream");
+        assert!(event.json().get("lost").is_none(), "{event:?}");
+        if event.name != "framegate" {
+            events.push(event);
+        } else if event.json()["live"] == true {
+            return events;
+        }
+    }
+}
+
+fn data(events: &[Event]) -> Vec<Value> {
+    events.iter().map(|event| event.json()["data"].clone()).collect()
+}
+
+#[test]
+fn last_values_include_thousands_of_retained_messages_after_a_kill() {
+    let gateway = start("conversion.prefer_json = true");
+    // More names than the server examines for one page.
+    let names: Vec<_> = numbers(10_000..14_200).iter().map(|number| format!("n{number}")).collect();
+    let mut device = v5("").open(&gateway);
+    let retain = |name: &String| message(&format!("t/{name}/v"), name).retained().with_qos(0).encode(true);
+    for chunk in names.chunks(100) {
+        device.write(&chunk.iter().flat_map(retain).collect::<Vec<_>>());
+        device.publish(&message("t/z/w", "last").retained());
+    }
+    let gateway = gateway.kill_and_restart();
+
+    let events = last_values(&gateway, "topic=t.*.v&topic=t.n10001.*");
+    assert_eq!(data(&events), names);
+    assert_eq!(events.iter().map(|event| &event.id).collect::<BTreeSet<_>>().len(), names.len());
+    assert_eq!(data(&last_values(&gateway, "topic=t.*.w")), ["last"]);
+    // A page that reconnects in the middle starts again.
+    assert_eq!(data(&last_values(&gateway, &format!("topic=t.*.v&lastEventId={}", events[300].id))), names);
+
+    let mut socket = Ws::connect(&gateway.address("http"));
+    socket.call(json!({"op": "subscribe", "sub": "s", "topic": "t.*.v", "from": "last_per_topic"}));
+    v3("").open(&gateway).publish(&message("t/n10000/v", "live"));
+    for expected in names.iter().map(String::as_str).chain(["live"]) {
+        assert_eq!(socket.message()["event"]["data"], expected);
+    }
+
+    for (query, topic, more) in
+        [("after=t.n10000.v&max=1", "t.n10001.v", true), ("topic=t.*.w", "t.z.w", false)]
+    {
+        let page = call(&gateway, "", &format!("GET /admin/v1/retained?{query}"), &Value::Null);
+        assert_eq!((&page["messages"][0]["topic"], &page["more"]), (&json!(topic), &json!(more)));
+    }
+}
+
+#[test]
+fn http_sets_and_clears_the_retained_message_of_a_topic() {
+    let gateway = start("");
+    let post = |path: &str, body: &str| {
+        let headers = [("Content-Type", "text/plain")];
+        http::request(&gateway.address("http"), "POST", path, &headers, body.as_bytes()).status
+    };
+    let retained = || subscriber(&gateway, &v5(""), "plugs/#", 1).bodies();
+    assert_eq!(post("/v1/topics/plugs.desk/events?type=state&retain=true", "ON"), 202);
+    assert_eq!(post("/v1/topics/plugs.desk/events?type=state", "newer"), 202);
+    assert_eq!(retained(), ["ON"]);
+    assert_eq!(data(&last_values(&gateway, "topic=plugs.*")), ["newer"]);
+    assert_eq!(post("/v1/topics/plugs.desk/events?type=state&retain=true&ephemeral=true", "x"), 400);
+    assert_eq!(post("/v1/exchanges/amq.topic/events?key=plugs.desk&type=state&retain=true", "x"), 400);
+
+    call(&gateway, "", "DELETE /admin/v1/topics/plugs.desk", &Value::Null);
+    assert_eq!(data(&last_values(&gateway, "topic=plugs.*")), ["ON"]);
+    assert_eq!(post("/v1/topics/plugs.desk/events?type=state&retain=true", ""), 202);
+    assert!(retained().is_empty());
+    assert!(last_values(&gateway, "topic=plugs.*").is_empty());
+}
+
+#[test]
+fn settings_of_the_dashboard_recipe_keep_the_history_of_a_new_sensor() {
+    let recipes = include_str!("../../../docs/guides/recipes.md");
+    let settings = &recipes[recipes.find("[protocols.mqtt]").expect("the recipe's settings")..];
+    let (settings, _) = settings.split_once("```").expect("the end of the block");
+    let gateway = start(&format!(
+        r"{settings}
+        [[auth.users]]
+        name = 'device'
+        password = 'device'
+        permissions = [{{ vhost = '/', write = '^amq\.topic$' }}]
+        [[auth.tokens]]
+        name = 'page'
+        token = 'the-token-of-the-page'
+        permissions = [{{ vhost = '/', read = '^(sensors|other)\..*$' }}]
+        "
+    ));
+    let mut device = v3("").with_login("device", "device").open(&gateway);
+    device.publish(&message("secret/door", "hidden").retained());
+    device.publish(&message("other/door", "OPEN").retained());
+    device.publish(&message("other/bell", "passing"));
+    device.publish(&message("sensors/lamp", "DIM").retained());
+    device.publish(&message("sensors/plug", "ON"));
+    let events = last_values(&gateway, "topic=%23&access_token=the-token-of-the-page");
+    assert_eq!(data(&events), ["OPEN", "DIM", "ON"]);
+
+    device.publish(&message("sensors/plug", "OFF"));
+    device.publish(&message("sensors/plug", "ON"));
+    let resumed = format!("topic=sensors.*&access_token=the-token-of-the-page&lastEventId={}", events[2].id);
+    assert_eq!(data(&last_values(&gateway, &resumed)), ["OFF", "ON"]);
+}
