@@ -36,6 +36,8 @@ export async function createObjects(clients) {
   const [{ id: connection }] = (await clients.admin("GET", `connections?search=${name}`)).connections;
 
   (await openSession(clients, MARKUP, MARKUP)).destroy();
+  await clients.admin("POST", "retained", { key: `retained.${MARKUP}`, data: MARKUP });
+  await clients.admin("DELETE", `topics/retained.${name}`);
 
   await clients.admin("POST", "routes", { name: MARKUP, from: `topic:${MARKUP}`, to: "queue:copies" });
   await clients.publish(MARKUP, MARKUP, MARKUP);
@@ -80,6 +82,7 @@ export async function createObjects(clients) {
     { name: "topic", path: `topics/${name}`, ...detail },
     { name: "topic-messages", path: `topics/${name}?tab=messages`, ...detail },
     { name: "topic-message", path: `topics/${name}/messages/0`, ...detail },
+    { name: "retained", path: "topics?tab=retained", ...list },
     { name: "groups", path: "topics?tab=groups", ...list },
     { name: "group", path: `topics/${name}/groups/readers`, ...detail },
     { name: "exchanges", path: "exchanges", ...detail },

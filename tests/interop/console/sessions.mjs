@@ -1,4 +1,4 @@
-// Stored sessions: clients that create them, and the page's search and deletion.
+// Stored sessions and retained messages: clients that create sessions, and the pages' search and actions.
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import net from "node:net";
@@ -40,5 +40,16 @@ export async function checkSessions(ui, clients) {
     await ui.act(ui.button("Delete", ui.rows("Sessions")));
     await ui.expectText("No sessions match “..”");
     await closed;
+  });
+
+  await check("a retained message is set, found and deleted", async () => {
+    await ui.go("topics?tab=retained");
+    await ui.act("Set message", { Topic: "plugs.desk", Payload: "ON" });
+    await ui.expectRow("Retained", { Topic: "plugs.desk", Payload: "ON" });
+    await ui.main.getByLabel("Pattern, such as sensors.#").fill("plugs.*");
+    await eventually(async () => assert.equal(await ui.rows("Retained").count(), 1));
+    await ui.act(ui.button("Delete", ui.rows("Retained")));
+    await ui.expectText("No retained messages");
+    await clients.admin("DELETE", "topics/plugs.desk");
   });
 }

@@ -16,6 +16,7 @@ import { href, navigate, useLocation } from "../lib/router";
 import { Subscribers } from "./connections";
 import { GROUP_LIST } from "./groups";
 import { Messages, MESSAGES_PER_PAGE } from "./messages";
+import { RetainedMessages } from "./retained";
 
 const COLUMNS: Column<Topic>[] = [
   { title: "Name", kind: "name", sort: "name", cell: (topic) => <Link to={["topics", topic.name]} /> },
@@ -47,16 +48,17 @@ const declaring: Action = {
   },
 };
 
-const LIST_TABS = { topics: "Topics", groups: "Consumer groups" };
+const LIST_TABS = { topics: "Topics", groups: "Consumer groups", retained: "Retained" };
 
 export function TopicsPage(): JSX.Element {
   const { query } = useLocation();
+  const tab = useTab(LIST_TABS);
   return (
     <Page title="Topics" actions={<ActionButton action={declaring} />}>
       <Tabs tabs={LIST_TABS} />
-      {useTab(LIST_TABS) === "groups" ? (
-        <List key="groups" {...GROUP_LIST} />
-      ) : (
+      {tab === "groups" && <List key="groups" {...GROUP_LIST} />}
+      {tab === "retained" && <RetainedMessages />}
+      {tab === "topics" && (
         <List
           label="Topics"
           path="topics"
