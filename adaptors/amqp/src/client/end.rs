@@ -8,9 +8,9 @@ use tokio::time::{sleep, timeout};
 
 use super::connection::{Closed, Connection};
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(50);
-const RETRY_DELAY_MAX: Duration = Duration::from_secs(2);
+pub(super) const RETRY_DELAY_MAX: Duration = Duration::from_secs(2);
 
 /// The connection to the source or the target.
 #[derive(Default)]

@@ -116,13 +116,24 @@ pub(super) fn consumer_tag(prefetch: u16) -> Short<'static> {
 
 /// Starts a consumer, without waiting for the replies.
 pub(super) fn consume(connection: &mut Connection, queue: &Name, prefetch: u16) {
-    connection.send(&Method::BasicQos { prefetch_size: 0, prefetch_count: prefetch, global: false });
     // A stream does not remember what was acknowledged, so a new connection would skip messages. RabbitMQ
     // refuses a priority for streams only, and 0 is the default.
+    consume_with(connection, queue, prefetch, |arguments| {
+        arguments.int("x-priority", 0);
+        arguments.flag(X_REFUSE_STREAM, true);
+    });
+}
+
+pub(super) fn consume_with(
+    connection: &mut Connection,
+    queue: &Name,
+    prefetch: u16,
+    write_arguments: fn(&mut TableWriter<'_>),
+) {
+    connection.send(&Method::BasicQos { prefetch_size: 0, prefetch_count: prefetch, global: false });
     let mut encoded = BytesMut::new();
     let mut table = TableWriter::begin(&mut encoded);
-    table.int("x-priority", 0);
-    table.flag(X_REFUSE_STREAM, true);
+    write_arguments(&mut table);
     table.end();
     let arguments = Table::parse(encoded.get(4..).unwrap_or_default()).unwrap_or_default();
     connection.send(&Method::BasicConsume {
@@ -137,12 +148,29 @@ pub(super) fn consume(connection: &mut Connection, queue: &Name, prefetch: u16) 
     });
 }
 
+/// Returns whether [`consume`] was refused because its queue is a stream.
+pub(super) fn is_stream_refusal(closed: &Closed) -> bool {
+    closed.code == PRECONDITION_FAILED && closed.reason.contains("invalid arg")
+}
+
 /// Explains why the connection to the source has ended.
-pub(super) fn source_error(Closed { code, reason }: Closed, queue: &Name) -> String {
-    if code == PRECONDITION_FAILED && reason.contains("invalid arg") {
-        return format!("'{queue}' is a stream, in which a route cannot keep its position ({reason})");
+pub(super) fn source_error(closed: Closed, queue: &Name) -> String {
+    if is_stream_refusal(&closed) {
+        return format!(
+            "'{queue}' is a stream, in which a route cannot keep its position ({})",
+            closed.reason
+        );
     }
-    reason
+    closed.reason
+}
+
+/// Fails if a vhost of this server has a queue with the name of `stream`.
+pub(super) async fn refuse_queue(connection: &mut Connection, stream: &Name) -> Result<(), Closed> {
+    match find_queue(connection, stream).await {
+        Err(Closed { code: NOT_FOUND, .. }) => connection.open_channel().await,
+        Err(closed) => Err(closed),
+        Ok(_) => Err(format!("'{stream}' is a queue, but a stream can be copied only into a stream").into()),
+    }
 }
 
 /// Opens a channel with publisher confirms. Also returns whether the target is a queue that may be inspected.
@@ -150,6 +178,9 @@ pub(super) async fn open_target(relay: &Relay) -> Result<(Connection, bool), Clo
     let target = &relay.target;
     let mut connection = Connection::open(&target.location, &relay.dialer, &relay.name).await?;
     let may_inspect = match target.key.as_ref().filter(|_| target.exchange.is_empty()) {
+        Some(queue) if super::stream::target_of(relay).is_some() => {
+            connection.call(declare(queue, true)).await.map(|()| true)?
+        }
         Some(queue) if target.is_predeclared => find_queue(&mut connection, queue).await?,
         Some(queue) => ensure_queue(&mut connection, queue, false).await?,
         None => false,

@@ -3,7 +3,7 @@
 //! `url` and `tls` open a stream, `connection` speaks the protocol on it, `end` renews it, and `endpoints` prepares
 //! a source or target. `pump` moves the messages between the two, and `window` holds those that are not confirmed.
 //! `refused_message` tests a blocked target, `original` renames what it would refuse, and `vhost_token`
-//! recognizes a vhost behind different URLs.
+//! recognizes a vhost behind different URLs. `stream` takes over from `pump` if the source is a stream.
 
 mod connection;
 mod end;
@@ -11,6 +11,7 @@ mod endpoints;
 mod original;
 mod pump;
 mod refused_message;
+mod stream;
 mod tls;
 mod url;
 pub(crate) mod vhost_token;

@@ -41,10 +41,12 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use super::connection::{BODY_BYTES_MAX, Closed, Connection, Input};
 use super::end::End;
-use super::endpoints::{bind, consume, consumer_tag, declare, open_source, open_target, source_error};
+use super::endpoints::{
+    bind, consume, consumer_tag, declare, is_stream_refusal, open_source, open_target, source_error,
+};
 use super::original::{adapt, repair_name};
 use super::window::{Message, Window};
-use super::{refused_message, vhost_token};
+use super::{refused_message, stream, vhost_token};
 use crate::codec::{Method, Short, properties_bytes_max};
 
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -108,6 +110,7 @@ struct Pump {
     may_inspect_target: bool,
     /// Whether a URL hides that both ends are in one vhost.
     is_loopback: bool,
+    is_source_a_stream: bool,
     queue: SourceState,
     window: Window,
     stored: Stored,
@@ -134,6 +137,7 @@ pub(super) async fn run(relay: Relay) -> bool {
         target: End::default(),
         may_inspect_target: false,
         is_loopback: false,
+        is_source_a_stream: false,
         queue: SourceState::default(),
         window: Window::default(),
         stored: Stored::Nothing,
@@ -161,6 +165,14 @@ pub(super) async fn run(relay: Relay) -> bool {
             if has_progressed { Poll::Ready(()) } else { Poll::Pending }
         })
         .await;
+        if pump.is_source_a_stream
+            && let Some(target) = stream::target_of(&pump.relay)
+        {
+            if let Some(connection) = pump.target.connection.take() {
+                connection.abandon();
+            }
+            return stream::run(&pump.relay, target).await;
+        }
         pump.store();
         pump.report();
     }
@@ -286,6 +298,7 @@ impl Pump {
     }
 
     fn lose_source(&mut self, closed: Closed) {
+        self.is_source_a_stream = is_stream_refusal(&closed);
         self.source.fail(source_error(closed, &self.relay.source.queue));
         let returned = self.window.leased();
         let is_blocked = self.window.first().is_some_and(|(id, _)| self.stored == Stored::RefusedMessage(id));

@@ -314,11 +314,15 @@ impl Resolver<'_> {
         let keys: Keys = publish.keys.iter().skip(2).cloned().collect();
         publish.keys.truncate(1);
         let creation = self.resolve(publish, targets)?;
+        let is_to_stream =
+            targets.topics.len() == 1 && targets.queues.is_empty() && targets.sessions.is_empty();
         if let Some(exchange) = exchange
             && !keys.is_empty()
-            && targets.only_queue().is_some()
+            && (is_to_stream || targets.only_queue().is_some())
             && targets.external.is_empty()
         {
+            // A stream feeds its own subscribers. Those of the kept key must not receive the message.
+            targets.watches.clear();
             publish.keys = keys;
             if exchange != internal::RELAY_AS_PUBLISHED {
                 publish.exchange = exchange;

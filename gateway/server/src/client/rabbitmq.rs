@@ -1,7 +1,8 @@
 //! `framegate import rabbitmq --from URL`: copies the definitions of a running RabbitMQ, and moves its messages.
 //!
 //! The server moves each queue with a route that stops at an empty source. The routes are durable and have
-//! fixed names, so they outlive this command, and a second run takes them over.
+//! fixed names, so they outlive this command, and a second run takes them over. A stream is copied, and stays
+//! in RabbitMQ.
 //!
 //! Up to 16 queues move at a time. The command gives up on a queue after two minutes without progress, or
 //! after 5 seconds if another single active consumer holds it. RabbitMQ counts quorum queues and streams
@@ -12,7 +13,7 @@
 //! 2,047 more from a classic queue, which buffers that many acknowledgements. RabbitMQ hides `BCC` keys, so
 //! they are not moved.
 
-mod dead_letters;
+mod permissions;
 mod shovels;
 mod targets;
 mod warnings;
@@ -28,8 +29,6 @@ use indicatif::{ProgressBar, ProgressFinish};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-use self::dead_letters::Comparison;
-use self::shovels::Shovel;
 use super::admin::{Admin, path, without_nulls};
 use super::api::{Api, segment};
 use super::output::Format::{Left, Right};
@@ -45,7 +44,7 @@ const PARALLEL_MAX: usize = 16;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a queue may go without progress, which covers a restart of either server.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// RabbitMQ updates its consumers, and the counts of quorum queues and streams, every 5 seconds.
+/// RabbitMQ updates the counts of quorum queues and streams every 5 seconds.
 const COUNT_LAG: Duration = Duration::from_secs(6);
 /// The delivery limit of a quorum queue in RabbitMQ 4 that has none of its own.
 const DEFAULT_DELIVERY_LIMIT: u64 = 20;
@@ -101,15 +100,7 @@ struct Queue {
     dead_letter_target: [Option<String>; 2],
     dead_letters_at_least_once: bool,
     has_single_active_consumer: bool,
-    /// Whether an application's consumer keeps it from expiring.
-    is_consumed: bool,
-    /// Whether dead letters are routed by the keys that they were published with.
-    dead_letters_by_own_keys: bool,
     is_skipped: bool,
-    /// Whether framegate's queue would lose the dead letters of other queues.
-    is_unfit: bool,
-    /// Why its own dead letters, or a shovel that reads from it, forbid the move.
-    refusal: Option<String>,
     moved: u64,
     /// The route's counter at the last poll. It starts again when the server does.
     counted: u64,
@@ -119,6 +110,8 @@ struct Queue {
     has_warned: bool,
     /// The messages in framegate's queue after the move.
     messages: Option<u64>,
+    /// The messages that were ever appended to framegate's stream.
+    appended: u64,
     /// What became of the queue, or why it failed.
     result: Option<Result<String, String>>,
 }
@@ -142,11 +135,9 @@ pub(crate) fn import(
     let scope = vhost.as_deref().map(|vhost| format!("/{}", segment(vhost)));
     let read = |path: &str| read(&rabbit, &format!("/api/{path}"));
     let mut file = read(&format!("definitions{}", scope.as_deref().unwrap_or_default()))?;
-    let shovels = Shovel::list(&file, vhost.as_deref());
+    shovels::warn(&file, vhost.as_deref());
     // A dry run starts nothing, and so can check them at once.
-    if !(dry_run && args.move_messages) {
-        Shovel::hold_back(&mut file);
-    }
+    let held_shovels = if dry_run && args.move_messages { Vec::new() } else { shovels::hold_back(&mut file) };
     let list = |with_policies| list_queues(&rabbit, scope.as_deref().unwrap_or_default(), with_policies);
     let mut moves = None;
     if args.move_messages {
@@ -154,32 +145,9 @@ pub(crate) fn import(
             Some(url) => with_password(url),
             None => broker_url(&read("overview")?, scheme == "https", login, address)?,
         };
-        let mut queues = list(true)?;
-        // Whether these queues may be moved depends on their consumers and counts, which RabbitMQ reports late.
-        let is_timed = |queue: &Queue| {
-            queue.expires_ms < u64::MAX || (queue.is_count_late && queue.message_ttl_ms < u64::MAX)
-        };
-        if queues.iter().any(is_timed) {
-            wait_for_counts();
-            let earlier = std::mem::replace(&mut queues, list(true)?);
-            warnings::vanished(&earlier, &queues);
-            // Without statistics, the request fails, and only unacknowledged messages reveal a consumer.
-            let consumers =
-                read(&format!("consumers{}", scope.as_deref().unwrap_or_default())).unwrap_or_default();
-            for queue in queues.iter_mut().filter(|queue| queue.expires_ms < u64::MAX) {
-                let is_own =
-                    |source: &Value| source["name"] == *queue.name && source["vhost"] == *queue.vhost;
-                queue.is_consumed |= items(&consumers).iter().any(|consumer| is_own(&consumer["queue"]));
-            }
-        }
-        warnings::delivery_limits(&queues);
-        moves = Some((url, queues));
-        warnings::delays(&file, vhost.as_deref());
-    } else {
-        warnings::expiry(&file);
+        moves = Some((url, list(true)?));
     }
-    warnings::streams(&file);
-    warnings::routing(&file, vhost.as_deref(), moves.as_ref().map_or(&[][..], |(_, queues)| queues));
+    warnings::definitions(&file, vhost.as_deref(), args.move_messages);
 
     // The first imported user ends anonymous access, so the command goes on as RabbitMQ's user.
     let admin = Admin::for_vhost(target)?.or_login(login);
@@ -198,43 +166,39 @@ pub(crate) fn import(
         _ => send(&admin, &file)?,
     };
     let Some((url, mut queues)) = moves else {
-        shovels::select(&shovels, None);
         return admin.show(&report, |report| definitions::format_report(report, dry_run));
     };
     let admin = admin.or_login(login);
-    let existing = server.or_login(login).get("definitions").map_err(|mut error| {
+    let server = server.or_login(login);
+    let existing = server.get("definitions").map_err(|mut error| {
         if !dry_run {
             error.message +=
                 "; the definitions were imported, and RabbitMQ's passwords now apply to its users";
         }
         error
     })?;
-    targets::check(&admin, &existing, &file, vhost.as_deref(), &mut queues, dry_run);
-    shovels::skip_diverted(&admin, items(&existing["vhosts"]), &shovels, items(&report["kept"]), &mut queues);
-    if !shovels.is_empty() || queues.iter().any(|queue| queue.dead_letter_target[0].is_some()) {
-        let bindings = read(&format!("bindings{}", scope.as_deref().unwrap_or_default()))?;
-        let (bindings, kept) = (items(&bindings), items(&report["kept"]));
-        let blamed =
-            Comparison { existing: &existing, file: &file, is_scoped: vhost.is_some(), bindings, kept }
-                .check(&mut queues, &shovels);
-        let due = shovels::select(&shovels, Some(&blamed));
-        if !dry_run && !due.is_empty() {
-            definitions::send(&admin, &json!({"parameters": due}), false, false)?;
-        }
+    permissions::check_source(&rabbit, &url, &mut queues);
+    // The import into a single vhost has already needed a permission on it.
+    if vhost.is_none() {
+        permissions::check_target(&server, &file, &mut queues)?;
     }
     if dry_run {
-        for queue in queues.iter_mut().filter(|queue| queue.result.is_none()) {
-            queue.result = queue.refusal.take().map(|reason| Ok(format!("would fail: {reason}")));
-        }
+        targets::predict(&admin, &existing, &file, vhost.as_deref(), &mut queues);
     } else {
         move_queues(&admin, &url, &mut queues);
-        if let Err(error) = count_left(&|| list(false), &mut queues) {
-            terminal::warn(format_args!("cannot count the messages that are left: {}", error.message));
-            queues.iter_mut().for_each(|queue| queue.left = None);
-        }
-        queues.iter_mut().for_each(|queue| queue.conclude(&admin));
     }
-    report["queues"] = queues.iter().map(Queue::row).collect();
+    let has_failed = queues.iter().any(|queue| matches!(queue.result, Some(Err(_))));
+    // A shovel could deliver into a queue that would lose its messages.
+    if !has_failed && !held_shovels.is_empty() {
+        definitions::send(&admin, &json!({"parameters": held_shovels}), false, false)?;
+    }
+    if let Err(error) = count_left(&|| list(false), &mut queues) {
+        terminal::warn(format_args!("cannot count the messages that are left: {}", error.message));
+        queues.iter_mut().for_each(|queue| queue.left = None);
+    }
+    queues.iter_mut().for_each(|queue| queue.conclude(&admin));
+    warnings::messages(&admin, &queues, has_failed || !items(&report["kept"]).is_empty());
+    report["queues"] = queues.iter().map(|queue| queue.row(dry_run)).collect();
     admin.show(&report, |report| {
         let moved = counted(queues.iter().map(|queue| queue.moved).sum(), "message");
         let outcome = if dry_run { "no message was moved".to_owned() } else { format!("moved {moved}") };
@@ -271,17 +235,12 @@ fn list_queues(rabbit: &Api, scope: &str, with_policies: bool) -> Result<Vec<Que
         }
     }
     // Only the statistics count the messages of a stream.
-    for queue in queues.iter_mut().filter(|queue| queue.is_skipped && queue.left.is_none()) {
+    for queue in queues.iter_mut().filter(|queue| queue.is_stream() && queue.left.is_none()) {
         let path = format!("/api/queues/{}/{}", segment(&queue.vhost), segment(&queue.name));
         queue.left = read(rabbit, &path).ok().and_then(|statistics| statistics["messages"].as_u64());
         queue.found = queue.left.unwrap_or(0);
     }
     Ok(queues)
-}
-
-fn wait_for_counts() {
-    #[allow(clippy::disallowed_methods, reason = "RabbitMQ does not announce its updates")]
-    std::thread::sleep(COUNT_LAG);
 }
 
 /// Counts what RabbitMQ still has. A route sees neither the messages that other consumers hold, nor those that
@@ -292,17 +251,18 @@ fn count_left(
 ) -> Result<(), FatalError> {
     for _ in 0..2 {
         if queues.iter().any(|queue| queue.is_count_late) {
-            wait_for_counts();
+            #[allow(clippy::disallowed_methods, reason = "RabbitMQ does not announce its updates")]
+            std::thread::sleep(COUNT_LAG);
         }
         let mut current: HashMap<_, _> =
             list()?.into_iter().map(|queue| ((queue.vhost.clone(), queue.name.clone()), queue)).collect();
         for queue in queues.iter_mut() {
-            queue.left =
+            let count =
                 current.remove(&(queue.vhost.clone(), queue.name.clone())).map_or(Some(0), |now| now.left);
+            queue.left = count.map(|count| count.saturating_sub(queue.appended));
         }
         for mut queue in current.into_values().filter(|queue| queue.left != Some(0)) {
-            queue.result = Some(Ok("skipped: it was declared during the move".to_owned()));
-            queue.is_skipped = true;
+            queue.skip("it was declared during the move");
             queues.push(queue);
         }
         // A busy RabbitMQ may be late with its update.
@@ -367,7 +327,9 @@ fn move_queues(admin: &Admin, url: &str, queues: &mut [Queue]) {
             let is_refused =
                 matches!(error, Some(FatalError { exit: Exit::Refused { status: 400..500 }, .. }));
             let error = error.map(|error| error.message);
-            if queue.moved > moved || queue.result.is_some() {
+            // A repeated copy of a stream first reads what it has already copied.
+            let is_reading = queue.is_stream() && error.is_none();
+            if queue.moved > moved || queue.result.is_some() || is_reading {
                 (queue.stalled_since, queue.has_warned) = (None, false);
                 continue;
             }
@@ -403,9 +365,7 @@ impl Queue {
     fn new(listed: &Value) -> Self {
         let [vhost, name] = ["vhost", "name"].map(|key| listed[key].as_str().unwrap_or_default().to_owned());
         let sessions = RelayPlugin::find().map_or(&[][..], |plugin| plugin.session_queues);
-        let skipped = if listed["type"] == "stream" {
-            Some("a stream cannot be drained")
-        } else if listed["exclusive"] == true || name.starts_with("amq.") {
+        let skipped = if listed["exclusive"] == true || name.starts_with("amq.") {
             Some("it belongs to one client")
         } else if sessions.iter().any(|prefix| name.starts_with(prefix)) {
             Some("it belongs to a session of another protocol")
@@ -446,21 +406,31 @@ impl Queue {
             delivery_limit: if has_default_limit { DEFAULT_DELIVERY_LIMIT } else { limit("delivery-limit") },
             is_policy_known: !listed["effective_policy_definition"].is_null(),
             has_single_active_consumer: listed["arguments"]["x-single-active-consumer"] == true,
-            is_consumed: listed["messages_unacknowledged"].as_u64().is_some_and(|count| count > 0),
-            dead_letters_by_own_keys: exchange.is_some() && routing_key.is_none(),
             dead_letters_at_least_once: exchange.is_some() && strategy.as_deref() == Some("at-least-once"),
             dead_letter_target: [exchange, routing_key],
             is_skipped: skipped.is_some(),
-            is_unfit: skipped.is_some() && listed["type"] != "stream",
-            refusal: None,
             moved: 0,
             counted: 0,
             is_started: false,
             stalled_since: None,
             has_warned: false,
             messages: None,
+            appended: 0,
             result: skipped.map(|reason| Ok(format!("skipped: {reason}"))),
         }
+    }
+
+    fn is_stream(&self) -> bool {
+        self.kind == QueueType::Stream
+    }
+
+    fn skip(&mut self, reason: &str) {
+        (self.is_skipped, self.result) = (true, Some(Ok(format!("skipped: {reason}"))));
+    }
+
+    /// Returns the path of framegate's queue or stream in the admin API.
+    fn target_path(&self) -> String {
+        path(&[if self.is_stream() { "topics" } else { "queues" }, &self.name])
     }
 
     fn route_name(&self) -> String {
@@ -524,10 +494,11 @@ impl Queue {
         let route = admin.find(&route_path)?;
         // A client may delete or replace the queue at any time.
         let flaw = match admin.find(&path(&["queues", &self.name]))? {
-            Some(target) => self.flaw_of(&target).or_else(|| self.retroactive_ttl(&target)),
+            Some(target) => self.flaw_of(&target),
+            None if self.is_stream() => None,
             None => Some(format!("{TARGET_IS_GONE}, or a topic has its name; repeat the command")),
         };
-        if let Some(flaw) = flaw.or_else(|| self.refusal.clone()) {
+        if let Some(flaw) = flaw {
             if route.is_some() {
                 admin.delete(&route_path)?;
             }
@@ -548,10 +519,12 @@ impl Queue {
         self.moved += forwarded.checked_sub(self.counted).unwrap_or(forwarded);
         self.counted = forwarded;
         if route["state"] == "finished" {
-            let queue = admin.get(&path(&["queues", &self.name]))?;
-            self.messages = Some(["ready", "unacked"].iter().filter_map(|count| queue[count].as_u64()).sum());
+            let target = admin.get(&self.target_path())?;
+            self.messages =
+                Some(["ready", "unacked", "events"].iter().filter_map(|count| target[count].as_u64()).sum());
+            self.appended = target["next_offset"].as_u64().unwrap_or(0);
             admin.delete(&route_path)?;
-            self.result = Some(Ok("drained".to_owned()));
+            self.result = Some(Ok(self.outcome().to_owned()));
         }
         route["error"].as_str().map_or(Ok(()), |error| Err(FatalError::failed(escape(error))))
     }
@@ -560,7 +533,7 @@ impl Queue {
     fn conclude(&mut self, admin: &Admin) {
         if self.moved > 0
             && self.messages.is_some()
-            && matches!(admin.in_vhost(&self.vhost).find(&path(&["queues", &self.name])), Ok(None))
+            && matches!(admin.in_vhost(&self.vhost).find(&self.target_path()), Ok(None))
         {
             (self.messages, self.result) = (None, Some(Err(format!("after its move, {TARGET_IS_GONE}"))));
         }
@@ -585,14 +558,19 @@ impl Queue {
             }
             None => "RabbitMQ reports no count for the queue",
         };
-        if !self.is_skipped && matches!(self.result, Some(Ok(_))) {
+        if self.is_started && matches!(self.result, Some(Ok(_))) {
             self.result = Some(Err(reason.to_owned()));
         }
     }
 
-    fn row(&self) -> Value {
+    fn outcome(&self) -> &'static str {
+        if self.is_stream() { "copied" } else { "drained" }
+    }
+
+    fn row(&self, dry_run: bool) -> Value {
         let result = match &self.result {
-            None => "would be drained".to_owned(),
+            None => format!("would be {}", self.outcome()),
+            Some(Err(error)) if dry_run => format!("would fail: {error}"),
             Some(Ok(result)) => result.clone(),
             Some(Err(error)) => format!("failed: {error}"),
         };

@@ -8,28 +8,27 @@ use super::Queue;
 use crate::client::admin::{Admin, path};
 use crate::client::output::items;
 
-/// Marks the queues that are unfit after the import of `file`, which belongs to `vhost` or else to the whole server.
-/// A dry run also gets their results. `existing` holds framegate's definitions.
-pub(super) fn check(
+/// Marks the queues whose move would fail after the import of `file`, which belongs to `vhost` or else to the whole
+/// server. `existing` holds framegate's definitions.
+pub(super) fn predict(
     admin: &Admin,
     existing: &Value,
     file: &Value,
     vhost: Option<&str>,
     queues: &mut [Queue],
-    dry_run: bool,
 ) {
     // RabbitMQ lists its queues by vhost.
     for queues in queues.chunk_by_mut(|a, b| a.vhost == b.vhost) {
         let admin = admin.in_vhost(&queues[0].vhost);
         let policies = policies_after(existing, file, &queues[0].vhost, vhost);
-        // A lookup fails if the import has yet to create the vhost, or the permissions on it.
-        let find = |kind, name: &str| admin.find(&path(&[kind, name])).ok().flatten();
         for queue in queues.iter_mut().filter(|queue| queue.result.is_none()) {
-            // The consumer may be the route of an earlier run.
-            queue.is_consumed = queue.is_consumed && find("routes", &queue.route_name()).is_none();
-            let mut target = find("queues", &queue.name).unwrap_or_else(|| queue.as_imported());
+            // The lookup fails if the import has yet to create the vhost, or the permissions on it.
+            let mut target = match admin.find(&path(&["queues", &queue.name])) {
+                Ok(Some(target)) => target,
+                _ if queue.is_stream() => continue,
+                _ => queue.as_imported(),
+            };
             match &policies {
-                _ if !dry_run => {}
                 Ok(policies) => {
                     let is_quorum = target["arguments"]["x-queue-type"] == "quorum";
                     target["effective_policy"] =
@@ -40,11 +39,7 @@ pub(super) fn check(
                     continue;
                 }
             }
-            let flaw = queue.flaw_of(&target);
-            queue.is_unfit = flaw.is_some();
-            if dry_run && let Some(flaw) = flaw.or_else(|| queue.retroactive_ttl(&target)) {
-                queue.result = Some(Ok(format!("would fail: {flaw}")));
-            }
+            queue.result = queue.flaw_of(&target).map(Err);
         }
     }
 }
@@ -62,24 +57,16 @@ fn policies_after(
     Ok(policies)
 }
 
-/// Lists the policies and operator policies of a vhost, each with its entry and its body. The entries of a scoped
-/// file need not name the vhost.
-pub(super) fn policy_entries<'a>(
-    definitions: &'a Value,
-    vhost: &str,
-    is_scoped: bool,
-) -> Vec<(PolicyKind, &'a Value, &'a Value)> {
+/// Reads the policies and operator policies of a vhost. The entries of a scoped file need not name the vhost.
+fn policies_in(definitions: &Value, vhost: &str, is_scoped: bool) -> Result<Vec<Policy>, PolicyError> {
     let regular = items(&definitions["policies"]).iter().map(|entry| (PolicyKind::Regular, entry, entry));
     let operator = items(&definitions["parameters"])
         .iter()
         .filter(|entry| entry["component"] == "operator_policy")
         .map(|entry| (PolicyKind::Operator, entry, &entry["value"]));
-    regular.chain(operator).filter(|(_, entry, _)| is_scoped || entry["vhost"] == vhost).collect()
-}
-
-fn policies_in(definitions: &Value, vhost: &str, is_scoped: bool) -> Result<Vec<Policy>, PolicyError> {
+    let entries = regular.chain(operator).filter(|(_, entry, _)| is_scoped || entry["vhost"] == vhost);
     let mut policies = Vec::new();
-    for (kind, entry, body) in policy_entries(definitions, vhost, is_scoped) {
+    for (kind, entry, body) in entries {
         let policy = Policy::from_json(kind, entry["name"].as_str().unwrap_or_default(), body)?;
         policies.push(if entry["framegate_lenient"] == true { policy } else { policy.strict() });
     }
@@ -134,7 +121,9 @@ impl Queue {
         }
         let strategy = &target["declared_arguments"]["x-dead-letter-strategy"];
         let strategy = strategy.as_str().or(policy["dead-letter-strategy"].as_str());
-        let flaw = if target["exclusive"] == true {
+        let flaw = if self.is_stream() {
+            Some("not a stream")
+        } else if target["exclusive"] == true {
             Some("exclusive")
         } else if target["auto_delete"] == true {
             Some("auto-delete")
@@ -153,34 +142,8 @@ impl Queue {
             (self.kind == QueueType::Quorum && target["arguments"]["x-queue-type"] != "quorum")
                 .then_some("not a quorum queue")
         };
-        if let Some(flaw) = flaw {
-            return Some(format!(
-                "framegate's queue of this name is {flaw}; delete it once it is empty, and repeat"
-            ));
-        }
-        let expires = target["expires_ms"].is_u64() || policy["expires"].is_u64();
-        if expires && self.is_consumed && target["consumers"].as_u64().unwrap_or(0) == 0 {
-            return Some(
-                "framegate's queue would expire while a consumer keeps RabbitMQ's alive; point that consumer at \
-                 framegate, and repeat"
-                    .to_owned(),
-            );
-        }
-        None
-    }
-
-    /// Returns why a policy of the target would expire this queue's messages too early.
-    pub(super) fn retroactive_ttl(&self, target: &Value) -> Option<String> {
-        // RabbitMQ applies a policy's TTL only to later messages, and does not reveal which those are. A
-        // dead-letter exchange is no remedy, because it may be missing, unbound or part of a cycle.
-        let declared_ms = self.arguments["x-message-ttl"].as_u64().unwrap_or(u64::MAX);
-        let ms = target["effective_policy"]["message-ttl"].as_u64().filter(|ms| *ms < declared_ms)?;
-        (self.left != Some(0)).then(|| {
-            format!(
-                "a policy's message-ttl of {ms} ms would expire messages that are older than the policy; let \
-                 the queue drain in RabbitMQ or, unless its messages must expire, remove the key in both servers, \
-                 and repeat"
-            )
+        flaw.map(|flaw| {
+            format!("framegate's queue of this name is {flaw}; delete it once it is empty, and repeat")
         })
     }
 }

@@ -1,59 +1,58 @@
-//! Warns of what changes because the definitions are now in two servers.
+//! Summarizes the risks of an import, in one line for each.
 
 use serde_json::Value;
 
 use super::{Queue, SAFE_DELIVERY_LIMIT};
+use crate::client::admin::Admin;
 use crate::client::output::items;
 use crate::terminal;
 
-/// Names the exchanges that hold messages outside any queue, where no count shows them.
-pub(super) fn delays(file: &Value, vhost: Option<&str>) {
-    for exchange in items(&file["exchanges"]).iter().filter(|entry| entry["type"] == "x-delayed-message") {
-        terminal::warn(format_args!(
-            "exchange {} in vhost {:?}: its delayed messages cannot be moved yet; repeat the command once they are due",
-            exchange["name"],
-            exchange["vhost"].as_str().or(vhost).unwrap_or_default()
-        ));
+/// The objects that one line names.
+const NAMES_MAX: usize = 5;
+
+/// Prints a risk with the objects that it affects, if there are any.
+pub(super) fn summarize(objects: &[String], risk: &str) {
+    let (named, others) = objects.split_at(objects.len().min(NAMES_MAX));
+    let others = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+    if !named.is_empty() {
+        terminal::warn(format_args!("{}{others}: {risk}", named.join(", ")));
     }
 }
 
-/// Names the exchanges and queues whose messages may be routed differently than in RabbitMQ.
-pub(super) fn routing(file: &Value, vhost: Option<&str>, queues: &[Queue]) {
-    for exchange in items(&file["exchanges"]).iter().filter(|entry| entry["type"] == "x-consistent-hash") {
-        terminal::warn(format_args!(
-            "exchange {} in vhost {:?}: keys map to other queues than in RabbitMQ; to keep their order, consume \
-             the old messages before publishing new ones",
-            exchange["name"],
-            exchange["vhost"].as_str().or(vhost).unwrap_or_default()
-        ));
-    }
-    let is_affected = |queue: &&Queue| {
-        queue.dead_letters_by_own_keys && !queue.is_skipped && (queue.left != Some(0) || queue.is_count_late)
+/// Names an entry of the definitions. Those of a single `vhost` need not repeat it.
+pub(super) fn label(noun: &str, entry: &Value, vhost: Option<&str>) -> String {
+    format!("{noun} {} in vhost {:?}", entry["name"], entry["vhost"].as_str().or(vhost).unwrap_or_default())
+}
+
+/// Warns of the definitions that behave differently in framegate, or while they are in both servers.
+pub(super) fn definitions(file: &Value, vhost: Option<&str>, moves_messages: bool) {
+    let select = |noun: &str, member: &str, value: &str| {
+        let entries = items(&file[format!("{noun}s")]).iter();
+        let selected = entries.filter(|entry| entry.pointer(member).and_then(Value::as_str) == Some(value));
+        Vec::from_iter(selected.map(|entry| label(noun, entry, vhost)))
     };
-    for queue in queues.iter().filter(is_affected) {
-        terminal::warn(format_args!(
-            "queue {:?} in vhost {:?}: RabbitMQ hides BCC keys, so moved messages are not dead-lettered by them; \
-             if publishers use BCC, let the queue drain in RabbitMQ",
-            queue.name, queue.vhost
-        ));
-    }
-}
-
-/// Names the queues whose delivery limit an interrupted move can use up.
-pub(super) fn delivery_limits(queues: &[Queue]) {
-    for queue in queues {
-        if !queue.is_skipped && queue.delivery_limit < SAFE_DELIVERY_LIMIT {
-            terminal::warn(format_args!(
-                "queue {:?} in vhost {:?}: an interruption counts against its delivery limit of {}, so it is moved \
-                 one message at a time, and RabbitMQ may drop or dead-letter that message",
-                queue.name, queue.vhost, queue.delivery_limit
-            ));
-        }
+    summarize(
+        &select("queue", "/arguments/x-queue-type", "stream"),
+        "streams are topics here, so a permission on amq.topic also covers them; restrict such users with topic \
+         permissions",
+    );
+    summarize(
+        &select("exchange", "/type", "x-consistent-hash"),
+        "keys map to other queues than in RabbitMQ; to keep their order, consume the old messages before \
+         publishing new ones",
+    );
+    if moves_messages {
+        summarize(
+            &select("exchange", "/type", "x-delayed-message"),
+            "delayed messages cannot be moved yet; repeat the command once they are due",
+        );
+    } else {
+        expiry(file);
     }
 }
 
 /// Warns that an imported queue may expire before the cutover, while consumers keep RabbitMQ's alive.
-pub(super) fn expiry(file: &Value) {
+fn expiry(file: &Value) {
     let setters = [
         ("queues", "/arguments/x-expires", "queue"),
         ("policies", "/definition/expires", "policy"),
@@ -70,26 +69,49 @@ pub(super) fn expiry(file: &Value) {
     }
 }
 
-/// Warns that more users may reach a stream than in RabbitMQ.
-pub(super) fn streams(file: &Value) {
-    let is_stream = |queue: &&Value| queue["arguments"]["x-queue-type"] == "stream";
-    if let Some(stream) = items(&file["queues"]).iter().find(is_stream) {
-        terminal::warn(format_args!(
-            "queue {}: streams are topics here, so a permission on amq.topic also covers them; restrict such users \
-             with topic permissions",
-            stream["name"]
-        ));
-    }
+/// Warns of what can happen to moved messages. `has_differences` says whether framegate has kept settings of its own.
+pub(super) fn messages(admin: &Admin, queues: &[Queue], has_differences: bool) {
+    let has_messages = |queue: &&Queue| queue.moved > 0 || (queue.result.is_none() && queue.found > 0);
+    let moved = Vec::from_iter(queues.iter().filter(has_messages));
+    let warn = |is_affected: &dyn Fn(&Queue) -> bool, risk: &str| {
+        let affected = moved.iter().filter(|queue| is_affected(queue));
+        let labels = affected.map(|queue| format!("queue {:?} in vhost {:?}", queue.name, queue.vhost));
+        summarize(&Vec::from_iter(labels), risk);
+    };
+    let dead_letters = |queue: &Queue| queue.dead_letter_target[0].is_some();
+    warn(
+        &|queue| queue.message_ttl_ms < u64::MAX && dead_letters(queue),
+        "the message TTL starts again, so delayed messages arrive late by the time that they have already waited",
+    );
+    warn(
+        &|queue| queue.message_ttl_ms < u64::MAX && !dead_letters(queue),
+        "the message TTL starts again, and a policy's TTL also expires messages that are older than the policy",
+    );
+    warn(
+        &|queue| queue.expires_ms < u64::MAX,
+        "an unused queue expires with its messages; point its consumers at framegate in time",
+    );
+    warn(
+        &|queue| queue.delivery_limit < SAFE_DELIVERY_LIMIT,
+        "an interrupted move counts against the low delivery limit, so RabbitMQ may drop or dead-letter a message",
+    );
+    warn(
+        &|queue| dead_letters(queue) && queue.dead_letter_target[1].is_none(),
+        "RabbitMQ hides BCC keys, so moved messages are not dead-lettered by them",
+    );
+    warn(
+        &|queue| dead_letters(queue) && has_differences,
+        "dead letters may reach a queue or an exchange that has other settings in framegate",
+    );
+    warn(
+        &|queue| is_source_of_route(admin, queue),
+        "a route takes the moved messages, and discards those that match no binding of a target exchange",
+    );
 }
 
-/// Names the queues that had messages in the `earlier` list of RabbitMQ's queues, and are missing from the later one.
-pub(super) fn vanished(earlier: &[Queue], later: &[Queue]) {
-    for queue in earlier.iter().filter(|queue| queue.found > 0 && !queue.is_skipped) {
-        if !later.iter().any(|other| other.name == queue.name && other.vhost == queue.vhost) {
-            terminal::warn(format_args!(
-                "queue {:?} in vhost {:?}: it has expired or was deleted in RabbitMQ before its move",
-                queue.name, queue.vhost
-            ));
-        }
-    }
+fn is_source_of_route(admin: &Admin, queue: &Queue) -> bool {
+    // In a dry run, the vhost may not exist.
+    let listed = admin.in_vhost(&queue.vhost).get("routes").unwrap_or_default();
+    let source = format!("queue:{}", queue.name);
+    items(&listed["routes"]).iter().any(|route| route["from"] == *source && route["from_url"].is_null())
 }

@@ -80,6 +80,7 @@ fn import_from_a_server_moves_every_queue_and_can_be_repeated() {
         "queues": [{"vhost": "/", "name": "log", "arguments": {"x-queue-type": "stream"}}],
     });
     admin(&old, "POST /definitions", definitions);
+    publish(connect(&old, "/"), "", "log", &numbered(20));
     fill(connect(&old, "/"), "orders", &numbered(30));
     fill(connect(&old, "a/b"), "q 1", &numbered(2));
     let (from, to) = (format!("http://guest@{}", old.address("amqp-http")), gateway.address("http"));
@@ -98,17 +99,22 @@ fn import_from_a_server_moves_every_queue_and_can_be_repeated() {
                 .replace('"', "")
         }));
         rows.sort();
-        assert_eq!(rows.remove(0), "log 0 0 0 null skipped: a stream cannot be drained");
         rows
     };
     assert_eq!(
         import(&["--dry-run"]),
-        ["orders 30 0 30 null would be drained", "q 1 2 0 2 null would be drained"]
+        [
+            "log 20 0 20 null would be copied",
+            "orders 30 0 30 null would be drained",
+            "q 1 2 0 2 null would be drained"
+        ]
     );
     assert_eq!(get(&gateway, "/queues")["queues"], json!([]));
-    assert_eq!(import(&[]), ["orders 30 30 0 30 drained", "q 1 2 2 0 2 drained"]);
+    assert_eq!(import(&[]), ["log 20 20 0 20 copied", "orders 30 30 0 30 drained", "q 1 2 2 0 2 drained"]);
     fill(connect(&old, "a/b"), "q 1", &numbered(1));
-    assert_eq!(import(&[]), ["orders 0 0 0 30 drained", "q 1 1 1 0 3 drained"]);
+    publish(connect(&old, "/"), "", "log", &numbered(2));
+    publish(connect(&gateway, "/"), "", "log", &numbered(1));
+    assert_eq!(import(&[]), ["log 22 2 0 23 copied", "orders 0 0 0 30 drained", "q 1 1 1 0 3 drained"]);
     assert_eq!(contents(connect(&gateway, "/"), "orders"), numbered(30));
     assert_eq!(contents(connect(&old, "/"), "orders"), []);
 }
@@ -193,25 +199,6 @@ fn messages_are_not_moved_under_a_shorter_policy_or_without_their_dead_letter_ex
 }
 
 #[test]
-fn messages_are_not_moved_into_a_queue_that_expires_while_the_old_one_is_in_use() {
-    let gateway = Gateway::start();
-    let old = Gateway::start_with(Options::default().config("[listeners.amqp-http]\naddr = '127.0.0.1:0'\n"));
-    admin(&old, "PUT /policies/p", json!({"pattern": "", "definition": {"expires": 600_000}}));
-    for queue in ["busy", "idle"] {
-        fill(connect(&old, "/"), queue, &numbered(2));
-    }
-    let mut worker = connect(&old, "/");
-    worker.get("busy").expect("a message");
-    let mut waiting = connect(&old, "/");
-    waiting.declare("waiting");
-    waiting.consume("waiting", "tag", 0);
-    for flags in [&["--dry-run"][..], &[]] {
-        assert_eq!(refused_queues(&old, &gateway, flags), ["busy", "waiting"], "{flags:?}");
-    }
-    assert_eq!(get(&gateway, "/queues/busy")["ready"], 0);
-}
-
-#[test]
 fn messages_are_not_moved_into_a_queue_that_dead_letters_at_most_once() {
     let gateway = Gateway::start();
     let old = Gateway::start_with(Options::default().config("[listeners.amqp-http]\naddr = '127.0.0.1:0'\n"));
@@ -268,7 +255,7 @@ fn messages_are_not_moved_into_a_queue_that_dead_letters_elsewhere() {
 fn policies_are_compared_although_the_list_of_queues_omits_them() {
     let gateway = Gateway::start();
     let expected = [
-        ("equal", "older than the policy"),
+        ("equal", "would be drained"),
         ("longer", "a shorter message-ttl"),
         ("none", "a shorter message-ttl"),
         ("unreadable", "a shorter message-ttl"),
@@ -301,29 +288,6 @@ fn policies_are_compared_although_the_list_of_queues_omits_them() {
         let row = report["queues"].as_array().into_iter().flatten().find(|row| row["queue"] == queue);
         assert!(row.is_some_and(|row| row["result"].to_string().contains(result)), "{queue}: {out}");
     }
-}
-
-#[test]
-fn a_queue_that_expires_while_the_command_waits_is_named() {
-    let gateway = Gateway::start();
-    let is_first = AtomicBool::new(true);
-    let rabbit = Receiver::with(move |request| {
-        let body = match request.path.split('?').next().unwrap_or_default() {
-            "/api/queues" if is_first.swap(false, Ordering::Relaxed) => {
-                json!([{"vhost": "/", "name": "q", "messages": 5, "arguments": {"x-expires": 5000}}])
-            }
-            "/api/queues" => json!([]),
-            _ => json!({"queues": []}),
-        };
-        Reaction::Respond(200, String::new(), body.to_string().into_bytes())
-    });
-    let [from, unused] =
-        ["http", "amqp"].map(|scheme| format!("{scheme}://guest:guest@{}", rabbit.address()));
-    let to = gateway.address("http");
-    let args =
-        ["import", "rabbitmq", "--from", &from, "--url", &to, "--move-messages", "--broker-url", &unused];
-    let (_, _, error) = run(&args, &[], gateway.home());
-    assert!(error.contains(r#"queue "q" in vhost "/": it has expired"#), "{error}");
 }
 
 #[test]
@@ -371,38 +335,6 @@ fn a_dry_run_predicts_refused_moves() {
     ] {
         let row = report["queues"].as_array().into_iter().flatten().find(|row| row["queue"] == queue);
         assert!(row.is_some_and(|row| row["result"].to_string().contains(result)), "{queue}: {out}");
-    }
-}
-
-#[test]
-fn messages_are_not_moved_under_a_ttl_policy_that_may_be_newer_than_they_are() {
-    let gateway = Gateway::start();
-    let old = Gateway::start_with(Options::default().config("[listeners.amqp-http]\naddr = '127.0.0.1:0'\n"));
-    let declared = json!({"vhost": "/", "name": "declared", "arguments": {"x-message-ttl": 600_000}});
-    admin(&old, "POST /definitions", json!({"queues": [declared, {"vhost": "/", "name": "empty"}]}));
-    publish(connect(&old, "/"), "", "declared", &numbered(2));
-    for queue in ["late", "operator", "retry"] {
-        fill(connect(&old, "/"), queue, &numbered(2));
-    }
-    let policy = |pattern: &str| json!({"pattern": pattern, "definition": {"message-ttl": 600_000}});
-    admin(&old, "PUT /policies/ttl", policy("late|empty|declared"));
-    admin(&old, "PUT /operator-policies/ttl", policy("operator"));
-    let definition = json!({"message-ttl": 600_000, "dead-letter-exchange": "amq.direct"});
-    admin(&old, "PUT /policies/retry", json!({"pattern": "retry", "definition": definition}));
-
-    assert_eq!(refused_queues(&old, &gateway, &["--dry-run"]), ["late", "operator", "retry"]);
-    assert_eq!(refused_queues(&old, &gateway, &[]), ["late", "operator", "retry"]);
-    for queue in ["late", "operator", "retry"] {
-        wait_for_ready(&old, queue, 2);
-    }
-    for server in [&old, &gateway] {
-        admin(server, "DELETE /policies/ttl", Value::Null);
-        admin(server, "DELETE /policies/retry", Value::Null);
-        admin(server, "DELETE /operator-policies/ttl", Value::Null);
-    }
-    assert_eq!(refused_queues(&old, &gateway, &[]), [""; 0]);
-    for queue in ["declared", "late", "operator", "retry"] {
-        wait_for_ready(&gateway, queue, 2);
     }
 }
 

@@ -126,14 +126,71 @@ fn declare(server: &Gateway, name: &str, mut queue: Value) {
 fn a_move_that_skips_messages_names_their_queues_and_fails() {
     let (gateway, old) = (Gateway::start(), start_old());
     declare(&old, "log", json!({"arguments": {"x-queue-type": "stream"}}));
+    fill(connect(&gateway, "/"), "log", &numbered(1));
     declare(&old, "temporary", json!({"auto_delete": true}));
     publish(connect(&old, "/"), "", "log", &numbered(2));
     publish(connect(&old, "/"), "", "temporary", &numbered(3));
     let (code, output) = importer(&gateway, &old)(&["--move-messages"]);
     assert_eq!(code, Some(1), "{output}");
     let words = Vec::from_iter(output.split_whitespace()).join(" ");
-    for text in ["log 2 0 2 - skipped", "temporary 3 0 3 - skipped", "2 queues, with 5 messages left"] {
+    for text in ["log 2 0 2 - failed", "temporary 3 0 3 - skipped", "2 queues, with 5 messages left"] {
         assert!(words.contains(text), "{output}");
+    }
+}
+
+#[test]
+fn queues_with_risks_are_moved_and_each_risk_is_one_line() {
+    let (gateway, old) = (Gateway::start(), start_old());
+    let delay = json!({"x-message-ttl": 600_000, "x-dead-letter-exchange": "amq.direct"});
+    for queue in ["delay.1", "delay.2", "delay.empty"] {
+        declare(&old, queue, json!({"arguments": delay}));
+    }
+    declare(&old, "idle", json!({"arguments": {"x-expires": 600_000}}));
+    for queue in ["mail", "routed", "differs"] {
+        declare(&old, queue, json!({}));
+    }
+    admin(&old, "PUT /policies/ttl", json!({"pattern": "mail", "definition": {"message-ttl": 86_400_000}}));
+    declare(&gateway, "differs", json!({"arguments": {"x-max-length": 1}}));
+    add(&gateway, json!({"from": "queue:routed", "to": "queue:elsewhere"}));
+    for queue in ["delay.1", "delay.2", "idle", "mail", "routed"] {
+        publish(connect(&old, "/"), "", queue, &numbered(2));
+    }
+    for flags in [&["--move-messages", "--dry-run"][..], &["--move-messages"]] {
+        let (code, output) = importer(&gateway, &old)(flags);
+        assert_eq!(code, Some(0), "{output}");
+        for (risk, queues) in [
+            ("delayed messages arrive late", &["delay.1", "delay.2"][..]),
+            ("BCC", &["delay.1", "delay.2"]),
+            ("dead letters may reach", &["delay.1", "delay.2"]),
+            ("older than the policy", &["mail"]),
+            ("an unused queue expires", &["idle"]),
+            ("a route takes", &["routed"]),
+        ] {
+            let lines = Vec::from_iter(output.lines().filter(|line| line.contains(risk)));
+            assert_eq!(lines.len(), 1, "{risk}: {output}");
+            // Each queue's quoted name is followed by that of its vhost.
+            assert_eq!(Vec::from_iter(lines[0].split('"').skip(1).step_by(4)), queues, "{output}");
+        }
+    }
+    for queue in ["delay.1", "delay.2", "idle", "mail", "elsewhere"] {
+        wait_for_ready(&gateway, queue, 2);
+    }
+}
+
+#[test]
+fn a_dry_run_and_a_move_both_skip_a_vhost_without_a_permission() {
+    let (gateway, old) = (Gateway::start(), start_old());
+    admin(&old, "PUT /vhosts/shop", json!({}));
+    admin(&old, "POST /queues?vhost=shop", json!({"name": "q"}));
+    admin(&old, "POST /queues/q/publish?vhost=shop", json!({"data": "x"}));
+    let definitions = json!({
+        "users": [{"name": "guest", "password": "guest", "tags": "administrator"}],
+        "permissions": [{"user": "guest", "vhost": "/", "configure": ".*", "write": ".*", "read": ".*"}],
+    });
+    admin(&old, "POST /definitions", definitions);
+    for (flags, expected) in [(&["--move-messages", "--dry-run"][..], 0), (&["--move-messages"], 1)] {
+        let (code, output) = importer(&gateway, &old)(flags);
+        assert!(code == Some(expected) && output.contains("has no permission on this vhost"), "{output}");
     }
 }
 
@@ -229,7 +286,7 @@ fn an_import_warns_of_queues_that_expire_and_of_streams() {
         (queue(json!({"x-expires": 600_000})), r#"queue "n": unused queues expire"#),
         (json!({"policies": [policy]}), r#"policy "n": unused queues expire"#),
         (json!({"parameters": [cap]}), r#"operator policy "n": unused queues expire"#),
-        (queue(json!({"x-queue-type": "stream"})), r#"queue "n": streams are topics here"#),
+        (queue(json!({"x-queue-type": "stream"})), r#"queue "n" in vhost "/": streams are topics here"#),
     ] {
         let (gateway, old) = (Gateway::start(), start_old());
         admin(&old, "POST /definitions", definitions);
@@ -270,6 +327,15 @@ fn a_stream_is_refused_as_a_source() {
     client.expect_method(QUEUE_DECLARE_OK);
     add(&gateway, json!({"from": "queue:log", "from_url": url(&remote), "to": "queue:q"}));
     wait_for_error(&gateway, "source: 'log' is a stream");
+
+    // A copy reads its target, which must not consume the messages of a queue.
+    fill(connect(&gateway, "/"), "q", &numbered(2));
+    let copy = json!({
+        "from": "queue:log", "from_url": url(&remote), "to": "queue:q", "until_empty": true, "to_predeclared": true,
+    });
+    add(&gateway, copy);
+    wait_for_error(&gateway, "target: 'q' is a queue");
+    assert_eq!(contents(connect(&gateway, "/"), "q"), numbered(2));
 }
 
 #[test]

@@ -1,8 +1,6 @@
 //! `framegate import rabbitmq --from` while framegate is in use. A framegate serves RabbitMQ's management API.
 
-use harness::amqp_spec::{EXCLUSIVE, QUEUE_BIND, QUEUE_BIND_OK, QUEUE_DECLARE_OK};
 use harness::gateway::run;
-use harness::peers::amqp::args;
 use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
@@ -86,116 +84,6 @@ fn a_new_policy_is_refused_while_the_vhost_has_messages() {
 }
 
 #[test]
-fn a_queue_is_not_moved_while_its_dead_letters_could_be_lost_further_on() {
-    let (old, gateway) = (old_server(), Gateway::start());
-    let queue = |name: &str, arguments: Value| json!({"vhost": "/", "name": name, "arguments": arguments});
-    let via = |name, exchange: &str| queue(name, json!({"x-dead-letter-exchange": exchange}));
-    let to = |name, key: &str| {
-        queue(name, json!({"x-dead-letter-exchange": "", "x-dead-letter-routing-key": key}))
-    };
-    let exchange = |name: &str, kind: &str, arguments: Value| json!({"vhost": "/", "name": name, "type": kind, "arguments": arguments});
-    let bind = |source: &str, queue: &str| json!({"vhost": "/", "source": source, "destination": queue, "destination_type": "queue"});
-    let definitions = json!({
-        "exchanges": [
-            exchange("first", "direct", json!({"alternate-exchange": "amq.fanout"})),
-            exchange("retyped", "fanout", json!({})),
-        ],
-        "queues": [
-            queue("short", json!({})), queue("good", json!({})),
-            to("direct", "short"), to("chained", "direct"), to("skipped", "mqtt-will-d"), to("safe", "good"),
-            to("streamed", "log"), queue("log", json!({"x-queue-type": "stream"})), to("limited", "good"),
-            via("tapped", "amq.topic"), via("shadowed", "amq.headers"),
-            via("alternate", "first"), via("typed", "retyped"), via("bound", "amq.direct"),
-        ],
-        "bindings": [bind("amq.fanout", "short"), bind("amq.direct", "good")],
-    });
-    admin(&old, "POST /definitions", definitions);
-    let mut client = connect(&old, "/");
-    client.declare("mqtt-will-d");
-    client.send_declare(1, "tap", EXCLUSIVE, &[]);
-    client.expect_method(QUEUE_DECLARE_OK);
-    client.send_method(
-        1,
-        QUEUE_BIND,
-        args().short(0).text("tap").text("amq.topic").text("#").octet(0).table(&[]),
-    );
-    client.expect_method(QUEUE_BIND_OK);
-    let others = json!({
-        "queues": [queue("short", json!({"x-message-ttl": 1})), queue("log", json!({}))],
-        "policies": [{"vhost": "/", "name": "p", "pattern": "limited|headers", "definition": {"max-length": 9}}],
-        "exchanges": [exchange("retyped", "direct", json!({}))],
-    });
-    admin(&gateway, "POST /definitions", others);
-    publish(connect(&old, "/"), "", "chained", &numbered(2));
-    // The refusal must also stop the relay of an earlier run, which here waits for a missing source.
-    let earlier = json!({
-        "name": "import:direct", "from": "queue:none", "from_url": url(&old), "to": "queue:good", "until_empty": true,
-    });
-    admin(&gateway, "POST /routes", earlier);
-    for flags in [&["--dry-run"][..], &["--vhost", "/"], &[]] {
-        let (_, out, error) = import(&old, &gateway, &[&["--move-messages", "--json"], flags].concat());
-        let report: Value = serde_json::from_str(&out).expect(&error);
-        for (queue, result) in [
-            ("direct", "depend on queue \"short\""),
-            ("chained", "depend on queue \"short\""),
-            ("alternate", "depend on queue \"short\""),
-            ("skipped", "depend on queue \"mqtt-will-d\""),
-            ("typed", "depend on exchange \"retyped\""),
-            ("streamed", "depend on queue \"log\""),
-            ("limited", "depend on queue \"limited\""),
-            ("tapped", "depend on queue \"tap\""),
-            ("shadowed", "depend on exchange \"amq.headers\""),
-            ("safe", "drained"),
-            ("bound", "drained"),
-        ] {
-            let row = report["queues"].as_array().into_iter().flatten().find(|row| row["queue"] == queue);
-            let actual = row.and_then(|row| row["result"].as_str());
-            assert!(actual.is_some_and(|actual| actual.contains(result)), "{queue} {flags:?}: {actual:?}");
-        }
-    }
-    assert_eq!(contents(connect(&old, "/"), "chained"), numbered(2));
-    assert_eq!(get(&gateway, "/routes")["routes"], json!([]));
-}
-
-#[test]
-fn dead_letter_check_finds_stale_bindings_lenient_policies_and_differences_beyond_the_warnings() {
-    let (old, gateway) = (old_server(), Gateway::start());
-    let queue = |name: &str, arguments: Value| json!({"vhost": "/", "name": name, "arguments": arguments});
-    let dead_lettering = |name, exchange: &str| queue(name, json!({"x-dead-letter-exchange": exchange}));
-    let mut queues = vec![
-        dead_lettering("stale", "amq.fanout"),
-        dead_lettering("lenient", "amq.direct"),
-        dead_lettering("safe", "amq.direct"),
-        dead_lettering("unlisted", "amq.direct"),
-    ];
-    let policy = json!({
-        "vhost": "/", "name": "p", "pattern": "lenient", "definition": {"max-length": 2, "delivery-limit": 5},
-    });
-    // Policies are checked first, so the warnings about their ignored keys displace those about queues.
-    let ignored =
-        json!({"ha-mode": "all", "ha-sync-mode": "automatic", "queue-mode": "lazy", "queue-version": 2});
-    let mut policies =
-        Vec::from_iter((0..400).map(
-            |n| json!({"vhost": "/", "name": format!("n{n}"), "pattern": "none", "definition": ignored}),
-        ));
-    policies.push(policy.clone());
-    admin(&old, "POST /definitions", json!({"queues": queues, "policies": policies}));
-    queues[3]["arguments"]["x-max-length"] = json!(1);
-    let binding =
-        json!({"vhost": "/", "source": "amq.fanout", "destination": "safe", "destination_type": "queue"});
-    admin(&gateway, "POST /definitions", json!({"queues": queues, "bindings": [binding]}));
-    admin(&gateway, "PUT /policies/p", json!({"pattern": "lenient", "definition": policy["definition"]}));
-    let (_, out, error) = import(&old, &gateway, &["--move-messages", "--json"]);
-    assert!(!error.contains("queue 'unlisted'"), "{error}");
-    let report: Value = serde_json::from_str(&out).expect(&error);
-    for row in report["queues"].as_array().expect("rows") {
-        let result = row["result"].as_str().unwrap_or_default();
-        assert_eq!(result.contains("its dead letters depend on"), row["queue"] != "safe", "{row}");
-    }
-    assert_eq!(report["queues"].as_array().map(Vec::len), Some(4));
-}
-
-#[test]
 fn policies_that_tie_are_refused_by_a_move_and_named_by_an_import() {
     let policy = |name: &str, pattern: &str, apply_to: &str, priority: i64, definition: Value| json!({"vhost": "/", "name": name, "pattern": pattern, "apply-to": apply_to, "priority": priority, "definition": definition});
     let length = |max: u64| json!({"max-length": max});
@@ -231,29 +119,17 @@ fn policies_that_tie_are_refused_by_a_move_and_named_by_an_import() {
 
         admin(&gateway, "POST /definitions", definitions);
         let (code, out, error) = import(&old, &gateway, &["--move-messages"]);
-        assert!(
-            code == Some(1) && error.contains(&message) && out.contains("policies that tie"),
-            "{out} {error}"
-        );
+        assert!(code == Some(0) && error.contains(&message), "{out} {error}");
     }
 }
 
 #[test]
-fn a_policy_that_differs_stops_only_the_dead_letters_that_it_applies_to() {
-    let old = old_server();
-    let queue = json!({"vhost": "/", "name": "q", "arguments": {"x-dead-letter-exchange": "amq.fanout"}});
-    admin(&old, "POST /definitions", json!({"queues": [queue]}));
-    for (apply_to, is_refused) in
-        [("topics", false), ("quorum_queues", false), ("queues", true), ("exchanges", true)]
-    {
-        let gateway = Gateway::start();
-        let policy = json!({"pattern": "", "apply-to": apply_to, "definition": {"max-length": 9}});
-        admin(&gateway, "PUT /policies/cap", policy);
-        let (code, out, error) = import(&old, &gateway, &["--move-messages"]);
-        assert!(error.contains("policy 'cap' in vhost '/': only framegate has it"), "{error}");
-        let is_named = out.contains("matches the policy \"cap\" that differs");
-        assert_eq!((code, is_named), (Some(is_refused.into()), is_refused), "{apply_to}: {out} {error}");
-    }
+fn a_policy_that_only_framegate_has_is_named() {
+    let (old, gateway) = (old_server(), Gateway::start());
+    connect(&old, "/").declare("q");
+    limit(&gateway, "policies", 9);
+    let (code, _, error) = import(&old, &gateway, &["--move-messages"]);
+    assert!(code == Some(0) && error.contains("policy 'p' in vhost '/': only framegate has it"), "{error}");
 }
 
 #[test]
@@ -307,7 +183,7 @@ fn a_queue_that_a_lost_connection_would_harm_is_moved_one_message_at_a_time() {
             admin(&gateway, "DELETE /policies/p", Value::Null);
         });
         assert_eq!(code, Some(0), "{out} {error}");
-        assert_eq!(error.contains(&format!("its delivery limit of {value}")), value < 5, "{error}");
+        assert_eq!(error.contains("the low delivery limit"), value < 5, "{error}");
         assert_eq!(contents(connect(&gateway, "/"), "q").len(), 5);
     }
 }

@@ -245,7 +245,7 @@ fn a_shovel_that_reads_from_a_host_is_copied_only_at_the_cutover() {
     });
     let (from, to) = (format!("http://guest:guest@{}", rabbit.address()), gateway.address("http"));
     for (flags, expected, advice) in [
-        (&[][..], &["local", "push"][..], "skipped until --move-messages"),
+        (&[][..], &["local", "push"][..], "imported only after"),
         (
             &["--move-messages", "--broker-url", &url(&upstream)],
             &["listed", "local", "pull", "push"],
@@ -255,7 +255,10 @@ fn a_shovel_that_reads_from_a_host_is_copied_only_at_the_cutover() {
         let args = [&["import", "rabbitmq", "--from", &from, "--url", &to], flags].concat();
         let (code, _, error) = run(&args, &[], gateway.home());
         assert_eq!(code, Some(0), "{error}");
-        assert!(error.contains(&format!("shovel \"pull\" in vhost \"/\": {advice}")), "{error}");
+        assert!(
+            error.lines().any(|line| line.contains("shovel \"pull\"") && line.contains(advice)),
+            "{error}"
+        );
         assert!(error.contains("shovel \"push\"") && !error.contains("shovel \"local\""), "{error}");
         let routes = get(&gateway, "/routes")["routes"].take();
         let mut names = Vec::from_iter(
@@ -267,27 +270,22 @@ fn a_shovel_that_reads_from_a_host_is_copied_only_at_the_cutover() {
 }
 
 #[test]
-fn nothing_is_shovelled_into_a_queue_that_the_move_refuses() {
+fn a_shovel_from_a_host_does_not_start_while_the_move_refuses_a_queue() {
     let (upstream, gateway) = (Gateway::start(), Gateway::start());
     let short = json!({"vhost": "a/b", "name": "out", "arguments": {"x-message-ttl": 1}});
     admin(&gateway, "POST /definitions", json!({"vhosts": [{"name": "a/b"}], "queues": [short]}));
-    let mut shovels = [("due", "out"), ("refused", "out"), ("safe", "good")]
-        .map(|(from, to)| shovel(from, from, to, "never"));
-    for shovel in &mut shovels[..2] {
+    let mut shovels = [("due", "out"), ("refused", "out")].map(|(from, to)| shovel(from, from, to, "never"));
+    for shovel in &mut shovels {
         shovel["value"]["dest-uri"] = "amqp:///a%2Fb".into();
     }
-    for shovel in &mut shovels[1..] {
-        shovel["value"]["src-uri"] = url(&upstream).into();
-    }
-    let retry = json!({"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "due"});
-    let queues = [("/", "due", json!({})), ("/", "retry", retry), ("a/b", "out", json!({}))]
-        .map(|(vhost, name, arguments)| json!({"vhost": vhost, "name": name, "arguments": arguments, "messages": 0}));
+    shovels[1]["value"]["src-uri"] = url(&upstream).into();
+    let queues = [json!({"vhost": "a/b", "name": "out", "arguments": {}, "messages": 0})];
     let rabbit = Receiver::with(move |request| {
         let body = match request.path.split('?').next().unwrap_or_default() {
             "/api/definitions" => json!({"queues": queues, "parameters": shovels}),
             "/api/definitions/%2F" => json!({"parameters": shovels}),
             "/api/queues" => json!(queues),
-            _ => json!([]),
+            _ => json!({}),
         };
         Reaction::Respond(200, String::new(), body.to_string().into_bytes())
     });
@@ -297,58 +295,11 @@ fn nothing_is_shovelled_into_a_queue_that_the_move_refuses() {
         ["import", "rabbitmq", "--from", &from, "--url", &to, "--move-messages", "--broker-url", &broker];
     let (code, out, error) = run(&args, &[], gateway.home());
     assert_eq!(code, Some(1), "{out} {error}");
-    let fault = r#"depend on queue "out" in vhost "a/b""#;
-    assert!(
-        out.contains(&format!("dead letters {fault}"))
-            && out.contains(&format!("shovelled messages {fault}")),
-        "{out}"
-    );
-    assert!(
-        error.contains(&format!(r#""refused" in vhost "/": skipped, because its messages {fault}"#)),
-        "{error}"
-    );
     let (_, _, error) = run(&[&args[..6], &["--vhost", "/", "--dry-run"]].concat(), &[], gateway.home());
     assert!(
-        error.contains(r#""due" in vhost "/": it delivers into framegate's copy of another vhost"#),
+        error.contains(r#""refused" in vhost "/": it delivers into framegate's copy of another vhost"#),
         "{error}"
     );
     let routes = get(&gateway, "/routes").to_string();
-    assert!(routes.contains("safe") && !routes.contains("refused"), "{routes}");
-}
-
-#[test]
-fn a_queue_is_not_moved_into_a_route_that_the_checks_cannot_follow() {
-    let (upstream, gateway) = (Gateway::start(), Gateway::start());
-    admin(&gateway, "POST /definitions", json!({"vhosts": [{"name": "other"}]}));
-    let names = ["deleted", "changed", "away", "routed", "equal"];
-    let mut shovels = names.map(|name| shovel(name, name, "out", "never"));
-    shovels[2]["value"]["dest-uri"] = "amqp:///other".into();
-    shovels[3] = shovel("routed", "routed", "amq.direct", "never");
-    import(&gateway, &shovels);
-    shovels[1]["value"]["dest-queue"] = "new".into();
-    let queues = names.map(|name| {
-        fill(connect(&upstream, "/"), name, &numbered(1));
-        json!({"vhost": "/", "name": name, "arguments": {}, "messages": 1})
-    });
-    let rabbit = Receiver::with(move |request| {
-        let body = match request.path.split('?').next().unwrap_or_default() {
-            "/api/definitions/%2F" => json!({"parameters": shovels[1..]}),
-            "/api/queues/%2F" => json!(queues),
-            _ => json!([]),
-        };
-        Reaction::Respond(200, String::new(), body.to_string().into_bytes())
-    });
-    let (from, to) = (format!("http://guest:guest@{}", rabbit.address()), gateway.address("http"));
-    let args = format!(
-        "import rabbitmq --from {from} --url {to} --vhost / --move-messages --broker-url {}",
-        url(&upstream)
-    );
-    let (code, out, error) = run(&Vec::from_iter(args.split(' ')), &[], gateway.home());
-    assert_eq!(code, Some(1), "{out} {error}");
-    for reason in
-        ["the route \"deleted\"", "the route \"changed\"", "only without --vhost", "match no binding"]
-    {
-        assert!(out.contains(reason), "{out}");
-    }
-    assert_eq!(names.map(|name| get(&upstream, &format!("/queues/{name}"))["ready"].take()), [1, 1, 1, 1, 0]);
+    assert!(routes.contains("due") && !routes.contains("refused"), "{routes}");
 }
