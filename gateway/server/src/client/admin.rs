@@ -7,12 +7,12 @@ use ureq::RequestBuilder;
 use ureq::typestate::WithBody;
 
 use super::api::{segment, with_query};
-use super::output::{Columns, Format, items, print_lines, table};
+use super::output::{Columns, Format, details, items, print_lines, table};
 use super::{Api, Target, VhostTarget};
 use crate::exit::{Exit, FatalError};
 
 // The options of the lists of objects in a vhost.
-#[derive(Debug, Default, Args)]
+#[derive(Debug, Default, PartialEq, Args)]
 pub(super) struct ListOptions {
     /// List every vhost that the user may access.
     #[arg(long)]
@@ -23,6 +23,17 @@ pub(super) struct ListOptions {
     /// List at most N rows.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     max: Option<u32>,
+}
+
+impl ListOptions {
+    /// Combines the options that follow the word `list` with those that precede it.
+    pub(super) fn or(&self, earlier: &Self) -> Self {
+        Self {
+            all_vhosts: self.all_vhosts || earlier.all_vhosts,
+            sort: self.sort.as_ref().or(earlier.sort.as_ref()).cloned(),
+            max: self.max.or(earlier.max),
+        }
+    }
 }
 
 /// The admin API together with the selected output format. Paths are relative to `/admin/v1/`.
@@ -103,6 +114,24 @@ impl Admin {
     /// Prints `response` as JSON, or else a line that describes the change.
     pub(super) fn report(&self, response: &Value, summary: String) -> Result<Exit, FatalError> {
         self.show(response, |_| vec![summary])
+    }
+
+    /// Fetches one object and prints its fields, one per line.
+    pub(super) fn describe(&self, segments: &[&str], fields: &[&Columns]) -> Result<Exit, FatalError> {
+        self.show(&self.get(&path(segments))?, |object| details(object, &fields.concat()))
+    }
+
+    /// Like [`Self::describe`], for an object that the API returns only as a row of a list.
+    pub(super) fn describe_row(
+        &self,
+        noun: &str,
+        name: &str,
+        fields: &[&Columns],
+    ) -> Result<Exit, FatalError> {
+        let list = self.get(&format!("{noun}s"))?;
+        let row = rows(&list).iter().find(|row| row["name"] == name);
+        let row = row.ok_or_else(|| FatalError::failed(format!("{noun} {name:?} does not exist")))?;
+        self.show(row, |row| details(row, &fields.concat()))
     }
 
     /// Fetches a list and prints its rows as a table.

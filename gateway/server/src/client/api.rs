@@ -183,6 +183,15 @@ impl Api {
         FatalError::failed(format!("{}: {error}{}", self.display_url, hint.unwrap_or_default()))
     }
 
+    /// Returns whether an error is about a missing queue, and the user can see a topic of that name.
+    fn is_topic_instead_of_queue(&self, detail: &str) -> bool {
+        let queue = detail.strip_prefix("queue '").and_then(|rest| rest.rsplit_once("' does not exist"));
+        queue.is_some_and(|(name, _)| {
+            let sent = self.get(&format!("/admin/v1/topics/{}", segment(name))).call();
+            sent.is_ok_and(|response| response.status().is_success())
+        })
+    }
+
     /// Describes an error response, preferring the `detail` of a problem document.
     pub(super) fn response_error(&self, mut response: Response<Body>) -> FatalError {
         let status = response.status();
@@ -194,6 +203,12 @@ impl Api {
         let hint = match status.as_u16() {
             401 if self.authorization.is_none() => "; pass --user or --token, or set FRAMEGATE_TOKEN",
             404 if detail.is_none() => "; is this the address of a framegate http listener?",
+            404 if problem["detail"]
+                .as_str()
+                .is_some_and(|detail| self.is_topic_instead_of_queue(detail)) =>
+            {
+                "; a topic has that name, which `framegate sub TOPIC --from earliest` reads"
+            }
             _ => "",
         };
         let reason = detail.unwrap_or_else(|| status.canonical_reason().unwrap_or("refused").to_lowercase());

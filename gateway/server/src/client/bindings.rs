@@ -1,13 +1,13 @@
 //! `framegate bindings`, `bind` and `unbind`.
 
-use clap::Args;
+use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
 
 use super::VhostTarget;
 use super::admin::{Admin, ListOptions, rows};
 use super::api::with_query;
 use super::input::{parse_object, parse_pair};
-use super::list::ListWord;
+use super::list::{NounArgs, misplaced_filter};
 use super::output::Columns;
 use super::output::Format::Left;
 use crate::exit::{Exit, FatalError};
@@ -20,10 +20,18 @@ const COLUMNS: &Columns = &[
     ("arguments", "arguments", Left),
 ];
 
-#[derive(Debug, Args)]
-pub(crate) struct BindingsArgs {
-    #[command(flatten)]
-    _list: ListWord,
+#[derive(Debug, Subcommand)]
+pub(crate) enum Action {
+    /// List the bindings (the default).
+    List(Filter),
+    /// Bind a queue or an exchange to an exchange.
+    Add(Binding),
+    /// Remove a binding.
+    Delete(Binding),
+}
+
+#[derive(Debug, Default, PartialEq, Args)]
+pub(crate) struct Filter {
     /// List only the bindings of this exchange.
     #[arg(long)]
     exchange: Option<String>,
@@ -32,12 +40,18 @@ pub(crate) struct BindingsArgs {
     queue: Option<String>,
     #[command(flatten)]
     options: ListOptions,
-    #[command(flatten)]
-    target: VhostTarget,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct BindArgs {
+    #[command(flatten)]
+    pub(super) binding: Binding,
+    #[command(flatten)]
+    pub(super) target: VhostTarget,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Binding {
     /// Exchange that routes the messages.
     exchange: String,
     /// Queue that receives them.
@@ -53,11 +67,9 @@ pub(crate) struct BindArgs {
     /// Arguments of any type, as a JSON object.
     #[arg(long, value_name = "JSON", value_parser = parse_object)]
     arguments: Option<Map<String, Value>>,
-    #[command(flatten)]
-    target: VhostTarget,
 }
 
-impl BindArgs {
+impl Binding {
     fn to_json(&self) -> Value {
         let mut arguments = self.arguments.clone().unwrap_or_default();
         arguments.extend(self.pairs.iter().map(|(name, value)| (name.clone(), json!(value))));
@@ -74,18 +86,32 @@ impl BindArgs {
     }
 }
 
-pub(super) fn list(args: &BindingsArgs) -> Result<Exit, FatalError> {
-    let filters = [("exchange", args.exchange.as_deref()), ("queue", args.queue.as_deref())];
-    Admin::for_vhost(&args.target)?.list_with(&with_query("bindings", &filters), COLUMNS, &args.options)
+pub(super) fn bindings(args: &NounArgs<Action, Filter>) -> Result<Exit, FatalError> {
+    let NounArgs { action, filter, target } = args;
+    let list = |later: &Filter| {
+        let query = [
+            ("exchange", later.exchange.as_deref().or(filter.exchange.as_deref())),
+            ("queue", later.queue.as_deref().or(filter.queue.as_deref())),
+        ];
+        let options = later.options.or(&filter.options);
+        Admin::for_vhost(target)?.list_with(&with_query("bindings", &query), COLUMNS, &options)
+    };
+    match action {
+        None => list(&Filter::default()),
+        Some(Action::List(later)) => list(later),
+        Some(_) if *filter != Filter::default() => Err(misplaced_filter()),
+        Some(Action::Add(binding)) => bind(target, binding),
+        Some(Action::Delete(binding)) => unbind(target, binding),
+    }
 }
 
-pub(super) fn bind(args: &BindArgs) -> Result<Exit, FatalError> {
-    let admin = Admin::for_vhost(&args.target)?;
+pub(super) fn bind(target: &VhostTarget, args: &Binding) -> Result<Exit, FatalError> {
+    let admin = Admin::for_vhost(target)?;
     admin.report(&admin.post("bindings", &args.to_json())?, format!("added the binding {}", args.describe()))
 }
 
-pub(super) fn unbind(args: &BindArgs) -> Result<Exit, FatalError> {
-    let admin = Admin::for_vhost(&args.target)?;
+pub(super) fn unbind(target: &VhostTarget, args: &Binding) -> Result<Exit, FatalError> {
+    let admin = Admin::for_vhost(target)?;
     let binding = args.to_json();
     // The API also succeeds for a missing binding, which would hide a wrong key.
     let existing = admin.get(&with_query("bindings", &[("exchange", Some(&args.exchange))]))?;

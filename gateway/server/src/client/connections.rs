@@ -59,6 +59,7 @@ enum ConnectionAction {
         id: u64,
     },
     /// Close a connection; its unacknowledged messages are requeued.
+    #[command(visible_alias = "delete")]
     Close {
         /// Id of the connection, from the list or from `connection=` in the log.
         id: u64,

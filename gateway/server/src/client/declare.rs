@@ -18,29 +18,32 @@ const RETENTION: &Columns =
 #[derive(Debug, Args)]
 pub(crate) struct DeclareArgs {
     #[command(subcommand)]
-    object: Declared,
+    pub(super) object: Declared,
     #[command(flatten)]
-    target: VhostTarget,
+    pub(super) target: VhostTarget,
 }
 
 #[derive(Debug, Subcommand)]
-enum Declared {
+pub(super) enum Declared {
     /// Declare a queue.
     Queue(Queue),
     /// Declare an exchange.
     Exchange(Exchange),
     /// Declare a topic.
-    Topic {
-        /// Name of the topic.
-        name: String,
-        #[command(flatten)]
-        retention: Retention,
-    },
+    Topic(Topic),
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct Topic {
+    /// Name of the topic.
+    name: String,
+    #[command(flatten)]
+    retention: Retention,
 }
 
 // Serializes as the body of the request.
-#[derive(Debug, Args, Serialize)]
-struct Queue {
+#[derive(Debug, Clone, Args, Serialize)]
+pub(crate) struct Queue {
     /// Name of the queue.
     name: String,
     /// Do not keep the queue across a restart.
@@ -84,8 +87,8 @@ struct Queue {
     delivery_limit: Option<u32>,
 }
 
-#[derive(Debug, Args, Serialize)]
-struct Exchange {
+#[derive(Debug, Clone, Args, Serialize)]
+pub(crate) struct Exchange {
     /// Name of the exchange.
     name: String,
     /// direct, fanout, topic, headers, x-consistent-hash or x-delayed-message.
@@ -109,7 +112,7 @@ struct Exchange {
     pairs: Vec<(String, String)>,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 struct Retention {
     /// Keep events for this long, such as 7d.
     #[arg(long, value_name = "DURATION", value_parser = parse_ms)]
@@ -147,32 +150,17 @@ pub(crate) struct PurgeArgs {
 #[derive(Debug, Args)]
 pub(crate) struct DeleteArgs {
     #[command(subcommand)]
-    object: Deleted,
+    pub(super) object: Deleted,
     #[command(flatten)]
-    target: VhostTarget,
+    pub(super) target: VhostTarget,
 }
 
 #[derive(Debug, Subcommand)]
-enum Deleted {
+pub(super) enum Deleted {
     /// Delete a queue with its messages.
-    Queue {
-        /// Name of the queue.
-        name: String,
-        /// Fail if the queue has messages.
-        #[arg(long)]
-        if_empty: bool,
-        /// Fail if the queue has consumers.
-        #[arg(long)]
-        if_unused: bool,
-    },
+    Queue(DeletedQueue),
     /// Delete an exchange with its bindings.
-    Exchange {
-        /// Name of the exchange.
-        name: String,
-        /// Fail if the exchange has bindings.
-        #[arg(long)]
-        if_unused: bool,
-    },
+    Exchange(DeletedExchange),
     /// Delete a topic with its events and consumer groups.
     Topic {
         /// Name of the topic.
@@ -180,8 +168,29 @@ enum Deleted {
     },
 }
 
-pub(super) fn declare(args: &DeclareArgs) -> Result<Exit, FatalError> {
-    let (kind, name, mut body) = match &args.object {
+#[derive(Debug, Clone, Args)]
+pub(crate) struct DeletedQueue {
+    /// Name of the queue.
+    name: String,
+    /// Fail if the queue has messages.
+    #[arg(long)]
+    if_empty: bool,
+    /// Fail if the queue has consumers.
+    #[arg(long)]
+    if_unused: bool,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct DeletedExchange {
+    /// Name of the exchange.
+    name: String,
+    /// Fail if the exchange has bindings.
+    #[arg(long)]
+    if_unused: bool,
+}
+
+pub(super) fn declare(target: &VhostTarget, object: &Declared) -> Result<Exit, FatalError> {
+    let (kind, name, mut body) = match object {
         Declared::Queue(queue) => ("queue", &queue.name, without_nulls(json!(queue))),
         Declared::Exchange(exchange) => {
             let mut body = without_nulls(json!(exchange));
@@ -189,10 +198,10 @@ pub(super) fn declare(args: &DeclareArgs) -> Result<Exit, FatalError> {
             body["arguments"] = Map::from_iter(pairs).into();
             ("exchange", &exchange.name, body)
         }
-        Declared::Topic { name, retention } => ("topic", name, retention.to_json()),
+        Declared::Topic(Topic { name, retention }) => ("topic", name, retention.to_json()),
     };
     body["name"] = json!(name);
-    let admin = Admin::for_vhost(&args.target)?;
+    let admin = Admin::for_vhost(target)?;
     admin.report(&admin.post(&format!("{kind}s"), &body)?, format!("declared {kind} {name:?}"))
 }
 
@@ -209,13 +218,13 @@ pub(super) fn purge(args: &PurgeArgs) -> Result<Exit, FatalError> {
     admin.report(&response, format!("purged {messages} from {:?}", args.queue))
 }
 
-pub(super) fn delete(args: &DeleteArgs) -> Result<Exit, FatalError> {
-    let (kind, name, if_empty, if_unused) = match &args.object {
-        Deleted::Queue { name, if_empty, if_unused } => ("queue", name, *if_empty, *if_unused),
-        Deleted::Exchange { name, if_unused } => ("exchange", name, false, *if_unused),
+pub(super) fn delete(target: &VhostTarget, object: &Deleted) -> Result<Exit, FatalError> {
+    let (kind, name, if_empty, if_unused) = match object {
+        Deleted::Queue(DeletedQueue { name, if_empty, if_unused }) => ("queue", name, *if_empty, *if_unused),
+        Deleted::Exchange(DeletedExchange { name, if_unused }) => ("exchange", name, false, *if_unused),
         Deleted::Topic { name } => ("topic", name, false, false),
     };
-    let admin = Admin::for_vhost(&args.target)?;
+    let admin = Admin::for_vhost(target)?;
     let object = path(&[&format!("{kind}s"), name]);
     // The API also succeeds for a missing object, which would hide a misspelt name.
     admin.get(&object)?;

@@ -38,6 +38,13 @@ enum Action {
         #[command(flatten)]
         options: ListOptions,
     },
+    /// Show a group.
+    Show {
+        /// Name of the topic.
+        topic: String,
+        /// Name of the group.
+        group: String,
+    },
     /// Move a group to another position, to replay or skip events.
     Seek {
         /// Name of the topic.
@@ -63,6 +70,9 @@ pub(super) fn groups(args: &GroupsArgs) -> Result<Exit, FatalError> {
         None => admin.list("groups", COLUMNS),
         Some(Action::List { topic, options }) => {
             admin.list_with(&with_query("groups", &[("topic", topic.as_deref())]), COLUMNS, options)
+        }
+        Some(Action::Show { topic, group }) => {
+            admin.describe(&["topics", topic, "groups", group], &[COLUMNS])
         }
         Some(Action::Seek { topic, group, position }) => {
             let response = admin.post(&path(&["topics", topic, "groups", group, "seek"]), position)?;

@@ -83,6 +83,7 @@ enum Action {
     /// Make a delayed job ready now.
     Promote(Job),
     /// Remove a job.
+    #[command(visible_alias = "delete")]
     Remove(Job),
     /// Stop delivering the jobs of a queue.
     Pause(Queue),

@@ -1,13 +1,16 @@
 //! `framegate queues`, `topics` and `exchanges`.
 
-use clap::Args;
+use clap::{Args, Subcommand};
 
 use super::VhostTarget;
 use super::admin::{Admin, ListOptions, flag};
 use super::api::with_query;
+use super::declare::{
+    Declared, Deleted, DeletedExchange, DeletedQueue, Exchange, Queue, Topic, declare, delete,
+};
 use super::input::parse_keyword;
 use super::output::Columns;
-use super::output::Format::{Left, Right};
+use super::output::Format::{Interval, Left, Right, Size};
 use crate::exit::{Exit, FatalError};
 use crate::terminal;
 
@@ -34,47 +37,103 @@ const EXCHANGES: &Columns = &[
     ("internal", "internal", Right),
     ("alternate", "alternate", Right),
 ];
+const QUEUE_SETTINGS: &Columns = &[
+    ("durable", "durable", Left),
+    ("exclusive", "exclusive", Left),
+    ("auto-delete", "auto_delete", Left),
+    ("single active consumer", "single_active", Left),
+    ("maximum length", "length_max", Left),
+    ("maximum size", "bytes_max", Size),
+    ("overflow", "overflow", Left),
+    ("maximum priority", "max_priority", Left),
+    ("message TTL", "message_ttl_ms", Interval),
+    ("expires", "expires_ms", Interval),
+    ("delivery limit", "delivery_limit", Left),
+    ("dead-letter exchange", "dead_letter_exchange", Left),
+    ("dead-letter key", "dead_letter_key", Left),
+];
+const TOPIC_SETTINGS: &Columns =
+    &[("maximum age", "age_ms_max", Interval), ("maximum size", "bytes_max", Size)];
+const COMMON_SETTINGS: &Columns = &[
+    ("arguments", "arguments", Left),
+    ("policy", "policy", Left),
+    ("operator policy", "operator_policy", Left),
+    ("policy settings", "effective_policy", Left),
+];
 
 /// Words that are subcommands of other nouns or tools, and are therefore unlikely to be meant as a name.
-const VERBS: [&str; 10] =
-    ["ls", "show", "get", "add", "create", "declare", "delete", "remove", "purge", "help"];
+const VERBS: [&str; 6] = ["ls", "get", "create", "declare", "remove", "purge"];
 
-// The word `list`, which commands without subcommands accept so that it works under every noun.
+// A noun that takes the filter of its default action, `list`, without that word.
 #[derive(Debug, Args)]
-pub(super) struct ListWord {
-    /// The action, which is optional.
-    #[arg(value_name = "list", value_parser = ["list"], hide_possible_values = true)]
-    _list: Option<String>,
-}
-
-// `[list] [NAME]`. With a subcommand, clap would take `list` for a name if an option precedes it.
-#[derive(Debug, Args)]
-struct NameFilter {
-    /// Filter by name; `*` matches any characters. The word `list` may precede it.
-    name: Option<String>,
-    #[arg(hide = true)]
-    after_list: Option<String>,
-}
-
-impl NameFilter {
-    fn pattern(&self) -> Result<Option<&str>, FatalError> {
-        const ADVICE: &str = "this command only lists; see `framegate declare`, `delete`, `purge` and `peek`";
-        match (self.name.as_deref(), self.after_list.as_deref()) {
-            (Some("list"), name) => Ok(name),
-            (Some(word), Some(_)) => Err(FatalError::usage(format!("unknown action {word:?}: {ADVICE}"))),
-            (Some(word), None) if VERBS.contains(&word) => {
-                terminal::warn(format_args!("{word:?} is taken as a name, because {ADVICE}"));
-                Ok(Some(word))
-            }
-            (name, _) => Ok(name),
-        }
-    }
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct ListArgs {
+pub(crate) struct NounArgs<A: Subcommand, F: Args> {
+    #[command(subcommand)]
+    pub(super) action: Option<A>,
     #[command(flatten)]
-    name: NameFilter,
+    pub(super) filter: F,
+    #[command(flatten)]
+    pub(super) target: VhostTarget,
+}
+
+/// Refuses a filter before another action, so that `queues --unused delete NAME` does not delete a queue in use.
+pub(super) fn misplaced_filter() -> FatalError {
+    FatalError::usage(
+        "a filter applies only to `list`; write the action first, and then its name and options",
+    )
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum QueueAction {
+    /// List the queues (the default).
+    List(Filter),
+    /// Show a queue with its limits and policies.
+    Show {
+        /// Name of the queue.
+        name: String,
+    },
+    /// Create a queue, unless it exists with the same settings.
+    Add(Queue),
+    /// Delete a queue with its messages.
+    Delete(DeletedQueue),
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum TopicAction {
+    /// List the topics (the default).
+    List(Filter),
+    /// Show a topic with its retention and policies.
+    Show {
+        /// Name of the topic.
+        name: String,
+    },
+    /// Create a topic, unless it exists with the same settings.
+    Add(Topic),
+    /// Delete a topic with its events and consumer groups.
+    Delete {
+        /// Name of the topic.
+        name: String,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum ExchangeAction {
+    /// List the exchanges (the default).
+    List(ExchangeFilter),
+    /// Show an exchange with its arguments and policies.
+    Show {
+        /// Name of the exchange.
+        name: String,
+    },
+    /// Create an exchange, unless it exists with the same settings.
+    Add(Exchange),
+    /// Delete an exchange with its bindings.
+    Delete(DeletedExchange),
+}
+
+#[derive(Debug, Default, PartialEq, Args)]
+pub(crate) struct Filter {
+    /// Filter by name; `*` matches any characters.
+    name: Option<String>,
     /// List only those that contain messages.
     #[arg(long)]
     nonempty: bool,
@@ -83,38 +142,91 @@ pub(crate) struct ListArgs {
     unused: bool,
     #[command(flatten)]
     options: ListOptions,
-    #[command(flatten)]
-    target: VhostTarget,
 }
 
-#[derive(Debug, Args)]
-pub(crate) struct ExchangesArgs {
-    #[command(flatten)]
-    name: NameFilter,
+#[derive(Debug, Default, PartialEq, Args)]
+pub(crate) struct ExchangeFilter {
+    /// Filter by name; `*` matches any characters.
+    name: Option<String>,
     /// Filter by kind: direct, fanout, topic, headers, x-consistent-hash, x-delayed-message.
     #[arg(long, value_parser = parse_keyword)]
     kind: Option<String>,
     #[command(flatten)]
     options: ListOptions,
-    #[command(flatten)]
-    target: VhostTarget,
 }
 
-pub(super) fn queues(args: &ListArgs) -> Result<Exit, FatalError> {
-    list("queues", QUEUES, args)
+pub(super) fn queues(args: &NounArgs<QueueAction, Filter>) -> Result<Exit, FatalError> {
+    let NounArgs { action, filter, target } = args;
+    match action {
+        None => list(target, "queues", QUEUES, filter, &Filter::default()),
+        Some(QueueAction::List(later)) => list(target, "queues", QUEUES, filter, later),
+        Some(_) if *filter != Filter::default() => Err(misplaced_filter()),
+        Some(QueueAction::Show { name }) => {
+            Admin::for_vhost(target)?.describe(&["queues", name], &[QUEUES, QUEUE_SETTINGS, COMMON_SETTINGS])
+        }
+        Some(QueueAction::Add(queue)) => declare(target, &Declared::Queue(queue.clone())),
+        Some(QueueAction::Delete(queue)) => delete(target, &Deleted::Queue(queue.clone())),
+    }
 }
 
-pub(super) fn topics(args: &ListArgs) -> Result<Exit, FatalError> {
-    list("topics", TOPICS, args)
+pub(super) fn topics(args: &NounArgs<TopicAction, Filter>) -> Result<Exit, FatalError> {
+    let NounArgs { action, filter, target } = args;
+    match action {
+        None => list(target, "topics", TOPICS, filter, &Filter::default()),
+        Some(TopicAction::List(later)) => list(target, "topics", TOPICS, filter, later),
+        Some(_) if *filter != Filter::default() => Err(misplaced_filter()),
+        Some(TopicAction::Show { name }) => {
+            Admin::for_vhost(target)?.describe(&["topics", name], &[TOPICS, TOPIC_SETTINGS, COMMON_SETTINGS])
+        }
+        Some(TopicAction::Add(topic)) => declare(target, &Declared::Topic(topic.clone())),
+        Some(TopicAction::Delete { name }) => delete(target, &Deleted::Topic { name: name.clone() }),
+    }
 }
 
-pub(super) fn exchanges(args: &ExchangesArgs) -> Result<Exit, FatalError> {
-    let path = with_query("exchanges", &[("name", args.name.pattern()?), ("kind", args.kind.as_deref())]);
-    Admin::for_vhost(&args.target)?.list_with(&path, EXCHANGES, &args.options)
+pub(super) fn exchanges(args: &NounArgs<ExchangeAction, ExchangeFilter>) -> Result<Exit, FatalError> {
+    let NounArgs { action, filter, target } = args;
+    let list = |later: &ExchangeFilter| {
+        let name = later.name.as_deref().or(filter.name.as_deref().inspect(|name| warn_of_verb(name)));
+        let query = [("name", name), ("kind", later.kind.as_deref().or(filter.kind.as_deref()))];
+        let options = later.options.or(&filter.options);
+        Admin::for_vhost(target)?.list_with(&with_query("exchanges", &query), EXCHANGES, &options)
+    };
+    match action {
+        None => list(&ExchangeFilter::default()),
+        Some(ExchangeAction::List(later)) => list(later),
+        Some(_) if *filter != ExchangeFilter::default() => Err(misplaced_filter()),
+        Some(ExchangeAction::Show { name }) => {
+            Admin::for_vhost(target)?.describe(&["exchanges", name], &[EXCHANGES, COMMON_SETTINGS])
+        }
+        Some(ExchangeAction::Add(exchange)) => declare(target, &Declared::Exchange(exchange.clone())),
+        Some(ExchangeAction::Delete(exchange)) => delete(target, &Deleted::Exchange(exchange.clone())),
+    }
 }
 
-fn list(path: &str, columns: &Columns, args: &ListArgs) -> Result<Exit, FatalError> {
-    let filters =
-        [("name", args.name.pattern()?), ("nonempty", flag(args.nonempty)), ("unused", flag(args.unused))];
-    Admin::for_vhost(&args.target)?.list_with(&with_query(path, &filters), columns, &args.options)
+/// Lists queues or topics. `filter` precedes the word `list`, and `later` follows it.
+fn list(
+    target: &VhostTarget,
+    path: &str,
+    columns: &Columns,
+    filter: &Filter,
+    later: &Filter,
+) -> Result<Exit, FatalError> {
+    let query = [
+        ("name", later.name.as_deref().or(filter.name.as_deref().inspect(|name| warn_of_verb(name)))),
+        ("nonempty", flag(filter.nonempty || later.nonempty)),
+        ("unused", flag(filter.unused || later.unused)),
+    ];
+    Admin::for_vhost(target)?.list_with(
+        &with_query(path, &query),
+        columns,
+        &later.options.or(&filter.options),
+    )
+}
+
+fn warn_of_verb(name: &str) {
+    if VERBS.contains(&name) {
+        terminal::warn(format_args!(
+            "{name:?} is taken as a name; the actions are list, show, add and delete"
+        ));
+    }
 }

@@ -63,14 +63,14 @@ pub(crate) enum ClientCommand {
     Health(status::HealthArgs),
     /// List the nodes with their shards, resources and alarms.
     Nodes(status::NodesArgs),
-    /// List the queues.
-    Queues(list::ListArgs),
-    /// List the topics.
-    Topics(list::ListArgs),
-    /// List the exchanges.
-    Exchanges(list::ExchangesArgs),
-    /// List the bindings.
-    Bindings(bindings::BindingsArgs),
+    /// List, show, add or delete queues.
+    Queues(list::NounArgs<list::QueueAction, list::Filter>),
+    /// List, show, add or delete topics.
+    Topics(list::NounArgs<list::TopicAction, list::Filter>),
+    /// List, show, add or delete exchanges.
+    Exchanges(list::NounArgs<list::ExchangeAction, list::ExchangeFilter>),
+    /// List, add or delete bindings.
+    Bindings(list::NounArgs<bindings::Action, bindings::Filter>),
     /// Create a queue, exchange or topic, unless it exists with the same settings.
     Declare(declare::DeclareArgs),
     /// Change the retention of a topic.
@@ -87,21 +87,21 @@ pub(crate) enum ClientCommand {
     Connections(connections::ConnectionsArgs),
     /// List consumers, or close their connections.
     Consumers(connections::ConsumersArgs),
-    /// List or delete the stored sessions of clients.
+    /// List, show or delete the stored sessions of clients.
     Sessions(sessions::SessionsArgs),
-    /// List consumer groups with their lag, or seek or delete one.
+    /// List consumer groups with their lag, or show, seek or delete one.
     Groups(groups::GroupsArgs),
     /// List, show, add, retry or remove jobs.
     Jobs(jobs::JobsArgs),
-    /// List, add or delete routes.
+    /// List, show, add or delete routes.
     Routes(routes::RoutesArgs),
-    /// List, set or delete policies.
+    /// List, show, set or delete policies.
     Policies(policies::PoliciesArgs),
-    /// List, add, change or delete users.
+    /// List, show, add, change or delete users.
     Users(users::UsersArgs),
-    /// List, create or delete bearer tokens.
+    /// List, show, create or delete bearer tokens.
     Tokens(tokens::TokensArgs),
-    /// List, add or delete vhosts.
+    /// List, show, add or delete vhosts.
     Vhosts(vhosts::VhostsArgs),
     /// Show or change the limits of a vhost.
     Limits(vhosts::LimitsArgs),
@@ -131,13 +131,13 @@ impl ClientCommand {
             Self::Queues(args) => list::queues(args),
             Self::Topics(args) => list::topics(args),
             Self::Exchanges(args) => list::exchanges(args),
-            Self::Bindings(args) => bindings::list(args),
-            Self::Declare(args) => declare::declare(args),
+            Self::Bindings(args) => bindings::bindings(args),
+            Self::Declare(args) => declare::declare(&args.target, &args.object),
             Self::Retention(args) => declare::retention(args),
-            Self::Bind(args) => bindings::bind(args),
-            Self::Unbind(args) => bindings::unbind(args),
+            Self::Bind(args) => bindings::bind(&args.target, &args.binding),
+            Self::Unbind(args) => bindings::unbind(&args.target, &args.binding),
             Self::Purge(args) => declare::purge(args),
-            Self::Delete(args) => declare::delete(args),
+            Self::Delete(args) => declare::delete(&args.target, &args.object),
             Self::Connections(args) => connections::connections(args),
             Self::Consumers(args) => connections::consumers(args),
             Self::Sessions(args) => sessions::sessions(args),
@@ -154,6 +154,38 @@ impl ClientCommand {
             Self::Whoami(target) => users::whoami(target),
             Self::Definitions(args) => definitions::definitions(args),
             Self::Handover(args) => handover::handover(args),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_noun_has_the_regular_actions() {
+        // Clients or the configuration create most of these, and bindings and consumers have no name to show.
+        let absent = [
+            ("bindings", "show"),
+            ("connections", "add"),
+            ("consumers", "show add delete"),
+            ("groups", "add"),
+            ("limits", "add delete"),
+            ("nodes", "add delete"),
+            ("sessions", "add"),
+        ];
+        let tree = ClientCommand::augment_subcommands(clap::Command::new("framegate"));
+        for command in tree.get_subcommands() {
+            let name = command.get_name();
+            let is_noun = name.ends_with('s') || command.has_subcommands();
+            if !is_noun || ["status", "declare", "delete", "definitions"].contains(&name) {
+                continue;
+            }
+            for action in ["list", "show", "add", "delete"] {
+                let is_absent =
+                    absent.iter().any(|(noun, actions)| *noun == name && actions.contains(action));
+                assert_eq!(command.find_subcommand(action).is_none(), is_absent, "{name} {action}");
+            }
         }
     }
 }

@@ -25,6 +25,8 @@ pub(super) enum Format {
     Size,
     /// Milliseconds, as a duration.
     Elapsed,
+    /// Like `Elapsed`, without rounding to seconds.
+    Interval,
     /// Unix milliseconds, as an RFC 3339 time.
     Time,
 }
@@ -33,7 +35,8 @@ impl Format {
     pub(super) fn apply(self, value: &Value) -> String {
         match (self, value.as_u64()) {
             (Self::Size, Some(bytes)) => ByteSize(bytes).to_string(),
-            (Self::Elapsed, Some(ms)) => elapsed(ms),
+            (Self::Interval, Some(ms)) if !ms.is_multiple_of(1000) => format!("{ms}ms"),
+            (Self::Elapsed | Self::Interval, Some(ms)) => elapsed(ms),
             (Self::Time, Some(ms)) => jiff::Timestamp::from_second((ms / 1000).cast_signed())
                 .map_or_else(|_| ms.to_string(), |time| time.to_string()),
             (Self::Pattern, _) if value == "" => "\"\"".to_owned(),

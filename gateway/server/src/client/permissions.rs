@@ -39,11 +39,13 @@ pub(crate) struct PermissionsArgs {
 #[derive(Debug, Subcommand)]
 enum Action {
     /// List the permissions, in all vhosts unless one is selected (the default).
+    #[command(visible_alias = "show")]
     List {
         /// List only those of this user.
         user: Option<String>,
     },
     /// Replace the permissions of a user in a vhost. An omitted pattern allows nothing.
+    #[command(visible_alias = "add")]
     #[command(mut_group("Grants", |group| group.required(true)))]
     Set {
         /// Name of the user.
@@ -52,6 +54,7 @@ enum Action {
         grants: Grants,
     },
     /// Revoke a user's access to a vhost.
+    #[command(visible_alias = "delete")]
     Clear {
         /// Name of the user.
         user: String,
@@ -64,7 +67,7 @@ struct Grants {
     /// Allow everything in the vhost.
     #[arg(long, conflicts_with_all = ["configure", "write", "read"])]
     all: bool,
-    /// Regular expression of the names to declare and delete, such as '^app\.'.
+    /// Regular expression of the names to declare and delete, such as '^app\..*$'.
     #[arg(long, value_name = "PATTERN")]
     configure: Option<String>,
     /// Regular expression of the names to publish to.
@@ -127,11 +130,13 @@ pub(crate) struct TopicPermissionsArgs {
 #[derive(Debug, Subcommand)]
 enum TopicAction {
     /// List the topic permissions, in all vhosts unless one is selected (the default).
+    #[command(visible_alias = "show")]
     List {
         /// List only those of this user.
         user: Option<String>,
     },
     /// Restrict the keys that a user may use with a topic exchange.
+    #[command(visible_alias = "add")]
     Set {
         /// Name of the user.
         user: String,
@@ -145,6 +150,7 @@ enum TopicAction {
         read: String,
     },
     /// Lift the restriction of a user on an exchange.
+    #[command(visible_alias = "delete")]
     Clear {
         /// Name of the user.
         user: String,

@@ -35,7 +35,13 @@ pub(crate) struct PoliciesArgs {
 enum Action {
     /// List the policies (the default).
     List(ListOptions),
+    /// Show a policy.
+    Show {
+        /// Name of the policy.
+        name: String,
+    },
     /// Create or replace a policy.
+    #[command(visible_alias = "add")]
     Set {
         /// Name of the policy.
         name: String,
@@ -65,6 +71,7 @@ pub(super) fn policies(args: &PoliciesArgs) -> Result<Exit, FatalError> {
     match &args.action {
         None => admin.list(list, COLUMNS),
         Some(Action::List(options)) => admin.list_with(list, COLUMNS, options),
+        Some(Action::Show { name }) => admin.describe(&[list, name], &[COLUMNS]),
         Some(Action::Set { name, pattern, settings, apply_to, priority }) => {
             let definition = Map::from_iter(settings.iter().flat_map(Map::clone));
             let body = json!({

@@ -20,6 +20,16 @@ const COLUMNS: &Columns = &[
     ("skipped", "skipped", Right),
     ("pending", "pending", Right),
 ];
+const DETAILS: &Columns = &[
+    ("filter", "filter", Left),
+    ("from URL", "from_url", Left),
+    ("from vhost", "from_vhost", Left),
+    ("from key", "from_key", Left),
+    ("to URL", "to_url", Left),
+    ("to vhost", "to_vhost", Left),
+    ("to key", "to_key", Left),
+    ("error", "error", Left),
+];
 
 #[derive(Debug, Args)]
 pub(crate) struct RoutesArgs {
@@ -33,6 +43,11 @@ pub(crate) struct RoutesArgs {
 enum Action {
     /// List the routes with their counters (the default).
     List,
+    /// Show a route with its filter and last error.
+    Show {
+        /// Name of the route.
+        name: String,
+    },
     /// Add a durable route, create its endpoints and print its name.
     Add {
         /// Source: topic:PATTERN, queue:NAME, jobs:NAME or exchange:NAME.
@@ -102,6 +117,7 @@ pub(super) fn routes(args: &RoutesArgs) -> Result<Exit, FatalError> {
     let admin = Admin::for_vhost(&args.target)?;
     match &args.action {
         None | Some(Action::List) => admin.show(&admin.get("routes")?, format_list),
+        Some(Action::Show { name }) => admin.describe(&["routes", name], &[COLUMNS, DETAILS]),
         Some(Action::Add { from, to, name, filter, relay }) => {
             let mut spec = RouteSpec::new(from.clone(), to.clone());
             (spec.name, spec.filter) = (name.clone(), filter.clone());

@@ -45,13 +45,18 @@ pub(crate) struct SessionsArgs {
 enum Action {
     /// List the sessions by protocol and id (the default).
     List(Page),
+    /// Show a session with its first 100 subscriptions.
+    Show(Session),
     /// Delete a session with its messages, close its connection and publish its will.
-    Delete {
-        /// Protocol of the session, as the list shows it.
-        protocol: String,
-        /// Id of the session.
-        id: String,
-    },
+    Delete(Session),
+}
+
+#[derive(Debug, Args)]
+struct Session {
+    /// Protocol of the session, as the list shows it.
+    protocol: String,
+    /// Id of the session.
+    id: String,
 }
 
 #[derive(Debug, Default, Args)]
@@ -71,7 +76,8 @@ pub(super) fn sessions(args: &SessionsArgs) -> Result<Exit, FatalError> {
     match &args.action {
         None => list(&admin, &Page::default()),
         Some(Action::List(page)) => list(&admin, page),
-        Some(Action::Delete { protocol, id }) => {
+        Some(Action::Show(session)) => show(&admin, session),
+        Some(Action::Delete(Session { protocol, id })) => {
             let path = with_query("sessions", &[("protocol", Some(protocol)), ("id", Some(id))]);
             admin.report(&admin.delete(&path)?, format!("deleted session {}", escape(id)))
         }
@@ -82,7 +88,8 @@ fn list(admin: &Admin, page: &Page) -> Result<Exit, FatalError> {
     let (offset, max) = (page.offset.map(|n| n.to_string()), page.max.map(|n| n.to_string()));
     let query = [("search", page.search.as_deref()), ("offset", offset.as_deref()), ("max", max.as_deref())];
     admin.show(&admin.get(&with_query("sessions", &query))?, |response| {
-        let sessions: Vec<_> = rows(response).iter().map(summarize).collect();
+        let sessions: Vec<_> =
+            rows(response).iter().map(|session| summarize(session, SUBSCRIPTIONS_SHOWN)).collect();
         let next = page.offset.unwrap_or(0).saturating_add(sessions.len() as u64);
         let more = response["total"].as_u64().filter(|total| *total > next);
         let note = more.map(|total| format!("{} more; continue with --offset {next}", total - next));
@@ -90,8 +97,26 @@ fn list(admin: &Admin, page: &Page) -> Result<Exit, FatalError> {
     })
 }
 
+fn show(admin: &Admin, Session { protocol, id }: &Session) -> Result<Exit, FatalError> {
+    // The search also finds longer ids, so the session may be on a later page.
+    let (search, mut offset) = (with_query("sessions", &[("search", Some(id))]), 0);
+    loop {
+        let page = admin.get(&format!("{search}&offset={offset}"))?;
+        let sessions = rows(&page);
+        if let Some(session) = sessions.iter().find(|row| row["protocol"] == *protocol && row["id"] == *id) {
+            return admin.show(session, |session| details(&summarize(session, usize::MAX), COLUMNS));
+        }
+        if sessions.is_empty() {
+            return Err(FatalError::failed(format!(
+                "session {id:?} of protocol {protocol:?} does not exist"
+            )));
+        }
+        offset += sessions.len();
+    }
+}
+
 /// Replaces the members of a session that do not fit a table with text. The table escapes it.
-fn summarize(session: &Value) -> Value {
+fn summarize(session: &Value, subscriptions_max: usize) -> Value {
     let describe = |subscription: &Value| {
         let pattern = subscription["pattern"].as_str().unwrap_or_default();
         subscription["group"]
@@ -99,7 +124,7 @@ fn summarize(session: &Value) -> Value {
             .map_or_else(|| pattern.to_owned(), |group| format!("{pattern} (group {group})"))
     };
     let mut shown: Vec<_> =
-        items(&session["subscriptions"]).iter().take(SUBSCRIPTIONS_SHOWN).map(describe).collect();
+        items(&session["subscriptions"]).iter().take(subscriptions_max).map(describe).collect();
     let hidden = session["subscription_count"].as_u64().unwrap_or(0).saturating_sub(shown.len() as u64);
     if hidden > 0 {
         shown.push(format!("and {hidden} more"));

@@ -1,10 +1,9 @@
 //! `framegate status`, `nodes` and `health`.
 
-use clap::Args;
+use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use super::admin::{Admin, rows};
-use super::list::ListWord;
 use super::output::Format::{Elapsed, Left, Right, Size};
 use super::output::{Columns, counted, details, escape, field, items, members, print_lines, table, text};
 use super::sessions::format_totals;
@@ -32,10 +31,21 @@ const RESOURCES: &Columns = &[
 
 #[derive(Debug, Args)]
 pub(crate) struct NodesArgs {
-    #[command(flatten)]
-    _list: ListWord,
+    #[command(subcommand)]
+    action: Option<NodeAction>,
     #[command(flatten)]
     target: Target,
+}
+
+#[derive(Debug, Subcommand)]
+enum NodeAction {
+    /// List the nodes (the default).
+    List,
+    /// Show a node.
+    Show {
+        /// Name of the node.
+        name: String,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -103,6 +113,9 @@ fn format_alarm(alarm: &Value) -> String {
 
 pub(super) fn nodes(args: &NodesArgs) -> Result<Exit, FatalError> {
     let admin = Admin::new(&args.target)?;
+    if let Some(NodeAction::Show { name }) = &args.action {
+        return admin.describe_row("node", name, &[NODES]);
+    }
     admin.show(&admin.get("nodes")?, |response| {
         table(rows(response), NODES).into_iter().chain(alarms(response).map(format_alarm)).collect()
     })

@@ -36,6 +36,9 @@ pub(crate) struct SubArgs {
     /// Where to start: latest, earliest, a cursor, offset:N, or an RFC 3339 time.
     #[arg(long, value_name = "POSITION", value_parser = start_position)]
     from: Option<String>,
+    /// Add the member `framegatecursor` to each event; pass its value to --from to resume after that event.
+    #[arg(long, conflicts_with = "queue")]
+    print_cursor: bool,
     /// Exit after N events.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
@@ -155,7 +158,14 @@ impl Subscriber<'_> {
                 }
                 self.remaining -= 1;
                 // JSON has line breaks only between tokens, so joining the lines is safe.
-                if !print_line(&data.replace('\n', " "))? || self.remaining == 0 {
+                let mut line = data.replace('\n', " ");
+                if self.args.print_cursor
+                    && let Some(cursor) = event.id
+                    && let Some(members) = line.strip_suffix('}')
+                {
+                    line = format!("{members},\"framegatecursor\":{}}}", Value::from(cursor));
+                }
+                if !print_line(&line)? || self.remaining == 0 {
                     return Ok(StreamEnd::Finished);
                 }
             }

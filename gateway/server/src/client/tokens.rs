@@ -19,6 +19,8 @@ const COLUMNS: &Columns = &[
     ("expires", "expires_at_ms", Time),
     ("source", "source", Left),
 ];
+const DETAILS: &Columns =
+    &[("permissions", "permissions", Left), ("topic permissions", "topic_permissions", Left)];
 
 #[derive(Debug, Args)]
 pub(crate) struct TokensArgs {
@@ -32,6 +34,11 @@ pub(crate) struct TokensArgs {
 enum Action {
     /// List the tokens, without their secrets (the default).
     List,
+    /// Show a token with its permissions, but without its secret.
+    Show {
+        /// Name of the token.
+        name: String,
+    },
     /// Create a token and print its secret, which cannot be shown again.
     #[command(visible_alias = "add")]
     Create {
@@ -65,6 +72,7 @@ pub(super) fn tokens(args: &TokensArgs) -> Result<Exit, FatalError> {
     let admin = Admin::new(&args.target)?;
     match &args.action {
         None | Some(Action::List) => admin.list("tokens", COLUMNS),
+        Some(Action::Show { name }) => admin.describe_row("token", name, &[COLUMNS, DETAILS]),
         Some(Action::Create { name, expires, access }) => {
             if access.is_empty() {
                 return Err(FatalError::usage(

@@ -20,6 +20,8 @@ const COLUMNS: &Columns = &[
     ("password", "has_password", Left),
     ("source", "source", Left),
 ];
+const DETAILS: &Columns =
+    &[("maximum connections", "connections_max", Left), ("maximum channels", "channels_max", Left)];
 
 #[derive(Debug, Args)]
 pub(crate) struct UsersArgs {
@@ -33,6 +35,11 @@ pub(crate) struct UsersArgs {
 enum Action {
     /// List the users (the default).
     List,
+    /// Show a user with its tags and limits.
+    Show {
+        /// Name of the user.
+        name: String,
+    },
     /// Add a user, with optional tags and permissions.
     Add {
         #[command(flatten)]
@@ -85,6 +92,7 @@ pub(super) fn users(args: &UsersArgs) -> Result<Exit, FatalError> {
     // PUT both creates and updates, so each action first checks that it will do what its name says.
     match &args.action {
         None | Some(Action::List) => admin.list("users", COLUMNS),
+        Some(Action::Show { name }) => admin.describe(&["users", name], &[COLUMNS, DETAILS]),
         Some(Action::Add { user: NewPassword { name, new_password_file }, access, no_password }) => {
             let user = path(&["users", name]);
             if admin.find(&user)?.is_some() {

@@ -5,7 +5,6 @@ use serde_json::{Map, Value, json};
 
 use super::admin::{Admin, path, without_nulls};
 use super::input::parse_limit;
-use super::list::ListWord;
 use super::output::Format::{Left, Right};
 use super::output::{Columns, field};
 use super::{Target, VhostTarget};
@@ -30,6 +29,11 @@ pub(crate) struct VhostsArgs {
 enum Action {
     /// List the vhosts (the default).
     List,
+    /// Show a vhost.
+    Show {
+        /// Name of the vhost.
+        name: String,
+    },
     /// Add a vhost, or change its description.
     Add {
         /// Name of the vhost.
@@ -47,22 +51,30 @@ enum Action {
 
 #[derive(Debug, Args)]
 pub(crate) struct LimitsArgs {
-    #[command(flatten)]
-    _list: ListWord,
+    #[command(subcommand)]
+    _action: Option<LimitsAction>,
     /// Allow at most N queues; `none` lifts the limit.
-    #[arg(long, value_name = "N", value_parser = parse_limit)]
+    #[arg(long, global = true, value_name = "N", value_parser = parse_limit)]
     max_queues: Option<Value>,
     /// Allow at most N connections; `none` lifts the limit.
-    #[arg(long, value_name = "N", value_parser = parse_limit)]
+    #[arg(long, global = true, value_name = "N", value_parser = parse_limit)]
     max_connections: Option<Value>,
     #[command(flatten)]
     target: VhostTarget,
+}
+
+#[derive(Debug, Subcommand)]
+enum LimitsAction {
+    /// Show the limits (the default).
+    #[command(visible_alias = "list")]
+    Show,
 }
 
 pub(super) fn vhosts(args: &VhostsArgs) -> Result<Exit, FatalError> {
     let admin = Admin::new(&args.target)?;
     match &args.action {
         None | Some(Action::List) => admin.list("vhosts", COLUMNS),
+        Some(Action::Show { name }) => admin.describe(&["vhosts", name], &[COLUMNS]),
         Some(Action::Add { name, description }) => {
             let body = without_nulls(json!({ "description": description }));
             admin.report(&admin.put(&path(&["vhosts", name]), &body)?, format!("added vhost {name:?}"))

@@ -166,8 +166,8 @@ fn list_works_under_every_noun() {
     }
     assert_eq!(column(&cli.json("queues --unused list q")["queues"], "name"), ["q"]);
     assert_eq!(column(&cli.json("queues list list")["queues"], "name"), ["list"]);
-    cli.fails("queues delete q", 2, "unknown action \"delete\"");
-    cli.fails("topics show", 0, "\"show\" is taken as a name");
+    cli.fails("queues --unused delete q", 2, "applies only to `list`");
+    cli.fails("topics ls", 0, "\"ls\" is taken as a name");
     cli.fails("nodes lst", 2, "lst");
     cli.fails("jobs list --state failed", 2, "<QUEUE>");
 }
@@ -191,4 +191,48 @@ fn status_fails_during_an_alarm_and_health_does_not() {
     let (code, stdout, _) = cli.run("status --json");
     assert!(code == Some(1) && stdout.contains(r#""kind":"disk_low""#), "{stdout}");
     cli.prints("health", "ready");
+}
+
+#[test]
+fn nouns_add_show_and_delete_their_objects() {
+    let config = "auth.allow_anonymous = true";
+    let gateway = Gateway::start_with(harness::Options::default().config(config));
+    let cli = Cli::new(&gateway);
+    for (noun, arguments, field) in [
+        ("queues", "n --max-length 5", "maximum length 5"),
+        ("queues", "n --message-ttl 1500ms", "message TTL 1500ms"),
+        ("topics", "n --max-age 7d", "maximum age 7d"),
+        ("exchanges", "n --kind fanout", "kind fanout"),
+        ("policies", "n ^a$ max-length=1", "pattern ^a$"),
+        ("routes", "topic:t queue:q --name n", "to queue:q"),
+        ("jobs", "mail 1 --id n", "queue mail"),
+        ("vhosts", "n --description shop", "description shop"),
+        ("users", "n --no-password --tag monitoring", "tags monitoring"),
+        ("tokens", "n --tag monitoring", "tags monitoring"),
+    ] {
+        cli.ok(&format!("{noun} add {arguments}"));
+        cli.prints(&format!("{noun} show n"), field);
+        cli.ok(&format!("{noun} delete n"));
+        cli.fails(&format!("{noun} show n"), 1, "not");
+    }
+    cli.ok("bindings add amq.direct q key");
+    cli.prints("bindings --queue q list --exchange amq.direct", "amq.direct q - key");
+    cli.ok("bindings delete amq.direct q key");
+    cli.prints("limits show", "maximum queues none");
+    let nodes = cli.json("nodes");
+    cli.prints(&format!("nodes show {}", nodes["nodes"][0]["name"].as_str().expect("a name")), "role owner");
+
+    cli.ok("pub orders 1");
+    harness::http::request(
+        &gateway.address("http"),
+        "GET",
+        "/v1/topics/orders/events?group=g&wait=0",
+        &[],
+        b"",
+    );
+    cli.prints("groups show orders g", "group g");
+    for line in ["peek orders", "purge orders", "queues show orders", "sub --queue orders"] {
+        cli.fails(line, 1, "a topic has that name");
+    }
+    assert!(!cli.run("peek missing").2.contains("topic"));
 }
