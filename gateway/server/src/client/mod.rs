@@ -6,6 +6,7 @@ mod bindings;
 mod connections;
 mod declare;
 mod definitions;
+mod event_data;
 mod groups;
 mod handover;
 mod input;

@@ -6,17 +6,20 @@ use std::os::unix::fs::FileTypeExt as _;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::Args;
+use framegate_adaptor_api::Warnings;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 use super::api::segment;
+use super::event_data::{decode_lines, is_json, line_data, mistake};
 use super::input::{INPUT_BYTES_MAX, parse_pair};
 use super::{Api, VhostTarget, print_line};
+use crate::config::decode_text;
 use crate::exit::{Exit, FatalError};
 use crate::terminal;
 
 const DEFAULT_TYPE: &str = "framegate.cli";
 const DEFAULT_SOURCE: &str = "/framegate/cli";
-const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+const EMPTY_INPUT: &str = "standard input is empty";
 /// Characters that a CloudEvents header value escapes.
 const HEADER: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%');
 
@@ -27,11 +30,12 @@ const HEADER: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%');
        framegate pub [OPTIONS] --exchange <EXCHANGE> <KEY> [DATA]")]
 pub(crate) struct PubArgs {
     /// Topic, which is created if it does not exist; with --exchange, the routing key.
-    #[arg(required_unless_present = "queue")]
+    #[arg(required_unless_present = "queue", allow_negative_numbers = true)]
     topic: Option<String>,
     /// Data of the event; `-` reads standard input.
+    #[arg(allow_negative_numbers = true)]
     data: Option<String>,
-    /// Publish each line of standard input as an event, and skip empty lines. The line's number is appended to
+    /// Publish each line of standard input as an event, and skip blank lines. The line's number is appended to
     /// the id.
     #[arg(long)]
     lines: bool,
@@ -67,6 +71,17 @@ pub(crate) struct PubArgs {
     target: VhostTarget,
 }
 
+impl PubArgs {
+    /// Returns whether the data may be JSON. Data of any other stated type is not checked, and `-` keeps its bytes.
+    fn may_be_json(&self) -> bool {
+        self.content_type.as_deref().is_none_or(|text| text.contains("/json") || text.contains("+json"))
+    }
+
+    fn mistake_in(&self, data: &[u8]) -> Option<String> {
+        if self.may_be_json() { mistake(data) } else { None }
+    }
+}
+
 /// Publishes the events and prints the broker's response to each.
 pub(super) fn publish(args: &PubArgs) -> Result<Exit, FatalError> {
     let (path, data) = path_and_data(args)?;
@@ -79,7 +94,11 @@ pub(super) fn publish(args: &PubArgs) -> Result<Exit, FatalError> {
     let receipt = if args.lines {
         publish_lines(&api, &path, args, &id)?
     } else {
-        send(&api, &path, args, &id, read_data(data, args)?.as_deref())?
+        let data = read_data(data, args)?;
+        if let Some(mistake) = data.as_deref().and_then(|data| args.mistake_in(data)) {
+            terminal::warn(format_args!("the data {mistake}"));
+        }
+        send(&api, &path, args, &id, data.as_deref())?
     };
     if let (Some(topic), None, None) = (&args.topic, &args.queue, &args.exchange)
         && is_queue_name(&api, topic, &receipt)
@@ -102,10 +121,13 @@ fn read_data(argument: Option<&str>, args: &PubArgs) -> Result<Option<Vec<u8>>, 
         Some("-") => {
             let mut bytes = Vec::new();
             std::io::stdin().lock().read_to_end(&mut bytes).map_err(unreadable_input)?;
-            if args.content_type.is_none() && is_json_lines(&bytes) {
-                terminal::warn(
-                    "the input is published as one text event; pass --lines for one event per line",
-                );
+            if args.may_be_json()
+                && let Ok(text) = decode_text(&bytes)
+            {
+                bytes = text.into_bytes();
+            }
+            if bytes.is_empty() {
+                terminal::warn(EMPTY_INPUT);
             }
             Ok(Some(bytes))
         }
@@ -116,21 +138,33 @@ fn read_data(argument: Option<&str>, args: &PubArgs) -> Result<Option<Vec<u8>>, 
 /// Publishes each line as it arrives, and stops at the first failure. Returns the last response.
 fn publish_lines(api: &Api, path: &str, args: &PubArgs, id: &str) -> Result<String, FatalError> {
     let (mut receipt, mut line, mut number) = (String::new(), Vec::new(), 0_u64);
-    let mut input = std::io::stdin().lock();
+    let mut input = decode_lines(std::io::stdin().lock()).map_err(unreadable_input)?;
+    let (mut warnings, mut events, mut is_one_array) = (Warnings::default(), 0_u64, false);
     while (&mut input).take(INPUT_BYTES_MAX + 1).read_until(b'\n', &mut line).map_err(unreadable_input)? > 0 {
         number += 1;
         let stopped = |reason: &str| FatalError::failed(format!("stopped at line {number}: {reason}"));
         if line.len() as u64 > INPUT_BYTES_MAX {
             return Err(stopped(&format!("it is longer than {INPUT_BYTES_MAX} bytes")));
         }
-        let data = line.strip_prefix(BYTE_ORDER_MARK).filter(|_| number == 1).unwrap_or(&line);
-        let data = data.strip_suffix(b"\n").unwrap_or(data);
-        let data = data.strip_suffix(b"\r").unwrap_or(data);
-        if !data.is_empty() {
+        let data = line_data(&line);
+        if !data.trim_ascii().is_empty() {
+            events += 1;
+            is_one_array = events == 1 && data.starts_with(b"[") && is_json(data);
+            if let Some(mistake) = args.mistake_in(data) {
+                // The input may never end, so each warning is printed at once, until the list is full.
+                let printed = warnings.as_slice().len();
+                warnings.push(format_args!("line {number} {mistake}"));
+                warnings.as_slice()[printed..].iter().for_each(terminal::warn);
+            }
             let sent = send(api, path, args, &format!("{id}-{number}"), Some(data));
             receipt = sent.map_err(|error| stopped(&error.message))?;
         }
         line.clear();
+    }
+    if events == 0 {
+        terminal::warn(EMPTY_INPUT);
+    } else if is_one_array {
+        terminal::warn("the JSON array became one event; for one event per element, use `jq -c '.[]'`");
     }
     Ok(receipt)
 }
@@ -202,18 +236,7 @@ fn new_id() -> String {
     format!("cli-{nanos:x}-{:x}", std::process::id())
 }
 
-fn is_json(data: &[u8]) -> bool {
-    serde_json::from_slice::<serde::de::IgnoredAny>(data).is_ok()
-}
-
-/// Returns whether `data` is several JSON values, one per line.
-fn is_json_lines(data: &[u8]) -> bool {
-    let data = data.strip_prefix(BYTE_ORDER_MARK).unwrap_or(data);
-    let lines = || data.split(|byte| *byte == b'\n').filter(|line| !line.trim_ascii().is_empty());
-    lines().nth(1).is_some() && lines().all(is_json)
-}
-
-pub(super) fn media_type(data: &[u8]) -> &'static str {
+fn media_type(data: &[u8]) -> &'static str {
     if is_json(data) {
         "application/json"
     } else if std::str::from_utf8(data).is_ok() {

@@ -169,3 +169,65 @@ fn retained_messages_are_added_listed_shown_and_deleted() {
     }
     cli.fails("pub --queue q x --retain", 2, "--retain");
 }
+
+/// Returns the first `count` events of a topic after `from`, with their cursors.
+fn read_events(cli: &Cli, topic: &str, from: &str, count: usize) -> Value {
+    let output = cli.ok(&format!("sub {topic} --from {from} --count {count} --print-cursor"));
+    output.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON")).collect()
+}
+
+#[test]
+fn saved_files_give_the_same_events_or_a_warning() {
+    let gateway = Gateway::start();
+    let cli = Cli::new(&gateway);
+    for (mode, text, count) in
+        [("--lines", "{\"a\":\"é\"}\n \n{\"a\":\"é\"}\n", 2), ("-", "{\n\"a\":\"é\"}\n", 1)]
+    {
+        let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+        let utf16 = |bytes: fn(u16) -> [u8; 2]| Vec::from_iter(windows.encode_utf16().flat_map(bytes));
+        let files = [
+            utf16(u16::to_le_bytes),
+            utf16(u16::to_be_bytes),
+            windows.as_bytes().to_vec(),
+            text.replace('\n', "\r").into_bytes(),
+        ];
+        for file in &files {
+            let (code, receipts, warnings) = cli.stdin(file).run(&format!("pub t{count} {mode}"));
+            assert_eq!((code, receipts.lines().count(), &*warnings), (Some(0), count, ""), "{file:?}");
+        }
+        let events = read_events(&cli, &format!("t{count}"), "earliest", count * files.len());
+        assert_eq!(column(&events, "data"), vec![json!({"a": "é"}); count * files.len()]);
+    }
+    let mistakes: [(&str, &[u8], &str); 11] = [
+        ("--lines", b"{}\n{\"a\":", "line 2 looks like JSON"),
+        ("--lines", b"[\n  {}\n]\n", "line 1 starts indented JSON"),
+        ("--lines", b"[{},{}]\n", "array became one event"),
+        ("--lines", b"name\ncaf\xe9\n", "line 2 is not UTF-8"),
+        ("--lines", b"// export\n{}\n", "line 1 starts with a code fence or a comment"),
+        ("--lines", b"", "is empty"),
+        ("-", b"", "is empty"),
+        ("-", b"{\0}\0", "not UTF-8"),
+        ("-", b"[1,2,]", "looks like JSON"),
+        ("-", b"```json\n{}\n```", "code fence"),
+        ("{a:1}", b"", "looks like JSON"),
+    ];
+    for (mode, file, warning) in mistakes {
+        cli.stdin(file).fails(&format!("pub t {mode}"), 0, warning);
+    }
+    cli.stdin(b"\xff\xfe{").fails("pub t --lines", 1, "save the file as UTF-8");
+    assert_eq!(cli.stdin("[INFO] ready\n").run("pub t --lines").2, "");
+    assert_eq!(cli.stdin(b"\xff\xfe1\0").run("pub raw - --content-type application/octet-stream").2, "");
+    assert_eq!(read_events(&cli, "raw", "earliest", 1)[0]["data_base64"], "//4xAA==");
+}
+
+#[test]
+fn a_printed_cursor_resumes_a_series_of_negative_readings() {
+    let gateway = Gateway::start();
+    let cli = Cli::new(&gateway);
+    cli.ok("pub cellar -5");
+    cli.ok("pub cellar -5.5");
+    let first = &read_events(&cli, "cellar", "earliest", 1)[0];
+    assert_eq!(first["data"], -5);
+    let cursor = first["framegatecursor"].as_str().expect("a cursor");
+    assert_eq!(read_events(&cli, "cellar", cursor, 1)[0]["data"], -5.5);
+}

@@ -1,0 +1,78 @@
+//! Reads the data of `framegate pub` as editors and shells save it, and finds likely mistakes in it.
+
+use std::io::{BufRead, Cursor, Error, Read as _, Result};
+
+use serde::de::IgnoredAny;
+
+use super::input::INPUT_BYTES_MAX;
+use crate::config::decode_text;
+
+const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+
+/// Converts UTF-16 to UTF-8, and the line ends of a file that has only carriage returns to line feeds. Any other input
+/// stays a stream, so that each line can be published as it arrives.
+pub(super) fn decode_lines(mut input: impl BufRead) -> Result<impl BufRead> {
+    let mut start = Vec::new();
+    let mut limited = (&mut input).take(INPUT_BYTES_MAX + 1);
+    limited.read_until(b'\n', &mut start)?;
+    let is_utf16 = matches!(start[..], [0xFF, 0xFE, ..] | [0xFE, 0xFF, ..]);
+    if is_utf16 {
+        limited.read_to_end(&mut start)?;
+    }
+    if limited.limit() == 0 {
+        return Err(Error::other(format!("a line or a UTF-16 file is longer than {INPUT_BYTES_MAX} bytes")));
+    }
+    if is_utf16 {
+        start = decode_text(&start)?.into_bytes();
+    }
+    let has_ended = !start.contains(&b'\n');
+    if has_ended {
+        start.iter_mut().filter(|byte| **byte == b'\r').for_each(|byte| *byte = b'\n');
+    }
+    // A terminal would wait for more input after its end.
+    Ok(Cursor::new(start).chain(input.take(if has_ended { 0 } else { u64::MAX })))
+}
+
+/// Removes the line end and a byte order mark, which concatenated files have on later lines too.
+pub(super) fn line_data(line: &[u8]) -> &[u8] {
+    let data = line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line);
+    let data = data.strip_suffix(b"\n").unwrap_or(data);
+    data.strip_suffix(b"\r").unwrap_or(data)
+}
+
+pub(super) fn is_json(data: &[u8]) -> bool {
+    serde_json::from_slice::<IgnoredAny>(data).is_ok()
+}
+
+/// Describes why the data of one event is probably not what its sender meant. The text follows a subject such as
+/// "line 3".
+pub(super) fn mistake(data: &[u8]) -> Option<String> {
+    // UTF-16 without a byte order mark is often valid UTF-8, but contains zero bytes.
+    let Some(text) = str::from_utf8(data).ok().filter(|text| !text.contains('\0')).map(str::trim) else {
+        return Some(
+            "is not UTF-8 text; save the file as UTF-8, or pass --content-type for binary data".to_owned(),
+        );
+    };
+    let error = serde_json::from_slice::<IgnoredAny>(data).err()?;
+    let lines = || text.split(['\r', '\n']).filter(|line| !line.trim().is_empty());
+    // A log line such as `[INFO] ready` also starts with a bracket.
+    let is_array = text.strip_prefix('[').is_some_and(|rest| {
+        error.is_eof() || rest.ends_with(']') || rest.trim_start().starts_with(['{', '[', '"'])
+    });
+    if lines().nth(1).is_some() && lines().all(|line| is_json(line.as_bytes())) {
+        Some("is published as one text event; pass --lines for one event per line".to_owned())
+    } else if matches!(text, "[" | "{") {
+        Some(
+            "starts indented JSON; put each event on one line with `jq -c`, or pass `-` instead of --lines"
+                .to_owned(),
+        )
+    } else if is_array || text.trim_start_matches('\'').starts_with('{') {
+        Some(format!(
+            "looks like JSON, but is invalid ({error}); correct it, or pass --content-type text/plain"
+        ))
+    } else if text.starts_with("```") || text.starts_with("//") {
+        Some("starts with a code fence or a comment; remove it, or pass --content-type text/plain".to_owned())
+    } else {
+        None
+    }
+}
