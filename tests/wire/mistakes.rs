@@ -53,7 +53,10 @@ fn subscription_with_a_likely_mistake_starts_with_a_warning() {
     for (topic, member, warning) in [
         ("orders*", "from", Some("as in 'orders.#'")),
         ("orders/#", "from", Some("as in 'orders.#'")),
-        ("orders/eu/+", "from", Some("as in 'orders.eu.#'")),
+        ("orders/eu/+", "from", Some("as in 'orders.eu.*'")),
+        ("sensors/+/t", "from", Some("as in 'sensors.*.t'")),
+        ("spBv1.0/#", "from", Some("as in 'spBv1/0.#'")),
+        ("stat/plug", "from", Some("as in 'stat.plug'")),
         ("orders", "cursor", Some("cursor as 'from'")),
         ("orders", "start", Some("'start' is ignored")),
         ("a/b.c++.*.#", "from", None),

@@ -151,6 +151,8 @@ pub use plugin::registry::{
 };
 pub use plugin::retention::RetentionPlugin;
 pub use plugin::section::{Setting, read_section};
+#[doc(hidden)]
+pub use plugin::spelling::SpellingPlugin;
 pub use plugin::state::ServerState;
 pub use plugin::views::Views;
 pub use plugin::warnings::Warnings;

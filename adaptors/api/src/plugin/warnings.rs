@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
+use super::spelling::{is_built_in, is_slash_filter, with_dots};
 use crate::ServerState;
 use crate::connections::{LogLimit, truncate};
 
@@ -52,12 +53,25 @@ impl Warnings {
         }
     }
 
-    /// Warns of a topic pattern with a wildcard that has no effect, as in `orders*`, `orders/#` or `orders.+`.
+    /// Warns of a topic whose words are separated by slashes, as in MQTT's `cmnd/plug/POWER`.
+    pub fn check_topic(&mut self, topic: &str) {
+        // A dot in an MQTT topic is a slash here, so `spBv1/0.plant.NDATA` is intended.
+        let has_more_slashes = topic.contains('/') && topic.matches('/').count() > topic.matches('.').count();
+        if is_slash_filter(topic) || (has_more_slashes && !is_built_in(topic)) {
+            self.push(format_args!(
+                "topic '{}' has slashes, but dots separate the words of a topic here, as in '{}'",
+                topic.escape_debug(),
+                with_dots(topic).escape_debug()
+            ));
+        }
+    }
+
+    /// Like [`Self::check_topic`], and also warns of a wildcard that has no effect, as in `orders*` or `orders.+`.
     pub fn check_pattern(&mut self, pattern: &str) {
         let is_inside_word = pattern.split('.').any(|word| word.len() > 1 && word.contains(['*', '#']));
         // These are wildcards in MQTT and NATS.
         let is_foreign = pattern.split(['.', '/']).any(|word| matches!(word, "+" | ">"));
-        if is_inside_word || is_foreign {
+        if (is_inside_word || is_foreign) && !is_slash_filter(pattern) {
             let prefix = pattern.split(['*', '#', '+', '>']).next().unwrap_or_default();
             let words = prefix.split(['.', '/']).filter(|word| !word.is_empty());
             let example = words.chain(["#"]).collect::<Vec<_>>().join(".");
@@ -66,6 +80,8 @@ impl Warnings {
                 pattern.escape_debug(),
                 example.escape_debug()
             ));
+        } else {
+            self.check_topic(pattern);
         }
     }
 
