@@ -366,3 +366,15 @@ fn will_of_a_jwt_survives_a_restart() {
     });
     assert_eq!(connect.resume(&gateway).take().body(), "gone");
 }
+
+#[test]
+fn log_names_a_forbidden_topic_in_mqtt_spelling() {
+    let gateway = start(USERS);
+    for user in ["names", "ann"] {
+        let topic = format!("spBv1.0/plant/{user}");
+        let mut client = v5(user).with_login(user, user).open(&gateway);
+        client.try_publish(&message(&topic, "")).expect_err("forbidden");
+        harness::wait_until(&topic, || gateway.log().contains(&topic).then_some(()));
+    }
+    assert!(!gateway.log().contains("spBv1/0"));
+}

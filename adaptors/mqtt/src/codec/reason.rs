@@ -1,9 +1,10 @@
 //! The reason codes of 5.0, and their sources.
 
 use framegate_adaptor_api::LoginError;
-use framegate_adaptor_api::broker::BrokerError;
+use framegate_adaptor_api::broker::{BrokerError, Kind, Name};
 
 use super::Fault;
+use crate::topic;
 
 pub(crate) const SUCCESS: u8 = 0;
 pub(crate) const NO_SUBSCRIBERS: u8 = 0x10;
@@ -60,7 +61,15 @@ pub(crate) fn of_notice(code: &str) -> u8 {
 }
 
 impl From<BrokerError> for Fault {
-    fn from(error: BrokerError) -> Self {
+    fn from(mut error: BrokerError) -> Self {
+        // The client and the log name a topic in MQTT's spelling.
+        if let BrokerError::Forbidden { kind: Kind::Topic | Kind::Group, name, .. }
+        | BrokerError::NotFound { kind: Kind::Topic, name, .. }
+        | BrokerError::Reserved { kind: Kind::Topic, name }
+        | BrokerError::GroupBehind { topic: name, .. } = &mut error
+        {
+            *name = Name::new(&topic::swapped(name.as_str())).unwrap_or_default();
+        }
         let code = match error {
             BrokerError::Forbidden { .. } | BrokerError::ClaimedByOtherUser { .. } => NOT_AUTHORIZED,
             BrokerError::Limit { .. } | BrokerError::QueueFull { .. } | BrokerError::Held { .. } => {

@@ -1,5 +1,6 @@
 //! Stored sessions, and their totals.
 
+use framegate_adaptor_api::SpellingPlugin;
 use framegate_broker::{SessionInfo, SessionSpec};
 use serde::Serialize;
 
@@ -41,6 +42,8 @@ pub struct Session {
 pub struct SessionSubscription {
     /// The pattern, in the syntax of bindings.
     pub pattern: String,
+    /// The pattern as the client wrote it, such as `rooms/+/heat` for MQTT.
+    pub filter: String,
     /// The name under which sessions share the subscription.
     pub group: Option<String>,
 }
@@ -49,6 +52,7 @@ impl From<SessionInfo> for Session {
     fn from(info: SessionInfo) -> Self {
         let subscriptions = info.subscriptions.iter().map(|subscription| SessionSubscription {
             pattern: subscription.pattern.to_string(),
+            filter: SpellingPlugin::spell(&info.protocol, &subscription.pattern),
             group: (!subscription.group.is_empty()).then(|| subscription.group.to_string()),
         });
         Self {

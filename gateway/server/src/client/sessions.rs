@@ -118,7 +118,9 @@ fn show(admin: &Admin, Session { protocol, id }: &Session) -> Result<Exit, Fatal
 /// Replaces the members of a session that do not fit a table with text. The table escapes it.
 fn summarize(session: &Value, subscriptions_max: usize) -> Value {
     let describe = |subscription: &Value| {
-        let pattern = subscription["pattern"].as_str().unwrap_or_default();
+        // An older server sends no filter.
+        let pattern =
+            subscription["filter"].as_str().or(subscription["pattern"].as_str()).unwrap_or_default();
         subscription["group"]
             .as_str()
             .map_or_else(|| pattern.to_owned(), |group| format!("{pattern} (group {group})"))

@@ -120,7 +120,10 @@ fn sessions_are_listed_with_their_subscriptions_and_backlog() {
     let expected = json!({
         "protocol": "mqtt", "id": "panel", "user": "ann", "connection": null, "expiry_ms": null,
         "offline_ms": sessions[0]["offline_ms"], "subscription_count": 2,
-        "subscriptions": [{"pattern": "rooms.*.heat", "group": null}, {"pattern": "jobs.#", "group": "workers"}],
+        "subscriptions": [
+            {"pattern": "rooms.*.heat", "filter": "rooms/+/heat", "group": null},
+            {"pattern": "jobs.#", "filter": "jobs/#", "group": "workers"},
+        ],
         "ready": 2, "unacked": 0, "dropped": 3, "has_will": false,
     });
     assert_eq!(sessions[0], expected);
@@ -219,13 +222,15 @@ fn command_line_lists_and_deletes_sessions_and_escapes_their_ids() {
 
     let list = lines(&["sessions", "list", "--max", "1"]);
     assert!(list[1].starts_with(r"mqtt a/\u{1b}[2J\n ann - "), "{list:?}");
-    assert!(list[1].ends_with(" never 2 0 3 rooms.*.heat, jobs.# (group workers)"), "{list:?}");
+    assert!(list[1].ends_with(" never 2 0 3 rooms/+/heat, jobs/# (group workers)"), "{list:?}");
     assert_eq!(list[2..], ["1 more; continue with --offset 1"]);
     let status = lines(&["status"]);
     for expected in ["sessions 2", "sessions connected 1", "session messages dropped 3"] {
         assert!(status.iter().any(|line| line == expected), "{status:?}");
     }
 
+    let shown = lines(&["sessions", "show", "mqtt", id]);
+    assert!(shown.iter().any(|line| line.starts_with("subscriptions rooms/+/heat")), "{shown:?}");
     assert_eq!(lines(&["sessions", "delete", "mqtt", id]), [r"deleted session a/\u{1b}[2J\n"]);
     assert_eq!(lines(&["sessions"]).len(), 2);
     let (code, _, error) = call(&["sessions", "delete", "mqtt", id]);
