@@ -126,7 +126,12 @@ pub struct WebSocket(tungstenite::WebSocket<TcpStream>, VecDeque<u8>);
 
 /// Opens `/mqtt` with more request headers. The error is the HTTP status.
 pub fn websocket(address: &str, headers: &[(&str, &str)]) -> Result<WebSocket, u16> {
-    let mut request = format!("ws://{address}/mqtt").into_client_request().expect("a request");
+    websocket_at(address, "/mqtt", headers)
+}
+
+/// Like [`websocket`], for any path.
+pub fn websocket_at(address: &str, path: &str, headers: &[(&str, &str)]) -> Result<WebSocket, u16> {
+    let mut request = format!("ws://{address}{path}").into_client_request().expect("a request");
     for (name, value) in [("Sec-WebSocket-Protocol", "mqtt")].iter().chain(headers) {
         let name: HeaderName = name.parse().expect("a header name");
         request.headers_mut().insert(name, value.parse().expect("a header value"));

@@ -71,6 +71,9 @@ def main() -> None:
                     if version == "5.0" or not name.endswith("_v5"):
                         with module.Clients(ports, TLS, version) as clients:
                             results.append(passes(f"{name} {version}", partial(check, clients)))
+        with mosquitto_clients.Clients(ports, TLS, "3.1") as clients:
+            check = mosquitto_clients.check_a_persistent_session_receives_each_qos
+            results.append(passes("mosquitto_clients 3.1", partial(check, clients)))
         results += run_mqttjs(ports)
     print(f"{sum(results)} passed, {results.count(False)} failed")
     sys.exit(not all(results))

@@ -1,4 +1,4 @@
-"""Checks mosquitto_pub and mosquitto_sub with both protocol versions, and the example in docs/protocols/mqtt.md."""
+"""Checks mosquitto_pub and mosquitto_sub with each protocol version, and the example in docs/protocols/mqtt.md."""
 
 import json
 import os
@@ -13,6 +13,7 @@ from pathlib import Path
 from brokers import UNUSED, WAIT_SECONDS, Ports, running, until
 
 MANUAL = Path(__file__).resolve().parents[3] / "docs/protocols/mqtt.md"
+VERSIONS = {"3.1": "mqttv31", "3.1.1": "mqttv311", "5.0": "mqttv5"}
 
 
 class Clients(ExitStack):
@@ -20,7 +21,7 @@ class Clients(ExitStack):
 
     def __init__(self, ports: Ports, tls: Path, version: str) -> None:
         super().__init__()
-        self.ports, self.tls, self.is_v5, self.name = ports, tls, version == "5.0", uuid.uuid4().hex
+        self.ports, self.tls, self.version, self.name = ports, tls, VERSIONS[version], uuid.uuid4().hex
 
     def command(self, line: str, certificate: str = "") -> list[str]:
         login = f"-h 127.0.0.1 -p {self.ports['mqtt']} -u ann -P secret"
@@ -28,7 +29,7 @@ class Clients(ExitStack):
             files = f"--cafile {self.tls}/ca.pem --cert {self.tls}/{certificate}.pem --key {self.tls}/{certificate}.key"
             login = f"-h localhost -p {self.ports['mqtts']} {files}"
         program, arguments = line.split(" ", 1)
-        return shlex.split(f"{program} -V {'mqttv5' if self.is_v5 else 'mqttv311'} {login} {arguments}")
+        return shlex.split(f"{program} -V {self.version} {login} {arguments}")
 
     def run(self, line: str, certificate: str = "", succeeds: bool = True) -> str:
         result = subprocess.run(self.command(line, certificate), capture_output=True, text=True, timeout=WAIT_SECONDS)
@@ -61,6 +62,10 @@ def check_a_killed_client_leaves_its_will(clients: Clients) -> None:
     with running(clients.command(f"mosquitto_sub -t {clients.name}/hello {will}"), log, lambda: bool(log.read_text())):
         assert log.read_text().startswith("hello")
     assert clients.run(f"mosquitto_sub -t {clients.name}/status -C 1") == "lost\n"
+
+
+def check_the_usual_health_check(clients: Clients) -> None:
+    assert clients.run("mosquitto_sub -t '$SYS/#' -C 1").startswith("framegate version ")
 
 
 def check_properties_v5(clients: Clients) -> None:

@@ -403,12 +403,12 @@ topic_permissions = [{ write = '^(full|later|other)$', read = '.*' }]
     let mut publisher = v5("").open(&gateway);
     let cases = [
         (false, message("forbidden", "")),
-        (false, message("forbidden", "").with_qos(0)),
+        (false, message("full", "x").with_qos(0).retained()),
         (false, message("forbidden", "").with_qos(2)),
         (false, message("forbidden", "result").retained()),
         (false, message("full", "")),
         (false, message(&"long".repeat(100), "")),
-        (true, message("forbidden", "").with_qos(0)),
+        (true, message("full", "x").with_qos(0).retained()),
     ];
     for (index, (is_v5, refused)) in cases.into_iter().enumerate() {
         let id = format!("worker{index}");

@@ -109,27 +109,6 @@ fn no_packet_overtakes_a_blocked_publish_that_will_close_the_connection() {
 }
 
 #[test]
-fn disconnect_does_not_overtake_a_blocked_publish_through_a_forbidden_alias() {
-    let (gateway, set_alarm) = start_with_alarm(&format!("[auth]\nallow_anonymous = true{RESTRICTED_USER}"));
-    let mut watcher = subscriber(&gateway, &v5("").with_login("user", "user"), "wills", 1);
-    let login = v5("device").with_login("user", "user");
-    let mut device = login.clone().with_will(message("wills", "gone")).open(&gateway);
-    let aliased = |topic, qos| message(topic, "").with_qos(qos).with_number(TOPIC_ALIAS, 1).encode(true);
-    device.write(&aliased("forbidden", 1));
-    assert_eq!(device.expect(PUBACK).code, 0x87);
-
-    set_alarm(&gateway, true);
-    device.write(&[vec![0xc0, 0], aliased("", 0), vec![0xe0, 0]].concat());
-    device.expect(PINGRESP);
-    set_alarm(&gateway, false);
-    while device.receive().is_some() {}
-
-    // This waits for the end of the previous connection.
-    login.open(&gateway).disconnect();
-    assert_eq!(watcher.bodies(), ["gone"]);
-}
-
-#[test]
 fn disconnect_does_not_overtake_an_invalid_blocked_publish_at_qos_1() {
     let (gateway, set_alarm) = start_with_alarm("");
     let mut watcher = subscriber(&gateway, &v5(""), "wills", 1);
@@ -148,20 +127,18 @@ fn disconnect_does_not_overtake_an_invalid_blocked_publish_at_qos_1() {
 }
 
 #[test]
-fn forbidden_alias_defined_during_an_alarm_pauses_reading_only_at_qos_0() {
+fn blocked_publish_through_a_forbidden_alias_does_not_pause_reading() {
     let (gateway, set_alarm) = start_with_alarm(&format!("[auth]\nallow_anonymous = true{RESTRICTED_USER}"));
-    let mut watcher = subscriber(&gateway, &v5("").with_login("user", "user"), "wills", 1);
-    let login = v5("device").with_login("user", "user");
-    let mut device = login.clone().with_will(message("wills", "gone")).open(&gateway);
-    let aliased = |topic, qos| message(topic, "").with_qos(qos).with_number(TOPIC_ALIAS, 1).encode(true);
+    let mut device = v5("device").with_login("user", "user").open(&gateway);
+    let aliased =
+        |topic, qos, alias| message(topic, "").with_qos(qos).with_number(TOPIC_ALIAS, alias).encode(true);
+    device.write(&aliased("forbidden", 1, 1));
+    assert_eq!(device.expect(PUBACK).code, 0x87);
 
     set_alarm(&gateway, true);
-    device.write(&[aliased("forbidden", 1), vec![0xc0, 0], aliased("", 0), vec![0xe0, 0]].concat());
-    device.expect(PINGRESP);
+    device.write(&[aliased("", 0, 1), aliased("forbidden", 0, 2), aliased("", 0, 2)].concat());
+    device.ping();
     set_alarm(&gateway, false);
-    while device.receive().is_some() {}
-
-    // This waits for the end of the previous connection.
-    login.open(&gateway).disconnect();
-    assert_eq!(watcher.bodies(), ["gone"]);
+    device.publish(&message("input", "x"));
+    assert_eq!(gateway.metric("framegate_mqtt_dropped_forbidden_total"), 3.0);
 }

@@ -94,6 +94,46 @@ fn properties_become_attributes_and_headers() {
 }
 
 #[test]
+fn payload_that_is_marked_as_utf_8_is_text_unless_it_is_json() {
+    let gateway = start("");
+    let mut events = Sse::open(&gateway.address("http"), "topic=t", &[]);
+    let mut client = v5("").open(&gateway);
+    for (payload, format, field, expected) in [
+        (&b"ON"[..], 1, "data", json!("ON")),
+        (&b"{\"t\":21}"[..], 1, "data", json!({"t": 21})),
+        (&b"\xff"[..], 1, "data_base64", json!("/w==")),
+        (&b"ON"[..], 0, "data_base64", json!("T04=")),
+    ] {
+        client.publish(&message("t", payload).with_number(PAYLOAD_FORMAT, format));
+        assert_eq!(events.next_event().json()[field], expected);
+    }
+}
+
+#[test]
+fn prefer_json_converts_only_between_mqtt_and_other_protocols() {
+    const PACKED: &[u8] = b"\x81\xa1t\x15";
+    let gateway = start("conversion.prefer_json = true");
+    let mut events = Sse::open(&gateway.address("http"), "topic=t", &[]);
+    let mut client = subscriber(&gateway, &v5(""), "t", 1);
+    for sent in [
+        message("t", "ON"),
+        message("t", "21").with_pair("a", "b"),
+        message("t", PACKED).with_text(CONTENT_TYPE, "application/msgpack"),
+        message("t", "ON").with_number(PAYLOAD_FORMAT, 1),
+        message("t", "ON").with_text(CONTENT_TYPE, "text/plain").with_number(PAYLOAD_FORMAT, 1),
+        message("t", "ON").with_pair("specversion", "1.0").with_pair("datacontenttype", "text/plain"),
+    ] {
+        client.publish(&sent);
+        assert_eq!(client.take().with_id(1), sent);
+    }
+    assert_eq!(events.next_event().json()["data"], "ON");
+
+    let headers = [("destination", "/topic/t"), ("content-type", "application/msgpack")];
+    Stomp::connect(&gateway).call("SEND", &headers, PACKED);
+    assert_eq!(client.take().body(), r#"{"t":21}"#);
+}
+
+#[test]
 fn attributes_and_headers_become_properties() {
     let gateway = start("");
     let mut client = subscriber(&gateway, &v5(""), "t/a", 2);

@@ -33,6 +33,12 @@ fn http_serves_mqtt_only_while_a_tcp_listener_is_on() {
         if let Some(host) = host {
             v5("").over(websocket(&gateway.address(host), &[]).expect(config)).expect("accepted").ping();
         }
+        for (host, path) in host.into_iter().flat_map(|host| [(host, "/"), (host, "/any/path?a=b")]) {
+            match websocket_at(&gateway.address(host), path, &[]) {
+                Ok(socket) if host == "mqtt-ws" => v5("").over(socket).expect("accepted").ping(),
+                other => assert_eq!((host, other.is_err()), ("http", true), "{path}"),
+            }
+        }
         if host != Some("http") {
             assert_eq!(websocket(&gateway.address("http"), &[]).err(), Some(404), "{config}");
         }
@@ -83,6 +89,7 @@ fn invalid_setting_is_named() {
         ("keep_alive_seconds_max", "65536"),
         ("receive_max", "0"),
         ("inflight_max", "4097"),
+        ("acknowledge_forbidden", "17"),
         ("history_topics", r#"["sensors.*"]"#),
         ("history_topics", r#"["sensors.#"]"#),
     ] {

@@ -26,7 +26,8 @@ fn password_token_and_jwt_log_in() {
         ("carol", "carol", [5, 0x87]),
         ("other:carol", "carol", [0, 0]),
         ("other:", "carol", [0, 0]),
-        ("missing:root", "root", [5, 0x87]),
+        ("missing:root", "root", [4, 0x86]),
+        ("missing:", "root", [5, 0x87]),
     ] {
         let actual = VERSIONS.map(|version| version("").with_login(user, password).code(&gateway));
         assert_eq!(actual, codes, "{user:?} with {password:?}");
@@ -73,10 +74,28 @@ fn client_certificate_logs_in() {
 }
 
 #[test]
-fn user_name_with_a_colon_needs_a_prefix() {
-    let gateway = start(&format!("[[auth.users]]\nname = 'a:b'\npassword = 'secret'\n{EVERYTHING}"));
-    let codes = [":a:b", "/:a:b", "a:b"].map(|user| v5("").with_login(user, "secret").code(&gateway) == 0);
-    assert_eq!(codes, [true, true, false]);
+fn colon_is_part_of_the_user_name_unless_it_follows_a_vhost() {
+    const NAME: &str = "02:00:00:00:00:01";
+    for shards in ["", TWO_SHARDS] {
+        let users = format!("[[auth.users]]\nname = '{NAME}'\npassword = 'secret'\n{EVERYTHING}");
+        let gateway = start(&format!("{shards}\n[auth]\nallow_anonymous = true\n{users}"));
+        for user in ["", ":", "/:"].map(|prefix| format!("{prefix}{NAME}")) {
+            let codes = ["secret", "wrong"].map(|password| v3("").with_login(&user, password).code(&gateway));
+            assert_eq!(codes, [0, 4], "{user}");
+        }
+    }
+}
+
+#[test]
+fn server_without_users_admits_any_login_as_anonymous() {
+    for shards in ["", TWO_SHARDS] {
+        let (gateway, device) = (start(shards), v3("plug").stored());
+        device.open(&gateway).disconnect();
+        for (user, password) in [("DVES_USER", "DVES_PASS"), ("02:00:00:00:00:01", "x"), ("", "x")] {
+            device.clone().with_login(user, password).resume(&gateway).disconnect();
+        }
+        Connect { user: Some("name".to_owned()), ..device }.resume(&gateway);
+    }
 }
 
 #[test]

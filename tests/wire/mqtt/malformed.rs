@@ -17,7 +17,7 @@ fn invalid_packets(is_v5: bool) -> Vec<(&'static str, Vec<u8>, u8)> {
         ("CONNACK", vec![0x20, 2, 0, 0], PROTOCOL_ERROR),
         ("AUTH", vec![0xf0, 0], PROTOCOL_ERROR),
         ("five-byte length", vec![0x30, 0xff, 0xff, 0xff, 0xff, 0x01], MALFORMED),
-        ("padded length", vec![0xc0, 0x80, 0], MALFORMED),
+        ("PUBREL with DUP", vec![0x6a, 2, 0, 1], MALFORMED),
         ("PINGREQ with a body", vec![0xc0, 1, 0], MALFORMED),
         ("PINGREQ with flags", vec![0xc1, 0], MALFORMED),
         ("PUBREL without flags", vec![0x60, 2, 0, 1], MALFORMED),
@@ -44,6 +44,8 @@ fn invalid_packets(is_v5: bool) -> Vec<(&'static str, Vec<u8>, u8)> {
     if is_v5 {
         let with = |id, number| message("t", "x").with_number(id, number);
         packets.extend([
+            ("padded length", vec![0xc0, 0x80, 0], MALFORMED),
+            ("padded length of properties", framed(0x30, &[&string("t"), &[0x80, 0]]), MALFORMED),
             ("Retain Handling 3", subscribe(0x82, b"\0\x01t\x30"), PROTOCOL_ERROR),
             ("subscription id 0", framed(0x82, &[b"\0\x01\x02\x0b\0\0\x01t\0"]), PROTOCOL_ERROR),
             ("subscription id in PUBLISH", with(SUBSCRIPTION_ID, 1).encode(true), PROTOCOL_ERROR),
@@ -53,6 +55,11 @@ fn invalid_packets(is_v5: bool) -> Vec<(&'static str, Vec<u8>, u8)> {
             ("repeat", with(MESSAGE_EXPIRY, 1).with_number(MESSAGE_EXPIRY, 1).encode(true), PROTOCOL_ERROR),
             ("response filter", message("t", "").with_text(RESPONSE_TOPIC, "#").encode(true), PROTOCOL_ERROR),
             ("properties beyond the packet", framed(0x30, &[&string("t"), &[9]]), MALFORMED),
+        ]);
+    } else {
+        packets.extend([
+            ("SUBSCRIBE with a misplaced wildcard", subscribe(0x82, b"\0\x05a/#/b\0"), PROTOCOL_ERROR),
+            ("UNSUBSCRIBE with a misplaced wildcard", subscribe(0xa2, b"\0\x05a/#/b"), PROTOCOL_ERROR),
         ]);
     }
     packets
@@ -82,7 +89,7 @@ fn invalid_connect_is_refused() {
         framed(0x10, &[&string(name), &[level, flags, 0, 0], properties, &string("c")])
     };
     for (name, packet, is_v5, code) in [
-        ("MQTT 3.1", connect("MQIsdp", 3, 2), false, Some(1)),
+        ("an earlier version", connect("MQIsdp", 2, 2), false, Some(1)),
         ("a later version", connect("MQTT", 6, 2), true, Some(0x84)),
         ("another protocol", connect("AMQP", 4, 2), false, None),
         ("the reserved flag", connect("MQTT", 4, 3), false, None),

@@ -1,4 +1,4 @@
-//! MQTT 3.1.1 and 5.0, as `docs/protocols/mqtt.md` describes them.
+//! MQTT 3.1, 3.1.1 and 5.0, as `docs/protocols/mqtt.md` describes them.
 
 mod alarms;
 mod compliance;
@@ -6,11 +6,13 @@ mod crossing;
 mod delivery;
 mod displacement;
 mod engines;
+mod forbidden;
 mod last_values;
 mod limits;
 mod listeners;
 mod logins;
 mod malformed;
+mod monitoring;
 mod owners;
 mod permissions;
 mod pressure;
@@ -20,6 +22,7 @@ mod routing;
 mod sessions;
 mod shared;
 mod stream;
+mod versions;
 mod wills;
 
 use harness::matrix::with_optional_listeners;
@@ -61,6 +64,13 @@ fn call(gateway: &Gateway, token: &str, route: &str, body: &Value) -> Value {
     let response = http::request(&gateway.address("http"), method, path, headers, body.as_bytes());
     assert!(response.status < 300, "{route}: {} {}", response.status, response.text());
     serde_json::from_slice(&response.body).unwrap_or_default()
+}
+
+/// Waits for a log line that contains all of `parts`.
+fn expect_log_line(gateway: &Gateway, parts: &[&str]) {
+    harness::wait_until(&format!("a log line with {parts:?}"), || {
+        gateway.log().lines().any(|line| parts.iter().all(|part| line.contains(part))).then_some(())
+    });
 }
 
 fn numbers(range: std::ops::Range<usize>) -> Vec<String> {

@@ -62,13 +62,13 @@ fn assert_confined(gateway: &Gateway, connect: &Connect, allowed: &str, forbidde
     // The refusals have left the packet id free.
     client.publish(&message(allowed, "published").with_qos(2));
     client.send(&message(forbidden, "x").with_qos(0));
-    assert_eq!(client.closed().code, 0x87);
+    client.disconnect();
 
     let mut old = Connect { is_v5: false, ..connect.clone() }.open(gateway);
     assert_eq!(old.try_subscribe(&[(forbidden, 1)], &[]).payload, [0x80]);
     assert_eq!(old.try_publish(&message(forbidden, "x")), Err(Packet::default()));
 
-    assert_eq!(connect.clone().with_will(message(forbidden, "will")).code(gateway), 0x87);
+    drop(connect.clone().with_will(message(forbidden, "forbidden will").retained()).open(gateway));
     drop(connect.clone().with_will(message(allowed, "will")).open(gateway));
     assert_eq!([(); 2].map(|()| root.take().body()), ["published", "will"]);
     root.subscribe(forbidden, 1);

@@ -34,8 +34,8 @@ fn will_is_published_on_every_end_but_a_normal_disconnect() {
 fn disconnect_behind_a_publish_that_closes_the_connection_keeps_the_will() {
     let gateway = start(RESTRICTED_USER);
     let mut watcher = subscriber(&gateway, &v5("").with_login("user", "user"), "wills", 1);
-    // 5.0 refuses QoS 1 without closing the connection.
-    let cases = [(false, 0, 1), (false, 1, 1), (true, 0, 1), (true, 1, 0)];
+    // QoS 0 is dropped, and 5.0 refuses QoS 1 without closing the connection.
+    let cases = [(false, 0, 0), (false, 1, 1), (true, 0, 0), (true, 1, 0)];
     for ((is_v5, qos, wills), retain) in cases.into_iter().flat_map(|case| [(case, false), (case, true)]) {
         let forbidden = message("forbidden", "x").with_qos(qos);
         let forbidden = if retain { forbidden.retained() } else { forbidden };
@@ -57,7 +57,7 @@ fn disconnect_behind_a_forbidden_publish_suppresses_no_earlier_reply() {
         let forbidden = message("forbidden", "x").with_id(2).with_qos(qos);
         client.write(&[message("input", "x").encode(is_v5), forbidden.encode(is_v5), vec![0xe0, 0]].concat());
         client.expect_reply(PUBACK, 1);
-        assert_eq!(client.closed().code, if is_v5 { 0x87 } else { 0 });
+        assert_eq!(client.closed(), Packet::default());
     }
 }
 
