@@ -59,6 +59,17 @@ pub(crate) struct CertificateFiles {
     pub(crate) key: PathBuf,
 }
 
+impl CertificateFiles {
+    /// Moves the expiry to the end of 2020. This breaks the signature, which a server does not check in its own
+    /// certificate.
+    pub(crate) fn expire(&self) {
+        let mut der = CertificateDer::from_pem_file(&self.certificate).expect("a certificate").to_vec();
+        let year = der.windows(6).position(|date| date == b"491231").expect("the expiry");
+        der[year..year + 2].copy_from_slice(b"20");
+        write_pem(&self.certificate, "CERTIFICATE", &der);
+    }
+}
+
 impl Authority {
     pub(crate) fn new(dir: &Path, name: &'static str) -> Self {
         let (key, _) = new_key();

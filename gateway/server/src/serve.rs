@@ -28,7 +28,8 @@ const RUNTIME_STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs the server until a signal or a storage failure.
 pub(crate) fn serve(args: &ServeArgs) -> Result<Exit, FatalError> {
-    let (config, origins) = configuration(args.config.as_deref(), &args.flags())?;
+    let (config, mut origins) = configuration(args.config.as_deref(), &args.flags())?;
+    origins.check_working_directory();
     let (level, format) = (config.log.level, config.log.format);
     let builder = Gateway::builder().default_listeners(true).loaded_config(config, origins);
     if args.check {

@@ -74,7 +74,12 @@ impl Setup {
             credentials: LinkCredentials::load(&config, &planned, &digests, origins)
                 .map_err(FatalError::usage)?,
             engines: engines::prepare(&config, &adaptors, origins).map_err(FatalError::usage)?,
-            warnings: [origins.warnings(&config), Policy::warnings(&config)].concat(),
+            warnings: [
+                origins.warnings(&config),
+                Policy::warnings(&config),
+                listeners::warnings(&config, &planned),
+            ]
+            .concat(),
             definitions: Definitions::read(&config)?,
             config,
             planned,

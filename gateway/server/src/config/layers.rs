@@ -50,6 +50,8 @@ pub(crate) struct Origins {
     /// The keys that only the defaults file sets.
     defaults: Vec<(String, Origin)>,
     ignored_variables: Vec<String>,
+    /// The warnings that were found while loading, before secrets were masked.
+    load_warnings: Vec<String>,
 }
 
 impl Origins {
@@ -59,11 +61,21 @@ impl Origins {
             self.ignored_variables.iter().filter_map(|name| warnings::ignored_variable(name, config));
         let settings = warnings::unknown_tags(config).chain(engines::unused_groups(config));
         variables
+            .chain(self.load_warnings.iter().cloned())
             .chain(settings)
+            .chain(warnings::misleading_patterns(config))
             .chain(warnings::secret_files(config))
             .chain(warnings::short_jwt_secrets(config))
             .chain(warnings::wrong_jwt_curves(config))
             .collect()
+    }
+
+    /// Warns of a `framegate.toml` in the working directory, unless a configuration file was named.
+    pub(crate) fn check_working_directory(&mut self) {
+        if self.file.is_none() && Path::new("framegate.toml").is_file() {
+            let warning = "framegate.toml in the working directory is ignored; pass --config framegate.toml";
+            self.load_warnings.push(warning.to_owned());
+        }
     }
 
     /// Returns the origin of a key. The most specific override wins.
@@ -136,6 +148,7 @@ fn merge(
         client_options::flatten(&mut table, &origins)?;
     }
     apply_flags(&mut table, &mut origins, flags);
+    origins.load_warnings = warnings::unexpanded_values(&table);
     let mut config = deserialize(&table, &origins)?;
     let snapshot_log_bytes = table.get("limits").and_then(|limits| limits.get("snapshot_log_bytes"));
     if config.storage.backend == Backend::JetStream && snapshot_log_bytes.is_none() {

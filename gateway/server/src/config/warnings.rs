@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use framegate_adaptor_api::Warnings;
+use framegate_broker::routes::Endpoint;
 use jsonwebtoken::DecodingKey;
 use toml::{Table, Value};
 
@@ -46,31 +48,72 @@ fn variable_names(prefix: &str, table: &Table, names: &mut Vec<String>) {
 
 /// Returns the warnings about the files that hold a secret on their first line.
 pub(super) fn secret_files(config: &Config) -> Vec<String> {
-    let mut warnings = Vec::new();
-    if let Ok(table) = Table::try_from(config) {
-        table.iter().for_each(|(key, value)| check_secret_files(key, value, &mut warnings));
-    }
-    warnings
+    check_strings("", &Table::try_from(config).unwrap_or_default(), |key, file| {
+        let name = key.strip_suffix("_file")?;
+        if is_secret(name) && !name.ends_with(".pem") { secret_file_warning(Path::new(file)) } else { None }
+    })
 }
 
-fn check_secret_files(key: &str, value: &Value, warnings: &mut Vec<String>) {
-    let is_one_line_secret = |name: &str| is_secret(name) && !name.ends_with(".pem");
+/// Warns of each `${NAME}`, `$NAME` and `~` that only a shell would expand. A value may be a secret, so none is quoted.
+pub(super) fn unexpanded_values(settings: &Table) -> Vec<String> {
+    check_strings("", settings, |key, text| {
+        let is_path = key.ends_with("_dir") || key.ends_with("_file") || key.ends_with(".path");
+        let start = text.split_once('/').filter(|_| is_path).map_or(text, |(start, _)| start);
+        let is_name = |name: &str| {
+            !name.is_empty() && name.bytes().all(|byte| matches!(byte, b'A'..=b'Z' | b'0'..=b'9' | b'_'))
+        };
+        let has_braces = text.split_once("${").is_some_and(|(_, rest)| rest.contains('}'));
+        if has_braces || start.strip_prefix('$').is_some_and(is_name) {
+            let advice =
+                "write the value itself, or use a FRAMEGATE_ variable or a key such as password_file";
+            return Some(format!("variables are not expanded, so the text is used as written; {advice}"));
+        }
+        (is_path && start == "~")
+            .then(|| "~ is not expanded to the home directory; write an absolute path".to_owned())
+    })
+}
+
+/// Returns a warning for a key and its string value.
+type StringCheck = fn(&str, &str) -> Option<String>;
+
+fn check_strings(prefix: &str, table: &Table, check: StringCheck) -> Vec<String> {
+    table.iter().flat_map(|(name, value)| check_value(&format!("{prefix}{name}"), value, check)).collect()
+}
+
+fn check_value(key: &str, value: &Value, check: StringCheck) -> Vec<String> {
     match value {
-        Value::Table(table) => {
-            table
-                .iter()
-                .for_each(|(name, value)| check_secret_files(&format!("{key}.{name}"), value, warnings));
-        }
+        Value::Table(table) => check_strings(&format!("{key}."), table, check),
         Value::Array(items) => {
-            for (index, item) in items.iter().enumerate() {
-                check_secret_files(&format!("{key}[{index}]"), item, warnings);
-            }
+            let items = items.iter().enumerate();
+            items.flat_map(|(index, item)| check_value(&format!("{key}[{index}]"), item, check)).collect()
         }
-        Value::String(file) if key.strip_suffix("_file").is_some_and(is_one_line_secret) => {
-            warnings.extend(secret_file_warning(Path::new(file)).map(|warning| format!("{key}: {warning}")));
-        }
-        _ => {}
+        Value::String(text) => Vec::from_iter(check(key, text).map(|warning| format!("{key}: {warning}"))),
+        _ => Vec::new(),
     }
+}
+
+/// Returns the warnings about permissions and topic patterns that match other names than they seem to.
+pub(super) fn misleading_patterns(config: &Config) -> Vec<String> {
+    let (auth, mut warnings) = (&config.auth, Warnings::default());
+    let users = auth.users.iter().map(|user| (&user.name, &user.permissions, &user.topic_permissions));
+    let tokens = auth.tokens.iter().map(|token| (&token.name, &token.permissions, &token.topic_permissions));
+    for (name, permissions, topic_permissions) in users.chain(tokens) {
+        for entry in permissions {
+            warnings.check_permissions(name, &[&entry.configure, &entry.write, &entry.read], false);
+        }
+        for entry in topic_permissions {
+            warnings.check_permissions(name, &[&entry.write, &entry.read], false);
+        }
+    }
+    for entry in &auth.anonymous_read {
+        warnings.check_topic(entry.split('@').next().unwrap_or_default());
+    }
+    for endpoint in config.routes.iter().flat_map(|route| [&route.from, &route.to]) {
+        if let Endpoint::Topic(pattern) = endpoint {
+            warnings.check_pattern(pattern);
+        }
+    }
+    warnings.as_slice().to_vec()
 }
 
 /// Returns a warning for each unknown tag of a user or token.

@@ -16,6 +16,7 @@ mod stream;
 mod subject;
 mod tcp;
 mod tls;
+mod warnings;
 
 #[cfg(test)]
 pub(crate) use accept::{Acceptor, accept};
@@ -30,3 +31,4 @@ pub(crate) use start::start;
 pub(crate) use stats::ListenerStats;
 pub(crate) use stream::StreamServer;
 pub(crate) use tls::{Tls, read_certificates, read_key};
+pub(crate) use warnings::warnings;

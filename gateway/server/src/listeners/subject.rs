@@ -1,6 +1,6 @@
 //! Derives user names from the subject of a certificate (RFC 5280 4.1, RFC 4514) that rustls has verified.
 //!
-//! Only the subject is decoded. `x509-cert` does not support `UniversalString`, so it would lock out users
+//! Only the subject and the expiry are decoded. `x509-cert` does not support `UniversalString`, so it would lock out users
 //! whose certificates are valid.
 //!
 //! ```text
@@ -21,6 +21,7 @@ const NUMERIC_STRING: u8 = 0x12;
 const PRINTABLE_STRING: u8 = 0x13;
 const TELETEX_STRING: u8 = 0x14;
 const IA5_STRING: u8 = 0x16;
+const UTC_TIME: u8 = 0x17;
 const VISIBLE_STRING: u8 = 0x1a;
 const UNIVERSAL_STRING: u8 = 0x1c;
 const BMP_STRING: u8 = 0x1e;
@@ -70,15 +71,37 @@ pub(super) fn is_version_1(certificate: &[u8]) -> bool {
     fields.is_some_and(|fields| fields.0.first() != Some(&VERSION))
 }
 
+/// Returns the end of a DER certificate's validity.
+pub(super) fn expiry(certificate: &[u8]) -> Option<jiff::Timestamp> {
+    let mut validity = skip_to_validity(certificate)?.enter(SEQUENCE)?;
+    let _not_before = validity.next()?;
+    let (tag, not_after) = validity.next()?;
+    let text = str::from_utf8(not_after).ok()?;
+    // A two-digit year is between 1950 and 2049 (RFC 5280 4.1.2.5.1).
+    let century = match tag {
+        UTC_TIME if text < "50" => "20",
+        UTC_TIME => "19",
+        _ => "",
+    };
+    let (date, time) = text.split_at_checked("YYYYMMDD".len() - century.len())?;
+    format!("{century}{date}T{time}").parse().ok()
+}
+
 fn subject(certificate: &[u8]) -> Option<Der<'_>> {
+    let mut fields = skip_to_validity(certificate)?;
+    fields.next()?;
+    fields.enter(SEQUENCE)
+}
+
+fn skip_to_validity(certificate: &[u8]) -> Option<Der<'_>> {
     let mut fields = Der(certificate).enter(SEQUENCE)?.enter(SEQUENCE)?;
     if fields.0.first() == Some(&VERSION) {
         fields.next()?;
     }
-    for _serial_algorithm_issuer_validity in 0..4 {
+    for _serial_algorithm_issuer in 0..3 {
         fields.next()?;
     }
-    fields.enter(SEQUENCE)
+    Some(fields)
 }
 
 /// Formats the subject in reverse order, with `,` between RDNs and `+` within one.

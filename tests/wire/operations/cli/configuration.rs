@@ -2,6 +2,8 @@
 
 use harness::gateway::run;
 
+use crate::tls_authority::{Authority, tls_setting};
+
 /// Runs `--check` on a file, and returns the effective configuration or the error.
 pub(super) fn check(file: impl AsRef<[u8]>, env: &[(&str, &str)], flags: &[&str]) -> Result<String, String> {
     let dir = tempfile::tempdir().expect("temporary directory");
@@ -133,4 +135,33 @@ fn typed_plugin_settings_and_anonymous_users_are_checked() {
         let error = check(file, &[], &[]).expect_err(file);
         assert!(error.contains(expected), "{error}");
     }
+}
+
+#[test]
+fn likely_mistakes_are_accepted_with_one_warning() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let authority = Authority::new(dir.path(), "ours");
+    let (valid, expired) = (authority.certify("valid"), authority.certify("expired"));
+    expired.expire();
+    let tls = |listener: &str, files| format!("listeners.{listener}.tls = {}", tls_setting(files, None));
+    let user = |settings: &str| format!("auth.users = [{{ name = 'ann', {settings} }}]");
+    for (file, warning) in [
+        (user("password = '${ADMIN_PASSWORD}'"), "auth.users[0].password: variables are not expanded"),
+        (user("password = '$ADMIN_PASSWORD'"), "variables are not expanded"),
+        (user("password = '$ecret'"), ""),
+        (user("password = 'p', permissions = [{ read = '^orders' }]"), r"'^orders\..*$'"),
+        (user("password = 'p', topic_permissions = [{ write = 'tele/.*' }]"), r"'^tele\..*$'"),
+        ("routes = [{ from = 'topic:tele/#', to = 'queue:q' }]".to_owned(), "'tele.#'"),
+        ("data_dir = '~/fg'".to_owned(), "data_dir: ~ is not expanded"),
+        (tls("mqtts", &valid), "listeners.mqtts has no address"),
+        (tls("http", &expired), "expired at 2020-12-31T23:59:59Z"),
+        (tls("http", &valid), ""),
+    ] {
+        std::fs::write(dir.path().join("framegate.toml"), &file).expect("the configuration");
+        let (code, _, stderr) = run(&["--check", "--config", "framegate.toml"], &[], dir.path());
+        assert_eq!((code, stderr.lines().count()), (Some(0), warning.lines().count()), "{file}: {stderr}");
+        assert!(stderr.contains(warning) && !stderr.contains("ADMIN"), "{file}: {stderr}");
+    }
+    let (code, _, stderr) = run(&["--check"], &[], dir.path());
+    assert!(code == Some(0) && stderr.contains("pass --config framegate.toml"), "{stderr}");
 }

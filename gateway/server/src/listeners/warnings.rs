@@ -1,0 +1,34 @@
+//! Warnings about listeners that are configured, but that clients cannot use.
+
+use jiff::Timestamp;
+
+use super::plan::ListenerPlan;
+use super::subject;
+use super::tls::read_certificates;
+use crate::config::Config;
+
+/// Warns of each listener that stays off because it has no address, and of each expired certificate. Blocks.
+pub(crate) fn warnings(config: &Config, planned: &[ListenerPlan]) -> Vec<String> {
+    let is_served = |name: &str| {
+        planned
+            .iter()
+            .any(|plan| plan.name == name || plan.mounts().iter().any(|http| http.mount.name == name))
+    };
+    let off = config.listeners.iter().filter(|(name, section)| section.addr.is_none() && !is_served(name));
+    off.map(|(name, _)| format!("listeners.{name} has no address, so it stays off; add addr = \"IP:PORT\""))
+        .chain(planned.iter().filter_map(expired_certificate))
+        .collect()
+}
+
+fn expired_certificate(listener: &ListenerPlan) -> Option<String> {
+    // A pipe can be read only once.
+    let file = listener.tls.as_ref().map(|tls| &tls.certificate_file).filter(|file| file.is_file())?;
+    let chain = read_certificates(file).ok()?;
+    let expiry = chain.first().and_then(|certificate| subject::expiry(certificate))?;
+    (expiry < Timestamp::now()).then(|| {
+        format!(
+            "listeners.{}.tls.certificate_file: {file:?} expired at {expiry}; renew it, and send SIGHUP",
+            listener.name
+        )
+    })
+}
