@@ -103,3 +103,26 @@ fn unknown_member_is_named_in_the_response_to_its_own_command() {
         assert_warning(response, warning);
     }
 }
+
+#[test]
+fn publish_in_mqtt_spelling_gets_a_warning() {
+    let gateway = Gateway::start();
+    let http = gateway.address("http");
+    let (mut client, mut socket) = (MessageX::connect(&gateway.address("messagex")), Ws::connect(&http));
+    for (topic, warning) in [
+        ("cmnd/plug/POWER", Some("as in 'cmnd.plug.POWER'")),
+        ("spBv1.0/plant/NCMD", Some("as in 'spBv1/0.plant.NCMD'")),
+        ("spBv1/0.plant.NCMD", None),
+    ] {
+        let response =
+            harness::http::request(&http, "POST", &format!("/v1/topics/{topic}/events"), &[], b"ON");
+        assert_eq!(response.status, 202);
+        assert_warning(&response.json(), warning);
+
+        client.try_send("TOPIC_PUBLISH", json!({"topic": topic, "body": "ON"})).expect("send");
+        assert_warning(&client.read_message().expect("a response"), warning);
+
+        let event = json!({"specversion": "1.0", "id": topic, "source": "/s", "type": "t"});
+        assert_warning(&socket.call(json!({"op": "publish", "topic": topic, "event": event})), warning);
+    }
+}

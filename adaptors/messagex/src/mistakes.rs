@@ -44,6 +44,8 @@ pub(crate) fn find(envelope: &Envelope<'_>, payload: Option<&Payload<'_>>, frami
     if command.op == Op::TopicSubscribe {
         let topics = payload.texts(Key::Topics).unwrap_or_default().iter().map(|topic| &**topic);
         topics.chain(payload.text(Key::Topic)).for_each(|pattern| warnings.check_pattern(pattern));
+    } else if command.op == Op::TopicPublish {
+        warnings.check_topic(payload.text(Key::Topic).unwrap_or_default());
     }
     warnings
 }

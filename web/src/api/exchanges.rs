@@ -4,7 +4,8 @@ use axum::Router;
 use axum::body::Bytes;
 use axum::extract::Path;
 use axum::routing::get;
-use framegate_broker::Define;
+use framegate_adaptor_api::Warnings;
+use framegate_broker::{AMQ_TOPIC, Define};
 use serde_json::json;
 
 use super::filter::Filter;
@@ -60,8 +61,14 @@ async fn bindings(admin: Admin) -> ApiResult {
 }
 
 async fn bind(admin: Admin, bytes: Bytes) -> ApiResult {
-    admin.vhost()?.define(Define::Bind(body::<BindingBody>(&bytes)?.spec()?)).await?;
-    Ok(Json::created(json!({})))
+    let (vhost, spec) = (admin.vhost()?, body::<BindingBody>(&bytes)?.spec()?);
+    let mut warnings = Warnings::default();
+    if spec.exchange == AMQ_TOPIC {
+        warnings.check_pattern(&spec.key);
+    }
+    vhost.define(Define::Bind(spec)).await?;
+    warnings.log(admin.context.state());
+    Ok(Json::created(warnings.attach(json!({}))))
 }
 
 async fn unbind(admin: Admin, bytes: Bytes) -> ApiResult {

@@ -102,6 +102,10 @@ pub(super) struct PermissionBody {
 }
 
 impl PermissionBody {
+    fn check(&self, owner: &str, warnings: &mut Warnings) {
+        warnings.check_permissions(owner, &[&self.configure, &self.write, &self.read], true);
+    }
+
     fn permission(self, admin: &Admin) -> Result<Permission, Error> {
         Ok(Permission::new(vhost_or_default(self.vhost, admin)?, self.configure, self.write, self.read))
     }
@@ -154,15 +158,19 @@ async fn store_user(admin: Admin, Path(name): Path<String>, bytes: Bytes) -> Api
     let mut changes = vec![Change::PutUser { name: name.clone(), password, tags }];
     changes.extend(connections_max.map(|max| Change::SetMaxConnections { user: name.clone(), max }));
     changes.extend(channels_max.map(|max| Change::SetMaxChannels { user: name.clone(), max }));
+    let mut warnings = Warnings::default();
     for entry in permissions {
+        entry.check(&name, &mut warnings);
         changes.push(Change::PutPermission { user: name.clone(), permission: entry.permission(&admin)? });
     }
     let is_new = apply(&admin, changes).await?;
     let user = admin.caller.user(&name)?;
-    if !is_new {
-        return Ok(Json::ok(user));
+    warnings.log(admin.context.state());
+    if is_new {
+        let inherited = admin.caller.clean_up(&name, false, Cleanup::Nothing).await?;
+        inherited.as_slice().iter().for_each(|warning| warnings.push(warning));
     }
-    Ok(Json::created(admin.caller.clean_up(&name, false, Cleanup::Nothing).await?.attach(user)))
+    Ok(Json::stored(is_new, warnings.attach(user)))
 }
 
 async fn remove_user(admin: Admin, Path(name): Path<String>) -> ApiResult {
@@ -181,10 +189,14 @@ fn is_selected(admin: &Admin, user: &str, vhost: &str) -> bool {
 }
 
 async fn store_permission(admin: Admin, Path(user): Path<String>, bytes: Bytes) -> ApiResult {
-    let permission = body::<PermissionBody>(&bytes)?.permission(&admin)?;
+    let (patterns, mut warnings) = (body::<PermissionBody>(&bytes)?, Warnings::default());
+    patterns.check(&user, &mut warnings);
+    let permission = patterns.permission(&admin)?;
     let mut entry = json!(permission);
     entry["user"] = json!(user);
-    Ok(Json::stored(apply(&admin, vec![Change::PutPermission { user, permission }]).await?, entry))
+    let is_new = apply(&admin, vec![Change::PutPermission { user, permission }]).await?;
+    warnings.log(admin.context.state());
+    Ok(Json::stored(is_new, warnings.attach(entry)))
 }
 
 async fn remove_permission(admin: Admin, Path(user): Path<String>) -> ApiResult {
@@ -211,10 +223,14 @@ async fn store_topic_permission(
     bytes: Bytes,
 ) -> ApiResult {
     let KeyPatterns { write, read } = body(&bytes)?;
+    let mut warnings = Warnings::default();
+    warnings.check_permissions(&user, &[&write, &read], true);
     let permission = TopicPermission::new(admin.vhost_name()?.as_str(), exchange, write, read);
     let mut entry = json!(permission);
     entry["user"] = json!(user);
-    Ok(Json::stored(apply(&admin, vec![Change::PutTopicPermission { user, permission }]).await?, entry))
+    let is_new = apply(&admin, vec![Change::PutTopicPermission { user, permission }]).await?;
+    warnings.log(admin.context.state());
+    Ok(Json::stored(is_new, warnings.attach(entry)))
 }
 
 async fn remove_topic_permission(admin: Admin, Path((user, exchange)): Path<(String, String)>) -> ApiResult {
@@ -261,18 +277,23 @@ pub(super) struct TokenWithSecret {
 
 async fn create_token(admin: Admin, bytes: Bytes) -> ApiResult {
     let TokenBody { name, tags, permissions, topic_permissions, expires_in_ms } = body(&bytes)?;
-    let mut token = NewToken::new(name);
+    let mut token = NewToken::new(name.clone());
     token.tags = tags;
     token.expires_at_ms = expires_in_ms.map(|lifetime| now_ms().saturating_add(lifetime.get()));
+    let mut warnings = Warnings::default();
     for entry in permissions {
+        entry.check(&name, &mut warnings);
         token.permissions.push(entry.permission(&admin)?);
     }
     for TopicPermissionBody { vhost, exchange, write, read } in topic_permissions {
+        warnings.check_permissions(&name, &[&write, &read], true);
         let vhost = vhost_or_default(vhost, &admin)?;
         token.topic_permissions.push(TopicPermission::new(vhost, exchange, write, read));
     }
     let (entry, token) = admin.caller.create_token(token).await?;
-    let warnings = admin.caller.clean_up(&entry.name, true, Cleanup::Nothing).await?;
+    warnings.log(admin.context.state());
+    let inherited = admin.caller.clean_up(&name, true, Cleanup::Nothing).await?;
+    inherited.as_slice().iter().for_each(|warning| warnings.push(warning));
     Ok(Json::created(warnings.attach(TokenWithSecret { entry, token })))
 }
 

@@ -4,8 +4,9 @@ use axum::Router;
 use axum::body::Bytes;
 use axum::extract::Path;
 use axum::routing::get;
+use framegate_adaptor_api::Warnings;
 use framegate_broker::Name;
-use framegate_broker::routes::{RouteError, RouteInfo, RouteSpec, Routes};
+use framegate_broker::routes::{Endpoint, RouteError, RouteInfo, RouteSpec, Routes};
 use framegate_management::Error;
 use framegate_management::identity::Identity;
 
@@ -48,10 +49,17 @@ async fn add(admin: Admin, bytes: Bytes) -> ApiResult {
             return Err(Error::not_found(format!("vhost {other:?} does not exist")));
         }
     }
+    let mut warnings = Warnings::default();
+    for endpoint in [&spec.from, &spec.to] {
+        if let Endpoint::Topic(pattern) = endpoint {
+            warnings.check_pattern(pattern);
+        }
+    }
     let name = spec.name().to_string();
     let route = admin.context.state().get::<Routes>().add(admin.caller.principal(), spec).await?;
     admin.caller.audit("add route", Some(&selected), &name);
-    Ok(Json::created(route))
+    warnings.log(admin.context.state());
+    Ok(Json::created(warnings.attach(route)))
 }
 
 async fn remove(admin: Admin, Path(name): Path<String>) -> ApiResult {

@@ -13,6 +13,7 @@ use axum::Router;
 use axum::body::Bytes;
 use axum::extract::Path;
 use axum::routing::{get, post};
+use framegate_adaptor_api::Warnings;
 use framegate_broker::limits::TOPICS_LISTED_MAX;
 use framegate_broker::{Define, GroupStart, Offset};
 use framegate_management::{Error, Group, Topic, TopicList, TopicOrder, TopicQuery};
@@ -92,7 +93,10 @@ async fn declare(admin: Admin, bytes: Bytes) -> ApiResult {
     let (vhost, spec) = (admin.vhost()?, body::<TopicBody>(&bytes)?.spec()?);
     let topic = spec.name.clone();
     vhost.define(Define::Topic(spec)).await?;
-    Ok(Json::created(vhost.topic(&topic).await?))
+    let mut warnings = Warnings::default();
+    warnings.check_topic(&topic);
+    warnings.log(admin.context.state());
+    Ok(Json::created(warnings.attach(vhost.topic(&topic).await?)))
 }
 
 /// A change of retention. An absent limit stays, and `null` restores the server's default.

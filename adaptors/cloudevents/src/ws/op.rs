@@ -211,6 +211,9 @@ fn parse_one(object: &RawValue) -> Command {
     if let Ok(Op::Subscribe(Subscribe { source: Source::Topics(patterns, ..), .. })) = &op {
         patterns.iter().for_each(|pattern| warnings.check_pattern(pattern));
     }
+    if let Ok(Op::Publish { topic: Some(topic), .. }) = &op {
+        warnings.check_topic(topic);
+    }
     Command { id, op, warnings }
 }
 

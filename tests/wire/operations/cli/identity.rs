@@ -152,3 +152,21 @@ fn a_printed_hash_logs_its_user_in() {
     let gateway = Gateway::start_with(Options::default().config(&config));
     Cli::new(&gateway).login("admin", "pass word").prints("whoami", "tags administrator");
 }
+
+#[test]
+fn a_misleading_pattern_is_stored_with_a_warning() {
+    let gateway = Gateway::start_with(Options::default().config("auth.allow_anonymous = true"));
+    let cli = Cli::new(&gateway);
+    for (line, intended) in [
+        ("users add ann --no-password --write ^orders", r"'^orders\..*$'"),
+        ("tokens add app --read orders.*", r"'^orders\.[^.]+$'"),
+        ("permissions add ann --configure orders.#", r"'^orders\..*$'"),
+        ("topic-permissions add ann amq.topic --write tele/.* --read .*", r"'^tele\..*$'"),
+        ("topics add tele/plug", "'tele.plug'"),
+        ("routes add topic:tele/# queue:q", "'tele.#'"),
+        ("bindings add amq.topic q stat/+", "'stat.*'"),
+    ] {
+        cli.fails(line, 0, intended);
+    }
+    cli.prints("permissions show ann", "ann / orders.#");
+}

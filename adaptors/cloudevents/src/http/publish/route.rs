@@ -43,6 +43,9 @@ pub(crate) async fn publish(
         }
     };
     let mut warnings = mistakes::find(&context.codec, &headers, query.get("type"), &event);
+    if let Some(Target::Topic(topic)) = target {
+        warnings.check_topic(topic);
+    }
     let PreparedEvent { attributes, publish } = event;
     // The values keep the connection's read buffer from being reused. The map itself serves the response.
     headers.clear();
@@ -108,6 +111,10 @@ async fn publish_batch(
         publish_all(client, target, events).await?
     };
     let mut warnings = Warnings::default();
+    if let Some(Target::Topic(topic)) = target {
+        warnings.check_topic(topic);
+    }
+    warnings.log(&context.codec.state);
     query.warn_unknown(&mut warnings);
     if !warnings.as_slice().is_empty() {
         body["warnings"] = json!(warnings.as_slice());
