@@ -6,6 +6,7 @@
 use axum::Router;
 use axum::body::Bytes;
 use axum::routing::get;
+use framegate_adaptor_api::Warnings;
 use framegate_broker::{AMQ_TOPIC, FeedEvent, Name, Publish};
 use framegate_frame::names::DATACONTENTTYPE;
 use framegate_management::Error;
@@ -27,7 +28,10 @@ async fn list(admin: Admin) -> ApiResult {
     let (max, data_max) = (page_size(&admin)?, integer(&admin.query, "data_max")?.unwrap_or(usize::MAX));
     let (messages, more) = vhost.retained_messages(&pattern, after, max).await?;
     let messages: Vec<_> = messages.iter().map(|message| describe(message, data_max)).collect();
-    Ok(Json::ok(json!({ "messages": messages, "more": more })))
+    let mut warnings = Warnings::default();
+    warnings.check_pattern(&pattern);
+    warnings.log(admin.context.state());
+    Ok(Json::ok(warnings.attach(json!({ "messages": messages, "more": more }))))
 }
 
 fn describe(message: &FeedEvent, data_max: usize) -> Value {

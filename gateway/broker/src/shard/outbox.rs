@@ -162,8 +162,10 @@ impl Outboxes {
         self.connections.iter().filter(|(id, _)| **id != DETACHED).map(|(id, outbox)| (*id, &outbox.peer))
     }
 
+    /// Counts the connections, except those of the server's own tasks.
     pub(crate) fn client_count(&self) -> usize {
-        self.connections.len() - usize::from(self.connections.contains_key(&DETACHED))
+        let is_client = |peer: &Peer| peer.principal.as_ref().is_none_or(|user| !user.load().is_internal());
+        self.peers().filter(|(_, peer)| is_client(peer)).count()
     }
 
     pub(crate) fn close_reason(&self, id: ConnectionId) -> Option<&str> {

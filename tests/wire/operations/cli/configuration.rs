@@ -151,7 +151,7 @@ fn likely_mistakes_are_accepted_with_one_warning() {
         (user("password = '$ecret'"), ""),
         (user("password = 'p', permissions = [{ read = '^orders' }]"), r"'^orders\..*$'"),
         (user("password = 'p', topic_permissions = [{ write = 'tele/.*' }]"), r"'^tele\..*$'"),
-        ("routes = [{ from = 'topic:tele/#', to = 'queue:q' }]".to_owned(), "'tele.#'"),
+        ("routes = [{ from = 'topic:tele/+', to = 'queue:q' }]".to_owned(), "'tele.*'"),
         ("data_dir = '~/fg'".to_owned(), "data_dir: ~ is not expanded"),
         (tls("mqtts", &valid), "listeners.mqtts has no address"),
         (tls("http", &expired), "expired at 2020-12-31T23:59:59Z"),

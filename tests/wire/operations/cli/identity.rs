@@ -162,8 +162,9 @@ fn a_misleading_pattern_is_stored_with_a_warning() {
         ("tokens add app --read orders.*", r"'^orders\.[^.]+$'"),
         ("permissions add ann --configure orders.#", r"'^orders\..*$'"),
         ("topic-permissions add ann amq.topic --write tele/.* --read .*", r"'^tele\..*$'"),
+        ("retained list tele/#", "'tele.#'"),
         ("topics add tele/plug", "'tele.plug'"),
-        ("routes add topic:tele/# queue:q", "'tele.#'"),
+        ("routes add topic:tele/+ queue:q", "'tele.*'"),
         ("bindings add amq.topic q stat/+", "'stat.*'"),
     ] {
         cli.fails(line, 0, intended);

@@ -215,6 +215,8 @@ fn nouns_add_show_and_delete_their_objects() {
         cli.ok(&format!("{noun} delete n"));
         cli.fails(&format!("{noun} show n"), 1, "not");
     }
+    // The server's own tasks have connected by now.
+    cli.prints("status", "connections 0");
     cli.ok("bindings add amq.direct q key");
     cli.prints("bindings --queue q list --exchange amq.direct", "amq.direct q - key");
     cli.ok("bindings delete amq.direct q key");
