@@ -36,7 +36,7 @@ export async function checkSessions(ui, clients) {
     await ui.expectValue("Sessions", "2");
     await ui.main.getByLabel("Search sessions").fill("..");
     await eventually(async () => assert.equal(await ui.rows("Sessions").count(), 1));
-    await ui.expectRow("Sessions", { Id: "..", State: "connected", Subscriptions: "rooms.* (group panels)" });
+    await ui.expectRow("Sessions", { Id: "..", State: "connected", Subscriptions: "rooms/+ (group panels)" });
     await ui.act(ui.button("Delete", ui.rows("Sessions")));
     await ui.expectText("No sessions match “..”");
     await closed;

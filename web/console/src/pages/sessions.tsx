@@ -22,9 +22,9 @@ function Subscriptions({ session }: { session: Session }): JSX.Element {
   if (shown.length === 0) return <span class="muted">{NONE}</span>;
   return (
     <>
-      {shown.map(({ pattern, group }) => (
+      {shown.map(({ pattern, filter, group }) => (
         <div key={JSON.stringify([pattern, group])}>
-          {pattern}
+          {filter || pattern}
           {group !== null && <span class="muted"> (group {group})</span>}
         </div>
       ))}
