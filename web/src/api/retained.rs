@@ -52,7 +52,12 @@ async fn set(admin: Admin, bytes: Bytes) -> ApiResult {
     let (vhost, message) = (admin.vhost()?, body::<PublishBody>(&bytes)?);
     let key = message.key.as_deref().ok_or_else(|| Error::bad_request("missing key: expected the topic"))?;
     let topic = Name::topic(key)?;
-    send(&vhost, message.into_publish(Name::from_static(AMQ_TOPIC), topic)?.into_retained()).await
+    let mut warnings = Warnings::default();
+    warnings.check_topic(&topic);
+    let Json(_, receipt) =
+        send(&vhost, message.into_publish(Name::from_static(AMQ_TOPIC), topic)?.into_retained()).await?;
+    warnings.log(admin.context.state());
+    Ok(Json::ok(warnings.attach(receipt)))
 }
 
 async fn clear(admin: Admin) -> ApiResult {

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use super::VhostTarget;
-use super::admin::{Admin, ListOptions, rows};
+use super::admin::{Admin, ListOptions, flag, rows};
 use super::api::with_query;
 use super::output::Format::{Left, Right, Size, Time};
 use super::output::{Columns, details, field, members, text};
@@ -52,7 +52,13 @@ pub(crate) struct ConnectionsArgs {
 #[derive(Debug, Subcommand)]
 enum ConnectionAction {
     /// List the connections (the default).
-    List(ListOptions),
+    List {
+        /// Also list the server's own connections, such as those of routes.
+        #[arg(long)]
+        internal: bool,
+        #[command(flatten)]
+        options: ListOptions,
+    },
     /// Show a connection with its client properties.
     Show {
         /// Id of the connection, from the list or from `connection=` in the log.
@@ -102,8 +108,11 @@ enum ConsumerAction {
 pub(super) fn connections(args: &ConnectionsArgs) -> Result<Exit, FatalError> {
     let admin = Admin::for_vhost(&args.target)?;
     match &args.action {
-        None => admin.list("connections", CONNECTIONS),
-        Some(ConnectionAction::List(options)) => admin.list_with("connections", CONNECTIONS, options),
+        None => admin.list("connections?clients_only=true", CONNECTIONS),
+        Some(ConnectionAction::List { internal, options }) => {
+            let path = with_query("connections", &[("clients_only", flag(!internal))]);
+            admin.list_with(&path, CONNECTIONS, options)
+        }
         Some(ConnectionAction::Show { id }) => {
             admin.show(&admin.get(&format!("connections/{id}"))?, format_connection)
         }

@@ -163,6 +163,7 @@ fn a_misleading_pattern_is_stored_with_a_warning() {
         ("permissions add ann --configure orders.#", r"'^orders\..*$'"),
         ("topic-permissions add ann amq.topic --write tele/.* --read .*", r"'^tele\..*$'"),
         ("retained list tele/#", "'tele.#'"),
+        ("retained add tele/plug ON", "'tele.plug'"),
         ("topics add tele/plug", "'tele.plug'"),
         ("routes add topic:tele/+ queue:q", "'tele.*'"),
         ("bindings add amq.topic q stat/+", "'stat.*'"),

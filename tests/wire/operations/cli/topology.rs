@@ -217,6 +217,8 @@ fn nouns_add_show_and_delete_their_objects() {
     }
     // The server's own tasks have connected by now.
     cli.prints("status", "connections 0");
+    assert_eq!(cli.json("connections")["total"], 0);
+    assert_ne!(cli.json("connections list --internal")["total"], 0);
     cli.ok("bindings add amq.direct q key");
     cli.prints("bindings --queue q list --exchange amq.direct", "amq.direct q - key");
     cli.ok("bindings delete amq.direct q key");
