@@ -1,6 +1,7 @@
 //! The users, tokens and vhosts of the configuration.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::panic::RefUnwindSafe;
 use std::sync::Arc;
 
 use framegate_broker::{Name, Principal};
@@ -9,6 +10,8 @@ use super::account::{TokenAccount, UserAccount};
 use super::change::Password;
 use super::model::{Permission, Source, Token, TopicPermission, User};
 use super::password::{PasswordHash, digest};
+
+type CertificateRights = Arc<dyn Fn(Name) -> Option<Principal> + Send + Sync + RefUnwindSafe>;
 
 /// The read-only part of a directory.
 #[derive(Default)]
@@ -21,6 +24,7 @@ pub struct Configured {
     pub has_own_authenticator: bool,
     /// The rights of clients without credentials, on the routes that admit anonymous readers.
     pub anonymous_reader: Option<Principal>,
+    pub(super) certificate_rights: Option<CertificateRights>,
     pub(super) vhosts: BTreeSet<String>,
     pub(super) users: BTreeMap<String, Arc<UserAccount>>,
     pub(super) tokens: Vec<Arc<TokenAccount>>,
@@ -59,6 +63,16 @@ impl Configured {
             ..User::default()
         };
         self.users.insert(name, Arc::new(UserAccount::configured(user, plain, principal)));
+        self.requires_login = true;
+    }
+
+    /// Lets a client certificate without a user log in, as the principal that `rights` builds for its name.
+    #[doc(hidden)]
+    pub fn accept_any_certificate(
+        &mut self,
+        rights: impl Fn(Name) -> Option<Principal> + Send + Sync + RefUnwindSafe + 'static,
+    ) {
+        self.certificate_rights = Some(Arc::new(rights));
         self.requires_login = true;
     }
 

@@ -110,6 +110,10 @@ impl Directory {
         if name.starts_with(JWT_USER_PREFIX) || self.configured.has_own_authenticator {
             return false;
         }
+        // A certificate can log in without being listed.
+        if account == CONFIGURED_USER && self.configured.certificate_rights.is_some() {
+            return false;
+        }
         if account == 0 && [ANONYMOUS, GUEST].contains(&name) {
             return !self.has_account(name, account);
         }

@@ -8,12 +8,12 @@ use framegate_adaptor_api::{Authenticator, Credentials, LoginError, now_ms};
 use framegate_broker::{LoginValidator, Name, Principal, Revocation};
 use tokio::sync::watch;
 
-use super::GUEST;
-use super::account::{TokenAccount, UserAccount};
+use super::account::{CONFIGURED_USER, TokenAccount, UserAccount};
 use super::directory::Directory;
 use super::limits::PASSWORD_BYTES_MAX;
 use super::password::with_digest;
 use super::service::Identity;
+use super::{GUEST, JWT_USER_PREFIX};
 
 pub(super) const ANONYMOUS: &str = "anonymous";
 /// The base64 characters of a fingerprint: enough to notice a change, but too few to identify a secret.
@@ -26,6 +26,8 @@ enum Basis {
     Reader,
     /// The built-in `guest`, while the server has no credentials.
     Guest,
+    /// A client certificate that names no user.
+    Certificate,
     User {
         password_id: Arc<str>,
     },
@@ -51,6 +53,7 @@ impl Validator {
 impl LoginValidator for Validator {
     fn revocation(&self, principal: &Principal, vhost: &str) -> Option<Revocation> {
         let directory = self.identity.upgrade()?.directory();
+        let certified;
         let current = match &self.basis {
             Basis::Anonymous if directory.allows_anonymous() => principal,
             Basis::Guest if !directory.has_credentials() => principal,
@@ -64,6 +67,13 @@ impl LoginValidator for Validator {
                 Some(account) if has_default_password(account) => account.principal(),
                 _ => return Some(Revocation::LoginRequired),
             },
+            Basis::Certificate => {
+                let Some(current) = certificate_principal(&directory, principal.name()) else {
+                    return Some(Revocation::CredentialsChanged);
+                };
+                certified = current;
+                &certified
+            }
             Basis::User { password_id } => match directory.account(principal.name()) {
                 Some(account) if account.user.created_at_ms != principal.account() => {
                     return Some(Revocation::Deleted);
@@ -113,6 +123,7 @@ impl LoginValidator for Validator {
             Basis::Anonymous => "anonymous".to_owned(),
             Basis::Reader => "reader".to_owned(),
             Basis::Guest => "guest".to_owned(),
+            Basis::Certificate => format!("certificate {name}"),
             Basis::User { password_id: secret_id } | Basis::Token { digest: secret_id } => {
                 let kind = if matches!(self.basis, Basis::User { .. }) { "user" } else { "token" };
                 let account = principal.account();
@@ -125,6 +136,17 @@ impl LoginValidator for Validator {
 /// Changes when an account is created again or gets another secret.
 fn fingerprint(name: &str, account: u64, secret_id: &str) -> String {
     with_digest(&format!("{name} {account} {secret_id}"), |digest| digest[..FINGERPRINT_CHARS].to_owned())
+}
+
+/// Returns the rights of a certificate without a user, unless its name belongs to another login.
+fn certificate_principal(directory: &Directory, name: &str) -> Option<Principal> {
+    let is_taken = directory.account(name).is_some()
+        || !directory.tokens_named(name).is_empty()
+        || name.starts_with(JWT_USER_PREFIX)
+        || [ANONYMOUS, GUEST].contains(&name);
+    let rights = directory.configured.certificate_rights.as_ref().filter(|_| !is_taken)?;
+    // With this account, a device keeps its session when the configuration gives it a user.
+    Some(rights(Name::declared(name).ok()?)?.with_account(CONFIGURED_USER))
 }
 
 fn has_default_password(account: &UserAccount) -> bool {
@@ -152,6 +174,7 @@ impl Identity {
         let directory = self.directory();
         match reference.splitn(4, ' ').collect::<Vec<_>>()[..] {
             ["anonymous"] => Some(self.anonymous_login()),
+            ["certificate", ..] => self.certificate_login(&directory, reference.split_once(' ')?.1),
             ["reader"] => self.anonymous_reader(),
             ["guest"] => Some(self.built_in(GUEST, Basis::Guest)),
             ["user", _, expected, name] => directory
@@ -212,7 +235,7 @@ impl Identity {
                     .map(|now| self.user_login(now))
             }
             Credentials::Token(secret) => self.token_login(&secret.0),
-            Credentials::Certificate(name) => directory.account(name).map(|account| self.user_login(account)),
+            Credentials::Certificate(name) => self.certificate_login(&directory, name),
         };
         principal.ok_or(LoginError::Refused)
     }
@@ -223,6 +246,13 @@ impl Identity {
 
     fn user_login(&self, account: &UserAccount) -> Principal {
         self.issue(account.principal().clone(), Basis::User { password_id: Arc::clone(&account.password_id) })
+    }
+
+    fn certificate_login(&self, directory: &Directory, name: &str) -> Option<Principal> {
+        match directory.account(name) {
+            Some(account) => Some(self.user_login(account)),
+            None => Some(self.issue(certificate_principal(directory, name)?, Basis::Certificate)),
+        }
     }
 
     fn anonymous_login(&self) -> Principal {

@@ -4,6 +4,7 @@ mod jwt;
 mod settings;
 #[cfg(test)]
 mod tests;
+mod topic_rules;
 
 use std::future::{Future, ready};
 use std::pin::Pin;

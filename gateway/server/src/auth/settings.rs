@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 use super::jwt::{JwtSettings, topic_reader};
+use super::topic_rules::{self, TopicRule};
 use crate::config::{
     AuthSection, ConfigError, Origins, PermissionSection, TopicPermissionSection, read_secret,
 };
@@ -48,6 +49,7 @@ impl AuthSettings {
         configured.requires_login =
             auth.require_login || auth.jwt.is_some() || configured.anonymous_reader.is_some();
 
+        let shared_rules = parse_rules(&auth.topic_rules, "auth.topic_rules", origins)?;
         let mut users = Vec::new();
         for (index, user) in auth.users.iter().enumerate() {
             let path = format!("auth.users[{index}]");
@@ -69,8 +71,27 @@ impl AuthSettings {
                 }
             };
             let entry = Entry { path, origins, objects: &user.permissions, keys: &user.topic_permissions };
-            let principal = entry.principal(&user.name, &user.tags)?;
+            let mut principal = entry.principal(&user.name, &user.tags)?;
+            if let Some(rules) = &user.topic_rules {
+                // A separate entry keeps the digest of other users equal to that of release 0.1.2.
+                users.push(json!([user.name, rules, auth.topic_rules]));
+                let key = format!("{}.topic_rules", entry.path);
+                let own = parse_rules(rules, &key, origins)?;
+                let (name, tags) = (principal.name().clone(), principal.tags().to_vec());
+                principal = topic_rules::principal(name, tags, &own, &shared_rules)
+                    .map_err(|detail| origins.error(&key, "[..]", detail))?;
+            }
             configured.add_user(principal, &password, entry.permissions(), entry.topic_permissions());
+        }
+
+        if auth.any_certificate {
+            users.push(json!([auth.topic_rules]));
+            let rights = move |name: Name| topic_rules::principal(name, Vec::new(), &[], &shared_rules);
+            // Report oversized rules now, and not as refused logins.
+            rights(Name::from_static("certificates"))
+                .map(drop)
+                .map_err(|detail| origins.error("auth.topic_rules", "[..]", detail))?;
+            configured.accept_any_certificate(move |name| rights(name).ok());
         }
 
         let mut tokens = Vec::new();
@@ -93,6 +114,13 @@ impl AuthSettings {
         ];
         Ok(Self { configured, jwt, identifies_publishers: auth.identify_publishers, digests })
     }
+}
+
+fn parse_rules(rules: &[String], key: &str, origins: &Origins) -> Result<Vec<TopicRule>, ConfigError> {
+    rules
+        .iter()
+        .map(|rule| TopicRule::parse(rule).map_err(|detail| origins.error(key, format!("{rule:?}"), detail)))
+        .collect()
 }
 
 /// Compiles `anonymous_read`.

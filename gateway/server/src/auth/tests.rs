@@ -86,6 +86,28 @@ fn certificate_logs_in_the_matching_user_without_a_password() {
 }
 
 #[test]
+fn certificate_without_a_user_has_the_shared_rules_until_they_change() {
+    let auth = |rule: &str| AuthSection {
+        any_certificate: true,
+        topic_rules: vec![rule.to_owned()],
+        ..AuthSection::default()
+    };
+    let table = logins(&auth("read {username}.#"), &Origins::default()).expect("a table");
+    let login_as = |name: &str| table.check(&Credentials::Certificate(name.to_owned()), true);
+    let plug = login_as("hall plug").expect("login succeeds");
+    assert_eq!(["hall plug.a", "lamp.a"].map(|topic| plug.may_receive(topic, "/")), [true, false]);
+    assert!(login_as("jwt:ann").is_err() && table.check(&password("hall plug", ""), true).is_err());
+
+    let restored = table.restore_login(&plug.login_reference().expect("a reference")).expect("a login");
+    assert_eq!((restored.name(), restored.revocation("/")), (plug.name(), None));
+    assert!(!table.identity().directory().is_ownerless("hall plug", plug.account()));
+    table.reconfigure(
+        AuthSettings::load(&auth("deny"), &["/".to_owned()], &Origins::default()).expect("settings"),
+    );
+    assert_eq!(plug.revocation("/"), Some(Revocation::PermissionsReduced));
+}
+
+#[test]
 fn patterns_match_the_whole_name_and_nothing_is_allowed_by_default() {
     let ann = table(ANN).check(&password("ann", "pw"), false).expect("login succeeds");
     let vhost = Name::from_static("/");

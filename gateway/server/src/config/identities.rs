@@ -19,6 +19,10 @@ pub(crate) struct AuthSection {
     pub(crate) anonymous_read: Vec<String>,
     /// Adds `framegateuser` to the messages of every login, and not only to those of JWT users.
     pub(crate) identify_publishers: bool,
+    /// The rules that follow each user's own `topic_rules`.
+    pub(crate) topic_rules: Vec<String>,
+    /// Lets a client certificate that names no user log in, with `topic_rules` as its permissions.
+    pub(crate) any_certificate: bool,
     pub(crate) users: Vec<UserSection>,
     pub(crate) tokens: Vec<TokenSection>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -153,6 +157,9 @@ pub(crate) struct UserSection {
     pub(crate) permissions: Vec<PermissionSection>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) topic_permissions: Vec<TopicPermissionSection>,
+    /// Allows and denies topics, in place of the two kinds of permissions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) topic_rules: Option<Vec<String>>,
 }
 
 /// `[[auth.tokens]]`: a bearer token.

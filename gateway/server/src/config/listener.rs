@@ -57,4 +57,6 @@ pub(crate) enum ClientName {
     DistinguishedName,
     /// The common name of the subject.
     CommonName,
+    /// The certificate only admits the connection, and the client logs in as it would without one.
+    None,
 }

@@ -176,7 +176,32 @@ fn check_anonymous_user_spelling(config: &Config, origins: &Origins, user: &str)
     Ok(())
 }
 
+/// Checks that `auth.topic_rules` applies to someone, and to nobody by accident.
+fn check_shared_rules(config: &Config, origins: &Origins) -> Result<(), ConfigError> {
+    let auth = &config.auth;
+    let is_used = auth.any_certificate || auth.users.iter().any(|user| user.topic_rules.is_some());
+    if !is_used && !auth.topic_rules.is_empty() {
+        let detail = "applies to nobody; give a user topic_rules, or set auth.any_certificate";
+        return Err(origins.error("auth.topic_rules", "[..]", detail));
+    }
+    // A listener vouches for its anonymous user as for a certificate, so a missing user would get the rules.
+    for (name, listener) in &config.listeners {
+        if let Some(named) = &listener.anonymous_user
+            && auth.any_certificate
+            && !auth.users.iter().any(|user| user.name == *named)
+        {
+            let (key, detail) = (
+                format!("listeners.{name}.anonymous_user"),
+                "must be in auth.users if auth.any_certificate is set",
+            );
+            return Err(origins.error(&key, format!("{named:?}"), detail));
+        }
+    }
+    Ok(())
+}
+
 fn check_auth(config: &Config, origins: &Origins) -> Result<(), ConfigError> {
+    check_shared_rules(config, origins)?;
     let mut names = BTreeSet::new();
     for (index, user) in config.auth.users.iter().enumerate() {
         let path = format!("auth.users[{index}]");
@@ -197,7 +222,12 @@ fn check_auth(config: &Config, origins: &Origins) -> Result<(), ConfigError> {
         if !names.insert(&user.name) {
             return Err(origins.error(&format!("{path}.name"), format!("{:?}", user.name), "is a duplicate"));
         }
-        check_identity(config, origins, &path, &user.name, &user.tags, &user.permissions)?;
+        if user.topic_rules.is_none() {
+            check_identity(config, origins, &path, &user.name, &user.tags, &user.permissions)?;
+        } else if !user.permissions.is_empty() || !user.topic_permissions.is_empty() {
+            let detail = "cannot be combined with permissions or topic_permissions";
+            return Err(origins.error(&format!("{path}.topic_rules"), "[..]", detail));
+        }
         for (index, permission) in user.topic_permissions.iter().enumerate() {
             check_vhost(config, origins, &format!("{path}.topic_permissions[{index}]"), &permission.vhost)?;
         }
@@ -363,6 +393,18 @@ mod tests {
             .listeners
             .insert("http".into(), ListenerSection { tls: Some(tls), ..ListenerSection::default() });
         assert_eq!(validate(&config, &Origins::default()), Ok(()));
+    }
+
+    #[test]
+    fn topic_rules_that_would_be_ignored_or_misapplied_are_refused() {
+        let with_both = UserSection { topic_rules: Some(Vec::new()), ..user() };
+        assert!(error_for(|c| c.auth.users = vec![with_both]).contains("cannot be combined"));
+        assert!(error_for(|c| c.auth.topic_rules = vec!["deny a".to_owned()]).contains("applies to nobody"));
+        let message = error_for(|c| {
+            c.auth.any_certificate = true;
+            c.listeners.entry("toy".to_owned()).or_default().anonymous_user = Some("missing".to_owned());
+        });
+        assert!(message.contains("must be in auth.users"), "{message}");
     }
 
     #[test]

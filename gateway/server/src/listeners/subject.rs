@@ -60,6 +60,7 @@ pub(super) fn names(certificate: &[u8], part: ClientName) -> Vec<String> {
     let spell = |spelling| match part {
         ClientName::DistinguishedName => distinguished_name(subject(certificate)?, spelling),
         ClientName::CommonName => common_name(subject(certificate)?),
+        ClientName::None => None,
     };
     let spellings = [Spelling::Native, Spelling::RabbitMq].into_iter();
     spellings.filter_map(spell).filter(|name| !name.is_empty()).collect()

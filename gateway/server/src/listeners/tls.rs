@@ -108,7 +108,7 @@ impl Tls {
                 Some(TlsSocket { stream, certificate_name })
             }
             Err(error) => {
-                let listener = shared.listener;
+                let (listener, error) = (shared.listener, explain_handshake_error(error));
                 shared.failures.report(format_args!("{listener}: TLS handshake with {peer} failed"), &error);
                 None
             }
@@ -122,6 +122,14 @@ impl Shared {
         let names = subject::names(certificate, self.client_name);
         names.iter().find(|name| self.users.accepts_certificate(name)).or(names.first()).cloned()
     }
+}
+
+/// Replaces the error for an X.509 v1 client certificate, which rustls identifies only in its text.
+fn explain_handshake_error(error: io::Error) -> io::Error {
+    if error.to_string().contains("UnsupportedCertVersion") {
+        return io::Error::new(error.kind(), format!("the client's certificate {VERSION_1}"));
+    }
+    error
 }
 
 fn server_config(
