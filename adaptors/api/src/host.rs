@@ -7,6 +7,8 @@ pub use crate::plugin::counters::server_counters;
 #[doc(hidden)]
 pub use crate::plugin::counters::state_counters;
 pub use crate::plugin::import::imports;
+#[doc(hidden)]
+pub use crate::plugin::import::{ConfigImport, ReadText};
 pub use crate::plugin::registry::{protocols, start_tasks};
 
 /// Like `inventory::submit!`, but an outside plugin can replace the descriptor if this is the package

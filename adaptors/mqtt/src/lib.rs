@@ -9,6 +9,7 @@
 mod adaptor;
 mod codec;
 mod counters;
+mod import;
 mod preview;
 mod session;
 mod settings;
@@ -18,6 +19,7 @@ use std::sync::Arc;
 
 use framegate_adaptor_api::broker::UserHeaderPlugin;
 use framegate_adaptor_api::codec::PrivateFilterPlugin;
+use framegate_adaptor_api::host::ConfigImport;
 use framegate_adaptor_api::{
     AdaptorPlugin, DefaultListener, Mount, ProtocolPlugin, ServerCounterPlugin, inventory,
 };
@@ -45,6 +47,7 @@ framegate_adaptor_api::submit_bundled! {
 }
 framegate_adaptor_api::submit_bundled! { PrivateFilterPlugin::new(NAME, adaptor::filter_private) }
 framegate_adaptor_api::submit_bundled! { ServerCounterPlugin::new(NAME, counters::read).with_help(counters::HELP) }
+framegate_adaptor_api::submit_bundled! { ConfigImport { server: "mosquitto", convert: import::convert } }
 inventory::submit! {
     UserHeaderPlugin::new(NAME, adaptor::replace_user)
         .with_condition(|| framegate_adaptor_api::host::Bundled::is_active(env!("CARGO_PKG_NAME")))

@@ -41,6 +41,7 @@ pub(crate) enum Command {
     /// Import the data of another server.
     ///
     /// A database is imported while framegate is stopped, and RabbitMQ's definitions and messages while it runs.
+    /// For a `mosquitto.conf`, the command prints the equivalent configuration.
     Import(ImportArgs),
     /// Print the hash of a password, for `password_hash` in the configuration.
     HashPassword(HashPasswordArgs),
@@ -143,7 +144,7 @@ pub(crate) struct MigrateArgs {
 /// `framegate import`.
 #[derive(Debug, Args)]
 pub(crate) struct ImportArgs {
-    /// Protocol of the other server, or `rabbitmq`.
+    /// Protocol of the other server, `mosquitto` or `rabbitmq`.
     pub(crate) protocol: String,
     /// File to import; it is not modified. For a database, stop its server first.
     #[arg(required_unless_present = "from")]

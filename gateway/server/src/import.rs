@@ -1,13 +1,15 @@
 //! `framegate import`: runs the broker without listeners and lets a protocol's plugin load another server's
-//! data into it.
+//! data into it, or prints the equivalent of another server's configuration.
 
 use std::path::Path;
 
+use framegate_adaptor_api::host::{ConfigImport, registered};
 use framegate_adaptor_api::{Adaptors, ImportPlugin, OpenImport, imports, protocols};
 use framegate_broker::{Follower, Name, Principal};
 
+use crate::auth::AuthSettings;
 use crate::cli::ImportArgs;
-use crate::config::{Backend, Config, Flags};
+use crate::config::{Backend, Config, Flags, decode_text, load_text};
 use crate::exit::{Exit, FatalError};
 use crate::listeners::plan;
 use crate::offline::print_line;
@@ -16,7 +18,17 @@ use crate::storage::{self, Location, Surplus, failure_message};
 use crate::terminal;
 
 pub(crate) fn import(args: &ImportArgs, path: &Path) -> Result<Exit, FatalError> {
-    let open = find(&imports(), &args.protocol)?;
+    let converters: Vec<&ConfigImport> = registered::<ConfigImport>().collect();
+    if let Some(converter) = converters.iter().find(|known| known.server.eq_ignore_ascii_case(&args.protocol))
+    {
+        if args.config.is_some() || args.data_dir.is_some() {
+            return Err(FatalError::usage(
+                "this import prints a configuration; redirect it to a file instead of passing --config or --data-dir",
+            ));
+        }
+        return print_configuration(converter, path);
+    }
+    let open = find(&imports(), &converters, &args.protocol)?;
     let flags = Flags { data_dir: args.data_dir.clone(), ..Flags::default() };
     let (config, origins) = configuration(args.config.as_deref(), &flags)?;
     origins.warnings(&config).iter().for_each(terminal::warn);
@@ -49,6 +61,24 @@ pub(crate) fn import(args: &ImportArgs, path: &Path) -> Result<Exit, FatalError>
     })?;
     lines.iter().for_each(|line| print_line(line));
     Ok(Exit::Success)
+}
+
+/// Prints the converted configuration, unless the server would refuse its settings or its users.
+fn print_configuration(converter: &ConfigImport, path: &Path) -> Result<Exit, FatalError> {
+    let mut warnings = Vec::new();
+    let converted = (converter.convert)(path, read_lossy, &mut warnings);
+    warnings.iter().for_each(terminal::warn);
+    let text = toml::to_string_pretty(&converted.map_err(FatalError::usage)?).map_err(FatalError::usage)?;
+    let (config, origins) = load_text(&text, &Flags::default()).map_err(FatalError::usage)?;
+    AuthSettings::load(&config.auth, &config.vhosts, &origins).map_err(FatalError::usage)?;
+    print_line(text.trim_end());
+    Ok(Exit::Success)
+}
+
+/// Reads a text file whose comments may be in a legacy encoding.
+fn read_lossy(path: &Path) -> std::io::Result<String> {
+    let bytes = std::fs::read(path)?;
+    Ok(decode_text(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned()))
 }
 
 /// Starts a broker on one shard, runs `action` and stops the broker.
@@ -84,9 +114,14 @@ fn with_broker<T>(
     Ok(outcome)
 }
 
-fn find(plugins: &[&ImportPlugin], protocol: &str) -> Result<OpenImport, FatalError> {
+fn find(
+    plugins: &[&ImportPlugin],
+    converters: &[&ConfigImport],
+    protocol: &str,
+) -> Result<OpenImport, FatalError> {
     let Some(plugin) = plugins.iter().find(|plugin| plugin.protocol == protocol) else {
-        let names: Vec<&str> = plugins.iter().map(|plugin| plugin.protocol).chain(["rabbitmq"]).collect();
+        let servers = converters.iter().map(|converter| converter.server).chain(["rabbitmq"]);
+        let names: Vec<&str> = plugins.iter().map(|plugin| plugin.protocol).chain(servers).collect();
         return Err(FatalError::usage(format!(
             "cannot import from '{protocol}'; expected one of: {}",
             names.join(", ")
@@ -107,10 +142,10 @@ mod tests {
     #[test]
     fn missing_import_feature_error_gives_the_build_command() {
         let disabled = ImportPlugin { protocol: "other", open: None };
-        let error = find(&[&disabled], "other").expect_err("refused");
+        let error = find(&[&disabled], &[], "other").expect_err("refused");
         assert_eq!(error.exit, Exit::Usage);
         assert!(error.message.contains("cargo build --release --locked -p framegate --features import"));
-        let error = find(&[&disabled], "unknown").expect_err("refused");
+        let error = find(&[&disabled], &[], "unknown").expect_err("refused");
         assert_eq!(error.message, "cannot import from 'unknown'; expected one of: other, rabbitmq");
     }
 }

@@ -1,4 +1,5 @@
-//! Plugins for `framegate import`, which restore another server's data file through broker requests.
+//! Plugins for `framegate import`, which restore another server's data file through broker requests, or convert
+//! its configuration.
 
 use std::path::Path;
 
@@ -25,6 +26,23 @@ pub struct ImportPlugin {
 }
 
 inventory::collect!(ImportPlugin);
+
+/// Reads a text file in any encoding that the server accepts.
+#[doc(hidden)]
+pub type ReadText = fn(&Path) -> std::io::Result<String>;
+
+type Convert = fn(&Path, ReadText, &mut Vec<String>) -> Result<serde_json::Value, String>;
+
+/// Registers a converter for another server's configuration file.
+#[doc(hidden)]
+pub struct ConfigImport {
+    /// The other server's name on the command line.
+    pub server: &'static str,
+    /// Returns the equivalent configuration, and adds a warning for each thing that it leaves out.
+    pub convert: Convert,
+}
+
+inventory::collect!(ConfigImport);
 
 /// Returns the registered importers, sorted by protocol.
 #[must_use]

@@ -1,0 +1,110 @@
+//! Reads `mosquitto.conf`, and assigns each option to a listener or to the whole server.
+
+use std::path::Path;
+
+use super::files::{Files, Line};
+
+/// The options that apply to the latest `listener`.
+const LISTENER: &str = "protocol socket_domain certfile keyfile cafile capath crlfile psk_hint require_certificate \
+    use_identity_as_username use_subject_as_username use_username_as_clientid listener_allow_anonymous mount_point \
+    bind_interface plugin_use enable_proxy_protocol";
+/// The options that apply to the latest `listener` only with `per_listener_settings`.
+const SECURITY: &str = "allow_anonymous password_file acl_file plugin auth_plugin";
+const GLOBAL: &str = "per_listener_settings max_queued_messages persistent_client_expiration global_plugin \
+    clientid_prefixes";
+/// The options of Mosquitto's own process and storage, which clients do not notice.
+const IRRELEVANT: &str = "pid_file user persistence persistence_file persistence_location autosave_interval \
+    autosave_on_changes connection_messages set_tcp_nodelay";
+/// The options of a bridge, which gets one warning as a whole.
+const BRIDGE: &str = "address addresses topic cleansession clientid username password notifications \
+    notification_topic keepalive_interval restart_timeout start_type try_private";
+const SILENT_PREFIXES: [&str; 4] = ["log_", "bridge_", "remote_", "local_"];
+
+/// Options, of which the last of each name counts.
+#[derive(Default)]
+pub(super) struct Options(Vec<Line>);
+
+impl Options {
+    pub(super) fn get(&self, key: &str) -> Option<&Line> {
+        self.0.iter().rfind(|line| line.key() == key)
+    }
+
+    pub(super) fn flag(&self, key: &str) -> Result<Option<bool>, String> {
+        let parse = |line: &Line| match line.word() {
+            "true" | "1" => Ok(true),
+            "false" | "0" => Ok(false),
+            _ => Err(line.invalid("true or false")),
+        };
+        self.get(key).map(parse).transpose()
+    }
+
+    pub(super) fn is_on(&self, key: &str) -> Result<bool, String> {
+        Ok(self.flag(key)?.unwrap_or(false))
+    }
+}
+
+pub(super) struct Conf {
+    pub(super) global: Options,
+    /// The options of each listener, including the global ones.
+    pub(super) listeners: Vec<Options>,
+}
+
+impl Conf {
+    pub(super) fn read(path: &Path, files: &Files, warnings: &mut Vec<String>) -> Result<Self, String> {
+        let mut lines = Vec::new();
+        for line in files.lines(path)? {
+            match line.key() {
+                "include_dir" => lines.extend(files.included_lines(&line)?),
+                _ => lines.push(line),
+            }
+        }
+
+        // Options before the first `listener` belong to the default listener.
+        let (mut global, mut default) = (Options::default(), Options::default());
+        let mut listeners: Vec<Options> = Vec::new();
+        for line in lines {
+            let key = line.key();
+            let is_in = |list: &str| list.split(' ').any(|known| known == key);
+            if line.value().is_empty()
+                || !key.starts_with(|c: char| c.is_ascii_lowercase())
+                || key.contains(['=', ':'])
+                || !key.is_ascii()
+            {
+                return Err(line.message("expected an option of mosquitto.conf, a space and a value"));
+            } else if key == "listener" {
+                listeners.push(Options(vec![line]));
+            } else if is_in("port bind_address") {
+                default.0.push(line);
+            } else if is_in(LISTENER) || (is_in(SECURITY) && global.is_on("per_listener_settings")?) {
+                listeners.last_mut().unwrap_or(&mut default).0.push(line);
+            } else if is_in(SECURITY) || is_in(GLOBAL) {
+                global.0.push(line);
+            } else if key == "connection" {
+                warnings.push(line.message(format!(
+                    "the bridge {:?} is not imported, because framegate does not bridge outwards; configure the \
+                     bridge on the other broker, or keep a Mosquitto that bridges to both",
+                    line.value()
+                )));
+            } else if !(is_in(IRRELEVANT)
+                || is_in(BRIDGE)
+                || SILENT_PREFIXES.into_iter().any(|prefix| key.starts_with(prefix)))
+            {
+                warnings.push(line.message(format!("{key} is not imported")));
+            }
+        }
+
+        if listeners.is_empty() || default.get("port").or(default.get("bind_address")).is_some() {
+            listeners.insert(0, default);
+        } else {
+            for line in &default.0 {
+                warnings.push(
+                    line.message(format!("{} is not imported, because no listener precedes it", line.key())),
+                );
+            }
+        }
+        for listener in &mut listeners {
+            listener.0.extend_from_slice(&global.0);
+        }
+        Ok(Self { global, listeners })
+    }
+}

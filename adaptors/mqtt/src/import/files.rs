@@ -1,0 +1,98 @@
+//! Finds Mosquitto's files, and splits them into lines.
+
+use std::fmt::Display;
+use std::path::{Path, PathBuf};
+
+use framegate_adaptor_api::broker::sort::SharedSort as _;
+use framegate_adaptor_api::host::ReadText;
+
+/// A line that is neither empty nor a comment.
+#[derive(Clone)]
+pub(super) struct Line {
+    /// `FILE:NUMBER`.
+    place: String,
+    pub(super) text: String,
+}
+
+impl Line {
+    pub(super) fn key(&self) -> &str {
+        split_word(&self.text).0
+    }
+
+    pub(super) fn value(&self) -> &str {
+        split_word(&self.text).1
+    }
+
+    /// Returns the first word of the value. Mosquitto ignores what follows a number or a boolean.
+    pub(super) fn word(&self) -> &str {
+        split_word(self.value()).0
+    }
+
+    /// Returns a message about this line. It does not quote the line, which may hold a password.
+    pub(super) fn message(&self, text: impl Display) -> String {
+        format!("{}: {text}", self.place)
+    }
+
+    pub(super) fn invalid(&self, expected: &str) -> String {
+        self.message(format!("invalid {} {:?}; expected {expected}", self.key(), self.value()))
+    }
+}
+
+/// Splits off the first word.
+pub(super) fn split_word(text: &str) -> (&str, &str) {
+    text.split_once([' ', '\t']).map_or((text, ""), |(word, rest)| (word, rest.trim_ascii_start()))
+}
+
+pub(super) struct Files {
+    /// The directory of `mosquitto.conf`.
+    directory: PathBuf,
+    read_text: ReadText,
+}
+
+impl Files {
+    pub(super) fn new(main: &Path, read_text: ReadText) -> Self {
+        let mut directory = std::path::absolute(main).unwrap_or_default();
+        directory.pop();
+        Self { directory, read_text }
+    }
+
+    /// Returns the path that an option names. A missing one is looked for beside `mosquitto.conf`, because
+    /// the files are often a copy, or a container's volume.
+    pub(super) fn locate(&self, option: &Line) -> PathBuf {
+        let named = option.value().trim_matches('"').trim_end_matches(['/', '\\']);
+        let suffixes = named.match_indices(['/', '\\']).map(|(at, _)| &named[at + 1..]);
+        let mut candidates = std::iter::once(named).chain(suffixes).map(|path| self.directory.join(path));
+        candidates.find(|path| path.exists()).unwrap_or_else(|| PathBuf::from(named))
+    }
+
+    pub(super) fn lines(&self, path: &Path) -> Result<Vec<Line>, String> {
+        let text = (self.read_text)(path).map_err(|error| format!("cannot read {path:?}: {error}"))?;
+        let mut lines = Vec::new();
+        for (index, text) in text.replace("\r\n", "\n").split(['\n', '\r']).map(str::trim_ascii).enumerate() {
+            if !text.is_empty() && !text.starts_with('#') {
+                lines
+                    .push(Line { place: format!("{}:{}", path.display(), index + 1), text: text.to_owned() });
+            }
+        }
+        Ok(lines)
+    }
+
+    /// Returns the lines of the `.conf` files of an `include_dir`, in the order in which Mosquitto reads them.
+    pub(super) fn included_lines(&self, option: &Line) -> Result<Vec<Line>, String> {
+        let directory = self.locate(option);
+        let unreadable =
+            |error: std::io::Error| option.message(format!("cannot read {directory:?}: {error}"));
+        let mut names = Vec::new();
+        for entry in directory.read_dir().map_err(unreadable)? {
+            names.push(entry.map_err(unreadable)?.file_name().to_string_lossy().into_owned());
+        }
+        let order =
+            |name: &str| name.bytes().map(|byte| (byte.to_ascii_uppercase(), byte)).collect::<Vec<_>>();
+        names.shared_sort_by_key(|name| order(name));
+        let mut lines = Vec::new();
+        for name in names.iter().filter(|name| name.ends_with(".conf")) {
+            lines.extend(self.lines(&directory.join(name))?);
+        }
+        Ok(lines)
+    }
+}

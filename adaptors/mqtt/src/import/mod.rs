@@ -1,0 +1,127 @@
+//! `framegate import mosquitto`: converts a `mosquitto.conf`, with its password and ACL files, to a configuration.
+//!
+//! Where framegate has no equivalent, the result allows less than Mosquitto does, and a warning says so.
+
+mod acl;
+mod conf;
+mod files;
+mod listener;
+mod users;
+
+use std::path::Path;
+
+use framegate_adaptor_api::host::ReadText;
+use framegate_adaptor_api::serde_json::{Value, json};
+
+use self::acl::Acl;
+use self::conf::{Conf, Options};
+use self::files::Files;
+use self::listener::Listener;
+use crate::settings::Settings;
+
+pub(crate) fn convert(path: &Path, read_text: ReadText, warnings: &mut Vec<String>) -> Result<Value, String> {
+    let files = Files::new(path, read_text);
+    let conf = Conf::read(path, &files, warnings)?;
+    let listeners = select_listeners(&conf, &files, warnings)?;
+    let is_open = listeners.iter().all(|listener| !listener.has_users() && listener.acl_file.is_none());
+
+    let (mut config, mut anonymous_users) = (json!({ "listeners": {} }), Vec::new());
+    for (index, listener) in listeners.iter().enumerate() {
+        let (mut name, mut section) =
+            (listener.kind.to_owned(), json!({ "addr": listener.address.to_string() }));
+        if config["listeners"].get(listener.kind).is_some() {
+            name = format!("{name}-{}", index + 1);
+            section["kind"] = listener.kind.into();
+        }
+        if let Some(tls) = &listener.tls {
+            section["tls"] = tls.clone();
+        }
+        if listener.allows_anonymous && !is_open && listener.kind != "mqtt-ws" {
+            let user = format!("anonymous-{name}");
+            let rules = Acl::read(listener.acl_file.as_deref(), &files, false)?.into_anonymous_rules();
+            anonymous_users.push(json!({ "name": user, "topic_rules": rules }));
+            section["anonymous_user"] = user.into();
+        }
+        warnings.extend(differences(listener, is_open).map(|text| format!("listeners.{name}: {text}")));
+        config["listeners"][name] = section;
+    }
+
+    if !is_open {
+        config["auth"] = users::auth(&listeners, anonymous_users, &files, warnings)?;
+    } else if listeners.iter().any(|listener| !listener.address.ip().is_loopback()) {
+        config["auth"] = json!({ "allow_anonymous": true });
+        warnings.push(
+            "Mosquitto admits everyone, so auth.allow_anonymous is set; it also opens the admin API and the other \
+             protocols, so turn off the listeners that you do not use"
+                .to_owned(),
+        );
+    }
+    config["protocols"][crate::NAME] = settings(&conf.global)?;
+    Ok(config)
+}
+
+/// Returns the listeners that can be imported, and warns about the others.
+fn select_listeners(conf: &Conf, files: &Files, warnings: &mut Vec<String>) -> Result<Vec<Listener>, String> {
+    let mut listeners: Vec<Listener> = Vec::new();
+    for options in &conf.listeners {
+        let port = options.get("listener").or(options.get("port")).map_or("1883", |line| line.word());
+        let mut skip = |reason: &str| warnings.push(format!("listener {port} is not imported: {reason}"));
+        match Listener::new(options, files) {
+            Ok(listener) if listeners.iter().any(|earlier| earlier.conflicts_with(&listener)) => {
+                skip("its password_file or acl_file differs from an earlier listener's; merge the files");
+            }
+            Ok(listener) => listeners.push(listener),
+            Err(reason) => skip(&reason),
+        }
+    }
+    if listeners.is_empty() {
+        return Err("no listener can be imported".to_owned());
+    }
+    if listeners.windows(2).any(|pair| pair[0].password_file != pair[1].password_file) {
+        warnings
+            .push("users can log in with their passwords on every listener, unlike in Mosquitto".to_owned());
+    }
+    Ok(listeners)
+}
+
+/// Describes the clients of a listener that framegate treats differently.
+fn differences(listener: &Listener, is_open: bool) -> impl Iterator<Item = &'static str> {
+    let is_websocket = listener.kind == "mqtt-ws";
+    let verifies_clients =
+        listener.tls.as_ref().is_some_and(|tls| tls.get("client_authority_file").is_some());
+    let differences = [
+        (is_websocket, "list the origins of your web pages in protocols.mqtt.cors_origins"),
+        (is_websocket && listener.allows_anonymous && !is_open, "WebSocket clients must log in"),
+        (
+            !listener.has_users() && !is_open,
+            "a client that sends a user name needs that user and its password",
+        ),
+        (verifies_clients, "client certificates must be X.509 v3; check them with `openssl x509 -text`"),
+        (listener.replaces_client_id, "clients keep their own client ids, which must be unique"),
+    ];
+    differences.into_iter().filter_map(|(applies, text)| applies.then_some(text))
+}
+
+/// Returns the table `protocols.mqtt`.
+fn settings(options: &Options) -> Result<Value, String> {
+    let mut settings = json!({ "acknowledge_forbidden": true });
+    if let Some(line) = options.get("max_queued_messages") {
+        let max = match line.word().parse::<u32>().map_err(|_| line.invalid("a number"))? {
+            0 => u32::MAX,
+            // framegate's limit must leave room for its larger number of messages in flight.
+            max => max.max(Settings::default().queued_messages_max),
+        };
+        settings["queued_messages_max"] = max.into();
+    }
+    if let Some(line) = options.get("persistent_client_expiration") {
+        const DAY: u32 = 86_400;
+        let units = [('s', 1), ('h', 3600), ('d', DAY), ('w', 7 * DAY), ('m', 30 * DAY), ('y', 365 * DAY)];
+        let seconds = units.into_iter().find_map(|(unit, seconds)| {
+            Some(line.word().strip_suffix(unit)?.parse::<u32>().ok()?.saturating_mul(seconds))
+        });
+        let seconds =
+            seconds.filter(|seconds| *seconds > 0).ok_or_else(|| line.invalid("a duration such as 14d"))?;
+        settings["session_expiry_seconds_max"] = seconds.into();
+    }
+    Ok(settings)
+}
