@@ -9,7 +9,7 @@ use arc_swap::ArcSwap;
 use framegate_broker::sort::SharedSort as _;
 use framegate_broker::{Name, Statistics, TransferPath};
 
-use crate::{Counts, Rates};
+use crate::{Counts, Rates, Routing};
 
 /// The shortest time between two samples.
 pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
@@ -86,13 +86,23 @@ pub(crate) struct Sample {
     pub(crate) interval: Duration,
     pub(crate) rates: HashMap<Object, Rates>,
     pub(crate) backlogs: Arc<HashMap<Object, MessageCounts>>,
+    /// The backlogs of the previous sample, and the time between the two.
+    pub(crate) earlier: Option<(Arc<HashMap<Object, MessageCounts>>, Duration)>,
+    pub(crate) routing: Routing,
     /// By vhost.
     pub(crate) paths: HashMap<Name, Vec<PathRate>>,
 }
 
 impl Default for Sample {
     fn default() -> Self {
-        Self { interval: INTERVAL, rates: HashMap::new(), backlogs: Arc::default(), paths: HashMap::new() }
+        Self {
+            interval: INTERVAL,
+            rates: HashMap::new(),
+            backlogs: Arc::default(),
+            earlier: None,
+            routing: Routing::default(),
+            paths: HashMap::new(),
+        }
     }
 }
 
@@ -103,6 +113,16 @@ impl Sample {
 
     pub(crate) fn backlog(&self, object: &Object) -> MessageCounts {
         self.backlogs.get(object).copied().unwrap_or_default()
+    }
+
+    /// Returns the change per second of an object's ready messages, and that of its unacknowledged ones.
+    pub(crate) fn growth(&self, object: &Object) -> (f64, f64) {
+        let Some((earlier, elapsed)) = &self.earlier else { return (0.0, 0.0) };
+        let (before, after) = (earlier.get(object).copied().unwrap_or_default(), self.backlog(object));
+        let rate = |before: u64, after: u64| {
+            round((after as f64 - before as f64) / elapsed.as_secs_f64().max(0.001))
+        };
+        (rate(before.ready, after.ready), rate(before.unacked, after.unacked))
     }
 
     pub(crate) fn paths(&self, vhost: &Name) -> &[PathRate] {

@@ -78,15 +78,20 @@ impl Sampler {
     /// Takes the sample that ends at `time_ms`, `elapsed` after the previous one.
     pub(crate) async fn sample(&mut self, elapsed: Duration, time_ms: u64) -> Result<(), BrokerError> {
         let previous = self.rates.latest();
+        // The first sample has nothing to compare the recovered backlogs with.
+        let earlier = self.activity.map(|_| (Arc::clone(&previous.backlogs), elapsed));
         let activity = Some(read_activity(&self.broker));
         let is_idle = std::mem::replace(&mut self.activity, activity) == activity && !self.is_volatile;
         let (mut rates, backlogs) = match is_idle {
             true => (HashMap::new(), Arc::clone(&previous.backlogs)),
             false => self.read_objects(elapsed).await?,
         };
-        let paths = self.read_paths(elapsed).await?;
+        self.connections.collect_mirror_traffic().await;
+        let transfers = self.broker.take_transfers();
+        let routing = previous.routing.after(&self.broker, &transfers, elapsed);
+        let paths = self.read_paths(transfers, elapsed).await?;
         self.add_unlisted_topics(&mut rates, &paths);
-        let sample = Sample { interval: self.interval, rates, backlogs, paths };
+        let sample = Sample { interval: self.interval, rates, backlogs, earlier, routing, paths };
         self.history.record(&sample, &self.broker.vhosts(), elapsed, time_ms);
         self.rates.replace(sample);
         Ok(())
@@ -160,9 +165,11 @@ impl Sampler {
         counts
     }
 
-    async fn read_paths(&self, elapsed: Duration) -> Result<HashMap<Name, Vec<PathRate>>, BrokerError> {
-        self.connections.collect_mirror_traffic().await;
-        let transfers = self.broker.take_transfers();
+    async fn read_paths(
+        &self,
+        transfers: Vec<Transfer>,
+        elapsed: Duration,
+    ) -> Result<HashMap<Name, Vec<PathRate>>, BrokerError> {
         let is_delivery = |transfer: &Transfer| {
             transfer.messages > 0 && matches!(transfer.path, TransferPath::ToConsumer { .. })
         };

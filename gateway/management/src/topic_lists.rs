@@ -8,7 +8,7 @@ use framegate_broker::{Name, Principal};
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
-use crate::rates::RateTable;
+use crate::rates::{Object, RateTable};
 use crate::{Caller, Error, Management, ShardCall, ShardService, Topic};
 
 /// The busiest topics that an incomplete list includes, so that sorting by rate finds them.
@@ -24,6 +24,9 @@ pub struct TopicCount {
     pub topics: u64,
     /// The retained events.
     pub events: u64,
+    /// The change of `events` per second. In a large vhost, it covers only the listed topics.
+    #[serde(default)]
+    pub events_rate: f64,
     /// The sum of the topics' subscribers, or `None` if the vhost is too large to read it.
     pub subscribers: Option<u64>,
     /// The vhost is large, and the totals omit topics that the user may see.
@@ -79,13 +82,19 @@ impl ShardCall for CountTopics {
         let vhost = self.vhost.as_deref().map(Name::new).transpose()?;
         let statistics = shard.broker().summary(&self.principal, vhost.as_ref()).await?;
         let (mut listed, mut counts) = (statistics.topics.iter().peekable(), Vec::new());
+        let sample = shard.state().get::<RateTable>().latest();
         for summary in statistics.topic_summaries {
             let topics = std::iter::from_fn(|| listed.next_if(|topic| topic.vhost == summary.vhost));
-            let subscribers = topics.map(|topic| u64::from(topic.subscribers)).sum();
+            let (mut subscribers, mut events_rate) = (0, 0.0);
+            for topic in topics {
+                subscribers += u64::from(topic.subscribers);
+                events_rate += sample.growth(&Object::Topic(topic.vhost.clone(), topic.name.clone())).0;
+            }
             counts.push(TopicCount {
                 vhost: summary.vhost.to_string(),
                 topics: summary.topics,
                 events: summary.events,
+                events_rate,
                 subscribers: (!summary.is_large).then_some(subscribers),
                 is_incomplete: summary.is_large && !summary.is_unrestricted,
             });

@@ -90,7 +90,7 @@ fn tags_and_permissions_guard_every_route() {
             let response = request.finish().expect("a response");
             let (status, text) = (response.status, response.text());
             let is_allowed = heading.split(' ').any(|allowed| allowed == user);
-            let may_see = user == "watcher" || (user == "carol" && heading.ends_with("(server-wide)"));
+            let may_see = user == "watcher" || user == "carol";
             let leaks = text.contains("classified") || (status < 300 && !may_see && text.contains("alice"));
             if is_allowed == (status == 401) || leaks {
                 failures.push(format!("{route} as {user}: {status} {text:.200}"));

@@ -1,12 +1,13 @@
 //! Exchanges.
 
 use framegate_broker::{Define, ExchangeSpec, Name};
-use framegate_management::Exchange;
+use framegate_management::{Exchange, Routing};
 use serde_json::{Value, json};
 
 use super::error::{ApiError, ApiResult, changed, no_content};
 use super::fields::Fields;
 use super::request::Call;
+use super::statistics::write_count;
 use super::tables::OwnedTable;
 use crate::arguments::{OnIgnored, exchange_kind, warn_once};
 use crate::codec::MethodId;
@@ -14,12 +15,17 @@ use crate::codec::MethodId;
 const EXCHANGE_DELETE: MethodId = MethodId::new(40, 20);
 
 pub(super) async fn list(call: Call) -> ApiResult {
-    let exchanges = call.caller.exchanges(call.scope()?.as_ref()).await?;
-    call.list(exchanges.into_iter().map(row))
+    let scope = call.scope()?;
+    let (exchanges, routing) =
+        (call.caller.exchanges(scope.as_ref()).await?, call.routing(scope.as_ref()).await);
+    call.list(exchanges.into_iter().map(|exchange| row(exchange, &routing)))
 }
 
 pub(super) async fn get(call: Call) -> ApiResult {
-    call.object(row(call.admin()?.exchange(&call.exchange("exchange")?).await?))
+    let admin = call.admin()?;
+    let exchange = admin.exchange(&call.exchange("exchange")?).await?;
+    let routing = call.routing(Some(admin.name())).await;
+    call.object(row(exchange, &routing))
 }
 
 pub(super) async fn put(call: Call) -> ApiResult {
@@ -69,9 +75,9 @@ pub(super) fn parse_exchange(
     })
 }
 
-fn row(mut exchange: Exchange) -> Value {
+fn row(mut exchange: Exchange, routing: &[Routing]) -> Value {
     exchange.arguments.extend(exchange.alternate.map(|name| ("alternate-exchange".to_owned(), name.into())));
-    json!({
+    let mut row = json!({
         "name": exchange.name,
         "vhost": exchange.vhost,
         "type": exchange.kind,
@@ -80,5 +86,12 @@ fn row(mut exchange: Exchange) -> Value {
         "internal": exchange.internal,
         "arguments": exchange.arguments,
         "policy": exchange.policy,
-    })
+    });
+    // As in RabbitMQ, an unused exchange has no statistics.
+    let (vhost, name) = (&exchange.vhost, &exchange.name);
+    if let Some([received, routed]) = routing.iter().find_map(|shard| shard.exchanges.get(vhost)?.get(name)) {
+        write_count(&mut row["message_stats"], "publish_in", received.count, received.rate);
+        write_count(&mut row["message_stats"], "publish_out", routed.count, routed.rate);
+    }
+    row
 }

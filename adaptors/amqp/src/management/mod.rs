@@ -5,7 +5,7 @@
 //!
 //! # Minor differences from RabbitMQ
 //!
-//! - Exchanges and channels have no message statistics. `churn_rates` has only counters, which restart with a
+//! - Vhosts and channels have no message statistics. `churn_rates` has only counters, which restart with a
 //!   shard and include the server's own connections. A user's limits apply per shard.
 //! - Users and vhosts of the configuration file cannot be deleted, nor their permissions changed.
 //! - A queue's `arguments` are those of its first declaration, and a consumer's show only `x-priority`.

@@ -178,6 +178,9 @@ pub(super) fn parse_queue(
 
 fn queue_row(call: &Call, queue: &Queue) -> Value {
     let kind = if queue.properties().is_quorum() { QueueType::Quorum } else { QueueType::Classic };
+    // A queue can deliver a new message at once if it has a consumer, and no message waits for one.
+    let capacity = if queue.consumers > 0 && queue.ready == 0 { 1.0 } else { 0.0 };
+    let oldest_s = queue.oldest_age_ms.map(|age_ms| now_ms().saturating_sub(age_ms) / 1000);
     let mut row = json!({
         "name": queue.name,
         "vhost": queue.vhost,
@@ -189,7 +192,10 @@ fn queue_row(call: &Call, queue: &Queue) -> Value {
         "node": queue.node,
         "state": "running",
         "consumers": queue.consumers,
-        "message_bytes": queue.bytes,
+        "consumer_capacity": capacity,
+        "consumer_utilisation": capacity,
+        "head_message_timestamp": oldest_s,
+        "message_bytes": queue.payload_bytes.unwrap_or(queue.bytes),
         "memory": queue.bytes,
         "policy": queue.policy,
         "operator_policy": queue.operator_policy,
@@ -202,6 +208,7 @@ fn queue_row(call: &Call, queue: &Queue) -> Value {
         ];
         row["delivery_limit"] =
             limits.into_iter().flatten().min().map_or_else(|| "unlimited".into(), Value::from);
+        row["messages_dlx"] = queue.parked.into();
         write_members(&mut row, &queue.node);
     }
     row["message_stats"] = message_stats(queue.counts, queue.rates);

@@ -8,7 +8,7 @@ use framegate_adaptor_api::http::{JsonBody, Query};
 use framegate_adaptor_api::{HttpContext, is_origin_allowed};
 use framegate_broker::{Access, Define, Kind, Name};
 use framegate_management::identity::{Change, Directory, Identity, Outcome};
-use framegate_management::{Caller, Error, Management, Role, VhostAdmin};
+use framegate_management::{Caller, Error, Management, Role, Routing, VhostAdmin};
 use serde_json::Value;
 
 use super::error::{ApiError, ApiResult, json_response};
@@ -56,6 +56,10 @@ impl Call {
         let query = Query::parse(head.uri.query());
         let (headers, extensions) = (head.headers, head.extensions);
         let mut call = Self { context, caller, query, headers, extensions, body: None, parameters };
+        // Definitions, which only administrators may read, still need a permission on their vhost.
+        if head.method.is_safe() && role != Role::Administrator {
+            call.show_all_vhosts_to(Role::Administrator);
+        }
         if head.method == Method::PUT || head.method == Method::POST {
             call.authorize_body(role, head.method == Method::PUT)?;
             let body = JsonBody::read(body, &call.context.budget).await.map_err(|(status, reason)| {
@@ -65,6 +69,19 @@ impl Call {
             call.body = Some(body);
         }
         Ok(call)
+    }
+
+    /// Extends the request to the vhosts on which the user has no permission, if the user has `role`. As in
+    /// RabbitMQ, administrators see all objects, and monitors see all totals.
+    pub(super) fn show_all_vhosts_to(&mut self, role: Role) {
+        if self.caller.has_role(role) {
+            self.caller = self.caller.management().caller(self.caller.principal().clone().with_all_vhosts());
+        }
+    }
+
+    /// Returns the routing statistics of each shard, or none while an owner runs release 0.1.2.
+    pub(super) async fn routing(&self, vhost: Option<&Name>) -> Vec<Routing> {
+        self.caller.routing(vhost).await.unwrap_or_default()
     }
 
     /// Checks the permission that the path alone implies, so that a user without it cannot make the server

@@ -12,7 +12,7 @@ use super::connections::{Client, split};
 use super::error::{ApiError, ApiResult, json_response, no_content};
 use super::fields::Fields;
 use super::request::Call;
-use super::statistics::{Depth, message_stats};
+use super::statistics::{Depth, message_stats, write_count};
 use super::tables::present;
 use crate::session::VERSION;
 
@@ -24,7 +24,8 @@ const EXCHANGE_TYPES: [&str; 6] =
     ["direct", "fanout", "headers", "topic", "x-consistent-hash", "x-delayed-message"];
 
 /// Sums up what the user may see. The service's totals are per shard, so they include other vhosts.
-pub(super) async fn overview(call: Call) -> ApiResult {
+pub(super) async fn overview(mut call: Call) -> ApiResult {
+    call.show_all_vhosts_to(Role::Monitor);
     let caller = &call.caller;
     let (queues, topics) = (caller.queues(None).await?, caller.count_topics(None).await?);
     let (exchanges, clients) = (caller.exchanges(None).await?, Client::gather(&call, None).await?);
@@ -66,6 +67,14 @@ pub(super) async fn overview(call: Call) -> ApiResult {
         "exchange_types": EXCHANGE_TYPES.map(|name| json!({"name": name, "enabled": true})),
     });
     depth.write(&mut overview["queue_totals"], None);
+    let routing = call.routing(None).await;
+    for (index, name) in ["drop_unroutable", "return_unroutable"].into_iter().enumerate() {
+        let counters = routing.iter().filter_map(|shard| Some(shard.unroutable?[index]));
+        let sum = counters.map(|counter| (counter.count, counter.rate)).reduce(|a, b| (a.0 + b.0, a.1 + b.1));
+        if let Some((count, rate)) = sum {
+            write_count(&mut overview["message_stats"], name, count, rate);
+        }
+    }
     call.object(overview)
 }
 
@@ -175,6 +184,13 @@ fn node_row(node: &Node) -> Value {
         ("disk_free_alarm", Some(json!(has_alarm(&["disk_full", "disk_low"])))),
         ("fd_used", node.descriptors_open.map(Value::from)),
         ("fd_total", node.descriptors_max.map(Value::from)),
+        ("sockets_used", node.sockets_open.map(Value::from)),
+        ("sockets_total", node.descriptors_max.map(Value::from)),
+        ("processors", node.processors.map(Value::from)),
+        ("proc_used", node.threads.map(Value::from)),
+        ("proc_total", node.threads_max.map(Value::from)),
+        ("run_queue", node.tasks_queued.map(Value::from)),
+        ("os_pid", node.process_id.map(|id| json!(id.to_string()))),
     ]);
     row.into()
 }

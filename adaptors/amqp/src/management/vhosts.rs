@@ -12,21 +12,18 @@ use super::fields::Fields;
 use super::request::Call;
 use super::statistics::Depth;
 
-pub(super) async fn list(call: Call) -> ApiResult {
+pub(super) async fn list(mut call: Call) -> ApiResult {
+    call.show_all_vhosts_to(Role::Monitor);
     let (directory, depths) = (call.directory()?, depths(&call, None).await?);
-    let vhosts = directory.vhosts().filter(|vhost| is_visible(&call, vhost));
+    let vhosts = directory.vhosts().filter(|vhost| call.caller.principal().may_enter(&vhost.name));
     call.list(vhosts.map(|vhost| row(&call, vhost, &depths)))
 }
 
-pub(super) async fn get(call: Call) -> ApiResult {
+pub(super) async fn get(mut call: Call) -> ApiResult {
+    call.show_all_vhosts_to(Role::Monitor);
     let directory = call.directory()?;
     let vhost = directory.vhost(call.required("vhost")?).ok_or_else(ApiError::not_found)?;
-    // A user who monitors sees the vhost without a permission, but not its queues.
-    let depths = if call.caller.has_role(Role::Monitor) && !call.caller.principal().may_enter(&vhost.name) {
-        HashMap::new()
-    } else {
-        depths(&call, Some(&call.vhost()?)).await?
-    };
+    let depths = depths(&call, Some(&call.vhost()?)).await?;
     call.object(row(&call, vhost, &depths))
 }
 
@@ -74,10 +71,6 @@ pub(super) fn metadata(vhost: &Vhost) -> Value {
     json!({"description": vhost.description, "tags": vhost.tags, "default_queue_type": default_type})
 }
 
-fn is_visible(call: &Call, vhost: &Vhost) -> bool {
-    call.caller.has_role(Role::Monitor) || call.caller.principal().may_enter(&vhost.name)
-}
-
 async fn depths(call: &Call, vhost: Option<&Name>) -> ApiResult<HashMap<String, Depth>> {
     let mut depths = HashMap::<String, Depth>::new();
     for queue in call.caller.queues(vhost).await? {
@@ -95,8 +88,6 @@ fn row(call: &Call, vhost: &Vhost, depths: &HashMap<String, Depth>) -> Value {
     row["metadata"] = metadata(vhost);
     row["tracing"] = false.into();
     row["cluster_state"] = json!({call.node(): "running"});
-    if call.caller.principal().may_enter(&vhost.name) {
-        depths.get(&vhost.name).copied().unwrap_or_default().write(&mut row, None);
-    }
+    depths.get(&vhost.name).copied().unwrap_or_default().write(&mut row, None);
     row
 }

@@ -29,6 +29,18 @@ impl Broker {
         &self.shared().refusals
     }
 
+    /// Returns how many unroutable publishes have been dropped since startup, and how many have been returned.
+    #[must_use]
+    pub fn unroutable_publishes(&self) -> [u64; 2] {
+        self.shared().meter.unroutable.each_ref().map(|count| count.load(Ordering::Relaxed))
+    }
+
+    /// Returns whether an exchange exists.
+    #[must_use]
+    pub fn has_exchange(&self, vhost: &str, name: &str) -> bool {
+        self.shared().topology.load().exchange(vhost, name).is_some()
+    }
+
     /// Returns how many connections, channels and queues have been opened and closed since startup.
     #[must_use]
     pub fn churn(&self) -> Churn {

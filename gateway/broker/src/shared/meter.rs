@@ -53,6 +53,8 @@ pub(crate) struct Meter {
     subscriptions: Mutex<HashMap<(Scope, TransferPath), Arc<AtomicU64>>>,
     /// The topics that the shard has read for statistics and lists.
     pub(crate) topics_inspected: AtomicU64,
+    /// The publishes that matched no target: those that were not mandatory, and those that were.
+    pub(crate) unroutable: [AtomicU64; 2],
 }
 
 #[derive(Default)]

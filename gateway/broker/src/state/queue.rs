@@ -41,7 +41,7 @@ pub(crate) struct Slot {
     pub(crate) len: u32,
     /// An index into the queue's routes, unless a full envelope is stored.
     route: u16,
-    /// The measured payload size of a message whose envelope records none, as a 24-bit little-endian number.
+    /// The measured payload size plus one, as a 24-bit little-endian number, or 0. It is not stored.
     payload: [u8; 3],
     /// Failed deliveries that were recorded.
     pub(crate) attempts: u16,
@@ -67,14 +67,19 @@ impl Slot {
         Some(self.flags >> FLAG_BITS).filter(|code| *code != 0).and_then(|code| reason_from_code(code).ok())
     }
 
-    fn payload_bytes(&self) -> u32 {
+    fn payload_bytes(&self) -> Option<u32> {
         let [low, middle, high] = self.payload;
         let bytes = u32::from_le_bytes([low, middle, high, 0]);
-        if bytes == PAYLOAD_BYTES_MAX { self.len } else { bytes }
+        if bytes == PAYLOAD_BYTES_MAX { Some(self.len) } else { bytes.checked_sub(1) }
     }
 
-    pub(crate) fn set_payload_bytes(&mut self, bytes: u32) {
-        let [payload @ .., _] = bytes.min(PAYLOAD_BYTES_MAX).to_le_bytes();
+    /// Returns the size of the frame without its payload, or 0 if that has not been measured.
+    fn attribute_bytes(&self) -> u64 {
+        self.payload_bytes().map_or(0, |bytes| u64::from(self.len.saturating_sub(bytes)))
+    }
+
+    fn set_payload_bytes(&mut self, bytes: u32) {
+        let [payload @ .., _] = bytes.saturating_add(1).min(PAYLOAD_BYTES_MAX).to_le_bytes();
         self.payload = payload;
     }
 
@@ -158,6 +163,8 @@ pub(crate) struct QueueState {
     pub(crate) count: u64,
     /// The total frame size of the messages.
     pub(crate) bytes: u64,
+    /// The part of `bytes` that is known not to be payload.
+    attribute_bytes: u64,
     /// The sequence number that replay expects next.
     pub(crate) next_logged: u64,
     /// The highest sequence number that may have been delivered.
@@ -184,6 +191,7 @@ impl QueueState {
             slots: Pages::starting_at(1),
             count: 0,
             bytes: 0,
+            attribute_bytes: 0,
             next_logged: 1,
             delivered: 0,
             routes: Vec::new(),
@@ -341,7 +349,7 @@ impl QueueState {
         let slot = self.slots.get(seq.0);
         let extras = slot.filter(|s| s.flags & FULL_ENVELOPE != 0).and_then(|_| self.envelopes.extras(seq.0));
         let bytes = match extras.as_ref().map_or(0, |e| e.data_bytes) {
-            0 => slot.map_or(0, Slot::payload_bytes),
+            0 => slot.and_then(Slot::payload_bytes).unwrap_or(0),
             recorded => recorded,
         };
         if self.spec.properties.priority == PriorityMode::None {
@@ -378,11 +386,26 @@ impl QueueState {
             .filter(|(_, t)| *t != Times::default())
     }
 
+    /// Returns the total size of the payloads. A message that has not been measured counts with its whole frame.
+    pub(crate) fn payload_bytes(&self) -> u64 {
+        self.bytes.saturating_sub(self.attribute_bytes)
+    }
+
+    pub(crate) fn set_payload_bytes(&mut self, seq: Seq, bytes: u32) {
+        if let Some(slot) = self.slots.get_mut(seq.0) {
+            self.attribute_bytes -= slot.attribute_bytes();
+            slot.set_payload_bytes(bytes);
+            self.attribute_bytes += slot.attribute_bytes();
+        }
+    }
+
     /// Points a message at a new body, which may differ in length.
     pub(super) fn move_body(&mut self, seq: Seq, block: u64, offset: u32, len: u32) {
         if let Some(slot) = self.slots.get_mut(seq.0) {
             self.bytes = self.bytes - u64::from(slot.len) + u64::from(len);
+            self.attribute_bytes -= slot.attribute_bytes();
             (slot.block, slot.offset, slot.len) = (block, offset, len);
+            self.attribute_bytes += slot.attribute_bytes();
         }
     }
 
@@ -427,6 +450,7 @@ impl QueueState {
         if let Some(slot) = self.slots.take(seq.0) {
             self.count -= 1;
             self.bytes -= u64::from(slot.len);
+            self.attribute_bytes -= slot.attribute_bytes();
             if slot.flags & FULL_ENVELOPE != 0 {
                 self.envelopes.remove(seq.0);
             }

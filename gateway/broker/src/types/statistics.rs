@@ -73,6 +73,8 @@ pub struct QueueStats {
     pub parked: u64,
     /// The size of all messages, in frame bytes.
     pub bytes: u64,
+    /// The size of the payloads. Jobs, and messages from before the last start, count with their attributes.
+    pub payload_bytes: u64,
     /// The number of push consumers.
     pub consumers: u32,
     /// The time since the oldest ready or unacknowledged message was published or became due.

@@ -34,6 +34,18 @@ pub struct Node {
     pub descriptors_open: Option<u64>,
     /// The open-file limit.
     pub descriptors_max: Option<u64>,
+    /// Open client sockets.
+    pub sockets_open: Option<u64>,
+    /// The operating system's id of the process.
+    pub process_id: Option<u32>,
+    /// The processors that the process may use.
+    pub processors: Option<u64>,
+    /// The threads of the process.
+    pub threads: Option<u64>,
+    /// The operating system's limit on threads.
+    pub threads_max: Option<u64>,
+    /// The tasks that wait in the shared queue of the worker threads.
+    pub tasks_queued: Option<u64>,
     /// The space that the logs of the node's shards use.
     pub disk_used_bytes: u64,
     /// The free space of the fullest file system that holds a log.

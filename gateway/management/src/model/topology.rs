@@ -76,6 +76,14 @@ pub struct Queue {
     pub parked: u64,
     /// The size of the messages.
     pub bytes: u64,
+    /// The size of the payloads. Jobs, and messages from before the last start, count with their attributes.
+    pub payload_bytes: Option<u64>,
+    /// The change of `ready` per second.
+    #[serde(default)]
+    pub ready_rate: f64,
+    /// The change of `unacked` per second.
+    #[serde(default)]
+    pub unacked_rate: f64,
     /// The number of consumers.
     pub consumers: u32,
     /// The age of the oldest message.
@@ -126,6 +134,9 @@ impl Queue {
             delayed: stats.map_or(0, |stats| stats.delayed),
             parked,
             bytes: info.bytes,
+            payload_bytes: stats.map(|stats| stats.payload_bytes),
+            ready_rate: 0.0,
+            unacked_rate: 0.0,
             consumers: info.consumers,
             oldest_age_ms: stats.and_then(|stats| stats.oldest_age_ms),
             idle_ms: stats.map_or(0, |stats| stats.idle_ms),
@@ -262,6 +273,9 @@ pub struct Topic {
     pub next_offset: u64,
     /// The number of retained events.
     pub events: u64,
+    /// The change of `events` per second.
+    #[serde(default)]
+    pub events_rate: f64,
     /// The size of the retained events.
     pub bytes: u64,
     /// The live subscriptions that match the topic.
@@ -293,6 +307,7 @@ impl Topic {
             first_offset: stats.first.0,
             next_offset: stats.next.0,
             events: stats.next.0.saturating_sub(stats.first.0),
+            events_rate: 0.0,
             bytes: stats.bytes,
             subscribers: stats.subscribers,
             age_ms_max: stats.age_ms_max,

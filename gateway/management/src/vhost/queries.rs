@@ -149,17 +149,31 @@ impl VhostAdmin {
     }
 
     fn describe_queue(&self, info: QueueInfo, stats: Option<&QueueStats>) -> Queue {
-        let rates = self.rates(&Object::Queue(self.name().clone(), info.name.clone()));
+        let sample = self.caller.management().state().get::<RateTable>().latest();
+        let object = Object::Queue(self.name().clone(), info.name.clone());
+        let (rates, (ready_rate, unacked_rate)) = (sample.rates(&object), sample.growth(&object));
         let applied = self.policy_store().applied_to_queue(&info.name);
-        Queue { node: self.node(), rates, ..Queue::new(self.name(), info, stats, applied) }
+        Queue {
+            node: self.node(),
+            rates,
+            ready_rate,
+            unacked_rate,
+            ..Queue::new(self.name(), info, stats, applied)
+        }
     }
 
     pub(crate) fn describe_topics(&self, topics: &[TopicStats]) -> Vec<Topic> {
         let (policies, sample) =
             (self.policy_store(), self.caller.management().state().get::<RateTable>().latest());
         let describe = |stats: &TopicStats| {
-            let rates = sample.rates(&Object::Topic(self.name().clone(), stats.name.clone()));
-            Topic { node: self.node(), rates, ..Topic::new(stats, policies.applied_to_topic(&stats.name)) }
+            let object = Object::Topic(self.name().clone(), stats.name.clone());
+            let (rates, (events_rate, _)) = (sample.rates(&object), sample.growth(&object));
+            Topic {
+                node: self.node(),
+                rates,
+                events_rate,
+                ..Topic::new(stats, policies.applied_to_topic(&stats.name))
+            }
         };
         topics.iter().map(describe).collect()
     }

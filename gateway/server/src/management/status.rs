@@ -2,6 +2,7 @@
 
 use framegate_management::{Listener, Node as NodeStatus};
 use framegate_storage::ShardId;
+use tokio::runtime::Handle;
 
 use crate::node::Node;
 
@@ -10,7 +11,14 @@ pub(crate) fn read(node: &Node) -> NodeStatus {
     status.role = node.role().to_owned();
     status.uptime_ms = u64::try_from(node.started.elapsed().as_millis()).unwrap_or(u64::MAX);
     status.listeners = node.addresses.iter().map(|(name, addr)| Listener::new(name, addr)).collect();
-    status.memory_bytes = resident_bytes();
+    status.memory_bytes = process_status("VmRSS:").map(|kibibytes| kibibytes * 1024);
+    status.process_id = Some(std::process::id());
+    status.processors = std::thread::available_parallelism().ok().map(|count| count.get() as u64);
+    status.threads = process_status("Threads:");
+    status.threads_max = threads_max();
+    status.tasks_queued =
+        Handle::try_current().ok().map(|runtime| runtime.metrics().global_queue_depth() as u64);
+    status.sockets_open = Some(node.listeners.iter().map(|listener| listener.stats.open()).sum());
     status.descriptors_open = open_descriptors();
     status.descriptors_max = rlimit::Resource::NOFILE.get().ok().map(|(soft, _)| soft);
     for listener in &node.listeners {
@@ -32,10 +40,16 @@ pub(crate) fn read(node: &Node) -> NodeStatus {
     status
 }
 
-fn resident_bytes() -> Option<u64> {
+fn process_status(label: &str) -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-    Some(resident.split_whitespace().next()?.parse::<u64>().ok()? * 1024)
+    let value = status.lines().find_map(|line| line.strip_prefix(label))?;
+    value.split_whitespace().next()?.parse().ok()
+}
+
+fn threads_max() -> Option<u64> {
+    let of_system: u64 = std::fs::read_to_string("/proc/sys/kernel/threads-max").ok()?.trim().parse().ok()?;
+    let (of_user, _) = rlimit::Resource::NPROC.get().ok()?;
+    Some(of_system.min(of_user))
 }
 
 fn open_descriptors() -> Option<u64> {

@@ -6,6 +6,7 @@ mod conventions;
 mod definitions;
 mod identities;
 mod metrics;
+mod monitors;
 mod startup;
 mod stomp;
 mod topology;

@@ -1,6 +1,6 @@
 //! Measures the payloads of messages that were enqueued before a policy gave their queue a byte limit.
 //!
-//! A queue records payload sizes only while it has such a limit. Until a message is measured it counts as
+//! A queue logs payload sizes only while it has such a limit. Until a message is measured it counts as
 //! empty, so a queue never drops more than its limit requires.
 
 use std::collections::VecDeque;

@@ -79,6 +79,8 @@ pub(super) fn enqueue_as(
     envelope.data_bytes =
         if properties.bytes_max.is_some() { frame.map_or(len, overflow::data_bytes) } else { 0 };
     let times = Times::of(envelope);
+    // The payload of a job can be replaced.
+    let payload_bytes = frame.filter(|_| !properties.is_job_queue()).map(overflow::data_bytes);
 
     shard.ctx.shared.messages.count_added(1);
     let (lsn, written) = if (must_survive || properties.is_quorum()) && !is_volatile(queue) {
@@ -92,6 +94,9 @@ pub(super) fn enqueue_as(
         shard.log.enqueue_unlogged((queue, seq), envelope, body);
         (Lsn(0), None)
     };
+    if let Some(bytes) = payload_bytes {
+        shard.log.set_payload_bytes(queue, seq, bytes);
+    }
     if let Some(frame) = frame {
         shard.bodies.insert(queue, seq, frame.clone());
     }

@@ -203,6 +203,9 @@ pub(super) fn apply(
     if emits_events && outcome.is_stored() {
         shard.emit().message_routed(vhost, publish, targets);
     }
+    if !outcome.published.routed {
+        add_in_pass(&shard.ctx.shared.meter.unroutable[usize::from(is_mandatory)], 1);
+    }
     if is_mandatory
         && !outcome.published.routed
         && let AnswerTo::Request(_, id) = to

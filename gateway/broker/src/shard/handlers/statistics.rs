@@ -144,6 +144,7 @@ fn queue_stats(shard: &Shard, state: &QueueState) -> Option<QueueStats> {
         delayed: queue.withheld(),
         parked: queue.parked_count(),
         bytes: state.bytes,
+        payload_bytes: state.payload_bytes(),
         consumers: shard.consumers.active_count(state.id),
         oldest_age_ms: oldest_ms.map(|time_ms| age_ms(shard, time_ms)),
         idle_ms: queue.activity.idle_ms(&shard.ctx),

@@ -273,10 +273,8 @@ impl ShardLog {
 
     /// Records the measured payload size of a message. It is not logged.
     pub(crate) fn set_payload_bytes(&mut self, queue: QueueId, seq: Seq, bytes: u32) {
-        if let Some(slot) =
-            self.state_mut(queue).queue_mut(queue).and_then(|state| state.slots.get_mut(seq.0))
-        {
-            slot.set_payload_bytes(bytes);
+        if let Some(state) = self.state_mut(queue).queue_mut(queue) {
+            state.set_payload_bytes(seq, bytes);
         }
     }
 

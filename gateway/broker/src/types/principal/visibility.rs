@@ -1,11 +1,22 @@
-//! What a user may see of the topics in lists, and through the queues of their names.
+//! What a user may see in lists, and of topics through the queues of their names.
 
-use super::Principal;
+use std::sync::Arc;
+
+use super::{AccessRules, Principal, VhostGrant};
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::name::Name;
 use crate::types::presence_key;
 
 impl Principal {
+    /// Lets the user enter every vhost, without any new permission on its objects. A user who
+    /// [may monitor](Self::may_monitor) then sees the objects of all vhosts in lists.
+    #[must_use]
+    pub fn with_all_vhosts(mut self) -> Self {
+        let grant = VhostGrant::new(Name::from_static("*"), AccessRules::new(None, None, None));
+        Arc::make_mut(&mut self.inner).grants.push(grant);
+        self
+    }
+
     /// Returns whether a queue must not give the user the events of the topic of its name: a topic permission
     /// excludes the name, or scopes grant only the queue.
     pub(crate) fn is_barred_from_topic(&self, name: &str, vhost: &str) -> bool {
