@@ -26,10 +26,16 @@ impl Cluster {
     pub(crate) fn start(binary: Binary, gateways: usize) -> io::Result<Self> {
         let mut cluster = Self { gateways: Vec::new(), nats: start_nats()?, binary };
         for index in 0..gateways {
-            cluster.gateways.push(cluster.start_gateway(index)?);
+            cluster.gateways.push(cluster.start_gateway(index, false)?);
         }
         cluster.wait_until_idle()?;
         Ok(cluster)
+    }
+
+    /// Starts an edge, which becomes the last gateway.
+    pub(crate) fn add_edge(&mut self) -> io::Result<()> {
+        self.gateways.push(self.start_gateway(self.gateways.len(), true)?);
+        self.wait_until_idle()
     }
 
     pub(crate) fn gateways(&self) -> &[Server] {
@@ -70,7 +76,7 @@ impl Cluster {
 
     /// Replaces a stopped gateway, and waits until the new one has caught up with the log.
     pub(crate) fn replace(&mut self, index: usize) -> io::Result<()> {
-        self.gateways[index] = self.start_gateway(index)?;
+        self.gateways[index] = self.start_gateway(index, false)?;
         self.wait_until_idle()
     }
 
@@ -94,9 +100,10 @@ impl Cluster {
         .ok_or_else(|| io::Error::other("the cluster did not become ready and idle"))
     }
 
-    fn start_gateway(&self, index: usize) -> io::Result<Server> {
+    fn start_gateway(&self, index: usize, is_edge: bool) -> io::Result<Server> {
         let urls: Vec<_> = self.nats.iter().map(|node| format!("nats://{}", node.native_address)).collect();
         self.binary.start(&[
+            ("FRAMEGATE_CLUSTER__EDGE", if is_edge { "true" } else { "false" }),
             ("FRAMEGATE_STORAGE__BACKEND", "jetstream"),
             ("FRAMEGATE_STORAGE__JETSTREAM__SERVERS", &json!(urls).to_string()),
             ("FRAMEGATE_CLUSTER__NODE", &format!("g{index}")),

@@ -4,6 +4,8 @@
 //! Each run has a new cluster. After its subscribers have left, the owner serves as many as each gateway
 //! did, which gives the cost of a direct delivery.
 
+mod publishers;
+
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -63,6 +65,11 @@ struct Workload {
     duration: Duration,
 }
 
+enum Case {
+    Subscribers(Workload),
+    Publishers { keeps_alive: bool },
+}
+
 /// `--subscribers` is the number of subscribers on each gateway.
 pub(crate) fn run(runtime: &Runtime, options: &Options) -> io::Result<()> {
     options.has_peer(&[])?;
@@ -87,27 +94,39 @@ pub(crate) fn run(runtime: &Runtime, options: &Options) -> io::Result<()> {
         let name = format!("{protocol}, {layout}, {gateways} x {subscribers_per_gateway} subscribers");
         Workload { name, transport, topics, gateways, subscribers_per_gateway, duration: options.duration(8) }
     });
+    let mut cases: Vec<_> = workloads
+        .iter()
+        .map(|workload| (workload.name.clone(), Case::Subscribers(workload.clone())))
+        .collect();
+    cases.extend(
+        publishers::WORKLOADS.map(|(name, keeps_alive)| (name.to_owned(), Case::Publishers { keeps_alive })),
+    );
     each_workload(
         options,
-        &workloads,
-        |workload| &workload.name,
-        |workload| {
-            let is_compared = workload.gateways == COMPARED_GATEWAYS;
-            let binaries = if is_compared { options.binaries().collect() } else { vec![Binary::UNDER_TEST] };
-            let (ours, baselines) =
-                alternate(options, &workload.name, &binaries, |binary| measure(runtime, *binary, workload))?;
-            ours.check(OWNER_SOCKETS, OWNER_SOCKETS_TARGET);
-            ours.check(BYTES_RATIO, BYTES_RATIO_TARGET);
-            for baseline in &baselines {
-                ours.compare(baseline, RatioTargets::NONE);
-            }
-            // With one topic per subscriber, the owner stores an event for each delivery.
-            if is_compared && workload.topics == Topics::Shared {
-                check_cpu_targets(&ours, &baselines);
-            }
-            Ok(())
+        &cases,
+        |(name, _)| name.as_str(),
+        |(name, case)| match case {
+            Case::Subscribers(workload) => run_subscribers(runtime, options, workload),
+            Case::Publishers { keeps_alive } => publishers::run(runtime, options, name, *keeps_alive),
         },
     )
+}
+
+fn run_subscribers(runtime: &Runtime, options: &Options, workload: &Workload) -> io::Result<()> {
+    let is_compared = workload.gateways == COMPARED_GATEWAYS;
+    let binaries = if is_compared { options.binaries().collect() } else { vec![Binary::UNDER_TEST] };
+    let (ours, baselines) =
+        alternate(options, &workload.name, &binaries, |binary| measure(runtime, *binary, workload))?;
+    ours.check(OWNER_SOCKETS, OWNER_SOCKETS_TARGET);
+    ours.check(BYTES_RATIO, BYTES_RATIO_TARGET);
+    for baseline in &baselines {
+        ours.compare(baseline, RatioTargets::NONE);
+    }
+    // With one topic per subscriber, the owner stores an event for each delivery.
+    if is_compared && workload.topics == Topics::Shared {
+        check_cpu_targets(&ours, &baselines);
+    }
+    Ok(())
 }
 
 fn check_cpu_targets(ours: &Runs, baselines: &[Runs]) {

@@ -168,7 +168,7 @@ impl Publisher {
         progress.wait_for_deliveries(progress.events()).await
     }
 
-    async fn send(&mut self, body: &Body) -> io::Result<()> {
+    pub(crate) async fn send(&mut self, body: &Body) -> io::Result<()> {
         match self {
             Self::Http { socket, path, response } => {
                 let head = format!(

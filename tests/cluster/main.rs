@@ -15,6 +15,7 @@ mod management;
 mod migrate;
 mod mirror_backlog;
 mod mirror_clients;
+mod mirror_publishes;
 mod mirror_sharing;
 mod mirror_websockets;
 mod mirrors;

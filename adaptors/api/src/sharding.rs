@@ -8,6 +8,7 @@
 //! the shard that this parameter selects.
 
 use axum::Router;
+use axum::extract::Request;
 use axum::http::{Method, Uri};
 use tokio::sync::watch;
 
@@ -49,6 +50,7 @@ pub struct VhostRoutes {
     build: fn(&HttpContext) -> Router,
     direct: Option<BuildDirect>,
     is_mirrored: Option<fn(&Method, &Uri) -> bool>,
+    is_batched: Option<fn(&Request) -> bool>,
 }
 
 type BuildDirect = fn(&HttpContext) -> Box<dyn DirectRoute>;
@@ -65,7 +67,7 @@ impl VhostRoutes {
         matches: fn(&str) -> bool,
         build: fn(&HttpContext) -> Router,
     ) -> Self {
-        Self { mount, matches, build, direct: None, is_mirrored: None }
+        Self { mount, matches, build, direct: None, is_mirrored: None, is_batched: None }
     }
 
     /// Adds a shortcut to some of these routes. Like `build`, `direct` runs on every shard.
@@ -87,6 +89,21 @@ impl VhostRoutes {
     #[must_use]
     pub fn mirrored(&self) -> Option<fn(&Method, &Uri) -> bool> {
         self.is_mirrored
+    }
+
+    /// Selects the requests to the [shortcut](Self::with_direct) that a gateway parses itself, and passes to the
+    /// shard's owner in batches. Their only effect must be one call to the broker, which publishes.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn with_batched(self, is_batched: fn(&Request) -> bool) -> Self {
+        Self { is_batched: Some(is_batched), ..self }
+    }
+
+    /// Returns whether [`with_batched`](Self::with_batched) selects a request.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_batched(&self, request: &Request) -> bool {
+        self.is_batched.is_some_and(|is_batched| is_batched(request))
     }
 
     /// Returns the descriptor of a mount, if it has one.

@@ -158,7 +158,8 @@ async fn a_mirror_follows_the_steps_of_its_owners_clock() {
             }
         }
     };
-    let served = serve_requests(owner.broker(), Arc::new(()), Box::new(|_: &str| Ok(None)), far);
+    let admit = |_: u64| None;
+    let served = serve_requests(owner.broker(), Arc::new(()), Box::new(|_: &str| Ok(None)), &admit, far);
     tokio::select! {
         () = served => panic!("the owner's end has stopped"),
         () = mirror.run_requests(near) => panic!("the mirror's end has stopped"),

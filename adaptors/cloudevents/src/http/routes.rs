@@ -45,6 +45,15 @@ framegate_adaptor_api::submit_bundled! {
     )
     .with_direct(|http| Box::new(Publishes(Context::new(http))))
     .with_mirrored(is_mirrored)
+    .with_batched(is_batched)
+}
+
+/// Returns whether a request publishes with a single call to the broker. `Prefer` can ask for a partial batch, which
+/// takes several.
+fn is_batched(request: &Request) -> bool {
+    request.method() == Method::POST
+        && !request.headers().contains_key("prefer")
+        && find_publish(request.uri().path()).is_some()
 }
 
 /// Returns whether a gateway of a cluster serves a request itself: a WebSocket, or a stream without explicit

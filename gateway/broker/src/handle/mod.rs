@@ -241,6 +241,11 @@ impl Broker {
         vhost: &Name,
         request: Request,
     ) -> Result<(Reply, Vec<Option<ExternalPosition>>), BrokerError> {
+        if let Some(remote) = self.shared().remote.get()
+            && matches!(request, Request::Publish(_) | Request::Atomic(_))
+        {
+            return remote.publish(principal, vhost, request).await;
+        }
         self.shared().pass_fence().await?;
         self.check_vhost(principal, vhost)?;
         let is_large = blob::is_large(&self.executor, &request);

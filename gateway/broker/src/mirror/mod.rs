@@ -6,6 +6,7 @@
 
 mod error;
 mod feeds;
+mod principals;
 mod requests;
 mod wire;
 
@@ -18,7 +19,9 @@ use tokio::sync::mpsc;
 use self::feeds::MirroredFeeds;
 pub use self::feeds::serve_feeds;
 use self::requests::Requests;
-pub use self::requests::{FindLogin, MemberFilterPlugin, serve_requests};
+pub use self::requests::{
+    AdmitPublishes, Attempt, FindLogin, MemberFilterPlugin, attempt_publish, serve_requests,
+};
 use crate::handle::{Broker, Follower, Startup};
 use crate::shard::log::recovery::StartError;
 pub use crate::shared::RemoteConnections;
@@ -104,6 +107,12 @@ impl Mirror {
     #[must_use]
     pub fn subscriptions(&self) -> usize {
         self.feeds.subscriptions()
+    }
+
+    /// Returns whether the mirror has a channel to an owner that takes the calls of [`attempt_publish`].
+    #[must_use]
+    pub fn passes_publishes(&self) -> bool {
+        self.requests.publishes.is_open()
     }
 
     /// Feeds the subscriptions from an owner that runs [`serve_feeds`], until the channel ends. Cancel-safe:

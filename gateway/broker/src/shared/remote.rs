@@ -12,10 +12,11 @@ use crate::lock::LockExt as _;
 use crate::presence::UserPage;
 use crate::types::error::BrokerError;
 use crate::types::event::ConnectionEvent;
+use crate::types::external::ExternalPosition;
 use crate::types::ids::{ConnectionId, RequestId};
 use crate::types::name::Name;
 use crate::types::principal::Principal;
-use crate::types::request::{Effect, Request};
+use crate::types::request::{Effect, Reply, Request};
 
 /// Describes a client to operators.
 #[derive(Debug, Clone)]
@@ -66,6 +67,9 @@ impl Drop for RemoteConnection {
     }
 }
 
+/// A reply, and where an engine has stored each publish of the request.
+pub(crate) type CallResult = Result<(Reply, Vec<Option<ExternalPosition>>), BrokerError>;
+
 pub(crate) type Remote = Arc<dyn RemoteShard>;
 
 /// Takes the place of the shard for every connection of a mirror. No method blocks.
@@ -85,6 +89,14 @@ pub(crate) trait RemoteShard: Send + Sync + RefUnwindSafe {
         id: ConnectionId,
         requests: Vec<(RequestId, Request)>,
     ) -> Pin<Box<dyn Future<Output = Result<(), BrokerError>> + Send + '_>>;
+
+    /// Publishes without a connection.
+    fn publish<'a>(
+        &'a self,
+        principal: &'a Principal,
+        vhost: &'a Name,
+        request: Request,
+    ) -> Pin<Box<dyn Future<Output = CallResult> + Send + 'a>>;
 
     /// Reports that the principal has been replaced.
     fn renew(&self, id: ConnectionId);

@@ -3,6 +3,7 @@
 //! The shard's router applies the listener's policy and limits, so requests reach it unchanged.
 
 use std::net::SocketAddr;
+use std::ops::ControlFlow;
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -17,6 +18,7 @@ use framegate_adaptor_api::sharding::VhostRoutes;
 use framegate_management::VhostSelector;
 use tower::ServiceExt as _;
 
+use super::batched::try_publish;
 use super::forward::{Forwarded, Forwarder};
 use super::routes::{node_middleware, node_routes};
 use super::service::{Routes, Shortcut};
@@ -106,6 +108,10 @@ async fn dispatch(node: &Arc<Node>, listener: &Listener, mut request: Request) -
         return Ok(refusal.respond(&listener.stats));
     }
     if forwarder.is_some() && node.shards.serving(index).is_none() {
+        request = match Box::pin(try_publish(node, listener, index, request)).await {
+            ControlFlow::Break(result) => return result,
+            ControlFlow::Continue(request) => request,
+        };
         let (method, uri) = (request.method().clone(), request.uri().clone());
         let mirror = Box::pin(mirror::select(node, listener, index, (&method, &uri))).await?;
         if let Some(router) = mirror.and_then(|mirror| Some(mirror.routes(name)?.router().clone())) {

@@ -1,6 +1,7 @@
 //! The HTTP server. Protocols supply the routes; this module handles connections, policy, health probes and
 //! fallback errors.
 
+mod batched;
 mod connection;
 mod detect;
 mod dispatch;
@@ -16,6 +17,7 @@ mod http2_ping;
 mod idle;
 mod middleware;
 mod policy;
+mod recorded_body;
 mod routes;
 mod self_wake;
 mod service;

@@ -114,7 +114,7 @@ pub(crate) fn build_mirror_routes(
     context: &HttpContext,
     fence: ShardFence,
 ) -> Result<Routes, FatalError> {
-    let (Listener { plan, stats }, mut router) = (listener, Router::new());
+    let (Listener { plan, stats }, mut router, mut direct) = (listener, Router::new(), Vec::new());
     for HttpMount { protocol, mount } in plan.mounts() {
         let context = HttpContext { settings: node.settings(protocol), ..context.clone() };
         let routes = if matches!(mount.serve, Serve::WebSocket { .. }) {
@@ -123,13 +123,19 @@ pub(crate) fn build_mirror_routes(
         } else {
             let authenticator = audited_authenticator(node, listener, protocol);
             let routes = VhostRoutes::find(mount.name).filter(|routes| routes.mirrored().is_some());
-            routes.map(|routes| routes.build(&HttpContext { authenticator, ..context }))
+            let context = HttpContext { authenticator, ..context };
+            direct.extend(routes.and_then(|routes| routes.build_direct(&context)));
+            routes.map(|routes| routes.build(&context))
         };
         router = try_merge(router, routes.unwrap_or_default(), plan.name, protocol)?;
     }
     let limits = Some(Arc::new(Limits::new(&node.config.http, stats)));
     let middleware = Middleware { fence: Some(fence), limits, ..node_middleware(node, listener) };
-    Ok(middleware.apply(router.fallback(not_found).method_not_allowed_fallback(not_allowed)).into())
+    // Publishes need no fence, because the owner checks that this node's users are current.
+    let direct =
+        DirectRoutes { routes: direct, middleware: Middleware { fence: None, ..middleware.clone() } };
+    let router = middleware.apply(router.fallback(not_found).method_not_allowed_fallback(not_allowed));
+    Ok(Routes::new(router, Shortcut::Own(Arc::new(direct))))
 }
 
 /// Returns a URL at which a browser on this machine finds the console, if a listener serves it.

@@ -58,7 +58,7 @@ impl Routes {
         Self { router, shortcut: self.shortcut.clone() }
     }
 
-    fn find_direct(&self, request: &Request) -> Option<(&Middleware, &dyn DirectRoute)> {
+    pub(super) fn find_direct(&self, request: &Request) -> Option<(&Middleware, &dyn DirectRoute)> {
         let Some(Shortcut::Own(direct)) = &self.shortcut else { return None };
         let route =
             direct.routes.iter().find(|route| route.matches(request.method(), request.uri().path()))?;

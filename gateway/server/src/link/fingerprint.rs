@@ -123,6 +123,12 @@ impl Fingerprint {
         self
     }
 
+    /// Combines the digests of the `[auth]` settings.
+    pub(super) fn auth_digest(&self) -> u64 {
+        let settings = self.current.iter().filter(|(key, _)| key.starts_with("auth."));
+        settings.fold(0, |all: u64, (_, digest)| all.rotate_left(1) ^ digest)
+    }
+
     pub(super) fn has_joined(&self) -> bool {
         self.details.has_joined
     }

@@ -227,6 +227,11 @@ impl Links {
         self.credentials.store(Arc::new(credentials));
     }
 
+    /// Returns a digest of the users, tokens and JWT settings in this node's configuration.
+    pub(crate) fn auth_digest(&self) -> u64 {
+        self.credentials.load().fingerprint.auth_digest()
+    }
+
     pub(crate) fn peers(&self) -> &Peers {
         &self.peers
     }

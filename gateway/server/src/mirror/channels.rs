@@ -25,7 +25,7 @@ pub(crate) enum Kind {
     Feeds,
     /// The list of clients, with their admission, closing and traffic.
     Clients,
-    /// The other requests of WebSockets, with their replies and deliveries.
+    /// HTTP publishes and the other requests of WebSockets, with their replies and deliveries.
     Requests,
 }
 
@@ -64,7 +64,8 @@ pub(super) async fn serve(kind: Kind, node: &Node, shard: &LocalShard, gateway: 
             Kind::Requests => {
                 let (users, adaptors) = (Arc::clone(&node.users), Arc::new(shard.context().adaptors.clone()));
                 let find_login = Box::new(move |reference: &str| users.find_login(reference));
-                serve_requests(shard.broker(), adaptors, find_login, channel).await;
+                let admit = |version: u64| (version == node.users_version()).then(|| shard.work_guard());
+                serve_requests(shard.broker(), adaptors, find_login, &admit, channel).await;
             }
         }
     };

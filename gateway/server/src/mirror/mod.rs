@@ -23,7 +23,7 @@ use tokio::sync::{Mutex, watch};
 
 pub(crate) use self::channels::{Kind, serve_link};
 pub(crate) use self::login::CurrentUsers;
-pub(crate) use self::select::select;
+pub(crate) use self::select::{select, select_for_publish};
 pub(crate) use self::shard::MirrorShard;
 
 /// The mirror of each shard. Methods panic if an index is not below the configured number of shards.

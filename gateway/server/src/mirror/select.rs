@@ -36,6 +36,18 @@ pub(crate) async fn select(
     result.map_err(|reason| format!("shard {index} is unavailable: {reason}"))
 }
 
+/// Returns the mirror if it can pass a publish to the owner now. A missing mirror is started for later publishes.
+pub(crate) fn select_for_publish(node: &Arc<Node>, index: u16) -> Option<Arc<MirrorShard>> {
+    if !matches!(node.shards.get(index), Location::Remote(_, LinkStatus::Up { .. })) {
+        return None;
+    }
+    let mirror = node.mirrors.get(index);
+    if mirror.is_none() && !*node.stopping.borrow() {
+        task::spawn(start(Arc::clone(node), index));
+    }
+    mirror.filter(|mirror| mirror.mirror().passes_publishes())
+}
+
 async fn wait_for_mirror(node: &Arc<Node>, index: u16) -> Result<Option<Arc<MirrorShard>>, String> {
     let (mut locations, mut states) = (node.shards.watch(index), node.mirrors.slot(index).state.subscribe());
     loop {

@@ -81,6 +81,13 @@ impl Node {
         });
     }
 
+    /// Returns a number that is equal on two nodes if they have the same stored and configured users, and so accept
+    /// the same logins.
+    pub(crate) fn users_version(&self) -> u64 {
+        let configured = self.links.as_ref().map_or(0, |links| links.auth_digest());
+        configured.wrapping_add(self.users.identity().directory().revision())
+    }
+
     /// Fails with the reason if the directory is stale.
     pub(crate) fn check_directory(&self) -> Result<(), String> {
         let is_fresh = |as_of: Instant| as_of.elapsed() < DIRECTORY_AGE_MAX;

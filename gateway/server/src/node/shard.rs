@@ -203,6 +203,11 @@ impl LocalShard {
         until_signalled(&mut self.abort.subscribe(), work).await
     }
 
+    /// Returns a guard that counts as tracked work.
+    pub(crate) fn work_guard(&self) -> watch::Receiver<bool> {
+        self.abort.subscribe()
+    }
+
     /// Waits until no tracked work is left. Cancel-safe.
     pub(crate) async fn idle(&self) {
         self.abort.closed().await;

@@ -20,6 +20,7 @@ use crate::feed::{
     SubscriptionParts, TopicAuthorizer,
 };
 use crate::handle::Broker;
+use crate::mirror::principals::Principals;
 use crate::mirror::wire::Reader;
 use crate::mirror::{Channel, error};
 use crate::presence::{PresenceGuard, PresenceWatcher};
@@ -34,8 +35,6 @@ use crate::types::principal::Principal;
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
 /// The events that one upstream subscription or presence watcher sends before the next has its turn.
 const BATCH_MAX: usize = 256;
-/// The number of compiled principals at which their cache is emptied.
-const PRINCIPALS_MAX: usize = 256;
 
 /// Serves the subscriptions of one mirror until the channel ends, or the broker loses its shard.
 pub async fn serve_feeds(broker: &Broker, channel: Channel) {
@@ -146,7 +145,7 @@ struct Server {
     /// Whether the mirror takes one copy of an event for several upstream subscriptions.
     shares_events: bool,
     subscriptions: HashMap<u64, RemoteSubscription>,
-    principals: HashMap<String, Principal>,
+    principals: Principals,
     ready: Arc<ReadyQueue>,
     /// At most one for each upstream subscription and remote subscription.
     tasks: JoinSet<Outcome>,
@@ -170,7 +169,7 @@ impl Server {
             due: BTreeSet::new(),
             shares_events: false,
             subscriptions: HashMap::new(),
-            principals: HashMap::new(),
+            principals: Principals::default(),
             ready: Arc::default(),
             tasks: JoinSet::new(),
             output: Output::default(),
@@ -189,7 +188,7 @@ impl Server {
                 }
                 Order::Unwatch { watch } => self.unwatch(watch),
                 Order::Join { id, watch, principal, from: Position(from) } => {
-                    let principal = self.principal(principal)?;
+                    let principal = self.principals.decode(principal)?;
                     self.join(id, watch, principal, from);
                 }
                 Order::Leave { id } => self.leave(id),
@@ -198,18 +197,6 @@ impl Server {
             }
         }
         Some(())
-    }
-
-    fn principal(&mut self, json: String) -> Option<Principal> {
-        if let Some(principal) = self.principals.get(&json) {
-            return Some(principal.clone());
-        }
-        if self.principals.len() >= PRINCIPALS_MAX {
-            self.principals.clear();
-        }
-        let principal: Principal = serde_json::from_str(&json).ok()?;
-        self.principals.insert(json, principal.clone());
-        Some(principal)
     }
 
     fn watch(&mut self, watch: u32, vhost: &str, patterns: &[String], after: Option<String>) -> Option<()> {
@@ -277,7 +264,7 @@ impl Server {
             ..
         } = order;
         let principal = match principal {
-            Some(json) => Some(self.principal(json)?),
+            Some(json) => Some(self.principals.decode(json)?),
             None => None,
         };
         let Some(RemoteSubscription { watch, joined: Some((membership, replay, _)), plan, .. }) =

@@ -85,6 +85,15 @@ impl Call {
         })
     }
 
+    /// Converts a request that is made without a connection. Returns `None` unless it only publishes.
+    pub(super) fn of_publishes(request: Request) -> Option<Self> {
+        let publish = |request| if let Request::Publish(publish) = request { Some(publish) } else { None };
+        match request {
+            Request::Atomic(parts) => parts.into_iter().map(publish).collect::<Option<_>>().map(Self::Atomic),
+            request => publish(request).map(Self::Publish),
+        }
+    }
+
     /// Fails with `NotSupported` if no plugin of this gateway knows a member's filter.
     pub(super) fn into_request(self, context: &dyn Any) -> Result<Request, BrokerError> {
         Ok(match self {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use framegate_frame::Frame;
 
 use super::call::Call;
-use super::message::{ToGateway, ToOwner, UserPages};
+use super::message::{PublishResult, PublisherLogin, ToGateway, ToOwner, UserPages};
 use crate::mirror::error::{self, intern};
 use crate::mirror::wire::{Reader, Writer};
 use crate::presence::{PresentUser, UserPage};
@@ -17,6 +17,7 @@ use crate::types::cursor::Cursor;
 use crate::types::definition::QueueProperties;
 use crate::types::error::BrokerError;
 use crate::types::event::ConnectionEvent;
+use crate::types::external::ExternalPosition;
 use crate::types::feed_event::FeedEvent;
 use crate::types::group::{
     Distribution, GroupCounts, GroupInfo, GroupSpec, GroupStart, History, HistoryQuery, KeySource,
@@ -146,6 +147,9 @@ structs! {
         exchange, keys, mandatory, create_topic, create_queue, needs_queue, answer, refuse_held, persistent,
         priority, ttl_ms, delay_ms, delay_by_exchange, dedup, publisher, frame
     }
+    PublisherLogin { principal, protocol, vhost, users_version }
+    PublishResult { id, reply, positions }
+    ExternalPosition { partition, offset }
     Dedup { key, content }
     Published { queues, offset, cursor, duplicate, routed }
     Consume { consumer, queue, prefetch, pool, exclusive, auto_ack, lease_ms, tokens, priority }
@@ -170,9 +174,12 @@ enums! {
     ToOwner {
         0 Announce(peer), 1 Login { peer, principal, protocol, reference }, 2 Submit(calls),
         3 Report(event), 4 Received(bytes), 5 Written(bytes), 6 Close,
-        7 LoginFailed { vhost, label, user, reason }
+        7 LoginFailed { vhost, label, user, reason }, 8 Publishes(batch)
     }
-    ToGateway { 0 Opened(id), 1 Admitted, 2 Effects(effects, pages), 3 Ended(error), 4 Deferred, 5 Time(now_ms) }
+    ToGateway {
+        0 Opened(id), 1 Admitted, 2 Effects(effects, pages), 3 Ended(error), 4 Deferred, 5 Time(now_ms),
+        6 Results { results, is_stopping }
+    }
     Call {
         0 Publish(publish), 1 Atomic(publishes), 2 Consume(consume),
         3 ConsumeGroup { consume, group, name, filter }, 4 Mailbox(consumer, prefix),

@@ -13,13 +13,14 @@ use super::call::Call;
 use super::encoding::{decode, encode};
 use super::link::Link;
 use super::message::{ToGateway, ToOwner};
+use super::publish_queue::PublishQueue;
 use super::{MESSAGE_BYTES, effect_bytes};
 use crate::clock::CalendarClock;
 use crate::destination::check_browser_scopes;
 use crate::lock::LockExt as _;
 use crate::mirror::Channel;
 use crate::presence::UserPage;
-use crate::shared::{RemotePeer, RemoteShard, UserQuery, mailbox};
+use crate::shared::{CallResult, RemotePeer, RemoteShard, UserQuery, mailbox};
 use crate::types::error::BrokerError;
 use crate::types::event::ConnectionEvent;
 use crate::types::ids::{ConnectionId, ConsumerId, RequestId};
@@ -37,6 +38,7 @@ pub(in crate::mirror) struct Requests {
     state: Mutex<State>,
     /// Signals the start or end of a channel, or that the mirror is stopping.
     changed: Notify,
+    pub(in crate::mirror) publishes: PublishQueue,
 }
 
 #[derive(Default)]
@@ -239,6 +241,7 @@ struct Connected<'a>(&'a Requests);
 
 impl Drop for Connected<'_> {
     fn drop(&mut self) {
+        self.0.publishes.close();
         let mut state = self.0.state.locked();
         state.link.close();
         state.clients.values_mut().for_each(|client| client.interrupt(&BrokerError::Interrupted));
@@ -271,6 +274,10 @@ impl Requests {
                 };
                 match message {
                     ToGateway::Time(now_ms) => calendar.follow(now_ms),
+                    ToGateway::Admitted if id == ConnectionId(0) => self.publishes.open(),
+                    ToGateway::Results { results, is_stopping } => {
+                        self.publishes.on_results(results, is_stopping)
+                    }
                     message => self.on_message(id, message),
                 }
             }
@@ -278,6 +285,7 @@ impl Requests {
         tokio::select! {
             () = send => {}
             () = receive => {}
+            never = self.publishes.send_batches(&outgoing) => match never {},
         }
     }
 
@@ -303,7 +311,7 @@ impl Requests {
                 client.interrupt(&error);
             }
             (ToGateway::Admitted | ToGateway::Deferred | ToGateway::Effects(..), None)
-            | (ToGateway::Time(_), _) => {}
+            | (ToGateway::Time(_) | ToGateway::Results { .. }, _) => {}
         });
     }
 
@@ -425,6 +433,15 @@ impl RemoteShard for Requests {
             }
             if calls.is_empty() { Ok(()) } else { self.send_batch(id, calls).await }
         })
+    }
+
+    fn publish<'a>(
+        &'a self,
+        principal: &'a Principal,
+        vhost: &'a Name,
+        request: Request,
+    ) -> Pin<Box<dyn Future<Output = CallResult> + Send + 'a>> {
+        Box::pin(self.publishes.publish(principal, vhost, request))
     }
 
     fn renew(&self, id: ConnectionId) {

@@ -5,9 +5,10 @@ use crate::presence::UserPage;
 use crate::shared::RemotePeer;
 use crate::types::error::BrokerError;
 use crate::types::event::ConnectionEvent;
+use crate::types::external::ExternalPosition;
 use crate::types::ids::{ConnectionId, RequestId};
 use crate::types::name::Name;
-use crate::types::request::Effect;
+use crate::types::request::{Effect, Reply};
 
 pub(super) enum ToOwner {
     /// A client has made no request yet. The owner opens a connection only to emit its broker events.
@@ -35,11 +36,14 @@ pub(super) enum ToOwner {
         user: String,
         reason: String,
     },
+    /// Belongs to no connection. Answered by at least one `Results`.
+    Publishes(PublishBatch),
 }
 
 pub(super) enum ToGateway {
     /// The connection has this id on the owner.
     Opened(ConnectionId),
+    /// Without a connection, it announces that the owner takes `Publishes`. Release 0.1.2 ignores that.
     Admitted,
     /// The owner is stopping and has ignored the batch, which is for its successor.
     Deferred,
@@ -49,6 +53,34 @@ pub(super) enum ToGateway {
     Ended(BrokerError),
     /// The owner's calendar time in ms. Belongs to no connection.
     Time(u64),
+    /// Answers any number of publishes, and allows the next batch unless the owner is stopping.
+    Results { results: Vec<PublishResult>, is_stopping: bool },
+}
+
+/// Publishes that were made without a connection, grouped by their login.
+pub(super) type PublishBatch = Vec<(PublisherLogin, Vec<(RequestId, Call)>)>;
+
+#[derive(PartialEq, Eq, Hash)]
+pub(super) struct PublisherLogin {
+    /// In JSON.
+    pub(super) principal: String,
+    pub(super) protocol: Option<&'static str>,
+    pub(super) vhost: Name,
+    /// Identifies the users and keys against which the gateway has checked the credentials.
+    pub(super) users_version: u64,
+}
+
+pub(super) struct PublishResult {
+    pub(super) id: RequestId,
+    /// `None` if the owner has ignored the publish.
+    pub(super) reply: Option<Result<Reply, BrokerError>>,
+    pub(super) positions: Vec<Option<ExternalPosition>>,
+}
+
+impl PublishResult {
+    pub(super) fn ignored(id: RequestId) -> Self {
+        Self { id, reply: None, positions: Vec::new() }
+    }
 }
 
 /// Must be the last field of a message, because its encoding has an optional end.

@@ -10,6 +10,8 @@
 //! | Requests | One batch, until the owner has admitted it |
 //! | Effects | [`EFFECTS_UNREAD_BYTES_MAX`], until they have left the gateway's outbox |
 //! | Deliveries | The delivery window, until they have been written to the client |
+//!
+//! Publishes without a connection, as over HTTP, share batches and one limit; see [`publish_queue`].
 
 mod call;
 mod encoding;
@@ -17,10 +19,14 @@ mod gateway;
 mod link;
 mod message;
 mod owner;
+mod publish_queue;
+mod publish_server;
 
 pub use self::call::MemberFilterPlugin;
 pub(super) use self::gateway::Requests;
 pub use self::owner::{FindLogin, serve_requests};
+pub use self::publish_queue::{Attempt, attempt_publish};
+pub use self::publish_server::AdmitPublishes;
 use crate::types::request::{Effect, Reply};
 
 /// The size at which a message takes no further requests or effects.

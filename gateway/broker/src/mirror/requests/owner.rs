@@ -18,7 +18,8 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::call::Call;
 use super::encoding::{decode, encode};
-use super::message::{ToGateway, ToOwner, UserPages};
+use super::message::{PublishBatch, ToGateway, ToOwner, UserPages};
+use super::publish_server::{self, AdmitPublishes};
 use super::{EFFECTS_UNREAD_BYTES_MAX, MESSAGE_BYTES, effect_bytes};
 use crate::handle::{Broker, Connection, Outbox};
 use crate::mirror::Channel;
@@ -52,17 +53,29 @@ type Submission = Pin<Box<dyn Future<Output = Result<(), BrokerError>> + Send>>;
 
 /// Serves the connections of one gateway until the channel ends. That, or dropping the future, closes them and
 /// requeues their deliveries. `context` is passed to each [`MemberFilterPlugin`](super::MemberFilterPlugin).
-pub fn serve_requests(
-    broker: &Broker,
+pub fn serve_requests<'a>(
+    broker: &'a Broker,
     context: Arc<dyn Any + Send + Sync>,
     find_login: FindLogin,
+    admit: AdmitPublishes<'a>,
     channel: Channel,
-) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
+) -> Pin<Box<dyn Future<Output = ()> + Send + 'a>> {
     let host = Host { filter_context: context, find_login, fence: broker.fence().clone() };
-    Box::pin(dispatch(broker, Arc::new(host), channel))
+    let ((publishes, batches), outgoing) = (mailbox::channel(), channel.outgoing.clone());
+    Box::pin(async move {
+        tokio::select! {
+            () = dispatch(broker, Arc::new(host), publishes, channel) => {}
+            () = publish_server::serve(broker, admit, batches, outgoing) => {}
+        }
+    })
 }
 
-async fn dispatch(broker: &Broker, context: Context, Channel { mut incoming, outgoing }: Channel) {
+async fn dispatch(
+    broker: &Broker,
+    context: Context,
+    publishes: mailbox::Sender<PublishBatch>,
+    Channel { mut incoming, outgoing }: Channel,
+) {
     let mut inboxes = HashMap::<ConnectionId, mailbox::Sender<ToOwner>>::default();
     let mut tasks = JoinSet::new();
     let mut ticks = interval(TIME_INTERVAL);
@@ -81,6 +94,10 @@ async fn dispatch(broker: &Broker, context: Context, Channel { mut incoming, out
         let Some((id, message)) = decode(&bytes) else {
             return tracing::warn!("another gateway sent a malformed request; closing its connections");
         };
+        if let ToOwner::Publishes(batch) = message {
+            publishes.send(batch);
+            continue;
+        }
         match (inboxes.entry(id), &message) {
             (_, ToOwner::LoginFailed { vhost, label, user, reason }) => {
                 broker.report_failed_login(vhost, label, user, reason);
@@ -272,7 +289,7 @@ impl Client {
                 self.connection.written(bytes as usize);
             }
             ToOwner::Close => self.is_closed = true,
-            ToOwner::Announce(_) | ToOwner::LoginFailed { .. } => {}
+            ToOwner::Announce(_) | ToOwner::LoginFailed { .. } | ToOwner::Publishes(_) => {}
         }
         Ok(())
     }

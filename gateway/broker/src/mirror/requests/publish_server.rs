@@ -1,0 +1,117 @@
+//! The owner's side of publishes without a connection.
+//!
+//! Each is an ordinary [call](Broker::call), so it gets the same result as on the owner. All calls run on the
+//! channel's task, and the results that one write of the log completes leave in one message.
+
+use std::mem;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep};
+
+use super::call::Call;
+use super::encoding::encode;
+use super::message::{PublishBatch, PublishResult, PublisherLogin, ToGateway};
+use crate::handle::Broker;
+use crate::mirror::principals::Principals;
+use crate::shared::mailbox;
+use crate::types::ids::{ConnectionId, RequestId};
+use crate::types::name::Name;
+use crate::types::principal::Principal;
+
+/// After this time without a result, the gateway may send its next batch, so that slow publishes delay no others.
+const RESPONSE_DELAY_MAX: Duration = Duration::from_millis(5);
+
+/// Takes the `users_version` of an [attempt](super::attempt_publish), and returns `None` if the owner has another.
+/// The receiver is held while the publishes run, so that a graceful stop can wait for them.
+pub type AdmitPublishes<'a> = &'a (dyn Fn(u64) -> Option<watch::Receiver<bool>> + Sync + 'a);
+
+/// What the publishes of one login in one batch share.
+struct Publisher {
+    principal: Principal,
+    vhost: Name,
+    _tracked: watch::Receiver<bool>,
+}
+
+/// Serves the batches of one gateway until the channel ends.
+pub(super) async fn serve(
+    broker: &Broker,
+    admit: AdmitPublishes<'_>,
+    mut batches: mailbox::Receiver<PublishBatch>,
+    outgoing: mpsc::Sender<Bytes>,
+) {
+    let _ = outgoing.send(encode(ConnectionId(0), &ToGateway::Admitted)).await;
+    let (mut principals, mut running, mut results) =
+        (Principals::default(), FuturesUnordered::new(), Vec::new());
+    let mut deadline = pin!(sleep(RESPONSE_DELAY_MAX));
+    let (mut owes_response, mut must_respond) = (false, false);
+    loop {
+        tokio::select! {
+            biased;
+            batch = batches.recv() => {
+                let Some(batch) = batch else { return };
+                for (login, calls) in batch {
+                    let publisher = log_in(broker, admit, &mut principals, login);
+                    for (id, call) in calls {
+                        running.push(publish(broker, publisher.clone(), id, call));
+                    }
+                }
+                deadline.as_mut().reset(Instant::now() + RESPONSE_DELAY_MAX);
+                owes_response = true;
+            }
+            Some(result) = running.next() => {
+                results.push(result);
+                must_respond = true;
+            }
+            () = &mut deadline, if owes_response && !must_respond => must_respond = true,
+            Ok(permit) = outgoing.reserve(), if must_respond => {
+                let (results, is_stopping) = (mem::take(&mut results), is_stopping(broker));
+                permit.send(encode(ConnectionId(0), &ToGateway::Results { results, is_stopping }));
+                (owes_response, must_respond) = (false, false);
+            }
+        }
+    }
+}
+
+fn is_stopping(broker: &Broker) -> bool {
+    broker.shared().stopping.load(Ordering::Acquire)
+}
+
+/// Returns `None` if the login's publishes must be ignored. Behind a closed fence, the owner's users may be outdated.
+fn log_in(
+    broker: &Broker,
+    admit: AdmitPublishes<'_>,
+    principals: &mut Principals,
+    login: PublisherLogin,
+) -> Option<Arc<Publisher>> {
+    if !broker.fence().is_open() {
+        return None;
+    }
+    let tracked = admit(login.users_version)?;
+    let mut principal = principals.decode(login.principal)?;
+    if let Some(protocol) = login.protocol {
+        principal = principal.with_protocol(protocol);
+    }
+    Some(Arc::new(Publisher { principal, vhost: login.vhost, _tracked: tracked }))
+}
+
+async fn publish(
+    broker: &Broker,
+    publisher: Option<Arc<Publisher>>,
+    id: RequestId,
+    call: Call,
+) -> PublishResult {
+    let Some(publisher) = publisher.filter(|_| !is_stopping(broker)) else {
+        return PublishResult::ignored(id);
+    };
+    let Ok(request) = call.into_request(&()) else { return PublishResult::ignored(id) };
+    match broker.call_with_positions(&publisher.principal, &publisher.vhost, request).await {
+        Ok((reply, positions)) => PublishResult { id, reply: Some(Ok(reply)), positions },
+        Err(error) => PublishResult { id, reply: Some(Err(error)), positions: Vec::new() },
+    }
+}
