@@ -49,7 +49,7 @@ pub(super) fn move_to_back<'a>(shard: &mut Shard, id: QueueId, seqs: &'a SeqSet)
     for seq in seqs.iter() {
         match copy_if_poison(shard, id, seq) {
             Some(_) => removal::remove(shard, id, &SeqSet::one(seq), RemovalReason::Moved),
-            None => others.push(seq),
+            None => _ = others.push(seq),
         }
     }
     Cow::Owned(others)
