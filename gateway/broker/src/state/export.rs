@@ -325,6 +325,7 @@ fn queue_page(encoder: &mut Encoder, state: &QueueState, from: u64, next: &mut u
         slots,
         count: _,
         bytes: _,
+        attribute_bytes: _,
         next_logged,
         delivered,
         routes: _,

@@ -164,7 +164,7 @@ pub(crate) struct QueueState {
     /// The total frame size of the messages.
     pub(crate) bytes: u64,
     /// The part of `bytes` that is known not to be payload.
-    attribute_bytes: u64,
+    pub(super) attribute_bytes: u64,
     /// The sequence number that replay expects next.
     pub(crate) next_logged: u64,
     /// The highest sequence number that may have been delivered.
