@@ -163,6 +163,7 @@ pub use session::consume::ConsumeOrDeclare;
 pub use session::framing::{FramingError, PREFIX_BYTES, Packet, next_packet, put_packet};
 pub use session::held::Held;
 pub use session::outbound::{Chunk, Close, Outbound};
+pub use session::subscription_budget::{SubscriptionBudget, SubscriptionCharge};
 #[allow(deprecated)]
 pub use session::unacked::UnackedUuids;
 pub use session::unacked::{ConsumerSeqs, Unacked, UnackedError};

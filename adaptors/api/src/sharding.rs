@@ -4,12 +4,13 @@
 //! [`Session::may_select_vhost`](crate::Session::may_select_vhost). The server then calls [`select_vhost`]
 //! where the client connected, and [`resume_stream`] on the shard of that vhost.
 //!
-//! HTTP routes that take a `vhost` query parameter register [`VhostRoutes`]. A WebSocket mount always runs on
-//! the shard that this parameter selects.
+//! HTTP routes that take a `vhost` query parameter register [`VhostRoutes`]. A WebSocket mount runs on
+//! the shard that this parameter selects, unless its protocol registers [`PathVhost`].
 
 use axum::Router;
 use axum::extract::Request;
 use axum::http::{Method, Uri};
+use serde_json::Value;
 use tokio::sync::watch;
 
 #[doc(hidden)]
@@ -41,6 +42,34 @@ pub fn with_client_stopping<F: Future>(
 #[must_use]
 pub fn client_stopping(stopping: &watch::Receiver<bool>) -> watch::Receiver<bool> {
     CLIENT_STOPPING.try_with(Clone::clone).unwrap_or_else(|_| stopping.clone())
+}
+
+/// Registers a protocol whose configuration assigns vhosts to paths, so that each HTTP request or WebSocket runs on the
+/// shard of its vhost. An HTTP mount also needs [`VhostRoutes`], which builds its routes on the other shards.
+pub struct PathVhost {
+    protocol: &'static str,
+    select: SelectVhost,
+}
+
+type SelectVhost = for<'a> fn(&'a Value, &str) -> Option<&'a str>;
+
+inventory::collect!(PathVhost);
+
+impl PathVhost {
+    /// Creates the descriptor. `select` takes the protocol's configuration section and an encoded path, and returns
+    /// `None` for the listener's vhost.
+    #[must_use]
+    pub const fn new(protocol: &'static str, select: SelectVhost) -> Self {
+        Self { protocol, select }
+    }
+
+    /// Returns the vhost that the `settings` of `protocol` assign to `path`.
+    #[must_use]
+    pub fn select<'a>(protocol: &str, settings: &'a Value, path: &str) -> Option<&'a str> {
+        let descriptor =
+            crate::plugin::bundled::matching::<Self>(|entry| entry.protocol == protocol).next()?;
+        (descriptor.select)(settings, path)
+    }
 }
 
 /// Registers the routes of an HTTP mount that act on the vhost in the `vhost` query parameter.

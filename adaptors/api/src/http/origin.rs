@@ -235,6 +235,8 @@ pub struct BrowserApi {
     pub prefix: &'static str,
     /// The response headers that scripts may read, separated by commas.
     pub exposed_headers: &'static str,
+    /// See [`with_own_credentials`](Self::with_own_credentials).
+    pub has_own_credentials: bool,
 }
 
 inventory::collect!(BrowserApi);
@@ -243,7 +245,14 @@ impl BrowserApi {
     /// Creates the descriptor.
     #[must_use]
     pub const fn new(protocol: &'static str, prefix: &'static str, exposed_headers: &'static str) -> Self {
-        Self { protocol, prefix, exposed_headers }
+        Self { protocol, prefix, exposed_headers, has_own_credentials: false }
+    }
+
+    /// Declares that the routes never use the server's anonymous access or the user `guest`. A server that has those
+    /// usually refuses pages of other hosts than loopback, but admits them to these routes.
+    #[must_use]
+    pub const fn with_own_credentials(self) -> Self {
+        Self { has_own_credentials: true, ..self }
     }
 
     /// Returns the API of a protocol, if it has one.

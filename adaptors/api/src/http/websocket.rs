@@ -126,6 +126,7 @@ impl Endpoint {
             Ok(session) => session,
             Err(reason) => return problem(StatusCode::BAD_REQUEST, "bad_request", &reason),
         };
+        session.upgraded(uri.path());
         let Some(on_upgrade) = extensions.get::<OnUpgrade>().cloned() else {
             return problem(
                 StatusCode::UPGRADE_REQUIRED,
@@ -150,7 +151,7 @@ impl Endpoint {
 
     /// Offers `login` to the session, and returns the authenticator for its driver.
     fn offer_login(&self, login: Option<&DefaultLogin>, session: &mut dyn Session) -> Arc<dyn Authenticator> {
-        let users = Arc::clone(&self.context.authenticator);
+        let users = session.authenticator(Arc::clone(&self.context.authenticator));
         match login {
             Some(DefaultLogin::Cookie(token)) => {
                 session.set_default_login(Credentials::Token(token.clone()));

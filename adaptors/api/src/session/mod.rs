@@ -9,6 +9,7 @@ mod login;
 pub(crate) mod outbound;
 mod outbound_store;
 pub(crate) mod spare;
+pub(crate) mod subscription_budget;
 pub(crate) mod unacked;
 
 use std::net::SocketAddr;
@@ -25,6 +26,7 @@ pub use self::login::{CREDENTIAL_BYTES_MAX, Credentials, Login, LoginError, Secr
 use crate::connections::{CloseNotice, ConnectionDetails, ConnectionEnd, ConnectionHandle, Disconnect};
 use crate::plugin::registry::Adaptors;
 use crate::plugin::state::ServerState;
+use crate::session::auth::Authenticator;
 use crate::session::auth::Authenticator;
 use crate::session::budget::UnfinishedBudget;
 use crate::session::outbound::Outbound;
@@ -150,6 +152,16 @@ impl SessionContext {
 /// # Ok::<(), SessionError>(())
 /// ```
 pub trait Session: Send {
+    /// Receives the path of a WebSocket request, for a mount with parameters such as `/app/{key}`. It is not
+    /// percent-decoded. Called before any other method.
+    fn upgraded(&mut self, _path: &str) {}
+
+    /// Returns what checks this connection's logins instead of the server's `users`, for a protocol that has
+    /// credentials of its own. Called once before `open`, and only for WebSockets.
+    fn authenticator(&self, users: Arc<dyn Authenticator>) -> Arc<dyn Authenticator> {
+        users
+    }
+
     /// Receives the name in a verified client certificate, for [`Credentials::Certificate`]. Called before
     /// `open`.
     fn certified(&mut self, name: &str) {
@@ -446,7 +458,7 @@ pub trait Session: Send {
     }
 
     /// Returns how many topic subscriptions the connection may have. A session that allows more than
-    /// [`SUBSCRIPTIONS_MAX`](crate::SUBSCRIPTIONS_MAX) must budget their memory.
+    /// [`SUBSCRIPTIONS_MAX`](crate::SUBSCRIPTIONS_MAX) must [budget](crate::SubscriptionBudget) their memory.
     fn subscriptions_max(&self) -> usize {
         crate::SUBSCRIPTIONS_MAX
     }

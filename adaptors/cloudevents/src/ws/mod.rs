@@ -1,7 +1,6 @@
 //! CloudEvents over WebSocket, with the subprotocols `framegate.v1.json` and `cloudevents.json`.
 
 mod binding;
-mod budget;
 mod calls;
 mod header;
 mod op;

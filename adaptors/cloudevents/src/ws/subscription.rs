@@ -4,10 +4,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use framegate_adaptor_api::Outbound;
+use framegate_adaptor_api::{Outbound, SubscriptionCharge};
 use framegate_broker::{ConsumerId, Cursor, Seq, SlowConsumerPolicy};
 
-use super::budget::Charge;
 use super::op::{AckMode, Encoding, Subscribe};
 use super::pipeline::Slot;
 use super::write::{AckId, EventHeader, finish};
@@ -54,7 +53,7 @@ pub(crate) struct Subscription {
     /// Whether events are marked as replayed, which ends when the feed has caught up.
     pub(crate) marks_replayed: bool,
     /// Held until the subscription ends.
-    _charge: Option<Box<Charge>>,
+    _charge: Option<Box<SubscriptionCharge>>,
     /// Whether the driver has stopped reading the feed and must be asked to resume.
     is_suspended: bool,
     /// See [`AckId::generation`].
@@ -74,7 +73,7 @@ impl Subscription {
         generation: u32,
         confirmation: Slot,
         codec: &Arc<Codec>,
-        charge: Option<Charge>,
+        charge: Option<SubscriptionCharge>,
     ) -> Self {
         let Subscribe { sub: name, source, ack, credit, encoding, accept, filters, has_presence, .. } =
             request;

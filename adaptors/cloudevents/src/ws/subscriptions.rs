@@ -9,14 +9,13 @@
 
 use std::sync::Arc;
 
-use framegate_adaptor_api::{Outbound, SessionContext, Subscribed};
+use framegate_adaptor_api::{Outbound, SessionContext, Subscribed, SubscriptionBudget};
 use framegate_broker::{
     BrokerError, Consume, ConsumerId, Credit, Cursor, Delivery, FeedItem, Lease, Name, Outcome, Position,
     PresenceEvent, Principal, Reply, Request, Settle, SlowConsumerPolicy,
 };
 use serde_json::json;
 
-use super::budget::SubscriptionBudget;
 use super::op::{AckTarget, Control, Encoding, Subscribe, bad_request};
 use super::pipeline::{Pending, Pipeline, SubscribeStep, Ticket};
 use super::subscription::{Kind, Message, Subscription};

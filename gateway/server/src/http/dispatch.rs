@@ -14,7 +14,7 @@ use axum::response::Response;
 use axum::{Extension, Router};
 use framegate_adaptor_api::Serve;
 use framegate_adaptor_api::http::Query;
-use framegate_adaptor_api::sharding::VhostRoutes;
+use framegate_adaptor_api::sharding::{PathVhost, VhostRoutes};
 use framegate_management::VhostSelector;
 use tower::ServiceExt as _;
 
@@ -158,6 +158,13 @@ fn select_shard(node: &Node, listener: &Listener, uri: &Uri) -> u16 {
     let mut mounts = listener.plan.mounts().iter();
     if let Some(vhost) = mounts.find_map(|http| VhostSelector::select(http.mount.name, path)) {
         return config.shard_of(&vhost);
+    }
+    for http in listener.plan.mounts() {
+        if let Some(settings) = config.protocols.get(http.protocol)
+            && let Some(vhost) = PathVhost::select(http.protocol, settings, path)
+        {
+            return config.shard_of(vhost);
+        }
     }
     let query = Query::parse(uri.query());
     let selected = query.get("vhost").filter(|_| takes_vhost(listener, path));

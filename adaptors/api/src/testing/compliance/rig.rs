@@ -140,11 +140,13 @@ impl<'a> Rig<'a> {
     pub(super) async fn connect(&self, fault: Fault) -> Result<TestClient, String> {
         let (session, transport) = match self.serve {
             Serve::Stream(open) => (open(&self.context), Transport::Tcp),
-            Serve::WebSocket { subprotocols, open, .. } => {
+            Serve::WebSocket { path, subprotocols, open } => {
                 let subprotocol = self.scenario.subprotocol.or(subprotocols.first().copied());
                 let query = self.scenario.query.clone();
                 let request = WebSocketRequest { query, subprotocol, ..WebSocketRequest::default() };
-                (open(&self.context, &request)?, Transport::WebSocket)
+                let mut session = open(&self.context, &request)?;
+                session.upgraded(self.scenario.path.unwrap_or(path));
+                (session, Transport::WebSocket)
             }
             Serve::Http(_) | Serve::Site(_) => return Err("an HTTP mount has no session".to_owned()),
         };

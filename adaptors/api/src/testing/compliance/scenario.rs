@@ -39,6 +39,7 @@ pub struct Scenario {
     pub(super) listener: &'static str,
     pub(super) settings: Arc<Value>,
     pub(super) subprotocol: Option<&'static str>,
+    pub(super) path: Option<&'static str>,
     pub(super) query: Vec<(String, String)>,
     pub(super) encoded_body: Vec<u8>,
     pub(super) handshake: Vec<Exchange>,
@@ -64,6 +65,7 @@ impl Scenario {
             listener,
             settings: Arc::default(),
             subprotocol: None,
+            path: None,
             query: Vec::new(),
             encoded_body: Self::BODY.into(),
             handshake: Vec::new(),
@@ -82,6 +84,11 @@ impl Scenario {
     /// Selects a WebSocket subprotocol instead of the mount's first.
     pub fn with_subprotocol(self, subprotocol: &'static str) -> Self {
         Self { subprotocol: Some(subprotocol), ..self }
+    }
+
+    /// Sets the path of the WebSocket request, if the mount's path has parameters.
+    pub fn with_path(self, path: &'static str) -> Self {
+        Self { path: Some(path), ..self }
     }
 
     /// Adds a query parameter to the WebSocket request.

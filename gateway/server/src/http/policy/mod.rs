@@ -143,7 +143,8 @@ impl ListenerPolicy {
             || policy.allowed.unlisted(request.headers().get_all(header::HOST).iter().chain(&replaced_host));
         let is_public = request.uri().path() == CLIENT_MODULE;
         let is_page = !is_public && is_browser(request.headers());
-        let restriction = if is_page { policy.browser_restriction(peer) } else { None };
+        let is_guarded = is_page && !pages.checks_own_credentials(request.uri().path());
+        let restriction = if is_guarded { policy.browser_restriction(peer) } else { None };
         if let Some(hint) = restriction
             && let Err(refusal) = policy.allowed.check(request, &hosts())
         {

@@ -98,6 +98,11 @@ impl Pages {
         Some(Visit { exposed_headers: api.exposed_headers, origin, has_cookie })
     }
 
+    /// Returns whether `path` belongs to an API that gains nothing from the server's lack of credentials.
+    pub(super) fn checks_own_credentials(&self, path: &str) -> bool {
+        self.apis.iter().any(|(api, _)| api.has_own_credentials && path.starts_with(api.prefix))
+    }
+
     /// Returns whether a [prepared](Self::prepare) request is a `POST` that another site may have forged.
     pub(super) fn is_forged_post(&self, request: &Request) -> bool {
         let (method, headers, extensions) = (request.method(), request.headers(), request.extensions());
