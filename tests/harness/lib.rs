@@ -14,6 +14,7 @@ pub mod lines;
 pub mod matrix;
 pub mod messagex;
 pub mod peers;
+pub mod pusher;
 pub mod receiver;
 pub mod sharding;
 pub mod sse;

@@ -100,6 +100,7 @@ const RESTRICTED: &[(&str, &[&str])] = &[
             "framegate-bunqueue",
             "framegate-eventmesh",
             "framegate-management",
+            "framegate-pusher",
             "framegate-storage-rocketmq",
         ],
     ),

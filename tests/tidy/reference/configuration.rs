@@ -11,7 +11,7 @@
 
 use std::collections::BTreeMap;
 
-use framegate_adaptor_api::DefaultListener;
+use framegate_adaptor_api::{DefaultListener, Serve};
 
 use super::units::with_unit;
 use super::{assert_page_is_current, framegate, read, regex, row, table, with_contents};
@@ -41,12 +41,18 @@ fn listeners() -> String {
     let mut protocols = framegate_adaptor_api::protocols().expect("the registry");
     protocols.sort_by_key(|protocol| protocol.name);
     for protocol in protocols {
+        let is_http = |name: &str| {
+            protocol.mounts.iter().any(|mount| mount.name == name && !matches!(mount.serve, Serve::Stream(_)))
+        };
         for mount in protocol.mounts {
             let (port, state) = match mount.default {
                 DefaultListener::Port(port) => (port.to_string(), "on".to_owned()),
                 DefaultListener::Off(port) => (port.to_string(), "off".to_owned()),
                 DefaultListener::Secure(port) => (port.to_string(), "off, and requires TLS".to_owned()),
                 DefaultListener::Shared("http") => ("that of `http`".to_owned(), "on".to_owned()),
+                DefaultListener::Shared(other) if is_http(other) => {
+                    (format!("that of `{other}`"), format!("on while `{other}` is on"))
+                }
                 DefaultListener::Shared(other) => {
                     ("that of `http`".to_owned(), format!("on while another `{other}` listener is on"))
                 }

@@ -20,6 +20,7 @@ const FILES: &[(&str, &str)] = &[
     ("bunqueue", "adaptors/bunqueue/src/limits.rs"),
     ("EventMesh", "adaptors/eventmesh/src/limits.rs"),
     ("A2A", "adaptors/a2a/src/limits.rs"),
+    ("Pusher", "adaptors/pusher/src/limits.rs"),
 ];
 
 /// The files that define the constants which those files import.

@@ -33,7 +33,7 @@ fn accepted_keys(template: &str) -> (Names, String) {
     let Err(error) = check(template.replace('@', "{ zzz = 1 }"), &[], &[]) else {
         return (Names::new(), String::new());
     };
-    if error.contains("invalid type: map, expected a sequence") {
+    if error.contains(", expected a sequence") {
         return accepted_keys(&template.replace('@', "[@]"));
     }
     let list = error.split_once("unknown field `zzz`").or_else(|| error.split_once("zzz: unknown key; "));

@@ -1,0 +1,95 @@
+//! The operations on occupied channels and their users.
+
+use framegate_adaptor_api::broker::Access;
+use framegate_adaptor_api::http::Query;
+use serde_json::{Value, json};
+
+use super::Caller;
+use super::error::ApiError;
+use crate::channel::{Channel, ChannelKind, PRESENCE_PREFIX, USER_PREFIX};
+use crate::registry::Counts;
+
+/// The attributes that a request's `info` asks for.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Info {
+    user_count: bool,
+    subscription_count: bool,
+}
+
+impl Info {
+    pub(super) fn parse(list: &str) -> Result<Self, ApiError> {
+        let mut info = Self::default();
+        for name in list.split(',').map(str::trim) {
+            match name {
+                "user_count" => info.user_count = true,
+                "subscription_count" => info.subscription_count = true,
+                // A single channel reports `occupied` in any case.
+                "" | "occupied" => {}
+                _ => {
+                    let detail =
+                        format!("invalid info '{name:.80}': expected user_count or subscription_count");
+                    return Err(ApiError::bad_request(detail));
+                }
+            }
+        }
+        Ok(info)
+    }
+
+    /// Reads the `info` of a query about the channels whose names start with `prefix`.
+    fn from_query(query: &Query, prefix: &str) -> Result<Self, ApiError> {
+        let info = Self::parse(query.get("info").unwrap_or_default())?;
+        if info.user_count && !prefix.starts_with(PRESENCE_PREFIX) {
+            return Err(ApiError::bad_request("user_count requires a request for presence channels only"));
+        }
+        Ok(info)
+    }
+
+    pub(super) fn attributes(self, channel: &Channel, counts: Counts) -> Value {
+        let mut attributes = json!({});
+        if self.user_count && channel.kind == ChannelKind::Presence {
+            attributes["user_count"] = counts.users.into();
+        }
+        if self.subscription_count {
+            attributes["subscription_count"] = counts.subscriptions.into();
+        }
+        attributes
+    }
+}
+
+pub(super) fn list(caller: &Caller, query: &Query) -> Result<Value, ApiError> {
+    let prefix = query.get("filter_by_prefix").unwrap_or_default();
+    let info = Info::from_query(query, prefix)?;
+    let mut reply = json!({"channels": {}});
+    for (channel, counts) in caller.registry().occupied(prefix) {
+        if caller.check(Access::Read, &channel).is_ok() {
+            reply["channels"][channel.name.as_str()] = info.attributes(&channel, counts);
+        }
+    }
+    Ok(reply)
+}
+
+pub(super) fn get(caller: &Caller, name: &str, query: &Query) -> Result<Value, ApiError> {
+    let channel = caller.channel(name)?;
+    caller.check(Access::Read, &channel)?;
+    let counts = caller.registry().counts(&channel);
+    let mut reply = Info::from_query(query, name)?.attributes(&channel, counts);
+    reply["occupied"] = (counts.subscriptions > 0).into();
+    Ok(reply)
+}
+
+pub(super) fn users(caller: &Caller, name: &str) -> Result<Value, ApiError> {
+    let channel = caller.channel(name)?;
+    caller.check(Access::Read, &channel)?;
+    if channel.kind != ChannelKind::Presence {
+        return Err(ApiError::bad_request(format!("'{name}' is not a presence channel")));
+    }
+    let users: Vec<_> = caller.registry().users(&channel).iter().map(|user| json!({"id": user.id})).collect();
+    Ok(json!({"users": users}))
+}
+
+/// Needs the same permission as sending an event to the user.
+pub(super) fn terminate(caller: &Caller, user_id: &str) -> Result<Value, ApiError> {
+    caller.check(Access::Write, &caller.channel(&format!("{USER_PREFIX}{user_id}"))?)?;
+    caller.registry().terminate(user_id);
+    Ok(json!({}))
+}

@@ -1,0 +1,100 @@
+//! Publishes the events of the HTTP API. A request is atomic, and is answered once its events are stored.
+
+use framegate_adaptor_api::WireRef;
+use framegate_adaptor_api::broker::{Access, Publish};
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+
+use super::Caller;
+use super::channels::Info;
+use super::error::ApiError;
+use crate::adaptor::Head;
+use crate::channel::Channel;
+use crate::limits::PUBLISHES_MAX;
+use crate::message::unquote;
+
+#[derive(Deserialize)]
+struct Event<'a> {
+    name: String,
+    #[serde(borrow)]
+    data: &'a RawValue,
+    channel: Option<String>,
+    channels: Option<Vec<String>>,
+    socket_id: Option<String>,
+    info: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct Batch<'a> {
+    #[serde(borrow)]
+    batch: Vec<Event<'a>>,
+}
+
+/// A channel that an event goes to, and what the reply says about it.
+struct Target {
+    channel: Channel,
+    info: Option<Info>,
+}
+
+impl Target {
+    fn attributes(&self, caller: &Caller) -> Value {
+        self.info.unwrap_or_default().attributes(&self.channel, caller.registry().counts(&self.channel))
+    }
+}
+
+pub(super) async fn trigger(caller: &Caller, body: &[u8]) -> Result<Value, ApiError> {
+    let (targets, publishes) = prepare(caller, &[serde_json::from_slice::<Event<'_>>(body)?])?;
+    caller.client.publish_all(publishes).await?;
+    let mut reply = json!({});
+    for target in targets.iter().filter(|target| target.info.is_some()) {
+        reply["channels"][target.channel.name.as_str()] = target.attributes(caller);
+    }
+    Ok(reply)
+}
+
+pub(super) async fn trigger_batch(caller: &Caller, body: &[u8]) -> Result<Value, ApiError> {
+    let (targets, publishes) = prepare(caller, &serde_json::from_slice::<Batch<'_>>(body)?.batch)?;
+    caller.client.publish_all(publishes).await?;
+    let mut reply = json!({});
+    if targets.iter().any(|target| target.info.is_some()) {
+        reply["batch"] = targets.iter().map(|target| target.attributes(caller)).collect();
+    }
+    Ok(reply)
+}
+
+/// Validates and converts events. Returns a target and a publish for each distinct channel of each event.
+fn prepare(caller: &Caller, events: &[Event<'_>]) -> Result<(Vec<Target>, Vec<Publish>), ApiError> {
+    let (mut targets, mut publishes) = (Vec::<Target>::new(), Vec::new());
+    for event in events {
+        let data = unquote(event.data);
+        caller.app.check_data_size(&data).map_err(ApiError::too_large)?;
+        let head =
+            Head::new(&event.name, event.socket_id.as_deref().filter(|id| !id.is_empty()), None).encode();
+        let inbound =
+            caller.adaptor.decode(WireRef::new(&head, data.as_bytes())).map_err(ApiError::bad_request)?;
+        let info = event.info.as_deref().map(Info::parse).transpose()?;
+        let names = event.channels.as_deref().unwrap_or(event.channel.as_slice());
+        if names.is_empty() {
+            return Err(ApiError::bad_request("an event needs channel or channels"));
+        }
+        let first = targets.len();
+        if first + names.len() > PUBLISHES_MAX {
+            return Err(ApiError::bad_request(format!(
+                "a request is limited to {PUBLISHES_MAX} channels or events"
+            )));
+        }
+        for name in names {
+            let channel = caller.channel(name)?;
+            if targets[first..].iter().any(|target| target.channel.name == channel.name) {
+                continue;
+            }
+            if info.is_some() {
+                caller.check(Access::Read, &channel)?;
+            }
+            publishes.push(inbound.clone().into_topic_publish(channel.topic.clone()));
+            targets.push(Target { channel, info });
+        }
+    }
+    Ok((targets, publishes))
+}

@@ -1,0 +1,65 @@
+//! The protocol of Pusher Channels, version 7: WebSockets, the HTTP API and webhooks.
+//!
+//! A channel is a topic whose name starts with its app's prefix. Clients do not log in. They act as their app, and the
+//! app's backend authorizes each private subscription with a signature.
+//!
+//! In a cluster, every gateway forwards an app's connections and requests to the owner of its vhost. One table in that
+//! node's memory therefore has all subscribers and members, and clients rebuild it when they reconnect to a new owner.
+
+mod adaptor;
+mod app;
+mod channel;
+mod http;
+mod limits;
+mod message;
+mod registry;
+mod session;
+mod settings;
+mod signature;
+mod webhook;
+
+use std::sync::Arc;
+
+use framegate_adaptor_api::http::origin::BrowserApi;
+use framegate_adaptor_api::sharding::{PathVhost, VhostRoutes};
+use framegate_adaptor_api::{
+    AdaptorPlugin, DefaultListener, Mount, ProtocolPlugin, ServerCounterPlugin, submit_bundled,
+};
+
+use crate::session::PusherSession;
+
+const NAME: &str = "pusher";
+/// Precedes the app's key in the path of a WebSocket.
+const WEBSOCKET_PREFIX: &str = "/app/";
+
+const MOUNTS: &[Mount] = &[
+    Mount::http(NAME, DefaultListener::Off(6001), http::routes),
+    Mount::websocket("pusher-ws", DefaultListener::Shared(NAME), "/app/{key}", &[], |context, request| {
+        Ok(Box::new(PusherSession::new(context, request)))
+    }),
+];
+
+submit_bundled! { ProtocolPlugin::new(NAME, MOUNTS).with_check(|section| settings::read(section).map(drop)) }
+submit_bundled! { AdaptorPlugin::new(NAME, || Arc::new(adaptor::Pusher)) }
+submit_bundled! { BrowserApi::new(NAME, WEBSOCKET_PREFIX, "").with_own_credentials() }
+submit_bundled! { PathVhost::new(NAME, settings::vhost_of_path) }
+// Builds the routes on every shard. None of them takes a `vhost` parameter.
+submit_bundled! { VhostRoutes::new(NAME, |_| false, http::routes) }
+submit_bundled! { ServerCounterPlugin::new(NAME, webhook::counters).with_help(webhook::COUNTER_HELP) }
+
+#[cfg(test)]
+mod tests {
+    use framegate_adaptor_api::{Adaptors, inventory, protocols};
+
+    use super::*;
+
+    inventory::submit! { ProtocolPlugin::new(NAME, &[]) }
+
+    #[test]
+    fn an_outside_plugin_of_the_same_name_replaces_the_protocol() {
+        assert!(protocols().unwrap().iter().all(|protocol| protocol.mounts.is_empty()));
+        assert!(Adaptors::collect().unwrap().get(NAME).is_none());
+        assert!(BrowserApi::find(NAME).is_none());
+        assert!(VhostRoutes::find(NAME).is_none());
+    }
+}

@@ -1,0 +1,327 @@
+//! Handles the messages of a connected client: subscriptions, sign-in and client events.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use framegate_adaptor_api::broker::{BrokerError, ConsumerId, Request, RequestId, Subscribe, feed};
+use framegate_adaptor_api::bytes::Bytes;
+use framegate_adaptor_api::rate_limit::RateLimiter;
+use framegate_adaptor_api::{
+    FrameAdaptor, Held, Outbound, SUBSCRIPTIONS_MAX, ServerState, SessionContext, SubscriptionBudget,
+    SubscriptionCharge, WireRef,
+};
+use serde::Deserialize;
+use serde_json::json;
+
+use super::{delivery, user};
+use crate::NAME;
+use crate::adaptor::Head;
+use crate::app::App;
+use crate::channel::{Channel, ChannelKind, USER_PREFIX};
+use crate::limits::{CHANNELS_MAX, NAME_BYTES_MAX, SUBSCRIPTION_BYTES};
+use crate::message::{ClientError, ClientMessage, channel_event, code, send, send_event, unquote};
+use crate::registry::{Registry, Socket, User};
+use crate::webhook::EventKind;
+
+/// The data of `pusher:subscribe` and `pusher:unsubscribe`.
+#[derive(Deserialize)]
+struct ChannelRequest {
+    channel: String,
+    auth: Option<String>,
+    channel_data: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct SignIn {
+    auth: String,
+    user_data: String,
+}
+
+struct Subscription {
+    consumer: ConsumerId,
+    channel: Channel,
+    event_opening: String,
+    /// Set in a presence channel.
+    member: Option<Arc<User>>,
+    /// Whether the broker has started the subscription, and the registry counts it.
+    has_joined: bool,
+    _charge: Option<SubscriptionCharge>,
+    _member_memory: Held,
+}
+
+/// Dropping a client removes it from the registry.
+pub(super) struct Client {
+    app: Arc<App>,
+    registry: Arc<Registry>,
+    socket: Arc<Socket>,
+    adaptor: Arc<dyn FrameAdaptor>,
+    state: ServerState,
+    budget: SubscriptionBudget,
+    /// Sorted by consumer.
+    subscriptions: Vec<Subscription>,
+    user: Option<Arc<User>>,
+    client_event_rate: RateLimiter,
+    last_consumer: u32,
+    last_request: u64,
+}
+
+impl Client {
+    pub(super) fn new(context: &SessionContext, app: &Arc<App>, socket: &Arc<Socket>) -> Self {
+        Self {
+            app: Arc::clone(app),
+            registry: app.registry(&app.vhost(&context.vhost)),
+            socket: Arc::clone(socket),
+            adaptor: context.adaptors.resolve(NAME),
+            state: context.state().clone(),
+            budget: SubscriptionBudget::new(context),
+            subscriptions: Vec::new(),
+            user: None,
+            client_event_rate: RateLimiter::per_second(app.settings.client_events_per_second().into()),
+            last_consumer: 0,
+            last_request: 0,
+        }
+    }
+
+    pub(super) fn handle(&mut self, input: &[u8], out: &mut Outbound) -> Result<(), ClientError> {
+        let message: ClientMessage<'_> = serde_json::from_slice(input)?;
+        let data = message.data.map_or("null".into(), unquote);
+        match message.event.as_str() {
+            "pusher:ping" => send_event("pusher:pong", &json!({}), out),
+            "pusher:pong" => {}
+            "pusher:subscribe" => {
+                let request: ChannelRequest = serde_json::from_str(&data)?;
+                if let Err(error) = self.subscribe(&request, out) {
+                    refuse_subscription(&request.channel, &error, out);
+                }
+            }
+            "pusher:unsubscribe" => {
+                let request: ChannelRequest = serde_json::from_str(&data)?;
+                if let Some(index) = self.index_of_channel(&request.channel) {
+                    self.unsubscribe(index, out);
+                }
+            }
+            "pusher:signin" => {
+                let request: SignIn = serde_json::from_str(&data)?;
+                self.sign_in(&request, out).map_err(|reason| {
+                    ClientError::new(code::UNAUTHORIZED, format!("cannot sign in: {reason}"))
+                })?;
+            }
+            event if event.starts_with("client-") => {
+                self.publish(event, message.channel.as_deref().unwrap_or_default(), &data, out)
+                    .map_err(|reason| ClientError::new(code::CLIENT_EVENT_REJECTED, reason))?;
+            }
+            event => {
+                return Err(
+                    format!("unknown event '{event:.80}': a client event must start with 'client-'").into()
+                );
+            }
+        }
+        Ok(())
+    }
+
+    fn subscribe(&mut self, request: &ChannelRequest, out: &mut Outbound) -> Result<(), ClientError> {
+        let channel = self.app.channel(&request.channel)?;
+        // A library repeats the request if the page subscribes again before the confirmation has arrived.
+        if self.index_of_channel(&channel.name).is_some() {
+            return Ok(());
+        }
+        let member = self
+            .authorize(&channel, request)
+            .map_err(|reason| ClientError::new(code::UNAUTHORIZED, reason))?;
+        if self.subscriptions.len() >= CHANNELS_MAX {
+            return Err(format!("a connection is limited to {CHANNELS_MAX} channels").into());
+        }
+        let charge =
+            (self.subscriptions.len() >= SUBSCRIPTIONS_MAX).then(|| self.budget.charge(SUBSCRIPTION_BYTES));
+        let charge = charge.transpose().map_err(|error| error.to_string())?;
+        let mut member_memory = Held::default();
+        if let Some(member) = &member {
+            out.hold(&mut member_memory, member.bytes()).map_err(|error| error.to_string())?;
+        }
+        if channel.is_cache() {
+            self.state.warn_ignored(NAME, "cache-", "a cache channel does not repeat its last event");
+        }
+        self.last_consumer = self
+            .last_consumer
+            .checked_add(1)
+            .ok_or_else(|| "the connection has subscribed too often".to_owned())?;
+        let consumer = ConsumerId(self.last_consumer);
+        out.subscribe.push((consumer, Subscribe::new([channel.topic.clone()], feed::From::Latest)));
+        self.subscriptions.push(Subscription {
+            consumer,
+            event_opening: delivery::opening(&channel),
+            channel,
+            member,
+            has_joined: false,
+            _charge: charge,
+            _member_memory: member_memory,
+        });
+        Ok(())
+    }
+
+    /// Checks that the backend has allowed a subscription. Returns the member if it is to a presence channel.
+    fn authorize(&self, channel: &Channel, request: &ChannelRequest) -> Result<Option<Arc<User>>, String> {
+        if channel.kind == ChannelKind::Public {
+            return Ok(None);
+        }
+        if channel.kind == ChannelKind::User {
+            let is_own =
+                channel.name.strip_prefix(USER_PREFIX) == self.user.as_ref().map(|user| user.id.as_str());
+            return if is_own {
+                Ok(None)
+            } else {
+                Err("the connection has not signed in as this user".to_owned())
+            };
+        }
+        let channel_data = request.channel_data.as_deref().filter(|data| !data.is_empty());
+        let signed = match channel_data {
+            Some(data) => format!("{}:{}:{data}", self.socket.id, channel.name),
+            None => format!("{}:{}", self.socket.id, channel.name),
+        };
+        self.app.verifier.check_auth(request.auth.as_deref().unwrap_or_default(), &signed)?;
+        match (channel.kind, channel_data, &self.user) {
+            (ChannelKind::Presence, Some(data), _) => user::from_channel_data(data).map(Some),
+            (ChannelKind::Presence, None, Some(user)) => Ok(Some(Arc::clone(user))),
+            (ChannelKind::Presence, None, None) => {
+                Err("channel_data is missing, and no user is signed in".to_owned())
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// Joins the channel once the broker delivers its events, so that a backend can answer a webhook with an event.
+    pub(super) fn finish_subscribe(
+        &mut self,
+        consumer: ConsumerId,
+        result: Result<(), BrokerError>,
+        out: &mut Outbound,
+    ) {
+        let Some(index) = self.index_of(consumer) else { return };
+        let Subscription { channel, member, has_joined, .. } = &mut self.subscriptions[index];
+        let joined = match result {
+            Ok(()) => self
+                .registry
+                .join(channel, member.as_ref(), &self.socket, consumer)
+                .map_err(ClientError::from),
+            Err(error @ BrokerError::Forbidden { .. }) => {
+                Err(ClientError::new(code::UNAUTHORIZED, error.to_string()))
+            }
+            Err(error) => Err(error.to_string().into()),
+        };
+        match joined {
+            Ok(users) => {
+                *has_joined = true;
+                let data = if member.is_some() { user::member_list(&users) } else { "{}".to_owned() };
+                send(channel_event("pusher_internal:subscription_succeeded", &channel.name, &data), out);
+            }
+            Err(error) => {
+                refuse_subscription(&channel.name, &error, out);
+                self.unsubscribe(index, out);
+            }
+        }
+    }
+
+    fn unsubscribe(&mut self, index: usize, out: &mut Outbound) {
+        let subscription = self.subscriptions.remove(index);
+        out.unsubscribe.push(subscription.consumer);
+        self.leave(&subscription);
+    }
+
+    fn leave(&self, subscription: &Subscription) {
+        if subscription.has_joined {
+            self.registry.leave(&subscription.channel, subscription.member.as_deref(), &self.socket);
+        }
+    }
+
+    fn sign_in(&mut self, request: &SignIn, out: &mut Outbound) -> Result<(), String> {
+        self.app
+            .verifier
+            .check_auth(&request.auth, &format!("{}::user::{}", self.socket.id, request.user_data))?;
+        let user = user::from_user_data(&request.user_data, &self.state)?;
+        match &self.user {
+            None => self.registry.sign_in(&user, &self.socket),
+            Some(current) if current.id == user.id => {}
+            Some(_) => return Err("the connection belongs to another user".to_owned()),
+        }
+        self.user = Some(user);
+        send_event("pusher:signin_success", &json!({"user_data": request.user_data}), out);
+        Ok(())
+    }
+
+    /// Publishes a client event to the other subscribers of its channel.
+    fn publish(&mut self, event: &str, channel: &str, data: &str, out: &mut Outbound) -> Result<(), String> {
+        if !self.app.settings.client_events {
+            return Err("client events are off; set the app's client_events".to_owned());
+        }
+        let index =
+            self.index_of_channel(channel).ok_or_else(|| format!("not subscribed to '{channel:.80}'"))?;
+        let Subscription { channel, member, .. } = &self.subscriptions[index];
+        if !matches!(channel.kind, ChannelKind::Private | ChannelKind::Presence) {
+            return Err(format!(
+                "'{}' is not an unencrypted private channel or a presence channel",
+                channel.name
+            ));
+        }
+        self.app.check_data_size(data)?;
+        if !self.client_event_rate.try_acquire(1, Duration::from_millis(self.state.clock().now_ms())) {
+            return Err(format!("the app's client_events_per_second is {}", self.client_event_rate.rate()));
+        }
+        let (socket_id, user_id) =
+            (Some(self.socket.id.as_str()), member.as_ref().map(|user| user.id.as_str()));
+        let head = Head::new(event, socket_id, user_id).encode();
+        let inbound =
+            self.adaptor.decode(WireRef::new(&head, data.as_bytes())).map_err(|error| error.to_string())?;
+        let publish = inbound.into_topic_publish(channel.topic.clone()).into_ephemeral();
+        // This checks the permission now, so that no webhook reports a forbidden event.
+        out.hold_publish(&mut Held::default(), &publish).map_err(|error| error.to_string())?;
+        self.last_request += 1;
+        out.request(RequestId(self.last_request), Request::Publish(publish));
+        let fields =
+            [("event", Some(event)), ("data", Some(data)), ("socket_id", socket_id), ("user_id", user_id)];
+        self.app.webhooks.send(EventKind::ClientEvent, channel, &fields);
+        Ok(())
+    }
+
+    /// Sends the member events whose subscriptions still exist.
+    pub(super) fn send_member_events(&self, events: Vec<(ConsumerId, Bytes)>, out: &mut Outbound) {
+        for (consumer, event) in events {
+            if self.index_of(consumer).is_some() {
+                send(event, out);
+            }
+        }
+    }
+
+    pub(super) fn event_opening(&self, consumer: ConsumerId) -> Option<&str> {
+        self.index_of(consumer).map(|index| self.subscriptions[index].event_opening.as_str())
+    }
+
+    fn index_of(&self, consumer: ConsumerId) -> Option<usize> {
+        self.subscriptions.binary_search_by_key(&consumer, |subscription| subscription.consumer).ok()
+    }
+
+    fn index_of_channel(&self, name: &str) -> Option<usize> {
+        self.subscriptions.iter().position(|subscription| subscription.channel.name == name)
+    }
+}
+
+impl Drop for Client {
+    fn drop(&mut self) {
+        for subscription in &self.subscriptions {
+            self.leave(subscription);
+        }
+        if let Some(user) = &self.user {
+            self.registry.sign_out(user, &self.socket);
+        }
+    }
+}
+
+/// Sends the protocol's error, and then the event that `pusher-js` passes to the channel's own error handler.
+fn refuse_subscription(channel: &str, error: &ClientError, out: &mut Outbound) {
+    let channel = &channel[..channel.floor_char_boundary(NAME_BYTES_MAX)];
+    let message = format!("cannot subscribe to '{channel}': {}", error.message);
+    ClientError { code: error.code, message }.report(out);
+    let (kind, status) =
+        if error.code == Some(code::UNAUTHORIZED) { ("AuthError", 401) } else { ("SubscriptionError", 400) };
+    let data = json!({"type": kind, "error": error.message, "status": status});
+    send(channel_event("pusher:subscription_error", channel, &data.to_string()), out);
+}

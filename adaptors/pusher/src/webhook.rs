@@ -1,0 +1,209 @@
+//! Sends an app's webhooks.
+//!
+//! Each receiver gets one request at a time, with the events that have waited meanwhile, so they arrive in order.
+//! Events wait in memory, like the subscriptions that they describe.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+
+use framegate_adaptor_api::axum::http::{HeaderMap, HeaderName, HeaderValue, header};
+use framegate_adaptor_api::broker::lock::LockExt as _;
+use framegate_adaptor_api::connections::LogLimit;
+use framegate_adaptor_api::tokio::sync::Notify;
+use framegate_adaptor_api::webhook::{
+    AddressFilter, Attempt, Endpoint, HttpClient, Payload, RetryPolicy, Signature, Verdict,
+};
+use framegate_adaptor_api::{Counter, HttpContext, ServerState, now_ms, payload, task, tokio, tracing};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::channel::{Channel, ChannelKind};
+use crate::limits::{WEBHOOK_ATTEMPTS_MAX, WEBHOOK_BACKLOG_BYTES_MAX, WEBHOOK_BATCH_BYTES, WEBHOOK_TIMEOUT};
+use crate::settings::{AppSettings, WebhookSettings};
+
+const DROPPED: &str = "webhook_events_dropped";
+pub(crate) const COUNTER_HELP: &[(&str, &str)] =
+    &[(DROPPED, "Webhook events that were dropped because the receiver was too slow or kept failing")];
+
+#[derive(Default)]
+struct DroppedEvents(Counter);
+
+pub(crate) fn counters(state: &ServerState) -> Vec<(&'static str, u64)> {
+    vec![(DROPPED, state.get::<DroppedEvents>().0.get())]
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum EventKind {
+    ChannelOccupied,
+    ChannelVacated,
+    MemberAdded,
+    MemberRemoved,
+    ClientEvent,
+}
+
+#[derive(Default)]
+pub(crate) struct Webhooks {
+    webhooks: Vec<Arc<Webhook>>,
+    started: OnceLock<()>,
+}
+
+impl Webhooks {
+    pub(crate) fn new(app: &AppSettings, state: &ServerState) -> Self {
+        let mut headers = HeaderMap::new();
+        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(payload::JSON));
+        headers.insert("x-pusher-key", HeaderValue::from_str(&app.key).expect("a validated key is ASCII"));
+        let signature = Signature::hmac_hex(HeaderName::from_static("x-pusher-signature"), Some(&app.secret));
+        let webhooks = app.webhooks.iter().map(|settings| Webhook {
+            settings: settings.clone(),
+            headers: headers.clone(),
+            signature: signature.clone(),
+            backlog: Mutex::default(),
+            has_events: Notify::new(),
+            dropped: state.get(),
+            log_limit: LogLimit::default(),
+        });
+        Self { webhooks: webhooks.map(Arc::new).collect(), started: OnceLock::new() }
+    }
+
+    /// Starts a task for each receiver, unless another listener has done so.
+    pub(crate) fn start(&self, context: &HttpContext) {
+        if self.started.set(()).is_err() {
+            return;
+        }
+        for webhook in &self.webhooks {
+            // Only administrators set these URLs, and the backend usually has a private address.
+            let networks = ["0.0.0.0/0", "::/0"].into_iter().filter_map(|network| network.parse().ok());
+            let client =
+                HttpClient::for_server(context, AddressFilter::new(networks.collect()), WEBHOOK_TIMEOUT);
+            let (webhook, mut stopping) = (Arc::clone(webhook), context.stopping.clone());
+            task::spawn(async move {
+                // A stopping node does not report that its clients leave. That report could arrive after the next
+                // owner has reported their return.
+                tokio::select! {
+                    biased;
+                    _ = stopping.wait_for(|is_stopping| *is_stopping) => {}
+                    () = Box::pin(webhook.run(client)) => {}
+                }
+            });
+        }
+    }
+
+    /// Queues an event for the receivers that want it. `fields` without a value are left out.
+    pub(crate) fn send(&self, kind: EventKind, channel: &Channel, fields: &[(&str, Option<&str>)]) {
+        for webhook in &self.webhooks {
+            if webhook.settings.events.as_ref().is_some_and(|wanted| !wanted.contains(&kind)) {
+                continue;
+            }
+            let mut event = json!({"name": kind, "channel": channel.name.as_str()});
+            for (name, value) in fields.iter().filter(|(_, value)| value.is_some()) {
+                event[*name] = json!(value);
+            }
+            if webhook.backlog.locked().push(event.to_string(), channel.kind) {
+                webhook.has_events.notify_one();
+            } else {
+                webhook.dropped.0.increment();
+                webhook.warn("an event was dropped, because too many are waiting");
+            }
+        }
+    }
+}
+
+#[derive(Default)]
+struct Backlog {
+    events: VecDeque<Box<str>>,
+    bytes: usize,
+}
+
+impl Backlog {
+    /// Returns `false` if there is no room. Anyone can occupy a public channel, so those get only half of it.
+    fn push(&mut self, event: String, kind: ChannelKind) -> bool {
+        let max = if kind == ChannelKind::Public {
+            WEBHOOK_BACKLOG_BYTES_MAX / 2
+        } else {
+            WEBHOOK_BACKLOG_BYTES_MAX
+        };
+        if self.bytes + event.len() > max {
+            return false;
+        }
+        self.bytes += event.len();
+        self.events.push_back(event.into());
+        true
+    }
+
+    fn take_batch(&mut self) -> Vec<Box<str>> {
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        while bytes < WEBHOOK_BATCH_BYTES
+            && let Some(event) = self.events.pop_front()
+        {
+            bytes += event.len();
+            batch.push(event);
+        }
+        self.bytes -= bytes;
+        batch
+    }
+}
+
+struct Webhook {
+    settings: WebhookSettings,
+    headers: HeaderMap,
+    signature: Signature,
+    backlog: Mutex<Backlog>,
+    has_events: Notify,
+    dropped: Arc<DroppedEvents>,
+    log_limit: LogLimit,
+}
+
+impl Webhook {
+    async fn run(&self, client: HttpClient) {
+        let endpoint = Endpoint::new(client, self.settings.url.clone());
+        let policy =
+            RetryPolicy::new(
+                |status| if (200..300).contains(&status) { Verdict::Delivered } else { Verdict::Retry },
+            )
+            .delays([1, 2, 4, 8, 15, 30, 60].map(Duration::from_secs))
+            .attempts_max(WEBHOOK_ATTEMPTS_MAX);
+        let on_attempt = |attempt: &Attempt| {
+            if let Some(error) = attempt.error() {
+                self.warn(&error);
+            }
+        };
+        loop {
+            let events = self.backlog.locked().take_batch();
+            if events.is_empty() {
+                self.has_events.notified().await;
+                continue;
+            }
+            let body = format!(r#"{{"time_ms":{},"events":[{}]}}"#, now_ms(), events.join(","));
+            let request = Payload::new(self.headers.clone(), body.into());
+            let verdict = endpoint.deliver(&request, &self.signature, &policy, || true, on_attempt).await;
+            if verdict != Some(Verdict::Delivered) {
+                self.dropped.0.add(events.len() as u64);
+                self.warn("events were dropped after the last attempt");
+            }
+        }
+    }
+
+    fn warn(&self, reason: &str) {
+        if let Some(suppressed) = self.log_limit.acquire() {
+            // The rest of the URL may contain a secret.
+            let host = self.settings.url.authority.as_str();
+            tracing::warn!(host, reason, suppressed, "a Pusher webhook failed");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn public_channels_can_fill_only_half_of_the_backlog() {
+        let (mut backlog, half) = (Backlog::default(), || "x".repeat(WEBHOOK_BACKLOG_BYTES_MAX / 2));
+        let kinds = [ChannelKind::Public, ChannelKind::Public, ChannelKind::Private, ChannelKind::Private];
+        assert_eq!(kinds.map(|kind| backlog.push(half(), kind)), [true, false, true, false]);
+        assert_eq!(backlog.take_batch().len(), 1);
+        assert!(backlog.push(half(), ChannelKind::Private));
+    }
+}
