@@ -1,0 +1,62 @@
+"""How the import reads files, and what it says about those that it cannot convert."""
+
+import tomllib
+
+from configurations import ACL, HOME, PASSWORDS, TLS
+from installation import Installation
+
+BASE = "listener 1883\n" + PASSWORDS + ACL
+
+
+def check_saved_forms_give_the_same_result():
+    with Installation(HOME.files, HOME.users) as site:
+        expected = site.run_import().stdout
+        assert "deny tele.door.#" in expected
+        paths = [*site.home.rglob("*.conf"), site.home / "acl", site.home / "passwd"]
+        texts = {path: path.read_text() for path in paths}
+        for name, save in {
+            "CRLF and a byte order mark": lambda text: text.replace("\n", "\r\n").encode("utf-8-sig"),
+            "CR": lambda text: text.replace("\n", "\r").encode(),
+            "UTF-16": lambda text: text.encode("utf-16"),
+            "a comment in Latin-1": lambda text: b"# K\xfcche\n" + text.encode(),
+            "blanks": lambda text: text.replace("\n", " \t\n\n  ").replace("topic ", "topic\t ").encode(),
+            "no final line break": lambda text: text.rstrip().encode(),
+            "a container's paths": lambda text: text.replace(str(site.home), "/mosquitto/config").encode(),
+            "Windows paths": lambda text: text.replace(f"{site.home}/", "C:\\Program Files\\mosquitto\\").encode(),
+        }.items():
+            for path, text in texts.items():
+                path.write_bytes(save(text))
+            result = site.run_import()
+            assert result.stdout == expected, (name, result.stderr)
+
+
+def check_problems_are_reported_without_secrets():
+    for conf, files, is_imported, message in [
+        (BASE + "connection cloud\nremote_password hunter2", {}, True, "configure the bridge on the other broker"),
+        (BASE + "retain_available false", {}, True, "mosquitto.conf:4: retain_available is not imported"),
+        (BASE + TLS + "crlfile revoked.pem", {}, True, "crlfile has no equivalent"),
+        (BASE + "listener 0 mqtt.sock", {}, True, "expected a TCP port and an IP address"),
+        (f"per_listener_settings true\n{BASE}listener 1884\n{PASSWORDS}", {}, True, "merge the files"),
+        (BASE, {"acl": "user bob\ntopic #"}, True, '"bob" is not imported'),
+        ("listener 1883\nallow_anonymous true", {}, True, "auth.allow_anonymous is set"),
+        (BASE + "password_file plain", {"plain": "ann:hunter2"}, True, "plain:1: the line is not imported"),
+        (BASE + "password_file cut", {"cut": "ann:$7$101$hunter2"}, False, "invalid password hash"),
+        (BASE + "plugin auth.so\nplugin_opt_password hunter2", {}, False, "plugin has no equivalent"),
+        (BASE + "acl_file missing", {}, False, "cannot read"),
+        (BASE, {"acl": "topic #\ntopic Deny a"}, False, "acl:2: invalid topic"),
+        (BASE, {"acl": "topic deny a # private"}, False, "misplaced wildcard"),
+        (BASE, {"acl": "usr ann\ntopic #"}, False, "acl:1: expected user"),
+        ("listener 1883", {}, False, "admits no client"),
+        ("ann:hunter2", {}, False, "expected an option"),
+    ]:
+        with Installation({"mosquitto.conf": conf, "acl": "", **files}, ["ann"]) as site:
+            result = site.run_import()
+        assert message in result.stderr and "hunter2" not in result.stdout + result.stderr, result
+        listeners = list(tomllib.loads(result.stdout).get("listeners", {}))
+        assert (result.returncode, listeners) == ((0, ["mqtt"]) if is_imported else (2, [])), result
+
+
+def check_session_limits_are_converted():
+    with Installation({"conf.d/limits.conf": "max_queued_messages 50000\npersistent_client_expiration 2w"}) as site:
+        settings = tomllib.loads(site.run_import().stdout)["protocols"]["mqtt"]
+    assert (settings["queued_messages_max"], settings["session_expiry_seconds_max"]) == (50_000, 14 * 86_400)
