@@ -5,7 +5,7 @@ services:
     build:
       context: ..
       dockerfile: deploy/Dockerfile
-    command: ["--allow-anonymous"]
+    command: ["--allow-anonymous", "--listen=mqtt=0.0.0.0:1883"]
     ports:
       - "127.0.0.1:8080:8080"
       - "127.0.0.1:5678:5678"
@@ -14,6 +14,7 @@ services:
       - "127.0.0.1:10105:10105"
       - "127.0.0.1:6789:6789"
       - "127.0.0.1:6790:6790"
+      - "127.0.0.1:1883:1883"
     volumes:
       - framegate-data:/var/lib/framegate
       - ./framegate.toml:/etc/framegate/framegate.toml:ro

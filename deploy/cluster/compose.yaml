@@ -36,6 +36,7 @@ x-environment: &environment
   FRAMEGATE_STORAGE__BACKEND: jetstream
   FRAMEGATE_STORAGE__JETSTREAM__SERVERS: '["nats://n0:4222", "nats://n1:4222", "nats://n2:4222"]'
   FRAMEGATE_CLUSTER__SECRET_FILE: /etc/framegate/secrets/cluster-secret
+  FRAMEGATE_LISTENERS__MQTT__ADDR: 0.0.0.0:1883
   FRAMEGATE_LISTENERS__CLUSTER__ADDR: 0.0.0.0:7400
   FRAMEGATE_LISTENERS__CLUSTER__TLS__CERTIFICATE_FILE: /etc/framegate/secrets/tls.crt
   FRAMEGATE_LISTENERS__CLUSTER__TLS__KEY_FILE: /etc/framegate/secrets/tls.key
@@ -73,6 +74,7 @@ services:
       - "127.0.0.1:6790:6790"
       - "127.0.0.1:10000:10000"
       - "127.0.0.1:10105:10105"
+      - "127.0.0.1:1883:1883"
   g1:
     <<: *gateway
     environment:
@@ -87,6 +89,7 @@ services:
       - "127.0.0.1:6890:6790"
       - "127.0.0.1:10100:10000"
       - "127.0.0.1:10205:10105"
+      - "127.0.0.1:1983:1883"
   g2:
     <<: *gateway
     environment:
@@ -101,6 +104,7 @@ services:
       - "127.0.0.1:6990:6790"
       - "127.0.0.1:10200:10000"
       - "127.0.0.1:10305:10105"
+      - "127.0.0.1:2083:1883"
 
 volumes:
   secrets:
