@@ -115,7 +115,9 @@ impl Shards {
         self.0.node_name()
     }
 
-    pub(crate) fn node_status(&self) -> Node {
+    /// Returns the status of this node.
+    #[must_use]
+    pub fn node_status(&self) -> Node {
         self.0.node_status()
     }
 

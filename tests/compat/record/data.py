@@ -23,6 +23,7 @@ from sessions import SessionWriter
 # Response fields that describe the reading process rather than stored state.
 VOLATILE = {"deliveryTag", "deliveryId", "framegateackid", "reqId", "cursor"}
 VOLATILE_IN_ADMIN_API = {"oldest_age_ms", "idle_ms", "counts", "rates", "forwarded", "skipped", "error", "offline_ms"}
+VOLATILE_IN_ADMIN_API |= {"payload_bytes", "ready_rate", "unacked_rate", "events_rate"}
 ALLOW_LISTS = ["A2A__ALLOW_ADDRESSES", "BUNQUEUE__WEBHOOKS__ALLOW_ADDRESSES",
                "CLOUDEVENTS__WEBHOOKS__ALLOW_ADDRESSES", "EVENTMESH__HOOK_ADDRESSES"]
 

@@ -47,10 +47,12 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::{Request, State};
-use axum::response::{IntoResponse, Response};
+use axum::http::header;
+use axum::http::uri::Authority;
+use axum::response::{IntoResponse, Redirect, Response};
 use framegate_adaptor_api::HttpContext;
 use framegate_adaptor_api::sharding::VhostRoutes;
-use framegate_management::VhostSelector;
+use framegate_management::{Management, VhostSelector};
 
 use self::error::ApiResult;
 use self::request::Call;
@@ -67,7 +69,27 @@ pub(crate) fn router(context: &HttpContext) -> Router {
 }
 
 async fn serve(State(context): State<Arc<HttpContext>>, request: Request) -> Response {
+    // RabbitMQ serves its web interface here.
+    if request.method().is_safe()
+        && request.uri().path() == "/"
+        && let Some(url) = console_url(&context, &request)
+    {
+        return Redirect::temporary(&url).into_response();
+    }
     dispatch(context, request).await.into_response()
+}
+
+/// Returns the URL of the console under the host name that the browser has used.
+fn console_url(context: &HttpContext, request: &Request) -> Option<String> {
+    let authority: Authority = match request.uri().authority() {
+        Some(authority) => authority.clone(),
+        None => request.headers().get(header::HOST)?.to_str().ok()?.parse().ok()?,
+    };
+    let node = Management::new(context).shards().node_status();
+    let console = node.listeners.iter().find(|listener| listener.name == "http")?;
+    let scheme = if console.certificate_expiry_ms.is_some() { "https" } else { "http" };
+    let (_, port) = connections::split(Some(&console.addr));
+    Some(format!("{scheme}://{}:{}/", authority.host(), port?))
 }
 
 async fn dispatch(context: Arc<HttpContext>, request: Request) -> ApiResult {

@@ -45,6 +45,7 @@ const ROUTES: &[Route] = routes! {
     GET "health/checks/virtual-hosts" Viewer server::check_vhosts;
     GET "health/checks/port-listener/{port}" Viewer server::check_port;
     GET "health/checks/protocol-listener/{protocol}" Viewer server::check_protocol;
+    GET "health/checks/certificate-expiration/{within}/{unit}" Viewer server::check_certificates;
     GET "health/checks/is-in-service" Viewer server::check_service;
     GET "health/checks/ready-to-serve-clients" Viewer server::check_service;
     GET "health/checks/node-is-quorum-critical" Viewer server::check_quorum;

@@ -1,6 +1,7 @@
 //! The overview, the cluster name, nodes and health checks.
 
 use axum::http::StatusCode;
+use framegate_adaptor_api::now_ms;
 use framegate_broker::{Query, QueueType, Request};
 use framegate_management::identity::{Change, Directory};
 use framegate_management::{Alarm, Error, Management, Node, Role, ShardCall, ShardService};
@@ -258,6 +259,37 @@ pub(super) async fn check_port(call: Call) -> ApiResult {
         return health_with(None, json!({"port": port}));
     }
     health_with(Some(NO_LISTENER.to_owned()), json!({"missing": port, "ports": ports}))
+}
+
+/// Fails if the certificate of one of this node's listeners expires within the period in the path.
+pub(super) async fn check_certificates(call: Call) -> ApiResult {
+    const DAY_MS: u64 = 24 * 60 * 60 * 1000;
+    let text = call.required("within")?;
+    let within: u64 =
+        text.parse().map_err(|_| format!("invalid period '{text:.40}': expected a whole number"))?;
+    let unit_days: u64 = match call.required("unit")? {
+        "days" => 1,
+        "weeks" => 7,
+        "months" => 30,
+        "years" => 365,
+        other => {
+            return Err(format!("invalid unit '{other:.40}': expected days, weeks, months or years").into());
+        }
+    };
+    let deadline_ms = now_ms().saturating_add(within.saturating_mul(unit_days * DAY_MS));
+    let mut expired = Vec::new();
+    for listener in call.caller.management().shards().node_status().listeners {
+        if listener.certificate_expiry_ms.is_some_and(|expiry_ms| expiry_ms < deadline_ms) {
+            let (interface, port) = split(Some(&listener.addr));
+            expired.push(
+                json!({"node": call.node(), "protocol": listener.name, "interface": interface, "port": port}),
+            );
+        }
+    }
+    if expired.is_empty() {
+        return health(None);
+    }
+    health_with(Some("Certificates expiring".to_owned()), json!({"expired": expired}))
 }
 
 /// Checks each of the protocols, which are separated by commas.

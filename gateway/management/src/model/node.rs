@@ -108,13 +108,16 @@ pub struct Listener {
     pub name: String,
     /// The bound address.
     pub addr: String,
+    /// When the certificate of a TLS listener expires, in Unix milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub certificate_expiry_ms: Option<u64>,
 }
 
 impl Listener {
     /// Creates the entry.
     #[must_use]
     pub fn new(name: &str, addr: &str) -> Self {
-        Self { name: name.to_owned(), addr: addr.to_owned() }
+        Self { name: name.to_owned(), addr: addr.to_owned(), certificate_expiry_ms: None }
     }
 }
 

@@ -45,11 +45,17 @@ pub(crate) struct Tls(Arc<Shared>);
 struct Shared {
     listener: &'static str,
     protocols: &'static [&'static str],
-    config: ArcSwap<ServerConfig>,
+    config: ArcSwap<TlsConfig>,
     client_name: ClientName,
     users: Arc<Logins>,
     permits: Semaphore,
     failures: FailureLog,
+}
+
+/// What a listener has read from its certificate and key files.
+pub(crate) struct TlsConfig {
+    server: Arc<ServerConfig>,
+    expiry: Option<jiff::Timestamp>,
 }
 
 /// An encrypted socket.
@@ -81,13 +87,18 @@ impl Tls {
     }
 
     /// Reads the files of `section` for [`replace`](Self::replace). Blocks.
-    pub(crate) fn load(&self, section: &TlsSection, origins: &Origins) -> Result<ServerConfig, ConfigError> {
+    pub(crate) fn load(&self, section: &TlsSection, origins: &Origins) -> Result<TlsConfig, ConfigError> {
         server_config(self.0.listener, section, self.0.protocols, origins)
     }
 
     /// Uses `config` for new connections.
-    pub(crate) fn replace(&self, config: ServerConfig) {
+    pub(crate) fn replace(&self, config: TlsConfig) {
         self.0.config.store(Arc::new(config));
+    }
+
+    /// Returns when the certificate chain in use expires, in Unix milliseconds.
+    pub(crate) fn expiry_ms(&self) -> Option<u64> {
+        u64::try_from(self.0.config.load().expiry?.as_millisecond()).ok()
     }
 
     /// Performs the server handshake. On failure, logs the reason and returns `None`.
@@ -98,7 +109,8 @@ impl Tls {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
             let _permit = shared.permits.acquire().await.map_err(io::Error::other)?;
-            TlsAcceptor::from(shared.config.load_full()).accept(Tcp::from(stream)).await
+            let config = Arc::clone(&shared.config.load().server);
+            TlsAcceptor::from(config).accept(Tcp::from(stream)).await
         };
         let timed_out = || io::Error::new(io::ErrorKind::TimedOut, "handshake timed out after 10 s");
         match timeout(HANDSHAKE_TIMEOUT, handshake).await.unwrap_or_else(|_| Err(timed_out())) {
@@ -137,7 +149,7 @@ fn server_config(
     section: &TlsSection,
     protocols: &[&str],
     origins: &Origins,
-) -> Result<ServerConfig, ConfigError> {
+) -> Result<TlsConfig, ConfigError> {
     let file_error = |key: &str, file: &Path, reason: &dyn Display| {
         let path = format!("{:?}", file.display().to_string());
         origins.error(&format!("listeners.{listener}.tls.{key}"), path, reason.to_string())
@@ -171,6 +183,7 @@ fn server_config(
             )
         }
     };
+    let expiry = chain.iter().filter_map(|certificate| subject::expiry(certificate)).min();
     let mut config = builder.with_single_cert(chain, key).map_err(|error| match error {
         rustls::Error::InconsistentKeys(_) => {
             file_error("key_file", &section.key_file, &format!("does not match certificate_file: {error}"))
@@ -186,7 +199,7 @@ fn server_config(
         config.send_tls13_tickets = 0;
     }
     config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
-    Ok(config)
+    Ok(TlsConfig { server: Arc::new(config), expiry })
 }
 
 /// Reads a file without its byte order mark. Other bytes are kept, because a comment may be in any encoding.
@@ -246,7 +259,7 @@ mod tests {
         Tls(Arc::new(Shared {
             listener: "toy",
             protocols: &[],
-            config: ArcSwap::from_pointee(config),
+            config: ArcSwap::from_pointee(TlsConfig { server: Arc::new(config), expiry: None }),
             client_name: ClientName::default(),
             users: Arc::new(Logins::new(no_users, None)),
             permits: Semaphore::new(permits),

@@ -4,6 +4,7 @@ use framegate_management::{Listener, Node as NodeStatus};
 use framegate_storage::ShardId;
 use tokio::runtime::Handle;
 
+use crate::listeners::Tls;
 use crate::node::Node;
 
 pub(crate) fn read(node: &Node) -> NodeStatus {
@@ -11,6 +12,9 @@ pub(crate) fn read(node: &Node) -> NodeStatus {
     status.role = node.role().to_owned();
     status.uptime_ms = u64::try_from(node.started.elapsed().as_millis()).unwrap_or(u64::MAX);
     status.listeners = node.addresses.iter().map(|(name, addr)| Listener::new(name, addr)).collect();
+    for listener in &mut status.listeners {
+        listener.certificate_expiry_ms = node.tls.get(listener.name.as_str()).and_then(Tls::expiry_ms);
+    }
     status.memory_bytes = process_status("VmRSS:").map(|kibibytes| kibibytes * 1024);
     status.process_id = Some(std::process::id());
     status.processors = std::thread::available_parallelism().ok().map(|count| count.get() as u64);

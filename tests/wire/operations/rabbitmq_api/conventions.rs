@@ -4,6 +4,7 @@ use harness::{Gateway, http};
 use serde_json::{Value, json};
 
 use super::{Server, column};
+use crate::tls_authority::{Authority, tls_setting};
 
 #[test]
 fn listener_is_off_by_default() {
@@ -94,4 +95,23 @@ fn health_checks_and_nodes_describe_the_server() {
     assert_eq!(server.get(&format!("nodes/{}", name.as_str().expect("a name")))["running"], true);
     server.expect(204, "PUT cluster-name", json!({"name": "eu"}));
     assert_eq!(server.get("cluster-name"), json!({"name": "eu"}));
+}
+
+#[test]
+fn certificate_check_fails_if_a_certificate_expires_within_the_period() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let tls = tls_setting(&Authority::new(dir.path(), "authority").certify("server"), None);
+    let server =
+        Server::start_with(&format!("listeners.amqps.addr = '127.0.0.1:0'\nlisteners.amqps.tls = {tls}\n"));
+    for (period, status) in [("1/months", 200), ("100/years", 503), ("1/ages", 400), ("x/days", 400)] {
+        server.expect(status, &format!("GET health/checks/certificate-expiration/{period}"), Value::Null);
+    }
+}
+
+#[test]
+fn root_leads_to_the_console() {
+    let server = Server::start();
+    let response = http::request(&server.0.address("amqp-http"), "GET", "/", &[], b"");
+    let console = format!("http://{}/", server.0.address("http"));
+    assert_eq!((response.status, response.header("location")), (307, Some(console.as_str())));
 }

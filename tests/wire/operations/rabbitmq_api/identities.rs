@@ -36,6 +36,17 @@ fn stored_user_logs_in_until_it_is_deleted() {
 }
 
 #[test]
+fn a_permission_for_guest_ends_anonymous_access() {
+    let server = Server::start();
+    let anonymous =
+        || harness::http::request(&server.0.address("http"), "GET", "/admin/v1/queues", &[], b"").status;
+    assert_eq!(anonymous(), 200);
+    let permission = r#"{"configure": ".*", "write": ".*", "read": ".*"}"#;
+    assert!(server.send_as("guest:guest", "PUT permissions/billing/guest", permission).status < 300);
+    assert_eq!(anonymous(), 401);
+}
+
+#[test]
 fn default_queue_type_applies_to_durable_queues_without_a_type() {
     let server = Server::start();
     server.expect(201, "PUT vhosts/ledger", json!({"default_queue_type": "quorum", "tags": "a,b"}));
