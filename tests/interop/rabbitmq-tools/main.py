@@ -4,7 +4,9 @@ import sys
 import traceback
 
 import brokers
+import members
 import migration
+import shop
 import tools
 
 
@@ -14,6 +16,8 @@ def main(names: list[str]) -> int:
     with brokers.rabbitmq() as peer, brokers.framegate() as broker:
         broker.wait_until_ready()
         checks = [(check, [broker]) for check in [*tools.CHECKS, migration.sample_imports_and_its_users_log_in]]
+        checks.append((members.responses_have_the_members_of_rabbitmqs, [broker, peer]))
+        checks.append((shop.shop_moves_with_one_command, [broker, peer]))
         checks.append((migration.export_imports_into_rabbitmq, [broker, peer]))
         for check, targets in checks:
             if names and check.__name__ not in names:
