@@ -134,6 +134,21 @@ fn trusted_proxies_must_send_a_header_and_other_peers_must_not() {
 }
 
 #[test]
+fn the_health_listener_serves_only_probes_and_metrics_without_a_proxy_header() {
+    let listeners =
+        "[listeners]\nhttp.proxy_protocol.trusted_proxies = ['127.0.0.1']\nhealth.addr = '127.0.0.1:0'\n";
+    let gateway = Gateway::spawn(Options::default().config(USERS).config(listeners));
+    let headers = [("Authorization", "Bearer root-secret")];
+    let status = |path: &str| http::request(&gateway.address("health"), "GET", path, &headers, b"").status;
+    wait_until("readiness", || (status("/readyz") == 200).then_some(()));
+    assert_eq!(
+        ["/healthz", "/metrics", "/", "/admin/v1/whoami", "/v1/sse"].map(status),
+        [200, 200, 404, 404, 404]
+    );
+    assert_eq!(read_to_close(send(&gateway, "http", HEALTH)), "");
+}
+
+#[test]
 fn proxy_settings_are_validated() {
     for (listener, list, message) in [
         (

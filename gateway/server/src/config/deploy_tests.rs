@@ -123,8 +123,9 @@ fn the_example_shows_defaults_and_every_key() {
     config.auth.users.clear();
     config.auth.tokens.clear();
     let jwt = config.auth.jwt.take().expect("the JWT example");
-    let JwtSection { issuer, audience, jwks_url, jwks_authority_file, rabbitmq_scopes, keys, .. } =
-        jwt.clone();
+    let JwtSection {
+        issuer, audience, jwks_url, jwks_authority_file, jwks_proxy, rabbitmq_scopes, keys, ..
+    } = jwt.clone();
     assert_eq!(
         jwt,
         JwtSection {
@@ -132,6 +133,7 @@ fn the_example_shows_defaults_and_every_key() {
             audience,
             jwks_url,
             jwks_authority_file,
+            jwks_proxy,
             rabbitmq_scopes,
             keys,
             ..JwtSection::default()

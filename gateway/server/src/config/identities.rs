@@ -43,12 +43,17 @@ pub(crate) struct JwtSection {
     pub(crate) name_claim: OneOrMany,
     /// The first of these claims that a token has is the object that other users see in presence.
     pub(crate) info_claim: OneOrMany,
-    /// Where the issuer publishes its keys.
+    /// The issuer's key set or discovery document. Without this and `keys`, it is derived from `issuer`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) jwks_url: Option<String>,
     /// Replaces the system's certificate authorities for `jwks_url`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) jwks_authority_file: Option<PathBuf>,
+    /// The HTTP proxy through which the keys are fetched. Its URL may contain a password.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) jwks_proxy: Option<SecretText>,
+    /// Allows fetching the keys without TLS beyond loopback.
+    pub(crate) jwks_plain_http: bool,
     pub(crate) jwks_refresh_ms: u64,
     /// How far the claim `nbf` may be in the future.
     pub(crate) leeway_ms: u64,
@@ -85,6 +90,8 @@ impl Default for JwtSection {
             info_claim: "info".into(),
             jwks_url: None,
             jwks_authority_file: None,
+            jwks_proxy: None,
+            jwks_plain_http: false,
             jwks_refresh_ms: 300_000,
             leeway_ms: 5000,
             scope_claim: "scope".into(),

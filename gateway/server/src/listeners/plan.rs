@@ -21,6 +21,8 @@ pub(crate) const HTTP: &str = "http";
 const HTTP_PORT: u16 = 8080;
 /// Name of the listener for links from other nodes.
 pub(crate) const CLUSTER: &str = "cluster";
+/// Name of the HTTP listener without mounts, which serves only the health checks and metrics.
+const HEALTH: &str = "health";
 const NAME_BYTES_MAX: usize = 64;
 
 pub(super) type OpenSession = fn(&SessionContext) -> Box<dyn Session>;
@@ -140,6 +142,11 @@ pub(crate) fn plan(
     }
     for (name, (address, mounts)) in http_listeners {
         planned.extend(listener(config, name, address, ListenerKind::Http(mounts)));
+    }
+    // A plugin or a listener with a `kind` may have the same name, and takes precedence.
+    if planned.iter().all(|plan| plan.name != HEALTH) {
+        let address = resolve_address(config, HEALTH, None);
+        planned.extend(listener(config, HEALTH, address, ListenerKind::Http(Vec::new())));
     }
     for listener in &mut planned {
         listener.proxy = trusted_proxies(listener.name, config, origins)?;
@@ -342,7 +349,7 @@ fn check_names(
                 "this listener has no vhost",
             ));
         }
-        if !is_built_in {
+        if !is_built_in && name != HEALTH {
             let value = section.addr.as_deref().unwrap_or("{}");
             let detail = format!("unknown listener; expected one of {}", listeners.join(", "));
             let key = match section.addr {
@@ -500,6 +507,7 @@ mod tests {
         for (name, kind, addr, expected) in [
             ("a", "toy", addr, "a 127.0.0.1:1 false [stream]"),
             ("a", "http", addr, "a 127.0.0.1:1 false [toy-web]"),
+            ("health", "http", addr, "health 127.0.0.1:1 false [toy-web]"),
             ("a", "toy-web", addr, "a 127.0.0.1:1 false [toy-web]"),
             ("a", "toy-http", addr, "a 127.0.0.1:1 false [toy-http]"),
             ("a", "toy-secure", addr, "listeners.a.tls = (unset): this listener speaks TLS only"),

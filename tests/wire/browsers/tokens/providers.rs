@@ -59,6 +59,61 @@ impl Provider {
     }
 }
 
+const DISCOVERY_PATH: &str = "/realms/shop/.well-known/openid-configuration";
+
+/// Serves a discovery document that names `jwks_uri`, and the key set. As a proxy, it answers for every host.
+fn publish_discovery(server: &Receiver, jwks_uri: &str) {
+    let (discovery, keys) = (json!({"jwks_uri": jwks_uri}), json!({"keys": [jwk(&json!({}))]}));
+    server.react(move |request| {
+        let document = match request.path.as_str() {
+            DISCOVERY_PATH => &discovery,
+            "/certs" => &keys,
+            _ => return Reaction::status(if request.method == "CONNECT" { 200 } else { 404 }),
+        };
+        Reaction::Respond(200, String::new(), document.to_string().into_bytes())
+    });
+}
+
+/// Starts a server that trusts `issuer`, and returns it with the status of a login.
+fn start_and_log_in(issuer: &str, settings: &str) -> (Gateway, u16) {
+    let gateway = start(&format!("[auth.jwt]\nissuer = '{issuer}'\naudience = 'framegate'\n{settings}"));
+    let header = json!({"alg": "RS256", "kid": "k1"});
+    let token = sign(&header, &claims(&json!({"iss": issuer})), &KEY.0, Algorithm::RS256);
+    let status = whoami(&gateway, &token).status;
+    (gateway, status)
+}
+
+#[test]
+fn keys_are_discovered_from_the_issuer_or_a_discovery_url() {
+    let server = Receiver::start();
+    let origin = format!("http://{}", server.address());
+    publish_discovery(&server, &format!("{origin}/certs"));
+    for (issuer, settings) in [
+        (format!("{origin}/realms/shop/"), String::new()),
+        ("test".to_owned(), format!("jwks_url = '{origin}{DISCOVERY_PATH}'")),
+    ] {
+        let (gateway, status) = start_and_log_in(&issuer, &settings);
+        assert_eq!(status, 200, "{}", gateway.log());
+    }
+}
+
+#[test]
+fn keys_are_fetched_through_a_proxy_and_without_tls_only_by_choice() {
+    let proxy = Receiver::start();
+    publish_discovery(&proxy, "http://keycloak.invalid:8080/certs");
+    let settings = format!("jwks_proxy = 'http://ann:secret@{}'\n", proxy.address());
+    let (gateway, status) = start_and_log_in(&format!("http://{}/realms/shop", proxy.address()), &settings);
+    assert_eq!(status, 503);
+    harness::wait_until("the remedy", || gateway.log().contains("auth.jwt.jwks_plain_http").then_some(()));
+
+    let settings = format!("{settings}jwks_plain_http = true");
+    let (gateway, status) = start_and_log_in("http://keycloak.invalid:8080/realms/shop", &settings);
+    assert_eq!(status, 200, "{}", gateway.log());
+    let tunnel =
+        proxy.requests().into_iter().find(|request| request.path == "keycloak.invalid:8080").unwrap();
+    assert!(tunnel.header("proxy-authorization").ends_with(&STANDARD.encode("ann:secret")));
+}
+
 #[test]
 fn keycloak_roles_are_read_from_nested_claims() {
     let settings = "issuer = 'https://id.example.org/realms/shop'\naudience = 'my.client'\n\
@@ -128,6 +183,9 @@ fn entra_tokens_of_both_versions_combine_scp_and_roles() {
     let provider = Provider::start(settings, &[key], &json!({"x5t": "k1"}), &claims);
     assert_eq!(provider.login(&json!({})), "jwt:690a");
     assert_eq!(provider.publish(&json!({}), ["a", "b", "c"]), [202, 202, 403]);
+    // Entra ID lists up to 200 groups.
+    let groups = Vec::from_iter((0..200).map(|index| format!("{index:036}")));
+    assert_eq!(provider.login(&json!({"groups": groups})), "jwt:690a");
     let v1 = json!({"iss": "https://sts.windows.net/t1/", "aud": "api://6e74", "ver": "1.0", "scp": null});
     assert_eq!(provider.publish(&v1, ["a", "b"]), [403, 202]);
     for other in [json!({"tid": "t2"}), json!({"iss": "https://sts.windows.net/t2/", "tid": "t2"})] {

@@ -294,6 +294,15 @@ fn invalid_settings_are_named_and_secrets_are_masked() {
         (with_root(&hmac_config()).replace("'root'", "'jwt:ann'"), "reserves the prefix jwt:"),
         (ISSUER.to_owned(), "add a key, or set jwks_url"),
         (format!("{ISSUER}jwks_url = 'http://id.example/keys'"), "expected an https URL"),
+        (ISSUER.replace("test", "http://id.example"), "auth.jwt.jwks_plain_http"),
+        (ISSUER.replace("test", "https://id.example/{tenantid}"), "without placeholders"),
+        (
+            format!(
+                "{ISSUER}jwks_url = 'https://id.example'\njwks_proxy = 'socks5://a:hunter2@proxy.example:1'"
+            ),
+            "expected http://[USER",
+        ),
+        (format!("{}jwks_proxy = 'http://a:hunter2@proxy.example:1'", hmac_config()), "needs jwks_url"),
         (key("algorithm = 'none'"), "algorithm = \"none\": expected HS256"),
         (key("algorithm = 'HS256', secret = 'hunter2'"), "at least 32 bytes"),
         (key("algorithm = 'RS256', secret = 'hunter2'"), "needs public_key_file"),

@@ -3,6 +3,7 @@
 mod claims;
 mod grants;
 mod jwks;
+mod key_source;
 mod keys;
 mod scope;
 mod scopes;

@@ -34,9 +34,6 @@ impl JwtSettings {
     pub(in crate::auth) fn load(section: &JwtSection, origins: &Origins) -> Result<Self, ConfigError> {
         validate(section, origins)?;
         let jwks = Jwks::load(section, origins)?.map(Arc::new);
-        if section.keys.is_empty() && jwks.is_none() {
-            return Err(origins.error("auth.jwt.keys", "[]", "add a key, or set jwks_url"));
-        }
         Ok(Self {
             rules_id: rules_id(section),
             public_topics: Arc::default(),
