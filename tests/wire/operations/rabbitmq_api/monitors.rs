@@ -1,6 +1,6 @@
 //! What monitoring tools read.
 
-use harness::amqp_spec::PERSISTENT;
+use harness::amqp_spec::{MANDATORY, PERSISTENT};
 use harness::wait_until;
 use serde_json::{Value, json};
 
@@ -29,7 +29,6 @@ fn monitors_see_the_totals_of_all_vhosts_and_administrators_their_objects() {
 
 #[test]
 fn statistics_follow_the_messages() {
-    const MANDATORY: u8 = 1;
     let server = Server::start();
     let mut client = server.connect("billing");
     client.declare("q");
