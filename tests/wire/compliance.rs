@@ -21,7 +21,8 @@ fn every_registered_adaptor_and_session_complies() {
 fn inventory_lists_each_bundled_protocol_and_adaptor_once() {
     use framegate_adaptor_api::{AdaptorPlugin, ProtocolPlugin, TaskPlugin, inventory};
 
-    for name in ["a2a", "amqp", "bunqueue", "cloudevents", "eventmesh", "messagex", "mqtt", "stomp"] {
+    for name in ["a2a", "amqp", "bunqueue", "cloudevents", "eventmesh", "messagex", "mqtt", "pusher", "stomp"]
+    {
         let listed = inventory::iter::<ProtocolPlugin>.into_iter().filter(|plugin| plugin.name == name);
         assert_eq!(listed.count(), 1, "{name}");
     }

@@ -73,6 +73,7 @@ mod mqtt;
 mod openapi;
 mod operations;
 mod polling;
+mod pusher;
 mod recovery;
 mod rules;
 mod rust_client;

@@ -24,7 +24,7 @@ use crate::settings::{AppSettings, WebhookSettings};
 
 const DROPPED: &str = "webhook_events_dropped";
 pub(crate) const COUNTER_HELP: &[(&str, &str)] =
-    &[(DROPPED, "Webhook events that were dropped because the receiver was too slow or kept failing")];
+    &[(DROPPED, "Webhook events that were dropped because the receiver was too slow or kept failing.")];
 
 #[derive(Default)]
 struct DroppedEvents(Counter);

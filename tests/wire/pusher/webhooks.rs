@@ -1,0 +1,37 @@
+//! The webhooks of an app.
+
+use harness::pusher::{Pusher, webhook_events};
+use harness::receiver::{Reaction, Receiver};
+use serde_json::json;
+
+use super::start;
+
+#[test]
+fn webhooks_are_signed_and_keep_their_order_through_a_retry() {
+    let mut statuses = [500].into_iter();
+    let all = Receiver::with(move |_| Reaction::status(statuses.next().unwrap_or(200)));
+    let vacated = Receiver::start();
+    let gateway = start(&format!(
+        "webhooks = [{{ url = '{}' }}, {{ url = '{}', events = ['channel_vacated'] }}]\n",
+        all.url(),
+        vacated.url()
+    ));
+    let mut client = Pusher::connect(&gateway);
+    client.join("presence-a", "ann");
+    assert_eq!(all.post().json()["events"][0]["name"], "channel_occupied");
+    client.whisper("presence-a", "client-typing", json!({"on": true}));
+    client.ping();
+    let expected = [
+        json!({"name": "channel_occupied", "channel": "presence-a"}),
+        json!({"name": "member_added", "channel": "presence-a", "user_id": "ann"}),
+        json!({
+            "name": "client_event", "channel": "presence-a", "event": "client-typing", "data": r#"{"on":true}"#,
+            "socket_id": client.socket_id, "user_id": "ann",
+        }),
+        json!({"name": "member_removed", "channel": "presence-a", "user_id": "ann"}),
+        json!({"name": "channel_vacated", "channel": "presence-a"}),
+    ];
+    drop(client);
+    assert_eq!(webhook_events(&all, 5), expected);
+    assert_eq!(webhook_events(&vacated, 1), expected[4..]);
+}
