@@ -34,6 +34,7 @@ const SECTIONS: &[(&str, &str)] = &[
     ("MQTT and stored sessions", "mqtt_|session|retained_"),
     ("EventMesh", "eventmesh_"),
     ("A2A", "a2a_"),
+    ("Pusher", "pusher_"),
     ("Plugins", "plugin_"),
     ("Cluster", "cluster_"),
     ("Engines", "engine_"),
