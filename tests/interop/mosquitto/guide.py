@@ -72,7 +72,8 @@ def check_version_1_certificate_gets_advice_that_works():
     with Installation(FLEET.files) as site, site.framegate() as ports:
         certs, login = site.home / "certs", Login("hub", port=8883, certificate="hub")
         shutil.copy(certs / "ca.pem", certs / "ca.crt")
-        shell("openssl x509 -req -in hub.csr -CA ca.crt -CAkey ca.key -CAcreateserial -out client.crt", certs)
+        shutil.copy(certs / "hub.csr", certs / "client.csr")
+        shell("openssl x509 -req -in client.csr -CA ca.crt -CAkey ca.key -CAcreateserial -out client.crt", certs)
         shutil.copy(certs / "client.crt", certs / "hub.pem")
         assert not Client(login, ports, site.home).is_accepted
         until("the advice", lambda: "X.509 v1 certificate, but v3 is required; reissue" in site.log.read_text())

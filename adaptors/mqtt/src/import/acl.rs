@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::files::{Files, Line, split_word};
-use crate::topic::{Filter, swapped};
+use crate::topic::{check_filter, swapped};
 
 const USERNAME: &str = "{username}";
 const CLIENT_ID: &str = "{client_id}";
@@ -66,6 +66,6 @@ fn rule(line: &Line) -> Result<String, String> {
     if text.contains(USERNAME) || text.contains(CLIENT_ID) {
         return Err(line.invalid("a topic without framegate's variables"));
     }
-    Filter::parse(text).map_err(|fault| line.message(fault.message))?;
+    check_filter(text).map_err(|fault| line.message(fault.message))?;
     Ok(format!("{access} {}", swapped(text)))
 }
