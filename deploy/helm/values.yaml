@@ -21,9 +21,12 @@ edge:
 secretName: framegate
 
 jetstream:
-  # Run NATS with `sync_interval: always`. List each server, such as nats://nats-0.nats-headless:4222, so that a
-  # gateway can avoid one that hangs.
-  servers: ["nats://nats:4222"]
+  # Run NATS with `sync_interval: always`. List each server, so that a gateway can avoid one that hangs. These are
+  # the addresses of the NATS chart's pods, for a release named nats.
+  servers:
+    - nats://nats-0.nats-headless:4222
+    - nats://nats-1.nats-headless:4222
+    - nats://nats-2.nats-headless:4222
   # Clusters that share a NATS account need different names.
   name: framegate
   replicas: 3
@@ -59,10 +62,21 @@ listeners:
   bunqueue-http: 6790
   eventmesh: 10000
   eventmesh-http: 10105
+  # stomp: 61613
+  # To turn MQTT on or off in a running cluster, first set replicas and edge.replicas to 0.
+  # mqtt: 1883
+  # Moves the probes to a port of their own, which the Services omit. Set it if the http listener requires the PROXY
+  # protocol or client certificates.
+  # health: 8081
 
 # More TOML tables, such as [[auth.users]], [limits] or [listeners.amqp.tls]. They are stored in a ConfigMap, so
 # refer to secrets with password_file and token_file.
 extraConfig: ""
+
+# More environment variables, volumes and mounts for every pod, in the format of Kubernetes.
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
 
 service:
   type: ClusterIP
@@ -76,3 +90,4 @@ resources:
 podAnnotations: {}
 nodeSelector: {}
 tolerations: []
+affinity: {}

@@ -11,7 +11,7 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- end }}
 
 {{- define "framegate.clientPorts" -}}
-{{- range $name, $port := .Values.listeners }}
+{{- range $name, $port := omit .Values.listeners "health" }}
 {{- if $port }}
 - { name: {{ $name }}, port: {{ $port }}, targetPort: {{ $name }} }
 {{- end }}
@@ -19,12 +19,13 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- end }}
 
 {{/*
-The httpGet fields that all probes share. Helm 3.16 cannot parse TOML, so this looks for the key listeners.http.tls
-in extraConfig: in a table header, below [listeners.http], or below [listeners].
+The httpGet fields that all probes share. Helm 3.16 cannot parse TOML, so this looks for the key listeners.NAME.tls
+in extraConfig: in a table header, below [listeners.NAME], or below [listeners].
 */}}
 {{- define "framegate.probe" -}}
+{{- $name := empty .Values.listeners.health | ternary "http" "health" }}
 {{- $config := regexReplaceAll `[ \t\r"']|#.*` .Values.extraConfig "" }}
 {{- $keys := `\n(?:[^\[\n].*\n|\n)*` }}
-{{- $pattern := printf `(?m)^\[listeners(?:\.http\.tls\]|\.http\]%stls[.=]|\]%shttp(?:\.|=\{(?:.*,)?)tls[.=])` $keys $keys -}}
-port: http, scheme: {{ regexMatch $pattern $config | ternary "HTTPS" "HTTP" }}
+{{- $pattern := printf `(?m)^\[listeners(?:\.%[1]s\.tls\]|\.%[1]s\]%[2]stls[.=]|\]%[2]s%[1]s(?:\.|=\{(?:.*,)?)tls[.=])` $name $keys -}}
+port: {{ $name }}, scheme: {{ regexMatch $pattern $config | ternary "HTTPS" "HTTP" }}
 {{- end }}

@@ -15,6 +15,7 @@ spec:
   imagePullSecrets: {{- toYaml .Values.imagePullSecrets | nindent 4 }}
   nodeSelector: {{- toYaml .Values.nodeSelector | nindent 4 }}
   tolerations: {{- toYaml .Values.tolerations | nindent 4 }}
+  affinity: {{- toYaml .Values.affinity | nindent 4 }}
   topologySpreadConstraints:
     - maxSkew: 1
       topologyKey: kubernetes.io/hostname
@@ -50,6 +51,9 @@ spec:
         - name: FRAMEGATE_SHUTDOWN__DRAIN_MS
           value: {{ mul . 1000 | quote }}
         {{- end }}
+        {{- with .Values.extraEnv }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
       ports:
         - { name: cluster, containerPort: 7400 }
         {{- range $name, $port := .Values.listeners }}
@@ -80,6 +84,9 @@ spec:
         - { name: config, mountPath: /etc/framegate/config, readOnly: true }
         - { name: secrets, mountPath: /etc/framegate/secrets, readOnly: true }
         - { name: data, mountPath: /var/lib/framegate }
+        {{- with .Values.extraVolumeMounts }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
   volumes:
     - name: config
       configMap: { name: {{ .Release.Name }} }
@@ -87,4 +94,7 @@ spec:
       secret: { secretName: {{ .Values.secretName | quote }}, defaultMode: 0440 }
     - name: data
       emptyDir: {}
+    {{- with .Values.extraVolumes }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
 {{- end }}

@@ -1,10 +1,12 @@
 """Checks deploy/helm and deploy/cluster with the real tools and the server's own validation."""
 
 import contextlib
+import itertools
 import json
 import os
 import re
 import shutil
+import signal
 import socket
 import subprocess
 import sys
@@ -23,6 +25,8 @@ CHART = [DEPLOY / "helm", "--set=image=framegate:test"]
 LOCAL = DEPLOY / "cluster/local"
 OLDEST_HELM = Path(os.environ["FRAMEGATE_INTEROP"]) / "oldest/bin/helm"
 TIMEOUT_S = 120
+# The indexes that select their ports in the local cluster.
+EDGE, BALANCER = 3, 4
 
 
 def run(*command, env=None, code=0):
@@ -30,6 +34,13 @@ def run(*command, env=None, code=0):
     result = subprocess.run(command, env=env, capture_output=True, text=True, timeout=TIMEOUT_S)
     assert result.returncode == code, result
     return result.stderr if code else result.stdout
+
+
+def documented(language, text):
+    """Returns the code block of the cluster's page that contains `text`."""
+    page = (DEPLOY.parent / "docs/operations/cluster.md").read_text()
+    [block] = [block for block in re.findall(f"```{language}\n(.*?)```", page, re.DOTALL) if text in block]
+    return block
 
 
 def listener_ports(config):
@@ -77,6 +88,7 @@ class Containers(unittest.TestCase):
 
         ports = listener_ports(config)
         self.assertEqual({port["name"]: port["containerPort"] for port in container["ports"]}, ports)
+        ports.pop("health", None)
         exposed = objects["Service", workload[1]]["spec"]["ports"] + objects["Service", "fg-peers"]["spec"]["ports"]
         self.assertEqual({port["targetPort"]: port["port"] for port in exposed}, ports)
         return container, config
@@ -86,6 +98,7 @@ class Containers(unittest.TestCase):
         self.assertEqual(config["storage"]["backend"], "jetstream")
         self.assertEqual(config["cluster"]["advertise"], "fg-0.fg-peers.shop.svc:7400")
         self.assertEqual(config["shutdown"]["drain_ms"], 10_000)
+        self.assertEqual(len(set(config["storage"]["jetstream"]["servers"])), 3)
         self.assertFalse(config["auth"]["allow_anonymous"])
         self.assertEqual(container["readinessProbe"]["httpGet"]["scheme"], "HTTP")
 
@@ -103,6 +116,28 @@ class Containers(unittest.TestCase):
         ports = listener_ports(config)
         self.assertEqual([ports.get(name) for name in ["amqp", "eventmesh", "billing-jobs"]], [5673, None, 6800])
         self.assertEqual(container["readinessProbe"]["httpGet"]["scheme"], "HTTPS")
+
+    def test_documented_values_add_mqtt_a_certificate_and_a_port_for_probes(self):
+        values = self.home / "values.yaml"
+        values.write_text(documented("yaml", "extraVolumes"))
+        shutil.copytree(self.home / "secrets", self.home / "public")
+        container, config = self.render_chart("--values", values)
+        self.assertEqual(listener_ports(config)["mqtt"], 1883)
+        self.assertLessEqual({"tls", "proxy_protocol"}, config["listeners"]["http"].keys())
+        self.assertEqual(container["volumeMounts"][-1]["mountPath"], "/etc/framegate/public")
+        for probe in ["startupProbe", "livenessProbe", "readinessProbe"]:
+            self.assertEqual([container[probe]["httpGet"][key] for key in ["port", "scheme"]], ["health", "HTTP"])
+
+    def test_volumes_variables_and_affinity_reach_every_pod(self):
+        volume = {"name": "public", "secret": {"secretName": "public"}}
+        variable = {"name": "FRAMEGATE_LOG__FORMAT", "value": "json"}
+        affinity = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [{"topologyKey": "zone"}]}}
+        values = {"extraVolumes": [volume], "extraEnv": [variable], "affinity": affinity, "edge.replicas": 1}
+        options = [f"--set-json={key}={json.dumps(value)}" for key, value in values.items()]
+        manifests = yaml.safe_load_all(run("helm", "template", *CHART, *options))
+        pods = [m["spec"]["template"]["spec"] for m in manifests if "template" in m.get("spec", {})]
+        found = [(pod["volumes"][-1], pod["containers"][0]["env"][-1], pod["affinity"]) for pod in pods]
+        self.assertEqual(found, [(volume, variable, affinity)] * 2)
 
     def test_edges_share_the_configuration_and_may_have_other_resources(self) -> None:
         options = ["--set=edge.replicas=2", "--set=edge.resources.limits.memory=2Gi", "--set=listeners.amqp=5673"]
@@ -190,7 +225,7 @@ class LocalCluster(unittest.TestCase):
     def ports_are_free(self, offset):
         with contextlib.suppress(OSError):
             for port in self.DEFAULT_PORTS:
-                for node in range(3):
+                for node in range(BALANCER + 1):
                     socket.create_server(("127.0.0.1", port + 100 * node + offset)).close()
             return True
         return False
@@ -209,6 +244,23 @@ class LocalCluster(unittest.TestCase):
                     raise
                 time.sleep(0.1)
 
+    def check_failover(self, pids):
+        owner = json.loads(self.request(BALANCER, 8080, "/clusterz"))["shards"][0]["owner"]
+        os.kill(int(pids[owner]), signal.SIGKILL)
+        self.assertIn("saucer", self.request(BALANCER, 8080, "/v1/topics/orders/history"))
+        with socket.create_connection(("127.0.0.1", 5672 + 100 * BALANCER + self.offset), TIMEOUT_S) as amqp:
+            amqp.sendall(b"AMQP\0\0\x09\x01")
+            self.assertEqual(amqp.recv(1), b"\x01")
+
+    def check_nats(self):
+        """Each server syncs its writes, and the documented permissions are enough."""
+        [authorization] = re.findall(r"(?ms)^authorization.*?^}", documented("text", "server_name"))
+        password = (self.home / "nats-password").read_text()
+        for node in range(3):
+            self.assertTrue(json.loads(self.request(node, 8222, "/jsz"))["config"]["sync_always"])
+            self.assertIn(authorization.replace("PASSWORD", password), (self.home / f"n{node}.conf").read_text())
+            self.assertNotIn("Violation", (self.home / f"n{node}.log").read_text())
+
     def test_every_node_serves_until_the_script_stops(self):
         # Secures the links as the chart and the compose file do.
         run(DEPLOY / "cluster/create-secrets", self.home)
@@ -218,11 +270,15 @@ class LocalCluster(unittest.TestCase):
         }
         with subprocess.Popen(self.command, env=env, stdout=subprocess.PIPE, text=True) as script:
             try:
-                self.assertTrue(any("The cluster is ready" in line for line in script.stdout))
-                self.request(0, 8080, "/v1/topics/orders/events", b'{"item":"saucer"}')
-                for node in range(3):
+                lines = itertools.takewhile(lambda line: "The cluster is ready" not in line, script.stdout)
+                pids = dict(re.findall(r"(\w+)  pid (\d+)", "".join(lines)))
+                self.assertCountEqual(pids, ["g0", "g1", "g2", "e0", "haproxy"])
+                self.request(BALANCER, 8080, "/v1/topics/orders/events", b'{"item":"saucer"}')
+                for node in range(EDGE + 1):
                     self.assertIn("saucer", self.request(node, 8080, "/v1/topics/orders/history"))
-                    self.assertTrue(json.loads(self.request(node, 8222, "/jsz"))["config"]["sync_always"])
+                self.assertEqual(json.loads(self.request(EDGE, 8080, "/clusterz"))["role"], "edge")
+                self.check_failover(pids)
+                self.check_nats()
             finally:
                 script.terminate()
         self.assertEqual(script.returncode, 0)

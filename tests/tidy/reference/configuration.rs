@@ -61,6 +61,7 @@ fn listeners() -> String {
             text += &row(&[&format!("`{}`", mount.name), &port, &state, &page]);
         }
     }
+    text += &row(&["`health`", "", "off", "Only the health checks and metrics"]);
     text + &row(&["`cluster`", "", "off", "Links between the nodes of a cluster"])
 }
 
