@@ -236,7 +236,7 @@ fn new_id() -> String {
     format!("cli-{nanos:x}-{:x}", std::process::id())
 }
 
-fn media_type(data: &[u8]) -> &'static str {
+pub(super) fn media_type(data: &[u8]) -> &'static str {
     if is_json(data) {
         "application/json"
     } else if std::str::from_utf8(data).is_ok() {
