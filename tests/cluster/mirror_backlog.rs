@@ -63,6 +63,19 @@ async fn unsent_reports_and_batches_are_bounded() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn replies_are_still_read_after_the_owner_has_closed_its_input() {
+    let ((mirror, _, vhost), (near, mut far)) = (start(), Channel::pair());
+    let broker = mirror.broker().clone();
+    let mut running = tokio::spawn(async move { mirror.run_requests(near).await });
+    yield_now().await;
+    far.incoming.close();
+    broker.report_failed_login(&vhost, "", "bob", "wrong password");
+    assert!(timeout(Duration::from_secs(1), &mut running).await.is_err());
+    drop(far);
+    running.await.expect("the channel ends");
+}
+
+#[tokio::test(start_paused = true)]
 async fn subscriptions_are_refused_until_the_owner_reads_again() {
     let ((mirror, user, vhost), (near, mut far)) = (start(), Channel::pair());
     let broker = mirror.broker().clone();

@@ -108,6 +108,12 @@ fn a_token_publishes_through_an_edge_from_its_creation_to_its_deletion() {
     assert_eq!(send(&cluster.edge.address("http"), token, TOPIC, JSON, &json!(0)).status, 403);
     cluster.admin("DELETE /admin/v1/tokens/ann", &json!({}));
     assert_eq!(cluster.publish(token), 401);
+
+    // Only the owner reports a failed login.
+    assert_eq!(cluster.publish("an-unknown-token"), 401);
+    let refused =
+        [&cluster.edge, &cluster.owner].map(|node| node.metric("framegate_listener_logins_refused_total"));
+    assert_eq!(refused, [0.0, 2.0]);
 }
 
 #[test]

@@ -48,11 +48,12 @@ pub(crate) fn reload(
     for (tls, acceptor) in certificates {
         tls.replace(acceptor);
     }
+    // The users come first, because an owner trusts this node's logins once their digest equals its own.
+    node.users.reconfigure(auth);
     if let Some((links, credentials)) = links {
         links.replace_credentials(credentials);
         rolling::announce_reload(node);
     }
-    node.users.reconfigure(auth);
     warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     identity::warn_of_mismatches(node);
     Ok(differing_keys(&applied, config))

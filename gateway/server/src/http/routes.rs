@@ -123,9 +123,12 @@ pub(crate) fn build_mirror_routes(
         } else {
             let authenticator = audited_authenticator(node, listener, protocol);
             let routes = VhostRoutes::find(mount.name).filter(|routes| routes.mirrored().is_some());
-            let context = HttpContext { authenticator, ..context };
-            direct.extend(routes.and_then(|routes| routes.build_direct(&context)));
-            routes.map(|routes| routes.build(&context))
+            let publishing = HttpContext {
+                authenticator: Arc::new(audit_users(node, listener, protocol).without_reports()),
+                ..context.clone()
+            };
+            direct.extend(routes.and_then(|routes| routes.build_direct(&publishing)));
+            routes.map(|routes| routes.build(&HttpContext { authenticator, ..context }))
         };
         router = try_merge(router, routes.unwrap_or_default(), plan.name, protocol)?;
     }
@@ -182,9 +185,13 @@ fn is_site(listener: &Listener) -> bool {
 }
 
 fn audited_authenticator(node: &Node, listener: &Listener, protocol: &'static str) -> Arc<dyn Authenticator> {
+    Arc::new(audit_users(node, listener, protocol))
+}
+
+fn audit_users(node: &Node, listener: &Listener, protocol: &'static str) -> AuditedAuthenticator {
     let users: Arc<dyn Authenticator> = node.users.clone();
     let vhost = Name::new(&listener.plan.vhost).unwrap_or_default();
-    Arc::new(AuditedAuthenticator::new(&users, &listener.stats, &node.login_log, protocol, vhost))
+    AuditedAuthenticator::new(&users, &listener.stats, &node.login_log, protocol, vhost)
 }
 
 /// Merges two routers, turning axum's panic about overlapping paths into a startup error.

@@ -5,19 +5,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use framegate_broker::mirror::Channel;
-use futures_util::future::{BoxFuture, FutureExt as _, select_all};
-use tokio::sync::watch;
+use futures_util::future::{BoxFuture, FutureExt as _, join_all, select_all};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::channels::{self, Kind};
 use super::{MirrorShard, State};
 use crate::link::{HANDSHAKE_TIMEOUT, Purpose, call, channel};
-use crate::listeners::Io;
 use crate::node::{LinkStatus, Location, Node, Upstream, connect};
 use crate::shutdown::{signalled, until_signalled};
 
 /// The pause before the channels are opened again.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// How long the other channels may continue after one has ended.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often the mirror checks that it can serve its clients.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How long the clients of an ended mirror may take to close, unless the node is stopping.
@@ -68,13 +68,20 @@ async fn stay_linked(node: &Node, mirror: &MirrorShard) -> Infallible {
         if let Some(channels) = open_all(node, mirror).await {
             state.send_modify(|state| state.is_linked = true);
             tokio::select! {
-                _ = select_all(channels) => {}
+                () = run_channels(channels) => {}
                 () = wait_for_silence(node, mirror.index()) => {}
             }
             state.send_modify(|state| state.is_linked = false);
         }
         sleep(RETRY_DELAY).await;
     }
+}
+
+/// Runs the channels to one owner until they end. An owner closes them in any order, so the others may still hold
+/// its last confirms when the first one ends.
+async fn run_channels(channels: Vec<BoxFuture<'_, ()>>) {
+    let (.., others) = select_all(channels).await;
+    let _ = timeout(DRAIN_TIMEOUT, join_all(others)).await;
 }
 
 /// Completes when the heartbeat link to another node has been down for a lease.
@@ -102,7 +109,7 @@ async fn open_all<'a>(node: &'a Node, mirror: &'a MirrorShard) -> Option<Vec<Box
                 async move { channels::serve(kind, node, &shard, &node.name, far).await }.boxed()
             }
             Upstream::Remote(link, mut replaced) => {
-                let mut io = link.io;
+                let mut io = link.drained_after(replaced.clone()).io;
                 let request = Box::pin(timeout(HANDSHAKE_TIMEOUT, call::send(&mut io, node.name.as_bytes())));
                 let Some(Ok(Ok(Ok(reply)))) = until_signalled(&mut replaced, request).await else {
                     return None;
@@ -110,7 +117,7 @@ async fn open_all<'a>(node: &'a Node, mirror: &'a MirrorShard) -> Option<Vec<Box
                 if let Some(time) = reply.first_chunk::<8>() {
                     mirror.mirror().set_owner_time(u64::from_be_bytes(*time));
                 }
-                carry_until(io, far, replaced).boxed()
+                channel::carry(io, far).boxed()
             }
         };
         let near_end = channels::run(kind, node, mirror, near);
@@ -129,6 +136,20 @@ async fn open_all<'a>(node: &'a Node, mirror: &'a MirrorShard) -> Option<Vec<Box
     Some(opened)
 }
 
-async fn carry_until(io: impl Io, channel: Channel, mut replaced: watch::Receiver<bool>) {
-    until_signalled(&mut replaced, Box::pin(channel::carry(io, channel))).await;
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_other_channels_have_a_limited_time_to_finish_after_one_has_ended() {
+        let mut has_finished = false;
+        let slow = async {
+            sleep(DRAIN_TIMEOUT / 2).await;
+            has_finished = true;
+        };
+        run_channels(vec![ready(()).boxed(), slow.boxed(), pending::<()>().boxed()]).await;
+        assert!(has_finished);
+    }
 }

@@ -266,6 +266,8 @@ impl Requests {
                     break;
                 }
             }
+            // The owner's last replies may still be queued.
+            std::future::pending::<()>().await;
         };
         let receive = async {
             while let Some(bytes) = incoming.recv().await {
@@ -276,7 +278,7 @@ impl Requests {
                     ToGateway::Time(now_ms) => calendar.follow(now_ms),
                     ToGateway::Admitted if id == ConnectionId(0) => self.publishes.open(),
                     ToGateway::Results { results, is_stopping } => {
-                        self.publishes.on_results(results, is_stopping)
+                        self.publishes.on_results(results, is_stopping);
                     }
                     message => self.on_message(id, message),
                 }

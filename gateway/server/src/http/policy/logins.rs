@@ -114,7 +114,8 @@ pub(super) async fn audit(
 pub(in crate::http) struct AuditedAuthenticator {
     inner: Arc<dyn Authenticator>,
     stats: Arc<ListenerStats>,
-    log: Arc<LogLimit>,
+    /// `None` if failed logins are neither logged nor counted.
+    log: Option<Arc<LogLimit>>,
     protocol: &'static str,
     /// The listener's vhost.
     vhost: Name,
@@ -129,7 +130,18 @@ impl AuditedAuthenticator {
         protocol: &'static str,
         vhost: Name,
     ) -> Self {
-        Self { inner: Arc::clone(inner), stats: Arc::clone(stats), log: Arc::clone(log), protocol, vhost }
+        Self {
+            inner: Arc::clone(inner),
+            stats: Arc::clone(stats),
+            log: Some(Arc::clone(log)),
+            protocol,
+            vhost,
+        }
+    }
+
+    /// Stops reporting failed logins, for requests that are then forwarded. The owner reports those.
+    pub(in crate::http) fn without_reports(self) -> Self {
+        Self { log: None, ..self }
     }
 
     /// Ties the current request to a login, unless that is not allowed from the client's address.
@@ -153,8 +165,9 @@ impl Authenticator for AuditedAuthenticator {
         Box::pin(async move {
             let result = self.inner.authenticate(credentials, anonymous).await;
             let result = result.and_then(|principal| self.admit(principal).ok_or(LoginError::Refused));
+            let Some(log) = &self.log else { return result };
             let mut failure =
-                result.as_ref().err().map(|error| Box::new(Failure::new(credentials, error, &self.log)));
+                result.as_ref().err().map(|error| Box::new(Failure::new(credentials, error, log)));
             // A login on an upgraded connection runs outside any request.
             if REQUEST.try_with(|login| login.borrow_mut().failure = failure.take()).is_err()
                 && let Some(failure) = failure
