@@ -21,8 +21,9 @@ use super::recorded_body::RecordedBody;
 use crate::mirror::select_for_publish;
 use crate::node::{Listener, Node};
 
-/// A larger body is forwarded at once, because each of the `http.requests_max` requests keeps a copy of its body.
-const BODY_BYTES_MAX: u64 = 64 * 1024;
+/// A larger body is forwarded at once. A request keeps a copy of its body, and only bodies up to this size are exempt
+/// from the input budget.
+const BODY_BYTES_MAX: u64 = 32 * 1024;
 
 /// Serves a publish, or returns the request if it must be forwarded. The error is a message for the client.
 pub(super) async fn try_publish(
