@@ -112,18 +112,23 @@ fn retained_set_is_larger_than_a_queue_and_a_slice() {
 }
 
 #[test]
-fn retained_set_that_fits_the_queue_precedes_all_live_messages() {
-    for (config, count) in [("", 4000), ("protocols.mqtt.queued_messages_max = 12000", 5000)] {
-        let gateway = start(&format!("storage.backend = 'memory'\n{config}"));
-        let mut publisher = v5("").open(&gateway);
-        let retain = |index: usize| message(&format!("t/{index}"), "x").retained().encode(true);
-        publisher.write(&(0..count).flat_map(retain).collect::<Vec<_>>());
-        (0..count).for_each(|_| drop(publisher.expect(PUBACK)));
-
-        // Few messages fit the window, so the others wait in the queue.
-        let mut client = subscriber(&gateway, &v5("").with_number(RECEIVE_MAX, 100), "#", 1);
-        publisher.publish(&message("live", "x"));
-        assert_eq!(std::iter::repeat_with(|| client.take()).take_while(|m| m.retain).count(), count);
+fn retained_set_precedes_the_live_messages_that_fit_the_queue() {
+    const COUNT: usize = 13_001;
+    let gateway = start("storage.backend = 'memory'");
+    let mut publisher = v5("").open(&gateway);
+    let retain = |name: &String| message(&format!("t/{name}"), "x").retained().encode(true);
+    for names in numbers(0..COUNT).chunks(1000) {
+        publisher.write(&names.iter().flat_map(retain).collect::<Vec<_>>());
+        names.iter().for_each(|_| drop(publisher.expect(PUBACK)));
+    }
+    for (connect, expected) in [(v5(""), COUNT), (v5("c").stored(), 2500)] {
+        // Few messages fit the window, so the replay is still running when the live ones arrive.
+        let mut client = subscriber(&gateway, &connect.with_number(RECEIVE_MAX, 100), "#", 1);
+        publisher.publish(&message("live", "first").with_qos(0));
+        publisher.publish(&message("live", "second"));
+        assert!((0..expected).all(|_| client.take().retain));
+        let live = std::iter::repeat_with(|| client.take()).filter(|packet| !packet.retain);
+        assert_eq!(live.take(2).map(|packet| packet.body()).collect::<Vec<_>>(), ["first", "second"]);
     }
 }
 
@@ -140,7 +145,7 @@ fn retained_message_under_a_reply_address_is_refused() {
 
 #[test]
 fn replay_never_sends_an_older_value_after_a_newer_one() {
-    let gateway = start("protocols.mqtt.queued_messages_max = 1024\nstorage.backend = 'memory'");
+    let gateway = start("storage.backend = 'memory'");
     let (mut publisher, names) = (v5("").open(&gateway), numbers(1000..1600));
     let retain = |name: &String, body| message(&format!("t/{name}"), body).retained();
     publisher.write(&names.iter().flat_map(|name| retain(name, "old").encode(true)).collect::<Vec<_>>());
@@ -151,7 +156,7 @@ fn replay_never_sends_an_older_value_after_a_newer_one() {
     let changed = [&names[0], &names[100], &names[500]];
     changed.iter().for_each(|name| publisher.publish(&retain(name, "new")));
     let mut latest = BTreeMap::new();
-    while latest.len() < names.len() {
+    for _ in 0..names.len() + changed.len() {
         let received = client.take();
         let earlier = latest.insert(received.topic.clone(), received.body());
         assert!(earlier.is_none() || received.body() == "new", "{received:?}");

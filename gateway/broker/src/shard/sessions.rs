@@ -4,6 +4,7 @@
 //! subscription, which has a hidden queue too. A *replay* queues the retained messages of a new subscription.
 
 mod backlogs;
+mod held;
 mod retained_writers;
 mod scans;
 
@@ -14,6 +15,7 @@ use framegate_frame::Frame;
 use framegate_storage::Lsn;
 
 use self::backlogs::Backlogs;
+use self::held::HeldMessages;
 use self::retained_writers::RetainedWriters;
 pub(crate) use self::retained_writers::Writer;
 pub(crate) use self::scans::{Scan, Sweep};
@@ -229,6 +231,7 @@ pub(crate) struct Sessions {
     deadlines: BTreeSet<(u64, QueueId)>,
     timer: Deadline,
     replays: IdMap<QueueId, VecDeque<Replay>>,
+    pub(crate) held: HeldMessages,
     /// The keys that a replay skips, because a live message has reached its session first.
     overtaken: BTreeMap<(QueueId, Name), BTreeSet<Name>>,
     overtaken_count: usize,
@@ -321,6 +324,7 @@ impl Sessions {
             *count -= 1;
         }
         self.replays.remove(&queue);
+        self.held.finish(queue);
         self.parked.remove(&queue);
         Some(session)
     }

@@ -61,7 +61,7 @@ fn run_queue(shard: &mut Shard, id: QueueId, kind: QueueKind) {
             deliver_in_order(shard, id, kind);
         }
     }
-    shard.sessions.on_dispatched(id);
+    session::replay::on_dispatched(shard, id);
     let Some(queue) = shard.queues.get_mut(id) else { return };
     queue.end_dispatch();
     let may_expire = queue.may_expire();

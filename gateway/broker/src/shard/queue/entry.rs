@@ -4,6 +4,7 @@
 //! whose protocol cannot carry it.
 
 mod dead_letters;
+mod held;
 mod reveal;
 mod sent;
 

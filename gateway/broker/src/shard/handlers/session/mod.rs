@@ -409,6 +409,7 @@ pub(super) fn distribute(
                 hide_moves(&mut envelope);
                 let (lsn, stored) = enqueue::deliver_or_enqueue(shard, queue, &mut envelope, frame, body);
                 shard.sessions.on_queued(queue, lsn);
+                replay::hold_live(shard, queue);
                 (outcome.gate, body) = (outcome.gate.max(lsn), stored);
                 outcome.published.queues += 1;
             }

@@ -2,6 +2,10 @@
 //!
 //! A replay adds references to their frames, so it reads no body. A durable session stores its position.
 //!
+//! A session that ends with its connection *holds* its live messages until the retained ones are sent, or until the
+//! live ones fill a quarter of its queue. A durable session cannot: after a crash, it relies on having sent its
+//! messages in the order of its queue. There, only the first batch of a replay precedes all live messages.
+//!
 //! After a restart, the replay may repeat a transient message. Unsent retained messages take at most half of
 //! the session's queue. A key's retained message precedes its live ones, for up to 65,536 such keys on a
 //! shard and until a restart. It is sent later instead if the queue is half full or drops it, or if it is not
@@ -12,7 +16,7 @@ use std::sync::Arc;
 
 use framegate_storage::BodyRef;
 
-use super::super::{Shard, enqueue, kv, memory};
+use super::super::{Shard, enqueue, expiry, kv, memory};
 use super::retained::{KEYS_PER_PASS, scoped};
 use super::stored::{self, RetainedKey};
 use crate::record::Body;
@@ -28,17 +32,51 @@ use crate::types::message::Envelope;
 use crate::types::name::Name;
 use crate::types::session::RETAINED_EXCHANGE;
 
-/// A replay waits while its queue has this many messages, however long the queue may be. This limits a pass.
-const READY_MAX: u64 = 16_384;
-/// The same limit while sessions fill their share of the index.
-const CROWDED_READY_MAX: u64 = 256;
-/// The room that a replay leaves for `overtake`, in the half of a queue that retained messages may take.
-const OVERTAKE_ROOM: u64 = 1000;
+/// A replay waits while its queue has this many messages, so that it needs little memory.
+const READY_MAX: u64 = 256;
 
 /// Starts a replay after the session's other ones, or restarts that of the same pattern.
 pub(super) fn start(shard: &mut Shard, queue: QueueId, pattern: Name) {
     store_position(shard, queue, &pattern, Some(""));
     shard.sessions.add_replay(queue, Replay { pattern, after: None, started_at: shard.log.last_lsn() });
+    if is_volatile(queue) {
+        shard.sessions.held.start(queue);
+    }
+}
+
+/// Holds the live message that was just queued, if its session is still receiving retained messages.
+#[inline]
+pub(super) fn hold_live(shard: &mut Shard, id: QueueId) {
+    let Some(held) = shard.sessions.held.get_mut(id) else { return };
+    let Some((state, queue)) = shard.log.queue(id).zip(shard.queues.get_mut(id)) else { return };
+    if held.len() as u64 >= state.spec.properties.length_max.unwrap_or(0) / 4 {
+        release_live(shard, id);
+    } else {
+        held.extend(queue.hold_newest(state));
+    }
+}
+
+/// Releases a session's held messages if all of its retained ones have been sent.
+#[inline]
+pub(crate) fn on_dispatched(shard: &mut Shard, queue: QueueId) {
+    shard.sessions.on_dispatched(queue);
+    if shard.sessions.held.get_mut(queue).is_some()
+        && !shard.sessions.has_replays(queue)
+        && expiry::next_unexpired(shard, queue).is_none()
+    {
+        release_live(shard, queue);
+    }
+}
+
+fn release_live(shard: &mut Shard, id: QueueId) {
+    let held = shard.sessions.held.finish(id);
+    if let Some((state, queue)) = shard.log.queue(id).zip(shard.queues.get_mut(id))
+        && !held.is_empty()
+    {
+        queue.release_held(state, &held);
+        shard.queues.mark_dirty(id);
+        shard.queues.check_overflow(id, &shard.log);
+    }
 }
 
 /// Stores the last key that a replay has examined, or with `None`, that it has ended.
@@ -97,22 +135,27 @@ pub(crate) fn continue_replays(shard: &mut Shard) {
         && let Some((queue, mut replays)) = shard.sessions.next_replays()
     {
         let is_blocked = replay(shard, queue, &mut replays, &mut budget);
+        if replays.is_empty() {
+            // The dispatch releases the held messages, even if the replay has queued nothing more.
+            shard.queues.mark_dirty(queue);
+        }
         shard.sessions.put_replays(queue, replays, is_blocked);
     }
 }
 
-/// Returns the length up to which a replay fills a queue. What it queues at once precedes all live messages.
-fn ready_max(shard: &Shard, length_max: Option<u64>) -> u64 {
-    let limit = if shard.sessions.crowded_length.is_some() { CROWDED_READY_MAX } else { READY_MAX };
-    let half = length_max.unwrap_or(u64::MAX).div_ceil(2);
-    (half - OVERTAKE_ROOM.min(half / 2)).min(limit)
+/// Returns the length up to which a replay fills a queue.
+fn ready_max(shard: &Shard, queue: QueueId, length_max: Option<u64>) -> u64 {
+    let has_large_batches = !is_volatile(queue) && shard.sessions.crowded_length.is_none();
+    let limit = if has_large_batches { KEYS_PER_PASS as u64 } else { READY_MAX };
+    // Retained messages get half of the queue, and `overtake` needs a part of that.
+    length_max.map_or(limit, |max| max.div_ceil(4).min(limit))
 }
 
 /// Runs a session's replays until the budget is spent. Returns `true` if they must wait for its queue.
 fn replay(shard: &mut Shard, queue: QueueId, replays: &mut VecDeque<Replay>, budget: &mut usize) -> bool {
     let Some(state) = shard.log.queue(queue) else { return true };
     let (vhost, now_ms) = (state.vhost.clone(), shard.ctx.now.wall_ms);
-    let ready_max = ready_max(shard, state.spec.properties.length_max);
+    let ready_max = ready_max(shard, queue, state.spec.properties.length_max);
     let mut room = ready_max.saturating_sub(shard.queues.ready_count(queue, &shard.log));
     while let Some(Replay { pattern, after, started_at }) = replays.front_mut().filter(|_| *budget > 0) {
         *budget -= 1;
@@ -139,9 +182,6 @@ fn replay(shard: &mut Shard, queue: QueueId, replays: &mut VecDeque<Replay>, bud
                 if !is_queued {
                     room -= 1;
                     found.push((envelope(retained, pattern, now_ms), value.body));
-                    // The budget is charged after the loop, because a pause would let live messages in.
-                    *after = Some(Arc::clone(&value.key.key));
-                    continue;
                 }
             }
             *after = Some(Arc::clone(&value.key.key));
@@ -152,7 +192,6 @@ fn replay(shard: &mut Shard, queue: QueueId, replays: &mut VecDeque<Replay>, bud
             }
         }
         let (has_found, is_done) = (!found.is_empty(), is_done && !is_blocked);
-        *budget = budget.saturating_sub(found.len());
         super::count_queued(shard, found.len());
         for (envelope, body) in found {
             add(shard, queue, envelope, body);
