@@ -3,8 +3,10 @@
 use std::fs;
 use std::os::unix::fs::FileExt;
 
+use harness::matrix::with_optional_listeners;
+use harness::peers::mqtt;
 use harness::sse::Sse;
-use harness::{Gateway, wait_until};
+use harness::{Gateway, Options, wait_until};
 
 use super::{files, publish, publish_event, publisher};
 
@@ -66,4 +68,22 @@ fn subscriptions_and_groups_wait_at_an_unreadable_event() {
         }
     }
     wait_for_alarms(&gateway, 0.0);
+}
+
+#[test]
+fn last_values_omit_an_unreadable_retained_message() {
+    let gateway = Gateway::start_with(with_optional_listeners(Options::default()));
+    let mut device = mqtt::v5("").open(&gateway);
+    for (index, body) in BODIES.iter().enumerate() {
+        device.publish(&mqtt::message(&format!("t/{index}"), format!("{body:?}")).retained());
+    }
+    let gateway = gateway.kill_and_restart();
+    for (bodies, alarms) in [(&["first", "last"][..], 1.0), (&BODIES[..], 0.0)] {
+        flip_bit(&gateway);
+        let mut stream = Sse::open(&gateway.address("http"), "topic=t.*&from=last_per_topic", &[]);
+        for body in bodies {
+            assert_eq!(stream.next_event().json()["data"], *body);
+        }
+        wait_for_alarms(&gateway, alarms);
+    }
 }

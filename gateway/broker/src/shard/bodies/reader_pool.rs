@@ -23,7 +23,7 @@ use crate::types::error::BrokerError;
 use crate::types::feed_event::{FeedEvent, detach};
 use crate::types::group::History;
 use crate::types::ids::{Offset, QueueId, Seq, TopicId};
-use crate::types::kv::KvEntry;
+use crate::types::kv::{KvEntry, ScopedKey};
 use crate::types::message::{Envelope, Origin, SharedEvent};
 use crate::types::request::Browsed;
 
@@ -38,6 +38,8 @@ pub(crate) struct StoredEvent {
     pub(crate) cursor: Cursor,
     pub(crate) envelope: Envelope,
     pub(crate) origin: Origin,
+    /// Set for a retained message, which is stored under this key instead of in a topic.
+    pub(crate) key: Option<ScopedKey>,
 }
 
 /// The events to read for a subscription. `page` is the reply, complete except for its events.
@@ -208,7 +210,7 @@ impl ReaderPool {
 #[derive(Default)]
 struct ReadEvents {
     events: Vec<SharedEvent>,
-    /// Whether an event that a repair discarded was left out.
+    /// Whether an event that a repair discarded, or an unreadable retained message, was left out.
     skipped: bool,
     /// The unreadable event that ended the read.
     failed_at: Option<(Offset, Lsn)>,
@@ -338,16 +340,19 @@ impl Reader {
         let alarm = &self.shared.read_alarm;
         let mut read = ReadEvents::default();
         for (event, result) in events.into_iter().zip(self.fetch(&locations)) {
-            let StoredEvent { body, cursor, envelope, origin } = event;
+            let StoredEvent { body, cursor, envelope, origin, key } = event;
             let (topic, offset) = (TopicId(origin.id), Offset(origin.seq));
             match BodyRead::new(result, body, &*self.store, self.shard) {
                 BodyRead::Frame(frame) => {
-                    alarm.clear(BodySource::Topic(topic), offset.0);
+                    match &key {
+                        Some(key) => alarm.clear_key(key),
+                        None => alarm.clear(BodySource::Topic(topic), offset.0),
+                    }
                     let is_large = frame.as_bytes().len() >= LARGE_BYTES_MIN;
                     let frame =
                         if is_large { self.shared.unread.charge(frame, Some(body)) } else { detach(frame) };
                     let name = origin.name.clone();
-                    let kept = (!cursor.is_of_retained_message()).then_some((topic, offset));
+                    let kept = key.is_none().then_some((topic, offset));
                     let event = FeedEvent::new(name, kept, cursor, envelope, frame, origin);
                     read.events.push(Arc::new(event));
                 }
@@ -357,6 +362,12 @@ impl Reader {
                     break;
                 }
                 BodyRead::Failed(error) => {
+                    // Retained messages are independent of each other, so the others need not wait.
+                    if let Some(key) = &key {
+                        alarm.raise_key(key, &error);
+                        read.skipped = true;
+                        continue;
+                    }
                     alarm.raise(BodySource::Topic(topic), offset.0, &origin.vhost, &origin.name, &error);
                     read.failed_at = Some((offset, cursor.position));
                     break;

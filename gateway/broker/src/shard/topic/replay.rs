@@ -236,6 +236,7 @@ impl<'a> ReplayPlanner<'a> {
             cursor: self.cursors.at(Lsn(entry.lsn)),
             envelope: topic.envelope(Offset(offset)),
             origin: Origin { vhost, name, id: topic.id.0, seq: offset },
+            key: None,
         }
     }
 }

@@ -6,8 +6,6 @@
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 
-use framegate_storage::BodyRef;
-
 use super::super::{Shard, topic};
 use super::replay::key_prefix;
 use super::retained::{KEYS_PER_PASS, scoped};
@@ -18,7 +16,7 @@ use crate::routing::pattern_matches;
 use crate::shard::bodies::{PageRead, StoredEvent};
 use crate::shard::topic::PageSelection;
 use crate::sort::SharedSort as _;
-use crate::state::OPEN_BLOCK;
+use crate::state::{OPEN_BLOCK, StoredValue};
 use crate::types::kv::KeyRange;
 use crate::types::message::{Envelope, Origin};
 use crate::types::name::Name;
@@ -60,7 +58,7 @@ pub(crate) fn select(shard: &Shard, query: &PageQuery, retained: &RetainedQuery)
                     return PageSelection::InOpenBlock;
                 }
                 bytes += value.body.len as usize;
-                read.events.push(event(vhost, &name, key, value.body, now_ms));
+                read.events.push(event(vhost, &name, key, value, now_ms));
             }
             comparisons += patterns.len();
             after = name;
@@ -73,10 +71,10 @@ fn has_stored_event(shard: &Shard, vhost: &Name, name: &Name) -> bool {
     topic::find(shard, vhost, name).is_some_and(|topic| topic.entries.at_or_after(0).is_some())
 }
 
-fn event(vhost: &Name, name: &Name, key: RetainedKey<'_>, body: BodyRef, now_ms: u64) -> StoredEvent {
+fn event(vhost: &Name, name: &Name, key: RetainedKey<'_>, value: &StoredValue, now_ms: u64) -> StoredEvent {
     // A retained message has no offset from which to generate an event id, but each value has its own location.
     let mut hasher = DefaultHasher::new();
-    (key.key, body).hash(&mut hasher);
+    (key.key, value.body).hash(&mut hasher);
     let id = hasher.finish();
     let envelope = Envelope {
         exchange: Name::from_static(AMQ_TOPIC),
@@ -88,5 +86,6 @@ fn event(vhost: &Name, name: &Name, key: RetainedKey<'_>, body: BodyRef, now_ms:
         ..Envelope::default()
     };
     let origin = Origin { vhost: vhost.clone(), name: name.clone(), id: 0, seq: id };
-    StoredEvent { body, cursor: Cursor::of_retained_message(id), envelope, origin }
+    let cursor = Cursor::of_retained_message(id);
+    StoredEvent { body: value.body, cursor, envelope, origin, key: Some(value.key.clone()) }
 }
