@@ -76,6 +76,9 @@ fn a_browser_cannot_take_the_events_of_a_backend() {
     page.subscribe("rooms/+", 1);
     device("other", &ann).publish(&mqtt::message("rooms/2", "x"));
     assert_eq!(page.take().topic, "rooms/2");
+    let will = mqtt::message("rooms/2", "gone").retained();
+    mqtt::v5("").with_login("", &ann).with_will(will).open(&fixture.gateway).ping();
+    assert_eq!(fixture.gateway.metric("framegate_mqtt_dropped_forbidden_total"), 1.0, "the retained will");
     let shared = Client::new(fixture, &ann).send("mqtt", "SUBSCRIBE", json!({"topic": "$share/g/#"}));
     assert!(shared.is_err(), "{shared:?}");
 }

@@ -28,6 +28,17 @@ fn publish_with_qos_0_and_will_are_dropped_logged_and_counted() {
 }
 
 #[test]
+fn publish_is_counted_although_its_client_leaves_at_once() {
+    let gateway = start(&format!("auth.allow_anonymous = true{RESTRICTED_USER}"));
+    for retain in [false, true].repeat(20) {
+        let mut device = v3("").with_login("user", "user").open(&gateway);
+        device.send(&Packet { qos: 0, retain, ..message("forbidden", "x") });
+        device.write(&[0xe0, 0]);
+    }
+    harness::wait_until("every drop to be counted", || (gateway.metric(DROPPED) == 40.0).then_some(()));
+}
+
+#[test]
 fn acknowledge_forbidden_keeps_a_device_of_3_1_1_connected() {
     let settings = "protocols.mqtt.acknowledge_forbidden = true\nauth.allow_anonymous = true";
     let gateway = start(&[settings, RESTRICTED_USER].concat());

@@ -19,7 +19,6 @@ use framegate_adaptor_api::uuid::Uuid;
 use framegate_adaptor_api::{Authenticator, Credentials, Login, Outbound};
 
 use super::deliveries::OutboundAliases;
-use super::forbidden::check_publish;
 use super::inflight::Inflight;
 use super::keep_alive::KeepAlive;
 use super::publishing::{TOPIC_ALIASES_MAX, retain_of};
@@ -211,7 +210,7 @@ impl MqttSession {
         if let State::Connecting(handshake) = &mut self.state
             && let Some(mut spec) = handshake.spec.take()
         {
-            if let Some(Err(fault)) = spec.will.as_ref().map(|will| check_publish(&will.publish, out))
+            if let Some(Err(fault)) = spec.will.as_ref().map(|will| self.check_will(will, out))
                 && fault.code == reason::NOT_AUTHORIZED
             {
                 self.record_dropped("will", &fault);

@@ -3,7 +3,7 @@
 //! The only other choice is to close the connection. A device then reconnects and repeats the message, so one
 //! forbidden topic would keep it from publishing anything.
 
-use framegate_adaptor_api::broker::Publish;
+use framegate_adaptor_api::broker::{Name, Publish, Retain, Will};
 use framegate_adaptor_api::{Held, Outbound, tracing};
 
 use super::MqttSession;
@@ -27,6 +27,19 @@ pub(super) fn check_publish(publish: &Publish, out: &Outbound) -> Result<(), Fau
 }
 
 impl MqttSession {
+    /// Anticipates the broker's check that the login may change a retained message.
+    pub(super) fn check_retain(&self, key: &Name, retain: Retain) -> Result<(), Fault> {
+        match &self.restricted {
+            Some(user) if retain != Retain::Unchanged => Ok(user.check_retain(key, &self.vhost)?),
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn check_will(&self, will: &Will, out: &Outbound) -> Result<(), Fault> {
+        will.publish.keys.iter().try_for_each(|key| self.check_retain(key, will.retain))?;
+        check_publish(&will.publish, out)
+    }
+
     /// Returns whether a refused publish is dropped without telling the client. `needs_ack` is false for QoS 0.
     pub(super) fn drops(&self, fault: &Fault, needs_ack: bool) -> bool {
         fault.code == reason::NOT_AUTHORIZED && (!needs_ack || self.acknowledges_forbidden())

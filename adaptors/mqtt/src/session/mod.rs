@@ -225,16 +225,19 @@ impl MqttSession {
         if self.blocked.is_some() || self.writer.is_muted {
             return false;
         }
-        while let Ok(Some(header)) = Header::parse(earlier, self.packet_bytes_max)
+        // mosquitto_pub writes its two packets separately, so the publish may have been read just before.
+        let mut is_refused = !self.acks.delays_disconnect && self.is_last_topic_forbidden(out);
+        while !is_refused
+            && let Ok(Some(header)) = Header::parse(earlier, self.packet_bytes_max)
             && let Some((packet, rest)) = earlier.split_at_checked(header.packet_len)
         {
-            if header.is_publish() && self.forecast(header, packet, out) != Forecast::Proceeds {
-                // This request changes nothing. Its reply ends the wait if the broker accepts the publish after all.
-                out.session(self.acks.push(None), SessionRequest::Unsubscribe(Vec::new()));
-                self.acks.delays_disconnect = true;
-                break;
-            }
+            is_refused = header.is_publish() && self.forecast(header, packet, out) != Forecast::Proceeds;
             earlier = rest;
+        }
+        if is_refused {
+            // This request changes nothing. Its reply ends the wait if the refusal does not close the connection.
+            out.session(self.acks.push(None), SessionRequest::Unsubscribe(Vec::new()));
+            self.acks.delays_disconnect = true;
         }
         self.acks.delays_disconnect && !self.acks.is_empty()
     }

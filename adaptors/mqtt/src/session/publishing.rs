@@ -18,9 +18,9 @@ use framegate_adaptor_api::broker::{
 
 use super::acks::Waiting;
 use super::connect::Stored;
-use super::forbidden::check_unreserved;
+use super::forbidden::{check_publish, check_unreserved};
 use super::{MqttSession, request};
-use crate::codec::{Ack, Fault, PublishPacket, property, reason};
+use crate::codec::{Ack, Fault, Properties, PublishPacket, property, reason};
 use crate::{adaptor, topic};
 
 pub(super) const TOPIC_ALIASES_MAX: u16 = 64;
@@ -185,6 +185,7 @@ impl MqttSession {
 
     pub(super) fn convert(&mut self, key: Name, packet: &PublishPacket<'_>) -> Result<Publish, Fault> {
         check_unreserved(&key)?;
+        self.check_retain(&key, retain_of(packet))?;
         // A later subscription can find a retained message.
         let publisher =
             if packet.retain || self.subscriptions.has_no_local() { &*self.client_id } else { "" };
@@ -195,6 +196,18 @@ impl MqttSession {
         }
         let create_topic = self.settings.keeps_history(&key) && retain_of(packet) != Retain::Clear;
         Ok(Publish { create_topic, ..message.into_publish(self.publishing.exchange.clone(), key) })
+    }
+
+    /// Returns whether the client may not publish to the topic that it has named last.
+    pub(super) fn is_last_topic_forbidden(&mut self, out: &Outbound) -> bool {
+        let key = self.publishing.key.clone();
+        if key.is_empty() {
+            return false;
+        }
+        let (topic, properties) = (topic::swapped(&key), Properties::default());
+        let packet = PublishPacket { qos: 0, retain: false, topic: &topic, id: 0, properties, payload: &[] };
+        let result = self.convert(key, &packet).and_then(|publish| check_publish(&publish, out));
+        result.is_err_and(|fault| fault.code == reason::NOT_AUTHORIZED)
     }
 
     /// Handles `PUBREL`. The client may reuse the id after `PUBCOMP`, so its removal must be durable by then.

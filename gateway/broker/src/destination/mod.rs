@@ -26,7 +26,7 @@ pub(crate) use publish::{Address, RoutedPublish, check_kept_route, resolve_exter
 pub(crate) use repeat::RepeatedRoute;
 pub(crate) use request::{authorize, check_browser_scopes, filter_error, filter_list, may_settle};
 pub(crate) use route::{authorize_route_task, check_route_endpoint};
-pub(crate) use session::{authorize_session, check_retained_key, retain};
+pub(crate) use session::{authorize_session, check_retained, retain};
 pub(crate) use subscription::AuthorizedSubscribe;
 
 /// A request that has passed the permission checks.

@@ -58,10 +58,7 @@ pub(super) fn resolve_retained(
     vhost: &Name,
     mut publish: Publish,
 ) -> Result<RoutedPublish, BrokerError> {
-    // Retained messages share a budget and need not expire, so a browser's scope does not allow them.
-    for key in &publish.keys {
-        principal.service_rights().check(Access::Write, Kind::Topic, key, vhost)?;
-    }
+    check_retained(principal, vhost, &publish)?;
     publish.exchange = Name::from_static(AMQ_TOPIC);
     let mut routed = resolve_publish(shared, principal, vhost, publish)?;
     if routed.publish.frame.data().is_empty() {
@@ -73,17 +70,22 @@ pub(super) fn resolve_retained(
     Ok(routed)
 }
 
-/// Refuses to retain a message under a reply address. This precedes routing, which would only report that the
-/// requester has gone, and publishers take that for success.
-pub(crate) fn check_retained_key(key: &str, retain: Retain) -> Result<(), BrokerError> {
-    if retain != Retain::Unchanged && has_reply_prefix(key) {
+/// Checks that a publish may change a retained message. This precedes routing, which for a reply address would
+/// only report that the requester has gone, and publishers take that for success.
+pub(crate) fn check_retained(
+    principal: &Principal,
+    vhost: &Name,
+    publish: &Publish,
+) -> Result<(), BrokerError> {
+    let Some(key) = publish.keys.first() else { return Ok(()) };
+    if has_reply_prefix(key) {
         return Err(BrokerError::Invalid {
             what: "retained message's key",
-            value: key.to_owned(),
+            value: key.to_string(),
             reason: "is not a topic",
         });
     }
-    Ok(())
+    principal.check_retain(key, vhost)
 }
 
 /// Makes an authorized publish change the retained message of its key.
@@ -101,6 +103,9 @@ fn resolve_will(
     vhost: &Name,
     will: Will,
 ) -> Result<Will, BrokerError> {
+    if will.retain != Retain::Unchanged {
+        check_retained(principal, vhost, &will.publish)?;
+    }
     let routed = resolve_publish(shared, principal, vhost, will.publish)?;
     check_topic_key(&routed, "will's key")?;
     check_text("client id", will.client_id.as_deref().unwrap_or_default())?;

@@ -19,7 +19,7 @@ use crate::types::ids::RequestId;
 use crate::types::kv::{KeyRange, KvEntry, ScopedKey, WriteBatch};
 use crate::types::name::Name;
 use crate::types::request::{Answer, Reply, Request};
-use crate::types::session::{SessionRequest, SessionSpec};
+use crate::types::session::{Retain, SessionRequest, SessionSpec};
 use crate::types::session_store::{Eviction, NAMESPACE_PREFIX, StoreBatch, StoreRequest};
 
 impl Broker {
@@ -207,9 +207,9 @@ impl Store<'_> {
         let publishes = batch.requests.iter().any(|request| matches!(request, Request::Publish(_)));
         for (index, retain) in &batch.retained {
             if let Some(Request::Publish(publish)) = batch.requests.get(*index)
-                && let Some(key) = publish.keys.first()
+                && *retain != Retain::Unchanged
             {
-                destination::check_retained_key(key, *retain)?;
+                destination::check_retained(principal, vhost, publish)?;
             }
         }
         let request = Request::Atomic(batch.requests);

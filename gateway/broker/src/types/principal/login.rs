@@ -11,7 +11,7 @@ use super::info::PresenceInfo;
 use super::{Principal, UserLimits};
 use crate::AMQ_TOPIC;
 use crate::types::callback::{DropGuard, contain};
-use crate::types::error::{Access, Kind};
+use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::name::Name;
 use crate::types::presence_key;
 
@@ -142,6 +142,16 @@ impl Principal {
     #[must_use]
     pub fn service_rights(&self) -> &Self {
         if self.has_browser_scopes() { self.own_rights() } else { self }
+    }
+
+    /// Checks that a login that may publish to `topic` may also change its retained message. Retained messages
+    /// share a budget and need not expire, so a browser scope does not allow them.
+    #[doc(hidden)]
+    pub fn check_retain(&self, topic: &Name, vhost: &Name) -> Result<(), BrokerError> {
+        if !self.has_browser_scopes() {
+            return Ok(());
+        }
+        self.own_rights().check(Access::Write, Kind::Topic, topic, vhost)
     }
 
     pub(crate) fn has_browser_scopes(&self) -> bool {
