@@ -27,7 +27,6 @@ use crate::connections::{CloseNotice, ConnectionDetails, ConnectionEnd, Connecti
 use crate::plugin::registry::Adaptors;
 use crate::plugin::state::ServerState;
 use crate::session::auth::Authenticator;
-use crate::session::auth::Authenticator;
 use crate::session::budget::UnfinishedBudget;
 use crate::session::outbound::Outbound;
 
