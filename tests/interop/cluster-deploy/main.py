@@ -244,13 +244,13 @@ class LocalCluster(unittest.TestCase):
                     raise
                 time.sleep(0.1)
 
-    def check_failover(self, pids):
-        owner = json.loads(self.request(BALANCER, 8080, "/clusterz"))["shards"][0]["owner"]
-        os.kill(int(pids[owner]), signal.SIGKILL)
-        self.assertIn("saucer", self.request(BALANCER, 8080, "/v1/topics/orders/history"))
+    def check_load_balancer(self, pids):
         with socket.create_connection(("127.0.0.1", 5672 + 100 * BALANCER + self.offset), TIMEOUT_S) as amqp:
             amqp.sendall(b"AMQP\0\0\x09\x01")
             self.assertEqual(amqp.recv(1), b"\x01")
+        owner = json.loads(self.request(BALANCER, 8080, "/clusterz"))["shards"][0]["owner"]
+        os.kill(int(pids[owner]), signal.SIGKILL)
+        self.assertIn("saucer", self.request(BALANCER, 8080, "/v1/topics/orders/history"))
 
     def check_nats(self):
         """Each server syncs its writes, and the documented permissions are enough."""
@@ -277,7 +277,7 @@ class LocalCluster(unittest.TestCase):
                 for node in range(EDGE + 1):
                     self.assertIn("saucer", self.request(node, 8080, "/v1/topics/orders/history"))
                 self.assertEqual(json.loads(self.request(EDGE, 8080, "/clusterz"))["role"], "edge")
-                self.check_failover(pids)
+                self.check_load_balancer(pids)
                 self.check_nats()
             finally:
                 script.terminate()
