@@ -30,12 +30,14 @@ fn publish_with_qos_0_and_will_are_dropped_logged_and_counted() {
 #[test]
 fn publish_is_counted_although_its_client_leaves_at_once() {
     let gateway = start(&format!("auth.allow_anonymous = true{RESTRICTED_USER}"));
+    let mut watcher = subscriber(&gateway, &v5(""), "wills", 1);
     for retain in [false, true].repeat(20) {
-        let mut device = v3("").with_login("user", "user").open(&gateway);
+        let mut device = v3("").with_login("user", "user").with_will(message("wills", "x")).open(&gateway);
         device.send(&Packet { qos: 0, retain, ..message("forbidden", "x") });
         device.write(&[0xe0, 0]);
     }
     harness::wait_until("every drop to be counted", || (gateway.metric(DROPPED) == 40.0).then_some(()));
+    assert_eq!(watcher.bodies(), NONE);
 }
 
 #[test]

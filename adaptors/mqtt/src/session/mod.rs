@@ -414,7 +414,9 @@ impl Session for MqttSession {
     }
 
     fn has_pending_work(&self) -> bool {
-        self.blocked.is_some()
+        // The driver counts the refusal of a QoS 0 publish as the reply that DISCONNECT waits for. It would then
+        // close a half-closed connection too early, which publishes the will.
+        self.blocked.is_some() || (self.acks.delays_disconnect && !self.acks.is_empty())
     }
 
     fn poll_work(&mut self, cx: &mut Context<'_>, out: &mut Outbound) -> Poll<()> {
