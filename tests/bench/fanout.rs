@@ -1,5 +1,5 @@
-//! SSE and WebSocket fan-out, in which every subscriber must receive every event in order. Each run has a new
-//! server, so that its memory growth is that of the subscribers.
+//! SSE, WebSocket and Pusher fan-out, in which every subscriber must receive every event in order. Each run has
+//! a new server, so that its memory growth is that of the subscribers.
 
 use std::io;
 use std::sync::Arc;
@@ -16,8 +16,8 @@ use crate::publisher::{Pace, Progress, Publisher, read_response};
 use crate::pubsub::{ServerKind, Transport};
 use crate::report::{Measurement, RatioTargets};
 use crate::runner::{alternate, each_workload, within};
-use crate::servers::Server;
-use crate::subscriber::read;
+use crate::servers::{Binary, Server};
+use crate::subscriber::{Handshake, read, text_message, upgrade};
 
 /// Maximum number of subscribers connecting concurrently.
 pub(crate) const CONNECTING_MAX: u64 = 64;
@@ -103,6 +103,47 @@ pub(crate) fn from_amqp(runtime: &Runtime, options: &Options) -> io::Result<()> 
     run_workloads(runtime, options, &kinds, &workloads)
 }
 
+/// Compares Pusher's subscribers with those of `/v1/ws`. Both have the same publisher and configuration.
+pub(crate) fn pusher(runtime: &Runtime, options: &Options) -> io::Result<()> {
+    const ENVIRONMENT: &[(&str, &str)] = &[
+        ("FRAMEGATE_LISTENERS__PUSHER__ADDR", "127.0.0.1:0"),
+        ("FRAMEGATE_PROTOCOLS__PUSHER__APPS", "[{ id = '1', key = 'key', secret = 's', topic_prefix = '' }]"),
+    ];
+    options.has_peer(&[])?;
+    let (kind, size) = (ServerKind::Framegate(Binary::UNDER_TEST), options.subscribers.unwrap_or(1000));
+    let workloads = [Pace::Window(options.window.unwrap_or(1)), Pace::PerSecond(20)]
+        .map(|pace| Workload::new(Source::Http, Transport::WebSocket, size, pace));
+    each_workload(
+        options,
+        &workloads,
+        |workload| &workload.name,
+        |workload| {
+            let (pusher, native) = alternate(options, &workload.name, &["pusher", "ws"], |&protocol| {
+                let server = kind.start(ENVIRONMENT)?;
+                let (address, handshake) = match protocol {
+                    "pusher" => (&server.pusher, pusher_handshake()),
+                    _ => (&server.http, kind.handshake(workload.transport, TOPIC, "")),
+                };
+                let run = measure(&server, kind, address, handshake, workload, options.duration(5));
+                Ok(Measurement { server: protocol, ..runtime.block_on(within(RUN_TIMEOUT, run))? })
+            })?;
+            let native = native.first().ok_or_else(|| io::Error::other("no run of /v1/ws completed"))?;
+            pusher.compare(native, RatioTargets::NONE.cpu(1.2));
+            Ok(())
+        },
+    )
+}
+
+fn pusher_handshake() -> Handshake {
+    let subscribe = format!(r#"{{"event":"pusher:subscribe","data":{{"channel":"{TOPIC}"}}}}"#);
+    Handshake {
+        head_marker: "pusher:connection_established",
+        subscribe_message: text_message(&subscribe),
+        ready_marker: "subscription_succeeded",
+        ..Handshake::get("/app/key?protocol=7", &upgrade(""))
+    }
+}
+
 fn run_workloads(
     runtime: &Runtime,
     options: &Options,
@@ -117,7 +158,9 @@ fn run_workloads(
             let (ours, peers) = alternate(options, &workload.name, kinds, |kind| {
                 let sync = if workload.syncs_at_intervals { "interval" } else { "group" };
                 let server = kind.start(&[("FRAMEGATE_STORAGE__SYNC", sync)])?;
-                runtime.block_on(within(RUN_TIMEOUT, measure(&server, *kind, workload, options.duration(5))))
+                let handshake = kind.handshake(workload.transport, TOPIC, "");
+                let run = measure(&server, *kind, &server.http, handshake, workload, options.duration(5));
+                runtime.block_on(within(RUN_TIMEOUT, run))
             })?;
             for peer in &peers {
                 let targets =
@@ -136,6 +179,8 @@ fn run_workloads(
 async fn measure(
     server: &Server,
     kind: ServerKind,
+    subscriber_address: &str,
+    handshake: Handshake,
     workload: &Workload,
     duration: Duration,
 ) -> io::Result<Measurement> {
@@ -146,11 +191,11 @@ async fn measure(
     };
     let events_max = (events_per_second * duration.as_secs()).min(EVENTS_MAX);
     let progress = Arc::new(Progress::new(subscribers, events_max));
-    let (bodies, handshake) = (bodies(events_max), Arc::new(kind.handshake(workload.transport, TOPIC, "")));
+    let (bodies, handshake) = (bodies(events_max), Arc::new(handshake));
     let empty_kib = server.tree().rss_kib();
     let mut readers = JoinSet::new();
     for n in 0..subscribers {
-        let socket = handshake.connect(&server.http).await?;
+        let socket = handshake.connect(subscriber_address).await?;
         let (handshake, bodies) = (Arc::clone(&handshake), Arc::clone(&bodies));
         readers.spawn(read(socket, handshake, Arc::clone(&progress), bodies, n % 16 == 0));
         // Avoid overflowing the listen backlog or the limit on concurrent requests.

@@ -41,7 +41,7 @@ use pubsub::Transport;
 
 const USAGE: &str = "usage: framegate-bench GROUP [--peer NAME] [--baseline BINARY]... [--quick] \
     [--only TEXT] [--runs N] [--seconds N] [--subscribers N] [--window N] [--count N]\n\
-    groups: perftest amqp-clients amqp hostile-amqp amqp-ws sse ws http a2a-stream client messagex \
+    groups: perftest amqp-clients amqp hostile-amqp amqp-ws sse ws pusher http a2a-stream client messagex \
     eventmesh mqtt simple cluster gateways kafka depth recover idle jobs growth scaling scrape topics subscriptions streams\n\
     peers: rabbitmq redis nats nchan null bunqueue mosquitto";
 
@@ -60,6 +60,7 @@ fn main() -> ExitCode {
     let result = match group.as_str() {
         "sse" => fanout::run(&runtime, Transport::Sse, &options),
         "ws" => fanout::run(&runtime, Transport::WebSocket, &options),
+        "pusher" => fanout::pusher(&runtime, &options),
         "a2a-stream" => a2a_stream::run(&runtime, &options),
         "client" => runtime.block_on(client::run(options.quick)),
         "eventmesh" => eventmesh::run(&runtime, options.quick),

@@ -69,6 +69,8 @@ pub(crate) struct Server {
     pub(crate) eventmesh: String,
     /// `host:port` of its MQTT listener, if it has one.
     pub(crate) mqtt: String,
+    /// `host:port` of its Pusher listener, if it has one.
+    pub(crate) pusher: String,
     /// `host:port` of its Redis, NATS or bunqueue listener.
     pub(crate) native_address: String,
     /// RabbitMQ's port mapper, which is stopped after the server.
@@ -83,8 +85,20 @@ impl Server {
         name: &'static str,
         mapper: Option<PortMapper>,
     ) -> Self {
-        let [http, messagex, amqp, eventmesh, mqtt, native_address] = [const { String::new() }; 6];
-        Self { child, home, name, http, messagex, amqp, eventmesh, mqtt, native_address, _mapper: mapper }
+        let [http, messagex, amqp, eventmesh, mqtt, pusher, native_address] = [const { String::new() }; 7];
+        Self {
+            child,
+            home,
+            name,
+            http,
+            messagex,
+            amqp,
+            eventmesh,
+            mqtt,
+            pusher,
+            native_address,
+            _mapper: mapper,
+        }
     }
 
     /// Starts the release binary.
@@ -107,6 +121,7 @@ impl Server {
         (self.http, self.messagex, self.amqp) = (address("http"), address("messagex"), address("amqp"));
         self.eventmesh = address("eventmesh");
         self.mqtt = address("mqtt");
+        self.pusher = address("pusher");
         self.native_address = address("bunqueue");
         Ok(())
     }
