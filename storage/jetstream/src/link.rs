@@ -1,7 +1,7 @@
 //! The client of one NATS server, which connects and reconnects in the background.
 
 use std::future::ready;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
@@ -44,7 +44,7 @@ impl Link {
     /// Makes one attempt at the first connection.
     pub(crate) async fn connect(&self, options: &Options) -> Result<Client> {
         let connect = client_options(options, Arc::clone(&self.errors))?.connect(self.url.clone());
-        let client = Box::pin(connect).await.map_err(|error| connect_error(&self.url, &error))?;
+        let client = Box::pin(connect).await.map_err(|error| connect_error(&self.url, options, &error))?;
         Ok(self.client.get_or_init(|| client).clone())
     }
 
@@ -91,6 +91,9 @@ fn client_options(options: &Options, errors: Arc<Errors>) -> Result<ConnectOptio
             }
             ready(())
         });
+    if options.tls_first {
+        client = client.tls_first();
+    }
     if let Some(path) = &options.authority_file {
         client = client.add_root_certificates(path.clone()).require_tls(true);
     }
@@ -103,34 +106,64 @@ fn client_options(options: &Options, errors: Arc<Errors>) -> Result<ConnectOptio
 /// Returns options that read the secret again for each connection, as the client does with its certificates.
 /// While the secret cannot be read, the first one applies.
 fn login_options(options: &Options) -> Result<ConnectOptions> {
-    if let Some(path) = options.credentials_file.clone() {
-        let invalid = |error| StoreError::Misconfigured {
-            detail: format!("invalid credentials_file {}: {error}", path.display()),
-        };
-        let first = read_credentials(&path).map_err(invalid)?;
-        return Ok(ConnectOptions::with_auth_callback(move |nonce| {
-            let current = read_credentials(&path);
-            let (jwt, key) = current.as_ref().unwrap_or(&first);
-            let mut auth = Auth::new();
-            (auth.jwt, auth.signature) = (Some(jwt.clone()), key.sign(&nonce).ok());
-            ready(Ok(auth))
-        }));
+    if let Some(path) = &options.credentials_file {
+        return key_login("credentials_file", path.clone(), parse_credentials);
     }
-    let (Some(user), Some(first)) = (options.user.clone(), options.password.clone()) else {
+    if let Some(path) = &options.nkey_file {
+        return key_login("nkey_file", path.clone(), parse_nkey);
+    }
+    let Some(first) = options.password.as_ref().or(options.token.as_ref()).cloned() else {
         return Ok(ConnectOptions::new());
     };
-    let current = options.current_password.clone();
+    let (user, current) = (options.user.clone(), options.current_password.clone());
     Ok(ConnectOptions::with_auth_callback(move |_| {
-        let password = current.as_ref().and_then(|read| read()).unwrap_or_else(|| first.clone());
+        let secret = current.as_ref().and_then(|read| read()).unwrap_or_else(|| first.clone());
         let mut auth = Auth::new();
-        (auth.username, auth.password) = (Some(user.clone()), Some(password));
+        match &user {
+            Some(user) => (auth.username, auth.password) = (Some(user.clone()), Some(secret)),
+            None => auth.token = Some(secret),
+        }
         ready(Ok(auth))
     }))
 }
 
-/// Reads the JWT and the key of a `.creds` file. Each is one line between two lines of dashes.
-fn read_credentials(path: &Path) -> std::result::Result<(String, KeyPair), String> {
-    let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
+/// The key with which a user signs the server's challenge. Without a JWT, the public key identifies the user.
+struct UserKey {
+    jwt: Option<String>,
+    key: KeyPair,
+}
+
+/// Returns options that log in with the key in the file `path`. Errors name `setting`.
+fn key_login(
+    setting: &str,
+    path: PathBuf,
+    parse: fn(&str) -> Result<UserKey, String>,
+) -> Result<ConnectOptions> {
+    let read = move |path: &Path| -> Result<UserKey, String> {
+        parse(&std::fs::read_to_string(path).map_err(|error| error.to_string())?)
+    };
+    let first = read(&path).map_err(|error| StoreError::Misconfigured {
+        detail: format!("invalid {setting} {}: {error}", path.display()),
+    })?;
+    Ok(ConnectOptions::with_auth_callback(move |nonce| {
+        let current = read(&path);
+        let UserKey { jwt, key } = current.as_ref().unwrap_or(&first);
+        let mut auth = Auth::new();
+        (auth.jwt, auth.signature) = (jwt.clone(), key.sign(&nonce).ok());
+        auth.nkey = jwt.is_none().then(|| key.public_key());
+        ready(Ok(auth))
+    }))
+}
+
+/// Parses a seed file. It may have other lines, such as the public key.
+fn parse_nkey(text: &str) -> Result<UserKey, String> {
+    let seed = text.lines().map(str::trim).find(|line| line.starts_with("SU"));
+    let key = seed.and_then(|seed| KeyPair::from_seed(seed).ok());
+    Ok(UserKey { jwt: None, key: key.ok_or("expected a user's NKey seed, which starts with SU")? })
+}
+
+/// Parses the JWT and the key of a `.creds` file. Each is one line between two lines of dashes.
+fn parse_credentials(text: &str) -> Result<UserKey, String> {
     let lines: Vec<&str> = text.lines().collect();
     let is_value = |line: &str| {
         !line.is_empty() && line.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-.=".contains(&byte))
@@ -144,7 +177,10 @@ fn read_credentials(path: &Path) -> std::result::Result<(String, KeyPair), Strin
     let (Some(jwt), Some(seed)) = (values.next(), values.next()) else {
         return Err("expected a user JWT and an NKey seed".to_owned());
     };
-    Ok((jwt.to_owned(), KeyPair::from_seed(seed).map_err(|error| error.to_string())?))
+    Ok(UserKey {
+        jwt: Some(jwt.to_owned()),
+        key: KeyPair::from_seed(seed).map_err(|error| error.to_string())?,
+    })
 }
 
 /// Replaces the PEM parser's errors that quote the file, which may hold a private key. The NATS client passes
@@ -157,7 +193,7 @@ fn redact_pem(message: &str) -> String {
     }
 }
 
-fn connect_error(url: &str, error: &ConnectError) -> StoreError {
+fn connect_error(url: &str, options: &Options, error: &ConnectError) -> StoreError {
     // rustls reports a failed handshake as an I/O error with invalid data.
     let source = std::error::Error::source(error).and_then(|source| source.downcast_ref::<std::io::Error>());
     let is_handshake =
@@ -169,8 +205,13 @@ fn connect_error(url: &str, error: &ConnectError) -> StoreError {
         kind if kind == ConnectErrorKind::Tls || is_handshake => {
             format!("TLS to NATS at {url} failed: {}", redact_pem(&error.to_string()))
         }
-        _ => {
-            return StoreError::Unavailable { detail: format!("cannot connect to NATS at {url}: {error}") };
+        kind => {
+            let mut detail = format!("cannot connect to NATS at {url}: {error}");
+            // Such a server sends no greeting, so each side waits for the other.
+            if kind == ConnectErrorKind::TimedOut && !options.tls_first {
+                detail += " (set tls_first if the server has handshake_first)";
+            }
+            return StoreError::Unavailable { detail };
         }
     };
     StoreError::Misconfigured { detail }

@@ -27,6 +27,8 @@ pub struct Options {
     pub shard: u8,
     /// Number of copies of the stream, from 1 to 5 (default 3).
     pub replicas: usize,
+    /// The size limit with which the stream is created (default none). An existing stream keeps its limit.
+    pub max_bytes: Option<u64>,
     /// How long an operation is retried before it fails with `Unavailable` (default 30 s).
     pub timeout: Duration,
     /// This node's name, which is stored in its claims.
@@ -43,10 +45,17 @@ pub struct Options {
     pub user: Option<String>,
     /// The password of `user`.
     pub password: Option<String>,
-    /// Called before each connection, so that the password can be rotated. If it returns `None`, `password` applies.
+    /// An authentication token, instead of `user`.
+    pub token: Option<String>,
+    /// Called before each connection, so that the password or token can be rotated. If it returns `None`,
+    /// `password` or `token` applies.
     pub current_password: Option<PasswordSource>,
     /// A NATS credentials file with a JWT and an NKey seed. It is read again before each connection.
     pub credentials_file: Option<PathBuf>,
+    /// A file with a user's NKey seed. It is read again before each connection.
+    pub nkey_file: Option<PathBuf>,
+    /// Starts TLS before the server's greeting, for servers with `handshake_first`. Makes TLS mandatory.
+    pub tls_first: bool,
     /// PEM certificates to trust instead of the system's. Makes TLS mandatory.
     pub authority_file: Option<PathBuf>,
     /// A PEM client certificate. Requires `key_file` and makes TLS mandatory.
@@ -71,6 +80,7 @@ impl Options {
             name: "framegate".to_owned(),
             shard: 0,
             replicas: 3,
+            max_bytes: None,
             timeout: Duration::from_secs(30),
             node: "framegate".to_owned(),
             address: None,
@@ -79,8 +89,11 @@ impl Options {
             lease: Duration::from_secs(2),
             user: None,
             password: None,
+            token: None,
             current_password: None,
             credentials_file: None,
+            nkey_file: None,
+            tls_first: false,
             authority_file: None,
             certificate_file: None,
             key_file: None,
@@ -172,14 +185,22 @@ impl Options {
         if self.user.is_some() != self.password.is_some() {
             return Err("user and password must be set together".to_owned());
         }
-        if self.user.is_some() && self.credentials_file.is_some() {
-            return Err("user and credentials_file cannot both be set".to_owned());
+        let logins = [
+            ("user", self.user.is_some()),
+            ("token", self.token.is_some()),
+            ("credentials_file", self.credentials_file.is_some()),
+            ("nkey_file", self.nkey_file.is_some()),
+        ];
+        let mut chosen = logins.into_iter().filter_map(|(key, is_set)| is_set.then_some(key));
+        if let (Some(first), Some(second)) = (chosen.next(), chosen.next()) {
+            return Err(format!("{first} and {second} cannot both be set"));
         }
         if self.certificate_file.is_some() != self.key_file.is_some() {
             return Err("certificate_file and key_file must be set together".to_owned());
         }
         for (key, path) in [
             ("credentials_file", &self.credentials_file),
+            ("nkey_file", &self.nkey_file),
             ("authority_file", &self.authority_file),
             ("certificate_file", &self.certificate_file),
             ("key_file", &self.key_file),
@@ -235,6 +256,7 @@ mod tests {
         check(|o| o.replicas = 6, "invalid replicas 6");
         check(|o| o.lease = Duration::ZERO, "invalid lease 0ns");
         check(|o| o.password = Some("hunter2".into()), "user and password");
+        check(|o| (o.token, o.nkey_file) = (Some("hunter2".into()), Some("k".into())), "token and nkey_file");
         check(|o| o.key_file = Some("k".into()), "certificate_file and key_file");
         check(|o| o.authority_file = Some("missing.pem".into()), "cannot read authority_file missing.pem");
     }

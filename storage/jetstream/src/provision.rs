@@ -12,9 +12,10 @@ use crate::stream::{ApiError, POLL_TIMEOUT, STREAM_NOT_FOUND, Stream, TRANSFER_T
 const PAYLOAD_BYTES_MIN: usize = MESSAGE_BYTES_MAX + 1024;
 
 /// Errors that a retry does not fix: JetStream is disabled (10039, 10076), too many streams (10027), an
-/// invalid configuration (10052), overlapping subjects (10065), replicas without a cluster (10074), and an
-/// account that requires `max_bytes` (10113).
-const PERMANENT_ERRORS: [u32; 7] = [10039, 10076, 10027, 10052, 10065, 10074, 10113];
+/// invalid configuration (10052), overlapping subjects (10065), and replicas without a cluster (10074).
+const PERMANENT_ERRORS: [u32; 6] = [10039, 10076, 10027, 10052, 10065, 10074];
+const MAX_BYTES_REQUIRED: u32 = 10113;
+const MAX_BYTES_ABOVE_ACCOUNT_LIMIT: u32 = 10122;
 
 pub(crate) fn check_server(stream: &Stream) -> Result<()> {
     let client = stream.connection.client();
@@ -33,7 +34,10 @@ pub(crate) fn check_server(stream: &Stream) -> Result<()> {
 pub(crate) fn exists(stream: &Stream) -> Result<bool> {
     match stream.call("STREAM.INFO", &json!({}), POLL_TIMEOUT) {
         Ok(info) => match mismatches(&stream.options, &info["config"]).as_slice() {
-            [] => Ok(true),
+            [] => {
+                warn_of_other_limit(&stream.options, &info["config"]);
+                Ok(true)
+            }
             found => Err(StoreError::Misconfigured {
                 detail: format!("{} has {}", stream.path().display(), found.join("; ")),
             }),
@@ -43,12 +47,40 @@ pub(crate) fn exists(stream: &Stream) -> Result<bool> {
     }
 }
 
+/// The limit of an existing stream is left to the operator, because lowering it can delete data.
+fn warn_of_other_limit(options: &Options, config: &Value) {
+    let (name, actual) = (options.stream_name(), &config["max_bytes"]);
+    if let Some(wanted) = options.max_bytes.filter(|wanted| actual.as_u64() != Some(*wanted)) {
+        tracing::warn!(
+            "stream {name} keeps max_bytes {actual}, because the setting applies only to new streams; if the \
+             stream holds less than {wanted} bytes, run: nats stream edit {name} --max-bytes {wanted}"
+        );
+    }
+}
+
 pub(crate) fn create(stream: &Stream) -> Result<()> {
-    let action = format!("create {} replicas of", stream.options.replicas);
-    let reply = stream.call("STREAM.CREATE", &required_config(&stream.options), TRANSFER_TIMEOUT);
-    reply.map_err(|error| classify(stream, &action, &error))?;
+    let mut config = required_config(&stream.options);
+    if let Some(max_bytes) = stream.options.max_bytes {
+        config["max_bytes"] = max_bytes.into();
+    }
+    stream
+        .call("STREAM.CREATE", &config, TRANSFER_TIMEOUT)
+        .map_err(|error| creation_error(stream, &error))?;
     tracing::info!(stream = stream.options.stream_name(), "created an empty stream");
     Ok(())
+}
+
+fn creation_error(stream: &Stream, error: &ApiError) -> StoreError {
+    // NATS reserves `max_bytes`, and reports a lack of space under several codes.
+    let is_too_large =
+        error.err_code == MAX_BYTES_ABOVE_ACCOUNT_LIMIT || error.description.contains("insufficient storage");
+    let advice = match stream.options.max_bytes {
+        None if error.err_code == MAX_BYTES_REQUIRED => "set max_bytes".to_owned(),
+        Some(max_bytes) if is_too_large => format!("set max_bytes to less than {max_bytes}"),
+        _ => return classify(stream, &format!("create {} replicas of", stream.options.replicas), error),
+    };
+    let detail = format!("cannot create {}: {}; {advice}", stream.path().display(), error.description);
+    StoreError::Misconfigured { detail }
 }
 
 pub(crate) fn delete(stream: &Stream) -> Result<()> {

@@ -64,23 +64,75 @@ fn a_password_is_checked_and_minimal_permissions_suffice() {
 }
 
 #[test]
-fn a_gateway_reconnects_with_the_new_content_of_its_password_file() {
-    let login = |password| format!("authorization {{ timeout: 30, user: gateway, password: {password} }}");
-    let mut nats = Nats::with_config(&login("first"));
-    let file = tempfile::NamedTempFile::new().expect("temporary file");
-    std::fs::write(&file, "first\n").expect("write failed");
+fn a_gateway_reconnects_with_the_new_content_of_its_secret_file() {
+    // Each login is a setting of the NATS server, and the secret that it accepts.
+    let passwords =
+        ["first", "second"].map(|text| (format!("user: gateway, password: {text}"), text.to_owned()));
+    let tokens = ["first", "second"].map(|text| (format!("token: {text}"), text.to_owned()));
+    let keys = [(b'U', 1), (b'U', 2)].map(NKey::new);
+    let keys = keys.map(|key| (format!("users: [{{ nkey: {} }}]", key.public()), key.seed()));
+    let config = |login: &str| format!("authorization {{ timeout: 30, {login} }}");
+    for (kind, [first, second]) in [("PASSWORD", passwords), ("TOKEN", tokens), ("NKEY", keys)] {
+        let mut nats = Nats::with_config(&config(&first.0));
+        let file = tempfile::NamedTempFile::new().expect("temporary file");
+        std::fs::write(&file, first.1 + "\n").expect("write failed");
+        let mut options = crate::gateways::options(&nats, "g0", "")
+            .env(&format!("FRAMEGATE_STORAGE__JETSTREAM__{kind}_FILE"), &file.path().to_string_lossy());
+        if kind == "PASSWORD" {
+            options = options.env("FRAMEGATE_STORAGE__JETSTREAM__USER", "gateway");
+        }
+        let gateway = Gateway::start_with(options);
+        // While the file is empty, the first secret still applies.
+        for (content, login) in [(String::new(), first.0), (second.1 + "\n", second.0)] {
+            std::fs::write(&file, content).expect("write failed");
+            nats.reconfigure(&config(&login));
+            let published = http::request(&gateway.address("http"), "POST", "/v1/topics/t/events", &[], b"1");
+            assert_eq!(published.status, 202, "{login}: {}", published.text());
+        }
+    }
+}
+
+#[test]
+fn tls_first_reaches_a_server_that_sends_no_greeting() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let authority = Authority::new(dir.path(), "trusted");
+    let server = authority.certify("nats");
+    let nats = Nats::with_config(&format!(
+        "tls {{ cert_file: {:?}, key_file: {:?}, handshake_first: true, timeout: 30 }}",
+        server.certificate, server.key
+    ));
+    let mut options = nats.options();
+    options.timeout = Duration::from_secs(2);
+    let error = JetStreamStore::open(options).err().expect("refused");
+    assert!(error.to_string().contains("set tls_first"), "{error}");
+
     let gateway = Gateway::start_with(
         crate::gateways::options(&nats, "g0", "")
-            .env("FRAMEGATE_STORAGE__JETSTREAM__USER", "gateway")
-            .env("FRAMEGATE_STORAGE__JETSTREAM__PASSWORD_FILE", &file.path().to_string_lossy()),
+            .env("FRAMEGATE_STORAGE__JETSTREAM__TLS_FIRST", "true")
+            .env("FRAMEGATE_STORAGE__JETSTREAM__AUTHORITY_FILE", &authority.file.to_string_lossy()),
     );
-    // While the file is empty, the first password still applies.
-    for (content, password) in [("", "first"), ("second\n", "second")] {
-        std::fs::write(&file, content).expect("write failed");
-        nats.reconfigure(&login(password));
-        let published = http::request(&gateway.address("http"), "POST", "/v1/topics/t/events", &[], b"1");
-        assert_eq!(published.status, 202, "{password}: {}", published.text());
-    }
+    assert_eq!(http::request(&gateway.address("http"), "POST", "/v1/topics/t/events", &[], b"1").status, 202);
+}
+
+#[test]
+fn max_bytes_limits_a_new_stream_and_leaves_an_existing_one_unchanged() {
+    let nats = Nats::with_config(
+        "accounts { A { jetstream { max_file: 256MB, max_bytes_required: true }, users: [{ user: a }] } }\n\
+         no_auth_user: a",
+    );
+    let mut options = nats.options();
+    assert_refused(&options, "set max_bytes");
+    options.max_bytes = Some(1 << 30);
+    assert_refused(&options, "set max_bytes to less than 1073741824");
+
+    let [owner, standby] = [("g0", "64MiB"), ("g1", "32MiB")].map(|(node, limit)| {
+        let options = crate::gateways::options(&nats, node, "");
+        Gateway::start_with(options.env("FRAMEGATE_STORAGE__JETSTREAM__MAX_BYTES", limit))
+    });
+    assert_eq!(nats.stream_api("INFO", &json!({}))["config"]["max_bytes"], 67_108_864);
+    assert!((1.0..=67_108_864.0).contains(&owner.metric("framegate_storage_free_bytes")));
+    assert!(!owner.log().contains("nats stream edit"), "{}", owner.log());
+    assert!(standby.log().contains("edit FG_framegate_0 --max-bytes 33554432"), "{}", standby.log());
 }
 
 #[test]

@@ -26,6 +26,8 @@ fn invalid_settings_name_the_key_and_hide_secrets() {
         ("storage.jetstream.replicas = 6", "replicas = 6: must be from 1 to 5"),
         ("storage.jetstream.user = 'u'", "set either password or password_file"),
         ("storage.jetstream.password = 'hunter2'", "user = (unset): is required"),
+        ("storage.jetstream = { token = 'hunter2', token_file = 'f' }", "token = ***: set either"),
+        ("storage.jetstream.max_bytes = '1KiB'", "max_bytes = 1024: must be at least 4194304"),
         ("storage.jetstream.key_file = 'k'", "certificate_file = (unset): is required"),
         ("cluster.lease_ms = 1", "lease_ms = 1: must be from 100"),
         ("cluster.spread_after_ms = '2d'", "spread_after_ms = 172800000: must be from 0 to 86400000"),

@@ -94,6 +94,7 @@ fn the_example_shows_defaults_and_every_key() {
     }
     // Keys without a default are shown with an example.
     let (nats, cluster) = (&mut config.storage.jetstream, &mut config.cluster);
+    assert!(nats.max_bytes.take().is_some());
     for text in [&mut nats.user, &mut cluster.node, &mut cluster.advertise] {
         assert!(text.take().is_some());
     }

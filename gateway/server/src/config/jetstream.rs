@@ -10,6 +10,8 @@ use super::layers::Origins;
 use super::secrets::{MASK, check_secret_source};
 
 const NAME_BYTES_MAX: usize = 64;
+/// A stream must hold several of its largest messages.
+const STREAM_BYTES_MIN: u64 = 4 << 20;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -18,14 +20,23 @@ pub(crate) struct JetStreamSection {
     /// Part of every stream name and subject, so that several brokers can share a NATS account.
     pub(crate) name: String,
     pub(crate) replicas: u8,
+    /// The size limit with which each shard's stream is created.
+    pub(crate) max_bytes: Option<u64>,
     /// How long NATS may be unavailable before an owner gives up its shard.
     pub(crate) timeout_ms: u64,
     pub(crate) user: Option<String>,
     #[serde(skip_serializing_if = "SecretText::is_empty")]
     pub(crate) password: SecretText,
     pub(crate) password_file: Option<PathBuf>,
+    #[serde(skip_serializing_if = "SecretText::is_empty")]
+    pub(crate) token: SecretText,
+    pub(crate) token_file: Option<PathBuf>,
     /// A NATS `.creds` file.
     pub(crate) credentials_file: Option<PathBuf>,
+    /// A file with a user's NKey seed.
+    pub(crate) nkey_file: Option<PathBuf>,
+    /// Starts TLS before the server's greeting.
+    pub(crate) tls_first: bool,
     /// The authorities that sign the servers' certificates.
     pub(crate) authority_file: Option<PathBuf>,
     pub(crate) certificate_file: Option<PathBuf>,
@@ -38,11 +49,16 @@ impl Default for JetStreamSection {
             servers: vec!["nats://127.0.0.1:4222".to_owned()],
             name: "framegate".to_owned(),
             replicas: 3,
+            max_bytes: None,
             timeout_ms: 30_000,
             user: None,
             password: SecretText::default(),
             password_file: None,
+            token: SecretText::default(),
+            token_file: None,
             credentials_file: None,
+            nkey_file: None,
+            tls_first: false,
             authority_file: None,
             certificate_file: None,
             key_file: None,
@@ -51,6 +67,10 @@ impl Default for JetStreamSection {
 }
 
 impl JetStreamSection {
+    pub(crate) fn has_token(&self) -> bool {
+        !self.token.is_empty() || self.token_file.is_some()
+    }
+
     pub(super) fn validate(&self, origins: &Origins) -> Result<(), ConfigError> {
         let invalid = |key: &str, value: &str, detail: &str| {
             Err(origins.error(&format!("storage.jetstream.{key}"), value, detail))
@@ -79,6 +99,13 @@ impl JetStreamSection {
         if !(1..=NAME_BYTES_MAX).contains(&self.name.len()) || !self.name.bytes().all(is_allowed) {
             let detail = format!("must be 1 to {NAME_BYTES_MAX} letters, digits, hyphens or underscores");
             return invalid("name", &format!("{:?}", self.name), &detail);
+        }
+        if let Some(bytes) = self.max_bytes.filter(|bytes| *bytes < STREAM_BYTES_MIN) {
+            return invalid("max_bytes", &bytes.to_string(), &format!("must be at least {STREAM_BYTES_MIN}"));
+        }
+        if self.has_token() {
+            let (is_empty, has_file) = (self.token.is_empty(), self.token_file.is_some());
+            check_secret_source(origins, "storage.jetstream", "token", is_empty, has_file)?;
         }
         let (is_empty, has_file) = (self.password.is_empty(), self.password_file.is_some());
         match &self.user {

@@ -204,24 +204,33 @@ fn jetstream_options(
     origins: &Origins,
 ) -> Result<JetStreamOptions, ConfigError> {
     let section = config.storage.jetstream.clone();
-    let (file, key) = (section.password_file.as_deref(), "storage.jetstream.password_file");
-    let password = crate::config::read_secret(&section.password.0, file, key, origins)?;
+    let has_token = section.has_token();
+    let (text, file, key) = if has_token {
+        (section.token, section.token_file, "storage.jetstream.token_file")
+    } else {
+        (section.password, section.password_file, "storage.jetstream.password_file")
+    };
+    let secret = crate::config::read_secret(&text.0, file.as_deref(), key, origins)?;
     let mut options = JetStreamOptions::new(section.servers);
     options.name = section.name;
     options.shard = shard as u8;
     options.replicas = section.replicas.into();
+    options.max_bytes = section.max_bytes;
     options.timeout = Duration::from_millis(section.timeout_ms);
     options.node = config.cluster.node_name();
     options.config_digest = config.placement_digest();
     options.settings = crate::rolling::ClaimSettings::new(config, shard).encode();
     options.lease = Duration::from_millis(config.cluster.lease_ms);
-    options.password = section.user.is_some().then_some(password);
-    if let Some(path) = section.password_file {
+    options.token = has_token.then(|| secret.clone());
+    options.password = section.user.is_some().then_some(secret);
+    if let Some(path) = file {
         let read = move || crate::config::read_secret("", Some(&path), key, &Origins::default()).ok();
         options.current_password = Some(Arc::new(read));
     }
     options.user = section.user;
     options.credentials_file = section.credentials_file;
+    options.nkey_file = section.nkey_file;
+    options.tls_first = section.tls_first;
     options.authority_file = section.authority_file;
     options.certificate_file = section.certificate_file;
     options.key_file = section.key_file;
