@@ -17,7 +17,7 @@ use self::clients::{
     retained,
 };
 use crate::fencing::partition::Partition;
-use crate::gateways::{options, wait_until_unready, with_short_lease};
+use crate::gateways::{options, wait_until_paused, with_short_lease};
 use crate::lost_gateways::proxy;
 use crate::nats::Nats;
 
@@ -113,7 +113,7 @@ fn clients_of_an_edge_that_give_up_during_a_stall_of_nats_delete_no_queue() {
         );
     check_queues_are_kept(&edge, &|meanwhile| {
         partition.cut_all();
-        wait_until_unready(&owner, "lease");
+        wait_until_paused(&owner, "lease");
         meanwhile();
         prolong_stall();
         partition.heal();
@@ -128,7 +128,7 @@ fn clients_that_give_up_during_a_stall_of_nats_take_nothing() {
     let owner = Gateway::start_with(partition.route(options));
     let stall: Stall<'_> = &|meanwhile| {
         partition.cut_all();
-        wait_until_unready(&owner, "lease");
+        wait_until_paused(&owner, "lease");
         meanwhile();
         prolong_stall();
         partition.heal();

@@ -15,7 +15,7 @@ use harness::websocket::Ws;
 use harness::{Gateway, Options, http, wait_until};
 use serde_json::{Value, json};
 
-use crate::gateways::{hand_over, options, start, wait_for_owner, wait_until_unready};
+use crate::gateways::{hand_over, options, start, wait_for_owner, wait_until_paused, wait_until_unready};
 use crate::nats::Nats;
 
 /// `admin:secret`.
@@ -126,7 +126,7 @@ fn an_edge_neither_creates_nor_claims_a_shard() {
     // The owner stops as soon as its clients have gone, although the edge keeps its links open.
     let _clients = [&owner, &edge].map(|node| Amqp::connect(&node.address("amqp")));
     stop(&mut owner);
-    wait_until_unready(&edge, "it has no owner");
+    wait_until_paused(&edge, "it has no owner");
 
     let _owner = Gateway::start_with(options(&nats, "g1", ""));
     wait_for_owner(&edge, 0, "g1");

@@ -19,7 +19,7 @@ use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
 use self::partition::Partition;
-use crate::gateways::{options, start, wait_for_owner, wait_until_unready, with_short_lease};
+use crate::gateways::{options, start, wait_for_owner, wait_until_paused, with_short_lease};
 use crate::nats::Nats;
 
 const SHOP: &str = "shards = 2\n[placement]\nshop = 1\n";
@@ -82,8 +82,9 @@ fn assert_silent(name: &str, socket: &TcpStream) {
 
 /// These round trips also give a node the time to handle the requests that were sent before.
 fn assert_probes_answer(node: &Gateway) {
-    for (path, status) in [("/healthz", 200), ("/readyz", 503), ("/clusterz", 200), ("/metrics", 200)] {
-        assert_eq!(get(node, path).status, status, "{path}");
+    assert!(get(node, "/readyz").text().starts_with("paused: "));
+    for path in ["/healthz", "/readyz", "/clusterz", "/metrics"] {
+        assert_eq!(get(node, path).status, 200, "{path}");
     }
 }
 
@@ -156,7 +157,7 @@ fn an_owner_holds_its_answers_while_its_lease_has_run_out_and_then_sends_them() 
     newcomer.ok("PING", json!({}));
 
     partition.cut_all();
-    wait_until_unready(&owner, LEASE_LOST);
+    wait_until_paused(&owner, LEASE_LOST);
     readers.send_requests();
     let login = newcomer.try_send("AUTH", login).expect("sent");
     let mut users = begin_get(&owner, ADMIN, "/users");
@@ -300,7 +301,7 @@ fn a_node_that_cannot_follow_shard_0_serves_no_client_once_a_revocation_has_succ
 
     partition.cut_shard_0();
     admin(&first, "DELETE /tokens/old", Value::Null);
-    assert_eq!(get(&stale, "/readyz").json()["code"], "directory_stale");
+    assert!(get(&stale, "/readyz").text().contains("the users and vhosts of node g1 are stale"));
     revoked.try_send("QUEUE_PURGE", json!({"name": "q"})).expect("sent");
     innocent.send_declare(1, "q", PASSIVE, &[]);
     let peeks =

@@ -38,6 +38,13 @@ pub(crate) fn wait_until_unready(gateway: &Gateway, cause: &str) {
     });
 }
 
+/// Waits until the gateway makes its clients wait, but still reports that it is ready.
+pub(crate) fn wait_until_paused(gateway: &Gateway, cause: &str) {
+    wait_until(cause, || {
+        Some(get(gateway, "/readyz")).filter(|ready| ready.status == 200 && ready.text().contains(cause))
+    });
+}
+
 pub(crate) fn hand_over(via: &Gateway, shard: &str, node: &str) -> Result<String, String> {
     let (code, output, error) =
         run(&["handover", shard, node, "--url", &via.address("http")], &[], via.home());

@@ -6,6 +6,7 @@ mod compat;
 mod edges;
 mod fencing;
 mod gateways;
+mod health;
 mod identity;
 mod jetstream;
 mod load_balancers;

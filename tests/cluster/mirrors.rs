@@ -7,7 +7,7 @@ use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
 use crate::fencing::partition::Partition;
-use crate::gateways::{hand_over, options, start, wait_for_owner, wait_until_unready, with_short_lease};
+use crate::gateways::{hand_over, options, start, wait_for_owner, wait_until_paused, with_short_lease};
 use crate::nats::Nats;
 
 const USERS: &str = "[[auth.tokens]]\nname = 'admin'\ntoken = 'the-token-of-the-admin'\ntags = ['administrator']\n\
@@ -155,6 +155,34 @@ fn presence_lists_the_users_of_all_gateways_after_a_handover() {
 }
 
 #[test]
+fn a_presence_watcher_sees_nobody_leave_or_join_at_a_change_of_owner() {
+    let nats = Nats::single();
+    let [owner, standby] = start(&nats, USERS);
+    let edge = Gateway::start_with(options(&nats, "e0", USERS).env("FRAMEGATE_CLUSTER__EDGE", "true"));
+    let ann = open_as(&edge, &create_reader(&owner, "ann", ".*"), "topic=room");
+    let mut watcher = open(&standby, "topic=room&presence=true");
+    let mut next_presence = || loop {
+        let event = watcher.try_next().expect("an event").expect("an open stream").json();
+        if event["presence"].is_string() {
+            return json!([event["presence"], event["userCount"]]);
+        }
+    };
+    assert_eq!(next_presence(), json!(["sync", 2]));
+
+    // The edge finds the new owner only after the watcher has rejoined.
+    edge.signal(Signal::SIGSTOP);
+    owner.terminate();
+    wait_for_owner(&standby, 0, "g1");
+    wait_until("the watcher", || {
+        (send(&standby, "GET", "/v1/topics/room/presence", "").json()["userCount"] == 1).then_some(())
+    });
+    edge.signal(Signal::SIGCONT);
+    assert_eq!(next_presence(), json!(["sync", 2]));
+    drop(ann);
+    assert_eq!(next_presence()[0], "leave");
+}
+
+#[test]
 fn a_gateway_that_cannot_read_the_users_delivers_nothing_to_a_revoked_token() {
     let nats = Nats::single();
     let partition = Partition::new(&nats);
@@ -168,7 +196,7 @@ fn a_gateway_that_cannot_read_the_users_delivers_nothing_to_a_revoked_token() {
     partition.cut_all();
     send(&owner, "DELETE", "/admin/v1/tokens/ann", "");
     // That takes longer than a lease.
-    wait_until_unready(&cut_off, "stale");
+    wait_until_paused(&cut_off, "stale");
     publish(&owner, "t", 1);
     partition.heal();
     assert_eq!(remaining_data(&mut revoked), [0; 0]);

@@ -142,12 +142,12 @@ impl Gateway {
         Self { child, home, options, listeners }
     }
 
-    /// Waits until `/readyz` answers 200.
+    /// Waits until `/readyz` answers 200 and reports no pause.
     pub fn wait_until_ready(&self) {
         wait_until("ready", || {
             http::try_request(&self.address("http"), "GET", "/readyz", &[], b"")
                 .ok()
-                .filter(|r| r.status == 200)
+                .filter(|r| r.status == 200 && !r.text().starts_with("paused"))
         });
     }
 

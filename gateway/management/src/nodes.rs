@@ -76,7 +76,8 @@ impl Shards {
     /// 503 if shard 0 has no reachable owner.
     pub async fn report_node(&self) -> Result<(), Error> {
         // Shards and their alarms come from the current owners, because a report may be out of date.
-        let node = Node { shards: Vec::new(), alarms: Vec::new(), ..self.node_status() };
+        let node =
+            Node { shards: Vec::new(), alarms: Vec::new(), redundancy: Vec::new(), ..self.node_status() };
         self.call(0, Report(node)).await
     }
 

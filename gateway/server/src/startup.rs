@@ -22,7 +22,9 @@ use crate::listeners::{
     effective, plan,
 };
 use crate::mirror::Mirrors;
-use crate::node::{ExclusiveShards, Listener, Node, ShardTable, collect_adaptors, identity, watch_stalls};
+use crate::node::{
+    ExclusiveShards, Listener, Node, ReadinessTracker, ShardTable, collect_adaptors, identity, watch_stalls,
+};
 use crate::rolling::release_routes;
 use crate::shutdown::{ShardTasks, Shutdown, blocking, next_error, signalled};
 use crate::storage::Surplus;
@@ -221,6 +223,7 @@ async fn start_node(
         outbound_max: connections.outbound,
         shards: ShardTable::new(config.shards),
         stalls: Arc::default(),
+        readiness: ReadinessTracker::default(),
         spreading: cluster::Spreading::default(),
         mirrors: Mirrors::new(config.shards),
         links: credentials.map(|credentials| Links::new(credentials, connections.inbound)),

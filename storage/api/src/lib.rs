@@ -26,7 +26,7 @@ pub use compat::Front;
 pub use error::{Resource, StoreError};
 pub use ids::{Epoch, Generation, Lsn, Pos, ShardId};
 pub use inventory;
-pub use ownership::{LeaseTimer, Owner, Ownership};
+pub use ownership::{LeaseTimer, Owner, Ownership, Replication};
 pub use plugin::{StoragePlugin, StorageSettings};
 pub use proxy::StoreProxy;
 pub use store::{Claim, LogStatus, Report, ReportFn, ShardStore, Snapshot};

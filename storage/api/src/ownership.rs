@@ -30,6 +30,20 @@ pub struct Owner {
     pub successor: Option<String>,
 }
 
+/// The state of the servers that hold the copies of a shard's log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct Replication {
+    /// The configured number of copies.
+    pub replicas: usize,
+    /// The copies that are reachable and keep up with the log.
+    pub replicas_current: usize,
+    /// The configured number of servers.
+    pub servers: usize,
+    /// The servers to which this handle is connected.
+    pub servers_connected: usize,
+}
+
 /// Discovers and replaces the owner of a shard. Leases only affect availability: safety comes from fencing.
 pub trait Ownership: Send + Sync {
     /// Returns the current owner. Makes one attempt and blocks the calling thread.
@@ -71,6 +85,11 @@ pub trait Ownership: Send + Sync {
     /// `Unavailable` if the store does not answer.
     fn clock_skew_ms(&self, _shard: ShardId) -> Result<i64, StoreError> {
         Ok(0)
+    }
+
+    /// Returns the last known state of the log's copies, if the store reports it. Does not block.
+    fn replication(&self, _shard: ShardId) -> Option<Replication> {
+        None
     }
 }
 

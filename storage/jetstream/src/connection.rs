@@ -134,6 +134,10 @@ impl Connection {
         }
     }
 
+    pub(crate) fn connected_count(&self) -> usize {
+        self.connected().count()
+    }
+
     fn in_order(&self) -> impl Iterator<Item = (usize, &Arc<Link>)> {
         let preferred = self.preferred.load(Ordering::Relaxed);
         self.links.iter().enumerate().cycle().skip(preferred).take(self.links.len())

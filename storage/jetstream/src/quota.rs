@@ -1,4 +1,4 @@
-//! The size of the stream, and the limits that the stream and its account put on it.
+//! The size of the stream, the number of its healthy replicas, and the limits that the stream and its account put on it.
 //!
 //! The limits of a server are only visible to the system account, so they are not known here.
 
@@ -12,6 +12,7 @@ use serde_json::Value;
 use crate::connection::{Connection, Reply};
 use crate::link::ACCOUNT_INFO;
 use crate::lock;
+use crate::replicas::Replica;
 use crate::stream::{POLL_TIMEOUT, Stream, parse_reply};
 
 /// What NATS stores with a message besides its payload, rounded up: the subject, headers and framing.
@@ -68,6 +69,7 @@ struct Figures {
     account_capacity: Option<u64>,
     /// The size of the last snapshot.
     snapshot_bytes: u64,
+    healthy_replicas: Option<usize>,
 }
 
 #[derive(Default)]
@@ -100,6 +102,7 @@ impl Quota {
         let average = (bytes / state["messages"].as_u64().unwrap_or(0).max(1)).max(MESSAGE_OVERHEAD_BYTES);
         let by_count = limit("max_msgs").map(|count| count.saturating_mul(average));
         let mut figures = lock(&self.figures);
+        figures.healthy_replicas = Some(Replica::count_healthy(&info["cluster"]));
         if written >= figures.reported.1 {
             figures.reported = (bytes, written);
             figures.stream_capacity = limit("max_bytes").into_iter().chain(by_count).min();
@@ -110,6 +113,10 @@ impl Quota {
     pub(crate) fn bytes(&self) -> u64 {
         let (bytes, written) = lock(&self.figures).reported;
         bytes + self.written().saturating_sub(written)
+    }
+
+    pub(crate) fn healthy_replicas(&self) -> Option<usize> {
+        lock(&self.figures).healthy_replicas
     }
 
     pub(crate) fn capacity_bytes(&self) -> Option<u64> {

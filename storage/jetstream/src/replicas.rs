@@ -25,6 +25,8 @@ const REQUESTS_PER_REPLICA: usize = 2;
 /// A replica from which the leader has not heard for this long is not waited for.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 const LAG_MESSAGES_MAX: u64 = 2;
+/// Under load, a healthy follower is often some writes behind.
+const HEALTHY_LAG_MAX: u64 = 1000;
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Entries of the [`DamageLog`] for events that concern no particular server. A server's name has no spaces.
@@ -82,22 +84,31 @@ pub(crate) struct Replica {
     is_reachable: bool,
     /// Whether it has stored all that the leader has.
     is_current: bool,
+    /// Whether it has answered this leader, and is at most slightly behind.
+    keeps_up: bool,
 }
 
 impl Replica {
     /// Parses the `cluster` field of a stream's information. The leader comes first.
     pub(crate) fn list(cluster: &Value) -> Vec<Self> {
         let Some(leader) = cluster["leader"].as_str() else { return Vec::new() };
-        let mut replicas = vec![Self { name: leader.to_owned(), is_reachable: true, is_current: true }];
+        let mut replicas =
+            vec![Self { name: leader.to_owned(), is_reachable: true, is_current: true, keeps_up: true }];
         for follower in cluster["replicas"].as_array().into_iter().flatten() {
             let silence = Duration::from_nanos(follower["active"].as_u64().unwrap_or(0));
             replicas.push(Self {
                 name: follower["name"].as_str().unwrap_or_default().to_owned(),
                 is_reachable: follower["offline"] != true && silence < SILENCE_MAX,
                 is_current: follower["current"] == true,
+                keeps_up: !silence.is_zero() && follower["lag"].as_u64().unwrap_or(0) <= HEALTHY_LAG_MAX,
             });
         }
         replicas
+    }
+
+    /// Counts the replicas that are reachable and keep up. A server outside a cluster lists none, but has one.
+    pub(crate) fn count_healthy(cluster: &Value) -> usize {
+        Self::list(cluster).iter().filter(|replica| replica.is_reachable && replica.keeps_up).count().max(1)
     }
 }
 
@@ -263,5 +274,26 @@ impl Stream {
                 "a replica of the stream is damaged; reading from the others until it is replaced"
             );
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_follower_is_healthy_while_it_answers_and_keeps_up() {
+        for (follower, expected) in [
+            (json!({ "current": true, "active": 7000 }), 2),
+            (json!({ "current": false, "active": 7000, "lag": 2 }), 2),
+            (json!({ "current": false, "active": 7000, "lag": 5000 }), 1),
+            // A killed follower, and a killed leader as its successor sees it.
+            (json!({ "current": true, "active": 4_000_000_000_u64 }), 1),
+            (json!({ "current": false, "active": 0, "lag": 2 }), 1),
+        ] {
+            let cluster = json!({ "leader": "n0", "replicas": [follower] });
+            assert_eq!(Replica::count_healthy(&cluster), expected, "{cluster}");
+        }
+        assert_eq!(Replica::count_healthy(&Value::Null), 1);
     }
 }

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use framegate_storage::{
-    Block, BodyRef, Caps, Claim, Epoch, Extent, Generation, LogStatus, Lsn, Owner, Ownership, Pos, ReportFn,
-    Resource, ShardId, ShardStore, Snapshot, StoreError, StoredBlock, Usage,
+    Block, BodyRef, Caps, Claim, Epoch, Extent, Generation, LogStatus, Lsn, Owner, Ownership, Pos,
+    Replication, ReportFn, Resource, ShardId, ShardStore, Snapshot, StoreError, StoredBlock, Usage,
 };
 
 use crate::extents::Extents;
@@ -225,6 +225,17 @@ impl Ownership for JetStreamStore {
 
     fn clock_skew_ms(&self, _shard: ShardId) -> Result<i64> {
         self.stream.retry().run(|| self.stream.clock_skew_ms())
+    }
+
+    fn replication(&self, _shard: ShardId) -> Option<Replication> {
+        let Stream { connection, options, quota, .. } = &*self.stream;
+        quota.refresh(&self.stream);
+        let mut replication = Replication::default();
+        replication.replicas = options.replicas;
+        replication.replicas_current = quota.healthy_replicas()?;
+        replication.servers = options.servers.len();
+        replication.servers_connected = connection.connected_count();
+        Some(replication)
     }
 }
 

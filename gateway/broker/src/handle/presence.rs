@@ -1,5 +1,7 @@
 //! Lists the users who subscribe to a topic.
 
+use std::time::Duration;
+
 use super::{Broker, PublishCheck};
 use crate::clock::system_time_ms;
 use crate::presence::{PresenceGuard, UserPage};
@@ -23,6 +25,13 @@ impl Broker {
         limit: usize,
     ) -> UserPage {
         self.shared().presence.users(principal, vhost, topic, after, limit)
+    }
+
+    /// Makes new presence watchers wait until `delay` from now before their first list, so that the subscribers of
+    /// other nodes can rejoin after a takeover. Only the first call has an effect.
+    #[doc(hidden)]
+    pub fn delay_presence(&self, delay: Duration) {
+        self.shared().presence.delay_watchers(delay);
     }
 
     /// Lists a subscriber as present in `topics`, which it must be allowed to read.

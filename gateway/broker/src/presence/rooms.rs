@@ -3,7 +3,8 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::atomic::AtomicUsize;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::time::{Duration, Instant};
 
 use super::backlog::{Backlog, Transition};
 use super::changes::{Changes, Waiting};
@@ -12,7 +13,7 @@ use super::room::Room;
 use crate::limits::PRESENCE_USERS_MAX;
 use crate::lock::LockExt as _;
 use crate::types::error::{Access, Kind};
-use crate::types::fence::Fence;
+use crate::types::fence::{Fence, Wait};
 use crate::types::name::Name;
 use crate::types::principal::Principal;
 
@@ -26,9 +27,16 @@ pub(crate) struct Registry {
     /// The number of changes that watchers have not read.
     pub(super) buffered: Arc<AtomicUsize>,
     pub(crate) backlog: Arc<Backlog>,
+    /// Closed while subscribers are expected to rejoin after a takeover.
+    rejoined: Arc<OnceLock<Fence>>,
 }
 
 impl Registry {
+    pub(crate) fn delay_watchers(&self, delay: Duration) {
+        let until = Instant::now() + delay;
+        let _ = self.rejoined.set(Fence::conditional(Box::new(move || Instant::now() >= until)));
+    }
+
     /// Returns the rooms of a vhost, which are dropped with their last reference.
     pub(super) fn rooms(&self, vhost: &Name, fence: &Fence) -> Arc<Rooms> {
         let mut vhosts = self.vhosts.locked();
@@ -42,6 +50,7 @@ impl Registry {
             stripes: (0..STRIPES).map(|_| Mutex::default()).collect(),
             hasher: RandomState::new(),
             buffered: Arc::clone(&self.buffered),
+            rejoined: Arc::clone(&self.rejoined),
             fence: fence.clone(),
         });
         vhosts.insert(vhost.clone(), Arc::downgrade(&rooms));
@@ -73,6 +82,7 @@ pub(super) struct Rooms {
     stripes: Box<[Mutex<HashMap<Name, Room>>]>,
     hasher: RandomState,
     buffered: Arc<AtomicUsize>,
+    rejoined: Arc<OnceLock<Fence>>,
     pub(super) fence: Fence,
 }
 
@@ -103,6 +113,16 @@ impl Rooms {
             }
             Some(room.changes.as_mut()?.push(PresenceChange::Leave(left?)))
         }));
+    }
+
+    /// Returns what a new watcher must wait for while subscribers are still rejoining.
+    pub(super) fn wait_until_complete(&self) -> Option<Wait> {
+        let rejoined = self.rejoined.get().filter(|rejoined| !rejoined.is_open())?.wait();
+        let opened = self.fence.wait();
+        Some(Box::pin(async move {
+            rejoined.await?;
+            opened.await
+        }))
     }
 
     /// Adds a watcher to a room, and returns its position in the room's changes.

@@ -67,6 +67,17 @@ fn a_user_joins_with_the_first_subscription_and_leaves_with_the_last() {
 }
 
 #[test]
+fn an_owner_that_gives_up_its_shard_reports_no_leaves() {
+    let (registry, fence) = (Registry::default(), Fence::conditional(Box::new(|| true)));
+    let ann = registry.join(&user("ann"), &name("/"), vec![name("room")], &fence, 7);
+    let (bob, mut watcher) = (join(&registry, "bob"), ann.watch());
+    assert_eq!(drain(&mut watcher), ["room sync 2/2"]);
+    fence.drain();
+    drop(bob);
+    assert!(drain(&mut watcher).is_empty());
+}
+
+#[test]
 fn pages_list_every_user_once_and_in_order() {
     for count in [1, 7, 32, 33, 10_000] {
         let registry = Registry::default();

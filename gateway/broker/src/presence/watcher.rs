@@ -40,7 +40,7 @@ struct RoomWatcher {
     signal: Arc<Signal>,
     /// The number of users in a sync. 0 also hides joins and leaves.
     users_max: usize,
-    /// Set while the watcher waits for the fence to open.
+    /// Set while the watcher waits for the fence to open, or for subscribers to rejoin after a takeover.
     fence_wait: Option<Wait>,
 }
 
@@ -85,7 +85,8 @@ impl PresenceWatcher {
         };
         let topics: Box<[_]> = topics.iter().filter_map(watch).collect();
         let signal = Arc::new(Signal(Mutex::new(((0..topics.len()).collect(), None))));
-        Self(Source::Local(RoomWatcher { rooms, topics, signal, users_max, fence_wait: None }))
+        let fence_wait = rooms.as_deref().and_then(Rooms::wait_until_complete);
+        Self(Source::Local(RoomWatcher { rooms, topics, signal, users_max, fence_wait }))
     }
 
     pub(crate) fn remote(source: Box<dyn RemotePresence>) -> Self {
@@ -105,6 +106,10 @@ impl PresenceWatcher {
 impl RoomWatcher {
     fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<PresenceEvent> {
         let Some(rooms) = &self.rooms else { return Poll::Pending };
+        // The subscribers of other nodes leave an owner that gives up its shard, although they stay connected.
+        if rooms.fence.is_draining() {
+            return Poll::Pending;
+        }
         if self.fence_wait.is_some() || !rooms.fence.is_open() {
             let opened =
                 ready!(self.fence_wait.get_or_insert_with(|| rooms.fence.wait()).as_mut().poll(context));

@@ -144,6 +144,11 @@ impl Fence {
         }
     }
 
+    /// Returns whether the broker is about to give up its lease. Always `false` if the store has no leases.
+    pub(crate) fn is_draining(&self) -> bool {
+        self.0.as_ref().is_some_and(|lease| lease.is_draining.load(Ordering::Acquire))
+    }
+
     /// Records the end of the claim. Only the first call has an effect.
     pub(crate) fn end(&self, end: ClaimEnd) {
         if let Some(lease) = &self.0 {

@@ -1,6 +1,7 @@
 //! Nodes and their alarms.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::atomic::Ordering;
 
 use framegate_broker::{BlockedReason, Broker, LimitRefusals};
@@ -57,6 +58,9 @@ pub struct Node {
     /// The number of logins and requests that each limit has refused.
     #[serde(default)]
     pub limit_refusals: BTreeMap<String, u64>,
+    /// The redundancy of each shard that the node owns. Empty unless the log is in NATS.
+    #[serde(default)]
+    pub redundancy: Vec<Redundancy>,
 }
 
 impl Node {
@@ -97,6 +101,36 @@ fn describe(kind: &str) -> String {
         other => return other.replace('_', " "),
     };
     format!("publishers are blocked because {reason}")
+}
+
+/// The standbys and NATS servers that keep a shard available after a failure.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct Redundancy {
+    /// The shard's index.
+    pub shard: u16,
+    /// The connected nodes that could take the shard over.
+    pub standbys: u64,
+    /// The configured number of replicas of the shard's stream.
+    pub replicas: u64,
+    /// The replicas that are reachable and keep up.
+    pub replicas_current: u64,
+    /// The configured number of NATS servers.
+    pub servers: u64,
+    /// The NATS servers to which the owner is connected.
+    pub servers_connected: u64,
+    /// Whether a replica or a NATS server is missing, or a cluster has no standby.
+    pub degraded: bool,
+}
+
+impl fmt::Display for Redundancy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { standbys, replicas, replicas_current, servers, servers_connected, .. } = self;
+        write!(f, "{replicas_current} of {replicas} NATS replicas current, ")?;
+        write!(f, "{servers_connected} of {servers} NATS servers connected, ")?;
+        write!(f, "{standbys} {}", if *standbys == 1 { "standby" } else { "standbys" })
+    }
 }
 
 /// A listening socket.

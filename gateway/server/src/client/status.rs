@@ -1,6 +1,8 @@
 //! `framegate status`, `nodes` and `health`.
 
 use clap::{Args, Subcommand};
+use framegate_management::Redundancy;
+use serde::Deserialize as _;
 use serde_json::{Value, json};
 
 use super::admin::{Admin, rows};
@@ -90,6 +92,7 @@ fn format_status(overview: &Value) -> Vec<String> {
     lines.extend(format_totals(&overview["sessions"]));
     for node in items(&overview["nodes"]) {
         lines.extend(details(node, RESOURCES));
+        lines.extend(items(&node["redundancy"]).iter().filter_map(format_redundancy));
         for (limit, count) in members(&node["limit_refusals"]) {
             lines.push(field("refused by a limit", &format!("{} ({})", text(count), escape(limit))));
         }
@@ -99,6 +102,12 @@ fn format_status(overview: &Value) -> Vec<String> {
         lines.extend(alarms.iter().map(format_alarm));
     }
     lines
+}
+
+fn format_redundancy(redundancy: &Value) -> Option<String> {
+    let redundancy = Redundancy::deserialize(redundancy).ok()?;
+    let state = if redundancy.degraded { "degraded" } else { "ok" };
+    Some(field(&format!("redundancy of shard {}", redundancy.shard), &format!("{state}: {redundancy}")))
 }
 
 fn alarms(nodes: &Value) -> impl Iterator<Item = &Value> {

@@ -12,6 +12,7 @@ mod inbound;
 mod observer;
 mod ownership;
 mod placement;
+pub(crate) mod redundancy;
 mod spreading;
 mod standby;
 

@@ -14,10 +14,10 @@ use tokio::time::{Instant, sleep, timeout};
 use super::observer::{Observer, read_owner};
 use super::placement::PlacementGuard;
 use super::standby::{OwnedShards, Standby, is_recoverable};
-use super::{FAILOVER_INTERVAL, edge, spreading};
+use super::{FAILOVER_INTERVAL, edge, redundancy, spreading};
 use crate::exit::{Exit, FatalError};
 use crate::listeners::CLUSTER;
-use crate::node::{LocalShard, Location, Node};
+use crate::node::{LocalShard, Location, Node, watch_readiness};
 use crate::shutdown::{ShardTasks, blocking, signalled};
 use crate::storage::{self, Surplus};
 
@@ -30,6 +30,9 @@ const RELEASE_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause between two attempts to load the shards, each of which retries for `timeout_ms` itself.
 const LOAD_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// How long the other nodes have after a takeover to register their subscribers, before presence lists are sent.
+/// A new owner cannot wait for particular nodes, because only the previous owner knew them.
+const PRESENCE_DELAY: Duration = Duration::from_secs(2);
 
 /// The shards of a starting node.
 struct Loaded {
@@ -46,6 +49,7 @@ pub(crate) async fn start(
     mut cancelled: watch::Receiver<bool>,
 ) -> Result<(), FatalError> {
     crate::management::report_status(node);
+    watch_readiness(node);
     if node.config.cluster.edge {
         edge::start(node, tasks);
         return Ok(());
@@ -185,6 +189,9 @@ async fn run(
                 if node.spreading.is_operators_choice(&node.name, *index, &previous) {
                     shard.standbys().pin();
                 }
+                if previous.epoch.0 > 0 && node.links.is_some() {
+                    broker.delay_presence(PRESENCE_DELAY);
+                }
                 serve(node, shard).await
             }
             // A storage failure takes precedence, because it may have caused the error.
@@ -212,6 +219,7 @@ async fn serve(node: &Node, shard: Arc<LocalShard>) -> Result<(), StoreError> {
     tokio::select! {
         _ = shard.failed() => shard.drain(),
         () = drain_on_request(node, &shard) => {}
+        never = redundancy::log_changes(node, &shard) => match never {},
     }
     node.shards.set(index, Location::Vacant(epoch));
     let release_timeout = async {

@@ -11,7 +11,7 @@ use axum::routing::get;
 use framegate_adaptor_api::problem;
 use serde_json::{Value, json};
 
-use crate::node::Node;
+use crate::node::{Node, Outage, Readiness};
 
 pub(super) fn routes(node: &Arc<Node>) -> Router {
     Router::new()
@@ -40,15 +40,16 @@ async fn ready(State(node): State<Arc<Node>>) -> Response {
     if node.shards.is_leaving() || *node.stopping.borrow() {
         return problem(StatusCode::SERVICE_UNAVAILABLE, "stopping", "the server is shutting down");
     }
-    for (index, location) in node.shards.iter() {
-        if let Err(reason) = location.check_ready() {
-            return super::shard_unavailable(&format!("shard {index} is unavailable: {reason}"));
+    match node.readiness.check(&node) {
+        Readiness::Serving => "ready\n".into_response(),
+        Readiness::Paused(Outage::Shard(reason) | Outage::StaleDirectory(reason)) => {
+            format!("paused: {reason}\n").into_response()
+        }
+        Readiness::Unavailable(Outage::Shard(reason)) => super::shard_unavailable(&reason),
+        Readiness::Unavailable(Outage::StaleDirectory(reason)) => {
+            problem(StatusCode::SERVICE_UNAVAILABLE, "directory_stale", &reason)
         }
     }
-    if let Err(reason) = node.check_directory() {
-        return problem(StatusCode::SERVICE_UNAVAILABLE, "directory_stale", &reason);
-    }
-    "ready\n".into_response()
 }
 
 async fn cluster(State(node): State<Arc<Node>>) -> Response {

@@ -4,6 +4,7 @@ use framegate_management::{Listener, Node as NodeStatus};
 use framegate_storage::ShardId;
 use tokio::runtime::Handle;
 
+use crate::cluster::redundancy;
 use crate::listeners::Tls;
 use crate::node::Node;
 
@@ -32,6 +33,7 @@ pub(crate) fn read(node: &Node) -> NodeStatus {
     let mut free_min_bytes = None;
     for shard in node.shards.local() {
         status.add_shard(shard.index(), shard.broker());
+        status.redundancy.extend(redundancy::read(node, &shard));
         let usage = shard.store().usage(ShardId(0));
         // The node shows the figures of the shard with the least space.
         if usage.free_bytes.is_some_and(|free| status.disk_free_bytes.is_none_or(|least| free < least)) {

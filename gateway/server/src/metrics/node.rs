@@ -14,6 +14,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use super::engines;
 use super::process::Process;
 use super::samples::Samples;
+use crate::cluster::redundancy;
 use crate::config::Backend;
 use crate::mirror::MirrorShard;
 use crate::node::{LocalShard, Location, Node};
@@ -180,6 +181,15 @@ fn collect_cluster(samples: &mut Samples, node: &Node) {
             if let Location::Local(shard) = &location {
                 let standbys = shard.standbys().count() as u64;
                 samples.gauge("cluster_standbys", "Standbys connected to this owner", standbys);
+                if let Some(redundancy) = redundancy::read(node, shard) {
+                    let help = "Configured replicas of the shard's stream";
+                    samples.gauge("cluster_nats_replicas", help, redundancy.replicas);
+                    let help = "Replicas of the shard's stream that are reachable and keep up";
+                    samples.gauge("cluster_nats_replicas_current", help, redundancy.replicas_current);
+                    samples.gauge("cluster_nats_servers", "Configured NATS servers", redundancy.servers);
+                    let help = "NATS servers to which this owner is connected";
+                    samples.gauge("cluster_nats_servers_connected", help, redundancy.servers_connected);
+                }
             }
         });
     }

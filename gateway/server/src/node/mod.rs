@@ -4,6 +4,7 @@ mod exclusive;
 mod freshness;
 pub(crate) mod identity;
 mod pipe_waker;
+mod readiness;
 pub(crate) mod relays;
 mod shard;
 mod stalls;
@@ -21,6 +22,7 @@ use tokio::sync::watch;
 
 pub(crate) use self::exclusive::ExclusiveShards;
 pub(crate) use self::freshness::{DIRECTORY_AGE_MAX, IdentityPolls};
+pub(crate) use self::readiness::{Outage, Readiness, ReadinessTracker, watch_readiness};
 pub(crate) use self::shard::{LocalShard, Service};
 pub(crate) use self::stalls::{Stalls, watch_stalls};
 pub(crate) use self::table::{LinkStatus, Location, RemoteShard, ShardTable};
@@ -62,6 +64,7 @@ pub(crate) struct Node {
     pub(crate) outbound_max: usize,
     pub(crate) shards: ShardTable,
     pub(crate) stalls: Arc<Stalls>,
+    pub(crate) readiness: ReadinessTracker,
     pub(crate) spreading: Spreading,
     /// The stand-ins for the shards of other nodes, which serve this node's subscribers.
     pub(crate) mirrors: Mirrors,

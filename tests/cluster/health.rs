@@ -1,0 +1,70 @@
+//! What a cluster tells load balancers and operators about its health.
+
+use harness::gateway::run;
+use harness::sharding::get;
+use harness::{Gateway, wait_until};
+
+use crate::fencing::partition::Partition;
+use crate::gateways::{options, wait_until_paused, wait_until_unready};
+use crate::nats::Nats;
+
+#[test]
+fn a_node_stays_ready_for_as_long_as_its_clients_wait() {
+    let nats = Nats::single();
+    let partition = Partition::new(&nats);
+    let mut owner = Gateway::start_with(options(&nats, "g0", ""));
+    let standby = options(&nats, "g1", "").env("FRAMEGATE_STORAGE__JETSTREAM__TIMEOUT_MS", "4000");
+    let standby = Gateway::start_with(partition.route(standby));
+    let expect_outage = |cause: &str, code: &str| {
+        wait_until_paused(&standby, cause);
+        wait_until_unready(&standby, cause);
+        assert_eq!(get(&standby, "/readyz").json()["code"], code);
+    };
+
+    partition.cut_all();
+    expect_outage("stale", "directory_stale");
+    partition.heal();
+    standby.wait_until_ready();
+
+    // The lease outlasts the test, so there is no new owner.
+    owner.kill();
+    expect_outage("cannot link to node g0", "shard_unavailable");
+}
+
+/// Waits until `framegate status` prints `text`. Lost redundancy is not an alarm, so the command succeeds.
+fn wait_for_status(via: &Gateway, text: &str) {
+    wait_until(text, || {
+        let (code, output, _) = run(&["status", "--url", &via.address("http")], &[], via.home());
+        (code == Some(0) && output.contains(text)).then_some(())
+    });
+}
+
+#[test]
+fn a_missing_standby_or_nats_server_is_reported() {
+    let mut nats = Nats::cluster();
+    let start = |node: &str| {
+        Gateway::start_with(options(&nats, node, "").env("FRAMEGATE_STORAGE__JETSTREAM__REPLICAS", "3"))
+    };
+    let owner = start("g0");
+    let wait_for_log = |text: &str| wait_until(text, || owner.log().contains(text).then_some(()));
+    let alone = "degraded: 3 of 3 NATS replicas current, 3 of 3 NATS servers connected, 0 standbys";
+    wait_for_log(alone);
+    wait_for_status(&owner, alone);
+
+    let standby = start("g1");
+    let follower = (nats.leader("FG_framegate_0") + 1) % 3;
+    nats.kill(follower);
+    let degraded = "degraded: 2 of 3 NATS replicas current, 2 of 3 NATS servers connected, 1 standby";
+    wait_for_log(degraded);
+    wait_for_status(&standby, degraded);
+    let metrics = owner.metrics();
+    let gauges = ["replicas_current", "replicas", "servers_connected", "servers"];
+    assert_eq!(
+        gauges.map(|name| metrics.sum(&format!("framegate_cluster_nats_{name}"))),
+        [2.0, 3.0, 2.0, 3.0]
+    );
+
+    nats.restart(follower);
+    wait_for_log("redundancy is restored");
+    wait_for_status(&standby, "ok: 3 of 3 NATS replicas current, 3 of 3 NATS servers connected, 1 standby");
+}
