@@ -22,6 +22,7 @@ mod mirror_websockets;
 mod mirrors;
 mod mqtt;
 mod nats;
+mod pusher;
 mod rabbitmq;
 mod relays;
 mod rolling;

@@ -5,7 +5,7 @@ use std::net::{Shutdown, TcpStream};
 use std::time::Duration;
 
 use harness::lines::Lines;
-use harness::matrix::{check_all_pairs, with_optional_listeners};
+use harness::matrix::{check_all_pairs, for_matrix};
 use harness::peers::amqp::{Amqp, args};
 use harness::receiver::Receiver;
 use harness::sharding::{TWO_SHARDS, check_vhost_selection, get, log_in};
@@ -43,9 +43,7 @@ fn wait_for_no_links(standby: &Gateway) {
 #[test]
 fn the_protocol_matrix_passes_through_a_standby() {
     let nats = Nats::single();
-    let [owner, standby] = ["g0", "g1"].map(|node| {
-        Gateway::start_with(with_optional_listeners(options(&nats, node, "")).env("COUNT_CONVERSIONS", "1"))
-    });
+    let [owner, standby] = ["g0", "g1"].map(|node| Gateway::start_with(for_matrix(options(&nats, node, ""))));
     check_all_pairs(&standby, &owner);
     wait_for_no_links(&standby);
 }

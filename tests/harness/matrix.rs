@@ -6,13 +6,21 @@ use std::collections::BTreeSet;
 
 use crate::gateway::Metrics;
 use crate::peers::{PreservedParts, Sample, peers};
-use crate::{Gateway, Options};
+use crate::{Gateway, Options, pusher};
 
-/// Enables the listeners that the matrix needs but that are off by default.
+/// Enables the listeners of MQTT and STOMP, which are off by default.
 #[must_use]
 pub fn with_optional_listeners(mut options: Options) -> Options {
     options.args.extend(["--listen", "mqtt=127.0.0.1:0", "--listen", "stomp=127.0.0.1:0"].map(str::to_owned));
     options
+}
+
+/// Adds what [`check_all_pairs`] needs: every protocol's listener, and counters of the conversions.
+#[must_use]
+pub fn for_matrix(options: Options) -> Options {
+    with_optional_listeners(options)
+        .config(&pusher::options("topic_prefix = ''\n").config)
+        .env("COUNT_CONVERSIONS", "1")
 }
 
 fn samples(tag: &str) -> Vec<Sample> {
@@ -45,7 +53,7 @@ pub fn conversions(metrics: &Metrics, protocol: &str, direction: &str) -> usize 
 
 /// Sends messages from every publisher to every consumer, both connected to `gateway`.
 ///
-/// Also checks that it and `owner`, started with `COUNT_CONVERSIONS`, convert each exactly once in each direction.
+/// Also checks that it and `owner`, started with [`for_matrix`], convert each exactly once in each direction.
 pub fn check_all_pairs(gateway: &Gateway, owner: &Gateway) {
     let read = || (owner.metrics(), (gateway.pid() != owner.pid()).then(|| gateway.metrics()));
     let total = |(owner, standby): &(Metrics, Option<Metrics>), protocol: &str, direction: &str| {
@@ -61,15 +69,21 @@ pub fn check_all_pairs(gateway: &Gateway, owner: &Gateway) {
             let Some(subscribe) = consumer.subscribe else { continue };
             let topic = format!("matrix.{i}.{j}");
             let mut subscription = subscribe(gateway, &topic);
-            let only_lines = publisher.preserves == PreservedParts::LineOfText
-                || consumer.preserves == PreservedParts::LineOfText;
+            let preserved = [publisher.preserves, consumer.preserves];
+            let only_lines = preserved.contains(&PreservedParts::LineOfText);
+            let only_text = preserved.contains(&PreservedParts::TypeAndText);
             let before = read();
             let mut samples = samples(&topic);
             samples.retain(|sample| !only_lines || sample.is_line());
+            samples.retain(|sample| !only_text || std::str::from_utf8(&sample.data).is_ok());
             let sent = samples.len();
             for sample in samples {
                 publish(gateway, &topic, &sample);
-                let received = subscription.next();
+                let mut received = subscription.next();
+                if only_text {
+                    // Such a transport has no id to compare.
+                    received.id.clone_from(&sample.id);
+                }
                 let pair = format!(
                     "{} {} -> {} {}",
                     publisher.protocol, publisher.transport, consumer.protocol, consumer.transport

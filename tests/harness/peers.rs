@@ -84,6 +84,8 @@ pub struct Peer {
 pub enum PreservedParts {
     /// Id, type, content type and payload.
     Everything,
+    /// The type, and a payload of JSON or other text, without an id.
+    TypeAndText,
     /// One line of text, without id and type.
     LineOfText,
 }

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use harness::bunqueue::Bunqueue;
-use harness::matrix::{check_all_pairs, conversions, with_optional_listeners};
+use harness::matrix::{check_all_pairs, conversions, for_matrix};
 use harness::peers::peers;
 use harness::{Gateway, Options};
 
 fn counting_gateway() -> Gateway {
-    Gateway::start_with(with_optional_listeners(Options::default()).env("COUNT_CONVERSIONS", "1"))
+    Gateway::start_with(for_matrix(Options::default()))
 }
 
 #[test]

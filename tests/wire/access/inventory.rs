@@ -7,7 +7,7 @@ use harness::Gateway;
 use harness::sharding::get;
 use regex_lite::Regex;
 
-use super::table::rows;
+use super::table::all_rows;
 
 const AMQP_METHODS: &str = "adaptors/amqp/src/codec/methods.rs";
 
@@ -142,6 +142,8 @@ fn the_table_lists_every_command_and_route() {
         ("bunqueue-http", job_routes.iter().map(|[method, path]| route(method, path)).collect()),
         ("messagex", command_patterns("adaptors/messagex/src/commands/table.rs", r#"Op::\w+,\s+"(\w+)""#)),
         ("mqtt", command_patterns("adaptors/mqtt/src/session/mod.rs", r"\n +Packet::([A-Z]\w+)")),
+        ("pusher", command_patterns("adaptors/pusher/src/session", r#""(pusher:\w+)" =>"#)),
+        ("pusher", routes("adaptors/pusher/src/http/mod.rs", ".route(", "")),
         ("stomp", command_patterns("adaptors/stomp/src/codec.rs", r#""([A-Z]+)" => Self::"#)),
         ("lines", command_patterns("docs/examples/lines.rs", r#"\("([A-Z]+)", "#)),
         ("messagex-http", routes("adaptors/messagex/src/http.rs", ".route(", "")),
@@ -174,7 +176,7 @@ fn the_table_lists_every_command_and_route() {
                 .concat(),
         ),
     ];
-    let rows = rows();
+    let rows = all_rows();
     let mut missing = Vec::new();
     for (index, (transport, patterns)) in inventory.into_iter().enumerate() {
         assert!(patterns.len() >= 3, "scan {index} ({transport}) no longer fits the code: {patterns:?}");

@@ -14,6 +14,7 @@ mod neighbours;
 mod ownership;
 mod pages;
 mod patterns;
+mod pusher;
 mod rabbitmq;
 mod replies;
 mod table;

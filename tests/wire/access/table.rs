@@ -41,9 +41,14 @@ pub(super) enum Waiting {
     Download,
 }
 
+/// Returns the rows of the protocols whose clients log in. `pusher.rs` sends the others.
+pub(super) fn rows() -> Vec<Row> {
+    all_rows().into_iter().filter(|row| row.transport != "pusher").collect()
+}
+
 /// Parses the table. A line in square brackets selects the transport, and one that ends in a colon the
 /// columns of the rows below it. Other lines are `names = fields`, where the name `*` sets the default fields.
-pub(super) fn rows() -> Vec<Row> {
+pub(super) fn all_rows() -> Vec<Row> {
     let (mut transport, mut heading, mut defaults) = ("", "", Value::Null);
     let mut rows = Vec::new();
     for line in TABLE.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {

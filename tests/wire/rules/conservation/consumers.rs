@@ -7,6 +7,7 @@ use harness::bunqueue::Value as Packed;
 use harness::messagex::MessageX;
 use harness::peers::amqp::{Field, args};
 use harness::peers::mqtt;
+use harness::pusher::Pusher;
 use harness::sse::Sse;
 use serde_json::{Value, json};
 
@@ -77,6 +78,7 @@ pub(super) const CONSUMERS: &[Consumer] = &[
     Consumer::new("messagex/topic", &[NewEvents, History, Pattern], messagex_topic),
     Consumer::new("messagex/tcp", &[Queue, Jobs, NewEvents, History], messagex).confirming(),
     Consumer::new("mqtt/session", &[NewEvents, Pattern], mqtt_session),
+    Consumer::new("pusher/websocket", &[NewEvents], pusher),
     Consumer::new("stateful/commit", &[Queue], stateful),
     Consumer::new("stomp/stream", &[NewEvents, History], stomp_stream),
     Consumer::new("stomp/tcp", &[Queue, Jobs, NewEvents, Pattern], stomp),
@@ -105,6 +107,14 @@ fn amqp(login: Login<'_>, name: &str, source: Source) -> Result<Receive, Refusal
         ids.push(Id::of_delivery(&String::from_utf8_lossy(&content.body)));
         client.ack(tag, false);
     }))
+}
+
+fn pusher(login: Login<'_>, name: &str, _: Source) -> Result<Receive, Refusal> {
+    let mut client = Pusher::connect(login.gateway);
+    client.send("pusher:subscribe", json!({"channel": name}));
+    let reply = client.ws.message();
+    accepted_if(reply["event"] == "pusher_internal:subscription_succeeded", reply)?;
+    Ok(Box::new(move |ids| ids.push(Id::of_delivery(&client.ws.message().to_string()))))
 }
 
 fn bunqueue(login: Login<'_>, name: &str, _: Source) -> Result<Receive, Refusal> {

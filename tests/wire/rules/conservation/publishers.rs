@@ -5,6 +5,7 @@ use harness::messagex::MessageX;
 use harness::peers::a2a::text_message;
 use harness::peers::amqp::args;
 use harness::peers::mqtt;
+use harness::pusher::api;
 use serde_json::{Value, json};
 
 use super::ledger::Kind::{self, Jobs, Queue, Topic};
@@ -52,6 +53,7 @@ pub(super) const PUBLISHERS: &[Publisher] = &[
     Publisher::new("messagex/tcp", ANY, &[], messagex),
     Publisher::new("mqtt/qos-1", &[Topic], &[], mqtt_qos_1),
     Publisher::new("mqtt/qos-2", &[Topic], &[], mqtt_qos_2),
+    Publisher::new("pusher/http", &[Topic], &[Topic], pusher),
     Publisher::new("stateful/commit", &[Queue, Jobs], &[], stateful),
     Publisher::new("stomp/tcp", ANY, &[Queue, Topic], stomp),
 ];
@@ -153,6 +155,12 @@ fn mqtt_qos_2(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> {
     let mut client = mqtt::v5("").expiring(1).with_login("", login.user).open(login.gateway);
     let message = mqtt::message(&mqtt::topic_of(&place.name), id.body()).with_qos(2);
     client.try_publish(&message).map_err(|refusal| format!("{refusal:?}"))
+}
+
+fn pusher(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> {
+    let event = json!({"name": "test", "channel": place.name, "data": id.body()});
+    let response = api(login.gateway, "POST", "/events", &[], &event.to_string());
+    accepted_if(response.status == 200, response.text())
 }
 
 fn lines(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> {

@@ -14,7 +14,7 @@ use harness::messagex::MessageX;
 use harness::peers::amqp::Amqp;
 use harness::peers::stomp::Stomp;
 use harness::websocket::Ws;
-use harness::{Gateway, Options, http};
+use harness::{Gateway, Options, http, pusher};
 use serde_json::Value;
 
 use super::ledger::{Id, Kind, Place};
@@ -175,6 +175,7 @@ impl Server {
             "[auth.jwt]\nissuer = 'test'\naudience = 'framegate'\n\
              keys = [{{ algorithm = 'HS256', secret = '{JWT_SECRET}' }}]\n"
         ));
+        options = options.config(&pusher::options("topic_prefix = ''\n").config);
         let shop = r"shop\..*";
         let keys = format!("topic_permissions = [{{ write = '{shop}', read = '{shop}' }}]");
         for (name, configure, access, extra) in [

@@ -15,9 +15,14 @@ fn restricted_users(kind: Kind) -> &'static [&'static str] {
     if matches!(kind, Kind::Topic | Kind::Group) { &[KEY_USER, NAME_USER] } else { &[NAME_USER] }
 }
 
+/// A Pusher client acts as its app, so it cannot log in as a restricted user.
+fn has_login(transport: &str) -> bool {
+    !transport.starts_with("pusher/")
+}
+
 /// Every publisher refuses what the user may not write. The audit then finds it nowhere.
 pub(super) fn publish(world: &mut World) {
-    for publisher in PUBLISHERS {
+    for publisher in PUBLISHERS.iter().filter(|publisher| has_login(publisher.name)) {
         for &kind in publisher.reaches {
             let [forbidden, allowed] = ["pay.", "shop."]
                 .map(|prefix| world.place(|_, place| place.kind == kind && place.name.starts_with(prefix)));
@@ -37,7 +42,7 @@ pub(super) fn publish(world: &mut World) {
 
 /// No consumer gives a user what the user may not read.
 pub(super) fn read(world: &mut World) {
-    for consumer in CONSUMERS {
+    for consumer in CONSUMERS.iter().filter(|consumer| has_login(consumer.name)) {
         for &source in consumer.reads {
             for &user in restricted_users(source.kind()) {
                 if source == Source::Pattern {
