@@ -23,6 +23,28 @@ groups:
         annotations:
           summary: "No node can reach an owner of shard {{ $labels.shard }}."
 
+      # Remove this rule if you run a single server on JetStream.
+      - alert: FramegateNoStandby
+        expr: framegate_cluster_standbys == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "No standby can take shard {{ $labels.shard }} over if {{ $labels.instance }} fails."
+
+      - alert: FramegateNatsReplicaMissing
+        expr: framegate_cluster_nats_replicas_current < framegate_cluster_nats_replicas
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A NATS replica of shard {{ $labels.shard }} is down or behind. nats stream info names it."
+
+      - alert: FramegateNatsServerUnreachable
+        expr: framegate_cluster_nats_servers_connected < framegate_cluster_nats_servers
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} is connected to only {{ $value }} of its NATS servers."
+
       - alert: FramegateDiskFilling
         expr: predict_linear(framegate_storage_free_bytes[1h], 4 * 3600) < framegate_storage_free_min_bytes
         for: 15m

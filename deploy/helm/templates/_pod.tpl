@@ -69,12 +69,11 @@ spec:
       livenessProbe:
         httpGet: { path: /healthz, {{ include "framegate.probe" . }} }
         timeoutSeconds: 5
-      # All pods are unready during a failover or a NATS election. The threshold outlasts both.
       readinessProbe:
         httpGet: { path: /readyz, {{ include "framegate.probe" . }} }
         periodSeconds: 5
         timeoutSeconds: 5
-        failureThreshold: 4
+        failureThreshold: 2
       resources: {{- toYaml (and .isEdge .Values.edge.resources | default .Values.resources) | nindent 8 }}
       securityContext:
         allowPrivilegeEscalation: false

@@ -74,13 +74,13 @@ class Cluster:
         """Waits until the gateways are ready and agree that they own all shards, and returns each shard's owner."""
         gateways = {gateway.name: gateway for gateway in among or self.gateways}
 
-        def views() -> dict[str, tuple[int | None, tuple[tuple[str | None, int], ...]]]:
-            return {name: (gateway.readiness(), gateway.claims()) for name, gateway in gateways.items()}
+        def views() -> dict[str, tuple[bool | None, tuple[tuple[str | None, int], ...]]]:
+            return {name: (gateway.is_serving(), gateway.claims()) for name, gateway in gateways.items()}
 
         def probe() -> list[Gateway] | None:
-            (readiness, claims), *others = set(views().values())
+            (is_serving, claims), *others = set(views().values())
             owners = [gateways[owner] for owner, _ in claims if owner in gateways]
-            return owners if readiness == 200 and not others and len(owners) == len(claims) else None
+            return owners if is_serving and not others and len(owners) == len(claims) else None
 
         owners = until(lambda: f"agreement on the owners: {views()}", probe)
         for past, owner in zip(self._past_owners, owners, strict=False):

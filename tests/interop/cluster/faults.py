@@ -50,8 +50,8 @@ def wait_for_survivors(
     workload.wait_for_release(failed, since, vhosts)
 
 
-def wait_until_unready(gateways: Sequence[Gateway]) -> None:
-    until("/readyz to return 503", lambda: all(gateway.readiness() == 503 for gateway in gateways))
+def wait_until_paused(gateways: Sequence[Gateway]) -> None:
+    until("a pause", lambda: all(gateway.is_serving() is False for gateway in gateways))
 
 
 def wait_until_blocked(workload: Workload) -> None:
@@ -140,7 +140,7 @@ def cut_owner_from_nats(cluster: Cluster, workload: Workload, rng: Random) -> No
     owned = [vhost for vhost, gateway in zip(clients.VHOSTS, cluster.owners(), strict=True) if gateway is owner]
     with owner.nats_network.partitioned(drops=rng.random() < 0.5):
         wait_for_survivors(cluster, workload, owner, owned)
-        wait_until_unready([owner])
+        wait_until_paused([owner])
 
 
 def cut_owner_from_peers(cluster: Cluster, _workload: Workload, rng: Random) -> None:
@@ -148,7 +148,7 @@ def cut_owner_from_peers(cluster: Cluster, _workload: Workload, rng: Random) -> 
     owner = pick_owner(cluster, rng)
     with cluster.cut_from_peers(owner):
         # If the shard moves anyway, the former owner is the one that cannot reach it.
-        until("/readyz to return 503", lambda: any(gateway.readiness() == 503 for gateway in cluster.gateways))
+        until("a pause", lambda: any(gateway.is_serving() is False for gateway in cluster.gateways))
         time.sleep(LEASE_S / 2)
 
 
@@ -156,14 +156,14 @@ def isolate_owner(cluster: Cluster, workload: Workload, rng: Random) -> None:
     owner = pick_owner(cluster, rng)
     with owner.nats_network.partitioned(), cluster.cut_from_peers(owner):
         wait_for_survivors(cluster, workload, owner)
-        wait_until_unready([owner])
+        wait_until_paused([owner])
 
 
 def isolate_standby(cluster: Cluster, workload: Workload, rng: Random) -> None:
     standby = pick_standby(cluster, rng)
     with standby.nats_network.partitioned(), cluster.cut_from_peers(standby):
         wait_for_survivors(cluster, workload, standby)
-        wait_until_unready([standby])
+        wait_until_paused([standby])
 
 
 def kill_stream_leader(cluster: Cluster, workload: Workload, rng: Random) -> None:
@@ -241,7 +241,7 @@ def lose_quorum(cluster: Cluster, workload: Workload, rng: Random) -> None:
     first, second = rng.sample(cluster.jetstream.nodes, 2)
     with first.killed(), second.killed():
         since = time.monotonic()
-        wait_until_unready(cluster.gateways)
+        wait_until_paused(cluster.gateways)
         assert workload.last_confirmed_at() < since, "a publish was confirmed without a quorum"
 
 

@@ -102,10 +102,10 @@ class Gateway(Process):
     def url(self, path: str) -> str:
         return f"http://127.0.0.1:{self.port('http')}{path}"
 
-    def readiness(self) -> int | None:
-        """Returns the status of /readyz, or None without a response."""
+    def is_serving(self) -> bool | None:
+        """Returns whether /readyz reports neither a failure nor a pause, or None without a response."""
         response = self._get("/readyz")
-        return response.status if response else None
+        return response.data == b"ready\n" if response else None
 
     def claims(self) -> tuple[tuple[str | None, int], ...]:
         """Returns the owner and the epoch of each shard as this gateway knows them, or nothing without a response."""

@@ -18,6 +18,7 @@ from typing import Any
 from unittest import mock
 
 import pika
+from election import failed_publishes
 
 CERTIFICATES = Path(sys.argv[1])
 MANUAL = Path(__file__).resolve().parents[3] / "docs/operations/proxies.md"
@@ -187,6 +188,8 @@ def main() -> int:
         for tls in (False, True):
             with ExitStack() as stack:
                 check_deployment(option + (" with TLS" if tls else ""), Deployment(stack, option, tls))
+    failures = failed_publishes(documented("haproxy"), PROXY_IP)
+    check("no publish fails during a NATS election", not failures, failures)
     print(f"{sum(results)} passed, {results.count(False)} failed")
     return 0 if all(results) else 1
 

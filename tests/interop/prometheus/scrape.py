@@ -29,6 +29,21 @@ ALERT_INPUTS = {
     "FramegateDown": {'up{job="framegate"}': "0+0x30"},
     "FramegateAlarm": {"framegate_alarm": "1+0x30"},
     "FramegateShardUnavailable": {"framegate_cluster_shard_ready": "0+0x30"},
+    "FramegateNoStandby": {
+        'framegate_cluster_standbys{shard="0"}': "0+0x30",
+        'framegate_cluster_standbys{shard="1"}': "1+0x30",
+    },
+    "FramegateNatsReplicaMissing": {
+        'framegate_cluster_nats_replicas_current{shard="0"}': "2+0x30",
+        'framegate_cluster_nats_replicas{shard="0"}': "3+0x30",
+        # A restart of a NATS server must not fire the alert.
+        'framegate_cluster_nats_replicas_current{shard="1"}': "3+0x27 2+0x2",
+        'framegate_cluster_nats_replicas{shard="1"}': "3+0x30",
+    },
+    "FramegateNatsServerUnreachable": {
+        "framegate_cluster_nats_servers_connected": "2+0x30",
+        "framegate_cluster_nats_servers": "3+0x30",
+    },
     "FramegateDiskFilling": {
         "framegate_storage_free_bytes": "1000-10x30",
         "framegate_storage_free_min_bytes": "1+0x30",

@@ -41,7 +41,7 @@ class Gateway(Server, cluster.Gateway):
             config += f"\n[engines.{name}]\n" + "".join(f"{key} = {json.dumps(settings[key])}\n" for key in settings)
         self._config.write_text(config)
         self.start()
-        until(f"{self.name} to be ready", lambda: self.readiness() == 200)
+        until(f"{self.name} to be ready", self.is_serving)
 
     def prepare(self, queue: str, topic: str, arguments: dict[str, object] | None = None) -> None:
         """Binds a queue in a run without engines, so that the binding precedes the first record."""

@@ -69,7 +69,7 @@ def engine_outage(suite: Suite) -> None:
             until("framegate_engine_up to be 0", lambda: metric(main, "framegate_engine_up", engine="outage") == 0)
 
         with suite.check("the same connections still publish to other topics"):
-            assert main.readiness() == 200
+            assert main.is_serving()
             for publisher in suite.publishers:
                 message = Message.new(ORDER)
                 publisher.publish("local.orders", message)

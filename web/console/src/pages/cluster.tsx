@@ -1,7 +1,7 @@
-// The state of the server: alarms, nodes, listeners and topic engines.
+// The state of the server: alarms, nodes, redundancy, listeners and topic engines.
 import type { JSX } from "preact";
 import { useResource } from "../api/resource";
-import type { Alarm, Engine, Listener, Node } from "../api/types";
+import type { Alarm, Engine, Listener, Node, Redundancy } from "../api/types";
 import { Icon } from "../components/icon";
 import { Badge, Card, Page } from "../components/layout";
 import { Empty, Loaded } from "../components/states";
@@ -29,8 +29,9 @@ export function Alarms(): JSX.Element {
   );
 }
 
-function nodeState({ alarms, shards }: Node): JSX.Element {
+function nodeState({ alarms, redundancy, shards }: Node): JSX.Element {
   if (alarms.length > 0) return <Badge tone="bad">{plural(alarms.length, "alarm")}</Badge>;
+  if (redundancy.some(({ degraded }) => degraded)) return <Badge tone="warn">degraded</Badge>;
   return shards.length > 0 ? <Badge tone="good">healthy</Badge> : <Badge>standby</Badge>;
 }
 
@@ -53,6 +54,33 @@ export function Nodes(): JSX.Element {
   return (
     <Card title="Nodes">
       <SubList label="Nodes" path="nodes" columns={NODE_COLUMNS} rowKey={(node) => node.name} />
+    </Card>
+  );
+}
+
+const REDUNDANCY_COLUMNS: Column<Redundancy>[] = [
+  { title: "Shard", cell: (row) => `#${row.shard}` },
+  {
+    title: "State",
+    cell: (row) => (row.degraded ? <Badge tone="warn">degraded</Badge> : <Badge tone="good">healthy</Badge>),
+  },
+  { title: "Standbys", kind: "number", cell: (row) => count(row.standbys) },
+  { title: "NATS replicas", kind: "number", cell: (row) => `${row.replicas_current} of ${row.replicas}` },
+  {
+    title: "NATS servers",
+    kind: "number",
+    secondary: true,
+    cell: (row) => `${row.servers_connected} of ${row.servers}`,
+  },
+];
+
+function ShardRedundancy(): JSX.Element | null {
+  const { data } = useResource<{ nodes: Node[] }>("nodes", { max: 200 });
+  const rows = data?.nodes.flatMap((node) => node.redundancy).sort((a, b) => a.shard - b.shard);
+  if (!rows?.length) return null;
+  return (
+    <Card title="Redundancy">
+      <Table label="Redundancy" columns={REDUNDANCY_COLUMNS} rows={rows} rowKey={({ shard }) => `${shard}`} />
     </Card>
   );
 }
@@ -133,6 +161,7 @@ export function ClusterPage(): JSX.Element {
     <Page title="Cluster" description="The nodes of this server, its listeners and its topic engines.">
       <Alarms />
       <Nodes />
+      <ShardRedundancy />
       <Card title="Listeners">
         <Loaded resource={resource}>
           {({ listeners }) => (
