@@ -13,7 +13,6 @@ pub use crate::plugin::registry::{protocols, start_tasks};
 
 /// Like `inventory::submit!`, but an outside plugin can replace the descriptor if this is the package
 /// `framegate-NAME` of the protocol `NAME`. In any other package, the two are the same.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! submit_bundled {
     // Programs can list these four types with `inventory::iter` and read their fields, so each is also

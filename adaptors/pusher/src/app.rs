@@ -97,10 +97,23 @@ impl App {
     }
 
     pub(crate) async fn log_in(&self, users: &dyn Authenticator) -> Result<Principal, LoginError> {
-        if self.settings.user.is_none() {
-            return Ok(self.built_in_login.clone());
+        let Some(user) = &self.settings.user else { return Ok(self.built_in_login.clone()) };
+        // With `auth.any_certificate`, an unknown name would log in with the permissions of devices.
+        if users.principals(user, false).is_some_and(|principals| principals.is_empty()) {
+            return Err(LoginError::Refused);
         }
         users.authenticate(&self.credentials(), false).await
+    }
+
+    /// Describes a failed login for the operator, with the user or the vhost that is at fault.
+    pub(crate) fn describe_login_error(&self, error: &LoginError) -> String {
+        let reason = match (error, &self.settings.user) {
+            (LoginError::Refused, Some(user)) => {
+                format!("user '{user}' does not exist, or is limited to loopback")
+            }
+            _ => error.to_string(),
+        };
+        format!("the Pusher app '{}' cannot log in: {reason}", self.settings.id)
     }
 
     pub(crate) fn check_data_size(&self, data: &str) -> Result<(), String> {

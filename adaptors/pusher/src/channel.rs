@@ -5,7 +5,6 @@ use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 use crate::limits::NAME_BYTES_MAX;
 
-pub(crate) const PRESENCE_PREFIX: &str = "presence-";
 /// Precedes the id in the channel of a signed-in user.
 pub(crate) const USER_PREFIX: &str = "#server-to-user-";
 /// A user's id may be any text, but its topic must have no wildcard.
@@ -46,7 +45,7 @@ impl Channel {
         let kinds = [
             ("private-encrypted-", ChannelKind::Encrypted),
             ("private-", ChannelKind::Private),
-            (PRESENCE_PREFIX, ChannelKind::Presence),
+            ("presence-", ChannelKind::Presence),
             (USER_PREFIX, ChannelKind::User),
         ];
         let kind = kinds.into_iter().find(|(prefix, _)| name.starts_with(*prefix));

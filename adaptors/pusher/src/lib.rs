@@ -31,12 +31,18 @@ use crate::session::PusherSession;
 const NAME: &str = "pusher";
 /// Precedes the app's key in the path of a WebSocket.
 const WEBSOCKET_PREFIX: &str = "/app/";
+/// The Swift library offers this subprotocol. The JavaScript and Java libraries offer none.
+const SUBPROTOCOLS: &[&str] = &["pusher-channels-protocol-7"];
 
 const MOUNTS: &[Mount] = &[
     Mount::http(NAME, DefaultListener::Off(6001), http::routes),
-    Mount::websocket("pusher-ws", DefaultListener::Shared(NAME), "/app/{key}", &[], |context, request| {
-        Ok(Box::new(PusherSession::new(context, request)))
-    }),
+    Mount::websocket(
+        "pusher-ws",
+        DefaultListener::Shared(NAME),
+        "/app/{key}",
+        SUBPROTOCOLS,
+        |context, request| Ok(Box::new(PusherSession::new(context, request))),
+    ),
 ];
 
 submit_bundled! { ProtocolPlugin::new(NAME, MOUNTS).with_check(|section| settings::read(section).map(drop)) }
@@ -49,7 +55,8 @@ submit_bundled! { ServerCounterPlugin::new(NAME, webhook::counters).with_help(we
 
 #[cfg(test)]
 mod tests {
-    use framegate_adaptor_api::{Adaptors, inventory, protocols};
+    use framegate_adaptor_api::host::protocols;
+    use framegate_adaptor_api::{Adaptors, inventory};
 
     use super::*;
 

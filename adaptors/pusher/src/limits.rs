@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-/// Apps per server.
-pub(crate) const APPS_MAX: usize = 1000;
 /// The length of an app's id.
 pub(crate) const APP_ID_BYTES_MAX: usize = 40;
 /// The length of an app's key.
@@ -33,8 +31,8 @@ pub(crate) const USER_DATA_BYTES_MAX: usize = 10 * 1024;
 pub(crate) const MEMBERS_MAX: usize = 10_000;
 /// The total size of the ids and `user_info` of a presence channel's members.
 pub(crate) const MEMBERS_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// The member events that may wait for a slow client. With more, its connection is closed.
-pub(crate) const MEMBER_EVENTS_MAX: usize = 10_000;
+/// The size of the member events that may wait for a slow client. With more, its connection is closed.
+pub(crate) const MEMBER_EVENTS_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// The size of a request to the HTTP API.
 pub(crate) const BODY_BYTES_MAX: usize = 10 * 1024 * 1024;
@@ -43,9 +41,7 @@ pub(crate) const PUBLISHES_MAX: usize = 100;
 /// How far a request's `auth_timestamp` may be from the server's time.
 pub(crate) const CLOCK_SKEW_MAX: Duration = Duration::from_secs(600);
 
-/// Webhooks per app.
-pub(crate) const WEBHOOKS_MAX: usize = 8;
-/// The events that may wait for one webhook. Those of public channels are dropped once half of this is used.
+/// The events that may wait for one webhook. Those of public channels may fill half of this, and client events three quarters.
 pub(crate) const WEBHOOK_BACKLOG_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// The size at which a webhook request takes no further event.
 pub(crate) const WEBHOOK_BATCH_BYTES: usize = 32 * 1024;

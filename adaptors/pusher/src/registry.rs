@@ -15,7 +15,7 @@ use serde_json::json;
 use serde_json::value::RawValue;
 
 use crate::channel::{Channel, ChannelKind};
-use crate::limits::{MEMBER_EVENTS_MAX, MEMBERS_BYTES_MAX, MEMBERS_MAX};
+use crate::limits::{MEMBER_EVENTS_BYTES_MAX, MEMBERS_BYTES_MAX, MEMBERS_MAX};
 use crate::message::channel_event;
 use crate::webhook::{EventKind, Webhooks};
 
@@ -23,7 +23,13 @@ use crate::webhook::{EventKind, Webhooks};
 pub(crate) struct Socket {
     pub(crate) id: String,
     connection: OnceLock<ConnectionHandle>,
-    member_events: Mutex<Vec<(ConsumerId, Bytes)>>,
+    member_events: Mutex<MemberEvents>,
+}
+
+#[derive(Default)]
+struct MemberEvents {
+    events: Vec<(ConsumerId, Bytes)>,
+    bytes: usize,
 }
 
 impl Socket {
@@ -43,16 +49,17 @@ impl Socket {
 
     /// Returns the waiting member events, or `None` if there were too many to keep.
     pub(crate) fn take_member_events(&self) -> Option<Vec<(ConsumerId, Bytes)>> {
-        let events = std::mem::take(&mut *self.member_events.locked());
-        (events.len() <= MEMBER_EVENTS_MAX).then_some(events)
+        let waiting = std::mem::take(&mut *self.member_events.locked());
+        (waiting.bytes <= MEMBER_EVENTS_BYTES_MAX).then_some(waiting.events)
     }
 
     fn push_member_event(&self, consumer: ConsumerId, event: &Bytes) {
-        let mut events = self.member_events.locked();
-        if events.len() <= MEMBER_EVENTS_MAX {
-            events.push((consumer, event.clone()));
+        let mut waiting = self.member_events.locked();
+        if waiting.bytes <= MEMBER_EVENTS_BYTES_MAX {
+            waiting.bytes += event.len();
+            waiting.events.push((consumer, event.clone()));
         }
-        if let Some(connection) = self.connection.get().filter(|_| events.len() == 1) {
+        if let Some(connection) = self.connection.get().filter(|_| waiting.events.len() == 1) {
             connection.wake();
         }
     }
@@ -267,9 +274,9 @@ mod tests {
     #[test]
     fn a_socket_reports_that_it_has_missed_member_events() {
         let socket = Socket::new();
-        for (count, expected) in [(MEMBER_EVENTS_MAX, Some(MEMBER_EVENTS_MAX)), (MEMBER_EVENTS_MAX + 2, None)]
-        {
-            (0..count).for_each(|_| socket.push_member_event(ConsumerId(1), &Bytes::new()));
+        let event = Bytes::from(vec![0; MEMBER_EVENTS_BYTES_MAX / 2]);
+        for (count, expected) in [(2, Some(2)), (4, None)] {
+            (0..count).for_each(|_| socket.push_member_event(ConsumerId(1), &event));
             assert_eq!(socket.take_member_events().map(|events| events.len()), expected);
         }
     }

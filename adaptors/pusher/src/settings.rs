@@ -12,9 +12,7 @@ use serde_json::Value;
 
 use crate::WEBSOCKET_PREFIX;
 use crate::channel::is_name_byte;
-use crate::limits::{
-    APP_ID_BYTES_MAX, APP_KEY_BYTES_MAX, APPS_MAX, DATA_BYTES_MAX, PREFIX_BYTES_MAX, WEBHOOKS_MAX,
-};
+use crate::limits::{APP_ID_BYTES_MAX, APP_KEY_BYTES_MAX, DATA_BYTES_MAX, PREFIX_BYTES_MAX};
 use crate::webhook::EventKind;
 
 #[derive(Default, Deserialize)]
@@ -61,9 +59,6 @@ fn read_url<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Sink, D::Error
 pub(crate) fn read(section: &Value) -> Result<Vec<AppSettings>, String> {
     let section: Section = read_settings(section)?;
     section.cors_origins.iter().try_for_each(|origin| check_origin(origin))?;
-    if section.apps.len() > APPS_MAX {
-        return Err(format!("apps: has {} entries, but the limit is {APPS_MAX}", section.apps.len()));
-    }
     let mut apps: Vec<AppSettings> = Vec::new();
     for (index, mut app) in section.apps.into_iter().enumerate() {
         let with_path = |error: String| format!("apps[{index}].{error}");
@@ -129,12 +124,6 @@ impl AppSettings {
         }
         if !(1..=DATA_BYTES_MAX).contains(&self.data_bytes_max()) {
             return Err(format!("data_bytes_max = {}: must be 1 to {DATA_BYTES_MAX}", self.data_bytes_max()));
-        }
-        if self.webhooks.len() > WEBHOOKS_MAX {
-            return Err(format!(
-                "webhooks: has {} entries, but the limit is {WEBHOOKS_MAX}",
-                self.webhooks.len()
-            ));
         }
         Ok(())
     }

@@ -14,7 +14,7 @@ use framegate_adaptor_api::tokio::sync::Notify;
 use framegate_adaptor_api::webhook::{
     AddressFilter, Attempt, Endpoint, HttpClient, Payload, RetryPolicy, Signature, Verdict,
 };
-use framegate_adaptor_api::{Counter, HttpContext, ServerState, now_ms, payload, task, tokio, tracing};
+use framegate_adaptor_api::{Counter, HttpContext, ServerState, now_ms, payload, tokio, tracing};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -78,7 +78,7 @@ impl Webhooks {
             let client =
                 HttpClient::for_server(context, AddressFilter::new(networks.collect()), WEBHOOK_TIMEOUT);
             let (webhook, mut stopping) = (Arc::clone(webhook), context.stopping.clone());
-            task::spawn(async move {
+            tokio::spawn(async move {
                 // A stopping node does not report that its clients leave. That report could arrive after the next
                 // owner has reported their return.
                 tokio::select! {
@@ -100,7 +100,7 @@ impl Webhooks {
             for (name, value) in fields.iter().filter(|(_, value)| value.is_some()) {
                 event[*name] = json!(value);
             }
-            if webhook.backlog.locked().push(event.to_string(), channel.kind) {
+            if webhook.backlog.locked().push(event.to_string(), kind, channel.kind) {
                 webhook.has_events.notify_one();
             } else {
                 webhook.dropped.0.increment();
@@ -117,12 +117,13 @@ struct Backlog {
 }
 
 impl Backlog {
-    /// Returns `false` if there is no room. Anyone can occupy a public channel, so those get only half of it.
-    fn push(&mut self, event: String, kind: ChannelKind) -> bool {
-        let max = if kind == ChannelKind::Public {
-            WEBHOOK_BACKLOG_BYTES_MAX / 2
-        } else {
-            WEBHOOK_BACKLOG_BYTES_MAX
+    /// Returns `false` if there is no room. Anyone can occupy public channels, and one member can send many client
+    /// events, so both leave room for the other events.
+    fn push(&mut self, event: String, kind: EventKind, channel: ChannelKind) -> bool {
+        let max = match (kind, channel) {
+            (_, ChannelKind::Public) => WEBHOOK_BACKLOG_BYTES_MAX / 2,
+            (EventKind::ClientEvent, _) => WEBHOOK_BACKLOG_BYTES_MAX / 4 * 3,
+            _ => WEBHOOK_BACKLOG_BYTES_MAX,
         };
         if self.bytes + event.len() > max {
             return false;
@@ -199,11 +200,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn public_channels_can_fill_only_half_of_the_backlog() {
-        let (mut backlog, half) = (Backlog::default(), || "x".repeat(WEBHOOK_BACKLOG_BYTES_MAX / 2));
-        let kinds = [ChannelKind::Public, ChannelKind::Public, ChannelKind::Private, ChannelKind::Private];
-        assert_eq!(kinds.map(|kind| backlog.push(half(), kind)), [true, false, true, false]);
+    fn public_channels_and_client_events_leave_room_in_the_backlog() {
+        let (mut backlog, quarter) = (Backlog::default(), || "x".repeat(WEBHOOK_BACKLOG_BYTES_MAX / 4));
+        for (kind, channel, accepted) in [
+            (EventKind::ChannelOccupied, ChannelKind::Public, 2),
+            (EventKind::ClientEvent, ChannelKind::Presence, 1),
+            (EventKind::MemberRemoved, ChannelKind::Presence, 1),
+        ] {
+            assert_eq!((0..3).filter(|_| backlog.push(quarter(), kind, channel)).count(), accepted);
+        }
         assert_eq!(backlog.take_batch().len(), 1);
-        assert!(backlog.push(half(), ChannelKind::Private));
+        assert!(backlog.push(quarter(), EventKind::MemberRemoved, ChannelKind::Presence));
     }
 }

@@ -29,7 +29,6 @@ mod histogram;
 mod inspect;
 mod invariant;
 pub mod limits;
-#[doc(hidden)]
 pub mod lock;
 mod metrics;
 pub mod migrate;

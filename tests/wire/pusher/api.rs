@@ -45,17 +45,18 @@ fn events_skip_the_excluded_socket_and_queries_count_subscribers() {
             vec![("info", "subscription_count")],
             json!({"occupied": true, "subscription_count": 1}),
         ),
+        (
+            "/channels",
+            vec![("info", "user_count")],
+            json!({"channels": {"news": {}, "presence-a": {"user_count": 1}}}),
+        ),
+        ("/channels/news", vec![("info", "user_count")], json!({"occupied": true})),
         ("/channels/empty", vec![], json!({"occupied": false})),
         ("/channels/presence-a/users", vec![], json!({"users": [{"id": "ann"}]})),
     ] {
         assert_eq!(api(&gateway, "GET", path, &query, "").json(), expected, "{path}");
     }
-    for (path, info) in [
-        ("/channels", "user_count"),
-        ("/channels/news", "user_count"),
-        ("/channels/news", "size"),
-        ("/channels/news/users", ""),
-    ] {
+    for (path, info) in [("/channels/news", "size"), ("/channels/news/users", "")] {
         assert_eq!(api(&gateway, "GET", path, &[("info", info)], "").status, 400, "{path} {info}");
     }
 }

@@ -29,6 +29,10 @@ fn any_page_with_the_key_may_connect_and_reaches_only_its_app() {
         http::request(&address, "GET", "/metrics", &[("Origin", "https://shop.example")], b"").status,
         403
     );
+    assert_eq!(http::request(&address, "GET", "/metrics", &[], b"").status, 404);
+    let mut swift =
+        Ws::try_open(&address, "/app/app-key", "pusher-channels-protocol-7").expect("a subprotocol");
+    assert_eq!(swift.message()["event"], "pusher:connection_established");
     for (path, code) in [("/app/unknown?protocol=7", 4001_u16), ("/app/app-key?protocol=3", 4007)] {
         let mut ws = Ws::try_open(&address, path, "").expect("a WebSocket");
         assert_eq!(ws.message()["data"]["code"], code);
@@ -105,4 +109,41 @@ fn an_invalid_app_is_refused_without_showing_its_secret() {
         let (code, _, error) = run(&["--check", "--config", "c.toml"], &[], directory.path());
         assert!(code == Some(2) && error.contains(reason) && !error.contains("app-secret"), "{error}");
     }
+}
+
+#[test]
+fn the_log_names_a_missing_user_or_vhost() {
+    for (settings, missing) in [
+        ("user = 'shop'\n[auth]\nany_certificate = true\ntopic_rules = ['read #']\n", "user 'shop'"),
+        ("vhost = 'billing'\n", "vhost 'billing'"),
+    ] {
+        let gateway = start(settings);
+        let reason = format!("the Pusher app '1' cannot log in: {missing} does not exist");
+        let mut page = open_from(&gateway, "https://shop.example").expect("a WebSocket");
+        assert_eq!(page.message()["data"]["code"], 4009);
+        harness::wait_until("the reason in the log", || gateway.log().contains(&reason).then_some(()));
+        let response = api(&gateway, "GET", "/channels", &[], "");
+        assert!(response.status == 403 && response.text().contains(&reason), "{}", response.text());
+    }
+}
+
+#[test]
+fn only_the_pusher_listener_may_be_public_without_users() {
+    let directory = tempfile::tempdir().expect("a directory");
+    std::fs::write(directory.path().join("c.toml"), APP).expect("write");
+    for (listener, expected) in [("pusher=0.0.0.0:0", 0), ("http=0.0.0.0:0", 2)] {
+        let (code, _, error) =
+            run(&["--check", "--config", "c.toml", "--listen", listener], &[], directory.path());
+        assert_eq!(code, Some(expected), "{error}");
+    }
+}
+
+#[test]
+fn pages_leave_connections_to_the_subscribers_of_other_protocols() {
+    // Subscribers may have ten of these connections.
+    let gateway = start("[limits]\nconnections_max = 18\n");
+    let _pages = [&gateway; 9].map(Pusher::connect);
+    assert!(open_from(&gateway, "https://shop.example").is_none());
+    Ws::connect(&gateway.address("http")).subscribe("s", "news");
+    trigger(&gateway, "news", "accepted", "{}");
 }

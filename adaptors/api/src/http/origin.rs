@@ -248,8 +248,11 @@ impl BrowserApi {
         Self { protocol, prefix, exposed_headers, has_own_credentials: false }
     }
 
-    /// Declares that the routes never use the server's anonymous access or the user `guest`. A server that has those
-    /// usually refuses pages of other hosts than loopback, but admits them to these routes.
+    /// Declares that no route of the protocol uses the server's anonymous access or the user `guest`.
+    ///
+    /// Even a server without credentials then admits remote pages to this API, and lets a listener that serves only such
+    /// protocols have a public address. That listener has no `/metrics`, and cannot use the last tenth of the server's
+    /// subscriber connections.
     #[must_use]
     pub const fn with_own_credentials(self) -> Self {
         Self { has_own_credentials: true, ..self }

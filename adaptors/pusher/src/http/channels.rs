@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::Caller;
 use super::error::ApiError;
-use crate::channel::{Channel, ChannelKind, PRESENCE_PREFIX, USER_PREFIX};
+use crate::channel::{Channel, ChannelKind, USER_PREFIX};
 use crate::registry::Counts;
 
 /// The attributes that a request's `info` asks for.
@@ -35,15 +35,7 @@ impl Info {
         Ok(info)
     }
 
-    /// Reads the `info` of a query about the channels whose names start with `prefix`.
-    fn from_query(query: &Query, prefix: &str) -> Result<Self, ApiError> {
-        let info = Self::parse(query.get("info").unwrap_or_default())?;
-        if info.user_count && !prefix.starts_with(PRESENCE_PREFIX) {
-            return Err(ApiError::bad_request("user_count requires a request for presence channels only"));
-        }
-        Ok(info)
-    }
-
+    /// Like Reverb, this leaves out the `user_count` of a channel without presence instead of failing.
     pub(super) fn attributes(self, channel: &Channel, counts: Counts) -> Value {
         let mut attributes = json!({});
         if self.user_count && channel.kind == ChannelKind::Presence {
@@ -58,7 +50,7 @@ impl Info {
 
 pub(super) fn list(caller: &Caller, query: &Query) -> Result<Value, ApiError> {
     let prefix = query.get("filter_by_prefix").unwrap_or_default();
-    let info = Info::from_query(query, prefix)?;
+    let info = Info::parse(query.get("info").unwrap_or_default())?;
     let mut reply = json!({"channels": {}});
     for (channel, counts) in caller.registry().occupied(prefix) {
         if caller.check(Access::Read, &channel).is_ok() {
@@ -72,7 +64,7 @@ pub(super) fn get(caller: &Caller, name: &str, query: &Query) -> Result<Value, A
     let channel = caller.channel(name)?;
     caller.check(Access::Read, &channel)?;
     let counts = caller.registry().counts(&channel);
-    let mut reply = Info::from_query(query, name)?.attributes(&channel, counts);
+    let mut reply = Info::parse(query.get("info").unwrap_or_default())?.attributes(&channel, counts);
     reply["occupied"] = (counts.subscriptions > 0).into();
     Ok(reply)
 }

@@ -26,6 +26,13 @@ impl ApiError {
     pub(super) fn too_large(detail: impl ToString) -> Self {
         Self::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", detail.to_string())
     }
+
+    pub(super) fn login(error: &LoginError, detail: String) -> Self {
+        match error {
+            LoginError::Unavailable => Self::new(StatusCode::SERVICE_UNAVAILABLE, "auth_unavailable", detail),
+            _ => Self::new(StatusCode::FORBIDDEN, "forbidden", detail),
+        }
+    }
 }
 
 impl From<serde_json::Error> for ApiError {
@@ -42,16 +49,6 @@ impl From<BodyError> for ApiError {
             BodyError::TooLarge { .. } => Self::too_large(error),
             BodyError::Stalled | BodyError::Broken => Self::bad_request(error),
         }
-    }
-}
-
-impl From<LoginError> for ApiError {
-    fn from(error: LoginError) -> Self {
-        let (status, code) = match error {
-            LoginError::Unavailable => (StatusCode::SERVICE_UNAVAILABLE, "auth_unavailable"),
-            _ => (StatusCode::FORBIDDEN, "forbidden"),
-        };
-        Self::new(status, code, format!("the app's user cannot log in: {error}"))
     }
 }
 

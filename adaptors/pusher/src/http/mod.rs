@@ -15,7 +15,7 @@ use framegate_adaptor_api::broker::{Access, BrokerError, Kind};
 use framegate_adaptor_api::connections::LogLimit;
 use framegate_adaptor_api::http::Query;
 use framegate_adaptor_api::{
-    Client, FrameAdaptor, HttpContext, now_ms, payload, problem, read_body, tracing,
+    Client, FrameAdaptor, HttpContext, LoginError, now_ms, payload, problem, read_body, tracing,
 };
 use serde::Deserialize;
 use serde_json::Value;
@@ -91,10 +91,10 @@ impl Api {
         let body = read_body(&head.headers, body, BODY_BYTES_MAX, &self.context.budget).await?;
         check_body(&query, &body).map_err(ApiError::unauthorized)?;
 
-        let principal = app.log_in(&*self.context.authenticator).await?;
-        let client =
-            Client { broker: self.context.broker.clone(), principal, vhost: app.vhost(&self.context.vhost) };
-        client.check_vhost()?;
+        let client = self
+            .log_in(&app)
+            .await
+            .map_err(|error| ApiError::login(&error, app.describe_login_error(&error)))?;
         let caller = Caller { app, client, adaptor: Arc::clone(&self.adaptor) };
         match operation {
             Operation::Trigger => events::trigger(&caller, &body).await,
@@ -104,6 +104,18 @@ impl Api {
             Operation::ListUsers => channels::users(&caller, &path.channel),
             Operation::Terminate => channels::terminate(&caller, &path.user),
         }
+    }
+
+    async fn log_in(&self, app: &App) -> Result<Client, LoginError> {
+        let (broker, vhost) = (self.context.broker.clone(), app.vhost(&self.context.vhost));
+        // Queries do not reach the broker, and would report an app without subscribers.
+        if !broker.has_vhost(&vhost) {
+            return Err(BrokerError::NotFound { kind: Kind::Vhost, name: vhost.clone(), vhost }.into());
+        }
+        let principal = app.log_in(&*self.context.authenticator).await?;
+        let client = Client { broker, principal, vhost };
+        client.check_vhost()?;
+        Ok(client)
     }
 
     fn find_app(&self, id: &str) -> Result<Arc<App>, ApiError> {

@@ -46,7 +46,10 @@ struct Subscription {
     /// Whether the broker has started the subscription, and the registry counts it.
     has_joined: bool,
     _charge: Option<SubscriptionCharge>,
-    _member_memory: Held,
+}
+
+fn subscription_bytes(member: Option<&User>) -> usize {
+    SUBSCRIPTION_BYTES + member.map_or(0, User::bytes)
 }
 
 /// Dropping a client removes it from the registry.
@@ -73,7 +76,7 @@ impl Client {
             socket: Arc::clone(socket),
             adaptor: context.adaptors.resolve(NAME),
             state: context.state().clone(),
-            budget: SubscriptionBudget::new(context),
+            budget: SubscriptionBudget::new(context).for_anonymous(),
             subscriptions: Vec::new(),
             user: None,
             client_event_rate: RateLimiter::per_second(app.settings.client_events_per_second().into()),
@@ -131,13 +134,7 @@ impl Client {
         if self.subscriptions.len() >= CHANNELS_MAX {
             return Err(format!("a connection is limited to {CHANNELS_MAX} channels").into());
         }
-        let charge =
-            (self.subscriptions.len() >= SUBSCRIPTIONS_MAX).then(|| self.budget.charge(SUBSCRIPTION_BYTES));
-        let charge = charge.transpose().map_err(|error| error.to_string())?;
-        let mut member_memory = Held::default();
-        if let Some(member) = &member {
-            out.hold(&mut member_memory, member.bytes()).map_err(|error| error.to_string())?;
-        }
+        let charge = self.charge(subscription_bytes(member.as_deref())).map_err(|error| error.to_string())?;
         if channel.is_cache() {
             self.state.warn_ignored(NAME, "cache-", "a cache channel does not repeat its last event");
         }
@@ -154,9 +151,15 @@ impl Client {
             member,
             has_joined: false,
             _charge: charge,
-            _member_memory: member_memory,
         });
         Ok(())
+    }
+
+    /// Charges a new subscription to the shared budget, once the connection has used what every connection may have.
+    fn charge(&self, bytes: usize) -> Result<Option<SubscriptionCharge>, BrokerError> {
+        let used: usize =
+            self.subscriptions.iter().map(|other| subscription_bytes(other.member.as_deref())).sum();
+        (used + bytes > SUBSCRIPTIONS_MAX * SUBSCRIPTION_BYTES).then(|| self.budget.charge(bytes)).transpose()
     }
 
     /// Checks that the backend has allowed a subscription. Returns the member if it is to a presence channel.

@@ -87,22 +87,20 @@ impl Session for PusherSession {
         result: Result<Welcome, LoginError>,
         out: &mut Outbound,
     ) -> Result<(), SessionError> {
+        let Some(app) = &self.app else { return Ok(()) };
         match result {
             Ok(_) => {
-                self.client = self.app.as_ref().map(|app| Client::new(&self.context, app, &self.socket));
+                self.client = Some(Client::new(&self.context, app, &self.socket));
                 let data =
                     json!({"socket_id": self.socket.id, "activity_timeout": ACTIVITY_TIMEOUT.as_secs()});
                 send_event("pusher:connection_established", &data, out);
             }
             Err(
-                LoginError::Refused
-                | LoginError::Broker(BrokerError::Forbidden { .. } | BrokerError::NotFound { .. }),
+                error @ (LoginError::Refused
+                | LoginError::Broker(BrokerError::Forbidden { .. } | BrokerError::NotFound { .. })),
             ) => {
-                close_with_error(
-                    code::UNAUTHORIZED,
-                    "the app cannot log in; check its user and its vhost",
-                    out,
-                );
+                out.log_error(app.describe_login_error(&error));
+                close_with_error(code::UNAUTHORIZED, "the app's user or vhost is invalid", out);
             }
             Err(error) => close_with_error(code::OVER_CAPACITY, &error.to_string(), out),
         }

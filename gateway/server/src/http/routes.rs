@@ -165,7 +165,11 @@ pub(super) fn node_routes(node: &Arc<Node>, listener: &Listener) -> Router {
         return Router::new();
     }
     let authenticator = audited_authenticator(node, listener, ADMIN);
-    let mut router = health::routes(node).merge(crate::metrics::routes(node, Arc::clone(&authenticator)));
+    let mut router = health::routes(node);
+    // Such a listener may be public on a server without credentials, whose metrics show every name to anyone.
+    if !listener.plan.has_own_credentials() {
+        router = router.merge(crate::metrics::routes(node, Arc::clone(&authenticator)));
+    }
     if listener.plan.kind_name == HTTP {
         router = router.merge(handover::routes(node, authenticator));
     }

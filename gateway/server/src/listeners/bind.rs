@@ -54,7 +54,7 @@ pub(crate) fn check_exposure(
     no_credentials: bool,
     allow_anonymous: bool,
 ) -> Result<(), FatalError> {
-    let has_secret = matches!(planned.kind, ListenerKind::Cluster);
+    let has_secret = matches!(planned.kind, ListenerKind::Cluster) || planned.has_own_credentials();
     if has_secret || !no_credentials || allow_anonymous {
         return Ok(());
     }

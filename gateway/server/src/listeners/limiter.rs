@@ -15,7 +15,11 @@ const EVICTION_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The server-wide connection limit. Clones share their state.
 #[derive(Debug, Clone)]
-pub(crate) struct ConnectionLimiter(Arc<Shared>);
+pub(crate) struct ConnectionLimiter {
+    shared: Arc<Shared>,
+    /// The subscriber permits that this clone leaves to other listeners.
+    subscribers_reserved: usize,
+}
 
 #[derive(Debug)]
 struct Shared {
@@ -36,36 +40,42 @@ impl ConnectionLimiter {
     pub(crate) fn new(connections_max: usize, loops: usize) -> Self {
         let semaphore = |permits: usize| Arc::new(Semaphore::new(permits.min(Semaphore::MAX_PERMITS)));
         let subscribers_max = subscriber_share(connections_max);
-        Self(Arc::new(Shared {
+        let shared = Arc::new(Shared {
             connections_max,
             permits: semaphore(connections_max.saturating_add(loops.saturating_sub(1))),
             subscribers_max,
             subscribers: semaphore(subscribers_max),
             room_wanted: Arc::default(),
             alive: watch::channel(()).0,
-        }))
+        });
+        Self { shared, subscribers_reserved: 0 }
+    }
+
+    /// Returns the limiter of a listener whose clients do not log in. They leave a tenth of the subscribers' share.
+    pub(crate) fn for_anonymous(&self) -> Self {
+        Self { shared: Arc::clone(&self.shared), subscribers_reserved: self.shared.subscribers_max / 10 }
     }
 
     pub(crate) fn connections_max(&self) -> usize {
-        self.0.connections_max
+        self.shared.connections_max
     }
 
     /// Returns how many connections may carry event streams, WebSockets and long polls.
     pub(crate) fn subscribers_max(&self) -> usize {
-        self.0.subscribers_max
+        self.shared.subscribers_max - self.subscribers_reserved
     }
 
     /// Returns `true` if the next connection has to wait.
     pub(crate) fn is_full(&self) -> bool {
-        self.0.permits.available_permits() == 0
+        self.shared.permits.available_permits() == 0
     }
 
     /// Waits for a permit to accept a connection. Cancel-safe.
     pub(crate) async fn permit(&self) -> Option<OwnedSemaphorePermit> {
-        let mut permit = pin!(Arc::clone(&self.0.permits).acquire_owned());
+        let mut permit = pin!(Arc::clone(&self.shared.permits).acquire_owned());
         loop {
             if self.is_full() {
-                self.0.room_wanted.notify_one();
+                self.shared.room_wanted.notify_one();
             }
             if let Ok(permit) = tokio::time::timeout(EVICTION_INTERVAL, &mut permit).await {
                 return permit.ok();
@@ -75,7 +85,7 @@ impl ConnectionLimiter {
 
     /// Completes when the server is full, and it is the caller's turn to close an idle connection.
     pub(crate) fn room_wanted(&self) -> impl Future<Output = ()> + Send + Sync + use<> {
-        Arc::clone(&self.0.room_wanted).notified_owned()
+        Arc::clone(&self.shared.room_wanted).notified_owned()
     }
 
     /// Registers an accepted connection.
@@ -86,17 +96,22 @@ impl ConnectionLimiter {
     ) -> ConnectionGuard {
         stats.accepted();
         let slot = Arc::new(ConnectionSlot { limiter: self.clone(), held: Mutex::default() });
-        ConnectionGuard { _permit: permit, _alive: self.0.alive.subscribe(), slot, stats: Arc::clone(stats) }
+        ConnectionGuard {
+            _permit: permit,
+            _alive: self.shared.alive.subscribe(),
+            slot,
+            stats: Arc::clone(stats),
+        }
     }
 
     /// Returns the number of open connections.
     pub(crate) fn connections(&self) -> usize {
-        self.0.alive.receiver_count()
+        self.shared.alive.receiver_count()
     }
 
     /// Waits until all connections are closed. Cancel-safe.
     pub(crate) async fn all_closed(&self) {
-        self.0.alive.closed().await;
+        self.shared.alive.closed().await;
     }
 }
 
@@ -123,8 +138,9 @@ impl ConnectionSlot {
     /// Counts the connection as a subscriber. Returns `false` if the subscribers' share is used up.
     pub(crate) fn try_subscribe(&self) -> bool {
         let mut held = self.held();
-        if held.subscriber.is_none() {
-            held.subscriber = Arc::clone(&self.limiter.0.subscribers).try_acquire_owned().ok();
+        let permits = &self.limiter.shared.subscribers;
+        if held.subscriber.is_none() && permits.available_permits() > self.limiter.subscribers_reserved {
+            held.subscriber = Arc::clone(permits).try_acquire_owned().ok();
         }
         held.subscriber.is_some()
     }

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
+use framegate_adaptor_api::http::origin::BrowserApi;
 use framegate_adaptor_api::{DefaultListener, Mount, ProtocolPlugin, Serve, Session, SessionContext};
 use framegate_broker::Name;
 use framegate_broker::sort::SharedSort as _;
@@ -49,6 +50,14 @@ impl ListenerPlan {
     /// Returns whether the configuration defines this listener with `kind`, rather than it being built in.
     pub(crate) fn is_additional(&self) -> bool {
         self.name != self.kind_name
+    }
+
+    /// Returns whether the listener serves only protocols that [have their own credentials](BrowserApi::with_own_credentials).
+    pub(crate) fn has_own_credentials(&self) -> bool {
+        let has_own =
+            |http: &HttpMount| BrowserApi::find(http.protocol).is_some_and(|api| api.has_own_credentials);
+        // The server's own listener also has the admin API.
+        self.kind_name != HTTP && !self.mounts().is_empty() && self.mounts().iter().all(has_own)
     }
 
     /// Returns the mounts of an HTTP listener, and none for any other.

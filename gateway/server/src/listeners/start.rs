@@ -24,7 +24,7 @@ pub(crate) fn start(
 ) {
     let name = listener.plan.name;
     let acceptor = Acceptor {
-        limiter: limiter.clone(),
+        limiter: if listener.plan.has_own_credentials() { limiter.for_anonymous() } else { limiter.clone() },
         stats: Arc::clone(&listener.stats),
         proxy: listener.plan.proxy.clone().map(|trusted| ProxyProtocol::new(name, trusted)),
         tls: node.tls.get(name).cloned(),
