@@ -39,12 +39,13 @@ impl RecordLocation {
 }
 
 impl State {
-    /// Applies a `Record::Enqueue`.
+    /// Applies a `Record::Enqueue`. `payload_bytes` is not part of the record, so a replay does not know it.
     pub(crate) fn enqueue(
         &mut self,
         (queue, seq): (QueueId, Seq),
         envelope: &Envelope,
         body: Body,
+        payload_bytes: Option<u32>,
         at: RecordLocation,
     ) {
         self.recover_queue(queue);
@@ -55,14 +56,16 @@ impl State {
             self.record_publish(dedup.key, copy, envelope.time_ms);
         }
         if let Some(queue) = self.queue_mut(queue) {
-            queue.enqueue(seq, envelope, body, at.block, at.logged);
+            queue.enqueue(seq, envelope, body, payload_bytes, at.block, at.logged);
         }
     }
 
     /// Applies one record.
     pub(crate) fn apply(&mut self, record: Record, at: RecordLocation) {
         match record {
-            Record::Enqueue { queue, seq, envelope, body } => self.enqueue((queue, seq), &envelope, body, at),
+            Record::Enqueue { queue, seq, envelope, body } => {
+                self.enqueue((queue, seq), &envelope, body, None, at);
+            }
             Record::Ack { queue, seqs } => {
                 for (first, len) in seqs.runs() {
                     self.jobs.remove_range(queue, *first, *len);

@@ -228,7 +228,15 @@ impl QueueState {
     }
 
     /// Adds a message. It is transient unless `logged` is set.
-    pub(super) fn enqueue(&mut self, seq: Seq, envelope: &Envelope, body: Body, block: u64, logged: bool) {
+    pub(super) fn enqueue(
+        &mut self,
+        seq: Seq,
+        envelope: &Envelope,
+        body: Body,
+        payload_bytes: Option<u32>,
+        block: u64,
+        logged: bool,
+    ) {
         let (block, offset) = match body {
             Body::InBlock { offset, .. } => (block, offset),
             Body::At(at) => (at.block.0, at.offset),
@@ -241,7 +249,12 @@ impl QueueState {
         let attempts = u16::try_from(envelope.attempts).unwrap_or(u16::MAX);
         let (time_ms, len) = (envelope.time_ms, body.len());
         let route = self.store_envelope(envelope, seq, &mut flags);
-        self.slots.put(seq.0, Slot { block, time_ms, offset, len, route, payload: [0; 3], attempts, flags });
+        let mut slot = Slot { block, time_ms, offset, len, route, payload: [0; 3], attempts, flags };
+        if let Some(bytes) = payload_bytes {
+            slot.set_payload_bytes(bytes);
+            self.attribute_bytes += slot.attribute_bytes();
+        }
+        self.slots.put(seq.0, slot);
         self.count += 1;
         self.bytes += u64::from(len);
         if logged {

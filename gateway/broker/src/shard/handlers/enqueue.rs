@@ -85,18 +85,15 @@ pub(super) fn enqueue_as(
     shard.ctx.shared.messages.count_added(1);
     let (lsn, written) = if (must_survive || properties.is_quorum()) && !is_volatile(queue) {
         let body = body.unwrap_or(Body::Memory { len });
-        shard.log.enqueue((queue, seq), envelope, body, frame)
+        shard.log.enqueue((queue, seq), envelope, body, frame, payload_bytes)
     } else {
         // A transient message refers to a stored body only if its frame is not in memory, or cannot be spilled.
         let can_spill = || frame.is_some_and(|frame| shard.ctx.shared.check_body(frame).is_ok());
         let stored = body.filter(|body| !is_in_open_block(*body) && !can_spill());
         let body = stored.unwrap_or(Body::Memory { len });
-        shard.log.enqueue_unlogged((queue, seq), envelope, body);
+        shard.log.enqueue_unlogged((queue, seq), envelope, body, payload_bytes);
         (Lsn(0), None)
     };
-    if let Some(bytes) = payload_bytes {
-        shard.log.set_payload_bytes(queue, seq, bytes);
-    }
     if let Some(frame) = frame {
         shard.bodies.insert(queue, seq, frame.clone());
     }

@@ -64,7 +64,8 @@ fn copy_if_poison(shard: &mut Shard, id: QueueId, seq: Seq) -> Option<Seq> {
     let body = shard.log.body_reference(id, seq)?;
     let frame = shard.bodies.frame(id, seq.0).cloned();
     shard.ctx.shared.messages.count_added(1);
-    shard.log.enqueue((id, copy), &envelope, body, frame.as_ref());
+    let payload_bytes = Some(envelope.data_bytes).filter(|bytes| *bytes > 0);
+    shard.log.enqueue((id, copy), &envelope, body, frame.as_ref(), payload_bytes);
     if let Some(frame) = frame {
         shard.bodies.insert(id, copy, frame);
     }

@@ -75,18 +75,25 @@ impl ShardLog {
         envelope: &Envelope,
         body: Body,
         frame: Option<&Frame>,
+        payload_bytes: Option<u32>,
     ) -> (Lsn, Option<Body>) {
         let written = self.block.push_enqueue(location, envelope, body, frame, &self.logged);
         self.block.sync = true;
         add_in_pass(&self.shared.metrics.records, 1);
         let lsn = self.last_lsn();
         let position = RecordLocation { lsn, block: OPEN_BLOCK, logged: true };
-        self.logged.enqueue(location, envelope, written.unwrap_or(body), position);
+        self.logged.enqueue(location, envelope, written.unwrap_or(body), payload_bytes, position);
         (lsn, written)
     }
 
     /// Applies a `Record::Enqueue` without writing it.
-    pub(crate) fn enqueue_unlogged(&mut self, location: (QueueId, Seq), envelope: &Envelope, body: Body) {
-        self.state_mut(location.0).enqueue(location, envelope, body, UNLOGGED);
+    pub(crate) fn enqueue_unlogged(
+        &mut self,
+        location: (QueueId, Seq),
+        envelope: &Envelope,
+        body: Body,
+        payload_bytes: Option<u32>,
+    ) {
+        self.state_mut(location.0).enqueue(location, envelope, body, payload_bytes, UNLOGGED);
     }
 }
