@@ -15,7 +15,7 @@ COUNT = 20
 DELAY = {"x-message-ttl": 600_000, "x-dead-letter-exchange": "shop"}
 QUEUES: dict[str, dict[str, Any]] = {
     "orders": {"x-queue-type": "quorum", "x-dead-letter-exchange": "", "x-dead-letter-routing-key": "orders.dead"},
-    "orders.dead": {},
+    "orders.dead": {"x-queue-type": "quorum"},
     "orders.retry": DELAY,
     "invoices": {"x-max-priority": 5},
     "carts": {"x-message-ttl": 86_400_000},
@@ -68,6 +68,7 @@ def shop_moves_with_one_command(broker: Broker, peer: Broker) -> None:
     assert moved == {**dict.fromkeys(QUEUES, COUNT), "celery_delayed_0": 0}, moved
     for queue in QUEUES:
         assert_complete(broker, queue)
+    assert broker.call("GET", f"queues/{VHOST}/orders.dead")["delivery_limit"] == 20
     for risk, queue in (("arrive late", "orders.retry"), ("BCC", "orders.retry"), ("older than the policy", "mail")):
         lines = [line for line in result.stderr.splitlines() if risk in line]
         assert len(lines) == 1 and f'"{queue}"' in lines[0], result.stderr

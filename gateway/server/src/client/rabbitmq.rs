@@ -94,6 +94,8 @@ struct Queue {
     expires_ms: u64,
     /// The delivery limit in RabbitMQ, or `u64::MAX`.
     delivery_limit: u64,
+    /// Whether RabbitMQ limits the age or the size of a stream.
+    has_retention: bool,
     /// Whether these limits include those of policies, which not every server lists.
     is_policy_known: bool,
     /// The dead-letter exchange and routing key in RabbitMQ, from an argument or a policy.
@@ -205,10 +207,12 @@ pub(crate) fn import(
         [definitions::format_report(report, dry_run), table(items(&report["queues"]), COLUMNS), vec![outcome]]
             .concat()
     })?;
-    let incomplete =
-        queues.iter().filter(|queue| queue.left != Some(0) || matches!(queue.result, Some(Err(_))));
-    match incomplete.count() {
-        count if count == 0 || dry_run => Ok(Exit::Success),
+    match queues.iter().filter(|queue| queue.is_incomplete(dry_run)).count() {
+        0 => Ok(Exit::Success),
+        count if dry_run => Err(FatalError::failed(format!(
+            "the move would be incomplete for {}",
+            counted(count as u64, "queue")
+        ))),
         count => Err(FatalError::failed(format!(
             "the move is incomplete for {}, with {}{} left in RabbitMQ; any unfinished route keeps trying, and \
              the command can be repeated",
@@ -404,6 +408,7 @@ impl Queue {
             message_ttl_ms: limit("message-ttl"),
             expires_ms: limit("expires"),
             delivery_limit: if has_default_limit { DEFAULT_DELIVERY_LIMIT } else { limit("delivery-limit") },
+            has_retention: values("max-age") != [&Value::Null; 2] || limit("max-length-bytes") < u64::MAX,
             is_policy_known: !listed["effective_policy_definition"].is_null(),
             has_single_active_consumer: listed["arguments"]["x-single-active-consumer"] == true,
             dead_letters_at_least_once: exchange.is_some() && strategy.as_deref() == Some("at-least-once"),
@@ -561,6 +566,12 @@ impl Queue {
         if self.is_started && matches!(self.result, Some(Ok(_))) {
             self.result = Some(Err(reason.to_owned()));
         }
+    }
+
+    /// Returns whether the queue has failed or keeps messages in RabbitMQ, or in a dry run, whether it would.
+    fn is_incomplete(&self, dry_run: bool) -> bool {
+        let would_be_moved = dry_run && !self.is_skipped && self.left.is_some();
+        matches!(self.result, Some(Err(_))) || (self.left != Some(0) && !would_be_moved)
     }
 
     fn outcome(&self) -> &'static str {

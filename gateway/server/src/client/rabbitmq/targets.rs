@@ -33,6 +33,10 @@ pub(super) fn predict(
                     let is_quorum = target["arguments"]["x-queue-type"] == "quorum";
                     target["effective_policy"] =
                         Applied::for_queue(policies, &queue.name, is_quorum).definition.into();
+                    // A policy replaces the default limit, which an existing queue still reports.
+                    if is_quorum && !target["effective_policy"]["delivery-limit"].is_null() {
+                        target["delivery_limit"] = target["declared_arguments"]["x-delivery-limit"].clone();
+                    }
                 }
                 Err(error) => {
                     queue.result = Some(Ok(format!("cannot be predicted: a policy has an {error}")));

@@ -9,6 +9,8 @@ use crate::terminal;
 
 /// The objects that one line names.
 const NAMES_MAX: usize = 5;
+/// What the admin API reports as the age and size limits of a topic that has none.
+const UNLIMITED: u64 = (1 << 53) - 1;
 
 /// Prints a risk with the objects that it affects, if there are any.
 pub(super) fn summarize(objects: &[String], risk: &str) {
@@ -104,9 +106,19 @@ pub(super) fn messages(admin: &Admin, queues: &[Queue], has_differences: bool) {
         "dead letters may reach a queue or an exchange that has other settings in framegate",
     );
     warn(
+        &|queue| queue.is_stream() && (queue.has_retention || has_target_retention(admin, queue)),
+        "the stream's retention in framegate may remove copies that RabbitMQ would keep",
+    );
+    warn(
         &|queue| is_source_of_route(admin, queue),
         "a route takes the moved messages, and discards those that match no binding of a target exchange",
     );
+}
+
+fn has_target_retention(admin: &Admin, stream: &Queue) -> bool {
+    // In a dry run, the topic may not exist.
+    let topic = admin.in_vhost(&stream.vhost).get(&stream.target_path()).unwrap_or_default();
+    ["age_ms_max", "bytes_max"].into_iter().any(|key| topic[key].as_u64().is_some_and(|max| max < UNLIMITED))
 }
 
 fn is_source_of_route(admin: &Admin, queue: &Queue) -> bool {

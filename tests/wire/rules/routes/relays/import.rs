@@ -215,6 +215,10 @@ fn messages_are_not_moved_into_a_queue_that_dead_letters_at_most_once() {
     declare(&old, "equal", "at-least-once");
     declare(&old, "weaker", "at-least-once");
     declare(&gateway, "weaker", "at-most-once");
+    // The imported policy raises this queue's default delivery limit.
+    declare(&old, "raised", "at-least-once");
+    declare(&gateway, "raised", "at-least-once");
+    admin(&old, "PUT /policies/raised", json!({"pattern": "raised", "definition": {"delivery-limit": 50}}));
     for flags in [&["--dry-run"][..], &[]] {
         assert_eq!(refused_queues(&old, &gateway, flags), ["weaker"], "{flags:?}");
     }
@@ -282,7 +286,7 @@ fn policies_are_compared_although_the_list_of_queues_omits_them() {
         ["import", "rabbitmq", "--from", &from, "--url", &to, "--move-messages", "--dry-run", "--json"];
     let unused = format!("amqp://guest:guest@{}", rabbit.address());
     let (code, out, error) = run(&[&args[..], &["--broker-url", &unused]].concat(), &[], gateway.home());
-    assert_eq!(code, Some(0), "{out} {error}");
+    assert_eq!(code, Some(1), "{out} {error}");
     let report: Value = serde_json::from_str(&out).expect("a report");
     for (queue, result) in expected {
         let row = report["queues"].as_array().into_iter().flatten().find(|row| row["queue"] == queue);
@@ -312,6 +316,26 @@ fn messages_that_are_neither_moved_nor_left_are_reported() {
 }
 
 #[test]
+fn a_quorum_queue_keeps_the_default_delivery_limit_of_rabbitmq_4() {
+    let gateway = Gateway::start();
+    for (name, version, flags, limit) in [
+        ("server", "4.2.5", &[][..], json!(20)),
+        ("vhost", "4.2.5", &["--vhost", "/"][..], json!(20)),
+        ("three", "3.13.7", &[][..], Value::Null),
+    ] {
+        let queue = json!({"vhost": "/", "name": name, "arguments": {"x-queue-type": "quorum"}});
+        let file = json!({"rabbit_version": version, "queues": [queue]});
+        let rabbit =
+            Receiver::with(move |_| Reaction::Respond(200, String::new(), file.to_string().into_bytes()));
+        let (from, to) = (format!("http://guest:guest@{}", rabbit.address()), gateway.address("http"));
+        let args = ["import", "rabbitmq", "--from", &from, "--url", &to];
+        let (code, out, error) = run(&[&args[..], flags].concat(), &[], gateway.home());
+        assert_eq!(code, Some(0), "{out} {error}");
+        assert_eq!(get(&gateway, &format!("/queues/{name}"))["delivery_limit"], limit, "{name}");
+    }
+}
+
+#[test]
 fn a_dry_run_predicts_refused_moves() {
     let gateway = Gateway::start();
     let old = Gateway::start_with(Options::default().config("[listeners.amqp-http]\naddr = '127.0.0.1:0'\n"));
@@ -325,7 +349,7 @@ fn a_dry_run_predicts_refused_moves() {
     let args =
         ["import", "rabbitmq", "--from", &from, "--url", &to, "--move-messages", "--dry-run", "--json"];
     let (code, out, error) = run(&args, &[], gateway.home());
-    assert_eq!(code, Some(0), "{out} {error}");
+    assert_eq!(code, Some(1), "{out} {error}");
     let report: Value = serde_json::from_str(&out).expect("a report");
     for (queue, result) in [
         ("classic", "would fail: framegate's queue of this name is not a quorum queue"),
@@ -364,12 +388,13 @@ fn a_dry_run_applies_the_policies_of_both_servers_to_new_and_existing_queues() {
 fn refused_queues(old: &Gateway, gateway: &Gateway, flags: &[&str]) -> Vec<String> {
     let (from, to) = (format!("http://guest:guest@{}", old.address("amqp-http")), gateway.address("http"));
     let args = ["import", "rabbitmq", "--from", &from, "--url", &to, "--move-messages", "--json"];
-    let (_, out, error) = run(&[&args[..], flags].concat(), &[], gateway.home());
+    let (code, out, error) = run(&[&args[..], flags].concat(), &[], gateway.home());
     let report: Value = serde_json::from_str(&out).expect(&error);
     let rows = report["queues"].as_array().expect("rows").iter();
     let refused = rows.filter(|row| row["result"] != "drained" && row["result"] != "would be drained");
     let mut names = Vec::from_iter(refused.map(|row| row["queue"].as_str().unwrap_or_default().to_owned()));
     names.sort();
+    assert_eq!(code, Some(i32::from(!names.is_empty())), "{error}");
     names
 }
 

@@ -152,7 +152,9 @@ fn queues_with_risks_are_moved_and_each_risk_is_one_line() {
     admin(&old, "PUT /policies/ttl", json!({"pattern": "mail", "definition": {"message-ttl": 86_400_000}}));
     declare(&gateway, "differs", json!({"arguments": {"x-max-length": 1}}));
     add(&gateway, json!({"from": "queue:routed", "to": "queue:elsewhere"}));
-    for queue in ["delay.1", "delay.2", "idle", "mail", "routed"] {
+    declare(&old, "log", json!({"arguments": {"x-queue-type": "stream"}}));
+    admin(&gateway, "POST /topics", json!({"name": "log"}));
+    for queue in ["delay.1", "delay.2", "idle", "log", "mail", "routed"] {
         publish(connect(&old, "/"), "", queue, &numbered(2));
     }
     for flags in [&["--move-messages", "--dry-run"][..], &["--move-messages"]] {
@@ -164,6 +166,7 @@ fn queues_with_risks_are_moved_and_each_risk_is_one_line() {
             ("dead letters may reach", &["delay.1", "delay.2"]),
             ("older than the policy", &["mail"]),
             ("an unused queue expires", &["idle"]),
+            ("retention in framegate", &["log"]),
             ("a route takes", &["routed"]),
         ] {
             let lines = Vec::from_iter(output.lines().filter(|line| line.contains(risk)));
@@ -188,9 +191,9 @@ fn a_dry_run_and_a_move_both_skip_a_vhost_without_a_permission() {
         "permissions": [{"user": "guest", "vhost": "/", "configure": ".*", "write": ".*", "read": ".*"}],
     });
     admin(&old, "POST /definitions", definitions);
-    for (flags, expected) in [(&["--move-messages", "--dry-run"][..], 0), (&["--move-messages"], 1)] {
+    for flags in [&["--move-messages", "--dry-run"][..], &["--move-messages"]] {
         let (code, output) = importer(&gateway, &old)(flags);
-        assert!(code == Some(expected) && output.contains("has no permission on this vhost"), "{output}");
+        assert!(code == Some(1) && output.contains("has no permission on this vhost"), "{output}");
     }
 }
 
