@@ -43,7 +43,7 @@ pub(crate) struct Client<'a> {
     pub(super) vhost: &'a str,
     /// Whether to read until the server ends the response or the connection, instead of only the first reply.
     pub(super) stays: bool,
-    /// The headers that HTTP requests and WebSockets carry instead of the user's token.
+    /// The headers that HTTP requests and WebSockets carry instead of the user's token. MQTT then sends a password.
     pub(super) headers: Option<&'a [(&'a str, &'a str)]>,
 }
 
@@ -179,7 +179,8 @@ impl<'a> Client<'a> {
         let connect = mqtt::v5(fields["client_id"].as_str().unwrap_or_default());
         let connect =
             mqtt::Connect { will: topic("will").map(|topic| mqtt::message(&topic, "x")), ..connect };
-        let connect = connect.with_login(&format!("{}:", self.vhost), self.user);
+        let name = if self.headers.is_some() { self.user } else { "" };
+        let connect = connect.with_login(&format!("{}:{name}", self.vhost), self.user);
         let describe = |packet: mqtt::Packet| format!("{packet:?} {}", packet.body());
         let mut client = connect.try_open(&self.fixture.gateway).map_err(describe)?;
         let topic = topic("topic").unwrap_or_default();

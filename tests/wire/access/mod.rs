@@ -19,5 +19,6 @@ mod rabbitmq;
 mod replies;
 mod table;
 mod topic_exchange;
+mod topic_rules;
 mod topics;
 mod waiting;

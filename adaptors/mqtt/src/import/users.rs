@@ -29,13 +29,12 @@ pub(super) fn auth(
     for name in hashes.keys() {
         acl.users.entry(name.clone()).or_default();
     }
-    for (name, mut rules) in acl.users {
+    for (name, rules) in acl.users {
         // Mosquitto applies no pattern to a name with a wildcard, and `{username}` cannot span levels.
         if name.contains(['+', '#', '/', '*']) && first.acl_file.is_some() && !acl.patterns.is_empty() {
             warnings.push(format!(
                 "the ACL's patterns do not apply to {name:?}, because the name has one of + # / *"
             ));
-            rules.push("deny".to_owned());
         }
         match hashes.get(&name) {
             Some(hash) => users.push(json!({ "name": name, "password_hash": hash, "topic_rules": rules })),

@@ -34,7 +34,7 @@ pub(crate) fn filter_list(principal: &Principal, vhost: &Name, reply: &mut Reply
         Reply::Topics(topics) => topics.retain(|topic| visible(Kind::Topic, &topic.name)),
         // Group members have user names and addresses.
         Reply::Presence(presence)
-            if principal.is_anonymous_reader() || !principal.service_rights().may_enter(vhost) =>
+            if !principal.sees_presence() || !principal.service_rights().may_enter(vhost) =>
         {
             presence.members.clear();
         }

@@ -45,8 +45,8 @@ impl Registry {
         topics.shared_sort();
         topics.dedup();
         let rooms = self.rooms(vhost, fence);
-        let sees_names = !principal.is_anonymous_reader();
-        let is_listed = sees_names
+        let sees_names = principal.sees_presence();
+        let is_listed = !principal.is_anonymous_reader()
             && !principal.is_internal()
             && !principal.may_be_forged()
             && *principal.name() != ANONYMOUS;

@@ -70,7 +70,7 @@ impl Registry {
         let Some(rooms) = rooms.filter(|_| principal.allows(Access::Read, Kind::Topic, topic, vhost)) else {
             return UserPage::default();
         };
-        let limit = if principal.is_anonymous_reader() { 0 } else { limit.min(PRESENCE_USERS_MAX) };
+        let limit = if principal.sees_presence() { limit.min(PRESENCE_USERS_MAX) } else { 0 };
         rooms.stripe(topic).locked().get(topic).map(|room| room.users.page(after, limit)).unwrap_or_default()
     }
 }

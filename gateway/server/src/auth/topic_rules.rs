@@ -88,8 +88,9 @@ pub(super) fn principal(
     own: &[TopicRule],
     shared: &[TopicRule],
 ) -> Result<Principal, String> {
-    // Such a name could stand for another user's topics, or slip past a `deny`.
-    let is_ambiguous = name.contains(['/', '*', '+', '#']) && shared.iter().any(|rule| rule.uses(USERNAME));
+    // Such a name could stand for another user's topics, or slip past a `deny`. Imported ACLs give it no pattern at all.
+    let is_ambiguous =
+        name.contains(['/', '*', '+', '#']) && shared.iter().any(|rule| rule.pattern.is_some());
     let mut rules: Vec<&TopicRule> = own.iter().chain(shared.iter().filter(|_| !is_ambiguous)).collect();
     let vhost = Name::from_static("/");
 
@@ -109,7 +110,7 @@ pub(super) fn principal(
     let [write, read] = [Access::Write, Access::Read].map(|access| compile(&rules, access, &name, ANY_TEXT));
     let topics = AccessRules::new(None, write?, read?);
     let grant = VhostGrant::by_kind(vhost, AccessRules::default(), topics, AccessRules::default());
-    Ok(Principal::with_grants(name, tags, vec![grant]).with_topic_grants(topic_grants))
+    Ok(Principal::with_grants(name, tags, vec![grant]).with_topic_grants(topic_grants).without_presence())
 }
 
 /// Returns the pattern of the topics whose first matching rule allows `access`, or `None` if no rule does.
@@ -162,7 +163,7 @@ mod tests {
     #[test]
     fn the_first_matching_rule_decides() {
         for (rules, allowed, refused) in [
-            ("read a.#, write b", "a a. a.b.c", "ab b"),
+            ("read a.#, write b", "a a. a.b.c", "ab b $presence.a"),
             ("read *.b.*", "a.b.c .b.", "a.b a.b.c.d $SYS.b.c"),
             ("deny a.#, readwrite #", "ab b.$", "a a.b a.\nb $SYS.a"),
             ("read a.b, deny a.*, deny c, read", "a.b a.c.d $SYS.a", "a.c c"),
@@ -179,6 +180,13 @@ mod tests {
             }
         }
         assert!(!user("ann/lee", "read u.{username}.#").may_receive("u.ann/lee.a", "/"));
+        assert_eq!(["read a", "read"].map(|rule| user("ann+", rule).may_receive("a", "/")), [false, true]);
+        for id in ["#", "*", ".*"] {
+            assert!(
+                !user("ann", "read a.{client_id}").with_client_id(id, "/").may_receive("a.b", "/"),
+                "{id}"
+            );
+        }
     }
 
     #[test]

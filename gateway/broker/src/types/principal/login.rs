@@ -100,6 +100,8 @@ pub(super) struct LoginTerms {
     pub(super) presence_info: Option<PresenceInfo>,
     #[serde(default)]
     is_anonymous_reader: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    hides_presence: bool,
     #[serde(default)]
     has_publisher_identity: bool,
     #[serde(default)]
@@ -252,6 +254,19 @@ impl Principal {
     #[must_use]
     pub fn is_anonymous_reader(&self) -> bool {
         self.inner.terms.is_anonymous_reader
+    }
+
+    /// Keeps the login from learning who subscribes to the topics that it may read.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_presence(mut self) -> Self {
+        Arc::make_mut(&mut self.inner).terms.hides_presence = true;
+        self
+    }
+
+    /// Returns whether the login may learn the names of a readable topic's subscribers.
+    pub(crate) fn sees_presence(&self) -> bool {
+        !self.inner.terms.hides_presence && !self.is_anonymous_reader()
     }
 
     /// Marks a request that another site may have caused. Its subscriptions wait for a missing topic instead of

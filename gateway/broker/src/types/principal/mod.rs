@@ -301,8 +301,7 @@ impl Principal {
     fn allows_key(&self, access: Access, exchange: &str, key: Option<&str>, vhost: &str) -> bool {
         let key = match key {
             Some(key) if presence_key::is_reserved(key) && exchange == crate::AMQ_TOPIC => {
-                // Presence events name users, whom an anonymous reader must not see.
-                if access != Access::Read || self.is_anonymous_reader() {
+                if access != Access::Read || !self.sees_presence() {
                     return false;
                 }
                 Some(presence_key::topic_of(key))

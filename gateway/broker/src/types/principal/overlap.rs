@@ -26,7 +26,7 @@ impl Principal {
     pub fn check_patterns(&self, patterns: &[Name], vhost: &Name) -> Result<(), BrokerError> {
         let readable = self.grant(vhost).and_then(|grant| grant.pattern(Access::Read, Kind::Topic));
         let can_deliver = |pattern: &Name| {
-            if presence_key::is_reserved(pattern) && self.is_anonymous_reader() {
+            if presence_key::is_reserved(pattern) && !self.sees_presence() {
                 return false;
             }
             let pattern = presence_key::topic_of(pattern);
