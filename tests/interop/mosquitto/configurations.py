@@ -73,6 +73,7 @@ HOME = Configuration(
         (Login("P-1", "plug.1"), "tele/plug.1 tele/plug.1/temp", "time cmnd/P-1/on"),
         (Login("door", "door", version=MQTTv5), "tele/door/temp tele/door/key", "time"),
         (Login("visitor"), "", "time tele/plug.1/temp"),
+        (Login("page", port=9001), "", "time tele/plug.1/temp"),
         (
             Login("panel", "wall panel", port=9001),
             "zigbee/Küche_v1.2/set",

@@ -38,7 +38,7 @@ def check_problems_are_reported_without_secrets():
         (BASE + "listener 0 mqtt.sock", {}, True, "expected a TCP port and an IP address"),
         (f"per_listener_settings true\n{BASE}listener 1884\n{PASSWORDS}", {}, True, "merge the files"),
         (BASE, {"acl": "user bob\ntopic #"}, True, '"bob" is not imported'),
-        ("listener 1883\nallow_anonymous true", {}, True, "auth.allow_anonymous is set"),
+        ("listener 1883\nallow_anonymous true\n" + ACL, {}, True, "gets the rules for anonymous clients"),
         (BASE + "password_file plain", {"plain": "ann:hunter2"}, True, "plain:1: the line is not imported"),
         (BASE + "password_file cut", {"cut": "ann:$7$101$hunter2"}, False, "invalid password hash"),
         (BASE + "plugin auth.so\nplugin_opt_password hunter2", {}, False, "plugin has no equivalent"),

@@ -1,5 +1,8 @@
 //! Users with `topic_rules`, as `framegate import mosquitto` creates them.
 
+use harness::gateway::run;
+use harness::peers::mqtt;
+use harness::{Gateway, Options, http};
 use serde_json::{Value, json};
 
 use super::clients::Client;
@@ -46,5 +49,28 @@ fn rules_grant_neither_other_topics_nor_the_names_of_subscribers() {
         for topic in ["$presence.shared.room", "$SYS.broker.version"] {
             assert!(is_refused(&client.send("mqtt", "SUBSCRIBE", json!({"topic": topic}))), "{topic}");
         }
+    }
+}
+
+#[test]
+fn an_open_mosquitto_opens_only_its_own_listeners() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let conf = "allow_anonymous true\nlistener 0\nlistener 0\nprotocol websockets\n";
+    std::fs::write(dir.path().join("mosquitto.conf"), conf).expect("the configuration");
+    let (code, config, error) = run(&["import", "mosquitto", "mosquitto.conf"], &[], dir.path());
+    assert_eq!(code, Some(0), "{error}");
+    let gateway = Gateway::start_with(Options::default().config(&config.replace("0.0.0.0", "127.0.0.1")));
+
+    let socket = mqtt::websocket(&gateway.address("mqtt-ws"), &[]).expect("an upgrade");
+    let mut page = mqtt::v5("").over(socket).expect("accepted");
+    page.subscribe("#", 1);
+    let mut device = mqtt::v3("plug").with_login("DVES_USER", "DVES_PASS").open(&gateway);
+    device.publish(&mqtt::message("tele/plug", "ON"));
+    assert_eq!(page.take().body(), "ON");
+
+    for (listener, path) in
+        [("http", "/admin/v1/users"), ("http", "/v1/topics/a/history"), ("mqtt-ws", "/metrics")]
+    {
+        assert_eq!(http::request(&gateway.address(listener), "GET", path, &[], b"").status, 401, "{path}");
     }
 }

@@ -23,9 +23,8 @@ pub(crate) fn convert(path: &Path, read_text: ReadText, warnings: &mut Vec<Strin
     let files = Files::new(path, read_text);
     let conf = Conf::read(path, &files, warnings)?;
     let listeners = select_listeners(&conf, &files, warnings)?;
-    let is_open = listeners.iter().all(|listener| !listener.has_users() && listener.acl_file.is_none());
 
-    let (mut config, mut anonymous_users) = (json!({ "listeners": {} }), Vec::new());
+    let (mut config, mut anonymous_users) = (json!({ "listeners": {} }), Vec::<Value>::new());
     for (index, listener) in listeners.iter().enumerate() {
         let (mut name, mut section) =
             (listener.kind.to_owned(), json!({ "addr": listener.address.to_string() }));
@@ -36,26 +35,26 @@ pub(crate) fn convert(path: &Path, read_text: ReadText, warnings: &mut Vec<Strin
         if let Some(tls) = &listener.tls {
             section["tls"] = tls.clone();
         }
-        if listener.allows_anonymous && !is_open && listener.kind != "mqtt-ws" {
-            let user = format!("anonymous-{name}");
-            let rules = Acl::read(listener.acl_file.as_deref(), &files, false)?.into_anonymous_rules();
-            anonymous_users.push(json!({ "name": user, "topic_rules": rules }));
-            section["anonymous_user"] = user.into();
+        // `auth.allow_anonymous` would also open the admin API and the other protocols.
+        if listener.allows_anonymous {
+            let rules =
+                Value::from(Acl::read(listener.acl_file.as_deref(), &files, false)?.into_anonymous_rules());
+            // Listeners with equal rules share a user, so that a client can resume its session on any of them.
+            if let Some(user) = anonymous_users.iter().find(|user| user["topic_rules"] == rules) {
+                section["anonymous_user"] = user["name"].clone();
+            } else {
+                section["anonymous_user"] = format!("anonymous-{name}").into();
+                anonymous_users.push(json!({ "name": section["anonymous_user"], "topic_rules": rules }));
+            }
+            if !listener.has_users() {
+                section["ignore_wrong_credentials"] = true.into();
+            }
         }
-        warnings.extend(differences(listener, is_open).map(|text| format!("listeners.{name}: {text}")));
+        warnings.extend(differences(listener).map(|text| format!("listeners.{name}: {text}")));
         config["listeners"][name] = section;
     }
 
-    if !is_open {
-        config["auth"] = users::auth(&listeners, anonymous_users, &files, warnings)?;
-    } else if listeners.iter().any(|listener| !listener.address.ip().is_loopback()) {
-        config["auth"] = json!({ "allow_anonymous": true });
-        warnings.push(
-            "Mosquitto admits everyone, so auth.allow_anonymous is set; it also opens the admin API and the other \
-             protocols, so turn off the listeners that you do not use"
-                .to_owned(),
-        );
-    }
+    config["auth"] = users::auth(&listeners, anonymous_users, &files, warnings)?;
     config["protocols"][crate::NAME] = settings(&conf.global)?;
     Ok(config)
 }
@@ -85,16 +84,15 @@ fn select_listeners(conf: &Conf, files: &Files, warnings: &mut Vec<String>) -> R
 }
 
 /// Describes the clients of a listener that framegate treats differently.
-fn differences(listener: &Listener, is_open: bool) -> impl Iterator<Item = &'static str> {
+fn differences(listener: &Listener) -> impl Iterator<Item = &'static str> {
     let is_websocket = listener.kind == "mqtt-ws";
     let verifies_clients =
         listener.tls.as_ref().is_some_and(|tls| tls.get("client_authority_file").is_some());
     let differences = [
         (is_websocket, "list the origins of your web pages in protocols.mqtt.cors_origins"),
-        (is_websocket && listener.allows_anonymous && !is_open, "WebSocket clients must log in"),
         (
-            !listener.has_users() && !is_open,
-            "a client that sends a user name needs that user and its password",
+            !listener.has_users() && listener.acl_file.is_some(),
+            "without a password_file, a client that sends a user name gets the rules for anonymous clients",
         ),
         (verifies_clients, "client certificates must be X.509 v3; check them with `openssl x509 -text`"),
         (listener.replaces_client_id, "clients keep their own client ids, which must be unique"),

@@ -20,6 +20,9 @@ pub(crate) struct ListenerSection {
     /// The user as whom clients without credentials log in.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) anonymous_user: Option<String>,
+    /// Lets clients with wrong credentials log in as `anonymous_user` too.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) ignore_wrong_credentials: Option<bool>,
     /// If set, the listener accepts only TLS.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) tls: Option<TlsSection>,

@@ -25,7 +25,7 @@ use super::service::{DirectRoutes, Routes, Shortcut};
 use super::subscribers::asks_for_websocket;
 use super::{handover, health};
 use crate::exit::FatalError;
-use crate::listeners::{HTTP, HttpMount};
+use crate::listeners::{HTTP, HttpMount, anonymous_user};
 use crate::mirror::CurrentUsers;
 use crate::node::{Listener, Node};
 
@@ -55,8 +55,9 @@ pub(crate) fn build_routes(
             Serve::Http(routes) | Serve::Site(routes) if has_vhost => Some(routes(&context)),
             Serve::WebSocket { .. } => {
                 // The session driver reports failed logins itself.
-                let authenticator = Arc::clone(&node.users);
-                websocket_router(mount, &HttpContext { authenticator, ..context }, stats.driver())
+                let authenticator = anonymous_user::authenticator(node.users.clone(), plan);
+                let anonymous = context.anonymous || plan.anonymous_user.is_some();
+                websocket_router(mount, &HttpContext { authenticator, anonymous, ..context }, stats.driver())
             }
             _ => VhostRoutes::find(mount.name).map(|routes| routes.build(&context)),
         };

@@ -209,7 +209,7 @@ fn describe_listener(listener: &ListenerPlan) -> Value {
     let description = json!([listener.name, listener.kind_name, listener.vhost.as_str(), mounts, tls]);
     // Without the setting, the digest must equal that of release 0.1.2.
     match &listener.anonymous_user {
-        Some(user) => json!([description, user]),
+        Some(user) => json!([description, user, listener.ignores_wrong_credentials]),
         None => description,
     }
 }

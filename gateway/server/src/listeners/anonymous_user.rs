@@ -2,24 +2,38 @@
 
 use std::sync::Arc;
 
-use framegate_adaptor_api::{Authenticator, Credentials, LoginError, ProtocolPlugin, Serve};
+use framegate_adaptor_api::{Authenticator, Credentials, DefaultListener, LoginError, ProtocolPlugin, Serve};
 use framegate_broker::Principal;
 use futures_util::future::BoxFuture;
 
+use super::plan::ListenerPlan;
 use crate::config::{Config, ConfigError, Origins};
 
-/// Allows the setting only for TCP protocols. On an HTTP listener, any web page could act as the user.
+/// Allows the setting only for TCP protocols and their own WebSocket listeners. On another HTTP listener, any web
+/// page could act as the user.
 pub(super) fn check(
     protocols: &[&'static ProtocolPlugin],
     config: &Config,
     origins: &Origins,
 ) -> Result<(), ConfigError> {
+    let find =
+        |name: &str| protocols.iter().flat_map(|protocol| protocol.mounts).find(|mount| mount.name == name);
     for (name, section) in &config.listeners {
-        let Some(user) = &section.anonymous_user else { continue };
+        let Some(user) = &section.anonymous_user else {
+            if section.ignore_wrong_credentials == Some(true) {
+                let key = format!("listeners.{name}.ignore_wrong_credentials");
+                return Err(origins.error(&key, true, "needs anonymous_user"));
+            }
+            continue;
+        };
         let kind = section.kind.as_deref().unwrap_or(name.as_str());
-        let mut mounts = protocols.iter().flat_map(|protocol| protocol.mounts);
-        if !mounts.any(|mount| mount.name == kind && matches!(mount.serve, Serve::Stream(_))) {
-            let detail = "applies only to TCP protocols; for browsers, see auth.anonymous_read";
+        let tcp_kind = match find(kind).map(|mount| (mount.serve, mount.default)) {
+            Some((Serve::WebSocket { .. }, DefaultListener::Shared(host))) if section.addr.is_some() => host,
+            _ => kind,
+        };
+        if !find(tcp_kind).is_some_and(|mount| matches!(mount.serve, Serve::Stream(_))) {
+            let detail = "applies only to TCP protocols, and to their WebSocket listeners that have an addr; for \
+                          other browser clients, see auth.anonymous_read";
             return Err(origins.error(
                 &format!("listeners.{name}.anonymous_user"),
                 format!("{user:?}"),
@@ -30,16 +44,18 @@ pub(super) fn check(
     Ok(())
 }
 
-/// Returns the authenticator for the connections of a listener whose `anonymous_user` is `user`.
-pub(super) fn authenticator(users: Arc<dyn Authenticator>, user: Option<&str>) -> Arc<dyn Authenticator> {
-    let Some(user) = user else { return users };
+/// Returns the authenticator for the connections of a listener.
+pub(crate) fn authenticator(users: Arc<dyn Authenticator>, plan: &ListenerPlan) -> Arc<dyn Authenticator> {
+    let Some(user) = &plan.anonymous_user else { return users };
     // As with a certificate, the listener vouches for the name, so no password is checked.
-    Arc::new(AnonymousUser { users, login: Credentials::Certificate(user.to_owned()) })
+    let login = Credentials::Certificate(user.clone());
+    Arc::new(AnonymousUser { users, login, ignores_wrong_credentials: plan.ignores_wrong_credentials })
 }
 
 struct AnonymousUser {
     users: Arc<dyn Authenticator>,
     login: Credentials,
+    ignores_wrong_credentials: bool,
 }
 
 impl Authenticator for AnonymousUser {
@@ -48,8 +64,15 @@ impl Authenticator for AnonymousUser {
         credentials: &'a Credentials,
         _: bool,
     ) -> BoxFuture<'a, Result<Principal, LoginError>> {
-        let is_anonymous = matches!(credentials, Credentials::Anonymous);
-        self.users.authenticate(if is_anonymous { &self.login } else { credentials }, false)
+        Box::pin(async move {
+            if !matches!(credentials, Credentials::Anonymous) {
+                match self.users.authenticate(credentials, false).await {
+                    Err(LoginError::Refused) if self.ignores_wrong_credentials => {}
+                    result => return result,
+                }
+            }
+            self.users.authenticate(&self.login, false).await
+        })
     }
 
     fn has_vhost(&self, vhost: &str) -> bool {

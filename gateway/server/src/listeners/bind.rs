@@ -114,6 +114,7 @@ mod tests {
             is_default: false,
             vhost: Name::from_static("/"),
             anonymous_user: None,
+            ignores_wrong_credentials: false,
             tls: None,
             proxy: None,
             kind: ListenerKind::Http(Vec::new()),

@@ -118,15 +118,14 @@ impl StreamDispatcher {
         if !self.selects_vhost {
             return Some((self.context.vhost.clone(), Handshake::default()));
         }
-        let user = self.listener.plan.anonymous_user.as_deref();
-        let anonymous = user.is_some() || self.node.allows_anonymous();
+        let anonymous = self.listener.plan.anonymous_user.is_some() || self.node.allows_anonymous();
         let context = SessionContext { peer, anonymous, ..self.context.clone() };
         let mut session = (self.open)(&context);
         if let Some(name) = stream.certificate_name() {
             session.certified(&name);
         }
         let (users, stopping) = (Arc::new(CurrentLogins(Arc::clone(&self.node))), self.node.stopping.clone());
-        let users = anonymous_user::authenticator(users, user);
+        let users = anonymous_user::authenticator(users, &self.listener.plan);
         let metrics = self.listener.stats.driver();
         let endpoint = Endpoint::new(self.protocol, context.listener, peer);
         let selected =

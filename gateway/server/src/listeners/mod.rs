@@ -2,7 +2,7 @@
 
 mod accept;
 mod accept_queue;
-mod anonymous_user;
+pub(crate) mod anonymous_user;
 mod bind;
 mod dispatch;
 mod failure_log;

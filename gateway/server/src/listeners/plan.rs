@@ -40,6 +40,8 @@ pub(crate) struct ListenerPlan {
     pub(crate) vhost: Name,
     /// The user as whom clients without credentials log in.
     pub(crate) anonymous_user: Option<String>,
+    /// Whether clients with wrong credentials also log in as that user.
+    pub(crate) ignores_wrong_credentials: bool,
     pub(crate) tls: Option<TlsSection>,
     /// The peers that send a PROXY header. `None` if the listener does not have that protocol.
     pub(crate) proxy: Option<ProxyList>,
@@ -255,6 +257,7 @@ pub(crate) fn effective(
                 addr,
                 vhost,
                 anonymous_user: listener.anonymous_user.clone(),
+                ignore_wrong_credentials: listener.ignores_wrong_credentials.then_some(true),
                 tls: listener.tls.clone(),
                 proxy_protocol,
             },
@@ -298,6 +301,10 @@ fn listener(
         is_default: address.is_default,
         vhost,
         anonymous_user: config.listeners.get(name).and_then(|l| l.anonymous_user.clone()),
+        ignores_wrong_credentials: config
+            .listeners
+            .get(name)
+            .is_some_and(|l| l.ignore_wrong_credentials == Some(true)),
         tls,
         proxy: None,
         kind,

@@ -31,9 +31,8 @@ impl StreamServer {
         mut context: HttpContext,
         listener: &Listener,
     ) -> Self {
-        let user = listener.plan.anonymous_user.as_deref();
-        context.anonymous |= user.is_some();
-        context.authenticator = anonymous_user::authenticator(context.authenticator, user);
+        context.anonymous |= listener.plan.anonymous_user.is_some();
+        context.authenticator = anonymous_user::authenticator(context.authenticator, &listener.plan);
         let (stats, is_tls) = (Arc::clone(&listener.stats), listener.plan.tls.is_some());
         Self { open, context: Arc::new(context), stats, protocol, is_tls }
     }

@@ -131,6 +131,8 @@ fn typed_plugin_settings_and_anonymous_users_are_checked() {
         ("protocols.syslog.topic = 'logs.*'", "has a wildcard"),
         ("listeners.messagex.anonymous_user = 'devcies'\nauth.users = [{ name = 'devices' }]", "devcies"),
         ("listeners.http.anonymous_user = 'a'", "applies only to TCP protocols"),
+        ("listeners.mqtt-ws.anonymous_user = 'a'", "that have an addr"),
+        ("listeners.mqtt.ignore_wrong_credentials = true", "needs anonymous_user"),
     ] {
         let error = check(file, &[], &[]).expect_err(file);
         assert!(error.contains(expected), "{error}");
