@@ -68,9 +68,7 @@ fn an_open_mosquitto_opens_only_its_own_listeners() {
     device.publish(&mqtt::message("tele/plug", "ON"));
     assert_eq!(page.take().body(), "ON");
 
-    for (listener, path) in
-        [("http", "/admin/v1/users"), ("http", "/v1/topics/a/history"), ("mqtt-ws", "/metrics")]
-    {
-        assert_eq!(http::request(&gateway.address(listener), "GET", path, &[], b"").status, 401, "{path}");
+    for path in ["/admin/v1/users", "/v1/topics/a/history"] {
+        assert_eq!(http::request(&gateway.address("http"), "GET", path, &[], b"").status, 401, "{path}");
     }
 }

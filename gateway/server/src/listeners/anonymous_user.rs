@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use framegate_adaptor_api::{Authenticator, Credentials, DefaultListener, LoginError, ProtocolPlugin, Serve};
+use framegate_adaptor_api::{Authenticator, Credentials, LoginError, Mount, ProtocolPlugin, Serve};
 use framegate_broker::Principal;
 use futures_util::future::BoxFuture;
 
@@ -16,8 +16,7 @@ pub(super) fn check(
     config: &Config,
     origins: &Origins,
 ) -> Result<(), ConfigError> {
-    let find =
-        |name: &str| protocols.iter().flat_map(|protocol| protocol.mounts).find(|mount| mount.name == name);
+    let is_tcp = |mount: &Mount| matches!(mount.serve, Serve::Stream(_));
     for (name, section) in &config.listeners {
         let Some(user) = &section.anonymous_user else {
             if section.ignore_wrong_credentials == Some(true) {
@@ -27,11 +26,11 @@ pub(super) fn check(
             continue;
         };
         let kind = section.kind.as_deref().unwrap_or(name.as_str());
-        let tcp_kind = match find(kind).map(|mount| (mount.serve, mount.default)) {
-            Some((Serve::WebSocket { .. }, DefaultListener::Shared(host))) if section.addr.is_some() => host,
-            _ => kind,
-        };
-        if !find(tcp_kind).is_some_and(|mount| matches!(mount.serve, Serve::Stream(_))) {
+        let is_own_websocket =
+            |mount: &Mount| matches!(mount.serve, Serve::WebSocket { .. }) && section.addr.is_some();
+        let tcp_protocols = protocols.iter().filter(|protocol| protocol.mounts.iter().any(is_tcp));
+        let mut mounts = tcp_protocols.flat_map(|protocol| protocol.mounts);
+        if !mounts.any(|mount| mount.name == kind && (is_tcp(mount) || is_own_websocket(mount))) {
             let detail = "applies only to TCP protocols, and to their WebSocket listeners that have an addr; for \
                           other browser clients, see auth.anonymous_read";
             return Err(origins.error(
