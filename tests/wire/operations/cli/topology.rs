@@ -227,13 +227,14 @@ fn nouns_add_show_and_delete_their_objects() {
     cli.prints(&format!("nodes show {}", nodes["nodes"][0]["name"].as_str().expect("a name")), "role owner");
 
     cli.ok("pub orders 1");
-    harness::http::request(
+    let pulled = harness::http::request(
         &gateway.address("http"),
         "GET",
         "/v1/topics/orders/events?group=g&wait=0",
         &[],
         b"",
     );
+    assert_eq!(pulled.status, 200);
     cli.prints("groups show orders g", "group g");
     for line in ["peek orders", "purge orders", "queues show orders", "sub --queue orders"] {
         cli.fails(line, 1, "a topic has that name");

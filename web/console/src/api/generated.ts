@@ -490,6 +490,8 @@ export type Listener = {
   name: string;
   /** The bound address. */
   addr: string;
+  /** When the certificate of a TLS listener expires, in Unix milliseconds. */
+  certificate_expiry_ms?: number;
 };
 
 export type Listeners = {
@@ -554,6 +556,18 @@ export type Node = {
   descriptors_open: number | null;
   /** The open-file limit. */
   descriptors_max: number | null;
+  /** Open client sockets. */
+  sockets_open: number | null;
+  /** The operating system's id of the process. */
+  process_id: number | null;
+  /** The processors that the process may use. */
+  processors: number | null;
+  /** The threads of the process. */
+  threads: number | null;
+  /** The operating system's limit on threads. */
+  threads_max: number | null;
+  /** The tasks that wait in the shared queue of the worker threads. */
+  tasks_queued: number | null;
   /** The space that the logs of the node's shards use. */
   disk_used_bytes: number;
   /** The free space of the fullest file system that holds a log. */
@@ -564,6 +578,8 @@ export type Node = {
   alarms: Alarm[];
   /** The number of logins and requests that each limit has refused. */
   limit_refusals: Record<string, unknown>;
+  /** The redundancy of each shard that the node owns. Empty unless the log is in NATS. */
+  redundancy: Redundancy[];
 };
 
 export type Object = Record<string, unknown>;
@@ -716,6 +732,12 @@ export type Queue = {
   parked: number;
   /** The size of the messages. */
   bytes: number;
+  /** The size of the payloads. Jobs, and messages from before the last start, count with their attributes. */
+  payload_bytes: number | null;
+  /** The change of `ready` per second. */
+  ready_rate: number;
+  /** The change of `unacked` per second. */
+  unacked_rate: number;
   /** The number of consumers. */
   consumers: number;
   /** The age of the oldest message. */
@@ -742,8 +764,41 @@ export type Rates = {
   redelivered: number;
 };
 
+/** The standbys and NATS servers that keep a shard available after a failure. */
+export type Redundancy = {
+  /** The shard's index. */
+  shard: number;
+  /** The connected nodes that could take the shard over. */
+  standbys: number;
+  /** The configured number of replicas of the shard's stream. */
+  replicas: number;
+  /** The replicas that are reachable and keep up. */
+  replicas_current: number;
+  /** The configured number of NATS servers. */
+  servers: number;
+  /** The NATS servers to which the owner is connected. */
+  servers_connected: number;
+  /** Whether a replica or a NATS server is missing, or a cluster has no standby. */
+  degraded: boolean;
+};
+
 export type Removed = {
   messages?: number;
+};
+
+export type RetainedMessage = {
+  topic: string;
+  content_type: string | null;
+  data: string | null;
+  data_base64: string | null;
+  expires_at_ms: number | null;
+  bytes: number;
+  truncated: boolean;
+};
+
+export type RetainedPage = {
+  messages: RetainedMessage[];
+  more: boolean;
 };
 
 export type Route = {
@@ -823,6 +878,8 @@ export type SessionPage = {
 export type SessionSubscription = {
   /** The pattern, in the syntax of bindings. */
   pattern: string;
+  /** The pattern as the client wrote it, such as `rooms/+/heat` for MQTT. */
+  filter: string;
   /** The name under which sessions share the subscription. */
   group: string | null;
 };
@@ -923,6 +980,8 @@ export type Topic = {
   next_offset: number;
   /** The number of retained events. */
   events: number;
+  /** The change of `events` per second. */
+  events_rate: number;
   /** The size of the retained events. */
   bytes: number;
   /** The live subscriptions that match the topic. */
@@ -973,6 +1032,8 @@ export type TopicWithGroups = {
   next_offset: number;
   /** The number of retained events. */
   events: number;
+  /** The change of `events` per second. */
+  events_rate: number;
   /** The size of the retained events. */
   bytes: number;
   /** The live subscriptions that match the topic. */
