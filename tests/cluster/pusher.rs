@@ -92,7 +92,7 @@ fn a_presence_channel_spans_gateways_and_starts_again_under_a_new_owner() {
     expect_webhooks(&receiver, &[member_event("member_added", "bob"), member_event("member_removed", "bob")]);
 
     owner.signal(Signal::SIGTERM);
-    assert_eq!(ann.ws.receive(), Err(4200));
+    assert_eq!(ann.ws.receive(), Err(4100));
     drop(ann);
     wait_for_owner(&standby, 0, "g1");
     let mut ann = Pusher::connect(&standby);

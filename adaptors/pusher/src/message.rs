@@ -13,8 +13,7 @@ pub(crate) mod code {
     pub(crate) const UNKNOWN_APP: u16 = 4001;
     pub(crate) const UNSUPPORTED_VERSION: u16 = 4007;
     pub(crate) const UNAUTHORIZED: u16 = 4009;
-    pub(crate) const OVER_CAPACITY: u16 = 4100;
-    pub(crate) const RECONNECT: u16 = 4200;
+    pub(crate) const RECONNECT_LATER: u16 = 4100;
     pub(crate) const CLIENT_EVENT_REJECTED: u16 = 4301;
 }
 

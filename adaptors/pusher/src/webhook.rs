@@ -75,8 +75,10 @@ impl Webhooks {
         for webhook in &self.webhooks {
             // Only administrators set these URLs, and the backend usually has a private address.
             let networks = ["0.0.0.0/0", "::/0"].into_iter().filter_map(|network| network.parse().ok());
+            // Pusher's PHP library finds the signature headers only in title case.
             let client =
-                HttpClient::for_server(context, AddressFilter::new(networks.collect()), WEBHOOK_TIMEOUT);
+                HttpClient::for_server(context, AddressFilter::new(networks.collect()), WEBHOOK_TIMEOUT)
+                    .with_title_case_headers();
             let (webhook, mut stopping) = (Arc::clone(webhook), context.stopping.clone());
             tokio::spawn(async move {
                 // A stopping node does not report that its clients leave. That report could arrive after the next

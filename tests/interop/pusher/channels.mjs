@@ -83,8 +83,10 @@ export async function checkChannels({ check, site, backend, impostor }) {
     const events = [];
     while (events.length < 5) {
       await until(() => site.webhooks.length > 0);
-      const { headers, body } = site.webhooks.shift();
+      const { headers, rawHeaders, body } = site.webhooks.shift();
       if (!body.includes(channel)) continue;
+      // The PHP library needs this spelling.
+      for (const header of ["X-Pusher-Key", "X-Pusher-Signature"]) assert.ok(rawHeaders.includes(header), header);
       assert.equal(await impostor.webhook(headers, body), null);
       events.push(...(await backend.webhook(headers, body)).filter((event) => event.channel === channel));
     }

@@ -28,7 +28,7 @@ export class Site {
     return this;
   }
 
-  async #respond({ url, headers }, body) {
+  async #respond({ url, headers, rawHeaders }, body) {
     const json = (value) => ["application/json", JSON.stringify(value)];
     const { socket_id, channel_name } = Object.fromEntries(new URLSearchParams(body));
     // This header stands in for the application's session cookie.
@@ -39,7 +39,7 @@ export class Site {
     }
     if (url.endsWith("/user-auth")) return json(await this.backend.authenticate(socket_id, { id }));
     if (url === "/webhook") {
-      this.webhooks.push({ headers, body });
+      this.webhooks.push({ headers, rawHeaders, body });
       return json({});
     }
     if (url in SCRIPTS) return ["text/javascript", fs.readFileSync(`${import.meta.dirname}/node_modules/${SCRIPTS[url]}`)];

@@ -46,7 +46,7 @@ fn a_channel_is_a_topic_that_other_protocols_share() {
     trigger(&gateway, "other", "received", "");
     client.expect("received");
     gateway.terminate();
-    assert_eq!(client.ws.receive(), Err(4200));
+    assert_eq!(client.ws.receive(), Err(4100));
 }
 
 #[test]

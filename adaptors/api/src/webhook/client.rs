@@ -35,15 +35,15 @@ type PooledClient = Client<BoxCloneSyncService<Uri, Transport, SendError>, Segme
 pub struct ConnectionPool(Mutex<Option<(Arc<Connector>, PooledClient)>>);
 
 impl ConnectionPool {
-    /// Starts a request. The pool is replaced if `connector` has changed, because the new address filter may
+    /// Starts a request. The pool is replaced if the connector has changed, because the new address filter may
     /// be stricter.
     ///
     /// This is not part of an `async fn`, whose body would compile hyper's client into every calling crate.
-    fn request(&self, connector: &Arc<Connector>, request: Request<SegmentedBody>) -> ResponseFuture {
+    fn request(&self, sender: &HttpClient, request: Request<SegmentedBody>) -> ResponseFuture {
+        let connector = &sender.connector;
         let mut slot = self.0.locked();
         slot.take_if(|(current, _)| !Arc::ptr_eq(current, connector));
-        let (_, client) =
-            slot.get_or_insert_with(|| (Arc::clone(connector), pooled_client(Arc::clone(connector))));
+        let (_, client) = slot.get_or_insert_with(|| (Arc::clone(connector), pooled_client(sender)));
         client.request(request)
     }
 }
@@ -54,12 +54,14 @@ impl std::fmt::Debug for ConnectionPool {
     }
 }
 
-fn pooled_client(connector: Arc<Connector>) -> PooledClient {
+fn pooled_client(sender: &HttpClient) -> PooledClient {
+    let connector = Arc::clone(&sender.connector);
     let connect = tower::service_fn(move |uri| Arc::clone(&connector).connect(uri));
     Client::builder(TokioExecutor::new())
         .pool_timer(TokioTimer::new())
         .pool_idle_timeout(IDLE_TIMEOUT)
         .http1_max_buf_size(HEAD_BYTES_MAX)
+        .http1_title_case_headers(sender.title_case_headers)
         .build(BoxCloneSyncService::new(connect))
 }
 
@@ -107,19 +109,28 @@ impl Response {
 pub struct HttpClient {
     connector: Arc<Connector>,
     timeout: Duration,
+    title_case_headers: bool,
 }
 
 impl HttpClient {
     /// Creates a standalone client. `timeout` covers a request up to the end of the response headers.
     #[must_use]
     pub fn new(filter: AddressFilter, timeout: Duration) -> Self {
-        Self { connector: Arc::new(Connector::new(filter, timeout, Arc::default())), timeout }
+        let connector = Arc::new(Connector::new(filter, timeout, Arc::default()));
+        Self { connector, timeout, title_case_headers: false }
     }
 
     /// Like [`Self::new`], but connections count against the server's outbound connection limit.
     #[must_use]
     pub fn for_server(context: &HttpContext, filter: AddressFilter, timeout: Duration) -> Self {
-        Self { connector: Arc::new(Connector::new(filter, timeout, context.state().get())), timeout }
+        let connector = Arc::new(Connector::new(filter, timeout, context.state().get()));
+        Self { connector, timeout, title_case_headers: false }
+    }
+
+    /// Sends header names in title case, such as `Content-Type`, instead of lower case.
+    #[must_use]
+    pub fn with_title_case_headers(self) -> Self {
+        Self { title_case_headers: true, ..self }
     }
 
     /// Returns whether the filter rejects every address that the sink has now. It makes no connection.
@@ -157,7 +168,7 @@ impl HttpClient {
         pool: &ConnectionPool,
     ) -> Result<Response, SendError> {
         let request = build_request(sink, method, headers, body).map_err(SendError::broken)?;
-        let result = timeout(self.timeout, pool.request(&self.connector, request)).await;
+        let result = timeout(self.timeout, pool.request(self, request)).await;
         if !self.connector.allows_idle() {
             *pool.0.locked() = None;
         }

@@ -102,7 +102,7 @@ impl Session for PusherSession {
                 out.log_error(app.describe_login_error(&error));
                 close_with_error(code::UNAUTHORIZED, "the app's user or vhost is invalid", out);
             }
-            Err(error) => close_with_error(code::OVER_CAPACITY, &error.to_string(), out),
+            Err(error) => close_with_error(code::RECONNECT_LATER, &error.to_string(), out),
         }
         Ok(())
     }
@@ -153,7 +153,7 @@ impl Session for PusherSession {
         match self.socket.take_member_events() {
             Some(events) => client.send_member_events(events, out),
             // Reconnecting gives the client the current members.
-            None => close_with_error(code::OVER_CAPACITY, "the client reads member events too slowly", out),
+            None => close_with_error(code::RECONNECT_LATER, "the client reads member events too slowly", out),
         }
         Ok(())
     }
@@ -164,14 +164,15 @@ impl Session for PusherSession {
     }
 
     fn drain(&mut self, out: &mut Outbound) {
-        out.close(code::RECONNECT, "the server is stopping");
+        // An immediate reconnect would find the port closed, and pusher-js then waits 15 seconds.
+        out.close(code::RECONNECT_LATER, "the server is stopping");
     }
 
     fn disconnect(&mut self, disconnect: &Disconnect, out: &mut Outbound) {
         // Only a user whom the app has terminated should stay away.
         let is_terminated = disconnect.cause == DisconnectCause::Plugin;
         out.close(
-            if is_terminated { code::UNAUTHORIZED } else { code::OVER_CAPACITY },
+            if is_terminated { code::UNAUTHORIZED } else { code::RECONNECT_LATER },
             disconnect.reason.as_str(),
         );
     }
