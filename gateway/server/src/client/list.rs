@@ -3,14 +3,14 @@
 use clap::{Args, Subcommand};
 
 use super::VhostTarget;
-use super::admin::{Admin, ListOptions, flag};
+use super::admin::{Admin, ListOptions, flag, path};
 use super::api::with_query;
 use super::declare::{
     Declared, Deleted, DeletedExchange, DeletedQueue, Exchange, Queue, Topic, declare, delete,
 };
 use super::input::parse_keyword;
-use super::output::Columns;
 use super::output::Format::{Interval, Left, Right, Size};
+use super::output::{Columns, details};
 use crate::exit::{Exit, FatalError};
 use crate::terminal;
 
@@ -161,12 +161,22 @@ pub(super) fn queues(args: &NounArgs<QueueAction, Filter>) -> Result<Exit, Fatal
         None => list(target, "queues", QUEUES, filter, &Filter::default()),
         Some(QueueAction::List(later)) => list(target, "queues", QUEUES, filter, later),
         Some(_) if *filter != Filter::default() => Err(misplaced_filter()),
-        Some(QueueAction::Show { name }) => {
-            Admin::for_vhost(target)?.describe(&["queues", name], &[QUEUES, QUEUE_SETTINGS, COMMON_SETTINGS])
-        }
+        Some(QueueAction::Show { name }) => show_queue(target, name),
         Some(QueueAction::Add(queue)) => declare(target, &Declared::Queue(queue.clone())),
         Some(QueueAction::Delete(queue)) => delete(target, &Deleted::Queue(queue.clone())),
     }
+}
+
+fn show_queue(target: &VhostTarget, name: &str) -> Result<Exit, FatalError> {
+    let admin = Admin::for_vhost(target)?;
+    admin.show(&admin.get(&path(&["queues", name]))?, |queue| {
+        let mut fields = [QUEUES, QUEUE_SETTINGS, COMMON_SETTINGS].concat();
+        // The API reports the default overflow even if a policy replaces it.
+        if queue["overflow"] == "drop-head" && queue["effective_policy"]["overflow"].is_string() {
+            fields.retain(|(_, member, _)| *member != "overflow");
+        }
+        details(queue, &fields)
+    })
 }
 
 pub(super) fn topics(args: &NounArgs<TopicAction, Filter>) -> Result<Exit, FatalError> {

@@ -3,6 +3,7 @@
 use std::io::{BufRead as _, Read as _};
 use std::os::fd::AsFd as _;
 use std::os::unix::fs::FileTypeExt as _;
+use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::Args;
@@ -10,7 +11,7 @@ use framegate_adaptor_api::Warnings;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 use super::api::segment;
-use super::event_data::{decode_lines, is_json, line_data, mistake};
+use super::event_data::{decode_lines, is_json, line_data, mistake, split_cell};
 use super::input::{INPUT_BYTES_MAX, parse_pair};
 use super::{Api, VhostTarget, print_line};
 use crate::config::decode_text;
@@ -80,6 +81,11 @@ impl PubArgs {
     fn mistake_in(&self, data: &[u8]) -> Option<String> {
         if self.may_be_json() { mistake(data) } else { None }
     }
+
+    fn mistake_in_line(&self, line: &[u8]) -> Option<String> {
+        let may_be_csv = self.content_type.as_deref().is_none_or(|text| text.contains("/csv"));
+        self.mistake_in(line).or_else(|| if may_be_csv { split_cell(line) } else { None })
+    }
 }
 
 /// Publishes the events and prints the broker's response to each.
@@ -131,7 +137,15 @@ fn read_data(argument: Option<&str>, args: &PubArgs) -> Result<Option<Vec<u8>>, 
             }
             Ok(Some(bytes))
         }
-        Some(text) => Ok(Some(text.as_bytes().to_vec())),
+        Some(text) => {
+            // curl reads a file from `@FILE`.
+            if args.may_be_json() && Path::new(text.trim_start_matches('@')).is_file() {
+                terminal::warn(format_args!(
+                    "the name {text:?} is published, not the file; use `- < FILE` or `--lines < FILE`"
+                ));
+            }
+            Ok(Some(text.as_bytes().to_vec()))
+        }
     }
 }
 
@@ -150,7 +164,7 @@ fn publish_lines(api: &Api, path: &str, args: &PubArgs, id: &str) -> Result<Stri
         if !data.trim_ascii().is_empty() {
             events += 1;
             is_one_array = events == 1 && data.starts_with(b"[") && is_json(data);
-            if let Some(mistake) = args.mistake_in(data) {
+            if let Some(mistake) = args.mistake_in_line(data) {
                 // The input may never end, so each warning is printed at once, until the list is full.
                 let printed = warnings.as_slice().len();
                 warnings.push(format_args!("line {number} {mistake}"));

@@ -132,6 +132,9 @@ pub(crate) fn import(
         )));
     };
     let (login, address) = rest.rsplit_once('@').unwrap_or(("guest:guest", rest));
+    if !login.contains(':') {
+        return Err(FatalError::usage("--from has a user without a password; set FRAMEGATE_REMOTE_PASSWORD"));
+    }
     let rabbit = Api::anonymous(format!("{scheme}://{address}")).with_login(login);
     let vhost = selected_vhost(target.vhost.as_deref());
     let scope = vhost.as_deref().map(|vhost| format!("/{}", segment(vhost)));

@@ -65,6 +65,7 @@ fn replace_type_names(message: &str) -> String {
         Some((found, "u8" | "u16" | "u32" | "u64" | "usize")) => {
             format!("{found}, expected a non-negative integer")
         }
+        Some(("invalid type: map", "a sequence")) => format!("{message}; start each entry with [[SECTION]]"),
         Some((found, "a map")) => format!("{found}, expected a table"),
         Some((found, "path string")) => format!("{found}, expected a string"),
         _ => message.to_owned(),

@@ -201,13 +201,26 @@ fn read_file(path: &Path) -> Result<Table, ConfigError> {
 fn parse(path: &Path, text: &str) -> Result<Table, ConfigError> {
     text.parse::<Table>().map_err(|e| {
         let before = &text[..e.span().map_or(0, |s| s.start).min(text.len())];
+        let line_index = before.matches('\n').count();
+        let hint = syntax_hint(text.lines().nth(line_index).unwrap_or_default(), e.message());
         ConfigError::Syntax {
             path: path.to_owned(),
-            line: before.matches('\n').count() + 1,
+            line: line_index + 1,
             column: before.chars().rev().take_while(|c| *c != '\n').count() + 1,
-            detail: one_line(e.message()),
+            detail: one_line(e.message()) + hint,
         }
     })
+}
+
+/// Names the likely cause of a syntax error. It does not quote the line, which may hold a secret.
+fn syntax_hint(line: &str, message: &str) -> &'static str {
+    if line.contains(['“', '”', '\u{a0}']) {
+        "; the line has a typographic quote or a non-breaking space"
+    } else if message.starts_with("invalid float") {
+        "; an address or other text needs double quotes"
+    } else {
+        ""
+    }
 }
 
 pub(super) fn one_line(text: &str) -> String {
@@ -459,6 +472,19 @@ mod tests {
             "{}",
             error_for("shards = 1\nvhosts = [\n\"/\" \"a\"]")
         );
+    }
+
+    #[test]
+    fn common_toml_mistakes_get_a_hint() {
+        for (text, hint) in [
+            ("[listeners.http]\naddr=127.0.0.1:8080", "needs double quotes"),
+            ("[log]\nlevel=“info”", "typographic quote"),
+            ("[log]\nlevel =\u{a0}\"info\"", "non-breaking space"),
+            ("[auth.users]\nname = \"a\"", "[[SECTION]]"),
+        ] {
+            let message = error_for(text);
+            assert!(message.contains(hint), "{message}");
+        }
     }
 
     #[test]

@@ -198,7 +198,10 @@ fn saved_files_give_the_same_events_or_a_warning() {
         let events = read_events(&cli, &format!("t{count}"), "earliest", count * files.len());
         assert_eq!(column(&events, "data"), vec![json!({"a": "é"}); count * files.len()]);
     }
-    let mistakes: [(&str, &[u8], &str); 11] = [
+    let mistakes: [(&str, &[u8], &str); 14] = [
+        ("--lines", b"id,note\r\n1,\"two\nlines\"\r\n", "line 2 has an unmatched quote"),
+        ("--lines --content-type text/csv", b"1;\"a \"\"b\"\"\nc\"\n", "line 1 has an unmatched quote"),
+        ("/bin/sh", b"", "is published, not the file"),
         ("--lines", b"{}\n{\"a\":", "line 2 looks like JSON"),
         ("--lines", b"[\n  {}\n]\n", "line 1 starts indented JSON"),
         ("--lines", b"[{},{}]\n", "array became one event"),
@@ -215,7 +218,9 @@ fn saved_files_give_the_same_events_or_a_warning() {
         cli.stdin(file).fails(&format!("pub t {mode}"), 0, warning);
     }
     cli.stdin(b"\xff\xfe{").fails("pub t --lines", 1, "save the file as UTF-8");
-    assert_eq!(cli.stdin("[INFO] ready\n").run("pub t --lines").2, "");
+    for line in ["[INFO] ready\n", r#"1,5" disk"#, r#"1,"cup, big""#, r#"{"a":1,"b":"5\""}"#] {
+        assert_eq!(cli.stdin(line).run("pub t --lines").2, "", "{line}");
+    }
     assert_eq!(cli.stdin(b"\xff\xfe1\0").run("pub raw - --content-type application/octet-stream").2, "");
     assert_eq!(read_events(&cli, "raw", "earliest", 1)[0]["data_base64"], "//4xAA==");
 }

@@ -222,6 +222,10 @@ fn nouns_add_show_and_delete_their_objects() {
     cli.ok("bindings add amq.direct q key");
     cli.prints("bindings --queue q list --exchange amq.direct", "amq.direct q - key");
     cli.ok("bindings delete amq.direct q key");
+    cli.prints("queues show q", "overflow drop-head");
+    cli.ok("policies add full ^q$ overflow=reject-publish");
+    let shown = cli.ok("queues show q");
+    assert!(shown.contains("reject-publish") && !shown.contains("drop-head"), "{shown}");
     cli.prints("limits show", "maximum queues none");
     let nodes = cli.json("nodes");
     cli.prints(&format!("nodes show {}", nodes["nodes"][0]["name"].as_str().expect("a name")), "role owner");

@@ -293,8 +293,8 @@ impl<'a> Planner<'a> {
             ),
             None if self.refuses_new_policies => {
                 return Err(
-                    "a new policy could remove messages that the vhost has; add it with `framegate definitions \
-                     import`, or delete it in RabbitMQ, and repeat"
+                    "a new policy could remove messages that the vhost has in framegate; if they are only tests, \
+                     delete their queues and topics, or else add the policy with `framegate policies set`, and repeat"
                         .to_owned(),
                 );
             }

@@ -35,6 +35,13 @@ fn interrupt_move(old: &Gateway, gateway: &Gateway, change: impl FnOnce()) -> (O
 }
 
 #[test]
+fn a_user_without_a_password_is_told_where_to_put_it() {
+    let args = ["import", "rabbitmq", "--from", "http://admin@127.0.0.1:0"];
+    let (code, _, error) = run(&args, &[], &std::env::temp_dir());
+    assert!(code == Some(2) && error.contains("FRAMEGATE_REMOTE_PASSWORD"), "{error}");
+}
+
+#[test]
 fn existing_policies_are_kept_with_a_warning_if_they_differ() {
     for kind in ["policies", "operator-policies"] {
         let (old, gateway) = (old_server(), Gateway::start());
