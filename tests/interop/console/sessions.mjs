@@ -49,7 +49,7 @@ export async function checkSessions(ui, clients) {
     await ui.main.getByLabel("Pattern, such as sensors.#").fill("plugs.*");
     await eventually(async () => assert.equal(await ui.rows("Retained").count(), 1));
     await ui.act(ui.button("Delete", ui.rows("Retained")));
-    await ui.expectText("No retained messages");
+    await ui.expectText("No retained messages match “plugs.*”");
     await clients.admin("DELETE", "topics/plugs.desk");
   });
 }

@@ -35,6 +35,7 @@ def read_dashboard(site, ports):
     with subprocess.Popen(["sh", "-c", command], cwd=site.home, stdout=subprocess.PIPE, text=True) as curl:
         for line in curl.stdout:
             if line.startswith("data:") and "framegatetopic" in line:
+                assert '"data":"ON"' in line, line
                 topics.add(json.loads(line.removeprefix("data:"))["framegatetopic"].replace(".", "/"))
             if len(topics) == len(SENSORS):
                 break
@@ -46,7 +47,7 @@ def check_retained_messages_move_and_reach_the_dashboard():
     files = {"conf.d/local.conf": "listener 1883 127.0.0.1\n" + PASSWORDS + ACL, "acl": "user hub\ntopic sensors/#\n"}
     with Installation(files, ["hub"]) as site:
         with site.mosquitto() as ports:
-            Client(Login("hub", "hub"), ports, site.home).publish(SENSORS, "21.5", retain=True)
+            Client(Login("hub", "hub"), ports, site.home).publish(SENSORS, "ON", retain=True)
             # Makes Mosquitto save its messages, as it does when its service stops.
             os.kill(int((site.home / "mosquitto.pid").read_text()), signal.SIGUSR1)
             until("the saved messages", (site.home / "mosquitto.db").exists)
@@ -63,7 +64,7 @@ def check_retained_messages_move_and_reach_the_dashboard():
             hub = Client(Login("hub", "hub"), ports, site.home)
             hub.subscribe("sensors/+")
             hub.wait(lambda: len(hub.messages) >= len(SENSORS))
-            assert dict(hub.messages) == dict.fromkeys(SENSORS, "21.5")
+            assert dict(hub.messages) == dict.fromkeys(SENSORS, "ON")
             for visit in ("the first visit", "a reload"):
                 assert read_dashboard(site, ports) == set(SENSORS), visit
 

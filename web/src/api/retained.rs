@@ -67,7 +67,10 @@ async fn clear(admin: Admin) -> ApiResult {
     let topic = Name::topic(topic)?;
     // The publish succeeds without a retained message, which would hide a typing error.
     if vhost.retained_messages(&topic, Name::default(), 1).await?.0.is_empty() {
-        return Err(Error::not_found(format!("topic '{topic}' has no retained message")));
+        let mut reasons = Warnings::default();
+        reasons.push(format!("topic '{topic}' has no retained message"));
+        reasons.check_topic(&topic);
+        return Err(Error::not_found(reasons.as_slice().join("; ")));
     }
     let publish = Publish::to_topic(topic, build_frame(&[], b"")?).into_retained();
     vhost.publish(publish).await?;

@@ -163,6 +163,7 @@ fn retained_messages_are_added_listed_shown_and_deleted() {
     cli.prints("retained list", "plugs.desk");
     cli.prints("retained show plugs.desk", "data ON");
     cli.fails("retained delete plugs.*", 1, "has a wildcard");
+    cli.fails("retained delete plugs/desk", 1, "as in 'plugs.desk'");
     cli.ok("retained delete plugs.desk");
     for action in ["show", "delete"] {
         cli.fails(&format!("retained {action} plugs.desk"), 1, "has no retained message");

@@ -12,6 +12,7 @@ import { bytes } from "../lib/format";
 import { isJson } from "../lib/json";
 
 const PREVIEW_BYTES = 1024;
+const PATTERN_HINT = "A pattern must match the whole topic. Write tele.*.# for the MQTT filter tele/+/#.";
 
 type Row = Pick<Message, "data" | "bytes" | "truncated"> & { topic: string };
 
@@ -80,7 +81,9 @@ export function RetainedMessages(): JSX.Element {
               {last ? (
                 <Table label="Retained" columns={COLUMNS} rows={messages} rowKey={({ topic }) => topic} />
               ) : (
-                <Empty title="No retained messages" />
+                <Empty title={pattern ? `No retained messages match “${pattern}”` : "No retained messages"}>
+                  {pattern && PATTERN_HINT}
+                </Empty>
               )}
               <Pager
                 summary="A retained message stays until it expires, or is replaced or deleted."
