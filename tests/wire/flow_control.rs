@@ -91,6 +91,7 @@ fn low_disk_space_blocks_publishers_but_not_consumers() {
         worker.ack(&delivery);
     }
     assert!(gateway.log().contains("free disk space, let consumers drain queues"), "{}", gateway.log());
+    assert!(gateway.log().contains("the size limit of the NATS stream"));
     fs::remove_file(&fault_file).expect("disable fault");
     assert_eq!(client.event()["event"], "CONNECTION_UNBLOCKED");
     assert!(client.try_response(&waiting).expect("connection stays open").is_ok());

@@ -272,7 +272,7 @@ class LocalCluster(unittest.TestCase):
             try:
                 lines = itertools.takewhile(lambda line: "The cluster is ready" not in line, script.stdout)
                 pids = dict(re.findall(r"(\w+)  pid (\d+)", "".join(lines)))
-                self.assertCountEqual(pids, ["g0", "g1", "g2", "e0", "haproxy"])
+                self.assertCountEqual(pids, ["n0", "n1", "n2", "g0", "g1", "g2", "e0", "haproxy"])
                 self.request(BALANCER, 8080, "/v1/topics/orders/events", b'{"item":"saucer"}')
                 for node in range(EDGE + 1):
                     self.assertIn("saucer", self.request(node, 8080, "/v1/topics/orders/history"))

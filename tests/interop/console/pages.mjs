@@ -166,13 +166,15 @@ async function checkContent(ui, clients) {
     await ui.page.unrouteAll({ behavior: "ignoreErrors" });
   });
 
-  await check("a missing NATS replica appears on the cluster's page", async () => {
+  await check("an edge and a missing NATS replica appear on the cluster's page", async () => {
     const json = await clients.admin("GET", "nodes");
     const nats = { replicas: 3, replicas_current: 2, servers: 3, servers_connected: 3 };
+    json.nodes.push({ ...json.nodes[0], name: "e0", role: "edge", shards: [] });
     json.nodes[0].redundancy = [{ shard: 0, standbys: 1, degraded: true, ...nats }];
     await ui.page.route(/\/v1\/nodes/, (route) => route.fulfill({ json }));
     await ui.go("cluster");
     await ui.expectRow("Nodes", { Node: json.nodes[0].name, State: "degraded" });
+    await ui.expectRow("Nodes", { Node: "e0", State: "edge" });
     await ui.expectRow("Redundancy", { Shard: "#0", Standbys: "1", "NATS replicas": "2 of 3" });
     await ui.page.unrouteAll({ behavior: "ignoreErrors" });
   });

@@ -46,7 +46,8 @@ impl BlockedReason {
         match self {
             Self::DiskFull => "free disk space; accepted messages are kept and will then be written",
             Self::DiskLow => {
-                "free disk space, let consumers drain queues, or lower limits.disk_free_min_bytes"
+                "free disk space, let consumers drain queues, or lower limits.disk_free_min_bytes; \
+                 in a cluster, raise the size limit of the NATS stream"
             }
             Self::IndexMemory => {
                 "let consumers drain queues, shorten retention, or raise limits.index_bytes_max"

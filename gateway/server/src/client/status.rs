@@ -72,6 +72,13 @@ pub(super) fn status(target: &VhostTarget) -> Result<Exit, FatalError> {
     if let (Some(overview), Some(totals)) = (overview.as_object_mut(), admin.find("sessions/totals")?) {
         overview.insert("sessions".to_owned(), totals);
     }
+    // The overview counts neither event streams nor the subscribers of other nodes.
+    if let Some(count) = overview.pointer_mut("/totals/connections")
+        && let Ok(clients) = admin.get("connections?clients_only=true&max=0")
+        && let Some(total) = clients["total"].as_u64()
+    {
+        *count = total.into();
+    }
     admin.show(&overview, format_status)?;
     match items(&overview["alarms"]).len() {
         0 => Ok(Exit::Success),

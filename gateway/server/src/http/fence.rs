@@ -56,7 +56,7 @@ impl ShardFence {
     fn unavailable(&self, consequence: &str) -> Response {
         let index = self.index;
         super::shard_unavailable(&format!(
-            "shard {index} is unavailable: its owner cannot confirm its lease or its users{consequence}"
+            "shard {index} is unavailable: its owner cannot confirm its lease or its users in NATS{consequence}"
         ))
     }
 }
@@ -94,6 +94,9 @@ mod tests {
         let mut events = acknowledged();
         events.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
         assert_eq!(fence.release(events).await.status(), 503);
-        assert_eq!(fence.release(Response::new(Body::empty())).await.status(), 503);
+        let refusal = fence.release(Response::new(Body::empty())).await;
+        assert_eq!(refusal.status(), 503);
+        let problem = axum::body::to_bytes(refusal.into_body(), usize::MAX).await.unwrap();
+        assert!(String::from_utf8_lossy(&problem).contains("NATS"));
     }
 }

@@ -54,6 +54,7 @@ fn the_id_in_the_log_shows_and_closes_a_connection() {
     let (amqp, stream) = (logged_id("amqp"), logged_id("http"));
     cli.prints("connections", &format!("{stream} cloudevents"));
     assert!(!cli.ok("connections").contains("log id"));
+    cli.prints("status", "connections 2");
     assert_eq!(cli.json(&format!("connections show {stream}"))["transport"], "sse");
     assert_eq!(cli.json(&format!("connections show {amqp}"))["protocol"], "amqp");
     cli.ok(&format!("connections close {amqp}"));

@@ -29,10 +29,10 @@ export function Alarms(): JSX.Element {
   );
 }
 
-function nodeState({ alarms, redundancy, shards }: Node): JSX.Element {
+function nodeState({ alarms, redundancy, role, shards }: Node): JSX.Element {
   if (alarms.length > 0) return <Badge tone="bad">{plural(alarms.length, "alarm")}</Badge>;
   if (redundancy.some(({ degraded }) => degraded)) return <Badge tone="warn">degraded</Badge>;
-  return shards.length > 0 ? <Badge tone="good">healthy</Badge> : <Badge>standby</Badge>;
+  return shards.length > 0 ? <Badge tone="good">healthy</Badge> : <Badge>{role}</Badge>;
 }
 
 const shardsOf = ({ shards }: Node): string =>
