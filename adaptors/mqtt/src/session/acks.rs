@@ -48,7 +48,12 @@ impl Acks {
         RequestId(FIRST_NUMBERED + self.finished + self.waiting.len() as u64 - 1)
     }
 
-    /// Returns whether an entry for a request was added since the last call.
+    /// Records a request that needs no entry, such as a retained publish with QoS 0.
+    pub(super) fn record_request(&mut self) {
+        self.has_new_request = true;
+    }
+
+    /// Returns whether a request was added or recorded since the last call.
     pub(super) fn take_has_new_request(&mut self) -> bool {
         std::mem::take(&mut self.has_new_request)
     }

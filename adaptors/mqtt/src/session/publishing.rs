@@ -168,6 +168,7 @@ impl MqttSession {
             batch.push_retained(publish, retain_of(packet));
             if packet.qos == 0 {
                 self.publishing.unanswered_retained += 1;
+                self.acks.record_request();
                 out.commit(request::RETAINED_QOS_0, batch);
             } else {
                 out.commit(self.acks.push(Some(ack)), batch);
