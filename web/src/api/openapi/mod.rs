@@ -9,7 +9,7 @@ pub(crate) mod schemas;
 
 use std::sync::LazyLock;
 
-use framegate_adaptor_api::openapi::{Document, schema};
+use framegate_adaptor_api::openapi::{Document, list, schema, text};
 use framegate_broker::sort::SharedSort as _;
 use framegate_management::AdminRoutes;
 use serde_json::{Map, Value, json};
@@ -19,6 +19,20 @@ use super::Json;
 const DESCRIPTION: &str = "Inspects and changes a framegate server or cluster, through any of its nodes. \
     Unless an operation says otherwise, `GET` needs the tag `monitoring` or `administrator`, and other \
     methods need `administrator`.";
+
+/// The replies to which a handler may add `warnings`.
+const WITH_WARNINGS: [&str; 10] = [
+    "Empty",
+    "Permission",
+    "Published",
+    "RetainedPage",
+    "Route",
+    "TokenWithSecret",
+    "Topic",
+    "TopicPermission",
+    "User",
+    "Vhost",
+];
 
 static DOCUMENT: LazyLock<Document> = LazyLock::new(|| {
     let schemes = [
@@ -34,7 +48,10 @@ static DOCUMENT: LazyLock<Document> = LazyLock::new(|| {
             schema("Problem"),
         );
     let schemas: Map<String, Value> = serde_json::from_str(include_str!("schemas.json")).unwrap_or_default();
-    for (name, schema) in schemas {
+    for (name, mut schema) in schemas {
+        if WITH_WARNINGS.contains(&name.as_str()) {
+            schema["properties"]["warnings"] = list(text());
+        }
         document = document.schemas([(&name, schema)]);
     }
     operations::add(&mut document);
