@@ -146,7 +146,8 @@ fn likely_mistakes_are_accepted_with_one_warning() {
     let (valid, expired) = (authority.certify("valid"), authority.certify("expired"));
     expired.expire();
     let tls = |listener: &str, files| format!("listeners.{listener}.tls = {}", tls_setting(files, None));
-    let user = |settings: &str| format!("auth.users = [{{ name = 'ann', {settings} }}]");
+    let user =
+        |settings: &str| format!("auth.users = [{{ name = 'ann', tags = ['management'], {settings} }}]");
     for (file, warning) in [
         (user("password = '${ADMIN_PASSWORD}'"), "auth.users[0].password: variables are not expanded"),
         (user("password = '$ADMIN_PASSWORD'"), "variables are not expanded"),
