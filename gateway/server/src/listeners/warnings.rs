@@ -1,5 +1,7 @@
 //! Warnings about listeners that are configured, but that clients cannot use.
 
+use std::net::IpAddr;
+
 use jiff::Timestamp;
 
 use super::plan::ListenerPlan;
@@ -7,7 +9,8 @@ use super::subject;
 use super::tls::read_certificates;
 use crate::config::Config;
 
-/// Warns of each listener that stays off because it has no address, and of each expired certificate. Blocks.
+/// Warns of each listener that stays off because it has no address, of each port conflict, and of each expired
+/// certificate. Blocks.
 pub(crate) fn warnings(config: &Config, planned: &[ListenerPlan]) -> Vec<String> {
     let is_served = |name: &str| {
         planned
@@ -16,8 +19,22 @@ pub(crate) fn warnings(config: &Config, planned: &[ListenerPlan]) -> Vec<String>
     };
     let off = config.listeners.iter().filter(|(name, section)| section.addr.is_none() && !is_served(name));
     off.map(|(name, _)| format!("listeners.{name} has no address, so it stays off; add addr = \"IP:PORT\""))
+        .chain(planned.iter().enumerate().filter_map(|(index, plan)| port_conflict(plan, &planned[..index])))
         .chain(planned.iter().filter_map(expired_certificate))
         .collect()
+}
+
+fn port_conflict(listener: &ListenerPlan, earlier: &[ListenerPlan]) -> Option<String> {
+    // `[::]` usually takes the port for IPv4 too.
+    let covers = |a: IpAddr, b: IpAddr| a == b || (a.is_unspecified() && (a.is_ipv6() || b.is_ipv4()));
+    let (ip, port) = (listener.addr.ip(), listener.addr.port());
+    let other = earlier.iter().find(|other| {
+        port != 0 && other.addr.port() == port && (covers(ip, other.addr.ip()) || covers(other.addr.ip(), ip))
+    })?;
+    Some(format!(
+        "listeners.{} and listeners.{} both use port {port}; give one of them another addr",
+        other.name, listener.name
+    ))
 }
 
 fn expired_certificate(listener: &ListenerPlan) -> Option<String> {
