@@ -56,6 +56,20 @@ def check_problems_are_reported_without_secrets():
         assert (result.returncode, listeners) == ((0, ["mqtt"]) if is_imported else (2, [])), result
 
 
+def check_wrong_files_and_encodings_are_refused():
+    for name, content, message in [
+        ("mosquitto.conf", b"user ann\ntopic read #\npattern tele/%u\n", "not an ACL or password file"),
+        ("mosquitto.conf", b"wall panel:hunter2\n", "not an ACL or password file"),
+        ("mosquitto.conf", b"", "not an ACL or password file"),
+        ("acl", b"user ann\ntopic deny T\xfcr\n", "acl:2: the line is not UTF-8"),
+    ]:
+        with Installation({"mosquitto.conf": BASE}, ["ann"]) as site:
+            (site.home / name).write_bytes(content)
+            result = site.run_import()
+        assert (result.returncode, result.stdout) == (2, ""), result
+        assert message in result.stderr and "hunter2" not in result.stderr, result
+
+
 def check_session_limits_are_converted():
     with Installation({"conf.d/limits.conf": "max_queued_messages 50000\npersistent_client_expiration 2w"}) as site:
         settings = tomllib.loads(site.run_import().stdout)["protocols"]["mqtt"]

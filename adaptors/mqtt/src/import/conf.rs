@@ -62,9 +62,11 @@ impl Conf {
         // Options before the first `listener` belong to the default listener.
         let (mut global, mut default) = (Options::default(), Options::default());
         let mut listeners: Vec<Options> = Vec::new();
+        let mut is_configuration = false;
         for line in lines {
             let key = line.key();
             let is_in = |list: &str| list.split(' ').any(|known| known == key);
+            let may_be_acl = is_in("user topic");
             if line.value().is_empty()
                 || !key.starts_with(|c: char| c.is_ascii_lowercase())
                 || key.contains(['=', ':'])
@@ -90,7 +92,15 @@ impl Conf {
                 || SILENT_PREFIXES.into_iter().any(|prefix| key.starts_with(prefix)))
             {
                 warnings.push(line.message(format!("{key} is not imported")));
+                continue;
             }
+            is_configuration |= !may_be_acl;
+        }
+        // Any other file would yield Mosquitto's defaults, which admit anonymous clients.
+        if !is_configuration {
+            return Err(format!(
+                "{path:?} has no option to import; pass mosquitto.conf, not an ACL or password file"
+            ));
         }
 
         if listeners.is_empty() || default.get("port").or(default.get("bind_address")).is_some() {

@@ -67,12 +67,16 @@ impl Files {
 
     pub(super) fn lines(&self, path: &Path) -> Result<Vec<Line>, String> {
         let text = (self.read_text)(path).map_err(|error| format!("cannot read {path:?}: {error}"))?;
-        let mut lines = Vec::new();
+        let mut lines: Vec<Line> = Vec::new();
         for (index, text) in text.replace("\r\n", "\n").split(['\n', '\r']).map(str::trim_ascii).enumerate() {
             if !text.is_empty() && !text.starts_with('#') {
                 lines
                     .push(Line { place: format!("{}:{}", path.display(), index + 1), text: text.to_owned() });
             }
+        }
+        // Only comments may have another encoding. A misread name or topic would match nothing, even in a `deny`.
+        if let Some(line) = lines.iter().find(|line| line.text.contains(char::REPLACEMENT_CHARACTER)) {
+            return Err(line.message("the line is not UTF-8 text; save the file as UTF-8"));
         }
         Ok(lines)
     }
