@@ -44,16 +44,11 @@ pub(super) fn is_json(data: &[u8]) -> bool {
     serde_json::from_slice::<IgnoredAny>(data).is_ok()
 }
 
-/// Like [`mistake`], for a line that holds only a part of a quoted CSV cell.
-pub(super) fn split_cell(line: &[u8]) -> Option<String> {
-    let text = str::from_utf8(line).ok()?;
-    // A quote inside an unquoted cell, as in `5" disk`, is ordinary text.
-    let has_quoted_cell = text.split([',', ';', '\t']).any(|cell| cell.starts_with('"'));
-    (has_quoted_cell && text.matches('"').count() % 2 == 1 && !is_json(line)).then(|| {
-        "has an unmatched quote; a line break in a CSV cell splits the row into several events, so remove \
-         it or convert the file to JSON Lines"
-            .to_owned()
-    })
+/// Returns whether a line is not JSON, and has a quoted first cell or several cells.
+pub(super) fn looks_like_csv(line: &[u8]) -> bool {
+    // In prose, a space follows a comma or a semicolon.
+    let has_separator = line.windows(2).any(|pair| b",;\t".contains(&pair[0]) && pair[1] != b' ');
+    (has_separator || line.starts_with(b"\"")) && !is_json(line)
 }
 
 /// Describes why the data of one event is probably not what its sender meant. The text follows a subject such as

@@ -11,7 +11,7 @@ use framegate_adaptor_api::Warnings;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 use super::api::segment;
-use super::event_data::{decode_lines, is_json, line_data, mistake, split_cell};
+use super::event_data::{decode_lines, is_json, line_data, looks_like_csv, mistake};
 use super::input::{INPUT_BYTES_MAX, parse_pair};
 use super::{Api, VhostTarget, print_line};
 use crate::config::decode_text;
@@ -82,9 +82,8 @@ impl PubArgs {
         if self.may_be_json() { mistake(data) } else { None }
     }
 
-    fn mistake_in_line(&self, line: &[u8]) -> Option<String> {
-        let may_be_csv = self.content_type.as_deref().is_none_or(|text| text.contains("/csv"));
-        self.mistake_in(line).or_else(|| if may_be_csv { split_cell(line) } else { None })
+    fn may_be_csv(&self) -> bool {
+        self.may_be_json() || self.content_type.as_deref().is_some_and(|text| text.contains("/csv"))
     }
 }
 
@@ -154,6 +153,7 @@ fn publish_lines(api: &Api, path: &str, args: &PubArgs, id: &str) -> Result<Stri
     let (mut receipt, mut line, mut number) = (String::new(), Vec::new(), 0_u64);
     let mut input = decode_lines(std::io::stdin().lock()).map_err(unreadable_input)?;
     let (mut warnings, mut events, mut is_one_array) = (Warnings::default(), 0_u64, false);
+    let mut checks_csv = args.may_be_csv();
     while (&mut input).take(INPUT_BYTES_MAX + 1).read_until(b'\n', &mut line).map_err(unreadable_input)? > 0 {
         number += 1;
         let stopped = |reason: &str| FatalError::failed(format!("stopped at line {number}: {reason}"));
@@ -164,11 +164,18 @@ fn publish_lines(api: &Api, path: &str, args: &PubArgs, id: &str) -> Result<Stri
         if !data.trim_ascii().is_empty() {
             events += 1;
             is_one_array = events == 1 && data.starts_with(b"[") && is_json(data);
-            if let Some(mistake) = args.mistake_in_line(data) {
+            if let Some(mistake) = args.mistake_in(data) {
                 // The input may never end, so each warning is printed at once, until the list is full.
                 let printed = warnings.as_slice().len();
                 warnings.push(format_args!("line {number} {mistake}"));
                 warnings.as_slice()[printed..].iter().for_each(terminal::warn);
+            } else if checks_csv && looks_like_csv(data) {
+                checks_csv = false;
+                terminal::warn(format_args!(
+                    "line {number} looks like CSV, which is not parsed: each line becomes an event as written, \
+                     even a header or a part of a quoted cell; convert the file to JSON Lines, or pass \
+                     --content-type text/plain"
+                ));
             }
             let sent = send(api, path, args, &format!("{id}-{number}"), Some(data));
             receipt = sent.map_err(|error| stopped(&error.message))?;

@@ -199,9 +199,11 @@ fn saved_files_give_the_same_events_or_a_warning() {
         let events = read_events(&cli, &format!("t{count}"), "earliest", count * files.len());
         assert_eq!(column(&events, "data"), vec![json!({"a": "é"}); count * files.len()]);
     }
-    let mistakes: [(&str, &[u8], &str); 14] = [
-        ("--lines", b"id,note\r\n1,\"two\nlines\"\r\n", "line 2 has an unmatched quote"),
-        ("--lines --content-type text/csv", b"1;\"a \"\"b\"\"\nc\"\n", "line 1 has an unmatched quote"),
+    let mistakes: [(&str, &[u8], &str); 16] = [
+        ("--lines", b"id,note\r\n1,\"two\nlines\"\r\n", "line 1 looks like CSV"),
+        ("--lines", b"Orders\nid\tnote\n", "line 2 looks like CSV"),
+        ("--lines", br#""{""a"":1}""#, "line 1 looks like CSV"),
+        ("--lines --content-type text/csv", b"1;\"a \"\"b\"\"\nc\"\n", "line 1 looks like CSV"),
         ("/bin/sh", b"", "is published, not the file"),
         ("--lines", b"{}\n{\"a\":", "line 2 looks like JSON"),
         ("--lines", b"[\n  {}\n]\n", "line 1 starts indented JSON"),
@@ -219,7 +221,10 @@ fn saved_files_give_the_same_events_or_a_warning() {
         cli.stdin(file).fails(&format!("pub t {mode}"), 0, warning);
     }
     cli.stdin(b"\xff\xfe{").fails("pub t --lines", 1, "save the file as UTF-8");
-    for line in ["[INFO] ready\n", r#"1,5" disk"#, r#"1,"cup, big""#, r#"{"a":1,"b":"5\""}"#] {
+    for (command, warnings) in [("pub t --lines", 1), ("pub t --lines --content-type text/plain", 0)] {
+        assert_eq!(cli.stdin("id,note\n1,a\n").run(command).2.lines().count(), warnings, "{command}");
+    }
+    for line in ["[INFO] ready\n", r#"ready, with a 5" disk"#, r#""a,b""#, r#"{"a":1,"b":"5\""}"#] {
         assert_eq!(cli.stdin(line).run("pub t --lines").2, "", "{line}");
     }
     assert_eq!(cli.stdin(b"\xff\xfe1\0").run("pub raw - --content-type application/octet-stream").2, "");
