@@ -30,7 +30,8 @@ fn sessions_wills_and_retained_messages_survive_a_failover() {
     let mut device = v3("device").with_will(message("wills", "gone")).open(&owner);
     device.publish(&message("state", "on").retained());
     device.publish(&message("plugs/desk", "on").retained());
-    let edge = Gateway::start_with(options(&nats, "e0", "").env("FRAMEGATE_CLUSTER__EDGE", "true"));
+    let edge = options(&nats, "e0", "").env("FRAMEGATE_CLUSTER__EDGE", "true");
+    let edge = Gateway::start_with(with_optional_listeners(edge));
     for gateway in [&standby, &edge] {
         let mut page = Sse::open(&gateway.address("http"), "topic=plugs.*&from=last_per_topic", &[]);
         assert_eq!(page.next_event().json()["framegatetopic"], "plugs.desk");
