@@ -106,6 +106,8 @@ const CASES: &[(&str, Trigger, &str)] = &[
     // Bindings.
     ("bind no queue", |client| bind(client, "nosuch", "amq.direct", &[]), "channel 404 NOT_FOUND - no queue 'nosuch' in vhost '/' 50.20"),
     ("bind no exchange", |client| { client.declare("bq"); bind(client, "bq", "nosuchx", &[]); }, "channel 404 NOT_FOUND - no exchange 'nosuchx' in vhost '/' 50.20"),
+    // Unlike RabbitMQ without its event plugin, the text names the replacement.
+    ("bind RabbitMQ's event exchange", |client| { client.declare("bq"); bind(client, "bq", "amq.rabbitmq.event", &[]); }, "channel 404 NOT_FOUND - no exchange 'amq.rabbitmq.event' in vhost '/'; use 'amq.framegate.event' for the server's events 50.20"),
     ("bind the default exchange", |client| { client.declare("bq"); bind(client, "bq", "", &[]); }, "channel 403 ACCESS_REFUSED - operation not permitted on the default exchange 50.20"),
     ("bad x-match", |client| { client.declare("bq"); bind(client, "bq", "amq.headers", &[("x-match", Field::Text("zzz"))]); }, "channel 406 PRECONDITION_FAILED - Invalid x-match field value <<\"zzz\">>; expected all, any, all-with-x, or any-with-x 50.20"),
     // Exchanges.

@@ -1,6 +1,6 @@
 //! Channel and connection errors, and the mapping of broker errors to RabbitMQ's codes and messages.
 
-use framegate_broker::{BrokerError, ErrorCase, Kind, Name};
+use framegate_broker::{AMQ_EVENT, BrokerError, ErrorCase, Kind, Name};
 
 use crate::codec::{DecodeError, FramingError, MethodId};
 
@@ -145,6 +145,16 @@ impl Failure {
         match error {
             BrokerError::NotFound { kind: Kind::Vhost, name, .. } => {
                 Self::new(Code::NotAllowed, method, format!("vhost {name} not found"))
+            }
+            BrokerError::NotFound { kind: Kind::Exchange, name, .. }
+                if name.as_str() == "amq.rabbitmq.event" =>
+            {
+                let missing = describe(Kind::Exchange, &name);
+                Self::new(
+                    Code::NotFound,
+                    method,
+                    format!("no {missing}; use '{AMQ_EVENT}' for the server's events"),
+                )
             }
             BrokerError::NotFound { kind, name, .. } => {
                 Self::new(Code::NotFound, method, format!("no {}", describe(kind, &name)))

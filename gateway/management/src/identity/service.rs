@@ -13,6 +13,7 @@ use framegate_broker::{Broker, BrokerError, KvEntry, KvReplica, Name, Principal}
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
+use super::GUEST;
 use super::change::{Batch, Change, Committed, IdentityError, NewToken, Outcome, Password};
 use super::configured::Configured;
 use super::directory::Directory;
@@ -245,6 +246,13 @@ impl Identity {
                 this.advance(records);
                 if before.allows_anonymous() && !this.directory().allows_anonymous() {
                     tracing::info!("the first user or token was created; clients must log in from now on");
+                    // Giving the built-in guest a permission stores it, although nobody asked to create a user.
+                    if this.directory().user(GUEST).is_some() {
+                        tracing::warn!(
+                            "'guest' is now a stored user, which ends anonymous access; log in, or set \
+                             auth.allow_anonymous = true"
+                        );
+                    }
                 }
             }
             Ok::<_, IdentityError>(Committed { revision, outcomes })

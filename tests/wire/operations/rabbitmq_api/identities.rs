@@ -36,7 +36,7 @@ fn stored_user_logs_in_until_it_is_deleted() {
 }
 
 #[test]
-fn a_permission_for_guest_ends_anonymous_access() {
+fn a_permission_for_guest_ends_anonymous_access_with_a_warning() {
     let server = Server::start();
     let anonymous =
         || harness::http::request(&server.0.address("http"), "GET", "/admin/v1/queues", &[], b"").status;
@@ -44,6 +44,7 @@ fn a_permission_for_guest_ends_anonymous_access() {
     let permission = r#"{"configure": ".*", "write": ".*", "read": ".*"}"#;
     assert!(server.send_as("guest:guest", "PUT permissions/billing/guest", permission).status < 300);
     assert_eq!(anonymous(), 401);
+    wait_until("the warning", || server.0.log().contains("'guest' is now a stored user").then_some(()));
 }
 
 #[test]
