@@ -16,7 +16,7 @@ use harness::amqp_spec::*;
 use harness::peers::amqp::args;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use rustls::{ClientConfig, ClientConnection, RootCertStore, ServerConfig, ServerConnection, StreamOwned};
 
 const SEQUENCE: u8 = 0x30;
 const BIT_STRING: u8 = 3;
@@ -60,6 +60,20 @@ pub(crate) struct CertificateFiles {
 }
 
 impl CertificateFiles {
+    /// Serves TLS with this certificate on an accepted connection.
+    pub(crate) fn accept(&self, socket: TcpStream) -> StreamOwned<ServerConnection, TcpStream> {
+        let certificate = CertificateDer::from_pem_file(&self.certificate).expect("a certificate");
+        let key = PrivateKeyDer::from_pem_file(&self.key).expect("a key");
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+        let config = ServerConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .expect("protocol versions")
+            .with_no_client_auth()
+            .with_single_cert(vec![certificate], key)
+            .expect("a matching key");
+        StreamOwned::new(ServerConnection::new(Arc::new(config)).expect("a connection"), socket)
+    }
+
     /// Moves the expiry to the end of 2020. This breaks the signature, which a server does not check in its own
     /// certificate.
     pub(crate) fn expire(&self) {

@@ -107,6 +107,10 @@ fn payload_that_is_marked_as_utf_8_is_text_unless_it_is_json() {
         client.publish(&message("t", payload).with_number(PAYLOAD_FORMAT, format));
         assert_eq!(events.next_event().json()[field], expected);
     }
+
+    let mut bare = Sse::open(&gateway.address("http"), "topic=t&encoding=data", &[]);
+    client.publish(&message("t", "ON").with_number(PAYLOAD_FORMAT, 1));
+    assert_eq!(bare.next_event().data, "ON");
 }
 
 #[test]

@@ -88,6 +88,20 @@ fn http_sets_and_clears_the_retained_message_of_a_topic() {
 }
 
 #[test]
+fn existing_topic_stores_qos_0_but_a_publish_creates_no_topic() {
+    let gateway = start("");
+    let created = http::request(&gateway.address("http"), "POST", "/v1/topics/sensors.old/events", &[], b"1");
+    assert_eq!(created.status, 202);
+    let mut live = Sse::open(&gateway.address("http"), "topic=sensors.*", &[]);
+    let mut device = v3("").open(&gateway);
+    for (topic, reading) in [("sensors/new", 2), ("sensors/old", 3)] {
+        device.send(&message(topic, reading.to_string()).with_qos(0));
+        assert_eq!(live.next_event().json()["data"], reading);
+    }
+    assert_eq!(data(&last_values(&gateway, "topic=sensors.*")), [3]);
+}
+
+#[test]
 fn settings_of_the_dashboard_recipe_keep_the_history_of_a_new_sensor() {
     let recipes = include_str!("../../../docs/guides/recipes.md");
     let settings = &recipes[recipes.find("[protocols.mqtt]").expect("the recipe's settings")..];

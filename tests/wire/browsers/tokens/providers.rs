@@ -1,5 +1,7 @@
 //! Tokens and key sets in the shapes that the providers document, with the settings of `docs/operations/jwt.md`.
 
+use std::io::{self, BufRead as _, BufReader, Read, Write};
+use std::net::TcpListener;
 use std::sync::LazyLock;
 
 use aws_lc_rs::encoding::AsDer as _;
@@ -9,6 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 use harness::sse::Sse;
 
 use super::*;
+use crate::tls_authority::Authority;
 
 /// A signing key, with its modulus and exponent.
 static KEY: LazyLock<(EncodingKey, PublicKeyComponents<Vec<u8>>)> = LazyLock::new(|| {
@@ -112,6 +115,44 @@ fn keys_are_fetched_through_a_proxy_and_without_tls_only_by_choice() {
     let tunnel =
         proxy.requests().into_iter().find(|request| request.path == "keycloak.invalid:8080").unwrap();
     assert!(tunnel.header("proxy-authorization").ends_with(&STANDARD.encode("ann:secret")));
+}
+
+/// Reads a request that has no body, and sends `response`.
+fn respond(stream: &mut (impl Read + Write), response: &str) -> io::Result<()> {
+    for line in BufReader::new(&mut *stream).lines() {
+        if line?.is_empty() {
+            break;
+        }
+    }
+    stream.write_all(response.as_bytes())?;
+    stream.flush()
+}
+
+#[test]
+fn https_through_a_proxy_checks_the_certificate_of_the_issuer() {
+    let dir = tempfile::tempdir().unwrap();
+    let [ours, others] = ["ours", "others"].map(|name| Authority::new(dir.path(), name));
+    let (certificate, keys) = (ours.certify("issuer"), json!({"keys": [jwk(&json!({}))]}).to_string());
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    // The proxy is also the issuer, but starts TLS only after it has answered CONNECT.
+    std::thread::spawn(move || {
+        let response = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{keys}", keys.len());
+        for mut socket in listener.incoming().map_while(Result::ok) {
+            if respond(&mut socket, "HTTP/1.1 200 OK\r\n\r\n").is_ok() {
+                // The handshake fails if the server does not trust the certificate.
+                let _ = respond(&mut certificate.accept(socket), &response);
+            }
+        }
+    });
+    for (authority, expected) in [(ours, 200), (others, 503)] {
+        let settings = format!(
+            "jwks_url = 'https://{address}/certs'\njwks_proxy = 'http://{address}'\njwks_authority_file = '{}'",
+            authority.file.display()
+        );
+        let (gateway, status) = start_and_log_in("test", &settings);
+        assert_eq!(status, expected, "{}", gateway.log());
+    }
 }
 
 #[test]
