@@ -3,14 +3,16 @@
 //! A parsed command waits in `actions`, then starts and takes a place in `replies`, and is answered from the
 //! front of that queue. Publishes and settlements overlap, and every other action runs alone.
 
+mod consumers;
+mod login;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use framegate_broker::feed::From as Start;
 use framegate_broker::{
-    BrokerError, Consume, ConsumerId, Credit, Cursor, Delivery, Effect, FeedItem, HeaderTable, Kind, Lease,
-    Name, Outcome, Position, Principal, QueueSpec, Reply, Request, RequestId, Settle, Subscribe,
+    BrokerError, ConsumerId, Cursor, Effect, FeedItem, HeaderTable, Name, Principal, Reply, Request,
+    RequestId,
 };
 use framegate_frame::Limits;
 
@@ -23,8 +25,8 @@ use super::input::FIELD_BYTES_MAX;
 use super::{Event, Input, Opening};
 use crate::connections::{CloseNotice, ConnectionDetails};
 use crate::{
-    CREDENTIAL_BYTES_MAX, ConsumeOrDeclare, Credentials, Egress, Held, Login, LoginError, MessageFormat,
-    Outbound, Progress, Session, SessionContext, SessionError, Subscribed, Unacked, Welcome, close_code,
+    CREDENTIAL_BYTES_MAX, ConsumeOrDeclare, Credentials, Egress, Held, LoginError, MessageFormat, Outbound,
+    Progress, Session, SessionContext, SessionError, Subscribed, Unacked, Welcome, close_code,
 };
 
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -36,8 +38,6 @@ const IDLE_CAPACITY_MAX: usize = 16;
 const SUBSCRIPTIONS_MAX: usize = 1000;
 /// The subscriptions of a connection that are not charged to the server's memory budget.
 const SUBSCRIPTIONS_UNCHARGED: usize = crate::SUBSCRIPTIONS_MAX;
-/// The memory of a subscription, including the broker's share.
-const SUBSCRIPTION_BYTES: usize = 2048;
 /// The id of requests that belong to no command.
 const NO_COMMAND: RequestId = RequestId(0);
 
@@ -208,14 +208,6 @@ impl SimpleSession {
         self.codec.write(Event::Failed { context: (), code: failure.code, reason: &failure.reason }, out)
     }
 
-    /// Returns whether a login has started.
-    fn log_in_implicitly(&mut self, out: &mut Outbound) -> bool {
-        let Some(credentials) = self.implicit.take() else { return false };
-        out.login = Some(Login::new(credentials));
-        self.step = Some(Step::Login { is_command: false });
-        true
-    }
-
     fn start(&mut self, action: Action, out: &mut Outbound) -> Result<(), SessionError> {
         let id = RequestId(self.first_id + self.replies.len() as u64);
         let answer = match action {
@@ -269,122 +261,6 @@ impl SimpleSession {
         Ok(())
     }
 
-    fn take_lease(&mut self, tag: u64, outcome: Outcome) -> Result<Settle, Failure> {
-        let (consumer, seq) = self.unacked.take(tag).map_err(|error| Failure::new("invalid", error))?;
-        Ok(Settle::new(Lease::Positions(consumer, vec![seq]), outcome))
-    }
-
-    fn log_in(&mut self, mut login: Login, out: &mut Outbound) -> Result<(), Failure> {
-        if let (Credentials::Anonymous, Some(implicit)) = (&login.credentials, &self.implicit) {
-            login.credentials = implicit.clone();
-        }
-        // A new login would silently end what the connection is receiving.
-        if self.topics.is_empty() && self.queues.is_empty() && self.unacked.is_empty() {
-            out.login = Some(login);
-        } else if let Some(other) = login.vhost.filter(|vhost| self.vhost.as_deref() != Some(vhost)) {
-            return Err(Failure::new(
-                "invalid",
-                format_args!("cannot change to vhost {other:?} while subscribed"),
-            ));
-        } else {
-            out.renew_login(login.credentials);
-        }
-        self.implicit = None;
-        self.step = Some(Step::Login { is_command: true });
-        Ok(())
-    }
-
-    fn finish_login(
-        &mut self,
-        result: Result<(), LoginError>,
-        out: &mut Outbound,
-    ) -> Result<(), SessionError> {
-        let is_command = matches!(self.step.take(), Some(Step::Login { is_command: true }));
-        let explain = |error| match error {
-            // The first login has tied the connection to a shard.
-            LoginError::Broker(error @ BrokerError::NotFound { kind: Kind::Vhost, .. })
-                if self.vhost.is_some() =>
-            {
-                Failure::new("not_found", format_args!("{error} on this shard; try a new connection"))
-            }
-            error => Failure::from(error),
-        };
-        let Err(failure) = result.map_err(explain) else {
-            if is_command && let Some(answer) = self.replies.back_mut() {
-                *answer = Some(Ok(None));
-            }
-            return self.advance(out);
-        };
-        // An implicit login fails the command that needed it. Earlier ones were answered without the broker.
-        let has_command = is_command || self.actions.front().is_some_and(Action::needs_login);
-        if has_command && !self.is_closed {
-            self.is_closed = self.write_failed(&failure, out);
-        }
-        Err(self.abort(failure, out))
-    }
-
-    fn subscribe(&mut self, pattern: Name, start: Start, out: &mut Outbound) -> Option<Answer> {
-        if find(&self.topics, &pattern).is_some() {
-            return Some(match start {
-                Start::Latest => Ok(None),
-                _ => Err(Failure::new("invalid", format_args!("already subscribed to '{pattern}'"))),
-            });
-        }
-        // The broker would accept a pattern that can never deliver anything to this user.
-        if let (Some(principal), Some(vhost)) = (&self.principal, &self.vhost)
-            && let Err(error) = principal.check_patterns(std::slice::from_ref(&pattern), vhost)
-        {
-            return Some(Err(error.into()));
-        }
-        if self.topics.len() >= SUBSCRIPTIONS_UNCHARGED + self.charges.len() {
-            let mut charge = Held::default();
-            if let Err(error) = out.hold(&mut charge, SUBSCRIPTION_BYTES) {
-                return Some(Err(error.into()));
-            }
-            self.charges.push(charge);
-        }
-        let consumer = match self.next_consumer() {
-            Ok(consumer) => consumer,
-            Err(failure) => return Some(Err(failure)),
-        };
-        out.subscribe.push((consumer, Subscribe::new([pattern.clone()], start)));
-        self.topics.insert(consumer, pattern);
-        self.step = Some(Step::Subscribe(consumer));
-        None
-    }
-
-    fn consume(
-        &mut self,
-        id: RequestId,
-        source: Source,
-        prefetch: u16,
-        out: &mut Outbound,
-    ) -> Result<(), Failure> {
-        if let Some(consumer) = find(&self.queues, &source) {
-            out.request(id, Request::Credit(Credit::Consumer(consumer, Some(prefetch.into()))));
-            return Ok(());
-        }
-        let consumer = self.next_consumer()?;
-        let name = source.name.clone();
-        if let Some(group) = &source.group {
-            let join = Join::new(consumer, name, group.clone(), prefetch);
-            out.request(id, join.request());
-            self.step = Some(Step::Join(Box::new(join)));
-        } else {
-            let consume = Consume { prefetch: Some(prefetch.into()), ..Consume::new(consumer, name) };
-            self.declarations.start(id, consume, QueueSpec { durable: true, ..QueueSpec::default() }, out);
-            self.step = Some(Step::Consume(consumer));
-        }
-        self.queues.insert(consumer, source);
-        Ok(())
-    }
-
-    fn next_consumer(&mut self) -> Result<ConsumerId, Failure> {
-        let limit = BrokerError::Limit { what: "subscriptions in a connection's life", max: u32::MAX.into() };
-        self.last_consumer = self.last_consumer.checked_add(1).ok_or(limit)?;
-        Ok(ConsumerId(self.last_consumer))
-    }
-
     /// Records the result of the command `id`, which ends the exclusive action if there is one.
     fn complete(&mut self, id: RequestId, mut answer: Answer) {
         let index = id.0.checked_sub(self.first_id).and_then(|index| usize::try_from(index).ok());
@@ -401,25 +277,6 @@ impl SimpleSession {
             _ => {}
         }
         *slot = Some(answer);
-    }
-
-    fn deliver(&mut self, delivery: &Delivery, out: &mut Outbound) {
-        let Some(source) = self.queues.get(&delivery.consumer) else { return };
-        let tag = match delivery.position {
-            Position::Queue(seq) => self.unacked.push(delivery.consumer, seq),
-            Position::Topic(..) => self.unacked.skip(),
-        };
-        let (stored, redelivered) = (Egress::from_delivery(delivery, &self.headers), delivery.redelivered);
-        if !self.codec.write_message(
-            stored,
-            &source.name,
-            source.group.as_deref(),
-            &|message| Event::Delivery { message, tag, redelivered },
-            out,
-        ) && let Ok(settle) = self.take_lease(tag, Outcome::Undeliverable)
-        {
-            out.request(NO_COMMAND, Request::Settle(settle));
-        }
     }
 
     /// Writes the last event, unless that has been done.
