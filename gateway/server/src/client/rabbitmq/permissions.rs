@@ -2,7 +2,8 @@
 
 use serde_json::Value;
 
-use super::{Queue, read};
+use super::Queue;
+use super::source::read;
 use crate::client::admin::Admin;
 use crate::client::api::Api;
 use crate::client::output::items;
