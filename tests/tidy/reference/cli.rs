@@ -61,8 +61,27 @@ fn options_table(entries: &[Entry]) -> String {
     table(&["Argument", "Description"]) + &rows.collect::<String>()
 }
 
-/// Returns the section of a command, followed by those of its subcommands.
-fn section(command: &str, client_options: &[Entry]) -> String {
+/// The argument tables on the page so far, each with its command.
+#[derive(Default)]
+struct Tables(Vec<(String, Vec<Entry>)>);
+
+impl Tables {
+    /// Returns the table of a command, or a link to an equal one. A single row is as short as the link.
+    fn table_or_link(&mut self, command: &str, entries: &[Entry]) -> String {
+        if entries.len() > 1
+            && let Some((earlier, _)) = self.0.iter().find(|(_, other)| other.as_slice() == entries)
+        {
+            let anchor = earlier.replace(' ', "-");
+            return format!("\nIt takes the same arguments as [`{earlier}`](#framegate-{anchor}).\n");
+        }
+        self.0.push((command.to_owned(), entries.to_vec()));
+        options_table(entries)
+    }
+}
+
+/// Returns the section of a command, followed by those of its subcommands. `inherited` is the parent's description
+/// of the client options, which a subcommand does not repeat.
+fn section(command: &str, client_options: &[Entry], inherited: &str, tables: &mut Tables) -> String {
     let help = Help::of(command);
     let level = if command.contains(' ') { "####" } else { "###" };
     let mut text = format!("\n{level} framegate {command}\n\n{}\n", markdown(&help.about));
@@ -82,18 +101,23 @@ fn section(command: &str, client_options: &[Entry]) -> String {
         }
     }
     if !own.is_empty() {
-        text += &options_table(&own);
+        text += &tables.table_or_link(command, &own);
     }
     let subcommands = help.entries("Commands");
-    if !shared.is_empty() && subcommands.is_empty() {
+    let mut accepted = String::new();
+    if !shared.is_empty() {
         let is_listed = |name: &String| own.iter().chain(&shared).any(|entry| entry.0 == *name);
         let missing = client_options.iter().filter(|(name, _)| !is_listed(name));
         let exceptions = String::from_iter(missing.map(|(name, _)| format!(", but not `{name}`")));
-        text += &format!("\nIt takes the [client options](#client-options){exceptions}.\n");
+        accepted = format!("the [client options](#client-options){exceptions}");
+        if accepted != inherited {
+            let subject = if subcommands.is_empty() { "It takes" } else { "It and its subcommands take" };
+            text += &format!("\n{subject} {accepted}.\n");
+        }
     }
     text += &examples;
     for (name, _) in subcommands {
-        text += &section(&format!("{command} {name}"), client_options);
+        text += &section(&format!("{command} {name}"), client_options, &accepted, tables);
     }
     text
 }
@@ -102,12 +126,13 @@ fn section(command: &str, client_options: &[Entry]) -> String {
 fn the_page_matches_the_help() {
     let (help, client_options) = (Help::of(""), Help::of("pub").entries("Client options"));
     let (mut contents, mut sections) = ("\n## Commands\n".to_owned(), String::new());
+    let mut tables = Tables::default();
     for (title, _) in help.parts.iter().filter(|(title, _)| title.ends_with(" commands")) {
         contents += &table(&[title, "Purpose"]);
         sections += &format!("\n## {title}\n");
         for (name, summary) in help.entries(title) {
             contents += &row(&[&format!("[`{name}`](#framegate-{name})"), &markdown(&summary)]);
-            sections += &section(&name, &client_options);
+            sections += &section(&name, &client_options, "", &mut tables);
         }
     }
     let options = format!(
