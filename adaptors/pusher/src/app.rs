@@ -1,4 +1,4 @@
-//! The configured apps, and the login as which each acts.
+//! The configured apps, and how each logs in to the broker.
 
 use std::collections::HashMap;
 use std::pin::Pin;
@@ -49,7 +49,7 @@ pub(crate) struct App {
     vhost: Option<Name>,
     /// The login of an app without a `user`. Its vhost and its prefix confine it.
     built_in_login: Principal,
-    /// By vhost, because an app without one uses that of each listener.
+    /// One registry per vhost, because an app without a configured vhost uses each listener's vhost.
     registries: Mutex<HashMap<Name, Arc<Registry>>>,
 }
 

@@ -94,6 +94,7 @@ impl Caller {
     ///
     /// # Errors
     /// 503 if a shard is unavailable, and 501 if its owner runs release 0.1.2.
+    #[doc(hidden)]
     pub async fn routing(&self, vhost: Option<&Name>) -> Result<Vec<Routing>, Error> {
         self.gather(vhost, ReadRouting { principal: self.principal().clone() }).await
     }

@@ -46,7 +46,7 @@ fn wildcards(pattern: &str, body: &str) -> Option<String> {
     Some(format!("is read as a regular expression, not as a topic pattern; write '^{intended}$'"))
 }
 
-/// Finds a regular expression for MQTT's spelling, such as `tele/.*`.
+/// Finds a regular expression that separates words with MQTT's slashes, such as `tele/.*`.
 fn slashes(body: &str) -> Option<String> {
     let separates_words = body.contains("/.*") || body.matches('/').count() > body.matches(r"\.").count();
     if !separates_words || body.contains("[/]") || body.split(['(', '|', '^']).any(is_built_in) {

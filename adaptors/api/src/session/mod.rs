@@ -155,7 +155,7 @@ pub trait Session: Send {
     /// percent-decoded. Called before any other method.
     fn upgraded(&mut self, _path: &str) {}
 
-    /// Returns what checks this connection's logins instead of the server's `users`, for a protocol that has
+    /// Returns the authenticator that replaces the server's `users` on this connection, for a protocol that has
     /// credentials of its own. Called once before `open`, and only for WebSockets.
     fn authenticator(&self, users: Arc<dyn Authenticator>) -> Arc<dyn Authenticator> {
         users

@@ -32,11 +32,11 @@ impl Acl {
         for line in files.lines(path)? {
             match line.key() {
                 "user" if !line.value().is_empty() => {
-                    topics = acl.users.entry(line.value().to_owned()).or_default()
+                    topics = acl.users.entry(line.value().to_owned()).or_default();
                 }
                 "topic" => add(topics, rule(&line)?),
                 "pattern" => {
-                    add(&mut acl.patterns, rule(&line)?.replace("%u", USERNAME).replace("%c", client_id))
+                    add(&mut acl.patterns, rule(&line)?.replace("%u", USERNAME).replace("%c", client_id));
                 }
                 // Skipping the line could drop a `deny`, or give one user the topics of the next.
                 _ => return Err(line.message("expected user, topic or pattern, and a value")),

@@ -20,7 +20,7 @@ const BRIDGE: &str = "address addresses topic cleansession clientid username pas
     notification_topic keepalive_interval restart_timeout start_type try_private";
 const SILENT_PREFIXES: [&str; 4] = ["log_", "bridge_", "remote_", "local_"];
 
-/// Options, of which the last of each name counts.
+/// The options in the order of the file. If one is repeated, its last value applies.
 #[derive(Default)]
 pub(super) struct Options(Vec<Line>);
 
@@ -66,6 +66,7 @@ impl Conf {
         for line in lines {
             let key = line.key();
             let is_in = |list: &str| list.split(' ').any(|known| known == key);
+            // ACL files have these keys too, so they do not identify a mosquitto.conf.
             let may_be_acl = is_in("user topic");
             if line.value().is_empty()
                 || !key.starts_with(|c: char| c.is_ascii_lowercase())

@@ -40,7 +40,7 @@ pub(super) fn auth(
             Some(hash) => users.push(json!({ "name": name, "password_hash": hash, "topic_rules": rules })),
             None if any_certificate => users.push(json!({ "name": name, "topic_rules": rules })),
             None => {
-                warnings.push(format!("the ACL's user {name:?} is not imported, because it has no password"))
+                warnings.push(format!("the ACL's user {name:?} is not imported, because it has no password"));
             }
         }
     }

@@ -64,9 +64,9 @@ fn generate_client_id() -> String {
     format!("auto-{}", Uuid::new_v4().simple())
 }
 
-/// Admits the logins that Mosquitto admits, because a device's firmware often fixes them.
+/// Accepts the same logins as Mosquitto, because a device's credentials are often hard-coded in its firmware.
 pub(super) fn adjust_login(login: &mut Login, users: &dyn Authenticator) {
-    // A colon that follows no vhost is part of the user name, as in a MAC address.
+    // If the text before the colon is not a vhost, it is part of the user name, as in a MAC address.
     if let Credentials::Password { user, .. } = &mut login.credentials
         && let Some(prefix) = login.vhost.take_if(|vhost| !users.has_vhost(vhost))
     {

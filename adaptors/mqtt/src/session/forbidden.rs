@@ -27,7 +27,7 @@ pub(super) fn check_publish(publish: &Publish, out: &Outbound) -> Result<(), Fau
 }
 
 impl MqttSession {
-    /// Anticipates the broker's check that the login may change a retained message.
+    /// Checks that the login may change a retained message, without waiting for the broker to refuse it.
     pub(super) fn check_retain(&self, key: &Name, retain: Retain) -> Result<(), Fault> {
         match &self.restricted {
             Some(user) if retain != Retain::Unchanged => Ok(user.check_retain(key, &self.vhost)?),

@@ -155,7 +155,7 @@ impl Client {
         Ok(())
     }
 
-    /// Charges a new subscription to the shared budget, once the connection has used what every connection may have.
+    /// Charges a new subscription to the shared budget, once the connection has used its own allowance.
     fn charge(&self, bytes: usize) -> Result<Option<SubscriptionCharge>, BrokerError> {
         let used: usize =
             self.subscriptions.iter().map(|other| subscription_bytes(other.member.as_deref())).sum();

@@ -1,4 +1,4 @@
-//! Writes topic events. A message is the subscription's opening, followed by an encoding that all subscribers share.
+//! Writes topic events. Each message starts with the channel's name, and the rest is encoded once for all subscribers.
 
 use framegate_adaptor_api::broker::{FeedEvent, FeedItem};
 use framegate_adaptor_api::bytes::Bytes;

@@ -30,12 +30,14 @@ impl Broker {
     }
 
     /// Returns how many unroutable publishes have been dropped since startup, and how many have been returned.
+    #[doc(hidden)]
     #[must_use]
     pub fn unroutable_publishes(&self) -> [u64; 2] {
         self.shared().meter.unroutable.each_ref().map(|count| count.load(Ordering::Relaxed))
     }
 
     /// Returns whether an exchange exists.
+    #[doc(hidden)]
     #[must_use]
     pub fn has_exchange(&self, vhost: &str, name: &str) -> bool {
         self.shared().topology.load().exchange(vhost, name).is_some()

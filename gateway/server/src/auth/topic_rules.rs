@@ -88,7 +88,8 @@ pub(super) fn principal(
     own: &[TopicRule],
     shared: &[TopicRule],
 ) -> Result<Principal, String> {
-    // Such a name could stand for another user's topics, or slip past a `deny`. Imported ACLs give it no pattern at all.
+    // A user name with a separator or a wildcard could match another user's topics, or evade a `deny`.
+    // Such a user gets none of the shared rules if any of them has a pattern.
     let is_ambiguous =
         name.contains(['/', '*', '+', '#']) && shared.iter().any(|rule| rule.pattern.is_some());
     let mut rules: Vec<&TopicRule> = own.iter().chain(shared.iter().filter(|_| !is_ambiguous)).collect();

@@ -64,7 +64,7 @@ const COMMON_SETTINGS: &Columns = &[
 /// Words that are subcommands of other nouns or tools, and are therefore unlikely to be meant as a name.
 const VERBS: [&str; 6] = ["ls", "get", "create", "declare", "remove", "purge"];
 
-// A noun that takes the filter of its default action, `list`, without that word.
+// The arguments of a command whose default action is `list`, so that `queues --unused` means `queues list --unused`.
 #[derive(Debug, Args)]
 pub(crate) struct NounArgs<A: Subcommand, F: Args> {
     #[command(subcommand)]

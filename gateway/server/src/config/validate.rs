@@ -184,7 +184,7 @@ fn check_shared_rules(config: &Config, origins: &Origins) -> Result<(), ConfigEr
         let detail = "applies to nobody; give a user topic_rules, or set auth.any_certificate";
         return Err(origins.error("auth.topic_rules", "[..]", detail));
     }
-    // A listener vouches for its anonymous user as for a certificate, so a missing user would get the rules.
+    // A listener's anonymous user logs in like a client certificate, so an unknown name would get the shared rules.
     for (name, listener) in &config.listeners {
         if let Some(named) = &listener.anonymous_user
             && auth.any_certificate

@@ -1,6 +1,6 @@
 //! Parses and authorizes a publish on the gateway that receives it, whose mirror passes it to the owner in a batch.
 //!
-//! A request that has no effect in this way is forwarded like any other. The owner therefore decides on every
+//! If the owner does not take the publish, the HTTP request is forwarded. The owner therefore decides on every
 //! refusal, such as that of a token which this node does not know yet. Forwarding also holds the request during a
 //! takeover or an election, and serves an owner of release 0.1.2.
 

@@ -2,7 +2,7 @@
 //!
 //! The next batch is sent once the owner has responded to the previous one. Batches therefore grow with the load,
 //! and an owner that hangs gets no further publishes. A publish that cannot be sent, or that the owner ignores,
-//! fails at once, and its caller can safely take it to the owner in another way.
+//! fails at once, and its caller can safely forward the original request instead.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -49,6 +49,7 @@ pub enum Attempt {
 }
 
 tokio::task_local! {
+    // The `users_version` and the progress of the running `attempt_publish`.
     static CURRENT: Cell<(u64, Attempt)>;
 }
 
@@ -75,6 +76,7 @@ struct State {
     is_open: bool,
     /// Whether the owner has yet to respond to the last batch.
     is_waiting: bool,
+    /// Whether at least [`BUSY_PUBLISHES_MIN`] publishes were unanswered at the last response.
     is_busy: bool,
     unsent: VecDeque<(RequestId, PublisherLogin, Call)>,
     /// The caller and the size of each publish, whether or not it has been sent.

@@ -27,7 +27,7 @@ use crate::types::principal::Principal;
 /// After this time without a result, the gateway may send its next batch, so that slow publishes delay no others.
 const RESPONSE_DELAY_MAX: Duration = Duration::from_millis(5);
 
-/// Takes the `users_version` of an [attempt](super::attempt_publish), and returns `None` if the owner has another.
+/// Takes the `users_version` of an [attempt](super::attempt_publish), and returns `None` if the owner's version differs.
 /// The receiver is held while the publishes run, so that a graceful stop can wait for them.
 pub type AdmitPublishes<'a> = &'a (dyn Fn(u64) -> Option<watch::Receiver<bool>> + Sync + 'a);
 

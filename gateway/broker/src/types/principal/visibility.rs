@@ -10,6 +10,7 @@ use crate::types::presence_key;
 impl Principal {
     /// Lets the user enter every vhost, without any new permission on its objects. A user who
     /// [may monitor](Self::may_monitor) then sees the objects of all vhosts in lists.
+    #[doc(hidden)]
     #[must_use]
     pub fn with_all_vhosts(mut self) -> Self {
         let grant = VhostGrant::new(Name::from_static("*"), AccessRules::new(None, None, None));

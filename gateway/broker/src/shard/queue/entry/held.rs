@@ -1,4 +1,4 @@
-//! Lets later messages pass the *held* ones, which are delayed without a deadline.
+//! Holds a session's live messages back until they are released, so that retained messages are delivered first.
 
 use super::Queue;
 use crate::state::QueueState;
