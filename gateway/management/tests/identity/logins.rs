@@ -27,8 +27,9 @@ fn rabbitmq_hashes_verify_and_are_exported_unchanged() {
     assert!(PasswordHash::from_rabbitmq(Some("bcrypt"), "").unwrap_err().to_string().contains("\"bcrypt\""));
 }
 
-#[test]
-fn mosquitto_hashes_are_verified_but_only_for_configured_users() {
+#[tokio::test]
+async fn mosquitto_hashes_are_verified_but_only_for_configured_users() {
+    let server = Server::secured().await;
     // The first two are from mosquitto_passwd 2.0.11. The third is from libargon2, with the lengths of Mosquitto 2.1.
     let hashes = [
         "$6$HQPnMKEs5ioRuPUl$Q1VIrUaDmPbfcuqYiUG8VXvHJJCSSq7yMVsvSzveXr/VE1GmRspI8vtWBOZm1P7g3im+DTKBLG1cTdIm//30gw==",
@@ -40,6 +41,8 @@ fn mosquitto_hashes_are_verified_but_only_for_configured_users() {
         assert!(hash.verify("secret") && !hash.verify("Secret") && !hash.verify(""), "{text}");
         assert!(PasswordHash::parse(text).is_err(), "{text}");
         assert!(PasswordHash::parse_configured(&text[..text.len() - 4]).is_err(), "{text}");
+        let change = Change::PutUser { name: "ann".into(), password: Password::Hash(hash), tags: None };
+        assert!(server.refusal(vec![change]).await.contains("invalid password hash"), "{text}");
     }
     for text in [
         hashes[1].replace("$101$", "$0$"),
