@@ -3,8 +3,8 @@
 use axum::body::Bytes;
 use framegate_adaptor_api::read_object;
 use framegate_broker::{
-    Arguments, BindTarget, BindingSpec, ErrorCase, ExchangeKind, ExchangeSpec, HeaderValue, Name, Overflow,
-    PriorityMode, QueueProperties, QueueSpec, TopicSpec,
+    Arguments, BindTarget, BindingSpec, BrokerError, ErrorCase, ExchangeKind, ExchangeSpec, HeaderValue,
+    Name, Overflow, PriorityMode, QueueProperties, QueueSpec, TopicSpec,
 };
 use framegate_management::Error;
 use serde::de::DeserializeOwned;
@@ -210,7 +210,14 @@ pub(super) struct TopicBody {
 
 impl TopicBody {
     pub(super) fn spec(self) -> Result<TopicSpec, Error> {
-        let name = Name::topic(&self.name)?;
+        let name = Name::topic(&self.name).map_err(|error| match error {
+            BrokerError::Invalid { what, value, .. } if self.name.contains(['*', '#']) => {
+                let reason = "has a wildcard; declare each topic by its name, or set \
+                              protocols.mqtt.history_topics to keep the history of matching MQTT topics";
+                BrokerError::Invalid { what, value, reason }
+            }
+            other => other,
+        })?;
         Ok(TopicSpec { name, age_ms_max: self.age_ms_max, bytes_max: self.bytes_max })
     }
 }

@@ -41,6 +41,7 @@ fn retention_and_policies_change_existing_objects() {
     let topic = cli.json("retention t --max-age 2D");
     assert_eq!([&topic["age_ms_max"], &topic["bytes_max"]], [172_800_000, 1 << 20]);
     cli.fails("retention t", 2, "--max-age");
+    cli.fails("declare topic sensors.#", 1, "protocols.mqtt.history_topics");
 
     cli.ok("declare queue q");
     cli.ok("policies set cap ^q$ max-length=1 message-ttl=1d dead-letter-routing-key=7 --apply-to Queues");
