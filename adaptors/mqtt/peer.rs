@@ -1,4 +1,4 @@
-//! An MQTT 3.1.1 and 5.0 test client, and the matrix's publishers and consumers.
+//! An MQTT test client, and the matrix's publishers and consumers.
 
 #![allow(clippy::result_large_err, reason = "a refusal is a whole packet")]
 
