@@ -10,13 +10,14 @@ use crate::servers::Binary;
 const SECONDS_MAX: u64 = 30;
 const PERFTEST_SECONDS_MAX: u64 = 60;
 /// The groups whose runs last for a given time.
-const TIMED_GROUPS: [&str; 11] = [
+const TIMED_GROUPS: [&str; 12] = [
     "perftest",
     "amqp-clients",
     "amqp",
     "amqp-ws",
     "sse",
     "ws",
+    "pusher",
     "http",
     "messagex",
     "jobs",
@@ -78,7 +79,7 @@ impl Options {
                 "invalid --seconds {seconds}: expected 1 to {SECONDS_MAX} for the group {group}"
             ));
         }
-        if !options.baselines.is_empty() && (!is_timed || group == "messagex") {
+        if !options.baselines.is_empty() && (!is_timed || ["messagex", "pusher"].contains(&group.as_str())) {
             return Err(format!("the group {group} does not take --baseline"));
         }
         if options.runs.is_some() && !is_timed && !["cluster", "kafka", "scaling"].contains(&group.as_str()) {
