@@ -165,7 +165,14 @@ fn drop_head(shard: &mut Shard, id: QueueId) {
     };
     if !excess.is_empty() {
         session::count_dropped(shard, id, excess.len() as u64);
-        dead_letter::handle(shard, id, &SeqSet::from_unsorted(excess), DeathReason::MaxLen);
+        // Dead letters keep the order in which they were dropped. With priorities, that takes several sorted sets.
+        for ascending in excess.chunk_by(|a, b| a < b) {
+            let mut seqs = SeqSet::default();
+            for &seq in ascending {
+                seqs.push(seq);
+            }
+            dead_letter::handle(shard, id, &seqs, DeathReason::MaxLen);
+        }
         shard.queues.check_overflow(id, &shard.log);
         // The new head may have expired, or need an expiry timer.
         shard.queues.mark_dirty(id);

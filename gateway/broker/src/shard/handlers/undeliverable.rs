@@ -9,7 +9,7 @@
 //! delivery limit only if it has a dead-letter exchange, and end early instead of exceeding that limit. In a group, a
 //! skipped event counts as lag, and later events are delivered until 65,536 skipped ones have accumulated.
 
-use super::{Shard, dead_letter, group, job, reply_copy, settle};
+use super::{Shard, dead_letter, group, job, poison, reply_copy, settle};
 use crate::record::SeqSet;
 use crate::shard::consumer::Waiter;
 use crate::shard::ids::ConsumerKey;
@@ -33,17 +33,20 @@ pub(super) fn handle(shard: &mut Shard, key: ConsumerKey, id: QueueId, seqs: &Se
         shard.consumers.note_refusal(key.0);
         return group::refuse(shard, id, seqs, shard.consumers.recipient(key));
     }
+    // A retry must not exceed the delivery limit, because that discards a message which no target accepts.
+    let state = shard.log.queue(id).filter(|_| !is_group(id));
+    let limit = state.and_then(|state| {
+        state.properties().delivery_limit.or_else(|| poison::default_limit(shard, state, seqs))
+    });
     let Some(queue) = shard.queues.get_mut(id) else { return };
     // Before a message is dead-lettered, retries give other consumers a chance.
     let dead_letters =
         is_group(id) || shard.log.properties(id).is_some_and(|p| p.dead_letter_exchange.is_some());
     let (mut retried, mut refused) = (SeqSet::default(), SeqSet::default());
-    // A retry must not exceed the delivery limit, because that discards a message which no target accepts.
-    let state = shard.log.queue(id).filter(|_| !is_group(id));
     for seq in seqs.iter() {
         let mut is_last_attempt = false;
         if let Some(state) = state
-            && let (Some(limit), Some(slot)) = (state.properties().delivery_limit, state.slots.get(seq.0))
+            && let (Some(limit), Some(slot)) = (limit, state.slots.get(seq.0))
         {
             is_last_attempt = u32::from(slot.attempts) >= limit;
         }

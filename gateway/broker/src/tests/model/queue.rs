@@ -473,6 +473,7 @@ pub(super) fn dead_letter_envelope(
     }
     envelope.expires_at_ms = 0;
     envelope.deliver_at_ms = 0;
+    envelope.attempts = 0;
     envelope.dedup = None;
     envelope.data_bytes = 0;
     Some(envelope)

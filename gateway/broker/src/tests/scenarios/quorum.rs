@@ -77,6 +77,31 @@ fn a_poison_message_is_dead_lettered_by_a_new_queue_and_otherwise_goes_to_the_ba
 }
 
 #[test]
+fn the_default_limit_never_discards_an_undeliverable_message() {
+    let arguments = json!({"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "missing"});
+    let (mut rig, mut peer) = setup(declaration(&arguments));
+    rig.put(&mut peer, message("q", "kept"));
+    for _ in 0..20 {
+        settle_next(&mut rig, &mut peer, REQUEUE);
+    }
+    settle_next(&mut rig, &mut peer, Outcome::Undeliverable);
+    assert_eq!(info(&mut rig, &mut peer, "q").ready, 1);
+}
+
+#[test]
+fn messages_that_overflow_together_are_dead_lettered_in_delivery_order() {
+    let arguments =
+        json!({"x-max-length-bytes": 10, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": "dead"});
+    let (mut rig, mut peer) = setup(declaration(&arguments));
+    for (body, priority) in [("low", None), ("high", Some(9)), ("0123456789", None)] {
+        rig.put(&mut peer, Publish { priority, ..message("q", body) });
+    }
+    assert_eq!(info(&mut rig, &mut peer, "dead").ready, 2);
+    rig.send(&mut peer, vec![pull(1, "dead", 1, 1000, false)]);
+    assert_eq!(text(&rig.wait_for_fetch(&mut peer)[0]), "high");
+}
+
+#[test]
 fn priorities_above_four_are_delivered_first() {
     for restarts in [false, true] {
         let (mut rig, mut peer) = setup(declaration(&json!({})));
