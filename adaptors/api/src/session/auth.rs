@@ -62,7 +62,7 @@ pub trait Authenticator: Send + Sync + 'static {
         false
     }
 
-    /// Returns whether `credentials` can identify nobody, because the server has no users, tokens or JWT keys.
+    /// Returns whether `credentials` cannot be checked, because the server has no users, tokens or JWT keys.
     #[doc(hidden)]
     fn has_no_use_for(&self, _credentials: &Credentials) -> bool {
         false

@@ -246,7 +246,7 @@ impl Identity {
                 this.advance(records);
                 if before.allows_anonymous() && !this.directory().allows_anonymous() {
                     tracing::info!("the first user or token was created; clients must log in from now on");
-                    // Giving the built-in guest a permission stores it, although nobody asked to create a user.
+                    // Granting a permission to the built-in guest also makes it a stored user.
                     if this.directory().user(GUEST).is_some() {
                         tracing::warn!(
                             "'guest' is now a stored user, which ends anonymous access; log in, or set \

@@ -176,12 +176,12 @@ fn check_anonymous_user_spelling(config: &Config, origins: &Origins, user: &str)
     Ok(())
 }
 
-/// Checks that `auth.topic_rules` applies to someone, and to nobody by accident.
+/// Checks that `auth.topic_rules` is used, and that an unknown `anonymous_user` cannot get these rules.
 fn check_shared_rules(config: &Config, origins: &Origins) -> Result<(), ConfigError> {
     let auth = &config.auth;
     let is_used = auth.any_certificate || auth.users.iter().any(|user| user.topic_rules.is_some());
     if !is_used && !auth.topic_rules.is_empty() {
-        let detail = "applies to nobody; give a user topic_rules, or set auth.any_certificate";
+        let detail = "applies to no user; give a user topic_rules, or set auth.any_certificate";
         return Err(origins.error("auth.topic_rules", "[..]", detail));
     }
     // A listener's anonymous user logs in like a client certificate, so an unknown name would get the shared rules.
@@ -399,7 +399,7 @@ mod tests {
     fn topic_rules_that_would_be_ignored_or_misapplied_are_refused() {
         let with_both = UserSection { topic_rules: Some(Vec::new()), ..user() };
         assert!(error_for(|c| c.auth.users = vec![with_both]).contains("cannot be combined"));
-        assert!(error_for(|c| c.auth.topic_rules = vec!["deny a".to_owned()]).contains("applies to nobody"));
+        assert!(error_for(|c| c.auth.topic_rules = vec!["deny a".to_owned()]).contains("applies to no user"));
         let message = error_for(|c| {
             c.auth.any_certificate = true;
             c.listeners.entry("toy".to_owned()).or_default().anonymous_user = Some("missing".to_owned());
