@@ -41,6 +41,8 @@ pub const JOBID: &str = "jobid";
 pub const TRACEPARENT: &str = "traceparent";
 /// W3C trace context: vendor-specific entries.
 pub const TRACESTATE: &str = "tracestate";
+/// W3C baggage: an application's entries that travel with a trace.
+pub const BAGGAGE: &str = "baggage";
 
 /// The user who published the message. Only the broker sets it; see [`is_user_header`].
 pub const FRAMEGATEUSER: &str = "framegateuser";

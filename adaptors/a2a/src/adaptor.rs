@@ -133,6 +133,7 @@ fn decode_request(request: WireRef<'_>) -> Result<Inbound, AdaptError> {
         (EXTENSIONS, request.text("extensions")),
         (names::TRACEPARENT, request.text(names::TRACEPARENT)),
         (names::TRACESTATE, request.text(names::TRACESTATE)),
+        (names::BAGGAGE, request.text(names::BAGGAGE)),
     ];
     build(&attributes, request.body, &Limits::GATEWAY)
 }

@@ -73,6 +73,7 @@ impl Converter {
             ("extensions", extensions.map_or(Absent, Text)),
             (names::TRACEPARENT, trace.map_or(Absent, |trace| Text(&trace.parent))),
             (names::TRACESTATE, trace.and_then(|trace| trace.state.as_deref()).map_or(Absent, Text)),
+            (names::BAGGAGE, trace.and_then(|trace| trace.baggage.as_deref()).map_or(Absent, Text)),
         ];
         self.decode(&MessageKind::Request, &fields, body)
             .map_err(|error| Fault::new(FaultKind::Params, error.to_string()))

@@ -241,7 +241,11 @@ fn every_consumer_sees_the_topic_headers_and_trace_context() {
     let consumers = server.consumers("original");
     let webhooks =
         [server.webhook("binary", "json"), server.webhook("structured", "json"), server.mesh_webhook("json")];
-    let headers = [("X-Request-Id", Field::Int(7)), ("traceparent", Field::Text(TRACE))];
+    let headers = [
+        ("X-Request-Id", Field::Int(7)),
+        ("traceparent", Field::Text(TRACE)),
+        ("baggage", Field::Text("b=2")),
+    ];
     server.publish(args().short(HEADERS).table(&headers), b"{\r\n\"a\": 0.9452706955539223\n}");
     let data = json!({"a": 0.945_270_695_553_922_3});
     assert_all_receive(
@@ -249,7 +253,8 @@ fn every_consumer_sees_the_topic_headers_and_trace_context() {
         &json!({"framegatetopic": "t.eu", "xrequestid": 7, "traceparent": TRACE, "data": data}),
     );
     for webhook in webhooks {
-        assert_eq!(webhook.post().header("traceparent"), TRACE);
+        let post = webhook.post();
+        assert_eq!([post.header("traceparent"), post.header("baggage")], [TRACE, "b=2"]);
     }
 }
 
@@ -339,10 +344,16 @@ fn request_trace_context_applies_to_events_without_their_own() {
     for path in ["/v1/topics/t/events", "/events/publish-batch?topic=t"] {
         let mut batch = json!([event("1"), event("2")]);
         batch[1]["traceparent"] = "own".into();
-        let headers = [BATCH, ("traceparent", TRACE), ("tracestate", "a=1")];
+        let headers = [BATCH, ("traceparent", TRACE), ("tracestate", "a=1"), ("baggage", "b=2")];
         assert_eq!(server.post(path, &headers, batch.to_string()).status, 202);
-        assert_members(&stream.next_event().json(), &json!({"traceparent": TRACE, "tracestate": "a=1"}));
-        assert_members(&stream.next_event().json(), &json!({"traceparent": "own", "tracestate": null}));
+        assert_members(
+            &stream.next_event().json(),
+            &json!({"traceparent": TRACE, "tracestate": "a=1", "baggage": "b=2"}),
+        );
+        assert_members(
+            &stream.next_event().json(),
+            &json!({"traceparent": "own", "tracestate": null, "baggage": null}),
+        );
     }
 }
 

@@ -151,7 +151,9 @@ fn attributes(gateway: &Gateway, caller: &Caller, metadata: &Value) -> BTreeMap<
         }
     }
     if let Some(trace) = caller.trace.as_ref().filter(|_| !attributes.contains_key(names::TRACEPARENT)) {
-        attributes.extend(trace.attributes().map(|(name, value)| (name.to_owned(), value.to_owned())));
+        for (name, value) in trace.attributes() {
+            attributes.entry(name.to_owned()).or_insert_with(|| value.to_owned());
+        }
     }
     attributes
 }

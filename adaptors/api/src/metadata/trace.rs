@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use axum::http::HeaderMap;
 use framegate_broker::HeaderTable;
-use framegate_frame::names::{TRACEPARENT, TRACESTATE};
+use framegate_frame::names::{BAGGAGE, TRACEPARENT, TRACESTATE};
 use framegate_frame::{Frame, Limits};
 
 use super::headers::{header_text, visit_headers};
@@ -12,7 +12,7 @@ use super::headers::{header_text, visit_headers};
 /// The longest value that is propagated. This is also EventMesh's limit for an attribute.
 const VALUE_BYTES_MAX: usize = 4096;
 
-/// A valid `traceparent` with its `tracestate`.
+/// A valid `traceparent` with its `tracestate` and `baggage`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TraceContext<'a> {
@@ -20,6 +20,8 @@ pub struct TraceContext<'a> {
     pub parent: Cow<'a, str>,
     /// Vendor-specific entries.
     pub state: Option<Cow<'a, str>>,
+    /// The application's entries.
+    pub baggage: Option<Cow<'a, str>>,
 }
 
 impl<'a> TraceContext<'a> {
@@ -27,28 +29,33 @@ impl<'a> TraceContext<'a> {
     #[must_use]
     pub fn from_http(headers: &'a HeaderMap) -> Option<Self> {
         let parent = headers.get(TRACEPARENT)?.to_str().ok()?;
-        let lines: Vec<_> =
-            headers.get_all(TRACESTATE).iter().filter_map(|line| line.to_str().ok()).collect();
-        Self::validate(parent.into(), Some(lines.join(",").into()))
+        let [state, baggage] = [TRACESTATE, BAGGAGE].map(|name| {
+            let lines: Vec<_> = headers.get_all(name).iter().filter_map(|line| line.to_str().ok()).collect();
+            Some(lines.join(","))
+        });
+        Self::validate(parent.into(), state, baggage)
     }
 
     /// Reads the context from the attributes or headers of a message.
     #[must_use]
     pub fn from_frame(frame: &Frame, headers: &HeaderTable) -> Option<Self> {
-        let (mut parent, mut state) = (None, None);
+        let (mut parent, mut state, mut baggage) = (None, None, None);
         visit_headers(frame, headers, &mut |name, value| {
-            for (field, slot) in [(TRACEPARENT, &mut parent), (TRACESTATE, &mut state)] {
+            for (field, slot) in
+                [(TRACEPARENT, &mut parent), (TRACESTATE, &mut state), (BAGGAGE, &mut baggage)]
+            {
                 if slot.is_none() && name.eq_ignore_ascii_case(field) {
                     *slot = header_text(&value).map(String::from);
                 }
             }
         });
-        Self::validate(parent?.into(), state.map(Cow::Owned))
+        Self::validate(parent?.into(), state, baggage)
     }
 
-    fn validate(parent: Cow<'a, str>, state: Option<Cow<'a, str>>) -> Option<Self> {
-        let state = state.filter(|state| is_printable(state));
-        (is_printable(&parent) && is_traceparent(&parent)).then_some(Self { parent, state })
+    fn validate(parent: Cow<'a, str>, state: Option<String>, baggage: Option<String>) -> Option<Self> {
+        let [state, baggage] =
+            [state, baggage].map(|list| list.filter(|list| is_printable(list)).map(Cow::Owned));
+        (is_printable(&parent) && is_traceparent(&parent)).then_some(Self { parent, state, baggage })
     }
 
     /// Returns the context as frame attributes.
@@ -56,6 +63,7 @@ impl<'a> TraceContext<'a> {
         [(TRACEPARENT, &*self.parent)]
             .into_iter()
             .chain(self.state.as_deref().map(|state| (TRACESTATE, state)))
+            .chain(self.baggage.as_deref().map(|baggage| (BAGGAGE, baggage)))
     }
 
     /// Sets the headers of an outgoing request.
@@ -73,7 +81,9 @@ impl<'a> TraceContext<'a> {
         if frame.attr(TRACEPARENT).is_some() {
             return frame;
         }
-        let changes = [(TRACEPARENT, Some(&*self.parent)), (TRACESTATE, self.state.as_deref())];
+        let baggage = frame.attr(BAGGAGE).or(self.baggage.as_deref());
+        let changes =
+            [(TRACEPARENT, Some(&*self.parent)), (TRACESTATE, self.state.as_deref()), (BAGGAGE, baggage)];
         frame.with_attributes(&changes, &Limits::GATEWAY).unwrap_or(frame)
     }
 
@@ -83,6 +93,7 @@ impl<'a> TraceContext<'a> {
         TraceContext {
             parent: self.parent.into_owned().into(),
             state: self.state.map(|state| state.into_owned().into()),
+            baggage: self.baggage.map(|baggage| baggage.into_owned().into()),
         }
     }
 }

@@ -7,7 +7,8 @@ use framegate_adaptor_api::http::cors;
 const ALLOWED: &str =
     "authorization, content-type, last-event-id, cache-control, idempotency-key, x-requested-with, prefer";
 /// Request headers that are allowed when a preflight lists them, like the `ce-` headers.
-const PUBLISH_HEADERS: [&str; 4] = ["content-encoding", "framegate-header", "traceparent", "tracestate"];
+const PUBLISH_HEADERS: [&str; 5] =
+    ["baggage", "content-encoding", "framegate-header", "traceparent", "tracestate"];
 const MAX_AGE_S: u32 = 7200;
 /// The number of requested headers that a preflight examines.
 const REQUESTED_MAX: usize = 64;
@@ -53,11 +54,14 @@ mod tests {
         let request = map(&[
             ("origin", "https://a.example"),
             ("access-control-request-method", "POST"),
-            ("access-control-request-headers", "content-type,Ce-Id, ce-myext,x-other,ce-,ce-a b"),
+            ("access-control-request-headers", "content-type,Ce-Id, ce-myext,baggage,x-other,ce-,ce-a b"),
         ]);
         let response = preflight("GET, POST, OPTIONS", &request).unwrap().headers().clone();
         let listed = response["access-control-allow-headers"].to_str().unwrap();
-        assert!(listed.contains("authorization") && listed.ends_with("prefer, ce-id, ce-myext"), "{listed}");
+        assert!(
+            listed.contains("authorization") && listed.ends_with("prefer, ce-id, ce-myext, baggage"),
+            "{listed}"
+        );
         assert_eq!(response["access-control-max-age"], "7200");
     }
 }

@@ -163,8 +163,8 @@ fn publish(id: &str, summary: &str, event: &str, settings: &Settings) -> Operati
              others. A type is enough, and a body without one gets `framegate.plain`. A batch has at most {} \
              events and is stored atomically, unless the request prefers `return=representation`. \
              A topic engine such as Kafka may keep part of a batch that fails. \
-             `Framegate-Header: NAME=VALUE` adds a message header of any name. `traceparent` and `tracestate` \
-             apply to events without their own.",
+             `Framegate-Header: NAME=VALUE` adds a message header of any name. `traceparent`, `tracestate` \
+             and `baggage` apply to events without their own.",
             settings.batch_events_max
         ))
         .header("Prefer", "`return=representation`, `dedupe=none`", json!({"type": "string"}))
