@@ -36,6 +36,7 @@ mod migrate;
 mod mirror;
 mod node;
 mod offline;
+mod otlp;
 mod reload;
 mod rolling;
 mod serve;

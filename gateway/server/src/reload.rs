@@ -94,6 +94,7 @@ fn differing_keys(applied: &Config, wanted: &Config) -> Vec<String> {
         ("storage", applied.storage != wanted.storage),
         ("cluster", applied.cluster != wanted.cluster),
         ("engines", applied.engines != wanted.engines),
+        ("tracing", applied.tracing != wanted.tracing),
     ];
     for (section, differs) in sections {
         if differs && !keys.iter().any(|key| key.starts_with(section)) {

@@ -23,6 +23,7 @@ use crate::config::Backend;
 use crate::exit::FatalError;
 use crate::listeners::ConnectionLimiter;
 use crate::node::{Location, Node};
+use crate::otlp::SpanExporter;
 
 /// How long to wait for connections to close after an abort or a storage failure.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -51,10 +52,16 @@ impl Shutdown {
     /// Waits for a stop request or a storage failure, then shuts down. Returns an error if connections were aborted
     /// or storage failed.
     pub(crate) async fn wait(mut self, mut requests: StopRequests) -> Result<(), FatalError> {
-        tokio::select! {
+        // The export outlasts the shards, which finish spans while they stop.
+        let export = self.node.span_exporter.clone().map(SpanExporter::start);
+        let result = tokio::select! {
             name = requests.recv() => self.graceful(name.unwrap_or("handle dropped"), requests).await,
             Some(error) = next_error(&mut self.tasks) => self.after_failure(error).await,
+        };
+        if let Some(export) = export {
+            export.finish().await;
         }
+        result
     }
 
     /// Goes on serving for `shutdown.drain_ms` while `/readyz` fails, because load balancers send new clients

@@ -25,6 +25,7 @@ use crate::mirror::Mirrors;
 use crate::node::{
     ExclusiveShards, Listener, Node, ReadinessTracker, ShardTable, collect_adaptors, identity, watch_stalls,
 };
+use crate::otlp::SpanExporter;
 use crate::rolling::release_routes;
 use crate::shutdown::{ShardTasks, Shutdown, blocking, next_error, signalled};
 use crate::storage::Surplus;
@@ -227,6 +228,7 @@ async fn start_node(
         spreading: cluster::Spreading::default(),
         mirrors: Mirrors::new(config.shards),
         links: credentials.map(|credentials| Links::new(credentials, connections.inbound)),
+        span_exporter: SpanExporter::new(&config).map(Arc::new),
         imported: imported.subscribe(),
         stopping: stopping.subscribe(),
         abort: abort.subscribe(),

@@ -35,6 +35,7 @@ const SECTIONS: &[(&str, &str)] = &[
     ("EventMesh", "eventmesh_"),
     ("A2A", "a2a_"),
     ("Pusher", "pusher_"),
+    ("Tracing", "spans_"),
     ("Plugins", "plugin_"),
     ("Cluster", "cluster_"),
     ("Engines", "engine_"),

@@ -120,6 +120,9 @@ fn the_example_shows_defaults_and_every_key() {
     let (group, wire_codec) = (Some("framegate".to_owned()), Some(config.storage.wire_codec.clone()));
     let defaults = EngineSection::default();
     assert_eq!(engine, EngineSection { kind, servers, topics, group, wire_codec, client, ..defaults });
+    assert!(config.tracing.endpoint.take().is_some());
+    assert_eq!(config.tracing.service_name.take().as_deref(), Some("framegate"));
+    config.tracing.headers.clear();
     config.placement.clear();
     config.protocols.clear();
     config.listeners.clear();

@@ -130,8 +130,8 @@ fn merge(
     flags: &Flags,
 ) -> Result<(Config, Origins), ConfigError> {
     let mut origins = Origins { file: file.map(Path::to_owned), ..Origins::default() };
-    let mut variables: Vec<(String, String)> =
-        env.into_iter().filter(|(name, _)| name.starts_with(ENV_PREFIX)).collect();
+    let (mut variables, other_variables): (Vec<_>, Vec<_>) =
+        env.into_iter().partition(|(name, _)| name.starts_with(ENV_PREFIX));
     variables.shared_sort();
     if let Some((_, path)) =
         variables.iter().find(|(name, path)| name == DEFAULTS_VARIABLE && !path.is_empty())
@@ -159,6 +159,7 @@ fn merge(
         config.http.idle_timeout_ms = config.http.idle_timeout_ms.max(config.http.head_timeout_ms);
     }
     validate::validate(&config, &origins)?;
+    origins.load_warnings.extend(config.tracing.apply_variables(&other_variables));
     Ok((config, origins))
 }
 

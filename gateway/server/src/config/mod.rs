@@ -22,6 +22,7 @@ mod one_or_many;
 mod secrets;
 mod sections;
 mod text;
+mod traces;
 mod units;
 mod validate;
 mod warnings;

@@ -79,13 +79,14 @@ pub(super) fn check_secret_source(
     Ok(())
 }
 
-/// Whether the end of a dotted key names a secret.
+/// Whether a dotted key names a secret.
 pub(super) fn is_secret(key: &str) -> bool {
     let key = key.to_ascii_lowercase();
     let last_word = key.rsplit(['.', '_', '-']).next().unwrap_or_default();
     matches!(last_word, "pass" | "passwd" | "pwd" | "hash")
         || ["password", "secret", "token"].iter().any(|word| strsim::osa_distance(last_word, word) <= 1)
         || SECRET_OPTIONS.iter().any(|ending| key.ends_with(ending))
+        || key.starts_with("tracing.header")
 }
 
 /// Whether `text` looks like a URL with credentials.

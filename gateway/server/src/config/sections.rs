@@ -18,6 +18,7 @@ use super::identities::SecretText;
 use super::jetstream::JetStreamSection;
 use super::listener::ListenerSection;
 use super::secrets::masked;
+use super::traces::TracingSection;
 use crate::files::{OpenFileLimit, subscriber_share};
 
 pub(crate) const SHARDS_MAX: u16 = 64;
@@ -39,6 +40,7 @@ pub(crate) struct Config {
     pub(crate) conversion: ConversionSection,
     pub(crate) definitions: DefinitionsSection,
     pub(crate) metrics: MetricsSection,
+    pub(crate) tracing: TracingSection,
     pub(crate) limits: LimitsSection,
     pub(crate) http: HttpSection,
     pub(crate) log: LogSection,
@@ -65,6 +67,7 @@ impl Default for Config {
             conversion: ConversionSection::default(),
             definitions: DefinitionsSection::default(),
             metrics: MetricsSection::default(),
+            tracing: TracingSection::default(),
             limits: LimitsSection::default(),
             http: HttpSection::default(),
             log: LogSection::default(),

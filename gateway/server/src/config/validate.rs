@@ -27,6 +27,7 @@ pub(crate) fn validate(config: &Config, origins: &Origins) -> Result<(), ConfigE
     check_routes(config, origins)?;
     check_placement(config, origins)?;
     config.storage.jetstream.validate(origins)?;
+    config.tracing.validate(origins)?;
     config.cluster.validate(config.cluster_listener(), origins)?;
     check_backend(config, origins)?;
     engines::validate(config, origins)?;
@@ -107,6 +108,7 @@ fn check_ranges(config: &Config, origins: &Origins) -> Result<(), ConfigError> {
     let message = config.limits.message_bytes_max as u64;
     between("limits.message_bytes_max", message, 4096, 129 * 1024 * 1024)?;
     between("limits.pacing_latency_ms", config.limits.pacing_latency_ms, 0, 3_600_000)?;
+    between("tracing.spans_per_second_max", config.tracing.spans_per_second_max, 1, 1_000_000)?;
     let storage = &config.storage;
     between("storage.interval_ms", storage.interval_ms, 1, 60_000)?;
     between("storage.segment_bytes", storage.segment_bytes, 4096, 1 << 31)?;

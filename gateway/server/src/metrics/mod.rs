@@ -11,6 +11,7 @@ mod rabbitmq;
 mod sampler;
 mod samples;
 mod sessions;
+mod spans;
 
 use std::fmt;
 use std::sync::Arc;
@@ -150,6 +151,7 @@ impl Collector for Scrape {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let mut samples = Samples::default();
         node::collect(&mut samples, &self.node);
+        spans::collect(&mut samples, self.node.span_exporter.as_deref());
         for (index, statistics) in &self.reading.shards {
             node::with_shard_label(&mut samples, &self.node, *index, |samples| {
                 objects::collect_totals(samples, statistics);

@@ -36,6 +36,7 @@ use crate::http::Policy;
 use crate::link::Links;
 use crate::listeners::{ListenerPlan, ListenerStats, Tls};
 use crate::mirror::Mirrors;
+use crate::otlp::SpanExporter;
 
 /// What all listeners and shards of a process share.
 pub(crate) struct Node {
@@ -70,6 +71,8 @@ pub(crate) struct Node {
     pub(crate) mirrors: Mirrors,
     /// The connections to and from other nodes. `None` without a cluster listener.
     pub(crate) links: Option<Links>,
+    /// `None` if tracing is off.
+    pub(crate) span_exporter: Option<Arc<SpanExporter>>,
     /// Becomes `true` when the definitions of the configuration, if any, have been imported.
     pub(crate) imported: watch::Receiver<bool>,
     /// Becomes `true` when shutdown begins.

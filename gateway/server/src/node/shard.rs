@@ -67,6 +67,9 @@ impl LocalShard {
         let adaptors = collect_adaptors(config)?;
         let state = adaptors.state().clone();
         state.align_broker_clock(&broker);
+        if let Some(exporter) = &node.span_exporter {
+            broker.set_tracer(exporter.tracer());
+        }
         state.get_or_init(|| {
             Connections::for_shard(index, config.shards)
                 .with_id_source(broker.connection_id_source())
