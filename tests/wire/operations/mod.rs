@@ -10,3 +10,4 @@ mod lost_shards;
 mod monitoring;
 mod policies;
 mod rabbitmq_api;
+mod traces;

@@ -1,0 +1,215 @@
+//! The export of spans over OTLP. `tests/interop/opentelemetry` checks a whole trace with OpenTelemetry's SDK.
+
+use harness::amqp_spec::{BASIC_ACK, CONFIRM_SELECT, CONFIRM_SELECT_OK};
+use harness::bunqueue::Bunqueue;
+use harness::eventmesh::{EventMesh, Generation, mesh_message};
+use harness::lines::Lines;
+use harness::messagex::MessageX;
+use harness::peers::amqp::{Amqp, Field, args};
+use harness::peers::stomp::Stomp;
+use harness::peers::{bound_queue, mqtt};
+use harness::receiver::{Reaction, Receiver};
+use harness::{Gateway, Options, http, wait_until};
+use serde_json::{Value, json};
+
+const PAYLOAD: &str = "confidential payload";
+const CLIENT_SPAN: &str = "00000000000000aa";
+/// The AMQP property flag.
+const HEADERS: u16 = 0x2000;
+
+fn traceparent(trace: usize) -> String {
+    format!("00-{trace:032x}-{CLIENT_SPAN}-01")
+}
+
+fn options(collector: &Receiver) -> Options {
+    Options::default()
+        .env("OTEL_EXPORTER_OTLP_ENDPOINT", &format!("http://{}", collector.address()))
+        .env("OTEL_EXPORTER_OTLP_HEADERS", "authorization=Bearer%20hunter2, x-tenant=a=b")
+}
+
+fn received_spans(collector: &Receiver) -> Vec<Value> {
+    let mut spans = Vec::new();
+    for request in collector.requests() {
+        let body = request.json();
+        spans
+            .extend_from_slice(body["resourceSpans"][0]["scopeSpans"][0]["spans"].as_array().expect("spans"));
+    }
+    spans
+}
+
+fn dropped(gateway: &Gateway, reason: &str) -> f64 {
+    gateway.metric(&format!("framegate_spans_dropped_total{{reason=\"{reason}\"}}"))
+}
+
+fn stop(gateway: &mut Gateway) {
+    gateway.terminate();
+    assert!(gateway.wait().success(), "{}", gateway.log());
+}
+
+/// Publishes 100 events, each with its own trace. `round` makes their ids unique.
+fn publish_batch(gateway: &Gateway, round: usize) {
+    let event = |id: usize| json!({"specversion": "1.0", "id": id.to_string(), "source": "/", "type": "t", "traceparent": traceparent(id)});
+    let batch: Value = (1..=100).map(|index| event(round * 100 + index)).collect();
+    let (headers, body) = ([("Content-Type", "application/cloudevents-batch+json")], batch.to_string());
+    let response =
+        http::request(&gateway.address("http"), "POST", "/v1/topics/t/events", &headers, body.as_bytes());
+    assert_eq!(response.status, 202, "{}", response.text());
+}
+
+fn publish_http(gateway: &Gateway, topic: &str, parent: &str) {
+    let headers = [("Content-Type", "text/plain"), ("traceparent", parent), ("baggage", "note=confidential")];
+    let path = format!("/v1/topics/{topic}/events");
+    let response = http::request(&gateway.address("http"), "POST", &path, &headers, PAYLOAD.as_bytes());
+    assert_eq!(response.status, 202, "{}", response.text());
+}
+
+fn publish_amqp(gateway: &Gateway, topic: &str, parent: &str) {
+    let mut client = Amqp::connect(&gateway.address("amqp"));
+    client.send_method(1, CONFIRM_SELECT, args().octet(0));
+    client.expect_method(CONFIRM_SELECT_OK);
+    let properties = args().short(HEADERS).table(&[("traceparent", Field::Text(parent.to_owned().leak()))]);
+    client.publish(1, "amq.topic", topic, 0, &properties.0, PAYLOAD.as_bytes());
+    client.expect_method(BASIC_ACK);
+}
+
+fn publish_eventmesh(gateway: &Gateway, topic: &str, parent: &str) {
+    let mut message = mesh_message(topic, PAYLOAD);
+    message["properties"]["traceparent"] = parent.into();
+    EventMesh::hello(&gateway.address("eventmesh"), Generation::B, "pub", "group").publish(&message);
+}
+
+fn publish_messagex(gateway: &Gateway, topic: &str, parent: &str) {
+    let message = json!({"topic": topic, "body": PAYLOAD, "headers": {"traceparent": parent}});
+    MessageX::connect(&gateway.address("messagex")).ok("TOPIC_PUBLISH", message);
+}
+
+fn publish_mqtt(gateway: &Gateway, topic: &str, parent: &str) {
+    mqtt::v5("").open(gateway).publish(&mqtt::message(topic, PAYLOAD).with_pair("traceparent", parent));
+}
+
+fn publish_stomp(gateway: &Gateway, topic: &str, parent: &str) {
+    let destination = format!("/topic/{topic}");
+    let headers = [("destination", destination.as_str()), ("traceparent", parent)];
+    Stomp::connect(gateway).call("SEND", &headers, PAYLOAD.as_bytes());
+}
+
+fn consume_amqp(gateway: &Gateway, queue: &str) {
+    let mut client = Amqp::connect(&gateway.address("amqp"));
+    client.consume(queue, "worker", 0);
+    let (tag, ..) = client.delivery();
+    client.ack(tag, false);
+}
+
+fn consume_job(gateway: &Gateway, queue: &str) {
+    let mut client = Bunqueue::connect(&gateway.address("bunqueue"));
+    let reply = client.ok("PULL", [("queue", queue.into()), ("owner", "worker".into())]);
+    client.ok("ACK", [("id", reply.get("job").get("id").clone()), ("token", reply.get("token").clone())]);
+}
+
+/// Uses `docs/examples/lines.rs`, an outside plugin that has no code for tracing.
+fn consume_plugin(gateway: &Gateway, queue: &str) {
+    let mut client = Lines::open(&gateway.address("lines"));
+    client.ok(&format!("CONSUME {queue}"));
+    let delivery = client.line();
+    client.ok(&format!("ACK {}", delivery.split(' ').nth(2).expect("a tag")));
+}
+
+#[test]
+fn messages_between_protocols_have_connected_spans_without_their_payload() {
+    type Publish = fn(&Gateway, topic: &str, parent: &str);
+    type Consume = fn(&Gateway, queue: &str);
+    let crossings: [(&str, Publish, Consume); 6] = [
+        ("http", publish_http, consume_plugin),
+        ("amqp", publish_amqp, consume_job),
+        ("eventmesh", publish_eventmesh, consume_amqp),
+        ("messagex", publish_messagex, consume_amqp),
+        ("mqtt", publish_mqtt, consume_plugin),
+        ("stomp", publish_stomp, consume_amqp),
+    ];
+    let collector = Receiver::start();
+    let listeners = ["lines", "mqtt", "stomp"].map(|name| format!("listeners.{name}.addr = '127.0.0.1:0'\n"));
+    let gateway = Gateway::start_with(options(&collector).config(&listeners.concat()));
+    for (trace, (topic, publish, consume)) in (1..).zip(crossings) {
+        let queue = bound_queue(&gateway, topic);
+        publish(&gateway, topic, &traceparent(trace));
+        consume(&gateway, &queue);
+        let trace_id = format!("{trace:032x}");
+        let spans = wait_until(&format!("the spans of {topic}"), || {
+            let mut spans = received_spans(&collector);
+            spans.retain(|span| span["traceId"] == trace_id);
+            let has = |operation: &str| {
+                spans.iter().any(|span| span["name"].as_str().expect("a name").starts_with(operation))
+            };
+            ["publish ", "wait ", "deliver "].into_iter().all(has).then_some(spans)
+        });
+        for span in &spans {
+            let has_parent = spans.iter().any(|other| other["spanId"] == span["parentSpanId"]);
+            assert!(has_parent || span["parentSpanId"] == CLIENT_SPAN, "{topic}: {span}");
+            assert!(span["status"].is_null(), "{topic}: {span}");
+        }
+    }
+    for request in collector.requests() {
+        assert!(!String::from_utf8_lossy(&request.body).contains("confidential"));
+    }
+    wait_until("the count of exported spans", || {
+        (gateway.metric("framegate_spans_exported_total") as usize == received_spans(&collector).len())
+            .then_some(())
+    });
+    assert_eq!(gateway.metric("framegate_spans_dropped_total"), 0.0);
+}
+
+#[test]
+fn a_stopping_server_exports_sampled_messages_with_the_configured_headers() {
+    let collector = Receiver::start();
+    let mut gateway = Gateway::start_with(options(&collector));
+    publish_http(&gateway, "unsampled", &traceparent(1).replace("aa-01", "aa-00"));
+    publish_http(&gateway, "t", &traceparent(2));
+    stop(&mut gateway);
+    let request = collector.try_post().expect("an export");
+    assert_eq!(request.path, "/v1/traces");
+    let headers = ["content-type", "authorization", "x-tenant"].map(|name| request.header(name));
+    assert_eq!(headers, ["application/json", "Bearer hunter2", "a=b"]);
+    let sampled = format!("{:032x}", 2);
+    assert!(received_spans(&collector).iter().all(|span| span["traceId"] == sampled));
+}
+
+#[test]
+fn a_stalled_collector_blocks_neither_publishers_nor_shutdown() {
+    let collector = Receiver::with(|_| Reaction::Hang);
+    let mut gateway =
+        Gateway::start_with(options(&collector).config("tracing.spans_per_second_max = 1000000"));
+    let has_overflowed = (0..200).any(|round| {
+        publish_batch(&gateway, round);
+        round % 10 == 0 && dropped(&gateway, "buffer_full") > 0.0
+    });
+    assert!(has_overflowed);
+    stop(&mut gateway);
+    assert!(gateway.log().contains("the last spans are dropped"));
+}
+
+#[test]
+fn failed_exports_are_retried_and_then_counted() {
+    let mut failures = [Reaction::status(503), Reaction::Reset, Reaction::Close].into_iter();
+    let collector = Receiver::with(move |_| failures.next().unwrap_or_else(|| Reaction::status(200)));
+    let gateway = Gateway::start_with(options(&collector));
+    publish_http(&gateway, "t", &traceparent(1));
+    wait_until("a failed export", || (dropped(&gateway, "export_failed") > 0.0).then_some(()));
+    let attempts = collector.requests();
+    assert_eq!(attempts[0].body, attempts[2].body);
+    wait_until("a warning", || gateway.log().contains("cannot export spans").then_some(()));
+    assert!(!gateway.log().contains("hunter2"));
+
+    publish_http(&gateway, "t", &traceparent(2));
+    wait_until("a later export", || (gateway.metric("framegate_spans_exported_total") > 0.0).then_some(()));
+}
+
+#[test]
+fn spans_above_the_rate_limit_are_dropped_and_counted() {
+    let collector = Receiver::start();
+    let mut gateway = Gateway::start_with(options(&collector).config("tracing.spans_per_second_max = 10"));
+    publish_batch(&gateway, 0);
+    wait_until("dropped spans", || (dropped(&gateway, "rate_limited") > 0.0).then_some(()));
+    stop(&mut gateway);
+    let exported = received_spans(&collector).len();
+    assert!((1..100).contains(&exported), "{exported}");
+}
