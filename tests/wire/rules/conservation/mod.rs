@@ -85,6 +85,7 @@ fn every_confirmed_message_is_accounted_for() {
     let assert_counted = |table, name| assert!(world.totals.get(table, name) > 0, "no {table}: {name}");
     selected.iter().for_each(|step| assert_counted("steps", step.name));
     if selected.len() == STEPS.len() {
+        assert!(world.server.has_exported_spans());
         PUBLISHERS.iter().for_each(|publisher| assert_counted("confirmed", publisher.name));
         CONSUMERS.iter().for_each(|consumer| assert_counted("received", consumer.name));
     }

@@ -62,6 +62,7 @@ pub(super) fn event(id: Id) -> Value {
     json!({
         "specversion": "1.0", "id": id.0.to_string(), "source": "/conservation", "type": "test",
         "datacontenttype": "text/plain", "data": id.body(),
+        "traceparent": format!("00-1{:031x}-00000000000000aa-01", id.0),
     })
 }
 

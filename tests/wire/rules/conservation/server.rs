@@ -13,6 +13,7 @@ use harness::lines::Lines;
 use harness::messagex::MessageX;
 use harness::peers::amqp::Amqp;
 use harness::peers::stomp::Stomp;
+use harness::receiver::Receiver;
 use harness::websocket::Ws;
 use harness::{Gateway, Options, http, pusher};
 use serde_json::Value;
@@ -164,6 +165,8 @@ pub(super) struct Server {
     /// It is absent only during a restart.
     gateway: Option<Gateway>,
     binary: PathBuf,
+    /// Receives the spans of the events that have a `traceparent`.
+    collector: Receiver,
 }
 
 impl Server {
@@ -176,6 +179,8 @@ impl Server {
              keys = [{{ algorithm = 'HS256', secret = '{JWT_SECRET}' }}]\n"
         ));
         options = options.config(&pusher::options("topic_prefix = ''\n").config);
+        let collector = Receiver::start();
+        options = options.env("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", &collector.url());
         let shop = r"shop\..*";
         let keys = format!("topic_permissions = [{{ write = '{shop}', read = '{shop}' }}]");
         for (name, configure, access, extra) in [
@@ -192,7 +197,11 @@ impl Server {
                 ));
             }
         }
-        Self { gateway: Some(Gateway::start_with(options)), binary }
+        Self { gateway: Some(Gateway::start_with(options)), binary, collector }
+    }
+
+    pub(super) fn has_exported_spans(&self) -> bool {
+        self.collector.try_post().is_some()
     }
 
     pub(super) fn gateway(&self) -> &Gateway {
