@@ -10,6 +10,7 @@ use serde_json::json;
 use tokio::runtime::Runtime;
 
 use crate::amqp::DeepQueue;
+use crate::load::body_bytes;
 use crate::options::Options;
 use crate::servers::{Server, poll_until};
 
@@ -125,9 +126,9 @@ fn measure_depth(
 /// Measures recovery after `kill -9` and checks that every message survives.
 pub(crate) fn recover(runtime: &Runtime, options: &Options) -> io::Result<()> {
     let count = count(options);
-    let deep = DeepQueue { count, body_bytes: SMALL_BYTES };
+    let deep = DeepQueue { count, body_bytes: body_bytes() };
     // Scale the snapshot threshold down for small runs.
-    let log_bytes = (256 * count).min(256 << 20).to_string();
+    let log_bytes = (deep.body_bytes as u64 * count).min(256 << 20).to_string();
     let with_snapshot = [("FRAMEGATE_LIMITS__SNAPSHOT_LOG_BYTES", log_bytes.as_str())];
     let without_snapshot = [
         ("FRAMEGATE_LIMITS__SNAPSHOT_EVERY_MS", "0"),
@@ -138,7 +139,7 @@ pub(crate) fn recover(runtime: &Runtime, options: &Options) -> io::Result<()> {
         ("without a snapshot", &without_snapshot[..], REPLAY_TARGET_S),
     ] {
         let mut server = Server::framegate_with(environment)?;
-        let path = format!("recover {count} x {SMALL_BYTES} B, {name}");
+        let path = format!("recover {count} x {} B, {name}", deep.body_bytes);
         runtime.block_on(deep.fill(&server.amqp))?;
         if environment.len() == with_snapshot.len() {
             // The snapshot is written in the background.

@@ -13,10 +13,11 @@ use tokio::task::JoinSet;
 use crate::load::bodies;
 use crate::options::Options;
 use crate::publisher::{Pace, Progress, Publisher, read_response};
-use crate::pubsub::{ServerKind, Transport};
+use crate::pubsub::{Format, ServerKind, Transport};
 use crate::report::{Measurement, RatioTargets};
 use crate::runner::{alternate, each_workload, within};
-use crate::servers::{Binary, Server};
+use crate::servers::Binary;
+use crate::setup::{Setup, Target};
 use crate::subscriber::{Handshake, read, text_message, upgrade};
 
 /// Maximum number of subscribers connecting concurrently.
@@ -46,9 +47,7 @@ struct Workload {
     transport: Transport,
     subscribers: u64,
     pace: Pace,
-    /// Whether framegate runs with `sync = "interval"`.
-    syncs_at_intervals: bool,
-    nchan_targets: RatioTargets,
+    setup: Setup,
 }
 
 impl Workload {
@@ -63,31 +62,42 @@ impl Workload {
             Pace::Window(window) => format!("{protocols} {subscribers} subscribers, window {window}"),
             Pace::PerSecond(rate) => format!("{protocols} {subscribers} subscribers, {rate} events/s"),
         };
-        let nchan_targets = RatioTargets::NONE.cpu(1.0);
-        Self { name, source, transport, subscribers, pace, syncs_at_intervals: false, nchan_targets }
+        Self { name, source, transport, subscribers, pace, setup: Setup::Anonymous }
+    }
+
+    fn with(self, setup: Setup) -> Self {
+        let label = if setup == Setup::Anonymous { "stored" } else { setup.name() };
+        Self { name: format!("{}, {label}", self.name), setup, ..self }
+    }
+
+    fn targets(&self, peer: &str) -> RatioTargets {
+        let none = RatioTargets::NONE;
+        match (peer, self.subscribers, self.setup) {
+            ("nchan", 1, _) => none.cpu(2.0),
+            ("nchan", ..) => none.cpu(0.9),
+            ("centrifugo", 1, Setup::Ephemeral) => none.cpu(0.8).p50(0.8),
+            _ => none,
+        }
     }
 }
 
-/// Publishes over HTTP to each number of subscribers, saturated and at 20 events per second. Without
-/// `--subscribers`, also measures lone events, and fan-out that does not wait for the disk.
+/// Publishes over HTTP to each number of subscribers: saturated with stored and ephemeral events, and at 20 events
+/// per second. Without `--subscribers`, also measures lone events, and fan-out with interval syncs.
 pub(crate) fn run(runtime: &Runtime, transport: Transport, options: &Options) -> io::Result<()> {
-    let kinds = ServerKind::selected(options, &["nchan", "null"])?;
+    let kinds = ServerKind::selected(options, &["nchan", "centrifugo", "null"])?;
     let sizes = if options.quick { vec![100] } else { vec![100, 1000, MANY_SUBSCRIBERS] };
-    let paces = [Pace::Window(options.window.unwrap_or(1)), Pace::PerSecond(20)];
+    let saturated = Pace::Window(options.window.unwrap_or(1));
     let workload = |size, pace| Workload::new(Source::Http, transport, size, pace);
-    let mut workloads: Vec<Workload> = (options.subscribers.map_or(sizes, |size| vec![size]).into_iter())
-        .flat_map(|size| paces.map(|pace| workload(size, pace)))
-        .collect();
+    let mut workloads = Vec::new();
+    for size in options.subscribers.map_or(sizes, |size| vec![size]) {
+        workloads
+            .extend([Setup::Anonymous, Setup::Ephemeral].map(|setup| workload(size, saturated).with(setup)));
+        workloads.push(workload(size, Pace::PerSecond(20)));
+    }
     if options.subscribers.is_none() {
-        let (lone, unsynced) = (workload(1, Pace::PerSecond(500)), workload(100, paces[0]));
-        workloads.extend([
-            Workload { nchan_targets: RatioTargets::NONE.cpu(2.0), ..lone },
-            Workload {
-                name: format!("{}, sync interval", unsynced.name),
-                syncs_at_intervals: true,
-                ..unsynced
-            },
-        ]);
+        let lone = |setup| workload(1, Pace::PerSecond(500)).with(setup);
+        workloads.extend([Setup::Anonymous, Setup::Ephemeral, Setup::Traced].map(lone));
+        workloads.push(workload(100, saturated).with(Setup::SyncInterval));
     }
     run_workloads(runtime, options, &kinds, &workloads)
 }
@@ -119,12 +129,12 @@ pub(crate) fn pusher(runtime: &Runtime, options: &Options) -> io::Result<()> {
         |workload| &workload.name,
         |workload| {
             let (pusher, native) = alternate(options, &workload.name, &["pusher", "ws"], |&protocol| {
-                let server = kind.start(ENVIRONMENT)?;
+                let target = workload.setup.start(kind, ENVIRONMENT)?;
                 let (address, handshake) = match protocol {
-                    "pusher" => (&server.pusher, pusher_handshake()),
-                    _ => (&server.http, kind.handshake(workload.transport, TOPIC, "")),
+                    "pusher" => (&target.server.pusher, pusher_handshake()),
+                    _ => (&target.server.http, target.handshake(workload.transport, TOPIC)),
                 };
-                let run = measure(&server, kind, address, handshake, workload, options.duration(5));
+                let run = measure(&target, address, handshake, workload, options.duration(5));
                 Ok(Measurement { server: protocol, ..runtime.block_on(within(RUN_TIMEOUT, run))? })
             })?;
             let native = native.first().ok_or_else(|| io::Error::other("no run of /v1/ws completed"))?;
@@ -155,17 +165,13 @@ fn run_workloads(
         workloads,
         |workload| &workload.name,
         |workload| {
-            let (ours, peers) = alternate(options, &workload.name, kinds, |kind| {
-                let sync = if workload.syncs_at_intervals { "interval" } else { "group" };
-                let server = kind.start(&[("FRAMEGATE_STORAGE__SYNC", sync)])?;
-                let handshake = kind.handshake(workload.transport, TOPIC, "");
-                let run = measure(&server, *kind, &server.http, handshake, workload, options.duration(5));
+            let (ours, peers) = workload.setup.alternate(options, &workload.name, kinds, |target| {
+                let handshake = target.handshake(workload.transport, TOPIC);
+                let run = measure(target, &target.server.http, handshake, workload, options.duration(5));
                 runtime.block_on(within(RUN_TIMEOUT, run))
             })?;
             for peer in &peers {
-                let targets =
-                    if peer.server == "nchan" { workload.nchan_targets } else { RatioTargets::NONE };
-                ours.compare(peer, targets);
+                ours.compare(peer, workload.targets(peer.server));
             }
             if workload.transport == Transport::WebSocket && workload.subscribers >= MANY_SUBSCRIBERS {
                 ours.check(IDLE_KIB, WEBSOCKET_KIB_TARGET);
@@ -177,14 +183,13 @@ fn run_workloads(
 }
 
 async fn measure(
-    server: &Server,
-    kind: ServerKind,
+    target: &Target,
     subscriber_address: &str,
     handshake: Handshake,
     workload: &Workload,
     duration: Duration,
 ) -> io::Result<Measurement> {
-    let subscribers = workload.subscribers;
+    let (server, subscribers) = (&target.server, workload.subscribers);
     let events_per_second = match workload.pace {
         Pace::Window(_) => DELIVERIES_PER_SECOND_MAX / subscribers,
         Pace::PerSecond(rate) => u64::from(rate),
@@ -202,11 +207,11 @@ async fn measure(
         progress.ready((n + 1).saturating_sub(CONNECTING_MAX)).await?;
     }
     progress.ready(subscribers).await?;
-    if kind == ServerKind::Nchan {
+    if target.kind == ServerKind::Nchan {
         wait_for_nchan_subscribers(&server.http, subscribers).await?;
     }
     let mut publisher = match workload.source {
-        Source::Http => Publisher::http(&server.http, kind.publish_path(TOPIC)).await?,
+        Source::Http => Publisher::http(&server.http, target.post(TOPIC, Format::Text)).await?,
         Source::Amqp => Publisher::amqp(&server.amqp, TOPIC).await?,
     };
     let idle_kib = server.tree().rss_kib();

@@ -20,7 +20,7 @@ use crate::fanout::CONNECTING_MAX;
 use crate::load::{bodies, body};
 use crate::options::Options;
 use crate::publisher::{Pace, Progress, Publisher};
-use crate::pubsub::{ServerKind, Transport};
+use crate::pubsub::{Format, ServerKind, Transport};
 use crate::report::{Measurement, RatioTargets, Runs};
 use crate::runner::{alternate, each_workload, within};
 use crate::servers::{Binary, Server};
@@ -204,7 +204,7 @@ async fn deliver(
     let bytes_before = cluster.link_bytes_sent(owner)?;
     let before = Usage::of(owner, hosts);
     if is_shared {
-        let mut publisher = Publisher::http(&owner.http, kind.publish_path(topic)).await?;
+        let mut publisher = Publisher::http(&owner.http, kind.post(topic, Format::Text, false, "")).await?;
         let pace = Pace::PerSecond(EVENTS_PER_SECOND);
         publisher.run(&progress, pace, workload.duration, &shared_bodies).await?;
     } else {

@@ -206,7 +206,7 @@ async fn http(server: &Server, target: &str, body: &str) -> io::Result<String> {
     read_response(&mut socket, &mut Vec::new()).await
 }
 
-async fn metric(server: &Server, name: &str) -> io::Result<u64> {
+pub(crate) async fn metric(server: &Server, name: &str) -> io::Result<u64> {
     let metrics = http(server, "GET /metrics", "").await?;
     let value = metrics.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok());
     value.ok_or_else(|| io::Error::other(format!("missing metric {name}")))

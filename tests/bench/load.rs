@@ -2,16 +2,27 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
-pub(crate) const BODY_BYTES: usize = 256;
+static BODY_BYTES: AtomicUsize = AtomicUsize::new(256);
 /// The prefix of every body. It occurs nowhere else in a server's output.
 pub(crate) const MARKER: &[u8] = b"EVT";
 
-pub(crate) type Body = [u8; BODY_BYTES];
+pub(crate) type Body = Vec<u8>;
+
+/// Returns the size of an ordinary message body.
+pub(crate) fn body_bytes() -> usize {
+    BODY_BYTES.load(Ordering::Relaxed)
+}
+
+/// Applies `--body-bytes`, before any workload starts.
+pub(crate) fn set_body_bytes(bytes: usize) {
+    BODY_BYTES.store(bytes, Ordering::Relaxed);
+}
 
 /// Returns the marker, a ten-digit number and padding. The result needs no escaping in JSON.
 pub(crate) fn body(number: u64) -> Body {
-    let mut body = [b'x'; BODY_BYTES];
+    let mut body = vec![b'x'; body_bytes()];
     let head = format!("EVT{number:010}");
     body[..head.len()].copy_from_slice(head.as_bytes());
     body
@@ -67,7 +78,7 @@ impl BodyVerifier {
                 continue;
             }
             let expected = self.bodies.get(self.next as usize).map(|body| &body[self.matched..]);
-            let len = rest.len().min(BODY_BYTES - self.matched);
+            let len = rest.len().min(body_bytes() - self.matched);
             if expected.is_none_or(|expected| expected[..len] != rest[..len]) {
                 return Err(io::Error::other(format!(
                     "message {} is missing, duplicated, corrupt or out of order",
@@ -76,7 +87,7 @@ impl BodyVerifier {
             }
             self.matched += len;
             rest = &rest[len..];
-            if self.matched == BODY_BYTES {
+            if self.matched == body_bytes() {
                 on_body(self.next);
                 (self.next, self.matched) = (self.next + 1, 0);
             }

@@ -4,6 +4,7 @@
 mod a2a_stream;
 mod amqp;
 mod capacity;
+mod centrifugo;
 mod client;
 mod cluster;
 mod depth;
@@ -29,6 +30,7 @@ mod report;
 mod runner;
 mod scaling;
 mod servers;
+mod setup;
 mod simple;
 mod steady;
 mod subscriber;
@@ -40,10 +42,11 @@ use options::Options;
 use pubsub::Transport;
 
 const USAGE: &str = "usage: framegate-bench GROUP [--peer NAME] [--baseline BINARY]... [--quick] \
-    [--only TEXT] [--runs N] [--seconds N] [--subscribers N] [--window N] [--count N]\n\
+    [--only TEXT] [--runs N] [--seconds N] [--subscribers N] [--window N] [--count N] [--body-bytes N]\n\
     groups: perftest amqp-clients amqp hostile-amqp amqp-ws sse ws pusher http a2a-stream client messagex \
-    eventmesh mqtt simple cluster gateways kafka depth recover idle jobs growth scaling scrape topics subscriptions streams\n\
-    peers: rabbitmq redis nats nchan null bunqueue mosquitto";
+    eventmesh mqtt simple stomp cluster gateways kafka depth recover compact idle jobs \
+    growth scaling scrape topics subscriptions streams\n\
+    peers: rabbitmq redis nats nchan centrifugo null bunqueue mosquitto";
 
 fn main() -> ExitCode {
     let (group, options) = match Options::parse(std::env::args().skip(1)) {
@@ -53,6 +56,9 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
+    if let Some(bytes) = options.body_bytes {
+        load::set_body_bytes(bytes as usize);
+    }
     // Both the client and the server open thousands of sockets.
     let _ = rlimit::increase_nofile_limit(u64::MAX);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
@@ -80,12 +86,14 @@ fn main() -> ExitCode {
         "kafka" => Err(std::io::Error::other("the group kafka needs a build with --features kafka")),
         "depth" => depth::depth(&runtime, &options),
         "recover" => depth::recover(&runtime, &options),
+        "compact" => amqp::compact(&runtime, &options),
         "growth" => runtime.block_on(growth::run(&options)),
         "scaling" => runtime.block_on(scaling::run(&options)),
         "topics" => runtime.block_on(capacity::topics::run(&options)),
         "subscriptions" => runtime.block_on(capacity::subscriptions::run(&options)),
         "streams" => runtime.block_on(capacity::streams::run(&options)),
         "simple" => simple::run(&options),
+        "stomp" => simple::stomp(&options),
         "scrape" => amqp::scrape(&runtime, options.quick),
         "idle" => idle::run(&runtime),
         "jobs" => jobs::run(&runtime, &options),

@@ -74,7 +74,7 @@ pub(crate) fn command(id: u64, name: &str, payload: &str) -> Vec<u8> {
     packet
 }
 
-pub(crate) fn publish_command(id: u64, durability: Durability, body: &Body) -> Vec<u8> {
+pub(crate) fn publish_command(id: u64, durability: Durability, body: &[u8]) -> Vec<u8> {
     let persistent = durability == Durability::Persistent;
     let text = String::from_utf8_lossy(body);
     let payload = format!(r#"{{"routingKey":"bench","persistent":{persistent},"body":"{text}"}}"#);

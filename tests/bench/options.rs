@@ -9,6 +9,9 @@ use crate::servers::Binary;
 /// The longest run. Subscribers do not answer pings, and a flood must not fill the disk.
 const SECONDS_MAX: u64 = 30;
 const PERFTEST_SECONDS_MAX: u64 = 60;
+/// A body holds its number, and fits into one frame of each client.
+const BODY_BYTES_MIN: u64 = 32;
+const BODY_BYTES_MAX: u64 = 4096;
 /// The groups whose runs last for a given time.
 const TIMED_GROUPS: [&str; 12] = [
     "perftest",
@@ -23,6 +26,23 @@ const TIMED_GROUPS: [&str; 12] = [
     "jobs",
     "mqtt",
     "gateways",
+];
+/// The groups whose clients follow `--body-bytes`.
+const SIZED_GROUPS: [&str; 14] = [
+    "amqp",
+    "amqp-ws",
+    "sse",
+    "ws",
+    "pusher",
+    "http",
+    "a2a-stream",
+    "messagex",
+    "eventmesh",
+    "jobs",
+    "cluster",
+    "gateways",
+    "recover",
+    "compact",
 ];
 
 #[derive(Debug, Default)]
@@ -39,6 +59,8 @@ pub(crate) struct Options {
     pub(crate) window: Option<u64>,
     /// Overrides the number of messages, jobs or sessions.
     pub(crate) count: Option<u64>,
+    /// Overrides the size of the bodies that are otherwise 256 bytes long.
+    pub(crate) body_bytes: Option<u64>,
     seconds: Option<u64>,
     runs: Option<u64>,
 }
@@ -62,6 +84,7 @@ impl Options {
                 "--subscribers" => options.subscribers = Some(number(100_000)?),
                 "--window" => options.window = Some(number(1_000_000)?),
                 "--count" => options.count = Some(number(1_000_000_000)?),
+                "--body-bytes" => options.body_bytes = Some(number(BODY_BYTES_MAX)?),
                 "--seconds" => options.seconds = Some(number(PERFTEST_SECONDS_MAX)?),
                 "--runs" => options.runs = Some(number(100)?),
                 name if group.is_none() && !name.starts_with('-') => group = Some(argument),
@@ -69,6 +92,12 @@ impl Options {
             }
         }
         let group = group.ok_or("no group given")?;
+        if let Some(bytes) = options.body_bytes.filter(|bytes| *bytes < BODY_BYTES_MIN) {
+            return Err(format!("invalid --body-bytes {bytes}: expected at least {BODY_BYTES_MIN}"));
+        }
+        if options.body_bytes.is_some() && !SIZED_GROUPS.contains(&group.as_str()) {
+            return Err(format!("the group {group} does not take --body-bytes"));
+        }
         let is_timed = TIMED_GROUPS.contains(&group.as_str());
         if options.seconds.is_some() && !is_timed {
             return Err(format!("the group {group} does not take --seconds"));
@@ -82,7 +111,10 @@ impl Options {
         if !options.baselines.is_empty() && (!is_timed || ["messagex", "pusher"].contains(&group.as_str())) {
             return Err(format!("the group {group} does not take --baseline"));
         }
-        if options.runs.is_some() && !is_timed && !["cluster", "kafka", "scaling"].contains(&group.as_str()) {
+        if options.runs.is_some()
+            && !is_timed
+            && !["cluster", "kafka", "scaling", "stomp"].contains(&group.as_str())
+        {
             return Err(format!("the group {group} does not take --runs"));
         }
         Ok((group, options))

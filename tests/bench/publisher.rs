@@ -12,6 +12,7 @@ use tokio::time::MissedTickBehavior;
 
 use crate::amqp::wire::{Connection, publish_text};
 use crate::load::Body;
+use crate::pubsub::Post;
 
 /// State shared by the publisher and the subscribers.
 pub(crate) struct Progress {
@@ -115,16 +116,16 @@ pub(crate) enum Pace {
 /// A connection that sends one event per write.
 pub(crate) enum Publisher {
     /// Waits for the response to each request.
-    Http { socket: TcpStream, path: String, response: Vec<u8> },
+    Http { socket: TcpStream, post: Post, response: Vec<u8> },
     /// Publishes persistent messages to `amq.topic`, without confirms.
     Amqp { connection: Connection, topic: &'static str },
 }
 
 impl Publisher {
-    pub(crate) async fn http(address: &str, path: String) -> io::Result<Self> {
+    pub(crate) async fn http(address: &str, post: Post) -> io::Result<Self> {
         let socket = TcpStream::connect(address).await?;
         socket.set_nodelay(true)?;
-        Ok(Self::Http { socket, path, response: Vec::with_capacity(4096) })
+        Ok(Self::Http { socket, post, response: Vec::with_capacity(4096) })
     }
 
     pub(crate) async fn amqp(address: &str, topic: &'static str) -> io::Result<Self> {
@@ -168,15 +169,10 @@ impl Publisher {
         progress.wait_for_deliveries(progress.events()).await
     }
 
-    pub(crate) async fn send(&mut self, body: &Body) -> io::Result<()> {
+    pub(crate) async fn send(&mut self, body: &[u8]) -> io::Result<()> {
         match self {
-            Self::Http { socket, path, response } => {
-                let head = format!(
-                    "POST {path} HTTP/1.1\r\nHost: bench\r\nContent-Type: text/plain\r\n\
-                     Content-Length: {}\r\n\r\n",
-                    body.len()
-                );
-                socket.write_all(&[head.as_bytes(), body].concat()).await?;
+            Self::Http { socket, post, response } => {
+                socket.write_all(&[post.before.as_bytes(), body, post.after.as_bytes()].concat()).await?;
                 read_response(socket, response).await.map(drop)
             }
             Self::Amqp { connection, topic } => connection.write(&publish_text(topic, body)).await,

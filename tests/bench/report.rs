@@ -149,7 +149,7 @@ impl Runs {
         for (name, key, target) in [
             ("rate", RATE, targets.rate_min),
             ("cpu", CPU, targets.cpu_max),
-            ("p50", P50, None),
+            ("p50", P50, targets.p50_max),
             ("p99", P99, targets.p99_max),
         ] {
             let Some((ours, theirs)) = self.get(key).zip(peer.get(key)) else { continue };
@@ -174,11 +174,12 @@ impl Runs {
 pub(crate) struct RatioTargets {
     pub(crate) rate_min: Option<f64>,
     pub(crate) cpu_max: Option<f64>,
+    pub(crate) p50_max: Option<f64>,
     pub(crate) p99_max: Option<f64>,
 }
 
 impl RatioTargets {
-    pub(crate) const NONE: Self = Self { rate_min: None, cpu_max: None, p99_max: None };
+    pub(crate) const NONE: Self = Self { rate_min: None, cpu_max: None, p50_max: None, p99_max: None };
 
     pub(crate) const fn rate(self, at_least: f64) -> Self {
         Self { rate_min: Some(at_least), ..self }
@@ -186,6 +187,10 @@ impl RatioTargets {
 
     pub(crate) const fn cpu(self, at_most: f64) -> Self {
         Self { cpu_max: Some(at_most), ..self }
+    }
+
+    pub(crate) const fn p50(self, at_most: f64) -> Self {
+        Self { p50_max: Some(at_most), ..self }
     }
 
     pub(crate) const fn p99(self, at_most: f64) -> Self {

@@ -36,6 +36,16 @@ enum Protocol {
 }
 
 pub(crate) fn run(options: &Options) -> io::Result<()> {
+    run_protocols(options, &[Protocol::Lines, Protocol::Stomp])
+}
+
+/// Measures only STOMP, so it needs no server with the example plugin.
+pub(crate) fn stomp(options: &Options) -> io::Result<()> {
+    run_protocols(options, &[Protocol::Stomp])
+}
+
+/// Compares the first protocol with the others.
+fn run_protocols(options: &Options, protocols: &[Protocol]) -> io::Result<()> {
     options.has_peer(&[])?;
     each_workload(
         options,
@@ -44,10 +54,11 @@ pub(crate) fn run(options: &Options) -> io::Result<()> {
         |workload| {
             let count = options.count.unwrap_or(workload.count / if options.quick { 4 } else { 1 });
             let measure = |protocol: &Protocol| measure(*protocol, workload, count.next_multiple_of(BATCH));
-            let (lines, stomp) =
-                alternate(options, workload.name, &[Protocol::Lines, Protocol::Stomp], measure)?;
-            let stomp = stomp.first().ok_or_else(|| io::Error::other("no run of STOMP completed"))?;
-            lines.compare(stomp, RatioTargets::NONE.cpu(1.3));
+            let (first, others) = alternate(options, workload.name, protocols, measure)?;
+            if others.len() + 1 < protocols.len() {
+                return Err(io::Error::other("no run of STOMP completed"));
+            }
+            others.iter().for_each(|other| first.compare(other, RatioTargets::NONE.cpu(1.3)));
             Ok(())
         },
     )

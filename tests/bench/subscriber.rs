@@ -41,7 +41,10 @@ impl Handshake {
     pub(crate) async fn subscribe(&self, socket: &mut TcpStream) -> io::Result<()> {
         let mut text = Vec::new();
         wait_for(socket, &mut text, self.head_marker).await?;
-        if !text.starts_with(b"HTTP/1.1 200") && !text.starts_with(b"HTTP/1.1 101") {
+        if !["HTTP/1.1 200", "HTTP/1.0 200", "HTTP/1.1 101"]
+            .iter()
+            .any(|status| text.starts_with(status.as_bytes()))
+        {
             return Err(io::Error::other(format!("subscription failed: {}", String::from_utf8_lossy(&text))));
         }
         socket.write_all(&self.subscribe_message).await?;

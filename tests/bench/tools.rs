@@ -25,6 +25,17 @@ pub(crate) fn with_time_limit(program: &Path, limit: Duration) -> Command {
     command
 }
 
+/// Runs a command and returns its standard output.
+pub(crate) fn output(command: &mut Command) -> io::Result<String> {
+    let output = command.stdin(Stdio::null()).output();
+    let output = output.map_err(|error| io::Error::other(format!("{command:?}: {error}")))?;
+    if !output.status.success() {
+        let reason = String::from_utf8_lossy(&output.stderr);
+        return Err(io::Error::other(format!("{command:?} ended with {}: {reason}", output.status)));
+    }
+    String::from_utf8(output.stdout).map_err(io::Error::other)
+}
+
 /// Runs a command and parses the last line of its output as JSON.
 pub(crate) fn json_output<T: DeserializeOwned>(command: &mut Command) -> io::Result<T> {
     let output = command.stderr(Stdio::inherit()).output()?;

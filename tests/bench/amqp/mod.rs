@@ -3,6 +3,7 @@
 
 mod burst;
 mod clients;
+mod compact;
 mod deep;
 mod flood;
 mod flow;
@@ -17,6 +18,7 @@ mod scrape;
 pub(crate) mod wire;
 
 pub(crate) use clients::run as clients;
+pub(crate) use compact::run as compact;
 pub(crate) use deep::DeepQueue;
 pub(crate) use hostile::run as hostile;
 #[cfg(feature = "kafka")]
@@ -32,6 +34,7 @@ use serde_json::json;
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
+use crate::load::body_bytes;
 use crate::options::Options;
 use crate::report::{CPU, Measurement, P50, RatioTargets, Runs, percentile};
 use crate::runner::{alternate, each_workload, repeat_for, within};
@@ -65,7 +68,7 @@ struct Workload {
     limit: Option<(&'static str, f64)>,
 }
 
-const NATS_TARGETS: RatioTargets = RatioTargets::NONE.rate(0.8).cpu(1.2);
+const NATS_TARGETS: RatioTargets = RatioTargets::NONE.rate(0.85).cpu(1.2);
 
 fn workloads(options: &Options, duration: Duration) -> Vec<Workload> {
     let scale = if options.quick { 10 } else { 1 };
@@ -75,7 +78,8 @@ fn workloads(options: &Options, duration: Duration) -> Vec<Workload> {
             _ => options.count.unwrap_or(count / scale),
         };
         let queue = "bench".to_owned();
-        let load = Load { queue, consumer_tag: "consumer", count, body_bytes: 256, persistent, pace };
+        let load =
+            Load { queue, consumer_tag: "consumer", count, body_bytes: body_bytes(), persistent, pace };
         let rabbitmq_targets = RatioTargets::NONE;
         Workload { name, load, queues: 1, scenario: Scenario::Plain, rabbitmq_targets, limit: None }
     };

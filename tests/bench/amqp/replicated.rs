@@ -9,13 +9,13 @@ use super::flow::{Load, Pace, publish_confirmed};
 use super::wire::Connection;
 use super::{DeepQueue, RUN_TIMEOUT, measure, print_metric};
 use crate::cluster::{Cluster, NODES};
+use crate::load::body_bytes;
 use crate::options::Options;
 use crate::rabbitmq::QuorumCluster;
 use crate::report::RatioTargets;
 use crate::runner::alternate;
 use crate::servers::{Binary, Server, poll_until};
 
-const BODY_BYTES: usize = 256;
 /// Minimum throughput relative to a quorum queue.
 const RATE_RATIO_TARGET: f64 = 3.0;
 /// Maximum peak memory of one gateway, in MB.
@@ -45,7 +45,7 @@ fn load(queue: &str, count: u64) -> Load {
         queue: queue.to_owned(),
         consumer_tag: "consumer",
         count,
-        body_bytes: BODY_BYTES,
+        body_bytes: body_bytes(),
         persistent: true,
         pace: Pace::Confirmed { window: 1000 },
     }
@@ -82,7 +82,7 @@ fn failover(runtime: &Runtime, count: u64, repetitions: usize) -> io::Result<()>
     report_failovers(runtime, &mut cluster, "cluster failover, empty", repetitions)?;
 
     let path = format!("cluster failover, {count} messages");
-    let queue = DeepQueue { count, body_bytes: BODY_BYTES };
+    let queue = DeepQueue { count, body_bytes: body_bytes() };
     let seconds = runtime.block_on(queue.fill(&cluster.gateways()[cluster.owner()?].amqp))?;
     print_metric(&path, "fill per second", count as f64 / seconds, None, None);
     report_failovers(runtime, &mut cluster, &path, repetitions)?;

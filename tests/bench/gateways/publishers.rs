@@ -11,6 +11,7 @@ use crate::cluster::Cluster;
 use crate::load::body;
 use crate::options::Options;
 use crate::publisher::Publisher;
+use crate::pubsub::{Format, ServerKind};
 use crate::report::Measurement;
 use crate::runner::{alternate, within};
 use crate::servers::{Binary, Server};
@@ -68,7 +69,8 @@ fn measure(
 async fn publish(address: &str, keeps_alive: bool, deadline: Instant) -> io::Result<u64> {
     let mut count = 0;
     while Instant::now() < deadline && count < CONNECTIONS_MAX {
-        let mut publisher = Publisher::http(address, "/v1/topics/bench/events".to_owned()).await?;
+        let post = ServerKind::Framegate(Binary::UNDER_TEST).post("bench", Format::Text, false, "");
+        let mut publisher = Publisher::http(address, post).await?;
         loop {
             publisher.send(&body(count)).await?;
             count += 1;

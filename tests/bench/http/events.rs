@@ -12,22 +12,19 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
-use crate::load::{BODY_BYTES, MARKER};
+use crate::fanout::CONNECTING_MAX;
+use crate::load::MARKER;
 use crate::process::ProcessTree;
 use crate::publisher::{Progress, read_response};
-use crate::pubsub::{ServerKind, Transport};
+use crate::pubsub::{Format, Post, Transport};
 use crate::report::Measurement;
 use crate::runner::within;
-use crate::servers::Server;
+use crate::setup::Target;
 
-const CONNECTIONS: usize = 64;
 /// The events before the measurement, in addition to one per topic.
 const WARM_UP_EVENTS: u64 = 2000;
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(10);
 const DIGITS: usize = 10;
-/// The text that fills a body after the marker and the number.
-const PADDING: [u8; PADDING_BYTES] = [b'x'; PADDING_BYTES];
-const PADDING_BYTES: usize = BODY_BYTES - r#"{"text":""}"#.len() - MARKER.len() - DIGITS;
 
 /// The topics of a run, and how the one subscriber of each is connected.
 #[derive(Debug, Clone, Copy)]
@@ -41,24 +38,25 @@ fn topic(number: u64) -> String {
 }
 
 pub(super) async fn measure(
-    server: &Server,
-    kind: ServerKind,
-    headers: &str,
+    target: &Target,
     Audience { topics, transport }: Audience,
+    connections: u64,
     duration: Duration,
 ) -> io::Result<Measurement> {
+    let server = &target.server;
+    let padding: Arc<[u8]> = vec![b'x'; Format::Json.text_bytes() - MARKER.len() - DIGITS].into();
     let progress = Arc::new(Progress::new(1, 0));
     let mut readers = JoinSet::new();
     if let Some(transport) = transport {
         let subscriptions = stream::iter(0..topics).map(async |number| {
-            let handshake = kind.handshake(transport, &topic(number), headers);
+            let handshake = target.handshake(transport, &topic(number));
             let mut socket = handshake.connect(&server.http).await?;
             handshake.subscribe(&mut socket).await.map(|()| socket)
         });
-        let sockets: Vec<TcpStream> = subscriptions.buffered(CONNECTIONS).try_collect().await?;
+        let sockets: Vec<TcpStream> = subscriptions.buffered(CONNECTING_MAX as usize).try_collect().await?;
         for (topic, socket) in (0..).zip(sockets) {
-            let (subscriber, progress) =
-                (Subscriber { topic, topics, seen: Vec::new() }, Arc::clone(&progress));
+            let subscriber = Subscriber { topic, topics, padding: Arc::clone(&padding), seen: Vec::new() };
+            let progress = Arc::clone(&progress);
             readers.spawn(
                 async move { subscriber.read(socket, &progress).await.map_err(|e| progress.fail(&e)) },
             );
@@ -66,15 +64,9 @@ pub(super) async fn measure(
         // nchan responds before a subscriber has joined its channel.
         server.tree().wait_until_idle();
     }
-    let head = |number| {
-        format!(
-            "POST {} HTTP/1.1\r\nHost: bench\r\n{headers}Content-Type: application/json\r\n\
-             Content-Length: {BODY_BYTES}\r\n\r\n",
-            kind.publish_path(&topic(number))
-        )
-    };
-    let events = Events { heads: (0..topics).map(head).collect(), next: Cell::new(0) };
-    let mut sockets = try_join_all((0..CONNECTIONS).map(|_| TcpStream::connect(&server.http))).await?;
+    let posts = (0..topics).map(|number| target.post(&topic(number), Format::Json)).collect();
+    let events = Events { posts, padding, next: Cell::new(0) };
+    let mut sockets = try_join_all((0..connections).map(|_| TcpStream::connect(&server.http))).await?;
     sockets.iter().try_for_each(|socket| socket.set_nodelay(true))?;
     let mut publish_while = async |goes_on: &dyn Fn() -> bool| {
         let publishers = try_join_all(sockets.iter_mut().map(|socket| events.post(socket, goes_on))).await?;
@@ -96,8 +88,10 @@ pub(super) async fn measure(
 
 /// The sequence of events that all connections share.
 struct Events {
-    /// The request head of each topic.
-    heads: Vec<String>,
+    /// The request of each topic.
+    posts: Vec<Post>,
+    /// The text that fills a body after the marker and the number.
+    padding: Arc<[u8]>,
     next: Cell<u64>,
 }
 
@@ -109,12 +103,12 @@ impl Events {
         while goes_on() {
             let number = self.next.replace(self.next.get() + 1);
             request.clear();
-            for part in [self.heads[number as usize % self.heads.len()].as_bytes(), br#"{"text":""#, MARKER] {
-                request.extend_from_slice(part);
-            }
+            let post = &self.posts[number as usize % self.posts.len()];
+            request.extend_from_slice(post.before.as_bytes());
+            request.extend_from_slice(MARKER);
             io::Write::write_fmt(&mut request, format_args!("{number:0DIGITS$}"))?;
-            request.extend_from_slice(&PADDING);
-            request.extend_from_slice(br#""}"#);
+            request.extend_from_slice(&self.padding);
+            request.extend_from_slice(post.after.as_bytes());
             let sent = Instant::now();
             socket.write_all(&request).await?;
             read_response(socket, &mut response).await?;
@@ -128,6 +122,7 @@ impl Events {
 struct Subscriber {
     topic: u64,
     topics: u64,
+    padding: Arc<[u8]>,
     /// Whether each of the topic's events has arrived.
     seen: Vec<bool>,
 }
@@ -135,10 +130,10 @@ struct Subscriber {
 impl Subscriber {
     /// Reads until an error occurs.
     async fn read(mut self, mut socket: TcpStream, progress: &Progress) -> io::Result<()> {
-        let mut input = Vec::with_capacity(if self.topics == 1 { 64 * 1024 } else { 2048 });
+        let mut input = Vec::with_capacity(if self.topics <= 100 { 64 * 1024 } else { 2048 });
         while socket.read_buf(&mut input).await? > 0 {
             let (mut offset, mut events) = (0, 0);
-            while let Some(text) = input.get(offset..offset + MARKER.len() + DIGITS + PADDING.len()) {
+            while let Some(text) = input.get(offset..offset + MARKER.len() + DIGITS + self.padding.len()) {
                 if let Some(event) = text.strip_prefix(MARKER) {
                     self.verify(event)?;
                     (offset, events) = (offset + text.len(), events + 1);
@@ -156,7 +151,8 @@ impl Subscriber {
     fn verify(&mut self, event: &[u8]) -> io::Result<()> {
         let (digits, padding) = event.split_at(DIGITS);
         let number = str::from_utf8(digits).ok().and_then(|digits| digits.parse::<u64>().ok());
-        if let Some(number) = number.filter(|number| number % self.topics == self.topic && padding == PADDING)
+        if let Some(number) =
+            number.filter(|number| number % self.topics == self.topic && *padding == *self.padding)
         {
             let index = (number / self.topics) as usize;
             self.seen.resize(self.seen.len().max(index + 1), false);

@@ -1,7 +1,6 @@
-//! HTTP publishing on 64 keep-alive connections, with and without subscribers and credentials.
+//! HTTP publishing on keep-alive connections, with and without subscribers and optional features.
 
 mod events;
-mod login;
 mod wrk;
 
 use std::io;
@@ -11,73 +10,91 @@ use tokio::runtime::Builder;
 
 use crate::options::Options;
 use crate::pubsub::{ServerKind, Transport};
-use crate::report::{Measurement, RatioTargets};
+use crate::report::RatioTargets;
 use crate::runner::{alternate, each_workload, within};
-use crate::servers::Binary;
+use crate::setup::Setup;
 use events::Audience;
-use login::{Login, STORED_TOKEN};
 
 const RUN_TIMEOUT: Duration = Duration::from_secs(90);
-const NCHAN_TARGETS: RatioTargets = RatioTargets::NONE.cpu(1.2);
-/// The cost of a JWT relative to a stored token.
-const JWT_TARGETS: RatioTargets = RatioTargets::NONE.cpu(1.1);
-const AUDIENCES: [(&str, Audience); 4] = [
-    ("no subscriber", Audience { topics: 1, transport: None }),
-    ("one SSE subscriber", Audience { topics: 1, transport: Some(Transport::Sse) }),
-    ("one WebSocket subscriber", Audience { topics: 1, transport: Some(Transport::WebSocket) }),
-    ("10,000 topics", Audience { topics: 10_000, transport: Some(Transport::Sse) }),
-];
+const CONNECTIONS: u64 = 64;
 
+#[derive(Clone, Copy)]
 enum Workload {
-    Events(Audience, Login),
+    Events(Audience, Setup),
     /// A check of the load generator against an independent one.
     Wrk,
 }
 
-pub(crate) fn run(options: &Options) -> io::Result<()> {
-    let kinds = ServerKind::selected(options, &["nchan"])?;
-    let mut workloads = Vec::new();
-    for (label, login) in [("anonymous", Login::Anonymous), ("jwt", Login::Jwt)] {
-        workloads
-            .extend(AUDIENCES.map(|(name, audience)| {
-                (format!("http {label}, {name}"), Workload::Events(audience, login))
-            }));
+impl Workload {
+    fn targets(self, peer: &str) -> RatioTargets {
+        let none = RatioTargets::NONE;
+        match (self, peer) {
+            (Self::Wrk | Self::Events(Audience { transport: None, .. }, _), "nchan") => none.cpu(1.1),
+            (Self::Events(_, Setup::Anonymous), "nchan") => none.cpu(0.9),
+            (Self::Events(_, Setup::Ephemeral), "nchan") => none.cpu(0.75),
+            _ if peer == Setup::StoredToken.name() => none.cpu(1.1),
+            _ => none,
+        }
     }
+}
+
+/// `--subscribers` replaces the workloads that have subscribers by two with that many topics.
+fn workloads(options: &Options) -> Vec<(String, Workload)> {
+    let row = |setup: Setup, name: &str, topics: u64, transport: Option<Transport>| {
+        (format!("http {}, {name}", setup.name()), Workload::Events(Audience { topics, transport }, setup))
+    };
+    let (sse, websocket) = (Some(Transport::Sse), Some(Transport::WebSocket));
+    let topics = options.subscribers.unwrap_or(8);
+    let over_sse = |setup: Setup| row(setup, &format!("{topics} topics over SSE"), topics, sse);
+    let mut workloads = Vec::new();
+    for setup in [Setup::Anonymous, Setup::Ephemeral, Setup::Jwt] {
+        workloads.extend([
+            row(setup, "no subscriber", 1, None),
+            over_sse(setup),
+            row(setup, &format!("{topics} topics over WebSocket"), topics, websocket),
+        ]);
+        if options.subscribers.is_none() {
+            workloads.extend([
+                row(setup, "one SSE subscriber", 1, sse),
+                row(setup, "one WebSocket subscriber", 1, websocket),
+                row(setup, "10,000 topics", 10_000, sse),
+            ]);
+        }
+    }
+    workloads.extend([Setup::Tls, Setup::Traced, Setup::Schema].map(over_sse));
     workloads.push(("http wrk".to_owned(), Workload::Wrk));
-    let duration = options.duration(5);
+    workloads
+}
+
+/// `--window` is the number of connections.
+pub(crate) fn run(options: &Options) -> io::Result<()> {
+    let kinds = ServerKind::selected(options, &["nchan", "centrifugo"])?;
+    let (connections, duration) = (options.window.unwrap_or(CONNECTIONS), options.duration(5));
     each_workload(
         options,
-        &workloads,
+        &workloads(options),
         |(name, _)| name,
         |(name, workload)| {
             let (ours, peers) = match *workload {
-                Workload::Wrk => alternate(options, name, &kinds, |kind| wrk::measure(*kind, duration))?,
-                Workload::Events(audience, login) => {
-                    let mut servers: Vec<_> = kinds.iter().map(|kind| (*kind, login)).collect();
-                    if login == Login::Jwt {
-                        servers.push((ServerKind::Framegate(Binary::UNDER_TEST), Login::StoredToken));
-                    }
-                    alternate(options, name, &servers, |(kind, login)| {
-                        measure(*kind, *login, audience, duration)
-                    })?
+                Workload::Wrk => {
+                    // wrk's script does not wrap the event in Centrifugo's publish request.
+                    let kinds: Vec<_> =
+                        kinds.iter().copied().filter(|kind| *kind != ServerKind::Centrifugo).collect();
+                    alternate(options, name, &kinds, |kind| wrk::measure(*kind, duration))?
                 }
+                Workload::Events(audience, setup) => setup.alternate(options, name, &kinds, |target| {
+                    // One thread leaves the most CPU time to the server. Dropping the runtime closes the subscribers.
+                    let runtime = Builder::new_current_thread().enable_all().build()?;
+                    runtime.block_on(within(
+                        RUN_TIMEOUT,
+                        events::measure(target, audience, connections, duration),
+                    ))
+                })?,
             };
             for peer in &peers {
-                ours.compare(peer, if peer.server == STORED_TOKEN { JWT_TARGETS } else { NCHAN_TARGETS });
+                ours.compare(peer, workload.targets(peer.server));
             }
             Ok(())
         },
     )
-}
-
-fn measure(
-    kind: ServerKind,
-    login: Login,
-    audience: Audience,
-    duration: Duration,
-) -> io::Result<Measurement> {
-    let (server, headers) = login.start(kind)?;
-    // One thread leaves the most CPU time to the server. Dropping the runtime closes the subscribers.
-    let runtime = Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(within(RUN_TIMEOUT, events::measure(&server, kind, &headers, audience, duration)))
 }

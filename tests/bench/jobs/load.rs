@@ -9,9 +9,9 @@ use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 
 use super::wire::{Connection, Request, Stats, decode};
+use crate::load::body_bytes;
 
 const QUEUE: &str = "bench";
-const DATA_BYTES: usize = 256;
 const WINDOW: u64 = 64;
 const BATCH_SIZE: usize = 100;
 /// Number of batches in flight, and of worker connections.
@@ -20,7 +20,7 @@ const CONCURRENCY: usize = 4;
 fn encode_push(number: u64) -> Vec<u8> {
     let mut request = Request::new("PUSH", 3);
     request.text("queue", QUEUE);
-    request.text("data", &"x".repeat(DATA_BYTES));
+    request.text("data", &"x".repeat(body_bytes()));
     request.number("reqId", number as u32);
     request.packet()
 }
@@ -53,7 +53,7 @@ fn encode_push_batch() -> Vec<u8> {
     request.list("jobs", BATCH_SIZE);
     for _ in 0..BATCH_SIZE {
         request.map(1);
-        request.text("data", &"x".repeat(DATA_BYTES));
+        request.text("data", &"x".repeat(body_bytes()));
     }
     request.number("reqId", 1);
     request.packet()

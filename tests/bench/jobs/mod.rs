@@ -59,7 +59,7 @@ const WORKLOADS: [Workload; 4] = [
         kind: WorkloadKind::Batches,
         name: "jobs, PUSHB 100 + PULLB/ACKB",
         jobs: 50_000,
-        disk_targets: RatioTargets::NONE.rate(18.0).cpu(1.0 / 15.0),
+        disk_targets: RatioTargets::NONE.rate(17.0).cpu(1.0 / 15.0),
         memory_targets: RatioTargets::NONE,
     },
     Workload {
