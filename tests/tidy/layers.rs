@@ -16,7 +16,7 @@ type Layers<'a> = &'a [&'a str];
 #[rustfmt::skip]
 const BROKER: Layers<'_> = &[
     "sort", "lock", "shared_map", "invariant", "limits", "metrics", "histogram", "clock", "rate_limit",
-    "types", "schedule", "routing", "presence", "feed", "record", "state", "shared", "destination",
+    "types", "schedule", "routing", "presence", "feed", "trace", "record", "state", "shared", "destination",
     "shard", "runtime", "handle", "mirror", "external", "policy", "routes", "inspect", "migrate", "backup",
     "compat", "tests",
 ];
@@ -25,7 +25,7 @@ const BROKER: Layers<'_> = &[
 const SHARD: Layers<'_> = &[
     "ids", "timers", "context", "log", "command", "worker", "compaction", "flow_control", "pacing",
     "bodies", "queue", "consumer", "route_pulls", "claims", "sessions", "failed_channels", "outbox", "events",
-    "topic", "group", "job", "policy", "work", "handlers",
+    "topic", "group", "job", "policy", "traces", "work", "handlers",
 ];
 
 #[rustfmt::skip]

@@ -11,6 +11,7 @@
 //! |---|---|
 //! | `invariant`, `limits`, `metrics`, `histogram`, `clock`, `rate_limit`, `types` | configuration, time and plain data |
 //! | `schedule`, `routing`, `feed` | cron patterns, exchange matching and subscriber buffers |
+//! | `trace` | the spans of sampled messages |
 //! | `record`, `state` | the log format, and the state that records produce |
 //! | `shared` | what client tasks share with the shard |
 //! | `destination` | resolving and authorizing what a request addresses |
@@ -51,6 +52,8 @@ pub mod sort;
 mod state;
 #[cfg(test)]
 mod tests;
+#[doc(hidden)]
+pub mod trace;
 mod types;
 
 #[doc(hidden)]

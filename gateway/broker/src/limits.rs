@@ -326,6 +326,19 @@ pub(crate) const RATE_LIMITED_USERS_MAX: usize = 50_000;
 /// Maximum number of backups that read a shard at the same time.
 pub const BACKUPS_MAX: usize = 4;
 
+/// Maximum number of finished spans that wait for export. Further spans are dropped.
+pub(crate) const SPANS_BUFFERED_MAX: usize = 8192;
+/// Percentage of the span rate that the messages of one user may use.
+pub(crate) const SPAN_RATE_USER_PERCENT: u64 = 25;
+/// Time for which unused span rate accumulates for a burst.
+pub(crate) const SPAN_BURST_S: u64 = 4;
+/// Maximum length of a message id or destination in a span. A longer one is truncated.
+pub(crate) const SPAN_TEXT_BYTES_MAX: usize = 255;
+/// Maximum number of queued messages per shard that are traced. Above it, the oldest get no further spans.
+pub(crate) const TRACED_MESSAGES_MAX: usize = 16_384;
+/// Maximum number of queues, sessions and consumer groups into which a trace follows one publish.
+pub(crate) const TRACED_COPIES_MAX: usize = 32;
+
 /// Maximum number of routes per vhost.
 pub(crate) const ROUTES_MAX: usize = 256;
 /// Times that a message may expire or overflow in one queue before routes stop forwarding it.

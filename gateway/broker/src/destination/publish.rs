@@ -15,6 +15,7 @@ use crate::metrics::Metrics;
 use crate::routing::{RoutingInput, Targets, Topology};
 use crate::shared::Shared;
 use crate::state::VOLATILE_BIT;
+use crate::trace::Share;
 use crate::types::backlog::is_backlog;
 use crate::types::callback::contain;
 use crate::types::definition::{ExchangeKind, HeaderValue};
@@ -71,6 +72,8 @@ pub(crate) struct RoutedPublish {
     pub(crate) source: MessageSource,
     pub(crate) retain: Retain,
     pub(crate) relayed: Option<Relayed>,
+    /// Set if the message is traced.
+    pub(crate) trace: Option<Share>,
 }
 
 impl RoutedPublish {
@@ -87,6 +90,7 @@ impl RoutedPublish {
             source: MessageSource::Publish,
             retain: Retain::Unchanged,
             relayed: None,
+            trace: None,
         }
     }
 }

@@ -8,6 +8,7 @@ use super::Broker;
 use crate::histogram::Latencies;
 use crate::shard::command::{Command, MonitorRequest};
 use crate::sort::{SharedSort as _, insert_all};
+use crate::trace::Tracer;
 use crate::types::churn::Churn;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::name::Name;
@@ -16,6 +17,12 @@ use crate::types::refusals::LimitRefusals;
 use crate::types::statistics::{Alarms, ConsumerInfo, QueueStats, Statistics, TopicStats, TopicSummary};
 
 impl Broker {
+    /// Starts to record the spans of sampled messages. Later calls have no effect.
+    #[doc(hidden)]
+    pub fn set_tracer(&self, tracer: Tracer) {
+        let _ = self.shared().tracer.set(tracer);
+    }
+
     /// Returns the free space below which publishers are blocked, under the quota that is in force.
     #[must_use]
     pub fn disk_free_min_bytes(&self) -> u64 {

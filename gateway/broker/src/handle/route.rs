@@ -6,11 +6,13 @@
 use std::mem;
 
 use super::{blob, external};
-use crate::destination::{self, Forwarding, RepeatedRoute};
+use crate::clock::system_time_ms;
+use crate::destination::{self, Forwarding, RepeatedRoute, RoutedPublish};
 use crate::limits::FANOUT_BYTES_PER_QUEUE;
 use crate::runtime::Executor;
 use crate::shard::command::Task;
 use crate::shared::Shared;
+use crate::trace::{Destination, Operation, Share, error_type};
 use crate::types::blocking::BlockedReason;
 use crate::types::error::BrokerError;
 use crate::types::event::ConnectionEvent;
@@ -19,7 +21,7 @@ use crate::types::internal;
 use crate::types::kv::WriteBatch;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
-use crate::types::request::{Answer, Define, JobRequest, Lease, NewJob, Request, Settle};
+use crate::types::request::{Answer, Define, JobRequest, Lease, NewJob, Publish, Request, Settle};
 
 /// Turns a request into a task. Rejections become tasks too, so that replies stay in order.
 pub(crate) fn route(shared: &Shared, principal: &Principal, vhost: &Name, mut request: Request) -> Task {
@@ -31,6 +33,9 @@ pub(crate) fn route(shared: &Shared, principal: &Principal, vhost: &Name, mut re
             let answer = publish.answer;
             if let Err(error) = shared.user_rates.admit_publish(principal) {
                 return Task::RefusedPublish(error, answer);
+            }
+            if let Some(share) = shared.admit_trace(principal, &publish.frame) {
+                return route_traced(shared, principal, vhost, publish, share);
             }
             match destination::resolve_publish(shared, principal, vhost, publish) {
                 Ok(routed) => Task::Publish(routed),
@@ -100,6 +105,28 @@ pub(crate) fn route(shared: &Shared, principal: &Principal, vhost: &Name, mut re
     }
 }
 
+/// Routes a publish that is traced. The shard never sees the message of a refusal, so its span is recorded here.
+#[cold]
+fn route_traced(
+    shared: &Shared,
+    principal: &Principal,
+    vhost: &Name,
+    publish: Publish,
+    share: Share,
+) -> Task {
+    let (answer, frame, target) = (publish.answer, publish.frame.clone(), Destination::of_publish(&publish));
+    match destination::resolve_publish(shared, principal, vhost, publish) {
+        Ok(routed) => Task::Publish(RoutedPublish { trace: Some(share), ..routed }),
+        Err(error) => {
+            if let Some(trace) = shared.start_trace(share, vhost, &frame) {
+                let now_ms = system_time_ms();
+                trace.record(Operation::Publish, &target, (now_ms, now_ms), Some(error_type(&error)));
+            }
+            Task::RefusedPublish(error, answer)
+        }
+    }
+}
+
 /// Routes the next requests while they are small publishes that repeat the route of the last task. Returns
 /// their share of the admission budget.
 pub(super) fn route_repeats(
@@ -122,7 +149,10 @@ pub(super) fn route_repeats(
     let (mut count, mut bytes) = (0, 0);
     for (_, request) in requests.as_mut_slice() {
         let Request::Publish(publish) = request else { break };
-        if publish.frame.as_bytes().len() >= blob_bytes_min || !route.admit(shared, principal, publish) {
+        if publish.frame.as_bytes().len() >= blob_bytes_min
+            || shared.is_sampled(&publish.frame)
+            || !route.admit(shared, principal, publish)
+        {
             break;
         }
         count += 1;
@@ -227,7 +257,12 @@ pub(super) async fn route_batch(
     let (writes, requests, read) = batch.into_parts();
     let mut tasks: Vec<Task> =
         requests.into_iter().map(|request| route(shared, principal, vhost, request)).collect();
-    let resolve = |message| destination::resolve_external(shared, principal, vhost, message);
+    let resolve = |message| {
+        destination::resolve_external(shared, principal, vhost, message).map(|routed| RoutedPublish {
+            trace: shared.admit_trace(principal, &routed.publish.frame),
+            ..routed
+        })
+    };
     let read: Vec<Task> =
         read.into_iter().map(|message| resolve(message).map_or_else(Task::Refused, Task::Publish)).collect();
     if let Some(hold) = shared.gate.blocked_reason()

@@ -9,7 +9,7 @@ use crate::types::message::Delivery;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
 use crate::types::request::{Browsed, Effect, Fetch, Reply};
-use crate::types::route::{Endpoint, ROUTE_CONSUMER, RouteAction, RouteTask};
+use crate::types::route::{Endpoint, ROUTE_CONSUMER, ROUTE_LABEL_PREFIX, RouteAction, RouteTask};
 
 const PULL_WAIT_MS: u64 = 5000;
 
@@ -22,7 +22,12 @@ pub(super) struct Session {
 impl Session {
     pub(super) fn open(broker: &Broker, spec: &RouteSpec) -> Result<Self, BrokerError> {
         let principal = Principal::internal(Name::from_static("routes"));
-        Self::connect(broker, &principal, &Name::new(spec.vhost())?, &format!("route {}", spec.name()))
+        Self::connect(
+            broker,
+            &principal,
+            &Name::new(spec.vhost())?,
+            &format!("{ROUTE_LABEL_PREFIX}{}", spec.name()),
+        )
     }
 
     /// Opens a session with the permissions of `principal`.

@@ -26,6 +26,7 @@
 //! | `topic` | subscriptions, replay and retention |
 //! | `group`, `job` | consumer groups and the job engine |
 //! | `policy` | matching policy patterns in slices |
+//! | `traces` | the open spans of traced messages |
 //! | `work` | long operations that continue over several passes |
 
 pub(crate) mod bodies;
@@ -50,6 +51,7 @@ mod route_pulls;
 mod sessions;
 mod timers;
 mod topic;
+mod traces;
 mod work;
 mod worker;
 

@@ -9,6 +9,7 @@ mod policies;
 mod read_alarm;
 mod remote;
 mod route_links;
+mod sampling;
 mod sinks;
 mod space;
 mod unread;
@@ -38,6 +39,7 @@ use crate::limits::{Limits, PACING_LATENCY_MS};
 use crate::metrics::Metrics;
 use crate::presence;
 use crate::routing::{Topology, TopologyEditor};
+use crate::trace::Tracer;
 use crate::types::arguments::QueueType;
 use crate::types::blocking::Gate;
 use crate::types::churn::ChurnCounter;
@@ -89,6 +91,8 @@ pub(crate) struct Shared {
     pub(crate) metrics: Metrics,
     pub(crate) latencies: Latencies,
     pub(crate) meter: Arc<Meter>,
+    /// Set if tracing is on.
+    pub(crate) tracer: OnceLock<Tracer>,
     /// Counts added messages, and removed messages by reason.
     pub(crate) messages: MessageCounters,
     pub(crate) refusals: LimitRefusals,
@@ -174,6 +178,7 @@ impl Shared {
             metrics,
             latencies: Latencies::default(),
             meter: Arc::default(),
+            tracer: OnceLock::new(),
             messages: MessageCounters::default(),
             refusals: LimitRefusals::default(),
             user_rates: UserRates::new(),

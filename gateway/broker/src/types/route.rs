@@ -17,6 +17,9 @@ use crate::types::request::{Browsed, Fetch};
 /// The consumer id that holds the leases on a route's connection.
 pub(crate) const ROUTE_CONSUMER: ConsumerId = ConsumerId(0);
 
+/// Precedes the name of a route in the label of its connection.
+pub(crate) const ROUTE_LABEL_PREFIX: &str = "route ";
+
 /// The source or target of a route, written as `topic:NAME`, `queue:NAME`, `jobs:NAME` or
 /// `exchange:NAME`.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -8,6 +8,7 @@ use framegate_storage::Lsn;
 
 use super::{
     Shard, external, failure, kv, overflow, publish, reply, reply_copy, request, session, session_store,
+    trace,
 };
 use crate::destination::Address;
 use crate::shard::command::{RoutedPublish, Task};
@@ -52,7 +53,10 @@ pub(super) fn handle(
             Task::Publish(mut routed) => {
                 is_superseded |= session::retained::supersede(shard, connection, &mut routed);
                 session::retained::reroute(shard, vhost, &mut routed);
-                if let Ok(outcome) = publish::apply(shard, to, connection, vhost, &mut routed) {
+                trace::begin_publish(shard, vhost, &routed);
+                let result = publish::apply(shard, to, connection, vhost, &mut routed);
+                trace::end_publish(shard, &routed, &result);
+                if let Ok(outcome) = result {
                     gate = gate.max(outcome.gate);
                     if !outcome.published.duplicate {
                         gate = gate.max(session::retained::apply(shard, vhost, &routed));

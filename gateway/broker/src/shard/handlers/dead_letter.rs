@@ -92,7 +92,10 @@ fn send_all(shard: &mut Shard, id: QueueId, seqs: &SeqSet, reason: DeathReason, 
         }
         let mut accepted =
             shard.queues.get(id).filter(|_| at_least_once).map(|queue| queue.accepted_targets(seq));
-        match (send(shard, dead_letter, accepted.as_mut(), true), accepted) {
+        let outer = shard.traces.enter((id, seq));
+        let sent = send(shard, dead_letter, accepted.as_mut(), true);
+        shard.traces.leave(outer);
+        match (sent, accepted) {
             (Err(Needs::Frame), _) => {
                 if !is_retained && route.is_none() {
                     route = save_route(shard, id);
@@ -105,7 +108,10 @@ fn send_all(shard: &mut Shard, id: QueueId, seqs: &SeqSet, reason: DeathReason, 
                 }
                 bodies::load(shard, id);
             }
-            (Ok(RemovalReason::DeadLettered), _) => finished.push((RemovalReason::DeadLettered, seq)),
+            (Ok(RemovalReason::DeadLettered), _) => {
+                shard.traces.on_dead_lettered((id, seq), reason.as_str(), &shard.ctx);
+                finished.push((RemovalReason::DeadLettered, seq));
+            }
             (Ok(_), Some(accepted)) => park(shard, id, seq, reason, accepted),
             (Ok(_) | Err(Needs::Space), None) if is_undeliverable => {
                 undeliverable::requeue_for_others(shard, id, &SeqSet::one(seq));

@@ -356,5 +356,6 @@ pub(super) fn unregister(shard: &mut Shard, id: QueueId) {
     job::on_queue_deleted(shard, id);
     shard.consumers.remove_queue(id);
     shard.pacing.remove_queue(id);
+    shard.traces.discard_below(id, u64::MAX, RemovalReason::QueueDeleted.as_str(), &shard.ctx);
     shard.queues.remove(id);
 }

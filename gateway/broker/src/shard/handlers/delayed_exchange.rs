@@ -125,7 +125,9 @@ fn route_message(shard: &mut Shard, queue: QueueId, seq: Seq, frame: &Frame) -> 
         reason = dead_letter::send_kept(shard, dead_letter, is_queue_only)?;
     } else if let Some(targets) = publish::route(shard, &vhost, &envelope, frame) {
         quota::admit_copies(shard, &targets, &envelope, body.is_none().then(|| frame_len(frame)), 0)?;
+        let outer = shard.traces.enter((queue, seq));
         let outcome = publish::distribute(shard, &vhost, envelope, frame, body, &targets);
+        shard.traces.leave(outer);
         if outcome.is_stored() || !targets.watches.is_empty() {
             reason = RemovalReason::Moved;
         } else if !outcome.rejected_by.is_empty() {

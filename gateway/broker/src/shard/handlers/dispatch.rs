@@ -8,7 +8,7 @@ use framegate_storage::Lsn;
 
 use super::{
     Shard, bodies, dead_letter, delayed_exchange, expiry, group, job, memory, pull, reply_copy, session,
-    settle, undeliverable,
+    settle, trace, undeliverable,
 };
 use crate::invariant::Invariant as _;
 use crate::limits::WORK_BATCH_MAX;
@@ -256,6 +256,7 @@ fn lease(
     }
     shard.queues.note_delivery(id);
     shard.emit().message_delivered(key.0, delivery);
+    trace::on_delivered(shard, id, seq, key.0);
     if kind == QueueKind::Job {
         job::on_delivered(shard, id, seq, key.0, delivery, mode.lease_ms);
     }

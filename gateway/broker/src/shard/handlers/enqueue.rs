@@ -3,7 +3,7 @@
 use framegate_frame::Frame;
 use framegate_storage::Lsn;
 
-use super::{Shard, dispatch, job, overflow};
+use super::{Shard, dispatch, job, overflow, trace};
 use crate::invariant::Invariant as _;
 use crate::record::Body;
 use crate::shard::consumer::new_delivery;
@@ -66,6 +66,7 @@ pub(super) fn enqueue_as(
     len: u32,
     must_survive: bool,
 ) -> (Seq, Lsn, Option<Body>) {
+    trace::on_enqueue(shard, queue, envelope);
     let Some(state) = shard.log.queue(queue).invariant("the target queue exists") else {
         return (Seq(0), Lsn(0), body);
     };
@@ -119,6 +120,7 @@ fn direct_consumer(
         || envelope.reply_topic().is_some()
         || envelope.is_from_gateway()
         || shard.topology.has_event_binding(EventKind::MessageDelivered)
+        || shard.traces.is_active()
         || shard.log.kind(queue) != QueueKind::Plain
         || !shard.queues.get_mut(queue)?.allows_direct_delivery(shard.log.queue(queue)?, &shard.log)
     {

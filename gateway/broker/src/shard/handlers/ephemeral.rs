@@ -6,7 +6,7 @@
 use framegate_frame::Frame;
 
 use super::publish::{PublishOutcome, build_envelope};
-use super::{Shard, enqueue, overflow, session};
+use super::{Shard, enqueue, overflow, session, trace};
 use crate::limits::{EPHEMERAL_BACKLOG_BYTES_MAX, EPHEMERAL_BACKLOG_MAX};
 use crate::metrics::add_in_pass;
 use crate::routing::Targets;
@@ -35,6 +35,7 @@ pub(super) fn publish(
         outcome.published.queues += 1;
     }
     session::distribute(shard, &envelope, frame, None, targets, &mut outcome);
+    trace::on_broadcast(shard, &envelope, targets);
     shard.topics.push_ephemeral(vhost.clone(), envelope, frame.clone(), &shard.topology, &shard.ctx.shared);
     outcome
 }

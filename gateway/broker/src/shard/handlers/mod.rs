@@ -50,6 +50,7 @@ mod storage;
 mod testing;
 mod topic;
 mod topic_limit;
+mod trace;
 mod undeliverable;
 mod vhost;
 
@@ -81,6 +82,7 @@ use crate::shard::queue::Queues;
 use crate::shard::route_pulls::RoutePulls;
 use crate::shard::sessions::Sessions;
 use crate::shard::topic::Topics;
+use crate::shard::traces::Traces;
 use crate::shard::work::WorkQueue;
 use crate::shared::Shared;
 use crate::types::error::{BrokerError, Kind};
@@ -106,6 +108,7 @@ pub(crate) struct Shard {
     groups: Groups,
     jobs: Jobs,
     events: Events,
+    traces: Traces,
     policies: PolicyWork,
     work: WorkQueue,
     flow_control: FlowControl,

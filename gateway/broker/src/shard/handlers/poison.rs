@@ -70,5 +70,6 @@ fn copy_if_poison(shard: &mut Shard, id: QueueId, seq: Seq) -> Option<Seq> {
         shard.bodies.insert(id, copy, frame);
     }
     shard.queues.on_enqueued(shard.log.queue(id)?, copy, Times::of(&envelope), &shard.log, &mut shard.ctx);
+    shard.traces.on_requeued((id, seq), (id, copy), &shard.ctx);
     Some(copy)
 }

@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 
 use super::{
     Shard, define, delayed_exchange, enqueue, ephemeral, failure, group, job, overflow, reply, reply_copy,
-    route, session, storage, topic,
+    route, session, storage, topic, trace,
 };
 use crate::destination::{Address, Creation, new_queue};
 use crate::metrics::{Metrics, add_in_pass};
@@ -64,10 +64,12 @@ pub(super) fn handle(
     shard.outboxes.register_publisher(connection, &shard.flow_control);
     // A call always waits for a reply.
     let answer = if matches!(to, AnswerTo::Call(_)) { Answer::Reply } else { routed.publish.answer };
+    trace::begin_publish(shard, vhost, routed);
     let result = check_space(shard, to, routed).and_then(|()| match routed.retain {
         Retain::Unchanged => apply(shard, to, connection, vhost, routed),
         Retain::Replace | Retain::Clear => apply_retained(shard, to, connection, vhost, routed),
     });
+    trace::end_publish(shard, routed, &result);
     let outcome = match result {
         Ok(outcome) => outcome,
         Err(error) => return failure::refuse(shard, to, answer, error),
@@ -357,6 +359,7 @@ pub(super) fn distribute(
         (outcome.gate, outcome.published.routed) = (outcome.gate.max(lsn), true);
     }
     hide_moves(&mut envelope);
+    trace::on_broadcast(shard, &envelope, targets);
     publish_to_topics(shard, vhost, envelope, frame, body, targets, &mut outcome);
     if !outcome.published.routed {
         Metrics::add(&shard.ctx.shared.metrics.unroutable, 1);
@@ -393,6 +396,7 @@ fn publish_to_topics(
         body = written.or(body);
         shard.ctx.shared.messages.count_added(1);
         group::on_append(shard, topic, offset, lsn, frame);
+        trace::on_append(shard, topic, offset, &envelope);
         if let Some(state) = shard.log.logged().topic(topic) {
             shard.topics.push_retained(state, offset, lsn, envelope, frame.clone());
         }

@@ -1,6 +1,6 @@
 //! Removes messages from queues. Every removal has a reason and is counted.
 
-use super::{Shard, restrictions};
+use super::{Shard, restrictions, trace};
 use crate::invariant::Invariant as _;
 use crate::record::{Record, SeqSet};
 use crate::shard::ids::is_volatile;
@@ -11,6 +11,7 @@ use crate::types::removal::RemovalReason;
 
 /// Removes messages that are no longer in the delivery order.
 pub(super) fn remove(shard: &mut Shard, queue: QueueId, seqs: &SeqSet, reason: RemovalReason) {
+    trace::on_removed(shard, queue, seqs, reason);
     clear_message_state(shard, queue, seqs);
     shard.log.remove_messages(queue, seqs, reason);
     // These usually mean a mistake in the topology rather than a limit that the user chose.
@@ -62,6 +63,7 @@ pub(super) fn continue_purge(shard: &mut Shard, mut purge: Purge) {
     let id = purge.queue();
     let Some(state) = shard.log.queue(id) else { return };
     let batch = purge.next_batch(state);
+    trace::on_removed(shard, id, &batch, RemovalReason::Purged);
     clear_message_state(shard, id, &batch);
     if let Some(queue) = shard.queues.get_mut(id) {
         queue.on_purged(batch.len());

@@ -9,7 +9,8 @@ use framegate_storage::Lsn;
 use smallvec::{SmallVec, smallvec};
 
 use super::{
-    Shard, browse, define, job, overflow, publish, pull, quota, removal, reply, settle, topic, undeliverable,
+    Shard, browse, define, job, overflow, publish, pull, quota, removal, reply, settle, topic, trace,
+    undeliverable,
 };
 use crate::AMQ_TOPIC;
 use crate::metrics::Metrics;
@@ -285,7 +286,10 @@ fn forward(
     {
         let queue = job::ensure_queue(shard, connection, vhost, target.name())?;
         settle::release(shard, key, vec![seq]);
+        let outer = shard.traces.enter((source, seq));
+        trace::on_forwarded(shard, connection, target.name());
         job::transfer(shard, entry, queue, target.name(), envelope);
+        shard.traces.leave(outer);
         return Ok(shard.log.last_lsn());
     }
     // The copies share the stored body, unless the delivery or the route changed its attributes.
@@ -298,7 +302,11 @@ fn forward(
     }
     quota::admit_copies(shard, &targets, &envelope, body.is_none().then(|| frame_len(&frame)), 0)?;
     acked.push(seq);
-    Ok(publish::distribute(shard, vhost, envelope, &frame, body, &targets).gate)
+    let outer = shard.traces.enter((source, seq));
+    trace::on_forwarded(shard, connection, target.name());
+    let gate = publish::distribute(shard, vhost, envelope, &frame, body, &targets).gate;
+    shard.traces.leave(outer);
+    Ok(gate)
 }
 
 fn acknowledge(shard: &mut Shard, key: ConsumerKey, seqs: Vec<Seq>) {

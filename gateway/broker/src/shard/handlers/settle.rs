@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use framegate_storage::Lsn;
 
-use super::{Shard, consume, dead_letter, expiry, group, job, poison, removal, reply, undeliverable};
+use super::{Shard, consume, dead_letter, expiry, group, job, poison, removal, reply, trace, undeliverable};
 use crate::metrics::Metrics;
 use crate::record::{SeqSet, Settled};
 use crate::shard::consumer::{Leases, Released};
@@ -37,6 +37,7 @@ pub(super) fn handle(
         shard.consumers.extend_leases(key, &seqs, lease_ms, &mut shard.ctx);
     } else if let Some((queue, seqs)) = release(shard, key, seqs) {
         shard.emit().messages_settled(key, queue, &seqs, request.outcome, details);
+        trace::on_settled(shard, queue, &seqs, request.outcome);
         apply_outcome(shard, key, queue, seqs, request.outcome);
         wake_or_remove(shard, key);
     }
@@ -119,6 +120,7 @@ pub(super) fn on_lease_timer(shard: &mut Shard, key: ConsumerKey) {
     if !expired.is_empty()
         && let Some((queue, seqs)) = release(shard, key, expired)
     {
+        trace::on_failed(shard, queue, &seqs, "timeout");
         let plain_messages = job::on_leases_expired(shard, queue, seqs);
         requeue(shard, queue, &plain_messages);
         wake_or_remove(shard, key);
@@ -157,6 +159,7 @@ pub(super) fn requeue_uncounted(shard: &mut Shard, key: ConsumerKey, seqs: Vec<S
 
 /// Counts a failed delivery, and makes the messages ready again, usually at their original positions.
 pub(super) fn requeue(shard: &mut Shard, queue: QueueId, seqs: &SeqSet) {
+    trace::on_failed(shard, queue, seqs, "abandoned");
     if is_group(queue) {
         return group::retry(shard, queue, seqs, RetryDelay::None);
     }
@@ -203,6 +206,7 @@ fn requeue_after(shard: &mut Shard, id: QueueId, seqs: &SeqSet, delay_ms: u64) {
 
 /// Requeues messages that never reached a client, without counting a failed delivery.
 pub(super) fn undo_delivery(shard: &mut Shard, queue: QueueId, seqs: &SeqSet) {
+    trace::on_failed(shard, queue, seqs, "abandoned");
     if is_group(queue) {
         return group::undo_delivery(shard, queue, seqs);
     }

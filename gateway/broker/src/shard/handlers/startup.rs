@@ -58,6 +58,7 @@ pub(super) fn recover(
         groups: Default::default(),
         jobs: Default::default(),
         events: Default::default(),
+        traces: Default::default(),
         policies: Default::default(),
         work: Default::default(),
         flow_control: Default::default(),

@@ -96,6 +96,7 @@ fn on_durable(shard: &mut Shard, reported: Lsn) {
     let lsn = shard.log.durable_lsn();
     shard.queues.release_up_to(lsn);
     group::on_durable(shard, lsn);
+    shard.traces.on_durable(lsn, &shard.ctx);
     release_effects(shard);
 }
 

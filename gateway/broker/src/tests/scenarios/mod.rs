@@ -63,4 +63,5 @@ mod sizes;
 mod split_blocks;
 pub(super) mod store;
 mod timers;
+mod traces;
 mod volatile_ids;

@@ -162,7 +162,10 @@ fn publish_copy(
     if targets.external.is_empty() && !targets.topics.contains(&target) {
         targets.topics.insert(0, target);
     }
+    let outer = shard.traces.enter((id, Seq(offset)));
     publish::distribute(shard, &vhost, envelope, &frame, body, &targets);
+    shard.traces.leave(outer);
+    shard.traces.on_dead_lettered((id, Seq(offset)), reason.as_str(), &shard.ctx);
     Metrics::add(&shard.ctx.shared.metrics.dead_lettered, 1);
     Some(Ok(()))
 }

@@ -16,7 +16,7 @@ use crate::limits::WORK_BATCH_MAX;
 use crate::record::{Record, SeqSet, Settled};
 use crate::shard::consumer::{DeliveryMode, Pull, Waiter, new_delivery};
 use crate::shard::group::{Assignment, Group, GroupView};
-use crate::shard::handlers::{Shard, memory, pull, reply};
+use crate::shard::handlers::{Shard, memory, pull, reply, trace};
 use crate::shard::ids::{ConsumerKey, PullId};
 use crate::shard::log::QueueKind;
 use crate::types::ids::{Offset, QueueId, Seq};
@@ -185,6 +185,7 @@ fn deliver(
     let mode = shard.consumers.lease(key, mode, QueueKind::Group, &mut delivery, &mut shard.ctx)?;
     take_offset(shard, id, key, offset);
     shard.bodies.mark_delivered(id, offset);
+    trace::on_delivered(shard, id, Seq(offset), key.0);
     let queue = shard.queues.get_mut(id)?;
     queue.activity.count_delivery(&delivery, is_pull, &shard.ctx);
     if mode.auto_ack {

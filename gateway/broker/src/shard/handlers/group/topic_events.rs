@@ -44,6 +44,7 @@ pub(crate) fn on_retention(shard: &mut Shard, topic: TopicId) {
         };
         queue.end_withholding(group.discard_below(stored.floor()));
         shard.bodies.remove_below(id, stored.floor());
+        shard.traces.discard_below(id, stored.floor(), "retention", &shard.ctx);
         let lost = group.take_unreported_losses(stored);
         if lost > 0 {
             Metrics::add(&shard.ctx.shared.metrics.group_lost, lost);

@@ -11,7 +11,7 @@ use super::results::send_reply;
 use super::storage::{remove_job, requeue_job};
 use crate::invariant::Invariant as _;
 use crate::record::SeqSet;
-use crate::shard::handlers::{Shard, settle};
+use crate::shard::handlers::{Shard, settle, trace};
 use crate::shard::job::flows::{hides_error, job_key};
 use crate::shard::job::lifecycle::Failure;
 use crate::shard::job::{Attempt, Location, dlq, lifecycle};
@@ -95,6 +95,8 @@ fn allows_retry(job: &Job, failure: &Failure) -> bool {
 
 /// Releases a job and records the failure. Then retries the job, or fails it permanently.
 fn fail_attempt(shard: &mut Shard, entry: &JobEntry, attempt: Option<Attempt>, mut failure: Failure) {
+    let error = if failure.reason == JobReason::Timeout { "timeout" } else { "failed" };
+    trace::on_failed(shard, entry.location.0, &SeqSet::one(entry.location.1), error);
     release_job(shard, entry);
     let now_ms = shard.ctx.now.wall_ms;
     let started_ms = attempt.map(|attempt| attempt.started_ms);

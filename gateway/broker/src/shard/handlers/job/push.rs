@@ -18,7 +18,7 @@ use super::storage::{JobMessage, insert_new_job, new_job_id, remove_job};
 use super::throttle::job_groups;
 use crate::limits::{JOB_BATCH_RECORD_BYTES_MAX, JOB_DEPENDENCIES_MAX};
 use crate::record::Body;
-use crate::shard::handlers::{Shard, overflow, publish};
+use crate::shard::handlers::{Shard, overflow, publish, trace};
 use crate::shard::job::{flows, lifecycle, validate};
 use crate::state::JobEntry;
 use crate::types::error::BrokerError;
@@ -27,6 +27,7 @@ use crate::types::ids::{ConnectionId, QueueId};
 use crate::types::job::{Job, JobId, JobPhase, JobState};
 use crate::types::job_group::{JobGroup, NewGroup};
 use crate::types::name::Name;
+use crate::types::principal::Principal;
 use crate::types::removal::RemovalReason;
 use crate::types::request::{JobError, JobReply, NewJob};
 
@@ -45,6 +46,7 @@ pub(super) fn push_batch(
     vhost: &Name,
     jobs: Vec<NewJob>,
     blobs: &[Option<StoredBody>],
+    principal: &Principal,
 ) -> JobResult {
     check_links(shard, vhost, &jobs, PushMode::Single)?;
     let mut ids = Vec::with_capacity(jobs.len());
@@ -55,7 +57,7 @@ pub(super) fn push_batch(
         let written = shard.log.open_bytes() - start_bytes;
         validate::check_size("batch", written, "bytes written", JOB_BATCH_RECORD_BYTES_MAX)?;
         let body = publish::blob_reference(shard, blobs.get(index).and_then(Option::as_ref));
-        ids.push(push_job(shard, connection, vhost, job, body, PushMode::Single)?);
+        ids.push(push_for_client(shard, connection, vhost, job, body, PushMode::Single, principal)?);
     }
     Ok(Response::after_writes(shard, JobReply::Pushed(ids)))
 }
@@ -67,6 +69,7 @@ pub(super) fn push_flow(
     vhost: &Name,
     jobs: Vec<NewJob>,
     blobs: &[Option<StoredBody>],
+    principal: &Principal,
 ) -> JobResult {
     let mut ids = jobs.iter().filter_map(|job| job.id.as_ref());
     if let Some(id) = ids.find(|id| shard.log.logged().jobs.find(vhost, id).is_some()) {
@@ -78,7 +81,7 @@ pub(super) fn push_flow(
     for (index, job) in jobs.into_iter().enumerate() {
         let frame = job.frame.clone();
         let body = publish::blob_reference(shard, blobs.get(index).and_then(Option::as_ref));
-        match push_job(shard, connection, vhost, job, body, PushMode::Flow) {
+        match push_for_client(shard, connection, vhost, job, body, PushMode::Flow, principal) {
             Ok(id) => created.push((id, frame)),
             Err(error) => {
                 // The rollback is in the same block, so a partial flow is never durable.
@@ -126,6 +129,23 @@ fn check_links(shard: &Shard, vhost: &Name, jobs: &[NewJob], mode: PushMode) -> 
         }
     }
     Ok(())
+}
+
+/// Like [`push_job`], with a publish span if the job is traced.
+#[inline]
+fn push_for_client(
+    shard: &mut Shard,
+    connection: ConnectionId,
+    vhost: &Name,
+    new: NewJob,
+    body: Option<Body>,
+    mode: PushMode,
+    principal: &Principal,
+) -> Result<JobId, BrokerError> {
+    let traced = trace::begin_push(shard, principal, vhost, &new);
+    let result = push_job(shard, connection, vhost, new, body, mode);
+    trace::end_push(shard, traced, result.as_ref().err());
+    result
 }
 
 /// Creates a job whose links have been checked. Returns its id, or that of the job it duplicates. `body` is

@@ -68,8 +68,8 @@ pub(crate) fn handle_request(
     let immediate = |reply| Ok(Response::immediate(reply));
     let result = match request {
         // Producers.
-        JobRequest::Push(jobs) => push_batch(shard, connection, vhost, jobs, blobs),
-        JobRequest::PushFlow(jobs) => push_flow(shard, connection, vhost, jobs, blobs),
+        JobRequest::Push(jobs) => push_batch(shard, connection, vhost, jobs, blobs, principal),
+        JobRequest::PushFlow(jobs) => push_flow(shard, connection, vhost, jobs, blobs, principal),
         JobRequest::Restore(jobs) => restore_jobs(shard, connection, vhost, jobs),
         JobRequest::Wait(id, ms) => return wait_for_completion(shard, to, vhost, id, ms, principal),
 

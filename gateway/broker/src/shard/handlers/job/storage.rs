@@ -139,6 +139,9 @@ pub(super) fn relocate(shard: &mut Shard, entry: &JobEntry, job: &Job, target: Q
     let (source, seq) = entry.location;
     shard.queues.withdraw(source, seq, &shard.log);
     let location = message.enqueue(shard, target);
+    if job.phase.is_unfinished() {
+        shard.traces.on_requeued(entry.location, location, &shard.ctx);
+    }
     shard.log.append_synced(Record::Job(PackedJob::at(location, entry, job)));
 }
 
