@@ -1,6 +1,6 @@
 //! The export of spans over OTLP. `tests/interop/opentelemetry` checks a whole trace with OpenTelemetry's SDK.
 
-use harness::amqp_spec::{BASIC_ACK, CONFIRM_SELECT, CONFIRM_SELECT_OK};
+use harness::amqp_spec::{BASIC_ACK, CONFIRM_SELECT, CONFIRM_SELECT_OK, property};
 use harness::bunqueue::Bunqueue;
 use harness::eventmesh::{EventMesh, Generation, mesh_message};
 use harness::lines::Lines;
@@ -14,8 +14,6 @@ use serde_json::{Value, json};
 
 const PAYLOAD: &str = "confidential payload";
 const CLIENT_SPAN: &str = "00000000000000aa";
-/// The AMQP property flag.
-const HEADERS: u16 = 0x2000;
 
 fn traceparent(trace: usize) -> String {
     format!("00-{trace:032x}-{CLIENT_SPAN}-01")
@@ -67,7 +65,8 @@ fn publish_amqp(gateway: &Gateway, topic: &str, parent: &str) {
     let mut client = Amqp::connect(&gateway.address("amqp"));
     client.send_method(1, CONFIRM_SELECT, args().octet(0));
     client.expect_method(CONFIRM_SELECT_OK);
-    let properties = args().short(HEADERS).table(&[("traceparent", Field::Text(parent.to_owned().leak()))]);
+    let properties =
+        args().short(property::HEADERS).table(&[("traceparent", Field::Text(parent.to_owned().leak()))]);
     client.publish(1, "amq.topic", topic, 0, &properties.0, PAYLOAD.as_bytes());
     client.expect_method(BASIC_ACK);
 }
