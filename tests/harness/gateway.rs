@@ -15,6 +15,24 @@ use tempfile::TempDir;
 use crate::http;
 use crate::wait::{WAIT_MAX, wait_until};
 
+/// Options that contain one of these texts, in any case, need the faults, counters or plugins that only the server
+/// under test has.
+const TEST_FEATURES: &[&str] = &[
+    "framegate_faults",
+    "count_allocations",
+    "count_conversions",
+    "refuse_marked",
+    "kind = 'memory'",
+    "bystander",
+    "lines",
+    "packets",
+    "redis",
+    "reversed",
+    "sequence",
+    "stateful",
+    "syslog",
+];
+
 /// Options for starting a server.
 #[derive(Default, Clone)]
 pub struct Options {
@@ -50,6 +68,17 @@ impl Options {
     pub fn env(mut self, key: &str, value: &str) -> Self {
         self.env.push((key.to_owned(), value.to_owned()));
         self
+    }
+
+    /// Returns the binary to start. `PACKAGED_SERVER` replaces the server under test wherever it can.
+    fn server(&self) -> PathBuf {
+        let packaged = std::env::var_os("PACKAGED_SERVER").filter(|_| !self.needs_test_features());
+        self.binary.clone().unwrap_or_else(|| packaged.map_or_else(binary, PathBuf::from))
+    }
+
+    fn needs_test_features(&self) -> bool {
+        let text = format!("{} {:?} {:?}", self.config, self.args, self.env).to_lowercase();
+        TEST_FEATURES.iter().any(|feature| text.contains(feature))
     }
 }
 
@@ -116,7 +145,7 @@ impl Gateway {
         fs::write(&config, &options.config).expect("config written");
         let log =
             fs::OpenOptions::new().create(true).append(true).open(home.path().join("log")).expect("log file");
-        let binary = options.binary.clone().unwrap_or_else(binary);
+        let binary = options.server();
         let mut command = Command::new(&binary);
         if let Some(limit) = &options.ulimit {
             command = Command::new("sh");
