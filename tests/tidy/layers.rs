@@ -17,8 +17,8 @@ type Layers<'a> = &'a [&'a str];
 const BROKER: Layers<'_> = &[
     "sort", "lock", "shared_map", "invariant", "limits", "metrics", "histogram", "clock", "rate_limit",
     "types", "schedule", "routing", "presence", "feed", "trace", "record", "state", "shared", "destination",
-    "shard", "runtime", "handle", "mirror", "external", "policy", "routes", "inspect", "migrate", "backup",
-    "compat", "tests",
+    "shard", "runtime", "handle", "mirror", "external", "policy", "schema", "routes", "inspect", "migrate",
+    "backup", "compat", "tests",
 ];
 
 #[rustfmt::skip]

@@ -17,7 +17,7 @@
 //! | `destination` | resolving and authorizing what a request addresses |
 //! | `shard` | the state machine: components, and the handlers that coordinate them |
 //! | `runtime` | the threads that run the shard |
-//! | `handle`, `external`, `policy`, `routes`, `inspect`, `migrate`, `backup`, `compat` | the entry points |
+//! | `handle`, `external`, `policy`, `schema`, `routes`, `inspect`, `migrate`, `backup`, `compat` | the entry points |
 
 pub mod backup;
 mod clock;
@@ -43,6 +43,7 @@ pub mod routes;
 mod routing;
 mod runtime;
 mod schedule;
+pub mod schema;
 mod shard;
 mod shared;
 #[doc(hidden)]

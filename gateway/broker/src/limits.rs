@@ -339,6 +339,15 @@ pub(crate) const TRACED_MESSAGES_MAX: usize = 16_384;
 /// Maximum number of queues, sessions and consumer groups into which a trace follows one publish.
 pub(crate) const TRACED_COPIES_MAX: usize = 32;
 
+/// Maximum number of JSON Schemas per vhost.
+pub const SCHEMAS_MAX: usize = 256;
+/// Maximum size of a JSON Schema, as compact JSON.
+pub const SCHEMA_BYTES_MAX: usize = 64 * 1024;
+/// Maximum size of a payload to which a JSON Schema applies. A larger one is invalid.
+pub const SCHEMA_PAYLOAD_BYTES_MAX: usize = 1024 * 1024;
+/// Maximum nesting of arrays and objects in a JSON Schema, and in a payload to which one applies.
+pub const SCHEMA_DEPTH_MAX: usize = 64;
+
 /// Maximum number of routes per vhost.
 pub(crate) const ROUTES_MAX: usize = 256;
 /// Times that a message may expire or overflow in one queue before routes stop forwarding it.

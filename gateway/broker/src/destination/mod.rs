@@ -16,6 +16,7 @@ mod request;
 mod route;
 mod session;
 mod subscription;
+mod validation;
 
 use std::ops::Deref;
 
@@ -28,6 +29,7 @@ pub(crate) use request::{authorize, check_browser_scopes, filter_error, filter_l
 pub(crate) use route::{authorize_route_task, check_route_endpoint};
 pub(crate) use session::{authorize_session, check_retained, retain};
 pub(crate) use subscription::AuthorizedSubscribe;
+pub(crate) use validation::{Validation, Verdicts};
 
 /// A request that has passed the permission checks.
 #[derive(Debug, Clone)]

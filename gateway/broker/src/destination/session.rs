@@ -3,6 +3,7 @@
 use super::Authorized;
 use super::creation::Creation;
 use super::publish::{RoutedPublish, resolve_publish};
+use super::validation::Validation;
 use crate::AMQ_TOPIC;
 use crate::limits::SESSION_VALUE_BYTES_MAX;
 use crate::shared::Shared;
@@ -106,13 +107,15 @@ fn resolve_will(
     if will.retain != Retain::Unchanged {
         check_retained(principal, vhost, &will.publish)?;
     }
-    let routed = resolve_publish(shared, principal, vhost, will.publish)?;
+    let routed =
+        RoutedPublish { retain: will.retain, ..resolve_publish(shared, principal, vhost, will.publish)? };
     check_topic_key(&routed, "will's key")?;
     check_text("client id", will.client_id.as_deref().unwrap_or_default())?;
     let (bytes, max) = (routed.publish.frame.as_bytes().len() as u64, SESSION_VALUE_BYTES_MAX as u64);
     if bytes > max {
         return Err(BrokerError::TooLarge { bytes, max });
     }
+    Validation { shared, principal, vhost }.check_publish(&routed, None)?;
     Ok(Will { publish: routed.publish, ..will })
 }
 

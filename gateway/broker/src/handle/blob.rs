@@ -46,7 +46,7 @@ fn persistent_bodies<'t>(vhost: &Name, task: &'t mut Task) -> Vec<(&'t Frame, &'
         Task::Publish(routed) if is_persisted(routed) => vec![(&routed.publish.frame, &mut routed.blob)],
         Task::KvWrite(write, blob) => Vec::from_iter(write.value.as_ref().map(|frame| (frame, blob))),
         Task::Atomic(tasks) => tasks.iter_mut().flat_map(|task| persistent_bodies(vhost, task)).collect(),
-        Task::Job(request, principal, blobs) => {
+        Task::Job(request, principal, blobs, _) => {
             let frames = job_frames(vhost, request, principal);
             blobs.resize_with(frames.len(), || None);
             frames.into_iter().zip(blobs).filter_map(|(frame, blob)| Some((frame?, blob))).collect()

@@ -16,6 +16,7 @@ mod policy;
 mod presence;
 mod retained;
 mod route;
+mod schema;
 mod sessions;
 mod startup;
 mod topic_lists;
@@ -59,6 +60,7 @@ pub use memory::PublishCheck;
 pub use policy::Policies;
 #[cfg(test)]
 pub(crate) use route::route as route_request;
+pub use schema::Schemas;
 pub use startup::Startup;
 
 /// A handle to a running broker. Clones are cheap and refer to the same broker.

@@ -196,8 +196,8 @@ impl Policies {
         self.table().selection(&self.vhost, kind, name).map(|found| found.describe()).unwrap_or_default()
     }
 
-    /// Returns whether the change replaced or deleted a policy.
-    async fn change(&self, change: PolicyChange) -> Result<bool, PolicyError> {
+    /// Returns whether the change replaced or deleted a policy or schema.
+    pub(super) async fn change(&self, change: PolicyChange) -> Result<bool, PolicyError> {
         let reply =
             self.broker.ask(|reply| Command::Policy { vhost: self.vhost.clone(), change, reply }).await?;
         Ok(matches!(reply, Reply::Removed { .. }))

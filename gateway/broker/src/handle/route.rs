@@ -5,10 +5,13 @@
 
 use std::mem;
 
+use framegate_frame::Frame;
+
 use super::{blob, external};
 use crate::clock::system_time_ms;
-use crate::destination::{self, Forwarding, RepeatedRoute, RoutedPublish};
+use crate::destination::{self, Forwarding, RepeatedRoute, RoutedPublish, Validation};
 use crate::limits::FANOUT_BYTES_PER_QUEUE;
+use crate::routing::Targets;
 use crate::runtime::Executor;
 use crate::shard::command::Task;
 use crate::shared::Shared;
@@ -24,7 +27,60 @@ use crate::types::principal::Principal;
 use crate::types::request::{Answer, Define, JobRequest, Lease, NewJob, Publish, Request, Settle};
 
 /// Turns a request into a task. Rejections become tasks too, so that replies stay in order.
-pub(crate) fn route(shared: &Shared, principal: &Principal, vhost: &Name, mut request: Request) -> Task {
+#[inline]
+pub(crate) fn route(shared: &Shared, principal: &Principal, vhost: &Name, request: Request) -> Task {
+    if shared.schemas.is_used() {
+        validate(shared, principal, vhost, resolve(shared, principal, vhost, request))
+    } else {
+        resolve(shared, principal, vhost, request)
+    }
+}
+
+/// Refuses the whole task if one of its payloads does not match a schema.
+#[inline(never)]
+pub(super) fn validate(shared: &Shared, principal: &Principal, vhost: &Name, mut task: Task) -> Task {
+    if principal.is_internal() || shared.schemas.of(vhost).is_none() {
+        return task;
+    }
+    let validation = Validation { shared, principal, vhost };
+    match &mut task {
+        Task::Publish(routed) => {
+            if let Err(error) = validation.check_publish(routed, None) {
+                if let Some(share) = routed.trace.take() {
+                    let target = Destination::of_publish(&routed.publish);
+                    trace_refusal(shared, vhost, share, &routed.publish.frame, &target, &error);
+                }
+                return Task::RefusedPublish(error, routed.publish.answer);
+            }
+        }
+        Task::Atomic(tasks) => {
+            for (index, step) in tasks.iter().enumerate() {
+                if let Task::Publish(routed) = step
+                    && let Err(error) =
+                        validation.check_publish(routed, tasks.get(index + 1).and_then(fallback))
+                {
+                    return Task::RefusedPublish(error, Answer::Reply);
+                }
+            }
+        }
+        Task::Job(request, _, _, verdicts) => match validation.check_jobs(request) {
+            Ok(found) => *verdicts = found,
+            Err(error) => return Task::Refused(error),
+        },
+        _ => {}
+    }
+    task
+}
+
+/// Returns the second route that follows a publish in a transaction.
+fn fallback(task: &Task) -> Option<&Targets> {
+    let Task::Request(request) = task else { return None };
+    let Request::Report(ConnectionEvent::Routed(other)) = &**request else { return None };
+    Some(&*other.targets)
+}
+
+/// Authorizes and routes a request. The task must still pass [`validate`].
+pub(super) fn resolve(shared: &Shared, principal: &Principal, vhost: &Name, mut request: Request) -> Task {
     if let Request::ConsumeGroup(_, member) | Request::FetchGroup(_, member) = &mut request {
         member.guard_filter();
     }
@@ -49,7 +105,7 @@ pub(crate) fn route(shared: &Shared, principal: &Principal, vhost: &Name, mut re
                     kept = Some(earlier);
                     continue;
                 }
-                let mut task = route(shared, principal, vhost, request);
+                let mut task = resolve(shared, principal, vhost, request);
                 let (Task::Publish(routed), Some(mut other)) = (&mut task, kept.take()) else {
                     tasks.push(task);
                     continue;
@@ -80,7 +136,7 @@ pub(crate) fn route(shared: &Shared, principal: &Principal, vhost: &Name, mut re
                 return Task::Refused(error);
             }
             let is_atomic = matches!(*request, JobRequest::PushFlow(_) | JobRequest::Restore(_));
-            let task = Task::Job(request, Box::new(principal.clone()), Vec::new());
+            let task = Task::Job(request, Box::new(principal.clone()), Vec::new(), Vec::new());
             if is_atomic { check_atomic_size(shared, task) } else { task }
         }
         // Many clients declare a reply address before they publish to it; that must not create or change it.
@@ -105,7 +161,7 @@ pub(crate) fn route(shared: &Shared, principal: &Principal, vhost: &Name, mut re
     }
 }
 
-/// Routes a publish that is traced. The shard never sees the message of a refusal, so its span is recorded here.
+/// Routes a publish that is traced.
 #[cold]
 fn route_traced(
     shared: &Shared,
@@ -118,12 +174,24 @@ fn route_traced(
     match destination::resolve_publish(shared, principal, vhost, publish) {
         Ok(routed) => Task::Publish(RoutedPublish { trace: Some(share), ..routed }),
         Err(error) => {
-            if let Some(trace) = shared.start_trace(share, vhost, &frame) {
-                let now_ms = system_time_ms();
-                trace.record(Operation::Publish, &target, (now_ms, now_ms), Some(error_type(&error)));
-            }
+            trace_refusal(shared, vhost, share, &frame, &target, &error);
             Task::RefusedPublish(error, answer)
         }
+    }
+}
+
+/// Records the span of a refused publish, whose message the shard never sees.
+fn trace_refusal(
+    shared: &Shared,
+    vhost: &Name,
+    share: Share,
+    frame: &Frame,
+    target: &Destination,
+    error: &BrokerError,
+) {
+    if let Some(trace) = shared.start_trace(share, vhost, frame) {
+        let now_ms = system_time_ms();
+        trace.record(Operation::Publish, target, (now_ms, now_ms), Some(error_type(error)));
     }
 }
 
@@ -140,8 +208,8 @@ pub(super) fn route_repeats(
     else {
         return 0;
     };
-    // Only `route` counts publishes.
-    if principal.limits().publishes_per_second.is_some() {
+    // Only `route` counts publishes and checks payloads.
+    if principal.limits().publishes_per_second.is_some() || executor.shared().schemas.is_used() {
         return 0;
     }
     let Some(route) = RepeatedRoute::of(last, next) else { return 0 };
@@ -227,7 +295,7 @@ pub(super) fn admission_bytes(task: &Task) -> usize {
         Task::Publish(routed) => routed.publish.frame.as_bytes().len().max(1),
         Task::KvWrite(write, None) => write.value.as_ref().map_or(0, |frame| frame.as_bytes().len()),
         Task::Atomic(tasks) => tasks.iter().map(admission_bytes).sum(),
-        Task::Job(request, _, blobs) => match &**request {
+        Task::Job(request, _, blobs, _) => match &**request {
             JobRequest::Push(jobs) | JobRequest::PushFlow(jobs) => {
                 let is_stored = |index: usize| blobs.get(index).is_some_and(Option::is_some);
                 let bytes = |(index, job): (usize, &NewJob)| match is_stored(index) {

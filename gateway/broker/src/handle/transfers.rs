@@ -5,8 +5,6 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use foldhash::HashMap;
-
 use super::Broker;
 use crate::shard::command::{RoutedPublish, Task};
 use crate::shared::{KeyHint, Meter, Path, Tally};
@@ -28,15 +26,13 @@ impl Broker {
     pub fn take_transfers(&self) -> Vec<Transfer> {
         let meter = &self.shared().meter;
         let topology = self.shared().topology.load_full();
-        let mut queue_names = HashMap::default();
         let mut transfers = Vec::with_capacity(meter.paths());
         meter.take(&mut |(vhost, protocol), path, messages| {
             let path = match path {
                 Path::Named(path) => Some(path),
                 Path::ToQueue(exchange, id) => {
-                    let names =
-                        queue_names.entry(vhost.clone()).or_insert_with(|| topology.queue_names(&vhost));
-                    names.get(&id).cloned().map(|queue| TransferPath::ToQueue { exchange, queue })
+                    let queue = topology.queue_name(&vhost, id);
+                    queue.cloned().map(|queue| TransferPath::ToQueue { exchange, queue })
                 }
                 Path::ToTopic(exchange, id, KeyHint(keys)) => {
                     let named = keys.iter().find(|key| topology.topic(&vhost, key) == Some(id));

@@ -55,6 +55,10 @@ pub(super) fn encode(error: &BrokerError) -> Vec<u8> {
         E::Job(_) => json("not_supported", &["a job request through another gateway"], &[]),
         E::TooLarge { bytes, max } => json("too_large", &[], &[*bytes, *max]),
         E::Invalid { what, value, reason } => json("invalid", &[what, value, reason], &[]),
+        // Release 0.1.2 reads the first three texts as `Invalid`.
+        E::SchemaViolation { schema, pointer, reason } => {
+            json("invalid", &["payload at", pointer, "does not match its schema", schema, reason], &[])
+        }
         E::Conflict => json("conflict", &[], &[]),
         E::NotSupported { what } => json("not_supported", &[what], &[]),
         E::Held { hold } => json("held", &[], &[index(&BLOCKED_REASONS, hold)]),
@@ -105,6 +109,9 @@ pub(super) fn decode(bytes: &[u8]) -> Option<BrokerError> {
         "queue_full" => E::QueueFull { name: name(0)? },
         "limit" => E::Limit { what: literal(0)?, max: number(0)? },
         "too_large" => E::TooLarge { bytes: number(0)?, max: number(1)? },
+        "invalid" if texts.len() > 3 => {
+            E::SchemaViolation { schema: name(3)?, pointer: text(1)?, reason: text(4)? }
+        }
         "invalid" => E::Invalid { what: literal(0)?, value: text(1)?, reason: literal(2)? },
         "conflict" => E::Conflict,
         "not_supported" => E::NotSupported { what: literal(0)? },
@@ -172,6 +179,7 @@ mod tests {
             BrokerError::Held { hold: BlockedReason::LogQueue },
             BrokerError::Engine { engine: name("e"), failure: EngineFailure::TooLarge, cause: text("c") },
             BrokerError::Interrupted,
+            BrokerError::SchemaViolation { schema: name("s"), pointer: text("/a"), reason: text("r") },
         ] {
             assert_eq!(decode(&encode(&error)), Some(error));
         }

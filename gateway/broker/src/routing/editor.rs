@@ -263,6 +263,7 @@ impl TopologyEditor {
     /// Registers a queue name.
     pub(crate) fn add_queue(&mut self, vhost: &str, name: Name, id: QueueId) {
         if let Some(tables) = self.edit(vhost) {
+            tables.queue_names.insert(id, name.clone());
             tables.queues.insert(name, id);
         }
     }
@@ -272,8 +273,10 @@ impl TopologyEditor {
         let Some(index) = self.binding_indexes.get(vhost) else { return Removed::default() };
         let ids = index.with_target(&BindTarget::Queue(name.clone()));
         let removed = self.remove_bindings(vhost, ids);
-        if let Some(tables) = self.edit(vhost) {
-            tables.queues.remove(&**name);
+        if let Some(tables) = self.edit(vhost)
+            && let Some(id) = tables.queues.remove(&**name)
+        {
+            tables.queue_names.remove(&id);
         }
         removed
     }

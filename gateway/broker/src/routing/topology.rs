@@ -5,8 +5,6 @@
 
 use std::sync::{Arc, Mutex};
 
-use foldhash::HashMap;
-
 use super::consistent_hash::ConsistentHash;
 use super::direct::Direct;
 use super::entries::Entry;
@@ -56,6 +54,7 @@ pub(crate) struct Topology {
 pub(super) struct Vhost {
     pub(super) exchanges: SharedMap<Name, Arc<Exchange>>,
     pub(super) queues: SharedMap<Name, QueueId>,
+    pub(super) queue_names: SharedMap<QueueId, Name>,
     /// The dead-letter exchanges of the queues that declare no dead-letter key.
     pub(super) forwarding_exchanges: SharedMap<QueueId, ForwardingExchange>,
     pub(super) topics: SharedMap<Name, TopicId>,
@@ -104,10 +103,8 @@ pub(super) enum Table {
 }
 
 impl Topology {
-    /// Builds the reverse index of a vhost's queues, which takes time in proportion to their number.
-    pub(crate) fn queue_names(&self, vhost: &str) -> HashMap<QueueId, Name> {
-        let queues = self.vhosts.get(vhost).into_iter().flat_map(|tables| tables.queues.iter());
-        queues.map(|(name, id)| (*id, name.clone())).collect()
+    pub(crate) fn queue_name(&self, vhost: &str, id: QueueId) -> Option<&Name> {
+        self.vhosts.get(vhost)?.queue_names.get(&id)
     }
 
     /// Lists the queues and exchanges of a vhost. The ids are sorted.

@@ -15,7 +15,7 @@ use super::ids::AnswerTo;
 use super::log::pin::PinnedState;
 use super::log::segment_usage::LiveBody;
 pub(crate) use crate::destination::RoutedPublish;
-use crate::destination::{Authorized, AuthorizedSubscribe};
+use crate::destination::{Authorized, AuthorizedSubscribe, Verdicts};
 use crate::feed::{Page, PageQuery};
 use crate::shared::{Permit, Window, mailbox};
 use crate::state::JobEntry;
@@ -230,7 +230,7 @@ pub(crate) enum Task {
     /// Like `Refused`, for a publish or an atomic request, with the confirm that it expects.
     RefusedPublish(BrokerError, Answer),
     /// A job request with its principal and, for each of its jobs, the blob that holds the body.
-    Job(Box<JobRequest>, Box<Principal>, Vec<Option<StoredBody>>),
+    Job(Box<JobRequest>, Box<Principal>, Vec<Option<StoredBody>>, Verdicts),
     Route(Authorized<RouteTask>),
     /// A settlement by token. Only the shard knows the token's queue, on which the principal needs a permission.
     SettleToken(Token, Authorized<Request>, Box<Principal>),

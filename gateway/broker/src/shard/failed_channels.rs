@@ -14,7 +14,7 @@ pub(crate) enum FailureScope {
 
 impl FailureScope {
     fn is_ended_by(self, id: RequestId, answer: Answer, error: &BrokerError) -> bool {
-        use BrokerError::{Conflict, Engine, Forbidden, NotFound, QueueFull, StorageFailed};
+        use BrokerError::{Conflict, Engine, Forbidden, NotFound, QueueFull, SchemaViolation, StorageFailed};
         match self {
             Self::Channel { .. } => {
                 let is_nack = matches!(error, QueueFull { .. } | Engine { .. } | Conflict | StorageFailed);
@@ -22,7 +22,7 @@ impl FailureScope {
             }
             Self::Connection { last_id, last_exempt_id } => match error {
                 NotFound { .. } => false,
-                Forbidden { .. } if id.0 <= last_exempt_id => false,
+                Forbidden { .. } | SchemaViolation { .. } if id.0 <= last_exempt_id => false,
                 _ => (1..=last_id).contains(&id.0),
             },
         }

@@ -10,6 +10,7 @@ mod read_alarm;
 mod remote;
 mod route_links;
 mod sampling;
+mod schemas;
 mod sinks;
 mod space;
 mod unread;
@@ -29,6 +30,7 @@ use tokio::sync::watch;
 
 pub(crate) use self::route_links::{Hop, RouteLink};
 use self::route_links::{RouteLinks, RouteTargets};
+use self::schemas::SchemaTable;
 use self::space::Space;
 use self::user_rates::UserRates;
 use self::vhosts::ServedVhosts;
@@ -126,6 +128,7 @@ pub(crate) struct Shared {
     pub(crate) sinks: Sinks,
     pub(crate) read_alarm: ReadAlarm,
     pub(crate) policies: PolicyTable,
+    pub(crate) schemas: SchemaTable,
     pub(crate) route_links: RouteLinks,
     pub(crate) route_targets: RouteTargets,
     pub(crate) default_queue_type: AssertUnwindSafe<OnceLock<DefaultQueueType>>,
@@ -198,6 +201,7 @@ impl Shared {
             sinks: Sinks::new(external),
             read_alarm: ReadAlarm::default(),
             policies: PolicyTable::default(),
+            schemas: SchemaTable::default(),
             route_links: RouteLinks::default(),
             route_targets: RouteTargets::default(),
             default_queue_type: AssertUnwindSafe(OnceLock::new()),

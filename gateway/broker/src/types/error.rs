@@ -239,6 +239,17 @@ pub enum BrokerError {
     /// This gateway lost its connection to the shard's owner before the reply arrived. The request may be retried.
     #[error("the connection to the shard's owner was interrupted; the request may have taken effect")]
     Interrupted,
+    /// The payload does not match a [schema](crate::schema) of a topic or queue that it would reach.
+    #[error("payload does not match schema '{schema}' at '{pointer}': {reason}")]
+    #[non_exhaustive]
+    SchemaViolation {
+        /// The schema's name.
+        schema: Name,
+        /// The JSON pointer of the invalid value, possibly truncated. It is empty for the whole payload.
+        pointer: String,
+        /// The rule that the value breaks. It can name properties, but quotes no value of the payload.
+        reason: String,
+    },
 }
 
 const EXCLUSIVE_QUEUE: &str = "it is exclusive to another connection";

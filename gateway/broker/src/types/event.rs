@@ -169,7 +169,7 @@ pub enum ConnectionEvent {
     #[doc(hidden)]
     DetachLeases,
     /// Follows [`ClosesAtFailedPublish`](Self::ClosesAtFailedPublish), and exempts publishes that fail with
-    /// `Forbidden`.
+    /// `Forbidden` or `SchemaViolation`.
     #[doc(hidden)]
     ContinuesAtForbiddenPublish {
         /// The exemption covers the requests with an id up to this one.

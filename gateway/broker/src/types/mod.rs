@@ -38,6 +38,7 @@ pub(crate) mod reply_address;
 pub(crate) mod request;
 pub(crate) mod route;
 pub(crate) mod schedule;
+pub(crate) mod schema;
 pub(crate) mod session;
 pub(crate) mod session_store;
 pub(crate) mod statistics;

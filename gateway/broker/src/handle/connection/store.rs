@@ -220,7 +220,7 @@ impl Store<'_> {
             }
             self.submitter.wait_until_unblocked().await;
         }
-        let mut task = route::route(shared, principal, vhost, request);
+        let mut task = route::resolve(shared, principal, vhost, request);
         if let Task::Atomic(tasks) = &mut task {
             for (index, retain) in batch.retained {
                 if let Some(Task::Publish(routed)) = tasks.get_mut(index) {
@@ -228,6 +228,10 @@ impl Store<'_> {
                 }
             }
             tasks.extend(writes);
+        }
+        // Only now is it known whether an empty payload clears a retained message.
+        if shared.schemas.is_used() {
+            task = route::validate(shared, principal, vhost, task);
         }
         if external::has_unsent(&task) {
             // The store cannot fence a write to an engine.

@@ -169,9 +169,12 @@ pub(super) fn handle_task(
         Task::KvWrite(..) => atomic::handle(shard, to, connection, vhost, vec![task]),
         Task::Refused(error) => reply::ungated(shard, to, Err(error)),
         Task::RefusedPublish(error, answer) => failure::refuse(shard, to, answer, error),
-        Task::Job(request, principal, blobs) => {
+        Task::Job(request, principal, blobs, verdicts) => {
             shard.outboxes.set_reader(to, &principal, vhost);
-            job::handle_request(shard, to, connection, vhost, *request, &principal, &blobs);
+            match job::check_verdicts(shard, vhost, &request, &principal, verdicts) {
+                Ok(()) => job::handle_request(shard, to, connection, vhost, *request, &principal, &blobs),
+                Err(error) => reply::ungated(shard, to, Err(error)),
+            }
         }
         Task::Route(task) => route::handle(shard, to, connection, vhost, task.into_inner()),
         Task::SettleToken(token, request, principal) => {

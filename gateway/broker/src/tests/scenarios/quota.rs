@@ -154,8 +154,14 @@ fn low_reserve_refuses_the_queues_of_clients_without_a_connection() {
     set_room(&rig, -1);
     let own = Principal::unrestricted(name("ann"));
     let declare = || Task::Request(Authorized::unchecked(queue("c", QueueProperties::default())));
-    let push =
-        || Task::Job(Box::new(JobRequest::Push(vec![new_job("a")])), Box::new(own.clone()), Vec::new());
+    let push = || {
+        Task::Job(
+            Box::new(JobRequest::Push(vec![new_job("a")])),
+            Box::new(own.clone()),
+            Vec::new(),
+            Vec::new(),
+        )
+    };
     // A gateway imports its definitions at startup without a protocol.
     for (caller, is_refused) in [(own.clone().with_protocol("http"), true), (own.clone(), false)] {
         for task in [declare(), push()] {

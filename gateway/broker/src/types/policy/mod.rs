@@ -13,6 +13,7 @@ pub(crate) use self::selection::{ObjectClass, PolicySet, Selection, TopicLimits}
 use crate::types::error::BrokerError;
 use crate::types::name::Name;
 use crate::types::name_pattern::{InvalidPattern, NamePattern};
+use crate::types::schema::Schema;
 
 /// The maximum number of policies in a vhost, including operator policies.
 pub const POLICIES_MAX: usize = 1024;
@@ -308,13 +309,15 @@ impl Policy {
     }
 }
 
-/// A change of a vhost's policies or limits, or of a topic's retention.
+/// A change of a vhost's policies, schemas or limits, or of a topic's retention.
 #[derive(Debug)]
 pub(crate) enum PolicyChange {
     Put(Policy),
     PutAll(Vec<Policy>),
     Delete(PolicyKind, Name),
     MaxQueues(Option<u64>),
+    /// Stores a schema, or with `None`, deletes it.
+    Schema(Name, Option<Schema>),
     /// The outer `None` keeps a limit, and the inner one selects the default.
     TopicRetention {
         topic: Name,

@@ -45,7 +45,7 @@ pub(crate) use query::on_bodies_read;
 pub(crate) use queues::{
     ensure_queue, keep_declared_queue, on_queue_deleted, reclaim_obliterated_queue, remove_archived,
 };
-pub(crate) use request::handle_request;
+pub(crate) use request::{check_verdicts, handle_request};
 pub(crate) use results::{accept_reply, frame_for_consumer};
 pub(crate) use schedules::{on_schedule_timer, realign_schedules, start_schedules};
 pub(crate) use stalls::{on_leases_expired, on_stall_timer};

@@ -28,7 +28,7 @@ use super::schedules::{list_schedules, remove_schedule, restore_schedule, upsert
 use super::settings::{set_paused, set_rate, update_group, update_limits, update_policy};
 use super::stats::{count_by_priority, count_grouped, count_jobs, list_queues, list_workers, vhost_stats};
 use super::throttle::{describe_group, describe_limits};
-use crate::destination::Forwarding;
+use crate::destination::{Forwarding, Validation, Verdicts};
 use crate::shard::handlers::Shard;
 use crate::shard::ids::AnswerTo;
 use crate::shard::job::bulk::BulkSpec;
@@ -225,6 +225,24 @@ fn authorize_new_data(
         check_publisher(principal, envelope.publisher.as_ref())?;
         Forwarding { shared: &shard.ctx.shared, topology, principal, vhost }
             .check_queue(&envelope.keys, topology.queue(vhost, home))?;
+    }
+    Ok(())
+}
+
+/// Refuses a job's new data if the client's task has found that it violates a schema of the job's queue.
+pub(crate) fn check_verdicts(
+    shard: &Shard,
+    vhost: &Name,
+    request: &JobRequest,
+    principal: &Principal,
+    verdicts: Verdicts,
+) -> Result<(), BrokerError> {
+    let state = shard.log.logged();
+    if !verdicts.is_empty()
+        && let JobRequest::Change(id, ..) = request
+        && let Some((_, queue)) = state.jobs.find(vhost, id).or_else(|| messages::find(state, vhost, id))
+    {
+        Validation { shared: &shard.ctx.shared, principal, vhost }.check_verdicts(queue, verdicts)?;
     }
     Ok(())
 }

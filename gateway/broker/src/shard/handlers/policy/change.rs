@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::{apply_to_topic, describe, install, store, targets};
+use super::{apply_to_topic, describe, install, schemas, store, targets};
 use crate::record::Record;
 use crate::shard::command::ReplyTo;
 use crate::shard::handlers::{Shard, not_found, reply, topic};
@@ -75,6 +75,9 @@ fn start(
         }
         PolicyChange::Delete(kind, name) => {
             return replace(shard, vhost, insert_all([((kind, name), None)]), to);
+        }
+        PolicyChange::Schema(name, schema) => {
+            return Ok(Progress::Done { had_policy: schemas::replace(shard, vhost, name, schema)? });
         }
         PolicyChange::MaxQueues(max) => {
             store::write_max_queues(shard, vhost, max)?;
@@ -208,9 +211,10 @@ fn reselect(shard: &mut Shard, sweep: &Sweep, target: &Target) -> Result<(), Def
     Ok(())
 }
 
-/// Drops the policies of a deleted vhost, and fails its unfinished changes.
+/// Drops the policies and schemas of a deleted vhost, and fails its unfinished changes.
 pub(crate) fn remove_vhost(shard: &mut Shard, vhost: &Name) {
     shard.ctx.shared.policies.remove_vhost(vhost);
+    shard.ctx.shared.schemas.edit(vhost, BTreeMap::clear);
     shard.policies.remove_matcher(vhost);
     let Some(sweep) = shard.policies.take_sweep(vhost) else { return };
     reply::ungated(shard, sweep.to, Err(not_found(Kind::Vhost, vhost, vhost)));

@@ -4,6 +4,7 @@
 //! the stored outcomes of the patterns that need backtracking.
 
 mod change;
+mod schemas;
 mod store;
 mod waiting;
 
@@ -31,8 +32,9 @@ struct Subject {
     is_durable: bool,
 }
 
-/// Loads the stored policies and applies them. Call this before the queues are registered.
+/// Loads the stored policies and schemas, and applies them. Call this before the queues are registered.
 pub(super) fn recover(shard: &mut Shard) -> Result<(), StartError> {
+    schemas::load(shard)?;
     let vhosts = store::load(&shard.log, &shard.ctx.shared.policies)?;
     for vhost in &vhosts {
         // A vhost that stores only policies has no topology yet, but they cover its predeclared exchanges.

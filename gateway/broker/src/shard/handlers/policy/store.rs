@@ -32,6 +32,8 @@ const NAMESPACE: &str = "framegate.policy";
 const OUTCOMES_NAMESPACE: &str = "framegate.policy.matches";
 const MAX_QUEUES_KEY: &str = "limit/max-queues";
 
+type Decoded = Result<(), Box<dyn Error>>;
+
 fn key_prefix(kind: PolicyKind) -> &'static str {
     match kind {
         PolicyKind::Regular => "policy/",
@@ -48,7 +50,7 @@ pub(super) fn write_policies(
     let mut writes = Vec::new();
     for ((kind, name), policy) in changes {
         let key = format!("{}{name}", key_prefix(*kind));
-        prepare(shard, vhost, &key, policy.as_ref().map(Policy::to_stored), &mut writes)?;
+        prepare(shard, vhost, NAMESPACE, &key, policy.as_ref().map(Policy::to_stored), &mut writes)?;
     }
     for write in writes {
         kv::write(shard, write, None);
@@ -57,8 +59,19 @@ pub(super) fn write_policies(
 }
 
 pub(super) fn write_max_queues(shard: &mut Shard, vhost: &Name, max: Option<u64>) -> Result<(), BrokerError> {
+    write(shard, vhost, NAMESPACE, MAX_QUEUES_KEY, max.map(Value::from))
+}
+
+/// Stores one value, or with `None`, deletes it.
+pub(super) fn write(
+    shard: &mut Shard,
+    vhost: &Name,
+    namespace: &'static str,
+    key: &str,
+    value: Option<Value>,
+) -> Result<(), BrokerError> {
     let mut writes = Vec::new();
-    prepare(shard, vhost, MAX_QUEUES_KEY, max.map(Value::from), &mut writes)?;
+    prepare(shard, vhost, namespace, key, value, &mut writes)?;
     for write in writes {
         kv::write(shard, write, None);
     }
@@ -68,11 +81,12 @@ pub(super) fn write_max_queues(shard: &mut Shard, vhost: &Name, max: Option<u64>
 fn prepare(
     shard: &Shard,
     vhost: &Name,
+    namespace: &'static str,
     key: &str,
     value: Option<Value>,
     writes: &mut Vec<KvWrite>,
 ) -> Result<(), BrokerError> {
-    let mut batch = WriteBatch::new(vhost.clone(), Name::from_static(NAMESPACE));
+    let mut batch = WriteBatch::new(vhost.clone(), Name::from_static(namespace));
     match value {
         Some(value) => batch.put(key, value.to_string().as_bytes()),
         None => batch.delete(key),
@@ -88,16 +102,29 @@ fn prepare(
 /// An unreadable policy stops the start, because without it messages could be dropped instead of
 /// dead-lettered.
 pub(super) fn load(log: &ShardLog, table: &PolicyTable) -> Result<BTreeSet<Name>, StartError> {
+    read_all(log, NAMESPACE, &|key, stored| insert(table, key, stored))
+}
+
+/// Passes each entry of a namespace to `visit`, and returns their vhosts. Blocks.
+pub(super) fn read_all(
+    log: &ShardLog,
+    namespace: &str,
+    visit: &dyn Fn(&ScopedKey, &[u8]) -> Decoded,
+) -> Result<BTreeSet<Name>, StartError> {
+    let decode = |key: &ScopedKey, stored: bytes::Bytes| -> Decoded {
+        let frame = Frame::parse(stored, &Limits::GATEWAY)?;
+        visit(key, frame.data())
+    };
     let (store, shard) = (log.store(), log.claim().shard);
     let mut vhosts = BTreeSet::new();
-    let values = log.logged().kv.iter().filter(|value| value.key.namespace == NAMESPACE);
+    let values = log.logged().kv.iter().filter(|value| value.key.namespace == namespace);
     for StoredValue { key, body } in values {
         if matches!(store.body_status(shard, *body), BodyStatus::Discarded) {
-            tracing::warn!(vhost = ?key.vhost, key = ?key.key, "a repair discarded a policy; set it again");
+            tracing::warn!(vhost = ?key.vhost, key = ?key.key, "a repair discarded a policy or schema; set it again");
             continue;
         }
         for fetched in store.fetch(shard, &[*body]) {
-            insert(table, key, fetched?).map_err(|error| StartError::Policy {
+            decode(key, fetched?).map_err(|error| StartError::Policy {
                 vhost: key.vhost.to_string(),
                 key: key.key.to_string(),
                 detail: error.to_string(),
@@ -108,17 +135,16 @@ pub(super) fn load(log: &ShardLog, table: &PolicyTable) -> Result<BTreeSet<Name>
     Ok(vhosts)
 }
 
-fn insert(table: &PolicyTable, key: &ScopedKey, stored: bytes::Bytes) -> Result<(), Box<dyn Error>> {
-    let frame = Frame::parse(stored, &Limits::GATEWAY)?;
+fn insert(table: &PolicyTable, key: &ScopedKey, stored: &[u8]) -> Decoded {
     if &*key.key == MAX_QUEUES_KEY {
-        let max = serde_json::from_slice(frame.data())?;
+        let max = serde_json::from_slice(stored)?;
         table.edit(&key.vhost, |set| set.max_queues = Some(max));
         return Ok(());
     }
     let mut kinds = [PolicyKind::Regular, PolicyKind::Operator].into_iter();
     let (kind, name) =
         kinds.find_map(|kind| Some((kind, key.key.strip_prefix(key_prefix(kind))?))).ok_or("unknown key")?;
-    let policy = Policy::from_stored(kind, name, &serde_json::from_slice(frame.data())?)?;
+    let policy = Policy::from_stored(kind, name, &serde_json::from_slice(stored)?)?;
     table.edit(&key.vhost, |set| set.policies.insert((kind, policy.name().clone()), policy));
     Ok(())
 }

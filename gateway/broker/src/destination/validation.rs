@@ -1,0 +1,155 @@
+//! Checks payloads against the schemas of their destinations.
+//!
+//! A message is checked once, when a client publishes it, against the schemas of all topics and queues that it
+//! reaches through exchanges. What the server then does with it is not checked, because a refusal could only lose or
+//! block a confirmed message. That covers routes, dead letters, moves, imports and the records of a topic engine.
+
+use framegate_frame::Frame;
+use smallvec::SmallVec;
+
+use super::publish::RoutedPublish;
+use crate::AMQ_TOPIC;
+use crate::routing::{RoutingInput, Targets, Topology, pattern_matches};
+use crate::shared::Shared;
+use crate::types::callback::contain;
+use crate::types::definition::HeaderValue;
+use crate::types::error::{Access, BrokerError, Kind};
+use crate::types::internal::QueueRole;
+use crate::types::name::Name;
+use crate::types::principal::Principal;
+use crate::types::request::{JobChange, JobRequest, Publish};
+use crate::types::schema::{Payload, Schema, Violation};
+use crate::types::session::Retain;
+
+/// The outcome of each queue schema for a job's new data. Only the shard knows which queue the job is in.
+pub(crate) type Verdicts = Vec<(Schema, Result<(), Violation>)>;
+
+type Names<'a> = SmallVec<[&'a Name; 4]>;
+
+impl Schema {
+    /// Returns whether the name of a topic or queue matches the pattern.
+    #[must_use]
+    pub fn matches(&self, name: &str) -> bool {
+        pattern_matches(self.pattern(), name)
+    }
+}
+
+/// The schema checks of one user in one vhost.
+#[derive(Clone, Copy)]
+pub(crate) struct Validation<'a> {
+    pub(crate) shared: &'a Shared,
+    pub(crate) principal: &'a Principal,
+    pub(crate) vhost: &'a Name,
+}
+
+impl Validation<'_> {
+    /// Checks a publish. One in a transaction has a `fallback`, which it takes if its targets no longer exist.
+    pub(crate) fn check_publish(
+        &self,
+        routed: &RoutedPublish,
+        fallback: Option<&Targets>,
+    ) -> Result<(), BrokerError> {
+        let RoutedPublish { publish, targets, creation, retain, .. } = routed;
+        if *retain == Retain::Clear && publish.frame.data().is_empty() {
+            return Ok(());
+        }
+        let (topology, vhost) = (self.shared.topology.load(), self.vhost);
+        let delayed = self.route_delayed(&topology, publish, targets);
+        let (mut topics, mut queues) = (Names::new(), Names::new());
+        for targets in [targets, &delayed].into_iter().chain(fallback) {
+            // Subscribers receive a message by its key, even if no topic stores it.
+            if targets.via_amq_topic || !targets.sessions.is_empty() || publish.exchange == AMQ_TOPIC {
+                topics.extend(publish.keys.iter());
+            }
+            topics.extend(targets.external.iter().map(|target| &target.topic));
+            topics.extend(targets.topics.iter().filter_map(|id| topology.topic_name(vhost, *id)));
+            queues.extend(targets.queues.iter().filter_map(|id| topology.queue_name(vhost, *id)));
+        }
+        // The default exchange routes by name, also to a queue that does not exist yet.
+        for key in publish.keys.iter().filter(|_| publish.exchange.is_empty()) {
+            let is_topic = topology.queue(vhost, key).is_none() && topology.topic(vhost, key).is_some();
+            if is_topic && !(creation.is_queue() && targets.is_empty()) {
+                topics.push(key);
+            } else {
+                queues.push(key);
+            }
+        }
+        self.check(&publish.frame, &topics, &queues)
+    }
+
+    /// Checks the jobs that a request adds. If it replaces a job's data, returns the input of `check_verdicts`.
+    pub(crate) fn check_jobs(&self, request: &JobRequest) -> Result<Verdicts, BrokerError> {
+        let check = |queue: &Name, frame: &Frame| {
+            // The shard checks this too, but a user who may not write must learn nothing about the schema.
+            self.principal.check(Access::Write, Kind::Queue, queue, self.vhost)?;
+            self.check(frame, &[], &[queue])
+        };
+        match request {
+            JobRequest::Push(jobs) | JobRequest::PushFlow(jobs) => {
+                jobs.iter().try_for_each(|job| check(&job.queue, &job.frame))?;
+            }
+            JobRequest::Schedule { what, .. } => check(&what.queue, &what.frame)?,
+            JobRequest::Change(_, _, JobChange::Message(frame)) => {
+                let set = self.shared.schemas.of(self.vhost).unwrap_or_default();
+                let mut payload = Payload::new(frame);
+                let schemas = set.values().filter(|schema| schema.applies_to_queues());
+                return Ok(schemas.map(|schema| (schema.clone(), schema.validate(&mut payload))).collect());
+            }
+            _ => {}
+        }
+        Ok(Verdicts::new())
+    }
+
+    /// Enforces the verdicts that concern the queue of a job.
+    pub(crate) fn check_verdicts(&self, queue: &Name, verdicts: Verdicts) -> Result<(), BrokerError> {
+        let Self { shared, principal, vhost } = *self;
+        for (schema, outcome) in verdicts.into_iter().filter(|(schema, _)| schema.matches(queue)) {
+            principal.check_indirect(Access::Write, queue, vhost)?;
+            shared.schemas.enforce(principal, vhost, queue, &schema, outcome)?;
+        }
+        Ok(())
+    }
+
+    fn check(&self, frame: &Frame, topics: &[&Name], queues: &[&Name]) -> Result<(), BrokerError> {
+        let Self { shared, principal, vhost } = *self;
+        let Some(set) = shared.schemas.of(vhost) else { return Ok(()) };
+        let mut payload = Payload::new(frame);
+        for schema in set.values() {
+            let topic = topics.iter().find(|name| schema.applies_to_topics() && schema.matches(name));
+            let queue = queues.iter().find(|name| {
+                schema.applies_to_queues() && schema.matches(name) && QueueRole::of(name) == QueueRole::Client
+            });
+            if let Some(destination) = topic.or(queue) {
+                shared.schemas.enforce(
+                    principal,
+                    vhost,
+                    destination,
+                    schema,
+                    schema.validate(&mut payload),
+                )?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns what a message would reach from the delayed exchanges that hold it, with their current bindings.
+    fn route_delayed(&self, topology: &Topology, publish: &Publish, targets: &Targets) -> Targets {
+        let headers = |visit: &mut dyn FnMut(&str, HeaderValue<'_>)| {
+            contain("header reader", || self.shared.headers.read_for_routing(&publish.frame, visit));
+        };
+        let property = |property| crate::types::headers::property(&publish.frame, property);
+        let input = RoutingInput {
+            keys: &publish.keys,
+            headers: &headers,
+            property: &property,
+            delayed: false,
+            from_engine: false,
+        };
+        let mut reached = Targets::default();
+        for exchange in &targets.delayed_exchanges[..] {
+            // An exchange that has just been deleted reaches nothing.
+            let _ = topology.route_message(self.vhost, exchange, &input, &mut reached);
+        }
+        reached
+    }
+}

@@ -1,0 +1,63 @@
+//! The handle through which schemas are read and changed.
+
+use super::Broker;
+use crate::types::name::Name;
+use crate::types::policy::{PolicyChange, PolicyError};
+use crate::types::schema::{Schema, SchemaCounters};
+
+/// The schemas of one vhost. Cheap to clone.
+///
+/// Permissions are not checked. Reads never block, and a change returns once it is durable and in force.
+#[derive(Clone)]
+pub struct Schemas {
+    broker: Broker,
+    vhost: Name,
+}
+
+impl Broker {
+    /// Returns the schemas of a vhost.
+    #[must_use]
+    pub fn schemas(&self, vhost: &Name) -> Schemas {
+        Schemas { broker: self.clone(), vhost: vhost.clone() }
+    }
+
+    /// Returns the outcomes of the schema checks since startup.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn schema_counters(&self) -> &SchemaCounters {
+        self.shared().schemas.counters()
+    }
+}
+
+impl Schemas {
+    /// Returns the schemas, sorted by name.
+    #[must_use]
+    pub fn list(&self) -> Vec<Schema> {
+        self.broker.shared().schemas.of(&self.vhost).unwrap_or_default().values().cloned().collect()
+    }
+
+    /// Looks up a schema.
+    #[must_use]
+    pub fn get(&self, name: &str) -> Option<Schema> {
+        self.broker.shared().schemas.of(&self.vhost)?.get(name).cloned()
+    }
+
+    /// Creates or replaces a schema, and returns whether it is new. Stored messages are not checked.
+    ///
+    /// # Errors
+    /// `NotFound` if the vhost does not exist, `Limit` if it has too many schemas, and `Stopping` or `StorageFailed`
+    /// if the broker has stopped.
+    pub async fn put(&self, schema: Schema) -> Result<bool, PolicyError> {
+        let change = PolicyChange::Schema(schema.name().clone(), Some(schema));
+        self.broker.policies(&self.vhost).change(change).await.map(|existed| !existed)
+    }
+
+    /// Deletes a schema, and returns whether it existed.
+    ///
+    /// # Errors
+    /// As for [`put`](Self::put).
+    pub async fn delete(&self, name: &str) -> Result<bool, PolicyError> {
+        let Ok(name) = Name::declared(name) else { return Ok(false) };
+        self.broker.policies(&self.vhost).change(PolicyChange::Schema(name, None)).await
+    }
+}

@@ -1,0 +1,8 @@
+//! JSON Schemas, which the payloads that clients publish to a topic or queue must match.
+//!
+//! Start with [`Broker::schemas`](crate::Broker::schemas).
+
+pub use crate::handle::Schemas;
+pub use crate::types::schema::Schema;
+#[doc(hidden)]
+pub use crate::types::schema::{SchemaCompiler, SchemaCounters, Validator, Violation};

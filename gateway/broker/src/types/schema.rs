@@ -1,0 +1,285 @@
+//! A named JSON Schema, and the topics and queues that it applies to.
+
+use std::fmt;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use framegate_frame::Frame;
+use serde_json::{Value, json};
+
+use crate::limits::{SCHEMA_BYTES_MAX, SCHEMA_DEPTH_MAX, SCHEMA_PAYLOAD_BYTES_MAX};
+use crate::types::name::Name;
+use crate::types::policy::{PolicyError, invalid};
+
+const STORED_VERSION: u64 = 1;
+/// The members of a schema's JSON. The last two are ignored, so that an exported schema can be passed as it is.
+const MEMBERS: [&str; 6] = ["pattern", "schema", "apply_to", "mode", "name", "vhost"];
+/// The length at which the pointer and the reason of a violation are cut.
+const VIOLATION_CHARS_MAX: usize = 200;
+
+/// A compiled JSON Schema.
+pub type Validator = Box<dyn Fn(&Value) -> Result<(), Violation> + Send + Sync>;
+
+/// The implementation of JSON Schema. A higher crate registers it with `inventory::submit!`, so that the broker
+/// compiles in parallel with it.
+pub struct SchemaCompiler {
+    /// Compiles a schema, or says what is wrong with it.
+    pub compile: fn(&Value) -> Result<Validator, String>,
+    /// Returns a payload as JSON, if it has such a form.
+    pub read: fn(&Frame) -> Option<Value>,
+}
+
+inventory::collect!(SchemaCompiler);
+
+/// Where and why a payload does not match a schema.
+#[derive(Debug, Clone)]
+pub struct Violation {
+    pub(crate) pointer: String,
+    pub(crate) reason: String,
+}
+
+impl Violation {
+    /// Both texts can contain a client's property names, so they are shortened and lose their control characters.
+    #[must_use]
+    pub fn new(pointer: &str, reason: &str) -> Self {
+        let clean = |text: &str| -> String {
+            text.chars().filter(|c| !c.is_control()).take(VIOLATION_CHARS_MAX).collect()
+        };
+        Self { pointer: clean(pointer), reason: clean(reason) }
+    }
+}
+
+/// The outcomes of all schema checks of a broker.
+#[derive(Debug, Default)]
+pub struct SchemaCounters {
+    /// Checks of one payload against one schema.
+    pub checked: AtomicU64,
+    /// Violations of enforced schemas.
+    pub refused: AtomicU64,
+    /// Violations of the other schemas.
+    pub warned: AtomicU64,
+}
+
+/// A compiled JSON Schema for the topics and queues whose names match a pattern. Cheap to clone.
+#[derive(Clone)]
+pub struct Schema(Arc<Fields>);
+
+struct Fields {
+    name: Name,
+    pattern: Name,
+    apply_to: &'static str,
+    mode: &'static str,
+    document: Value,
+    compiler: &'static SchemaCompiler,
+    /// It only reads, so a panic in it cannot expose a broken state.
+    validator: AssertUnwindSafe<Validator>,
+    checked: AtomicU64,
+    invalid: AtomicU64,
+}
+
+impl Schema {
+    /// Compiles an object with `pattern`, `schema` and, optionally, `apply_to` (`all`, `topics` or `queues`) and
+    /// `mode` (`enforce` or `warn`). The program must link `framegate-management`, as the server does.
+    ///
+    /// # Errors
+    /// `Invalid` for a bad name or member, and for a schema that exceeds a limit or refers to another document.
+    pub fn from_json(name: &str, body: &Value) -> Result<Self, PolicyError> {
+        let members =
+            body.as_object().ok_or_else(|| invalid("body", body, "an object with pattern and schema"))?;
+        if let Some(unknown) = members.keys().find(|member| !MEMBERS.contains(&member.as_str())) {
+            return Err(invalid("field", &unknown.as_str().into(), "pattern, schema, apply_to or mode"));
+        }
+        let document = &body["schema"];
+        if is_deeper_than(document, SCHEMA_DEPTH_MAX) || document.to_string().len() > SCHEMA_BYTES_MAX {
+            let expected = format!("at most {SCHEMA_BYTES_MAX} bytes and {SCHEMA_DEPTH_MAX} levels of JSON");
+            return Err(invalid("schema", document, &expected));
+        }
+        Self::compile(name, body)
+    }
+
+    /// Parses the result of [`to_stored`](Self::to_stored).
+    pub(crate) fn from_stored(name: &str, stored: &Value) -> Result<Self, PolicyError> {
+        if stored["version"] != STORED_VERSION {
+            return Err(invalid("schema version", &stored["version"], &STORED_VERSION.to_string()));
+        }
+        Self::compile(name, stored)
+    }
+
+    fn compile(name: &str, body: &Value) -> Result<Self, PolicyError> {
+        let name = Name::declared(name).map_err(|error| PolicyError::Invalid(format!("schema {error}")))?;
+        let pattern = body["pattern"].as_str().and_then(parse_pattern).ok_or_else(|| {
+            invalid("pattern", &body["pattern"], "a name, or a topic pattern such as orders.* or orders.#")
+        })?;
+        let apply_to = choice(body, "apply_to", &["all", "topics", "queues"])?;
+        let mode = choice(body, "mode", &["enforce", "warn"])?;
+        let Some(compiler) = inventory::iter::<SchemaCompiler>.into_iter().next() else {
+            return Err(PolicyError::Invalid("schemas need the crate framegate-management".to_owned()));
+        };
+        let validator = (compiler.compile)(&body["schema"])
+            .map_err(|reason| PolicyError::Invalid(format!("invalid schema: {reason:.400}")))?;
+        Ok(Self(Arc::new(Fields {
+            name,
+            pattern,
+            apply_to,
+            mode,
+            document: body["schema"].clone(),
+            compiler,
+            validator: AssertUnwindSafe(validator),
+            checked: AtomicU64::new(0),
+            invalid: AtomicU64::new(0),
+        })))
+    }
+
+    /// Returns an object with `name`, `pattern`, `apply_to`, `mode` and `schema`.
+    #[must_use]
+    pub fn to_json(&self) -> Value {
+        json!({
+            "name": self.name().as_str(),
+            "pattern": self.pattern(),
+            "apply_to": self.0.apply_to,
+            "mode": self.0.mode,
+            "schema": self.document(),
+        })
+    }
+
+    pub(crate) fn to_stored(&self) -> Value {
+        let mut stored = self.to_json();
+        stored["version"] = STORED_VERSION.into();
+        stored
+    }
+
+    /// Returns the name, which is unique in the vhost.
+    #[must_use]
+    pub fn name(&self) -> &Name {
+        &self.0.name
+    }
+
+    /// Returns the pattern of names, in which `*` stands for one word and `#` for any number of words.
+    #[must_use]
+    pub fn pattern(&self) -> &str {
+        &self.0.pattern
+    }
+
+    /// Returns the JSON Schema as it was given.
+    #[must_use]
+    pub fn document(&self) -> &Value {
+        &self.0.document
+    }
+
+    /// Returns whether the schema applies to the topics and streams that match its pattern.
+    #[must_use]
+    pub fn applies_to_topics(&self) -> bool {
+        self.0.apply_to != "queues"
+    }
+
+    /// Returns whether the schema applies to the queues and job queues that match its pattern.
+    #[must_use]
+    pub fn applies_to_queues(&self) -> bool {
+        self.0.apply_to != "topics"
+    }
+
+    /// Returns whether an invalid message is refused. Otherwise, it is only counted and logged.
+    #[must_use]
+    pub fn is_enforced(&self) -> bool {
+        self.0.mode == "enforce"
+    }
+
+    /// Returns the number of messages that were checked since the schema was stored or the broker started.
+    #[must_use]
+    pub fn checked(&self) -> u64 {
+        self.0.checked.load(Ordering::Relaxed)
+    }
+
+    /// Returns how many of the [checked](Self::checked) messages were invalid.
+    #[must_use]
+    pub fn invalid(&self) -> u64 {
+        self.0.invalid.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn count(&self, is_valid: bool) {
+        self.0.checked.fetch_add(1, Ordering::Relaxed);
+        if !is_valid {
+            self.0.invalid.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    pub(crate) fn validate(&self, payload: &mut Payload<'_>) -> Result<(), Violation> {
+        let frame = payload.frame;
+        match payload.parsed.get_or_insert_with(|| parse_payload(self.0.compiler, frame)) {
+            Ok(value) => (self.0.validator.0)(value),
+            Err(reason) => Err(Violation::new("", reason)),
+        }
+    }
+}
+
+impl fmt::Debug for Schema {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Schema").field(self.name()).finish()
+    }
+}
+
+/// A message's payload, which is parsed at most once, however many schemas apply to it.
+pub(crate) struct Payload<'a> {
+    frame: &'a Frame,
+    parsed: Option<Result<Value, String>>,
+}
+
+impl<'a> Payload<'a> {
+    pub(crate) fn new(frame: &'a Frame) -> Self {
+        Self { frame, parsed: None }
+    }
+}
+
+fn parse_payload(compiler: &SchemaCompiler, frame: &Frame) -> Result<Value, String> {
+    if frame.data().len() > SCHEMA_PAYLOAD_BYTES_MAX {
+        return Err(format!("value is larger than {SCHEMA_PAYLOAD_BYTES_MAX} bytes"));
+    }
+    (compiler.read)(frame)
+        .filter(|value| !is_deeper_than(value, SCHEMA_DEPTH_MAX))
+        .ok_or_else(|| format!("value is not JSON, or has more than {SCHEMA_DEPTH_MAX} levels"))
+}
+
+fn is_deeper_than(value: &Value, levels: usize) -> bool {
+    match value {
+        Value::Array(items) => levels == 0 || items.iter().any(|item| is_deeper_than(item, levels - 1)),
+        Value::Object(members) => {
+            levels == 0 || members.values().any(|item| is_deeper_than(item, levels - 1))
+        }
+        _ => false,
+    }
+}
+
+/// Refuses regular expressions, as in policies, and globs such as `orders*`. They would silently match nothing.
+fn parse_pattern(text: &str) -> Option<Name> {
+    let is_regex = text.starts_with('^') || text.starts_with(".*") || text.contains('\\');
+    let is_glob = text.split('.').any(|word| word.len() > 1 && word.contains(['*', '#']));
+    if text.is_empty() || is_regex || is_glob { None } else { Name::new(text).ok() }
+}
+
+/// Reads a member that has one of a few values. The first is the default.
+fn choice(body: &Value, member: &str, values: &[&'static str]) -> Result<&'static str, PolicyError> {
+    let given = &body[member];
+    let found = values.iter().copied().find(|value| given.is_null() || given.as_str() == Some(*value));
+    found.ok_or_else(|| invalid(member, given, &format!("one of {}", values.join(", "))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    inventory::submit! {
+        SchemaCompiler { compile: |_| Ok(Box::new(|_: &Value| Ok(()))), read: |_| None }
+    }
+
+    #[test]
+    fn schema_format_1_loads_and_a_later_one_is_refused() {
+        let fixture = include_str!("../../../../tests/compat/formats/schema.json");
+        let mut stored: Value = serde_json::from_str(fixture).unwrap();
+        let schema = Schema::from_stored("order", &stored).unwrap();
+        assert!(schema.applies_to_topics() && !schema.applies_to_queues() && !schema.is_enforced());
+        assert_eq!(schema.to_stored(), stored);
+        stored["version"] = 2.into();
+        assert!(Schema::from_stored("order", &stored).is_err());
+    }
+}
