@@ -179,7 +179,7 @@ impl<'a> Variables<'a> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::layers::{Flags, load, load_text};
+    use crate::config::{Flags, load, load_text};
 
     #[test]
     fn standard_variables_select_the_collector_or_cause_a_warning() {
