@@ -8,6 +8,7 @@ use framegate_broker::{BrokerError, Kind, Name, Principal, Query, Reply};
 use futures_util::future::BoxFuture;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use crate::rates::{Object, RateTable, counts};
 use crate::{
@@ -88,6 +89,9 @@ macro_rules! listed {
 #[derive(Serialize, Deserialize)]
 struct OperatorPolicy(PolicyEntry);
 
+#[derive(Serialize, Deserialize)]
+struct SchemaEntry(Value);
+
 listed! {
     Queue, "list.queues", |vhost| vhost.queues().await;
     Exchange, "list.exchanges", |vhost| vhost.exchanges().await;
@@ -98,6 +102,7 @@ listed! {
     PolicyEntry, "list.policies", |vhost| Ok(vhost.policies(PolicyKind::Regular));
     OperatorPolicy, "list.operator_policies",
         |vhost| Ok(vhost.policies(PolicyKind::Operator).into_iter().map(OperatorPolicy).collect());
+    SchemaEntry, "list.schemas", |vhost| Ok(vhost.schemas().into_iter().map(SchemaEntry).collect());
 }
 
 /// Summarizes one vhost, or every vhost of the shard that the user may enter.
@@ -202,6 +207,11 @@ impl Caller {
             .into_iter()
             .map(|OperatorPolicy(policy)| policy)
             .collect())
+    }
+
+    /// Lists the payload schemas, in the form of [`VhostAdmin::schema`].
+    pub async fn schemas(&self, vhost: Option<&Name>) -> Result<Vec<Value>, Error> {
+        Ok(SchemaEntry::list(self, vhost).await?.into_iter().map(|SchemaEntry(entry)| entry).collect())
     }
 
     async fn gather_rows<T: Listed>(&self, vhost: Option<&Name>) -> Result<Vec<T>, Error> {

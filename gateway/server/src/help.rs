@@ -10,7 +10,7 @@ const GROUPS: [(&str, &str); 6] = [
     ("Message", "pub sub peek retained move purge jobs"),
     (
         "Topology",
-        "queues topics exchanges bindings declare delete bind unbind retention routes policies definitions",
+        "queues topics exchanges bindings declare delete bind unbind retention routes policies schemas definitions",
     ),
     ("Client", "connections consumers sessions groups"),
     ("Access", "users tokens permissions topic-permissions vhosts limits whoami hash-password jwt"),

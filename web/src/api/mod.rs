@@ -23,6 +23,7 @@ mod queues;
 mod retained;
 mod routes;
 mod schedules;
+mod schemas;
 mod sessions;
 mod status;
 #[cfg(test)]
@@ -78,6 +79,7 @@ pub fn router(context: &HttpContext) -> Router {
         .merge(traffic::routes())
         .merge(plugins::routes())
         .merge(policies::routes())
+        .merge(schemas::routes())
         .merge(identity::routes())
         .merge(AdminRoutes::build_all(context))
         // Each layer covers the routes above it.

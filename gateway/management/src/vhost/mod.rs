@@ -6,6 +6,7 @@ mod jobs;
 mod messages;
 mod queries;
 mod retained;
+mod schemas;
 mod sessions;
 
 use framegate_adaptor_api::Client;

@@ -23,6 +23,7 @@ mod rabbitmq;
 mod retained;
 mod revoke;
 mod routes;
+mod schemas;
 mod sessions;
 mod status;
 mod subscribe;
@@ -98,6 +99,8 @@ pub(crate) enum ClientCommand {
     Routes(routes::RoutesArgs),
     /// List, show, set or delete policies.
     Policies(policies::PoliciesArgs),
+    /// List, show, set or delete the JSON Schemas that payloads must match.
+    Schemas(schemas::SchemasArgs),
     /// List, show, add, change or delete users.
     Users(users::UsersArgs),
     /// List, show, create or delete bearer tokens.
@@ -146,6 +149,7 @@ impl ClientCommand {
             Self::Jobs(args) => jobs::jobs(args),
             Self::Routes(args) => routes::routes(args),
             Self::Policies(args) => policies::policies(args),
+            Self::Schemas(args) => schemas::schemas(args),
             Self::Users(args) => users::users(args),
             Self::Tokens(args) => tokens::tokens(args),
             Self::Vhosts(args) => vhosts::vhosts(args),

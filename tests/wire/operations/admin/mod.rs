@@ -8,5 +8,6 @@ mod inspector;
 mod lists;
 mod messages;
 mod openapi;
+mod schemas;
 mod sessions;
 mod settings;

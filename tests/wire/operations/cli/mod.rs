@@ -6,6 +6,7 @@ mod help;
 mod identity;
 mod messages;
 mod reference;
+mod schemas;
 mod tls;
 mod topology;
 

@@ -130,6 +130,11 @@ const OPERATIONS: &[Row] = {
     ("GET /sessions/totals", "getSessionTotals", "Count sessions and retained messages",
         "vhost", "", Ok("SessionTotals")),
 
+    ("GET /schemas", "listSchemas", "List the payload schemas",
+        "vhost all_vhosts", "", Page("schemas", "Schema")),
+    ("GET /schemas/{name}", "getSchema", "Show a payload schema", "vhost", "", Ok("Schema")),
+    ("PUT /schemas/{name}", "setSchema", "Set a payload schema", "vhost", "NewSchema", Stored("Schema")),
+    ("DELETE /schemas/{name}", "deleteSchema", "Delete a payload schema", "vhost", "", Ok("Empty")),
     ("GET /policies", "listPolicies", "List the policies",
         "vhost all_vhosts", "", Page("policies", "Policy")),
     ("GET /policies/{name}", "getPolicy", "Show a policy", "vhost", "", Ok("Policy")),

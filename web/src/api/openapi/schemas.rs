@@ -1,6 +1,6 @@
 //! Generates the schemas of request and response bodies.
 
-use framegate_adaptor_api::openapi::{closed, list, or_null, schema, text};
+use framegate_adaptor_api::openapi::{closed, list, one_of, or_null, schema, text};
 use framegate_management as model;
 use schemars::generate::SchemaSettings;
 use schemars::transform::RecursiveTransform;
@@ -185,12 +185,22 @@ fn foreign() -> Vec<(&'static str, Value)> {
     ];
     let policy =
         [(text(), "pattern apply_to"), (object(), "definition"), (json!({"type": "integer"}), "priority")];
+    let new_schema = [
+        (text(), "name vhost pattern"),
+        (one_of(&["all", "topics", "queues"]), "apply_to"),
+        (one_of(&["enforce", "warn"]), "mode"),
+        (json!({"anyOf": [object(), boolean()]}), "schema"),
+    ];
+    let mut stored_schema = new_schema.to_vec();
+    stored_schema.push((count(), "checked invalid"));
     vec![
         ("Problem", problem),
         ("Handover", record(&[(count(), "shard epoch"), (text(), "owner")])),
         ("Route", route),
         ("NewRoute", new_route),
         ("NewPolicy", closed(&["pattern", "definition"], properties(&policy).into())),
+        ("Schema", record(&stored_schema)),
+        ("NewSchema", closed(&["pattern", "schema"], properties(&new_schema).into())),
         ("Webhook", record(&webhook)),
         ("Agent", record(&[(text(), "name way owner changed"), (boolean(), "live"), (count(), "open")])),
         ("AgentTask", record(&[(text(), "id agent user state changed"), (count(), "messages events")])),

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::files::origin;
-use super::retries;
+use super::{SCHEMAS, retries};
 use crate::management::fields::Fields;
 use crate::management::limits::{MAX_CONNECTIONS, MAX_QUEUES, set_user_limit};
 use crate::management::policies::{LENIENT, OPERATOR_POLICY, VHOST_LIMITS};
@@ -96,6 +96,8 @@ pub(super) struct VhostEntries {
     pub(super) bindings: Vec<Value>,
     #[serde(default)]
     pub(super) shovels: Vec<Value>,
+    #[serde(default)]
+    pub(super) schemas: Vec<Value>,
 }
 
 /// A parsed definitions file.
@@ -122,7 +124,7 @@ impl<'a> Document<'a> {
             findings: Findings::default(),
         };
         // The flag marks the sections that belong to the whole server.
-        let sections: [(&str, bool, ReadEntry<'a>); 10] = [
+        let sections: [(&str, bool, ReadEntry<'a>); 11] = [
             ("vhosts", true, Self::read_vhost),
             ("users", true, Self::read_user),
             ("permissions", true, |document, entry| document.read_grant(entry, parse_permission)),
@@ -133,6 +135,7 @@ impl<'a> Document<'a> {
             ("exchanges", false, |document, entry| document.add(entry, |vhost| &mut vhost.exchanges)),
             ("queues", false, |document, entry| document.add(entry, |vhost| &mut vhost.queues)),
             ("bindings", false, |document, entry| document.add(entry, |vhost| &mut vhost.bindings)),
+            (SCHEMAS, false, Self::read_schema),
         ];
         let file = Fields(file);
         for (name, is_global, read) in sections {
@@ -210,6 +213,13 @@ impl<'a> Document<'a> {
     ) -> Result<(), String> {
         list(self.vhost_of(entry)?.1).push(entry.0.clone());
         Ok(())
+    }
+
+    fn read_schema(&mut self, entry: Fields<'_>) -> Result<(), String> {
+        // The report of a file without schemas, such as one of RabbitMQ, does not mention them.
+        self.counts.entry("schemas").or_insert(Value::from(0));
+        self.count("schemas");
+        self.add(entry, |vhost| &mut vhost.schemas)
     }
 
     fn read_vhost(&mut self, entry: Fields<'_>) -> Result<(), String> {

@@ -1,7 +1,7 @@
 //! Exports the definitions of the server or of one vhost.
 //!
 //! The file is for RabbitMQ 4, which ignores the members named `framegate_*`. With them, an import into
-//! framegate keeps passwords, retry rules, a binding's floats and `"undefined"` strings, the queue types that
+//! framegate keeps passwords, schemas, retry rules, a binding's floats and `"undefined"` strings, the queue types that
 //! a policy matches, a topic's use of the default retention, and `apply-to: topics`.
 //!
 //! RabbitMQ refuses a void binding argument, arguments of another queue type, policy keys that it lacks,
@@ -10,13 +10,14 @@
 
 use std::collections::HashSet;
 
+use framegate_broker::schema::Schema;
 use framegate_broker::sort::SharedSort as _;
 use framegate_broker::{Name, QueueType, TopicSpec};
 use framegate_management::{Caller, Error, Management, Role, ShardCall, ShardService};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::{Objects, RESERVED_PREFIX, dialect, retries};
+use super::{Objects, RESERVED_PREFIX, SCHEMAS, dialect, retries};
 use crate::arguments::QUEUE_TYPE;
 use crate::management::bindings::destination;
 use crate::management::policies::VhostPolicies;
@@ -72,9 +73,16 @@ pub(super) async fn export(caller: &Caller, vhost: Option<&Name>) -> Result<Valu
     };
     vhosts.shared_sort_by(|a, b| a.name.cmp(&b.name));
     let mut sections =
-        ["parameters", "policies", "queues", "exchanges", "bindings"].map(|name| (name, Vec::new()));
+        ["parameters", "policies", "queues", "exchanges", "bindings", SCHEMAS].map(|name| (name, Vec::new()));
     for export in vhosts {
-        let lists = [export.parameters, export.policies, export.queues, export.exchanges, export.bindings];
+        let lists = [
+            export.parameters,
+            export.policies,
+            export.queues,
+            export.exchanges,
+            export.bindings,
+            export.schemas,
+        ];
         for ((_, section), mut entries) in sections.iter_mut().zip(lists) {
             for entry in entries.iter_mut().filter_map(Value::as_object_mut) {
                 match vhost {
@@ -86,7 +94,9 @@ pub(super) async fn export(caller: &Caller, vhost: Option<&Name>) -> Result<Valu
         }
     }
     for (name, entries) in sections {
-        definitions[name] = entries.into();
+        if name != SCHEMAS || !entries.is_empty() {
+            definitions[name] = entries.into();
+        }
     }
     Ok(definitions)
 }
@@ -122,6 +132,8 @@ struct VhostExport {
     queues: Vec<Value>,
     exchanges: Vec<Value>,
     bindings: Vec<Value>,
+    #[serde(default)]
+    schemas: Vec<Value>,
 }
 
 impl VhostExport {
@@ -187,6 +199,7 @@ impl VhostExport {
             queues,
             exchanges: exchanges.collect(),
             bindings: bindings.collect(),
+            schemas: shard.broker().schemas(vhost).list().iter().map(Schema::to_json).collect(),
         })
     }
 }

@@ -8,11 +8,11 @@ use framegate_management::{Caller, DefinitionsImporter, Error};
 use serde_json::{Map, Value};
 
 use super::import::{Options, import};
-use super::retries;
+use super::{SCHEMAS, retries};
 
 /// The member with which an entry of the merged document names its file and position.
-const ORIGIN: &str = "framegate_origin";
-const SECTIONS: [&str; 10] = [
+pub(super) const ORIGIN: &str = "framegate_origin";
+const SECTIONS: [&str; 11] = [
     "vhosts",
     "users",
     "permissions",
@@ -23,6 +23,7 @@ const SECTIONS: [&str; 10] = [
     "exchanges",
     "queues",
     "bindings",
+    SCHEMAS,
 ];
 
 framegate_adaptor_api::submit_bundled! {

@@ -35,6 +35,8 @@ pub(super) async fn post(call: Call) -> ApiResult {
     no_content()
 }
 
+/// The section with the payload schemas, which RabbitMQ ignores.
+const SCHEMAS: &str = "framegate_schemas";
 /// The prefix of the names that only the server may give to queues and exchanges.
 const RESERVED_PREFIX: &str = "amq.";
 

@@ -1,11 +1,13 @@
-//! Checks the policies, exchanges, queues and bindings of one vhost against its current state, and creates
+//! Checks the policies, schemas, exchanges, queues and bindings of one vhost against its current state, and creates
 //! those that are missing.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
+use framegate_broker::limits::SCHEMAS_MAX;
 use framegate_broker::policy::{Policy, PolicyKind};
 use framegate_broker::routes::relay;
+use framegate_broker::schema::Schema;
 use framegate_broker::{
     AMQ_EVENT, AMQ_TOPIC, Access, BindTarget, BindingSpec, Define, ExchangeKind, ExchangeSpec, HeaderValue,
     InternalQueue, Kind, Name, QueueSpec, QueueType, Request, TopicSpec,
@@ -17,7 +19,7 @@ use tokio::task::coop::consume_budget;
 
 use super::document::{Findings, VhostEntries};
 use super::export::{DEFAULT_AGE, DEFAULT_BYTES};
-use super::files::origin;
+use super::files::{ORIGIN, origin};
 use super::ties::Ties;
 use super::{Objects, RESERVED_PREFIX, dialect, retries, unrestricted};
 use crate::client::SESSION_QUEUES;
@@ -55,6 +57,7 @@ pub(super) struct Plan {
     /// The streams that exist or are planned.
     pub(super) streams: HashSet<Name>,
     policies: Vec<Policy>,
+    schemas: HashMap<Name, Schema>,
     /// Passive declarations of the queues that exist, which keep obliterated ones from being reclaimed.
     existing: Vec<Define>,
     objects: Vec<Define>,
@@ -78,6 +81,7 @@ impl Plan {
             interim_max_queues: None,
             streams: HashSet::new(),
             policies: Vec::new(),
+            schemas: HashMap::new(),
             existing: Vec::new(),
             objects: Vec::new(),
             bindings: Vec::new(),
@@ -96,6 +100,7 @@ impl Plan {
             p.add_policy(PolicyKind::Operator, entry)
         });
         planner.note_other_policies(entries);
+        planner.check("schema", &entries.schemas, Planner::add_schema);
         planner.check("exchange", &entries.exchanges, Planner::add_exchange);
         planner.check("queue", &entries.queues, Planner::add_queue);
         planner.check("binding", &entries.bindings, Planner::add_binding);
@@ -119,6 +124,9 @@ impl Plan {
         let store = broker.policies(vhost);
         if let Some(max) = self.max_queues {
             store.set_max_queues(self.interim_max_queues.or(max)).await?;
+        }
+        for schema in self.schemas.into_values() {
+            broker.schemas(vhost).put(schema).await?;
         }
         let principal = unrestricted();
         for batch in self.existing.chunks(BATCH_SIZE) {
@@ -300,6 +308,15 @@ impl<'a> Planner<'a> {
             }
             None => self.plan.policies.push(policy),
         }
+        Ok(())
+    }
+
+    fn add_schema(&mut self, entry: Fields<'_>) -> Result<(), String> {
+        let mut members = entry.0.as_object().cloned().unwrap_or_default();
+        members.shift_remove(ORIGIN);
+        let schema = Schema::from_json(entry.required_text("name")?, &members.into())
+            .map_err(|error| error.to_string())?;
+        self.plan.schemas.insert(schema.name().clone(), schema);
         Ok(())
     }
 
@@ -502,10 +519,13 @@ impl<'a> Planner<'a> {
             ));
             (plan.interim_max_queues, queues_max) = (Some(total as u64), total);
         }
+        let schemas = shard.broker().schemas(&plan.vhost).list();
+        let kept_schemas = schemas.iter().filter(|schema| !plan.schemas.contains_key(schema.name())).count();
         for (what, existing, added, max) in [
             ("queues", current.queues.len(), queues, queues_max.min(limits.queues_max)),
             ("streams", current.topics.len(), streams, limits.topics_max),
             ("bindings", current.bindings.len(), plan.bindings.len(), limits.bindings_max),
+            ("schemas", kept_schemas, plan.schemas.len(), SCHEMAS_MAX),
         ] {
             if added > 0 && existing + added > max {
                 let (vhost, total) = (&plan.vhost, existing + added);

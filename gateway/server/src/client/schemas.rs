@@ -1,0 +1,82 @@
+//! `framegate schemas`: the JSON Schemas that payloads are validated against.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+
+use super::VhostTarget;
+use super::admin::{Admin, ListOptions, path, without_nulls};
+use super::input::{parse_keyword, read_json};
+use super::output::Columns;
+use super::output::Format::{Left, Right};
+use crate::exit::{Exit, FatalError};
+
+const COLUMNS: &Columns = &[
+    ("name", "name", Left),
+    ("pattern", "pattern", Left),
+    ("applies to", "apply_to", Left),
+    ("mode", "mode", Left),
+    ("checked", "checked", Right),
+    ("invalid", "invalid", Right),
+];
+const DETAILS: &Columns = &[("schema", "schema", Left)];
+
+#[derive(Debug, Args)]
+pub(crate) struct SchemasArgs {
+    #[command(subcommand)]
+    action: Option<Action>,
+    #[command(flatten)]
+    target: VhostTarget,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// List the schemas, with the numbers of checked and invalid messages (the default).
+    List(ListOptions),
+    /// Show a schema.
+    Show {
+        /// Name of the schema.
+        name: String,
+    },
+    /// Create or replace a schema.
+    #[command(visible_alias = "add")]
+    Set {
+        /// Name of the schema.
+        name: String,
+        /// Topics or queues to check, such as 'orders.#'; `*` matches one word, and `#` any number.
+        pattern: String,
+        /// File with the JSON Schema; `-` is standard input.
+        file: PathBuf,
+        /// all (the default), topics or queues.
+        #[arg(long, value_name = "KIND", value_parser = parse_keyword)]
+        apply_to: Option<String>,
+        /// enforce (the default) refuses invalid messages; warn only counts and logs them.
+        #[arg(long, value_parser = parse_keyword)]
+        mode: Option<String>,
+    },
+    /// Delete a schema.
+    Delete {
+        /// Name of the schema.
+        name: String,
+    },
+}
+
+pub(super) fn schemas(args: &SchemasArgs) -> Result<Exit, FatalError> {
+    let admin = Admin::for_vhost(&args.target)?;
+    match &args.action {
+        None => admin.list("schemas", COLUMNS),
+        Some(Action::List(options)) => admin.list_with("schemas", COLUMNS, options),
+        Some(Action::Show { name }) => admin.describe(&["schemas", name], &[COLUMNS, DETAILS]),
+        Some(Action::Set { name, pattern, file, apply_to, mode }) => {
+            let schema: Value = serde_json::from_str(read_json(file)?.get())
+                .map_err(|error| FatalError::usage(format!("invalid schema: {error}")))?;
+            let body = json!({ "pattern": pattern, "schema": schema, "apply_to": apply_to, "mode": mode });
+            let stored = admin.put(&path(&["schemas", name]), &without_nulls(body))?;
+            admin.report(&stored, format!("set schema {name:?}"))
+        }
+        Some(Action::Delete { name }) => {
+            admin.report(&admin.delete(&path(&["schemas", name]))?, format!("deleted schema {name:?}"))
+        }
+    }
+}

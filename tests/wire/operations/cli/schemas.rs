@@ -1,0 +1,23 @@
+//! `framegate schemas`.
+
+use harness::Gateway;
+
+use super::Cli;
+
+#[test]
+fn schema_with_a_byte_order_mark_is_tried_enforced_and_deleted() {
+    let gateway = Gateway::start();
+    let cli = Cli::new(&gateway);
+    let with_schema = cli.stdin("\u{feff}{\"properties\": {\"id\": {\"type\": \"integer\"}}}\r\n");
+    let publish = r#"pub orders.eu {"id":"one"}"#;
+    with_schema.ok("schemas set order orders.* - --mode WARN --apply-to topics");
+    cli.ok(publish);
+    cli.prints("schemas", "order orders.* topics warn 1 1");
+    cli.prints("schemas show order", r#"schema {"properties":{"id":{"type":"integer"}}}"#);
+
+    with_schema.ok("schemas set order orders.* -");
+    cli.stdin("{").fails("schemas set order orders.* -", 2, "invalid JSON in standard input");
+    cli.fails(publish, 1, "/id");
+    cli.ok("schemas delete order");
+    cli.ok(publish);
+}

@@ -1,0 +1,36 @@
+//! Manages the JSON Schemas that payloads are validated against.
+
+use axum::Router;
+use axum::body::Bytes;
+use axum::extract::Path;
+use axum::routing::get;
+use framegate_broker::schema::Schema;
+use serde_json::{Map, Value};
+
+use super::input::body;
+use super::paging::Listing;
+use super::{Admin, ApiResult, Json};
+
+pub(super) fn routes() -> Router {
+    Router::new().route("/schemas", get(list)).route("/schemas/{name}", get(show).put(store).delete(remove))
+}
+
+async fn list(admin: Admin) -> ApiResult {
+    let schemas = admin.caller.schemas(admin.scope()?.as_ref()).await?;
+    Listing::new("schemas", &["name", "pattern"]).respond(&admin.query, schemas)
+}
+
+async fn show(admin: Admin, Path(name): Path<String>) -> ApiResult {
+    Ok(Json::ok(admin.vhost()?.schema(&name)?))
+}
+
+async fn store(admin: Admin, Path(name): Path<String>, bytes: Bytes) -> ApiResult {
+    let (vhost, members) = (admin.vhost()?, body::<Map<String, Value>>(&bytes)?);
+    let is_new = vhost.put_schema(Schema::from_json(&name, &members.into())?).await?;
+    Ok(Json::stored(is_new, vhost.schema(&name)?))
+}
+
+async fn remove(admin: Admin, Path(name): Path<String>) -> ApiResult {
+    admin.vhost()?.delete_schema(&name).await?;
+    Ok(Json::empty())
+}
