@@ -23,6 +23,7 @@
 //! | Stream chunk | Not delivered |
 
 mod adaptor;
+mod asyncapi;
 mod codec;
 mod event;
 mod expiry;

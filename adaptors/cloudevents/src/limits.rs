@@ -115,6 +115,11 @@ pub(crate) const WEBHOOK_ROTATION: Duration = Duration::from_secs(24 * 3600);
 /// Internal: how long a request waits for subscriptions to be loaded or written.
 pub(crate) const WEBHOOK_STORE_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// Existing topics that the AsyncAPI document lists.
+pub(crate) const ASYNCAPI_TOPICS_MAX: usize = 1000;
+/// Size of the channels and schemas in the AsyncAPI document, beyond which further channels are omitted.
+pub(crate) const ASYNCAPI_BYTES_MAX: usize = 2 * 1024 * 1024;
+
 /// How long the earlier tokens of a revoked JWT user are refused by default.
 pub(crate) const REVOCATION_TTL_DEFAULT: Duration = Duration::from_secs(30 * 24 * 3600);
 /// The longest time for which the earlier tokens of a revoked JWT user are refused.

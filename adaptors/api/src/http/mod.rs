@@ -12,6 +12,7 @@ pub(crate) mod clocks;
 pub mod cors;
 mod decompress;
 mod direct;
+mod endpoints;
 mod engine;
 mod json_body;
 mod leases;
@@ -32,6 +33,8 @@ pub(crate) mod websocket;
 pub use address::{FORWARDED_PREFIX, FORWARDED_PROTO, UnlistedHosts, base_url, host_name};
 pub use decompress::{decompress_request, with_decompression};
 pub use direct::DirectRoute;
+#[doc(hidden)]
+pub use endpoints::{Endpoint, Endpoints};
 pub use engine::{EngineTopics, engine_problem};
 pub use json_body::JsonBody;
 #[doc(hidden)]

@@ -8,7 +8,7 @@ use axum::extract::{Request, State};
 use axum::http::{Extensions, HeaderMap, HeaderValue, Method, Response, StatusCode, Uri};
 use axum::routing::any;
 use framegate_adaptor_api::connections::{HttpPeer, Tracked, Transport};
-use framegate_adaptor_api::http::{DirectRoute, LongPoll, extend_timeout};
+use framegate_adaptor_api::http::{DirectRoute, LongPoll, base_url, extend_timeout};
 use framegate_adaptor_api::sharding::{VhostRoutes, client_stopping};
 use framegate_adaptor_api::{Client, HttpContext};
 use framegate_broker::Name;
@@ -26,7 +26,7 @@ use super::topic_info::{PresenceRequest, history, presence};
 use super::{Context, acks, body, call, poll, revoke};
 use crate::limits::ACKS_BYTES_MAX;
 use crate::settings::Settings;
-use crate::{sse, webhook};
+use crate::{asyncapi, sse, webhook};
 
 pub(crate) fn router(http: &HttpContext) -> Router {
     let context = Arc::new(Context::new(http));
@@ -242,6 +242,10 @@ async fn dispatch(
         }
         Action::Revoke => revoke::revoke(context, &client, name, query).await,
         Action::Describe => Ok(typed_response("application/json", context.openapi())),
+        Action::DescribeChannels => {
+            let url = base_url(request.headers());
+            Ok(typed_response("application/json", asyncapi::describe(&context.http, &client, &url).await?))
+        }
     }
 }
 
@@ -267,7 +271,7 @@ fn may_use(action: Action, parameter: &str) -> bool {
         // Which parameters these actions use depends on the source, so they are checked after parsing.
         Action::Poll | Action::PollQueue | Action::Stream | Action::StreamHead => true,
         Action::PublishToQueue => parameter == "type",
-        Action::Settle | Action::Describe => false,
+        Action::Settle | Action::Describe | Action::DescribeChannels => false,
     }
 }
 

@@ -28,6 +28,8 @@ pub(crate) enum Action {
     Revoke,
     /// Serves the OpenAPI document.
     Describe,
+    /// Serves the AsyncAPI document.
+    DescribeChannels,
 }
 
 impl Action {
@@ -65,4 +67,5 @@ pub(crate) const RESOURCES: &[Resource<Action>] = &[
     Resource { path: "/v1/sse/refresh", actions: &[("POST", Action::RefreshStream)] },
     Resource { path: "/v1/users/{*user}/revoke", actions: &[("POST", Action::Revoke)] },
     Resource { path: "/v1/openapi.json", actions: &[("GET", Action::Describe)] },
+    Resource { path: "/v1/asyncapi.json", actions: &[("GET", Action::DescribeChannels)] },
 ];

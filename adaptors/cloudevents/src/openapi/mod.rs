@@ -139,6 +139,12 @@ fn describe(action: Action, settings: &Settings) -> Operation {
         Action::StreamHead => stream("streamHead", "Validates a stream request without subscribing")
             .response(200, "The request is valid", []),
         Action::Revoke => revoke(),
+        Action::DescribeChannels => {
+            Operation::new("describeChannels", "Describes the listeners, and the caller's topics and schemas")
+                .response(200, "AsyncAPI 3.0", [(JSON, json!({"type": "object", "required": ["asyncapi"]}))])
+                .error_responses("Refused", COMMON_ERRORS)
+                .error_responses("Refused", &[404])
+        }
         Action::Describe => Operation::new("describe", "This document")
             .response(
                 200,

@@ -1,5 +1,6 @@
 //! A node: the process-wide state, and the shards that the process currently owns.
 
+mod endpoints;
 mod exclusive;
 mod freshness;
 pub(crate) mod identity;
@@ -95,6 +96,7 @@ impl Node {
         adaptors: Adaptors,
         stopping: watch::Receiver<bool>,
     ) -> HttpContext {
+        adaptors.state().get_or_init(|| endpoints::list(self));
         HttpContext {
             broker: broker.clone(),
             authenticator: self.users.clone(),

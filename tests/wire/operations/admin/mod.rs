@@ -1,5 +1,6 @@
 //! Tests of the admin API. Every response is checked against the OpenAPI document.
 
+mod asyncapi;
 mod client;
 mod clients;
 mod console;

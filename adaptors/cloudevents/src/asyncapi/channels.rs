@@ -1,0 +1,124 @@
+//! Describes the patterns of schemas and the existing topics as channels.
+//!
+//! Permissions are checked on a pattern as on a name. A client that may use only `orders.eu` therefore does not see
+//! the channel `orders.*`, but finds its schema in the channel of that topic.
+
+use framegate_adaptor_api::Client;
+use framegate_broker::schema::Schema;
+use framegate_broker::{Access, Kind, Name};
+use serde_json::{Map, Value, json};
+
+use super::embed::embed;
+use super::key;
+use crate::limits::{ASYNCAPI_BYTES_MAX, ASYNCAPI_TOPICS_MAX};
+
+/// The channels of one client, with their operations and the schemas that they refer to.
+#[derive(Default)]
+pub(super) struct Channels {
+    channels: Map<String, Value>,
+    operations: Map<String, Value>,
+    schemas: Map<String, Value>,
+    bytes: usize,
+    is_truncated: bool,
+}
+
+impl Channels {
+    pub(super) fn collect(client: &Client, schemas: &[Schema], topics: &[Name]) -> Self {
+        let mut channels = Self { is_truncated: topics.len() > ASYNCAPI_TOPICS_MAX, ..Self::default() };
+        for schema in schemas {
+            let Ok(pattern) = Name::new(schema.pattern()) else { continue };
+            for kind in [Kind::Topic, Kind::Queue] {
+                if applies(schema, kind, &pattern) {
+                    channels.add(client, schemas, kind, &pattern);
+                }
+            }
+        }
+        for topic in topics.iter().take(ASYNCAPI_TOPICS_MAX) {
+            channels.add(client, schemas, Kind::Topic, topic);
+        }
+        channels
+    }
+
+    pub(super) fn write(self, document: &mut Value) {
+        document["channels"] = self.channels.into();
+        document["operations"] = self.operations.into();
+        document["components"]["schemas"] = self.schemas.into();
+        document["x-framegate-truncated"] = self.is_truncated.into();
+    }
+
+    fn add(&mut self, client: &Client, schemas: &[Schema], kind: Kind, name: &Name) {
+        let noun = if kind == Kind::Topic { "topic" } else { "queue" };
+        let (id, actions) = (format!("{noun}.{}", key(name)), permitted_actions(client, kind, name));
+        if actions.is_empty() || self.channels.contains_key(&id) {
+            return;
+        }
+        if self.bytes > ASYNCAPI_BYTES_MAX {
+            self.is_truncated = true;
+            return;
+        }
+        let matching = schemas.iter().filter(|schema| applies(schema, kind, name));
+        let references: Vec<_> = matching.map(|schema| self.reference(schema)).collect();
+        let mut channel = addressed_channel(name);
+        channel["title"] = format!("{noun} {name}").into();
+        channel["messages"][&id] = match references.as_slice() {
+            [] => json!({}),
+            [only] => json!({"contentType": "application/json", "payload": only}),
+            all => json!({"contentType": "application/json", "payload": {"allOf": all}}),
+        };
+        for action in actions {
+            let operation = json!({"action": action, "channel": {"$ref": format!("#/channels/{id}")}});
+            self.operations.insert(format!("{action}.{id}"), operation);
+        }
+        self.bytes += channel.to_string().len();
+        self.channels.insert(id, channel);
+    }
+
+    /// Returns a reference to a schema, which is embedded on first use.
+    fn reference(&mut self, schema: &Schema) -> Value {
+        let id = key(schema.name());
+        let location = format!("#/components/schemas/{id}");
+        self.schemas.entry(id).or_insert_with(|| {
+            let embedded = embed(schema.document(), &location);
+            self.bytes += embedded.to_string().len();
+            embedded
+        });
+        json!({"$ref": location})
+    }
+}
+
+/// Returns the AsyncAPI actions that the client's permissions allow on a topic or queue.
+pub(super) fn permitted_actions(client: &Client, kind: Kind, name: &Name) -> Vec<&'static str> {
+    [("send", Access::Write), ("receive", Access::Read)]
+        .into_iter()
+        .filter(|(_, access)| client.principal.check(*access, kind, name, &client.vhost).is_ok())
+        .map(|(action, _)| action)
+        .collect()
+}
+
+/// Returns whether a schema checks every message of a name or pattern.
+fn applies(schema: &Schema, kind: Kind, name: &str) -> bool {
+    let has_kind = if kind == Kind::Topic { schema.applies_to_topics() } else { schema.applies_to_queues() };
+    // `*` matches the word `#`, but not all the names that it stands for.
+    let may_be_narrower = name.contains('#') && schema.pattern().contains('*');
+    has_kind && (schema.pattern() == name || (!may_be_narrower && schema.matches(name)))
+}
+
+/// Returns a channel whose address has a parameter for each wildcard.
+fn addressed_channel(pattern: &str) -> Value {
+    let (mut channel, mut words) = (json!({"address": null}), Vec::new());
+    for (index, word) in pattern.split('.').enumerate() {
+        if matches!(word, "*" | "#") {
+            let parameter = format!("word{}", index + 1);
+            let description = if word == "*" { "One word" } else { "Any number of words, separated by dots" };
+            channel["parameters"][&parameter] = json!({"description": description});
+            words.push(format!("{{{parameter}}}"));
+        } else if word.contains(['{', '}', '?', '#']) {
+            // An address cannot hold these characters, so only the title has the name.
+            return json!({"address": null});
+        } else {
+            words.push(word.to_owned());
+        }
+    }
+    channel["address"] = words.join(".").into();
+    channel
+}

@@ -1,0 +1,110 @@
+//! The AsyncAPI 3 document: the listeners, and the topics and schemas that the caller may use.
+
+mod channels;
+mod embed;
+
+use bytes::Bytes;
+use framegate_adaptor_api::http::{Endpoint, Endpoints, host_name};
+use framegate_adaptor_api::{Client, HttpContext, Reservation};
+use framegate_broker::{Kind, Name};
+use serde_json::{Map, Value, json};
+use tokio::sync::Mutex;
+
+use self::channels::{Channels, permitted_actions};
+use crate::http::problem::Problem;
+use crate::limits::ASYNCAPI_TOPICS_MAX;
+
+const DESCRIPTION: &str = "The operations are those of a client: `send` publishes, and `receive` subscribes.";
+
+/// Lets a shard build one document at a time, because any client may ask for one.
+#[derive(Default)]
+struct BuildLock(Mutex<()>);
+
+/// A document that counts against the memory budget until it has been sent.
+struct ChargedDocument {
+    text: String,
+    _reservation: Reservation,
+}
+
+impl AsRef<[u8]> for ChargedDocument {
+    fn as_ref(&self) -> &[u8] {
+        self.text.as_bytes()
+    }
+}
+
+/// Returns the document for a client that reached the server at `url`.
+pub(crate) async fn describe(http: &HttpContext, client: &Client, url: &str) -> Result<Bytes, Problem> {
+    let lock = http.state().get::<BuildLock>();
+    let _building = lock.0.lock().await;
+    // The other half is left for publishers.
+    if http.budget.used() > http.budget.max() / 2 {
+        return Err(Problem::new(503, "overloaded", "too little memory is free to build the document"));
+    }
+    let is_usable = |topic: &str| {
+        Name::new(topic).is_ok_and(|topic| !permitted_actions(client, Kind::Topic, &topic).is_empty())
+    };
+    let topics = client
+        .broker
+        .find_topics(&client.principal, &client.vhost, &is_usable, ASYNCAPI_TOPICS_MAX + 1)
+        .await?;
+    let mut document = json!({
+        "asyncapi": "3.0.0",
+        "info": {"title": "framegate", "version": env!("CARGO_PKG_VERSION"), "description": DESCRIPTION},
+        "servers": servers(&http.state().get::<Endpoints>().0, &client.vhost, url),
+    });
+    Channels::collect(client, &client.broker.schemas(&client.vhost).list(), &topics).write(&mut document);
+    let (text, mut reservation) = (document.to_string(), http.budget.reservation());
+    reservation.set(text.capacity());
+    Ok(Bytes::from_owner(ChargedDocument { text, _reservation: reservation }))
+}
+
+/// Describes the listeners, except those that are dedicated to another vhost.
+fn servers(endpoints: &[Endpoint], vhost: &str, url: &str) -> Map<String, Value> {
+    let (scheme, rest) = url.split_once("://").unwrap_or_default();
+    let (authority, prefix) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    let name = host_name(authority).unwrap_or(authority);
+    let name = if name.contains(':') { format!("[{name}]") } else { name.to_owned() };
+    let mut servers = Map::new();
+    for endpoint in endpoints.iter().filter(|endpoint| [vhost, "/"].contains(&endpoint.vhost.as_str())) {
+        let addr = endpoint.addr;
+        let host = if addr.ip().is_loopback() { addr.to_string() } else { format!("{name}:{}", addr.port()) };
+        servers.insert(key(endpoint.name), json!({"host": host, "protocol": endpoint.scheme}));
+    }
+    // The request's own address is also right behind a proxy.
+    let own = json!({"host": authority, "protocol": scheme, "pathname": format!("{prefix}/v1")});
+    servers.insert("http".to_owned(), own);
+    servers
+}
+
+/// Converts a name to a unique key with only the characters that AsyncAPI allows. `_` starts an escape.
+fn key(name: &str) -> String {
+    let mut key = String::new();
+    for byte in name.bytes() {
+        match byte {
+            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'.' | b'-' => key.push(char::from(byte)),
+            b'_' => key.push_str("__"),
+            _ => key.push_str(&format!("_{byte:02X}")),
+        }
+    }
+    key
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn servers_have_the_host_that_the_client_used_and_omit_other_vhosts() {
+        let endpoints = [("shop", "shop"), ("other", "bank")].map(|(name, vhost)| Endpoint {
+            name,
+            scheme: "mqtts".to_owned(),
+            addr: "0.0.0.0:8883".parse().unwrap(),
+            vhost: Name::from_static(vhost),
+        });
+        let expected = json!({
+            "shop": {"host": "example.com:8883", "protocol": "mqtts"},
+            "http": {"host": "example.com:444", "protocol": "https", "pathname": "/bus/v1"},
+        });
+        assert_eq!(Value::from(servers(&endpoints, "shop", "https://example.com:444/bus")), expected);
+    }
+}
