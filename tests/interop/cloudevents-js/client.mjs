@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { CloudEvent, HTTP, emitterFor, httpTransport, Mode } from "cloudevents";
 import { EventSource } from "eventsource";
+import { checkAsyncApi } from "./asyncapi.mjs";
 import { Inbox, base, check, finish } from "./checks.mjs";
 
 async function subscribe(topic) {
@@ -70,4 +71,5 @@ await check("an invalid event is refused with a reason", async () => {
   assert.equal(problem.errors[0].pointer, "/source");
 });
 
+await checkAsyncApi();
 finish();
