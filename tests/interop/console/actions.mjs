@@ -139,6 +139,20 @@ async function checkAdministration(ui, clients) {
     await ui.expectValue("max-length", "7");
   });
 
+  await check("a schema counts invalid messages, is enforced, and is deleted", async () => {
+    const publish = () => clients.http("POST", "v1/topics/checked.eu/events", {});
+    const fields = { Name: "order", Pattern: "checked.*", Mode: "warn", "JSON Schema": '{"required": ["id"]}' };
+    await ui.navigate("Schemas");
+    await ui.act("New schema", fields);
+    await publish();
+    await ui.expectValue("Invalid", "1");
+    await ui.act("Edit", { Mode: "enforce" });
+    await assert.rejects(publish(), /schema/);
+    await ui.act("Delete");
+    await publish();
+    await clients.admin("DELETE", "topics/checked.eu");
+  });
+
   await check("a new token is shown once, and works until it is deleted", async () => {
     await ui.go("users?tab=tokens");
     await ui.button("New token").click();

@@ -64,6 +64,7 @@ export async function createObjects(clients) {
   const policy = { pattern: MARKUP, apply_to: "queues", definition: { "max-length": 1000 } };
   await clients.admin("PUT", `policies/${name}`, policy);
   await clients.admin("PUT", `operator-policies/${name}`, policy);
+  await clients.admin("PUT", `schemas/${name}`, { pattern: "checked.#", schema: { title: MARKUP } });
   const permissions = [{ vhost: "/", configure: MARKUP, write: "", read: ".*" }];
   await clients.admin("PUT", `users/${name}`, { tags: ["monitoring"], permissions });
   await clients.admin("POST", "tokens", { name: `token ${MARKUP}`, permissions });
@@ -107,6 +108,8 @@ export async function createObjects(clients) {
     { name: "policies", path: "policies", ...list },
     { name: "policy", path: `policies/${name}`, ...detail },
     { name: "operator-policies", path: "policies?tab=operator-policies", ...list },
+    { name: "schemas", path: "schemas", ...list },
+    { name: "schema", path: `schemas/${name}`, ...detail },
     { name: "users", path: "users", ...restricted },
     { name: "user", path: `users/${name}`, ...restricted },
     { name: "tokens", path: "users?tab=tokens", ...restricted },

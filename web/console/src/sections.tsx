@@ -17,6 +17,7 @@ import { PoliciesPage, PolicyPage } from "./pages/policies";
 import { QueuePage, QueuesPage } from "./pages/queues";
 import { RoutePage, RoutesPage } from "./pages/routes";
 import { SchedulePage } from "./pages/schedules";
+import { SchemaPage, SchemasPage } from "./pages/schemas";
 import { SessionsPage } from "./pages/sessions";
 import { TopicPage, TopicsPage } from "./pages/topics";
 import { UserPage, UsersPage } from "./pages/users";
@@ -126,6 +127,12 @@ const SECTIONS: Section[] = [
       "policies/*": (name) => <PolicyPage kind="policies" name={name} />,
       "operator-policies/*": (name) => <PolicyPage kind="operator-policies" name={name} />,
     },
+  },
+  {
+    id: "schemas",
+    label: "Schemas",
+    icon: "schema",
+    pages: { schemas: () => <SchemasPage />, "schemas/*": (name) => <SchemaPage name={name} /> },
   },
   {
     id: "users",

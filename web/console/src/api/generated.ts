@@ -838,6 +838,17 @@ export type Schedule = {
   runs_max: number | null;
 };
 
+export type Schema = {
+  name: string;
+  vhost: string;
+  pattern: string;
+  apply_to: "all" | "topics" | "queues";
+  mode: "enforce" | "warn";
+  schema: Record<string, unknown> | boolean;
+  checked: number;
+  invalid: number;
+};
+
 /** A client's subscriptions and waiting messages, which can outlive its connection. */
 export type Session = {
   /** The protocol that opened the session. */

@@ -18,6 +18,7 @@ const PATHS = {
   agent: "M4 8h16v12H4zM12 8V4h3M9 13v2M15 13v2",
   user: `${circle(12, 8, 4)}M4 21c0-8 16-8 16 0`,
   policy: "M12 3 4 6v6c0 5 4 8 8 9 4-1 8-4 8-9V6zM9 12l2 2 4-4",
+  schema: "M9 4H7v6l-3 2 3 2v6h2M15 4h2v6l3 2-3 2v6h-2",
   node: "M3 4h18v6H3zM3 14h18v6H3zM7 7h1M7 17h1",
   playground: "M3 4h18v16H3zM7 9l3 3-3 3M13 15h4",
   file: "M6 3h8l5 5v13H6zM14 3v5h5M9 13h7M9 17h7",

@@ -73,7 +73,7 @@ function Preview({ file, scope }: { file: File; scope: Scope }): JSX.Element {
     label: "Import",
     tone: "primary",
     title: `Import “${file.name}” into ${describe(scope)}?`,
-    description: "This overwrites users, permissions, policies and limits of the same name.",
+    description: "This overwrites users, permissions, policies, schemas and limits of the same name.",
     async run() {
       setReport(await upload(file, scope, false));
       return `Imported “${file.name}”.`;
@@ -130,8 +130,8 @@ export function DefinitionsPage(): JSX.Element {
         <div class="card-body stack">
           <p class="muted">
             {scope === null
-              ? "Users, vhosts, permissions, policies, limits, exchanges, queues and bindings. The file contains password hashes, so keep it secret."
-              : `The policies, limits, exchanges, queues and bindings of ${describe(scope)}.`}{" "}
+              ? "Users, vhosts, permissions, policies, schemas, limits, exchanges, queues and bindings. The file contains password hashes, so keep it secret."
+              : `The policies, schemas, limits, exchanges, queues and bindings of ${describe(scope)}.`}{" "}
             Only a backup has messages, tokens, routes and consumer groups.
           </p>
           <div class="row">
