@@ -155,7 +155,7 @@ impl From<BrokerError> for Failure {
             BrokerError::QueueFull { .. } => Code::QueueFull,
             BrokerError::Limit { .. } => Code::RateLimited,
             BrokerError::TooLarge { .. } => Code::MessageTooLarge,
-            BrokerError::Invalid { .. } => Code::ValidationError,
+            BrokerError::Invalid { .. } | BrokerError::SchemaViolation { .. } => Code::ValidationError,
             BrokerError::Engine { failure: EngineFailure::UnknownTopic, .. } => Code::QueueNotFound,
             BrokerError::Engine { failure: EngineFailure::TooLarge, .. } => Code::MessageTooLarge,
             BrokerError::Engine { failure: EngineFailure::Invalid, .. } => Code::ValidationError,

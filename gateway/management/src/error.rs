@@ -99,6 +99,7 @@ impl From<BrokerError> for Error {
             BrokerError::InUse { .. } => (409, "in_use"),
             BrokerError::QueueFull { .. } => (409, "queue_full"),
             BrokerError::NotEmpty { .. } => (409, "not_empty"),
+            BrokerError::SchemaViolation { .. } => (400, "schema_violation"),
             BrokerError::Invalid { .. } => (400, "invalid"),
             BrokerError::TooLarge { .. } => (413, "too_large"),
             BrokerError::Limit { .. } => (429, "limit"),

@@ -25,6 +25,7 @@ mod plugin;
 mod rates;
 mod routing;
 mod sampler;
+mod schema_compiler;
 mod service;
 mod shards;
 mod topic_lists;

@@ -168,7 +168,7 @@ impl From<BrokerError> for Fault {
             BrokerError::Stopping
             | BrokerError::Interrupted
             | BrokerError::Engine { failure: EngineFailure::Unavailable, .. } => FaultKind::Unavailable,
-            BrokerError::Engine { .. } => FaultKind::Params,
+            BrokerError::Engine { .. } | BrokerError::SchemaViolation { .. } => FaultKind::Params,
             BrokerError::Inequivalent { .. } | BrokerError::Locked { .. } => FaultKind::Unsupported,
             _ => FaultKind::Internal,
         };

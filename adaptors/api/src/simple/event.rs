@@ -186,9 +186,10 @@ impl Failure {
 impl From<BrokerError> for Failure {
     fn from(error: BrokerError) -> Self {
         let code = match error {
-            BrokerError::Invalid { .. } | BrokerError::Reserved { .. } | BrokerError::UnknownDelivery => {
-                "invalid"
-            }
+            BrokerError::Invalid { .. }
+            | BrokerError::SchemaViolation { .. }
+            | BrokerError::Reserved { .. }
+            | BrokerError::UnknownDelivery => "invalid",
             BrokerError::Forbidden { .. } => "forbidden",
             BrokerError::NotFound { .. } => "not_found",
             BrokerError::TooLarge { .. } => "too_large",

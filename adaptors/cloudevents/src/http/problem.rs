@@ -134,6 +134,7 @@ impl From<BrokerError> for Problem {
             BrokerError::QueueFull { .. } => (429, "queue_full", Some(1)),
             BrokerError::Limit { .. } => (429, "limit", Some(5)),
             BrokerError::TooLarge { .. } => (413, "too_large", None),
+            BrokerError::SchemaViolation { .. } => (400, "schema_violation", None),
             BrokerError::Invalid { .. } => (400, "bad_request", None),
             BrokerError::NotSupported { .. } => (501, "not_implemented", None),
             BrokerError::Held { .. } => (503, "held", Some(5)),

@@ -51,7 +51,7 @@ impl From<BrokerError> for HttpError {
             BrokerError::Forbidden { .. } | BrokerError::Reserved { .. } => StatusCode::FORBIDDEN,
             BrokerError::Limit { .. } | BrokerError::QueueFull { .. } => StatusCode::TOO_MANY_REQUESTS,
             BrokerError::TooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
-            BrokerError::Invalid { .. } => StatusCode::BAD_REQUEST,
+            BrokerError::Invalid { .. } | BrokerError::SchemaViolation { .. } => StatusCode::BAD_REQUEST,
             BrokerError::Held { .. } | BrokerError::Stopping | BrokerError::StorageFailed => {
                 StatusCode::SERVICE_UNAVAILABLE
             }

@@ -30,6 +30,7 @@ pub(crate) const TOPIC_ALIAS_INVALID: u8 = 0x94;
 pub(crate) const PACKET_TOO_LARGE: u8 = 0x95;
 pub(crate) const QUOTA_EXCEEDED: u8 = 0x97;
 pub(crate) const ADMINISTRATIVE_ACTION: u8 = 0x98;
+pub(crate) const PAYLOAD_FORMAT_INVALID: u8 = 0x99;
 pub(crate) const CONNECT_TIME_EXCEEDED: u8 = 0xA0;
 
 /// Returns the return code of a `CONNACK` in 3.1.1, or `None` if the server only closes the connection.
@@ -39,7 +40,7 @@ pub(crate) fn return_code(code: u8) -> Option<u8> {
         CLIENT_ID_INVALID => Some(2),
         SERVER_UNAVAILABLE | QUOTA_EXCEEDED | UNSPECIFIED => Some(3),
         BAD_CREDENTIALS => Some(4),
-        NOT_AUTHORIZED => Some(5),
+        NOT_AUTHORIZED | PAYLOAD_FORMAT_INVALID => Some(5),
         _ => None,
     }
 }
@@ -77,6 +78,7 @@ impl From<BrokerError> for Fault {
             }
             BrokerError::TooLarge { .. } => PACKET_TOO_LARGE,
             BrokerError::Invalid { .. } | BrokerError::Reserved { .. } => TOPIC_NAME_INVALID,
+            BrokerError::SchemaViolation { .. } => PAYLOAD_FORMAT_INVALID,
             BrokerError::Stopping => SHUTTING_DOWN,
             _ => UNSPECIFIED,
         };

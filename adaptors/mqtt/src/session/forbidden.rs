@@ -1,7 +1,7 @@
 //! Drops the forbidden publishes and wills whose refusal cannot be reported.
 //!
 //! The only other choice is to close the connection. A device then reconnects and repeats the message, so one
-//! forbidden topic would keep it from publishing anything.
+//! forbidden topic would keep it from publishing anything. A publish that violates a schema is treated alike.
 
 use framegate_adaptor_api::broker::{Name, Publish, Retain, Will};
 use framegate_adaptor_api::{Held, Outbound, tracing};
@@ -42,7 +42,8 @@ impl MqttSession {
 
     /// Returns whether a refused publish is dropped without telling the client. `needs_ack` is false for QoS 0.
     pub(super) fn drops(&self, fault: &Fault, needs_ack: bool) -> bool {
-        fault.code == reason::NOT_AUTHORIZED && (!needs_ack || self.acknowledges_forbidden())
+        matches!(fault.code, reason::NOT_AUTHORIZED | reason::PAYLOAD_FORMAT_INVALID)
+            && (!needs_ack || self.acknowledges_forbidden())
     }
 
     pub(super) fn acknowledges_forbidden(&self) -> bool {
@@ -59,6 +60,10 @@ impl MqttSession {
     }
 
     pub(super) fn record_dropped(&self, what: &str, fault: &Fault) {
+        // The broker counts and logs the violations of schemas.
+        if fault.code == reason::PAYLOAD_FORMAT_INVALID {
+            return;
+        }
         self.services.counters.count(Skipped::ForbiddenPublish);
         if let Some(suppressed) = self.services.forbidden_log.acquire() {
             tracing::warn!(

@@ -55,7 +55,9 @@ impl From<BodyError> for ApiError {
 impl From<BrokerError> for ApiError {
     fn from(error: BrokerError) -> Self {
         let (status, code) = match &error {
-            BrokerError::Invalid { .. } | BrokerError::NotSupported { .. } => {
+            BrokerError::Invalid { .. }
+            | BrokerError::SchemaViolation { .. }
+            | BrokerError::NotSupported { .. } => {
                 return Self::bad_request(error);
             }
             BrokerError::TooLarge { .. } => return Self::too_large(error),

@@ -62,6 +62,7 @@ fn collect_shard(samples: &mut Samples, shard: &LocalShard) {
         samples.with_label("reason", reason, |samples| samples.counter("messages_removed", help, count));
     }
     collect_refusals(samples, broker.limit_refusals());
+    collect_schemas(samples, broker);
     samples.counter("topics_inspected", "Topics read for statistics and lists", broker.topics_inspected());
     collect_storage(samples, shard);
     for engine in shard.bridges().snapshot() {
@@ -86,6 +87,16 @@ fn collect_protocols(samples: &mut Samples, counters: &[(&str, &str, u64)]) {
         let help = ServerCounterPlugin::help(protocol, name)
             .map_or_else(|| format!("Protocol {protocol}: {}", name.replace('_', " ")), str::to_owned);
         samples.counter(&format!("{protocol}_{name}"), &help, value);
+    }
+}
+
+fn collect_schemas(samples: &mut Samples, broker: &Broker) {
+    let counters = broker.schema_counters();
+    let help = "Checks of a payload against a JSON Schema";
+    samples.counter("schema_checks", help, counters.checked.load(Relaxed));
+    for (mode, counter) in [("enforce", &counters.refused), ("warn", &counters.warned)] {
+        let (help, count) = ("Payloads that did not match a JSON Schema", counter.load(Relaxed));
+        samples.with_label("mode", mode, |samples| samples.counter("schema_violations", help, count));
     }
 }
 

@@ -1,0 +1,85 @@
+//! Gives the broker its implementation of JSON Schema.
+
+use framegate_adaptor_api::msgpack::{self, Raw};
+use framegate_adaptor_api::payload::{CLOUDEVENTS_JSON, MediaClass, essence};
+use framegate_broker::limits::SCHEMA_PAYLOAD_BYTES_MAX;
+use framegate_broker::schema::{SchemaCompiler, Validator, Violation};
+use framegate_frame::Frame;
+use framegate_frame::names::{DATACONTENTTYPE, SPECVERSION};
+use jsonschema::{PatternOptions, ValidationError};
+use serde_json::{Value, json};
+
+/// One byte of MessagePack takes up to six as JSON.
+const CONVERTED_BYTES_MAX: usize = 6 * SCHEMA_PAYLOAD_BYTES_MAX;
+const NO_ALTERNATIVE: &str = "value does not match the alternatives that the schema allows";
+
+inventory::submit! {
+    SchemaCompiler { compile, read }
+}
+
+/// References to other documents are refused. So are patterns that need backtracking, because clients choose the text.
+fn compile(document: &Value) -> Result<Validator, String> {
+    let options = jsonschema::options()
+        .offline()
+        .with_pattern_options(PatternOptions::regex())
+        .should_validate_formats(true);
+    let validator =
+        options.build(document).map_err(|error| format!("at '{}': {error}", error.instance_path()))?;
+    let mut simplified = document.clone();
+    hide_alternatives(&mut simplified);
+    // This fails if a reference points into an alternative. Violations then have the pointer of the whole payload.
+    let locator = options.build(&simplified).ok();
+    Ok(Box::new(move |payload: &Value| {
+        if validator.is_valid(payload) {
+            return Ok(());
+        }
+        let error = locator.as_ref().and_then(|locator| locator.validate(payload).err());
+        Err(error.map_or_else(|| Violation::new("", "value is not valid"), |error| describe(&error)))
+    }))
+}
+
+/// Moves each `anyOf` and `oneOf` into the condition of an `if`, which is tested but not explained.
+///
+/// To explain one, `jsonschema` collects every error of every alternative. With a recursive schema, that takes time and
+/// memory that are exponential in the depth of the payload.
+fn hide_alternatives(schema: &mut Value) {
+    match schema {
+        Value::Array(items) => items.iter_mut().for_each(hide_alternatives),
+        Value::Object(members) => {
+            members.values_mut().for_each(hide_alternatives);
+            for keyword in ["anyOf", "oneOf"] {
+                if members.get(keyword).is_some_and(Value::is_array)
+                    && let Some(alternatives) = members.remove(keyword)
+                    && let Value::Array(all) = members.entry("allOf").or_insert_with(|| json!([]))
+                {
+                    all.push(json!({ "if": { keyword: alternatives }, "else": false }));
+                }
+            }
+        }
+        _ => {}
+    }
+}
+
+fn describe(error: &ValidationError<'_>) -> Violation {
+    let pointer = error.instance_path().as_str();
+    if error.schema_path().as_str().ends_with("/else") {
+        Violation::new(pointer, NO_ALTERNATIVE)
+    } else {
+        Violation::new(pointer, &error.masked().to_string())
+    }
+}
+
+/// Returns the payload as a consumer of JSON sees it. Many clients send no content type, so none is required.
+fn read(frame: &Frame) -> Option<Value> {
+    let (media_type, data) = (frame.attr(DATACONTENTTYPE).unwrap_or_default(), frame.data());
+    if MediaClass::of(media_type) == MediaClass::MessagePack {
+        return serde_json::from_str(&msgpack::to_json_lossy(Raw::parse(data)?, CONVERTED_BYTES_MAX)?).ok();
+    }
+    let without_byte_order_mark = data.strip_prefix("\u{feff}".as_bytes()).unwrap_or(data);
+    let mut value: Value = serde_json::from_slice(without_byte_order_mark).ok()?;
+    // Of a structured CloudEvent in another protocol's message, the data counts, as it does over HTTP.
+    let is_event = essence(media_type).eq_ignore_ascii_case(CLOUDEVENTS_JSON)
+        && frame.attr(SPECVERSION).is_none()
+        && value.get(SPECVERSION).is_some();
+    if is_event { value.get_mut("data").map(Value::take) } else { Some(value) }
+}
