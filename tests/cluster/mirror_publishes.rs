@@ -18,6 +18,7 @@ const USERS: &str = "[[auth.tokens]]\nname = 'admin'\ntoken = 'the-token-of-the-
 const ADMIN: &str = "the-token-of-the-admin";
 const JSON: &str = "application/json";
 const TOPIC: &str = "POST /v1/topics/t/events";
+const CHECKED_TOPIC: &str = "POST /v1/topics/checked/events";
 
 fn send(address: &str, token: &str, line: &str, content_type: &str, body: &Value) -> Response {
     let ((method, path), bearer) = (line.split_once(' ').expect("a method"), format!("Bearer {token}"));
@@ -73,6 +74,7 @@ impl Cluster {
 fn an_edge_responds_like_the_owner_without_opening_a_link() {
     let cluster = Cluster::start(USERS);
     cluster.admin("POST /admin/v1/queues", &json!({"name": "q"}));
+    cluster.admin("PUT /admin/v1/schemas/s", &json!({"pattern": "checked", "schema": {"type": "object"}}));
     cluster.wait_for_batching(ADMIN);
     let event = |id: &str| json!({"specversion": "1.0", "id": id, "source": "/", "type": "t", "data": 1});
     let (single, batch) = ("application/cloudevents+json", "application/cloudevents-batch+json");
@@ -84,6 +86,7 @@ fn an_edge_responds_like_the_owner_without_opening_a_link() {
         ("POST /v1/queues/q/events", single, event("f"), 202, false),
         ("POST /v1/queues/missing/events", single, event("g"), 404, false),
         ("POST /v1/exchanges/amq.direct/events?key=k", single, event("h"), 422, false),
+        (CHECKED_TOPIC, single, event("i"), 400, false),
         (TOPIC, single, json!({"specversion": "7"}), 400, true),
     ] {
         let before = cluster.link_sockets();
@@ -153,8 +156,11 @@ fn concurrent_publishes_are_stored_once_through_a_stop_of_the_owner() {
         wait_until("publishes", || (confirmed.load(Ordering::Relaxed) >= target).then_some(()));
     };
     wait_for_publishes();
+    cluster.admin("PUT /admin/v1/schemas/s", &json!({"pattern": "checked", "schema": {"type": "object"}}));
     cluster.owner.terminate();
     wait_for_owner(&standby, 0, "g1");
+    let refusal = send(&standby.address("http"), ADMIN, CHECKED_TOPIC, JSON, &json!(0));
+    assert_eq!(refusal.json()["code"], "schema_violation", "the new owner has the schema");
     wait_for_publishes();
     is_done.store(true, Ordering::Relaxed);
     let mut offsets = publishers.map(|publisher| publisher.join().expect("no failed publish")).concat();

@@ -8,4 +8,5 @@ mod growth;
 mod logins;
 mod memory;
 mod routes;
+mod schemas;
 mod shutdown;

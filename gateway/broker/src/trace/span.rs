@@ -213,6 +213,7 @@ pub(crate) fn error_type(error: &BrokerError) -> &'static str {
         BrokerError::Limit { .. } => "limit",
         BrokerError::TooLarge { .. } => "too_large",
         BrokerError::Invalid { .. } => "invalid",
+        BrokerError::SchemaViolation { .. } => "schema_violation",
         BrokerError::Conflict => "conflict",
         _ => "refused",
     }

@@ -13,7 +13,7 @@
 mod consumers;
 mod ledger;
 mod publishers;
-mod server;
+pub(super) mod server;
 mod steps;
 mod world;
 

@@ -22,11 +22,11 @@ use super::ledger::{Id, Kind, Place};
 use crate::access::fixture::JWT_SECRET;
 
 /// May do everything. Each user's name is also the password and the token.
-pub(super) const ROOT: &str = "root";
+pub(crate) const ROOT: &str = "root";
 /// Has every permission on names, but topic permissions only for the keys `shop.*`.
 pub(super) const KEY_USER: &str = "keys";
 /// Has permissions only on the names `shop.*`.
-pub(super) const NAME_USER: &str = "names";
+pub(crate) const NAME_USER: &str = "names";
 /// May write and read everything, but configure nothing.
 pub(super) const NO_CONFIGURE_USER: &str = "writer";
 
@@ -55,25 +55,25 @@ amqp-http.addr = "127.0.0.1:0"
 "#;
 
 /// A reply in which the server declines a request.
-pub(super) type Refusal = String;
+pub(crate) type Refusal = String;
 
-pub(super) fn accepted_if(accepted: bool, reply: impl std::fmt::Debug) -> Result<(), Refusal> {
+pub(crate) fn accepted_if(accepted: bool, reply: impl std::fmt::Debug) -> Result<(), Refusal> {
     if accepted { Ok(()) } else { Err(format!("{reply:?}")) }
 }
 
 /// Opens connections as one user. The clients panic if a connection breaks.
 #[derive(Clone, Copy)]
-pub(super) struct Login<'a> {
-    pub(super) gateway: &'a Gateway,
+pub(crate) struct Login<'a> {
+    pub(crate) gateway: &'a Gateway,
     pub(super) user: &'static str,
 }
 
 impl Login<'_> {
-    pub(super) fn http(&self, listener: &str) -> Http {
+    pub(crate) fn http(&self, listener: &str) -> Http {
         Http { address: self.gateway.address(listener), authorization: format!("Bearer {}", self.user) }
     }
 
-    pub(super) fn amqp(&self) -> Amqp {
+    pub(crate) fn amqp(&self) -> Amqp {
         let plain = format!("\0{0}\0{0}", self.user);
         let mut client = Amqp::login_as(&self.gateway.address("amqp"), "/", plain.as_bytes());
         client.expect_method(CONNECTION_OPEN_OK);
@@ -81,20 +81,20 @@ impl Login<'_> {
         client
     }
 
-    pub(super) fn bunqueue(&self) -> Bunqueue {
+    pub(crate) fn bunqueue(&self) -> Bunqueue {
         let mut client = Bunqueue::connect(&self.gateway.address("bunqueue"));
         client.ok("Auth", [("token", self.user.into())]);
         client
     }
 
-    pub(super) fn eventmesh(&self, purpose: &str) -> EventMesh {
+    pub(crate) fn eventmesh(&self, purpose: &str) -> EventMesh {
         let mut client = EventMesh::connect(&self.gateway.address("eventmesh"), Generation::B);
         let reply = client.call("HELLO_REQUEST", &user_agent(purpose, GROUP, self.user, self.user));
         assert_eq!(reply.code(), 0, "{reply:?}");
         client
     }
 
-    pub(super) fn messagex(&self) -> MessageX {
+    pub(crate) fn messagex(&self) -> MessageX {
         self.messagex_with(MessageX::connect)
     }
 
@@ -104,14 +104,14 @@ impl Login<'_> {
         client
     }
 
-    pub(super) fn stomp(&self) -> Stomp {
+    pub(crate) fn stomp(&self) -> Stomp {
         let mut client = Stomp::open(&self.gateway.address("stomp"));
         client.send("CONNECT", &[("accept-version", "1.2"), ("passcode", self.user)], b"");
         client.expect("CONNECTED");
         client
     }
 
-    pub(super) fn lines(&self) -> Lines {
+    pub(crate) fn lines(&self) -> Lines {
         let mut client = Lines::open(&self.gateway.address("lines"));
         client.ok(&format!("AUTH {}", self.user));
         client
@@ -124,14 +124,14 @@ impl Login<'_> {
         client
     }
 
-    pub(super) fn websocket(&self) -> Ws {
+    pub(crate) fn websocket(&self) -> Ws {
         let query = format!("?access_token={}", self.user);
         Ws::try_connect(&self.gateway.address("http"), &query, "framegate.v1.json").expect("a WebSocket")
     }
 }
 
 /// An HTTP client of one listener. A route is `METHOD /path`, and a null body is not sent.
-pub(super) struct Http {
+pub(crate) struct Http {
     address: String,
     authorization: String,
 }
@@ -151,17 +151,17 @@ impl Http {
         }
     }
 
-    pub(super) fn call(&self, route: &str, body: &Value) -> Result<Value, Refusal> {
+    pub(crate) fn call(&self, route: &str, body: &Value) -> Result<Value, Refusal> {
         let response = self.open(route, body)?.finish().expect(route);
         Ok(if response.body.is_empty() { Value::Null } else { response.json() })
     }
 
-    pub(super) fn ok(&self, route: &str, body: &Value) -> Value {
+    pub(crate) fn ok(&self, route: &str, body: &Value) -> Value {
         self.call(route, body).unwrap_or_else(|refusal| panic!("{refusal}"))
     }
 }
 
-pub(super) struct Server {
+pub(crate) struct Server {
     /// It is absent only during a restart.
     gateway: Option<Gateway>,
     binary: PathBuf,
@@ -170,7 +170,7 @@ pub(super) struct Server {
 }
 
 impl Server {
-    pub(super) fn start() -> Self {
+    pub(crate) fn start() -> Self {
         let binary = env::var_os("CONSERVATION_BINARY").map_or_else(binary, PathBuf::from);
         let binary = fs::canonicalize(&binary).unwrap_or_else(|error| panic!("{binary:?}: {error}"));
         let mut options = Options { binary: Some(binary.clone()), ..Options::default() }.config(CONFIG);
@@ -204,20 +204,20 @@ impl Server {
         self.collector.try_post().is_some()
     }
 
-    pub(super) fn gateway(&self) -> &Gateway {
+    pub(crate) fn gateway(&self) -> &Gateway {
         self.gateway.as_ref().expect("a running server")
     }
 
-    pub(super) fn login(&self, user: &'static str) -> Login<'_> {
+    pub(crate) fn login(&self, user: &'static str) -> Login<'_> {
         Login { gateway: self.gateway(), user }
     }
 
     /// Calls the admin API. The path of `route` is relative to `/admin/v1`.
-    pub(super) fn try_admin(&self, route: &str, body: &Value) -> Result<Value, Refusal> {
+    pub(crate) fn try_admin(&self, route: &str, body: &Value) -> Result<Value, Refusal> {
         self.login(ROOT).http("http").call(&route.replacen(' ', " /admin/v1", 1), body)
     }
 
-    pub(super) fn admin(&self, route: &str, body: Value) -> Value {
+    pub(crate) fn admin(&self, route: &str, body: Value) -> Value {
         self.try_admin(route, &body).unwrap_or_else(|refusal| panic!("{refusal}"))
     }
 
@@ -257,7 +257,7 @@ impl Server {
     }
 
     /// Waits for the exit that a signal has caused, and starts the server on the same data.
-    pub(super) fn start_again(&mut self, is_graceful: bool) {
+    pub(crate) fn start_again(&mut self, is_graceful: bool) {
         let mut gateway = self.gateway.take().expect("a server");
         let status = gateway.wait();
         assert_eq!(status.success(), is_graceful, "{status}");
@@ -266,12 +266,12 @@ impl Server {
         self.gateway = Some(gateway.kill_and_restart());
     }
 
-    pub(super) fn back_up(&self) {
+    pub(crate) fn back_up(&self) {
         self.run(&["backup", "backup.fgb", "--url", &self.gateway().address("http"), "--token", ROOT]);
     }
 
     /// Kills the server, deletes its data directory and starts it on a restored one.
-    pub(super) fn restore(&mut self) {
+    pub(crate) fn restore(&mut self) {
         self.assert_no_broken_invariant();
         self.gateway.as_mut().expect("a server").kill();
         fs::remove_dir_all(self.gateway().home().join("data")).expect("a data directory");

@@ -5,6 +5,7 @@ use rand::Rng as _;
 use serde_json::{Value, json};
 
 use crate::rules::conservation::ledger::{Kind, Limit, Link, Place, Via};
+use crate::rules::conservation::publishers::PUBLISHERS;
 use crate::rules::conservation::server::ROOT;
 use crate::rules::conservation::world::{DEAD_LETTERS, World, pool};
 
@@ -156,4 +157,29 @@ pub(super) fn replay_dead_letter(world: &mut World) {
     for queue in [&work, &retry, &dead] {
         world.retire(queue);
     }
+}
+
+/// A schema refuses the messages of every publisher, but not the confirmed ones that are routed or dead-lettered.
+pub(super) fn schema(world: &mut World) {
+    let [routed, expiring, to] =
+        ["routed", "expiring", "checked"].map(|prefix| world.unused(Kind::Queue, prefix));
+    world.declare(&to, json!({}));
+    world.declare(&routed, json!({}));
+    world.declare(&expiring, dead_lettering_to(&to, json!({"message_ttl_ms": 1})));
+    world.server.admin("PUT /schemas/nothing", json!({"pattern": "#", "schema": false}));
+    for publisher in PUBLISHERS {
+        let place = world.place(|_, place| publisher.reaches.contains(&place.kind));
+        assert!(world.try_publish(ROOT, publisher, &place).is_err(), "{} to {place}", publisher.name);
+    }
+
+    world.server.admin("PUT /schemas/nothing", json!({"pattern": to.name, "schema": false}));
+    world.link(&routed, &to, Via::Route);
+    world.publish(&routed);
+    world.unlink(&routed, &to, Via::Route);
+    world.ledger.link(&expiring, &to, Via::Expiry);
+    world.publish(&expiring);
+    for queue in [&to, &expiring, &routed] {
+        world.retire(queue);
+    }
+    world.server.admin("DELETE /schemas/nothing", Value::Null);
 }
