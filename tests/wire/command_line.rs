@@ -24,7 +24,9 @@ const NO_DEFAULT_PORTS: [&str; 12] = [
 
 #[test]
 fn startup_log_names_the_console_and_warns_of_a_debug_build() {
-    let gateway = Gateway::start();
+    // Only the server under test has the profile of this test.
+    let options = Options { binary: Some(harness::gateway::binary()), ..Options::default() };
+    let gateway = Gateway::start_with(options);
     let log = wait_until("the log", || Some(gateway.log()).filter(|log| log.contains("INFO ready")));
     let address = gateway.address("http");
     assert!(log.contains(&format!("the web console is at http://{address}/\n")), "{log}");
