@@ -17,7 +17,7 @@ use super::Target;
 use crate::event::Event;
 
 /// Attributes that may change when a publisher retries.
-const PER_ATTEMPT: [&str; 3] = ["traceparent", "tracestate", "baggage"];
+const PER_ATTEMPT: [&str; 2] = ["traceparent", "tracestate"];
 
 /// Identifies an event within a target by its `source` and `id`.
 pub(crate) fn for_event(vhost: &str, target: &Target, event: &Event) -> Dedup {
@@ -97,7 +97,7 @@ mod tests {
     #[test]
     fn key_covers_identity_and_content_covers_the_rest() {
         let original = for_event("/", &topic("t"), &event(""));
-        assert_eq!(original, for_event("/", &topic("t"), &event(r#","traceparent":"00-1","baggage":"a=1""#)));
+        assert_eq!(original, for_event("/", &topic("t"), &event(r#","traceparent":"00-1""#)));
         let other = for_event("/", &topic("t"), &event(r#","data":1"#));
         assert_eq!(original.key, other.key);
         assert_ne!(original.content, other.content);

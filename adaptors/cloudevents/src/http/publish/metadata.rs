@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use axum::http::HeaderMap;
 use framegate_adaptor_api::metadata::TraceContext;
 use framegate_frame::is_reserved_from_clients;
-use framegate_frame::names::{CONTEXT, TRACEPARENT};
+use framegate_frame::names::{BAGGAGE, CONTEXT, TRACEPARENT};
 
 use super::header::decode;
 use crate::event::{Event, Location};
@@ -16,7 +16,10 @@ use crate::limits::{HEADER_NAME_BYTES_MAX, HEADERS_MAX};
 const MESSAGE_HEADER: &str = "framegate-header";
 
 /// Adds the request's metadata to an event. The event's own attributes take precedence.
-pub(super) fn apply(headers: &HeaderMap, event: &mut Event) -> Result<(), Problem> {
+///
+/// The request's `baggage` is returned instead. It may change between retries, so the caller adds it after it has
+/// hashed the event for deduplication.
+pub(super) fn apply(headers: &HeaderMap, event: &mut Event) -> Result<Option<String>, Problem> {
     // Proxies and client libraries join repeated headers with commas.
     let items = headers
         .get_all(MESSAGE_HEADER)
@@ -36,11 +39,12 @@ pub(super) fn apply(headers: &HeaderMap, event: &mut Event) -> Result<(), Proble
     if let Some(trace) = TraceContext::from_http(headers)
         && event.get(TRACEPARENT).is_none()
     {
-        for (name, value) in trace.attributes() {
+        for (name, value) in trace.attributes().filter(|(name, _)| *name != BAGGAGE) {
             event.set_default(name, value);
         }
+        return Ok(trace.baggage.map(Cow::into_owned));
     }
-    Ok(())
+    Ok(None)
 }
 
 fn parse_item(item: &[u8]) -> Result<(Cow<'_, str>, Cow<'_, str>), &'static str> {

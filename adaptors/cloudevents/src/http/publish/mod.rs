@@ -20,7 +20,7 @@ use bytes::Bytes;
 use framegate_adaptor_api::payload::has_media_prefix;
 use framegate_broker::external::ExternalPosition;
 use framegate_broker::{Cursor, Dedup, Name, Publish, Published};
-use framegate_frame::names::{ID, SOURCE, SPECVERSION, SUBJECT, TYPE};
+use framegate_frame::names::{BAGGAGE, ID, SOURCE, SPECVERSION, SUBJECT, TYPE};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
@@ -218,7 +218,8 @@ fn prepare_at(
             event.attributes.push_formatted(SOURCE, format_args!("/clients/{user}"));
         }
     }
-    apply_metadata_and_validate(context, &mut event)?;
+    let baggage = metadata::apply(headers, &mut event)?;
+    validate_data(context, &mut event)?;
     let target = select_target(context, &event, location)?;
     let (key, deduplicates) = (headers.get(IDEMPOTENCY_KEY), !prefers(headers, "dedupe", "none"));
     let dedup = if event.get(ID).is_some() {
@@ -241,12 +242,14 @@ fn prepare_at(
         event.attributes.push(ID, id.hyphenated().encode_lower(&mut Uuid::encode_buffer()), Scalar::Text);
         dedup.filter(|_| deduplicates)
     };
+    if let Some(baggage) = baggage {
+        event.set_default(BAGGAGE, &baggage);
+    }
     build_publish(context, event, target, dedup)
 }
 
-/// Adds the request's metadata and, with `prefer_json`, validates JSON data.
-fn apply_metadata_and_validate(context: &PublishContext<'_>, event: &mut Event) -> Result<(), Problem> {
-    metadata::apply(context.headers, event)?;
+/// With `prefer_json`, validates JSON data.
+fn validate_data(context: &PublishContext<'_>, event: &mut Event) -> Result<(), Problem> {
     if context.codec.prefers_json() {
         event.validate_json_data().map_err(|error| {
             Problem::new(

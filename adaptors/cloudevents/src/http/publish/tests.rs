@@ -150,6 +150,19 @@ fn an_idempotency_key_identifies_a_plain_body() {
 }
 
 #[test]
+fn deduplication_ignores_the_baggage_of_the_request_but_not_that_of_the_event() {
+    let parent = format!("00-{:032x}-{:016x}-01", 1, 2);
+    let plain = parse_single(&REQUIRED_HEADERS, "").publish.dedup;
+    for (header, is_ignored) in [("baggage", true), ("ce-baggage", false)] {
+        let mut headers = REQUIRED_HEADERS.to_vec();
+        headers.extend([("traceparent", parent.as_str()), (header, "a=1")]);
+        let event = parse_single(&headers, "");
+        assert_eq!(event.attributes.get(BAGGAGE), Some("a=1"));
+        assert_eq!(event.publish.dedup == plain, is_ignored, "{header}");
+    }
+}
+
+#[test]
 fn prefer_header_disables_deduplication() {
     let mut headers = REQUIRED_HEADERS.to_vec();
     assert!(parse_single(&headers, "").publish.dedup.is_some());
