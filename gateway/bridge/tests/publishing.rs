@@ -3,11 +3,13 @@
 use std::sync::{Arc, Mutex};
 
 use framegate_broker::external::{EngineFailure, ExternalMessage, ExternalPosition, SendCallback, TopicSink};
+use framegate_broker::schema::{Schema, SchemaCompiler};
 use framegate_broker::{
     AMQ_TOPIC, Answer, BindTarget, BrokerError, Consume, ConsumerId, Dedup, Define, Effect, Offset, Outbox,
     Publish, Query, QueueSpec, Reply, Request, RequestId, TopicSpec,
 };
 use framegate_engine::TopicEngine;
+use serde_json::{Value, json};
 
 use crate::support::{DEADLINE, Setup, admin, binding, event, frame, name, text};
 
@@ -195,4 +197,23 @@ async fn confirms_wait_for_the_engine_in_order_while_deliveries_continue() {
     callbacks.into_iter().zip(answers).rev().for_each(|(done, answer)| done(answer));
     let expected = ["refused 3", "confirmed 5", "reply 6 false", "reply 7 true"];
     assert_eq!(effects_until(&mut outbox, "reply 7 true").await, expected);
+}
+
+// No payload is JSON to this compiler, so each one that is checked is refused.
+framegate_adaptor_api::inventory::submit! {
+    SchemaCompiler { compile: |_| Ok(Box::new(|_: &Value| Ok(()))), read: |_| None }
+}
+
+#[tokio::test]
+async fn the_schema_of_a_bound_queue_applies_before_the_engine() {
+    let setup = Setup::new();
+    let gateway = setup.start();
+    gateway.bind("work", "orders.new", Default::default()).await;
+    let schema = Schema::from_json("order", &json!({"pattern": "work", "schema": false})).unwrap();
+    gateway.broker.schemas(&name("/")).put(schema).await.unwrap();
+    for delay_ms in [0, 1] {
+        let result = gateway.call(Request::Publish(Publish { delay_ms, ..event("orders.new", "x") })).await;
+        assert!(matches!(result, Err(BrokerError::SchemaViolation { .. })), "{result:?}");
+    }
+    gateway.publish(event("orders.old", "x")).await;
 }

@@ -14,7 +14,7 @@ use crate::shared::Shared;
 use crate::types::callback::contain;
 use crate::types::definition::HeaderValue;
 use crate::types::error::{Access, BrokerError, Kind};
-use crate::types::internal::QueueRole;
+use crate::types::internal::{OUTBOUND_QUEUE_PREFIX, QueueRole};
 use crate::types::name::Name;
 use crate::types::principal::Principal;
 use crate::types::request::{JobChange, JobRequest, Publish};
@@ -54,9 +54,9 @@ impl Validation<'_> {
             return Ok(());
         }
         let (topology, vhost) = (self.shared.topology.load(), self.vhost);
-        let delayed = self.route_delayed(&topology, publish, targets);
+        let later = self.route_later(&topology, publish, targets);
         let (mut topics, mut queues) = (Names::new(), Names::new());
-        for targets in [targets, &delayed].into_iter().chain(fallback) {
+        for targets in [targets, &later].into_iter().chain(fallback) {
             // Subscribers receive a message by its key, even if no topic stores it.
             if targets.via_amq_topic || !targets.sessions.is_empty() || publish.exchange == AMQ_TOPIC {
                 topics.extend(publish.keys.iter());
@@ -132,8 +132,9 @@ impl Validation<'_> {
         Ok(())
     }
 
-    /// Returns what a message would reach from the delayed exchanges that hold it, with their current bindings.
-    fn route_delayed(&self, topology: &Topology, publish: &Publish, targets: &Targets) -> Targets {
+    /// Returns what a message would reach with the current bindings, once a delayed exchange releases it or it
+    /// returns from a topic engine.
+    fn route_later(&self, topology: &Topology, publish: &Publish, targets: &Targets) -> Targets {
         let headers = |visit: &mut dyn FnMut(&str, HeaderValue<'_>)| {
             contain("header reader", || self.shared.headers.read_for_routing(&publish.frame, visit));
         };
@@ -143,12 +144,17 @@ impl Validation<'_> {
             headers: &headers,
             property: &property,
             delayed: false,
-            from_engine: false,
+            from_engine: true,
         };
         let mut reached = Targets::default();
         for exchange in &targets.delayed_exchanges[..] {
             // An exchange that has just been deleted reaches nothing.
             let _ = topology.route_message(self.vhost, exchange, &input, &mut reached);
+        }
+        // A delayed message has only the engine's outbound queue as its target.
+        let mut queues = targets.queues.iter().filter_map(|id| topology.queue_name(self.vhost, *id));
+        if !targets.external.is_empty() || queues.any(|name| name.starts_with(OUTBOUND_QUEUE_PREFIX)) {
+            let _ = topology.route_message(self.vhost, AMQ_TOPIC, &input, &mut reached);
         }
         reached
     }
