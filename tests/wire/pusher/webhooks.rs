@@ -4,7 +4,7 @@ use harness::pusher::{Pusher, webhook_events};
 use harness::receiver::{Reaction, Receiver};
 use serde_json::json;
 
-use super::start;
+use super::{expect_error, start};
 
 #[test]
 fn webhooks_are_signed_and_keep_their_order_through_a_retry() {
@@ -19,6 +19,12 @@ fn webhooks_are_signed_and_keep_their_order_through_a_retry() {
     let mut client = Pusher::connect(&gateway);
     client.join("presence-a", "ann");
     assert_eq!(all.post().json()["events"][0]["name"], "channel_occupied");
+    // No webhook reports an event that a schema refuses.
+    let schema = br#"{"pattern": "presence-a", "schema": {"required": ["on"]}}"#;
+    let headers = [("Content-Type", "application/json")];
+    harness::http::request(&gateway.address("http"), "PUT", "/admin/v1/schemas/typing", &headers, schema);
+    client.whisper("presence-a", "client-typing", json!({}));
+    expect_error(&mut client, Some(4301), "does not match schema 'typing'");
     client.whisper("presence-a", "client-typing", json!({"on": true}));
     client.ping();
     let expected = [

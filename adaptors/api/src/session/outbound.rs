@@ -245,6 +245,13 @@ impl Outbound {
         self.account.as_ref().map_or(Ok(()), |account| account.charge_publish(held, publish))
     }
 
+    /// Returns whether a schema of `topic` would refuse the publish.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn violates_schema(&self, topic: &str, publish: &Publish) -> bool {
+        self.account.as_ref().is_some_and(|account| account.check.violates_schema(topic, &publish.frame))
+    }
+
     /// If publishers are blocked, returns a future that completes when they may continue. A publish that is
     /// submitted before then stops the connection's input, so a session may prefer to keep it.
     #[must_use]

@@ -275,13 +275,16 @@ impl Client {
         let inbound =
             self.adaptor.decode(WireRef::new(&head, data.as_bytes())).map_err(|error| error.to_string())?;
         let publish = inbound.into_topic_publish(channel.topic.clone()).into_ephemeral();
-        // This checks the permission now, so that no webhook reports a forbidden event.
+        // The permission and the schemas are checked now, so that no webhook reports a refused event.
         out.hold_publish(&mut Held::default(), &publish).map_err(|error| error.to_string())?;
+        let is_valid = !out.violates_schema(&channel.topic, &publish);
         self.last_request += 1;
         out.request(RequestId(self.last_request), Request::Publish(publish));
         let fields =
             [("event", Some(event)), ("data", Some(data)), ("socket_id", socket_id), ("user_id", user_id)];
-        self.app.webhooks.send(EventKind::ClientEvent, channel, &fields);
+        if is_valid {
+            self.app.webhooks.send(EventKind::ClientEvent, channel, &fields);
+        }
         Ok(())
     }
 

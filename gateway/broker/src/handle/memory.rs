@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use arc_swap::ArcSwap;
+use framegate_frame::Frame;
 
 use super::Broker;
 use crate::destination::resolve_publish;
@@ -17,6 +18,7 @@ use crate::types::ids::ConnectionId;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
 use crate::types::request::Publish;
+use crate::types::schema::Payload;
 use crate::types::targets::KeptRoute;
 
 impl Broker {
@@ -80,6 +82,18 @@ impl PublishCheck {
     /// errors are left to the submission, which checks again.
     pub fn check(&self, publish: &Publish) -> Result<(), BrokerError> {
         self.route(publish).map(drop)
+    }
+
+    /// Returns whether a schema of `topic` would refuse the message. Only its submission counts and logs that.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn violates_schema(&self, topic: &str, frame: &Frame) -> bool {
+        let Some(schemas) = self.executor.shared().schemas.of(&self.vhost) else { return false };
+        let mut payload = Payload::new(frame);
+        schemas
+            .values()
+            .filter(|schema| schema.is_enforced() && schema.applies_to_topics() && schema.matches(topic))
+            .any(|schema| schema.validate(&mut payload).is_err())
     }
 
     /// Like [`check`](Self::check), and also returns the destinations that the bindings select now. The default
