@@ -148,7 +148,7 @@ pub(crate) fn put_sdk_deaths(object: &mut Object<'_>, deaths: &[Death], headers:
     };
     let (mut entries, mut first_queue) = (Vec::<Value>::new(), None);
     let _ = json::members(headers.unwrap_or("{}"), |name, raw| match &*name {
-        "x-death" => entries = serde_json::from_str(raw).unwrap_or_default(),
+        "x-death" => entries = framegate_broker::json::parse(raw.as_bytes()).unwrap_or_default(),
         "x-first-death-queue" => first_queue = json::text(raw),
         _ => {}
     });

@@ -29,6 +29,8 @@ mod handle;
 mod histogram;
 mod inspect;
 mod invariant;
+#[doc(hidden)]
+pub mod json;
 pub mod limits;
 pub mod lock;
 mod metrics;

@@ -73,10 +73,11 @@ fn describe(error: &ValidationError<'_>) -> Violation {
 fn read(frame: &Frame) -> Option<Value> {
     let (media_type, data) = (frame.attr(DATACONTENTTYPE).unwrap_or_default(), frame.data());
     if MediaClass::of(media_type) == MediaClass::MessagePack {
-        return serde_json::from_str(&msgpack::to_json_lossy(Raw::parse(data)?, CONVERTED_BYTES_MAX)?).ok();
+        let text = msgpack::to_json_lossy(Raw::parse(data)?, CONVERTED_BYTES_MAX)?;
+        return framegate_broker::json::parse(text.as_bytes()).ok();
     }
     let without_byte_order_mark = data.strip_prefix("\u{feff}".as_bytes()).unwrap_or(data);
-    let mut value: Value = serde_json::from_slice(without_byte_order_mark).ok()?;
+    let mut value: Value = framegate_broker::json::parse(without_byte_order_mark).ok()?;
     // Of a structured CloudEvent in another protocol's message, the data counts, as it does over HTTP.
     let is_event = essence(media_type).eq_ignore_ascii_case(CLOUDEVENTS_JSON)
         && frame.attr(SPECVERSION).is_none()

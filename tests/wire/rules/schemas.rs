@@ -281,6 +281,7 @@ fn schemas_and_payloads_beyond_the_limits_are_refused() {
         ("schema", json!({"$ref": format!("file://{}", file.display())}), "invalid schema"),
         ("schema", json!({"pattern": r"(a+)\1"}), "invalid schema"),
         ("schema", json!({"type": "text"}), "invalid schema"),
+        ("schema", json!({"$serde_json::private::RawValue": "{}"}), "is reserved"),
         ("schema", Value::Null, "invalid schema"),
         ("pattern", json!("^orders"), "topic pattern"),
         ("pattern", json!("orders/#"), "topic pattern"),
@@ -296,6 +297,8 @@ fn schemas_and_payloads_beyond_the_limits_are_refused() {
     let deep = |levels: usize| json!({"total": VALID, "more": nested("a", levels - 1)});
     assert_eq!(post(login, PUBLISH_EVENT, &deep(64)), Ok(()));
     assert_refused(post(login, PUBLISH_EVENT, &deep(65)), "more than 64 levels");
+    let disguised = json!({"$serde_json::private::RawValue": text(VALID)});
+    assert_refused(post(login, PUBLISH_EVENT, &disguised), "is not JSON");
 
     // Explaining every alternative at every level would take 2^60 steps.
     let branch = |key: &str| json!({"type": "object", "required": [key], "properties": {"a": {"$ref": "#"}}});

@@ -108,7 +108,7 @@ async fn read_card(
     }
     let invalid_json = |error| Fault::new(FaultKind::Parse, format!("The card is not valid JSON: {error}"));
     let card: Box<RawValue> = serde_json::from_slice(&body).map_err(invalid_json)?;
-    let parsed: Value = serde_json::from_str(card.get()).map_err(invalid_json)?;
+    let parsed: Value = framegate_broker::json::parse(card.get().as_bytes()).map_err(invalid_json)?;
     if !parsed.is_object() {
         return Err(Fault::new(FaultKind::Params, "The card must be an object"));
     }

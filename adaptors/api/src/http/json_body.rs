@@ -29,7 +29,7 @@ impl JsonBody {
     ///
     /// # Errors
     /// Status 413 if the body or its tree is too large for the server, 503 while other clients hold too much
-    /// of `budget`, 408 if the body stalls and 400 if it is aborted.
+    /// of `budget`, 408 if the body stalls and 400 if it is aborted or unsafe to parse.
     pub fn read(body: Body, budget: &UnfinishedBudget) -> BoxFuture<'_, Result<Self, Refusal>> {
         Box::pin(async move {
             let (mut chunks, mut text, mut hold) = (body.into_data_stream(), Vec::new(), budget.hold());
@@ -44,6 +44,8 @@ impl JsonBody {
                     return Err(refusal);
                 }
             }
+            framegate_broker::json::check(&text)
+                .map_err(|error| (StatusCode::BAD_REQUEST, error.to_string()))?;
             charge(&mut hold, text.capacity() + json_tree_bytes(&text), budget)?;
             Ok(Self { bytes: text.into(), _hold: hold })
         })

@@ -19,7 +19,7 @@ inventory::collect!(ReadablePlugin);
 pub fn readable(media_type: &str, data: &[u8]) -> Option<Value> {
     let essence = essence(media_type).to_ascii_lowercase();
     if MediaClass::of(&essence) == MediaClass::Json {
-        return serde_json::from_slice(data).ok();
+        return framegate_broker::json::parse(data).ok();
     }
     let plugin = inventory::iter::<ReadablePlugin>.into_iter().find(|plugin| plugin.media_type == essence);
     plugin.and_then(|plugin| (plugin.read)(data))

@@ -41,7 +41,7 @@ impl Source {
 pub(crate) fn filters(query: &Query) -> Result<Filters, Problem> {
     let mut all = Vec::new();
     for text in query.all("filter") {
-        match serde_json::from_str(text) {
+        match framegate_broker::json::parse(text.as_bytes()) {
             Ok(serde_json::Value::Array(filters)) => all.extend(filters),
             Ok(filter) => all.push(filter),
             Err(error) => {

@@ -78,7 +78,7 @@ impl Routes {
         let json = match action {
             Action::Create | Action::Replace | Action::Patch => {
                 let bytes = body::read(&head.headers, request_body, WEBHOOK_BYTES_MAX, &http.budget).await?;
-                serde_json::from_slice(&bytes).map_err(|error| {
+                framegate_broker::json::parse(&bytes).map_err(|error| {
                     Problem::new(400, "bad_request", format!("the body is not JSON: {error}"))
                 })?
             }

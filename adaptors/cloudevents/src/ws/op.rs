@@ -361,7 +361,8 @@ pub(super) fn check_tree(member: &str, json: &RawValue) -> Result<(), Problem> {
 fn filters(json: Option<&RawValue>) -> Result<Filters, Problem> {
     let Some(json) = json else { return Ok(Filters::default()) };
     check_tree("filters", json)?;
-    let json = serde_json::from_str(json.get()).map_err(|error| bad_request(format!("filters: {error}")))?;
+    let json = framegate_broker::json::parse(json.get().as_bytes())
+        .map_err(|error| bad_request(format!("filters: {error}")))?;
     Filters::parse(&json).map_err(|error| bad_request(format!("filters{} {}", error.pointer, error.detail)))
 }
 

@@ -88,7 +88,7 @@ fn retry_policy(format: &BodyFormat) -> RetryPolicy {
 fn classify_ret_code(body: &[u8]) -> Verdict {
     const RETRY: i64 = 2;
     const NOT_LISTENING: i64 = 5;
-    match serde_json::from_slice::<Value>(body).unwrap_or_default()["retCode"].as_i64() {
+    match framegate_broker::json::parse::<Value>(body).unwrap_or_default()["retCode"].as_i64() {
         Some(RETRY | NOT_LISTENING) => Verdict::Retry,
         _ => Verdict::Delivered,
     }

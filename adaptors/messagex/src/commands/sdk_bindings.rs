@@ -30,7 +30,7 @@ pub(crate) struct Unbinding {
 }
 
 fn criteria(call: &Call<'_, '_>) -> Result<Map<String, Value>, Failure> {
-    serde_json::from_str(call.payload.raw(Key::Arguments).unwrap_or("{}"))
+    framegate_broker::json::parse(call.payload.raw(Key::Arguments).unwrap_or("{}").as_bytes())
         .map_err(|error| Failure::field("arguments", format!("cannot be read: {error}")))
 }
 

@@ -40,7 +40,8 @@ fn parse(field: &str, text: &str) -> Result<Description, String> {
     if text.len() > USER_DATA_BYTES_MAX {
         return Err(format!("{field} has {} bytes, but the limit is {USER_DATA_BYTES_MAX}", text.len()));
     }
-    serde_json::from_str(text).map_err(|error| format!("invalid {field}: {error}"))
+    framegate_adaptor_api::broker::json::parse(text.as_bytes())
+        .map_err(|error| format!("invalid {field}: {error}"))
 }
 
 fn read_id(field: &str, id: Value) -> Result<String, String> {

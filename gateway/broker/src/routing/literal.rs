@@ -78,7 +78,7 @@ fn needs_one_empty_word(pattern: &str) -> bool {
 }
 
 fn parse(json: &str) -> Option<Value> {
-    let mut value = serde_json::from_str(json).ok()?;
+    let mut value = crate::json::parse(json.as_bytes()).ok()?;
     normalize(&mut value);
     Some(value)
 }

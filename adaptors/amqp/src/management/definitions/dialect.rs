@@ -135,7 +135,8 @@ pub(super) fn export_arguments(arguments: &Arguments, entry: &mut Value) {
 
 /// Returns the array or table that a binding stores as exactly this text.
 fn parse_nested(text: &str) -> Option<Value> {
-    let nested: Value = serde_json::from_str(text).ok().filter(|_| text.starts_with(['[', '{']))?;
+    let nested: Value =
+        framegate_broker::json::parse(text.as_bytes()).ok().filter(|_| text.starts_with(['[', '{']))?;
     let table = OwnedTable::read(Fields(&json!({"table": {"value": nested}})), "table").ok()?;
     let stored = headers::typed(&table.table().get("value")?);
     matches!(stored, HeaderValue::Text(stored) if stored == text).then_some(nested)

@@ -68,7 +68,7 @@ pub(super) fn key_id(value: &Value) -> String {
 }
 
 fn object(encoded: &str) -> Option<Map<String, Value>> {
-    match serde_json::from_slice(&URL_SAFE_NO_PAD.decode(encoded).ok()?) {
+    match framegate_broker::json::parse(&URL_SAFE_NO_PAD.decode(encoded).ok()?) {
         Ok(Value::Object(members)) => Some(members),
         _ => None,
     }
