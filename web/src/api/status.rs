@@ -138,6 +138,6 @@ fn event(event: &EventInfo) -> Event<'_> {
         subject: event.subject.as_str(),
         time_ms: event.time_ms,
         // Event bodies are always JSON objects.
-        data: serde_json::from_str::<Value>(&event.body).unwrap_or_default(),
+        data: framegate_broker::json::parse::<Value>(event.body.as_bytes()).unwrap_or_default(),
     }
 }

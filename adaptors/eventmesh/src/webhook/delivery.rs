@@ -142,7 +142,7 @@ impl Encoder {
         let frame = self.converter.convert(Format::Mesh, &delivery.frame);
         let attribute = |name| frame.attr(name).filter(|value| !value.is_empty());
         let json = self.converter.encode(Format::Mesh, &delivery.envelope, &frame, &delivery.origin).ok()?;
-        let message: Value = serde_json::from_slice(&json).ok()?;
+        let message: Value = framegate_broker::json::parse(&json).ok()?;
         let [head, tail] = if is_marked_as_cloudevent(&delivery.frame) {
             self.form_event(delivery)?
         } else {

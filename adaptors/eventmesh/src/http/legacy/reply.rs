@@ -42,7 +42,7 @@ pub(super) fn reply_response(
         Format::Mesh => {
             let frame = converter.convert(format, &reply.frame);
             let json = converter.encode_delivery(format, reply).ok()?;
-            let MeshReply { topic, body, properties } = serde_json::from_slice(&json).ok()?;
+            let MeshReply { topic, body, properties } = framegate_broker::json::parse(&json).ok()?;
             segments.extend([
                 escape(format!(r#"{{"topic":{topic},"body":"#).as_bytes())?,
                 converter.share_data(&frame, "eventmesh/mesh-reply", || escape(body.get().as_bytes()))?,
