@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use harness::messagex::MessageX;
-use harness::{Gateway, wait_until};
+use harness::{Gateway, http, wait_until};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::json;
@@ -42,6 +42,27 @@ fn inputs() -> Vec<(&'static str, Vec<u8>)> {
         ("oversize length", vec![0x00, 0x10, 0x00, 0x01, b'{', b'"']),
         ("huge header", [b"GET / HTTP/1.1\r\nX: ".to_vec(), vec![b'a'; 256 * 1024]].concat()),
     ]
+}
+
+/// Sends JSON that is thousands of levels deep for `serde_json`, which restarts its depth limit at a private key.
+fn send_deep_json(address: &str) {
+    let deep = (0..40).fold("1".to_owned(), |inner, _| {
+        let inner = inner.replace('\\', r"\u005c").replace('"', r"\u0022");
+        format!(r#"{}{{"$serde_json::private::RawValue":"{inner}"}}{}"#, "[".repeat(120), "]".repeat(120))
+    });
+    let query = deep.replace('\\', "%5C").replace('"', "%22");
+    for (method, path, query, body, status) in [
+        ("GET", "/a2a/health?pageSize=", query.as_str(), "", 200),
+        ("GET", "/v1/sse?topic=deep&filter=", query.as_str(), "", 400),
+        ("PUT", "/a2a/agents/deep/card", "", deep.as_str(), 400),
+        ("POST", "/v1/subscriptions", "", deep.as_str(), 400),
+        // A payload is not parsed into a tree.
+        ("POST", "/v1/topics/deep/events", "", deep.as_str(), 202),
+    ] {
+        let headers = [("Content-Type", "application/json")];
+        let response = http::request(address, method, &format!("{path}{query}"), &headers, body.as_bytes());
+        assert_eq!(response.status, status, "{method} {path}");
+    }
 }
 
 /// Describes the start of the server's response and whether it closed the connection within `timeout`.
@@ -127,6 +148,7 @@ fn every_listener_refuses_hostile_input_and_keeps_serving() {
         cases_run += 2;
     }
     assert!(cases_run >= gateway.listeners().len() * (inputs().len() + 2));
+    send_deep_json(&gateway.address("http"));
 
     let before = round_trips.load(Ordering::Relaxed);
     wait_until("further round trips", || (round_trips.load(Ordering::Relaxed) > before + 50).then_some(()));

@@ -2,7 +2,10 @@
 //!
 //! If an object starts with the key `$serde_json::private::RawValue`, `Value` parses that member's string as JSON in
 //! place of the object, with a new depth limit. The result differs from what other parsers see, and nesting such
-//! objects overflows the stack.
+//! objects overflows the stack. New input with that key is refused, and in data that was already accepted the key is
+//! renamed.
+
+use std::borrow::Cow;
 
 use serde::Deserialize;
 use serde::de::Error as _;
@@ -23,12 +26,43 @@ pub fn parse<'a, T: Deserialize<'a>>(text: &'a [u8]) -> serde_json::Result<T> {
 /// Checks that a text is safe to parse as a `Value`.
 ///
 /// # Errors
-/// Fails if the text contains the reserved string, in any spelling.
+/// Fails if the text contains the reserved key, in any spelling.
 pub fn check(text: &[u8]) -> serde_json::Result<()> {
-    if text.split(|byte| *byte == b'"').any(is_reserved) {
-        return Err(serde_json::Error::custom(format_args!("the string {RESERVED:?} is reserved")));
+    if reserved_keys(text).next().is_some() {
+        return Err(serde_json::Error::custom(format_args!("the key {RESERVED:?} is reserved")));
     }
     Ok(())
+}
+
+/// Makes a text safe to parse as a `Value`, by prefixing each reserved key with an underscore.
+///
+/// Use it for stored data and for messages between nodes, where one client's key must not make the rest unreadable.
+/// The key can get there from other formats, such as an AMQP table.
+#[must_use]
+pub fn sanitize(text: &[u8]) -> Cow<'_, [u8]> {
+    let (mut sanitized, mut copied) = (Vec::new(), 0);
+    for offset in reserved_keys(text) {
+        sanitized.extend_from_slice(&text[copied..offset]);
+        sanitized.push(b'_');
+        copied = offset;
+    }
+    if sanitized.is_empty() {
+        return Cow::Borrowed(text);
+    }
+    sanitized.extend_from_slice(&text[copied..]);
+    Cow::Owned(sanitized)
+}
+
+/// Returns the offset of the first character of each reserved key.
+fn reserved_keys(text: &[u8]) -> impl Iterator<Item = usize> {
+    // Most texts have neither byte, and `contains` is much faster than `split`.
+    let text: &[u8] = if text.contains(&b'$') || text.contains(&b'\\') { text } else { &[] };
+    let mut next = 0;
+    text.split(|byte| *byte == b'"').filter_map(move |unquoted| {
+        let offset = next;
+        next += unquoted.len() + 1;
+        (is_reserved(unquoted) && text.get(next..)?.trim_ascii_start().starts_with(b":")).then_some(offset)
+    })
 }
 
 fn is_reserved(unquoted: &[u8]) -> bool {
@@ -55,5 +89,13 @@ mod tests {
             let text = format!(r#"["\"", {{"{key}": "1"}}]"#);
             assert_eq!(parse::<serde_json::Value>(text.as_bytes()).is_ok(), is_accepted, "{key}");
         }
+    }
+
+    #[test]
+    fn sanitizing_renames_keys_and_keeps_values() {
+        let text =
+            |prefix: &str| format!(r#"{{"{prefix}{RESERVED}" : {{"{prefix}{RESERVED}":"{RESERVED}"}}}}"#);
+        assert_eq!(&*sanitize(text("").as_bytes()), text("_").as_bytes());
+        assert!(check(text("_").as_bytes()).is_ok());
     }
 }

@@ -64,7 +64,7 @@ fn encode(service: &str, message: &impl Serialize) -> Result<Vec<u8>, Error> {
 
 fn decode<T: DeserializeOwned>(service: &str, message: &[u8]) -> Result<T, Error> {
     // serde's own message may quote a secret from the input.
-    serde_json::from_slice(message).map_err(|error| {
+    serde_json::from_slice(&framegate_broker::json::sanitize(message)).map_err(|error| {
         Error::internal(format!("cannot decode a message of {service} at byte {}", error.column()))
     })
 }

@@ -138,6 +138,7 @@ fn event(event: &EventInfo) -> Event<'_> {
         subject: event.subject.as_str(),
         time_ms: event.time_ms,
         // Event bodies are always JSON objects.
-        data: framegate_broker::json::parse::<Value>(event.body.as_bytes()).unwrap_or_default(),
+        data: serde_json::from_slice::<Value>(&framegate_broker::json::sanitize(event.body.as_bytes()))
+            .unwrap_or_default(),
     }
 }

@@ -159,7 +159,9 @@ pub(super) fn query(text: Option<&str>) -> Map<String, Value> {
         .iter()
         .map(|(name, value)| {
             let typed = match name {
-                "pageSize" | "historyLength" | "includeArtifacts" => serde_json::from_str(value).ok(),
+                "pageSize" | "historyLength" | "includeArtifacts" => {
+                    framegate_broker::json::parse(value.as_bytes()).ok()
+                }
                 _ => None,
             };
             (name.to_owned(), typed.unwrap_or_else(|| value.into()))

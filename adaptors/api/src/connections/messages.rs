@@ -155,7 +155,8 @@ pub(super) async fn send<T: Serialize>(outgoing: &mpsc::Sender<Bytes>, values: V
 /// Returns the values of the next message, or `None` if the channel has ended or must end. Cancel-safe.
 pub(super) async fn receive<T: DeserializeOwned>(incoming: &mut mpsc::Receiver<Bytes>) -> Option<Vec<T>> {
     let message = incoming.recv().await?;
-    let values: Result<_, _> = serde_json::Deserializer::from_slice(&message).into_iter().collect();
+    let json = framegate_broker::json::sanitize(&message);
+    let values: Result<_, _> = serde_json::Deserializer::from_slice(&json).into_iter().collect();
     // serde's own message may quote a secret from the input.
     values.inspect_err(|error| tracing::warn!(byte = error.column(), "malformed message about clients")).ok()
 }

@@ -22,8 +22,9 @@ use framegate_broker::lock::LockExt as _;
 use framegate_broker::{Access, Delivery, Kind, Name, Principal};
 use framegate_frame::names;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode, utf8_percent_encode};
-use serde_json::Value;
+use serde::Deserialize;
 use serde_json::value::RawValue;
+use serde_json::{Map, Value};
 use tokio::task::AbortHandle;
 
 use super::{BodyFormat, Webhook};
@@ -142,11 +143,11 @@ impl Encoder {
         let frame = self.converter.convert(Format::Mesh, &delivery.frame);
         let attribute = |name| frame.attr(name).filter(|value| !value.is_empty());
         let json = self.converter.encode(Format::Mesh, &delivery.envelope, &frame, &delivery.origin).ok()?;
-        let message: Value = framegate_broker::json::parse(&json).ok()?;
+        let FormMessage { body, properties } = serde_json::from_slice(&json).ok()?;
         let [head, tail] = if is_marked_as_cloudevent(&delivery.frame) {
             self.form_event(delivery)?
         } else {
-            let escape = || Some(utf8_percent_encode(message["body"].as_str()?, ESCAPED).to_string().into());
+            let escape = || Some(utf8_percent_encode(&body, ESCAPED).to_string().into());
             [Bytes::new(), self.converter.share_data(&frame, "eventmesh/form", escape)?]
         };
         let fields = encode_form(&[
@@ -154,7 +155,7 @@ impl Encoder {
             ("uniqueId", attribute("uniqueid").unwrap_or_default()),
             ("randomNo", &now_ms().to_string()),
             ("topic", &self.hook.topic),
-            ("extFields", &message["properties"].to_string()),
+            ("extFields", &Value::Object(properties).to_string()),
         ]);
         let headers = [
             ("content-type", "application/x-www-form-urlencoded"),
@@ -167,6 +168,14 @@ impl Encoder {
         let content = payload(&headers, Bytes::from_static(b"content="))?.append(head).append(tail);
         Some(content.append(format!("&{fields}").into()))
     }
+}
+
+/// The members of a MeshMessage that a form has.
+#[derive(Deserialize)]
+struct FormMessage {
+    body: String,
+    /// Unlike a `Value`, a `Map` of strings is safe to parse with any key.
+    properties: Map<String, Value>,
 }
 
 impl Handler for Encoder {

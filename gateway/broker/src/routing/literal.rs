@@ -78,7 +78,7 @@ fn needs_one_empty_word(pattern: &str) -> bool {
 }
 
 fn parse(json: &str) -> Option<Value> {
-    let mut value = crate::json::parse(json.as_bytes()).ok()?;
+    let mut value = serde_json::from_slice(&crate::json::sanitize(json.as_bytes())).ok()?;
     normalize(&mut value);
     Some(value)
 }

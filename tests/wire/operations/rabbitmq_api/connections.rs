@@ -107,3 +107,20 @@ fn update_secret_accepts_only_a_token_of_the_same_user() {
     update(&mut client, &token("bob", 0));
     assert_eq!(client.method().summary(), "connection 530 NOT_ALLOWED - New secret was refused 10.70");
 }
+
+#[test]
+fn argument_named_like_a_private_key_of_the_json_parser_is_exported_with_a_prefix() {
+    const KEY: &str = "$serde_json::private::RawValue";
+    let server = Server::start();
+    let mut client = server.connect("billing");
+    let table = || vec![(KEY, Field::Text("["))];
+    client.send_declare(1, "work", DURABLE, &[("note", Field::Table(table()))]);
+    client.expect_method(QUEUE_DECLARE_OK);
+    let binding = args().short(0).text("work").text("amq.headers").text("").octet(0).table(&table());
+    client.send_method(1, QUEUE_BIND, binding);
+    client.expect_method(QUEUE_BIND_OK);
+
+    let (export, renamed) = (server.get("definitions"), format!("_{KEY}"));
+    assert_eq!(export["queues"][0]["arguments"]["note"][&renamed], "[");
+    assert_eq!(export["bindings"][0]["arguments"][&renamed], "[");
+}

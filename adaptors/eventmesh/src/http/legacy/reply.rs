@@ -7,8 +7,8 @@ use framegate_adaptor_api::http::SegmentedBody;
 use framegate_adaptor_api::now_ms;
 use framegate_broker::Delivery;
 use serde::Deserialize;
-use serde_json::Value;
 use serde_json::value::RawValue;
+use serde_json::{Map, Value};
 
 use crate::convert::Converter;
 use crate::format::Format;
@@ -20,7 +20,8 @@ struct MeshReply<'a> {
     topic: Value,
     #[serde(borrow)]
     body: &'a RawValue,
-    properties: Value,
+    /// Unlike a `Value`, a `Map` of strings is safe to parse with any key.
+    properties: Map<String, Value>,
 }
 
 /// Returns a successful response. Callers that receive the same large reply share its encoded data.
@@ -42,7 +43,8 @@ pub(super) fn reply_response(
         Format::Mesh => {
             let frame = converter.convert(format, &reply.frame);
             let json = converter.encode_delivery(format, reply).ok()?;
-            let MeshReply { topic, body, properties } = framegate_broker::json::parse(&json).ok()?;
+            let MeshReply { topic, body, properties } = serde_json::from_slice(&json).ok()?;
+            let properties = Value::Object(properties);
             segments.extend([
                 escape(format!(r#"{{"topic":{topic},"body":"#).as_bytes())?,
                 converter.share_data(&frame, "eventmesh/mesh-reply", || escape(body.get().as_bytes()))?,

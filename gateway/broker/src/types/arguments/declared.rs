@@ -66,7 +66,8 @@ pub(super) fn attach(properties: &mut QueueProperties, declared: Arguments, effe
 
 /// Returns the declared arguments of an object whose settings are now `effective`.
 fn restore(record: Option<&str>, effective: Arguments) -> Arguments {
-    let record = record.and_then(|record| serde_json::from_str::<(Arguments, Arguments)>(record).ok());
+    let record = record.map(|record| crate::json::sanitize(record.as_bytes()));
+    let record = record.and_then(|record| serde_json::from_slice::<(Arguments, Arguments)>(&record).ok());
     let Some((mut declared, original)) = record else { return effective };
     declared.retain(|name, _| original.get(name) == effective.get(name));
     declared.extend(effective.into_iter().filter(|(name, value)| original.get(name) != Some(value)));

@@ -93,7 +93,7 @@ impl KeySource {
             return Err(format!("the issuer answered {}", response.status()).into());
         }
         let body = response.body_mut().with_config().limit(DOCUMENT_BYTES_MAX).read_to_vec()?;
-        Ok(serde_json::from_slice::<Document>(&body)?)
+        Ok(framegate_broker::json::parse::<Document>(&body)?)
     }
 }
 
