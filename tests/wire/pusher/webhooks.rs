@@ -20,9 +20,11 @@ fn webhooks_are_signed_and_keep_their_order_through_a_retry() {
     client.join("presence-a", "ann");
     assert_eq!(all.post().json()["events"][0]["name"], "channel_occupied");
     // No webhook reports an event that a schema refuses.
-    let schema = br#"{"pattern": "presence-a", "schema": {"required": ["on"]}}"#;
+    let schema = br#"{"pattern": "pusher.1.presence-a", "schema": {"required": ["on"]}}"#;
     let headers = [("Content-Type", "application/json")];
-    harness::http::request(&gateway.address("http"), "PUT", "/admin/v1/schemas/typing", &headers, schema);
+    let response =
+        harness::http::request(&gateway.address("http"), "PUT", "/admin/v1/schemas/typing", &headers, schema);
+    assert_eq!(response.json()["name"], "typing");
     client.whisper("presence-a", "client-typing", json!({}));
     expect_error(&mut client, Some(4301), "does not match schema 'typing'");
     client.whisper("presence-a", "client-typing", json!({"on": true}));
