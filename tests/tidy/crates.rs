@@ -90,7 +90,10 @@ const RESTRICTED: &[(&str, &[&str])] = &[
     // Used by the listeners and the webhook client.
     ("hyper", &["framegate", "framegate-adaptor-api"]),
     ("hyper-util", &["framegate", "framegate-adaptor-api"]),
-    ("rustls", &["framegate", "framegate-adaptor-api", "framegate-amqp", "framegate-client"]),
+    (
+        "rustls",
+        &["framegate", "framegate-adaptor-api", "framegate-amqp", "framegate-bench", "framegate-client"],
+    ),
     (
         "aws-lc-rs",
         &[
@@ -151,8 +154,9 @@ fn only_one_version_of_each_crate_is_built() {
     for (name, version) in built() {
         versions.entry(name).or_default().insert(version);
     }
-    // async-nats and nkeys require their own versions of these.
-    let allowed = ["cpufeatures", "getrandom", "rand", "rand_chacha", "rand_core", "syn", "untrusted"];
+    // async-nats, nkeys and jsonschema require their own versions of these.
+    let allowed =
+        ["cpufeatures", "fancy-regex", "getrandom", "rand", "rand_chacha", "rand_core", "syn", "untrusted"];
     versions.retain(|name, versions| versions.len() > 1 && !allowed.contains(&name.as_str()));
     assert!(versions.is_empty(), "{versions:?}");
 }
