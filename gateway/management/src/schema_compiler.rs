@@ -1,7 +1,7 @@
 //! Gives the broker its implementation of JSON Schema.
 
 use framegate_adaptor_api::msgpack::{self, Raw};
-use framegate_adaptor_api::payload::{CLOUDEVENTS_JSON, MediaClass, essence};
+use framegate_adaptor_api::payload::{MediaClass, is_structured};
 use framegate_broker::limits::SCHEMA_PAYLOAD_BYTES_MAX;
 use framegate_broker::schema::{SchemaCompiler, Validator, Violation};
 use framegate_frame::Frame;
@@ -79,8 +79,6 @@ fn read(frame: &Frame) -> Option<Value> {
     let without_byte_order_mark = data.strip_prefix("\u{feff}".as_bytes()).unwrap_or(data);
     let mut value: Value = framegate_broker::json::parse(without_byte_order_mark).ok()?;
     // Of a structured CloudEvent in another protocol's message, the data counts, as it does over HTTP.
-    let is_event = essence(media_type).eq_ignore_ascii_case(CLOUDEVENTS_JSON)
-        && frame.attr(SPECVERSION).is_none()
-        && value.get(SPECVERSION).is_some();
+    let is_event = is_structured(frame) && value.get(SPECVERSION).is_some();
     if is_event { value.get_mut("data").map(Value::take) } else { Some(value) }
 }

@@ -27,3 +27,5 @@ pub use media::{
     CLOUDEVENTS_JSON, JSON, MSGPACK, MediaClass, STRUCTURED_PREFIX, TEXT, compression, essence,
     has_media_prefix,
 };
+#[doc(hidden)]
+pub use structured::is_structured;

@@ -20,7 +20,8 @@ pub(super) struct EventFormat {
 }
 
 /// Returns whether the data is labelled as an event, and is not the payload of an outer event.
-pub(super) fn is_structured(frame: &Frame) -> bool {
+#[must_use]
+pub fn is_structured(frame: &Frame) -> bool {
     has_event_type(frame) && frame.attr(SPECVERSION).is_none()
 }
 
