@@ -15,9 +15,9 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::retention::Retention;
 pub(crate) use self::routes::{release_routes, start_routes};
-pub(crate) use self::succession::{
-    ClaimSettings, Succession, check_successor, check_takeover, describe_engine,
-};
+#[cfg(feature = "jetstream")]
+pub(crate) use self::succession::ClaimSettings;
+pub(crate) use self::succession::{Succession, check_successor, check_takeover, describe_engine};
 use crate::node::Node;
 
 inventory::submit! { ShardService::of::<Announce>() }
