@@ -6,6 +6,7 @@ use framegate_broker::limits::SCHEMA_PAYLOAD_BYTES_MAX;
 use framegate_broker::schema::{SchemaCompiler, Validator, Violation};
 use framegate_frame::Frame;
 use framegate_frame::names::{DATACONTENTTYPE, SPECVERSION};
+use jsonschema::error::ValidationErrorKind;
 use jsonschema::{PatternOptions, ValidationError};
 use serde_json::{Value, json};
 
@@ -23,8 +24,7 @@ fn compile(document: &Value) -> Result<Validator, String> {
         .offline()
         .with_pattern_options(PatternOptions::regex())
         .should_validate_formats(true);
-    let validator =
-        options.build(document).map_err(|error| format!("at '{}': {error}", error.instance_path()))?;
+    let validator = options.build(document).map_err(|error| describe_schema_error(&error))?;
     let mut simplified = document.clone();
     hide_alternatives(&mut simplified);
     // This fails if a reference points into an alternative. Violations then have the pointer of the whole payload.
@@ -36,6 +36,16 @@ fn compile(document: &Value) -> Result<Validator, String> {
         let error = locator.as_ref().and_then(|locator| locator.validate(payload).err());
         Err(error.map_or_else(|| Violation::new("", "value is not valid"), |error| describe(&error)))
     }))
+}
+
+/// `jsonschema` reports a valid pattern that needs backtracking as "not a regex", which hides the cause.
+fn describe_schema_error(error: &ValidationError<'_>) -> String {
+    let pointer = error.instance_path();
+    if matches!(error.kind(), ValidationErrorKind::Format { format } if format == "regex") {
+        format!("at '{pointer}': a pattern must be valid without look-around or back-references: {error}")
+    } else {
+        format!("at '{pointer}': {error}")
+    }
 }
 
 /// Moves each `anyOf` and `oneOf` into the condition of an `if`, which is tested but not explained.

@@ -280,6 +280,7 @@ fn schemas_and_payloads_beyond_the_limits_are_refused() {
         ("schema", nested("not", 65), "64 levels"),
         ("schema", json!({"$ref": format!("file://{}", file.display())}), "invalid schema"),
         ("schema", json!({"pattern": r"(a+)\1"}), "invalid schema"),
+        ("schema", json!({"pattern": "^P(?!.*W)"}), "without look-around"),
         ("schema", json!({"type": "text"}), "invalid schema"),
         ("schema", json!({"$serde_json::private::RawValue": "{}"}), "is reserved"),
         ("schema", Value::Null, "invalid schema"),
