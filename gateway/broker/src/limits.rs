@@ -347,6 +347,8 @@ pub const SCHEMA_BYTES_MAX: usize = 64 * 1024;
 pub const SCHEMA_PAYLOAD_BYTES_MAX: usize = 1024 * 1024;
 /// Maximum nesting of arrays and objects in a JSON Schema, and in a payload to which one applies.
 pub const SCHEMA_DEPTH_MAX: usize = 64;
+/// Maximum number of backtracking steps to match one string against a pattern of a JSON Schema.
+pub const SCHEMA_BACKTRACKS_MAX: usize = 10_000;
 
 /// Maximum number of routes per vhost.
 pub(crate) const ROUTES_MAX: usize = 256;

@@ -2,29 +2,39 @@
 
 use framegate_adaptor_api::msgpack::{self, Raw};
 use framegate_adaptor_api::payload::{MediaClass, is_structured};
-use framegate_broker::limits::SCHEMA_PAYLOAD_BYTES_MAX;
+use framegate_broker::limits::{SCHEMA_BACKTRACKS_MAX, SCHEMA_PAYLOAD_BYTES_MAX};
 use framegate_broker::schema::{SchemaCompiler, Validator, Violation};
 use framegate_frame::Frame;
 use framegate_frame::names::{DATACONTENTTYPE, SPECVERSION};
-use jsonschema::error::ValidationErrorKind;
 use jsonschema::{PatternOptions, ValidationError};
 use serde_json::{Value, json};
 
 /// One byte of MessagePack takes up to six as JSON.
 const CONVERTED_BYTES_MAX: usize = 6 * SCHEMA_PAYLOAD_BYTES_MAX;
+/// The largest payload whose violation of a backtracking schema is located. After a match reaches the backtracking
+/// limit, `jsonschema` collects all of the payload's errors up to 64 times.
+const EXPLAINED_BYTES_MAX: usize = 4096;
 const NO_ALTERNATIVE: &str = "value does not match the alternatives that the schema allows";
 
 inventory::submit! {
     SchemaCompiler { compile, read }
 }
 
-/// References to other documents are refused. So are patterns that need backtracking, because clients choose the text.
+/// References to other documents are refused. Clients choose the text that patterns search, so the backtracking engine
+/// serves only the schemas that the linear one cannot compile.
 fn compile(document: &Value) -> Result<Validator, String> {
-    let options = jsonschema::options()
+    let mut options = jsonschema::options()
         .offline()
         .with_pattern_options(PatternOptions::regex())
         .should_validate_formats(true);
-    let validator = options.build(document).map_err(|error| describe_schema_error(&error))?;
+    let mut built = options.build(document);
+    let may_backtrack = built.is_err();
+    if may_backtrack {
+        options = options
+            .with_pattern_options(PatternOptions::fancy_regex().backtrack_limit(SCHEMA_BACKTRACKS_MAX));
+        built = options.build(document);
+    }
+    let validator = built.map_err(|error| describe_schema_error(&error))?;
     let mut simplified = document.clone();
     hide_alternatives(&mut simplified);
     // This fails if a reference points into an alternative. Violations then have the pointer of the whole payload.
@@ -33,18 +43,18 @@ fn compile(document: &Value) -> Result<Validator, String> {
         if validator.is_valid(payload) {
             return Ok(());
         }
+        if may_backtrack && payload.to_string().len() > EXPLAINED_BYTES_MAX {
+            return Err(Violation::new("", "value is not valid, and too large to locate the error"));
+        }
         let error = locator.as_ref().and_then(|locator| locator.validate(payload).err());
         Err(error.map_or_else(|| Violation::new("", "value is not valid"), |error| describe(&error)))
     }))
 }
 
-/// `jsonschema` reports a valid pattern that needs backtracking as "not a regex", which hides the cause.
 fn describe_schema_error(error: &ValidationError<'_>) -> String {
-    let pointer = error.instance_path();
-    if matches!(error.kind(), ValidationErrorKind::Format { format } if format == "regex") {
-        format!("at '{pointer}': a pattern must be valid without look-around or back-references: {error}")
-    } else {
-        format!("at '{pointer}': {error}")
+    match error.instance_path().as_str() {
+        "" => error.to_string(),
+        pointer => format!("at '{pointer}': {error}"),
     }
 }
 

@@ -269,6 +269,26 @@ fn a_device_stays_connected_at_qos_0_and_can_clear_a_retained_message() {
 }
 
 #[test]
+fn patterns_can_use_look_around_within_the_backtracking_limit() {
+    let server = start();
+    let long_text = format!("{}end", "word ".repeat(20_000));
+    for (pattern, valid, invalid, expected) in [
+        (r"^P(?!.*W)\d+[A-Z]$", "P1D", "P1W", "at '/text'"),
+        (r"\bend\b", long_text.as_str(), "endless", "at '/text'"),
+        ("^(?!word)", "end", long_text.as_str(), "too large to locate"),
+        // The second alternative would match, but only after about 2^16 steps in the first.
+        (r"^(?:(a|a(?=.))+\1b|a+c)$", "aac", "aaaaaaaaaaaaaaaac", "backtracking"),
+    ] {
+        let schema = json!({"properties": {"text": {"pattern": pattern}}});
+        server.admin("PUT /schemas/note", json!({"pattern": "notes", "schema": schema}));
+        let publish =
+            |text: &str| post(server.login(ROOT), "POST /v1/topics/notes/events", &json!({"text": text}));
+        assert_eq!(publish(valid), Ok(()), "{pattern}");
+        assert_refused(publish(invalid), expected);
+    }
+}
+
+#[test]
 fn schemas_and_payloads_beyond_the_limits_are_refused() {
     let server = start();
     let login = server.login(ROOT);
@@ -279,8 +299,7 @@ fn schemas_and_payloads_beyond_the_limits_are_refused() {
         ("schema", json!({"title": "x".repeat(65_536)}), "at most 65536 bytes"),
         ("schema", nested("not", 65), "64 levels"),
         ("schema", json!({"$ref": format!("file://{}", file.display())}), "invalid schema"),
-        ("schema", json!({"pattern": r"(a+)\1"}), "invalid schema"),
-        ("schema", json!({"pattern": "^P(?!.*W)"}), "without look-around"),
+        ("schema", json!({"pattern": "(a"}), "invalid schema"),
         ("schema", json!({"type": "text"}), "invalid schema"),
         ("schema", json!({"$serde_json::private::RawValue": "{}"}), "is reserved"),
         ("schema", Value::Null, "invalid schema"),
@@ -307,7 +326,10 @@ fn schemas_and_payloads_beyond_the_limits_are_refused() {
         "PUT /schemas/tree",
         json!({"pattern": "tree", "schema": {"anyOf": [branch("a"), branch("b")]}}),
     );
-    assert_refused(post(login, "POST /v1/topics/tree/events", &nested("a", 60)), "alternatives");
+    assert_refused(
+        post(login, "POST /v1/topics/tree/events", &nested("a", 60)),
+        "at the top level: value does not match the alternatives",
+    );
 
     for number in 2..256 {
         server.admin(&format!("PUT /schemas/s{number}"), json!({"pattern": "unused", "schema": true}));

@@ -240,7 +240,7 @@ pub enum BrokerError {
     #[error("the connection to the shard's owner was interrupted; the request may have taken effect")]
     Interrupted,
     /// The payload does not match a [schema](crate::schema) of a topic or queue that it would reach.
-    #[error("payload does not match schema '{schema}' at '{pointer}': {reason}")]
+    #[error("payload does not match schema '{schema}' at {}: {reason}", describe_pointer(.pointer))]
     #[non_exhaustive]
     SchemaViolation {
         /// The schema's name.
@@ -250,6 +250,10 @@ pub enum BrokerError {
         /// The rule that the value breaks. It can name properties, but quotes no value of the payload.
         reason: String,
     },
+}
+
+fn describe_pointer(pointer: &str) -> String {
+    if pointer.is_empty() { "the top level".to_owned() } else { format!("'{pointer}'") }
 }
 
 const EXCLUSIVE_QUEUE: &str = "it is exclusive to another connection";
