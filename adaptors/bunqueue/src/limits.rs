@@ -36,6 +36,8 @@ pub(crate) const HTTP_QUERIES_MAX: usize = 4;
 pub(crate) const LARGE_RESPONSE_BYTES: usize = 64 * 1024;
 /// Bytes of distinct large responses that clients have yet to read. Further queries are refused.
 pub(crate) const HTTP_RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;
+/// Maximum number of jobs in one HTTP push that get a copy of the request's trace context.
+pub(crate) const TRACED_JOBS_MAX: usize = 1000;
 /// Longest job name in UTF-16 units.
 pub(crate) const JOB_NAME_UNITS_MAX: usize = 256;
 /// Longest group id in UTF-16 units.

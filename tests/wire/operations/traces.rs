@@ -9,7 +9,7 @@ use harness::peers::amqp::{Amqp, Field, args};
 use harness::peers::stomp::Stomp;
 use harness::peers::{bound_queue, mqtt};
 use harness::receiver::{Reaction, Receiver};
-use harness::{Gateway, Options, http, wait_until};
+use harness::{Gateway, Options, http, pusher, wait_until};
 use serde_json::{Value, json};
 
 const PAYLOAD: &str = "confidential payload";
@@ -59,6 +59,24 @@ fn publish_http(gateway: &Gateway, topic: &str, parent: &str) {
     let path = format!("/v1/topics/{topic}/events");
     let response = http::request(&gateway.address("http"), "POST", &path, &headers, PAYLOAD.as_bytes());
     assert_eq!(response.status, 202, "{}", response.text());
+}
+
+fn post_json(gateway: &Gateway, listener: &str, path: &str, parent: &str, body: &str) {
+    let headers = [("Content-Type", "application/json"), ("traceparent", parent)];
+    let response = http::request(&gateway.address(listener), "POST", path, &headers, body.as_bytes());
+    assert_eq!(response.status, 200, "{}", response.text());
+}
+
+/// Pushes to the queue that `bound_queue` names after the topic.
+fn push_job(gateway: &Gateway, topic: &str, parent: &str) {
+    let body = json!({"data": {"text": PAYLOAD}}).to_string();
+    post_json(gateway, "bunqueue-http", &format!("/queues/to-{topic}/jobs"), parent, &body);
+}
+
+fn publish_pusher(gateway: &Gateway, topic: &str, parent: &str) {
+    let channel = topic.trim_start_matches("pusher.1.");
+    let body = json!({"name": "created", "channel": channel, "data": PAYLOAD}).to_string();
+    post_json(gateway, "pusher", &pusher::signed_path("POST", "/events", &[], &body), parent, &body);
 }
 
 fn publish_amqp(gateway: &Gateway, topic: &str, parent: &str) {
@@ -117,17 +135,20 @@ fn consume_plugin(gateway: &Gateway, queue: &str) {
 fn messages_between_protocols_have_connected_spans_without_their_payload() {
     type Publish = fn(&Gateway, topic: &str, parent: &str);
     type Consume = fn(&Gateway, queue: &str);
-    let crossings: [(&str, Publish, Consume); 6] = [
+    let crossings: [(&str, Publish, Consume); 8] = [
         ("http", publish_http, consume_plugin),
         ("amqp", publish_amqp, consume_job),
         ("eventmesh", publish_eventmesh, consume_amqp),
         ("messagex", publish_messagex, consume_amqp),
         ("mqtt", publish_mqtt, consume_plugin),
         ("stomp", publish_stomp, consume_amqp),
+        ("jobs", push_job, consume_job),
+        ("pusher.1.orders", publish_pusher, consume_amqp),
     ];
     let collector = Receiver::start();
-    let listeners = ["lines", "mqtt", "stomp"].map(|name| format!("listeners.{name}.addr = '127.0.0.1:0'\n"));
-    let gateway = Gateway::start_with(options(&collector).config(&listeners.concat()));
+    let listeners =
+        ["lines", "mqtt", "pusher", "stomp"].map(|name| format!("listeners.{name}.addr = '127.0.0.1:0'\n"));
+    let gateway = Gateway::start_with(options(&collector).config(&listeners.concat()).config(pusher::APP));
     for (trace, (topic, publish, consume)) in (1..).zip(crossings) {
         let queue = bound_queue(&gateway, topic);
         publish(&gateway, topic, &traceparent(trace));
@@ -155,6 +176,18 @@ fn messages_between_protocols_have_connected_spans_without_their_payload() {
             .then_some(())
     });
     assert_eq!(gateway.metric("framegate_spans_dropped_total"), 0.0);
+}
+
+#[test]
+fn a_worker_sees_the_trace_context_of_a_pushed_job_only_with_attributes_key() {
+    for (config, is_visible) in [("", false), ("protocols.bunqueue.attributes_key = '_event'", true)] {
+        let gateway = Gateway::start_with(Options::default().config(config));
+        push_job(&gateway, "t", &traceparent(1));
+        let reply =
+            http::request(&gateway.address("bunqueue-http"), "GET", "/queues/to-t/jobs", &[], b"").json();
+        assert_eq!(reply["job"]["data"]["text"], PAYLOAD);
+        assert_eq!(reply.to_string().contains(&traceparent(1)), is_visible, "{reply}");
+    }
 }
 
 #[test]

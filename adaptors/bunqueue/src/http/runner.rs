@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use framegate_adaptor_api::connections::Tracked;
 use framegate_adaptor_api::http::LinkLeases;
+use framegate_adaptor_api::metadata::TraceContext;
 use framegate_adaptor_api::{Client, Outbound, Warnings};
 use framegate_broker::{
     BrokerError, Connection, ConnectionEvent, ConsumerId, Effect, JobId, JobInfo, JobPull, JobReply,
@@ -18,7 +19,7 @@ use crate::adaptor::parse_fields;
 use crate::codec::{Item, Raw, put_json};
 use crate::commands::{Fields, Op};
 use crate::handlers::{Handler, is_large_query};
-use crate::limits::HTTP_RESPONSE_BYTES_MAX;
+use crate::limits::{HTTP_RESPONSE_BYTES_MAX, TRACED_JOBS_MAX};
 use crate::reply::{ReqId, reply_json, take_payloads};
 use crate::shutdown::stopped;
 
@@ -39,6 +40,7 @@ pub(crate) struct CommandRunner {
     /// The signal that ends a pull without jobs.
     stopping: Option<watch::Receiver<bool>>,
     warnings: Warnings,
+    trace: Option<TraceContext<'static>>,
 }
 
 /// The temporary connection of a pull. Dropping it requeues the jobs, unless the response has them.
@@ -86,6 +88,7 @@ impl CommandRunner {
             link,
             stopping: None,
             warnings: Warnings::default(),
+            trace: None,
         }
     }
 
@@ -104,6 +107,11 @@ impl CommandRunner {
         self.warnings = warnings;
     }
 
+    /// Sets the trace context for the jobs that the request pushes.
+    pub(crate) fn set_trace(&mut self, trace: Option<TraceContext<'_>>) {
+        self.trace = trace.map(TraceContext::into_owned);
+    }
+
     /// Runs a command. `fields` and the reply are MessagePack maps, as over TCP.
     pub(crate) async fn run(&mut self, op: Op, fields: BytesMut) -> Bytes {
         if is_large_query(op) && !self.is_query {
@@ -114,7 +122,8 @@ impl CommandRunner {
             self.handler.start(op, &ReqId::default(), &Fields::new(map), &mut out);
         }
         drop(fields);
-        while let Some((id, request)) = out.requests.pop() {
+        while let Some((id, mut request)) = out.requests.pop() {
+            self.add_trace(&mut request);
             let reply = self.call(request).await;
             self.handler.effect(Effect::Reply(id, reply), &mut out);
         }
@@ -159,6 +168,18 @@ impl CommandRunner {
         match self.client.call(Request::Job(Box::new(JobRequest::stats()))).await? {
             Reply::Job(JobReply::Figures(stats)) => Ok(*stats),
             _ => Ok(JobStats::default()),
+        }
+    }
+
+    /// Adds the trace context to pushed jobs. A repeating job gets none, because its trace would never end.
+    fn add_trace(&self, request: &mut Request) {
+        if let Some(trace) = &self.trace
+            && let Request::Job(request) = request
+            && let JobRequest::Push(jobs) = &mut **request
+        {
+            for job in jobs.iter_mut().take(TRACED_JOBS_MAX).filter(|job| job.terms.repeat.is_none()) {
+                job.frame = trace.apply(job.frame.clone());
+            }
         }
     }
 

@@ -11,6 +11,7 @@ use axum::response::Response;
 use bytes::{Bytes, BytesMut};
 use framegate_adaptor_api::connections::{self, HttpPeer, Tracked};
 use framegate_adaptor_api::http::{LongPoll, Query, begin_removal, extend_timeout, origin};
+use framegate_adaptor_api::metadata::TraceContext;
 use framegate_adaptor_api::{BodyError, Client, HttpContext, LoginError, read_body};
 use framegate_broker::{BrokerError, Name, Principal};
 use serde_json::json;
@@ -125,6 +126,7 @@ impl HttpService {
             Action::Command(op) => {
                 let mut runner = self.runner(client);
                 runner.end_pull_at(self.context.stopping.clone());
+                runner.set_trace(TraceContext::from_http(&parts.headers));
                 let reply = runner.run(op, fields).await;
                 if runner.has_pulled_jobs() {
                     // Otherwise a revocation could withhold the finished response.

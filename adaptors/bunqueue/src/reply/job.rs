@@ -107,8 +107,10 @@ fn encode_job(
     map.text("id", &job.id);
     map.text("queue", &job.queue);
     let message = codec.message(info);
-    // Only a plain message (`is_passing`) or a job that names its publisher has attributes to report.
-    let has_attributes = job.is_passing || message.attr(names::FRAMEGATEUSER).is_some();
+    // A plain message (`is_passing`) or a job that names its publisher has attributes to report. A pushed job's trace
+    // context is reported only with `attributes_key`.
+    let shows_trace = codec.attributes_key.is_some() && message.attr(names::TRACEPARENT).is_some();
+    let has_attributes = job.is_passing || shows_trace || message.attr(names::FRAMEGATEUSER).is_some();
     let attributes = has_attributes.then(|| codec.attributes(&message));
     map.text("name", job_name(&message));
     put_data(&mut map, info, data, &options, attributes.as_ref(), codec, splices);

@@ -71,8 +71,11 @@ fn prepare(caller: &Caller, events: &[Event<'_>]) -> Result<(Vec<Target>, Vec<Pu
         caller.app.check_data_size(&data).map_err(ApiError::too_large)?;
         let head =
             Head::new(&event.name, event.socket_id.as_deref().filter(|id| !id.is_empty()), None).encode();
-        let inbound =
+        let mut inbound =
             caller.adaptor.decode(WireRef::new(&head, data.as_bytes())).map_err(ApiError::bad_request)?;
+        if let Some(trace) = &caller.trace {
+            inbound.frame = trace.apply(inbound.frame);
+        }
         let info = event.info.as_deref().map(Info::parse).transpose()?;
         let names = event.channels.as_deref().unwrap_or(event.channel.as_slice());
         if names.is_empty() {

@@ -14,6 +14,7 @@ use framegate_adaptor_api::axum::routing::{get, post};
 use framegate_adaptor_api::broker::{Access, BrokerError, Kind};
 use framegate_adaptor_api::connections::LogLimit;
 use framegate_adaptor_api::http::Query;
+use framegate_adaptor_api::metadata::TraceContext;
 use framegate_adaptor_api::{
     Client, FrameAdaptor, HttpContext, LoginError, now_ms, payload, problem, read_body, tracing,
 };
@@ -95,7 +96,8 @@ impl Api {
             .log_in(&app)
             .await
             .map_err(|error| ApiError::login(&error, app.describe_login_error(&error)))?;
-        let caller = Caller { app, client, adaptor: Arc::clone(&self.adaptor) };
+        let trace = TraceContext::from_http(&head.headers).map(TraceContext::into_owned);
+        let caller = Caller { app, client, adaptor: Arc::clone(&self.adaptor), trace };
         match operation {
             Operation::Trigger => events::trigger(&caller, &body).await,
             Operation::TriggerBatch => events::trigger_batch(&caller, &body).await,
@@ -143,6 +145,7 @@ struct Caller {
     app: Arc<App>,
     client: Client,
     adaptor: Arc<dyn FrameAdaptor>,
+    trace: Option<TraceContext<'static>>,
 }
 
 impl Caller {
