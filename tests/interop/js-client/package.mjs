@@ -20,11 +20,22 @@ async function run(cwd, program, ...args) {
   }
 }
 
+/** Copies the client's sources, because packing rewrites dist/, and tests/install may pack at the same time. */
+function copyClient(home, root) {
+  const copy = `${home}/checkout`;
+  const generated = ["dist", "LICENSE"];
+  for (const name of fs.readdirSync(`${root}/web/client`).filter((name) => !generated.includes(name))) {
+    fs.cpSync(`${root}/web/client/${name}`, `${copy}/web/client/${name}`, { recursive: true });
+  }
+  for (const name of ["LICENSE", "target"]) fs.symlinkSync(`${root}/${name}`, `${copy}/${name}`);
+  return `${copy}/web/client`;
+}
+
 /** Packs the client, installs it in a new project, and returns its exports. */
 export async function installPackage(home, root) {
   const project = `${home}/project`;
   fs.mkdirSync(project);
-  await run(`${root}/web/client`, "npm", "pack", "--silent", "--pack-destination", project);
+  await run(copyClient(home, root), "npm", "pack", "--silent", "--pack-destination", project);
   const [tarball] = fs.readdirSync(project);
   fs.writeFileSync(`${project}/package.json`, '{"type": "module", "private": true}');
   await run(project, "npm", "install", "--offline", "--no-audit", "--no-fund", `./${tarball}`);
