@@ -1,6 +1,7 @@
 //! Access to message headers through the adaptor that encoded them, so that they are stored only once.
 
 use std::collections::HashMap;
+use std::sync::LazyLock;
 
 use framegate_frame::Frame;
 
@@ -95,10 +96,12 @@ impl UserHeaderPlugin {
     }
 
     pub(crate) fn find(adaptor: &str) -> Option<UserHeaderFn> {
-        inventory::iter::<Self>
-            .into_iter()
-            .find(|plugin| plugin.adaptor == adaptor && (plugin.is_active)())
-            .map(|plugin| plugin.replace)
+        // A condition searches the whole plugin registry, which is too slow for every message. Its result is
+        // fixed at link time.
+        static ACTIVE: LazyLock<Vec<&UserHeaderPlugin>> = LazyLock::new(|| {
+            inventory::iter::<UserHeaderPlugin>.into_iter().filter(|plugin| (plugin.is_active)()).collect()
+        });
+        ACTIVE.iter().find(|plugin| plugin.adaptor == adaptor).map(|plugin| plugin.replace)
     }
 }
 
@@ -149,6 +152,8 @@ pub(crate) fn property(frame: &Frame, property: HashProperty) -> Option<String> 
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
     use framegate_frame::{FrameKind, Limits};
 
     use super::*;
@@ -156,6 +161,23 @@ mod tests {
     fn read_one_and_panic(_: &Frame, visit: &mut dyn FnMut(&str, HeaderValue<'_>)) {
         visit("first", HeaderValue::Null);
         panic!("injected");
+    }
+
+    static CHECKS: AtomicUsize = AtomicUsize::new(0);
+
+    fn count_check() -> bool {
+        CHECKS.fetch_add(1, Ordering::Relaxed);
+        true
+    }
+
+    inventory::submit! { UserHeaderPlugin::new("counted", |_, _| None).with_condition(count_check) }
+    inventory::submit! { UserHeaderPlugin::new("replaced", |_, _| None).with_condition(|| false) }
+
+    #[test]
+    fn the_condition_of_a_user_header_plugin_is_checked_once() {
+        let found = ["counted", "replaced", "counted"].map(|name| UserHeaderPlugin::find(name).is_some());
+        assert_eq!(found, [true, false, true]);
+        assert_eq!(CHECKS.load(Ordering::Relaxed), 1);
     }
 
     #[test]
