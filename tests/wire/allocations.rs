@@ -22,7 +22,8 @@ const PUBLISH_MAX: f64 = 30.0;
 const DELIVERY_MAX: f64 = 0.5;
 const ROUNDS: usize = 100;
 const ATTEMPTS_MAX: usize = 8;
-const SUBSCRIBERS: usize = 40;
+/// The second number of subscribers is served in batches.
+const SUBSCRIBERS: [usize; 2] = [40, 80];
 const BODY: &str = r#"{"order":7,"items":["tea","milk"]}"#;
 const PLAIN: &str = "Content-Type: application/json\r\n";
 const SECRET: &str = "a-secret-that-has-at-least-32-bytes";
@@ -177,10 +178,13 @@ fn http_publish_with_one_subscriber() {
 #[test]
 fn delivery_to_a_further_subscriber() {
     let gateway = start("");
-    let per_delivery = |all: f64| (all - PUBLISH_MAX) / (SUBSCRIBERS - 1) as f64;
-    let sse = per_delivery(fan_out(&gateway, "sse", SUBSCRIBERS, open_stream, read_stream));
-    let websocket = per_delivery(fan_out(&gateway, "ws", SUBSCRIBERS, open_socket, read_socket));
-    assert_within_limits(&[("SSE", sse, DELIVERY_MAX), ("WebSocket", websocket, DELIVERY_MAX)]);
+    for count in SUBSCRIBERS {
+        let per_delivery = |all: f64| (all - PUBLISH_MAX) / (count - 1) as f64;
+        let sse = per_delivery(fan_out(&gateway, &format!("sse{count}"), count, open_stream, read_stream));
+        let websocket =
+            per_delivery(fan_out(&gateway, &format!("ws{count}"), count, open_socket, read_socket));
+        assert_within_limits(&[("SSE", sse, DELIVERY_MAX), ("WebSocket", websocket, DELIVERY_MAX)]);
+    }
 }
 
 #[test]

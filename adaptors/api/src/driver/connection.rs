@@ -108,6 +108,8 @@ pub(super) struct Connection<P: Port, W> {
     timer: DeadlineTimer,
     /// Set while there are subscriptions. Records whether anything else has woken the task.
     round_filter: Option<WakeFilter>,
+    /// Whether a batch has encoded events that the next poll must write.
+    has_deferred_write: bool,
 }
 
 impl<P: Port, W: Transport> Connection<P, W>
@@ -159,6 +161,7 @@ where
             blocked_since: None,
             timer: DeadlineTimer::default(),
             round_filter: None,
+            has_deferred_write: false,
         }
     }
 
@@ -417,8 +420,13 @@ where
         if is_blocked {
             return busy;
         }
+        self.encode_events(cx, now) || busy
+    }
+
+    /// Passes the available events to the session. Returns `false` if every subscription is waiting.
+    fn encode_events(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
         match self.feeds.feed(cx, &mut *self.session, &mut self.out, OUTPUT_BYTES_MAX) {
-            Ok(FeedOutcome::Idle) => return busy,
+            Ok(FeedOutcome::Idle) => return false,
             Ok(FeedOutcome::Delivered) => self.apply_output(Ok(()), now),
             Ok(FeedOutcome::Stopped) => self.on_broker_stopped(None, now),
             Err(error) => self.apply_output(Err(error), now),

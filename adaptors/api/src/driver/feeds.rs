@@ -233,6 +233,11 @@ impl<F: Feed + 'static> Feeds<F> {
         !(self.active.is_empty() && self.pending.is_empty())
     }
 
+    /// Returns whether `poll_started` has a result to come.
+    pub(super) fn is_starting(&self) -> bool {
+        !(self.starting.is_empty() && self.rejected.is_empty())
+    }
+
     /// Returns whether no subscription is active.
     pub(super) fn is_empty(&self) -> bool {
         self.active.is_empty()

@@ -11,6 +11,7 @@ use axum::extract::ws::Message;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::Response;
 use bytes::Bytes;
+use framegate_broker::feed::batch;
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
 
@@ -82,7 +83,7 @@ async fn start(
     let transport = websocket_transport(socket, &*session).with_login_flag(trusted);
     let registration = Registration::new(deps.context.state(), endpoint, Transport::WebSocket);
     // A separate task frees the handshake state for the life of the connection.
-    tokio::spawn(drive_broker(transport, session, deps, registration));
+    tokio::spawn(batch::run(Box::pin(drive_broker(transport, session, deps, registration))));
 }
 
 pub(super) fn incoming(message: tungstenite::Message) -> Result<Message, Error> {

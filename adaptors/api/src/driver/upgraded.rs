@@ -4,7 +4,6 @@
 //! never shrink, however, so data frames bypass its write buffer, and its read buffer is a small window on
 //! the one in [`BufferedIo`].
 
-use std::cell::Cell;
 use std::io;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -14,6 +13,7 @@ use std::task::{Context, Poll, ready};
 use axum::Error;
 use axum::extract::ws;
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use framegate_broker::feed::batch::{recycle_buffer, take_buffer};
 use futures_util::future::BoxFuture;
 use futures_util::{Sink, SinkExt as _, Stream, StreamExt as _};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
@@ -36,14 +36,8 @@ use super::upgrade::incoming;
 use crate::session::MessageFormat;
 use crate::session::budget::{Reservation, SMALL_BYTES_MAX, UnfinishedBudget};
 
-/// The largest output buffer that a thread keeps. A blocked connection may hold it for a small frame.
-const SPARE_BYTES_MAX: usize = 4096;
 /// The longest header of an unmasked frame.
 const HEADER_BYTES_MAX: usize = 10;
-
-thread_local! {
-    static SPARE_OUTPUT: Cell<BytesMut> = Cell::new(BytesMut::new());
-}
 
 pub(super) struct UpgradedSocket<I> {
     socket: WebSocketStream<BufferedIo<I>>,
@@ -318,7 +312,7 @@ impl<I> BufferedIo<I> {
 
     fn reserve_output(&mut self, bytes: usize) -> &mut BytesMut {
         if self.output.is_empty() {
-            self.output = SPARE_OUTPUT.take();
+            self.output = take_buffer();
         }
         self.output.reserve(bytes);
         &mut self.output
@@ -344,11 +338,7 @@ impl<I: AsyncWrite + Unpin> BufferedIo<I> {
             }
             self.has_written = true;
         }
-        let mut buffer = std::mem::take(&mut self.output);
-        // Unlike `capacity`, this includes the part of the allocation that has been written.
-        if !buffer.try_reclaim(SPARE_BYTES_MAX + 1) {
-            SPARE_OUTPUT.set(buffer);
-        }
+        recycle_buffer(std::mem::take(&mut self.output));
         Poll::Ready(Ok(()))
     }
 }

@@ -1,24 +1,26 @@
 //! Wakes large sets of subscribers from a runtime task.
 //!
-//! This keeps the shard from spending a pass on thousands of wake-ups, and wakes each subscriber on a thread
-//! that can run it next. A *watch* is the state shared by all subscriptions to one topic pattern.
+//! This keeps the shard from spending a pass on thousands of wake-ups. The hub divides the subscribers among the
+//! runtime's threads, which serve them in [batches](batch). A *watch* is the state shared by all subscriptions to one
+//! topic pattern.
 
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Poll, Waker};
 
+use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
+use super::batch;
 use super::waiters::Wakers;
 use super::watch::Watch;
 use crate::lock::LockExt as _;
 
 /// The number of waiters up to which the caller wakes them directly, which takes about 5 µs.
 const DIRECT_MAX: usize = 64;
-/// The number of subscribers woken before yielding. Small batches keep the run queue short and let other
-/// threads steal work.
-const BATCH: usize = 64;
+/// The number of batches after which a task yields. Their writes must fit into tokio's budget of 128 operations.
+const BATCHES_MAX: usize = 3;
 
 /// A cloneable handle to the wake-up queue.
 #[derive(Debug, Default, Clone)]
@@ -56,17 +58,34 @@ impl Hub {
     /// Runs the hub. Dropping the future performs all pending wake-ups.
     pub(crate) async fn run(self) {
         let running = RunnerGuard::new(&self.0);
-        let mut pending = PendingWakers(Wakers::new());
+        let mut wakers = Wakers::new();
         loop {
             running.0.not_empty.notified().await;
             while let Some(watch) = running.0.next() {
-                watch.take_waiting(&mut pending.0);
+                watch.take_waiting(&mut wakers);
                 drop(watch);
-                while pending.wake(BATCH) {
+                spawn_deliveries(&mut wakers);
+                // Yielding keeps the run queue short when many watches have events.
+                let has_more = !running.0.queue().watches.is_empty();
+                if has_more {
                     yield_now().await;
                 }
             }
         }
+    }
+}
+
+/// Moves the wakers to at most one task for each thread. Outside a tokio runtime, wakes them directly.
+fn spawn_deliveries(wakers: &mut Wakers) {
+    let Ok(runtime) = Handle::try_current() else {
+        wakers.drain(..).for_each(Waker::wake);
+        return;
+    };
+    let share = wakers.len().div_ceil(runtime.metrics().num_workers()).max(batch::CONNECTIONS_MAX);
+    while !wakers.is_empty() {
+        let remaining = wakers.len().saturating_sub(share);
+        let pending: Vec<Waker> = wakers.drain(remaining..).collect();
+        runtime.spawn(PendingWakers(pending.into_iter()).deliver());
     }
 }
 
@@ -112,14 +131,24 @@ impl Drop for RunnerGuard<'_> {
 }
 
 /// Wakers that are guaranteed to be woken, at the latest on drop.
-struct PendingWakers(Wakers);
+struct PendingWakers(std::vec::IntoIter<Waker>);
 
 impl PendingWakers {
-    /// Wakes up to `count` tasks and returns whether any remain.
-    fn wake(&mut self, count: usize) -> bool {
-        let remaining = self.0.len().saturating_sub(count);
-        self.0.drain(remaining..).for_each(Waker::wake);
-        remaining > 0
+    async fn deliver(mut self) {
+        loop {
+            for _ in 0..BATCHES_MAX {
+                batch::deliver(|| self.wake(batch::CONNECTIONS_MAX));
+                if self.0.as_slice().is_empty() {
+                    return;
+                }
+            }
+            // Unlike a plain wake-up, this lets the runtime poll the sockets first.
+            tokio::task::yield_now().await;
+        }
+    }
+
+    fn wake(&mut self, count: usize) {
+        self.0.by_ref().take(count).for_each(Waker::wake);
     }
 }
 

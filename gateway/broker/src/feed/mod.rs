@@ -7,6 +7,8 @@
 //! until they have all read it. Other retained events are replayed from the store.
 
 mod authorizer;
+#[doc(hidden)]
+pub mod batch;
 mod budget;
 mod hub;
 mod loss_table;

@@ -4,6 +4,7 @@
 //! that is an event stream takes the socket over from hyper.
 
 use std::convert::Infallible;
+use std::fmt::Display;
 use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
@@ -16,7 +17,9 @@ use axum::http::header::CONNECTION;
 use axum::http::{Method, Response, Version as HttpVersion};
 use framegate_adaptor_api::connections::Endpoint;
 use framegate_adaptor_api::http::sse::AcksOnWrite;
+use framegate_broker::feed::batch;
 use framegate_broker::lock::LockExt as _;
+use futures_util::TryFutureExt as _;
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
@@ -105,14 +108,17 @@ impl Server {
     /// Serves a connection until it closes, or until it is idle during shutdown.
     pub(crate) async fn serve(self, stream: AcceptedStream, peer: SocketAddr) {
         // Boxed, so that hyper's state is freed when an event stream outlives it.
-        let result = match Box::pin(self.0.run(stream, peer)).await {
-            Ok(Some(events)) => events.run().await.map_err(BoxError::from),
+        let events = match Box::pin(self.0.run(stream, peer)).await {
+            Ok(Some(events)) => events.run(),
             Ok(None) => return,
-            Err(error) => Err(error),
+            Err(error) => return self.log_error(peer, &error),
         };
-        if let Err(error) = result {
-            tracing::debug!("{}: {peer}: {error}", self.0.name);
-        }
+        let events = events.unwrap_or_else(move |error| self.log_error(peer, &error));
+        batch::run(Box::pin(events)).await;
+    }
+
+    fn log_error(&self, peer: SocketAddr, error: &dyn Display) {
+        tracing::debug!("{}: {peer}: {error}", self.0.name);
     }
 }
 

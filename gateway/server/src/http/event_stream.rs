@@ -19,9 +19,11 @@ use std::task::{Context, Poll, ready};
 use axum::body::{Body, Bytes, HttpBody as _};
 use axum::http::response::Parts;
 use axum::http::{Response, header};
+use framegate_adaptor_api::bytes::BytesMut;
 use framegate_adaptor_api::connections::{ConnectionHandle, Tracked};
 use framegate_adaptor_api::http::sse::AcksOnWrite;
 pub(super) use framegate_adaptor_api::http::sse::is_event_stream;
+use framegate_broker::feed::batch::{self, DEFERRED_BYTES_MAX, Stage};
 use jiff::Timestamp;
 use jiff::fmt::rfc2822::DateTimePrinter;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -54,6 +56,8 @@ pub(super) struct EventStream<S> {
     failure: Option<io::Error>,
     /// Output that the socket has not accepted yet.
     pending: VecDeque<Bytes>,
+    /// Output that a batch has encoded, and that the next poll must write.
+    deferred: Option<BytesMut>,
     /// The shutdown signal. The body cannot react to it while a full socket keeps it from being polled.
     stopping: watch::Receiver<bool>,
     /// The stream's entry in the connection registry, through which it can be closed while the socket is full.
@@ -76,6 +80,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> EventStream<S> {
             acks_on_write,
             failure: None,
             pending,
+            deferred: None,
             stopping,
             connection,
             close_timer: None,
@@ -92,7 +97,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> EventStream<S> {
     }
 
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.poll_closed(context)? {
+        let stage = batch::stage();
+        if let Some(deferred) = self.deferred.take() {
+            self.write(context, &deferred)?;
+            batch::recycle_buffer(deferred);
+            if stage == Stage::Write && self.pending.is_empty() {
+                return Poll::Pending;
+            }
+        }
+        // Input wakes the stream's own task, so a batch need not look for it.
+        if stage == Stage::Task && self.poll_closed(context)? {
             return Poll::Ready(Ok(()));
         }
         loop {
@@ -119,7 +133,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> EventStream<S> {
             let is_idle = GATHERED.with_borrow_mut(|gathered| {
                 gathered.clear();
                 let more = self.gather(context, gathered)?;
-                self.write(context, gathered)?;
+                let is_waiting = !more && self.body.is_some();
+                if stage == Stage::Encode && is_waiting && gathered.len() <= DEFERRED_BYTES_MAX {
+                    self.deferred.insert(batch::take_buffer()).extend_from_slice(gathered);
+                    batch::defer_write();
+                } else {
+                    self.write(context, gathered)?;
+                }
                 Ok::<_, io::Error>(!more && self.pending.is_empty())
             })?;
             if is_idle && self.body.is_some() {

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use axum::BoxError;
 use hyper::body::Frame;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
 use super::*;
@@ -79,7 +79,12 @@ fn start(pipe: usize) -> Fixture {
     let writes = Arc::<AtomicUsize>::default();
     let (stop, stopping) = watch::channel(false);
     let stream = EventStream::new(CountingSocket(server, Arc::clone(&writes)), response, stopping);
-    Fixture { client, data: Some(data), writes, stop, task: tokio::spawn(stream.run()) }
+    let task = tokio::spawn(async move {
+        let (sender, result) = oneshot::channel();
+        batch::run(Box::pin(async move { drop(sender.send(stream.run().await)) })).await;
+        result.await.expect("the stream has ended")
+    });
+    Fixture { client, data: Some(data), writes, stop, task }
 }
 
 impl Fixture {
@@ -127,6 +132,24 @@ async fn head_chunks_and_end_are_written() {
     let mut rest = String::new();
     fixture.client.read_to_string(&mut rest).await.expect("read");
     assert_eq!(rest, "15\r\ndata: twenty bytes.\n\n\r\n0\r\n\r\n");
+    fixture.task.await.expect("join failed").expect("stream succeeds");
+}
+
+#[tokio::test]
+async fn batch_writes_an_event_and_leaves_a_full_socket_to_the_task() {
+    let mut fixture = start(256);
+    fixture.read_until("\r\n\r\n").await;
+    for len in [10, 1000, DEFERRED_BYTES_MAX + 1, 10] {
+        let (text, before) = ("x".repeat(len), fixture.writes.load(Ordering::Relaxed));
+        batch::deliver(|| fixture.send(&text));
+        assert_eq!(fixture.writes.load(Ordering::Relaxed), before + 1);
+        assert_eq!(fixture.read_until("x\r\n").await, format!("{len:x}\r\n{text}\r\n"));
+    }
+    batch::deliver(|| {
+        fixture.send("last");
+        fixture.data = None;
+    });
+    assert_eq!(fixture.read_until("0\r\n\r\n").await, "4\r\nlast\r\n0\r\n\r\n");
     fixture.task.await.expect("join failed").expect("stream succeeds");
 }
 

@@ -6,6 +6,7 @@
 
 use std::task::{Context, Poll};
 
+use framegate_broker::feed::batch::{self, DEFERRED_BYTES_MAX, Stage};
 use tokio::time::Instant;
 
 use super::Connection;
@@ -23,6 +24,18 @@ where
 {
     /// Runs full rounds, unless only a subscription has woken the task.
     pub(super) fn poll_rounds(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if std::mem::take(&mut self.has_deferred_write) {
+            let now = Instant::now();
+            self.write(cx, now);
+            if self.needs_round(now)
+                && let Some(filter) = &self.round_filter
+            {
+                filter.wake();
+            }
+            if batch::stage() == Stage::Write {
+                return Poll::Pending;
+            }
+        }
         // Unfiltered rounds register the task's own waker, so the filter must not outlive them.
         let filter = self.round_filter.take();
         if self.feeds.is_empty() {
@@ -46,12 +59,28 @@ where
             if !self.poll_feeds(cx, now) {
                 return true;
             }
+            // The batch's second poll only writes, so the subscriptions must register their waker now.
+            if self.may_defer_write() && !self.encode_events(cx, now) {
+                self.has_deferred_write = true;
+                batch::defer_write();
+                return true;
+            }
             self.write(cx, now);
             if self.needs_round(now) {
                 return false;
             }
         }
         false
+    }
+
+    /// Returns whether the output can wait for the second poll of a batch.
+    fn may_defer_write(&self) -> bool {
+        batch::stage() == Stage::Encode
+            && matches!(self.phase, Phase::Open)
+            && self.ending.is_none()
+            && self.blocked_since.is_none()
+            && self.transport.unwritten() <= DEFERRED_BYTES_MAX
+            && !self.feeds.is_starting()
     }
 
     /// Returns whether output is blocked, or the session has done more than write.

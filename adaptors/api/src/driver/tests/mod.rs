@@ -15,6 +15,7 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use framegate_broker::Name;
+use framegate_broker::feed::batch;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -89,7 +90,10 @@ impl Fixture {
             registration,
         );
         let task_metrics = Arc::clone(&metrics);
-        let task = tokio::spawn(async move { drive(Box::new(connection), &task_metrics).await });
+        let task =
+            tokio::spawn(batch::run(Box::pin(
+                async move { drive(Box::new(connection), &task_metrics).await },
+            )));
         Self { client, broker, budget, stop, metrics, handle, task }
     }
 

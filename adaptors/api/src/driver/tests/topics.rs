@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use framegate_broker::feed::batch;
 use tokio::io::AsyncReadExt as _;
 use tokio::time::{Duration, Instant, timeout};
 
@@ -25,6 +26,20 @@ async fn items_reach_the_session_until_it_unsubscribes() {
     fixture.send("unsub 1\necho gone\n").await;
     fixture.expect("gone\n").await;
     assert!(!fixture.broker.feed_is_live(0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn batch_writes_an_event_and_leaves_a_full_socket_to_the_task() {
+    let mut fixture = Fixture::new(256, 1 << 20, FakeSession::default());
+    fixture.send("sub t\n").await;
+    fixture.expect("subscribed 1\n").await;
+    for len in [10, 10, 1000, batch::DEFERRED_BYTES_MAX + 1, 10] {
+        assert_no_output(&mut fixture).await;
+        let (text, before) = ("x".repeat(len), fixture.metrics.bytes_out_total.load(Ordering::Relaxed));
+        batch::deliver(|| fixture.broker.publish(0, &text));
+        assert!(fixture.metrics.bytes_out_total.load(Ordering::Relaxed) > before, "{len}");
+        fixture.expect(&format!("1: {text}\n")).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]
