@@ -5,6 +5,7 @@ mod capacity;
 mod compression;
 mod cookies;
 mod ephemeral;
+mod fan_out;
 mod feeds;
 mod filtered_start;
 mod history;
