@@ -18,7 +18,7 @@ use futures_util::task::AtomicWaker;
 use crate::lock::LockExt as _;
 
 /// The number of connections in a batch. It is small, so that their state stays in the CPU cache between the polls.
-pub(super) const CONNECTIONS_MAX: usize = 32;
+pub const CONNECTIONS_MAX: usize = 32;
 /// The most output whose write a connection may defer, and the size of the largest spare buffer.
 pub const DEFERRED_BYTES_MAX: usize = 4096;
 

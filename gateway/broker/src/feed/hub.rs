@@ -1,26 +1,21 @@
 //! Wakes large sets of subscribers from a runtime task.
 //!
-//! This keeps the shard from spending a pass on thousands of wake-ups. The hub divides the subscribers among the
-//! runtime's threads, which serve them in [batches](batch). A *watch* is the state shared by all subscriptions to one
-//! topic pattern.
+//! This keeps the shard from spending a pass on thousands of wake-ups. A *watch* is the state shared by all
+//! subscriptions to one topic pattern.
 
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Poll, Waker};
 
-use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
-use super::batch;
 use super::waiters::Wakers;
 use super::watch::Watch;
 use crate::lock::LockExt as _;
 
 /// The number of waiters up to which the caller wakes them directly, which takes about 5 µs.
 const DIRECT_MAX: usize = 64;
-/// The number of batches after which a task yields. Their writes must fit into tokio's budget of 128 operations.
-const BATCHES_MAX: usize = 3;
 
 /// A cloneable handle to the wake-up queue.
 #[derive(Debug, Default, Clone)]
@@ -57,6 +52,11 @@ impl Hub {
 
     /// Runs the hub. Dropping the future performs all pending wake-ups.
     pub(crate) async fn run(self) {
+        self.run_with(|wakers| wakers.into_iter().for_each(Waker::wake)).await;
+    }
+
+    /// Like [`run`](Self::run), but passes the wakers of each watch to `wake`.
+    pub(crate) async fn run_with(self, wake: fn(Vec<Waker>)) {
         let running = RunnerGuard::new(&self.0);
         let mut wakers = Wakers::new();
         loop {
@@ -64,7 +64,7 @@ impl Hub {
             while let Some(watch) = running.0.next() {
                 watch.take_waiting(&mut wakers);
                 drop(watch);
-                spawn_deliveries(&mut wakers);
+                wake(wakers.drain(..).collect());
                 // Yielding keeps the run queue short when many watches have events.
                 let has_more = !running.0.queue().watches.is_empty();
                 if has_more {
@@ -72,20 +72,6 @@ impl Hub {
                 }
             }
         }
-    }
-}
-
-/// Moves the wakers to at most one task for each thread. Outside a tokio runtime, wakes them directly.
-fn spawn_deliveries(wakers: &mut Wakers) {
-    let Ok(runtime) = Handle::try_current() else {
-        wakers.drain(..).for_each(Waker::wake);
-        return;
-    };
-    let share = wakers.len().div_ceil(runtime.metrics().num_workers()).max(batch::CONNECTIONS_MAX);
-    while !wakers.is_empty() {
-        let remaining = wakers.len().saturating_sub(share);
-        let pending: Vec<Waker> = wakers.drain(remaining..).collect();
-        runtime.spawn(PendingWakers(pending.into_iter()).deliver());
     }
 }
 
@@ -127,34 +113,6 @@ impl Drop for RunnerGuard<'_> {
         while let Some(watch) = self.0.next() {
             watch.wake();
         }
-    }
-}
-
-/// Wakers that are guaranteed to be woken, at the latest on drop.
-struct PendingWakers(std::vec::IntoIter<Waker>);
-
-impl PendingWakers {
-    async fn deliver(mut self) {
-        loop {
-            for _ in 0..BATCHES_MAX {
-                batch::deliver(|| self.wake(batch::CONNECTIONS_MAX));
-                if self.0.as_slice().is_empty() {
-                    return;
-                }
-            }
-            // Unlike a plain wake-up, this lets the runtime poll the sockets first.
-            tokio::task::yield_now().await;
-        }
-    }
-
-    fn wake(&mut self, count: usize) {
-        self.0.by_ref().take(count).for_each(Waker::wake);
-    }
-}
-
-impl Drop for PendingWakers {
-    fn drop(&mut self) {
-        self.wake(usize::MAX);
     }
 }
 

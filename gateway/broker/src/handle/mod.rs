@@ -25,6 +25,7 @@ mod vhosts;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::task::Waker;
 
 use framegate_storage::{Epoch, Generation, ShardStore, StoreError};
 use tokio::sync::{oneshot, watch};
@@ -353,6 +354,12 @@ impl Broker {
     /// Spawn it once, on the subscribers' runtime. It never completes.
     pub fn wake_subscribers(&self) -> impl Future<Output = ()> + Send + use<> {
         self.shared().hub.clone().run()
+    }
+
+    /// Like [`wake_subscribers`](Self::wake_subscribers), but passes their wakers to `wake`, which must wake them all.
+    #[doc(hidden)]
+    pub fn wake_subscribers_with(&self, wake: fn(Vec<Waker>)) -> impl Future<Output = ()> + Send + use<> {
+        self.shared().hub.clone().run_with(wake)
     }
 
     /// Returns a future that handles the publishes of concurrent [calls](Self::call) together, so that they

@@ -18,7 +18,7 @@ use crate::engines;
 use crate::exit::FatalError;
 use crate::http::{Routes, ShardFence, build_mirror_routes};
 use crate::listeners::ListenerKind;
-use crate::node::{DIRECTORY_AGE_MAX, Node, collect_adaptors};
+use crate::node::{DIRECTORY_AGE_MAX, Node, collect_adaptors, fan_out};
 use crate::shutdown::{blocking, until_signalled};
 
 /// The stand-in for a shard that another node owns.
@@ -67,7 +67,8 @@ impl MirrorShard {
         state.get_or_init(|| broker.limit_refusals().clone());
         identity.install(&state);
         let draining = watch::Sender::new(false);
-        let (waker, mut on_drain) = (Box::pin(broker.wake_subscribers()), draining.subscribe());
+        let (waker, mut on_drain) =
+            (Box::pin(broker.wake_subscribers_with(fan_out::spawn_deliveries)), draining.subscribe());
         task::spawn(async move { until_signalled(&mut on_drain, waker).await });
         let context = node.http_context(broker, adaptors, draining.subscribe());
         let mut routes = BTreeMap::new();

@@ -2,6 +2,7 @@
 
 mod endpoints;
 mod exclusive;
+pub(crate) mod fan_out;
 mod freshness;
 pub(crate) mod identity;
 mod pipe_waker;

@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::identity::ShardIdentity;
-use super::{Node, collect_adaptors, pipe_waker, relays};
+use super::{Node, collect_adaptors, fan_out, pipe_waker, relays};
 use crate::cluster::Standbys;
 use crate::engines;
 use crate::exit::FatalError;
@@ -79,7 +79,8 @@ impl LocalShard {
         webhook::set_connection_limit(&state, node.outbound_max / usize::from(config.shards));
         broker.set_unread_bytes_max(node.budget.max() / usize::from(config.shards));
         let [draining, stopped, abort] = [false; 3].map(watch::Sender::new);
-        let (waker, mut on_stop) = (Box::pin(broker.wake_subscribers()), stopped.subscribe());
+        let (waker, mut on_stop) =
+            (Box::pin(broker.wake_subscribers_with(fan_out::spawn_deliveries)), stopped.subscribe());
         task::spawn(async move { until_signalled(&mut on_stop, waker).await });
         let (batches, mut on_stop) =
             (Box::pin(pipe_waker::run(Box::pin(broker.batch_calls()))), stopped.subscribe());
