@@ -385,10 +385,13 @@ impl Session for AmqpSession {
 
     fn read(&mut self, input: &[u8], out: &mut Outbound) -> Result<Progress, SessionError> {
         self.heartbeat.received();
-        // Requests are large, so growing their list would copy a lot. The previous read predicts its length.
-        out.requests.reserve(usize::from(self.last_requests).min(input.len() / PUBLISH_BYTES_MIN));
+        // Requests are large, so growing their list would copy a lot. Recent reads predict its length.
+        if out.requests.is_empty() {
+            out.requests.reserve(usize::from(self.last_requests).min(input.len() / PUBLISH_BYTES_MIN));
+        }
         let progress = self.read_frames(input, out);
-        self.last_requests = u16::try_from(out.requests.len() + out.requests.len() / 8).unwrap_or(u16::MAX);
+        let requests = u16::try_from(out.requests.len() + out.requests.len() / 8).unwrap_or(u16::MAX);
+        self.last_requests = requests.max(self.last_requests - self.last_requests.div_ceil(32));
         if self.blocked {
             self.notify_blocked(out);
         }

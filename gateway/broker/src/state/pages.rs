@@ -207,6 +207,29 @@ impl<T: Vacant> Pages<T> {
         Some(removed)
     }
 
+    /// Removes the entries from `first` to just below `end`, and passes each to `removed`.
+    pub(crate) fn take_range(&mut self, first: u64, end: u64, mut removed: impl FnMut(u64, T)) {
+        while let Some((from, _)) = self.at_or_after(first).filter(|(number, _)| *number < end)
+            && let Ok(at) = self.find_page(from)
+        {
+            let is_last = at + 1 == self.pages.len();
+            let page = Arc::make_mut(&mut self.pages[at]);
+            let index = page.index(from);
+            for (entry, number) in page.entries[index..].iter_mut().zip(from..end) {
+                if !entry.is_vacant() {
+                    page.live -= 1;
+                    removed(number, std::mem::replace(entry, T::vacant()));
+                }
+            }
+            if page.live == 0 && !is_last {
+                self.capacity -= std::mem::take(&mut page.entries).capacity();
+            }
+            if from == self.first {
+                self.advance();
+            }
+        }
+    }
+
     /// Returns the first entry at or after `number`.
     pub(crate) fn at_or_after(&self, number: u64) -> Option<(u64, &T)> {
         let number = number.max(self.first);

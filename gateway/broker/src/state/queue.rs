@@ -424,11 +424,19 @@ impl QueueState {
 
     /// Removes a run of messages, ignoring missing ones.
     pub(super) fn remove_run(&mut self, first: u64, len: u64) {
-        let end = first.saturating_add(len);
-        let mut at = first;
-        while let Some((seq, _)) = self.slots.at_or_after(at).filter(|(seq, _)| *seq < end) {
-            self.remove(Seq(seq));
-            at = seq + 1;
+        self.slots.take_range(first, first.saturating_add(len), |seq, slot| {
+            self.count -= 1;
+            self.bytes -= u64::from(slot.len);
+            self.attribute_bytes -= slot.attribute_bytes();
+            if slot.flags & FULL_ENVELOPE != 0 {
+                self.envelopes.remove(seq);
+            }
+        });
+        if self.count == 0 && self.routes.len() > IDLE_ROUTES_MAX {
+            (self.routes, self.route_ids) = Default::default();
+        }
+        if self.count == 0 && self.slots.stored_bytes() > IDLE_SLOT_BYTES_MAX {
+            self.slots.shrink();
         }
     }
 
@@ -457,22 +465,5 @@ impl QueueState {
     pub(crate) fn parked(&self) -> impl Iterator<Item = (Seq, DeathReason)> {
         let slots = self.slots.iter().take_while(|_| self.has_parked);
         slots.filter_map(|(seq, slot)| Some((Seq(seq), slot.parked_reason()?)))
-    }
-
-    fn remove(&mut self, seq: Seq) {
-        if let Some(slot) = self.slots.take(seq.0) {
-            self.count -= 1;
-            self.bytes -= u64::from(slot.len);
-            self.attribute_bytes -= slot.attribute_bytes();
-            if slot.flags & FULL_ENVELOPE != 0 {
-                self.envelopes.remove(seq.0);
-            }
-            if self.count == 0 && self.routes.len() > IDLE_ROUTES_MAX {
-                (self.routes, self.route_ids) = Default::default();
-            }
-            if self.count == 0 && self.slots.stored_bytes() > IDLE_SLOT_BYTES_MAX {
-                self.slots.shrink();
-            }
-        }
     }
 }

@@ -12,6 +12,9 @@ use crate::shard::ids::ConsumerKey;
 use crate::shard::timers::{Deadline, Timer};
 use crate::types::ids::{Seq, Token};
 
+/// Fewer leases are removed one by one, which allocates nothing.
+const SPLIT_LEASES_MIN: usize = 16;
+
 /// The lease of one message.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LeaseEntry {
@@ -53,8 +56,17 @@ impl LeaseSet {
         }
     }
 
-    pub(super) fn remove(&mut self, seq: Seq) -> Option<LeaseEntry> {
-        self.leases.remove(&seq.0)
+    /// Removes the leases of `seqs`, and passes each to `removed`.
+    pub(super) fn remove(&mut self, seqs: &[Seq], removed: impl FnMut(LeaseEntry)) {
+        // A batch usually settles the oldest leases. Splitting them off rebalances the tree only once.
+        if let Some(last) = seqs.last().filter(|_| seqs.len() >= SPLIT_LEASES_MIN)
+            && self.leases.keys().take(seqs.len()).eq(seqs.iter().map(|seq| &seq.0))
+        {
+            let later = self.leases.split_off(&(last.0 + 1));
+            mem::replace(&mut self.leases, later).into_values().for_each(removed);
+        } else {
+            seqs.iter().filter_map(|seq| self.leases.remove(&seq.0)).for_each(removed);
+        }
     }
 
     pub(super) fn get_mut(&mut self, seq: Seq) -> Option<&mut LeaseEntry> {

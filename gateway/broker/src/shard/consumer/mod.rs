@@ -517,12 +517,12 @@ impl Consumers {
         let connection = self.connections.get_mut(&key.0)?;
         let consumer = connection.consumers.get_mut(&key.1)?;
         let mut count = 0;
-        for lease in seqs.iter().filter_map(|seq| consumer.leases.remove(*seq)) {
+        consumer.leases.remove(seqs, |lease| {
             count += 1;
             if let Some(token) = lease.token {
                 self.tokens.remove(&token);
             }
-        }
+        });
         let Consumer { queue, pool, .. } = **consumer;
         connection.refund(pool, count);
         Some(Released { queue, count, pool })
