@@ -98,6 +98,14 @@ impl TimeIndex {
     /// Removes an entry and returns whether it was present.
     pub(crate) fn remove(&mut self, entry: (u64, u64)) -> bool {
         let key = Key::new(entry);
+        // Most entries leave in order.
+        if let Some(mut oldest) = self.chunks.first_entry()
+            && oldest.get().len() > 1
+            && oldest.get_mut().pop_front_if(|first| *first == key).is_some()
+        {
+            self.len -= 1;
+            return true;
+        }
         let Some((first, chunk)) = self.chunks.range_mut(..=key).next_back() else { return false };
         let Ok(at) = chunk.binary_search(&key) else { return false };
         chunk.remove(at);
