@@ -208,7 +208,7 @@ impl<T: Vacant> Pages<T> {
     }
 
     /// Removes the entries from `first` to just below `end`, and passes each to `removed`.
-    pub(crate) fn take_range(&mut self, first: u64, end: u64, mut removed: impl FnMut(u64, T)) {
+    pub(crate) fn take_range(&mut self, mut first: u64, end: u64, mut removed: impl FnMut(u64, T)) {
         while let Some((from, _)) = self.at_or_after(first).filter(|(number, _)| *number < end)
             && let Ok(at) = self.find_page(from)
         {
@@ -227,6 +227,7 @@ impl<T: Vacant> Pages<T> {
             if from == self.first {
                 self.advance();
             }
+            first = from + 1;
         }
     }
 
@@ -364,7 +365,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn behaves_like_a_sorted_map(start in 1_u64..3000, steps in proptest::collection::vec((0_u8..11, 0_u64..1500), 1..400)) {
+        fn behaves_like_a_sorted_map(start in 1_u64..3000, steps in proptest::collection::vec((0_u8..12, 0_u64..1500), 1..400)) {
             let mut pages = Pages::starting_at(start);
             let mut model = std::collections::BTreeMap::new();
             for (op, n) in steps {
@@ -380,6 +381,12 @@ mod tests {
                     }
                     6 => pages.skip_to(next + n),
                     10 => pages.shrink(),
+                    11 => {
+                        let first = model.keys().nth(n as usize % 4).copied().unwrap_or(0);
+                        let mut taken = Vec::new();
+                        pages.take_range(first, first + n, |number, cell| taken.push((number, cell.0)));
+                        assert_eq!(taken, model.extract_if(first..first + n, |_, _| true).collect::<Vec<_>>());
+                    }
                     7 => {
                         let first = model.keys().next().copied().unwrap_or(0);
                         assert_eq!(pages.take(first).map(|c| c.0), model.remove(&first));

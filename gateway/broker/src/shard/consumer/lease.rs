@@ -117,3 +117,28 @@ impl LeaseSet {
 pub(super) fn lease_deadline(lease_ms: u64, ctx: &Context) -> u64 {
     ctx.served().mono_ms.saturating_add(lease_ms).max(1)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_named_leases_are_removed() {
+        let lease = |since_ms| LeaseEntry {
+            since_ms,
+            deadline_ms: 0,
+            token: None,
+            is_provisional: false,
+            is_uncounted: false,
+        };
+        for (range, step) in [(0..3, 1), (0..30, 1), (0..50, 1), (0..60, 1), (1..30, 1), (0..50, 2)] {
+            let leases = (0..50).map(|seq| (seq, lease(seq))).collect();
+            let mut set = LeaseSet { leases, ..LeaseSet::default() };
+            let seqs: Vec<Seq> = range.step_by(step).map(Seq).collect();
+            let mut removed = Vec::new();
+            set.remove(&seqs, |lease| removed.push(lease.since_ms));
+            let expected: (Vec<u64>, Vec<u64>) = (0..50).partition(|seq| seqs.contains(&Seq(*seq)));
+            assert_eq!((removed, set.leases.into_keys().collect::<Vec<_>>()), expected);
+        }
+    }
+}
