@@ -115,7 +115,7 @@ pub(crate) struct AmqpSession {
     blocked: bool,
     /// Whether the last notification to the client was `connection.blocked`.
     blocked_notified: bool,
-    /// The number of requests that the previous read produced, plus a margin.
+    /// The most requests that a recent read produced, plus a margin.
     last_requests: u16,
     now: Duration,
     last_ack_check: Duration,

@@ -200,4 +200,15 @@ mod tests {
             assert!(per_entry <= 15, "{per_entry} bytes");
         }
     }
+
+    #[test]
+    fn removing_entries_in_order_frees_their_chunks() {
+        let (mut timed, count) = (TimeIndex::default(), 2 * CHUNK as u64);
+        (0..count).for_each(|number| assert!(timed.insert((1, number))));
+        for number in 0..count {
+            assert_eq!(timed.first(), Some((1, number)));
+            assert!(timed.remove((1, number)));
+        }
+        assert_eq!((timed.len(), timed.stored_bytes()), (0, 0));
+    }
 }
