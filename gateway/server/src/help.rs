@@ -7,10 +7,10 @@ use crate::cli::Cli;
 /// The heading and the commands of each group. All other commands follow under "Other commands".
 const GROUPS: [(&str, &str); 6] = [
     ("Server", "serve status health nodes handover"),
-    ("Message", "pub sub peek retained move purge jobs"),
+    ("Message", "pub sub peek retained move purge jobs schemas"),
     (
         "Topology",
-        "queues topics exchanges bindings declare delete bind unbind retention routes policies schemas definitions",
+        "queues topics exchanges bindings declare delete bind unbind retention routes policies definitions",
     ),
     ("Client", "connections consumers sessions groups"),
     ("Access", "users tokens permissions topic-permissions vhosts limits whoami hash-password jwt"),
