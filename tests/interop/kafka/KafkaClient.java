@@ -18,6 +18,8 @@ public class KafkaClient extends EngineClient {
     KafkaClient(String address) {
         Map<String, Object> config = Map.of(
             "bootstrap.servers", address, "reconnect.backoff.max.ms", 200, "retry.backoff.max.ms", 200,
+            // A new partition may refuse the first batch but accept the second. Retries of the first would then always fail.
+            "max.in.flight.requests.per.connection", 1,
             "linger.ms", 0, "fetch.max.wait.ms", 10, "allow.auto.create.topics", false, "enable.metrics.push", false);
         admin = Admin.create(config);
         producer = new KafkaProducer<>(config, new StringSerializer(), new ByteArraySerializer());
