@@ -20,7 +20,7 @@ pub struct Tracer {
 #[derive(Debug)]
 struct State {
     started: Instant,
-    /// Random, so that nobody can choose a name with the share of another user.
+    /// Randomly seeded, so that a client cannot pick a name that shares another user's rate limit.
     hasher: RandomState,
     budget: Budget,
     finished: VecDeque<Span>,
