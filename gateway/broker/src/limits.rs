@@ -345,6 +345,8 @@ pub const SCHEMAS_MAX: usize = 256;
 pub const SCHEMA_BYTES_MAX: usize = 64 * 1024;
 /// Maximum size of a payload to which a JSON Schema applies. A larger one is invalid.
 pub const SCHEMA_PAYLOAD_BYTES_MAX: usize = 1024 * 1024;
+/// Maximum estimated memory to parse a payload to which a JSON Schema applies. A payload that needs more is invalid.
+pub const SCHEMA_TREE_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Maximum nesting of arrays and objects in a JSON Schema, and in a payload to which one applies.
 pub const SCHEMA_DEPTH_MAX: usize = 64;
 /// Maximum number of backtracking steps to match one string against a pattern of a JSON Schema.

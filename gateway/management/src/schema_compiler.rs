@@ -1,8 +1,11 @@
 //! Gives the broker its implementation of JSON Schema.
 
+use framegate_adaptor_api::json_tree_bytes;
 use framegate_adaptor_api::msgpack::{self, Raw};
 use framegate_adaptor_api::payload::{MediaClass, is_structured};
-use framegate_broker::limits::{SCHEMA_BACKTRACKS_MAX, SCHEMA_PAYLOAD_BYTES_MAX};
+use framegate_broker::limits::{
+    SCHEMA_BACKTRACKS_MAX, SCHEMA_DEPTH_MAX, SCHEMA_PAYLOAD_BYTES_MAX, SCHEMA_TREE_BYTES_MAX,
+};
 use framegate_broker::schema::{SchemaCompiler, Validator, Violation};
 use framegate_frame::Frame;
 use framegate_frame::names::{DATACONTENTTYPE, SPECVERSION};
@@ -90,15 +93,28 @@ fn describe(error: &ValidationError<'_>) -> Violation {
 }
 
 /// Returns the payload as a consumer of JSON sees it. Many clients send no content type, so none is required.
-fn read(frame: &Frame) -> Option<Value> {
+fn read(frame: &Frame) -> Result<Value, String> {
     let (media_type, data) = (frame.attr(DATACONTENTTYPE).unwrap_or_default(), frame.data());
     if MediaClass::of(media_type) == MediaClass::MessagePack {
-        let text = msgpack::to_json_lossy(Raw::parse(data)?, CONVERTED_BYTES_MAX)?;
-        return framegate_broker::json::parse(text.as_bytes()).ok();
+        let text = Raw::parse(data).and_then(|raw| msgpack::to_json_lossy(raw, CONVERTED_BYTES_MAX));
+        return parse(text.ok_or_else(not_json)?.as_bytes());
     }
     let without_byte_order_mark = data.strip_prefix("\u{feff}".as_bytes()).unwrap_or(data);
-    let mut value: Value = framegate_broker::json::parse(without_byte_order_mark).ok()?;
+    let mut value = parse(without_byte_order_mark)?;
     // Of a structured CloudEvent in another protocol's message, the data counts, as it does over HTTP.
     let is_event = is_structured(frame) && value.get(SPECVERSION).is_some();
-    if is_event { value.get_mut("data").map(Value::take) } else { Some(value) }
+    if is_event { value.get_mut("data").map(Value::take).ok_or_else(not_json) } else { Ok(value) }
+}
+
+/// A tree can take 300 times the size of its payload. A check never yields, so each thread holds at most one tree, and
+/// this limit bounds their total without a shared budget.
+fn parse(text: &[u8]) -> Result<Value, String> {
+    if json_tree_bytes(text) > SCHEMA_TREE_BYTES_MAX {
+        return Err(format!("value has too many elements to parse in {SCHEMA_TREE_BYTES_MAX} bytes"));
+    }
+    framegate_broker::json::parse(text).map_err(|_| not_json())
+}
+
+fn not_json() -> String {
+    format!("value is not JSON, or has more than {SCHEMA_DEPTH_MAX} levels")
 }

@@ -9,7 +9,7 @@ use std::net::{TcpListener, TcpStream};
 use harness::amqp_spec::NO_PROPERTIES;
 use harness::bunqueue::{Bunqueue, map};
 use harness::peers::amqp::{Field, args};
-use harness::{Gateway, Options};
+use harness::{Gateway, Options, http};
 use serde_json::{Value, json};
 use tungstenite::ClientRequestBuilder;
 
@@ -121,6 +121,31 @@ fn http_bodies_of_tiny_values() {
         assert_eq!(post(&gateway.address("http"), "/v1/topics/t/events", EVENT_BATCH, &batch), 413);
         let job = with_tiny_values(r#"{"data":@}"#, 8 * MIB);
         assert_eq!(post(&gateway.address("bunqueue-http"), "/queues/q/jobs", JSON, &job), 200);
+    });
+}
+
+#[test]
+fn schema_refuses_tiny_values_without_parsing_them() {
+    with_capped_server(|gateway| {
+        let (address, path) = (gateway.address("http"), "/v1/topics/t/events");
+        let schema = br#"{"pattern":"t","schema":{"type":"array"}}"#;
+        assert_eq!(http::request(&address, "PUT", "/admin/v1/schemas/s", &[], schema).status, 201);
+        let before_kib = gateway.peak_rss_kib();
+        for (content_type, body) in [
+            (JSON, with_tiny_values("@", MIB).into_bytes()),
+            ("application/msgpack", msgpack_array(&[0x91, 0x91, 0x91, 0], MIB / 4 - 2)),
+        ] {
+            let reply =
+                http::request(&address, "POST", path, &[("Content-Type", content_type)], &body).text();
+            assert!(reply.contains("too many elements"), "{content_type}: {reply}");
+        }
+        let growth = gateway.peak_rss_kib().saturating_sub(before_kib) as usize * 1024;
+        assert!(growth < 64 * MIB, "memory grew by {} MiB", growth / MIB);
+
+        // Ordinary records can fill the size limit.
+        let record = r#"{"id":12345,"name":"widget","price":12.5},"#;
+        let records = format!("[{}0]", record.repeat(MIB / record.len() - 1));
+        assert_eq!(post(&address, path, JSON, &records), 202);
     });
 }
 

@@ -26,8 +26,8 @@ pub type Validator = Box<dyn Fn(&Value) -> Result<(), Violation> + Send + Sync>;
 pub struct SchemaCompiler {
     /// Compiles a schema, or says what is wrong with it.
     pub compile: fn(&Value) -> Result<Validator, String>,
-    /// Returns a payload as JSON, if it has such a form.
-    pub read: fn(&Frame) -> Option<Value>,
+    /// Returns a payload as JSON, or says why it cannot be read.
+    pub read: fn(&Frame) -> Result<Value, String>,
 }
 
 inventory::collect!(SchemaCompiler);
@@ -235,9 +235,11 @@ fn parse_payload(compiler: &SchemaCompiler, frame: &Frame) -> Result<Value, Stri
     if frame.data().len() > SCHEMA_PAYLOAD_BYTES_MAX {
         return Err(format!("value is larger than {SCHEMA_PAYLOAD_BYTES_MAX} bytes"));
     }
-    (compiler.read)(frame)
-        .filter(|value| !is_deeper_than(value, SCHEMA_DEPTH_MAX))
-        .ok_or_else(|| format!("value is not JSON, or has more than {SCHEMA_DEPTH_MAX} levels"))
+    let value = (compiler.read)(frame)?;
+    if is_deeper_than(&value, SCHEMA_DEPTH_MAX) {
+        return Err(format!("value has more than {SCHEMA_DEPTH_MAX} levels"));
+    }
+    Ok(value)
 }
 
 fn is_deeper_than(value: &Value, levels: usize) -> bool {
@@ -269,7 +271,7 @@ mod tests {
     use super::*;
 
     inventory::submit! {
-        SchemaCompiler { compile: |_| Ok(Box::new(|_: &Value| Ok(()))), read: |_| None }
+        SchemaCompiler { compile: |_| Ok(Box::new(|_: &Value| Ok(()))), read: |_| Ok(Value::Null) }
     }
 
     #[test]
