@@ -4,6 +4,7 @@ import argparse
 import contextlib
 import json
 import os
+import re
 import socket
 import subprocess
 import threading
@@ -21,14 +22,20 @@ WINDOW = 1000
 UNWRITTEN_ACKS_MAX = 2047
 # Quorum queues add these to a redelivery.
 REDELIVERY_HEADERS = ("x-delivery-count", "x-acquired-count")
+# A second loopback address, on which proxies can use RabbitMQ's own port numbers.
+ALIAS = "127.0.0.2"
 
 
 class Gate:
-    """A proxy that holds new connections while it is closed. Otherwise the move could end during a restart."""
+    """A proxy that holds new connections while it is closed. Otherwise the move could end during a restart.
 
-    def __init__(self, port: int) -> None:
-        self.listener = socket.create_server(("127.0.0.1", 0))
-        self.url = f"amqp://{USER}@127.0.0.1:{self.listener.getsockname()[1]}"
+    It adds what the server sends on each connection to `recordings`.
+    """
+
+    def __init__(self, port: int, address: tuple[str, int], recordings: list[bytearray]) -> None:
+        self.listener = socket.create_server(address)
+        self.url = f"amqp://{USER}@{address[0]}:{self.listener.getsockname()[1]}"
+        self.recordings = recordings
         self.is_open = threading.Event()
         threading.Thread(target=self.accept, args=[port], daemon=True).start()
 
@@ -41,14 +48,16 @@ class Gate:
             except OSError:
                 client.close()
                 continue
-            for ends in (client, server), (server, client):
+            self.recordings.append(recording := bytearray())
+            for ends in (client, server, bytearray()), (server, client, recording):
                 ends[1].setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 threading.Thread(target=self.copy, args=ends, daemon=True).start()
 
     @staticmethod
-    def copy(source: socket.socket, target: socket.socket) -> None:
+    def copy(source: socket.socket, target: socket.socket, recording: bytearray) -> None:
         with contextlib.suppress(OSError):
             while data := source.recv(65536):
+                recording.extend(data)
                 target.sendall(data)
         with contextlib.suppress(OSError):
             target.shutdown(socket.SHUT_RDWR)
@@ -84,24 +93,52 @@ def read_all(node: Node, queue: str) -> Iterator[tuple[pika.BasicProperties, byt
             yield properties, body
 
 
-def verify(node: Node, queue: str, origin: str, count: int, duplicates_max: int) -> int:
-    """Checks that first arrivals are complete, in order and unchanged. Returns the number of duplicates."""
-    expected = duplicates = 0
+def verify(node: Node, queue: str, origin: str, count: int, duplicates_max: int) -> list[int]:
+    """Checks that first arrivals are complete, in order and unchanged. Returns the numbers of all arrivals.
+
+    A quorum queue puts a returned message behind those that returned earlier, so one that returned twice can be late.
+    `verify_delivery_order` checks its position.
+    """
+    arrivals: list[int] = []
+    missing, highest = set(range(count)), -1
     for properties, body in read_all(node, queue):
         number = properties.headers["n"]
+        may_be_late = properties.headers.get("x-delivery-count", 0) >= 2
         for name in REDELIVERY_HEADERS:
             properties.headers.pop(name, None)
         original, original_body = message(origin, number)
         assert (vars(properties), body) == (vars(original), original_body), f"{queue}: {properties} {body!r}"
-        assert number <= expected, f"{queue}: message {number} arrived before {expected}"
-        if number == expected:
-            expected += 1
-        else:
-            duplicates += 1
-    assert expected == count, f"{queue}: {expected} of {count} messages arrived"
-    print(f"{node.name} {queue}: all {count} messages in order and unchanged, {duplicates} duplicates")
+        if number in missing and number < highest:
+            assert may_be_late, f"{queue}: message {highest} arrived before {number}"
+            print(f"{node.name} {queue}: message {number} returned repeatedly, and arrived after {highest}")
+        missing.discard(number)
+        highest = max(highest, number)
+        arrivals.append(number)
+    assert not missing, f"{queue}: {len(missing)} of {count} messages are missing"
+    duplicates = len(arrivals) - count
+    print(f"{node.name} {queue}: all {count} messages unchanged, {duplicates} duplicates")
     assert duplicates <= duplicates_max, f"{queue}: expected at most {duplicates_max} duplicates"
-    return duplicates
+    return arrivals
+
+
+def verify_delivery_order(queue: str, arrivals: list[int], recordings: list[bytearray]) -> None:
+    """Checks that the arrivals are exactly RabbitMQ's deliveries on one connection after another.
+
+    A kill may cut off the last deliveries of a connection.
+    """
+    body = re.compile(rf"{re.escape(queue)} (\d+) \.".encode())
+    # The positions in `arrivals` at which the next connection can start. Redeliveries make that ambiguous.
+    starts = {0}
+    for recording in recordings:
+        deliveries = [int(number) for number in body.findall(recording)]
+        for start in list(starts):
+            for position, number in enumerate(deliveries, start):
+                if position == len(arrivals) or arrivals[position] != number:
+                    break
+                starts.add(position + 1)
+    matched = max(starts)
+    assert matched == len(arrivals), f"{queue}: message {arrivals[matched]} at {matched} is not in RabbitMQ's order"
+    print(f"{queue}: all {matched} arrivals in RabbitMQ's delivery order")
 
 
 def surplus(rabbit: Node, gateway: Node, each: int) -> dict[str, int]:
@@ -117,14 +154,17 @@ def surplus(rabbit: Node, gateway: Node, each: int) -> dict[str, int]:
     return readings[-1]
 
 
-def migrate(rabbit: Node, gateway: Node, each: int) -> dict[str, int]:
+def migrate(rabbit: Node, gateway: Node, each: int, recordings: list[bytearray]) -> dict[str, int]:
     """Runs the command until it succeeds. Returns the duplicates that the kills have caused in each queue."""
     total, repeated = each * len(QUEUES), dict.fromkeys(QUEUES, 0)
     command = [os.environ["FRAMEGATE_BIN"], "import", "rabbitmq", "--move-messages", "--json", "--user", USER]
-    command += ["--from", f"http://{USER}@127.0.0.1:{rabbit.api_port}", "--url", f"127.0.0.1:{gateway.api_port}"]
+    command += ["--from", f"http://{USER}@{ALIAS}:{rabbit.api_port}", "--url", f"127.0.0.1:{gateway.api_port}"]
     env = {**os.environ, "FRAMEGATE_PASSWORD": PASSWORD, "FRAMEGATE_REMOTE_PASSWORD": PASSWORD, "NO_PROXY": "*"}
 
-    gate = Gate(rabbit.amqp_port)
+    gate = Gate(rabbit.amqp_port, ("127.0.0.1", 0), recordings)
+    # Without --broker-url, the routes connect to the host of --from.
+    Gate(rabbit.api_port, (ALIAS, rabbit.api_port), []).is_open.set()
+    Gate(rabbit.amqp_port, (ALIAS, rabbit.amqp_port), recordings).is_open.set()
 
     def arrived() -> int:
         return sum(queue["ready"] for queue in gateway.call("GET", "/admin/v1/queues")["queues"])
@@ -196,10 +236,15 @@ def main() -> None:
         for queue, kind in QUEUES.items():
             rabbit.call("PUT", f"/api/queues/%2F/{queue}", {"durable": True, "arguments": {"x-queue-type": kind}})
             rabbit.fill(queue, (message(queue, number) for number in range(each)))
-        repeated = migrate(rabbit, gateway, each)
+        recordings: list[bytearray] = []
+        repeated = migrate(rabbit, gateway, each, recordings)
         left = {queue: ready(rabbit, queue) for queue in QUEUES}
         assert not any(left.values()), f"left in RabbitMQ: {left}"
-        duplicates = sum(verify(gateway, queue, queue, each, repeated[queue]) for queue in QUEUES)
+        duplicates = 0
+        for queue in QUEUES:
+            arrivals = verify(gateway, queue, queue, each, repeated[queue])
+            verify_delivery_order(queue, arrivals, recordings)
+            duplicates += len(arrivals) - each
         route_back(rabbit, gateway, each)
         assert PASSWORD not in (gateway.home / "log").read_text(), "the log contains the password"
     seconds = time.monotonic() - started

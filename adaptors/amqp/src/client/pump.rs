@@ -7,7 +7,8 @@
 //!
 //! First arrivals keep their order, except for messages that the target refused or that a half-open
 //! connection held. A source broker that crashes repeats the messages whose acknowledgements it had not
-//! written.
+//! written. RabbitMQ's quorum queues put a returned message behind those that returned earlier, so an
+//! interruption while the relay takes one message at a time can delay that message by up to a prefetch.
 //!
 //! A full queue of this server refuses a message even with `drop-head`, unless the route has a `to_key` or
 //! targets an exchange. A retry can leave copies in a topic engine, and in a remote broker's other bound
