@@ -35,6 +35,11 @@ fn wrong_protocol_is_named_to_the_client_and_in_the_log() {
             assert!(is_expected, "{listener}: {output:?}");
         }
         wait_until(logged, || (gateway.log().matches(logged).count() >= listeners.len()).then_some(()));
+        if input.starts_with("GET ") {
+            let url = format!("http://{}", gateway.address("amqp"));
+            let (_, _, error) = harness::gateway::run(&["status", "--url", &url], &[], gateway.home());
+            assert!(error.contains("is this the address of a framegate http listener?"), "{error}");
+        }
     }
 }
 

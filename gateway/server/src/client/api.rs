@@ -202,7 +202,7 @@ impl Api {
             problem["detail"].as_str().map(|text| Vec::from_iter(text.lines().map(escape)).join("\n  "));
         let hint = match status.as_u16() {
             401 if self.authorization.is_none() => "; pass --user or --token, or set FRAMEGATE_TOKEN",
-            404 if detail.is_none() => "; is this the address of a framegate http listener?",
+            400 | 404 if detail.is_none() => "; is this the address of a framegate http listener?",
             404 if problem["detail"]
                 .as_str()
                 .is_some_and(|detail| self.is_topic_instead_of_queue(detail)) =>
