@@ -103,6 +103,11 @@ fn the_configuration_reference_matches_the_accepted_keys() {
     let (mut accepted, plain) = (Names::new(), scalar_keys());
     for section in sections {
         collect_keys(&section, &format!("{section} = @"), &plain, &mut accepted);
+        // The server accepts this key for every WebSocket protocol, so the protocol's own error may omit it.
+        let origins = format!("{section}.cors_origins");
+        if section.starts_with("protocols.") && check(format!("{origins} = []"), &[], &[]).is_ok() {
+            accepted.insert(origins);
+        }
     }
 
     let mut documented = Names::new();
