@@ -592,7 +592,7 @@ impl Pump {
             (_, _, error) => error.clone().map(ForwardError::Source),
         };
         let (forwarded, skipped) = std::mem::take(&mut self.counts);
-        let text = error.as_ref().map(ToString::to_string);
+        let text = error.as_ref().filter(|_| !(self.relay.is_shard_stopping)()).map(ToString::to_string);
         let unrouted =
             (skipped > 0).then_some("target: no binding of the exchange matches, so it is discarded");
         if let Some(reason) = text.as_deref().or(unrouted).filter(|_| self.warnings.acquire().is_some()) {

@@ -114,6 +114,8 @@ pub struct Relay {
     pub ack_holds: AckHolds,
     /// Becomes `true` when the relay should settle what it has sent, and return.
     pub stopping: watch::Receiver<bool>,
+    /// Returns whether the route's shard is shutting down, which closes the relay's connections to it.
+    pub is_shard_stopping: Arc<dyn Fn() -> bool + Send + Sync>,
     pub progress: watch::Sender<Progress>,
     /// A message that the target has refused, in the plugin's format. Changes are stored, so that after a
     /// restart the relay can test the target with it before it takes messages from the source.

@@ -11,6 +11,7 @@
 //!   after a restart.
 
 use std::future::poll_fn;
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -85,6 +86,7 @@ pub(super) fn spawn(
             *refused_message = stored;
             false
         });
+        let shard_store = store.clone();
         let relay = Relay {
             name: route.spec.name(),
             vhost,
@@ -97,6 +99,7 @@ pub(super) fn spawn(
             locate,
             ack_holds,
             stopping,
+            is_shard_stopping: Arc::new(move || shard_store.is_stopping()),
             progress: progress.clone(),
             refused_message,
         };

@@ -5,6 +5,8 @@
 //!
 //! Relays have a namespace of their own.
 
+use std::sync::atomic::Ordering;
+
 use serde::{Deserialize, Serialize};
 
 use super::error::RouteError;
@@ -222,6 +224,11 @@ impl RouteStore {
             Err(BrokerError::NotFound { .. }) => Ok(None),
             result => result.map(Some),
         }
+    }
+
+    /// Returns whether the shard has begun to shut down.
+    pub(super) fn is_stopping(&self) -> bool {
+        self.broker.shared().stopping.load(Ordering::Acquire)
     }
 }
 

@@ -129,6 +129,10 @@ fn vhosts_on_different_shards_exchange_messages_without_a_listener_or_a_login() 
     wait_for(&gateway, "forwarded", 1);
     let arrived = contents(connect(&gateway, "billing"), "events");
     assert_eq!((arrived[0].text(0x0080).as_deref(), &arrived[0].body[..]), (Some("e1"), &br#"{"n":1}"#[..]));
+
+    let log = gateway.restart().log();
+    let is_shutdown_warning = |line: &str| line.contains("cannot forward") && line.contains("shutdown");
+    assert!(!log.lines().any(is_shutdown_warning), "{log}");
 }
 
 #[test]
