@@ -35,8 +35,11 @@ async fn list(admin: Admin) -> ApiResult {
     Listing::new("connections", &["name", "label", "user", "peer"]).respond(&admin.query, connections)
 }
 
-/// Returns whether the topic counts the connection among its subscribers.
+/// Returns whether the topic counts the connection among its subscribers. `#` selects every subscriber.
 fn is_subscriber(connection: &Connection, topic: &str) -> bool {
+    if topic == "#" {
+        return !connection.subscriptions.is_empty();
+    }
     // MQTT filters have another syntax, and belong to stored sessions, which a topic does not count.
     connection.protocol.as_deref() != Some("mqtt")
         && connection.subscriptions.iter().any(|pattern| pattern == topic || patterns_overlap(pattern, topic))

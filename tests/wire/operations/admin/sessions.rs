@@ -114,7 +114,7 @@ fn ids(admin: &Admin, query: &str) -> (Value, Value) {
 #[test]
 fn sessions_are_listed_with_their_subscriptions_and_backlog() {
     let (gateway, admin) = start();
-    let _sensor = overflow(&gateway, &admin, "panel");
+    let mut sensor = overflow(&gateway, &admin, "panel");
     let sessions = admin.get("/sessions")["sessions"].take();
     assert!(sessions[0]["offline_ms"].is_u64(), "{sessions}");
     let expected = json!({
@@ -130,6 +130,11 @@ fn sessions_are_listed_with_their_subscriptions_and_backlog() {
     assert_eq!(admin.get(&format!("/connections/{}", sessions[1]["connection"]))["protocol"], "mqtt");
     let totals = json!({"sessions": 2, "connected": 1, "subscriptions": 2, "messages": 2, "dropped": 3, "retained": 1});
     assert_eq!(admin.get("/sessions/totals"), totals);
+
+    // The console's overview shows this total as its subscribers.
+    assert_eq!(admin.get("/connections?topic=%23")["total"], 0);
+    sensor.subscribe("commands/+", 0);
+    assert_eq!(admin.get("/connections?topic=%23")["total"], 1);
 }
 
 #[test]
