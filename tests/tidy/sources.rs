@@ -55,6 +55,7 @@ const IMMUTABLE_TYPES: &[&str] = &[
     "LazyLock<KnownParameters>",
     "LazyLock<String>",
     "LazyLock<Vec<&str>>",
+    "LazyLock<Vec<&PrivateFilterPlugin>>",
     "LazyLock<Vec<&UserHeaderPlugin>>",
 ];
 

@@ -4,7 +4,7 @@
 //! a complete example.
 
 use std::borrow::Cow;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use framegate_broker::sort::SharedSort as _;
 
@@ -128,9 +128,10 @@ impl PrivateFilterPlugin {
     /// Returns the filter of an adaptor, if it has one.
     #[must_use]
     pub fn find(adaptor: &str) -> Option<PrivateFilter> {
-        crate::plugin::bundled::matching::<Self>(|plugin| plugin.adaptor == adaptor)
-            .next()
-            .map(|plugin| plugin.filter)
+        // Searching the plugin registry is too slow for every message, and its result is fixed at link time.
+        static ACTIVE: LazyLock<Vec<&PrivateFilterPlugin>> =
+            LazyLock::new(|| crate::plugin::bundled::registered::<PrivateFilterPlugin>().collect());
+        ACTIVE.iter().find(|plugin| plugin.adaptor == adaptor).map(|plugin| plugin.filter)
     }
 }
 
@@ -159,7 +160,28 @@ fn find(plugins: &[WireCodecPlugin], name: &str) -> Result<WireCodecPlugin, Regi
 
 #[cfg(test)]
 mod tests {
+    use std::any::Any;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
     use super::*;
+    use crate::plugin::bundled::Bundled;
+
+    static SEARCHES: AtomicUsize = AtomicUsize::new(0);
+
+    fn count_search(descriptor: &dyn Any) -> bool {
+        SEARCHES.fetch_add(usize::from(descriptor.is::<PrivateFilterPlugin>()), Ordering::Relaxed);
+        false
+    }
+
+    inventory::submit! { PrivateFilterPlugin::new("counted", |_| None) }
+    inventory::submit! { Bundled::new("counter", &()).with_copy(count_search) }
+
+    #[test]
+    fn the_registry_is_searched_for_private_filters_once() {
+        let found = ["counted", "missing", "counted"].map(|name| PrivateFilterPlugin::find(name).is_some());
+        assert_eq!(found, [true, false, true]);
+        assert_eq!(SEARCHES.load(Ordering::Relaxed), 1);
+    }
 
     fn registry(names: &[&'static str]) -> Result<Vec<WireCodecPlugin>, RegistryError> {
         sorted(
