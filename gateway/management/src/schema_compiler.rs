@@ -75,11 +75,23 @@ fn hide_alternatives(schema: &mut Value) {
                     && let Some(alternatives) = members.remove(keyword)
                     && let Value::Array(all) = members.entry("allOf").or_insert_with(|| json!([]))
                 {
-                    all.push(json!({ "if": { keyword: alternatives }, "else": false }));
+                    all.push(as_condition(keyword, &alternatives));
                 }
             }
         }
         _ => {}
+    }
+}
+
+/// A nullable value, as Pydantic and Zod describe it, has only one alternative to explain, so it keeps its error.
+fn as_condition(keyword: &str, alternatives: &Value) -> Value {
+    let only_null = json!({ "type": "null" });
+    match alternatives.as_array().map(Vec::as_slice) {
+        Some([first, second]) if keyword == "anyOf" && (*first == only_null || *second == only_null) => {
+            let other = if *first == only_null { second } else { first };
+            json!({ "if": only_null, "else": other })
+        }
+        _ => json!({ "if": { keyword: alternatives }, "else": false }),
     }
 }
 

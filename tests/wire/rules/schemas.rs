@@ -253,7 +253,7 @@ fn every_protocol_refuses_an_invalid_payload_and_no_consumer_receives_it() {
 }
 
 #[test]
-fn a_device_stays_connected_at_qos_0_and_can_clear_a_retained_message() {
+fn a_device_stays_connected_at_qos_0_or_with_an_invalid_will_and_can_clear_a_retained_message() {
     let server = start();
     let mut client = mqtt::v3("").with_login(ROOT, ROOT).open(server.gateway());
     client.subscribe("orders/new", 1);
@@ -264,8 +264,61 @@ fn a_device_stays_connected_at_qos_0_and_can_clear_a_retained_message() {
     let empty = mqtt::message("orders/new", "");
     assert_refused(publish_mqtt(server.login(ROOT), &empty), "is not JSON");
     client.publish(&empty.retained());
-    let codes = [INVALID, VALID].map(|total| device().with_will(mqtt_order(total)).code(server.gateway()));
-    assert_eq!(codes, [0x99, 0]);
+
+    let mut watcher = device().open(server.gateway());
+    watcher.subscribe("orders/will", 1);
+    // The second connection replaces the first, so their wills are due in this order.
+    for payload in ["Offline".to_owned(), text(VALID)] {
+        let will = mqtt::message("orders/will", payload);
+        mqtt::v3("plug").with_login(ROOT, ROOT).with_will(will).open(server.gateway()).ping();
+    }
+    assert_eq!(watcher.take().body(), text(VALID));
+    wait_until("a log line for the will", || {
+        server.gateway().log().contains("dropping a will").then_some(())
+    });
+}
+
+#[test]
+fn a_nullable_schema_accepts_a_typing_indicator_and_locates_other_errors() {
+    let server = start();
+    let properties = json!({"text": {"maxLength": 5}});
+    let message = json!({"type": "object", "properties": properties});
+    let publish = |data: Value| {
+        let event =
+            json!({"specversion": "1.0", "id": "1", "source": "/chat", "type": "typing", "data": data});
+        let request = json!({"op": "publish", "topic": "rooms.lobby", "ephemeral": true, "event": event});
+        let reply = server.login(ROOT).websocket().call(request);
+        accepted_if(reply["op"] == "ok", reply)
+    };
+    for schema in [
+        json!({"type": ["object", "null"], "properties": properties}),
+        json!({"anyOf": [message, {"type": "null"}]}),
+        json!({"anyOf": [{"type": "null"}, message]}),
+    ] {
+        server.admin("PUT /schemas/chat", json!({"pattern": "rooms.*", "schema": schema}));
+        assert_eq!(publish(Value::Null), Ok(()), "{schema}");
+        assert_refused(publish(json!({"text": "too long"})), "at '/text'");
+    }
+}
+
+#[test]
+fn asyncapi_gives_each_server_the_address_that_its_clients_use() {
+    let server = start();
+    let document = server.login(ROOT).http("http").call("GET /v1/asyncapi.json", &Value::Null).unwrap();
+    for (listener, expected) in [
+        ("mqtt", vec!["orders/{word2}"]),
+        // One is the topic's, and the other is the queue's.
+        ("amqp", vec!["orders.{word2}", "orders.{word2}"]),
+    ] {
+        let reference = json!({"$ref": format!("#/servers/{listener}")});
+        let channels = document["channels"].as_object().unwrap().values();
+        let addresses: Vec<_> = channels
+            .filter(|channel| channel["servers"].as_array().unwrap().contains(&reference))
+            .filter_map(|channel| channel["address"].as_str())
+            .filter(|address| address.ends_with("{word2}"))
+            .collect();
+        assert_eq!(addresses, expected, "{listener}");
+    }
 }
 
 #[test]

@@ -4,6 +4,7 @@ use axum::Router;
 use axum::body::Bytes;
 use axum::extract::Path;
 use axum::routing::get;
+use framegate_adaptor_api::Warnings;
 use framegate_broker::schema::Schema;
 use serde_json::{Map, Value};
 
@@ -26,8 +27,14 @@ async fn show(admin: Admin, Path(name): Path<String>) -> ApiResult {
 
 async fn store(admin: Admin, Path(name): Path<String>, bytes: Bytes) -> ApiResult {
     let (vhost, members) = (admin.vhost()?, body::<Map<String, Value>>(&bytes)?);
-    let is_new = vhost.put_schema(Schema::from_json(&name, &members.into())?).await?;
-    Ok(Json::stored(is_new, vhost.schema(&name)?))
+    let schema = Schema::from_json(&name, &members.into())?;
+    let mut warnings = Warnings::default();
+    if schema.applies_to_topics() {
+        warnings.check_pattern(schema.pattern());
+    }
+    let is_new = vhost.put_schema(schema).await?;
+    warnings.log(admin.context.state());
+    Ok(Json::stored(is_new, warnings.attach(vhost.schema(&name)?)))
 }
 
 async fn remove(admin: Admin, Path(name): Path<String>) -> ApiResult {

@@ -13,6 +13,8 @@ pub struct Endpoints(pub Vec<Endpoint>);
 pub struct Endpoint {
     /// The listener's name in the configuration.
     pub name: &'static str,
+    /// The protocol of a TCP or WebSocket listener, or else `http`.
+    pub protocol: &'static str,
     /// `http`, `ws` or the name of a TCP protocol, followed by `s` with TLS.
     pub scheme: String,
     /// The bound address.

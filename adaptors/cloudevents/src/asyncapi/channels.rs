@@ -3,7 +3,9 @@
 //! Permissions are checked on a pattern as on a name. A client that may use only `orders.eu` therefore does not see
 //! the channel `orders.*`, but finds its schema in the channel of that topic.
 
-use framegate_adaptor_api::Client;
+use std::collections::BTreeMap;
+
+use framegate_adaptor_api::{Client, SpellingPlugin};
 use framegate_broker::schema::Schema;
 use framegate_broker::{Access, Kind, Name};
 use serde_json::{Map, Value, json};
@@ -11,6 +13,10 @@ use serde_json::{Map, Value, json};
 use super::embed::embed;
 use super::key;
 use crate::limits::{ASYNCAPI_BYTES_MAX, ASYNCAPI_TOPICS_MAX};
+
+/// References to the servers. `None` has those that separate words with dots. A protocol with another spelling, such
+/// as MQTT, has its own entry, and its own channel for each topic.
+pub(super) type ServerGroups = BTreeMap<Option<&'static str>, Vec<Value>>;
 
 /// The channels of one client, with their operations and the schemas that they refer to.
 #[derive(Default)]
@@ -23,18 +29,23 @@ pub(super) struct Channels {
 }
 
 impl Channels {
-    pub(super) fn collect(client: &Client, schemas: &[Schema], topics: &[Name]) -> Self {
+    pub(super) fn collect(
+        client: &Client,
+        schemas: &[Schema],
+        topics: &[Name],
+        groups: &ServerGroups,
+    ) -> Self {
         let mut channels = Self { is_truncated: topics.len() > ASYNCAPI_TOPICS_MAX, ..Self::default() };
         for schema in schemas {
             let Ok(pattern) = Name::new(schema.pattern()) else { continue };
             for kind in [Kind::Topic, Kind::Queue] {
                 if applies(schema, kind, &pattern) {
-                    channels.add(client, schemas, kind, &pattern);
+                    channels.add(client, schemas, kind, &pattern, groups);
                 }
             }
         }
         for topic in topics.iter().take(ASYNCAPI_TOPICS_MAX) {
-            channels.add(client, schemas, Kind::Topic, topic);
+            channels.add(client, schemas, Kind::Topic, topic, groups);
         }
         channels
     }
@@ -46,7 +57,7 @@ impl Channels {
         document["x-framegate-truncated"] = self.is_truncated.into();
     }
 
-    fn add(&mut self, client: &Client, schemas: &[Schema], kind: Kind, name: &Name) {
+    fn add(&mut self, client: &Client, schemas: &[Schema], kind: Kind, name: &Name, groups: &ServerGroups) {
         let noun = if kind == Kind::Topic { "topic" } else { "queue" };
         let (id, actions) = (format!("{noun}.{}", key(name)), permitted_actions(client, kind, name));
         if actions.is_empty() || self.channels.contains_key(&id) {
@@ -58,13 +69,28 @@ impl Channels {
         }
         let matching = schemas.iter().filter(|schema| applies(schema, kind, name));
         let references: Vec<_> = matching.map(|schema| self.reference(schema)).collect();
-        let mut channel = addressed_channel(name);
-        channel["title"] = format!("{noun} {name}").into();
-        channel["messages"][&id] = match references.as_slice() {
+        let message = match references.as_slice() {
             [] => json!({}),
             [only] => json!({"contentType": "application/json", "payload": only}),
             all => json!({"contentType": "application/json", "payload": {"allOf": all}}),
         };
+        for (&protocol, servers) in groups {
+            if protocol.is_some() && kind != Kind::Topic {
+                continue;
+            }
+            let id = protocol.map_or_else(|| id.clone(), |protocol| format!("{}.{id}", key(protocol)));
+            let mut channel = addressed_channel(name, protocol);
+            channel["title"] = format!("{noun} {}", spell(name, protocol)).into();
+            channel["messages"][&id] = message.clone();
+            // A channel without `servers` is available on all of them.
+            if groups.len() > 1 {
+                channel["servers"] = json!(servers);
+            }
+            self.insert(id, channel, &actions);
+        }
+    }
+
+    fn insert(&mut self, id: String, channel: Value, actions: &[&str]) {
         for action in actions {
             let operation = json!({"action": action, "channel": {"$ref": format!("#/channels/{id}")}});
             self.operations.insert(format!("{action}.{id}"), operation);
@@ -104,12 +130,12 @@ fn applies(schema: &Schema, kind: Kind, name: &str) -> bool {
 }
 
 /// Returns a channel whose address has a parameter for each wildcard.
-fn addressed_channel(pattern: &str) -> Value {
+fn addressed_channel(pattern: &str, protocol: Option<&str>) -> Value {
     let (mut channel, mut words) = (json!({"address": null}), Vec::new());
     for (index, word) in pattern.split('.').enumerate() {
         if matches!(word, "*" | "#") {
             let parameter = format!("word{}", index + 1);
-            let description = if word == "*" { "One word" } else { "Any number of words, separated by dots" };
+            let description = if word == "*" { "One word" } else { "Any number of words" };
             channel["parameters"][&parameter] = json!({"description": description});
             words.push(format!("{{{parameter}}}"));
         } else if word.contains(['{', '}', '?', '#']) {
@@ -119,6 +145,10 @@ fn addressed_channel(pattern: &str) -> Value {
             words.push(word.to_owned());
         }
     }
-    channel["address"] = words.join(".").into();
+    channel["address"] = spell(&words.join("."), protocol).into();
     channel
+}
+
+fn spell(name: &str, protocol: Option<&str>) -> String {
+    protocol.map_or_else(|| name.to_owned(), |protocol| SpellingPlugin::spell(protocol, name))
 }

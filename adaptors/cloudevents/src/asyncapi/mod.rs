@@ -5,12 +5,12 @@ mod embed;
 
 use bytes::Bytes;
 use framegate_adaptor_api::http::{Endpoint, Endpoints, host_name};
-use framegate_adaptor_api::{Client, HttpContext, Reservation};
+use framegate_adaptor_api::{Client, HttpContext, Reservation, SpellingPlugin};
 use framegate_broker::{Kind, Name};
 use serde_json::{Map, Value, json};
 use tokio::sync::Mutex;
 
-use self::channels::{Channels, permitted_actions};
+use self::channels::{Channels, ServerGroups, permitted_actions};
 use crate::http::problem::Problem;
 use crate::limits::ASYNCAPI_TOPICS_MAX;
 
@@ -47,12 +47,16 @@ pub(crate) async fn describe(http: &HttpContext, client: &Client, url: &str) -> 
         .broker
         .find_topics(&client.principal, &client.vhost, &is_usable, ASYNCAPI_TOPICS_MAX + 1)
         .await?;
+    let endpoints = http.state().get::<Endpoints>();
+    let servers = servers(&endpoints.0, &client.vhost, url);
+    let groups = group_by_spelling(&endpoints.0, &servers);
     let mut document = json!({
         "asyncapi": "3.0.0",
         "info": {"title": "framegate", "version": env!("CARGO_PKG_VERSION"), "description": DESCRIPTION},
-        "servers": servers(&http.state().get::<Endpoints>().0, &client.vhost, url),
+        "servers": servers,
     });
-    Channels::collect(client, &client.broker.schemas(&client.vhost).list(), &topics).write(&mut document);
+    Channels::collect(client, &client.broker.schemas(&client.vhost).list(), &topics, &groups)
+        .write(&mut document);
     let (text, mut reservation) = (document.to_string(), http.budget.reservation());
     reservation.set(text.capacity());
     Ok(Bytes::from_owner(ChargedDocument { text, _reservation: reservation }))
@@ -76,6 +80,19 @@ fn servers(endpoints: &[Endpoint], vhost: &str, url: &str) -> Map<String, Value>
     servers
 }
 
+fn group_by_spelling(endpoints: &[Endpoint], servers: &Map<String, Value>) -> ServerGroups {
+    let mut groups = ServerGroups::new();
+    for id in servers.keys() {
+        let protocol = endpoints
+            .iter()
+            .find(|endpoint| key(endpoint.name) == *id)
+            .map(|endpoint| endpoint.protocol)
+            .filter(|protocol| SpellingPlugin::spell(protocol, "a.b") != "a.b");
+        groups.entry(protocol).or_default().push(json!({"$ref": format!("#/servers/{id}")}));
+    }
+    groups
+}
+
 /// Converts a name to a unique key with only the characters that AsyncAPI allows. `_` starts an escape.
 fn key(name: &str) -> String {
     let mut key = String::new();
@@ -97,6 +114,7 @@ mod tests {
     fn servers_have_the_host_that_the_client_used_and_omit_other_vhosts() {
         let endpoints = [("shop", "shop"), ("other", "bank")].map(|(name, vhost)| Endpoint {
             name,
+            protocol: "mqtt",
             scheme: "mqtts".to_owned(),
             addr: "0.0.0.0:8883".parse().unwrap(),
             vhost: Name::from_static(vhost),

@@ -24,8 +24,15 @@ pub(crate) fn authorize_session(
     match &mut request {
         SessionRequest::Open(spec) => {
             check_text("session id", &spec.id)?;
-            spec.will =
-                spec.will.take().map(|will| resolve_will(shared, principal, vhost, will)).transpose()?;
+            let will = spec.will.take().map(|will| resolve_will(shared, principal, vhost, will));
+            spec.will = match will.transpose() {
+                // A device's will is often fixed in its firmware, so a refusal would lock the device out.
+                Err(error @ BrokerError::SchemaViolation { .. }) => {
+                    shared.schemas.log_dropped_will(vhost, &spec.id, &error);
+                    None
+                }
+                outcome => outcome?,
+            };
             // As with queues and topics, half of the limit is reserved for services that may do more than read.
             if !principal.service_rights().may_write(vhost) {
                 spec.sessions_max = spec.sessions_max.div_ceil(2);

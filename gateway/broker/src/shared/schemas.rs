@@ -22,6 +22,7 @@ pub(crate) struct SchemaTable {
     vhosts: ArcSwap<SharedMap<Name, Arc<SchemaSet>>>,
     counters: SchemaCounters,
     log_limit: LogLimit,
+    will_log_limit: LogLimit,
 }
 
 impl SchemaTable {
@@ -50,6 +51,18 @@ impl SchemaTable {
 
     pub(crate) fn counters(&self) -> &SchemaCounters {
         &self.counters
+    }
+
+    pub(crate) fn log_dropped_will(&self, vhost: &Name, session: &str, error: &BrokerError) {
+        if let Some(suppressed) = self.will_log_limit.acquire() {
+            tracing::warn!(
+                ?vhost,
+                ?session,
+                reason = ?error.to_string(),
+                suppressed = (suppressed > 0).then_some(suppressed),
+                "dropping a will that violates a schema"
+            );
+        }
     }
 
     /// Counts the outcome of a check and logs a violation. Fails if the schema is enforced and violated.

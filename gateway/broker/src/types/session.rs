@@ -55,7 +55,7 @@ pub struct SessionSpec {
     pub window: u16,
     /// The number of sessions in the vhost at which a new one is refused.
     pub sessions_max: u64,
-    /// The message to publish when the connection ends.
+    /// The message to publish when the connection ends. It is dropped if it violates a schema.
     pub will: Option<Will>,
     /// When the connection reached its gateway. Without it, the connection is not ordered among those of its client.
     pub arrival: Option<Arrival>,

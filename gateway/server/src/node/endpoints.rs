@@ -11,15 +11,18 @@ pub(super) fn list(node: &Node) -> Endpoints {
 }
 
 fn describe(node: &Node, plan: &ListenerPlan) -> Option<Endpoint> {
-    let scheme = match plan.kind {
-        ListenerKind::Stream { protocol, .. } => protocol,
+    let (scheme, protocol) = match plan.kind {
+        ListenerKind::Stream { protocol, .. } => (protocol, protocol),
         _ if plan.mounts().is_empty() => return None,
-        _ if plan.mounts().iter().all(|http| matches!(http.mount.serve, Serve::WebSocket { .. })) => "ws",
-        _ => "http",
+        _ if plan.mounts().iter().all(|http| matches!(http.mount.serve, Serve::WebSocket { .. })) => {
+            ("ws", plan.mounts().first()?.protocol)
+        }
+        _ => ("http", "http"),
     };
     let (_, bound) = node.addresses.iter().find(|(name, _)| name == plan.name)?;
     Some(Endpoint {
         name: plan.name,
+        protocol,
         scheme: if plan.tls.is_some() { format!("{scheme}s") } else { scheme.to_owned() },
         addr: bound.parse().ok()?,
         vhost: plan.vhost.clone(),

@@ -20,4 +20,7 @@ fn schema_with_a_byte_order_mark_is_tried_enforced_and_deleted() {
     cli.fails(publish, 1, "/id");
     cli.ok("schemas delete order");
     cli.ok(publish);
+
+    let (code, _, stderr) = with_schema.run("schemas set reading sensors/+/temp -");
+    assert!(code == Some(0) && stderr.contains("as in 'sensors.*.temp'"), "{stderr}");
 }

@@ -21,12 +21,13 @@ const DESCRIPTION: &str = "Inspects and changes a framegate server or cluster, t
     methods need `administrator`.";
 
 /// The replies to which a handler may add `warnings`.
-const WITH_WARNINGS: [&str; 10] = [
+const WITH_WARNINGS: [&str; 11] = [
     "Empty",
     "Permission",
     "Published",
     "RetainedPage",
     "Route",
+    "Schema",
     "TokenWithSecret",
     "Topic",
     "TopicPermission",
