@@ -59,6 +59,22 @@ export async function checkSubscriptions(context, transport) {
     await last.has([...values, "live"]);
   });
 
+  await check("last values follow a loss, but only for the subscription that asked for them", async (s) => {
+    const client = s.client();
+    await s.publish(`${s.id}.lamp`, "on");
+    const plain = await s.collect(client, `${s.id}.*`);
+    const last = await s.collect(client, `${s.id}.*`, { from: "last_per_topic" });
+    await last.has(["on"]);
+    await s.offline(client, () => s.publish(`${s.id}.door`, "ajar", "closed"));
+    await Promise.all([last.has(["on", "ajar", "closed"]), plain.has(["ajar", "closed"])]);
+    await s.offline(client, async () => {
+      await s.server.admin("POST", "retained", { key: `${s.id}.door`, data: "open" });
+      await s.server.admin("DELETE", `topics/${s.id}.door`);
+    });
+    await last.has(["on", "ajar", "closed", "lost", "open", "on"]);
+    await plain.has(["ajar", "closed", "lost"]);
+  });
+
   await check("patterns on one connection match as they do on the server", async (s) => {
     const client = s.client();
     const topics = ["", ".a", ".a.b", ".b", ".a.a.b", ".a..b", ".ü/ %"].map((rest) => s.id + rest);

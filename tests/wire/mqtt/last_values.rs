@@ -10,10 +10,24 @@ use serde_json::{Value, json};
 
 use super::{call, numbers, start, subscriber};
 
+fn open(gateway: &Gateway, query: &str, headers: &[(&str, &str)]) -> Sse {
+    Sse::open(&gateway.address("http"), &format!("{query}&from=last_per_topic&live=true"), headers)
+}
+
 /// Opens a stream of last values, and returns the events that precede the live ones.
 fn last_values(gateway: &Gateway, query: &str) -> Vec<Event> {
-    let mut stream =
-        Sse::open(&gateway.address("http"), &format!("{query}&from=last_per_topic&live=true"), &[]);
+    until_live(&mut open(gateway, query, &[]))
+}
+
+/// Reconnects as `EventSource` does, and returns the events between the loss notice and the live ones.
+fn after_loss(gateway: &Gateway, query: &str, cursor: &str) -> Vec<Event> {
+    let mut stream = open(gateway, query, &[("Last-Event-ID", cursor)]);
+    let notice = stream.try_next().expect("a readable stream").expect("an open stream").json();
+    assert_eq!((&notice["lost"], &notice["requested"]), (&json!(true), &json!(cursor)));
+    until_live(&mut stream)
+}
+
+fn until_live(stream: &mut Sse) -> Vec<Event> {
     let mut events = Vec::new();
     loop {
         let event = stream.try_next().expect("a readable stream").expect("an open stream");
@@ -48,7 +62,7 @@ fn last_values_include_thousands_of_retained_messages_after_a_kill() {
     assert_eq!(events.iter().map(|event| &event.id).collect::<BTreeSet<_>>().len(), names.len());
     assert_eq!(data(&last_values(&gateway, "topic=t.*.w")), ["last"]);
     // A page that reconnects in the middle starts again.
-    assert_eq!(data(&last_values(&gateway, &format!("topic=t.*.v&lastEventId={}", events[300].id))), names);
+    assert_eq!(data(&after_loss(&gateway, "topic=t.*.v", &events[300].id)), names);
 
     let mut socket = Ws::connect(&gateway.address("http"));
     socket.call(json!({"op": "subscribe", "sub": "s", "topic": "t.*.v", "from": "last_per_topic"}));
@@ -63,6 +77,34 @@ fn last_values_include_thousands_of_retained_messages_after_a_kill() {
         let page = call(&gateway, "", &format!("GET /admin/v1/retained?{query}"), &Value::Null);
         assert_eq!((&page["messages"][0]["topic"], &page["more"]), (&json!(topic), &json!(more)));
     }
+}
+
+#[test]
+fn subscriber_that_missed_a_value_receives_the_last_values_again() {
+    let gateway = start("conversion.prefer_json = true");
+    let mut device = v3("").open(&gateway);
+    device.publish(&message("sensors/lamp", "ON").retained());
+    let mut page = open(&gateway, "topic=sensors.*", &[]);
+    assert_eq!(data(&until_live(&mut page)), ["ON"]);
+    device.publish(&message("sensors/garage", "CLOSED").retained());
+    let cursor = page.next_event().id;
+    drop(page);
+    device.publish(&message("sensors/garage", "OPEN").retained());
+
+    let reconnect = |gateway: &Gateway| {
+        assert_eq!(data(&after_loss(gateway, "topic=sensors.*", &cursor)), ["OPEN", "ON"]);
+        let mut socket = Ws::connect(&gateway.address("http"));
+        let response = socket.call(json!({
+            "op": "subscribe", "sub": "s", "topic": "sensors.*", "from": "last_per_topic", "after": cursor,
+        }));
+        assert_eq!(response["lost"], true, "{response}");
+        assert_eq!([(); 2].map(|()| socket.message()["event"]["data"].clone()), ["OPEN", "ON"]);
+        // A second disconnection, before the first value, skips none.
+        let start = response["cursor"].as_str().expect("a cursor");
+        assert_eq!(data(&after_loss(gateway, "topic=sensors.*", start)), ["OPEN", "ON"]);
+    };
+    reconnect(&gateway);
+    reconnect(&gateway.kill_and_restart());
 }
 
 #[test]

@@ -144,12 +144,12 @@ class Lane {
       for (const subscriber of this.#remaining(cohort)) subscriber.advance(start!);
     }
     // Resuming in the middle of the last events would also deliver their topics' older ones.
-    await this.#deliver(main, subscribers, from === "last_per_topic");
+    await this.#deliver(main, subscribers, from !== "latest" && subscribers[0]!.wantsLastValues);
   }
 
   /** Opens a stream. Returns its start cursor too, unless the request named that. */
   async #open(subscribers: Subscriber[], from: Start, token: Token, isMain?: boolean): Promise<[Stream, string?]> {
-    const { source, filter, credit } = subscribers[0]!;
+    const { source, filter, credit, wantsLastValues } = subscribers[0]!;
     const stream = (this.#temporary = new Stream(this.#http, this.#tokens, token));
     if (!this.#subscribers.size) stream.close();
     this.#requested = subscribers;
@@ -157,6 +157,7 @@ class Lane {
       ...source,
       ...(credit ? { ack: "explicit", credit } : { topic: topicsOf(subscribers), live: true }),
       ...(typeof from === "object" ? { rewind: from.last } : from !== "latest" && { from }),
+      ...(wantsLastValues && isCursor(from) && { from: "last_per_topic", lastEventId: from }),
       filter,
       presence: (isMain && subscribers.some(({ wantsPresence }) => wantsPresence)) || undefined,
     });
@@ -244,9 +245,10 @@ const topicsOf = (subscribers: Subscriber[]) => [...new Set(subscribers.map(({ s
 function groupByPosition(subscribers: Subscriber[]): Subscriber[][] {
   const cohorts = new Map<unknown, Subscriber[]>();
   for (const subscriber of [...subscribers].reverse()) {
-    const { from, state } = subscriber;
+    const { from, state, wantsLastValues } = subscriber;
     // Counts and offsets apply to one topic. A loss before a new subscription's cursor does not concern the others.
-    const key = typeof from === "object" || from.startsWith("offset:") ? subscriber : `${state === "new"}${from}`;
+    const isAlone = typeof from === "object" || from.startsWith("offset:");
+    const key = isAlone ? subscriber : `${state === "new"}${wantsLastValues}${from}`;
     cohorts.set(key, [...(cohorts.get(key) ?? []), subscriber]);
   }
   return [...cohorts.values()];

@@ -48,6 +48,8 @@ export class Subscriber implements Subscription {
   /** A JSON array, which later changes to the caller's object cannot affect. */
   readonly filter: string | undefined;
   readonly wantsPresence: boolean;
+  /** Whether it started at `last_per_topic`, and so needs the last values again if a reconnection loses events. */
+  readonly wantsLastValues: boolean;
   /** The number of unsettled events of a queue or group. Topic subscriptions have none. */
   readonly credit: number | undefined;
   /** The token serial when the subscription joined its group. */
@@ -79,6 +81,7 @@ export class Subscriber implements Subscription {
     this.wantsPresence = !!settings.onPresence;
     this.credit = settings.concurrency;
     this.from = toStart(settings.from ?? "latest");
+    this.wantsLastValues = this.from === "last_per_topic";
     this.isBehind = this.from !== "latest";
     if (isCursor(this.from)) this.cursor = this.from;
     this.#handler = handler;

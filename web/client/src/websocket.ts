@@ -1,7 +1,7 @@
 // Subscriptions over one WebSocket, which is open while there are any.
 import { asError, fromProblem, isDenial, networkError } from "./error.js";
 import type { Http } from "./http.js";
-import { isPattern } from "./positions.js";
+import { isCursor, isPattern } from "./positions.js";
 import { type Message, Socket, type SocketConstructor } from "./socket.js";
 import { type Subscriber, type Transport, WAITING_MAX } from "./subscriber.js";
 import { Backoff } from "./timers.js";
@@ -125,6 +125,7 @@ export class WebSocketTransport implements Transport {
           ...source,
           // In this form, the server refuses an impossible date instead of taking it for an expired cursor.
           from: /^\d+-/.test(`${from}`) ? { time: from } : from === "latest" ? undefined : from,
+          ...(subscriber.wantsLastValues && isCursor(from) && { from: "last_per_topic", after: from }),
           filters: filter && JSON.parse(filter),
           presence: wantsPresence || undefined,
           markReplayed: !credit || undefined,

@@ -17,7 +17,8 @@ const LAST_PER_TOPIC: &str = "last_per_topic";
 
 /// Returns the requested start position, which defaults to the latest event.
 ///
-/// The precedence is `Last-Event-ID`, its query parameters, `from`, `since` and `rewind`.
+/// The precedence is `Last-Event-ID`, its query parameters, `from`, `since` and `rewind`. With a cursor,
+/// `from=last_per_topic` still applies if events were lost.
 pub(crate) fn start(headers: Option<&HeaderMap>, query: &Query) -> Result<From, Problem> {
     let from = from_parameter(query)?;
     let header = headers
@@ -26,7 +27,7 @@ pub(crate) fn start(headers: Option<&HeaderMap>, query: &Query) -> Result<From, 
         .filter(|value| !value.is_empty());
     let parameter = || CURSOR_PARAMETERS.iter().find_map(|name| last_value(query, name));
     if let Some(cursor) = header.as_deref().or_else(parameter) {
-        return parse_position(cursor);
+        return Ok(from.unwrap_or(From::Latest).resumed_at(parse_position(cursor)?));
     }
     if let Some(from) = from {
         return Ok(from);

@@ -47,7 +47,10 @@ pub(super) fn source(members: Members<'_>, filters: &Filters) -> Result<Source, 
             let buffer = members.buffer.map(|events| events.to_string());
             let query = Query::from_options([("slow", members.slow), ("buffer", buffer)]);
             let policy = parse_slow_consumer_policy(&query)?;
-            let from = members.from.map_or(Ok(Start::Latest), start)?;
+            let mut from = members.from.map_or(Ok(Start::Latest), start)?;
+            if let Some(cursor) = members.after.filter(|text| from.is_last_per_topic() && !text.is_empty()) {
+                from = from.resumed_at(resume::parse_position(&cursor)?);
+            }
             let patterns = vec![Name::declared(&topic)?];
             resume::check_topics(&from, &patterns)?;
             Ok(Source::Topics(patterns, from, policy))

@@ -9,6 +9,8 @@ use crate::types::name::Name;
 
 /// The text that stands for [`From::last_per_topic`]. No cursor has this form.
 const LAST_PER_TOPIC: &str = "last_per_topic";
+/// Precedes the cursor in the text that [`From::resumed_at`] returns. No cursor has this form.
+const LAST_PER_TOPIC_PREFIX: &str = "last_per_topic:";
 /// Precedes the offset in the text that [`From::with_loss_notice`] returns. No cursor has this form.
 const OFFSET_PREFIX: &str = "offset:";
 
@@ -41,7 +43,7 @@ impl From {
     /// topic's last event.
     ///
     /// The [retained messages](crate::Retain) of the matching names that have no stored event come first.
-    /// Resuming from the cursor of such a message starts again with the last values.
+    /// Resuming from the cursor of such a message gives a loss notice, and the last values again.
     #[must_use]
     pub fn last_per_topic() -> Self {
         Self::After(LAST_PER_TOPIC.to_owned())
@@ -53,9 +55,26 @@ impl From {
         matches!(self, Self::After(text) if text == LAST_PER_TOPIC)
     }
 
-    /// Returns whether this resumes from the cursor of a retained message.
-    pub(crate) fn is_after_retained_message(&self) -> bool {
-        matches!(self, Self::After(text) if text.parse::<Cursor>().is_ok_and(Cursor::is_of_retained_message))
+    /// Returns the start for a subscriber that began at `self` and reconnects at `position`. If a subscriber to last
+    /// values has lost events, it receives the last values again after the loss notice.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn resumed_at(&self, position: Self) -> Self {
+        match position {
+            Self::After(text) if self.is_last_per_topic() && text.parse::<Cursor>().is_ok() => {
+                Self::After(format!("{LAST_PER_TOPIC_PREFIX}{text}"))
+            }
+            position => position,
+        }
+    }
+
+    /// Returns the cursor if this resumes a subscription to last values. Only those receive retained messages.
+    pub(crate) fn last_values_cursor(&self) -> Option<Cursor> {
+        let Self::After(text) = self else { return None };
+        match text.strip_prefix(LAST_PER_TOPIC_PREFIX) {
+            Some(cursor) => cursor.parse().ok(),
+            None => text.parse::<Cursor>().ok().filter(|cursor| cursor.is_of_retained_message()),
+        }
     }
 
     /// Makes a start at a removed offset begin with a loss notice, as a cursor does. Other starts are unchanged.

@@ -9,6 +9,7 @@ mod filtered_start;
 mod follower;
 mod kv;
 mod kv_replica;
+mod last_values;
 mod memory;
 mod monitoring;
 mod pending_call;
@@ -294,11 +295,11 @@ impl Broker {
         &self,
         principal: &Principal,
         vhost: &Name,
-        mut request: Subscribe,
+        request: Subscribe,
     ) -> Result<Subscription, BrokerError> {
         self.check_vhost(principal, vhost)?;
-        if request.from.is_after_retained_message() {
-            request.from = feed::From::last_per_topic();
+        if let Some(cursor) = request.from.last_values_cursor() {
+            return self.resume_last_values(principal, vhost, request.patterns, cursor).await;
         }
         let request = AuthorizedSubscribe::new(principal, vhost, request)?;
         let patterns = &request.request().patterns;

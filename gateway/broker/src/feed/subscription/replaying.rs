@@ -80,6 +80,13 @@ impl Subscription {
         Ok(())
     }
 
+    /// Makes a new subscription report that it could not resume at the cursor `requested`.
+    pub(crate) fn start_with_loss_notice(&mut self, requested: String) {
+        let resumed_from = self.cursor();
+        self.ready.push_front(FeedItem::Lost { requested: Some(requested), resumed_from });
+        self.resumed_exactly = false;
+    }
+
     /// Requests the next page of retained messages, unless all have been read.
     fn request_retained_messages(&mut self) -> Option<PageFuture> {
         let Phase::Replaying(replaying) = &mut self.phase else { return None };
@@ -101,7 +108,10 @@ impl Subscription {
 
     pub(super) fn has_unread_retained_messages(&self) -> bool {
         matches!(&self.phase, Phase::Replaying(replaying) if replaying.retained_after.is_some())
-            || matches!(self.ready.front(), Some(FeedItem::Event(event)) if event.cursor.is_of_retained_message())
+            || self.ready.front().is_some_and(|item| match item {
+                FeedItem::Event(event) => event.cursor.is_of_retained_message(),
+                FeedItem::Lost { resumed_from, .. } => resumed_from.is_of_retained_message(),
+            })
     }
 
     /// Moves the start of a new subscription to the last `count` matches among its first `window` events.
