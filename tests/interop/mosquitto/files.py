@@ -34,6 +34,8 @@ def check_problems_are_reported_without_secrets():
     for conf, files, is_imported, message in [
         (BASE + "connection cloud\nremote_password hunter2", {}, True, "configure the bridge on the other broker"),
         (BASE + "retain_available false", {}, True, "mosquitto.conf:4: retain_available is not imported"),
+        (BASE + "max_inflight_messages 10", {}, True, "set protocols.mqtt.inflight_max"),
+        (BASE + "queue_qos0_messages true", {}, True, "offline clients miss QoS 0 messages"),
         (BASE + TLS + "crlfile revoked.pem", {}, True, "crlfile has no equivalent"),
         (BASE + "listener 0 mqtt.sock", {}, True, "expected a TCP port and an IP address"),
         (f"per_listener_settings true\n{BASE}listener 1884\n{PASSWORDS}", {}, True, "merge the files"),
@@ -61,6 +63,7 @@ def check_wrong_files_and_encodings_are_refused():
         ("mosquitto.conf", b"user ann\ntopic read #\npattern tele/%u\n", "not an ACL or password file"),
         ("mosquitto.conf", b"wall panel:hunter2\n", "not an ACL or password file"),
         ("mosquitto.conf", b"", "not an ACL or password file"),
+        ("mosquitto.conf", b"\0\xb5\0mosquitto db\0\0\0\0hunter2", "copy the retained messages with a bridge"),
         ("acl", b"user ann\ntopic deny T\xfcr\n", "acl:2: the line is not UTF-8"),
     ]:
         with Installation({"mosquitto.conf": BASE}, ["ann"]) as site:

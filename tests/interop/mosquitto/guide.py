@@ -14,7 +14,7 @@ from configurations import ACL, FLEET, PASSWORDS
 from installation import Installation
 
 GUIDE = (Path(__file__).parents[3] / "docs/guides/mosquitto.md").read_text()
-SENSORS = [f"sensors/{number}" for number in range(3000)]
+SENSORS = [f"sensors/{number}/power" for number in range(3000)]
 
 
 def block(text):
@@ -62,7 +62,7 @@ def check_retained_messages_move_and_reach_the_dashboard():
 
         with site.framegate() as ports:
             hub = Client(Login("hub", "hub"), ports, site.home)
-            hub.subscribe("sensors/+")
+            hub.subscribe("sensors/+/power")
             hub.wait(lambda: len(hub.messages) >= len(SENSORS))
             assert dict(hub.messages) == dict.fromkeys(SENSORS, "ON")
             for visit in ("the first visit", "a reload"):

@@ -92,7 +92,7 @@ impl Conf {
                 || is_in(BRIDGE)
                 || SILENT_PREFIXES.into_iter().any(|prefix| key.starts_with(prefix)))
             {
-                warnings.push(line.message(format!("{key} is not imported")));
+                warnings.push(line.message(format!("{key} is not imported; {}", advice(key))));
                 continue;
             }
             is_configuration |= !may_be_acl;
@@ -117,5 +117,24 @@ impl Conf {
             listener.0.extend_from_slice(&global.0);
         }
         Ok(Self { global, listeners })
+    }
+}
+
+/// Returns the nearest setting for an option that is not imported, or the consequence.
+fn advice(key: &str) -> &'static str {
+    match key {
+        "max_inflight_messages" | "max_inflight_bytes" => {
+            "to limit the number of unacknowledged messages per client, set protocols.mqtt.inflight_max"
+        }
+        "max_queued_bytes" => {
+            "to limit the number of queued messages, set protocols.mqtt.queued_messages_max"
+        }
+        "max_keepalive" => "for MQTT 5.0 clients, set protocols.mqtt.keep_alive_seconds_max",
+        "message_size_limit" | "max_packet_size" => {
+            "set limits.message_bytes_max, which applies to all protocols"
+        }
+        "max_connections" => "set limits.connections_max, which counts the clients of all protocols",
+        "queue_qos0_messages" => "offline clients miss QoS 0 messages, so publish and subscribe with QoS 1",
+        _ => "see docs/protocols/mqtt.md for framegate's behaviour and settings",
     }
 }

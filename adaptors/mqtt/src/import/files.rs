@@ -6,6 +6,9 @@ use std::path::{Path, PathBuf};
 use framegate_adaptor_api::broker::sort::SharedSort as _;
 use framegate_adaptor_api::host::ReadText;
 
+/// The first bytes of `mosquitto.db`, when they are read as text.
+const DATABASE_MAGIC: &str = "\0\u{fffd}\0mosquitto db";
+
 /// A line that is neither empty nor a comment.
 #[derive(Clone)]
 pub(super) struct Line {
@@ -67,6 +70,12 @@ impl Files {
 
     pub(super) fn lines(&self, path: &Path) -> Result<Vec<Line>, String> {
         let text = (self.read_text)(path).map_err(|error| format!("cannot read {path:?}: {error}"))?;
+        if text.starts_with(DATABASE_MAGIC) {
+            return Err(format!(
+                "{path:?} is Mosquitto's database, which cannot be imported; pass mosquitto.conf, and copy the \
+                 retained messages with a bridge, as docs/guides/mosquitto.md describes"
+            ));
+        }
         let mut lines: Vec<Line> = Vec::new();
         for (index, text) in text.replace("\r\n", "\n").split(['\n', '\r']).map(str::trim_ascii).enumerate() {
             if !text.is_empty() && !text.starts_with('#') {

@@ -89,7 +89,7 @@ fn differences(listener: &Listener) -> impl Iterator<Item = &'static str> {
     let verifies_clients =
         listener.tls.as_ref().is_some_and(|tls| tls.get("client_authority_file").is_some());
     let differences = [
-        (is_websocket, "list the origins of your web pages in protocols.mqtt.cors_origins"),
+        (is_websocket, "list the origins of your web pages in http.allowed_origins"),
         (
             !listener.has_users() && listener.acl_file.is_some(),
             "without a password_file, a client that sends a user name gets the rules for anonymous clients",
