@@ -98,6 +98,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} discarded messages that no target accepted ({{ $labels.reason }})."
 
+      - alert: FramegateSessionMessagesDropped
+        expr: increase(framegate_session_messages_dropped_total[10m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: >-
+            MQTT sessions or shared subscriptions in vhost {{ $labels.vhost }} dropped messages.
+            framegate sessions shows their backlogs.
+
       - alert: FramegateLoginsRefused
         expr: rate(framegate_listener_logins_refused_total[5m]) > 1
         for: 5m

@@ -58,6 +58,7 @@ ALERT_INPUTS = {
     "FramegateGroupBehind": {"framegate_group_oldest_event_age_seconds": "0+60x30"},
     "FramegateGroupLostEvents": {"framegate_group_lost_total": "0+1x30"},
     "FramegateMessagesDiscarded": {'framegate_messages_removed_total{reason="no_route"}': "0+1x30"},
+    "FramegateSessionMessagesDropped": {"framegate_session_messages_dropped_total": "0+0x25 30+0x5"},
     "FramegateLoginsRefused": {"framegate_listener_logins_refused_total": "0+600x30"},
     "FramegateSeriesMissing": {"framegate_scrape_authenticated": "0+0x30"},
     "FramegateEngineDown": {"framegate_engine_up": "0+0x30"},
@@ -112,6 +113,9 @@ class Workload:
             self.publish("", queue)
         get(f"http://{SERVER}/v1/topics/orders/events?group=billing&wait=0", "Bearer app-token")
         self.publish("amq.topic", "orders")
+        # A vhost has session series once it has a session or a retained message.
+        retain = ["pub", "--retain", "plugs.desk", "ON", "--url", SERVER, "--token", "app-token"]
+        subprocess.run([os.environ["FRAMEGATE_BIN"], *retain], check=True, stdout=subprocess.DEVNULL)
 
     def publish(self, exchange: str, key: str) -> None:
         self.channel.basic_publish(exchange, key, b"body", pika.BasicProperties(delivery_mode=2))
