@@ -5,6 +5,7 @@ use framegate_storage::{Extent, Lsn, Pos, ShardId, ShardStore};
 pub use crate::record::lost_records;
 use crate::shard::log::recovery::{Recovered, StartError, check_bodies, load, replay_from};
 use crate::shard::log::segment_usage::SegmentUsage;
+use crate::shard::session_queue_label;
 use crate::sort::SharedSort as _;
 use crate::types::name::Name;
 
@@ -44,7 +45,7 @@ pub struct Inspection {
 pub struct InspectedQueue {
     /// The queue's vhost.
     pub vhost: Name,
-    /// The queue name.
+    /// The queue name. A session's queue has a label instead, such as `(mqtt session kitchen)`.
     pub name: Name,
     /// The number of messages.
     pub messages: u64,
@@ -89,7 +90,7 @@ pub fn inspect(store: &dyn ShardStore) -> Result<Inspection, StartError> {
     let state = &loaded.state;
     let queues = state.queues().map(|queue| InspectedQueue {
         vhost: queue.vhost.clone(),
-        name: queue.spec.name.clone(),
+        name: session_queue_label(queue).unwrap_or_else(|| queue.spec.name.clone()),
         messages: queue.count,
         bytes: queue.bytes,
         next: queue.next_logged,

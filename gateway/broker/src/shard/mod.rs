@@ -55,6 +55,6 @@ mod traces;
 mod work;
 mod worker;
 
-pub(crate) use handlers::Shard;
+pub(crate) use handlers::{Shard, session_queue_label};
 #[cfg(test)]
 pub(crate) use topic::{STEPS_MAX, TOPICS_VISITED};

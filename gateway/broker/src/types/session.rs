@@ -227,6 +227,8 @@ pub struct SessionInfo {
     pub offline_ms: Option<u64>,
     /// Its first 100 subscriptions.
     pub subscriptions: Vec<SessionSubscription>,
+    /// For each of `subscriptions`, the messages that wait for its group, or `None` if it is not shared.
+    pub group_ready: Vec<Option<u64>>,
     /// The number of its subscriptions.
     pub subscription_count: u64,
     /// The messages that wait for delivery, without those of shared subscriptions.

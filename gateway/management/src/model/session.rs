@@ -46,14 +46,18 @@ pub struct SessionSubscription {
     pub filter: String,
     /// The name under which sessions share the subscription.
     pub group: Option<String>,
+    /// Messages that wait for a member of the group.
+    pub group_ready: Option<u64>,
 }
 
 impl From<SessionInfo> for Session {
     fn from(info: SessionInfo) -> Self {
-        let subscriptions = info.subscriptions.iter().map(|subscription| SessionSubscription {
+        let listed = info.subscriptions.iter().zip(info.group_ready);
+        let subscriptions = listed.map(|(subscription, group_ready)| SessionSubscription {
             pattern: subscription.pattern.to_string(),
             filter: SpellingPlugin::spell(&info.protocol, &subscription.pattern),
             group: (!subscription.group.is_empty()).then(|| subscription.group.to_string()),
+            group_ready,
         });
         Self {
             subscriptions: subscriptions.collect(),

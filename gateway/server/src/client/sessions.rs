@@ -121,9 +121,11 @@ fn summarize(session: &Value, subscriptions_max: usize) -> Value {
         // An older server sends no filter.
         let pattern =
             subscription["filter"].as_str().or(subscription["pattern"].as_str()).unwrap_or_default();
-        subscription["group"]
-            .as_str()
-            .map_or_else(|| pattern.to_owned(), |group| format!("{pattern} (group {group})"))
+        match (subscription["group"].as_str(), subscription["group_ready"].as_u64()) {
+            (None, _) => pattern.to_owned(),
+            (Some(group), None | Some(0)) => format!("{pattern} (group {group})"),
+            (Some(group), Some(ready)) => format!("{pattern} (group {group}, {ready} ready)"),
+        }
     };
     let mut shown: Vec<_> =
         items(&session["subscriptions"]).iter().take(subscriptions_max).map(describe).collect();

@@ -121,8 +121,8 @@ fn sessions_are_listed_with_their_subscriptions_and_backlog() {
         "protocol": "mqtt", "id": "panel", "user": "ann", "connection": null, "expiry_ms": null,
         "offline_ms": sessions[0]["offline_ms"], "subscription_count": 2,
         "subscriptions": [
-            {"pattern": "rooms.*.heat", "filter": "rooms/+/heat", "group": null},
-            {"pattern": "jobs.#", "filter": "jobs/#", "group": "workers"},
+            {"pattern": "rooms.*.heat", "filter": "rooms/+/heat", "group": null, "group_ready": null},
+            {"pattern": "jobs.#", "filter": "jobs/#", "group": "workers", "group_ready": 0},
         ],
         "ready": 2, "unacked": 0, "dropped": 3, "has_will": false,
     });
@@ -240,6 +240,22 @@ fn command_line_lists_and_deletes_sessions_and_escapes_their_ids() {
     assert_eq!(lines(&["sessions"]).len(), 2);
     let (code, _, error) = call(&["sessions", "delete", "mqtt", id]);
     assert!(code == Some(1) && error.contains("404: session ") && !error.contains('\u{1b}'), "{error}");
+}
+
+#[test]
+fn command_line_shows_whose_messages_wait() {
+    let (mut gateway, admin) = start();
+    let mut sensor = overflow(&gateway, &admin, "panel");
+    sensor.publish("jobs/1", false);
+    let url = gateway.address("http");
+    let (_, list, error) = run(&["sessions", "--url", &url, "--token", "root"], &[], gateway.home());
+    assert!(list.contains("jobs/# (group workers, 1 ready)"), "{list}{error}");
+
+    gateway.kill();
+    let (_, report, error) = run(&["inspect", "data"], &[], gateway.home());
+    for queue in ["(mqtt session panel) 2 messages", "(mqtt group workers jobs.#) 1 messages"] {
+        assert!(report.contains(queue), "{report}{error}");
+    }
 }
 
 #[test]

@@ -22,10 +22,11 @@ function Subscriptions({ session }: { session: Session }): JSX.Element {
   if (shown.length === 0) return <span class="muted">{NONE}</span>;
   return (
     <>
-      {shown.map(({ pattern, filter, group }) => (
+      {shown.map(({ pattern, filter, group, group_ready }) => (
         <div key={JSON.stringify([pattern, group])}>
           {filter || pattern}
           {group !== null && <span class="muted"> (group {group})</span>}
+          {group_ready ? ` ${count(group_ready)} ready` : null}
         </div>
       ))}
       {hidden > 0 && <div class="muted">and {count(hidden)} more</div>}

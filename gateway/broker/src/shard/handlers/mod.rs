@@ -59,6 +59,7 @@ use std::sync::atomic::Ordering;
 
 use framegate_storage::{Claim, Lsn, ShardStore};
 
+pub(crate) use self::session::status::session_queue_label;
 use crate::clock::{ClockOffset, Now};
 use crate::record::Record;
 use crate::routing::TopologyEditor;

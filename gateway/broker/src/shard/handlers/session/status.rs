@@ -4,9 +4,12 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::super::Shard;
+use super::stored::{self, QueueOwner};
 use crate::shard::queue::Queue;
 use crate::shard::sessions::Subscription;
+use crate::state::QueueState;
 use crate::types::ids::QueueId;
+use crate::types::internal::QueueRole;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
 use crate::types::session::{SessionInfo, SessionPage, SessionTotals};
@@ -44,6 +47,14 @@ pub(crate) fn list(
 fn describe(shard: &Shard, queue: QueueId) -> Option<SessionInfo> {
     let session = shard.sessions.get(queue)?;
     let subscriptions = session.subscriptions();
+    let listed = || subscriptions.iter().take(LISTED_SUBSCRIPTIONS_MAX);
+    let group_ready = |subscription: &Subscription| {
+        if subscription.group.is_empty() {
+            return None;
+        }
+        let key = stored::group_key(&session.key, &subscription.group, &subscription.pattern);
+        shard.sessions.groups.get(&key).map(|group| shard.queues.ready_count(group.queue, &shard.log))
+    };
     let offline_ms = shard.ctx.now.wall_ms.saturating_sub(session.offline_since_ms);
     Some(SessionInfo {
         protocol: session.key.namespace.strip_prefix(NAMESPACE_PREFIX)?.to_owned(),
@@ -52,17 +63,29 @@ fn describe(shard: &Shard, queue: QueueId) -> Option<SessionInfo> {
         connection: session.connection,
         expiry_ms: session.expiry_ms,
         offline_ms: session.connection.is_none().then_some(offline_ms),
-        subscriptions: subscriptions
-            .iter()
-            .take(LISTED_SUBSCRIPTIONS_MAX)
-            .map(Subscription::describe)
-            .collect(),
+        subscriptions: listed().map(Subscription::describe).collect(),
+        group_ready: listed().map(group_ready).collect(),
         subscription_count: subscriptions.len() as u64,
         ready: shard.queues.ready_count(queue, &shard.log),
         unacked: shard.queues.get(queue).map_or(0, Queue::leased),
         dropped: session.dropped,
         has_will: session.will.is_some(),
     })
+}
+
+/// Names a hidden queue after its session or shared subscription, as in `(mqtt session kitchen)`.
+/// Returns `None` for any other queue, or if the result is too long for a name.
+pub(crate) fn session_queue_label(queue: &QueueState) -> Option<Name> {
+    if queue.role != QueueRole::Session {
+        return None;
+    }
+    let owner = stored::parse_queue(queue)?;
+    let (kind, key) = match &owner {
+        QueueOwner::Session(session, _) => ("session", &session.key),
+        QueueOwner::Group(key) => ("group", key),
+    };
+    let protocol = key.namespace.strip_prefix(NAMESPACE_PREFIX)?;
+    Name::new(&format!("({protocol} {kind} {})", key.key.replace('\0', " "))).ok()
 }
 
 /// Returns the totals of each vhost that has sessions or retained messages, or has dropped any.
