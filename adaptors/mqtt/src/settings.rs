@@ -18,6 +18,7 @@ const KEYS: &[&str] = &[
     "inflight_max",
     "history_topics",
     "acknowledge_forbidden",
+    "prefer_certificate",
 ];
 
 pub(crate) struct Settings {
@@ -33,6 +34,8 @@ pub(crate) struct Settings {
     history_topics: Box<[Name]>,
     /// Whether a forbidden QoS 1 or 2 publish is acknowledged if the client's version cannot express a refusal.
     pub(crate) acknowledge_forbidden: bool,
+    /// Whether a client certificate logs in even if `CONNECT` has a password.
+    pub(crate) prefer_certificate: bool,
 }
 
 impl Default for Settings {
@@ -46,6 +49,7 @@ impl Default for Settings {
             inflight_max: 1024,
             history_topics: Box::default(),
             acknowledge_forbidden: false,
+            prefer_certificate: false,
         }
     }
 }
@@ -56,6 +60,10 @@ impl Settings {
         read_section(crate::NAME, KEYS, section, |setting| {
             let long = |min| setting.number(min, u32::MAX.into()).map(|number| number as u32);
             let short = |min, max: u16| setting.number(min, max.into()).map(|number| number as u16);
+            let flag = || {
+                let invalid = || format!("{} = {}: must be true or false", setting.key, setting.value);
+                setting.value.as_bool().ok_or_else(invalid)
+            };
             match setting.key {
                 "sessions_max" => settings.sessions_max = long(1)?,
                 "queued_messages_max" => settings.queued_messages_max = long(1)?,
@@ -63,10 +71,8 @@ impl Settings {
                 "keep_alive_seconds_max" => settings.keep_alive_seconds_max = short(0, u16::MAX)?,
                 "history_topics" => settings.history_topics = read_history_topics(setting.value)?,
                 "receive_max" => settings.receive_max = short(1, u16::MAX)?,
-                "acknowledge_forbidden" => {
-                    let invalid = || format!("{} = {}: must be true or false", setting.key, setting.value);
-                    settings.acknowledge_forbidden = setting.value.as_bool().ok_or_else(invalid)?;
-                }
+                "acknowledge_forbidden" => settings.acknowledge_forbidden = flag()?,
+                "prefer_certificate" => settings.prefer_certificate = flag()?,
                 _ => settings.inflight_max = short(1, crate::session::INFLIGHT_MAX)?,
             }
             Ok(())

@@ -93,6 +93,7 @@ FLEET = Configuration(
     admitted=[
         (Login("hub", port=8883, certificate="hub"), ALL, ALL),
         (Login("pump", port=8883, certificate="pump.7"), "fleet/pump.7/flow", "time fleet/pump.7/flow"),
+        (Login("tasmota", "DVES_USER", "DVES_PASS", port=8883, certificate="hub"), ALL, ALL),
     ],
     refused=[Login("a", port=8883), Login("b", port=8883, certificate="stranger")],
 )

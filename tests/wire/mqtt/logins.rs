@@ -74,6 +74,28 @@ fn client_certificate_logs_in() {
 }
 
 #[test]
+fn password_overrides_a_certificate_unless_the_certificate_is_preferred() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let authority = Authority::new(dir.path(), "ours");
+    let tls = tls_setting(&authority.certify("server"), Some(&authority.file));
+    let certificate = authority.certify("lock");
+    for (is_preferred, expected) in [(false, [None, Some(false)]), (true, [Some(true), Some(true)])] {
+        let gateway = start(&format!(
+            "protocols.mqtt.prefer_certificate = {is_preferred}\n\
+             [[auth.users]]\nname = 'CN=lock,O=Tests'\ntopic_rules = ['write locks']\n\
+             [[auth.users]]\nname = 'ann'\npassword = 'secret'\ntopic_rules = ['write lamps']\n\
+             [listeners.mqtts]\naddr = '127.0.0.1:0'\ntls = {tls}\n"
+        ));
+        let may_write = ["DVES_USER", "ann"].map(|user| {
+            let stream = tls_authority::connect(&gateway.address("mqtts"), &authority, Some(&certificate));
+            let mut client = v5("").with_login(user, "secret").over(stream).ok()?;
+            Some(client.try_publish(&message("locks", "x")).is_ok())
+        });
+        assert_eq!(may_write, expected);
+    }
+}
+
+#[test]
 fn colon_is_part_of_the_user_name_unless_it_follows_a_vhost() {
     const NAME: &str = "02:00:00:00:00:01";
     for shards in ["", TWO_SHARDS] {

@@ -18,6 +18,7 @@ use super::{ClientId, ConnectionDetails, ConnectionStatus, Disconnect, Endpoint,
 pub(super) const CLOSE: u8 = 1;
 pub(super) const DESCRIBE: u8 = 2;
 pub(super) const WAKE: u8 = 4;
+pub(super) const UPDATE_RULES: u8 = 8;
 
 pub(super) struct Entry {
     pub(super) id: ClientId,
@@ -119,6 +120,11 @@ impl Entry {
             stream.release(self);
         }
         true
+    }
+
+    /// Tells the connection's task that its user's topic rules have changed.
+    pub(super) fn request_rules_update(&self) {
+        self.signal(UPDATE_RULES, self.state());
     }
 
     /// Asks for the details. The sender is dropped if the connection ends first.

@@ -9,7 +9,7 @@ use framegate_broker::{BrokerError, ConnectionId, Name, Principal, Revocation};
 use futures_util::future::BoxFuture;
 use tokio::task::AbortHandle;
 
-use super::entry::{CLOSE, DESCRIBE, Entry, WAKE};
+use super::entry::{CLOSE, DESCRIBE, Entry, UPDATE_RULES, WAKE};
 use super::{
     ClientId, ConnectionDetails, ConnectionHandle, Connections, Disconnect, Endpoint, LoginStage, Severity,
     Transport,
@@ -25,6 +25,7 @@ pub(crate) struct Signals {
     /// Whether [`Registration::answer`] is awaited.
     pub(crate) describe: bool,
     pub(crate) wake: bool,
+    pub(crate) update_rules: bool,
 }
 
 /// Keeps a connection in the registry until it ends or is dropped.
@@ -89,6 +90,17 @@ impl Registration {
             Err(_) => self.log_out(),
         }
         result
+    }
+
+    /// Records new rights of the current login. If they have been revoked since, orders the connection to close.
+    pub(crate) fn update_login(&self, principal: &Principal, vhost: &str) -> Result<(), Revocation> {
+        if let Some((recorded, _)) = &mut self.entry.state().login {
+            recorded.clone_from(principal);
+        }
+        // As in `log_in`, the check must follow the update.
+        let Some(revocation) = principal.revocation(vhost) else { return Ok(()) };
+        self.entry.close(Disconnect::revoked(revocation));
+        Err(revocation)
     }
 
     /// On a mirror, polls until the shard's owner has checked the login against the connection limits. After an
@@ -163,6 +175,7 @@ impl Registration {
             disconnect: if signals & CLOSE == 0 { None } else { self.disconnect() },
             describe: signals & DESCRIBE != 0,
             wake: signals & WAKE != 0,
+            update_rules: signals & UPDATE_RULES != 0,
         })
     }
 

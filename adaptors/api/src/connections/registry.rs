@@ -198,17 +198,26 @@ impl Connections {
         entries.iter().filter(|entry| select(&entry.status()) && entry.close(disconnect.clone())).count()
     }
 
-    /// Closes the connections whose access has been revoked, and returns their number.
+    /// Closes the connections whose access has been revoked, and returns their number. The others adopt their
+    /// users' current topic rules.
     ///
     /// Call it after a change to users or permissions has become visible. A login is entered in the registry
     /// before it is checked for revocation, so either that check or this call closes it.
     pub fn revalidate(&self) -> usize {
-        let close_if_revoked = |entry: &&Arc<Entry>| {
+        let mut closed = 0;
+        for entry in self.entries() {
             let login = entry.state().login.clone();
-            let revocation = login.and_then(|(principal, vhost)| principal.revocation(&vhost));
-            revocation.is_some_and(|revocation| entry.close(Disconnect::revoked(revocation)))
-        };
-        self.entries().iter().filter(close_if_revoked).count()
+            let Some((principal, vhost)) = login else { continue };
+            if let Some(revocation) = principal.revocation(&vhost) {
+                closed += usize::from(entry.close(Disconnect::revoked(revocation)));
+            } else if let Some(updated) = principal.with_current_rules(&vhost)
+                && self.renew_stream(&entry.stream_id(), &updated).is_err()
+            {
+                // Only event streams can be renewed from outside their task.
+                entry.request_rules_update();
+            }
+        }
+        closed
     }
 
     pub(super) fn insert(&self, endpoint: Endpoint, transport: Transport) -> Arc<Entry> {

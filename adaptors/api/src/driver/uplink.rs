@@ -3,6 +3,7 @@
 mod backlog;
 mod consuming;
 mod last_deliveries;
+mod topic_rules;
 
 use std::collections::VecDeque;
 use std::task::{Context, Poll};

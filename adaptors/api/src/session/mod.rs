@@ -252,6 +252,7 @@ pub trait Session: Send {
     }
 
     /// Called before a successful `logged_in`, for sessions that authorize access to objects of their own.
+    /// Called again when the login is renewed, or its topic rules change.
     fn authenticated(&mut self, principal: &Principal) {
         let _ = principal;
     }

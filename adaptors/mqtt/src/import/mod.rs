@@ -56,6 +56,9 @@ pub(crate) fn convert(path: &Path, read_text: ReadText, warnings: &mut Vec<Strin
 
     config["auth"] = users::auth(&listeners, anonymous_users, &files, warnings)?;
     config["protocols"][crate::NAME] = settings(&conf.global)?;
+    if listeners.iter().any(|listener| listener.has_certificate_users) {
+        config["protocols"][crate::NAME]["prefer_certificate"] = true.into();
+    }
     Ok(config)
 }
 

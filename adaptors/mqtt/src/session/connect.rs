@@ -180,6 +180,12 @@ impl MqttSession {
 
     /// As in RabbitMQ, the user name `VHOST:USER` selects a vhost.
     fn login(&mut self, connect: &Connect<'_>) -> Result<Login, Fault> {
+        if self.settings.prefer_certificate
+            && let Some(certificate) =
+                self.transport_credentials.take_if(|given| matches!(**given, Credentials::Certificate(_)))
+        {
+            return Ok(Login::new(*certificate));
+        }
         let user = connect.user.unwrap_or_default();
         let (vhost, user) = user.split_once(':').unwrap_or(("", user));
         let password = str::from_utf8(connect.password.unwrap_or_default())

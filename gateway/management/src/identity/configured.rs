@@ -60,6 +60,7 @@ impl Configured {
             password,
             permissions,
             topic_permissions,
+            topic_rules: principal.topic_rules().unwrap_or_default().to_vec(),
             ..User::default()
         };
         self.users.insert(name, Arc::new(UserAccount::configured(user, plain, principal)));

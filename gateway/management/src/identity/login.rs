@@ -96,6 +96,17 @@ impl LoginValidator for Validator {
         (!current.covers(principal, vhost)).then_some(Revocation::PermissionsReduced)
     }
 
+    fn current_rights(&self, principal: &Principal) -> Option<Principal> {
+        let directory = self.identity.upgrade()?.directory();
+        match self.basis {
+            Basis::User { .. } => {
+                directory.account(principal.name()).map(|account| account.principal().clone())
+            }
+            Basis::Certificate => certificate_principal(&directory, principal.name()),
+            _ => None,
+        }
+    }
+
     fn has_account(&self, principal: &Principal, id: u64) -> bool {
         self.directory_of_account().is_some_and(|directory| directory.reserves_account(principal.name(), id))
     }

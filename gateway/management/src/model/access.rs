@@ -22,6 +22,9 @@ pub struct UserEntry {
     pub connections_max: Option<u32>,
     /// The user's channel limit.
     pub channels_max: Option<u32>,
+    /// The topic rules of a configured user, followed by the shared ones. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub topic_rules: Vec<String>,
 }
 
 impl From<&User> for UserEntry {
@@ -33,6 +36,7 @@ impl From<&User> for UserEntry {
             has_password: user.password.is_some(),
             connections_max: user.max_connections,
             channels_max: user.max_channels,
+            topic_rules: user.topic_rules.clone(),
         }
     }
 }

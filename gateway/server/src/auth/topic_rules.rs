@@ -19,6 +19,7 @@ enum Effect {
 }
 
 pub(super) struct TopicRule {
+    text: String,
     effect: Effect,
     /// `None` covers every topic.
     pattern: Option<String>,
@@ -47,7 +48,7 @@ impl TopicRule {
                 "must have a pattern such as sensors.*.room.#, with dots between words and # only at the end",
             );
         }
-        Ok(Self { effect, pattern: pattern.map(str::to_owned) })
+        Ok(Self { text: text.to_owned(), effect, pattern: pattern.map(str::to_owned) })
     }
 
     fn denies(&self) -> bool {
@@ -93,6 +94,7 @@ pub(super) fn principal(
     let is_ambiguous =
         name.contains(['/', '*', '+', '#']) && shared.iter().any(|rule| rule.pattern.is_some());
     let mut rules: Vec<&TopicRule> = own.iter().chain(shared.iter().filter(|_| !is_ambiguous)).collect();
+    let texts = rules.iter().map(|rule| rule.text.clone()).collect();
     let vhost = Name::from_static("/");
 
     // Only a topic permission knows the client id. It narrows the grant, which covers every possible id.
@@ -111,7 +113,10 @@ pub(super) fn principal(
     let [write, read] = [Access::Write, Access::Read].map(|access| compile(&rules, access, &name, ANY_TEXT));
     let topics = AccessRules::new(None, write?, read?);
     let grant = VhostGrant::by_kind(vhost, AccessRules::default(), topics, AccessRules::default());
-    Ok(Principal::with_grants(name, tags, vec![grant]).with_topic_grants(topic_grants).without_presence())
+    Ok(Principal::with_grants(name, tags, vec![grant])
+        .with_topic_grants(topic_grants)
+        .with_topic_rules(texts)
+        .without_presence())
 }
 
 /// Returns the pattern of the topics whose first matching rule allows `access`, or `None` if no rule does.
@@ -201,6 +206,26 @@ mod tests {
             }
         }
         assert!(!ann.may_enter("other"));
+    }
+
+    #[test]
+    fn changed_rules_cover_the_old_ones_unless_they_may_remove_access() {
+        for (old, new, expected) in [
+            ("write a", "write a, write b.{username}.#", true),
+            ("read a", "read b.{client_id}, readwrite a", true),
+            ("deny a.b, read a.#", "read a.#", true),
+            ("deny a.b, read a.#, deny", "read c, deny a.b, read a.#, deny d.e, read d.#, deny", true),
+            ("read a, read b", "read a", false),
+            ("readwrite a", "read a", false),
+            ("readwrite a", "write a", false),
+            ("read", "read #", false),
+            ("read a", "deny, read a", false),
+            ("read a.#", "deny a.{client_id}, read a.#", false),
+            ("read a.#, deny a.b", "deny a.b, read a.#", false),
+        ] {
+            assert_eq!(user("ann", new).covers(&user("ann", old), "/"), expected, "{old} to {new}");
+        }
+        assert!(!user("ann", "read {username}").covers(&user("bob", "read {username}"), "/"));
     }
 
     #[test]

@@ -7,7 +7,7 @@ use super::VhostTarget;
 use super::admin::{Admin, path};
 use super::api::with_query;
 use super::output::Format::{Left, Pattern};
-use super::output::{Columns, table};
+use super::output::{Columns, items, print_lines, table};
 use super::target::selected_vhost;
 use crate::exit::{Exit, FatalError};
 
@@ -20,6 +20,7 @@ const PERMISSIONS: &Columns = &[
     ("write", "write", Pattern),
     ("read", "read", Pattern),
 ];
+const TOPIC_RULES: &Columns = &[("user", "name", Left), ("topic rules", "topic_rules", Left)];
 const TOPIC_PERMISSIONS: &Columns = &[
     ("user", "user", Left),
     ("vhost", "vhost", Left),
@@ -161,7 +162,10 @@ enum TopicAction {
 
 pub(super) fn permissions(args: &PermissionsArgs) -> Result<Exit, FatalError> {
     let admin = Admin::for_vhost(&args.target)?;
-    let list = |user| admin.list(&with_query("permissions", &[("user", user)]), PERMISSIONS);
+    let list = |user: Option<&str>| {
+        admin.list(&with_query("permissions", &[("user", user)]), PERMISSIONS)?;
+        list_topic_rules(&admin, &args.target, user)
+    };
     match &args.action {
         None => list(None),
         Some(Action::List { user }) => list(user.as_deref()),
@@ -174,6 +178,20 @@ pub(super) fn permissions(args: &PermissionsArgs) -> Result<Exit, FatalError> {
             admin.report(&response, format!("cleared the permissions of user {user:?}"))
         }
     }
+}
+
+/// Prints the users who have topic rules in place of permissions, and would otherwise appear to have no access.
+fn list_topic_rules(admin: &Admin, target: &VhostTarget, name: Option<&str>) -> Result<Exit, FatalError> {
+    if target.server.json || selected_vhost(target.vhost.as_deref()).is_some_and(|vhost| vhost != "/") {
+        return Ok(Exit::Success);
+    }
+    let response = admin.get("users")?;
+    let mut users = items(&response["users"]).to_vec();
+    users.retain(|user| user["topic_rules"].is_array() && name.is_none_or(|name| user["name"] == name));
+    if users.is_empty() {
+        return Ok(Exit::Success);
+    }
+    print_lines(std::iter::once(String::new()).chain(table(&users, TOPIC_RULES)))
 }
 
 pub(super) fn topic_permissions(args: &TopicPermissionsArgs) -> Result<Exit, FatalError> {

@@ -20,8 +20,11 @@ const COLUMNS: &Columns = &[
     ("password", "has_password", Left),
     ("source", "source", Left),
 ];
-const DETAILS: &Columns =
-    &[("maximum connections", "connections_max", Left), ("maximum channels", "channels_max", Left)];
+const DETAILS: &Columns = &[
+    ("maximum connections", "connections_max", Left),
+    ("maximum channels", "channels_max", Left),
+    ("topic rules", "topic_rules", Left),
+];
 
 #[derive(Debug, Args)]
 pub(crate) struct UsersArgs {
@@ -35,7 +38,7 @@ pub(crate) struct UsersArgs {
 enum Action {
     /// List the users (the default).
     List,
-    /// Show a user with its tags and limits.
+    /// Show a user with its tags, limits and topic rules.
     Show {
         /// Name of the user.
         name: String,
@@ -104,7 +107,14 @@ pub(super) fn users(args: &UsersArgs) -> Result<Exit, FatalError> {
             if !no_password {
                 body["password"] = password::read_new(new_password_file.as_deref())?.into();
             }
-            admin.report(&admin.put(&user, &body)?, format!("added user {name:?}"))
+            let response = admin.put(&user, &body)?;
+            if access.is_empty() {
+                crate::terminal::warn(format!(
+                    "user {name:?} cannot connect until you grant access with `framegate permissions set`; \
+                     auth.topic_rules does not apply to users that this command adds"
+                ));
+            }
+            admin.report(&response, format!("added user {name:?}"))
         }
         Some(Action::SetPassword(NewPassword { name, new_password_file })) => {
             let user = path(&["users", name]);

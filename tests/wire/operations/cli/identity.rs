@@ -110,6 +110,20 @@ fn a_stored_user_has_the_permissions_that_were_set() {
 }
 
 #[test]
+fn topic_rules_are_shown_and_a_new_user_without_access_gets_a_warning() {
+    let config = format!(
+        "[auth]\ntopic_rules = ['read time']\n{ADMIN}\n\
+         [[auth.users]]\nname = 'display'\npassword = 'secret'\ntopic_rules = ['read tele.#']\n"
+    );
+    let gateway = Gateway::start_with(Options::default().config(&config));
+    let admin = Cli::new(&gateway).login("admin", "s3cret");
+    admin.prints("users show display", "topic rules read tele.#,read time");
+    admin.prints("permissions", "display read tele.#,read time");
+    assert!(!admin.ok("permissions list admin").contains("topic rules"));
+    admin.fails("users add plug --no-password", 0, "auth.topic_rules does not apply");
+}
+
+#[test]
 fn the_first_administrator_is_added_with_one_command() {
     let gateway = Gateway::start();
     let cli = Cli::new(&gateway);

@@ -3,6 +3,7 @@
 use std::os::unix::net::UnixDatagram;
 
 use framegate_management::identity::PasswordHash;
+use harness::peers::mqtt;
 use harness::wait::WAIT_MAX;
 
 use super::*;
@@ -30,6 +31,29 @@ fn reload_applies_users_and_the_log_level_and_names_the_rest() {
     assert!(!is_accepted(&gateway, ""));
     wait_until("a debug line", || gateway.log().contains("login needs credentials").then_some(()));
     assert!(!gateway.log().contains(&hash));
+}
+
+#[test]
+fn added_topic_rule_applies_to_open_connections_and_its_removal_closes_them() {
+    let config = |shared: &str| {
+        format!(
+            "[auth]\ntopic_rules = [{shared}]\n\
+             [[auth.users]]\nname = 'plug'\npassword = 'first'\ntopic_rules = ['readwrite tele.#']\n"
+        )
+    };
+    let gateway = start(&config(""));
+    let mut plug = mqtt::v5("p1").with_login("plug", "first").open(&gateway);
+    plug.subscribe("#", 1);
+    let status = mqtt::message("stat/p1", "ON");
+    assert!(plug.try_publish(&status).is_err());
+
+    assert!(reload(&gateway, &with_root(&config("'readwrite stat.{client_id}'"))).contains("reloaded"));
+    wait_until("the new rule", || plug.try_publish(&status).is_ok().then_some(()));
+    assert_eq!(plug.take().body(), "ON");
+    assert!(plug.try_publish(&mqtt::message("stat/p2", "ON")).is_err());
+
+    assert!(reload(&gateway, &with_root(&config(""))).contains("reloaded"));
+    wait_until("the disconnection", || gateway.log().contains("the permissions were changed").then_some(()));
 }
 
 #[test]

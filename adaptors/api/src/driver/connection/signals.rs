@@ -19,6 +19,12 @@ where
             return;
         };
         self.is_woken |= signals.wake;
+        if signals.update_rules
+            && let Some(principal) = self.uplink.update_rules(self.session.client_id().as_deref())
+        {
+            self.feeds.set_principal(&principal);
+            self.session.authenticated(&principal);
+        }
         if signals.describe {
             let mut details = ConnectionDetails::default();
             details.subscriptions.extend(self.feeds.patterns().map(ToString::to_string));

@@ -51,6 +51,12 @@ pub trait LoginValidator: fmt::Debug + Send + Sync {
     /// A panic revokes the login.
     fn revocation(&self, principal: &Principal, vhost: &str) -> Option<Revocation>;
 
+    /// Returns the permissions that the user of `principal` has now, if the validator knows them.
+    #[doc(hidden)]
+    fn current_rights(&self, _principal: &Principal) -> Option<Principal> {
+        None
+    }
+
     /// Returns whether a user or token with the name of `principal` and this
     /// [account id](Principal::with_account) exists, or is missing without having been deleted.
     fn has_account(&self, _principal: &Principal, _account: u64) -> bool {
@@ -118,6 +124,9 @@ pub(super) struct LoginTerms {
     /// The rights without public topics and browser scopes, if there are any.
     #[serde(default)]
     own_rights: Option<Principal>,
+    /// The source of the permissions, if they were compiled from topic rules.
+    #[serde(skip)]
+    pub(super) topic_rules: Option<Arc<[String]>>,
     /// A validator only reads, so a panic in it cannot expose a broken state.
     #[serde(skip)]
     validator: Option<Arc<AssertUnwindSafe<DropGuard<dyn LoginValidator>>>>,
@@ -419,6 +428,11 @@ impl Principal {
         contain(VALIDATOR, || validator.reference(self))?
     }
 
+    pub(super) fn current_rights(&self) -> Option<Self> {
+        let validator = self.validator()?;
+        contain(VALIDATOR, || validator.current_rights(self))?
+    }
+
     fn validator(&self) -> Option<&(dyn LoginValidator + 'static)> {
         self.inner.terms.validator.as_ref()?.get()
     }
@@ -469,7 +483,7 @@ impl Principal {
 
     /// Returns whether this principal has every tag of `earlier`, and certainly all its permissions in
     /// `vhost`. A changed pattern counts as a loss unless it now matches everything, or both are
-    /// [globs](crate::NamePattern::from_globs).
+    /// [globs](crate::NamePattern::from_globs) or come from topic rules.
     #[must_use]
     pub fn covers(&self, earlier: &Self, vhost: &str) -> bool {
         let keeps_objects = earlier
@@ -483,12 +497,13 @@ impl Principal {
         };
         let keeps_groups = earlier.is_anonymous_reader()
             || self.inner.terms.own_rights.as_ref().is_none_or(|own| own.covers(earlier.own_rights(), vhost));
-        keeps_objects
+        let keeps_patterns =
+            keeps_objects && self.inner.topic_grants.iter().all(|grant| keeps_keys(&grant.exchange));
+        (keeps_patterns || self.covers_rules(earlier, vhost))
             && keeps_groups
             && (self.inner.terms.has_topic_keys
                 || earlier.is_anonymous_reader()
                 || !earlier.needs_topic_keys(vhost))
             && earlier.tags().iter().all(|tag| self.has_tag(tag))
-            && self.inner.topic_grants.iter().all(|grant| keeps_keys(&grant.exchange))
     }
 }

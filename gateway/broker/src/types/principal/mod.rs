@@ -9,6 +9,7 @@ mod limits;
 mod login;
 mod overlap;
 mod session;
+mod topic_rules;
 mod visibility;
 
 use std::sync::Arc;
