@@ -893,6 +893,8 @@ export type SessionSubscription = {
   filter: string;
   /** The name under which sessions share the subscription. */
   group: string | null;
+  /** Messages that wait for a member of the group. */
+  group_ready: number | null;
 };
 
 /** The sessions and retained messages of a vhost. */
