@@ -102,7 +102,10 @@ fn corruption_error_suggests_a_repair_command_that_recovers_the_rest() {
     let (code, out, err) = run(&repair_args, &[], &home);
     assert_eq!(code, Some(0), "{err}");
     assert!(out.contains("lost: ") && out.contains("1 records from "), "{out}");
-    assert!(out.contains(&format!("framegate --data-dir {}-repaired", data.display())), "{out}");
+    assert!(
+        out.contains(&format!("framegate --data-dir {}-repaired --config FILE", data.display())),
+        "{out}"
+    );
     let (code, _, err) = run(&repair_args, &[], &home);
     assert_eq!(code, Some(2), "{err}");
     assert!(err.contains("not empty"), "{err}");

@@ -138,7 +138,7 @@ pub(crate) fn repair(args: &RepairArgs) -> Result<Exit, FatalError> {
     }
     let dir = args.new_dir.display();
     print_line(&format!("{} segments and {} snapshots are in {dir}", repaired.segments, repaired.snapshots));
-    print_line(&format!("start with: framegate --data-dir {dir}"));
+    print_line(&storage::start_hint(&args.new_dir));
     Ok(Exit::Success)
 }
 

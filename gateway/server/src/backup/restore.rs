@@ -18,7 +18,7 @@ use crate::client::print_line;
 use crate::config::Config;
 use crate::exit::{Exit, FatalError};
 use crate::migrate::CopyProgress;
-use crate::storage::{Surplus, record_shards, shard_directory};
+use crate::storage::{Surplus, record_shards, shard_directory, start_hint};
 
 /// The only entry of a new file system, which therefore still counts as empty.
 const LOST_AND_FOUND: &str = "lost+found";
@@ -58,10 +58,7 @@ pub(crate) fn restore(args: &RestoreArgs) -> Result<Exit, FatalError> {
         1 => String::new(),
         shards => format!(" (set shards = {shards} and the original [placement])"),
     };
-    print_line(&format!(
-        "restore complete; start with: framegate --data-dir {}{settings}",
-        data_dir.display()
-    ))?;
+    print_line(&format!("restore complete; {}{settings}", start_hint(data_dir)))?;
     Ok(Exit::Success)
 }
 

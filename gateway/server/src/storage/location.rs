@@ -186,6 +186,15 @@ pub(crate) fn shard_directory(data_dir: &Path, shard: u16) -> PathBuf {
     if shard == 0 { data_dir.to_owned() } else { data_dir.join(format!("shard-{shard}")) }
 }
 
+/// Says how to start a server on restored or repaired data. Without its configuration, it may not require a login.
+pub(crate) fn start_hint(data_dir: &Path) -> String {
+    format!(
+        "start with: framegate --data-dir {} --config FILE\n\
+         FILE is the original server's configuration; omit --config only if it had none",
+        data_dir.display()
+    )
+}
+
 /// Checks the files that the backend's settings name, without contacting a server.
 pub(crate) fn check(config: &Config, origins: &Origins) -> Result<(), ConfigError> {
     super::plugin::check(config, origins)?;

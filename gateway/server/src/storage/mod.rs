@@ -17,7 +17,7 @@ use framegate_storage::{LogStatus, ShardId, ShardStore};
 use framegate_storage_memory::MemoryStore;
 
 pub(crate) use errors::{backend_error, backend_failure, failure_message, startup_error};
-pub(crate) use location::{Location, check, shard_directory};
+pub(crate) use location::{Location, check, shard_directory, start_hint};
 pub(crate) use placement::{
     check_placement, check_shard_count, read_shard, replay, stored_vhosts, vhosts_with_data, with_vhosts,
 };

@@ -127,6 +127,10 @@ fn a_backup_to_standard_output_is_restored_from_standard_input() {
         .output()
         .expect("restore starts");
     assert!(restore.status.success(), "{restore:?}");
+    assert!(
+        String::from_utf8_lossy(&restore.stdout).contains("--data-dir data --config FILE"),
+        "{restore:?}"
+    );
     let gateway = gateway.kill_and_restart();
     for vhost in ["/", "billing"] {
         assert_eq!(drain(&gateway, vhost, "q"), [vhost.as_bytes()]);

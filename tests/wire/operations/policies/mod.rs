@@ -127,6 +127,25 @@ fn the_retention_of_a_topic_changes_by_policy_and_in_place() {
 }
 
 #[test]
+fn a_policy_with_a_topic_pattern_gets_a_warning() {
+    let gateway = Gateway::start();
+    for (pattern, intended) in [
+        ("rooms.#", Some(r"'^rooms\..*$'")),
+        ("#", Some("'^.*$'")),
+        ("tele/+/state", Some(r"'^tele\.[^.]+\.state$'")),
+        (r"^rooms\..*$", None),
+        ("rooms.*", None),
+        ("rooms.+", None),
+    ] {
+        let policy = json!({ "pattern": pattern, "definition": { "max-age": "30D" } });
+        let reply = admin(&gateway, "PUT", "policies/keep", &policy).json();
+        assert_eq!(reply["pattern"], pattern, "{reply}");
+        let suggested = reply["warnings"][0].as_str().and_then(|warning| warning.rsplit(' ').next());
+        assert_eq!(suggested, intended, "{reply}");
+    }
+}
+
+#[test]
 fn only_operator_policies_apply_to_direct_replies() {
     let gateway = Gateway::start();
     put_policy(&gateway, "policies/early", "", json!({ "max-length": 1 }));

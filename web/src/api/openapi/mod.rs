@@ -21,9 +21,10 @@ const DESCRIPTION: &str = "Inspects and changes a framegate server or cluster, t
     methods need `administrator`.";
 
 /// The replies to which a handler may add `warnings`.
-const WITH_WARNINGS: [&str; 11] = [
+const WITH_WARNINGS: [&str; 12] = [
     "Empty",
     "Permission",
+    "Policy",
     "Published",
     "RetainedPage",
     "Route",
