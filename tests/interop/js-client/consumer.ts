@@ -33,6 +33,8 @@ client.consume<Chat>({ queue: "work" }, async (event, delivery) => {
 const reply: CloudEvent<number> = await client.request<number>({ queue: "work" }, { text: "hello" }, { timeout: 1000 });
 seen.push(reply.data, room.cursor, (await client.publish("rooms.a", new Uint8Array(1))).duplicate);
 seen.push((await client.history<Chat>("rooms.a", { limit: 1 })).events[0]?.data?.text);
+const { events } = await client.history("rooms.a", { from: "latest" });
+await client.history("rooms.a", { from: "latest", before: events[0]?.framegateoffset });
 seen.push((await client.presence("rooms.a")).users?.[0]?.connections);
 
 // @ts-expect-error There is no such transport.

@@ -6,7 +6,7 @@ import { createRequire } from "node:module";
 import { openPage } from "./apps.mjs";
 import { check } from "./harness.mjs";
 import { Network } from "./network.mjs";
-import { ADMIN, LOGINS, Server } from "./server.mjs";
+import { ADMIN, LOGINS, roomScopes, Server, sign } from "./server.mjs";
 import { until } from "./session.mjs";
 import { Site } from "./site.mjs";
 
@@ -25,6 +25,7 @@ export async function checkFrameworks({ browser, home, root, Client }) {
     manual.split(`\`\`\`${language}\n`)[1].split("```")[0].replace("http://127.0.0.1:8080", network.url);
   const logIn = (page, user) => page.context().addCookies([{ name: "user", value: user, url: site.url }]);
   const shows = (page, items) => until(() => page.locator("li").allTextContents(), items);
+  const showsMessages = (page, items) => until(() => page.locator("li:has(time) span").allTextContents(), items);
   const subscribers = (topic, count) => until(async () => (await admin.presence(topic)).subscribers, count);
   site.pages.set("/token.js", example("js"));
 
@@ -48,13 +49,36 @@ export async function checkFrameworks({ browser, home, root, Client }) {
     ]) {
       await logIn(page, user);
       await page.evaluate((props) => globalThis.render(props), { user, room });
-      await shows(page, before);
+      await showsMessages(page, before);
       await page.getByRole("textbox").fill(`in ${room}`);
       await page.getByRole("button").click();
-      await shows(page, [...before, `jwt:${user}: in ${room}`]);
+      await showsMessages(page, [...before, `jwt:${user}: in ${room}`]);
       await until(() => page.getByRole("textbox").inputValue(), "");
     }
     await Promise.all([subscribers("rooms.a", 1), subscribers("rooms.b", 0)]);
+    assert.deepEqual(page.errors, []);
+    await page.context().close();
+  });
+
+  await check("the React recipe loads older messages, and reloads its list after a loss", async () => {
+    const direct = new Client({ url: server.url, token: sign("bob", roomScopes(["rooms.long"])) });
+    const numbers = [...Array(52).keys()];
+    for (const number of numbers) await direct.publish("rooms.long", number);
+    const messages = numbers.map((number) => `jwt:bob: ${number}`);
+    const page = await openPage(browser, `${site.url}/react`);
+    await logIn(page, "ann");
+    await page.evaluate(() => globalThis.render({ user: "ann", room: "long" }));
+    await showsMessages(page, messages.slice(2));
+    await page.getByText("Load older messages").click();
+    await showsMessages(page, messages);
+
+    network.isRefusing = true;
+    network.reset();
+    await direct.publish("rooms.long", "lost");
+    await server.admin("DELETE", "topics/rooms.long");
+    await direct.publish("rooms.long", "new");
+    network.isRefusing = false;
+    await showsMessages(page, ["jwt:bob: new"]);
     assert.deepEqual(page.errors, []);
     await page.context().close();
   });

@@ -313,6 +313,16 @@ export async function checkSubscriptions(context, transport) {
     assert.equal(tokens.length, 0);
   });
 
+  await check("each failure of the token callback is reported once, without the token", async (s) => {
+    const [token, warnings] = [sign("ann", readScopes([s.id])), []];
+    const results = [() => Promise.reject(new Error("down")), () => ({ token }), () => ({ token }), () => token];
+    await s.collect(s.client({ token: () => results.shift()(), onWarning: (message) => warnings.push(message) }), s.id);
+    assert.deepEqual(warnings, [
+      "the token callback failed: Error: down",
+      "the token callback failed: TypeError: expected a string or undefined, got object",
+    ]);
+  });
+
   await check("a refused login stops the client with its reason", async (s) => {
     const scopes = readScopes([s.id]);
     const logins = [

@@ -43,7 +43,10 @@ export class Http {
     this.#base = `${scheme.toLowerCase()}://${address.replace(/\/$/, "")}/v1/`;
     this.#options = options;
     this.timers = new Timers(options);
-    this.tokens = new Tokens(options.token, this.timers);
+    this.tokens = new Tokens(options.token, this.timers, (message) => {
+      // Closing makes a running token callback time out.
+      if (!this.closedBy) this.reportWarnings({ warnings: [message] });
+    });
   }
 
   url(path: string, query?: Query): string {
@@ -64,7 +67,7 @@ export class Http {
     this.#ownTokens.clear();
   }
 
-  /** Passes on the new warnings in a message from the server. */
+  /** Passes on the warnings that are new, usually from a message of the server. */
   reportWarnings({ warnings }: { warnings?: unknown }): void {
     // The reply to `request` is an event, which may have an attribute of this name.
     if (!Array.isArray(warnings)) return;

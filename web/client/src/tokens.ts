@@ -38,19 +38,21 @@ export class Tokens {
   serial = 0;
   readonly #source: ClientOptions["token"];
   readonly #timers: Timers;
+  readonly #warn: (message: string) => void;
   /** Granted needs that have ended. Tokens still cover them, because one that loses a right costs a reconnection. */
   readonly #past = new Map<string, Need>();
   #current?: Promise<Token>;
 
-  constructor(source: ClientOptions["token"], timers: Timers) {
+  constructor(source: ClientOptions["token"], timers: Timers, warn: (message: string) => void) {
     this.isRenewable = typeof source === "function";
     this.#source = source;
     this.#timers = timers;
+    this.#warn = warn;
   }
 
   /** Returns an independent token from the same source. */
   fork(): Tokens {
-    return new Tokens(this.#source, this.#timers);
+    return new Tokens(this.#source, this.#timers, this.#warn);
   }
 
   get(): Promise<Token> {
@@ -120,13 +122,18 @@ export class Tokens {
         (async () =>
           typeof source === "function" ? source({ topics: names("topic"), queues: names("queue") }) : source)(),
       ]);
+      // The message omits the value, which may contain the token.
+      if (typeof (value ?? "") !== "string") throw new TypeError(`expected a string or undefined, got ${typeof value}`);
       // HTTP would drop the final newline of a file or a response, but a WebSocket would keep it.
       return value?.trim() || undefined;
     } catch (cause) {
       this.#current = undefined;
       // The backend may be refusing a name that the user has lost.
       this.#past.clear();
-      throw new FramegateError("token_callback", `the token callback failed: ${cause}`, { retryable: true, cause });
+      const message = `the token callback failed: ${cause}`;
+      // Subscriptions keep retrying, so this error never reaches `onError`.
+      this.#warn(message);
+      throw new FramegateError("token_callback", message, { retryable: true, cause });
     } finally {
       cancel();
     }

@@ -21,7 +21,7 @@ export interface ClientOptions {
   onState?: (state: State, error?: FramegateError) => void;
   /** Receives the errors of subscriptions that have no `onError`. Defaults to `console.error`. */
   onError?: (error: FramegateError) => void;
-  /** Receives the server's warnings about likely mistakes, such as the pattern `orders*`. Defaults to `console.warn`. */
+  /** Receives warnings, such as about the pattern `orders*` or a failing `token` function. Defaults to `console.warn`. */
   onWarning?: (message: string) => void;
 }
 
@@ -146,7 +146,8 @@ export interface Published {
 export interface HistoryOptions {
   /** `earliest` (default), `latest` for the newest page, an RFC 3339 time, `offset:N` or a page's `next`. */
   from?: string | Date;
-  before?: number;
+  /** Returns only events before this offset, such as the `framegateoffset` of the oldest event loaded. */
+  before?: number | string;
   until?: string | Date;
   limit?: number;
   reverse?: boolean;
