@@ -450,7 +450,7 @@ impl Supervisor {
         self.publish_targets();
     }
 
-    /// Tells the shard which queues it must not reclaim at the queue limit.
+    /// Tells the shard which queues the routes feed, for example so that it does not reclaim them.
     fn publish_targets(&self) {
         let targets = self.routes.values().filter_map(|route| target_queue_of(&route.stored)).collect();
         self.broker.shared().route_targets.set(&self.vhost, targets);

@@ -1,5 +1,6 @@
 //! A routed or moved job keeps its identity, and a skipped one uses up nothing.
 
+use harness::websocket::Ws;
 use harness::{Gateway, wait_until};
 use serde_json::{Value, json};
 
@@ -115,4 +116,26 @@ fn forwarded_job_uses_a_token() {
     wait_for_route(&gateway, 4, 0);
     assert_eq!(pull(&gateway, "a"), Value::Null);
     assert_eq!([&get(&gateway, "/queues/a")["ready"], &get(&gateway, "/queues/b")["ready"]], [2, 4]);
+}
+
+#[test]
+fn rejected_routed_event_is_retried_and_then_kept_as_a_failed_job() {
+    let gateway = Gateway::start();
+    add_route(&gateway, "topic:t", "jobs:pay");
+    assert_eq!(call(&gateway, "http", "POST /v1/topics/t/events", &json!({"a": 1})).0, 202);
+    wait_for_ready(&gateway, "pay", 1);
+    let listed = jobs(&gateway, "GET /queues/pay/jobs/list", Value::Null);
+    let id = listed["jobs"][0]["id"].as_str().expect("a job id");
+    let mut worker = Ws::connect(&gateway.address("http"));
+    let subscribe = json!({"op": "subscribe", "sub": "s", "queue": "pay", "ack": "explicit", "credit": 10});
+    assert_eq!(worker.call(subscribe)["op"], "ok");
+    for attempt in 1..=3 {
+        let message = worker.message();
+        let nack = json!({"op": "nack", "sub": "s", "ackIds": [message["ackId"]], "requeue": false});
+        assert_eq!(worker.call(nack)["op"], "ok");
+        assert_eq!(jobs(&gateway, &format!("GET /jobs/{id}"), Value::Null)["job"]["attempts"], attempt);
+        // Skips the backoff, if the job is waiting for one.
+        call(&gateway, "bunqueue-http", &format!("POST /jobs/{id}/promote"), &json!({}));
+    }
+    assert_eq!(state(&gateway, id), "failed");
 }

@@ -59,7 +59,7 @@ fn apply_outcome(shard: &mut Shard, key: ConsumerKey, queue: QueueId, seqs: SeqS
         }
         Outcome::Reject => {
             Metrics::add(&shard.ctx.shared.metrics.rejected, seqs.len());
-            let seqs = if kind == QueueKind::Job { job::on_rejected(shard, queue, seqs) } else { seqs };
+            let seqs = job::on_rejected(shard, queue, seqs);
             dead_letter::handle(shard, queue, &seqs, DeathReason::Rejected);
         }
         Outcome::Requeue { delay_ms } => match (kind, delay_ms) {

@@ -1,8 +1,8 @@
 //! Presents the plain messages of a durable queue, those that were published rather than pushed, as jobs.
 //!
-//! A message gets a job entry only when a worker pulls it or a client changes it, so listing a queue has no
-//! effect on its other consumers. The job id encodes the message's location, and does not change when the
-//! entry is created.
+//! A message gets a job entry only when a worker pulls it, a client changes it, or a consumer rejects it in
+//! a job queue that a route feeds. Listing a queue therefore has no effect on its other consumers. The job id
+//! encodes the message's location, and does not change when the entry is created.
 
 use uuid::Uuid;
 

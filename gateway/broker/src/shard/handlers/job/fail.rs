@@ -6,6 +6,7 @@ use super::dlq::move_to_dlq;
 use super::events::{emit, emit_with_frame, frame_if_watched, notify};
 use super::flows::{ParentFailure, on_child_failed};
 use super::locks::{release_job, settle_released};
+use super::messages::convert_routed;
 use super::response::{JobResult, Response};
 use super::results::send_reply;
 use super::storage::{remove_job, requeue_job};
@@ -57,6 +58,7 @@ pub(super) fn fail_job(
 
 /// Fails the jobs among messages that a consumer rejected. Returns the other messages.
 pub(crate) fn on_rejected(shard: &mut Shard, queue: QueueId, seqs: SeqSet) -> SeqSet {
+    convert_routed(shard, queue, &seqs);
     settle_released(shard, queue, seqs, |shard, entry, attempt| {
         fail_attempt(shard, &entry, attempt, Failure::new(JobReason::Attempts, "rejected"));
     })

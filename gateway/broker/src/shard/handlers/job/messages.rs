@@ -8,6 +8,7 @@ use framegate_frame::{Frame, Limits};
 
 use super::queues::enable_job_order;
 use super::storage::{insert_job, new_job_id};
+use crate::record::SeqSet;
 use crate::shard::handlers::Shard;
 use crate::shard::job::{Location, flows, messages};
 use crate::state::JobEntry;
@@ -67,6 +68,24 @@ pub(super) fn convert_to_job(shard: &mut Shard, location: Location) -> Option<Jo
     }
     insert_job(&mut shard.log, &entry);
     Some(entry)
+}
+
+/// Converts the plain messages among `seqs` if a route feeds this job queue. Elsewhere, a consumer of another
+/// protocol can still use a job queue as an ordinary queue.
+pub(super) fn convert_routed(shard: &mut Shard, queue: QueueId, seqs: &SeqSet) {
+    let is_routed = shard.log.logged().queue(queue).is_some_and(|state| {
+        state.id == queue
+            && state.spec.properties.is_job_queue()
+            && shard.ctx.shared.route_targets.contains(&state.vhost, &state.spec.name)
+    });
+    if !is_routed {
+        return;
+    }
+    for seq in seqs.iter() {
+        if !shard.log.logged().jobs.is_job(queue, seq.0) {
+            convert_to_job(shard, (queue, seq));
+        }
+    }
 }
 
 /// Converts the unleased plain messages that a request changes, links to or waits for.
