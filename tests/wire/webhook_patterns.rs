@@ -115,3 +115,32 @@ users = [{{ name = 'ann', password = 'pw', permissions = [{{ vhost = '/', config
     }
     assert_eq!(restricted.post().json()["framegatetopic"], "rooms.open");
 }
+
+#[test]
+fn a_pattern_beyond_a_prefix_permission_gets_a_warning_and_no_dead_letter_topic() {
+    let users = r"[auth]
+users = [{ name = 'ann', password = 'pw', permissions = [{ vhost = '/', configure = '.*', write = '.*', read = '^rooms\..*$' }] }]
+";
+    let gateway = Gateway::start_with(Options::default().config(ALLOW_LOOPBACK).config(users));
+    let (receiver, login) = (Receiver::start(), [("Authorization", "Basic YW5uOnB3")]);
+    for (topic, dead_letters, status, has_warning) in [
+        ("rooms.*", Some("dead"), 201, false),
+        // This pattern also matches the topic `rooms`.
+        ("rooms.#", Some("dead"), 403, false),
+        ("users.*.orders", Some("dead"), 403, false),
+        ("users.*.orders", None, 201, true),
+    ] {
+        let body =
+            json!({"config": {"topic": topic}, "sink": receiver.url(), "deadLetterTopic": dead_letters});
+        let response = request(
+            &gateway.address("http"),
+            "POST",
+            "/v1/subscriptions",
+            &login,
+            body.to_string().as_bytes(),
+        );
+        let reply = response.json();
+        assert_eq!((response.status, reply["warnings"].is_array()), (status, has_warning), "{reply}");
+        assert_eq!(reply["detail"].to_string().contains("deadLetterTopic"), status == 403, "{reply}");
+    }
+}

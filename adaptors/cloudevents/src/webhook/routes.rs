@@ -8,7 +8,7 @@ use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::any;
 use framegate_adaptor_api::webhook::Secret;
-use framegate_adaptor_api::{Client, Owner, now_ms};
+use framegate_adaptor_api::{Client, Owner, Warnings, now_ms};
 use framegate_broker::Name;
 use serde_json::{Value, json};
 use uuid::Uuid;
@@ -167,8 +167,7 @@ impl Routes {
 
     async fn create(&self, client: &Client, json: Value) -> Result<Response, Problem> {
         let mut spec = self.read_spec(json)?;
-        // Public topics do not count, or any visitor could use up the limit on webhooks.
-        spec.check_permissions(client.principal.own_rights(), &client.vhost)?;
+        let warnings = check_creator(client, &spec)?;
         let mut generated = None;
         if spec.secret.is_none() {
             let secret = Secret::generate()
@@ -193,7 +192,15 @@ impl Routes {
             previous: None,
             spec,
         };
-        let mut response = json_response(StatusCode::CREATED, &self.view(&record, generated.as_ref()));
+        let mut view = self.view(&record, generated.as_ref());
+        warnings.log(self.context.http.state());
+        for warning in warnings.as_slice() {
+            match &mut view["warnings"] {
+                Value::Array(list) => list.push(json!(warning)),
+                missing => *missing = json!([warning]),
+            }
+        }
+        let mut response = json_response(StatusCode::CREATED, &view);
         if let Ok(location) = HeaderValue::try_from(format!("/v1/subscriptions/{}", record.id)) {
             response.headers_mut().insert(header::LOCATION, location);
         }
@@ -294,6 +301,29 @@ impl Routes {
         self.webhooks.apply(Change::Update(record)).await?;
         Ok(view)
     }
+}
+
+/// Checks that a client may create a subscription, and warns if its permissions could make it skip events.
+fn check_creator(client: &Client, spec: &Spec) -> Result<Warnings, Problem> {
+    // Public topics do not count, or any visitor could use up the limit on webhooks.
+    let user = client.principal.own_rights();
+    let may_skip_topics = spec.may_skip_topics(user, &client.vhost);
+    let remedy = r"use a read permission that covers the whole pattern, such as '^rooms\..*$' or the scope read:topic:rooms.* for rooms.*";
+    if let Err(error) = spec.check_permissions(user, &client.vhost) {
+        let mut problem = Problem::from(error);
+        if may_skip_topics && spec.dead_letter_topic.is_some() {
+            problem.detail = format!("{}; with a deadLetterTopic, {remedy}", problem.detail);
+        }
+        return Err(problem);
+    }
+    let mut warnings = Warnings::default();
+    if may_skip_topics {
+        warnings.push(format_args!(
+            "this webhook skips any topic of '{}' that its owner may not read; to receive them all, {remedy}",
+            spec.config.topic
+        ));
+    }
+    Ok(warnings)
 }
 
 /// Keeps a login from the subscriptions that its owner has created with more rights.

@@ -277,6 +277,13 @@ impl Spec {
         self.check_numbers()
     }
 
+    /// Returns whether the source is a pattern that may match topics which the user cannot read.
+    pub(crate) fn may_skip_topics(&self, user: &Principal, vhost: &Name) -> bool {
+        Name::declared(&self.config.topic).is_ok_and(|source| {
+            source.contains(['*', '#']) && user.check_whole_pattern(&source, vhost).is_err()
+        })
+    }
+
     /// Requires read permission on the topic, or on some topic of the pattern, and write permission on the
     /// dead-letter topic.
     pub(crate) fn check_permissions(&self, user: &Principal, vhost: &Name) -> Result<(), BrokerError> {

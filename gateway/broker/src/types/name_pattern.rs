@@ -167,6 +167,23 @@ impl NamePattern {
         globs.iter().all(|words| self.is_match(&words.join(".")))
     }
 
+    /// Returns the equivalent glob of a pattern that only requires a prefix, such as `^rooms\..*$`.
+    pub(crate) fn prefix_glob(&self) -> Option<Self> {
+        let prefix = if let Matcher::Prefix(prefix) = &*self.0.matcher {
+            prefix.clone()
+        } else {
+            let text = self.as_str().strip_prefix('^')?;
+            // The configuration wraps a permission, so that it must match the whole name.
+            let body = text.strip_prefix("(?:").and_then(|rest| rest.strip_suffix(")$")).unwrap_or(text);
+            let literal = body.trim_start_matches('^').trim_end_matches('$').strip_suffix(".*")?;
+            match Matcher::without_regex(&format!("^{literal}"))? {
+                Matcher::Prefix(prefix) => prefix,
+                _ => return None,
+            }
+        };
+        Self::from_globs(&[vec![prefix, String::new()]]).ok()
+    }
+
     fn compile(text: &str) -> Result<Matcher, InvalidPattern> {
         if text.len() > TEXT_BYTES_MAX {
             return Err(InvalidPattern::new(text, format!("longer than {TEXT_BYTES_MAX} bytes")));

@@ -27,13 +27,18 @@ impl Principal {
     }
 
     /// Checks that the user may read every topic that a pattern matches. Of the permissions that
-    /// exclude some names, only [globs](crate::NamePattern::from_globs) are analysed.
+    /// exclude some names, only prefixes and [globs](crate::NamePattern::from_globs) are analysed.
     ///
     /// # Errors
     /// `Forbidden` unless that is certain.
     pub fn check_whole_pattern(&self, pattern: &Name, vhost: &Name) -> Result<(), BrokerError> {
         let readable = self.grant(vhost).and_then(|grant| grant.pattern(Access::Read, Kind::Topic));
-        if !readable.is_some_and(|readable| readable.covers_binding(presence_key::topic_of(pattern))) {
+        let key = presence_key::topic_of(pattern);
+        let is_covered = readable.is_some_and(|readable| {
+            readable.covers_binding(key)
+                || readable.prefix_glob().is_some_and(|glob| glob.covers_binding(key))
+        });
+        if !is_covered {
             return Err(self.forbidden(Access::Read, Kind::Topic, pattern, vhost));
         }
         self.check_key(Access::Read, crate::AMQ_TOPIC, None, vhost)
