@@ -45,7 +45,7 @@ pub struct Inspection {
 pub struct InspectedQueue {
     /// The queue's vhost.
     pub vhost: Name,
-    /// The queue name. A session's queue has a label instead, such as `(mqtt session kitchen)`.
+    /// The queue name.
     pub name: Name,
     /// The number of messages.
     pub messages: u64,
@@ -79,6 +79,13 @@ pub struct InspectedTopic {
 /// # Errors
 /// Fails on a storage error, a missing body or an unsupported record.
 pub fn inspect(store: &dyn ShardStore) -> Result<Inspection, StartError> {
+    inspect_with_labels(store).map(|(inspection, _)| inspection)
+}
+
+/// Like [`inspect()`], and also returns each queue's label, such as `(mqtt session kitchen)`. Only the queues of
+/// sessions have labels, because they all share one name.
+#[doc(hidden)]
+pub fn inspect_with_labels(store: &dyn ShardStore) -> Result<(Inspection, Vec<Option<Name>>), StartError> {
     let shard = ShardId(0);
     let loaded = load(store, shard)?;
     check_bodies(&loaded.state, store, shard)?;
@@ -90,7 +97,7 @@ pub fn inspect(store: &dyn ShardStore) -> Result<Inspection, StartError> {
     let state = &loaded.state;
     let queues = state.queues().map(|queue| InspectedQueue {
         vhost: queue.vhost.clone(),
-        name: session_queue_label(queue).unwrap_or_else(|| queue.spec.name.clone()),
+        name: queue.spec.name.clone(),
         messages: queue.count,
         bytes: queue.bytes,
         next: queue.next_logged,
@@ -104,7 +111,8 @@ pub fn inspect(store: &dyn ShardStore) -> Result<Inspection, StartError> {
         first: topic.entries.first(),
         next: topic.entries.next(),
     });
-    Ok(Inspection {
+    let labels = state.queues().map(session_queue_label).collect();
+    let inspection = Inspection {
         from: loaded.from,
         snapshot_time_ms: loaded.snapshot_time_ms,
         next: loaded.next,
@@ -118,7 +126,8 @@ pub fn inspect(store: &dyn ShardStore) -> Result<Inspection, StartError> {
         exchanges: state.exchanges.len(),
         bindings: state.bindings.iter().count(),
         remembered: state.dedups.len(),
-    })
+    };
+    Ok((inspection, labels))
 }
 
 /// Returns a hash of the state in a log, independent of its snapshots. This function blocks.

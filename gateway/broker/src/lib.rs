@@ -68,7 +68,7 @@ pub use handle::{KvReplica, PublishCheck};
 pub use histogram::{Histogram, Latencies};
 pub use inspect::{
     Fingerprints, InspectedQueue, InspectedTopic, Inspection, discarded_bodies, fingerprint, inspect,
-    lost_records, unreadable,
+    inspect_with_labels, lost_records, unreadable,
 };
 pub use invariant::invariant_violations;
 pub use limits::Limits;

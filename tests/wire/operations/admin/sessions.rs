@@ -256,6 +256,10 @@ fn command_line_shows_whose_messages_wait() {
     for queue in ["(mqtt session panel) 2 messages", "(mqtt group workers jobs.#) 1 messages"] {
         assert!(report.contains(queue), "{report}{error}");
     }
+    let (_, report, error) = run(&["inspect", "data", "--json"], &[], gateway.home());
+    for member in [r#""name":"framegate.engine-outbound.(session)""#, r#""label":"(mqtt session panel)""#] {
+        assert!(report.contains(member), "{report}{error}");
+    }
 }
 
 #[test]
