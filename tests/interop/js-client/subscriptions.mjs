@@ -59,7 +59,7 @@ export async function checkSubscriptions(context, transport) {
     await last.has([...values, "live"]);
   });
 
-  await check("last values follow a loss, but only for the subscription that asked for them", async (s) => {
+  await check("retained messages follow a loss, but only for the subscription that asked for them", async (s) => {
     const client = s.client();
     await s.publish(`${s.id}.lamp`, "on");
     const plain = await s.collect(client, `${s.id}.*`);
@@ -71,7 +71,7 @@ export async function checkSubscriptions(context, transport) {
       await s.server.admin("POST", "retained", { key: `${s.id}.door`, data: "open" });
       await s.server.admin("DELETE", `topics/${s.id}.door`);
     });
-    await last.has(["on", "ajar", "closed", "lost", "open", "on"]);
+    await last.has(["on", "ajar", "closed", "lost", "open"]);
     await plain.has(["ajar", "closed", "lost"]);
   });
 

@@ -108,6 +108,22 @@ fn subscriber_that_missed_a_value_receives_the_last_values_again() {
 }
 
 #[test]
+fn resuming_after_a_loss_neither_skips_nor_repeats_a_stored_event() {
+    let gateway = start("conversion.prefer_json = true\nprotocols.mqtt.history_topics = ['home/stored/#']");
+    let mut device = v3("").open(&gateway);
+    let mut page = open(&gateway, "topic=home.%23", &[]);
+    assert!(until_live(&mut page).is_empty());
+    device.publish(&message("home/stored/lamp", "seen"));
+    let cursor = page.next_event().id;
+    drop(page);
+    device.publish(&message("home/stored/door", "first"));
+    device.publish(&message("home/garage", "OPEN").retained());
+    device.publish(&message("home/stored/door", "second"));
+
+    assert_eq!(data(&after_loss(&gateway, "topic=home.%23", &cursor)), ["OPEN", "first", "second"]);
+}
+
+#[test]
 fn http_sets_and_clears_the_retained_message_of_a_topic() {
     let gateway = start("");
     let post = |path: &str, body: &str| {

@@ -18,7 +18,7 @@ const LAST_PER_TOPIC: &str = "last_per_topic";
 /// Returns the requested start position, which defaults to the latest event.
 ///
 /// The precedence is `Last-Event-ID`, its query parameters, `from`, `since` and `rewind`. With a cursor,
-/// `from=last_per_topic` still applies if events were lost.
+/// `from=last_per_topic` repeats the retained messages if events were lost.
 pub(crate) fn start(headers: Option<&HeaderMap>, query: &Query) -> Result<From, Problem> {
     let from = from_parameter(query)?;
     let header = headers

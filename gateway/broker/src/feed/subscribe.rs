@@ -56,7 +56,7 @@ impl From {
     }
 
     /// Returns the start for a subscriber that began at `self` and reconnects at `position`. If a subscriber to last
-    /// values has lost events, it receives the last values again after the loss notice.
+    /// values has lost events, it receives the retained messages again after the loss notice.
     #[doc(hidden)]
     #[must_use]
     pub fn resumed_at(&self, position: Self) -> Self {

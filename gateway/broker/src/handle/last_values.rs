@@ -10,8 +10,8 @@ use crate::types::name::Name;
 use crate::types::principal::Principal;
 
 impl Broker {
-    /// Continues after `cursor` if every later event can be replayed. Otherwise, the subscriber's values may be
-    /// stale, so it receives a loss notice and all last values.
+    /// Continues after `cursor`. After a loss notice, the retained messages precede the remaining history, because
+    /// no stored event has their values. The cursor of a retained message has no position, so all last values follow.
     ///
     /// The future is boxed because it calls [`subscribe`](Self::subscribe), which calls this method.
     pub(super) fn resume_last_values<'a>(
@@ -22,19 +22,15 @@ impl Broker {
         cursor: Cursor,
     ) -> Pin<Box<dyn Future<Output = Result<Subscription, BrokerError>> + Send + 'a>> {
         Box::pin(async move {
-            // The first attempt ends after the second has started, so the user stays present.
-            let _attempt = if cursor.is_of_retained_message() {
-                None
-            } else {
-                let request = Subscribe { patterns: patterns.clone(), from: From::After(cursor.to_string()) };
-                let subscription = self.subscribe(principal, vhost, request).await?;
+            let starts_again = cursor.is_of_retained_message();
+            let from = if starts_again { From::last_per_topic() } else { From::After(cursor.to_string()) };
+            let mut subscription = self.subscribe(principal, vhost, Subscribe { patterns, from }).await?;
+            if !starts_again {
                 if subscription.resumed_exactly() {
                     return Ok(subscription);
                 }
-                Some(subscription)
-            };
-            let request = Subscribe { patterns, from: From::last_per_topic() };
-            let mut subscription = self.subscribe(principal, vhost, request).await?;
+                subscription.replace_notice_with_retained_messages().await?;
+            }
             subscription.start_with_loss_notice(cursor.to_string());
             Ok(subscription)
         })

@@ -80,6 +80,17 @@ impl Subscription {
         Ok(())
     }
 
+    /// Makes a new subscription start with the retained messages in place of its loss notice, whose cursor would
+    /// skip them. The caller must add a new notice.
+    pub(crate) async fn replace_notice_with_retained_messages(&mut self) -> Result<(), BrokerError> {
+        self.ready.clear();
+        if let Phase::Replaying(replaying) = &mut self.phase {
+            // This range of last events is empty, so the replay skips no event.
+            replaying.last_events_at = Some(self.position);
+        }
+        self.start_retained_messages().await
+    }
+
     /// Makes a new subscription report that it could not resume at the cursor `requested`.
     pub(crate) fn start_with_loss_notice(&mut self, requested: String) {
         let resumed_from = self.cursor();
