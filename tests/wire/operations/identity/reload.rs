@@ -37,7 +37,7 @@ fn reload_applies_users_and_the_log_level_and_names_the_rest() {
 fn added_topic_rule_applies_to_open_connections_and_its_removal_closes_them() {
     let config = |shared: &str| {
         format!(
-            "[auth]\ntopic_rules = [{shared}]\n\
+            "[listeners.mqtt]\naddr = '127.0.0.1:0'\n[auth]\ntopic_rules = [{shared}]\n\
              [[auth.users]]\nname = 'plug'\npassword = 'first'\ntopic_rules = ['readwrite tele.#']\n"
         )
     };
