@@ -22,7 +22,7 @@ fn inspect(admin: &Admin, object: &str) -> Value {
 #[test]
 fn preview_matches_what_a_subscriber_receives() {
     // Unlike a packaged server, this binary has the example plugins that the test's own registry lists.
-    let options = Options { binary: Some(harness::binary()), ..Options::default() };
+    let options = Options { binary: Some(harness::gateway::binary()), ..Options::default() };
     let gateway = Gateway::start_with(options.config("[conversion]\nprefer_json = true\n"));
     let admin = Admin::new(&gateway);
     let mut events = Sse::open(&gateway.address("http"), "topic=t", &[]);
