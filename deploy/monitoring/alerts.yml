@@ -90,6 +90,15 @@ groups:
         annotations:
           summary: "Retention on {{ $labels.instance }} removed events that a group had not settled."
 
+      - alert: FramegateRouteBlocked
+        expr: framegate_route_blocked == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: >-
+            Route {{ $labels.route }} in vhost {{ $labels.vhost }} cannot forward messages.
+            framegate routes shows the reason.
+
       - alert: FramegateMessagesDiscarded
         expr: >-
           increase(framegate_messages_removed_total{reason=~"no_route|target_full|dead_letter_cycle"}[10m])

@@ -57,6 +57,7 @@ ALERT_INPUTS = {
     "FramegateQueueBehind": {"framegate_queue_oldest_message_age_seconds": "0+60x30"},
     "FramegateGroupBehind": {"framegate_group_oldest_event_age_seconds": "0+60x30"},
     "FramegateGroupLostEvents": {"framegate_group_lost_total": "0+1x30"},
+    "FramegateRouteBlocked": {"framegate_route_blocked": "1+0x30"},
     "FramegateMessagesDiscarded": {'framegate_messages_removed_total{reason="no_route"}': "0+1x30"},
     "FramegateSessionMessagesDropped": {"framegate_session_messages_dropped_total": "0+0x25 30+0x5"},
     "FramegateLoginsRefused": {"framegate_listener_logins_refused_total": "0+600x30"},

@@ -9,7 +9,11 @@ use super::metrics::Metric;
 use super::read;
 use crate::syntax::parse;
 
-const FILES: [&str; 2] = ["gateway/server/src/metrics/node.rs", "gateway/server/src/metrics/sessions.rs"];
+const FILES: [&str; 3] = [
+    "gateway/server/src/metrics/node.rs",
+    "gateway/server/src/metrics/routes.rs",
+    "gateway/server/src/metrics/sessions.rs",
+];
 
 /// Returns the metrics whose name and help text are literals in those files.
 pub(super) fn metrics() -> BTreeMap<String, Metric> {

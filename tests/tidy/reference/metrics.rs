@@ -19,6 +19,7 @@ const SECTIONS: &[(&str, &str)] = &[
     ("Queues", "queue_"),
     ("Topics", "topic_"),
     ("Consumer groups", "group_"),
+    ("Routes", "route_"),
     (
         "Message totals",
         "queues|topics$|groups|consumers|messages_|oldest_|publish|unroutable|deliver|acked|requeued|rejected|dead_",

@@ -55,11 +55,37 @@ async fn add(admin: Admin, bytes: Bytes) -> ApiResult {
             warnings.check_pattern(pattern);
         }
     }
+    if let Some(warning) = default_key_warning(&admin, &spec).await {
+        warnings.push(warning);
+    }
     let name = spec.name().to_string();
     let route = admin.context.state().get::<Routes>().add(admin.caller.principal(), spec).await?;
     admin.caller.audit("add route", Some(&selected), &name);
     warnings.log(admin.context.state());
     Ok(Json::created(warnings.attach(route)))
+}
+
+/// Returns a warning if binding to the source exchange with the default key `#` has an unexpected effect.
+async fn default_key_warning(admin: &Admin, spec: &RouteSpec) -> Option<String> {
+    let Endpoint::Exchange(name) = &spec.from else { return None };
+    if spec.from_key.is_some() || !spec.own_endpoints()[0] {
+        return None;
+    }
+    let vhost = admin.vhost().ok()?;
+    let exchange = vhost.exchange(name).await.ok()?;
+    let has_alternate =
+        exchange.alternate.is_some() || exchange.effective_policy.contains_key("alternate-exchange");
+    match exchange.kind.as_str() {
+        "direct" => Some(format!(
+            "the default key '#' is not a wildcard in the direct exchange {name:?}; \
+             name a routing key with --from-key (from_key)"
+        )),
+        "topic" if has_alternate => Some(format!(
+            "the default key '#' matches every message of exchange {name:?}, so its alternate exchange \
+             receives nothing; select messages with --from-key (from_key), such as 'order.*'"
+        )),
+        _ => None,
+    }
 }
 
 async fn remove(admin: Admin, Path(name): Path<String>) -> ApiResult {

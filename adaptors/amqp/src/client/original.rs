@@ -24,8 +24,14 @@ pub(super) fn repair_name(name: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// Moves what the target would refuse or act on to `x-original-` headers. `user` is the login at a remote
-/// broker. Returns `None` if the properties need no change.
-pub(super) fn adapt(encoded: &[u8], user: Option<&str>, replaced_key: Option<&[u8]>) -> Option<BytesMut> {
+/// broker, and `from_topic` is the key of a message that goes to a topic. Returns `None` if the properties need no
+/// change.
+pub(super) fn adapt(
+    encoded: &[u8],
+    user: Option<&str>,
+    replaced_key: Option<&[u8]>,
+    from_topic: Option<&[u8]>,
+) -> Option<BytesMut> {
     let mut properties = Properties::parse(encoded).ok()?;
     let headers = properties.headers.unwrap_or_default();
     let other_user = properties.user_id.take_if(|id| {
@@ -45,6 +51,7 @@ pub(super) fn adapt(encoded: &[u8], user: Option<&str>, replaced_key: Option<&[u
         ("x-original-reply-to", reply_to),
         ("x-original-expiration", ttl),
         ("x-original-routing-key", replaced_key.map(Short)),
+        ("framegatefromtopic", from_topic.map(Short)),
     ];
     let mut added: Vec<&str> = headers.iter().filter_map(|entry| new_name(&entry)).collect();
     added.extend(moved.iter().filter_map(|(name, value)| value.map(|_| *name)));
@@ -83,7 +90,7 @@ mod tests {
         let key = b"order.k\xf6ln.\xe2\x82";
         assert_eq!(repair_name("order.köln".as_bytes()), None);
         assert_eq!(repair_name(key).unwrap(), b"order.k?ln.??");
-        let adapted = adapt(&[0, 0], None, Some(key)).unwrap();
+        let adapted = adapt(&[0, 0], None, Some(key), None).unwrap();
         let headers = Properties::parse(&adapted).unwrap().headers.unwrap();
         assert_eq!(headers.get("x-original-routing-key"), Some(Value::Str(key)));
     }
@@ -93,7 +100,7 @@ mod tests {
         let adapt = |ttl| {
             let mut encoded = BytesMut::new();
             Properties { expiration: Some(Short::text(ttl)), ..Properties::default() }.put(&mut encoded);
-            adapt(&encoded, None, None)
+            adapt(&encoded, None, None, None)
         };
         assert_eq!(adapt("315360000000"), None);
         let adapted = adapt("315360000001").unwrap();

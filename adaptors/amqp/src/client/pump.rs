@@ -421,7 +421,8 @@ impl Pump {
             // Dead letters are routed by the key, so it must still match the wildcards that it did.
             let (new_exchange, new_key) = (repair_name(&message.exchange), repair_name(&message.key));
             let replaced_key = (keeps_address && new_key.is_some()).then_some(&message.key[..]);
-            let adapted = adapt(&message.properties, connection.user.as_deref(), replaced_key);
+            let from_topic = target.is_topic().then_some(&message.key[..]);
+            let adapted = adapt(&message.properties, connection.user.as_deref(), replaced_key, from_topic);
             let properties = adapted.as_deref().unwrap_or(&message.properties);
             if properties.len() > properties_bytes_max(connection.frame_max) {
                 let reason = format!(

@@ -221,7 +221,7 @@ impl Writer {
             let properties =
                 keep_offset(&message.properties).ok_or_else(|| "invalid properties".to_owned())?;
             let (exchange, key) = (repair_name(&message.exchange), repair_name(&message.key));
-            let adapted = adapt(&properties, None, key.is_some().then_some(&message.key[..]));
+            let adapted = adapt(&properties, None, key.is_some().then_some(&message.key[..]), None);
             // With `immediate`, this server puts the message into the declared stream, and keeps its address.
             connection.send(&Method::BasicPublish {
                 reserved_1: 0,

@@ -42,6 +42,15 @@ impl Schemas {
         self.broker.shared().schemas.of(&self.vhost)?.get(name).cloned()
     }
 
+    /// Returns whether a pattern may be meant for an exchange or a routing key: it matches no queue or topic, in a
+    /// vhost whose clients declare exchanges. Elsewhere, it is usual to set a schema before its topics exist.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn may_mean_exchange(&self, pattern: &str) -> bool {
+        let topology = self.broker.shared().topology.load();
+        topology.has_declared_exchange(&self.vhost) && !topology.has_destination(&self.vhost, pattern)
+    }
+
     /// Creates or replaces a schema, and returns whether it is new. Stored messages are not checked.
     ///
     /// # Errors

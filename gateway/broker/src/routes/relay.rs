@@ -97,6 +97,14 @@ pub struct Target {
     pub is_predeclared: bool,
 }
 
+impl Target {
+    /// Returns whether the target is a topic, whose name replaces the key of each message.
+    #[must_use]
+    pub fn is_topic(&self) -> bool {
+        !self.exchange.is_empty() && self.key.is_some() && !self.has_own_key
+    }
+}
+
 /// What a plugin needs to run one route.
 #[derive(Clone)]
 pub struct Relay {

@@ -23,7 +23,7 @@ use super::vhost_tokens::VhostTokens;
 use crate::handle::Broker;
 use crate::limits::ROUTES_MAX;
 use crate::shared::RouteLink;
-use crate::types::error::BrokerError;
+use crate::types::error::{BrokerError, Kind};
 use crate::types::internal::{LOCAL_RELAY_QUEUE_PREFIX, REMOTE_RELAY_QUEUE_PREFIX};
 use crate::types::name::Name;
 use crate::types::principal::Principal;
@@ -308,6 +308,15 @@ impl Supervisor {
         // A relay is checked when it has connected.
         if !spec.is_relay() {
             self.vhost_tokens.check(&spec)?;
+        }
+        // A misspelt exchange must not leave a new target behind.
+        if origin == RouteOrigin::Api
+            && spec.source().is_own
+            && let Endpoint::Exchange(name) = &spec.from
+            && session.shared().topology.load().exchange(&self.vhost, name).is_none()
+        {
+            let (name, vhost) = (name.clone(), self.vhost.clone());
+            return Err(BrokerError::NotFound { kind: Kind::Exchange, name, vhost }.into());
         }
         self.create_endpoints(&mut session, &spec).await?;
         let draining = if predecessor.is_none() { self.stop_predecessor(&spec).await } else { None };

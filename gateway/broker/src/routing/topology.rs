@@ -11,6 +11,7 @@ use super::entries::Entry;
 use super::fanout::Fanout;
 use super::headers::Headers;
 use super::literal;
+use super::pattern::pattern_matches;
 use super::sessions::Audience;
 use super::topic::Trie;
 use crate::AMQ_TOPIC;
@@ -133,6 +134,18 @@ impl Topology {
 
     pub(crate) fn topic(&self, vhost: &str, name: &str) -> Option<TopicId> {
         self.vhosts.get(vhost)?.topics.get(name).copied()
+    }
+
+    /// Returns whether a vhost has an exchange that is not predeclared.
+    pub(crate) fn has_declared_exchange(&self, vhost: &str) -> bool {
+        self.vhosts.get(vhost).is_some_and(|tables| tables.exchanges.keys().any(|name| !is_predeclared(name)))
+    }
+
+    /// Returns whether the name of a queue or topic matches `pattern`. This may visit every name.
+    pub(crate) fn has_destination(&self, vhost: &str, pattern: &str) -> bool {
+        self.vhosts.get(vhost).is_some_and(|tables| {
+            tables.queues.keys().chain(tables.topics.keys()).any(|name| pattern_matches(pattern, name))
+        })
     }
 
     /// Returns the name of a topic that is the target of a binding.

@@ -135,7 +135,7 @@ pub(super) fn routes(args: &RoutesArgs) -> Result<Exit, FatalError> {
         }
         Some(Action::Delete { name, force }) => {
             let response = admin.delete(&with_query(&path(&["routes", name]), &[("force", flag(*force))]))?;
-            admin.show(&response, |_| Vec::new())
+            admin.report(&response, format!("deleted route {name:?}"))
         }
     }
 }

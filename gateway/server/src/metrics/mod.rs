@@ -8,6 +8,7 @@ mod node;
 mod objects;
 mod process;
 mod rabbitmq;
+mod routes;
 mod sampler;
 mod samples;
 mod sessions;
@@ -163,6 +164,7 @@ impl Collector for Scrape {
         let selection = Selection::new(&self.reading.shards, principal, self.objects_max);
         selection.collect_omitted(&mut samples);
         sessions::collect(&mut samples, &self.reading.sessions, principal);
+        routes::collect(&mut samples, &self.reading.routes, principal);
         samples.encode(&mut encoder)?;
         selection.encode(&mut encoder)
     }

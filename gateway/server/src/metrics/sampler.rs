@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use framegate_broker::routes::{RouteInfo, Routes};
 use framegate_broker::{Name, Principal, SessionTotals, Statistics};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -30,6 +31,7 @@ pub(super) struct Reading {
     pub(super) shards: Vec<ShardStatistics>,
     /// The vhosts that have sessions or retained messages.
     pub(super) sessions: Vec<SessionTotals>,
+    pub(super) routes: Vec<RouteInfo>,
 }
 
 #[derive(Default)]
@@ -64,8 +66,26 @@ impl Sampler {
                 sessions.extend(vhosts);
             }
         }
+        // Routes come last, because listing them waits while one is being added or deleted.
+        let routes = read_routes(node, &principal, started_at + TIMEOUT).await;
+        objects += routes.len();
         let pause = PAUSE_PER_OBJECT.saturating_mul(objects.try_into().unwrap_or(u32::MAX)).min(PAUSE_MAX);
-        let reading = Reading { started_at, next_at: Instant::now() + pause, shards, sessions };
+        let reading = Reading { started_at, next_at: Instant::now() + pause, shards, sessions, routes };
         Arc::clone(last.insert(Arc::new(reading)))
     }
+}
+
+/// Lists the routes of every local vhost that answers before `deadline`.
+async fn read_routes(node: &Node, principal: &Principal, deadline: Instant) -> Vec<RouteInfo> {
+    let shards: Vec<_> =
+        node.shards.local().map(|shard| (shard.state().get::<Routes>(), shard.broker().vhosts())).collect();
+    let mut all = Vec::new();
+    for (routes, vhosts) in shards {
+        for vhost in vhosts {
+            if let Ok(Ok(listed)) = timeout_at(deadline, routes.list(principal, &vhost)).await {
+                all.extend(listed);
+            }
+        }
+    }
+    all
 }

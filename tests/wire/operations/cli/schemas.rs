@@ -23,4 +23,12 @@ fn schema_with_a_byte_order_mark_is_tried_enforced_and_deleted() {
 
     let (code, _, stderr) = with_schema.run("schemas set reading sensors/+/temp -");
     assert!(code == Some(0) && stderr.contains("as in 'sensors.*.temp'"), "{stderr}");
+
+    let warns = |pattern: &str| {
+        with_schema.run(&format!("schemas set order {pattern} -")).2.contains("matches no queue or topic")
+    };
+    assert!(!warns("order.*"));
+    cli.ok("declare exchange events --kind topic");
+    cli.ok("declare queue billing");
+    assert_eq!(["order.*", "events", "billing", "orders.*"].map(warns), [true, true, false, false]);
 }

@@ -3,6 +3,7 @@
 mod access;
 mod backlogs;
 mod continuity;
+mod exchanges;
 mod exports;
 mod failures;
 mod flow;
