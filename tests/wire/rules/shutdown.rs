@@ -1,9 +1,15 @@
 //! A graceful stop runs no job twice, and costs consumers no message.
 
+use harness::amqp_spec::NO_ACK;
 use harness::bunqueue::{Bunqueue, Value, map};
+use harness::eventmesh::{EventMesh, Generation};
 use harness::interrupted::{Holder, SlowReaders};
 use harness::matrix::with_optional_listeners;
+use harness::messagex::MessageX;
 use harness::peers::amqp::Amqp;
+use harness::peers::stomp::Stomp;
+use harness::sse::Sse;
+use harness::websocket::Ws;
 use harness::{Gateway, Options, wait_until};
 
 fn worker(gateway: &Gateway) -> Bunqueue {
@@ -87,6 +93,26 @@ fn stop_does_not_wait_for_a_consumer_beyond_half_of_the_grace_period() {
     assert!(gateway.log().contains("which will run again"), "{}", gateway.log());
     let gateway = gateway.kill_and_restart();
     assert_eq!(state(&mut worker(&gateway), &id), "waiting");
+}
+
+#[test]
+fn stop_succeeds_although_idle_clients_do_not_read_their_sockets() {
+    let mut gateway = Gateway::start_with(with_optional_listeners(Options::default()));
+    let mut consumer = Amqp::connect(&gateway.address("amqp"));
+    consumer.declare("q");
+    consumer.consume("q", "c", NO_ACK);
+    let _others = (
+        Amqp::connect(&gateway.address("amqp")),
+        Stomp::connect(&gateway),
+        MessageX::connect(&gateway.address("messagex")),
+        EventMesh::hello(&gateway.address("eventmesh"), Generation::B, "sub", "g"),
+        worker(&gateway),
+        Sse::open(&gateway.address("http"), "topic=t", &[]),
+        Ws::connect(&gateway.address("http")),
+    );
+    gateway.terminate();
+    assert!(gateway.wait().success(), "{}", gateway.log());
+    assert!(consumer.method().summary().starts_with("connection 320"));
 }
 
 #[test]

@@ -46,7 +46,7 @@ use crate::codec::{
     FrameType, HEARTBEAT, Method, MethodId, PROTOCOL_HEADER, ParsedFrame, Short, next_frame, put_method,
 };
 use crate::failure::{Code, Failure};
-use crate::limits::{CLOSE_TIMEOUT, HANDSHAKE_TIMEOUT, INITIAL_FRAME_BYTES_MAX};
+use crate::limits::{CLOSE_TIMEOUT, HANDSHAKE_TIMEOUT, INITIAL_FRAME_BYTES_MAX, STOP_CLOSE_TIMEOUT};
 use crate::settings::Settings;
 
 /// The tick interval of a connection without heartbeats.
@@ -106,6 +106,8 @@ pub(crate) struct AmqpSession {
     is_renewing: bool,
     /// The close that waits for the last no-ack delivery.
     ending: Option<Box<Ending>>,
+    /// Whether the server is stopping, which shortens the wait for `connection.close-ok`.
+    is_draining: bool,
     has_layers: bool,
     /// The encoded table from `connection.start-ok`.
     client_properties: Box<[u8]>,
@@ -135,6 +137,7 @@ impl AmqpSession {
             credentials: None,
             is_renewing: false,
             ending: None,
+            is_draining: false,
             has_layers: context.adaptors.has_layers(),
             client_properties: Box::default(),
             certificate_name: None,
@@ -492,7 +495,8 @@ impl Session for AmqpSession {
                 CLOSE_TIMEOUT
             }
             State::Closing { until } => {
-                let until = *until.get_or_insert(now + CLOSE_TIMEOUT);
+                let timeout = if self.is_draining { STOP_CLOSE_TIMEOUT } else { CLOSE_TIMEOUT };
+                let until = *until.get_or_insert(now + timeout);
                 if now >= until {
                     self.close(out);
                 }
@@ -534,9 +538,11 @@ impl Session for AmqpSession {
     }
 
     fn drain(&mut self, out: &mut Outbound) {
+        self.is_draining = true;
         match self.state {
             State::Open => self.fail(&Failure::forced(), out),
-            State::Closing { .. } | State::Closed => {}
+            State::Closing { .. } => self.state = State::Closing { until: None },
+            State::Closed => {}
             _ => self.close(out),
         }
         self.end_call(out);

@@ -375,7 +375,8 @@ pub trait Session: Send {
     /// An error closes the connection.
     fn tick(&mut self, now: Duration, out: &mut Outbound) -> Result<Duration, SessionError>;
 
-    /// Starts a graceful shutdown. The session notifies its client and closes when it is done.
+    /// Starts a graceful shutdown. The session notifies its client and closes when it is done. It should wait
+    /// at most a second for a reply to the notice, because an idle client may not read its socket.
     fn drain(&mut self, out: &mut Outbound);
 
     /// Called after [`ConnectionHandle::wake`], once earlier output has been written, and at the end of
