@@ -1,6 +1,6 @@
 //! `framegate permissions` and `topic-permissions`.
 
-use clap::{Args, Subcommand};
+use clap::{ArgGroup, Args, Subcommand};
 use serde_json::{Value, json};
 
 use super::VhostTarget;
@@ -90,14 +90,15 @@ impl Grants {
 
 // The tags and permissions with which a user or token is created.
 #[derive(Debug, Args)]
+#[command(group(ArgGroup::new("access").multiple(true).args(["tags", "all", "configure", "write", "read"])))]
 pub(super) struct InitialAccess {
     /// Role in the management APIs. May be repeated.
     #[arg(long = "tag", value_name = "TAG", value_parser = TAGS, ignore_case = true)]
     tags: Vec<String>,
     #[command(flatten)]
     grants: Grants,
-    /// Vhost in which the patterns apply, or `*` for all [default: FRAMEGATE_VHOST, or /].
-    #[arg(long, requires = "Grants")]
+    /// Vhost to grant access to, or `*` for all [default with a pattern: FRAMEGATE_VHOST, or /].
+    #[arg(long, requires = "access")]
     vhost: Option<String>,
 }
 
@@ -107,7 +108,7 @@ impl InitialAccess {
     }
 
     pub(super) fn to_json(&self) -> Value {
-        let permission = (self.grants != Grants::default()).then(|| {
+        let permission = (self.vhost.is_some() || self.grants != Grants::default()).then(|| {
             let mut permission = self.grants.to_json();
             permission["vhost"] = selected_vhost(self.vhost.as_deref()).as_deref().unwrap_or("/").into();
             permission

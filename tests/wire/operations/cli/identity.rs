@@ -157,6 +157,11 @@ fn a_token_works_until_it_is_deleted() {
     assert_eq!(admin.json("tokens"), list);
     admin.ok("tokens delete ci");
     holder.fails("pub builds 1", 1, "401");
+
+    let secret = admin.ok("tokens create prometheus --tag monitoring --vhost *");
+    let monitor = Cli::new(&gateway).env("FRAMEGATE_TOKEN", secret.trim());
+    monitor.ok("queues");
+    monitor.fails("pub builds 1", 1, "403");
 }
 
 #[test]
