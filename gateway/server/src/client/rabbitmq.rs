@@ -41,6 +41,7 @@ use crate::terminal;
 
 /// The cutover and a few interruptions can use up a lower limit, because each counts as a delivery.
 const SAFE_DELIVERY_LIMIT: u64 = 5;
+const MANAGEMENT_URL: &str = "the URL of the management API, such as http://USER@HOST:15672";
 const TARGET_IS_GONE: &str = "framegate's queue was deleted, has expired or ended with a restart";
 const COLUMNS: &Columns = &[
     ("vhost", "vhost", Left),
@@ -115,14 +116,16 @@ pub(crate) fn import(
     target: &VhostTarget,
     dry_run: bool,
 ) -> Result<Exit, FatalError> {
-    let from = with_password(from.trim_end_matches('/'));
+    let from = with_password(from);
     let Some((scheme @ ("http" | "https"), rest)) = from.split_once("://") else {
         return Err(FatalError::usage(format!(
-            "invalid --from {}: expected the URL of the management API, such as http://USER@HOST:15672",
+            "invalid --from {}: expected {MANAGEMENT_URL}",
             RemoteUrl::new(from.as_str())
         )));
     };
     let (login, address) = rest.rsplit_once('@').unwrap_or(("guest:guest", rest));
+    // A URL from the browser ends with a page of the management UI, such as `/#/queues`.
+    let address = address.split('#').next().unwrap_or_default().trim_end_matches('/');
     if !login.contains(':') {
         return Err(FatalError::usage("--from has a user without a password; set FRAMEGATE_REMOTE_PASSWORD"));
     }
@@ -148,6 +151,9 @@ pub(crate) fn import(
     // The first imported user ends anonymous access, so the command goes on as RabbitMQ's user.
     let admin = Admin::for_vhost(target)?.or_login(login);
     let server = Admin::new(&target.server)?.or_login(login);
+    if vhost.is_none() {
+        warnings::users(&server, &file);
+    }
     // Applications may already use framegate, where a changed policy could remove their messages.
     let send = |admin: &Admin, file: &Value| definitions::send(admin, file, dry_run, true);
     let mut report = match vhost.as_deref() {
@@ -198,8 +204,7 @@ pub(crate) fn import(
     admin.show(&report, |report| {
         let moved = counted(queues.iter().map(|queue| queue.moved).sum(), "message");
         let outcome = if dry_run { "no message was moved".to_owned() } else { format!("moved {moved}") };
-        [definitions::format_report(report, dry_run), table(items(&report["queues"]), COLUMNS), vec![outcome]]
-            .concat()
+        [definitions::format_report(report, dry_run), format_queues(&queues, dry_run), vec![outcome]].concat()
     })?;
     match queues.iter().filter(|queue| queue.is_incomplete(dry_run)).count() {
         0 => Ok(Exit::Success),
@@ -215,6 +220,19 @@ pub(crate) fn import(
             counted(queues.iter().filter_map(|queue| queue.left).sum(), "message")
         ))),
     }
+}
+
+/// Lists the queues. Empty ones are only counted, because Celery alone declares dozens.
+fn format_queues(queues: &[Queue], dry_run: bool) -> Vec<String> {
+    let listed = queues.iter().filter(|queue| {
+        queue.found > 0 || queue.moved > 0 || queue.is_skipped || queue.is_incomplete(dry_run)
+    });
+    let rows = Vec::from_iter(listed.map(|queue| queue.row(dry_run)));
+    let mut lines = table(&rows, COLUMNS);
+    if rows.len() < queues.len() {
+        lines.push(format!("{} not shown", counted((queues.len() - rows.len()) as u64, "empty queue")));
+    }
+    lines
 }
 
 /// Turns the definitions of one vhost into those of a server, which can be checked without creating the vhost.

@@ -22,9 +22,14 @@ const PATIENCE: Duration = Duration::from_secs(120);
 
 pub(super) fn move_queues(admin: &Admin, url: &str, queues: &mut [Queue]) {
     let progress = ProgressBar::new(0).with_finish(ProgressFinish::AndClear);
+    let (mut parallel, mut last_progress, mut has_reported_limit) = (PARALLEL_MAX, Instant::now(), false);
     while queues.iter().any(|queue| queue.result.is_none()) {
         let mut is_hopeless = false;
-        for queue in queues.iter_mut().filter(|queue| queue.result.is_none()).take(PARALLEL_MAX) {
+        let mut unfinished = Vec::from_iter(queues.iter_mut().filter(|queue| queue.result.is_none()));
+        // Running routes keep their places.
+        unfinished.sort_by_key(|queue| !queue.is_started);
+        unfinished.truncate(parallel);
+        for queue in unfinished {
             let moved = queue.moved;
             let error = queue.poll(&admin.in_vhost(&queue.vhost), url).err();
             let is_refused =
@@ -34,6 +39,22 @@ pub(super) fn move_queues(admin: &Admin, url: &str, queues: &mut [Queue]) {
             let is_reading = queue.is_stream() && error.is_none();
             if queue.moved > moved || queue.result.is_some() || is_reading {
                 (queue.stalled_since, queue.has_warned) = (None, false);
+                last_progress = Instant::now();
+                continue;
+            }
+            // Each route that finishes frees a connection to both servers.
+            if let Some(error) = &error
+                && error.contains("connection limit")
+                && last_progress.elapsed() < PATIENCE
+            {
+                if !std::mem::replace(&mut has_reported_limit, true) {
+                    progress
+                        .suspend(|| terminal::warn(format_args!("waiting for free connections: {error}")));
+                }
+                queue.stalled_since = None;
+                if parallel > 1 && error.starts_with("source:") && queue.postpone(admin).is_ok() {
+                    parallel -= 1;
+                }
                 continue;
             }
             if let Some(error) = &error
@@ -118,6 +139,14 @@ impl Queue {
         let route = admin.post("routes", &route)?;
         (self.is_started, self.counted) = (true, 0);
         Ok(route)
+    }
+
+    /// Deletes a route that the source has refused, to start it again later. It holds no messages, but may hold the
+    /// connection to the target that another route waits for.
+    fn postpone(&mut self, admin: &Admin) -> Result<(), FatalError> {
+        admin.in_vhost(&self.vhost).delete(&path(&["routes", &self.route_name()]))?;
+        self.is_started = false;
+        Ok(())
     }
 
     /// Starts the queue's route or reads its progress, and deletes it when it has finished.

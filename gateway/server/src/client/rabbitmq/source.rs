@@ -7,7 +7,7 @@ use framegate_broker::routes::relay::{self, RelayPlugin};
 use framegate_broker::{InternalQueue, QueueType};
 use serde_json::{Value, json};
 
-use super::Queue;
+use super::{MANAGEMENT_URL, Queue};
 use crate::client::api::{Api, segment};
 use crate::client::output::items;
 use crate::exit::FatalError;
@@ -80,11 +80,12 @@ pub(super) fn count_left(
 pub(super) fn read(rabbit: &Api, path: &str) -> Result<Value, FatalError> {
     let failed =
         |reason: String| FatalError::failed(format!("RabbitMQ at {}: {reason}", rabbit.display_url()));
-    let response = rabbit.get(path).call().map_err(|error| failed(error.to_string()))?;
+    let with_hint = |reason: String| failed(format!("{reason}; check that --from is {MANAGEMENT_URL}"));
+    let response = rabbit.get(path).call().map_err(|error| with_hint(error.to_string()))?;
     match response.status().as_u16() {
-        200 => rabbit.read_json(Ok(response)),
+        200 => rabbit.read_json(Ok(response)).map_err(|error| with_hint(error.message)),
         401 | 403 => Err(failed("the login was refused; --from needs an administrator".to_owned())),
-        status => Err(failed(format!("GET {path} answered {status}"))),
+        status => Err(with_hint(format!("GET {path} answered {status}"))),
     }
 }
 

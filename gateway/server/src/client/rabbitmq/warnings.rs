@@ -49,12 +49,25 @@ pub(super) fn definitions(file: &Value, vhost: Option<&str>, moves_messages: boo
             "delayed messages cannot be moved yet; repeat the command once they are due",
         );
     } else {
-        expiry(file);
+        expiry(file, vhost);
     }
 }
 
+/// Names the stored users that the server-wide `file` lacks. A user who was deleted in RabbitMQ could still log in.
+pub(super) fn users(server: &Admin, file: &Value) {
+    // If the login is refused, the import reports that.
+    let listed = server.get("users").unwrap_or_default();
+    let is_imported = |user: &Value| items(&file["users"]).iter().any(|entry| entry["name"] == user["name"]);
+    let others =
+        items(&listed["users"]).iter().filter(|user| user["source"] == "stored" && !is_imported(user));
+    summarize(
+        &Vec::from_iter(others.map(|user| format!("user {}", user["name"]))),
+        "not in RabbitMQ, but kept in framegate; remove unwanted users with `framegate users delete`",
+    );
+}
+
 /// Warns that an imported queue may expire before the cutover, while consumers keep RabbitMQ's alive.
-fn expiry(file: &Value) {
+fn expiry(file: &Value, vhost: Option<&str>) {
     let setters = [
         ("queues", "/arguments/x-expires", "queue"),
         ("policies", "/definition/expires", "policy"),
@@ -63,9 +76,9 @@ fn expiry(file: &Value) {
     for (section, setting, noun) in setters {
         if let Some(entry) = items(&file[section]).iter().find(|entry| entry.pointer(setting).is_some()) {
             return terminal::warn(format_args!(
-                "{noun} {}: unused queues expire with their bindings, also before the cutover; repeat this command \
+                "{}: unused queues expire with their bindings, also before the cutover; repeat this command \
                  just before it, unless the applications declare them",
-                entry["name"]
+                label(noun, entry, vhost)
             ));
         }
     }
@@ -99,11 +112,13 @@ pub(super) fn messages(admin: &Admin, queues: &[Queue], has_differences: bool) {
     );
     warn(
         &|queue| dead_letters(queue) && queue.dead_letter_target[1].is_none(),
-        "RabbitMQ hides BCC keys, so moved messages are not dead-lettered by them",
+        "RabbitMQ hides BCC keys, so moved messages are not dead-lettered by them; if publishers set the BCC \
+         header, consume these messages in RabbitMQ",
     );
     warn(
         &|queue| dead_letters(queue) && has_differences,
-        "dead letters may reach a queue or an exchange that has other settings in framegate",
+        "dead letters may reach a queue or an exchange that has other settings in framegate; check the \
+         objects that this command reports as kept or failed",
     );
     warn(
         &|queue| queue.is_stream() && (queue.has_retention || has_target_retention(admin, queue)),

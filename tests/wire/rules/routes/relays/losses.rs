@@ -286,9 +286,9 @@ fn an_import_warns_of_queues_that_expire_and_of_streams() {
     let policy = json!({"vhost": "/", "name": "n", "pattern": "", "definition": {"expires": 600_000}});
     let cap = json!({"vhost": "/", "name": "n", "component": "operator_policy", "value": policy});
     for (definitions, warning) in [
-        (queue(json!({"x-expires": 600_000})), r#"queue "n": unused queues expire"#),
-        (json!({"policies": [policy]}), r#"policy "n": unused queues expire"#),
-        (json!({"parameters": [cap]}), r#"operator policy "n": unused queues expire"#),
+        (queue(json!({"x-expires": 600_000})), r#"queue "n" in vhost "/": unused queues expire"#),
+        (json!({"policies": [policy]}), r#"policy "n" in vhost "/": unused queues expire"#),
+        (json!({"parameters": [cap]}), r#"operator policy "n" in vhost "/": unused queues expire"#),
         (queue(json!({"x-queue-type": "stream"})), r#"queue "n" in vhost "/": streams are topics here"#),
     ] {
         let (gateway, old) = (Gateway::start(), start_old());

@@ -42,6 +42,44 @@ fn a_user_without_a_password_is_told_where_to_put_it() {
 }
 
 #[test]
+fn a_url_from_the_browser_is_accepted_and_the_amqp_port_gets_a_hint() {
+    let (old, gateway) = (old_server(), Gateway::start());
+    for (listener, expected) in [("amqp-http", 0), ("amqp", 1)] {
+        let (from, to) =
+            (format!("http://guest:guest@{}/#/queues", old.address(listener)), gateway.address("http"));
+        let (code, _, error) =
+            run(&["import", "rabbitmq", "--from", &from, "--url", &to], &[], gateway.home());
+        assert_eq!((code, error.contains("HOST:15672")), (Some(expected), expected == 1), "{error}");
+    }
+}
+
+#[test]
+fn a_user_that_was_deleted_in_the_old_server_is_reported() {
+    let (old, gateway) =
+        (old_server(), Gateway::start_with(Options::default().config("auth.allow_anonymous = true")));
+    admin(&gateway, "PUT /users/bill", json!({"password": "secret"}));
+    let (code, _, error) = import(&old, &gateway, &[]);
+    assert!(code == Some(0) && error.contains(r#"user "bill": not in RabbitMQ"#), "{error}");
+}
+
+#[test]
+fn a_move_waits_for_free_connections() {
+    let (old, gateway) = (old_server(), Gateway::start());
+    for queue in ["a", "b", "c", "d"] {
+        fill(connect(&old, "/"), queue, &numbered(2));
+    }
+    connect(&old, "/").declare("empty");
+    for server in [&old, &gateway] {
+        admin(server, "PUT /limits", json!({"connections_max": 1}));
+    }
+    let (code, out, error) = import(&old, &gateway, &["--move-messages"]);
+    assert!(code == Some(0) && out.contains("1 empty queue not shown"), "{out} {error}");
+    for queue in ["a", "b", "c", "d"] {
+        wait_for_ready(&gateway, queue, 2);
+    }
+}
+
+#[test]
 fn existing_policies_are_kept_with_a_warning_if_they_differ() {
     for kind in ["policies", "operator-policies"] {
         let (old, gateway) = (old_server(), Gateway::start());
