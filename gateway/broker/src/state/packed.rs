@@ -123,10 +123,11 @@ impl Packed {
     }
 
     pub(crate) fn remove(&mut self, number: u64) {
-        let at = number / SIZE;
-        let Some(page) = self.pages.get_mut(&at).filter(|page| page.get(slot(number)).is_some()) else {
+        if self.get(number).is_none() {
             return;
-        };
+        }
+        let at = number / SIZE;
+        let Some(page) = self.pages.get_mut(&at) else { return };
         self.bytes -= page.stored_bytes();
         let page = Arc::make_mut(page);
         page.set(slot(number), &[]);

@@ -98,14 +98,6 @@ impl TimeIndex {
     /// Removes an entry and returns whether it was present.
     pub(crate) fn remove(&mut self, entry: (u64, u64)) -> bool {
         let key = Key::new(entry);
-        // Most entries leave in order.
-        if let Some(mut oldest) = self.chunks.first_entry()
-            && oldest.get().len() > 1
-            && oldest.get_mut().pop_front_if(|first| *first == key).is_some()
-        {
-            self.len -= 1;
-            return true;
-        }
         let Some((first, chunk)) = self.chunks.range_mut(..=key).next_back() else { return false };
         let Ok(at) = chunk.binary_search(&key) else { return false };
         chunk.remove(at);
@@ -199,16 +191,5 @@ mod tests {
             let per_entry = timed.stored_bytes() / 100_000;
             assert!(per_entry <= 15, "{per_entry} bytes");
         }
-    }
-
-    #[test]
-    fn removing_entries_in_order_frees_their_chunks() {
-        let (mut timed, count) = (TimeIndex::default(), 2 * CHUNK as u64);
-        (0..count).for_each(|number| assert!(timed.insert((1, number))));
-        for number in 0..count {
-            assert_eq!(timed.first(), Some((1, number)));
-            assert!(timed.remove((1, number)));
-        }
-        assert_eq!((timed.len(), timed.stored_bytes()), (0, 0));
     }
 }

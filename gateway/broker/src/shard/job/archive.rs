@@ -1,6 +1,6 @@
 //! The hidden per-vhost queues that store finished and dependent jobs, and the retention of completed jobs.
 
-use foldhash::HashMap;
+use std::collections::HashMap;
 
 use super::Location;
 use crate::limits::JOBS_COMPLETED_MAX;
@@ -24,7 +24,7 @@ pub(crate) struct Archive {
 
 impl Default for Archive {
     fn default() -> Self {
-        Self { queues: HashMap::default(), completed_max: JOBS_COMPLETED_MAX, allowance_bytes: 0 }
+        Self { queues: HashMap::new(), completed_max: JOBS_COMPLETED_MAX, allowance_bytes: 0 }
     }
 }
 

@@ -68,10 +68,6 @@ impl RemovedResults {
         slot.value.as_ref().filter(|_| now_ms < slot.expires_ms)
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.numbers.is_empty()
-    }
-
     pub(crate) fn remove(&mut self, key: &JobKey) {
         if let Some(number) = self.numbers.remove(key) {
             self.clear_slot(number);

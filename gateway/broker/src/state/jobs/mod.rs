@@ -478,7 +478,10 @@ impl Jobs {
     /// Removes the jobs and locks of a range of messages.
     pub(super) fn remove_range(&mut self, queue: QueueId, first: u64, len: u64) {
         let end = first.saturating_add(len);
-        self.locks.extract_if((queue, first)..(queue, end), |_, _| true).for_each(drop);
+        while let Some((location, _)) = self.locks.range((queue, first)..(queue, end)).next() {
+            let location = *location;
+            self.locks.remove(&location);
+        }
         let next = |jobs: &Self, from| {
             let (seq, _) = jobs.by_location.get(&queue)?.at_or_after(from).filter(|(seq, _)| *seq < end)?;
             Some(seq)

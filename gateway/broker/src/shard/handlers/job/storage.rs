@@ -72,9 +72,7 @@ pub(super) fn insert_job(log: &mut ShardLog, entry: &JobEntry) -> Lsn {
 
 /// Stores a job that a client has pushed or imported. It supersedes a removed job with the same id.
 pub(super) fn insert_new_job(shard: &mut Shard, entry: &JobEntry) {
-    if !shard.jobs.removed_results.is_empty() {
-        shard.jobs.removed_results.remove(&job_key(entry));
-    }
+    shard.jobs.removed_results.remove(&job_key(entry));
     insert_job(&mut shard.log, entry);
 }
 
