@@ -67,7 +67,8 @@ groups:
           summary: "Log syncs of {{ $labels.instance }} take up to {{ $value | humanizeDuration }}."
 
       - alert: FramegateQueueBehind
-        expr: framegate_queue_oldest_message_age_seconds > 900
+        # Celery's delay queues hold tasks until they are due.
+        expr: framegate_queue_oldest_message_age_seconds{queue!~"celery_delayed_[0-9]+"} > 900
         for: 5m
         labels: { severity: warning }
         annotations:

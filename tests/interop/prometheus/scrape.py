@@ -54,7 +54,11 @@ ALERT_INPUTS = {
         'framegate_storage_sync_seconds_bucket{le="1.0"}': "0+9x30",
         'framegate_storage_sync_seconds_bucket{le="+Inf"}': "0+9x30",
     },
-    "FramegateQueueBehind": {"framegate_queue_oldest_message_age_seconds": "0+60x30"},
+    "FramegateQueueBehind": {
+        'framegate_queue_oldest_message_age_seconds{queue="celery"}': "0+60x30",
+        # A delay queue must not fire the alert.
+        'framegate_queue_oldest_message_age_seconds{queue="celery_delayed_11"}': "0+60x30",
+    },
     "FramegateGroupBehind": {"framegate_group_oldest_event_age_seconds": "0+60x30"},
     "FramegateGroupLostEvents": {"framegate_group_lost_total": "0+1x30"},
     "FramegateRouteBlocked": {"framegate_route_blocked": "1+0x30"},

@@ -109,7 +109,9 @@ fn send_all(shard: &mut Shard, id: QueueId, seqs: &SeqSet, reason: DeathReason, 
                 bodies::load(shard, id);
             }
             (Ok(RemovalReason::DeadLettered), _) => {
-                shard.traces.on_dead_lettered((id, seq), reason.as_str(), &shard.ctx);
+                // A forwarded expiry is not an error: clients such as Celery use it to delay messages.
+                let error = (reason != DeathReason::Expired).then(|| reason.as_str());
+                shard.traces.on_dead_lettered((id, seq), error, &shard.ctx);
                 finished.push((RemovalReason::DeadLettered, seq));
             }
             (Ok(_), Some(accepted)) => park(shard, id, seq, reason, accepted),

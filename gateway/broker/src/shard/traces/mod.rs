@@ -154,9 +154,14 @@ impl Traces {
         }
     }
 
-    pub(crate) fn on_dead_lettered(&mut self, location: Location, reason: &'static str, ctx: &Context) {
+    pub(crate) fn on_dead_lettered(
+        &mut self,
+        location: Location,
+        error: Option<&'static str>,
+        ctx: &Context,
+    ) {
         if let Some(copy) = self.copies.remove(location) {
-            copy.finish(Operation::DeadLetter, Some(reason), now_ms(ctx));
+            copy.finish(Operation::DeadLetter, error, now_ms(ctx));
         }
     }
 

@@ -38,14 +38,14 @@ impl TracedCopy {
         }
     }
 
-    /// Ends the open span. If the message has left with an error, `exit` is recorded too.
+    /// Ends the open span. If the message has left with an error or as a dead letter, `exit` is recorded too.
     pub(super) fn finish(mut self, exit: Operation<'_>, error: Option<&'static str>, now_ms: u64) {
         self.end_delivery(error, now_ms);
         // A message that leaves at the end of a delivery has not waited again.
         if self.attempts == 0 || self.since_ms < now_ms {
             self.end_span(Operation::Wait, None, now_ms);
         }
-        if error.is_some() {
+        if error.is_some() || matches!(exit, Operation::DeadLetter) {
             self.end_span(exit, error, now_ms);
         }
     }

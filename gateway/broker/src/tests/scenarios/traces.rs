@@ -111,6 +111,15 @@ fn disconnect_ends_a_delivery_and_expiry_ends_a_wait() {
 }
 
 #[test]
+fn expiry_into_a_dead_letter_exchange_is_not_an_error() {
+    let (mut rig, mut peer, tracer) = setup(dead_letter_to("other"));
+    rig.put(&mut peer, Publish { ttl_ms: Some(50), ..sampled("q") });
+    rig.wait(1000);
+    rig.run_until_idle();
+    assert_trace(&tracer, &["publish q 0..0 ok", "wait q 0..1000 ok", "dead-letter q 1000..1000 ok"]);
+}
+
+#[test]
 fn only_the_sampled_message_of_an_auto_ack_consumer_has_spans() {
     let (mut rig, mut peer, tracer) = setup(QueueProperties::default());
     rig.call(&mut peer, Request::Consume(Consume { auto_ack: true, ..consumer(1, "q", None) })).unwrap();

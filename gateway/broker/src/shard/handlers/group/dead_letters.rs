@@ -165,7 +165,7 @@ fn publish_copy(
     let outer = shard.traces.enter((id, Seq(offset)));
     publish::distribute(shard, &vhost, envelope, &frame, body, &targets);
     shard.traces.leave(outer);
-    shard.traces.on_dead_lettered((id, Seq(offset)), reason.as_str(), &shard.ctx);
+    shard.traces.on_dead_lettered((id, Seq(offset)), Some(reason.as_str()), &shard.ctx);
     Metrics::add(&shard.ctx.shared.metrics.dead_lettered, 1);
     Some(Ok(()))
 }

@@ -26,7 +26,7 @@ pub(super) fn move_to_dlq(shard: &mut Shard, entry: &JobEntry, job: &Job) {
         shard.queues.withdraw(queue, seq, &shard.log);
         dead_letter::handle(shard, queue, &SeqSet::one(seq), DeathReason::Rejected);
     } else if let Some(vacated) = archive_job(shard, entry, job) {
-        shard.traces.on_dead_lettered(vacated, "failed", &shard.ctx);
+        shard.traces.on_dead_lettered(vacated, Some("failed"), &shard.ctx);
         on_dlq_insert(shard, entry.home);
         remove_vacated(shard, &[vacated]);
     }
