@@ -139,3 +139,19 @@ fn rejected_routed_event_is_retried_and_then_kept_as_a_failed_job() {
     }
     assert_eq!(state(&gateway, id), "failed");
 }
+
+#[test]
+fn rejected_routed_event_goes_to_a_dead_letter_exchange_at_once() {
+    let gateway = Gateway::start();
+    add_route(&gateway, "topic:t", "jobs:pay");
+    admin(&gateway, "POST /queues", json!({"name": "dead"}));
+    let definition = json!({"dead-letter-exchange": "", "dead-letter-routing-key": "dead"});
+    admin(&gateway, "PUT /policies/dead", json!({"pattern": "^pay$", "definition": definition}));
+    assert_eq!(call(&gateway, "http", "POST /v1/topics/t/events", &json!({"a": 1})).0, 202);
+    let mut worker = Ws::connect(&gateway.address("http"));
+    let subscribe = json!({"op": "subscribe", "sub": "s", "queue": "pay", "ack": "explicit", "credit": 10});
+    assert_eq!(worker.call(subscribe)["op"], "ok");
+    let nack = json!({"op": "nack", "sub": "s", "ackIds": [worker.message()["ackId"]], "requeue": false});
+    assert_eq!(worker.call(nack)["op"], "ok");
+    wait_for_ready(&gateway, "dead", 1);
+}

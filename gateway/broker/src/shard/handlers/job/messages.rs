@@ -70,15 +70,16 @@ pub(super) fn convert_to_job(shard: &mut Shard, location: Location) -> Option<Jo
     Some(entry)
 }
 
-/// Converts the plain messages among `seqs` if a route feeds this job queue. Elsewhere, a consumer of another
-/// protocol can still use a job queue as an ordinary queue.
+/// Converts the plain messages among `seqs` if a route feeds this job queue and it has no dead-letter exchange,
+/// so that a rejection does not discard them. Otherwise, a rejection works as in an ordinary queue.
 pub(super) fn convert_routed(shard: &mut Shard, queue: QueueId, seqs: &SeqSet) {
-    let is_routed = shard.log.logged().queue(queue).is_some_and(|state| {
+    let converts = shard.log.logged().queue(queue).is_some_and(|state| {
         state.id == queue
             && state.spec.properties.is_job_queue()
+            && state.properties().dead_letter_exchange.is_none()
             && shard.ctx.shared.route_targets.contains(&state.vhost, &state.spec.name)
     });
-    if !is_routed {
+    if !converts {
         return;
     }
     for seq in seqs.iter() {
