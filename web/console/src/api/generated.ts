@@ -1104,6 +1104,8 @@ export type User = {
   connections_max: number | null;
   /** The user's channel limit. */
   channels_max: number | null;
+  /** The topic rules of a configured user, followed by the shared ones. Absent if there are none. */
+  topic_rules?: string[];
 };
 
 /** A vhost. */
