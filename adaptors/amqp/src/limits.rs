@@ -20,7 +20,7 @@ pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) const LOGIN_REFUSAL_DELAY: Duration = Duration::from_secs(1);
 /// How long to wait for `connection.close-ok`.
 pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a stopping server waits for `connection.close-ok`.
+/// How long a stopping server waits for `connection.close-ok` from a client without no-ack consumers.
 ///
 /// Idle clients such as pika and Celery do not read their sockets, so they never send it.
 pub(crate) const STOP_CLOSE_TIMEOUT: Duration = Duration::from_secs(1);

@@ -1,6 +1,5 @@
 //! A graceful stop runs no job twice, and costs consumers no message.
 
-use harness::amqp_spec::NO_ACK;
 use harness::bunqueue::{Bunqueue, Value, map};
 use harness::eventmesh::{EventMesh, Generation};
 use harness::interrupted::{Holder, SlowReaders};
@@ -100,7 +99,7 @@ fn stop_succeeds_although_idle_clients_do_not_read_their_sockets() {
     let mut gateway = Gateway::start_with(with_optional_listeners(Options::default()));
     let mut consumer = Amqp::connect(&gateway.address("amqp"));
     consumer.declare("q");
-    consumer.consume("q", "c", NO_ACK);
+    consumer.consume("q", "c", 0);
     let _others = (
         Amqp::connect(&gateway.address("amqp")),
         Stomp::connect(&gateway),

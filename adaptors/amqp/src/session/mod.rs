@@ -106,8 +106,8 @@ pub(crate) struct AmqpSession {
     is_renewing: bool,
     /// The close that waits for the last no-ack delivery.
     ending: Option<Box<Ending>>,
-    /// Whether the server is stopping, which shortens the wait for `connection.close-ok`.
-    is_draining: bool,
+    /// Whether a stopping server shortens the wait for `connection.close-ok`.
+    closes_early: bool,
     has_layers: bool,
     /// The encoded table from `connection.start-ok`.
     client_properties: Box<[u8]>,
@@ -137,7 +137,7 @@ impl AmqpSession {
             credentials: None,
             is_renewing: false,
             ending: None,
-            is_draining: false,
+            closes_early: false,
             has_layers: context.adaptors.has_layers(),
             client_properties: Box::default(),
             certificate_name: None,
@@ -495,7 +495,7 @@ impl Session for AmqpSession {
                 CLOSE_TIMEOUT
             }
             State::Closing { until } => {
-                let timeout = if self.is_draining { STOP_CLOSE_TIMEOUT } else { CLOSE_TIMEOUT };
+                let timeout = if self.closes_early { STOP_CLOSE_TIMEOUT } else { CLOSE_TIMEOUT };
                 let until = *until.get_or_insert(now + timeout);
                 if now >= until {
                     self.close(out);
@@ -538,11 +538,13 @@ impl Session for AmqpSession {
     }
 
     fn drain(&mut self, out: &mut Outbound) {
-        self.is_draining = true;
         match self.state {
-            State::Open => self.fail(&Failure::forced(), out),
-            State::Closing { .. } => self.state = State::Closing { until: None },
-            State::Closed => {}
+            State::Open => {
+                // A no-ack consumer may still be reading its messages, and would lose them with the socket.
+                self.closes_early = !self.dispatcher.connection.consumers.values().any(|entry| entry.no_ack);
+                self.fail(&Failure::forced(), out);
+            }
+            State::Closing { .. } | State::Closed => {}
             _ => self.close(out),
         }
         self.end_call(out);

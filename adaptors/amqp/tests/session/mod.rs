@@ -524,6 +524,21 @@ fn shutdown_sends_close_and_waits_for_close_ok() {
 }
 
 #[test]
+fn shutdown_waits_longer_for_a_no_ack_consumer() {
+    use std::time::Duration;
+    let no_ack = method(1, BASIC_CONSUME, b"\0\0\x01q\x01t\x02\0\0\0\0");
+    for (request, seconds) in [(consume("t"), 1), (no_ack, 10)] {
+        let mut script = opened();
+        script.feed(&request);
+        script.drain();
+        for second in 0..=seconds {
+            script.tick(Duration::from_secs(second));
+            assert_eq!(script.has_ended(), second == seconds, "after {second} of {seconds} s");
+        }
+    }
+}
+
+#[test]
 fn valid_frames_in_any_order_never_panic() {
     let frames: Vec<Vec<u8>> = captured().concat();
     let mut random = Random::new(23);
