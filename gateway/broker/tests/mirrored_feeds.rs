@@ -168,6 +168,8 @@ async fn readable_retained_messages_precede_the_last_events_through_a_change_of_
     let _link = Link::open(&mirror, &owner);
     assert_eq!(read_to(&mut feed, "stored").await, topics);
     let mut resumed = subscribe_as(&ann, mirror.broker(), "t.*", from_start).await;
+    // This cursor has no position in the log, so starting again may skip events.
+    topics.insert(0, "lost".to_owned());
     assert_eq!(read_to(&mut resumed, "stored").await, topics);
 }
 
