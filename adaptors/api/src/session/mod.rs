@@ -376,7 +376,8 @@ pub trait Session: Send {
     fn tick(&mut self, now: Duration, out: &mut Outbound) -> Result<Duration, SessionError>;
 
     /// Starts a graceful shutdown. The session notifies its client and closes when it is done. It should wait
-    /// at most a second for a reply to the notice, because an idle client may not read its socket.
+    /// at most a second for a reply to the notice, because an idle client may not read its socket. A consumer
+    /// with automatic acks needs longer, because it would lose the messages that it has not yet read.
     fn drain(&mut self, out: &mut Outbound);
 
     /// Called after [`ConnectionHandle::wake`], once earlier output has been written, and at the end of
