@@ -110,13 +110,16 @@ fn a_token_publishes_through_an_edge_from_its_creation_to_its_deletion() {
     cluster.wait_for_batching(token);
     assert_eq!(send(&cluster.edge.address("http"), token, TOPIC, JSON, &json!(0)).status, 403);
     cluster.admin("DELETE /admin/v1/tokens/ann", &json!({}));
-    assert_eq!(cluster.publish(token), 401);
+    // If the edge learns of the deletion during a request, it ends that request as revoked, and no login fails.
+    let refused = |node: &Gateway| node.metric("framegate_listener_logins_refused_total");
+    wait_until("a failed login", || {
+        assert_eq!(cluster.publish(token), 401);
+        (refused(&cluster.owner) > 0.0).then_some(())
+    });
 
     // Only the owner reports a failed login.
     assert_eq!(cluster.publish("an-unknown-token"), 401);
-    let refused =
-        [&cluster.edge, &cluster.owner].map(|node| node.metric("framegate_listener_logins_refused_total"));
-    assert_eq!(refused, [0.0, 2.0]);
+    assert_eq!([&cluster.edge, &cluster.owner].map(refused), [0.0, 2.0]);
 }
 
 #[test]
