@@ -85,8 +85,9 @@ class Visit(contextlib.ExitStack):
         super().__init__()
         self.setup, self.is_lasting, self.user = setup, is_lasting, fresh_name()
 
-    def token(self, scope: str = "read:vhost:/ write:vhost:/ configure:vhost:/") -> str:
-        expiry = int(time.time()) + (7 * 86400 if self.is_lasting else 2 * TIMEOUT_S)
+    def token(self, scope: str = "read:vhost:/ write:vhost:/ configure:vhost:/", is_renewed: bool = False) -> str:
+        """The server caches a token until it expires, so one that is renewed in each round has a short life."""
+        expiry = int(time.time()) + (7 * 86400 if self.is_lasting and not is_renewed else 2 * TIMEOUT_S)
         claims = {"iss": "soak", "aud": "framegate", "sub": self.user, "exp": expiry, "scope": scope}
         text = ".".join(base64url(json.dumps(part).encode()) for part in ({"alg": "HS256"}, claims))
         return f"{text}.{base64url(hmac.digest(JWT_SECRET.encode(), text.encode(), 'sha256'))}"

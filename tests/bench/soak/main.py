@@ -1,6 +1,6 @@
 """Runs a steady mixed load against a single server and a cluster at once, and reports what their processes hold.
 
-The load's live state is bounded and expires within ten minutes, so a figure that still rises after that is a leak.
+The load's live state expires within ten minutes. After that, only bounded caches should grow, by a few MiB.
 Prints one JSON object per set-up and sample. Fails if a round fails, as it does when a confirmed message is missing.
 """
 

@@ -33,7 +33,7 @@ def rooms(visit: Visit) -> Iterator[None]:
                 )
         if visit.is_lasting:
             socket.call("unsubscribe", sub=topic)
-            socket.call("refresh", token=visit.token())
+            socket.call("refresh", token=visit.token(is_renewed=True))
 
     while True:
         yield run()
