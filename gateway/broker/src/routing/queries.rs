@@ -29,13 +29,25 @@ impl TopologyEditor {
 
     /// Counts the live subscriptions that match a topic name.
     pub(crate) fn subscribers(&self, vhost: &str, topic: &str) -> u32 {
-        let Some(tables) = self.current.vhosts.get(vhost) else { return 0 };
+        self.matching_watches(vhost, topic).map(|id| self.watches.subscribers(id)).sum()
+    }
+
+    /// Returns whether a live subscription has the topic's exact name among its patterns.
+    pub(crate) fn is_subscribed_by_name(&self, vhost: &str, topic: &Name) -> bool {
+        self.matching_watches(vhost, topic)
+            .filter_map(|id| self.watches.get(id))
+            .any(|watch| watch.patterns.contains(topic))
+    }
+
+    fn matching_watches(&self, vhost: &str, topic: &str) -> impl Iterator<Item = WatchId> {
         let mut matches = Matches::default();
-        tables.watches.find(topic, &mut matches);
+        if let Some(tables) = self.current.vhosts.get(vhost) {
+            tables.watches.find(topic, &mut matches);
+        }
         let mut ids: Vec<u64> = matches.entries.iter().map(|entry| entry.order).collect();
         ids.sort_unstable();
         ids.dedup();
-        ids.into_iter().map(|id| self.watches.subscribers(WatchId(id as u32))).sum()
+        ids.into_iter().map(|id| WatchId(id as u32))
     }
 
     /// Returns whether the exchange is the source of any binding.

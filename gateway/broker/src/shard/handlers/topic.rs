@@ -166,10 +166,11 @@ pub(super) fn remove(shard: &mut Shard, id: TopicId) {
 }
 
 pub(super) fn apply_retention(shard: &mut Shard) {
+    // Wildcards do not count, because one subscriber to `orders.*` would keep the topic of every past order.
     let in_use = |topic: &TopicState| {
         shard.groups.has_topic(topic.id)
             || shard.topology.is_bound(&topic.vhost, &topic.spec.name)
-            || shard.topology.subscribers(&topic.vhost, &topic.spec.name) > 0
+            || shard.topology.is_subscribed_by_name(&topic.vhost, &topic.spec.name)
     };
     let shared = std::sync::Arc::clone(&shard.ctx.shared);
     let keep_from = |log: &ShardLog, topic: &TopicState| {

@@ -404,7 +404,7 @@ impl Model {
         let mut idle = Vec::new();
         let names: Vec<Name> = self.state.topics.keys().cloned().collect();
         for name in names {
-            let has_subscriber = self.is_watched(&name);
+            let has_subscriber = self.subscribers.values().any(|r| r.patterns.contains(&name));
             let target = BindTarget::Topic(name.clone());
             let is_bound = self.state.routing.bindings.iter().any(|b| b.target == target);
             let Some(topic) = self.state.topics.get_mut(&name) else { continue };

@@ -131,6 +131,34 @@ fn retention_visits_only_the_topics_that_are_due_and_few_at_a_time() {
 }
 
 #[test]
+fn only_a_subscription_by_name_keeps_an_empty_topic() {
+    let cases: [(&[&str], &[&str]); 4] =
+        [(&["users.*"], &[]), (&["#"], &[]), (&["users.1"], &["users.1"]), (&["#", "users.1"], &["users.1"])];
+    for (patterns, kept) in cases {
+        let (mut rig, mut peer) =
+            start(Limits { topic_age_ms_max: 60_000, topic_idle_ms: 60_000, ..Limits::default() });
+        let request = |from| Subscribe { patterns: patterns.iter().copied().map(name).collect(), from };
+        let mut live = rig.subscribe(request(From::Latest)).expect("subscribe failed");
+        fill(&mut rig, &mut peer, 0..3);
+        rig.read(&mut live);
+        let cursor = live.cursor().to_string();
+        for _ in 0..3 {
+            sweep(&mut rig, 61_000);
+        }
+        assert_eq!(names(rig.shard.logged().topics()), kept, "{patterns:?}");
+
+        // The next event arrives without a loss notice, also after a reconnect.
+        publish(&mut rig, &mut peer, "users.1").expect("publish failed");
+        let resumed = rig.subscribe(request(From::After(cursor))).expect("subscribe failed");
+        rig.run_until_idle();
+        for mut subscription in [live, resumed] {
+            let items = rig.read(&mut subscription);
+            assert!(matches!(items[..], [FeedItem::Event(_)]), "{patterns:?}: {items:?}");
+        }
+    }
+}
+
+#[test]
 fn policy_reaches_every_topic_over_several_passes_and_last_values_stay_small() {
     let (mut rig, mut peer) = start(Limits::default());
     fill(&mut rig, &mut peer, 0..3000);
