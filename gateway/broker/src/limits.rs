@@ -175,7 +175,7 @@ pub struct Limits {
     pub topic_age_ms_max: u64,
     /// Default retention of a topic by size, in frame bytes.
     pub topic_bytes_max: u64,
-    /// How long an empty topic without groups and subscribers is kept, in ms.
+    /// How long an empty topic without groups and subscribers is kept, in ms. Subscribers to patterns do not count.
     pub topic_idle_ms: u64,
     /// Largest message in frame bytes.
     pub message_bytes_max: usize,
