@@ -13,6 +13,7 @@ mod long_delays;
 #[path = "support/mirror.rs"]
 mod mirror;
 mod mirrored_feeds;
+mod mirrored_publishes;
 mod moves;
 mod policies;
 mod queues;

@@ -28,7 +28,7 @@ fn start_mirror_with(is_current: impl Fn() -> bool + Send + Sync + 'static) -> M
     Mirror::start(startup, Box::new(is_current)).expect("the mirror starts")
 }
 
-fn start_mirror() -> Mirror {
+pub(crate) fn start_mirror() -> Mirror {
     start_mirror_with(|| true)
 }
 

@@ -18,6 +18,7 @@ use harness::peers::mqtt::{MESSAGE_EXPIRY, message, v5};
 use harness::websocket::Ws;
 use harness::{Gateway, Options, http, wait_until};
 use serde_json::json;
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use crate::gateways::{hand_over, options, wait_for_owner};
@@ -158,8 +159,9 @@ async fn a_mirror_follows_the_steps_of_its_owners_clock() {
             }
         }
     };
-    let admit = |_: u64| None;
-    let served = serve_requests(owner.broker(), Arc::new(()), Box::new(|_: &str| Ok(None)), &admit, far);
+    let (admit, (_drain, draining)) = (|_: u64| None, watch::channel(false));
+    let served =
+        serve_requests(owner.broker(), Arc::new(()), Box::new(|_: &str| Ok(None)), &admit, draining, far);
     tokio::select! {
         () = served => panic!("the owner's end has stopped"),
         () = mirror.run_requests(near) => panic!("the mirror's end has stopped"),

@@ -1,6 +1,8 @@
 //! Carries a [`Channel`] over a link. Each message is preceded by its length as a big-endian `u32`.
 
 use std::io;
+use std::io::ErrorKind::{BrokenPipe, ConnectionReset};
+use std::pin::pin;
 
 use bytes::BytesMut;
 use framegate_broker::mirror::Channel;
@@ -37,11 +39,42 @@ pub(crate) async fn carry(io: impl Io, channel: Channel) {
         }
         writer.shutdown().await
     };
+    let mut receive = pin!(receive);
     let result: io::Result<()> = tokio::select! {
-        result = receive => result,
-        result = send => result,
+        result = &mut receive => result,
+        result = send => match result {
+            // The peer has closed the link, but its last messages may be unread.
+            Err(error) if matches!(error.kind(), BrokenPipe | ConnectionReset) => receive.await,
+            result => result,
+        },
     };
     if let Err(error) = result {
         tracing::debug!("channel closed: {error}");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use tokio::io::duplex;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_last_messages_of_a_closed_link_arrive_although_a_write_fails() {
+        let ((link, mut peer), (mut near, far)) = (duplex(1024), Channel::pair());
+        // More messages than the channel holds.
+        let sent: Vec<u8> = (0..20).collect();
+        for &byte in &sent {
+            peer.write_all(&[0, 0, 0, 1, byte]).await.expect("an open link");
+        }
+        drop(peer);
+        near.outgoing.send(Bytes::from_static(b"late")).await.expect("an open channel");
+        tokio::spawn(carry(link, far));
+        let mut received = Vec::new();
+        while let Some(message) = near.incoming.recv().await {
+            received.extend(message);
+        }
+        assert_eq!(received, sent);
     }
 }

@@ -65,7 +65,7 @@ pub(super) async fn serve(kind: Kind, node: &Node, shard: &LocalShard, gateway: 
                 let (users, adaptors) = (Arc::clone(&node.users), Arc::new(shard.context().adaptors.clone()));
                 let find_login = Box::new(move |reference: &str| users.find_login(reference));
                 let admit = |version: u64| (version == node.users_version()).then(|| shard.work_guard());
-                serve_requests(shard.broker(), adaptors, find_login, &admit, channel).await;
+                serve_requests(shard.broker(), adaptors, find_login, &admit, shard.draining(), channel).await;
             }
         }
     };
@@ -75,6 +75,8 @@ pub(super) async fn serve(kind: Kind, node: &Node, shard: &LocalShard, gateway: 
         let _ = timeout(DRAIN_TIMEOUT, signalled(&mut stopped)).await;
     };
     tokio::select! {
+        // The last replies must be queued before the channel closes.
+        biased;
         () = Box::pin(serve) => {}
         () = released => {}
     }

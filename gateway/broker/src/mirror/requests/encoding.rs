@@ -178,7 +178,7 @@ enums! {
     }
     ToGateway {
         0 Opened(id), 1 Admitted, 2 Effects(effects, pages), 3 Ended(error), 4 Deferred, 5 Time(now_ms),
-        6 Results { results, is_stopping }
+        6 Results(results)
     }
     Call {
         0 Publish(publish), 1 Atomic(publishes), 2 Consume(consume),

@@ -277,9 +277,8 @@ impl Requests {
                 match message {
                     ToGateway::Time(now_ms) => calendar.follow(now_ms),
                     ToGateway::Admitted if id == ConnectionId(0) => self.publishes.open(),
-                    ToGateway::Results { results, is_stopping } => {
-                        self.publishes.on_results(results, is_stopping);
-                    }
+                    ToGateway::Deferred if id == ConnectionId(0) => self.publishes.on_deferred(),
+                    ToGateway::Results(results) => self.publishes.on_results(results),
                     message => self.on_message(id, message),
                 }
             }
@@ -313,7 +312,7 @@ impl Requests {
                 client.interrupt(&error);
             }
             (ToGateway::Admitted | ToGateway::Deferred | ToGateway::Effects(..), None)
-            | (ToGateway::Time(_) | ToGateway::Results { .. }, _) => {}
+            | (ToGateway::Time(_) | ToGateway::Results(_), _) => {}
         });
     }
 

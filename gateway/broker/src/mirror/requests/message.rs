@@ -36,7 +36,7 @@ pub(super) enum ToOwner {
         user: String,
         reason: String,
     },
-    /// Belongs to no connection. Answered by at least one `Results`.
+    /// Belongs to no connection. Answered by at least one `Results`, or by `Deferred`.
     Publishes(PublishBatch),
 }
 
@@ -45,7 +45,8 @@ pub(super) enum ToGateway {
     Opened(ConnectionId),
     /// Without a connection, it announces that the owner takes `Publishes`. Release 0.1.2 ignores that.
     Admitted,
-    /// The owner is stopping and has ignored the batch, which is for its successor.
+    /// The owner is stopping and has ignored the batch, which is for its successor. Without a connection, it applies to
+    /// all unanswered and later `Publishes`.
     Deferred,
     /// Effects, and the pages of users for the presence replies among them.
     Effects(Vec<Effect>, UserPages),
@@ -53,8 +54,8 @@ pub(super) enum ToGateway {
     Ended(BrokerError),
     /// The owner's calendar time in ms. Belongs to no connection.
     Time(u64),
-    /// Answers any number of publishes, and allows the next batch unless the owner is stopping.
-    Results { results: Vec<PublishResult>, is_stopping: bool },
+    /// Answers any number of publishes, and allows the next batch.
+    Results(Vec<PublishResult>),
 }
 
 /// Publishes that were made without a connection, grouped by their login.

@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use foldhash::HashMap;
 use framegate_frame::Frame;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 
@@ -53,11 +53,13 @@ type Submission = Pin<Box<dyn Future<Output = Result<(), BrokerError>> + Send>>;
 
 /// Serves the connections of one gateway until the channel ends. That, or dropping the future, closes them and
 /// requeues their deliveries. `context` is passed to each [`MemberFilterPlugin`](super::MemberFilterPlugin).
+/// `draining` must be set when the shard begins to stop.
 pub fn serve_requests<'a>(
     broker: &'a Broker,
     context: Arc<dyn Any + Send + Sync>,
     find_login: FindLogin,
     admit: AdmitPublishes<'a>,
+    draining: watch::Receiver<bool>,
     channel: Channel,
 ) -> Pin<Box<dyn Future<Output = ()> + Send + 'a>> {
     let host = Host { filter_context: context, find_login, fence: broker.fence().clone() };
@@ -65,7 +67,7 @@ pub fn serve_requests<'a>(
     Box::pin(async move {
         tokio::select! {
             () = dispatch(broker, Arc::new(host), publishes, channel) => {}
-            () = publish_server::serve(broker, admit, batches, outgoing) => {}
+            () = publish_server::serve(broker, admit, draining, batches, outgoing) => {}
         }
     })
 }

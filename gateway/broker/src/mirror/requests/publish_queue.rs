@@ -96,7 +96,10 @@ impl PublishQueue {
 
     /// Fails all publishes, because the channel has ended.
     pub(super) fn close(&self) {
-        std::mem::take(&mut *self.state.locked()).stop_sending();
+        let mut state = std::mem::take(&mut *self.state.locked());
+        while let Some((id, ..)) = state.unsent.pop_front() {
+            state.answer(PublishResult::ignored(id));
+        }
     }
 
     pub(super) async fn publish(&self, principal: &Principal, vhost: &Name, request: Request) -> CallResult {
@@ -136,17 +139,22 @@ impl PublishQueue {
         Some(result)
     }
 
-    pub(super) fn on_results(&self, results: Vec<PublishResult>, is_stopping: bool) {
+    pub(super) fn on_results(&self, results: Vec<PublishResult>) {
         let mut state = self.state.locked();
         state.is_waiting = false;
         state.is_busy = state.unanswered.len() >= BUSY_PUBLISHES_MIN;
         for result in results {
             state.answer(result);
         }
-        if is_stopping {
-            state.stop_sending();
-        }
         self.changed.notify_one();
+    }
+
+    /// Closes the queue and returns all publishes to their callers, because the stopping owner takes none of them.
+    pub(super) fn on_deferred(&self) {
+        let state = std::mem::take(&mut *self.state.locked());
+        for (id, (caller, _)) in state.unanswered {
+            drop(caller.send(PublishResult::ignored(id)));
+        }
     }
 
     /// Sends the batches on one channel.
@@ -187,13 +195,6 @@ impl State {
         if let Some((caller, bytes)) = self.unanswered.remove(&result.id) {
             self.unanswered_bytes -= bytes;
             drop(caller.send(result));
-        }
-    }
-
-    fn stop_sending(&mut self) {
-        self.is_open = false;
-        while let Some((id, ..)) = self.unsent.pop_front() {
-            self.answer(PublishResult::ignored(id));
         }
     }
 }

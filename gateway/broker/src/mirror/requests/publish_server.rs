@@ -42,10 +42,27 @@ struct Publisher {
 pub(super) async fn serve(
     broker: &Broker,
     admit: AdmitPublishes<'_>,
+    draining: watch::Receiver<bool>,
     mut batches: mailbox::Receiver<PublishBatch>,
     outgoing: mpsc::Sender<Bytes>,
 ) {
     let _ = outgoing.send(encode(ConnectionId(0), &ToGateway::Admitted)).await;
+    if run_batches(broker, admit, draining, &mut batches, &outgoing).await.is_some() {
+        // The channel may close before the next batch arrives, so the gateway gets the response in advance.
+        let _ = outgoing.send(encode(ConnectionId(0), &ToGateway::Deferred)).await;
+        while batches.recv().await.is_some() {}
+    }
+}
+
+/// Runs until the shard is draining and all results have been sent. Returns `None` if the channel ends first.
+async fn run_batches(
+    broker: &Broker,
+    admit: AdmitPublishes<'_>,
+    mut draining: watch::Receiver<bool>,
+    batches: &mut mailbox::Receiver<PublishBatch>,
+    outgoing: &mpsc::Sender<Bytes>,
+) -> Option<()> {
+    let mut draining = pin!(async move { drop(draining.wait_for(|is_draining| *is_draining).await) });
     let (mut principals, mut running, mut results) =
         (Principals::default(), FuturesUnordered::new(), Vec::new());
     let mut deadline = pin!(sleep(RESPONSE_DELAY_MAX));
@@ -54,8 +71,7 @@ pub(super) async fn serve(
         tokio::select! {
             biased;
             batch = batches.recv() => {
-                let Some(batch) = batch else { return };
-                for (login, calls) in batch {
+                for (login, calls) in batch? {
                     let publisher = log_in(broker, admit, &mut principals, login);
                     for (id, call) in calls {
                         running.push(publish(broker, publisher.clone(), id, call));
@@ -70,10 +86,10 @@ pub(super) async fn serve(
             }
             () = &mut deadline, if owes_response && !must_respond => must_respond = true,
             Ok(permit) = outgoing.reserve(), if must_respond => {
-                let (results, is_stopping) = (mem::take(&mut results), is_stopping(broker));
-                permit.send(encode(ConnectionId(0), &ToGateway::Results { results, is_stopping }));
+                permit.send(encode(ConnectionId(0), &ToGateway::Results(mem::take(&mut results))));
                 (owes_response, must_respond) = (false, false);
             }
+            () = &mut draining, if running.is_empty() && results.is_empty() => return Some(()),
         }
     }
 }
