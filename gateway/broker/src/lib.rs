@@ -28,6 +28,11 @@ pub mod feed;
 mod handle;
 mod histogram;
 mod inspect;
+/// Items that only framegate's own crates use. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::types::principal::{Action, Trust};
+}
 mod invariant;
 #[doc(hidden)]
 pub mod json;

@@ -6,6 +6,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
+use framegate_broker::internal::Action;
 use framegate_broker::lock::LockExt as _;
 use framegate_broker::{BrokerError, ConnectionId, LimitRefusals, Name, Principal};
 use futures_util::future::BoxFuture;
@@ -267,7 +268,7 @@ impl Connections {
     pub(super) fn vhost_max(&self, principal: &Principal, vhost: &Name) -> Option<u32> {
         let max = self.limits.get().and_then(|(vhost_limit, _)| vhost_limit(vhost))?;
         // Half of the vhost's connections remain for users who log in.
-        Some(if principal.is_anonymous_reader() { max / 2 } else { max })
+        Some(if principal.may(Action::UseConnectionReserve, vhost) { max } else { max / 2 })
     }
 
     pub(super) fn log_out(&self, entry: &Entry) {

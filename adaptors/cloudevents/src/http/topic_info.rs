@@ -7,10 +7,11 @@
 use axum::body::Body;
 use axum::http::{HeaderValue, Response};
 use framegate_adaptor_api::{Client, Warnings};
+use framegate_broker::internal::Action;
 use framegate_broker::limits::PRESENCE_USERS_MAX;
 use framegate_broker::{
-    Access, BrokerError, GroupStart, HistoryQuery, Kind, MemberInfo, MemberState, Name, Offset, Presence,
-    Principal, Reply, Request, UserPage,
+    BrokerError, GroupStart, HistoryQuery, Kind, MemberInfo, MemberState, Name, Offset, Presence, Principal,
+    Reply, Request, UserPage,
 };
 use serde_json::{Value, json};
 
@@ -62,7 +63,7 @@ pub(crate) async fn presence(client: &Client, request: &PresenceRequest) -> Resu
 /// Removes the group members if the user reads `topic` only because it is public, which covers no groups.
 /// Otherwise removes other users' members of the private groups that the user may not join, such as webhooks.
 pub(crate) fn hide_members(presence: &mut Presence, principal: &Principal, topic: &Name, vhost: &Name) {
-    if principal.own_rights().check(Access::Read, Kind::Topic, topic, vhost).is_err() {
+    if !principal.may(Action::Consume(Kind::Topic, topic), vhost) {
         presence.members.clear();
     }
     presence.members.retain(|member| {

@@ -19,8 +19,9 @@ use framegate_adaptor_api::webhook::{
 };
 use framegate_adaptor_api::{Client, Egress, now_ms, task};
 use framegate_broker::external::patterns_overlap;
+use framegate_broker::internal::Action;
 use framegate_broker::{
-    Access, Delivery, Envelope, Filter, GroupStart, HeaderTable, Kind, Name, Origin, Outcome, Principal,
+    Delivery, Envelope, Filter, GroupStart, HeaderTable, Name, Origin, Outcome, Principal,
 };
 use framegate_frame::{Frame, FrameKind, names};
 use serde_json::{Value, json};
@@ -207,9 +208,7 @@ impl SubscriptionHandler {
     fn may_read(&self, delivery: &Delivery) -> bool {
         let (http, pattern) = (&self.context.http, &self.record.spec.config.topic);
         delivery.envelope.keys.iter().filter(|topic| patterns_overlap(pattern, topic)).any(|topic| {
-            self.record.owner.is_authorized(http, &|login| {
-                login.service_rights().check(Access::Read, Kind::Topic, topic, &http.vhost).is_ok()
-            })
+            self.record.owner.is_authorized(http, &|login| login.may(Action::KeepWebhook(topic), &http.vhost))
         })
     }
 

@@ -7,10 +7,9 @@ use std::time::Duration;
 
 use framegate_adaptor_api::webhook::owner_is_authorized;
 use framegate_adaptor_api::{Client, HttpContext, task};
+use framegate_broker::internal::Action;
 use framegate_broker::lock::LockExt as _;
-use framegate_broker::{
-    Access, Broker, BrokerError, Define, Delivery, Kind, Name, Principal, Request, Token,
-};
+use framegate_broker::{Broker, BrokerError, Define, Delivery, Kind, Name, Principal, Request, Token};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -84,11 +83,12 @@ impl Mailbox {
         let mut buffered = self.buffered.locked();
         let lease = Duration::from_millis(ACK_TIMEOUT_MS);
         buffered.retain(|(since, ..)| since.elapsed() < lease);
-        let (reader, mut taken, mut skipped) = (client.principal.own_rights(), Vec::new(), 0);
+        let mut taken = Vec::new();
+        let mut skipped = 0;
         while taken.len() < max
             && let Some((_, topic, _)) = buffered.get(skipped)
         {
-            if reader.check(Access::Read, Kind::Topic, topic, &client.vhost).is_ok() {
+            if client.principal.may(Action::Consume(Kind::Topic, topic), &client.vhost) {
                 taken.extend(buffered.remove(skipped).map(|(.., delivery)| delivery));
             } else {
                 skipped += 1;

@@ -18,8 +18,9 @@ use framegate_adaptor_api::webhook::{
     Worker,
 };
 use framegate_adaptor_api::{Client, HttpContext, now_ms, task};
+use framegate_broker::internal::Action;
 use framegate_broker::lock::LockExt as _;
-use framegate_broker::{Access, Delivery, Kind, Name, Principal};
+use framegate_broker::{Delivery, Name, Principal};
 use framegate_frame::names;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode, utf8_percent_encode};
 use serde::Deserialize;
@@ -49,9 +50,7 @@ pub(super) fn spawn(
 ) -> Result<(AbortHandle, OwnerAccess), Box<dyn Error>> {
     let group = hook.group()?;
     let (topic, vhost) = (group.topic.clone(), context.vhost.clone());
-    let may_read = move |login: &Principal| {
-        login.service_rights().check(Access::Read, Kind::Topic, &topic, &vhost).is_ok()
-    };
+    let may_read = move |login: &Principal| login.may(Action::KeepWebhook(&topic), &vhost);
     let access = OwnerAccess::of(context, &hook.owner, &format!("EventMesh webhook {}", hook.id), may_read);
     let endpoint = Endpoint::new(http.clone(), Sink::parse(&hook.target.url, true)?);
     let converter = Converter::new(&context.adaptors).with_accept(parse_accept(hook.accept.as_deref())?);

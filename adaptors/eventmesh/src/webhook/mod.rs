@@ -19,9 +19,10 @@ use framegate_adaptor_api::{
     Cleanup, Client, HttpContext, OwnedObjects, OwnedServices, Owner, ServerState, StatusLists, inventory,
     task,
 };
+use framegate_broker::internal::Action;
 use framegate_broker::lock::LockExt as _;
 use framegate_broker::{
-    Access, Broker, BrokerError, Define, GroupSpec, InternalQueue, Kind, Name, Principal, Request,
+    Broker, BrokerError, Define, GroupSpec, InternalQueue, Kind, Name, Principal, Request,
 };
 use futures_util::future::{BoxFuture, join_all};
 use serde::{Deserialize, Serialize};
@@ -104,8 +105,7 @@ impl Webhook {
 
     /// Returns whether the client owns the subscription, and is not a login with too few rights for it.
     fn is_managed_by(&self, Client { principal, vhost, .. }: &Client) -> bool {
-        let may_read =
-            |topic: Name| principal.service_rights().check(Access::Read, Kind::Topic, &topic, vhost).is_ok();
+        let may_read = |topic: Name| principal.may(Action::KeepWebhook(&topic), vhost);
         self.owner.is(principal)
             && (!principal.has_partial_rights() || Name::topic(&self.topic).is_ok_and(may_read))
     }
@@ -229,7 +229,7 @@ impl Webhooks {
             is_expired: false,
         };
         // Public topics do not count, or any visitor could use up the limit on webhooks.
-        client.principal.own_rights().check(Access::Read, Kind::Topic, &item.topic, &client.vhost)?;
+        client.principal.authorize(Action::Consume(Kind::Topic, &item.topic), &client.vhost)?;
         if !hook.is_broadcast {
             client.principal.check_group(&item.topic, &target.group, &client.vhost)?;
         }

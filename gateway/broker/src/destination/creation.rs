@@ -11,7 +11,7 @@ use crate::types::definition::QueueSpec;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::internal::{RESERVED_PREFIX, is_remote_relay_queue};
 use crate::types::name::Name;
-use crate::types::principal::Principal;
+use crate::types::principal::{Action, Principal};
 use crate::types::reply_address::has_reply_prefix;
 
 /// What the shard creates for a publish if nothing has the name of its first key.
@@ -68,7 +68,7 @@ pub(super) fn restrict_queue(principal: &Principal, vhost: &Name, spec: &mut Que
     {
         properties.set_argument(DEAD_LETTERS_TO_QUEUE, String::new());
     }
-    if !spec.name.is_empty() && principal.is_barred_from_topic(&spec.name, vhost) {
+    if !spec.name.is_empty() && !principal.may(Action::ReadTopicThroughQueue(&spec.name), vhost) {
         properties.set_argument(NO_TOPIC_EVENTS, String::new());
     }
     if is_remote_relay_queue(&spec.name)
@@ -94,9 +94,5 @@ pub(crate) fn check_reader_creation(
     vhost: &Name,
     usage: Usage,
 ) -> Result<(), BrokerError> {
-    let has_share = usage.count < usage.max / 2 && !principal.is_anonymous_reader();
-    if has_share || principal.allows(Access::Write, kind, name, vhost) {
-        return Ok(());
-    }
-    principal.check(Access::Configure, kind, name, vhost)
+    principal.authorize(Action::CreateByReading { kind, name, has_room: usage.count < usage.max / 2 }, vhost)
 }

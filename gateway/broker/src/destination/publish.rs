@@ -27,7 +27,7 @@ use crate::types::ids::QueueId;
 use crate::types::job_message::JOB_REPLY_PREFIX;
 use crate::types::message::{Death, Keys};
 use crate::types::name::Name;
-use crate::types::principal::Principal;
+use crate::types::principal::{Action, Principal};
 use crate::types::request::Publish;
 use crate::types::session::Retain;
 use crate::types::{internal, reply_address};
@@ -238,7 +238,7 @@ impl Resolver<'_> {
     /// The default exchange needs no permission if every key is a topic that the user's scopes cover.
     fn resolve_exchange(&self, publish: &Publish, targets: &mut Targets) -> Result<Creation, BrokerError> {
         let is_covered = |key: &Name| {
-            self.principal.covers_key(Access::Write, AMQ_TOPIC, key, self.vhost)
+            self.principal.may(Action::UseTopicAsKey(Access::Write, AMQ_TOPIC, key), self.vhost)
                 && self.topology.leads_to_topic(self.vhost, key, reply_address::is_reply(&publish.frame, key))
         };
         if !publish.exchange.is_empty() || publish.keys.is_empty() || !publish.keys.iter().all(is_covered) {
@@ -303,7 +303,7 @@ impl Resolver<'_> {
 
     /// A topic with a reply prefix stands for the caller's queue, so the message takes the default exchange.
     fn resolve_reply(&self, publish: &mut Publish, targets: &mut Targets) -> Result<Creation, BrokerError> {
-        self.principal.check_reply(&publish.keys[0], self.vhost)?;
+        self.principal.authorize(Action::Reply(&publish.keys[0]), self.vhost)?;
         publish.keys.truncate(1);
         publish.exchange = Name::default();
         self.route(publish, targets)?;
@@ -381,7 +381,7 @@ impl Resolver<'_> {
             // The reply address of a session is a key of `amq.topic`, but many responders assume a queue.
             if let Some(key) = publish.keys.first().filter(|_| targets.is_empty() && !creates_queue)
                 && reply_address::is_reply(&publish.frame, key)
-                && principal.may_send_to_sessions(key, vhost)
+                && principal.may(Action::SendToSessions(key), vhost)
             {
                 topology.route_reply_to_sessions(vhost, key, targets);
             }
@@ -405,17 +405,21 @@ impl Resolver<'_> {
 
     fn check_exchange(&self, publish: &Publish) -> Result<(), BrokerError> {
         let Self { principal, vhost, address, .. } = *self;
-        let is_covered = |key: &Name| principal.covers_key(Access::Write, &publish.exchange, key, vhost);
-        if publish.keys.is_empty() || !publish.keys.iter().all(is_covered) {
-            principal.check(Access::Write, Kind::Exchange, &publish.exchange, vhost).map_err(|error| {
-                let topic = publish.keys.first().filter(|_| address == Address::Topic { create: false });
-                topic.map_or(error, |topic| principal.forbidden(Access::Write, Kind::Topic, topic, vhost))
-            })?;
+        if publish.keys.is_empty() {
+            return principal.check(Access::Write, Kind::Exchange, &publish.exchange, vhost);
         }
-        publish
-            .keys
-            .iter()
-            .try_for_each(|key| principal.check_key(Access::Write, &publish.exchange, Some(key), vhost))
+        let check = |key: &Name| {
+            principal.authorize(Action::UseExchange(Access::Write, &publish.exchange, Some(key)), vhost)
+        };
+        publish.keys.iter().try_for_each(check).map_err(|error| match error {
+            // The client of a session knows only topics.
+            BrokerError::Forbidden { kind: Kind::Exchange, .. }
+                if address == Address::Topic { create: false } =>
+            {
+                principal.forbidden(Access::Write, Kind::Topic, &publish.keys[0], vhost)
+            }
+            error => error,
+        })
     }
 
     /// Checks the topics that a publish reaches, and the exchanges to which its targets forward it. It can reach
@@ -451,6 +455,6 @@ impl Resolver<'_> {
         // prefix bypasses them.
         let is_reply = reply_address::is_reply(&publish.frame, key)
             && (matches!(address, Address::Topic { .. }) || reply_address::has_reply_prefix(key));
-        is_reply.then(|| topology.queue(vhost, key))?.filter(|_| principal.check_reply(key, vhost).is_ok())
+        is_reply.then(|| topology.queue(vhost, key))?.filter(|_| principal.may(Action::Reply(key), vhost))
     }
 }

@@ -10,7 +10,7 @@ use crate::types::definition::BindTarget;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::internal;
 use crate::types::name::Name;
-use crate::types::principal::{HIDDEN_NAME, Principal};
+use crate::types::principal::{Action, HIDDEN_NAME, Principal};
 use crate::types::request::{Consume, Define, Fetch, Query, Reply, Request};
 
 fn is_visible(principal: &Principal, kind: Kind, name: &str, vhost: &str) -> bool {
@@ -32,14 +32,13 @@ pub(crate) fn filter_list(principal: &Principal, vhost: &Name, reply: &mut Reply
         Reply::Queues(queues) => queues.retain(|queue| visible(Kind::Queue, &queue.name)),
         Reply::Exchanges(exchanges) => exchanges.retain(|exchange| visible(Kind::Exchange, &exchange.name)),
         Reply::Topics(topics) => topics.retain(|topic| visible(Kind::Topic, &topic.name)),
-        // Group members have user names and addresses.
-        Reply::Presence(presence)
-            if !principal.sees_presence() || !principal.service_rights().may_enter(vhost) =>
-        {
-            presence.members.clear();
+        Reply::Presence(presence) if !principal.may(Action::SeeGroupMembers, vhost) => {
+            presence.members.clear()
         }
-        Reply::Groups(groups) if principal.is_anonymous_reader() => groups.clear(),
-        Reply::Groups(groups) => groups.retain(|group| visible(Kind::Group, &group.spec.topic)),
+        Reply::Groups(groups) => groups.retain(|group| {
+            let topic = &group.spec.topic;
+            principal.may(Action::SeeGroups(topic), vhost) && visible(Kind::Group, topic)
+        }),
         Reply::Bindings(bindings) => bindings.retain(|binding| {
             let (kind, target) = binding_target(&binding.target);
             visible(Kind::Exchange, &binding.exchange) && visible(kind, target)
@@ -56,8 +55,7 @@ pub(crate) fn filter_error(principal: &Principal, vhost: &Name, error: &mut Brok
         *name = Name::from_static(HIDDEN_NAME);
     }
     if let BrokerError::GroupBehind { topic, group } = error
-        && principal.has_browser_scopes()
-        && !principal.may_see(Kind::Group, topic, vhost)
+        && !principal.may(Action::SeeGroups(topic), vhost)
     {
         *group = Name::from_static(HIDDEN_NAME);
     }
@@ -84,11 +82,6 @@ pub(crate) fn authorize(
     Ok(Authorized(request))
 }
 
-/// Returns whether the user may settle the deliveries of a queue, or of a topic's consumer groups.
-pub(crate) fn may_settle(principal: &Principal, kind: Kind, name: &Name, vhost: &Name) -> bool {
-    !principal.is_anonymous_reader() && principal.own_rights().allows(Access::Read, kind, name, vhost)
-}
-
 /// Returns `NotFound` for a refused request that looks for a queue where there is none, if the user's scopes
 /// cover the topic of that name. The client's session then uses that topic as a stream, or reports it missing.
 fn missing_queue(
@@ -102,7 +95,7 @@ fn missing_queue(
         Request::Define(Define::QueuePassive(name)) => name,
         _ => return None,
     };
-    let is_covered = |access| principal.covers_key(access, AMQ_TOPIC, name, vhost);
+    let is_covered = |access| principal.may(Action::UseTopicAsKey(access, AMQ_TOPIC, name), vhost);
     let is_stream =
         is_covered(Access::Read) || (is_covered(Access::Write) && topology.topic(vhost, name).is_some());
     (is_stream && topology.queue(vhost, name).is_none()).then(|| BrokerError::NotFound {
@@ -140,49 +133,22 @@ fn check_stream_target(
     }
 }
 
-/// Keeps browser scopes from looking up groups, and from allowing a definition or a reply queue.
-pub(crate) fn check_browser_scopes(
-    principal: &Principal,
-    vhost: &Name,
-    request: &Request,
-) -> Result<(), BrokerError> {
-    if !principal.has_browser_scopes() {
-        return Ok(());
-    }
-    match request {
-        Request::Define(_) | Request::Mailbox { .. } => check(principal.service_rights(), vhost, request),
-        Request::Query(Query::Group { topic, .. } | Query::Groups(Some(topic)))
-            if !principal.may_see(Kind::Group, topic, vhost) =>
-        {
-            Err(principal.forbidden(Access::Read, Kind::Group, topic, vhost))
-        }
-        _ => Ok(()),
-    }
-}
-
 fn check(principal: &Principal, vhost: &Name, request: &Request) -> Result<(), BrokerError> {
-    check_browser_scopes(principal, vhost, request)?;
+    // Browser scopes allow no definition and no reply queue.
+    if let Some(service) = principal.without_browser_scopes()
+        && matches!(request, Request::Define(_) | Request::Mailbox { .. })
+    {
+        check(service, vhost, request)?;
+    }
     let require = |access, kind, name: &Name| principal.check(access, kind, name, vhost);
     let require_publish = |exchange: &Name, key: Option<&Name>| {
-        if !key.is_some_and(|key| principal.covers_key(Access::Write, exchange, key, vhost)) {
-            require(Access::Write, Kind::Exchange, exchange)?;
-        }
-        if exchange.is_empty() && key.is_none() {
-            // With arbitrary keys, the default exchange reaches every topic.
-            principal.check_key(Access::Write, AMQ_TOPIC, None, vhost)?;
-        }
-        principal.check_key(Access::Write, exchange, key, vhost)
+        principal.authorize(Action::Forward(exchange, key.map(Name::as_str)), vhost)
     };
     let require_visible = |kind, name: &Name| match is_visible(principal, kind, name, vhost) {
         true => Ok(()),
         false => Err(principal.forbidden(Access::Read, kind, name, vhost)),
     };
     match request {
-        Request::Query(Query::Group { topic, .. } | Query::Groups(Some(topic)))
-            if principal.is_anonymous_reader() =>
-        {
-            Err(principal.forbidden(Access::Read, Kind::Group, topic, vhost))
-        }
         Request::Fetch(fetch) => require(Access::Read, Kind::Queue, &fetch.queue),
         Request::Browse(browse) => require(Access::Read, Kind::Queue, &browse.queue),
         Request::Consume(consume) => require(Access::Read, Kind::Queue, &consume.queue),
@@ -232,10 +198,10 @@ fn check(principal: &Principal, vhost: &Name, request: &Request) -> Result<(), B
                     Kind::Exchange => require_publish(target, None)?,
                     _ => require(Access::Write, kind, target)?,
                 }
-                if !principal.covers_key(Access::Read, &binding.exchange, &binding.key, vhost) {
-                    require(Access::Read, Kind::Exchange, &binding.exchange)?;
-                }
-                principal.check_key(Access::Read, &binding.exchange, Some(&binding.key), vhost)
+                principal.authorize(
+                    Action::UseExchange(Access::Read, &binding.exchange, Some(&binding.key)),
+                    vhost,
+                )
             }
             Define::Topic(spec) => require(Access::Configure, Kind::Topic, &spec.name),
             Define::DeleteTopic(name) => require(Access::Configure, Kind::Topic, name),
@@ -253,19 +219,15 @@ fn check(principal: &Principal, vhost: &Name, request: &Request) -> Result<(), B
                 require(Access::Configure, Kind::Topic, topic)
             }
             Define::ExchangePassive(name) => require_visible(Kind::Exchange, name),
-            Define::QueuePassive(name) => {
-                // A publisher may check that its destination exists.
-                let may_publish = principal.allows(Access::Write, Kind::Queue, name, vhost)
-                    || (!internal::is_private(name)
-                        && principal.allows(Access::Write, Kind::Exchange, "", vhost));
-                if may_publish { Ok(()) } else { require_visible(Kind::Queue, name) }
-            }
+            Define::QueuePassive(name) => principal.authorize(Action::ProbeQueue(name), vhost),
         },
         Request::Query(query) => match query {
             Query::Presence(topic) => require(Access::Read, Kind::Topic, topic),
             Query::History(query) => require(Access::Read, Kind::Topic, &query.topic),
             Query::Queue(name) => require_visible(Kind::Queue, name),
-            Query::Topic(topic) | Query::Groups(Some(topic)) | Query::Group { topic, .. } => {
+            Query::Topic(topic) => require_visible(Kind::Topic, topic),
+            Query::Groups(Some(topic)) | Query::Group { topic, .. } => {
+                principal.authorize(Action::SeeGroups(topic), vhost)?;
                 require_visible(Kind::Topic, topic)
             }
             Query::Connections | Query::Events { .. } if principal.may_monitor() => Ok(()),
@@ -288,7 +250,7 @@ fn check(principal: &Principal, vhost: &Name, request: &Request) -> Result<(), B
         Request::Mailbox { prefix, .. } => {
             Err(principal.forbidden(Access::Write, Kind::Queue, &Name::from_static(prefix), vhost))
         }
-        // These act on the connection's own consumers and deliveries. The shard checks a token with `may_settle`.
+        // These act on the connection's own consumers and deliveries. The shard checks who may settle a token.
         Request::Credit(_)
         | Request::Cancel(_)
         | Request::Settle(_)

@@ -6,11 +6,10 @@
 
 use super::Authorized;
 use super::forwarding::Forwarding;
-use crate::AMQ_TOPIC;
 use crate::shared::Shared;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::name::Name;
-use crate::types::principal::Principal;
+use crate::types::principal::{Action, Principal};
 use crate::types::route::{Endpoint, RouteTask};
 
 /// Checks that the user may add or delete a route that reads from or writes to a topic or queue.
@@ -20,16 +19,12 @@ pub(crate) fn check_route_endpoint(
     access: Access,
     endpoint: &Endpoint,
 ) -> Result<(), BrokerError> {
-    let principal = principal.service_rights();
-    if endpoint.is_pattern() {
-        // A pattern covers topics that do not exist yet, so it needs the permissions of a binding.
-        if !principal.covers_key(access, AMQ_TOPIC, endpoint.name(), vhost) {
-            principal.check(access, Kind::Exchange, &Name::from_static(AMQ_TOPIC), vhost)?;
-        }
-        return principal.check_key(access, AMQ_TOPIC, Some(endpoint.name()), vhost);
-    }
-    principal.check(access, endpoint.kind(), endpoint.name(), vhost)?;
-    principal.check(Access::Configure, endpoint.kind(), endpoint.name(), vhost)
+    let action = if endpoint.is_pattern() {
+        Action::RoutePattern(access, endpoint.name())
+    } else {
+        Action::Route(access, endpoint.kind(), endpoint.name())
+    };
+    principal.authorize(action, vhost)
 }
 
 /// Checks one step of a route, which runs as the gateway, or of a move, which runs as its operator.

@@ -7,9 +7,9 @@ use super::validation::Validation;
 use crate::AMQ_TOPIC;
 use crate::limits::SESSION_VALUE_BYTES_MAX;
 use crate::shared::Shared;
-use crate::types::error::{Access, BrokerError, Kind};
+use crate::types::error::BrokerError;
 use crate::types::name::Name;
-use crate::types::principal::Principal;
+use crate::types::principal::{Action, Principal};
 use crate::types::reply_address::has_reply_prefix;
 use crate::types::request::Publish;
 use crate::types::session::{Retain, SessionRequest, Will};
@@ -34,7 +34,7 @@ pub(crate) fn authorize_session(
                 outcome => outcome?,
             };
             // As with queues and topics, half of the limit is reserved for services that may do more than read.
-            if !principal.service_rights().may_write(vhost) {
+            if !principal.may(Action::UseSessionReserve, vhost) {
                 spec.sessions_max = spec.sessions_max.div_ceil(2);
             }
         }
@@ -42,10 +42,12 @@ pub(crate) fn authorize_session(
             for subscription in subscriptions {
                 check_text("pattern", &subscription.pattern)?;
                 check_text("group", &subscription.group)?;
-                let rights = if subscription.group.is_empty() { principal } else { principal.own_rights() };
-                if !rights.may_subscribe(&subscription.pattern, vhost) {
-                    return Err(principal.forbidden(Access::Read, Kind::Topic, &subscription.pattern, vhost));
-                }
+                let action = if subscription.group.is_empty() {
+                    Action::SubscribeSession(&subscription.pattern)
+                } else {
+                    Action::SubscribeShared(&subscription.pattern)
+                };
+                principal.authorize(action, vhost)?;
             }
         }
         // These act only on the connection's own session.
@@ -93,7 +95,7 @@ pub(crate) fn check_retained(
             reason: "is not a topic",
         });
     }
-    principal.check_retain(key, vhost)
+    principal.authorize(Action::Retain(key), vhost)
 }
 
 /// Makes an authorized publish change the retained message of its key.

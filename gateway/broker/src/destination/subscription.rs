@@ -6,7 +6,7 @@ use crate::feed::{Subscribe, TopicAuthorizer};
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::name::Name;
 use crate::types::presence_key;
-use crate::types::principal::{Principal, ReadScope};
+use crate::types::principal::{Action, Principal};
 
 const PATTERNS_MAX: usize = 100;
 
@@ -27,13 +27,13 @@ impl AuthorizedSubscribe {
                 reason: "must be between 1 and 100",
             });
         }
-        let reads = principal.read_scope(vhost);
-        let reads_all = reads == ReadScope::Everything
-            && principal.check_key(Access::Read, AMQ_TOPIC, None, vhost).is_ok();
+        let reads_any = principal.may(Action::ReadAny, vhost);
+        let reads_all = principal.may(Action::ReadAllNames, vhost)
+            && principal.may(Action::UseKey(Access::Read, AMQ_TOPIC, None), vhost);
         let mut is_filtered = false;
         for pattern in &request.patterns {
             Name::declared(pattern)?;
-            if reads == ReadScope::Nothing || !is_wildcard(pattern) {
+            if !reads_any || !is_wildcard(pattern) {
                 principal.check(Access::Read, Kind::Topic, pattern, vhost)?;
             } else {
                 is_filtered = !reads_all;

@@ -16,7 +16,7 @@ use crate::types::definition::HeaderValue;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::internal::{OUTBOUND_QUEUE_PREFIX, QueueRole};
 use crate::types::name::Name;
-use crate::types::principal::Principal;
+use crate::types::principal::{Action, Principal};
 use crate::types::request::{JobChange, JobRequest, Publish};
 use crate::types::schema::{Payload, Schema, Violation};
 use crate::types::session::Retain;
@@ -104,7 +104,7 @@ impl Validation<'_> {
     pub(crate) fn check_verdicts(&self, queue: &Name, verdicts: Verdicts) -> Result<(), BrokerError> {
         let Self { shared, principal, vhost } = *self;
         for (schema, outcome) in verdicts.into_iter().filter(|(schema, _)| schema.matches(queue)) {
-            principal.check_indirect(Access::Write, queue, vhost)?;
+            principal.authorize(Action::UseUnnamedQueue(Access::Write, queue), vhost)?;
             shared.schemas.enforce(principal, vhost, queue, &schema, outcome)?;
         }
         Ok(())

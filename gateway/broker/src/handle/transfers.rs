@@ -13,7 +13,7 @@ use crate::types::ids::ConnectionId;
 use crate::types::internal::SESSION_QUEUE;
 use crate::types::message::Delivery;
 use crate::types::name::Name;
-use crate::types::principal::Principal;
+use crate::types::principal::{Action, Principal};
 use crate::types::request::{Effect, JobReply, JobRequest, Reply, Request};
 use crate::types::transfer::{Transfer, TransferPath};
 
@@ -164,7 +164,7 @@ impl Metered<'_> {
         for run in jobs.chunk_by(|a, b| a.queue == b.queue) {
             let queue = run[0].queue.clone();
             // The shard authorizes job requests only later.
-            if self.principal.allows(Access::Write, Kind::Queue, &queue, self.vhost) {
+            if self.principal.may(Action::Use(Access::Write, Kind::Queue, &queue), self.vhost) {
                 tally.add(Path::Named(TransferPath::Published(Name::default())), run.len());
                 tally.add(Path::Named(TransferPath::ToQueue { exchange: Name::default(), queue }), run.len());
             }

@@ -12,7 +12,7 @@ use crate::sort::SharedSort as _;
 use crate::types::fence::Fence;
 use crate::types::name::Name;
 use crate::types::presence_key;
-use crate::types::principal::Principal;
+use crate::types::principal::{Action, Principal};
 
 /// The login name of clients without credentials.
 const ANONYMOUS: &str = "anonymous";
@@ -45,11 +45,8 @@ impl Registry {
         topics.shared_sort();
         topics.dedup();
         let rooms = self.rooms(vhost, fence);
-        let sees_names = principal.sees_presence();
-        let is_listed = !principal.is_anonymous_reader()
-            && !principal.is_internal()
-            && !principal.may_be_forged()
-            && *principal.name() != ANONYMOUS;
+        let sees_names = principal.may(Action::SeePresence, vhost);
+        let is_listed = principal.may(Action::AppearInPresence, vhost) && *principal.name() != ANONYMOUS;
         let user = if is_listed { principal.name().clone() } else { Name::default() };
         let joining = (!user.is_empty()).then(|| PresentUser {
             user: user.clone(),

@@ -15,7 +15,7 @@ use crate::lock::LockExt as _;
 use crate::types::error::{Access, Kind};
 use crate::types::fence::{Fence, Wait};
 use crate::types::name::Name;
-use crate::types::principal::Principal;
+use crate::types::principal::{Action, Principal};
 
 /// The number of tables among which a vhost's rooms are divided. It keeps locks free and resizing short.
 const STRIPES: usize = 128;
@@ -67,10 +67,12 @@ impl Registry {
         limit: usize,
     ) -> UserPage {
         let rooms = self.vhosts.locked().get(vhost).and_then(Weak::upgrade);
-        let Some(rooms) = rooms.filter(|_| principal.allows(Access::Read, Kind::Topic, topic, vhost)) else {
+        let Some(rooms) =
+            rooms.filter(|_| principal.may(Action::Use(Access::Read, Kind::Topic, topic), vhost))
+        else {
             return UserPage::default();
         };
-        let limit = if principal.sees_presence() { limit.min(PRESENCE_USERS_MAX) } else { 0 };
+        let limit = if principal.may(Action::SeePresence, vhost) { limit.min(PRESENCE_USERS_MAX) } else { 0 };
         rooms.stripe(topic).locked().get(topic).map(|room| room.users.page(after, limit)).unwrap_or_default()
     }
 }

@@ -19,6 +19,8 @@ struct Claimant {
     connection: ConnectionId,
     /// The name and the account.
     user: (Name, u64),
+    /// Any login may take a name from an anonymous client.
+    is_anonymous: bool,
     /// `None` once the connection has been told to close.
     on_takeover: Option<Takeover>,
     /// `None` once the claim has been granted.
@@ -30,7 +32,7 @@ pub(crate) struct Claims {
     /// The holder of each name, followed by the connections that wait for it. All but the last are closing.
     claimants: BTreeMap<ScopedKey, VecDeque<Claimant>>,
     by_connection: IdMap<ConnectionId, Vec<ScopedKey>>,
-    /// The connections that exceed a limit unless they replace another, with the error of that limit.
+    /// The connections that exceed a limit unless they replace another of their user, with the error of that limit.
     over_limit: IdMap<ConnectionId, BrokerError>,
     /// The names whose first claimant may still await its reply.
     due: BTreeSet<ScopedKey>,
@@ -56,7 +58,8 @@ impl Claims {
                 contain("takeover callback", || close(Eviction::TakenOver));
             }
             let (on_takeover, reply) = (Some(on_takeover), Some(reply));
-            claimants.push_back(Claimant { connection, user, on_takeover, reply });
+            let is_anonymous = peer.is_anonymous();
+            claimants.push_back(Claimant { connection, user, is_anonymous, on_takeover, reply });
             self.by_connection.entry(connection).or_insert_with(|| Vec::with_capacity(1)).push(name.clone());
         }
         self.due.insert(name);
@@ -72,10 +75,13 @@ impl Claims {
         user: &(Name, u64),
         name: &ScopedKey,
     ) -> Result<(), BrokerError> {
-        if self.claimants.get(name).and_then(VecDeque::front).is_some_and(|holder| holder.user != *user) {
+        let claimants = || self.claimants.get(name).into_iter().flatten();
+        if claimants().any(|other| other.user != *user && !other.is_anonymous) {
             return Err(BrokerError::ClaimedByOtherUser { name: name.key.escape_debug().take(80).collect() });
         }
-        if let Some(error) = self.over_limit.get(&connection).filter(|_| !self.claimants.contains_key(name)) {
+        if let Some(error) = self.over_limit.get(&connection)
+            && !claimants().any(|other| other.user == *user)
+        {
             return Err(error.clone());
         }
         match self.by_connection.get(&connection) {

@@ -252,6 +252,12 @@ pub(crate) struct Peer {
     pub(crate) principal: Option<Arc<ArcSwap<Principal>>>,
 }
 
+impl Peer {
+    pub(crate) fn is_anonymous(&self) -> bool {
+        self.principal.as_ref().is_some_and(|login| login.load().trust().is_anonymous())
+    }
+}
+
 /// A connection to register with the shard.
 pub(crate) struct NewConnection {
     pub(crate) id: ConnectionId,

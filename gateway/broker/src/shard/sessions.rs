@@ -29,7 +29,7 @@ use crate::types::ids::{ConnectionId, QueueId};
 use crate::types::kv::ScopedKey;
 use crate::types::message::Envelope;
 use crate::types::name::Name;
-use crate::types::principal::Principal;
+use crate::types::principal::{Principal, Trust};
 use crate::types::read_filter::{FilterCache, ReadFilter};
 use crate::types::session::{DEFAULT_WINDOW, Retain, SessionSubscription};
 use crate::types::vhost_bytes::VhostBytes;
@@ -46,6 +46,8 @@ pub(crate) struct Session {
     pub(crate) user: Name,
     /// The account that opened the session last.
     pub(crate) account: u64,
+    /// How far that login was trusted.
+    pub(crate) trust: Trust,
     pub(crate) expiry_ms: u64,
     pub(crate) connection: Option<ConnectionId>,
     /// The last connection, as a publisher of retained messages.
@@ -134,6 +136,7 @@ impl Session {
             key,
             user,
             account: 0,
+            trust: Trust::Service,
             window: DEFAULT_WINDOW,
             messages_max: None,
             expiry_ms,
@@ -157,7 +160,7 @@ impl Session {
     }
 
     /// Returns whether one of the logins of a server without users has opened the session.
-    pub(crate) fn is_anonymous(&self) -> bool {
+    pub(crate) fn has_built_in_user(&self) -> bool {
         self.account == 0 && matches!(self.user.as_str(), "anonymous" | "guest")
     }
 

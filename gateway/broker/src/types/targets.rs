@@ -1,5 +1,6 @@
 //! The result of routing a message.
 
+use std::num::NonZeroU64;
 use std::ops::Deref;
 
 use smallvec::SmallVec;
@@ -69,6 +70,8 @@ pub(crate) struct Targets {
     pub(crate) sessions: SmallVec<[QueueId; 4]>,
     /// Whether those queues treat the message as transient, even if it is persistent.
     pub(crate) is_transient_in_sessions: bool,
+    /// A lifetime that applies only in the sessions of browsers and anonymous clients.
+    pub(crate) untrusted_ttl_ms: Option<NonZeroU64>,
     /// Whether the message passed through `amq.topic`, in which case a disconnected subscriber may miss it.
     pub(crate) via_amq_topic: bool,
     /// Whether an exchange looked at more of the message than its routing keys.
@@ -121,6 +124,7 @@ impl Targets {
         self.watches.clear();
         self.sessions.clear();
         self.is_transient_in_sessions = false;
+        self.untrusted_ttl_ms = None;
         self.via_amq_topic = false;
         self.depends_on_content = false;
         self.delayed_exchanges.clear();

@@ -16,7 +16,6 @@ use super::message::{ToGateway, ToOwner};
 use super::publish_queue::PublishQueue;
 use super::{MESSAGE_BYTES, effect_bytes};
 use crate::clock::CalendarClock;
-use crate::destination::check_browser_scopes;
 use crate::lock::LockExt as _;
 use crate::mirror::Channel;
 use crate::presence::UserPage;
@@ -320,15 +319,6 @@ impl Requests {
     fn prepare(&self, id: ConnectionId, request_id: RequestId, request: Request) -> Option<Call> {
         if let Request::Report(event) = request {
             self.report(id, event);
-            return None;
-        }
-        // An owner of release 0.1.2 does not make this check.
-        if !matches!(request, Request::Publish(_) | Request::Settle(_))
-            && let Some((principal, vhost)) =
-                self.with_client(id, |client, _| (client.principal.load_full(), client.peer.vhost.clone()))
-            && let Err(error) = check_browser_scopes(&principal, &vhost, &request)
-        {
-            self.with_client(id, |client, _| client.push(vec![Effect::Reply(request_id, Err(error))]));
             return None;
         }
         let is_cumulative =

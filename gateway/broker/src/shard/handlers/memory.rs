@@ -31,14 +31,14 @@ pub(super) fn admit_definition(shard: &Shard, bytes: u64) -> Result<(), BrokerEr
 }
 
 /// Like `admit_definition`, for sessions and their subscriptions. They too leave a quarter of the budget, and
-/// those of users who may only read leave half.
+/// those of browsers, anonymous clients and users who may only read leave half.
 pub(super) fn admit_subscriptions(
     shard: &Shard,
     vhost: &Name,
     bytes: u64,
-    may_write: bool,
+    may_use_reserve: bool,
 ) -> Result<(), BrokerError> {
-    let max = shard.ctx.shared.limits.definition_bytes_max() / 4 * if may_write { 3 } else { 2 };
+    let max = shard.ctx.shared.limits.definition_bytes_max() / 4 * if may_use_reserve { 3 } else { 2 };
     let (total, own) = (definition_bytes(shard) + bytes, shard.sessions.vhost_bytes(vhost) + bytes);
     if bytes > 0 && !fits_shared_budget(shard, total, own, max) {
         return Err(BrokerError::Limit { what: "bytes of session subscriptions and other definitions", max });

@@ -17,7 +17,7 @@ use crate::state::QueueState;
 use crate::types::arguments::NO_TOPIC_EVENTS;
 use crate::types::ids::{QueueId, Seq};
 use crate::types::message::Envelope;
-use crate::types::principal::Principal;
+use crate::types::principal::{Action, Principal};
 
 /// Decides whether a publish that looks like a reply goes to the queue that its routing key names. Routing adds
 /// that queue as the last target. This function removes it again if it is a job queue, if a declared topic has
@@ -52,7 +52,8 @@ pub(super) fn resolve_candidate(shard: &Shard, routed: &mut RoutedPublish) {
 }
 
 fn has_only_barred_consumers(shard: &Shard, queue: &QueueState) -> bool {
-    let is_barred = |reader: &Principal| reader.is_barred_from_topic(&queue.spec.name, &queue.vhost);
+    let is_barred =
+        |reader: &Principal| !reader.may(Action::ReadTopicThroughQueue(&queue.spec.name), &queue.vhost);
     shard.consumers.active_count(queue.id) > 0
         && shard
             .consumers
@@ -75,7 +76,10 @@ pub(super) fn envelope_for(
 /// Returns whether a message is a reply copy that the sender of a request must not see.
 pub(super) fn is_hidden(shard: &Shard, to: AnswerTo, state: &QueueState, seq: Seq) -> bool {
     state.reply_topic(seq).is_some_and(|topic| {
-        shard.outboxes.reader(to).is_some_and(|reader| reader.is_barred_from_topic(&topic, &state.vhost))
+        shard
+            .outboxes
+            .reader(to)
+            .is_some_and(|reader| !reader.may(Action::ReadTopicThroughQueue(&topic), &state.vhost))
     })
 }
 
@@ -93,7 +97,8 @@ pub(super) fn reader_of(shard: &Shard, waiter: Waiter) -> Option<Arc<Principal>>
 pub(super) fn skip_for(shard: &mut Shard, waiter: Waiter, id: QueueId, seq: Seq) -> bool {
     let Some(state) = shard.log.queue(id) else { return false };
     let Some(topic) = state.reply_topic(seq) else { return false };
-    let reader = reader_of(shard, waiter).filter(|reader| reader.is_barred_from_topic(&topic, &state.vhost));
+    let reader = reader_of(shard, waiter)
+        .filter(|reader| !reader.may(Action::ReadTopicThroughQueue(&topic), &state.vhost));
     let (Some(reader), Some(queue)) = (reader, shard.queues.get_mut(id)) else { return false };
     if shard.ctx.should_warn("reply_copy") {
         let (queue, user) = (&state.spec.name, reader.name());

@@ -6,7 +6,7 @@ use super::{
     Shard, atomic, bodies, browse, connection, consume, define, external, failure, group, job, kv, not_found,
     overflow, policy, publish, pull, query, reply, route, session, settle, statistics, storage, topic, vhost,
 };
-use crate::destination::{Authorized, may_settle};
+use crate::destination::Authorized;
 use crate::shard::command::{Batch, Command, Task};
 use crate::shard::ids::{AnswerTo, DETACHED};
 use crate::shard::pacing::QueueLoad;
@@ -14,7 +14,7 @@ use crate::state::is_group;
 use crate::types::error::{BrokerError, Kind};
 use crate::types::ids::{ConnectionId, QueueId, Token};
 use crate::types::name::Name;
-use crate::types::principal::Principal;
+use crate::types::principal::{Action, Principal};
 use crate::types::request::{Query, Reply, Request};
 
 pub(super) fn handle_command(shard: &mut Shard, command: Command) {
@@ -203,7 +203,10 @@ pub(super) fn authorize_token(
     let (holder, queue) = shard.consumers.token_source(token).ok_or(BrokerError::UnknownDelivery)?;
     let kind = if is_group(queue) { Kind::Topic } else { Kind::Queue };
     let is_allowed = (holder == connection && holder != DETACHED)
-        || shard.log.source_name(queue).is_some_and(|(vhost, name)| may_settle(principal, kind, name, vhost));
+        || shard
+            .log
+            .source_name(queue)
+            .is_some_and(|(vhost, name)| principal.may(Action::Consume(kind, name), vhost));
     if is_allowed { Ok(()) } else { Err(BrokerError::UnknownDelivery) }
 }
 

@@ -19,6 +19,7 @@ use crate::types::ids::{ConnectionId, QueueId};
 use crate::types::internal::SESSION_QUEUE;
 use crate::types::message::DeathReason;
 use crate::types::name::Name;
+use crate::types::principal::Action;
 
 /// Handles messages that a consumer settled as undeliverable.
 pub(super) fn handle(shard: &mut Shard, key: ConsumerKey, id: QueueId, seqs: &SeqSet) {
@@ -103,8 +104,9 @@ pub(super) fn reveal_for(shard: &mut Shard, id: QueueId, waiter: Waiter) {
         }
     };
     let reader = reply_copy::reader_of(shard, waiter);
-    let is_barred =
-        |topic: &Name| reader.as_ref().is_some_and(|reader| reader.is_barred_from_topic(topic, &state.vhost));
+    let is_barred = |topic: &Name| {
+        reader.as_ref().is_some_and(|reader| !reader.may(Action::ReadTopicThroughQueue(topic), &state.vhost))
+    };
     if let Some(queue) = shard.queues.get_mut(id) {
         queue.reveal_skipped(recipient, &is_barred, count);
     }

@@ -23,7 +23,7 @@ use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::flow::ChildFailurePolicy;
 use crate::types::job::JobId;
 use crate::types::name::Name;
-use crate::types::principal::{Principal, ReadScope};
+use crate::types::principal::{Action, Principal};
 use crate::types::request::{JobChange, JobRequest, JobWatch, NewJob};
 
 /// Checks every queue, job, schedule and worker that the request names or would change. `is_locked`
@@ -37,8 +37,9 @@ pub(crate) fn authorize(
     is_locked: impl Fn(&Name) -> bool,
 ) -> Result<(), BrokerError> {
     let check_queue = |access, queue: &Name| principal.check(access, Kind::Queue, queue, vhost);
-    let check_stored = |access, queue: &Name| principal.check_indirect(access, queue, vhost);
-    let may_read_all = principal.read_scope(vhost) == ReadScope::Everything;
+    let check_stored =
+        |access, queue: &Name| principal.authorize(Action::UseUnnamedQueue(access, queue), vhost);
+    let may_read_all = principal.may(Action::ReadAllNames, vhost);
     let check_job = |access, id: &JobId| {
         if let Some((_, queue)) = state.jobs.find(vhost, id) {
             return check_stored(access, queue);
@@ -200,7 +201,7 @@ fn check_inherited_errors(
     jobs: &[NewJob],
     principal: &Principal,
 ) -> Result<(), BrokerError> {
-    let may_read = |queue: &Name| principal.allows(Access::Read, Kind::Queue, queue, vhost);
+    let may_read = |queue: &Name| principal.may(Action::Use(Access::Read, Kind::Queue, queue), vhost);
     let queue_of = |id: &JobId| state.jobs.find(vhost, id).map(|(_, queue)| queue);
     let mut readable: Option<HashSet<&JobId>> = None;
     for job in jobs {
@@ -222,7 +223,7 @@ fn check_inherited_errors(
                 && child.parent.as_ref().is_some_and(|(parent, _)| job.id.as_ref() == Some(parent))
                 && let Some(queue) = queue_of(id).filter(|_| may_read(&job.queue))
             {
-                principal.check_indirect(Access::Read, queue, vhost)?;
+                principal.authorize(Action::UseUnnamedQueue(Access::Read, queue), vhost)?;
             }
         }
     }

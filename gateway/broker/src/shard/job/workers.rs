@@ -10,7 +10,7 @@ use crate::sort::SharedSort as _;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::ids::ConnectionId;
 use crate::types::name::Name;
-use crate::types::principal::Principal;
+use crate::types::principal::{Action, Principal};
 use crate::types::request::JobWorker;
 
 struct Registration {
@@ -59,7 +59,7 @@ impl WorkerRegistry {
             return Ok(());
         };
         let mut queues = entry.worker.queues.iter().filter_map(|queue| Name::stored(queue).ok());
-        queues.try_for_each(|queue| principal.check_indirect(access, &queue, vhost))?;
+        queues.try_for_each(|queue| principal.authorize(Action::UseUnnamedQueue(access, &queue), vhost))?;
         let (name, user) = (vhost.clone(), principal.name().clone());
         Err(BrokerError::Forbidden { kind: Kind::Vhost, name, vhost: vhost.clone(), user, access })
     }

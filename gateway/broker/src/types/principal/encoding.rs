@@ -1,14 +1,14 @@
-//! Serializes a principal for a call to another node. Its validator, protocol and internal access are not
-//! carried over.
+//! Serializes a principal for a call to another node, or as the grant of a stored webhook. Its validator, protocol and
+//! internal access are not carried over. The previous release reads these field names, so they must not change.
 
 use std::collections::HashMap;
 
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::info::PresenceInfo;
 use super::key_rules::KeyRule;
-use super::login::LoginTerms;
-use super::{AccessRules, Inner, Principal, VhostGrant};
+use super::{AccessRules, Identity, Inner, Limits, Principal, Rights, Trust, UserLimits, VhostGrant};
 use crate::types::name::Name;
 use crate::types::name_pattern::{InvalidPattern, NamePattern};
 use crate::types::topic_grant::TopicGrant;
@@ -21,13 +21,119 @@ struct Encoded {
     tags: Vec<String>,
     grants: Vec<(String, [EncodedRules; 3])>,
     topic_grants: Vec<(String, String, EncodedRules)>,
-    terms: LoginTerms,
+    terms: Terms,
     /// For each grant: whether a rule is for reading, its exchanges and its keys.
     #[serde(default)]
     key_rules: Vec<Vec<(bool, String, String)>>,
     /// The globs of each pattern that is made of them. They decide which binding keys it covers.
     #[serde(default)]
     globs: Vec<Vec<Vec<String>>>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Terms {
+    expires_at_ms: Option<u64>,
+    #[serde(default)]
+    issued_at_ms: Option<u64>,
+    connections_max: Option<u32>,
+    #[serde(default)]
+    limits: UserLimits,
+    is_loopback_only: bool,
+    #[serde(default)]
+    has_topic_keys: bool,
+    #[serde(default)]
+    display_name: Option<Box<str>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    presence_info: Option<PresenceInfo>,
+    #[serde(default)]
+    is_anonymous_reader: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_anonymous_user: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    hides_presence: bool,
+    #[serde(default)]
+    has_publisher_identity: bool,
+    #[serde(default)]
+    account: u64,
+    #[serde(default)]
+    has_partial_rights: bool,
+    #[serde(default)]
+    may_be_forged: bool,
+    #[serde(default)]
+    has_browser_scopes: bool,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    excluded_vhosts: Vec<Box<str>>,
+    #[serde(default)]
+    own_rights: Option<Principal>,
+}
+
+impl Terms {
+    fn of(principal: &Principal) -> Self {
+        let Inner { identity, rights, limits } = &*principal.inner;
+        Self {
+            expires_at_ms: limits.expires_at_ms,
+            issued_at_ms: identity.issued_at_ms,
+            connections_max: limits.connections_max,
+            limits: limits.per_user,
+            is_loopback_only: limits.is_loopback_only,
+            has_topic_keys: rights.has_topic_keys,
+            display_name: identity.display_name.clone(),
+            presence_info: identity.presence_info.clone(),
+            is_anonymous_reader: identity.trust == Trust::AnonymousReader,
+            is_anonymous_user: identity.trust == Trust::AnonymousUser,
+            hides_presence: rights.hides_presence,
+            has_publisher_identity: identity.is_named_in_messages,
+            account: identity.account,
+            has_partial_rights: rights.are_partial,
+            may_be_forged: identity.may_be_forged,
+            has_browser_scopes: principal.without_browser_scopes().is_some(),
+            excluded_vhosts: rights.excluded_vhosts.clone(),
+            own_rights: rights.own.clone(),
+        }
+    }
+
+    fn trust(&self) -> Trust {
+        if self.is_anonymous_reader {
+            Trust::AnonymousReader
+        } else if self.is_anonymous_user {
+            Trust::AnonymousUser
+        } else if self.has_browser_scopes {
+            Trust::Browser
+        } else {
+            Trust::Service
+        }
+    }
+
+    /// Returns a login that has no grants yet.
+    fn into_login(self, name: Name, tags: Vec<Name>) -> Inner {
+        let identity = Identity {
+            name,
+            account: self.account,
+            trust: self.trust(),
+            may_be_forged: self.may_be_forged,
+            issued_at_ms: self.issued_at_ms,
+            display_name: self.display_name,
+            presence_info: self.presence_info,
+            is_named_in_messages: self.has_publisher_identity,
+            validator: None,
+        };
+        let rights = Rights {
+            tags,
+            excluded_vhosts: self.excluded_vhosts,
+            has_topic_keys: self.has_topic_keys,
+            hides_presence: self.hides_presence,
+            are_partial: self.has_partial_rights,
+            own: self.own_rights,
+            ..Rights::default()
+        };
+        let limits = Limits {
+            expires_at_ms: self.expires_at_ms,
+            connections_max: self.connections_max,
+            is_loopback_only: self.is_loopback_only,
+            per_user: self.limits,
+        };
+        Inner { identity, rights, limits }
+    }
 }
 
 fn encode(rules: &AccessRules) -> EncodedRules {
@@ -52,16 +158,16 @@ fn decode_key_rule((is_read, exchanges, keys): (bool, String, String)) -> Result
 
 impl Serialize for Principal {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Inner { name, tags, grants, topic_grants, terms } = &*self.inner;
+        let Rights { tags, grants, topic_grants, .. } = self.rights();
         let encoded = Encoded {
-            name: name.to_string(),
+            name: self.name().to_string(),
             tags: tags.iter().map(Name::to_string).collect(),
             grants: grants.iter().map(|g| (g.vhost.to_string(), g.rules.each_ref().map(encode))).collect(),
             topic_grants: topic_grants
                 .iter()
                 .map(|g| (g.vhost.to_string(), g.exchange.to_string(), encode(&g.keys)))
                 .collect(),
-            terms: terms.clone(),
+            terms: Terms::of(self),
             globs: encode_globs(grants),
             key_rules: grants
                 .iter()
@@ -91,22 +197,21 @@ impl<'de> Deserialize<'de> for Principal {
                 compiled.entry(text?).or_insert_with_key(|text| NamePattern::restore(text).ok()).clone()
             }))
         };
-        let mut inner = Inner {
-            name: name(&encoded.name)?,
-            tags: encoded.tags.iter().map(name).collect::<Result<_, _>>()?,
-            grants: Vec::new(),
-            topic_grants: Vec::new(),
-            terms: encoded.terms,
-        };
+        let tags = encoded.tags.iter().map(name).collect::<Result<_, _>>()?;
+        let mut inner = encoded.terms.into_login(name(&encoded.name)?, tags);
         let mut all_key_rules = encoded.key_rules.into_iter();
         for (vhost, rules) in encoded.grants {
             let key_rules = all_key_rules.next().into_iter().flatten().map(decode_key_rule);
             let key_rules = key_rules.collect::<Result<_, InvalidPattern>>().map_err(D::Error::custom)?;
-            inner.grants.push(VhostGrant { vhost: name(&vhost)?, rules: rules.map(&mut decode), key_rules });
+            inner.rights.grants.push(VhostGrant {
+                vhost: name(&vhost)?,
+                rules: rules.map(&mut decode),
+                key_rules,
+            });
         }
         for (vhost, exchange, keys) in encoded.topic_grants {
             let (vhost, exchange) = (name(&vhost)?, name(&exchange)?);
-            inner.topic_grants.push(TopicGrant::with_rules(vhost, exchange, &decode(keys)));
+            inner.rights.topic_grants.push(TopicGrant::with_rules(vhost, exchange, &decode(keys)));
         }
         Ok(Self::from_inner(inner))
     }
@@ -125,7 +230,21 @@ mod tests {
         let grant = grant.with_key_rule(Access::Read, pattern.clone(), pattern);
         let sent = Principal::with_grants(Name::from_static("ann"), Vec::new(), vec![grant]);
         let received: Principal = serde_json::from_str(&serde_json::to_string(&sent).unwrap()).unwrap();
-        let keys = &received.inner.grants[0].key_rules[0].keys;
+        let keys = &received.rights().grants[0].key_rules[0].keys;
         assert_eq!([127, 128].map(|n| keys.is_match(&format!("rooms.{n:036}.chat"))), [true, false]);
+    }
+
+    #[test]
+    fn trust_reaches_another_node_under_the_released_names() {
+        let user = || Principal::unrestricted(Name::from_static("ann"));
+        for (sent, flag) in [
+            (user().with_service_rights(user()), "has_browser_scopes"),
+            (user().with_trust(Trust::AnonymousUser), "is_anonymous_user"),
+            (user().anonymous_reader(), "is_anonymous_reader"),
+        ] {
+            let json = serde_json::to_value(&sent).unwrap();
+            assert_eq!(json["terms"][flag], true, "{flag}");
+            assert_eq!(serde_json::from_value::<Principal>(json).unwrap().trust(), sent.trust());
+        }
     }
 }

@@ -81,6 +81,12 @@ impl VhostGrant {
         }
     }
 
+    /// Returns whether there is a write pattern other than RabbitMQ's `^$` for none.
+    pub(super) fn has_write_pattern(&self) -> bool {
+        let mut patterns = self.rules.iter().filter_map(|rules| rules.pattern(Access::Write));
+        patterns.any(|pattern| !matches!(pattern.as_str(), "^$" | "^(?:^$)$"))
+    }
+
     pub(super) fn covers(&self, other: &Self) -> bool {
         self.rules.iter().zip(&other.rules).all(|(ours, theirs)| ours.covers(theirs))
             && [Access::Write, Access::Read].into_iter().all(|access| self.covers_keys(other, access))

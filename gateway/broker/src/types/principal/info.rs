@@ -40,11 +40,11 @@ impl Principal {
                 reason: "must be a JSON object of at most 1024 bytes",
             });
         }
-        Arc::make_mut(&mut self.inner).terms.presence_info = Some(json.into());
+        self.identity_mut().presence_info = Some(json.into());
         Ok(())
     }
 
     pub(crate) fn presence_info(&self) -> Option<Arc<str>> {
-        self.inner.terms.presence_info.as_ref().map(|info| Arc::clone(&info.0))
+        self.identity().presence_info.as_ref().map(|info| Arc::clone(&info.0))
     }
 }

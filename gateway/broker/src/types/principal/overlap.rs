@@ -1,9 +1,6 @@
 //! Decides whether the pattern of a subscription can match a topic that a user may read.
 
-use super::Principal;
-use crate::types::error::{Access, BrokerError, Kind};
-use crate::types::name::Name;
-use crate::types::presence_key;
+use crate::types::name_pattern::NamePattern;
 
 /// One step of a topic pattern or a glob.
 #[derive(Clone, Copy, PartialEq)]
@@ -17,36 +14,14 @@ enum Step {
     Optional,
 }
 
-impl Principal {
-    /// Checks that a subscription to these topic patterns can deliver anything. Only permissions that are
-    /// [globs](crate::NamePattern::from_globs) are analysed, and others are assumed to match.
-    ///
-    /// # Errors
-    /// `Forbidden` if no pattern matches any topic that the user may read.
-    pub fn check_patterns(&self, patterns: &[Name], vhost: &Name) -> Result<(), BrokerError> {
-        let readable = self.grant(vhost).and_then(|grant| grant.pattern(Access::Read, Kind::Topic));
-        let can_deliver = |pattern: &Name| {
-            if presence_key::is_reserved(pattern) && !self.sees_presence() {
-                return false;
-            }
-            let pattern = presence_key::topic_of(pattern);
-            readable.is_some_and(|readable| {
-                if !pattern.contains(['*', '#']) {
-                    return readable.is_match(pattern);
-                }
-                let pattern = pattern_steps(pattern);
-                readable
-                    .globs()
-                    .is_none_or(|mut globs| globs.any(|glob| overlaps(&pattern, &glob_steps(glob))))
-            })
-        };
-        match patterns.first() {
-            Some(first) if !patterns.iter().any(can_deliver) => {
-                Err(self.forbidden(Access::Read, Kind::Topic, first, vhost))
-            }
-            _ => Ok(()),
-        }
+/// Returns whether `pattern` can match one of the `readable` topics. Only globs are analysed, and other permissions are
+/// assumed to match a wildcard.
+pub(super) fn can_match(readable: &NamePattern, pattern: &str) -> bool {
+    if !pattern.contains(['*', '#']) {
+        return readable.is_match(pattern);
     }
+    let pattern = pattern_steps(pattern);
+    readable.globs().is_none_or(|mut globs| globs.any(|glob| overlaps(&pattern, &glob_steps(glob))))
 }
 
 /// Puts a dot before every word, so that `#` can stand for no word at all.

@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
-use super::{Principal, ReadScope};
+use super::{Action, Principal};
 use crate::AMQ_TOPIC;
 use crate::types::error::{Access, Kind};
-use crate::types::name::Name;
 use crate::types::read_filter::ReadFilter;
 
 impl Principal {
@@ -15,7 +14,7 @@ impl Principal {
     /// to write a topic also covers that key of `amq.topic`.
     #[must_use]
     pub fn with_client_id(mut self, client_id: &str, vhost: &str) -> Self {
-        let grant = self.topic_grant(vhost, AMQ_TOPIC);
+        let grant = self.rights().topic_grant(vhost, AMQ_TOPIC);
         self.client_keys =
             grant.and_then(|grant| grant.for_client(self.name(), vhost, client_id)).map(Arc::new);
         self.has_client_id = true;
@@ -33,25 +32,11 @@ impl Principal {
         self.has_client_id
     }
 
-    /// Returns whether the user may receive a message that has this key on `amq.topic`.
-    #[must_use]
-    pub fn may_receive(&self, key: &str, vhost: &str) -> bool {
-        (self.allows_name(Access::Read, Kind::Topic, key, vhost) || self.may_bind_topics(vhost))
-            && self.allows_key(Access::Read, AMQ_TOPIC, Some(key), vhost)
-    }
-
-    /// Returns whether [`may_receive`](Self::may_receive) holds for every key.
-    #[must_use]
-    pub fn may_receive_all(&self, vhost: &str) -> bool {
-        (self.read_scope(vhost) == ReadScope::Everything || self.may_bind_topics(vhost))
-            && self.allows_key(Access::Read, AMQ_TOPIC, None, vhost)
-    }
-
     /// Returns the equivalent of [`may_receive`](Self::may_receive), unless that holds for every key, even
     /// without the public topics.
     pub(crate) fn read_filter(&self, vhost: &str) -> Option<ReadFilter> {
-        let (filter, own) = (self.key_filter(vhost), self.own_rights());
-        if !std::ptr::eq(own, self)
+        let filter = self.key_filter(vhost);
+        if let Some(own) = &self.rights().own
             && let Some(own) = own.key_filter(vhost)
         {
             return Some(filter.unwrap_or_else(ReadFilter::unrestricted).with_own(Some(own)));
@@ -63,14 +48,18 @@ impl Principal {
         if self.may_receive_all(vhost) {
             return None;
         }
-        let (grant, mut lists) = (self.grant(vhost), Vec::<Vec<String>>::new());
-        if !self.may_bind_topics(vhost) {
+        let grant = self.rights().grant(vhost);
+        let mut lists = Vec::<Vec<String>>::new();
+        if !self.may(Action::UseName(Access::Read, Kind::Exchange, AMQ_TOPIC), vhost) {
             let names = grant.and_then(|grant| grant.pattern(Access::Read, Kind::Topic));
             lists.push(names.iter().map(ToString::to_string).collect());
         }
         let keys = match &self.client_keys {
             Some(keys) => Some(keys.pattern(Access::Read).map(ToString::to_string)),
-            None => self.topic_grant(vhost, AMQ_TOPIC).map(|grant| grant.read_pattern(self.name(), vhost)),
+            None => self
+                .rights()
+                .topic_grant(vhost, AMQ_TOPIC)
+                .map(|grant| grant.read_pattern(self.name(), vhost)),
         };
         lists.extend(keys.map(Vec::from_iter));
         let rules = grant.into_iter().flat_map(|grant| grant.key_rules(Access::Read));
@@ -82,30 +71,5 @@ impl Principal {
             lists.push(rules);
         }
         Some(ReadFilter::from_json(&serde_json::json!(lists)))
-    }
-
-    /// Returns whether a session of the user may subscribe to a pattern. A wildcard needs only to be able to
-    /// match a readable topic, because each delivery is checked.
-    #[must_use]
-    pub fn may_subscribe(&self, pattern: &str, vhost: &str) -> bool {
-        match pattern.split('.').any(|word| matches!(word, "*" | "#")) {
-            true => {
-                let overlaps =
-                    |pattern| self.check_patterns(&[pattern], &Name::new(vhost).unwrap_or_default()).is_ok();
-                self.may_bind_topics(vhost) || Name::new(pattern).is_ok_and(overlaps)
-            }
-            false => self.may_receive(pattern, vhost),
-        }
-    }
-
-    /// Returns whether the user may publish to the sessions that subscribe to this key.
-    pub(crate) fn may_send_to_sessions(&self, key: &str, vhost: &str) -> bool {
-        let allows = |kind, name| self.allows_name(Access::Write, kind, name, vhost);
-        (allows(Kind::Topic, key) || allows(Kind::Exchange, AMQ_TOPIC))
-            && self.allows_key(Access::Write, AMQ_TOPIC, Some(key), vhost)
-    }
-
-    fn may_bind_topics(&self, vhost: &str) -> bool {
-        self.allows_name(Access::Read, Kind::Exchange, AMQ_TOPIC, vhost)
     }
 }

@@ -25,7 +25,7 @@ use crate::types::ids::Token;
 use crate::types::job::{Job, JobId, JobLogLine, JobPhase, JobState};
 use crate::types::job_message::JOB_COMPLETED_TYPE;
 use crate::types::name::Name;
-use crate::types::principal::Principal;
+use crate::types::principal::{Action, Principal};
 use crate::types::removal::RemovalReason;
 use crate::types::request::{JobChange, JobError, JobEventKind, JobReply};
 
@@ -120,7 +120,7 @@ fn remove_completed(shard: &mut Shard, entry: &JobEntry) {
 pub(super) fn cancel_removed(shard: &mut Shard, vhost: &Name, id: JobId, principal: &Principal) -> JobResult {
     let key = (vhost.clone(), JobId::clone(&id));
     if let Some(removed) = shard.jobs.removed_results.get(&key, shard.ctx.now.mono_ms) {
-        principal.check_indirect(Access::Write, &removed.queue, vhost)?;
+        principal.authorize(Action::UseUnnamedQueue(Access::Write, &removed.queue), vhost)?;
         shard.jobs.removed_results.remove(&key);
     }
     Err(JobError::Unknown(id).into())

@@ -24,7 +24,7 @@ use crate::types::ids::QueueId;
 use crate::types::job::{Job, JobId, JobPhase};
 use crate::types::job_message::JobOutcome;
 use crate::types::name::Name;
-use crate::types::principal::Principal;
+use crate::types::principal::{Action, Principal};
 use crate::types::removal::RemovalReason;
 use crate::types::request::{JobAck, JobError, JobEventKind, JobReply, Reply};
 
@@ -216,7 +216,7 @@ fn removed_result(
 ) -> Result<Option<Bytes>, BrokerError> {
     let key = (vhost.clone(), JobId::clone(&id));
     let removed = shard.jobs.removed_results.get(&key, shard.ctx.now.mono_ms).ok_or(JobError::Unknown(id))?;
-    principal.check_indirect(Access::Read, &removed.queue, vhost)?;
+    principal.authorize(Action::UseUnnamedQueue(Access::Read, &removed.queue), vhost)?;
     Ok(removed.result.clone())
 }
 
@@ -225,7 +225,8 @@ fn reply_to_waits(shard: &mut Shard, entry: &JobEntry) {
     let gate = shard.log.last_lsn();
     for wait in shard.jobs.waits.take_for_job(entry) {
         // The id may have been reused in another queue since the wait began.
-        let allowed = wait.principal.check_indirect(Access::Read, &entry.job.queue, &entry.vhost);
+        let allowed =
+            wait.principal.authorize(Action::UseUnnamedQueue(Access::Read, &entry.job.queue), &entry.vhost);
         let result = allowed.map(|()| Reply::Job(JobReply::Waited(Some(entry.job.result.clone()))));
         reply::send(shard, wait.to, gate, result);
     }

@@ -22,7 +22,7 @@ use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::flow::{ChildFailurePolicy, ChildOutcome};
 use crate::types::job::{Job, JobId, JobPhase, JobReason, JobState};
 use crate::types::name::Name;
-use crate::types::principal::Principal;
+use crate::types::principal::{Action, Principal};
 use crate::types::request::{JobError, JobRequest};
 
 /// A parent that has to fail because its child did.
@@ -77,7 +77,7 @@ pub(super) fn end_foreign_links(
         for parent in jobs.flows.dependents_of(&(vhost.clone(), JobId::clone(id))) {
             let state = shard.log.logged();
             if let Some((_, queue)) = state.jobs.find(vhost, &parent)
-                && !principal.allows(Access::Write, Kind::Queue, queue, vhost)
+                && !principal.may(Action::Use(Access::Write, Kind::Queue, queue), vhost)
                 && flows::find_link(state, vhost, &parent, id).is_some_and(|link| !link.is_awaited)
             {
                 update_link(shard, &(vhost.clone(), parent), id, |link| link.is_resolved = true);

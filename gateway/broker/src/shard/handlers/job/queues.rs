@@ -19,6 +19,7 @@ use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::ids::{ConnectionId, QueueId, Seq};
 use crate::types::job::{JobPhase, JobQueuePolicy};
 use crate::types::name::Name;
+use crate::types::principal::Action;
 use crate::types::properties::{PriorityMode, QueueProperties};
 use crate::types::removal::RemovalReason;
 
@@ -142,7 +143,7 @@ pub(crate) fn reclaim_obliterated_queue(shard: &mut Shard, connection: Connectio
     let mut targets = None;
     let obliterated = shard.log.logged().jobs.obliterated();
     let unused = obliterated.iter().filter_map(|id| shard.log.queue(*id)).find(|queue| {
-        user.allows(Access::Configure, Kind::Queue, &queue.spec.name, vhost)
+        user.may(Action::Use(Access::Configure, Kind::Queue, &queue.spec.name), vhost)
             && is_unused(shard, vhost, queue.id)
             && !targets.get_or_insert_with(|| targeted_queues(shard, vhost)).contains(&queue.id)
     });

@@ -17,7 +17,6 @@ use framegate_storage::Lsn;
 use super::complete::trim_completed;
 use super::query::job_state;
 use super::storage::update_job;
-use crate::AMQ_TOPIC;
 use crate::destination::Forwarding;
 use crate::limits::JOB_RESULT_BYTES_MAX;
 use crate::record::ReplyTo;
@@ -31,7 +30,7 @@ use crate::types::job_message::{
 };
 use crate::types::message::Envelope;
 use crate::types::name::Name;
-use crate::types::principal::Principal;
+use crate::types::principal::{Action, Principal};
 
 /// Returns where to answer a message, if it is a request.
 pub(super) fn reply_to(frame: &Frame) -> Option<Box<ReplyTo>> {
@@ -77,7 +76,7 @@ fn try_send_reply(
     Forwarding { shared: &shard.ctx.shared, topology, principal: worker, vhost }
         .check_targets(&envelope.keys, &targets)
         .map_err(|error| error.to_string())?;
-    if targets.is_empty() && worker.may_send_to_sessions(&to.address, vhost) {
+    if targets.is_empty() && worker.may(Action::SendToSessions(&to.address), vhost) {
         topology.route_reply_to_sessions(vhost, &to.address, &mut targets);
     }
     let is_accepted =
@@ -92,19 +91,15 @@ fn check_address(
     vhost: &Name,
     address: &Name,
 ) -> Result<(), BrokerError> {
-    let as_topic = || worker.check(Access::Write, Kind::Topic, address, vhost);
-    if topology.leads_to_topic(vhost, address, true) && as_topic().is_ok() {
+    if topology.leads_to_topic(vhost, address, true)
+        && worker.may(Action::Use(Access::Write, Kind::Topic, address), vhost)
+    {
         return Ok(());
     }
     if !topology.leads_to_topic(vhost, address, false) {
-        return worker.check_reply(address, vhost);
+        return worker.authorize(Action::Reply(address), vhost);
     }
-    // A permission on a queue's name does not cover the topic of that name.
-    if !worker.allows(Access::Write, Kind::Exchange, "", vhost) {
-        return as_topic();
-    }
-    worker.check_key(Access::Write, "", Some(address), vhost)?;
-    worker.check_key(Access::Write, AMQ_TOPIC, Some(address), vhost)
+    worker.authorize(Action::ReplyToTopic(address), vhost)
 }
 
 fn reply_frame(to: &ReplyTo, outcome: JobOutcome<'_>, bytes_max: usize) -> Result<Frame, String> {

@@ -7,7 +7,7 @@ use crate::shard::sessions::{PendingWill, Session};
 use crate::types::error::BrokerError;
 use crate::types::ids::QueueId;
 use crate::types::kv::ScopedKey;
-use crate::types::principal::Principal;
+use crate::types::principal::{Action, Principal};
 use crate::types::read_filter::ReadFilter;
 use crate::types::session::SessionSpec;
 
@@ -30,7 +30,7 @@ enum Right {
 /// A session is reserved for its owner. Without an owner, any login may take its id, but only the messages of an
 /// anonymous session pass to that login.
 fn right_to(shard: &Shard, session: &Session, principal: &Principal) -> Right {
-    if session.belongs_to(principal) {
+    if session.belongs_to(principal) || (session.trust.is_anonymous() && !session.is_disowned()) {
         return Right::Resume;
     }
     let is_ownerless = shard
@@ -40,7 +40,7 @@ fn right_to(shard: &Shard, session: &Session, principal: &Principal) -> Right {
         .locked()
         .as_ref()
         .is_some_and(|test| test(&session.user, session.account));
-    if is_ownerless && session.is_anonymous() {
+    if is_ownerless && session.has_built_in_user() {
         Right::Resume
     } else if is_ownerless
         || session.is_disowned()
@@ -102,7 +102,12 @@ pub(super) fn check(
             }
             None => filter_bytes(filter.as_ref()) + 2 * key.key.len() as u64,
         };
-    memory::admit_subscriptions(shard, &key.vhost, growth, principal.service_rights().may_write(&key.vhost))?;
+    memory::admit_subscriptions(
+        shard,
+        &key.vhost,
+        growth,
+        principal.may(Action::UseSessionReserve, &key.vhost),
+    )?;
     let will = spec.will.take().map(|will| will::admit(shard, key, will, principal)).transpose()?;
     Ok(Admitted { resumed, filter, will })
 }

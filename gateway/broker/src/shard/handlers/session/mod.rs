@@ -42,7 +42,7 @@ use crate::types::internal::QueueRole;
 use crate::types::kv::ScopedKey;
 use crate::types::message::Envelope;
 use crate::types::name::Name;
-use crate::types::principal::Principal;
+use crate::types::principal::{Principal, Trust};
 use crate::types::read_filter::ReadFilter;
 use crate::types::removal::RemovalReason;
 use crate::types::request::Reply;
@@ -139,6 +139,7 @@ fn open(
             stored::delete_keys(shard, &key);
             let mut session = Session::new(key, principal.name().clone(), spec.expiry_ms, 0);
             (session.account, session.window) = (principal.session_account(), spec.window);
+            session.trust = principal.trust();
             create(shard, session, filter, spec.messages_max)?
         }
     };
@@ -147,6 +148,7 @@ fn open(
     audience::update(shard, queue);
     if let Some(session) = shard.sessions.get_mut(queue) {
         session.user = principal.name().clone();
+        session.trust = principal.trust();
         (session.account, session.expiry_ms, session.window) =
             (principal.session_account(), spec.expiry_ms, spec.window);
         (session.messages_max, session.writer) = (Some(spec.messages_max), writer);
@@ -407,6 +409,12 @@ pub(super) fn distribute(
                 }
                 let mut envelope = envelope.clone();
                 hide_moves(&mut envelope);
+                if let Some(ttl_ms) = targets.untrusted_ttl_ms
+                    && shard.sessions.get(queue).is_some_and(|session| session.trust != Trust::Service)
+                {
+                    envelope.ttl_ms = Some(ttl_ms.get());
+                    envelope.expires_at_ms = envelope.time_ms.saturating_add(ttl_ms.get());
+                }
                 let (lsn, stored) = enqueue::deliver_or_enqueue(shard, queue, &mut envelope, frame, body);
                 shard.sessions.on_queued(queue, lsn);
                 replay::hold_live(shard, queue);

@@ -6,6 +6,7 @@
 //! | object | where | text |
 //! |---|---|---|
 //! | session | queue argument | `[1, namespace, id, user, expiry, offline since]`, optionally with the account, the read filter, and that filter without public topics |
+//! | session of an untrusted login | second queue argument, which release 0.1.3 ignores | `browser`, `anonymous_user` or `anonymous_reader` |
 //! | shared subscription | queue argument | `[1, namespace, "group|pattern"]` |
 //! | subscription | the protocol's namespace | `id|s1|group|pattern|options` |
 //! | unfinished replay | the protocol's namespace | `id|r1|pattern|last retained key or nothing` |
@@ -28,11 +29,19 @@ use crate::types::definition::{QueueProperties, QueueSpec};
 use crate::types::internal::SESSION_QUEUE;
 use crate::types::kv::{KeyRange, KvWrite, ScopedKey};
 use crate::types::name::Name;
+use crate::types::principal::Trust;
 use crate::types::read_filter::ReadFilter;
 use crate::types::session::{Retain, SessionSubscription};
 
 const FORMAT: u32 = 1;
 const ARGUMENT: &str = "framegate.session";
+/// The suffix is the version of this argument's format.
+const TRUST_ARGUMENT: &str = "framegate.trust.1";
+const TRUST: [(&str, Trust); 3] = [
+    ("browser", Trust::Browser),
+    ("anonymous_user", Trust::AnonymousUser),
+    ("anonymous_reader", Trust::AnonymousReader),
+];
 const RETAIN: [(&str, Retain); 3] = [("0", Retain::Unchanged), ("1", Retain::Replace), ("2", Retain::Clear)];
 
 /// The owner of a hidden queue.
@@ -90,7 +99,12 @@ pub(super) fn session_spec(
         parts.extend(filter.map(ReadFilter::to_json));
         parts.extend(filter.and_then(ReadFilter::own).map(ReadFilter::to_json));
     }
-    queue_spec(&argument, durable, length_max)
+    let mut spec = queue_spec(&argument, durable, length_max);
+    if let Some((text, _)) = TRUST.iter().find(|(_, trust)| durable && *trust == session.trust) {
+        spec.properties.arguments.reserve_exact(1);
+        spec.properties.arguments.push((Name::from_static(TRUST_ARGUMENT), (*text).to_owned()));
+    }
+    spec
 }
 
 pub(super) fn group_spec(key: &ScopedKey, length_max: Option<u64>) -> QueueSpec {
@@ -120,6 +134,9 @@ pub(super) fn parse_queue(state: &QueueState) -> Option<QueueOwner> {
             }
             session.may_have_leftovers = true;
             session.account = login.first().map_or(Some(0), serde_json::Value::as_u64)?;
+            let stored_trust = state.spec.properties.argument(TRUST_ARGUMENT);
+            let known_trust = TRUST.iter().find(|(text, _)| Some(*text) == stored_trust);
+            session.trust = known_trust.map_or(Trust::Service, |(_, trust)| *trust);
             let own = login.get(2).map(ReadFilter::from_json);
             let filter = login.get(1).map(|lists| ReadFilter::from_json(lists).with_own(own));
             Some(QueueOwner::Session(Box::new(session), filter))

@@ -14,7 +14,7 @@ use crate::types::footprint;
 use crate::types::ids::QueueId;
 use crate::types::kv::ScopedKey;
 use crate::types::name::Name;
-use crate::types::principal::Principal;
+use crate::types::principal::{Action, Principal};
 use crate::types::removal::RemovalReason;
 use crate::types::request::Reply;
 use crate::types::session::SessionSubscription;
@@ -83,7 +83,7 @@ fn admit(
         shard,
         &session.key.vhost,
         bytes,
-        principal.service_rights().may_write(&session.key.vhost),
+        principal.may(Action::UseSessionReserve, &session.key.vhost),
     )
 }
 

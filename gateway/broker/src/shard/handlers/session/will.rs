@@ -22,7 +22,7 @@ use crate::types::ids::QueueId;
 use crate::types::kv::{KvWrite, ScopedKey};
 use crate::types::message::Envelope;
 use crate::types::name::Name;
-use crate::types::principal::{Principal, Revocation};
+use crate::types::principal::{Action, Principal, Revocation};
 use crate::types::session::{Retain, Will};
 
 /// Checks that a will fits the budget of sessions.
@@ -124,7 +124,9 @@ fn is_still_allowed(shard: &Shard, key: &ScopedKey, will: &PendingWill) -> bool 
     let client_id = if login.client_id.is_empty() { session_id } else { login.client_id.as_str() };
     contain("login restorer", || restore(&login.reference)).flatten().is_some_and(|principal| {
         principal.revocation(&key.vhost).is_none()
-            && principal.with_client_id(client_id, &key.vhost).may_send_to_sessions(&will.key, &key.vhost)
+            && principal
+                .with_client_id(client_id, &key.vhost)
+                .may(Action::SendToSessions(&will.key), &key.vhost)
     })
 }
 
