@@ -51,6 +51,49 @@ fn anonymous_session_passes_to_the_first_user_who_resumes_it() {
     login("a", "names").resume(&gateway);
 }
 
+/// Starts a server whose MQTT clients may connect without credentials, as the user `dev`.
+fn start_with_anonymous_user(config: &str) -> Gateway {
+    let listener = "[listeners.mqtt]\naddr = '127.0.0.1:0'\nanonymous_user = 'dev'\n";
+    let user = "[[auth.users]]\nname = 'dev'\npermissions = [{ vhost = '/', write = '^t$', read = '^t$' }]\n";
+    Gateway::start_with(Options::default().config(&format!("{config}\n{listener}{user}{USERS}")))
+}
+
+#[test]
+fn session_of_an_anonymous_user_passes_to_a_login_also_while_connected_or_after_a_kill() {
+    let gateway = start_with_anonymous_user("");
+    for id in ["offline", "killed"] {
+        subscriber(&gateway, &v3(id).stored(), "t", 1).disconnect();
+    }
+    v3("").open(&gateway).publish(&message("t", "kept"));
+    let mut online = subscriber(&gateway, &v5("online").stored(), "t", 1);
+    let login = |id: &str| v3(id).stored().with_login("", "root");
+    assert_eq!(login("offline").resume(&gateway).take().body(), "kept");
+    let _successor = login("online").resume(&gateway);
+    assert_eq!(online.closed().code, 0x8e);
+    for id in ["offline", "online"] {
+        assert_eq!(v3(id).stored().code(&gateway), 5, "{id} now has an owner");
+    }
+
+    let gateway = gateway.kill_and_restart();
+    assert_eq!(login("killed").resume(&gateway).take().body(), "kept");
+    assert_eq!(v3("offline").stored().code(&gateway), 5);
+}
+
+#[test]
+fn clients_of_an_anonymous_user_leave_half_of_the_sessions_and_connections_to_logins() {
+    let gateway = start_with_anonymous_user("[protocols.mqtt]\nsessions_max = 4");
+    let codes = ["a", "b", "c"].map(|id| v3(id).stored().code(&gateway));
+    assert_eq!(codes, [0, 0, 3]);
+    let codes = ["c", "d", "e"].map(|id| v3(id).stored().with_login("", "root").code(&gateway));
+    assert_eq!(codes, [0, 0, 3]);
+
+    let gateway = start_with_anonymous_user("");
+    call(&gateway, "root", "PUT /admin/v1/limits", &json!({"connections_max": 4}));
+    let _open = ["a", "b"].map(|id| v5(id).open(&gateway));
+    assert!(v5("c").try_open(&gateway).is_err());
+    v5("c").with_login("", "root").open(&gateway);
+}
+
 #[test]
 fn sessions_are_deleted_with_their_token() {
     let gateway = start(USERS);

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use framegate_adaptor_api::{Authenticator, Credentials, LoginError, Mount, ProtocolPlugin, Serve};
 use framegate_broker::Principal;
+use framegate_broker::internal::Trust;
 use futures_util::future::BoxFuture;
 
 use super::plan::ListenerPlan;
@@ -70,7 +71,7 @@ impl Authenticator for AnonymousUser {
                     result => return result,
                 }
             }
-            self.users.authenticate(&self.login, false).await
+            Ok(self.users.authenticate(&self.login, false).await?.with_trust(Trust::AnonymousUser))
         })
     }
 
