@@ -17,6 +17,11 @@ mod error;
 mod flow;
 mod history;
 pub mod identity;
+/// Items that only framegate's own crates use. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::identity::revocations::JwtRevocation;
+}
 mod lists;
 mod model;
 mod nodes;

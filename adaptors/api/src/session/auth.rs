@@ -56,6 +56,18 @@ pub trait Authenticator: Send + Sync + 'static {
         Box::pin(ready(Err(RevokeError::NotFound("this server has no JWT users".to_owned()))))
     }
 
+    /// Like [`revoke`](Self::revoke), but also refuses the tokens in every other vhost, and their tags.
+    #[doc(hidden)]
+    fn revoke_everywhere<'a>(
+        &'a self,
+        actor: &'a Principal,
+        vhost: &'a str,
+        user: &'a str,
+        ttl: Duration,
+    ) -> BoxFuture<'a, Result<(), RevokeError>> {
+        self.revoke(actor, vhost, user, ttl)
+    }
+
     /// Returns whether a vhost is known to exist. [`select_vhost`](crate::sharding::select_vhost) asks after
     /// a login, so that it finds a vhost that was created after the client connected.
     fn has_vhost(&self, _vhost: &str) -> bool {

@@ -7,6 +7,7 @@ use axum::http::{Response, StatusCode};
 use axum::response::IntoResponse as _;
 use framegate_adaptor_api::http::unwatch_login;
 use framegate_adaptor_api::{Client, RevokeError};
+use framegate_broker::internal::Action;
 
 use super::Context;
 use super::problem::Problem;
@@ -15,10 +16,7 @@ use crate::limits::{REVOCATION_TTL_DEFAULT, REVOCATION_TTL_MAX};
 
 pub(super) fn authorize(client: &Client) -> Result<(), Problem> {
     let Client { principal, vhost, .. } = client;
-    // No permission on names is enough, because browsers may have those too. Public topics admit every user to
-    // their vhost, so they do not count.
-    let has_tag = principal.has_tag("revoker") || principal.has_tag("administrator");
-    if !has_tag || !principal.own_rights().may_enter(vhost) {
+    if !principal.may(Action::Revoke, vhost) {
         let detail =
             format!("revoking needs the tag revoker, and read, write or configure access in vhost '{vhost}'");
         return Err(Problem::new(403, "forbidden", detail));
@@ -38,7 +36,13 @@ pub(super) async fn revoke(
     let ttl = ttl_s.map_or(REVOCATION_TTL_DEFAULT, Duration::from_secs);
     // A caller that revokes itself still gets the result.
     unwatch_login();
-    match context.http.authenticator.revoke(principal, vhost, user, ttl).await {
+    let authenticator = &context.http.authenticator;
+    let revocation = if query.get("vhost").is_none() && principal.may(Action::RevokeEverywhere, vhost) {
+        authenticator.revoke_everywhere(principal, vhost, user, ttl)
+    } else {
+        authenticator.revoke(principal, vhost, user, ttl)
+    };
+    match revocation.await {
         Ok(()) => Ok(StatusCode::NO_CONTENT.into_response()),
         Err(RevokeError::NotFound(detail)) => Err(Problem::new(404, "not_found", detail)),
         Err(RevokeError::Limit(detail)) => Err(Problem::new(429, "limit", detail)),

@@ -294,7 +294,10 @@ fn stream(id: &str, summary: &str) -> Operation {
 
 fn revoke() -> Operation {
     Operation::new("revokeUser", "Closes the connections of a JWT user, and refuses its earlier tokens")
-        .description("Applies to one vhost. The caller needs the tag `revoker` or `administrator`.")
+        .description(
+            "The caller needs the tag `revoker` or `administrator`. Without `vhost`, an administrator revokes the whole \
+             tokens, including their tags. Any other call applies to one vhost.",
+        )
         .path("user", "`jwt:` followed by the subject", schemas::name())
         .query(
             "ttl",

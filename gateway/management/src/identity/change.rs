@@ -125,6 +125,9 @@ pub enum Change {
         issued_before_ms: u64,
         /// When the revocation is forgotten.
         expires_at_ms: u64,
+        /// Whether the tokens are also refused in every other vhost, and lose their tags.
+        #[serde(default)]
+        is_everywhere: bool,
     },
 }
 

@@ -145,9 +145,12 @@ impl Editor<'_> {
                 Ok(Outcome::Updated)
             }
             Change::DeleteVhost { name } => self.delete_vhost(name),
-            Change::RevokeJwts { user, vhost, issued_before_ms, expires_at_ms } => {
+            Change::RevokeJwts { user, vhost, issued_before_ms, expires_at_ms, is_everywhere } => {
                 self.check_vhost(vhost)?;
                 let cutoff = Cutoff { issued_before_ms: *issued_before_ms, expires_at_ms: *expires_at_ms };
+                if *is_everywhere {
+                    revocations::add(&mut self.records.revocations, user, ANY_VHOST, cutoff, self.now_ms)?;
+                }
                 revocations::add(&mut self.records.revocations, user, vhost, cutoff, self.now_ms)
             }
             Change::SetClusterName { name } => {

@@ -18,7 +18,7 @@ mod model;
 mod mosquitto_hash;
 mod password;
 mod records;
-mod revocations;
+pub(crate) mod revocations;
 mod service;
 mod totals;
 mod vhosts;

@@ -1,4 +1,4 @@
-//! Revokes the earlier tokens of a JWT user in one vhost.
+//! Revokes the earlier tokens of a JWT user, in one vhost or everywhere.
 //!
 //! A revocation is a change of the directory, so it reaches every node and closes connections in the same way as the
 //! deletion of a user.
@@ -15,15 +15,68 @@ use tokio::time::sleep;
 use super::edit::check_count;
 use super::limits::{REVOCATIONS_MAX, VHOST_REVOCATIONS_MAX};
 use super::records::Table;
-use super::{Change, Directory, Identity, IdentityError, JWT_USER_PREFIX, Outcome};
+use super::{ANY_VHOST, Change, Directory, Identity, IdentityError, JWT_USER_PREFIX, Outcome};
 
-/// The revocations of one user, by vhost.
+/// How far ahead an issuer's clock may be for a revocation to wait until the tokens in use are no longer in the future.
+const CLOCK_LEAD_MAX_MS: u64 = 5000;
+
+/// The revocations of one user, by vhost. The entry `*` refuses the whole token. Release 0.1.3 does not know that
+/// entry, so the vhost of the request always gets one too.
 pub(super) type Cutoffs = BTreeMap<String, Cutoff>;
 
 #[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(super) struct Cutoff {
     pub(super) issued_before_ms: u64,
     pub(super) expires_at_ms: u64,
+}
+
+impl Cutoff {
+    /// An issue time in the future is wrong, so it cannot show that a token is newer than the revocation.
+    fn covers(&self, issued_at_ms: u64, now_ms: u64) -> bool {
+        (issued_at_ms < self.issued_before_ms || issued_at_ms > now_ms) && now_ms < self.expires_at_ms
+    }
+}
+
+/// A request to revoke the tokens of a JWT user.
+#[derive(Debug)]
+pub struct JwtRevocation<'a> {
+    actor: &'a Principal,
+    vhost: &'a str,
+    user: &'a str,
+    ttl: Duration,
+    is_everywhere: bool,
+    /// The issue time of the newest token that must be refused.
+    issued_until_ms: u64,
+}
+
+impl<'a> JwtRevocation<'a> {
+    /// Revokes the tokens that were issued until now, in one vhost.
+    #[must_use]
+    pub fn new(actor: &'a Principal, vhost: &'a str, user: &'a str, ttl: Duration) -> Self {
+        Self { actor, vhost, user, ttl, is_everywhere: false, issued_until_ms: now_ms() }
+    }
+
+    /// Extends the revocation to every vhost, and to the tags.
+    #[must_use]
+    pub fn everywhere(self) -> Self {
+        Self { is_everywhere: true, ..self }
+    }
+
+    /// Extends the revocation to those `logins` whose issuer's clock is a little fast. Their tokens would otherwise
+    /// work again a moment later, once their issue time has passed.
+    #[must_use]
+    pub fn covering(self, logins: &[Principal]) -> Self {
+        let latest_ms = self.issued_until_ms + CLOCK_LEAD_MAX_MS;
+        let issue_times =
+            logins.iter().filter_map(Principal::issued_at_ms).filter(|at_ms| *at_ms <= latest_ms);
+        Self { issued_until_ms: issue_times.fold(self.issued_until_ms, u64::max), ..self }
+    }
+
+    /// Returns the user, such as `jwt:ann`.
+    #[must_use]
+    pub fn user(&self) -> &'a str {
+        self.user
+    }
 }
 
 /// Records a revocation, and removes those that have expired. Revoking a user again never makes a token valid sooner.
@@ -73,20 +126,31 @@ impl Identity {
         user: &str,
         ttl: Duration,
     ) -> Result<(), RevokeError> {
+        self.apply_revocation(JwtRevocation::new(actor, vhost, user, ttl)).await
+    }
+
+    /// Like [`revoke_jwts`](Self::revoke_jwts), with more options.
+    #[doc(hidden)]
+    pub async fn apply_revocation(&self, revocation: JwtRevocation<'_>) -> Result<(), RevokeError> {
+        let JwtRevocation { actor, vhost, user, ttl, is_everywhere, issued_until_ms } = revocation;
         if !user.starts_with(JWT_USER_PREFIX) || Name::declared(user).is_err() {
             let user: String = user.chars().take(80).collect();
             return Err(RevokeError::NotFound(format!("{user:?} is not a JWT user; expected jwt:SUBJECT")));
         }
         // `iat` usually counts whole seconds, so only the start of a second separates earlier tokens from later ones.
         // Waiting for it lets a client that is disconnected log in with a new token at once.
-        let called_at_ms = now_ms();
-        let issued_before_ms = (called_at_ms + 1).next_multiple_of(1000);
-        sleep(Duration::from_millis(issued_before_ms - called_at_ms)).await;
+        let issued_before_ms = (issued_until_ms + 1).next_multiple_of(1000);
+        sleep(Duration::from_millis(issued_before_ms.saturating_sub(now_ms()))).await;
 
         let expires_at_ms =
             issued_before_ms.saturating_add(u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
-        let change =
-            Change::RevokeJwts { user: user.into(), vhost: vhost.into(), issued_before_ms, expires_at_ms };
+        let change = Change::RevokeJwts {
+            user: user.into(),
+            vhost: vhost.into(),
+            issued_before_ms,
+            expires_at_ms,
+            is_everywhere,
+        };
         self.apply(actor, vec![change]).await.map_err(|error| match error {
             IdentityError::NotFound { .. } => RevokeError::NotFound(error.to_string()),
             IdentityError::Conflict(detail) => RevokeError::Limit(detail),
@@ -95,6 +159,7 @@ impl Identity {
             }
         })?;
         let actor = actor.name().as_str();
+        let vhost = if is_everywhere { ANY_VHOST } else { vhost };
         tracing::info!(user = actor, action = "revoke JWTs", vhost, object = user, "administrative change");
         Ok(())
     }
@@ -109,10 +174,15 @@ impl Directory {
         cutoffs
             .into_iter()
             .flat_map(|cutoffs| cutoffs.iter())
-            .filter(move |(_, cutoff)| {
-                issued_at_ms < cutoff.issued_before_ms && now_ms() < cutoff.expires_at_ms
-            })
+            .filter(move |(_, cutoff)| cutoff.covers(issued_at_ms, now_ms()))
             .map(|(vhost, _)| vhost.as_str())
+    }
+
+    /// Returns whether the JWT of `login` is revoked as a whole.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_revoked_everywhere(&self, login: &Principal) -> bool {
+        self.revoked_vhosts(login).any(|vhost| vhost == ANY_VHOST)
     }
 
     /// Returns the revocations in the form of [`stored_entries`](Self::stored_entries).

@@ -1,7 +1,10 @@
 //! Validation, atomicity and durability of changes, and the end of anonymous access.
 
+use std::time::Duration;
+
 use framegate_broker::{Follower, Revocation};
 use framegate_management::identity::{NewToken, Source};
+use framegate_management::internal::JwtRevocation;
 
 use super::*;
 
@@ -100,6 +103,22 @@ async fn revocations_of_format_1_are_read_and_hidden_from_release_0_1_2() {
         [("revocation/jwt:ann".to_owned(), STORED.to_owned())]
     );
     assert!(directory.stored_entries().unwrap().iter().all(|(key, _)| key == "settings"));
+}
+
+#[tokio::test]
+async fn revocation_of_a_whole_token_also_names_a_vhost_for_release_0_1_3() {
+    let server = Server::secured().await;
+    let actor = admin("root");
+    let revocation = JwtRevocation::new(&actor, "/", "jwt:ann", Duration::from_secs(3600)).everywhere();
+    server.identity.apply_revocation(revocation).await.unwrap();
+
+    let server = server.restart(with_root("secret")).await;
+    let directory = server.identity.directory();
+    assert!(directory.is_revoked_everywhere(&admin("jwt:ann").with_issue_time_ms(1)));
+    let (_, stored) = &directory.stored_revocations().unwrap()[0];
+    let stored: serde_json::Value = serde_json::from_str(stored).unwrap();
+    assert!(stored["/"]["issued_before_ms"].is_u64(), "{stored}");
+    assert_eq!(stored["*"], stored["/"]);
 }
 
 #[tokio::test]

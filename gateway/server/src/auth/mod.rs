@@ -15,6 +15,7 @@ use std::time::Duration;
 use framegate_adaptor_api::{Authenticator, Credentials, LoginError, RevokeError, now_ms};
 use framegate_broker::{Principal, Revocation};
 use framegate_management::identity::{GUEST, Identity, JWT_USER_PREFIX};
+use framegate_management::internal::JwtRevocation;
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -98,6 +99,14 @@ impl Logins {
         } else {
             principal
         }
+    }
+
+    fn revoke_jwts<'a>(&'a self, revocation: JwtRevocation<'a>) -> BoxFuture<'a, Result<(), RevokeError>> {
+        if !self.jwt.is_configured() {
+            return Box::pin(ready(Err(RevokeError::NotFound("[auth.jwt] is not configured".to_owned()))));
+        }
+        let known_logins = self.jwt.principals(revocation.user());
+        Box::pin(self.identity.apply_revocation(revocation.covering(&known_logins)))
     }
 
     async fn login(&self, credentials: &Credentials, anonymous: bool) -> Result<Principal, LoginError> {
@@ -185,8 +194,20 @@ impl Authenticator for Logins {
     ) -> BoxFuture<'a, Result<(), RevokeError>> {
         match &self.supplied {
             Some(supplied) => supplied.revoke(actor, vhost, user, ttl),
-            None if self.jwt.is_configured() => Box::pin(self.identity.revoke_jwts(actor, vhost, user, ttl)),
-            None => Box::pin(ready(Err(RevokeError::NotFound("[auth.jwt] is not configured".to_owned())))),
+            None => self.revoke_jwts(JwtRevocation::new(actor, vhost, user, ttl)),
+        }
+    }
+
+    fn revoke_everywhere<'a>(
+        &'a self,
+        actor: &'a Principal,
+        vhost: &'a str,
+        user: &'a str,
+        ttl: Duration,
+    ) -> BoxFuture<'a, Result<(), RevokeError>> {
+        match &self.supplied {
+            Some(supplied) => supplied.revoke_everywhere(actor, vhost, user, ttl),
+            None => self.revoke_jwts(JwtRevocation::new(actor, vhost, user, ttl).everywhere()),
         }
     }
 

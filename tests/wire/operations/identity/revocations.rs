@@ -65,3 +65,59 @@ fn only_a_revoker_revokes_and_only_in_its_vhost() {
     let statuses = tokens.map(|token| ["/", "other"].map(|vhost| publish(&gateway, &token, vhost).status));
     assert_eq!(statuses, [[202, 403], [401, 401], [202, 403]]);
 }
+
+#[test]
+fn administrator_revokes_the_whole_token_unless_it_names_a_vhost() {
+    let gateway = start(&format!("vhosts = ['/', 'other']\n{}", jwt::hmac_config()));
+    let full = "tag:administrator configure:vhost:* write:vhost:* read:vhost:*";
+    let revoker = token("backend", "tag:revoker write:vhost:*");
+    // The statuses of creating a token, and of publishing in each vhost.
+    let cases = [
+        ("full", full, "root-secret", "", [401, 401, 401]),
+        ("tags", "tag:administrator", "root-secret", "", [401, 401, 401]),
+        ("elsewhere", "write:vhost:other", "root-secret", "", [401, 401, 401]),
+        ("named", full, "root-secret", "?vhost=/", [201, 403, 202]),
+        ("moderated", full, &revoker, "", [201, 403, 202]),
+    ];
+    let tokens = cases.map(|(user, scope, ..)| token(user, scope));
+    let connection = log_in(&gateway, "full", &tokens[0], "other");
+    for (user, _, actor, query, _) in cases {
+        assert_eq!(post(&gateway, actor, &format!("users/jwt:{user}/revoke{query}")).status, 204, "{user}");
+    }
+    assert_closed(connection, "the token was revoked");
+
+    let check = |gateway: &Gateway, round: &str| {
+        for ((user, .., expected), token) in cases.iter().zip(&tokens) {
+            let new_token = json!({"name": format!("{user}-{round}"), "tags": ["administrator"]});
+            let created =
+                send(gateway, "http", &format!("Bearer {token}"), "POST /admin/v1/tokens", &new_token);
+            let [default, other] = ["/", "other"].map(|vhost| publish(gateway, token, vhost).status);
+            assert_eq!([created.status, default, other], *expected, "{user}");
+        }
+        assert!(is_accepted(gateway, &format!("Bearer {}", token("tags", "tag:administrator"))));
+    };
+    check(&gateway, "before");
+    check(&gateway.kill_and_restart(), "after");
+}
+
+#[test]
+fn token_from_the_future_counts_as_earlier_than_a_revocation() {
+    let gateway = start(&jwt::hmac_config());
+    let now_s = get_current_timestamp();
+    let fast_clock_s = now_s + 3;
+    let issued =
+        |user: &str, iat: u64| jwt::token(json!({"sub": user, "scope": "publish:topic:t", "iat": iat}));
+    for (user, iat) in [("fast", fast_clock_s), ("milliseconds", now_s * 1000), ("hour", now_s + 3600)] {
+        let earlier = issued(user, iat);
+        let connection = log_in(&gateway, user, &earlier, "/");
+        assert_eq!(post(&gateway, "root-secret", &format!("users/jwt:{user}/revoke?vhost=/")).status, 204);
+        assert_closed(connection, "the token was revoked");
+        assert_eq!(publish(&gateway, &earlier, "/").json()["reason"], "token_revoked", "{user}");
+        assert_eq!(publish(&gateway, &token(user, "publish:topic:t"), "/").status, 202, "{user}");
+    }
+    let refusal = publish(&gateway, &issued("milliseconds", now_s * 1000), "/").text();
+    assert!(refusal.contains("iat is in the future"), "{refusal}");
+
+    wait_until("the issue time to pass", || (get_current_timestamp() > fast_clock_s).then_some(()));
+    assert_eq!(publish(&gateway, &issued("fast", fast_clock_s), "/").status, 401);
+}

@@ -168,21 +168,29 @@ impl JwtLogins {
         Ok(with_claims(principal).with_validator(Arc::new(validator)))
     }
 
-    /// Removes the vhosts in which a token is revoked from its login, and refuses the token if none is left.
+    /// Refuses a token that is revoked everywhere, or in all of its vhosts. Otherwise removes the vhosts in which it is.
     fn apply_revocations(&self, login: Principal) -> Result<Principal, LoginError> {
         let detail = match login.issued_at_ms() {
             Some(0) => "the token was revoked; a new token of this user needs the claim iat",
+            Some(at_ms) if at_ms > now_ms() => {
+                "the token was revoked; its iat is in the future, so check that it counts seconds, and the issuer's clock"
+            }
             _ => "the token was revoked",
         };
         let directory = self.identity.directory();
-        let remaining = directory.revoked_vhosts(&login).try_fold(login, Principal::without_vhost);
+        let remaining = if directory.is_revoked_everywhere(&login) {
+            None
+        } else {
+            directory.revoked_vhosts(&login).try_fold(login, Principal::without_vhost)
+        };
         remaining.ok_or_else(|| LoginError::Token(TokenFault::Revoked, detail.to_owned()))
     }
 
-    /// Returns whether a login still has permissions in a vhost in which its token is revoked.
+    /// Returns whether a login still has rights that a revocation has removed, in `vhost` or everywhere.
     pub(super) fn is_revoked(&self, login: &Principal, vhost: &str) -> bool {
-        self.identity.directory().revoked_vhosts(login).any(|revoked| revoked == vhost)
-            && login.may_enter(vhost)
+        let directory = self.identity.directory();
+        directory.is_revoked_everywhere(login)
+            || (directory.revoked_vhosts(login).any(|revoked| revoked == vhost) && login.may_enter(vhost))
     }
 
     /// Returns the existing vhosts that scopes select by a pattern.

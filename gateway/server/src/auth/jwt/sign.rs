@@ -19,7 +19,8 @@ use crate::terminal;
 pub(crate) enum JwtCommand {
     /// Print a signed token. The key, issuer and audience come from [auth.jwt] unless flags name them.
     Sign(Box<SignArgs>),
-    /// Close a user's connections to a vhost, and refuse the user's earlier tokens there.
+    /// Close a user's connections, and refuse the user's earlier tokens. This applies everywhere if you are an
+    /// administrator and select no vhost, and otherwise to one vhost.
     Revoke(Box<RevokeArgs>),
 }
 

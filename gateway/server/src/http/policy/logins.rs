@@ -203,6 +203,16 @@ impl Authenticator for AuditedAuthenticator {
         self.inner.revoke(actor, vhost, user, ttl)
     }
 
+    fn revoke_everywhere<'a>(
+        &'a self,
+        actor: &'a Principal,
+        vhost: &'a str,
+        user: &'a str,
+        ttl: Duration,
+    ) -> BoxFuture<'a, Result<(), RevokeError>> {
+        self.inner.revoke_everywhere(actor, vhost, user, ttl)
+    }
+
     fn allows_anonymous(&self) -> bool {
         self.inner.allows_anonymous()
     }
