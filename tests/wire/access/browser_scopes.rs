@@ -84,6 +84,83 @@ fn a_browser_cannot_take_the_events_of_a_backend() {
 }
 
 #[test]
+fn a_browser_cannot_hide_its_events_from_a_backend_with_a_lifetime_or_a_delay() {
+    let fixture = &start("");
+    let gateway = &fixture.gateway;
+    let mut root = fixture.messagex("root");
+    for (queue, key) in [("archive", "rooms.1"), ("clock", "clock")] {
+        root.declare(queue);
+        root.ok("QUEUE_BIND", json!({"queueName": queue, "exchangeName": "amq.topic", "routingKey": key}));
+    }
+    let poll_group = "GET /v1/topics/rooms.1/events?group=moderation&ack=auto&wait=0&max=100";
+    fixture.ok("root", "http", poll_group, Value::Null);
+    let webhook = json!({"config": {"topic": "rooms.1"}, "sink": fixture.receiver.url()});
+    fixture.ok("root", "http", "POST /v1/subscriptions", webhook);
+    let ann = jwt("ann", BROWSER, 3600.0);
+    let session = |id: &str, token: &str| mqtt::v5(id).stored().with_login("", token);
+    for (id, token) in [("backend", "root"), ("device", &ann)] {
+        let mut client = session(id, token).open(gateway);
+        client.subscribe("rooms/1", 1);
+        client.disconnect();
+    }
+
+    let bearer = format!("Bearer {ann}");
+    for (name, value) in [("ce-emttl", "1"), ("ce-expirytime", "2001-01-01T00:00:00Z")] {
+        let headers = [
+            ("Authorization", bearer.as_str()),
+            ("Content-Type", "text/plain"),
+            ("ce-type", "m"),
+            (name, value),
+        ];
+        let response =
+            http::request(&gateway.address("http"), "POST", "/v1/topics/rooms.1/events", &headers, b"x");
+        assert_eq!(response.status, 202, "{}", response.text());
+    }
+    let commands = [
+        ("stomp", "SEND", json!({"destination": "/topic/rooms.1", "expiration": "1", "persistent": "true"})),
+        (
+            "stomp",
+            "SEND",
+            json!({"destination": "/topic/rooms.1", "x-delay": "86400000", "persistent": "true"}),
+        ),
+        (
+            "messagex",
+            "TOPIC_PUBLISH",
+            json!({"topic": "rooms.1", "body": 1, "properties": {"expiration": 1}}),
+        ),
+        (
+            "messagex",
+            "PUBLISH",
+            json!({"exchangeName": "amq.topic", "routingKey": "rooms.1", "body": 1, "properties": {"expiration": 1}}),
+        ),
+    ];
+    for (protocol, command, fields) in commands {
+        Client::new(fixture, &ann).send(protocol, command, fields).expect(command);
+    }
+    let brief = |topic: &str| mqtt::message(topic, "x").with_number(mqtt::MESSAGE_EXPIRY, 1);
+    mqtt::v5("").with_login("", &ann).open(gateway).publish(&brief("rooms/1"));
+    let sent = 7;
+    let only_delayed = 1;
+
+    // A lifetime applies if the token has `write` for the topic, even beside a browser scope.
+    let service = jwt("service", "publish:topic:# write:topic:clock", 3600.0);
+    mqtt::v5("").with_login("", &service).open(gateway).publish(&brief("clock"));
+    let ready = |queue: &str| {
+        fixture.ok("root", "http", &format!("GET /admin/v1/queues/{queue}"), Value::Null)["ready"].clone()
+    };
+    wait_until("the service's message to expire", || (ready("clock") == 0).then_some(()));
+
+    assert_eq!(ready("archive"), sent);
+    assert_eq!(fixture.ok("root", "http", poll_group, Value::Null).as_array().map(Vec::len), Some(sent));
+    for _ in 0..sent {
+        assert_eq!(fixture.receiver.post().json()["framegateuser"], "jwt:ann");
+    }
+    assert_eq!(session("backend", "root").resume(gateway).take_all().len(), sent);
+    assert_eq!(session("device", &ann).resume(gateway).take_all().len(), only_delayed);
+    wait_until("the warning", || gateway.log().contains("regardless of its lifetime or delay").then_some(()));
+}
+
+#[test]
 fn a_browser_creates_a_limited_number_of_topics_and_a_backend_any_number() {
     let fixture = &start("[auth.jwt.browser_limits]\npublishes_per_second = 0\n");
     let ann = jwt("ann", BROWSER, 3600.0);

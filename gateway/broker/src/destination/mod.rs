@@ -16,6 +16,7 @@ mod request;
 mod route;
 mod session;
 mod subscription;
+mod timing;
 mod validation;
 
 use std::ops::Deref;

@@ -9,6 +9,7 @@ use framegate_storage::StoredBody;
 use super::creation::Creation;
 use super::forwarding::Forwarding;
 use super::identity::identify;
+use super::timing::restrict_timing;
 use crate::AMQ_TOPIC;
 use crate::limits::DEATHS_MAX;
 use crate::metrics::Metrics;
@@ -126,6 +127,9 @@ pub(crate) fn resolve_publish(
         }
     }
     let mut targets = Targets::default();
+    if publish.ttl_ms.is_some() || publish.delay_ms > 0 {
+        targets.untrusted_ttl_ms = restrict_timing(shared, &topology, principal, vhost, &mut publish);
+    }
     let relayed = internal::is_relay(principal).then(|| {
         let is_to_queue = publish.exchange.is_empty();
         let is_as_published = publish.keys.get(1).is_some_and(|name| *name == internal::RELAY_AS_PUBLISHED);

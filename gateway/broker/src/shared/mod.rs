@@ -40,6 +40,7 @@ use crate::histogram::Latencies;
 use crate::limits::{Limits, PACING_LATENCY_MS};
 use crate::metrics::Metrics;
 use crate::presence;
+use crate::rate_limit::LogLimit;
 use crate::routing::{Topology, TopologyEditor};
 use crate::trace::Tracer;
 use crate::types::arguments::QueueType;
@@ -99,6 +100,8 @@ pub(crate) struct Shared {
     pub(crate) messages: MessageCounters,
     pub(crate) refusals: LimitRefusals,
     pub(crate) user_rates: UserRates,
+    /// Limits the warnings about a browser's lifetime or delay.
+    pub(crate) timing_log_limit: LogLimit,
     pub(crate) churn: ChurnCounter,
     /// Set once the broker rejects new publishes.
     pub(crate) stopping: AtomicBool,
@@ -185,6 +188,7 @@ impl Shared {
             messages: MessageCounters::default(),
             refusals: LimitRefusals::default(),
             user_rates: UserRates::new(),
+            timing_log_limit: LogLimit::new(std::time::Duration::from_secs(3600), 1),
             churn: ChurnCounter::default(),
             stopping: AtomicBool::new(false),
             unread: Arc::default(),
