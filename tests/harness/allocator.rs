@@ -1,6 +1,7 @@
-//! The product's allocator, with a count of the allocations and reallocations of all threads.
+//! The product's allocator, with counts of the allocations and the live heap bytes of all threads.
 //!
-//! With `COUNT_ALLOCATIONS=1`, the count appears in `/metrics` as `framegate_allocator_allocations_total`.
+//! With `COUNT_ALLOCATIONS=1`, they appear in `/metrics` as `framegate_allocator_allocations_total`, which includes
+//! reallocations, and `framegate_allocator_live_bytes_total`.
 
 use framegate_adaptor_api::{ServerCounterPlugin, ServerState, inventory};
 use mimalloc::MiMalloc;
@@ -16,5 +17,8 @@ fn snapshot(_: &ServerState) -> Vec<(&'static str, u64)> {
         return Vec::new();
     }
     let stats = ALLOCATOR.stats();
-    vec![("allocations", (stats.allocations + stats.reallocations) as u64)]
+    vec![
+        ("allocations", (stats.allocations + stats.reallocations) as u64),
+        ("live_bytes", stats.bytes_allocated.saturating_sub(stats.bytes_deallocated) as u64),
+    ]
 }

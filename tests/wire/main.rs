@@ -30,6 +30,7 @@ mod bunqueue_replay;
 mod bunqueue_stats;
 mod bunqueue_vectors;
 mod bunqueue_webhooks;
+mod churn;
 mod client_commands;
 mod cloudevents;
 mod cloudevents_rules;

@@ -26,7 +26,7 @@ const SECTIONS: &[(&str, &str)] = &[
     ),
     (
         "Alarms and limits",
-        "alarm|held_|holds|limit_|index_|definition_|unfinished_|unread_|client_held_|invariant_",
+        "alarm|held_|holds|limit_|index_|definition_|unfinished_|unread_|client_held_|jwt_|invariant_",
     ),
     ("Storage", "storage_|snapshot"),
     ("Listeners", "listener_"),

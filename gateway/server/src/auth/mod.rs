@@ -76,6 +76,16 @@ impl Logins {
         Arc::clone(&self.jwt).refresh_keys()
     }
 
+    /// Returns the task that removes expired JWTs from the cache. It never ends.
+    pub(crate) fn sweep_jwt_cache(&self) -> impl Future<Output = ()> + use<> {
+        Arc::clone(&self.jwt).sweep_cache()
+    }
+
+    /// Returns the estimated memory of the cached JWTs.
+    pub(crate) fn jwt_cache_bytes(&self) -> usize {
+        self.jwt.cache_bytes()
+    }
+
     /// Finds the login of a stored will.
     pub(crate) fn restore_login(&self, reference: &str) -> Option<Principal> {
         let own = self.identity.restore_login(reference).or_else(|| self.jwt.restore_login(reference));

@@ -228,6 +228,8 @@ fn collect_node(samples: &mut Samples, node: &Node) {
     let help = "Memory of open transactions, channels and parsed management requests";
     samples.gauge("client_held_bytes", help, node.budget.held() as u64);
     samples.gauge("unfinished_limit_bytes", "The memory budget for client input", node.budget.max() as u64);
+    let help = "Estimated memory of the cache of verified JWTs";
+    samples.gauge("jwt_cache_bytes", help, node.users.jwt_cache_bytes() as u64);
     collect_refusals(samples, node.budget.refusals());
     for listener in &node.listeners {
         samples.with_label("listener", listener.plan.name, |samples| {

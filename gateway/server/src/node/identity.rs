@@ -32,12 +32,13 @@ const RETRY_DELAY: Duration = Duration::from_secs(5);
 inventory::submit! { ShardService::of::<Commit>() }
 inventory::submit! { ShardService::of::<Apply>() }
 
-/// Connects a node's identity service to the cluster, and starts refreshing the JWT keys.
+/// Connects a node's identity service to the cluster, and starts refreshing the JWT keys and sweeping the JWT cache.
 pub(crate) fn start(node: &Arc<Node>) {
     node.users.identity().set_cluster(NodeCluster(Arc::downgrade(node)));
     freshness::start(node);
-    let (refresh, mut stopping) = (Box::pin(node.users.refresh_keys()), node.stopping.clone());
-    task::spawn(async move { until_signalled(&mut stopping, refresh).await });
+    let upkeep = Box::pin(join(node.users.refresh_keys(), node.users.sweep_jwt_cache()));
+    let mut stopping = node.stopping.clone();
+    task::spawn(async move { until_signalled(&mut stopping, upkeep).await });
 }
 
 /// Takes the stored users and vhosts from a follower of shard 0. Blocks.

@@ -9,6 +9,7 @@ use framegate_broker::{AMQ_TOPIC, Access, AccessRules, Kind, Name, NamePattern, 
 
 use super::scope::{ANY, Form, Glob, Scope, decode_name, glob, matches, topic_globs};
 use super::scopes::{VHOST, encode};
+use super::size::LoginSize;
 
 /// The vhosts that wildcards and `{vhost}` may select, each of which gets its own compiled patterns.
 const VHOSTS_MAX: usize = 128;
@@ -40,6 +41,7 @@ pub(super) fn principal(
     tags: Vec<Name>,
     scopes: &[Scope],
     selected: &[Name],
+    size: &mut LoginSize,
 ) -> Result<Principal, String> {
     if selected.len() > VHOSTS_MAX {
         return Err(format!("the patterns of its scopes select more than {VHOSTS_MAX} vhosts"));
@@ -49,7 +51,9 @@ pub(super) fn principal(
     // The first grant that fits a vhost applies, so `*` comes last.
     let mut vhosts = BTreeSet::new();
     vhosts.extend(named.chain(selected.iter().cloned()).map(|vhost| (vhost == ANY, vhost)));
-    let grants = vhosts.into_iter().map(|(_, vhost)| grant(vhost, scopes)).collect::<Result<_, _>>()?;
+    let vhosts: Vec<Name> = vhosts.into_iter().map(|(_, vhost)| vhost).collect();
+    size.add_principal(&name, &tags, &vhosts);
+    let grants = vhosts.into_iter().map(|vhost| grant(vhost, scopes, size)).collect::<Result<_, _>>()?;
     let principal = Principal::with_grants(name, tags, grants);
     // In RabbitMQ, a scope on a name gives no right on `amq.topic`.
     let has_topic_scope = scopes.iter().any(|scope| matches!(scope.form, Form::Native(Some(Kind::Topic))));
@@ -120,7 +124,12 @@ impl Rights {
         }
     }
 
-    fn restrict_keys(mut self, mut grant: VhostGrant, access: Access) -> Result<VhostGrant, String> {
+    fn restrict_keys(
+        mut self,
+        mut grant: VhostGrant,
+        access: Access,
+        size: &mut LoginSize,
+    ) -> Result<VhostGrant, String> {
         if self.keys.is_empty() {
             return Ok(grant);
         }
@@ -129,25 +138,32 @@ impl Rights {
         }
         self.open_exchanges.extend(UNRESTRICTED.map(glob));
         for (exchanges, keys) in self.keys {
-            grant = grant.with_key_rule(access, compile(&[exchanges])?, compile(&keys)?);
+            grant = grant.with_key_rule(access, compile(&[exchanges], size)?, compile(&keys, size)?);
         }
-        Ok(grant.with_key_rule(access, compile(&self.open_exchanges)?, compile(&[glob(ANY)])?))
+        Ok(grant.with_key_rule(access, compile(&self.open_exchanges, size)?, compile(&[glob(ANY)], size)?))
     }
 }
 
-fn grant(vhost: Name, scopes: &[Scope]) -> Result<VhostGrant, String> {
+fn grant(vhost: Name, scopes: &[Scope], size: &mut LoginSize) -> Result<VhostGrant, String> {
     let [configure, write, read] =
         [Access::Configure, Access::Write, Access::Read].map(|access| Rights::of(scopes, access, &vhost));
     let (configure, write, read) = (configure?, write?, read?);
-    let rules = |names: fn(&Rights) -> &[Glob]| -> Result<AccessRules, String> {
-        let pattern = |rights| Some(names(rights)).filter(|globs| !globs.is_empty()).map(compile).transpose();
+    let mut rules = |names: fn(&Rights) -> &[Glob]| -> Result<AccessRules, String> {
+        let mut pattern = |rights| match names(rights) {
+            [] => Ok(None),
+            globs => compile(globs, size).map(Some),
+        };
         Ok(AccessRules::new(pattern(&configure)?, pattern(&write)?, pattern(&read)?))
     };
     let grant =
         VhostGrant::by_kind(vhost, rules(|r| &r.queues)?, rules(|r| &r.topics)?, rules(|r| &r.exchanges)?);
-    read.restrict_keys(write.restrict_keys(grant, Access::Write)?, Access::Read)
+    let grant = write.restrict_keys(grant, Access::Write, size)?;
+    read.restrict_keys(grant, Access::Read, size)
 }
 
-fn compile(globs: &[Glob]) -> Result<NamePattern, String> {
-    NamePattern::from_globs(globs).map_err(|error| format!("its scopes are too large: {}", error.reason()))
+fn compile(globs: &[Glob], size: &mut LoginSize) -> Result<NamePattern, String> {
+    let pattern = NamePattern::from_globs(globs)
+        .map_err(|error| format!("its scopes are too large: {}", error.reason()))?;
+    size.add_pattern(&pattern, globs);
+    Ok(pattern)
 }

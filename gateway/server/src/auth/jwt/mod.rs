@@ -5,10 +5,12 @@ mod grants;
 mod jwks;
 mod key_source;
 mod keys;
+mod limits;
 mod scope;
 mod scopes;
 mod settings;
 mod sign;
+mod size;
 mod token;
 mod user_limits;
 mod verified;
@@ -33,6 +35,7 @@ use self::scopes::Scopes;
 pub(super) use self::scopes::topic_reader;
 pub(super) use self::settings::JwtSettings;
 pub(crate) use self::sign::JwtCommand;
+use self::size::LoginSize;
 use self::token::{Token, malformed};
 use self::verified::{Basis, Verified, VerifiedTokens};
 
@@ -106,17 +109,23 @@ impl JwtLogins {
         let settings = self.settings.load_full().ok_or(LoginError::Refused)?;
         // Taken first, so that a change during the verification outdates its result.
         let basis = Basis::new(&settings, &self.identity);
-        let principal = self.apply_revocations(self.verify(&settings, text).await?)?;
+        let mut size = LoginSize::default();
+        let principal = self.apply_revocations(self.verify(&settings, text, &mut size).await?)?;
         // A stored token of the same text takes precedence as a bearer token.
         if self.identity.authenticate_now(Some(text), false).is_none() {
             let verified = Verified { principal: principal.clone(), basis, at_ms: now_ms() };
-            self.verified.insert(text, verified);
+            self.verified.insert(text, verified, size.bytes());
         }
         Ok(principal)
     }
 
-    /// Checks a token and compiles its scopes.
-    async fn verify(self: &Arc<Self>, settings: &JwtSettings, text: &str) -> Result<Principal, LoginError> {
+    /// Checks a token and compiles its scopes. Adds the memory of the result to `size`.
+    async fn verify(
+        self: &Arc<Self>,
+        settings: &JwtSettings,
+        text: &str,
+        size: &mut LoginSize,
+    ) -> Result<Principal, LoginError> {
         let token = Token::parse(text.trim_ascii())?;
         let key = settings.signer(&token, &self.identity).await?;
         let (claims, section) = (token.claims()?, &settings.section);
@@ -143,7 +152,9 @@ impl JwtLogins {
                 .with_partial_rights()
         };
         let has_browser_scopes = scopes.has_browser_scopes();
-        let mut principal = scopes.principal(user.clone(), &vhosts).map_err(|detail| malformed(&detail))?;
+        let mut principal =
+            scopes.principal(user.clone(), &vhosts, size).map_err(|detail| malformed(&detail))?;
+        size.add_claims(&claims, section);
         // The token stays valid, because its issuer may use the claim for another purpose.
         if let Some(info) = claims.first(&section.info_claim)
             && let Err(error) = principal.set_presence_info(info)
@@ -155,7 +166,7 @@ impl JwtLogins {
         principal = user_limits::apply(principal, section, is_browser);
         if has_browser_scopes || !public_topics.is_empty() {
             let own = Scopes::of(&claims, section)
-                .and_then(|scopes| scopes.without_browser_scopes().principal(user, &vhosts));
+                .and_then(|scopes| scopes.without_browser_scopes().principal(user, &vhosts, size));
             let own = with_claims(own.map_err(|detail| malformed(&detail))?);
             principal = if has_browser_scopes {
                 principal.with_service_rights(own)
@@ -222,6 +233,14 @@ impl JwtLogins {
         let is_unknown = settings.jwks.as_ref().is_some_and(|jwks| !jwks.has_fetched());
         (settings.rules_id == rules_id && (is_unknown || settings.has_key(&key)))
             .then(|| Principal::unrestricted(Name::from_static(JWT_USER_PREFIX)))
+    }
+
+    pub(super) fn cache_bytes(&self) -> usize {
+        self.verified.bytes()
+    }
+
+    pub(super) async fn sweep_cache(self: Arc<Self>) {
+        self.verified.sweep().await;
     }
 
     pub(super) async fn refresh_keys(self: Arc<Self>) {

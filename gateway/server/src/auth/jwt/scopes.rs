@@ -6,6 +6,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use super::claims::Claims;
 use super::grants;
 use super::scope::{Scope, decode_name, split_access};
+use super::size::LoginSize;
 use crate::config::JwtSection;
 
 /// Counts only the scopes that grant something. It exceeds the topic scopes that fit in a token, so that a client
@@ -68,7 +69,7 @@ impl Scopes {
         for text in split(list, prefix) {
             scopes.add_template(text, &|_| Some("x")).map_err(|problem| format!("{text:?}: {problem}"))?;
         }
-        scopes.principal(Name::default(), &[]).map(drop)
+        scopes.principal(Name::default(), &[], &mut LoginSize::default()).map(drop)
     }
 
     /// Adds a scope of the token. Braces in framegate's syntax are literal here, because the issuer knows the
@@ -149,9 +150,14 @@ impl Scopes {
         self.permissions.iter().any(grants::is_dynamic)
     }
 
-    /// Builds the principal. `vhosts` are those that the scopes [depend on](Self::depends_on).
-    pub(super) fn principal(self, name: Name, vhosts: &[Name]) -> Result<Principal, String> {
-        grants::principal(name, self.tags, &self.permissions, vhosts)
+    /// Builds the principal, and adds it to `size`. `vhosts` are those that the scopes [depend on](Self::depends_on).
+    pub(super) fn principal(
+        self,
+        name: Name,
+        vhosts: &[Name],
+        size: &mut LoginSize,
+    ) -> Result<Principal, String> {
+        grants::principal(name, self.tags, &self.permissions, vhosts, size)
     }
 }
 
@@ -168,7 +174,7 @@ pub(in crate::auth) fn topic_reader(name: Name, topics: &[String]) -> Result<Pri
         ));
     }
     scopes.add_readable(topics)?;
-    scopes.principal(name, &[])
+    scopes.principal(name, &[], &mut LoginSize::default())
 }
 
 pub(super) fn encode(value: &str) -> String {

@@ -10,6 +10,7 @@ use serde_json::{Map, Value};
 use super::claims::Claims;
 use super::keys::{parse_algorithm, read_hmac_secret};
 use super::scopes::Scopes;
+use super::size::LoginSize;
 use crate::client::{RevokeArgs, print_line};
 use crate::config::{Flags, JwtKeySection, JwtSection, Origins, Unit, read_text};
 use crate::exit::{Exit, FatalError};
@@ -133,7 +134,7 @@ impl SignArgs {
         if let Some((scope, problem)) = &scopes.ignored {
             terminal::warn(format_args!("the scope {scope:?} grants nothing: {problem}"));
         }
-        scopes.principal(user, &[]).map_err(invalid)?;
+        scopes.principal(user, &[], &mut LoginSize::default()).map_err(invalid)?;
         Ok(claims)
     }
 

@@ -1,0 +1,58 @@
+//! Estimates the heap memory of a login while its scopes are compiled.
+//!
+//! The length of a token is no guide, because aliases, `#` and patterns for vhosts multiply its scopes. Globs are
+//! matched without a regex, so a login does not grow when it is used. The constants describe the broker's private
+//! types, and `tests/wire/churn/jwt_cache.rs` compares the result with the allocator's count.
+
+use framegate_broker::{Name, NamePattern, VhostGrant};
+
+use super::claims::Claims;
+use super::scope::Glob;
+use crate::config::JwtSection;
+
+/// A principal without its grants, with its validator.
+const PRINCIPAL_BYTES: usize = 512;
+/// The reference counts of a shared value, and the padding of its allocation.
+const SHARED_BYTES: usize = 24;
+/// A pattern without its texts, and its share of a routing-key rule.
+const PATTERN_BYTES: usize = 128;
+/// A `Vec` that grows one item at a time has room for at least this many.
+const CAPACITY_MIN: usize = 4;
+
+/// The estimated size of a login, which errs on the high side.
+#[derive(Default)]
+pub(super) struct LoginSize(usize);
+
+impl LoginSize {
+    pub(super) fn bytes(&self) -> usize {
+        self.0
+    }
+
+    /// Adds a principal that has a grant for each of `vhosts`, without the grants' patterns.
+    pub(super) fn add_principal(&mut self, name: &Name, tags: &[Name], vhosts: &[Name]) {
+        self.0 += PRINCIPAL_BYTES + vec_bytes::<Name>(tags.len()) + vec_bytes::<VhostGrant>(vhosts.len());
+        let names = tags.iter().chain(vhosts).chain([name]);
+        self.0 += names.map(|name| SHARED_BYTES + name.len()).sum::<usize>();
+    }
+
+    /// Adds a pattern, which keeps each glob three times: in its own text, as a whole and split into parts.
+    pub(super) fn add_pattern(&mut self, pattern: &NamePattern, globs: &[Glob]) {
+        self.0 += PATTERN_BYTES + pattern.as_str().len();
+        for parts in globs {
+            let text_bytes: usize = parts.iter().map(|part| part.len() + 1).sum();
+            self.0 += size_of::<String>() + text_bytes;
+            self.0 += size_of::<Glob>() + vec_bytes::<String>(parts.len()) + text_bytes;
+        }
+    }
+
+    /// Adds the presence info, and the display name, which a login's own rights repeat.
+    pub(super) fn add_claims(&mut self, claims: &Claims, section: &JwtSection) {
+        self.0 += claims.first(&section.info_claim).map_or(0, |info| SHARED_BYTES + info.to_string().len());
+        self.0 += claims.first_text(&section.name_claim).map_or(0, |name| 2 * name.len());
+    }
+}
+
+/// Returns the memory of a `Vec<T>` that has grown to `len` items.
+fn vec_bytes<T>(len: usize) -> usize {
+    if len == 0 { 0 } else { len.next_power_of_two().max(CAPACITY_MIN) * size_of::<T>() }
+}
