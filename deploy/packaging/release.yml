@@ -1,4 +1,4 @@
-# A GitHub Actions workflow. For a tag such as v0.1.3, it builds the packages and the container images, and attaches them
+# A GitHub Actions workflow. For a tag such as v0.1.4, it builds the packages and the container images, and attaches them
 # to a draft release. It publishes nothing to a registry. To enable it, copy it to .github/workflows/.
 name: Release
 
