@@ -58,14 +58,14 @@ impl<'de> Deserializer<'de> for AnyCase {
         variant.map_or(self.0, |variant| Value::from(*variant)).deserialize_enum(name, variants, visitor)
     }
 
-    /// Requires a table, because serde would also fill a struct's fields from an array.
+    /// Names the expected type as TOML does. An array sets the fields in order, and gets a warning.
     fn deserialize_struct<V: Visitor<'de>>(
         self,
         _name: &'static str,
         _fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        if !self.0.is_table() {
+        if !self.0.is_table() && !self.0.is_array() {
             return Err(serde::de::Error::invalid_type(Unexpected::Other(self.0.type_str()), &"a table"));
         }
         self.deserialize_any(visitor)

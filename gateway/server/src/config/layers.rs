@@ -150,6 +150,7 @@ fn merge(
     apply_flags(&mut table, &mut origins, flags);
     origins.load_warnings = warnings::unexpanded_values(&table);
     let mut config = deserialize(&table, &origins)?;
+    origins.load_warnings.extend(warnings::malformed_sections(&table, &config));
     let snapshot_log_bytes = table.get("limits").and_then(|limits| limits.get("snapshot_log_bytes"));
     if config.storage.backend == Backend::JetStream && snapshot_log_bytes.is_none() {
         config.limits.snapshot_log_bytes = JETSTREAM_SNAPSHOT_LOG_BYTES;
@@ -431,13 +432,13 @@ mod tests {
     }
 
     #[test]
-    fn every_section_must_be_a_table() {
-        for key in ["storage", "auth.jwt", "listeners", "listeners.http", "engines.a", "protocols.toy"] {
-            for value in ["[]", "1"] {
-                let message = error_for(&format!("{key} = {value}"));
-                assert!(message.starts_with(&format!("framegate.toml: {key} = {value}: ")), "{message}");
-                assert!(message.ends_with("expected a table"), "{message}");
-            }
+    fn section_of_the_wrong_type_is_refused() {
+        let numbers =
+            ["storage", "auth.jwt", "listeners", "listeners.http", "engines.a"].map(|key| (key, "1"));
+        for (key, value) in numbers.into_iter().chain([("listeners", "[]")]) {
+            let message = error_for(&format!("{key} = {value}"));
+            assert!(message.starts_with(&format!("framegate.toml: {key} = {value}: ")), "{message}");
+            assert!(message.ends_with("expected a table"), "{message}");
         }
     }
 

@@ -50,7 +50,6 @@ pub(crate) struct Config {
     pub(crate) auth: AuthSection,
     pub(crate) listeners: BTreeMap<String, ListenerSection>,
     /// `[protocols.NAME]`, checked by the protocol of that name.
-    #[serde(deserialize_with = "protocol_sections")]
     pub(crate) protocols: BTreeMap<String, serde_json::Value>,
 }
 
@@ -78,14 +77,6 @@ impl Default for Config {
             protocols: BTreeMap::new(),
         }
     }
-}
-
-/// Reads the sections of the protocols, each of which must be a table.
-fn protocol_sections<'de, D: serde::Deserializer<'de>>(
-    deserializer: D,
-) -> Result<BTreeMap<String, serde_json::Value>, D::Error> {
-    let sections = BTreeMap::<String, serde_json::Map<String, serde_json::Value>>::deserialize(deserializer)?;
-    Ok(sections.into_iter().map(|(name, section)| (name, serde_json::Value::Object(section))).collect())
 }
 
 /// Removes the members that are null, which TOML cannot express.

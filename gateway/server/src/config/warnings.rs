@@ -92,6 +92,38 @@ fn check_value(key: &str, value: &Value, check: StringCheck) -> Vec<String> {
     }
 }
 
+/// Warns of each section that is not written as a table, such as `storage = []`.
+pub(super) fn malformed_sections(settings: &Table, config: &Config) -> Vec<String> {
+    let mut keys = Vec::new();
+    let effective = Table::try_from(config).unwrap_or_default();
+    for (name, written) in settings {
+        find_array_sections(name, written, effective.get(name), &mut keys);
+    }
+    // A protocol's section stays as it was written, and the protocol decides whether to accept it.
+    let protocols = config.protocols.iter().filter(|(_, section)| !section.is_object());
+    keys.extend(protocols.map(|(name, _)| format!("protocols.{name}")));
+    let warning = |key: &String| format!("{key} should be a table; write {key} = {{ KEY = VALUE }}");
+    keys.iter().map(warning).collect()
+}
+
+/// Collects the keys at which an array was written and a table was read.
+fn find_array_sections(key: &str, written: &Value, effective: Option<&Value>, keys: &mut Vec<String>) {
+    match (written, effective) {
+        (Value::Array(_), Some(Value::Table(_))) => keys.push(key.to_owned()),
+        (Value::Array(items), Some(effective)) => {
+            for (index, item) in items.iter().enumerate() {
+                find_array_sections(&format!("{key}[{index}]"), item, effective.get(index), keys);
+            }
+        }
+        (Value::Table(table), Some(effective)) => {
+            for (name, value) in table {
+                find_array_sections(&format!("{key}.{name}"), value, effective.get(name), keys);
+            }
+        }
+        _ => {}
+    }
+}
+
 /// Returns the warnings about permissions and topic patterns that match other names than they seem to.
 pub(super) fn misleading_patterns(config: &Config) -> Vec<String> {
     let (auth, mut warnings) = (&config.auth, Warnings::default());
