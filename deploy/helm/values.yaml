@@ -43,7 +43,7 @@ cluster:
 
 shutdown:
   # How long a terminating pod goes on accepting clients, while Kubernetes removes it from the Service. It sets
-  # shutdown.drain_ms. Use 0 with an image before 0.1.2.
+  # shutdown.drain_ms.
   drainSeconds: 10
   # How long the pod may take to stop after that. It must cover shutdown.grace_ms and the release of the shards.
   stopSeconds: 30

@@ -70,19 +70,15 @@ async fn compare_subscribers(owner: &Broker, mirror: &Broker, sent_bytes: &Cell<
     sent_bytes.get() / (4 * ROUNDS + 2)
 }
 
-/// `field` replaces the name of the field with which a mirror asks for shared events.
-async fn bytes_per_event(field: &str) -> usize {
+#[tokio::test]
+async fn subscribers_with_shared_and_personal_topics_cost_one_copy_of_each_event() {
     let owner = Broker::start(startup()).expect("a broker");
     let mirror = Mirror::start(startup(), Box::new(|| true)).expect("a mirror");
     let ((at_mirror, mut down), (at_owner, mut up)) = (Channel::pair(), Channel::pair());
     let sent_bytes = Cell::new(0);
     let orders = async {
         while let Some(message) = down.incoming.recv().await {
-            let mut bytes = message.to_vec();
-            for at in (0..message.len()).filter(|at| message[*at..].starts_with(b"shares_events")) {
-                bytes[at..at + field.len()].copy_from_slice(field.as_bytes());
-            }
-            up.outgoing.send(bytes.into()).await.expect("an open channel");
+            up.outgoing.send(message).await.expect("an open channel");
         }
     };
     let events = async {
@@ -91,22 +87,11 @@ async fn bytes_per_event(field: &str) -> usize {
             down.outgoing.send(message).await.expect("an open channel");
         }
     };
-    tokio::select! {
+    let bytes = tokio::select! {
         () = mirror.run_feeds(at_mirror) => panic!("the mirror's end has stopped"),
         () = serve_feeds(&owner, at_owner) => panic!("the owner's end has stopped"),
         _ = futures_util::future::join(orders, events) => panic!("the channel has ended"),
         bytes = Box::pin(compare_subscribers(&owner, mirror.broker(), &sent_bytes)) => bytes,
-    }
-}
-
-#[tokio::test]
-async fn subscribers_with_shared_and_personal_topics_cost_one_copy_of_each_event() {
-    let bytes = bytes_per_event("shares_events").await;
+    };
     assert!(bytes < DATA_BYTES * 6 / 5, "{bytes} bytes per event");
-}
-
-#[tokio::test]
-async fn a_mirror_of_the_previous_release_gets_a_copy_for_each_set_of_patterns() {
-    let bytes = bytes_per_event("unknown_field").await;
-    assert!(bytes > 10 * DATA_BYTES, "{bytes} bytes per event");
 }

@@ -93,7 +93,7 @@ impl Caller {
     /// Returns the routing statistics that the user may see, of the shard of `vhost` or of each shard.
     ///
     /// # Errors
-    /// 503 if a shard is unavailable, and 501 if its owner runs release 0.1.2.
+    /// 503 if a shard is unavailable.
     #[doc(hidden)]
     pub async fn routing(&self, vhost: Option<&Name>) -> Result<Vec<Routing>, Error> {
         self.gather(vhost, ReadRouting { principal: self.principal().clone() }).await

@@ -79,7 +79,7 @@ impl Call {
         }
     }
 
-    /// Returns the routing statistics of each shard, or none while an owner runs release 0.1.2.
+    /// Returns the routing statistics of each shard, or none while a shard is unavailable.
     pub(super) async fn routing(&self, vhost: Option<&Name>) -> Vec<Routing> {
         self.caller.routing(vhost).await.unwrap_or_default()
     }

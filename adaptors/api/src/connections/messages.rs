@@ -96,8 +96,6 @@ pub(super) enum Question {
     Traffic,
     /// Log in with the credentials, and renew the stream with the result.
     Renew { stream: String, credentials: RemoteCredentials },
-    /// Only an owner of release 0.1.2 asks this, and it accepts the answer `Unavailable`.
-    Tokens(Vec<String>),
 }
 
 #[derive(Serialize, Deserialize)]

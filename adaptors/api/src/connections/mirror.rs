@@ -242,7 +242,6 @@ impl Connections {
                 Outcome::Done
             }
             Question::Renew { stream, credentials } => self.renew(host, &stream, credentials.restore()).await,
-            Question::Tokens(_) => Outcome::Unavailable,
         };
         reports.push(Report::Answered(number, outcome));
         messages::send(outgoing, reports).await

@@ -198,7 +198,7 @@ impl Editor<'_> {
             Password::Keep => {}
             Password::KeepArgon2 => user.password = user.password.take().filter(PasswordHash::is_slow),
             Password::None => user.password = None,
-            // `parse` refuses Mosquitto's hashes, which release 0.1.2 could not read from the log.
+            // `parse` refuses Mosquitto's hashes, which could not be read back from the log.
             Password::Hash(hash) => user.password = Some(PasswordHash::parse(&hash.encode())?),
             Password::Plain(plain) if plain.len() > PASSWORD_BYTES_MAX => {
                 let message =

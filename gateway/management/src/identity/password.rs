@@ -143,7 +143,7 @@ impl PasswordHash {
     }
 
     /// Like [`parse`](Self::parse), but also reads the hashes of `mosquitto_passwd`. Those must not be stored,
-    /// because release 0.1.2 could not read the user.
+    /// because a stored user is read with `parse`.
     #[doc(hidden)]
     pub fn parse_configured(text: &str) -> Result<Self, IdentityError> {
         match Self::parse(text) {

@@ -12,8 +12,7 @@ use super::model::{Token, User, Vhost};
 use super::revocations::Cutoffs;
 
 pub(super) const NAMESPACE: &str = "identity";
-/// Revocations are stored apart, because release 0.1.2 refuses to start on an unknown key in [`NAMESPACE`]. The
-/// suffix is the version of their format.
+/// The suffix is the version of the revocations' format.
 pub(super) const REVOCATIONS_NAMESPACE: &str = "identity.revocations.1";
 const FORMAT: u32 = 1;
 const SETTINGS_KEY: &str = "settings";

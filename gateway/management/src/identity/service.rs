@@ -361,15 +361,6 @@ async fn save(broker: &Broker, previous: &Records, records: &Records) -> Result<
     let mut revocations = broker.kv_store(&system_vhost(), REVOCATIONS_NAMESPACE).batch();
     records.encode_changes(previous, &mut writes, &mut revocations)?;
     writes.append_writes(revocations);
-    // Release 0.1.2 keeps a copy of each user. After going back, an outdated copy would make it treat a user
-    // without an id as a new one.
-    let mut copies = broker.kv_store(&system_vhost(), "identity.accounts.1").batch();
-    for (name, old, _) in records.users.changes_since(&previous.users) {
-        if old.is_some_and(|user| user.created_at_ms == 0) {
-            copies.delete(&format!("user/{name}"));
-        }
-    }
-    writes.append_writes(copies);
     store.commit(&Principal::internal(Name::from_static(NAMESPACE)), writes).await?;
     Ok(())
 }

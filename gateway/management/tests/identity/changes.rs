@@ -84,7 +84,7 @@ async fn entries_survive_a_restart_and_reach_a_follower() {
 }
 
 #[tokio::test]
-async fn revocations_of_format_1_are_read_and_hidden_from_release_0_1_2() {
+async fn revocations_of_format_1_are_read() {
     const STORED: &str = r#"{"/":{"issued_before_ms":2000,"expires_at_ms":9000000000000},"old":{"issued_before_ms":2000,"expires_at_ms":3000}}"#;
     let server = Server::secured().await;
     let store = server.broker.kv_store(&Name::default(), "identity.revocations.1");

@@ -73,7 +73,7 @@ impl AuthSettings {
             let entry = Entry { path, origins, objects: &user.permissions, keys: &user.topic_permissions };
             let mut principal = entry.principal(&user.name, &user.tags)?;
             if let Some(rules) = &user.topic_rules {
-                // A separate entry keeps the digest of other users equal to that of release 0.1.2.
+                // A separate entry keeps the digest of other users equal to that of release 0.1.3.
                 users.push(json!([user.name, rules, auth.topic_rules]));
                 let key = format!("{}.topic_rules", entry.path);
                 let own = parse_rules(rules, &key, origins)?;

@@ -21,8 +21,6 @@ const HOLD_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) enum RelayAcks {
     Hold(u64),
     Release(u64),
-    /// Does nothing. Release 0.1.2 sends it during a backup.
-    Probe,
 }
 
 inventory::submit! { ShardService::of::<RelayAcks>() }
@@ -45,7 +43,6 @@ impl ShardCall for RelayAcks {
     fn run(self, shard: Management) -> impl Future<Output = Result<(), Error>> + Send {
         let holds = ack_holds(shard.broker());
         ready(match self {
-            Self::Probe => Ok(()),
             Self::Hold(id) => {
                 holds.hold(id, HOLD_TIMEOUT);
                 Ok(())

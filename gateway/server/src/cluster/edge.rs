@@ -85,7 +85,7 @@ struct Version {
     /// The generation of shard 0, in which the revision counts.
     generation: u64,
     revision: u64,
-    /// Whether the state includes the revoked JWT users, which an owner of release 0.1.2 leaves out.
+    /// Always true. An owner of release 0.1.3 compares it, and would otherwise send the state at every poll.
     #[serde(default)]
     has_revocations: bool,
 }
@@ -94,7 +94,7 @@ struct Version {
 #[derive(Serialize, Deserialize)]
 struct ReadDirectory {
     known: Option<Version>,
-    /// An edge of release 0.1.2 would stop on the entries of revoked JWT users.
+    /// Always true. An owner of release 0.1.3 would otherwise leave out the revoked JWT users.
     #[serde(default)]
     reads_revocations: bool,
 }
@@ -117,16 +117,14 @@ impl ShardCall for ReadDirectory {
         let version = Version {
             generation: shard.broker().generation().0,
             revision: directory.revision(),
-            has_revocations: self.reads_revocations,
+            has_revocations: true,
         };
         if self.known == Some(version) {
             return Ok(None);
         }
         let read = move || {
             let mut entries = directory.stored_entries()?;
-            if version.has_revocations {
-                entries.extend(directory.stored_revocations()?);
-            }
+            entries.extend(directory.stored_revocations()?);
             Ok::<_, IdentityError>(entries)
         };
         let entries = task::run_blocking(read).await;

@@ -2,7 +2,7 @@
 //!
 //! If the owner does not take the publish, the HTTP request is forwarded. The owner therefore decides on every
 //! refusal, such as that of a token which this node does not know yet. Forwarding also holds the request during a
-//! takeover or an election, and serves an owner of release 0.1.2.
+//! takeover or an election.
 
 use std::net::SocketAddr;
 use std::ops::ControlFlow;

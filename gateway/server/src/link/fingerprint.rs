@@ -20,9 +20,6 @@ const FIXED: [&str; 4] = ["shards", "placement", "engines", "auth.allow_anonymou
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Fingerprint {
     current: BTreeMap<String, u64>,
-    /// Unused, and sent empty. Release 0.1.2 refuses a fingerprint without this member.
-    #[serde(default)]
-    earlier: BTreeMap<String, Vec<u64>>,
     details: Details,
 }
 
@@ -109,7 +106,7 @@ impl Fingerprint {
             has_logins: false,
             is_edge: config.cluster.edge,
         };
-        Self { current: insert_all(current), earlier: BTreeMap::new(), details }.with_auth(key, auth)
+        Self { current: insert_all(current), details }.with_auth(key, auth)
     }
 
     /// Sets the digests of the settings that can be reloaded.
@@ -207,7 +204,7 @@ fn describe_listener(listener: &ListenerPlan) -> Value {
     let tls = listener.tls.as_ref().map(|tls| (tls.client_authority_file.is_some(), tls.client_name));
     let mounts: Vec<_> = listener.mounts().iter().map(|http| http.mount.name).collect();
     let description = json!([listener.name, listener.kind_name, listener.vhost.as_str(), mounts, tls]);
-    // Without the setting, the digest must equal that of release 0.1.2.
+    // Without the setting, the digest must equal that of release 0.1.3.
     match &listener.anonymous_user {
         Some(user) => json!([description, user, listener.ignores_wrong_credentials]),
         None => description,

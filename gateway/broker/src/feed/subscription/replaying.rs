@@ -105,7 +105,6 @@ impl Subscription {
         let (events_max, bytes_max) = replaying.reserve_page();
         Some(self.replay.page(PageQuery {
             watch: self.watch.id(),
-            // A shard owner of release 0.1.2 ignores `retained`, and finds no event in this empty range.
             after: at,
             last_events_at: Some(at),
             reported_to: self.reported_to,

@@ -26,7 +26,7 @@ const LIVE: u8 = 1;
 const NOTICE: u8 = 2;
 const SHARED: u8 = 3;
 
-// The kinds of event. Release 0.1.2 reads an ephemeral event as a live-only one.
+// The kinds of event.
 const LIVE_ONLY: u8 = 0;
 const RETAINED: u8 = 1;
 const EPHEMERAL: u8 = 2;
@@ -40,7 +40,7 @@ pub(super) enum Order {
         vhost: String,
         patterns: Vec<String>,
         after: Option<String>,
-        /// Whether the mirror reads [`Item::Shared`]. Release 0.1.2 does not, and as an owner ignores this field.
+        /// Always true. An owner of release 0.1.3 sends [`Item::Shared`] only if this is set.
         #[serde(default)]
         shares_events: bool,
     },
@@ -82,7 +82,7 @@ pub(super) struct PageOrder {
     pub(super) principal: Option<String>,
     /// Whether the plan of the previous page no longer applies.
     pub(super) is_new: bool,
-    /// Asks for the retained messages after this name. Release 0.1.2 ignores it.
+    /// Asks for the retained messages after this name.
     pub(super) retained_after: Option<String>,
 }
 
@@ -140,8 +140,7 @@ pub(super) enum Notice {
         #[serde(rename = "seat")]
         id: u64,
         events: Vec<Change>,
-        /// The `info` of each user in `events`, in order. It is separate because release 0.1.2 lacks it.
-        #[serde(default)]
+        /// The `info` of each user in `events`, in order.
         infos: Vec<Option<String>>,
     },
 }

@@ -142,8 +142,6 @@ struct Server {
     opened: WatchIndex,
     /// The upstream subscriptions with a live event to send, by the age of that event.
     due: BTreeSet<(u64, u32)>,
-    /// Whether the mirror takes one copy of an event for several upstream subscriptions.
-    shares_events: bool,
     subscriptions: HashMap<u64, RemoteSubscription>,
     principals: Principals,
     ready: Arc<ReadyQueue>,
@@ -167,7 +165,6 @@ impl Server {
             upstreams: HashMap::new(),
             opened: WatchIndex::default(),
             due: BTreeSet::new(),
-            shares_events: false,
             subscriptions: HashMap::new(),
             principals: Principals::default(),
             ready: Arc::default(),
@@ -182,8 +179,7 @@ impl Server {
         let mut reader = Reader::new(message);
         while !reader.is_empty() {
             match reader.json()? {
-                Order::Watch { watch, vhost, patterns, after, shares_events } => {
-                    self.shares_events = shares_events;
+                Order::Watch { watch, vhost, patterns, after, .. } => {
                     self.watch(watch, &vhost, &patterns, after)?;
                 }
                 Order::Unwatch { watch } => self.unwatch(watch),

@@ -211,7 +211,7 @@ enums! {
     MemberState { 0 Healthy, 1 Slow }
 }
 
-/// Each user's `info` follows the last page, where release 0.1.2 stops reading and writing.
+/// Each user's `info` follows the last page.
 impl Field for UserPages {
     fn write(&self, out: &mut Writer) {
         self.0.write(out);
@@ -222,11 +222,9 @@ impl Field for UserPages {
 
     fn read(input: &mut Reader<'_>) -> Option<Self> {
         let mut pages = Vec::<UserPage>::read(input)?;
-        if !input.is_empty() {
-            for user in pages.iter_mut().flat_map(|page| &mut page.users) {
-                let info = read_text(input)?;
-                user.info = (!info.is_empty()).then(|| info.into());
-            }
+        for user in pages.iter_mut().flat_map(|page| &mut page.users) {
+            let info = read_text(input)?;
+            user.info = (!info.is_empty()).then(|| info.into());
         }
         Some(Self(pages))
     }

@@ -43,7 +43,7 @@ pub(super) enum ToOwner {
 pub(super) enum ToGateway {
     /// The connection has this id on the owner.
     Opened(ConnectionId),
-    /// Without a connection, it announces that the owner takes `Publishes`. Release 0.1.2 ignores that.
+    /// Without a connection, it announces that the owner takes `Publishes`.
     Admitted,
     /// The owner is stopping and has ignored the batch, which is for its successor. Without a connection, it applies to
     /// all unanswered and later `Publishes`.

@@ -162,8 +162,7 @@ pub struct Publish {
     pub frame: Frame,
 }
 
-/// Marks an ephemeral publish, because `Publish` cannot gain a field. No exchange has this name, so a shard owner
-/// of release 0.1.2 refuses such a publish instead of storing it.
+/// Marks an ephemeral publish, because `Publish` cannot gain a field. No exchange has this name.
 const EPHEMERAL_EXCHANGE: &str = "amq.ephemeral";
 /// Marks a retained publish in the same way.
 const RETAIN_EXCHANGE: &str = "amq.retain";

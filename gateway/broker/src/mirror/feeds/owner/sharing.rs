@@ -105,9 +105,7 @@ impl Server {
     /// Returns the next live event of an upstream subscription, or `None` if the subscription must be read alone.
     fn peek(&self, watch: u32) -> Poll<Option<(u64, SharedEvent)>> {
         match self.upstreams.get(&watch) {
-            Some(Upstream { subscription: Some(subscription), waker, joined, .. })
-                if self.shares_events && joined.is_empty() =>
-            {
+            Some(Upstream { subscription: Some(subscription), waker, joined, .. }) if joined.is_empty() => {
                 subscription.poll_peek(&Context::from_waker(waker))
             }
             _ => Poll::Ready(None),

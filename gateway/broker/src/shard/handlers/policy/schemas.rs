@@ -1,5 +1,5 @@
 //! Keeps schemas in the key-value store of their vhost: the key is the name, and the value is the JSON of
-//! [`Schema::to_stored`]. They have a namespace of their own, which release 0.1.2 keeps but does not read.
+//! [`Schema::to_stored`]. They have a namespace of their own.
 
 use super::store;
 use crate::limits::SCHEMAS_MAX;
