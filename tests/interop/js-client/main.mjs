@@ -9,6 +9,7 @@ import { checkFrameworks } from "./frameworks.mjs";
 import { checkLogins } from "./logins.mjs";
 import { checkPackage, installPackage } from "./package.mjs";
 import { checkPages, COOKIE } from "./pages.mjs";
+import { checkReleased } from "./released.mjs";
 import { checkRooms } from "./rooms.mjs";
 import { ADMIN, LOGINS, Server } from "./server.mjs";
 import { Site } from "./site.mjs";
@@ -48,6 +49,7 @@ await Promise.all([
   ...TRANSPORTS.map((transport) => checkUnknownKey(context, transport)),
   ...TRANSPORTS.map((transport) => checkRooms(context, transport)),
   checkApi(),
+  checkReleased(context),
   checkFallback(context),
   checkPages(context),
   checkFrameworks(context),

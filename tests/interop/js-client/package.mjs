@@ -12,7 +12,7 @@ import { ADMIN } from "./server.mjs";
 const GZIPPED_BYTES_MAX = 12_000;
 const MODULES = `${import.meta.dirname}/node_modules`;
 
-async function run(cwd, program, ...args) {
+export async function run(cwd, program, ...args) {
   try {
     return (await promisify(execFile)(program, args, { cwd, timeout: 300_000 })).stdout;
   } catch (error) {
@@ -41,6 +41,12 @@ export async function installPackage(home, root) {
   await run(project, "npm", "install", "--offline", "--no-audit", "--no-fund", `./${tarball}`);
   fs.writeFileSync(`${project}/exports.js`, 'export * from "framegate-client";');
   return import(`${project}/exports.js`);
+}
+
+/** Type-checks a file of the project that has the package. */
+export function checkTypes({ home, root }, file) {
+  const options = ["--strict", "--noEmit", "--module", "nodenext", "--target", "es2022", "--lib", "es2022"];
+  return run(`${home}/project`, `${root}/target/client/node_modules/.bin/tsc`, ...options, file);
 }
 
 export async function checkPackage({ home, root, server, site }) {
@@ -85,8 +91,7 @@ export async function checkPackage({ home, root, server, site }) {
 
   await check("a project type-checks against the package, without the types of a browser or of Node.js", async () => {
     fs.copyFileSync(new URL("consumer.ts", import.meta.url), `${project}/consumer.ts`);
-    const options = ["--strict", "--noEmit", "--module", "nodenext", "--target", "es2022", "--lib", "es2022"];
-    await run(project, `${root}/target/client/node_modules/.bin/tsc`, ...options, "consumer.ts");
+    await checkTypes({ home, root }, "consumer.ts");
   });
 
   for (const environment of ["node", "jsdom"]) {

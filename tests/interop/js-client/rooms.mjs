@@ -23,7 +23,6 @@ export async function checkRooms(context, transport) {
     await room.has([1, "typing", 2]);
     assert.equal((await client.history(s.id)).events.length, 2);
     await assert.rejects(client.publish({ queue: s.id }, 1, EPHEMERAL), /TypeError: invalid target/);
-    await assert.rejects(client.request(s.id, 1, EPHEMERAL), /invalid option "ephemeral"/);
   });
 
   await check("an ephemeral publish renews a token that lacks the permission", async (s) => {
@@ -80,28 +79,5 @@ export async function checkRooms(context, transport) {
     await until(() => client.state, "connected");
     assert.equal(warnings.length, 1);
     assert.match(warnings[0], /orders\*/);
-  });
-
-  await check("every option of 0.1.2 is accepted without a warning", async (s) => {
-    const [ignore, filter, from] = [() => {}, { exact: { type: "t" } }, "earliest"];
-    const onError = (error) => s.errors.push(error);
-    // The session sets the other options of the client.
-    const client = s.client({ cookies: false, vhost: "/", silenceTimeout: 45_000, transport, onWarning: onError });
-    const options = (id) => ({ id: s.id + id, attributes: { type: "t" }, timeout: 90_000 });
-    await s.collect(client, s.id, { from, filter, onLoss: ignore, onPresence: ignore, onError });
-    await client.publish(s.id, 1, options("event"));
-    await client.history(s.id, { from, before: 9, until: new Date(), limit: 1, reverse: true });
-    await client.presence(s.id, { limit: 1, after: "a" });
-    const group = { topic: s.id, group: "g", from, member: "m", distribution: "filtered", filter };
-    await new Promise((resolve, reject) => {
-      const handler = (_, delivery) => resolve(delivery.nack({ delay: 600_000, requeue: true }));
-      client.consume(group, handler, { concurrency: 1, retryDelay: 1, onError: reject });
-    });
-    const queue = { queue: `${s.id}.calls` };
-    await s.server.admin("POST", "queues", { name: queue.queue });
-    const replied = new Promise((resolve) => {
-      client.consume(queue, (request) => resolve(client.reply(request, 2, options("reply"))));
-    });
-    await Promise.all([client.request(queue, 1, options("request")), replied]);
   });
 }

@@ -1,7 +1,7 @@
 // The client: its subscriptions, their combined state, and the calls that use plain HTTP requests.
 import { closedError, FramegateError, guard, invalid, isDenial } from "./error.js";
 import { type Call, Http, type Query, TIMEOUT_MS } from "./http.js";
-import { checkOptions } from "./options.js";
+import { type OptionKind, unknownOptions } from "./options.js";
 import { Pool } from "./pool.js";
 import { isPattern } from "./positions.js";
 import { type Handler, type Source, Subscriber } from "./subscriber.js";
@@ -52,9 +52,10 @@ export class Client {
   #isClosed = false;
 
   constructor(options: ClientOptions = {}) {
-    this.#options = checkOptions("client", options);
-    checkOptions("backoff", options.backoff);
+    this.#options = options;
     this.#http = new Http(options);
+    this.#checkOptions("client", options);
+    this.#checkOptions("backoff", options.backoff);
     this.#pool = new Pool(options, this.#http);
     for (const [name, listener] of this.#pageListeners) globalThis.addEventListener?.(name, listener);
   }
@@ -88,7 +89,7 @@ export class Client {
     handler: (event: CloudEvent<T>) => unknown,
     options: SubscribeOptions = {},
   ): Subscription {
-    const { from, filter, onLoss, onPresence, onError } = checkOptions("subscribe", options);
+    const { from, filter, onLoss, onPresence, onError } = this.#checkOptions("subscribe", options);
     if (onPresence && isPattern(topic)) throw invalid("topic", topic, "no wildcards");
     return this.#add({ topic }, handler as Handler, { from, filter, onLoss, onPresence, onError });
   }
@@ -101,8 +102,8 @@ export class Client {
   ): Subscription {
     const { from, filter, ...names } = source as Source & SubscribeOptions;
     if (!names.queue && !names.group) throw invalid("source", source, "{queue} or {topic, group}");
-    checkOptions("source", source);
-    const { concurrency = 1, retryDelay = 1000, onError } = checkOptions("consume", options);
+    this.#checkOptions("source", source);
+    const { concurrency = 1, retryDelay = 1000, onError } = this.#checkOptions("consume", options);
     checkRange("concurrency", concurrency, 1, 1000);
     checkRange("retryDelay", retryDelay, 0, 86_400_000);
     return this.#add(names, handler as Handler, { from, filter, concurrency, retryDelay, onError });
@@ -110,7 +111,7 @@ export class Client {
 
   /** Publishes an event, and resolves once it is durable. Retries are deduplicated, and keep a target's order. */
   async publish(target: Target, data?: unknown, options: PublishOptions = {}): Promise<Published> {
-    const { ephemeral } = checkOptions("publish", options);
+    const { ephemeral } = this.#checkOptions("publish", options);
     return ephemeral ? this.#publishEphemeral(target, data, options) : this.#publish(target, data, options);
   }
 
@@ -159,7 +160,7 @@ export class Client {
     data?: unknown,
     { timeout = TIMEOUT_MS, ...options }: Omit<PublishOptions, "ephemeral"> = {},
   ): Promise<CloudEvent<T>> {
-    checkOptions("request", options);
+    this.#checkOptions("request", options);
     const seconds = Math.ceil(checkRange("timeout", timeout, 1, TIMEOUT_MAX_MS) / 1000);
     const [need, path] = route(target, "request");
     const call = {
@@ -177,7 +178,7 @@ export class Client {
     data?: unknown,
     options: Omit<PublishOptions, "ephemeral"> = {},
   ): Promise<Published | undefined> {
-    checkOptions("request", options);
+    this.#checkOptions("request", options);
     const { replyto, emcorrelationid } = request;
     if (typeof replyto !== "string") throw invalid("replyto", replyto, "a request");
     const attributes = { ...options.attributes, emcorrelationid: emcorrelationid as string };
@@ -204,7 +205,7 @@ export class Client {
 
   /** Queries a topic. One that does not exist is merely unused, because its first event creates it. */
   async #read<T>(topic: string, action: "history" | "presence", query: object): Promise<[T?, Headers?]> {
-    checkOptions(action, query);
+    this.#checkOptions(action, query);
     const [need, path] = route(topic, action);
     return (await this.#http.call<T>(need, { path, query: query as Query }).catch(unlessMissing("topic"))) ?? [];
   }
@@ -218,6 +219,12 @@ export class Client {
     this.#updateState();
   }
 
+  /** Warns of unknown options, and returns `options`. */
+  #checkOptions<T extends object | undefined>(kind: OptionKind, options: T): T {
+    this.#http.reportWarnings({ warnings: unknownOptions(kind, options) });
+    return options;
+  }
+
   #add(source: Source, handler: Handler, options: SubscribeOptions & ConsumeOptions): Subscription {
     if (this.#isClosed) throw closedError("client");
     checkName(source.queue ?? source.topic);
@@ -225,7 +232,8 @@ export class Client {
     checkRange("subscriptions", this.#pool.subscribers.length + 1, 1, SUBSCRIPTIONS_MAX);
     const report = options.onError ?? this.#options.onError ?? console.error;
     const onError = (error: FramegateError) => guard(() => report(error));
-    const subscriber = new Subscriber(source, handler, { ...options, onError }, (error) => {
+    const checkNack = (options?: object) => this.#checkOptions("nack", options);
+    const subscriber = new Subscriber(source, handler, { ...options, onError, checkNack }, (error) => {
       if (subscriber.isEnded) this.#pool.remove(subscriber, !error);
       // A cookie that expires during an outage vanishes without a refusal.
       if (error && this.#options.cookies) this.#pool.discardTokens();

@@ -1,6 +1,5 @@
-// The names of the options. An unknown one is refused, because ignoring a misspelt `filter` or `from` would silently
-// deliver the wrong events.
-import { invalid } from "./error.js";
+// The names of the options. An unknown one causes a warning, because a misspelt `filter` or `from` delivers the wrong
+// events.
 
 // `lease` and `since` are parameters of the server, which the client passes on although its types omit them.
 const NAMES = {
@@ -28,11 +27,12 @@ const NAMES = {
   presence: ["limit", "after"],
 };
 
-/** Returns `options`, or throws if it sets an unknown one. */
-export function checkOptions<T extends object | undefined>(kind: keyof typeof NAMES, options: T): T {
+export type OptionKind = keyof typeof NAMES;
+
+/** Returns a warning for each unknown option that is set. */
+export function unknownOptions(kind: OptionKind, options: object | undefined): string[] {
   const names = NAMES[kind];
-  for (const [name, value] of Object.entries(options ?? {})) {
-    if (value !== undefined && !names.includes(name)) throw invalid("option", name, `one of ${names.join(", ")}`);
-  }
-  return options;
+  return Object.entries(options ?? {})
+    .filter(([name, value]) => value !== undefined && !names.includes(name))
+    .map(([name]) => `unknown option "${name}": expected one of ${names.join(", ")}`);
 }

@@ -1,7 +1,6 @@
 // A subscription's position, its state and its bounded queue of events, independent of the transport.
 import { asError, closedError, FramegateError, fromProblem } from "./error.js";
 import type { Link } from "./link.js";
-import { checkOptions } from "./options.js";
 import { isCursor, isPattern, type Start, toStart } from "./positions.js";
 import type { Socket } from "./socket.js";
 import type { Need } from "./tokens.js";
@@ -28,7 +27,11 @@ export interface Source extends Need {
 
 export type Handler = (event: CloudEvent, delivery: Delivery) => unknown;
 export type Settle = (op: "ack" | "nack" | "extend", details?: object) => Promise<unknown>;
-export type Settings = SubscribeOptions & ConsumeOptions & Required<Pick<SubscribeOptions, "onError">>;
+export interface Settings extends SubscribeOptions, ConsumeOptions {
+  onError: (error: FramegateError) => void;
+  /** Warns of unknown options of `nack`. */
+  checkNack: (options?: object) => void;
+}
 
 /** Carries subscriptions over one kind of connection. */
 export interface Transport {
@@ -173,16 +176,19 @@ export class Subscriber implements Subscription {
         else settle("extend").catch(() => {});
       }, EXTEND_EVERY_MS);
       let outcome: Promise<void> | undefined;
-      const finish = (op: "ack" | "nack", details?: { delay?: number }) => {
+      const finish = (op: "ack" | "nack", { delay, requeue }: { delay?: number; requeue?: boolean } = {}) => {
         // The server takes whole milliseconds.
-        outcome ??= settle(op, { ...details, delay: details?.delay && Math.ceil(details.delay) }).then(() => {});
+        outcome ??= settle(op, { requeue, delay: delay && Math.ceil(delay) }).then(() => {});
         // The handler need not await it: a failure is reported below.
         outcome.catch(() => {});
         return outcome;
       };
       const delivery: Delivery = {
         ack: () => finish("ack"),
-        nack: (details) => finish("nack", checkOptions("nack", details)),
+        nack: (options) => {
+          this.#settings.checkNack(options);
+          return finish("nack", { ...options });
+        },
       };
       const isHandled = await this.#run(() => this.#handler(event, delivery));
       clearInterval(extender);
