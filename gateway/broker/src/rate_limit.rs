@@ -87,35 +87,46 @@ impl RateLimiter {
 /// A bounded, thread-safe table with one [`RateLimiter`] per key.
 #[derive(Debug)]
 pub struct KeyedRateLimiter {
-    limiters: Mutex<HashMap<String, RateLimiter>>,
+    table: Mutex<Table>,
     keys_max: usize,
+}
+
+/// A new key removes the idle ones at most this often, unless the table is full.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Default)]
+struct Table {
+    limiters: HashMap<String, RateLimiter>,
+    next_sweep: Duration,
 }
 
 impl KeyedRateLimiter {
     /// Creates a table that tracks at most `keys_max` keys.
     #[must_use]
     pub fn new(keys_max: usize) -> Self {
-        Self { limiters: Mutex::default(), keys_max }
+        Self { table: Mutex::default(), keys_max }
     }
 
     /// Acquires one permit for `key`. If the key is new or idle, it gets a rate of `per_second`.
     ///
-    /// A full table evicts its idle keys. If there are none, new keys are rejected.
+    /// Idle keys are evicted as new ones arrive. If a full table has none, new keys are rejected.
     pub fn try_acquire(&self, key: &str, per_second: u64, now: Duration) -> bool {
         self.try_acquire_with(key, RateLimiter::per_second(per_second), now)
     }
 
     /// Like `try_acquire`. A key that is new or idle gets the limiter `initial`.
     pub(crate) fn try_acquire_with(&self, key: &str, initial: RateLimiter, now: Duration) -> bool {
-        let mut limiters = self.limiters.locked();
+        let Table { limiters, next_sweep } = &mut *self.table.locked();
         if let Some(limiter) = limiters.get_mut(key) {
             if limiter.is_idle(now) {
                 *limiter = initial;
             }
             return limiter.try_acquire(1, now);
         }
-        if limiters.len() >= self.keys_max {
+        if limiters.len() >= self.keys_max || now >= *next_sweep {
             limiters.retain(|_, limiter| !limiter.is_idle(now));
+            limiters.shrink_to(2 * limiters.len());
+            *next_sweep = now.saturating_add(SWEEP_INTERVAL);
         }
         limiters.len() < self.keys_max
             && limiters.entry(key.to_owned()).or_insert(initial).try_acquire(1, now)

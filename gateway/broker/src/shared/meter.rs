@@ -127,7 +127,8 @@ impl Meter {
                 counts.into_iter().for_each(|(path, messages)| visit(scope.clone(), path, messages));
             }
         }
-        self.subscriptions.locked().retain(|(scope, path), counter| {
+        let mut subscriptions = self.subscriptions.locked();
+        subscriptions.retain(|(scope, path), counter| {
             // Checked first, so that a subscription that is just ending loses no count.
             let is_live = Arc::get_mut(counter).is_none();
             let messages = counter.swap(0, Ordering::Relaxed);
@@ -136,6 +137,8 @@ impl Meter {
             }
             is_live
         });
+        let capacity = 2 * subscriptions.len();
+        subscriptions.shrink_to(capacity);
     }
 }
 
