@@ -9,20 +9,29 @@ pub const WAIT_MAX: Duration = Duration::from_secs(30);
 ///
 /// # Panics
 /// Panics with `description` after [`WAIT_MAX`].
-pub fn wait_until<T>(description: &str, mut probe: impl FnMut() -> Option<T>) -> T {
+pub fn wait_until<T>(description: &str, probe: impl FnMut() -> Option<T>) -> T {
+    poll(Duration::from_millis(5), description, probe)
+}
+
+/// Like [`wait_until`], for a state that takes seconds to arrive and is costly to read.
+pub fn wait_until_slowly<T>(description: &str, probe: impl FnMut() -> Option<T>) -> T {
+    poll(Duration::from_millis(500), description, probe)
+}
+
+fn poll<T>(interval: Duration, description: &str, mut probe: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + WAIT_MAX;
     loop {
         if let Some(value) = probe() {
             return value;
         }
         assert!(Instant::now() < deadline, "waited {WAIT_MAX:?} for: {description}");
-        pause();
+        pause(interval);
     }
 }
 
 #[expect(clippy::disallowed_methods, reason = "the state of another process can only be polled")]
-fn pause() {
-    std::thread::sleep(Duration::from_millis(5));
+fn pause(interval: Duration) {
+    std::thread::sleep(interval);
 }
 
 /// Waits until every thread of a process has stopped. After `SIGSTOP`, they go on running until one of them is

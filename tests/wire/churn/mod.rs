@@ -1,6 +1,8 @@
 //! Counts the server's live heap bytes, which show a leak that resident memory would hide.
 
 mod jwt_cache;
+mod objects;
+mod rounds;
 
 use framegate_adaptor_api::now_ms;
 use harness::{Gateway, Options, http};
@@ -41,6 +43,14 @@ fn send(gateway: &Gateway, token: &str, route: &str, body: &Value) -> http::Resp
     let headers = if token.is_empty() { &headers[..1] } else { &headers[..] };
     let body = if body.is_null() { String::new() } else { body.to_string() };
     http::request(&gateway.address("http"), method, path, headers, body.as_bytes())
+}
+
+/// Sends `METHOD PATH` as an anonymous administrator, expects success, and returns the reply.
+#[track_caller]
+fn admin(gateway: &Gateway, route: &str, body: &Value) -> Value {
+    let response = send(gateway, "", route, body);
+    assert!(response.status < 300, "{route}: {}", response.text());
+    serde_json::from_slice(&response.body).unwrap_or_default()
 }
 
 /// Returns the live heap bytes. The lowest of several readings includes the least background work.

@@ -1,0 +1,120 @@
+//! Runs two equal rounds of churn on one server, and compares the live heap bytes after them.
+
+use std::ops::Range;
+
+use harness::wait::wait_until_slowly;
+use harness::{Gateway, Options};
+use serde_json::{Value, json};
+
+use super::{admin, idle_bytes};
+
+/// Shortens what the server keeps by design, so that it expires between the rounds.
+const SHORT_RETENTION: &str = "
+[storage]
+sync = 'interval'
+[limits]
+topic_age_ms_max = 1000
+topic_idle_ms = 1000
+";
+/// The gauges of what a round creates. They return to their first values when its objects have expired.
+const GAUGES: [&str; 5] = [
+    "framegate_consumers",
+    "framegate_jwt_cache_bytes",
+    "framegate_queues",
+    "framegate_sessions",
+    "framegate_topics",
+];
+/// The number of objects whose charts a shard keeps, also after their deletion.
+const CHARTS_MAX: usize = 256;
+
+pub(super) fn start(options: Options) -> Gateway {
+    Gateway::start_with(options.config(SHORT_RETENTION).env("COUNT_ALLOCATIONS", "1"))
+}
+
+/// Fills the table of charts, so that busy objects only replace others in it.
+pub(super) fn fill_charts(gateway: &Gateway) {
+    for name in names(0..CHARTS_MAX).map(|name| format!("chart-{name}")) {
+        admin(gateway, "POST /admin/v1/topics", &json!({"name": name}));
+        admin(gateway, &format!("GET /admin/v1/topics/{name}/history"), &Value::Null);
+        admin(gateway, &format!("DELETE /admin/v1/topics/{name}"), &Value::Null);
+    }
+}
+
+/// Creates each topic with an event, and waits until all have expired.
+///
+/// A shard remembers the names of up to 4,096 deleted topics, to tell resuming subscribers about lost events. The
+/// test of topics fills that table. The other tests enter their topics in advance, which takes less time.
+pub(super) fn expire_topics(gateway: &Gateway, topics: impl Iterator<Item = String>) {
+    topics.for_each(|topic| publish(gateway, &topic));
+    wait_until_slowly("the topics to expire", || (gateway.metric("framegate_topics") < 1.0).then_some(()));
+}
+
+/// Publishes an event without an id, which the deduplication window would keep for ten minutes.
+pub(super) fn publish(gateway: &Gateway, topic: &str) {
+    admin(gateway, &format!("POST /v1/topics/{topic}/events"), &json!(1));
+}
+
+/// Returns names of equal length.
+pub(super) fn names(numbers: Range<usize>) -> impl Iterator<Item = String> {
+    numbers.map(|number| format!("item-{number:027}"))
+}
+
+/// The size of a test's two rounds.
+#[derive(Clone, Copy)]
+pub(super) struct Rounds {
+    /// The names that a round uses.
+    pub(super) items: usize,
+    /// The server's samples, 5 s apart, for which it stays idle after a round.
+    pub(super) idle_samples: usize,
+}
+
+/// Hash tables with this many items are about half full, and far from growing again. Rates and backlogs stay in
+/// memory until two later samples have replaced them.
+pub(super) const ROUNDS: Rounds = Rounds { items: 500, idle_samples: 2 };
+
+impl Rounds {
+    /// Returns the names of both rounds.
+    pub(super) fn names(self) -> impl Iterator<Item = String> {
+        names(0..2 * self.items)
+    }
+
+    /// Asserts that the heap after the second round of `churn` is at most 1% larger than after the first. Each
+    /// call of `churn` gets new names.
+    pub(super) fn assert_no_growth(self, gateway: &Gateway, churn: &mut dyn FnMut(&[String])) {
+        let idle_gauges = gauges(gateway);
+        let mut run_round = |names: &[String]| {
+            let (most, last) = names.split_at(self.items - 1);
+            churn(most);
+            wait_until_slowly("the round's objects to expire", || {
+                (gauges(gateway) == idle_gauges).then_some(())
+            });
+            (0..self.idle_samples).for_each(|_| wait_for_sample(gateway));
+            // Some tables, such as that of revocations, drop their expired entries when they get a new one.
+            churn(last);
+        };
+        let names = Vec::from_iter(self.names());
+        run_round(&names[..self.items]);
+        let first = idle_bytes(gateway);
+        run_round(&names[self.items..]);
+        let second = idle_bytes(gateway);
+        let thread = std::thread::current();
+        println!(
+            "{}: {first} bytes after the first round, and {second} after the second",
+            thread.name().unwrap_or_default()
+        );
+        wait_until_slowly(&format!("{second} live bytes to fall to within 1% of {first}"), || {
+            (second.min(idle_bytes(gateway)) <= first * 1.01).then_some(())
+        });
+    }
+}
+
+fn gauges(gateway: &Gateway) -> [u64; GAUGES.len()] {
+    let metrics = gateway.metrics();
+    GAUGES.map(|name| metrics.sum(name) as u64)
+}
+
+fn wait_for_sample(gateway: &Gateway) {
+    let count = || admin(gateway, "GET /admin/v1/history", &Value::Null)["time_ms"].as_array().unwrap().len();
+    let before = count();
+    wait_until_slowly("the next sample", || (count() > before).then_some(()));
+}
