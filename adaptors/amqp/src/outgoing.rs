@@ -43,6 +43,8 @@ pub(crate) fn put_properties(message: Egress<'_>, changes: Changes<'_>, out: &mu
             {
                 out.truncate(start);
                 put_foreign(message, changes, out);
+            } else if may_have_ignored_lifetime(message) {
+                remove_expiration(out, start);
             }
         }
         Some((ADAPTOR, _)) => {
@@ -60,6 +62,25 @@ pub(crate) fn put_properties(message: Egress<'_>, changes: Changes<'_>, out: &mu
             put_plain(message.envelope.persistent, out);
         }
         _ => put_foreign(message, changes, out),
+    }
+}
+
+/// Returns whether the broker may have ignored a lifetime that the frame states, as it does for a browser's message. A
+/// relay would apply that lifetime again if it were delivered as `expiration`.
+fn may_have_ignored_lifetime(message: Egress<'_>) -> bool {
+    message.envelope.ttl_ms.is_none() && message.frame.attr(names::FRAMEGATEUSER).is_some()
+}
+
+/// Removes `expiration` from the properties that `out` has from `start` on.
+fn remove_expiration(out: &mut BytesMut, start: usize) {
+    let encoded = out.get(start..).unwrap_or_default();
+    if let Ok(properties) = Properties::parse(encoded)
+        && properties.expiration.is_some()
+    {
+        let mut changed = BytesMut::new();
+        Properties { expiration: None, ..properties }.put(&mut changed);
+        out.truncate(start);
+        out.extend_from_slice(&changed);
     }
 }
 
@@ -87,7 +108,7 @@ fn put_native(message: Egress<'_>, changes: Changes<'_>, original: &Properties<'
     put_queue_headers(&mut writer, queue_headers);
     writer.end();
     let mut properties = Properties { headers: Some(parsed(&table)), ..*original };
-    if !deaths.is_empty() && message.envelope.expires_at_ms == 0 {
+    if (!deaths.is_empty() && message.envelope.expires_at_ms == 0) || may_have_ignored_lifetime(message) {
         properties.expiration = None;
     }
     if changes.is_converted {
@@ -131,8 +152,10 @@ fn put_foreign(message: Egress<'_>, changes: Changes<'_>, out: &mut BytesMut) {
     let ttl = frame.attr(names::EMTTL).filter(|ttl| ttl.parse::<u64>().is_ok_and(|ms| ms <= TTL_MS_MAX));
     // Not every protocol has its TTL in an attribute, and a relay forwards only what it is delivered.
     let own_ttl = envelope.ttl_ms.filter(|ms| *ms <= TTL_MS_MAX).map(|ms| ms.to_string());
-    properties.expiration =
-        ttl.filter(|_| envelope.deaths.is_empty()).or(own_ttl.as_deref()).map(Short::text);
+    properties.expiration = ttl
+        .filter(|_| envelope.deaths.is_empty() && !may_have_ignored_lifetime(message))
+        .or(own_ttl.as_deref())
+        .map(Short::text);
     properties.timestamp = frame.attr(names::TIME).and_then(parse_time);
     properties.delivery_mode = envelope.persistent.then_some(2);
     properties.priority = envelope.priority.map(|p| u8::try_from(p.max(0)).unwrap_or(u8::MAX));

@@ -1,6 +1,8 @@
 //! Browser scopes beside a backend, and the limits per user.
 
+use harness::amqp_spec::{CONNECTION_OPEN_OK, property};
 use harness::http::{self, Response};
+use harness::peers::amqp::{Amqp, args};
 use harness::peers::mqtt;
 use harness::sse::Sse;
 use harness::{Gateway, wait_until};
@@ -126,12 +128,12 @@ fn a_browser_cannot_hide_its_events_from_a_backend_with_a_lifetime_or_a_delay() 
         (
             "messagex",
             "TOPIC_PUBLISH",
-            json!({"topic": "rooms.1", "body": 1, "properties": {"expiration": 1}}),
+            json!({"topic": "rooms.1", "body": 1, "persistent": true, "properties": {"expiration": 1}}),
         ),
         (
             "messagex",
             "PUBLISH",
-            json!({"exchangeName": "amq.topic", "routingKey": "rooms.1", "body": 1, "properties": {"expiration": 1}}),
+            json!({"exchangeName": "amq.topic", "routingKey": "rooms.1", "body": 1, "persistent": true, "properties": {"expiration": 1}}),
         ),
     ];
     for (protocol, command, fields) in commands {
@@ -158,6 +160,52 @@ fn a_browser_cannot_hide_its_events_from_a_backend_with_a_lifetime_or_a_delay() 
     assert_eq!(session("backend", "root").resume(gateway).take_all().len(), sent);
     assert_eq!(session("device", &ann).resume(gateway).take_all().len(), only_delayed);
     wait_until("the warning", || gateway.log().contains("regardless of its lifetime or delay").then_some(()));
+}
+
+#[test]
+fn a_route_to_another_vhost_keeps_the_lifetime_of_a_service_but_not_that_of_a_browser() {
+    let fixture = &start("");
+    let route = json!({"from": "topic:rooms.1", "to": "queue:archive", "to_vhost": "other"});
+    fixture.ok("root", "http", "POST /admin/v1/routes", route);
+    let status = || fixture.ok("root", "http", "GET /admin/v1/routes", Value::Null).to_string();
+    wait_until("the route to run", || status().contains(r#""running""#).then_some(()));
+    let connect = |token: &str, vhost: &str| {
+        let credentials = format!("\0root\0{token}");
+        let mut client = Amqp::login_as(&fixture.gateway.address("amqp"), vhost, credentials.as_bytes());
+        client.expect_method(CONNECTION_OPEN_OK);
+        client.open(1);
+        client
+    };
+    let mut archive = connect("root", "other");
+    archive.declare("archive");
+    for (scope, expected) in [(BROWSER, None), ("write:topic:rooms.*", Some("600000"))] {
+        let token = jwt("ann", scope, 3600.0);
+        let event = json!({"type": "m", "data": "x", "emttl": "600000"});
+        let bearer = format!("Bearer {token}");
+        let headers = [("Authorization", bearer.as_str()), ("Content-Type", "application/cloudevents+json")];
+        let address = fixture.gateway.address("http");
+        let response = http::request(
+            &address,
+            "POST",
+            "/v1/topics/rooms.1/events",
+            &headers,
+            event.to_string().as_bytes(),
+        );
+        assert_eq!(response.status, 202, "{}", response.text());
+        let mut publisher = connect(&token, "/");
+        publisher.publish(
+            1,
+            "amq.topic",
+            "rooms.1",
+            0,
+            &args().short(property::EXPIRATION).text("600000").0,
+            b"x",
+        );
+        for protocol in ["HTTP", "AMQP"] {
+            let (_, content) = wait_until("the copy", || archive.get("archive"));
+            assert_eq!(content.text(property::EXPIRATION).as_deref(), expected, "{scope} over {protocol}");
+        }
+    }
 }
 
 #[test]
