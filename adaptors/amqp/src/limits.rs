@@ -20,10 +20,15 @@ pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) const LOGIN_REFUSAL_DELAY: Duration = Duration::from_secs(1);
 /// How long to wait for `connection.close-ok`.
 pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a stopping server waits for `connection.close-ok` from a client without no-ack consumers.
+/// How long a stopping server waits for `connection.close-ok` from a client without no-ack deliveries.
 ///
 /// Idle clients such as pika and Celery do not read their sockets, so they never send it.
 pub(crate) const STOP_CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a stopping server waits for `connection.close-ok` from a client with no-ack deliveries.
+///
+/// The client would lose its unread messages with the socket. The wait and the close that follows it must end within
+/// the default `shutdown.grace_ms`.
+pub(crate) const NO_ACK_STOP_CLOSE_TIMEOUT: Duration = Duration::from_secs(7);
 /// The default time after which an unacknowledged delivery closes its channel.
 pub(crate) const ACK_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// The longest acknowledgement timeout that can be configured.

@@ -1,5 +1,6 @@
 //! A graceful stop runs no job twice, and costs consumers no message.
 
+use harness::amqp_spec::{NO_ACK, PERSISTENT};
 use harness::bunqueue::{Bunqueue, Value, map};
 use harness::eventmesh::{EventMesh, Generation};
 use harness::interrupted::{Holder, SlowReaders};
@@ -112,6 +113,27 @@ fn stop_succeeds_although_idle_clients_do_not_read_their_sockets() {
     gateway.terminate();
     assert!(gateway.wait().success(), "{}", gateway.log());
     assert!(consumer.method().summary().starts_with("connection 320"));
+}
+
+#[test]
+fn stop_succeeds_although_a_consumer_with_automatic_acks_does_not_read() {
+    // Only a consumer that was sent a message needs most of the default grace period.
+    for (messages, config) in [(0, "shutdown.grace_ms = 7000"), (1, "")] {
+        let mut gateway = Gateway::start_with(Options::default().config(config));
+        let mut consumer = Amqp::connect(&gateway.address("amqp"));
+        consumer.declare("q");
+        consumer.consume("q", "c", NO_ACK);
+        for _ in 0..messages {
+            consumer.publish(1, "", "q", 0, PERSISTENT, b"unread");
+            consumer.socket().peek(&mut [0]).expect("the delivery arrives");
+        }
+        gateway.terminate();
+        assert!(gateway.wait().success(), "{messages} messages: {}", gateway.log());
+        for _ in 0..messages {
+            assert_eq!(consumer.delivery().2.body, b"unread");
+        }
+        assert!(consumer.method().summary().starts_with("connection 320"));
+    }
 }
 
 #[test]

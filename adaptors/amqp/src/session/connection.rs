@@ -41,6 +41,8 @@ pub(super) struct Consumer {
     pub(super) channel: u16,
     pub(super) tag: Box<str>,
     pub(super) no_ack: bool,
+    /// Whether the consumer has been sent a message that it will not acknowledge.
+    pub(super) has_no_ack_deliveries: bool,
     pub(super) representation: Representation,
     /// Whether deliveries carry `x-delivery-count`.
     pub(super) reports_delivery_count: bool,

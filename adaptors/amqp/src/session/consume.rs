@@ -139,6 +139,7 @@ impl Channel {
                 channel,
                 tag,
                 no_ack,
+                has_no_ack_deliveries: false,
                 representation,
                 reports_delivery_count: false,
                 is_reply_consumer,
@@ -454,6 +455,7 @@ impl Channel {
     ) {
         let Some(consumer) = connection.consumers.get(&delivery.consumer) else { return };
         let no_ack = consumer.no_ack;
+        let is_first_no_ack = no_ack && !consumer.has_no_ack_deliveries;
         let failed = delivery.attempt.saturating_sub(1);
         let queue_headers = QueueHeaders {
             delivery_count: Some(failed).filter(|failed| consumer.reports_delivery_count && *failed > 0),
@@ -472,6 +474,9 @@ impl Channel {
         let format = connection.format(queue_headers, consumer.representation);
         if self.put_message(connection, &deliver, message, format, out).is_err() {
             return self.undeliverable(connection, delivery.consumer, delivery, no_ack, out);
+        }
+        if is_first_no_ack && let Some(consumer) = connection.consumers.get_mut(&delivery.consumer) {
+            consumer.has_no_ack_deliveries = true;
         }
         self.track_delivery(delivery.consumer, delivery, no_ack);
         self.ack_provisional(connection, delivery, out);

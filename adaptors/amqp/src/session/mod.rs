@@ -46,7 +46,9 @@ use crate::codec::{
     FrameType, HEARTBEAT, Method, MethodId, PROTOCOL_HEADER, ParsedFrame, Short, next_frame, put_method,
 };
 use crate::failure::{Code, Failure};
-use crate::limits::{CLOSE_TIMEOUT, HANDSHAKE_TIMEOUT, INITIAL_FRAME_BYTES_MAX, STOP_CLOSE_TIMEOUT};
+use crate::limits::{
+    CLOSE_TIMEOUT, HANDSHAKE_TIMEOUT, INITIAL_FRAME_BYTES_MAX, NO_ACK_STOP_CLOSE_TIMEOUT, STOP_CLOSE_TIMEOUT,
+};
 use crate::settings::Settings;
 
 /// The tick interval of a connection without heartbeats.
@@ -106,8 +108,8 @@ pub(crate) struct AmqpSession {
     is_renewing: bool,
     /// The close that waits for the last no-ack delivery.
     ending: Option<Box<Ending>>,
-    /// Whether a stopping server shortens the wait for `connection.close-ok`.
-    closes_early: bool,
+    /// How long to wait for `connection.close-ok`. A stopping server shortens it.
+    close_timeout: Duration,
     has_layers: bool,
     /// The encoded table from `connection.start-ok`.
     client_properties: Box<[u8]>,
@@ -137,7 +139,7 @@ impl AmqpSession {
             credentials: None,
             is_renewing: false,
             ending: None,
-            closes_early: false,
+            close_timeout: CLOSE_TIMEOUT,
             has_layers: context.adaptors.has_layers(),
             client_properties: Box::default(),
             certificate_name: None,
@@ -495,8 +497,7 @@ impl Session for AmqpSession {
                 CLOSE_TIMEOUT
             }
             State::Closing { until } => {
-                let timeout = if self.closes_early { STOP_CLOSE_TIMEOUT } else { CLOSE_TIMEOUT };
-                let until = *until.get_or_insert(now + timeout);
+                let until = *until.get_or_insert(now + self.close_timeout);
                 if now >= until {
                     self.close(out);
                 }
@@ -541,7 +542,10 @@ impl Session for AmqpSession {
         match self.state {
             State::Open => {
                 // A no-ack consumer may still be reading its messages, and would lose them with the socket.
-                self.closes_early = !self.dispatcher.connection.consumers.values().any(|entry| entry.no_ack);
+                let mut consumers = self.dispatcher.connection.consumers.values();
+                let may_be_reading = consumers.any(|entry| entry.has_no_ack_deliveries);
+                self.close_timeout =
+                    if may_be_reading { NO_ACK_STOP_CLOSE_TIMEOUT } else { STOP_CLOSE_TIMEOUT };
                 self.fail(&Failure::forced(), out);
             }
             State::Closing { .. } | State::Closed => {}

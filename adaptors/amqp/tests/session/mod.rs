@@ -524,12 +524,17 @@ fn shutdown_sends_close_and_waits_for_close_ok() {
 }
 
 #[test]
-fn shutdown_waits_longer_for_a_no_ack_consumer() {
+fn shutdown_waits_longer_after_a_no_ack_delivery() {
     use std::time::Duration;
     let no_ack = method(1, BASIC_CONSUME, b"\0\0\x01q\x01t\x02\0\0\0\0");
-    for (request, seconds) in [(consume("t"), 1), (no_ack, 10)] {
+    for (request, is_delivered, seconds) in
+        [(&consume("t"), true, 1), (&no_ack, false, 1), (&no_ack, true, 7)]
+    {
         let mut script = opened();
-        script.feed(&request);
+        script.feed(request);
+        if is_delivered {
+            script.effect(delivery(1, 1));
+        }
         script.drain();
         for second in 0..=seconds {
             script.tick(Duration::from_secs(second));
