@@ -12,6 +12,12 @@ use super::sections::Config;
 
 /// Values in error messages are truncated to this length.
 const VALUE_CHARS_MAX: usize = 120;
+/// The lists of tables that are easily mistaken for lists of secrets, with their right form.
+const LIST_FORMS: [(&str, &str); 3] = [
+    ("auth.jwt.keys", r#"keys = [{ algorithm = "HS256", secret = "..." }]"#),
+    ("auth.tokens", r#"tokens = [{ name = "...", token = "..." }]"#),
+    ("auth.users", r#"users = [{ name = "...", password = "..." }]"#),
+];
 
 pub(super) fn deserialize(table: &Table, origins: &Origins) -> Result<Config, ConfigError> {
     let mut normalized = table.clone();
@@ -40,23 +46,31 @@ pub(super) fn deserialize(table: &Table, origins: &Origins) -> Result<Config, Co
 fn describe(key: &str, value: &Value, detail: String, origins: &Origins) -> ConfigError {
     // Strip any array index, so that the elements of a secret array are masked too.
     let name = key.trim_end_matches(|c: char| c.is_ascii_digit() || c == '[' || c == ']');
-    if secrets::is_secret(name) {
-        // serde quotes the value in its message.
-        let detail = match detail.rsplit_once(", expected ") {
-            Some((found, expected)) if found.starts_with("invalid ") => {
-                format!("invalid type: {}, expected {expected}", value.type_str())
-            }
-            _ => detail,
-        };
-        return origins.error(key, secrets::MASK, detail);
-    }
-    let text = if value.is_array() || value.is_str() {
-        let masked = secrets::masked(name, &serde_json::to_value(value).unwrap_or_default());
-        Value::try_from(masked).unwrap_or_else(|_| secrets::MASK.into()).to_string()
+    let json = serde_json::to_value(value).unwrap_or_default();
+    let masked = secrets::masked(name, &json);
+    let text = if secrets::is_secret(name) || (is_misplaced(&detail) && secrets::may_be_secret(key, value)) {
+        secrets::MASK.to_owned()
+    } else if masked == json {
+        return origins.error(key, truncate(&value.to_string()), detail);
     } else {
-        value.to_string()
+        truncate(&Value::try_from(masked).unwrap_or_else(|_| secrets::MASK.into()).to_string())
     };
-    origins.error(key, text.chars().take(VALUE_CHARS_MAX).collect::<String>(), detail)
+    let mut detail = secrets::without_value(&detail);
+    if let Some((_, form)) = LIST_FORMS.iter().find(|(list, _)| *list == name) {
+        detail += &format!("; write {form}");
+    }
+    origins.error(key, text, detail)
+}
+
+/// Returns whether serde's message is about a value in the wrong place, whose key says nothing about its content.
+fn is_misplaced(message: &str) -> bool {
+    let expected = message.rsplit_once(", expected ").map_or("", |(_, expected)| expected);
+    message.starts_with("unknown field")
+        || ["a table", "a sequence", "a string"].iter().any(|shape| expected.starts_with(shape))
+}
+
+fn truncate(text: &str) -> String {
+    text.chars().take(VALUE_CHARS_MAX).collect()
 }
 
 /// Replaces the Rust type names in serde's message.

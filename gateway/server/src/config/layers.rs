@@ -16,7 +16,7 @@ use super::deserialize::deserialize;
 use super::error::{ConfigError, Origin};
 use super::sections::Config;
 use super::text::read_text;
-use super::{client_options, engines, validate, warnings};
+use super::{client_options, engines, secrets, validate, warnings};
 
 const ENV_PREFIX: &str = "FRAMEGATE_";
 /// Names a file whose settings apply unless another layer sets them. A container image uses it.
@@ -209,7 +209,7 @@ fn parse(path: &Path, text: &str) -> Result<Table, ConfigError> {
             path: path.to_owned(),
             line: line_index + 1,
             column: before.chars().rev().take_while(|c| *c != '\n').count() + 1,
-            detail: one_line(e.message()) + hint,
+            detail: secrets::without_value(&one_line(e.message())) + hint,
         }
     })
 }

@@ -37,7 +37,7 @@ pub(crate) use identities::{
 pub(crate) use identities::{SecretText, UserSection};
 pub(crate) use layers::{Flags, Origins, load, load_text};
 pub(crate) use listener::{ClientName, ListenerSection, ProxyProtocolSection, TlsSection};
-pub(crate) use secrets::{masked, read_secret, secret_file_warning, secret_warning};
+pub(crate) use secrets::{masked_section, read_secret, secret_file_warning, secret_warning};
 pub(crate) use sections::{Config, HttpSection, LogFormat, LogLevel, SHARDS_MAX, SyncMode};
 pub(crate) use text::{decode_text, read_text};
 pub(crate) use units::Unit;

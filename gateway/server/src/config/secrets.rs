@@ -1,5 +1,6 @@
 //! Reads secrets, and masks them in printed configuration. Plugins define their own keys and a misspelt key
-//! has no type, so secrets are recognised by the name of their key.
+//! has no type, so secrets are recognised by the name of their key. A value under an unknown key, or in place of a
+//! table or list, is masked whatever its name, unless its section has no secrets.
 
 use std::path::Path;
 
@@ -15,6 +16,21 @@ const SECRET_BYTES_MAX: usize = 4096;
 /// The endings of the client options of engines that hold a secret, although their last word does not say so.
 const SECRET_OPTIONS: [&str; 7] =
     ["access_key", "secret_key", "ssl_key", "key.pem", "passphrase", "jaas.config", "oauthbearer.config"];
+/// The top-level keys below which no setting is a secret.
+const PUBLIC_SECTIONS: [&str; 12] = [
+    "conversion",
+    "data_dir",
+    "definitions",
+    "http",
+    "limits",
+    "listeners",
+    "log",
+    "metrics",
+    "placement",
+    "shards",
+    "shutdown",
+    "vhosts",
+];
 
 /// Reads a secret from the first line of `file`, or else `text`. Errors name the setting `file_key`.
 pub(crate) fn read_secret(
@@ -86,7 +102,30 @@ pub(super) fn is_secret(key: &str) -> bool {
     matches!(last_word, "pass" | "passwd" | "pwd" | "hash")
         || ["password", "secret", "token"].iter().any(|word| strsim::osa_distance(last_word, word) <= 1)
         || SECRET_OPTIONS.iter().any(|ending| key.ends_with(ending))
-        || key.starts_with("tracing.header")
+        || ["tracing.header", "storage.options"].iter().any(|section| key.starts_with(section))
+}
+
+/// Whether a value could be a secret that was written in the wrong place, at the dotted `key`.
+pub(super) fn may_be_secret(key: &str, value: &toml::Value) -> bool {
+    let section = key.split(['.', '[']).next().unwrap_or_default();
+    let is_trivial = match value {
+        toml::Value::Boolean(_) => true,
+        toml::Value::Integer(number) => (0..1000).contains(number),
+        toml::Value::Array(items) => items.is_empty(),
+        _ => false,
+    };
+    !is_trivial && !PUBLIC_SECTIONS.contains(&section)
+}
+
+/// Removes the value that serde quotes, as in `invalid type: string "x", expected a table`.
+pub(super) fn without_value(message: &str) -> String {
+    let Some((found, expected)) = message.rsplit_once(", expected ") else { return message.to_owned() };
+    match found.split_once(['"', '`']) {
+        Some((kind, _)) if kind.starts_with("invalid ") => {
+            format!("{}, expected {expected}", kind.trim_end())
+        }
+        _ => message.to_owned(),
+    }
 }
 
 /// Whether `text` looks like a URL with credentials.
@@ -95,12 +134,29 @@ fn has_login(text: &str) -> bool {
 }
 
 /// A copy of `value`, which is stored under `key`, with every secret masked.
-pub(crate) fn masked(key: &str, value: &Value) -> Value {
+pub(super) fn masked(key: &str, value: &Value) -> Value {
     match value {
         Value::Object(table) => table.iter().map(|(key, value)| (key.clone(), masked(key, value))).collect(),
         Value::Array(items) => items.iter().map(|item| masked(key, item)).collect(),
         _ if is_secret(key) => MASK.into(),
         Value::String(text) if has_login(text) => RemoteUrl::new(text.as_str()).to_string().into(),
         other => other.clone(),
+    }
+}
+
+/// Like [`masked`], for a protocol's section that was refused with `problem`. If a key is unknown or a value has the
+/// wrong type, any text may be a misplaced secret.
+pub(crate) fn masked_section(key: &str, section: &Value, problem: &str) -> Value {
+    let section = masked(key, section);
+    let is_misplaced = problem.contains("unknown") || problem.contains("invalid type");
+    if is_misplaced { without_text(section) } else { section }
+}
+
+fn without_text(value: Value) -> Value {
+    match value {
+        Value::Object(table) => table.into_iter().map(|(key, value)| (key, without_text(value))).collect(),
+        Value::Array(items) => items.into_iter().map(without_text).collect(),
+        Value::String(_) => MASK.into(),
+        other => other,
     }
 }

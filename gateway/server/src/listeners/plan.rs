@@ -14,7 +14,7 @@ use framegate_broker::sort::SharedSort as _;
 use super::anonymous_user;
 use super::proxy::ProxyList;
 use crate::config::{
-    Config, ConfigError, ListenerSection, Origins, ProxyProtocolSection, TlsSection, masked,
+    Config, ConfigError, ListenerSection, Origins, ProxyProtocolSection, TlsSection, masked_section,
 };
 
 /// Name of the server's own listener, which shared mounts are merged into.
@@ -380,9 +380,11 @@ fn check_names(
         let Some(plugin) = protocols.iter().find(|p| p.name == name) else {
             let names: Vec<&str> = protocols.iter().map(|p| p.name).collect();
             let detail = format!("unknown protocol; expected one of {}", names.join(", "));
-            return Err(origins.error(&key, masked(&key, settings), detail));
+            return Err(origins.error(&key, masked_section(&key, settings, &detail), detail));
         };
-        plugin.validate(settings).map_err(|message| origins.error(&key, masked(&key, settings), message))?;
+        plugin
+            .validate(settings)
+            .map_err(|message| origins.error(&key, masked_section(&key, settings, &message), message))?;
     }
     Ok(())
 }

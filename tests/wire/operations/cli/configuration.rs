@@ -140,6 +140,63 @@ fn typed_plugin_settings_and_anonymous_users_are_checked() {
 }
 
 #[test]
+fn errors_name_the_key_of_a_misplaced_secret_without_its_value() {
+    const KEY_FORM: &str = r#"keys = [{ algorithm = "HS256", secret = "..." }]"#;
+    let mut failures = Vec::new();
+    let mut expect = |input: &str, result: Result<String, String>, expected: &str| {
+        let error = result.expect_err(input);
+        if !error.contains(expected) || error.contains("hunter2") || error.contains("31415926") {
+            failures.push(format!("{input} => {error}"));
+        }
+    };
+    for (file, expected) in [
+        ("auth.jwt.keys = ['hunter2']", "auth.jwt.keys[0] = ***: invalid type: string, expected a table"),
+        ("auth.jwt.keys = ['hunter2']", KEY_FORM),
+        ("auth.jwt.keys = 'hunter2'", KEY_FORM),
+        ("auth.jwt.keys = [['HS256', 'hunter2']]", KEY_FORM),
+        ("auth.jwt.keys = [31415926]", KEY_FORM),
+        ("auth.jwt.keys = ['a, expected hunter2']", KEY_FORM),
+        ("auth.jwt.keys = [{ key = 'hunter2' }]", "auth.jwt.keys[0].key = ***: unknown field `key`"),
+        ("auth.jwt = 'hunter2'", "auth.jwt = ***"),
+        ("jwt.signing_key = 'hunter2'", "unknown field `jwt`"),
+        ("auth.tokens = ['hunter2']", r#"tokens = [{ name = "...", token = "..." }]"#),
+        ("auth.users = ['ann:hunter2']", r#"users = [{ name = "...", password = "..." }]"#),
+        ("[auth.users]\nann = 'hunter2'", "auth.users.ann = ***"),
+        ("[auth.users]\nann = 31415926", "auth.users.ann = ***"),
+        ("cluster = 'hunter2'", "cluster = ***"),
+        ("cluster.secret = hunter2", "c.toml:1:18"),
+        ("cluster.secret = 'hunter2", "c.toml:1:"),
+        ("cluster.secret = 31415926535897932384626433832795", "c.toml:1:"),
+        ("storage.jetstream.servers = 'nats://ann:hunter2@n'", "expected a sequence"),
+        ("storage.options = 'password=hunter2'", "storage.options = ***"),
+        ("storage.options.pin = 31415926", "storage.options.pin = ***"),
+        ("engines.main.client = 'sasl.password=hunter2'", "engines.main.client = ***"),
+        ("tracing = 'authorization=hunter2'", "tracing = ***"),
+        ("routes = ['amqp://ann:hunter2@host']", "routes[0] = "),
+        ("listeners.http = 'https://ann:hunter2@host'", "ann:***@host"),
+        ("protocols.pusher = 'hunter2'", "protocols.pusher = ***"),
+        ("protocols.pusher.apps = ['hunter2']", "apps[0]: invalid type"),
+        ("protocols.pusher.apps = [{ id = 'a', key = 'b', signing = 'hunter2' }]", "unknown field `signing`"),
+        ("protocols.pushr.apps = ['hunter2']", "unknown protocol"),
+        // Other values are still named.
+        ("auth.allow_anonymous = 'yes'", r#"auth.allow_anonymous = "yes""#),
+        ("vhosts = 'shop'", r#"vhosts = "shop""#),
+    ] {
+        expect(file, check(file, &[], &[]), expected);
+    }
+    for (name, value) in [
+        ("FRAMEGATE_AUTH__JWT__KEYS", "hunter2"),
+        ("FRAMEGATE_AUTH__JWT__KEYS", "['hunter2']"),
+        ("FRAMEGATE_AUTH__USERS", "[{ name = 'ann', password = hunter2 }]"),
+        ("FRAMEGATE_AUTH__TOKENS__0__TOKEN", "hunter2"),
+        ("FRAMEGATE_ROUTES", "[{ from = 'queue:q', to_url = 'amqp://ann:hunter2@host'"),
+    ] {
+        expect(name, check("", &[(name, value)], &[]), name);
+    }
+    assert!(failures.is_empty(), "{failures:#?}");
+}
+
+#[test]
 fn likely_mistakes_are_accepted_with_one_warning() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let authority = Authority::new(dir.path(), "ours");

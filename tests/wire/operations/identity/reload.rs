@@ -67,6 +67,7 @@ fn bad_file_keeps_the_old_configuration() {
         (format!("{bob}{}", user("eve", "password_file = 'missing'")), "password_file"),
         (format!("{bob}{}", user("eve", "password_hash = 'hunter2'")), "invalid password hash"),
         (format!("{bob}{}", user("eve", "password = 'a'\npassword_hash = 'hunter2'")), "set only one of"),
+        (format!("{bob}[auth.jwt]\nkeys = ['hunter2']"), "auth.jwt.keys[0]"),
         (String::new(), "defines no user"),
     ] {
         let line = reload(&gateway, &config);
