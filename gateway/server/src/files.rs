@@ -2,6 +2,9 @@
 //!
 //! Storage takes 64 descriptors per shard, and webhook and agent calls take an eighth of the limit. Clients get the
 //! rest, and in a cluster each needs two. A configured `limits.connections_max` that does not fit is lowered.
+//!
+//! Some connections are reserved for HTTP requests. They are in addition to a configured limit where the descriptors
+//! allow, and otherwise part of it.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -18,12 +21,16 @@ const CLIENTS_DEFAULT_MAX: usize = 1_000_000;
 /// Subscribers cannot use a tenth of the connections, but within these bounds and never more than half.
 const REQUEST_RESERVE_MIN: usize = 8;
 const REQUEST_RESERVE_MAX: usize = 4096;
+/// The clients of TCP protocols cannot use that reserve either, up to this size.
+const HTTP_RESERVE_MAX: usize = 256;
 
 /// How many connections may be open at once.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct ConnectionLimits {
     /// From clients.
     pub(crate) inbound: usize,
+    /// From HTTP clients, in addition to `inbound`.
+    pub(crate) spare: usize,
     /// To webhook receivers and agents.
     pub(crate) outbound: usize,
 }
@@ -88,13 +95,20 @@ impl OpenFileLimit {
         let reserve = if configured.is_some() { (limit / 8).min(OUTBOUND_RESERVE_MAX) } else { limit / 8 };
         let available = (sockets.saturating_sub(reserve) / per_client).max(1);
         let inbound = available.min(configured.unwrap_or(CLIENTS_DEFAULT_MAX));
-        ConnectionLimits { inbound, outbound: sockets.saturating_sub(inbound * per_client).max(1) }
+        let spare = http_reserve(inbound).min(available - inbound);
+        let outbound = sockets.saturating_sub((inbound + spare) * per_client).max(1);
+        ConnectionLimits { inbound, spare, outbound }
     }
 }
 
 /// Returns how many of the inbound connections may carry event streams, WebSockets and long polls.
 pub(crate) fn subscriber_share(inbound: usize) -> usize {
     inbound - (inbound / 10).clamp(REQUEST_RESERVE_MIN, REQUEST_RESERVE_MAX).min(inbound / 2)
+}
+
+/// Returns how many connections only HTTP requests may use.
+pub(crate) fn http_reserve(inbound: usize) -> usize {
+    (inbound - subscriber_share(inbound)).min(HTTP_RESERVE_MAX)
 }
 
 /// Atomically writes the listeners' addresses as `{"name":"addr",...}`.
@@ -116,15 +130,17 @@ mod tests {
 
     #[test]
     fn connections_are_capped_only_by_a_low_open_file_limit() {
-        for (limit, inbound, outbound) in [(32, 1, 1), (512, 364, 64), (16_384, 10_000, 6300)] {
+        for (limit, inbound, spare, outbound) in
+            [(32, 1, 0, 1), (512, 364, 0, 64), (16_384, 10_000, 256, 6044)]
+        {
             assert_eq!(
                 OpenFileLimit(limit).divide(Some(10_000), 10, 1, false),
-                ConnectionLimits { inbound, outbound }
+                ConnectionLimits { inbound, spare, outbound }
             );
         }
         assert_eq!(
             OpenFileLimit(512).divide(Some(10_000), 10, 2, true),
-            ConnectionLimits { inbound: 150, outbound: 64 }
+            ConnectionLimits { inbound: 150, spare: 0, outbound: 64 }
         );
     }
 

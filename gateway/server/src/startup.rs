@@ -199,6 +199,12 @@ async fn start_node(
         })
         .unzip();
     let loops = sockets.iter().map(Vec::len).sum();
+    let lasting_loops = listeners
+        .iter()
+        .zip(&sockets)
+        .filter(|(listener, _)| !matches!(listener.plan.kind, ListenerKind::Http(_)))
+        .map(|(_, sockets)| sockets.len())
+        .sum();
     let connections =
         open_files.divide(config.limits.connections_max, loops, config.shards, credentials.is_some());
     let [stopping, abort] = [false; 2].map(watch::Sender::new);
@@ -239,7 +245,7 @@ async fn start_node(
     let mut shutdown = Shutdown {
         node: Arc::clone(&node),
         tasks: ShardTasks::new(),
-        limiter: ConnectionLimiter::new(connections.inbound, loops),
+        limiter: ConnectionLimiter::new(&connections, loops, lasting_loops),
         stopping,
         abort,
         grace: Duration::from_millis(node.config.shutdown.grace_ms),

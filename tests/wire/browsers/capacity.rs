@@ -3,6 +3,8 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
+use harness::matrix::with_optional_listeners;
+use harness::peers::mqtt::{tcp, v3};
 use harness::wait::WAIT_MAX;
 use harness::websocket::Ws;
 use harness::{Gateway, Options, http, wait_until};
@@ -110,10 +112,44 @@ fn default_limits_follow_the_open_file_limit() {
 }
 
 #[test]
+fn clients_of_tcp_protocols_leave_connections_to_http_requests() {
+    // A configured limit is available to them in full, while one that the descriptors set includes the reserve.
+    for (options, admitted) in [
+        (Options::default().ulimit("-n 192"), 40),
+        (Options::default().config("limits.connections_max = 20"), 20),
+    ] {
+        let gateway = Gateway::start_with(with_optional_listeners(options));
+        let mut devices: Vec<_> = (0..admitted).map(|n| v3(&format!("device-{n}")).open(&gateway)).collect();
+        let connect = |n| {
+            let mut socket = tcp(&gateway.address("mqtt"));
+            socket.write_all(&v3(&format!("late-{n}")).encode()).expect("write");
+            socket
+        };
+        let mut late: Vec<_> = (0..100).map(connect).collect();
+        wait_until("the connection limit", || gateway.log().contains("new ones wait").then_some(()));
+
+        for _ in 0..10 {
+            assert_eq!(get(&gateway, "/healthz").status, 200);
+            assert_eq!(get(&gateway, "/admin/v1/connections").status, 200);
+            assert_eq!(publish(&gateway), 202);
+        }
+        assert_eq!(status(&mut send(&gateway, SSE)), "503");
+
+        devices.iter_mut().for_each(|device| device.ping());
+        drop(devices);
+        let mut last = late.pop().expect("a client");
+        drop(late);
+        let mut connack = [0; 4];
+        last.read_exact(&mut connack).expect("a waiting client is served once there is room");
+        assert_eq!(connack, [0x20, 2, 0, 0]);
+    }
+}
+
+#[test]
 fn idle_connections_make_room_before_any_timeout() {
     let config = "limits.connections_max = 8\nhttp.head_timeout_ms = '1h'";
     let gateway = Gateway::start_with(Options::default().config(config));
-    let mut idle: Vec<_> = (0..12).map(|_| send(&gateway, HEALTH)).collect();
+    let mut idle: Vec<_> = (0..16).map(|_| send(&gateway, HEALTH)).collect();
     idle.iter_mut().for_each(|socket| assert_eq!(status(socket), "200"));
     assert_eq!(publish(&gateway), 202);
     let nodes = get(&gateway, "/admin/v1/nodes").json();

@@ -200,8 +200,8 @@ fn idle_http_connections_outlast_the_head_timeout_unless_the_server_is_full() {
     check_health(&mut idle);
 
     // The last of these are served only because earlier ones make room.
-    let mut crowd = Vec::from_iter((0..20).map(|_| idle_connection(&gateway)));
-    check_health(&mut crowd[19]);
+    let mut crowd = Vec::from_iter((0..28).map(|_| idle_connection(&gateway)));
+    check_health(&mut crowd[27]);
 }
 
 #[test]

@@ -29,7 +29,7 @@ async fn start(router: Router, section: HttpSection) -> TestServer {
     let addr = socket.local_addr().expect("an address");
     let (stop, stopping) = watch::channel(false);
     let (abort_sender, abort) = watch::channel(false);
-    let limiter = ConnectionLimiter::new(8, 1);
+    let limiter = ConnectionLimiter::with_max(8);
     let server = Server::new("toy", router, Role::Direct, &section, stopping.clone());
     let stats = Arc::new(ListenerStats::new("toy"));
     let acceptor = Acceptor {

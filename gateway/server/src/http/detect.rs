@@ -209,7 +209,7 @@ mod tests {
         let client =
             TcpStream::connect(listener.local_addr().expect("an address")).await.expect("connect failed");
         let (stream, _) = listener.accept().await.expect("accepted");
-        let limiter = ConnectionLimiter::new(1, 1);
+        let limiter = ConnectionLimiter::with_max(1);
         let guard =
             limiter.register(limiter.permit().await.expect("permit"), &Arc::new(ListenerStats::new("toy")));
         (client, AcceptedStream::new(Socket::Plain(stream.into()), guard))

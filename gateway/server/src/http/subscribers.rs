@@ -67,12 +67,6 @@ pub(super) fn starts_stream(response: &Response) -> bool {
 
 /// Counts a connection against the subscribers' share of all connections.
 pub(super) fn admit_connection(slot: Option<&ConnectionSlot>) -> Result<(), Refusal> {
-    match slot {
-        Some(slot) if !slot.try_subscribe() => Err(Refusal {
-            what: "subscriber connections",
-            max: slot.limiter().subscribers_max(),
-            closes_connection: true,
-        }),
-        _ => Ok(()),
-    }
+    let admitted = slot.map_or(Ok(()), ConnectionSlot::try_subscribe);
+    admitted.map_err(|(what, max)| Refusal { what, max, closes_connection: true })
 }

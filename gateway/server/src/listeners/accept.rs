@@ -181,7 +181,7 @@ mod tests {
         let addr = socket.local_addr().expect("an address");
         let (stop, stopping) = watch::channel(false);
         let (_abort_sender, abort) = watch::channel(false);
-        let limiter = ConnectionLimiter::new(1, 1);
+        let limiter = ConnectionLimiter::with_max(1);
         let stats = Arc::new(ListenerStats::new("toy"));
         let acceptor = Acceptor {
             limiter: limiter.clone(),
@@ -218,7 +218,7 @@ mod tests {
         let addr = socket.local_addr().expect("an address");
         let (_stop, stopping) = watch::channel(false);
         let (abort_sender, abort) = watch::channel(false);
-        let limiter = ConnectionLimiter::new(4, 1);
+        let limiter = ConnectionLimiter::with_max(4);
         let acceptor = Acceptor {
             limiter: limiter.clone(),
             stats: Arc::new(ListenerStats::new("toy")),

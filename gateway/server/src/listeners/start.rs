@@ -23,8 +23,13 @@ pub(crate) fn start(
     limiter: &ConnectionLimiter,
 ) {
     let name = listener.plan.name;
+    let limiter = match listener.plan.kind {
+        ListenerKind::Http(_) if listener.plan.has_own_credentials() => limiter.for_anonymous(),
+        ListenerKind::Http(_) => limiter.clone(),
+        ListenerKind::Stream { .. } | ListenerKind::Cluster => limiter.for_lasting(),
+    };
     let acceptor = Acceptor {
-        limiter: if listener.plan.has_own_credentials() { limiter.for_anonymous() } else { limiter.clone() },
+        limiter,
         stats: Arc::clone(&listener.stats),
         proxy: listener.plan.proxy.clone().map(|trusted| ProxyProtocol::new(name, trusted)),
         tls: node.tls.get(name).cloned(),
