@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::os::fd::OwnedFd;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -13,7 +14,7 @@ use nix::unistd::Pid;
 use tempfile::TempDir;
 
 use crate::http;
-use crate::wait::{WAIT_MAX, wait_until};
+use crate::wait::{WAIT_MAX, wait_until, wait_until_logged};
 
 /// Options that contain one of these texts, in any case, need the faults, counters or plugins that only the server
 /// under test has.
@@ -46,6 +47,8 @@ pub struct Options {
     pub ulimit: Option<String>,
     /// The server to run instead of [`binary`].
     pub binary: Option<PathBuf>,
+    /// Receives stdout and stderr instead of the log file.
+    pub output: Option<Arc<OwnedFd>>,
 }
 
 impl Options {
@@ -67,6 +70,13 @@ impl Options {
     #[must_use]
     pub fn env(mut self, key: &str, value: &str) -> Self {
         self.env.push((key.to_owned(), value.to_owned()));
+        self
+    }
+
+    /// Sends stdout and stderr to `stream`.
+    #[must_use]
+    pub fn output(mut self, stream: OwnedFd) -> Self {
+        self.output = Some(Arc::new(stream));
         self
     }
 
@@ -145,6 +155,7 @@ impl Gateway {
         fs::write(&config, &options.config).expect("config written");
         let log =
             fs::OpenOptions::new().create(true).append(true).open(home.path().join("log")).expect("log file");
+        let log = options.output.as_ref().map_or(log.into(), |stream| stream.try_clone().expect("output"));
         let binary = options.server();
         let mut command = Command::new(&binary);
         if let Some(limit) = &options.ulimit {
@@ -158,17 +169,16 @@ impl Gateway {
         }
         command.args(&options.args).envs(options.env.iter().cloned());
         command.stdin(Stdio::null()).stdout(log.try_clone().expect("log")).stderr(log).process_group(0);
-        let mut child = command.spawn().expect("server starts");
-        let listeners: BTreeMap<String, String> = wait_until("the ports file", || {
-            if let Ok(Some(status)) = child.try_wait() {
-                panic!(
-                    "server exited with {status}: {}",
-                    fs::read_to_string(home.path().join("log")).unwrap_or_default()
-                );
+        let child = command.spawn().expect("server starts");
+        // From here on, a panic kills the server.
+        let mut gateway = Self { child, home, options, listeners: BTreeMap::new() };
+        gateway.listeners = wait_until("the ports file", || {
+            if let Ok(Some(status)) = gateway.child.try_wait() {
+                panic!("server exited with {status}: {}", gateway.log());
             }
             serde_json::from_slice(&fs::read(&ports).ok()?).ok()
         });
-        Self { child, home, options, listeners }
+        gateway
     }
 
     /// Waits until `/readyz` answers 200 and reports no pause.
@@ -210,9 +220,10 @@ impl Gateway {
         self.home.path()
     }
 
-    /// Returns the server's combined stdout and stderr.
+    /// Returns the server's combined stdout and stderr, including every line that it has logged before this call.
     #[must_use]
     pub fn log(&self) -> String {
+        wait_until_logged(self.pid());
         fs::read_to_string(self.home.path().join("log")).unwrap_or_default()
     }
 
@@ -232,8 +243,9 @@ impl Gateway {
         Self::start_in(home, options)
     }
 
-    /// Sends SIGKILL and waits for the process to exit.
+    /// Sends SIGKILL and waits for the process to exit. The log keeps the lines that precede this call.
     pub fn kill(&mut self) {
+        wait_until_logged(self.pid());
         self.signal(Signal::SIGKILL);
         let _ = self.child.wait();
     }

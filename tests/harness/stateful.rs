@@ -15,6 +15,7 @@
 //! | `FLOOD` | more bytes than a socket buffers |
 //!
 //! On a listener named `faulty`, creating a session panics, and so does every later reading of the counters.
+//! On one named `loud`, creating a session panics with a message.
 //! On one named `undecided`, a session never stops selecting its vhost.
 
 use std::fmt::Display;
@@ -62,6 +63,7 @@ fn counters(state: &ServerState) -> Vec<(&'static str, u64)> {
 }
 
 fn open(context: &SessionContext) -> Box<dyn Session> {
+    assert!(context.listener != "loud", "injected");
     if context.listener == "faulty" {
         context.state().get::<Broken>().0.get_or_init(|| ());
         inject_panic();

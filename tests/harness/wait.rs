@@ -37,12 +37,29 @@ fn pause(interval: Duration) {
 /// Waits until every thread of a process has stopped. After `SIGSTOP`, they go on running until one of them is
 /// scheduled to take the signal, which on a busy machine is long enough to serve a client.
 pub fn wait_until_stopped(pid: u32) {
-    let is_running = |thread: std::fs::DirEntry| {
-        let stat = std::fs::read_to_string(thread.path().join("stat")).unwrap_or_default();
-        stat.rsplit_once(") ").is_some_and(|(_, state)| !state.starts_with(['T', 'Z', 'X']))
-    };
     wait_until("the process to stop", || {
-        let threads = std::fs::read_dir(format!("/proc/{pid}/task"));
-        (!threads.into_iter().flatten().flatten().any(is_running)).then_some(())
+        threads(pid).all(|(_, state)| matches!(state, 'T' | 'Z' | 'X')).then_some(())
     });
+}
+
+/// Waits until a server has written its queued log lines. Its log thread is woken by the call that queues a line, and
+/// sleeps again only when the queue is empty.
+///
+/// This gives up without a panic, because destructors call it, and a server may log without a break.
+pub fn wait_until_logged(pid: u32) {
+    let deadline = Instant::now() + WAIT_MAX;
+    let is_writing = |(name, state): (String, char)| name == "framegate-log" && matches!(state, 'R' | 'D');
+    while threads(pid).any(is_writing) && Instant::now() < deadline {
+        pause();
+    }
+}
+
+/// Returns the name and the scheduler's state of each thread of a process.
+fn threads(pid: u32) -> impl Iterator<Item = (String, char)> {
+    let entries = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    entries.filter_map(|thread| {
+        let stat = std::fs::read_to_string(thread.path().join("stat")).ok()?;
+        let (name, state) = stat.split_once('(')?.1.rsplit_once(") ")?;
+        Some((name.to_owned(), state.chars().next()?))
+    })
 }

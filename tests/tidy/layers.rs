@@ -37,7 +37,7 @@ const PLUGIN_API: Layers<'_> = &[
 
 #[rustfmt::skip]
 const SERVER: Layers<'_> = &[
-    "allocator", "exit", "terminal", "files", "config", "log", "otlp", "engines", "client",
+    "allocator", "exit", "stderr", "terminal", "files", "config", "log", "otlp", "engines", "client",
     "auth cluster http link listeners management metrics mirror node rolling shutdown storage",
     "definitions", "startup", "reload", "gateway",
     "backup cli import migrate offline serve",

@@ -71,6 +71,8 @@ const STATIC_EXCEPTIONS: &[(&str, &str)] = &[
     ("gateway/broker/src/invariant.rs", "VIOLATIONS"),
     // Interned copies of string literals, which are the same for every server.
     ("gateway/broker/src/mirror/error.rs", "LITERALS"),
+    // A process has one standard error.
+    ("gateway/server/src/stderr.rs", "QUEUE"),
 ];
 
 /// Several servers can run in one process, so they must not share state.

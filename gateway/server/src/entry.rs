@@ -7,7 +7,7 @@ use clap::{CommandFactory as _, FromArgMatches as _};
 use crate::cli::{Cli, Command, ImportArgs, VhostTarget};
 use crate::client;
 use crate::exit::{Exit, FatalError};
-use crate::{help, import, migrate, offline, serve, terminal};
+use crate::{help, import, migrate, offline, serve, stderr, terminal};
 
 /// Runs the command line of this process and returns its exit code.
 ///
@@ -29,6 +29,7 @@ pub fn main() -> ExitCode {
             return Exit::Success.into();
         }
     };
+    let _flush = stderr::FlushGuard;
     match run(&cli) {
         Ok(exit) => exit.into(),
         Err(FatalError { exit, message }) => {

@@ -42,6 +42,7 @@ mod rolling;
 mod serve;
 mod shutdown;
 mod startup;
+mod stderr;
 mod storage;
 mod terminal;
 

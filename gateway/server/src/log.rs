@@ -10,7 +10,7 @@ use tracing_subscriber::prelude::*;
 use tracing_subscriber::{Registry, reload};
 
 use crate::config::{LogFormat, LogLevel};
-use crate::terminal;
+use crate::{stderr, terminal};
 
 /// Changes the level of the installed subscriber.
 pub(crate) struct LogHandle(reload::Handle<Targets, Registry>);
@@ -28,12 +28,12 @@ pub(crate) fn start(level: LogLevel, format: LogFormat) -> LogHandle {
     let registry = tracing_subscriber::registry().with(filter);
     let layer = tracing_subscriber::fmt::layer()
         .with_ansi(io::stderr().is_terminal())
-        // After a hangup the terminal is gone, and reporting that on standard error would panic.
+        // The subscriber would write its own errors directly, which can block or panic.
         .log_internal_errors(false)
-        .with_writer(io::stderr);
+        .with_writer(move || LineWriter(format));
     let started = match format {
         LogFormat::Human => registry.with(layer.fmt_fields(EscapedFields).with_target(false)).try_init(),
-        LogFormat::Json => registry.with(layer.json().with_writer(|| SanitizedStderr)).try_init(),
+        LogFormat::Json => registry.with(layer.json()).try_init(),
     };
     // This fails only if an embedding program or test has installed its own subscriber.
     drop(started);
@@ -64,13 +64,19 @@ impl<'writer> FormatFields<'writer> for EscapedFields {
     }
 }
 
-/// Standard error for JSON lines, whose serializer escapes only ASCII control characters.
-struct SanitizedStderr;
+/// Queues formatted lines for standard error.
+struct LineWriter(LogFormat);
 
-impl io::Write for SanitizedStderr {
+impl io::Write for LineWriter {
     /// The subscriber passes whole lines, so no character is split.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        terminal::write_stderr(&String::from_utf8_lossy(line));
+        match self.0 {
+            LogFormat::Human => stderr::write_or_drop(line),
+            // The serializer escapes only ASCII control characters.
+            LogFormat::Json => {
+                stderr::write_or_drop(terminal::sanitize(&String::from_utf8_lossy(line)).as_bytes());
+            }
+        }
         Ok(line.len())
     }
 

@@ -21,13 +21,19 @@ use crate::http::console_url;
 use crate::log::{self, LogHandle};
 use crate::reload;
 use crate::shutdown::blocking;
-use crate::terminal;
+use crate::{stderr, terminal};
 
 /// How long the remaining tasks may run after the broker has stopped.
 const RUNTIME_STOP_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long the start waits for standard output, which may be a log whose reader has stalled.
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs the server until a signal or a storage failure.
 pub(crate) fn serve(args: &ServeArgs) -> Result<Exit, FatalError> {
+    let thread_error = |e| FatalError::failed(format!("cannot start threads: {e}"));
+    if !args.check {
+        stderr::start_writer().map_err(thread_error)?;
+    }
     let (config, mut origins) = configuration(args.config.as_deref(), &args.flags())?;
     origins.check_working_directory();
     let (level, format) = (config.log.level, config.log.format);
@@ -40,7 +46,6 @@ pub(crate) fn serve(args: &ServeArgs) -> Result<Exit, FatalError> {
         tracing::warn!("this is a slow debug build; for production and benchmarks, build with `--release`");
     }
     OpenFileLimit::raise();
-    let thread_error = |e| FatalError::failed(format!("cannot start threads: {e}"));
     allocator::start_purging().map_err(thread_error)?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
@@ -95,7 +100,7 @@ async fn run(builder: Builder, args: &ServeArgs, log: &LogHandle) -> Result<Exit
         }
         started => started?,
     };
-    if let Err(error) = announce(&gateway, args.ports_file.as_deref()) {
+    if let Err(error) = announce(&gateway, args.ports_file.as_deref()).await {
         let _ = gateway.shutdown().await;
         return Err(error);
     }
@@ -171,13 +176,11 @@ fn notify_address(socket: &OsStr) -> std::io::Result<SocketAddr> {
 }
 
 /// Prints `name addr` lines and writes the ports file.
-fn announce(gateway: &Gateway, ports_file: Option<&Path>) -> Result<(), FatalError> {
-    let mut out = std::io::stdout().lock();
-    for (name, addr) in gateway.addresses() {
-        // A closed standard output must not stop the server.
-        let _ = writeln!(out, "{name} {addr}");
-    }
-    let _ = out.flush();
+async fn announce(gateway: &Gateway, ports_file: Option<&Path>) -> Result<(), FatalError> {
+    let lines: Vec<_> = gateway.addresses().map(|(name, addr)| format!("{name} {addr}\n")).collect();
+    let print = blocking(move || std::io::stdout().write_all(lines.concat().as_bytes()));
+    // A closed or stalled standard output must not stop the server.
+    let _ = tokio::time::timeout(ANNOUNCE_TIMEOUT, print).await;
     let Some(path) = ports_file else { return Ok(()) };
     let mut first: Vec<_> =
         gateway.addresses().map(|(name, addr)| (name.to_owned(), addr.to_string())).collect();

@@ -2,7 +2,8 @@
 
 use std::borrow::Cow;
 use std::fmt::Display;
-use std::io::Write as _;
+
+use crate::stderr;
 
 /// Returns whether `c` could move the cursor, break a line or reorder text.
 fn is_unsafe(c: char) -> bool {
@@ -42,7 +43,7 @@ pub(crate) fn sanitize(output: &str) -> Cow<'_, str> {
 
 /// Writes sanitized text to standard error. A closed stream must not change the result of a command.
 pub(crate) fn write_stderr(text: &str) {
-    let _ = std::io::stderr().write_all(sanitize(text).as_bytes());
+    stderr::write(sanitize(text).as_bytes());
 }
 
 /// Prints a message to standard error.

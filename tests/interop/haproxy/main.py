@@ -167,7 +167,8 @@ def check_deployment(name: str, deployment: Deployment) -> None:
         channel.basic_publish("", "orders", b"teapot")
         body, peers = channel.basic_get("orders", auto_ack=True)[2], deployment.peers("amqp")
         passed = body == b"teapot" and [peer.partition(":")[0] for peer in peers] == [CLIENT_IP]
-        check(f"{name}: AMQP has the client's address", passed and f"peer={peers[0]}" in deployment.log(), peers)
+        passed = passed and until(lambda: f"peer={peers[0]}" in deployment.log())
+        check(f"{name}: AMQP has the client's address", passed, peers)
 
     response, address = deployment.get(deployment.frontends["http"].getsockname()[1], "/v1/sse?topic=news")
     passed = response.status == 200 and until(lambda: deployment.peers("http") == [address])

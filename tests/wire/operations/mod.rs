@@ -10,4 +10,5 @@ mod lost_shards;
 mod monitoring;
 mod policies;
 mod rabbitmq_api;
+mod stalled_log;
 mod traces;

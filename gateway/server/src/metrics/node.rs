@@ -223,6 +223,8 @@ fn collect_cluster(samples: &mut Samples, node: &Node) {
 fn collect_node(samples: &mut Samples, node: &Node) {
     let help = "Broken invariants of the broker; anything but 0 is a bug";
     samples.counter("invariant_violations", help, framegate_broker::invariant_violations());
+    let help = "Log lines that were dropped because standard error was not read";
+    samples.counter("log_lines_dropped", help, crate::stderr::dropped_lines());
     let help = "Bytes of messages that are still arriving or wait for the broker";
     samples.gauge("unfinished_bytes", help, node.budget.used() as u64);
     let help = "Memory of open transactions, channels and parsed management requests";
