@@ -50,7 +50,7 @@ pub fn wait_until_logged(pid: u32) {
     let deadline = Instant::now() + WAIT_MAX;
     let is_writing = |(name, state): (String, char)| name == "framegate-log" && matches!(state, 'R' | 'D');
     while threads(pid).any(is_writing) && Instant::now() < deadline {
-        pause();
+        pause(Duration::from_millis(5));
     }
 }
 
