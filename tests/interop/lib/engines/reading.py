@@ -81,8 +81,8 @@ def check_offset_reset(suite: Suite, name: str, invalidate: Callable[[str], list
     gateway.run(engine.settings("main", topic))
     assert take(gateway, QUEUE, len(remaining)) == remaining
     assert metric(gateway, "framegate_engine_partition_out_of_range_total", topic=topic, partition=0) == 1
-    assert gateway.stop() == 0
     assert any("ERROR" in line and topic in line and "earliest record" in line for line in gateway.log().splitlines())
+    assert gateway.stop() == 0
 
 
 def offset_beyond_end(suite: Suite) -> None:
