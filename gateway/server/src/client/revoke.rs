@@ -5,6 +5,7 @@ use serde_json::json;
 
 use super::api::{segment, with_query};
 use super::input::parse_ms;
+use super::target::selected_vhost;
 use super::{Api, VhostTarget, print_line};
 use crate::exit::{Exit, FatalError};
 
@@ -27,6 +28,8 @@ impl RevokeArgs {
         api.read_body(api.post(&path).send_empty())?;
         let line = if self.target.server.json {
             json!({"revoked": name}).to_string()
+        } else if let Some(vhost) = selected_vhost(self.target.vhost.as_deref()) {
+            format!("revoked the tokens of {name:?} in vhost {vhost:?} only")
         } else {
             format!("revoked the tokens of {name:?}")
         };

@@ -121,3 +121,17 @@ fn token_from_the_future_counts_as_earlier_than_a_revocation() {
     wait_until("the issue time to pass", || (get_current_timestamp() > fast_clock_s).then_some(()));
     assert_eq!(publish(&gateway, &issued("fast", fast_clock_s), "/").status, 401);
 }
+
+#[test]
+fn command_line_says_when_it_has_revoked_in_only_one_vhost() {
+    let gateway = start(&jwt::hmac_config());
+    let url = format!("http://{}", gateway.address("http"));
+    let operator = format!("Bearer {}", token("ops", "tag:administrator"));
+    let arguments = ["jwt", "revoke", "jwt:ops", "--url", &url, "--token", "root-secret"];
+    for (env, is_partial) in [(&[("FRAMEGATE_VHOST", "/")][..], true), (&[], false)] {
+        let (code, output, errors) = harness::run(&arguments, env, gateway.home());
+        assert_eq!(code, Some(0), "{errors}");
+        assert_eq!(output.contains(r#"in vhost "/" only"#), is_partial, "{output}");
+        assert_eq!(is_accepted(&gateway, &operator), is_partial);
+    }
+}
