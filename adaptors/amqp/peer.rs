@@ -273,6 +273,11 @@ impl Amqp {
     /// Like [`Self::login`], with a custom PLAIN response.
     #[must_use]
     pub fn login_as(address: &str, vhost: &str, plain: &[u8]) -> Self {
+        Self::try_login_as(address, vhost, plain).unwrap_or_else(|close| panic!("{}", close.summary()))
+    }
+
+    /// Like [`Self::login_as`]. The error is the server's refusal of the credentials.
+    pub fn try_login_as(address: &str, vhost: &str, plain: &[u8]) -> Result<Self, ReceivedMethod> {
         let mut client = Self::raw(address);
         client.expect_method(CONNECTION_START);
         let capabilities = vec![
@@ -283,10 +288,13 @@ impl Amqp {
         let properties = [("capabilities", Field::Table(capabilities))];
         let start_ok = args().table(&properties).text("PLAIN").long_text(plain).text("en_US");
         client.send_method(0, CONNECTION_START_OK, start_ok);
-        client.expect_method(CONNECTION_TUNE);
+        let reply = client.method();
+        if reply.id != CONNECTION_TUNE {
+            return Err(reply);
+        }
         client.send_method(0, CONNECTION_TUNE_OK, args().short(2047).long(131_072).short(0));
         client.send_method(0, CONNECTION_OPEN, args().text(vhost).text("").octet(0));
-        client
+        Ok(client)
     }
 
     /// Opens a channel.

@@ -4,7 +4,7 @@ mod admin;
 mod backup;
 mod cli;
 mod connections;
-mod identity;
+pub(crate) mod identity;
 mod load_balancers;
 mod lost_shards;
 mod monitoring;

@@ -74,7 +74,7 @@ fn assert_closed(mut client: MessageX, reason: &str) {
 }
 
 /// Replaces the configuration file, sends SIGHUP and returns the log line with the result.
-fn reload(gateway: &Gateway, config: &str) -> String {
+pub(crate) fn reload(gateway: &Gateway, config: &str) -> String {
     let results = || -> Vec<String> {
         let log = gateway.log();
         let lines = log.split_inclusive('\n').filter(|line| line.contains("SIGHUP") && line.ends_with('\n'));

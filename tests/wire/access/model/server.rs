@@ -1,0 +1,332 @@
+//! Applies steps to a real server, and turns the model's logins into credentials.
+
+use std::collections::BTreeMap;
+
+use harness::http::{self, Response};
+use harness::wait::WAIT_MAX;
+use harness::{Gateway, Options};
+use jsonwebtoken::{EncodingKey, Header, get_current_timestamp};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use super::logins::{
+    Account, Definition, Grant, IssuedAt, Jwt, Login, MODERATED, Scopes, TOPICS, Topics, VHOSTS, Vhost,
+};
+use super::rules::Model;
+use super::steps::{Revoker, Step};
+use crate::operations::identity::reload;
+use crate::tls_authority::{self, Authority, CertificateFiles, TlsStream, tls_setting};
+
+/// Half of this exceeds the stored sessions and open MQTT connections that the other steps need.
+pub(super) const SESSIONS_MAX: usize = 140;
+
+const SETTINGS: &str = "
+vhosts = ['/', 'other']
+[listeners]
+mqtt = { addr = '127.0.0.1:0', anonymous_user = 'AnonymousUser' }
+stomp = { addr = '127.0.0.1:0', anonymous_user = 'AnonymousUser' }
+messagex.anonymous_user = 'AnonymousUser'
+[protocols.amqp]
+login_refusal_delay_ms = 0
+[protocols.cloudevents.webhooks]
+plain_http = true
+allow_addresses = ['127.0.0.1']
+[[auth.tokens]]
+name = 'root'
+token = 'root'
+tags = ['administrator']
+permissions = [{ vhost = '*', configure = '.*', write = '.*', read = '.*' }]
+[[auth.tokens]]
+name = 'moderator'
+token = 'moderator'
+tags = ['revoker']
+permissions = [{ vhost = '*', read = '.*' }]
+";
+
+pub(super) enum Credentials {
+    None,
+    Password { user: String, password: String },
+    Token(String),
+    Certificate,
+}
+
+pub(super) struct Server {
+    /// Empty only during a restart.
+    gateway: Option<Gateway>,
+    /// The part of the configuration that no step changes.
+    settings: String,
+    authority: Authority,
+    certificate: CertificateFiles,
+    /// The secrets that the server has generated for the stored token, by their number.
+    stored_tokens: BTreeMap<usize, String>,
+    /// The signed tokens, by their serial number.
+    jwts: Vec<String>,
+    _certificates: TempDir,
+}
+
+impl Server {
+    pub(super) fn start(model: &Model) -> Self {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let authority = Authority::new(directory.path(), "ours");
+        let tls = tls_setting(&authority.certify("server"), Some(&authority.file));
+        let settings = format!(
+            "{SETTINGS}[protocols.mqtt]\nsessions_max = {SESSIONS_MAX}\n\
+             [listeners.mqtts]\naddr = '127.0.0.1:0'\ntls = {tls}\n"
+        );
+        let options = Options::default().config(&configuration(&settings, model));
+        let server = Self {
+            gateway: Some(Gateway::start_with(options)),
+            settings,
+            certificate: authority.certify(&Account::Certificate.name()),
+            authority,
+            stored_tokens: BTreeMap::new(),
+            jwts: Vec::new(),
+            _certificates: directory,
+        };
+        for vhost in VHOSTS {
+            for topic in TOPICS {
+                server.call(&format!("POST /admin/v1/topics?vhost={vhost}"), &json!({"name": topic}));
+                // The first poll creates the consumer group.
+                server.call(&format!("GET /v1/topics/{topic}/events?group=g&vhost={vhost}"), &Value::Null);
+            }
+        }
+        server
+    }
+
+    pub(super) fn address(&self, listener: &str) -> String {
+        self.gateway().address(listener)
+    }
+
+    fn gateway(&self) -> &Gateway {
+        self.gateway.as_ref().expect("a running server")
+    }
+
+    /// Connects to the listener `mqtts` with the client certificate.
+    pub(super) fn connect_with_certificate(&self) -> TlsStream {
+        let stream = tls_authority::connect(&self.address("mqtts"), &self.authority, Some(&self.certificate));
+        stream.sock.set_read_timeout(Some(WAIT_MAX)).expect("set the timeout");
+        stream.sock.set_nodelay(true).expect("set TCP_NODELAY");
+        stream
+    }
+
+    pub(super) fn credentials(&self, login: &Login) -> Credentials {
+        match *login {
+            Login::AnonymousReader => Credentials::None,
+            Login::Jwt(ref jwt) => Credentials::Token(self.jwts[jwt.serial].clone()),
+            Login::Account { account, secret } => match account {
+                Account::AnonymousUser => Credentials::None,
+                Account::Certificate => Credentials::Certificate,
+                Account::StoredToken => Credentials::Token(self.stored_tokens[&secret].clone()),
+                Account::FileToken => Credentials::Token(secret_of(account, secret)),
+                Account::StoredUser | Account::FileUser => {
+                    Credentials::Password { user: account.name(), password: secret_of(account, secret) }
+                }
+            },
+        }
+    }
+
+    /// Sends `METHOD /path` with a JSON body, unless that is null.
+    pub(super) fn send(&self, authorization: Option<&str>, route: &str, body: &Value) -> Response {
+        let (method, path) = route.split_once(' ').expect("a method and a path");
+        let mut headers = vec![("Content-Type", "application/json")];
+        headers.extend(authorization.map(|value| ("Authorization", value)));
+        let body = if body.is_null() { String::new() } else { body.to_string() };
+        http::request(&self.address("http"), method, path, &headers, body.as_bytes())
+    }
+
+    /// Sends a request as the administrator, and returns the body of its successful response.
+    pub(super) fn call(&self, route: &str, body: &Value) -> Value {
+        let response = self.send(Some("Bearer root"), route, body);
+        assert!(response.status < 300, "{route}: {} {}", response.status, response.text());
+        serde_json::from_slice(&response.body).unwrap_or_default()
+    }
+
+    /// Makes the change that has brought the model into the state `after`.
+    pub(super) fn apply(&mut self, step: &Step, after: &Model) {
+        match step {
+            Step::Create(account, _)
+            | Step::Rotate(account, _)
+            | Step::SetGrant(account, ..)
+            | Step::SetAdministrator(account, _)
+            | Step::Delete(account) => match account {
+                Account::StoredUser => self.change_stored_user(step),
+                Account::StoredToken => self.change_stored_token(step),
+                _ => self.reload(after),
+            },
+            Step::SetKeys(_) | Step::SetPublicTopics(_) => self.reload(after),
+            Step::Sign(tokens) => self.jwts.extend(tokens.iter().map(sign)),
+            Step::Revoke { user, by } => self.revoke(*user, *by),
+            Step::ReloadInvalidFile => {
+                let result = reload(self.gateway(), &format!("unknown = 1\n{}", self.settings));
+                assert!(result.contains("unknown"), "{result}");
+            }
+            Step::Restart => {
+                let gateway = self.gateway.as_mut().expect("a running server");
+                gateway.terminate();
+                assert!(gateway.wait().success());
+                self.restart(after);
+            }
+            Step::Kill => self.restart(after),
+            // These are clients' actions, whose outcomes the driver compares.
+            Step::OpenSession(..) | Step::FillSessions { .. } | Step::PublishExpiring(_) => {}
+        }
+    }
+
+    fn change_stored_user(&self, step: &Step) {
+        let route = "/admin/v1/users/StoredUser";
+        let password = |secret| secret_of(Account::StoredUser, secret);
+        let changes = match step {
+            Step::Create(_, definition) => json!({
+                "password": password(definition.secret),
+                "tags": tags(definition.is_administrator),
+                "permissions": permissions(definition),
+            }),
+            Step::Rotate(_, secret) => json!({"password": password(*secret)}),
+            Step::SetGrant(_, vhost, grant) => json!({"permissions": [permission(vhost, grant)]}),
+            Step::SetAdministrator(_, has_tag) => json!({"tags": tags(*has_tag)}),
+            _ => Value::Null,
+        };
+        let method = if matches!(step, Step::Delete(_)) { "DELETE" } else { "PUT" };
+        self.call(&format!("{method} {route}"), &changes);
+    }
+
+    fn change_stored_token(&mut self, step: &Step) {
+        let (secret, reply) = match step {
+            Step::Create(account, definition) => {
+                let token = json!({
+                    "name": account.name(),
+                    "tags": tags(definition.is_administrator),
+                    "permissions": permissions(definition),
+                });
+                (definition.secret, self.call("POST /admin/v1/tokens", &token))
+            }
+            Step::Rotate(_, secret) => {
+                (*secret, self.call("POST /admin/v1/tokens/StoredToken/rotate", &Value::Null))
+            }
+            Step::Delete(_) => {
+                self.call("DELETE /admin/v1/tokens/StoredToken", &Value::Null);
+                return;
+            }
+            _ => panic!("the admin API cannot change the rights of a token"),
+        };
+        self.stored_tokens.insert(secret, reply["token"].as_str().expect("a secret").to_owned());
+    }
+
+    fn revoke(&self, user: usize, by: Revoker) {
+        let (caller, query) = match by {
+            Revoker::Administrator => ("Bearer root", String::new()),
+            Revoker::AdministratorIn(vhost) => ("Bearer root", format!("?vhost={vhost}")),
+            Revoker::Moderator => ("Bearer moderator", String::new()),
+        };
+        let response =
+            self.send(Some(caller), &format!("POST /v1/users/jwt:user{user}/revoke{query}"), &Value::Null);
+        assert_eq!(response.status, 204, "{}", response.text());
+    }
+
+    fn reload(&self, model: &Model) {
+        let result = reload(self.gateway(), &configuration(&self.settings, model));
+        assert!(result.contains("reloaded"), "{result}");
+    }
+
+    fn restart(&mut self, model: &Model) {
+        let options = Options::default().config(&configuration(&self.settings, model));
+        self.gateway = self.gateway.take().map(|gateway| gateway.kill_and_restart_with(options));
+    }
+}
+
+fn secret_of(account: Account, number: usize) -> String {
+    format!("secret-{number}-of-{}", account.name())
+}
+
+fn signing_key(number: usize) -> String {
+    format!("the-signing-key-with-the-number-{number}")
+}
+
+fn tags(is_administrator: bool) -> &'static [&'static str] {
+    if is_administrator { &["administrator"] } else { &[] }
+}
+
+fn permission(vhost: Vhost, grant: &Grant) -> Value {
+    let pattern = |topics: &Topics| format!("^({})$", Vec::from_iter(topics.iter().copied()).join("|"));
+    match grant {
+        Grant::Everything => json!({"vhost": vhost, "configure": ".*", "write": ".*", "read": ".*"}),
+        Grant::Topics { read, write } => {
+            json!({"vhost": vhost, "configure": "", "write": pattern(write), "read": pattern(read)})
+        }
+    }
+}
+
+fn permissions(definition: &Definition) -> Vec<Value> {
+    definition.grants.iter().map(|(vhost, grant)| permission(vhost, grant)).collect()
+}
+
+fn configuration(settings: &str, model: &Model) -> String {
+    let mut text = format!(
+        "{settings}[auth]\nanonymous_read = {:?}\n[auth.jwt]\nissuer = 'test'\naudience = 'framegate'\n",
+        Vec::from_iter(&model.public)
+    );
+    for key in &model.keys {
+        text += &format!("[[auth.jwt.keys]]\nalgorithm = 'HS256'\nsecret = '{}'\n", signing_key(*key));
+    }
+    for (account, definition) in model.accounts.iter().filter(|(account, _)| !account.is_stored()) {
+        text += &account_table(*account, definition);
+    }
+    text
+}
+
+fn account_table(account: Account, definition: &Definition) -> String {
+    let (table, secret_key) = if account.is_token() { ("tokens", "token") } else { ("users", "password") };
+    let name = match account {
+        Account::Certificate => format!("CN={},O=Tests", account.name()),
+        _ => account.name(),
+    };
+    let mut text =
+        format!("[[auth.{table}]]\nname = '{name}'\ntags = {:?}\n", tags(definition.is_administrator));
+    if account.has_secret() {
+        text += &format!("{secret_key} = '{}'\n", secret_of(account, definition.secret));
+    }
+    for permission in permissions(definition) {
+        text += &format!("[[auth.{table}.permissions]]\n");
+        for (key, value) in permission.as_object().expect("an object") {
+            text += &format!("{key} = {value}\n");
+        }
+    }
+    text
+}
+
+fn scopes(jwt: &Jwt) -> String {
+    let [read, write, moderated] = match jwt.scopes {
+        Scopes::Service => ["read", "write", "write"],
+        Scopes::Browser => ["subscribe", "publish", "publish"],
+        Scopes::Mixed => ["read", "write", "publish"],
+        Scopes::Administrator => {
+            return "tag:administrator configure:vhost:* write:vhost:* read:vhost:*".into();
+        }
+        Scopes::OnlyTag => return "tag:administrator".into(),
+    };
+    let scope = |access: &str, topic: &str| format!("{access}:topic:{topic}@{}", jwt.vhost.unwrap_or("*"));
+    let mut scopes = vec![scope(moderated, MODERATED)];
+    scopes.extend(jwt.read.iter().map(|topic| scope(read, topic)));
+    scopes.extend(jwt.write.iter().map(|topic| scope(write, topic)));
+    scopes.join(" ")
+}
+
+fn sign(jwt: &Jwt) -> String {
+    let now = get_current_timestamp();
+    let mut claims = json!({
+        "iss": "test",
+        "aud": "framegate",
+        "sub": format!("user{}", jwt.user),
+        "jti": jwt.serial.to_string(),
+        "exp": now + 7200,
+        "scope": scopes(jwt),
+    });
+    match jwt.issued_at {
+        IssuedAt::Now => claims["iat"] = now.into(),
+        IssuedAt::InMilliseconds => claims["iat"] = (now * 1000).into(),
+        IssuedAt::AnHourAhead => claims["iat"] = (now + 3600).into(),
+        IssuedAt::Missing => {}
+    }
+    let key = EncodingKey::from_secret(signing_key(jwt.key).as_bytes());
+    jsonwebtoken::encode(&Header::default(), &claims, &key).expect("a token")
+}
