@@ -1,5 +1,6 @@
 //! Counts the server's live heap bytes, which show a leak that resident memory would hide.
 
+mod connections;
 mod jwt_cache;
 mod objects;
 mod rounds;

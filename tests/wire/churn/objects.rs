@@ -1,6 +1,9 @@
 //! Objects with new names are created, used, and then deleted or left to expire.
 
 use framegate_adaptor_api::now_ms;
+use harness::bunqueue::Bunqueue;
+use harness::matrix::with_optional_listeners;
+use harness::peers::mqtt::{message, v5};
 use harness::pusher::{self, Pusher};
 use harness::receiver::Receiver;
 use harness::sse::Sse;
@@ -112,6 +115,38 @@ fn deleted_webhooks_leave_nothing_behind() {
     });
 }
 
+/// Pushes a job with the id `name`, takes it, and settles it with the command `outcome`.
+fn run_job(client: &mut Bunqueue, queue: &str, name: &str, outcome: &str, is_removed: bool) {
+    let id = || ("id", name.into());
+    client.ok(
+        "PUSH",
+        [
+            ("queue", queue.into()),
+            ("jobId", name.into()),
+            ("uniqueKey", name.into()),
+            ("maxAttempts", 1.into()),
+            ("removeOnComplete", is_removed.into()),
+        ],
+    );
+    let reply = client.ok("PULL", [("queue", queue.into()), ("owner", name.into())]);
+    client.ok("AddLog", [id(), ("message", name.into())]);
+    client.ok(outcome, [id(), ("token", reply.get("token").clone()), ("result", name.into())]);
+}
+
+#[test]
+fn deleted_job_queues_leave_nothing_behind() {
+    let gateway = start(options());
+    let mut client = Bunqueue::connect(&gateway.address("bunqueue"));
+    let rounds = Rounds { warm_up_items: 1250, ..ROUNDS };
+    rounds.assert_no_growth(&gateway, &mut |names| {
+        for (index, name) in names.iter().enumerate() {
+            let outcome = if index % 10 == 9 { "FAIL" } else { "ACK" };
+            run_job(&mut client, name, name, outcome, false);
+            admin(&gateway, &format!("DELETE /admin/v1/queues/{name}"), &Value::Null);
+        }
+    });
+}
+
 #[test]
 fn vacated_pusher_channels_leave_nothing_behind() {
     let receiver = Receiver::start();
@@ -138,6 +173,27 @@ fn vacated_pusher_channels_leave_nothing_behind() {
         for (client, names) in clients.into_iter().zip(names.chunks(50)) {
             drop(client);
             assert!(pusher::webhook_events(&receiver, names.len()).len() >= names.len());
+        }
+    });
+}
+
+#[test]
+fn expired_mqtt_sessions_leave_nothing_behind() {
+    let gateway = start(with_optional_listeners(options()));
+    let mut backend = v5("backend").open(&gateway);
+    let rounds = Rounds { warm_up_items: 1100, ..ROUNDS };
+    rounds.assert_no_growth(&gateway, &mut |names| {
+        for name in names {
+            let mut device =
+                v5(name).stored().with_will(message(&format!("wills/{name}"), name)).open(&gateway);
+            device.subscribe(&format!("devices/{name}/+"), 1);
+            device.disconnect();
+            backend.publish(&message(&format!("devices/{name}/state"), name).with_qos(1));
+        }
+        // No session expires before all exist, so that both rounds have the same peak.
+        for name in names {
+            let mut device = v5(name).expiring(1).resume(&gateway);
+            assert_eq!(device.take().body(), *name);
         }
     });
 }

@@ -64,13 +64,15 @@ pub(super) fn names(numbers: Range<usize>) -> impl Iterator<Item = String> {
 pub(super) struct Rounds {
     /// The names that a round uses.
     pub(super) items: usize,
+    /// The names that are used before the first round, to fill the buffers and tables of up to 1,024 entries.
+    pub(super) warm_up_items: usize,
     /// The server's samples, 5 s apart, for which it stays idle after a round.
     pub(super) idle_samples: usize,
 }
 
 /// Hash tables with this many items are about half full, and far from growing again. Rates and backlogs stay in
 /// memory until two later samples have replaced them.
-pub(super) const ROUNDS: Rounds = Rounds { items: 500, idle_samples: 2 };
+pub(super) const ROUNDS: Rounds = Rounds { items: 500, warm_up_items: 0, idle_samples: 2 };
 
 impl Rounds {
     /// Returns the names of both rounds.
@@ -82,12 +84,16 @@ impl Rounds {
     /// call of `churn` gets new names.
     pub(super) fn assert_no_growth(self, gateway: &Gateway, churn: &mut dyn FnMut(&[String])) {
         let idle_gauges = gauges(gateway);
+        // In parts, so that its peak is no higher than that of a round.
+        let warm_up = Vec::from_iter(names(10_000..10_000 + self.warm_up_items));
+        for names in warm_up.chunks(self.items) {
+            churn(names);
+            wait_for_gauges(gateway, idle_gauges);
+        }
         let mut run_round = |names: &[String]| {
             let (most, last) = names.split_at(self.items - 1);
             churn(most);
-            wait_until_slowly("the round's objects to expire", || {
-                (gauges(gateway) == idle_gauges).then_some(())
-            });
+            wait_for_gauges(gateway, idle_gauges);
             (0..self.idle_samples).for_each(|_| wait_for_sample(gateway));
             // Some tables, such as that of revocations, drop their expired entries when they get a new one.
             churn(last);
@@ -106,6 +112,12 @@ impl Rounds {
             (second.min(idle_bytes(gateway)) <= first * 1.01).then_some(())
         });
     }
+}
+
+fn wait_for_gauges(gateway: &Gateway, idle: [u64; GAUGES.len()]) {
+    wait_until_slowly(&format!("{GAUGES:?} to return to {idle:?}"), || {
+        (gauges(gateway) == idle).then_some(())
+    });
 }
 
 fn gauges(gateway: &Gateway) -> [u64; GAUGES.len()] {
