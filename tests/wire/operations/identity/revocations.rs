@@ -129,7 +129,7 @@ fn command_line_says_when_it_has_revoked_in_only_one_vhost() {
     let operator = format!("Bearer {}", token("ops", "tag:administrator"));
     let arguments = ["jwt", "revoke", "jwt:ops", "--url", &url, "--token", "root-secret"];
     for (env, is_partial) in [(&[("FRAMEGATE_VHOST", "/")][..], true), (&[], false)] {
-        let (code, output, errors) = harness::run(&arguments, env, gateway.home());
+        let (code, output, errors) = harness::gateway::run(&arguments, env, gateway.home());
         assert_eq!(code, Some(0), "{errors}");
         assert_eq!(output.contains(r#"in vhost "/" only"#), is_partial, "{output}");
         assert_eq!(is_accepted(&gateway, &operator), is_partial);
