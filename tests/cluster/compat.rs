@@ -12,7 +12,7 @@ pub(crate) mod recordings;
 use std::fs;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use harness::{Gateway, Options};
+use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
 use self::recordings::{Release, SINCE_0_1_1};
@@ -77,5 +77,9 @@ fn assert_cluster_metrics(release: Release) {
     let options = options(release, &nats)
         .env("FRAMEGATE_LISTENERS__CLUSTER__ADDR", "127.0.0.1:0")
         .env("FRAMEGATE_CLUSTER__SECRET", "a secret for tests");
-    metric_names::assert_metrics(release, "jetstream/metrics.txt", &Gateway::start_with(options));
+    let gateway = Gateway::start_with(options);
+    wait_until("a report of NATS", || {
+        (gateway.metric("framegate_cluster_nats_replicas") > 0.0).then_some(())
+    });
+    metric_names::assert_metrics(release, "jetstream/metrics.txt", &gateway);
 }

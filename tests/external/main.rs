@@ -101,14 +101,17 @@ fn write_crate(project: &Path, name: &str, source: &str) {
     fs::write(write_manifest(project, name, &[]).join("src/lib.rs"), source).expect("write failed");
 }
 
-/// Unpacks the unchanged sources of MessageX from 0.1.0, of STOMP from 0.1.1, and of the Redis example from 0.1.2,
-/// which is a `SimpleProtocol`.
+/// Unpacks the unchanged sources of MessageX from 0.1.0, of STOMP from 0.1.1, and of the Redis and syslog examples
+/// from 0.1.2 and 0.1.3.
 fn write_released_plugins(project: &Path) {
     let messagex = "framegate-broker@0.1 framegate-frame@0.1 axum@0.8 base64@0.22 bytes@1 inventory@0.3 jiff@0.2 \
                     serde@1 serde_json@1 thiserror@2 uuid@1";
-    for (release, name, others) in
-        [("v0.1.0", "old-messagex", messagex), ("v0.1.1", "old-stomp", ""), ("v0.1.2", "old-redis", "")]
-    {
+    for (release, name, others) in [
+        ("v0.1.0", "old-messagex", messagex),
+        ("v0.1.1", "old-stomp", ""),
+        ("v0.1.2", "old-redis", ""),
+        ("v0.1.3", "old-syslog", ""),
+    ] {
         let directory = write_manifest(project, name, &others.split_whitespace().collect::<Vec<_>>());
         let archive = root().join("tests/compat").join(release).join("plugin.tar.gz");
         run(Command::new("tar").arg("-xzf").arg(archive).current_dir(directory));
@@ -149,7 +152,11 @@ fn write_external_project(project: &Path, patch: &str) {
         writeln!(manifest, "[dependencies.{name}]\npath = '{name}'").expect("write failed");
         writeln!(main, "use {} as _;", name.replace('-', "_")).expect("write failed");
     }
-    writeln!(manifest, "[dependencies.resp]\npath = 'resp'\n{patch}").expect("write failed");
+    // These are compiled but not linked, because another version of each has the same protocol name.
+    for name in ["old-syslog", "resp"] {
+        writeln!(manifest, "[dependencies.{name}]\npath = '{name}'").expect("write failed");
+    }
+    manifest.push_str(patch);
     fs::write(project.join("Cargo.toml"), manifest).expect("write failed");
     fs::write(project.join("src/main.rs"), main).expect("write failed");
     write_crate(project, "lines", include_str!("../../docs/examples/lines.rs"));
@@ -158,7 +165,6 @@ fn write_external_project(project: &Path, patch: &str) {
         panic!("expected one example")
     };
     write_crate(project, "marked", codec);
-    // This example is compiled but not linked, because its released version has the same protocol name.
     write_crate(project, "resp", include_str!("../../docs/examples/redis.rs"));
     write_crate(project, "sequence", include_str!("../../docs/examples/sequence.rs"));
     write_crate(project, "stateful", include_str!("../harness/stateful.rs"));

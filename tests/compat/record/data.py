@@ -19,13 +19,18 @@ from management import ManagementWriter
 from objects import Writer
 from server import TOKEN, Server, version, wait_until
 from sessions import SessionWriter
+from web_apps import WebAppWriter
 
 # Response fields that describe the reading process rather than stored state.
-VOLATILE = {"deliveryTag", "deliveryId", "framegateackid", "reqId", "cursor"}
+VOLATILE = {"deliveryTag", "deliveryId", "framegateackid", "reqId", "cursor", "warnings"}
+VOLATILE |= {"lastHeartbeat"}  # A snapshot or backup resets it to the job's start.
 VOLATILE_IN_ADMIN_API = {"oldest_age_ms", "idle_ms", "counts", "rates", "forwarded", "skipped", "error", "offline_ms"}
 VOLATILE_IN_ADMIN_API |= {"payload_bytes", "ready_rate", "unacked_rate", "events_rate"}
 ALLOW_LISTS = ["A2A__ALLOW_ADDRESSES", "BUNQUEUE__WEBHOOKS__ALLOW_ADDRESSES",
                "CLOUDEVENTS__WEBHOOKS__ALLOW_ADDRESSES", "EVENTMESH__HOOK_ADDRESSES"]
+WRITERS: dict[tuple[int, ...], type[Writer]] = {
+    (0, 1, 0): Writer, (0, 1, 1): ManagementWriter, (0, 1, 2): SessionWriter, (0, 1, 3): WebAppWriter,
+}
 
 
 def write(binary: str, release: tuple[int, ...], config: Path, home: Path, libfaketime: str,
@@ -36,7 +41,7 @@ def write(binary: str, release: tuple[int, ...], config: Path, home: Path, libfa
         env |= {"LD_PRELOAD": libfaketime, "FAKETIME": f"@{clock}", "FAKETIME_DONT_FAKE_MONOTONIC": "1"}
         return Server(binary, config, home, {**env, "FRAMEGATE_LIMITS__SNAPSHOT_EVERY_MS": str(snapshot_ms)})
 
-    writer = SessionWriter if release >= (0, 1, 2) else ManagementWriter if release >= (0, 1, 1) else Writer
+    writer = WRITERS[max(since for since in WRITERS if since <= release)]
     checks = []
     with socket.create_server(("127.0.0.2", 0)) as receiver:
         url = f"http://127.0.0.2:{receiver.getsockname()[1]}/hook"

@@ -11,7 +11,7 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
-from management_routes import MANAGEMENT_ROUTES, ROUTES_SINCE_0_1_2
+from management_routes import MANAGEMENT_ROUTES, ROUTES_SINCE_0_1_2, ROUTES_SINCE_0_1_3
 from paho.mqtt import publish
 from server import Server, version, wait_until
 
@@ -104,20 +104,24 @@ def main(binary, output):
         for listener, method, path in dict.fromkeys(routes(server, version(output))):
             with server.open(listener, f"{method} {path}", body_for(method, path)) as response:
                 lines.append(f"{listener} {method} {path} {response.status}\n")
-        added = {(0, 1, 1): MANAGEMENT_ROUTES, (0, 1, 2): ROUTES_SINCE_0_1_2}
+        added = {(0, 1, 1): MANAGEMENT_ROUTES, (0, 1, 2): ROUTES_SINCE_0_1_2, (0, 1, 3): ROUTES_SINCE_0_1_3}
         for listener, request, body in [route for since in added if version(output) >= since for route in added[since]]:
             with server.open(listener, request, body) as response:
                 text = "" if body is None else " " + json.dumps(body, separators=(",", ":"))
                 lines.append(f"{listener} {request} {response.status}{text}\n")
         (output / "routes.txt").write_text("".join(lines))
     with tempfile.TemporaryDirectory() as home, Server(binary, config, Path(home), env) as server:
-        # Some metrics appear only once there is a job queue, a consumer group, a retained message or a snapshot.
+        # Some metrics appear only once their object exists. Keep in step with tests/wire/compat/metrics.rs.
         server.call("http", "POST /v1/topics/t/events", {})
         server.call("http", "GET /v1/topics/t/events?group=g&from=earliest")
         server.call("bunqueue", "PUSH", {"queue": "x", "data": 1})
         if version(output) >= (0, 1, 2):
             host, port = server.address("mqtt")
             publish.single("state", "on", qos=1, retain=True, hostname=host, port=port)
+        if version(output) >= (0, 1, 3):
+            server.call("http", "PUT /admin/v1/schemas/s", {"pattern": "checked", "schema": {}})
+            server.call("http", "POST /admin/v1/routes", {"from": "queue:a", "to": "queue:b"})
+            wait_until("the route", lambda: "route_blocked" in "".join(metrics(server, "http", "/metrics")))
         wait_until("a snapshot", lambda: any("snapshot_age" in line for line in metrics(server, "http", "/metrics")))
         names = {*metrics(server, "http", "/metrics"), *metrics(server, "bunqueue-http", "/prometheus")}
         (output / "metrics.txt").write_text("".join(f"{name}\n" for name in sorted(names)))

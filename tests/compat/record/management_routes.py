@@ -70,3 +70,13 @@ ROUTES_SINCE_0_1_2: list[Route] = [
     *api("GET", "parameters/shovel parameters/shovel/%2F"),
     *api("POST", "users/bulk-delete", {"users": []}),
 ]
+
+ROUTES_SINCE_0_1_3: list[Route] = [
+    ("amqp-http", "GET /", None),
+    *api("GET", "health/checks/certificate-expiration/1/days"),
+    *[("health", f"GET /{path}", None) for path in ["healthz", "readyz", "clusterz", "metrics"]],
+    # These requests are not signed. Status 401 shows that their routes exist.
+    *[("pusher", f"GET /apps/1/{path}", None) for path in ["channels", "channels/x", "channels/presence-x/users"]],
+    *[("pusher", f"POST /apps/1/{path}", {}) for path in ["events", "batch_events", "users/x/terminate_connections"]],
+    ("pusher", "GET /app/app-key", None),
+]

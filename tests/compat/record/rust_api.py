@@ -198,20 +198,25 @@ class Crate:
     def trait(self, path, trait):
         syntax, name = self.syntax, identifier(path)
         items = list(map(self.item, trait["items"]))
+        own = trait["generics"]["params"]
+        # A generic trait's parameters, with their bounds, are added to each check.
+        declared = syntax.generics(trait["generics"])[0][1:-1] + ", " if own else ""
+        path += angled([param["name"] for param in own])
         syntax.self_type = "This"
         for each in items:
             member = f"<This as {path}>::{each['name']}"
-            yield self.member(f"{name}_{each['name']}", member, each, extra=[f"This: {path}"])
+            yield self.member(f"{name}_{each['name']}", member, each, extra=[f"{declared}This: {path}"])
         syntax.self_type = "Self"
         supertraits = syntax.bounds(trait["bounds"])
-        yield f"fn {name}_supertraits<T: {path}>() {{ fn check<T: {supertraits}>() {{}} check::<T>() }}"
+        yield f"fn {name}_supertraits<{declared}I: {path}>() {{ fn check<I: {supertraits}>() {{}} check::<I>() }}"
         if trait["is_dyn_compatible"]:
-            yield f"fn {name}_is_dyn_compatible(_: &dyn {path}) {{}}"
+            yield f"fn {name}_is_dyn_compatible{declared and f'<{declared}>'}(_: &dyn {path}) {{}}"
         required = [each for each in items if not is_provided(each)]
         # `X` stands for every associated type.
         bounds = syntax.bounds([bound for each in items for bound in tagged(each["inner"])[1].get("bounds", [])])
         for suffix, methods in [("Required", required), ("All", items)][:1 + (required != items)]:
-            head = f"struct {name}{suffix}<X>(X); impl<X{bounds and ': '}{bounds}> {path} for {name}{suffix}<X>"
+            this = f"{name}{suffix}<X>"
+            head = f"struct {this}(X); impl<{declared}X{bounds and ': '}{bounds}> {path} for {this}"
             yield f"{head} where Self: {supertraits} {{ {' '.join(map(self.definition, methods))} }}"
         yield from self.trait_impls(name, [self.item(each)["inner"]["impl"] for each in trait["implementations"]])
 

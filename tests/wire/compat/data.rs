@@ -15,7 +15,7 @@ use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
 use super::client::Client;
-use super::recordings::{Release, V0_1_2};
+use super::recordings::{Release, V0_1_2, V0_1_3};
 
 /// The name prefixes of the fixture's objects. Each object exists twice: once in the snapshot, and once in
 /// the log after it.
@@ -147,16 +147,21 @@ fn assert_amqp_messages(gateway: &Gateway, prefix: &str) {
     }
 }
 
-/// Resumes a paused webhook and checks a delivery, which is the only way to verify its stored secrets.
-fn assert_paused_webhook_resumes(gateway: &Gateway, prefix: &str) {
+/// Redirects the paused webhook of a topic to a new receiver, and enables it.
+fn resume_webhook(gateway: &Gateway, topic: &str) -> Receiver {
     let (receiver, mut client) = (Receiver::start(), Client::connect(gateway));
-    let list = client.call("http", &format!("GET /v1/subscriptions?topic={prefix}.paused"), &Value::Null);
+    let list = client.call("http", &format!("GET /v1/subscriptions?topic={topic}"), &Value::Null);
     let path =
         format!("/v1/subscriptions/{}", list["subscriptions"][0]["id"].as_str().expect("a subscription"));
     let patched = client.call("http", &format!("PATCH {path}"), &json!({"sink": receiver.url()}));
     assert_eq!(patched["sink"], receiver.url(), "{patched}");
     client.call("http", &format!("POST {path}/enable"), &Value::Null);
+    receiver
+}
 
+/// Checks a delivery of a paused webhook, which is the only way to verify its stored secrets.
+fn assert_paused_webhook_resumes(gateway: &Gateway, prefix: &str) {
+    let receiver = resume_webhook(gateway, &format!("{prefix}.paused"));
     let post = receiver.post();
     assert_eq!(post.json()["id"], "e1");
     assert_eq!((post.header("authorization"), post.header("x-tenant")), ("Bearer stored", prefix));
@@ -164,6 +169,16 @@ fn assert_paused_webhook_resumes(gateway: &Gateway, prefix: &str) {
     let key = hmac::Key::new(hmac::HMAC_SHA256, &[b'A'; 24]);
     let signature = hmac::sign(&key, &[head.as_bytes(), &post.body].concat());
     assert_eq!(post.header("webhook-signature"), format!("v1,{}", STANDARD.encode(signature)));
+}
+
+/// Checks a pattern webhook's backlog and a new event. Its owner, a JWT user, has not logged in, so the deliveries
+/// depend on the stored grant.
+fn assert_pattern_webhook_resumes(gateway: &Gateway, prefix: &str) {
+    let receiver = resume_webhook(gateway, &format!("{prefix}.rooms.*"));
+    Client::connect(gateway).call("http", &format!("POST /v1/topics/{prefix}.rooms.new/events"), &json!({}));
+    for room in ["stored", "new"] {
+        assert_eq!(receiver.post().json()["framegatetopic"], format!("{prefix}.rooms.{room}"));
+    }
 }
 
 /// Checks a stored session with its messages and subscription, a delayed will, and the retained messages.
@@ -212,6 +227,9 @@ pub(crate) fn assert_stored_content(release: Release, replies: &str, gateway: &G
         assert_paused_webhook_resumes(gateway, prefix);
         if release >= V0_1_2 {
             assert_mqtt_state(gateway, prefix);
+        }
+        if release >= V0_1_3 {
+            assert_pattern_webhook_resumes(gateway, prefix);
         }
     }
 }

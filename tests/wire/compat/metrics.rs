@@ -1,25 +1,33 @@
 //! Every released metric is still exported, with the same type and at least the same labels.
 
 use harness::peers::mqtt::{message, v5};
-use harness::{Gateway, wait_until};
+use harness::{Gateway, http, wait_until};
 use serde_json::{Value, json};
 use tokio::net::TcpSocket;
 
 use super::client::Client;
 use super::metric_names::assert_metrics;
-use super::recordings::{Release, SINCE_0_1_1, V0_1_2};
+use super::recordings::{Release, SINCE_0_1_1, V0_1_2, V0_1_3};
 
 test_each_release!(released_metrics_keep_their_names_types_and_labels);
 
 fn released_metrics_keep_their_names_types_and_labels(release: Release) {
     let gateway = Gateway::start_with(release.options().env("FRAMEGATE_LIMITS__SNAPSHOT_EVERY_MS", "1000"));
-    // Some metrics appear only once there is a job queue, a consumer group, a retained message or a snapshot.
+    // Some metrics appear only once their object exists.
     let mut client = Client::connect(&gateway);
     client.call("http", "POST /v1/topics/t/events", &json!({}));
     client.call("http", "GET /v1/topics/t/events?group=g&from=earliest", &Value::Null);
     client.call("bunqueue", "PUSH", &json!({"queue": "x", "data": 1}));
     if release >= V0_1_2 {
         v5("").open(&gateway).publish(&message("state", "on").retained());
+    }
+    if release >= V0_1_3 {
+        client.call("http", "PUT /admin/v1/schemas/s", &json!({"pattern": "checked", "schema": {}}));
+        client.call("http", "POST /admin/v1/routes", &json!({"from": "queue:a", "to": "queue:b"}));
+        wait_until("the route's metrics", || {
+            let page = http::request(&gateway.address("http"), "GET", "/metrics", &[], b"").text();
+            page.contains("framegate_route_blocked{").then_some(())
+        });
     }
     wait_until("a snapshot", || (gateway.metric("framegate_snapshot_time_ms") > 0.0).then_some(()));
     wait_until("the group's metrics", || (gateway.metric("framegate_groups") > 0.0).then_some(()));

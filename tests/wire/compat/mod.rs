@@ -6,6 +6,7 @@ macro_rules! test_each_release {
         test_each_release!(v0_1_0 V0_1_0: $($test)+);
         test_each_release!(v0_1_1 V0_1_1: $($test)+);
         test_each_release!(v0_1_2 V0_1_2: $($test)+);
+        test_each_release!(v0_1_3 V0_1_3: $($test)+);
     };
     ($module:ident $release:ident: $($test:ident)+) => {
         mod $module {

@@ -12,9 +12,10 @@ pub(crate) struct Release(&'static str);
 pub(crate) const V0_1_0: Release = Release("0.1.0");
 pub(crate) const V0_1_1: Release = Release("0.1.1");
 pub(crate) const V0_1_2: Release = Release("0.1.2");
+pub(crate) const V0_1_3: Release = Release("0.1.3");
 
 /// The releases that have backups, JetStream logs, STOMP and engines.
-pub(crate) const SINCE_0_1_1: [Release; 2] = [V0_1_1, V0_1_2];
+pub(crate) const SINCE_0_1_1: [Release; 3] = [V0_1_1, V0_1_2, V0_1_3];
 
 impl Release {
     pub(crate) fn path(self, name: &str) -> PathBuf {
