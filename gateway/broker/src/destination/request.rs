@@ -33,7 +33,7 @@ pub(crate) fn filter_list(principal: &Principal, vhost: &Name, reply: &mut Reply
         Reply::Exchanges(exchanges) => exchanges.retain(|exchange| visible(Kind::Exchange, &exchange.name)),
         Reply::Topics(topics) => topics.retain(|topic| visible(Kind::Topic, &topic.name)),
         Reply::Presence(presence) if !principal.may(Action::SeeGroupMembers, vhost) => {
-            presence.members.clear()
+            presence.members.clear();
         }
         Reply::Groups(groups) => groups.retain(|group| {
             let topic = &group.spec.topic;
