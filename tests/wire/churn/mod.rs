@@ -1,4 +1,7 @@
 //! Counts the server's live heap bytes, which show a leak that resident memory would hide.
+//!
+//! The rounds avoid three tables that take too long to fill or expire: the ids of the last 10,000 jobs that were
+//! removed on completion, the last 65,536 changes of retained messages, and the ten minutes of deduplication keys.
 
 mod connections;
 mod jwt_cache;

@@ -115,20 +115,19 @@ fn deleted_webhooks_leave_nothing_behind() {
     });
 }
 
-/// Pushes a job with the id `name`, takes it, and settles it with the command `outcome`.
-fn run_job(client: &mut Bunqueue, queue: &str, name: &str, outcome: &str, is_removed: bool) {
+/// Pushes a job whose queue and id are `name`, takes it, and settles it with the command `outcome`.
+fn run_job(client: &mut Bunqueue, name: &str, outcome: &str) {
     let id = || ("id", name.into());
     client.ok(
         "PUSH",
         [
-            ("queue", queue.into()),
+            ("queue", name.into()),
             ("jobId", name.into()),
             ("uniqueKey", name.into()),
             ("maxAttempts", 1.into()),
-            ("removeOnComplete", is_removed.into()),
         ],
     );
-    let reply = client.ok("PULL", [("queue", queue.into()), ("owner", name.into())]);
+    let reply = client.ok("PULL", [("queue", name.into()), ("owner", name.into())]);
     client.ok("AddLog", [id(), ("message", name.into())]);
     client.ok(outcome, [id(), ("token", reply.get("token").clone()), ("result", name.into())]);
 }
@@ -141,7 +140,7 @@ fn deleted_job_queues_leave_nothing_behind() {
     rounds.assert_no_growth(&gateway, &mut |names| {
         for (index, name) in names.iter().enumerate() {
             let outcome = if index % 10 == 9 { "FAIL" } else { "ACK" };
-            run_job(&mut client, name, name, outcome, false);
+            run_job(&mut client, name, outcome);
             admin(&gateway, &format!("DELETE /admin/v1/queues/{name}"), &Value::Null);
         }
     });

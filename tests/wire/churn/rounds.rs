@@ -66,13 +66,10 @@ pub(super) struct Rounds {
     pub(super) items: usize,
     /// The names that are used before the first round, to fill the buffers and tables of up to 1,024 entries.
     pub(super) warm_up_items: usize,
-    /// The server's samples, 5 s apart, for which it stays idle after a round.
-    pub(super) idle_samples: usize,
 }
 
-/// Hash tables with this many items are about half full, and far from growing again. Rates and backlogs stay in
-/// memory until two later samples have replaced them.
-pub(super) const ROUNDS: Rounds = Rounds { items: 500, warm_up_items: 0, idle_samples: 2 };
+/// Hash tables with this many items are about half full, and far from growing again.
+pub(super) const ROUNDS: Rounds = Rounds { items: 500, warm_up_items: 0 };
 
 impl Rounds {
     /// Returns the names of both rounds.
@@ -94,7 +91,9 @@ impl Rounds {
             let (most, last) = names.split_at(self.items - 1);
             churn(most);
             wait_for_gauges(gateway, idle_gauges);
-            (0..self.idle_samples).for_each(|_| wait_for_sample(gateway));
+            // Rates and backlogs stay in memory until two later samples have replaced them.
+            wait_for_sample(gateway);
+            wait_for_sample(gateway);
             // Some tables, such as that of revocations, drop their expired entries when they get a new one.
             churn(last);
         };
