@@ -90,6 +90,8 @@ pub(crate) struct Stats {
     throughput: BTreeMap<Name, Throughput>,
     pushed: IdMap<QueueId, u64>,
     open_minutes: BTreeMap<QueueId, OpenMinute>,
+    /// Whether the timer is set. It outlives the open minute of a queue that is deleted.
+    has_timer: bool,
 }
 
 impl Stats {
@@ -145,7 +147,7 @@ impl Stats {
         if self.open_minutes.get(&queue).is_some_and(|open| open.counts.minute != minute) {
             self.flush_before(minute, log);
         }
-        if self.open_minutes.is_empty() {
+        if !std::mem::replace(&mut self.has_timer, true) {
             arm_timer(ctx);
         }
         let (open, index) = (self.open_minutes.entry(queue).or_default(), finish as usize);
@@ -157,7 +159,8 @@ impl Stats {
     /// Logs the minutes that have ended.
     pub(crate) fn on_timer(&mut self, log: &mut ShardLog, ctx: &mut Context) {
         self.flush_before(ctx.now.wall_ms / MINUTE_MS, log);
-        if !self.open_minutes.is_empty() {
+        self.has_timer = !self.open_minutes.is_empty();
+        if self.has_timer {
             arm_timer(ctx);
         }
     }
