@@ -43,7 +43,7 @@ const VISITS: [(&str, Visit); 10] = [
         assert_eq!(Sse::open(&gateway.address("http"), &format!("topic={name}.*"), &[]).status, 200);
     }),
     ("cloudevents", |gateway, name| {
-        Ws::connect(&gateway.address("http")).subscribe(name, &format!("{name}.*"))
+        Ws::connect(&gateway.address("http")).subscribe(name, &format!("{name}.*"));
     }),
     ("eventmesh", |gateway, name| {
         let mut client = EventMesh::hello(&gateway.address("eventmesh"), Generation::B, "sub", name);

@@ -36,12 +36,13 @@ fn token(user: &str, mut claims: Value) -> String {
     claims["sub"] = json!(user);
     claims["iat"] = json!(now_s);
     claims["exp"] = json!(claims["exp"].as_u64().unwrap_or(now_s + 3600));
-    jsonwebtoken::encode(&Header::default(), &claims, &EncodingKey::from_secret(SECRET.as_bytes())).unwrap()
+    jsonwebtoken::encode(&Header::default(), &claims, &EncodingKey::from_secret(SECRET.as_bytes()))
+        .expect("a token")
 }
 
 /// Sends `METHOD PATH` with a token, unless that is empty.
 fn send(gateway: &Gateway, token: &str, route: &str, body: &Value) -> http::Response {
-    let (method, path) = route.split_once(' ').unwrap();
+    let (method, path) = route.split_once(' ').expect("a method and a path");
     let bearer = format!("Bearer {token}");
     let headers = [("Content-Type", "application/json"), ("Authorization", bearer.as_str())];
     let headers = if token.is_empty() { &headers[..1] } else { &headers[..] };

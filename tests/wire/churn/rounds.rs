@@ -125,7 +125,8 @@ fn gauges(gateway: &Gateway) -> [u64; GAUGES.len()] {
 }
 
 fn wait_for_sample(gateway: &Gateway) {
-    let count = || admin(gateway, "GET /admin/v1/history", &Value::Null)["time_ms"].as_array().unwrap().len();
+    let count =
+        || admin(gateway, "GET /admin/v1/history", &Value::Null)["time_ms"].as_array().expect("times").len();
     let before = count();
     wait_until_slowly("the next sample", || (count() > before).then_some(()));
 }

@@ -276,7 +276,7 @@ impl Connection for Amqp {
         };
         let body = json!(text).to_string();
         self.pipeline(|client| {
-            Self::publish(client, 1, "amq.topic", topic, 0, &properties.0, body.as_bytes())
+            Self::publish(client, 1, "amq.topic", topic, 0, &properties.0, body.as_bytes());
         });
         amqp_reply(self, BASIC_ACK)
     }
