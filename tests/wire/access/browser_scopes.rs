@@ -142,7 +142,6 @@ fn a_browser_cannot_hide_its_events_from_a_backend_with_a_lifetime_or_a_delay() 
     let brief = |topic: &str| mqtt::message(topic, "x").with_number(mqtt::MESSAGE_EXPIRY, 1);
     mqtt::v5("").with_login("", &ann).open(gateway).publish(&brief("rooms/1"));
     let sent = 7;
-    let only_delayed = 1;
 
     // A lifetime applies if the token has `write` for the topic, even beside a browser scope.
     let service = jwt("service", "publish:topic:# write:topic:clock", 3600.0);
@@ -158,7 +157,10 @@ fn a_browser_cannot_hide_its_events_from_a_backend_with_a_lifetime_or_a_delay() 
         assert_eq!(fixture.receiver.post().json()["framegateuser"], "jwt:ann");
     }
     assert_eq!(session("backend", "root").resume(gateway).take_all().len(), sent);
-    assert_eq!(session("device", &ann).resume(gateway).take_all().len(), only_delayed);
+    // Another browser gets only the message that had a delay and no lifetime, which has no body.
+    let mut device = session("device", &ann).resume(gateway);
+    device.publish(&mqtt::message("rooms/1", "last"));
+    assert_eq!([device.take().body(), device.take().body()], ["", "last"]);
     wait_until("the warning", || gateway.log().contains("regardless of its lifetime or delay").then_some(()));
 }
 
