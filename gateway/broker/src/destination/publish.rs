@@ -128,7 +128,7 @@ pub(crate) fn resolve_publish(
     }
     let mut targets = Targets::default();
     if publish.ttl_ms.is_some() || publish.delay_ms > 0 {
-        targets.untrusted_ttl_ms = restrict_timing(shared, &topology, principal, vhost, &mut publish);
+        targets.untrusted_ttl_s = restrict_timing(shared, &topology, principal, vhost, &mut publish);
     }
     let relayed = internal::is_relay(principal).then(|| {
         let is_to_queue = publish.exchange.is_empty();
@@ -145,7 +145,7 @@ pub(crate) fn resolve_publish(
     } else {
         resolver.resolve(&mut publish, &mut targets)?
     };
-    Metrics::add(&shared.metrics.binding_comparisons, targets.comparisons);
+    Metrics::add(&shared.metrics.binding_comparisons, targets.comparisons.into());
     let is_best_effort = !targets.external.is_empty() && !publish.persistent && principal.has_client_id();
     let source = if is_best_effort { MessageSource::BestEffort } else { MessageSource::Publish };
     Ok(RoutedPublish { deaths, source, relayed, ..RoutedPublish::new(publish, targets, address, creation) })

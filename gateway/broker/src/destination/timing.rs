@@ -1,6 +1,6 @@
 //! Keeps a browser from hiding its message from a backend with a lifetime or a delay.
 
-use std::num::NonZeroU64;
+use std::num::NonZeroU32;
 
 use crate::AMQ_TOPIC;
 use crate::routing::Topology;
@@ -9,15 +9,15 @@ use crate::types::name::Name;
 use crate::types::principal::{Action, Principal};
 use crate::types::request::Publish;
 
-/// Removes the lifetime and the delay of a publish, unless its login may set them. Returns the removed lifetime, which
-/// still applies in the stored sessions of other browsers and devices.
+/// Removes the lifetime and the delay of a publish, unless its login may set them. Returns the removed lifetime in
+/// seconds, which still applies in the stored sessions of other browsers and devices.
 pub(super) fn restrict_timing(
     shared: &Shared,
     topology: &Topology,
     principal: &Principal,
     vhost: &Name,
     publish: &mut Publish,
-) -> Option<NonZeroU64> {
+) -> Option<NonZeroU32> {
     let is_topic = |key: &Name| {
         publish.exchange == AMQ_TOPIC || (publish.exchange.is_empty() && topology.queue(vhost, key).is_none())
     };
@@ -33,5 +33,8 @@ pub(super) fn restrict_timing(
         );
     }
     publish.delay_ms = 0;
-    publish.ttl_ms.take().and_then(|ttl_ms| NonZeroU64::new(ttl_ms.max(1)))
+    publish
+        .ttl_ms
+        .take()
+        .and_then(|ttl_ms| NonZeroU32::new(u32::try_from(ttl_ms.div_ceil(1000).max(1)).unwrap_or(u32::MAX)))
 }

@@ -76,7 +76,7 @@ impl ConsistentHash {
         let hash = self.hash(input);
         let mut winner: Option<((f64, u32), &Node)> = None;
         for (weight, nodes) in self.weights.iter() {
-            matches.comparisons += nodes.len() as u64;
+            matches.comparisons += nodes.len() as u32;
             // Among bindings of equal weight, the highest hash has the best score.
             let best = nodes
                 .iter()

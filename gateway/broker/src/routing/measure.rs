@@ -62,7 +62,7 @@ pub fn row(kind: ExchangeKind, bindings: u32, rounds: u32) -> Row {
             let routed = topology.route("/", "x", black_box(&keys), &headers, &mut out);
             assert!(routed.is_ok() && out.queues.len() == expected, "{kind_name} {out:?}");
         }
-        (start.elapsed().as_nanos() as f64 / f64::from(rounds), out.comparisons)
+        (start.elapsed().as_nanos() as f64 / f64::from(rounds), u64::from(out.comparisons))
     };
     let (hit_ns, _) = time(name("orders.7.paid"), 7, 1);
     let (miss_ns, miss_comparisons) = time(name("orders.none.paid"), -1, 0);

@@ -20,7 +20,7 @@ use crate::types::presence_key::{self, PRESENCE_PREFIX};
 #[derive(Debug, Default)]
 pub(super) struct Matches<'t> {
     pub(super) entries: SmallVec<[&'t Entry; 8]>,
-    pub(super) comparisons: u64,
+    pub(super) comparisons: u32,
 }
 
 /// The parts of a message that affect routing.

@@ -1,6 +1,6 @@
 //! The result of routing a message.
 
-use std::num::NonZeroU64;
+use std::num::NonZeroU32;
 use std::ops::Deref;
 
 use smallvec::SmallVec;
@@ -70,8 +70,9 @@ pub(crate) struct Targets {
     pub(crate) sessions: SmallVec<[QueueId; 4]>,
     /// Whether those queues treat the message as transient, even if it is persistent.
     pub(crate) is_transient_in_sessions: bool,
-    /// A lifetime that applies only in the sessions of browsers and anonymous clients.
-    pub(crate) untrusted_ttl_ms: Option<NonZeroU64>,
+    /// A lifetime that applies only in the sessions of browsers and anonymous clients. It is in seconds, as in MQTT,
+    /// which keeps this type small.
+    pub(crate) untrusted_ttl_s: Option<NonZeroU32>,
     /// Whether the message passed through `amq.topic`, in which case a disconnected subscriber may miss it.
     pub(crate) via_amq_topic: bool,
     /// Whether an exchange looked at more of the message than its routing keys.
@@ -84,7 +85,7 @@ pub(crate) struct Targets {
     /// The topology version used for routing.
     pub(crate) version: u64,
     /// The number of lookups and comparisons made.
-    pub(crate) comparisons: u64,
+    pub(crate) comparisons: u32,
 }
 
 impl Targets {
@@ -124,7 +125,7 @@ impl Targets {
         self.watches.clear();
         self.sessions.clear();
         self.is_transient_in_sessions = false;
-        self.untrusted_ttl_ms = None;
+        self.untrusted_ttl_s = None;
         self.via_amq_topic = false;
         self.depends_on_content = false;
         self.delayed_exchanges.clear();

@@ -409,11 +409,12 @@ pub(super) fn distribute(
                 }
                 let mut envelope = envelope.clone();
                 hide_moves(&mut envelope);
-                if let Some(ttl_ms) = targets.untrusted_ttl_ms
+                if let Some(ttl_s) = targets.untrusted_ttl_s
                     && shard.sessions.get(queue).is_some_and(|session| session.trust != Trust::Service)
                 {
-                    envelope.ttl_ms = Some(ttl_ms.get());
-                    envelope.expires_at_ms = envelope.time_ms.saturating_add(ttl_ms.get());
+                    let ttl_ms = u64::from(ttl_s.get()) * 1000;
+                    envelope.ttl_ms = Some(ttl_ms);
+                    envelope.expires_at_ms = envelope.time_ms.saturating_add(ttl_ms);
                 }
                 let (lsn, stored) = enqueue::deliver_or_enqueue(shard, queue, &mut envelope, frame, body);
                 shard.sessions.on_queued(queue, lsn);
