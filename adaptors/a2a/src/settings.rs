@@ -2,45 +2,67 @@
 
 use std::time::Duration;
 
-use framegate_adaptor_api::read_section;
+use framegate_adaptor_api::internal::{Bounded, parse_section, read_flag, read_value};
 use framegate_adaptor_api::webhook::{AddressFilter, IpNetwork, Sink};
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer};
 use serde_json::Value;
+
+use crate::limits::WAIT_MAX;
 
 const YEAR_S: u64 = 366 * 24 * 3600;
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub(crate) struct Settings {
     /// The base URL on published cards. By default it is derived from the request.
+    #[serde(deserialize_with = "read_public_url")]
     pub(crate) public_url: Option<String>,
     /// How long a blocking call waits before it returns the current task.
+    #[serde(rename = "wait_s", deserialize_with = "Bounded::<1, { WAIT_MAX.as_secs() }>::seconds")]
     pub(crate) wait: Duration,
     /// A running task fails if its agent is silent for this long.
+    #[serde(rename = "silence_s", deserialize_with = "Bounded::<1, YEAR_S>::seconds")]
     pub(crate) silence: Duration,
     /// How long a task waits for an agent to start it, or for client input.
+    #[serde(rename = "pending_s", deserialize_with = "Bounded::<1, YEAR_S>::seconds")]
     pub(crate) pending: Duration,
     /// The retention of ended tasks.
+    #[serde(rename = "keep_s", deserialize_with = "Bounded::<1, YEAR_S>::seconds")]
     pub(crate) keep: Duration,
     /// The deduplication window for messages. Zero disables it.
+    #[serde(rename = "dedup_s", deserialize_with = "Bounded::<0, 3600>::seconds")]
     pub(crate) dedup: Duration,
+    #[serde(deserialize_with = "Bounded::<1, 1_000_000>::integer")]
     pub(crate) tasks_max: usize,
     /// Memory budget of all tasks.
+    #[serde(deserialize_with = "read_bytes")]
     pub(crate) tasks_bytes_max: usize,
     /// One user's share of the memory budget. It defaults to half.
+    #[serde(deserialize_with = "read_user_bytes")]
     pub(crate) tasks_bytes_per_user_max: Option<usize>,
+    #[serde(deserialize_with = "Bounded::<1, 1_000_000>::integer")]
     pub(crate) tasks_per_user_max: usize,
+    #[serde(deserialize_with = "Bounded::<1, 1_000_000>::integer")]
     pub(crate) tasks_per_agent_max: usize,
     /// Requests per second for each user. Zero means unlimited.
+    #[serde(deserialize_with = "Bounded::<0, 1_000_000>::integer")]
     pub(crate) requests_per_user_max: u64,
     /// Requests per second for each agent. Zero means unlimited.
+    #[serde(deserialize_with = "Bounded::<0, 1_000_000>::integer")]
     pub(crate) requests_per_agent_max: u64,
     /// The keep-alive interval of event streams.
+    #[serde(rename = "heartbeat_s", deserialize_with = "Bounded::<1, 3600>::seconds")]
     pub(crate) heartbeat: Duration,
     /// Whether agent and push URLs may use `http`.
+    #[serde(deserialize_with = "read_flag")]
     pub(crate) plain_http: bool,
     /// Whether a message with `_topic` is published as the whole request instead of as its parts.
+    #[serde(deserialize_with = "read_flag")]
     pub(crate) verbatim_topics: bool,
     /// Address ranges that the gateway may connect to. If empty, only public addresses are allowed.
-    pub(crate) allow_addresses: Vec<String>,
+    #[serde(deserialize_with = "read_networks")]
+    pub(crate) allow_addresses: Vec<IpNetwork>,
 }
 
 impl Default for Settings {
@@ -67,74 +89,10 @@ impl Default for Settings {
     }
 }
 
-const KEYS: [&str; 17] = [
-    "public_url",
-    "wait_s",
-    "silence_s",
-    "pending_s",
-    "keep_s",
-    "dedup_s",
-    "tasks_max",
-    "tasks_bytes_max",
-    "tasks_bytes_per_user_max",
-    "tasks_per_user_max",
-    "tasks_per_agent_max",
-    "requests_per_user_max",
-    "requests_per_agent_max",
-    "heartbeat_s",
-    "plain_http",
-    "verbatim_topics",
-    "allow_addresses",
-];
-
 impl Settings {
     /// Parses the section, treating `Null` as empty.
     pub(crate) fn parse(section: &Value) -> Result<Self, String> {
-        let mut settings = Self::default();
-        read_section("a2a", &KEYS, section, |setting| {
-            let seconds = |max| setting.number(1, max).map(Duration::from_secs);
-            let invalid = |allowed: &str| format!("{} = {}: must be {allowed}", setting.key, setting.value);
-            let count = || setting.number(1, 1_000_000).map(|count| count as usize);
-            let bytes = || setting.number(1 << 20, 1 << 40).map(|n| usize::try_from(n).unwrap_or(usize::MAX));
-            match setting.key {
-                "public_url" => {
-                    let url = setting.text("an http or https URL without a path", is_origin)?;
-                    settings.public_url = Some(url.trim_end_matches('/').to_owned());
-                }
-                "wait_s" => settings.wait = seconds(crate::limits::WAIT_MAX.as_secs())?,
-                "silence_s" => settings.silence = seconds(YEAR_S)?,
-                "pending_s" => settings.pending = seconds(YEAR_S)?,
-                "keep_s" => settings.keep = seconds(YEAR_S)?,
-                "dedup_s" => settings.dedup = Duration::from_secs(setting.number(0, 3600)?),
-                "tasks_max" => settings.tasks_max = count()?,
-                "tasks_bytes_max" => settings.tasks_bytes_max = bytes()?,
-                "tasks_bytes_per_user_max" => settings.tasks_bytes_per_user_max = Some(bytes()?),
-                "verbatim_topics" => {
-                    settings.verbatim_topics =
-                        setting.value.as_bool().ok_or_else(|| invalid("true or false"))?;
-                }
-                "plain_http" => {
-                    settings.plain_http = setting.value.as_bool().ok_or_else(|| invalid("true or false"))?;
-                }
-                "allow_addresses" => {
-                    let texts = setting
-                        .value
-                        .as_array()
-                        .and_then(|items| items.iter().map(Value::as_str).collect::<Option<Vec<_>>>());
-                    for text in texts.ok_or_else(|| invalid("a list of blocks such as \"10.0.0.0/8\""))? {
-                        text.parse::<IpNetwork>().map_err(|error| format!("allow_addresses: {error}"))?;
-                        settings.allow_addresses.push(text.to_owned());
-                    }
-                }
-                "requests_per_user_max" => settings.requests_per_user_max = setting.number(0, 1_000_000)?,
-                "requests_per_agent_max" => settings.requests_per_agent_max = setting.number(0, 1_000_000)?,
-                "heartbeat_s" => settings.heartbeat = seconds(3600)?,
-                "tasks_per_user_max" => settings.tasks_per_user_max = count()?,
-                _ => settings.tasks_per_agent_max = count()?,
-            }
-            Ok(())
-        })?;
-        Ok(settings)
+        parse_section("a2a", section)
     }
 
     /// Returns one user's share of the memory budget.
@@ -157,7 +115,7 @@ impl Settings {
 
     /// Builds the SSRF filter for outgoing requests.
     pub(crate) fn address_filter(&self) -> AddressFilter {
-        AddressFilter::new(self.allow_addresses.iter().filter_map(|text| text.parse().ok()).collect())
+        AddressFilter::new(self.allow_addresses.clone())
     }
 
     /// Parses and validates an agent or push URL.
@@ -168,6 +126,29 @@ impl Settings {
         }
         Ok(sink)
     }
+}
+
+fn read_public_url<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
+    let url = read_value(deserializer, "an http or https URL without a path", |value| {
+        value.as_str().filter(|url| is_origin(url)).map(|url| url.trim_end_matches('/').to_owned())
+    })?;
+    Ok(Some(url))
+}
+
+fn read_bytes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<usize, D::Error> {
+    let bytes: u64 = Bounded::<{ 1 << 20 }, { 1 << 40 }>::integer(deserializer)?;
+    Ok(usize::try_from(bytes).unwrap_or(usize::MAX))
+}
+
+fn read_user_bytes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<usize>, D::Error> {
+    read_bytes(deserializer).map(Some)
+}
+
+fn read_networks<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<IpNetwork>, D::Error> {
+    let allowed = "a list of blocks such as \"10.0.0.0/8\"";
+    let texts = read_value(deserializer, allowed, |value| Vec::<String>::deserialize(value).ok())?;
+    let networks: Result<_, String> = texts.iter().map(|text| text.parse::<IpNetwork>()).collect();
+    networks.map_err(|error| D::Error::custom(format_args!("allow_addresses: {error}")))
 }
 
 fn is_origin(text: &str) -> bool {

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use framegate_adaptor_api::read_section;
+use framegate_adaptor_api::internal::{Bounded, parse_section};
+use serde::Deserialize;
 use serde_json::Value;
 
 use crate::codec::FRAME_MIN_BYTES;
@@ -11,15 +12,23 @@ use crate::limits::{
     LOGIN_REFUSAL_DELAY,
 };
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+type FrameBytes = Bounded<{ FRAME_MIN_BYTES as u64 }, { FRAME_BYTES_CEILING as u64 }>;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub(crate) struct Settings {
+    #[serde(deserialize_with = "Bounded::<1, 65_535>::integer")]
     pub(crate) channel_max: u16,
+    #[serde(rename = "frame_bytes_max", deserialize_with = "FrameBytes::integer")]
     pub(crate) frame_max: u32,
     /// The proposed heartbeat interval. Zero disables heartbeats.
+    #[serde(deserialize_with = "Bounded::<0, 65_535>::integer")]
     pub(crate) heartbeat_s: u16,
     /// The delay before a failed login is reported.
+    #[serde(rename = "login_refusal_delay_ms", deserialize_with = "Bounded::<0, 10_000>::millis")]
     pub(crate) login_refusal_delay: Duration,
     /// The time after which an unacknowledged delivery closes its channel. Zero disables it.
+    #[serde(rename = "ack_timeout_ms", deserialize_with = "Bounded::<0, ACK_TIMEOUT_MS_MAX>::millis")]
     pub(crate) ack_timeout: Duration,
 }
 
@@ -38,25 +47,7 @@ impl Default for Settings {
 impl Settings {
     /// Parses the section, treating `Null` as empty. An error names the key and the allowed values.
     pub(crate) fn parse(section: &Value) -> Result<Self, String> {
-        let mut settings = Self::default();
-        let keys =
-            ["channel_max", "frame_bytes_max", "heartbeat_s", "login_refusal_delay_ms", "ack_timeout_ms"];
-        read_section("amqp", &keys, section, |setting| {
-            match setting.key {
-                "channel_max" => settings.channel_max = setting.number(1, 65_535)? as u16,
-                "frame_bytes_max" => {
-                    settings.frame_max =
-                        setting.number(FRAME_MIN_BYTES.into(), FRAME_BYTES_CEILING.into())? as u32;
-                }
-                "heartbeat_s" => settings.heartbeat_s = setting.number(0, 65_535)? as u16,
-                "login_refusal_delay_ms" => {
-                    settings.login_refusal_delay = Duration::from_millis(setting.number(0, 10_000)?);
-                }
-                _ => settings.ack_timeout = Duration::from_millis(setting.number(0, ACK_TIMEOUT_MS_MAX)?),
-            }
-            Ok(())
-        })?;
-        Ok(settings)
+        parse_section("amqp", section)
     }
 }
 

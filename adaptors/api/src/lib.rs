@@ -92,6 +92,8 @@ mod counter;
 mod driver;
 pub mod host;
 pub mod http;
+#[doc(hidden)]
+pub mod internal;
 mod json;
 pub mod metadata;
 pub mod msgpack;

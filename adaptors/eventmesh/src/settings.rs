@@ -2,9 +2,12 @@
 
 use std::time::Duration;
 
+use framegate_adaptor_api::Secret;
 use framegate_adaptor_api::http::cors::check_origin;
+use framegate_adaptor_api::internal::{Bounded, parse_section, read_flag, read_value};
 use framegate_adaptor_api::webhook::IpNetwork;
-use framegate_adaptor_api::{Secret, Setting, read_section};
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
 use crate::format::Format;
@@ -15,44 +18,44 @@ use crate::limits::{
 /// The maximum of every idle timeout.
 const IDLE_MS_MAX: u64 = 24 * 3600 * 1000;
 
-const KEYS: &[&str] = &[
-    "idle_close_ms",
-    "window",
-    "push_body",
-    "advertise",
-    "advertise_url",
-    "subscription_idle_ms",
-    "lite_topics",
-    "signature_secret",
-    "rate_limits",
-    "agent_stale_ms",
-    "hook_addresses",
-    "cors_origins",
-];
-
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub(crate) struct Settings {
     /// The idle timeout of a TCP connection. Zero disables it.
+    #[serde(rename = "idle_close_ms", deserialize_with = "Bounded::<0, IDLE_MS_MAX>::millis")]
     pub(crate) idle_close: Duration,
     /// The default number of unacknowledged pushes.
+    #[serde(deserialize_with = "Bounded::<1, { WINDOW_MAX as u64 }>::integer")]
     pub(crate) window: u32,
     /// The body format for clients that have not published. By default, the message's own format.
+    #[serde(deserialize_with = "read_format")]
     pub(crate) push_body: Option<Format>,
     /// The `host:port` to return for `RECOMMEND_REQUEST`.
+    #[serde(deserialize_with = "read_address")]
     pub(crate) advertise: Option<String>,
     /// The `instanceUrl` in HTTP responses. If it is empty, clients keep their current URL.
+    #[serde(deserialize_with = "read_url")]
     pub(crate) advertise_url: String,
     /// An HTTP client loses its subscriptions after this long without a poll or a stream.
+    #[serde(rename = "subscription_idle_ms", deserialize_with = "Bounded::<100, IDLE_MS_MAX>::millis")]
     pub(crate) subscription_idle: Duration,
+    #[serde(deserialize_with = "read_flag")]
     pub(crate) lite_topics: bool,
     /// The key that events published over HTTP must be signed with.
+    #[serde(deserialize_with = "read_secret")]
     pub(crate) signature_secret: Option<Secret>,
     /// Events per second that each topic accepts over HTTP.
+    #[serde(deserialize_with = "read_rates")]
     pub(crate) rate_limits: Vec<(String, u32)>,
     /// The heartbeat timeout of streaming agents.
+    #[serde(rename = "agent_stale_ms", deserialize_with = "Bounded::<100, IDLE_MS_MAX>::millis")]
     pub(crate) agent_stale: Duration,
     /// Non-public address ranges that webhooks may use.
+    #[serde(deserialize_with = "read_networks")]
     pub(crate) hook_addresses: Vec<IpNetwork>,
+    /// Only validated here. The origin policy reads it from the section.
+    #[serde(deserialize_with = "read_origins")]
+    pub(crate) cors_origins: Vec<String>,
 }
 
 impl Default for Settings {
@@ -69,6 +72,7 @@ impl Default for Settings {
             rate_limits: Vec::new(),
             agent_stale: AGENT_STALE_DEFAULT,
             hook_addresses: Vec::new(),
+            cors_origins: Vec::new(),
         }
     }
 }
@@ -76,81 +80,68 @@ impl Default for Settings {
 impl Settings {
     /// Parses the section, treating `Null` as empty.
     pub(crate) fn parse(section: &Value) -> Result<Self, String> {
-        let mut settings = Self::default();
-        read_section("eventmesh", KEYS, section, |setting| {
-            match setting.key {
-                "idle_close_ms" => {
-                    settings.idle_close = Duration::from_millis(setting.number(0, IDLE_MS_MAX)?);
-                }
-                "window" => settings.window = setting.number(1, WINDOW_MAX.into())? as u32,
-                "push_body" => {
-                    let formats = [("eventmeshmessage", Format::Mesh), ("cloudevents", Format::CloudEvents)];
-                    let format =
-                        |text: &str| formats.iter().find(|f| f.0.eq_ignore_ascii_case(text)).map(|f| f.1);
-                    let allowed = "\"eventmeshmessage\" or \"cloudevents\"";
-                    settings.push_body = format(setting.text(allowed, |text| format(text).is_some())?);
-                }
-                "advertise" => {
-                    settings.advertise = Some(setting.text("\"host:port\"", is_address)?.to_owned());
-                }
-                "advertise_url" => {
-                    let is_url = |text: &str| text.starts_with("http://") || text.starts_with("https://");
-                    settings.advertise_url = setting.text("\"http://host:port\"", is_url)?.to_owned();
-                }
-                "subscription_idle_ms" => {
-                    settings.subscription_idle = Duration::from_millis(setting.number(100, IDLE_MS_MAX)?);
-                }
-                "lite_topics" => {
-                    settings.lite_topics =
-                        setting.value.as_bool().ok_or("lite_topics: must be true or false")?;
-                }
-                "signature_secret" => settings.signature_secret = Some(secret(setting)?),
-                "agent_stale_ms" => {
-                    settings.agent_stale = Duration::from_millis(setting.number(100, IDLE_MS_MAX)?);
-                }
-                "hook_addresses" => settings.hook_addresses = parse_networks(setting.value)?,
-                "cors_origins" => check_origins(setting.value)?,
-                _ => settings.rate_limits = rates(setting.value)?,
-            }
-            Ok(())
-        })?;
-        Ok(settings)
+        parse_section("eventmesh", section)
     }
 }
 
-/// Parses a list of addresses and CIDR blocks.
-fn parse_networks(value: &Value) -> Result<Vec<IpNetwork>, String> {
-    let invalid = || format!("hook_addresses = {value}: must be a list of addresses and blocks");
-    let texts = value.as_array().ok_or_else(invalid)?.iter();
-    texts.map(|text| text.as_str().ok_or_else(invalid)?.parse()).collect()
+fn read_format<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Format>, D::Error> {
+    let format = read_value(deserializer, "\"eventmeshmessage\" or \"cloudevents\"", |value| {
+        match value.as_str()?.to_ascii_lowercase().as_str() {
+            "eventmeshmessage" => Some(Format::Mesh),
+            "cloudevents" => Some(Format::CloudEvents),
+            _ => None,
+        }
+    })?;
+    Ok(Some(format))
 }
 
-/// Validates a list of origins, which the origin policy reads from the section itself.
-fn check_origins(value: &Value) -> Result<(), String> {
-    let invalid = || format!("cors_origins = {value}: must be a list of origins");
-    for origin in value.as_array().ok_or_else(invalid)? {
-        check_origin(origin.as_str().ok_or_else(invalid)?)?;
+fn read_address<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
+    let address = read_value(deserializer, "\"host:port\"", |value| {
+        value.as_str().filter(|text| is_address(text)).map(str::to_owned)
+    })?;
+    Ok(Some(address))
+}
+
+fn read_url<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+    read_value(deserializer, "\"http://host:port\"", |value| {
+        value
+            .as_str()
+            .filter(|text| text.starts_with("http://") || text.starts_with("https://"))
+            .map(str::to_owned)
+    })
+}
+
+/// The error starts with the key, so that [`parse_section`] does not add the value.
+fn read_secret<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Secret>, D::Error> {
+    match String::deserialize(deserializer) {
+        Ok(secret) if !secret.is_empty() => Ok(Some(Secret(secret))),
+        _ => Err(D::Error::custom("signature_secret: must be a non-empty string")),
     }
-    Ok(())
 }
 
-/// Parses a secret without including its value in the error.
-fn secret(setting: Setting<'_>) -> Result<Secret, String> {
-    let secret = setting.value.as_str().filter(|secret| !secret.is_empty());
-    secret
-        .map(|secret| Secret(secret.to_owned()))
-        .ok_or_else(|| format!("{}: must be a non-empty string", setting.key))
+fn read_rates<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<(String, u32)>, D::Error> {
+    let rate = |(topic, rate): (&String, &Value)| Some((topic.clone(), u32::try_from(rate.as_u64()?).ok()?));
+    let value = Value::deserialize(deserializer)?;
+    let members = value.as_object().filter(|members| members.len() <= RATES_MAX);
+    let rates: Option<Vec<_>> = members.and_then(|members| members.iter().map(rate).collect());
+    rates.ok_or_else(|| {
+        D::Error::custom(format_args!("must map at most {RATES_MAX} topics to events per second"))
+    })
 }
 
-fn rates(value: &Value) -> Result<Vec<(String, u32)>, String> {
-    let invalid =
-        || format!("rate_limits = {value}: must map at most {RATES_MAX} topics to events per second");
-    let members = value.as_object().filter(|members| members.len() <= RATES_MAX).ok_or_else(invalid)?;
-    let rate = |(topic, rate): (&String, &Value)| {
-        let rate = rate.as_u64().and_then(|rate| u32::try_from(rate).ok());
-        rate.map(|rate| (topic.clone(), rate)).ok_or_else(invalid)
-    };
-    members.iter().map(rate).collect()
+fn read_networks<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<IpNetwork>, D::Error> {
+    let texts = read_value(deserializer, "a list of addresses and blocks", texts)?;
+    texts.iter().map(|text| text.parse::<IpNetwork>().map_err(D::Error::custom)).collect()
+}
+
+fn read_origins<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
+    let origins = read_value(deserializer, "a list of origins", texts)?;
+    origins.iter().try_for_each(|origin| check_origin(origin)).map_err(D::Error::custom)?;
+    Ok(origins)
+}
+
+fn texts(value: &Value) -> Option<Vec<String>> {
+    Vec::deserialize(value).ok()
 }
 
 fn is_address(text: &str) -> bool {
@@ -182,6 +173,7 @@ mod tests {
             (json!({"advertise_url": "here"}), "advertise_url = \"here\""),
             (json!({"lite_topics": 1}), "lite_topics"),
             (json!({"rate_limits": {"t": -1}}), "rate_limits = "),
+            (json!({"signature_secret": ["key"]}), "signature_secret: must be a non-empty string"),
             (json!([]), "eventmesh = []"),
         ] {
             assert!(Settings::parse(&section).unwrap_err().starts_with(prefix), "{section}");

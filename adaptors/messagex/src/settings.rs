@@ -2,16 +2,20 @@
 
 use std::time::Duration;
 
-use framegate_adaptor_api::read_section;
+use framegate_adaptor_api::internal::{Bounded, parse_section};
+use serde::Deserialize;
 use serde_json::Value;
 
 const TIMEOUT_MS_MAX: u64 = 24 * 3600 * 1000;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub(crate) struct Settings {
     /// The idle timeout of a connection without consumers. Zero disables it.
+    #[serde(rename = "idle_close_ms", deserialize_with = "Bounded::<0, TIMEOUT_MS_MAX>::millis")]
     pub(crate) idle_close: Duration,
     /// The time in which an SDK must settle a delivery. Zero disables it.
+    #[serde(rename = "ack_timeout_ms", deserialize_with = "Bounded::<0, TIMEOUT_MS_MAX>::millis")]
     pub(crate) ack_timeout: Duration,
 }
 
@@ -24,17 +28,7 @@ impl Default for Settings {
 impl Settings {
     /// Parses the section, treating `Null` as empty. An error names the key and the allowed values.
     pub(crate) fn parse(section: &Value) -> Result<Self, String> {
-        let mut settings = Self::default();
-        read_section("messagex", &["idle_close_ms", "ack_timeout_ms"], section, |setting| {
-            let timeout = if setting.key == "ack_timeout_ms" {
-                &mut settings.ack_timeout
-            } else {
-                &mut settings.idle_close
-            };
-            *timeout = Duration::from_millis(setting.number(0, TIMEOUT_MS_MAX)?);
-            Ok(())
-        })?;
-        Ok(settings)
+        parse_section("messagex", section)
     }
 }
 

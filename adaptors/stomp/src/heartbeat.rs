@@ -2,19 +2,29 @@
 
 use std::time::Duration;
 
+use framegate_adaptor_api::Outbound;
+use framegate_adaptor_api::internal::{Bounded, parse_section};
+use framegate_adaptor_api::serde::Deserialize;
 use framegate_adaptor_api::serde_json::Value;
-use framegate_adaptor_api::{Outbound, read_section};
 
 use crate::codec::invalid;
 
+#[derive(Deserialize)]
+#[serde(crate = "framegate_adaptor_api::serde", default, deny_unknown_fields)]
+struct Settings {
+    #[serde(deserialize_with = "Bounded::<20, 3_600_000>::integer")]
+    heartbeat_min_ms: u64,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self { heartbeat_min_ms: 1000 }
+    }
+}
+
 /// Reads `heartbeat_min_ms`, the only key of the configuration section.
 pub(crate) fn min_interval_ms(section: &Value) -> Result<u64, String> {
-    let mut min_ms = 1000;
-    read_section(crate::NAME, &["heartbeat_min_ms"], section, |setting| {
-        min_ms = setting.number(20, 3_600_000)?;
-        Ok(())
-    })?;
-    Ok(min_ms)
+    Ok(parse_section::<Settings>(crate::NAME, section)?.heartbeat_min_ms)
 }
 
 #[derive(Default)]

@@ -1,5 +1,7 @@
 //! Reads a protocol's configuration section, with uniform error messages.
 
+pub(crate) mod typed;
+
 use serde_json::Value;
 
 /// A configured key and its value.

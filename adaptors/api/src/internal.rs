@@ -1,0 +1,3 @@
+//! Items that only framegate's own crates use. They may change in any release.
+
+pub use crate::plugin::section::typed::{Bounded, parse_section, read_flag, read_value};
