@@ -1,13 +1,14 @@
 //! Calls the admin API, and prints its responses as text or JSON.
 
 use clap::Args;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use ureq::RequestBuilder;
 use ureq::typestate::WithBody;
 
 use super::api::{segment, with_query};
-use super::output::{Columns, Format, details, items, print_lines, table};
+use super::output::{Column, Columns, Format, details, print_lines, table};
+use super::reply::{Model, Paging, decode, decode_all, find_row, rows};
 use super::{Api, Target, VhostTarget};
 use crate::exit::{Exit, FatalError};
 
@@ -103,52 +104,68 @@ impl Admin {
     }
 
     /// Prints `response` as JSON, or else the lines that `format` returns.
-    pub(super) fn show(
+    pub(super) fn print(
         &self,
         response: &Value,
-        format: impl FnOnce(&Value) -> Vec<String>,
+        format: impl FnOnce() -> Result<Vec<String>, FatalError>,
     ) -> Result<Exit, FatalError> {
-        print_lines(if self.json { vec![response.to_string()] } else { format(response) })
+        print_lines(if self.json { vec![response.to_string()] } else { format()? })
+    }
+
+    /// Like [`Self::print`], and passes the response to `format` as a model.
+    pub(super) fn show<T: Model>(
+        &self,
+        response: &Value,
+        format: impl FnOnce(&T) -> Vec<String>,
+    ) -> Result<Exit, FatalError> {
+        self.print(response, || Ok(format(&decode(response)?)))
     }
 
     /// Prints `response` as JSON, or else a line that describes the change.
     pub(super) fn report(&self, response: &Value, summary: String) -> Result<Exit, FatalError> {
-        self.show(response, |_| vec![summary])
+        self.print(response, || Ok(vec![summary]))
     }
 
     /// Fetches one object and prints its fields, one per line.
-    pub(super) fn describe(&self, segments: &[&str], fields: &[&Columns]) -> Result<Exit, FatalError> {
-        self.show(&self.get(&path(segments))?, |object| details(object, &fields.concat()))
+    pub(super) fn describe<T: Model>(
+        &self,
+        segments: &[&str],
+        fields: &[&Columns<T>],
+    ) -> Result<Exit, FatalError> {
+        self.show(&self.get(&path(segments))?, |object: &T| details(object, &fields.concat()))
     }
 
     /// Like [`Self::describe`], for an object that the API returns only as a row of a list.
-    pub(super) fn describe_row(
+    pub(super) fn describe_row<T: Model>(
         &self,
         noun: &str,
         name: &str,
-        fields: &[&Columns],
+        fields: &[&Columns<T>],
     ) -> Result<Exit, FatalError> {
         let list = self.get(&format!("{noun}s"))?;
-        let row = rows(&list).iter().find(|row| row["name"] == name);
+        let row = find_row(rows(&list), |row: &Named| row.name == name)?;
         let row = row.ok_or_else(|| FatalError::failed(format!("{noun} {name:?} does not exist")))?;
-        self.show(row, |row| details(row, &fields.concat()))
+        self.show(row, |row: &T| details(row, &fields.concat()))
     }
 
     /// Fetches a list and prints its rows as a table.
-    pub(super) fn list(&self, path: &str, columns: &Columns) -> Result<Exit, FatalError> {
-        self.show(&self.get(path)?, |response| {
+    pub(super) fn list<T: Model>(&self, path: &str, columns: &Columns<T>) -> Result<Exit, FatalError> {
+        let response = self.get(path)?;
+        self.print(&response, || {
             let note =
                 "There are too many rows to list or sort them all. Narrow the list with a name pattern.";
-            let note = (response["partial"] == true).then(|| note.to_owned());
-            table(rows(response), columns).into_iter().chain(note).collect()
+            let note = decode::<Paging>(&response)?.partial.then(|| note.to_owned());
+            Ok(table(&decode_all::<T>(rows(&response))?, columns).into_iter().chain(note).collect())
         })
     }
 
     /// Like [`Self::list`], with the order, length and vhosts that `options` select.
-    pub(super) fn list_with(
+    /// `vhost` fills the column that `--all-vhosts` adds.
+    pub(super) fn list_with<T: Model>(
         &self,
         path: &str,
-        columns: &Columns,
+        columns: &Columns<T>,
+        vhost: fn(&T) -> Value,
         options: &ListOptions,
     ) -> Result<Exit, FatalError> {
         if options.all_vhosts && self.has_vhost_flag {
@@ -160,15 +177,16 @@ impl Admin {
             ("sort", options.sort.as_deref()),
             ("max", max.as_deref()),
         ];
-        let needs_vhost = options.all_vhosts && !columns.iter().any(|(_, member, _)| *member == "vhost");
-        let vhost = needs_vhost.then_some(("vhost", "vhost", Format::Left));
+        let needs_vhost = options.all_vhosts && !columns.iter().any(|(heading, ..)| *heading == "vhost");
+        let vhost: Option<Column<T>> = needs_vhost.then_some(("vhost", vhost, Format::Left));
         self.list(&with_query(path, &query), &[vhost.as_slice(), columns].concat())
     }
 }
 
-/// Returns the rows of a list, which are its first array.
-pub(super) fn rows(list: &Value) -> &[Value] {
-    list.as_object().and_then(|list| list.values().find(|member| member.is_array())).map_or(&[], items)
+/// A row of any list of named objects.
+#[derive(Default, Serialize, Deserialize)]
+struct Named {
+    name: String,
 }
 
 /// Joins and escapes the segments of a path.

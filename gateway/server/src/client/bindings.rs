@@ -1,23 +1,25 @@
 //! `framegate bindings`, `bind` and `unbind`.
 
 use clap::{Args, Subcommand};
+use framegate_management::Binding as BindingEntry;
 use serde_json::{Map, Value, json};
 
 use super::VhostTarget;
-use super::admin::{Admin, ListOptions, rows};
+use super::admin::{Admin, ListOptions};
 use super::api::with_query;
 use super::input::{parse_object, parse_pair};
 use super::list::{NounArgs, misplaced_filter};
 use super::output::Columns;
 use super::output::Format::Left;
+use super::reply::{decode, find_row, rows};
 use crate::exit::{Exit, FatalError};
 
-const COLUMNS: &Columns = &[
-    ("exchange", "exchange", Left),
-    ("queue", "queue", Left),
-    ("to exchange", "to_exchange", Left),
-    ("key", "key", Left),
-    ("arguments", "arguments", Left),
+const COLUMNS: &Columns<BindingEntry> = &[
+    ("exchange", |binding| json!(binding.exchange), Left),
+    ("queue", |binding| json!(binding.queue), Left),
+    ("to exchange", |binding| json!(binding.to_exchange), Left),
+    ("key", |binding| json!(binding.key), Left),
+    ("arguments", |binding| json!(binding.arguments), Left),
 ];
 
 #[derive(Debug, Subcommand)]
@@ -94,7 +96,12 @@ pub(super) fn bindings(args: &NounArgs<Action, Filter>) -> Result<Exit, FatalErr
             ("queue", later.queue.as_deref().or(filter.queue.as_deref())),
         ];
         let options = later.options.or(&filter.options);
-        Admin::for_vhost(target)?.list_with(&with_query("bindings", &query), COLUMNS, &options)
+        Admin::for_vhost(target)?.list_with(
+            &with_query("bindings", &query),
+            COLUMNS,
+            |binding| json!(binding.vhost),
+            &options,
+        )
     };
     match action {
         None => list(&Filter::default()),
@@ -115,13 +122,18 @@ pub(super) fn unbind(target: &VhostTarget, args: &Binding) -> Result<Exit, Fatal
     let binding = args.to_json();
     // The API also succeeds for a missing binding, which would hide a wrong key.
     let existing = admin.get(&with_query("bindings", &[("exchange", Some(&args.exchange))]))?;
-    let is_same =
-        |row: &Value| ["queue", "to_exchange", "key", "arguments"].iter().all(|m| row[m] == binding[m]);
-    if !rows(&existing).iter().any(is_same) {
+    let wanted: BindingEntry = decode(&binding)?;
+    let is_same = |row: &BindingEntry| {
+        row.queue == wanted.queue
+            && row.to_exchange == wanted.to_exchange
+            && row.key == wanted.key
+            && row.arguments == wanted.arguments
+    };
+    if find_row(rows(&existing), is_same)?.is_none() {
         return Err(FatalError::failed(format!(
             "there is no binding {} and arguments {}; `framegate bindings` lists them",
             args.describe(),
-            binding["arguments"]
+            json!(wanted.arguments)
         )));
     }
     admin

@@ -3,42 +3,44 @@
 use std::collections::BTreeSet;
 
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
+use framegate_management::{Connection, Consumer};
+use serde_json::json;
 
 use super::VhostTarget;
-use super::admin::{Admin, ListOptions, flag, rows};
+use super::admin::{Admin, ListOptions, flag};
 use super::api::with_query;
 use super::output::Format::{Left, Right, Size, Time};
-use super::output::{Columns, details, field, members, text};
+use super::output::{Columns, details, field, text};
+use super::reply::{decode_all, rows};
 use crate::exit::{Exit, FatalError};
 
-const CONNECTIONS: &Columns = &[
-    ("id", "id", Left),
-    ("protocol", "protocol", Left),
-    ("peer", "peer", Left),
-    ("user", "user", Left),
-    ("vhost", "vhost", Left),
-    ("name", "name", Left),
-    ("connected", "connected_ms", Time),
-    ("consumers", "consumers", Right),
-    ("unacked", "unacked", Right),
+const CONNECTIONS: &Columns<Connection> = &[
+    ("id", |connection| json!(connection.id), Left),
+    ("protocol", |connection| json!(connection.protocol), Left),
+    ("peer", |connection| json!(connection.peer), Left),
+    ("user", |connection| json!(connection.user), Left),
+    ("vhost", |connection| json!(connection.vhost), Left),
+    ("name", |connection| json!(connection.name), Left),
+    ("connected", |connection| json!(connection.connected_ms), Time),
+    ("consumers", |connection| json!(connection.consumers), Right),
+    ("unacked", |connection| json!(connection.unacked), Right),
 ];
-const CONNECTION_DETAILS: &Columns = &[
-    ("log id", "log_id", Left),
-    ("node", "node", Left),
-    ("received", "bytes_in", Size),
-    ("sent", "bytes_out", Size),
+const CONNECTION_DETAILS: &Columns<Connection> = &[
+    ("log id", |connection| json!(connection.log_id), Left),
+    ("node", |connection| json!(connection.node), Left),
+    ("received", |connection| json!(connection.bytes_in), Size),
+    ("sent", |connection| json!(connection.bytes_out), Size),
 ];
-const CONSUMERS: &Columns = &[
-    ("queue", "queue", Left),
-    ("topic", "topic", Left),
-    ("group", "group", Left),
-    ("tag", "tag", Left),
-    ("connection", "connection", Right),
-    ("connection name", "connection_name", Left),
-    ("user", "user", Left),
-    ("prefetch", "prefetch", Right),
-    ("unacked", "unacked", Right),
+const CONSUMERS: &Columns<Consumer> = &[
+    ("queue", |consumer| json!(consumer.queue), Left),
+    ("topic", |consumer| json!(consumer.topic), Left),
+    ("group", |consumer| json!(consumer.group), Left),
+    ("tag", |consumer| json!(consumer.tag), Left),
+    ("connection", |consumer| json!(consumer.connection), Right),
+    ("connection name", |consumer| json!(consumer.connection_name), Left),
+    ("user", |consumer| json!(consumer.user), Left),
+    ("prefetch", |consumer| json!(consumer.prefetch), Right),
+    ("unacked", |consumer| json!(consumer.unacked), Right),
 ];
 
 #[derive(Debug, Args)]
@@ -111,7 +113,7 @@ pub(super) fn connections(args: &ConnectionsArgs) -> Result<Exit, FatalError> {
         None => admin.list("connections?clients_only=true", CONNECTIONS),
         Some(ConnectionAction::List { internal, options }) => {
             let path = with_query("connections", &[("clients_only", flag(!internal))]);
-            admin.list_with(&path, CONNECTIONS, options)
+            admin.list_with(&path, CONNECTIONS, |connection| json!(connection.vhost), options)
         }
         Some(ConnectionAction::Show { id }) => {
             admin.show(&admin.get(&format!("connections/{id}"))?, format_connection)
@@ -124,14 +126,18 @@ pub(super) fn consumers(args: &ConsumersArgs) -> Result<Exit, FatalError> {
     let admin = Admin::for_vhost(&args.target)?;
     match &args.action {
         None => admin.list("consumers", CONSUMERS),
-        Some(ConsumerAction::List { queue, options }) => {
-            admin.list_with(&with_query("consumers", &[("queue", queue.as_deref())]), CONSUMERS, options)
-        }
+        Some(ConsumerAction::List { queue, options }) => admin.list_with(
+            &with_query("consumers", &[("queue", queue.as_deref())]),
+            CONSUMERS,
+            |consumer| json!(consumer.vhost),
+            options,
+        ),
         Some(ConsumerAction::Close { queue, tag, reason }) => {
             let list = admin.get(&with_query("consumers", &[("queue", Some(queue))]))?;
-            let selected = rows(&list).iter().filter(|row| tag.as_ref().is_none_or(|tag| row["tag"] == *tag));
+            let consumers: Vec<Consumer> = decode_all(rows(&list))?;
+            let selected = consumers.iter().filter(|consumer| tag.is_none() || consumer.tag == *tag);
             let mut ids = BTreeSet::<u64>::new();
-            ids.extend(selected.filter_map(|row| row["connection"].as_u64()));
+            ids.extend(selected.map(|consumer| consumer.connection));
             if ids.is_empty() {
                 let tag = tag.as_ref().map(|tag| format!(" with tag {tag:?}")).unwrap_or_default();
                 return Err(FatalError::failed(format!("queue {queue:?} has no consumer{tag}")));
@@ -146,13 +152,14 @@ fn close(admin: &Admin, ids: &[u64], reason: Option<&str>) -> Result<Exit, Fatal
     // One connection that has ended in the meantime must not keep the others open.
     let results: Vec<_> = ids.iter().map(delete).collect();
     results.into_iter().try_for_each(|result| result.map(drop))?;
-    admin
-        .show(&json!({ "closed": ids }), |_| ids.iter().map(|id| format!("closed connection {id}")).collect())
+    admin.print(&json!({ "closed": ids }), || {
+        Ok(ids.iter().map(|id| format!("closed connection {id}")).collect())
+    })
 }
 
-fn format_connection(connection: &Value) -> Vec<String> {
+fn format_connection(connection: &Connection) -> Vec<String> {
     let mut lines = details(connection, &[CONNECTIONS, CONNECTION_DETAILS].concat());
     let property = |(name, value)| field(&format!("property {name}"), &text(value));
-    lines.extend(members(&connection["properties"]).map(property));
+    lines.extend(connection.properties.iter().map(property));
     lines
 }

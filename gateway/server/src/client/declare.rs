@@ -1,7 +1,8 @@
 //! `framegate declare`, `retention`, `purge` and `delete`.
 
 use clap::{ArgGroup, Args, Subcommand};
-use serde::Serialize;
+use framegate_management::Topic as TopicEntry;
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::VhostTarget;
@@ -10,10 +11,14 @@ use super::api::with_query;
 use super::input::{parse_bytes, parse_keyword, parse_ms, parse_pair};
 use super::output::Format::{Elapsed, Left, Size};
 use super::output::{Columns, counted, details};
+use super::reply::decode;
 use crate::exit::{Exit, FatalError};
 
-const RETENTION: &Columns =
-    &[("topic", "name", Left), ("maximum age", "age_ms_max", Elapsed), ("maximum size", "bytes_max", Size)];
+const RETENTION: &Columns<TopicEntry> = &[
+    ("topic", |topic| json!(topic.name), Left),
+    ("maximum age", |topic| json!(topic.age_ms_max), Elapsed),
+    ("maximum size", |topic| json!(topic.bytes_max), Size),
+];
 
 #[derive(Debug, Args)]
 pub(crate) struct DeclareArgs {
@@ -189,6 +194,12 @@ pub(crate) struct DeletedExchange {
     if_unused: bool,
 }
 
+/// The outcome of a purge or a deletion.
+#[derive(Default, Serialize, Deserialize)]
+struct Removed {
+    messages: Option<u64>,
+}
+
 pub(super) fn declare(target: &VhostTarget, object: &Declared) -> Result<Exit, FatalError> {
     let (kind, name, mut body) = match object {
         Declared::Queue(queue) => ("queue", &queue.name, without_nulls(json!(queue))),
@@ -208,13 +219,13 @@ pub(super) fn declare(target: &VhostTarget, object: &Declared) -> Result<Exit, F
 pub(super) fn retention(args: &RetentionArgs) -> Result<Exit, FatalError> {
     let admin = Admin::for_vhost(&args.target)?;
     let topic = admin.patch(&path(&["topics", &args.topic]), &args.retention.to_json())?;
-    admin.show(&topic, |topic| details(topic, RETENTION))
+    admin.show(&topic, |topic: &TopicEntry| details(topic, RETENTION))
 }
 
 pub(super) fn purge(args: &PurgeArgs) -> Result<Exit, FatalError> {
     let admin = Admin::for_vhost(&args.target)?;
     let response = admin.trigger(&path(&["queues", &args.queue, "purge"]))?;
-    let messages = counted(response["messages"].as_u64().unwrap_or(0), "message");
+    let messages = counted(decode::<Removed>(&response)?.messages.unwrap_or(0), "message");
     admin.report(&response, format!("purged {messages} from {:?}", args.queue))
 }
 
@@ -230,7 +241,7 @@ pub(super) fn delete(target: &VhostTarget, object: &Deleted) -> Result<Exit, Fat
     admin.get(&object)?;
     let conditions = [("if_empty", flag(if_empty)), ("if_unused", flag(if_unused))];
     let response = admin.delete(&with_query(&object, &conditions))?;
-    let messages = response["messages"].as_u64().filter(|count| *count > 0);
+    let messages = decode::<Removed>(&response)?.messages.filter(|count| *count > 0);
     let messages = messages.map(|count| format!(" with {}", counted(count, "message")));
     admin.report(&response, format!("deleted {kind} {name:?}{}", messages.unwrap_or_default()))
 }

@@ -5,8 +5,8 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use serde::Serialize;
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
 
 use super::VhostTarget;
 use super::admin::{Admin, flag};
@@ -101,9 +101,16 @@ pub(super) fn send(
     admin.post(&with_query("definitions", &query), definitions)
 }
 
-pub(super) fn format_report(report: &Value, dry_run: bool) -> Vec<String> {
+/// The outcome of an import.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Report {
+    /// The number of objects of each kind.
+    counts: Map<String, Value>,
+}
+
+pub(super) fn format_report(report: &Report, dry_run: bool) -> Vec<String> {
     let count = |(kind, count): (&String, &Value)| field(&kind.replace('_', " "), &text(count));
     let outcome =
         if dry_run { "the definitions are valid; nothing was changed" } else { "imported the definitions" };
-    members(&report["counts"]).map(count).chain([outcome.to_owned()]).collect()
+    report.counts.iter().map(count).chain([outcome.to_owned()]).collect()
 }

@@ -1,23 +1,24 @@
 //! `framegate groups`: the consumer groups of topics.
 
 use clap::{Args, Subcommand};
+use framegate_management::Group;
 use serde_json::{Value, json};
 
 use super::VhostTarget;
 use super::admin::{Admin, ListOptions, path};
 use super::api::with_query;
+use super::output::Columns;
 use super::output::Format::{Left, Right};
-use super::output::{Columns, text};
 use crate::exit::{Exit, FatalError};
 
-const COLUMNS: &Columns = &[
-    ("topic", "topic", Left),
-    ("group", "name", Left),
-    ("offset", "offset", Right),
-    ("lag", "lag", Right),
-    ("unacked", "unacked", Right),
-    ("members", "members", Right),
-    ("paused", "paused", Right),
+const COLUMNS: &Columns<Group> = &[
+    ("topic", |group| json!(group.topic), Left),
+    ("group", |group| json!(group.name), Left),
+    ("offset", |group| json!(group.offset), Right),
+    ("lag", |group| json!(group.lag), Right),
+    ("unacked", |group| json!(group.unacked), Right),
+    ("members", |group| json!(group.members), Right),
+    ("paused", |group| json!(group.paused), Right),
 ];
 
 #[derive(Debug, Args)]
@@ -68,16 +69,20 @@ pub(super) fn groups(args: &GroupsArgs) -> Result<Exit, FatalError> {
     let admin = Admin::for_vhost(&args.target)?;
     match &args.action {
         None => admin.list("groups", COLUMNS),
-        Some(Action::List { topic, options }) => {
-            admin.list_with(&with_query("groups", &[("topic", topic.as_deref())]), COLUMNS, options)
-        }
+        Some(Action::List { topic, options }) => admin.list_with(
+            &with_query("groups", &[("topic", topic.as_deref())]),
+            COLUMNS,
+            |group| json!(group.vhost),
+            options,
+        ),
         Some(Action::Show { topic, group }) => {
             admin.describe(&["topics", topic, "groups", group], &[COLUMNS])
         }
         Some(Action::Seek { topic, group, position }) => {
             let response = admin.post(&path(&["topics", topic, "groups", group, "seek"]), position)?;
-            let (offset, lag) = (text(&response["offset"]), text(&response["lag"]));
-            admin.report(&response, format!("group {group:?} is at offset {offset} with lag {lag}"))
+            admin.show(&response, |Group { offset, lag, .. }: &Group| {
+                vec![format!("group {group:?} is at offset {offset} with lag {lag}")]
+            })
         }
         Some(Action::Delete { topic, group }) => {
             let response = admin.delete(&path(&["topics", topic, "groups", group]))?;

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use clap::{Args, Subcommand};
-use serde::Serialize;
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
@@ -12,39 +12,39 @@ use super::admin::{Admin, path, without_nulls};
 use super::api::with_query;
 use super::input::{parse_keyword, parse_ms, read_json};
 use super::output::Format::{Left, Right, Time};
-use super::output::{Columns, details, escape, field, items, text};
+use super::output::{Columns, details, escape, field, text};
 use crate::exit::{Exit, FatalError};
 
-const QUEUES: &Columns = &[
-    ("queue", "name", Left),
-    ("waiting", "waiting", Right),
-    ("prioritized", "prioritized", Right),
-    ("delayed", "delayed", Right),
-    ("dependent", "dependent", Right),
-    ("active", "active", Right),
-    ("completed", "completed", Right),
-    ("failed", "failed", Right),
-    ("paused", "paused", Right),
+const QUEUES: &Columns<JobQueue> = &[
+    ("queue", |queue| json!(queue.name), Left),
+    ("waiting", |queue| json!(queue.waiting), Right),
+    ("prioritized", |queue| json!(queue.prioritized), Right),
+    ("delayed", |queue| json!(queue.delayed), Right),
+    ("dependent", |queue| json!(queue.dependent), Right),
+    ("active", |queue| json!(queue.active), Right),
+    ("completed", |queue| json!(queue.completed), Right),
+    ("failed", |queue| json!(queue.failed), Right),
+    ("paused", |queue| json!(queue.paused), Right),
 ];
-const JOBS: &Columns = &[
-    ("id", "id", Left),
-    ("name", "type", Left),
-    ("state", "state", Left),
-    ("priority", "priority", Right),
-    ("attempts", "attempts", Right),
-    ("created", "created_ms", Time),
-    ("error", "error", Left),
+const JOBS: &Columns<JobEntry> = &[
+    ("id", |job| json!(job.id), Left),
+    ("name", |job| json!(job.kind), Left),
+    ("state", |job| json!(job.state), Left),
+    ("priority", |job| json!(job.priority), Right),
+    ("attempts", |job| json!(job.attempts), Right),
+    ("created", |job| json!(job.created_ms), Time),
+    ("error", |job| json!(job.error), Left),
 ];
-const JOB_DETAILS: &Columns = &[
-    ("queue", "queue", Left),
-    ("maximum attempts", "attempts_max", Left),
-    ("due", "run_ms", Time),
-    ("started", "started_ms", Time),
-    ("finished", "finished_ms", Time),
-    ("progress", "progress", Left),
-    ("parent", "parent", Left),
-    ("children", "children", Left),
-    ("depends on", "needs", Left),
+const JOB_DETAILS: &Columns<JobEntry> = &[
+    ("queue", |job| json!(job.queue), Left),
+    ("maximum attempts", |job| json!(job.attempts_max), Left),
+    ("due", |job| json!(job.run_ms), Time),
+    ("started", |job| json!(job.started_ms), Time),
+    ("finished", |job| json!(job.finished_ms), Time),
+    ("progress", |job| json!(job.progress), Left),
+    ("parent", |job| json!(job.parent), Left),
+    ("children", |job| json!(job.children), Left),
+    ("depends on", |job| json!(job.needs), Left),
 ];
 
 #[derive(Debug, Args)]
@@ -156,7 +156,7 @@ pub(super) fn jobs(args: &JobsArgs) -> Result<Exit, FatalError> {
     let admin = Admin::for_vhost(&args.target)?;
     let change_job = |id: &str, action: &str| {
         let job = admin.trigger(&path(&["jobs", id, action]))?;
-        admin.report(&job, format!("job {id:?} is {}", text(&job["state"])))
+        admin.show(&job, |job: &JobEntry| vec![format!("job {id:?} is {}", escape(&job.state))])
     };
     let change_queue = |queue: &str, action: &str| {
         admin.report(
@@ -179,7 +179,7 @@ pub(super) fn jobs(args: &JobsArgs) -> Result<Exit, FatalError> {
                 return Err(FatalError::failed(format!("job {id:?} already exists")));
             }
             let response = admin.post(&path(&["job-queues", &job.queue, "jobs"]), &job.to_body()?)?;
-            admin.report(&response, text(&response["id"]))
+            admin.show(&response, |job: &JobEntry| vec![escape(&job.id)])
         }
         Some(Action::Retry(Job { id })) => change_job(id, "retry"),
         Some(Action::Promote(Job { id })) => change_job(id, "promote"),
@@ -191,28 +191,101 @@ pub(super) fn jobs(args: &JobsArgs) -> Result<Exit, FatalError> {
     }
 }
 
-fn format_job(job: &Value) -> Vec<String> {
+/// The number of jobs in each state.
+#[derive(Default, Serialize, Deserialize)]
+struct JobQueue {
+    name: String,
+    waiting: u64,
+    prioritized: u64,
+    delayed: u64,
+    dependent: u64,
+    active: u64,
+    completed: u64,
+    failed: u64,
+    paused: bool,
+}
+
+/// A job. Lists omit the members from `progress` on.
+#[derive(Default, Serialize, Deserialize)]
+struct JobEntry {
+    id: String,
+    queue: String,
+    #[serde(rename = "type")]
+    kind: Option<String>,
+    state: String,
+    priority: i32,
+    attempts: u32,
+    attempts_max: u32,
+    created_ms: u64,
+    run_ms: u64,
+    started_ms: Option<u64>,
+    finished_ms: Option<u64>,
+    error: Option<String>,
+    progress: Option<f64>,
+    parent: Option<String>,
+    children: Vec<String>,
+    needs: Vec<String>,
+    data: Option<Payload>,
+    result: Option<Payload>,
+    failures: Vec<Failure>,
+    log: Vec<LogLine>,
+}
+
+/// The data or the result of a job. A large one has only its size.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Payload {
+    bytes: u64,
+    #[serde(deserialize_with = "present")]
+    json: Option<Value>,
+    text: Option<String>,
+    base64: Option<String>,
+}
+
+/// Tells the payload `null` from a missing member.
+fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Value>, D::Error> {
+    Value::deserialize(deserializer).map(Some)
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Failure {
+    attempt: u32,
+    failed_ms: u64,
+    reason: String,
+    error: Option<String>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct LogLine {
+    time_ms: u64,
+    level: String,
+    text: String,
+}
+
+fn format_job(job: &JobEntry) -> Vec<String> {
     let mut lines = details(job, &[JOBS, JOB_DETAILS].concat());
-    for member in ["data", "result"].into_iter().filter(|member| !job[member].is_null()) {
-        lines.push(field(member, &format_payload(&job[member])));
+    lines.extend(job.data.as_ref().map(|data| field("data", &format_payload(data))));
+    lines.extend(job.result.as_ref().map(|result| field("result", &format_payload(result))));
+    for failure in &job.failures {
+        let label = format!("attempt {}", failure.attempt);
+        let time = Time.apply(&json!(failure.failed_ms));
+        let error = text(&json!(failure.error));
+        lines.push(field(&label, &format!("{time} {}: {error}", escape(&failure.reason))));
     }
-    for failure in items(&job["failures"]) {
-        let (time, reason) = (Time.apply(&failure["failed_ms"]), text(&failure["reason"]));
-        let label = format!("attempt {}", text(&failure["attempt"]));
-        lines.push(field(&label, &format!("{time} {reason}: {}", text(&failure["error"]))));
-    }
-    for entry in items(&job["log"]) {
-        let (time, level) = (Time.apply(&entry["time_ms"]), text(&entry["level"]));
-        lines.push(field("log", &format!("{time} {level} {}", text(&entry["text"]))));
+    for line in &job.log {
+        let time = Time.apply(&json!(line.time_ms));
+        lines.push(field("log", &format!("{time} {} {}", escape(&line.level), escape(&line.text))));
     }
     lines
 }
 
-fn format_payload(payload: &Value) -> String {
-    match (payload.get("json"), payload.get("text"), payload.get("base64")) {
-        (Some(json), ..) => escape(&json.to_string()),
-        (_, Some(plain), _) => text(plain),
-        (.., Some(base64)) => format!("{} (base64)", text(base64)),
-        _ => format!("{} bytes, too large to show", text(&payload["bytes"])),
+fn format_payload(payload: &Payload) -> String {
+    match payload {
+        Payload { json: Some(json), .. } => escape(&json.to_string()),
+        Payload { text: Some(plain), .. } => escape(plain),
+        Payload { base64: Some(base64), .. } => format!("{} (base64)", escape(base64)),
+        Payload { bytes, .. } => format!("{bytes} bytes, too large to show"),
     }
 }

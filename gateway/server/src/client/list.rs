@@ -1,64 +1,74 @@
 //! `framegate queues`, `topics` and `exchanges`.
 
 use clap::{Args, Subcommand};
+use framegate_management::{Exchange, Queue, Topic};
+use serde_json::{Value, json};
 
 use super::VhostTarget;
 use super::admin::{Admin, ListOptions, flag, path};
 use super::api::with_query;
-use super::declare::{
-    Declared, Deleted, DeletedExchange, DeletedQueue, Exchange, Queue, Topic, declare, delete,
-};
+use super::declare::{self, Declared, Deleted, DeletedExchange, DeletedQueue, declare, delete};
 use super::input::parse_keyword;
 use super::output::Format::{Interval, Left, Right, Size};
 use super::output::{Columns, details};
+use super::reply::Model;
 use crate::exit::{Exit, FatalError};
 use crate::terminal;
 
-const QUEUES: &Columns = &[
-    ("name", "name", Left),
-    ("ready", "ready", Right),
-    ("unacked", "unacked", Right),
-    ("consumers", "consumers", Right),
-    ("bytes", "bytes", Right),
-    ("parked", "parked", Right),
+const QUEUES: &Columns<Queue> = &[
+    ("name", |queue| json!(queue.name), Left),
+    ("ready", |queue| json!(queue.ready), Right),
+    ("unacked", |queue| json!(queue.unacked), Right),
+    ("consumers", |queue| json!(queue.consumers), Right),
+    ("bytes", |queue| json!(queue.bytes), Right),
+    ("parked", |queue| json!(queue.parked), Right),
 ];
-const TOPICS: &Columns = &[
-    ("name", "name", Left),
-    ("events", "events", Right),
-    ("next offset", "next_offset", Right),
-    ("subscribers", "subscribers", Right),
-    ("bytes", "bytes", Right),
+const TOPICS: &Columns<Topic> = &[
+    ("name", |topic| json!(topic.name), Left),
+    ("events", |topic| json!(topic.events), Right),
+    ("next offset", |topic| json!(topic.next_offset), Right),
+    ("subscribers", |topic| json!(topic.subscribers), Right),
+    ("bytes", |topic| json!(topic.bytes), Right),
 ];
-const EXCHANGES: &Columns = &[
-    ("name", "name", Left),
-    ("kind", "kind", Right),
-    ("durable", "durable", Right),
-    ("auto-delete", "auto_delete", Right),
-    ("internal", "internal", Right),
-    ("alternate", "alternate", Right),
+const EXCHANGES: &Columns<Exchange> = &[
+    ("name", |exchange| json!(exchange.name), Left),
+    ("kind", |exchange| json!(exchange.kind), Right),
+    ("durable", |exchange| json!(exchange.durable), Right),
+    ("auto-delete", |exchange| json!(exchange.auto_delete), Right),
+    ("internal", |exchange| json!(exchange.internal), Right),
+    ("alternate", |exchange| json!(exchange.alternate), Right),
 ];
-const QUEUE_SETTINGS: &Columns = &[
-    ("durable", "durable", Left),
-    ("exclusive", "exclusive", Left),
-    ("auto-delete", "auto_delete", Left),
-    ("single active consumer", "single_active", Left),
-    ("maximum length", "length_max", Left),
-    ("maximum size", "bytes_max", Size),
-    ("overflow", "overflow", Left),
-    ("maximum priority", "max_priority", Left),
-    ("message TTL", "message_ttl_ms", Interval),
-    ("expires", "expires_ms", Interval),
-    ("delivery limit", "delivery_limit", Left),
-    ("dead-letter exchange", "dead_letter_exchange", Left),
-    ("dead-letter key", "dead_letter_key", Left),
+const QUEUE_SETTINGS: &Columns<Queue> = &[
+    ("durable", |queue| json!(queue.durable), Left),
+    ("exclusive", |queue| json!(queue.exclusive), Left),
+    ("auto-delete", |queue| json!(queue.auto_delete), Left),
+    ("single active consumer", |queue| json!(queue.single_active), Left),
+    ("maximum length", |queue| json!(queue.length_max), Left),
+    ("maximum size", |queue| json!(queue.bytes_max), Size),
+    ("overflow", |queue| json!(queue.overflow), Left),
+    ("maximum priority", |queue| json!(queue.max_priority), Left),
+    ("message TTL", |queue| json!(queue.message_ttl_ms), Interval),
+    ("expires", |queue| json!(queue.expires_ms), Interval),
+    ("delivery limit", |queue| json!(queue.delivery_limit), Left),
+    ("dead-letter exchange", |queue| json!(queue.dead_letter_exchange), Left),
+    ("dead-letter key", |queue| json!(queue.dead_letter_key), Left),
+    ("arguments", |queue| json!(queue.arguments), Left),
+    ("policy", |queue| json!(queue.policy), Left),
+    ("operator policy", |queue| json!(queue.operator_policy), Left),
+    ("policy settings", |queue| json!(queue.effective_policy), Left),
 ];
-const TOPIC_SETTINGS: &Columns =
-    &[("maximum age", "age_ms_max", Interval), ("maximum size", "bytes_max", Size)];
-const COMMON_SETTINGS: &Columns = &[
-    ("arguments", "arguments", Left),
-    ("policy", "policy", Left),
-    ("operator policy", "operator_policy", Left),
-    ("policy settings", "effective_policy", Left),
+const TOPIC_SETTINGS: &Columns<Topic> = &[
+    ("maximum age", |topic| json!(topic.age_ms_max), Interval),
+    ("maximum size", |topic| json!(topic.bytes_max), Size),
+    ("policy", |topic| json!(topic.policy), Left),
+    ("operator policy", |topic| json!(topic.operator_policy), Left),
+    ("policy settings", |topic| json!(topic.effective_policy), Left),
+];
+const EXCHANGE_SETTINGS: &Columns<Exchange> = &[
+    ("arguments", |exchange| json!(exchange.arguments), Left),
+    ("policy", |exchange| json!(exchange.policy), Left),
+    ("operator policy", |exchange| json!(exchange.operator_policy), Left),
+    ("policy settings", |exchange| json!(exchange.effective_policy), Left),
 ];
 
 /// Words that are subcommands of other nouns or tools, and are therefore unlikely to be meant as a name.
@@ -92,7 +102,7 @@ pub(crate) enum QueueAction {
         name: String,
     },
     /// Create a queue, unless it exists with the same settings.
-    Add(Queue),
+    Add(declare::Queue),
     /// Delete a queue with its messages.
     Delete(DeletedQueue),
 }
@@ -107,7 +117,7 @@ pub(crate) enum TopicAction {
         name: String,
     },
     /// Create a topic, unless it exists with the same settings.
-    Add(Topic),
+    Add(declare::Topic),
     /// Delete a topic with its events and consumer groups.
     Delete {
         /// Name of the topic.
@@ -125,7 +135,7 @@ pub(crate) enum ExchangeAction {
         name: String,
     },
     /// Create an exchange, unless it exists with the same settings.
-    Add(Exchange),
+    Add(declare::Exchange),
     /// Delete an exchange with its bindings.
     Delete(DeletedExchange),
 }
@@ -157,9 +167,10 @@ pub(crate) struct ExchangeFilter {
 
 pub(super) fn queues(args: &NounArgs<QueueAction, Filter>) -> Result<Exit, FatalError> {
     let NounArgs { action, filter, target } = args;
+    let list = |later: &Filter| list(target, "queues", QUEUES, |queue| json!(queue.vhost), filter, later);
     match action {
-        None => list(target, "queues", QUEUES, filter, &Filter::default()),
-        Some(QueueAction::List(later)) => list(target, "queues", QUEUES, filter, later),
+        None => list(&Filter::default()),
+        Some(QueueAction::List(later)) => list(later),
         Some(_) if *filter != Filter::default() => Err(misplaced_filter()),
         Some(QueueAction::Show { name }) => show_queue(target, name),
         Some(QueueAction::Add(queue)) => declare(target, &Declared::Queue(queue.clone())),
@@ -169,11 +180,13 @@ pub(super) fn queues(args: &NounArgs<QueueAction, Filter>) -> Result<Exit, Fatal
 
 fn show_queue(target: &VhostTarget, name: &str) -> Result<Exit, FatalError> {
     let admin = Admin::for_vhost(target)?;
-    admin.show(&admin.get(&path(&["queues", name]))?, |queue| {
-        let mut fields = [QUEUES, QUEUE_SETTINGS, COMMON_SETTINGS].concat();
+    admin.show(&admin.get(&path(&["queues", name]))?, |queue: &Queue| {
+        let mut fields = [QUEUES, QUEUE_SETTINGS].concat();
         // The API reports the default overflow even if a policy replaces it.
-        if queue["overflow"] == "drop-head" && queue["effective_policy"]["overflow"].is_string() {
-            fields.retain(|(_, member, _)| *member != "overflow");
+        if queue.overflow == "drop-head"
+            && queue.effective_policy.get("overflow").is_some_and(Value::is_string)
+        {
+            fields.retain(|(label, ..)| *label != "overflow");
         }
         details(queue, &fields)
     })
@@ -181,12 +194,13 @@ fn show_queue(target: &VhostTarget, name: &str) -> Result<Exit, FatalError> {
 
 pub(super) fn topics(args: &NounArgs<TopicAction, Filter>) -> Result<Exit, FatalError> {
     let NounArgs { action, filter, target } = args;
+    let list = |later: &Filter| list(target, "topics", TOPICS, |topic| json!(topic.vhost), filter, later);
     match action {
-        None => list(target, "topics", TOPICS, filter, &Filter::default()),
-        Some(TopicAction::List(later)) => list(target, "topics", TOPICS, filter, later),
+        None => list(&Filter::default()),
+        Some(TopicAction::List(later)) => list(later),
         Some(_) if *filter != Filter::default() => Err(misplaced_filter()),
         Some(TopicAction::Show { name }) => {
-            Admin::for_vhost(target)?.describe(&["topics", name], &[TOPICS, TOPIC_SETTINGS, COMMON_SETTINGS])
+            Admin::for_vhost(target)?.describe(&["topics", name], &[TOPICS, TOPIC_SETTINGS])
         }
         Some(TopicAction::Add(topic)) => declare(target, &Declared::Topic(topic.clone())),
         Some(TopicAction::Delete { name }) => delete(target, &Deleted::Topic { name: name.clone() }),
@@ -199,14 +213,19 @@ pub(super) fn exchanges(args: &NounArgs<ExchangeAction, ExchangeFilter>) -> Resu
         let name = later.name.as_deref().or(filter.name.as_deref().inspect(|name| warn_of_verb(name)));
         let query = [("name", name), ("kind", later.kind.as_deref().or(filter.kind.as_deref()))];
         let options = later.options.or(&filter.options);
-        Admin::for_vhost(target)?.list_with(&with_query("exchanges", &query), EXCHANGES, &options)
+        Admin::for_vhost(target)?.list_with(
+            &with_query("exchanges", &query),
+            EXCHANGES,
+            |exchange| json!(exchange.vhost),
+            &options,
+        )
     };
     match action {
         None => list(&ExchangeFilter::default()),
         Some(ExchangeAction::List(later)) => list(later),
         Some(_) if *filter != ExchangeFilter::default() => Err(misplaced_filter()),
         Some(ExchangeAction::Show { name }) => {
-            Admin::for_vhost(target)?.describe(&["exchanges", name], &[EXCHANGES, COMMON_SETTINGS])
+            Admin::for_vhost(target)?.describe(&["exchanges", name], &[EXCHANGES, EXCHANGE_SETTINGS])
         }
         Some(ExchangeAction::Add(exchange)) => declare(target, &Declared::Exchange(exchange.clone())),
         Some(ExchangeAction::Delete(exchange)) => delete(target, &Deleted::Exchange(exchange.clone())),
@@ -214,10 +233,11 @@ pub(super) fn exchanges(args: &NounArgs<ExchangeAction, ExchangeFilter>) -> Resu
 }
 
 /// Lists queues or topics. `filter` precedes the word `list`, and `later` follows it.
-fn list(
+fn list<T: Model>(
     target: &VhostTarget,
     path: &str,
-    columns: &Columns,
+    columns: &Columns<T>,
+    vhost: fn(&T) -> Value,
     filter: &Filter,
     later: &Filter,
 ) -> Result<Exit, FatalError> {
@@ -229,6 +249,7 @@ fn list(
     Admin::for_vhost(target)?.list_with(
         &with_query(path, &query),
         columns,
+        vhost,
         &later.options.or(&filter.options),
     )
 }

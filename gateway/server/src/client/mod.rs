@@ -20,6 +20,7 @@ mod policies;
 mod publish;
 mod queue;
 mod rabbitmq;
+mod reply;
 mod retained;
 mod revoke;
 mod routes;

@@ -11,8 +11,9 @@ use crate::exit::{Exit, FatalError};
 pub(super) use crate::terminal::escape;
 use crate::terminal::sanitize;
 
-/// The heading, JSON member and format of each column.
-pub(super) type Columns = [(&'static str, &'static str, Format)];
+/// The heading, value and format of a column of rows of type `T`.
+pub(super) type Column<T> = (&'static str, fn(&T) -> Value, Format);
+pub(super) type Columns<T> = [Column<T>];
 
 /// How a value is shown. A missing value is always `-`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -95,14 +96,20 @@ pub(super) fn members(value: &Value) -> impl Iterator<Item = (&String, &Value)> 
 }
 
 /// Formats a table with a line of headings.
-pub(super) fn table(rows: &[Value], columns: &Columns) -> Vec<String> {
+pub(super) fn table<T>(rows: &[T], columns: &Columns<T>) -> Vec<String> {
     let headings = columns.iter().map(|(heading, ..)| (*heading).to_owned()).collect();
-    let cells = |row: &Value| columns.iter().map(|(_, member, format)| format.apply(&row[*member])).collect();
+    let cells = |row: &T| columns.iter().map(|(_, value, format)| format.apply(&value(row))).collect();
     let lines: Vec<Vec<String>> = std::iter::once(headings).chain(rows.iter().map(cells)).collect();
+    let formats: Vec<Format> = columns.iter().map(|(.., format)| *format).collect();
+    align(&lines, &formats)
+}
+
+/// Pads the cells of each column to the same width.
+fn align(lines: &[Vec<String>], formats: &[Format]) -> Vec<String> {
     let width = |column: usize| lines.iter().map(|line| measure_text_width(&line[column])).max().unwrap_or(0);
-    let widths: Vec<usize> = (0..columns.len()).map(width).collect();
+    let widths: Vec<usize> = (0..formats.len()).map(width).collect();
     let format_row = |line: &Vec<String>| {
-        let padded = line.iter().zip(&widths).zip(columns).map(|((cell, width), (.., format))| {
+        let padded = line.iter().zip(&widths).zip(formats).map(|((cell, width), format)| {
             let padding = " ".repeat(width - measure_text_width(cell));
             if format.is_right_aligned() { format!("{padding}{cell}") } else { format!("{cell}{padding}") }
         });
@@ -117,8 +124,8 @@ pub(super) fn field(label: &str, value: &str) -> String {
 }
 
 /// Formats the members of one object, one per line. Those without a value are omitted.
-pub(super) fn details(object: &Value, fields: &Columns) -> Vec<String> {
-    let values = fields.iter().map(|(label, member, format)| (label, format.apply(&object[*member])));
+pub(super) fn details<T>(object: &T, fields: &Columns<T>) -> Vec<String> {
+    let values = fields.iter().map(|(label, value, format)| (label, format.apply(&value(object))));
     values.filter(|(_, value)| value != "-").map(|(label, value)| field(label, &value)).collect()
 }
 
@@ -155,19 +162,19 @@ mod tests {
             json!({"name": "q", "kind": "x-consistent-hash", "durable": true}),
             json!({"name": "longer", "kind": "topic", "durable": false}),
         ];
-        let columns = [
-            ("name", "name", Left),
-            ("kind", "kind", Right),
-            ("durable", "durable", Right),
-            ("alternate", "alternate", Right),
+        let columns: &Columns<Value> = &[
+            ("name", |row| row["name"].clone(), Left),
+            ("kind", |row| row["kind"].clone(), Right),
+            ("durable", |row| row["durable"].clone(), Right),
+            ("alternate", |row| row["alternate"].clone(), Right),
         ];
         let expected = [
             "name                 kind  durable  alternate",
             "q       x-consistent-hash     true          -",
             "longer              topic    false          -",
         ];
-        assert_eq!(table(&rows, &columns), expected);
-        assert_eq!(table(&[], &columns), ["name  kind  durable  alternate"]);
+        assert_eq!(table(&rows, columns), expected);
+        assert_eq!(table(&[], columns), ["name  kind  durable  alternate"]);
     }
 
     #[test]

@@ -1,29 +1,60 @@
 //! `framegate peek` and `sub --peek`: read the messages of a queue without leasing them.
 
 use clap::Args;
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
 
 use super::api::segment;
 use super::output::Format::{Left, Size, Time};
-use super::output::{Columns, counted, details, field, items, members, print_lines, text};
+use super::output::{Columns, counted, details, escape, field, print_lines, text};
+use super::reply::{MessagePage, decode};
 use super::{Api, VhostTarget, print_line};
 use crate::exit::{Exit, FatalError};
 
 const PAGE_MESSAGES_MAX: u64 = 64;
 /// How much of a message's data the text output shows.
 const DATA_CHARS_MAX: usize = 1024;
-const FIELDS: &Columns = &[
-    ("message", "seq", Left),
-    ("published", "time_ms", Time),
-    ("exchange", "exchange", Left),
-    ("routing key", "keys", Left),
-    ("priority", "priority", Left),
-    ("unacked", "held", Left),
-    ("redelivered", "redelivered", Left),
-    ("expires", "expires_at_ms", Time),
-    ("delayed until", "deliver_at_ms", Time),
-    ("size", "bytes", Size),
+const FIELDS: &Columns<Message> = &[
+    ("message", |message| json!(message.seq), Left),
+    ("published", |message| json!(message.time_ms), Time),
+    ("exchange", |message| json!(message.exchange), Left),
+    ("routing key", |message| json!(message.keys), Left),
+    ("priority", |message| json!(message.priority), Left),
+    ("unacked", |message| json!(message.held), Left),
+    ("redelivered", |message| json!(message.redelivered), Left),
+    ("expires", |message| json!(message.expires_at_ms), Time),
+    ("delayed until", |message| json!(message.deliver_at_ms), Time),
+    ("size", |message| json!(message.bytes), Size),
 ];
+
+/// A message in a queue.
+#[derive(Default, Serialize, Deserialize)]
+struct Message {
+    seq: u64,
+    time_ms: u64,
+    exchange: String,
+    keys: Vec<String>,
+    priority: Option<i32>,
+    held: bool,
+    redelivered: bool,
+    expires_at_ms: Option<u64>,
+    deliver_at_ms: Option<u64>,
+    bytes: u64,
+    attributes: Map<String, Value>,
+    headers: Map<String, Value>,
+    deaths: Vec<Death>,
+    data: Option<String>,
+    data_base64: Option<String>,
+}
+
+/// Where and why a message was dead-lettered.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Death {
+    queue: String,
+    reason: String,
+    count: Option<u64>,
+}
 
 #[derive(Debug, Args)]
 pub(crate) struct PeekArgs {
@@ -49,7 +80,7 @@ pub(super) fn peek(args: &PeekArgs) -> Result<Exit, FatalError> {
     let mut count = 0;
     let more = browse(&api, &args.queue, args.count, |message| {
         count += 1;
-        print_line(&(format_message(message).join("\n") + "\n"))
+        print_line(&(format_message(&decode(message)?).join("\n") + "\n"))
     })?;
     print_lines([counted(count, "message") + if more { "; raise --count to see more" } else { "" }])
 }
@@ -70,36 +101,37 @@ fn browse(
     let mut after = String::new();
     while remaining > 0 {
         let max = remaining.min(PAGE_MESSAGES_MAX);
-        let page = api.get_json(&format!("/admin/v1/queues/{}/messages?max={max}{after}", segment(queue)))?;
-        let messages = items(&page["messages"]);
-        for message in messages {
+        let path = format!("/admin/v1/queues/{}/messages?max={max}{after}", segment(queue));
+        let MessagePage { messages, more } = decode(&api.get_json(&path)?)?;
+        for message in &messages {
             if !visit(message)? {
                 return Ok(true);
             }
         }
-        let Some(last) = messages.last().filter(|_| page["more"] == true) else { return Ok(false) };
-        after = format!("&after={}", last["seq"]);
+        let Some(last) = messages.last().filter(|_| more) else { return Ok(false) };
+        after = format!("&after={}", decode::<Message>(last)?.seq);
         remaining = remaining.saturating_sub(messages.len() as u64);
     }
     Ok(true)
 }
 
-fn format_message(message: &Value) -> Vec<String> {
+fn format_message(message: &Message) -> Vec<String> {
     let mut lines = details(message, FIELDS);
-    let headers = &message["headers"];
+    let headers = &message.headers;
     // A header may also be stored as an attribute.
-    for (name, value) in members(&message["attributes"]).filter(|(name, value)| headers[*name] != **value) {
+    for (name, value) in message.attributes.iter().filter(|(name, value)| headers.get(*name) != Some(*value))
+    {
         lines.push(field(&format!("attribute {name}"), &text(value)));
     }
-    lines.extend(members(headers).map(|(name, value)| field(&format!("header {name}"), &text(value))));
-    for death in items(&message["deaths"]) {
-        let times = counted(death["count"].as_u64().unwrap_or(1), "time");
-        let cause = format!("{} in queue {}, {times}", text(&death["reason"]), text(&death["queue"]));
+    lines.extend(headers.iter().map(|(name, value)| field(&format!("header {name}"), &text(value))));
+    for death in &message.deaths {
+        let times = counted(death.count.unwrap_or(1), "time");
+        let cause = format!("{} in queue {}, {times}", escape(&death.reason), escape(&death.queue));
         lines.push(field("dead-lettered", &cause));
     }
-    let (label, data) = match &message["data"] {
-        Value::Null => ("data (base64)", text(&message["data_base64"])),
-        data => ("data", text(data)),
+    let (label, data) = match &message.data {
+        None => ("data (base64)", text(&json!(message.data_base64))),
+        Some(data) => ("data", escape(data)),
     };
     lines.push(match data.char_indices().nth(DATA_CHARS_MAX) {
         Some((end, _)) => field(label, &format!("{}... (--json prints all of it)", &data[..end])),

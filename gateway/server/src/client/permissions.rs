@@ -1,32 +1,35 @@
 //! `framegate permissions` and `topic-permissions`.
 
 use clap::{ArgGroup, Args, Subcommand};
+use framegate_management::{PermissionEntry, TopicPermissionEntry, UserEntry};
 use serde_json::{Value, json};
 
 use super::VhostTarget;
 use super::admin::{Admin, path};
 use super::api::with_query;
 use super::output::Format::{Left, Pattern};
-use super::output::{Columns, items, print_lines, table};
+use super::output::{Columns, print_lines, table};
+use super::reply::{decode_all, rows};
 use super::target::selected_vhost;
 use crate::exit::{Exit, FatalError};
 
 /// The tags that grant access to the management APIs.
 pub(super) const TAGS: [&str; 5] = ["administrator", "monitoring", "policymaker", "management", "revoker"];
-const PERMISSIONS: &Columns = &[
-    ("user", "user", Left),
-    ("vhost", "vhost", Left),
-    ("configure", "configure", Pattern),
-    ("write", "write", Pattern),
-    ("read", "read", Pattern),
+const PERMISSIONS: &Columns<PermissionEntry> = &[
+    ("user", |entry| json!(entry.user), Left),
+    ("vhost", |entry| json!(entry.vhost), Left),
+    ("configure", |entry| json!(entry.configure), Pattern),
+    ("write", |entry| json!(entry.write), Pattern),
+    ("read", |entry| json!(entry.read), Pattern),
 ];
-const TOPIC_RULES: &Columns = &[("user", "name", Left), ("topic rules", "topic_rules", Left)];
-const TOPIC_PERMISSIONS: &Columns = &[
-    ("user", "user", Left),
-    ("vhost", "vhost", Left),
-    ("exchange", "exchange", Left),
-    ("write", "write", Pattern),
-    ("read", "read", Pattern),
+const TOPIC_RULES: &Columns<UserEntry> =
+    &[("user", |user| json!(user.name), Left), ("topic rules", |user| json!(user.topic_rules), Left)];
+const TOPIC_PERMISSIONS: &Columns<TopicPermissionEntry> = &[
+    ("user", |entry| json!(entry.user), Left),
+    ("vhost", |entry| json!(entry.vhost), Left),
+    ("exchange", |entry| json!(entry.exchange), Left),
+    ("write", |entry| json!(entry.write), Pattern),
+    ("read", |entry| json!(entry.read), Pattern),
 ];
 
 #[derive(Debug, Args)]
@@ -172,7 +175,7 @@ pub(super) fn permissions(args: &PermissionsArgs) -> Result<Exit, FatalError> {
         Some(Action::List { user }) => list(user.as_deref()),
         Some(Action::Set { user, grants }) => {
             let response = admin.put(&path(&["users", user, "permissions"]), &grants.to_json())?;
-            admin.show(&response, |row| table(std::slice::from_ref(row), PERMISSIONS))
+            admin.show(&response, |row: &PermissionEntry| table(std::slice::from_ref(row), PERMISSIONS))
         }
         Some(Action::Clear { user }) => {
             let response = admin.delete(&path(&["users", user, "permissions"]))?;
@@ -187,8 +190,8 @@ fn list_topic_rules(admin: &Admin, target: &VhostTarget, name: Option<&str>) -> 
         return Ok(Exit::Success);
     }
     let response = admin.get("users")?;
-    let mut users = items(&response["users"]).to_vec();
-    users.retain(|user| user["topic_rules"].is_array() && name.is_none_or(|name| user["name"] == name));
+    let mut users: Vec<UserEntry> = decode_all(rows(&response))?;
+    users.retain(|user| !user.topic_rules.is_empty() && name.is_none_or(|name| user.name == name));
     if users.is_empty() {
         return Ok(Exit::Success);
     }
@@ -204,7 +207,9 @@ pub(super) fn topic_permissions(args: &TopicPermissionsArgs) -> Result<Exit, Fat
         Some(TopicAction::Set { user, exchange, write, read }) => {
             let body = json!({ "write": write, "read": read });
             let response = admin.put(&path(&["users", user, "topic-permissions", exchange]), &body)?;
-            admin.show(&response, |row| table(std::slice::from_ref(row), TOPIC_PERMISSIONS))
+            admin.show(&response, |row: &TopicPermissionEntry| {
+                table(std::slice::from_ref(row), TOPIC_PERMISSIONS)
+            })
         }
         Some(TopicAction::Clear { user, exchange }) => {
             let response = admin.delete(&path(&["users", user, "topic-permissions", exchange]))?;

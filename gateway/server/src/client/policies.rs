@@ -1,23 +1,25 @@
 //! `framegate policies`: settings that apply to existing queues, exchanges and topics by name.
 
 use clap::{Args, Subcommand};
+use framegate_management::PolicyEntry;
 use serde_json::{Map, Value, json};
 
 use super::VhostTarget;
 use super::admin::{Admin, ListOptions, path, without_nulls};
 use super::input::{parse_keyword, parse_ms, parse_object, parse_pair};
 use super::output::Format::{Left, Pattern, Right};
-use super::output::{Columns, items, text};
+use super::output::{Columns, escape};
+use super::reply::decode;
 use crate::config::Unit;
 use crate::exit::{Exit, FatalError};
 use crate::terminal;
 
-const COLUMNS: &Columns = &[
-    ("name", "name", Left),
-    ("pattern", "pattern", Pattern),
-    ("applies to", "apply_to", Left),
-    ("priority", "priority", Right),
-    ("definition", "definition", Left),
+const COLUMNS: &Columns<PolicyEntry> = &[
+    ("name", |policy| json!(policy.name), Left),
+    ("pattern", |policy| json!(policy.pattern), Pattern),
+    ("applies to", |policy| json!(policy.apply_to), Left),
+    ("priority", |policy| json!(policy.priority), Right),
+    ("definition", |policy| json!(policy.definition), Left),
 ];
 
 #[derive(Debug, Args)]
@@ -70,7 +72,7 @@ pub(super) fn policies(args: &PoliciesArgs) -> Result<Exit, FatalError> {
         if args.operator { ("operator-policies", "operator policy") } else { ("policies", "policy") };
     match &args.action {
         None => admin.list(list, COLUMNS),
-        Some(Action::List(options)) => admin.list_with(list, COLUMNS, options),
+        Some(Action::List(options)) => admin.list_with(list, COLUMNS, |policy| json!(policy.vhost), options),
         Some(Action::Show { name }) => admin.describe(&[list, name], &[COLUMNS]),
         Some(Action::Set { name, pattern, settings, apply_to, priority }) => {
             let definition = Map::from_iter(settings.iter().flat_map(Map::clone));
@@ -81,8 +83,8 @@ pub(super) fn policies(args: &PoliciesArgs) -> Result<Exit, FatalError> {
                 "priority": priority,
             });
             let policy = admin.put(&path(&[list, name]), &without_nulls(body))?;
-            for key in items(&policy["ignored_keys"]) {
-                terminal::warn(format_args!("{} has no effect", text(key)));
+            for key in decode::<PolicyEntry>(&policy)?.ignored_keys {
+                terminal::warn(format_args!("{} has no effect", escape(&key)));
             }
             admin.report(&policy, format!("set {noun} {name:?}"))
         }

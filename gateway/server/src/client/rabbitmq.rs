@@ -43,14 +43,14 @@ use crate::terminal;
 const SAFE_DELIVERY_LIMIT: u64 = 5;
 const MANAGEMENT_URL: &str = "the URL of the management API, such as http://USER@HOST:15672";
 const TARGET_IS_GONE: &str = "framegate's queue was deleted, has expired or ended with a restart";
-const COLUMNS: &Columns = &[
-    ("vhost", "vhost", Left),
-    ("queue", "queue", Left),
-    ("found", "found", Right),
-    ("moved", "moved", Right),
-    ("left", "left", Right),
-    ("in framegate", "messages", Right),
-    ("result", "result", Left),
+const COLUMNS: &Columns<Value> = &[
+    ("vhost", |row| row["vhost"].clone(), Left),
+    ("queue", |row| row["queue"].clone(), Left),
+    ("found", |row| row["found"].clone(), Right),
+    ("moved", |row| row["moved"].clone(), Right),
+    ("left", |row| row["left"].clone(), Right),
+    ("in framegate", |row| row["messages"].clone(), Right),
+    ("result", |row| row["result"].clone(), Left),
 ];
 
 #[derive(Debug, Default, PartialEq, Args)]

@@ -2,27 +2,44 @@
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::VhostTarget;
 use super::admin::Admin;
 use super::api::with_query;
 use super::output::Format::{Left, Size, Time};
-use super::output::{Columns, details, escape, items, table};
+use super::output::{Columns, details, escape, table};
 use super::publish::media_type;
+use super::reply::{MessagePage, decode, decode_all, find_row};
 use crate::exit::{Exit, FatalError};
 
-const COLUMNS: &Columns = &[("topic", "topic", Left), ("size", "bytes", Size), ("data", "data", Left)];
-const FIELDS: &Columns = &[
-    ("topic", "topic", Left),
-    ("content type", "content_type", Left),
-    ("expires", "expires_at_ms", Time),
-    ("size", "bytes", Size),
-    ("data", "data", Left),
-    ("data (base64)", "data_base64", Left),
+const COLUMNS: &Columns<Retained> = &[
+    ("topic", |message| json!(message.topic), Left),
+    ("size", |message| json!(message.bytes), Size),
+    ("data", |message| json!(message.data), Left),
+];
+const FIELDS: &Columns<Retained> = &[
+    ("topic", |message| json!(message.topic), Left),
+    ("content type", |message| json!(message.content_type), Left),
+    ("expires", |message| json!(message.expires_at_ms), Time),
+    ("size", |message| json!(message.bytes), Size),
+    ("data", |message| json!(message.data), Left),
+    ("data (base64)", |message| json!(message.data_base64), Left),
 ];
 /// How much of each message's data the table shows. `--json` has all of it.
 const PREVIEW_BYTES: &str = "60";
+
+/// A retained message.
+#[derive(Default, Serialize, Deserialize)]
+struct Retained {
+    topic: String,
+    content_type: Option<String>,
+    expires_at_ms: Option<u64>,
+    bytes: u64,
+    data: Option<String>,
+    data_base64: Option<String>,
+}
 
 #[derive(Debug, Args)]
 pub(crate) struct RetainedArgs {
@@ -67,10 +84,10 @@ pub(super) fn retained(args: &RetainedArgs) -> Result<Exit, FatalError> {
         None => list(&admin, None, data_max),
         Some(Action::List { pattern }) => list(&admin, pattern.as_deref(), data_max),
         Some(Action::Show { topic }) => {
-            let page = admin.get(&path(topic))?;
-            let message = items(&page["messages"]).iter().find(|message| message["topic"] == topic.as_str());
+            let page: MessagePage = decode(&admin.get(&path(topic))?)?;
+            let message = find_row(&page.messages, |message: &Retained| message.topic == *topic)?;
             let missing = || FatalError::failed(format!("topic {topic:?} has no retained message"));
-            admin.show(message.ok_or_else(missing)?, |message| details(message, FIELDS))
+            admin.show(message.ok_or_else(missing)?, |message: &Retained| details(message, FIELDS))
         }
         Some(Action::Add { topic, data }) => {
             let body = json!({ "key": topic, "data": data, "content_type": media_type(data.as_bytes()) });
@@ -89,12 +106,14 @@ pub(super) fn retained(args: &RetainedArgs) -> Result<Exit, FatalError> {
 fn list(admin: &Admin, pattern: Option<&str>, data_max: Option<&str>) -> Result<Exit, FatalError> {
     let mut messages: Vec<serde_json::Value> = Vec::new();
     loop {
-        let after = messages.last().and_then(|message| message["topic"].as_str());
+        let last = messages.last().map(decode::<Retained>).transpose()?;
+        let after = last.as_ref().map(|message| message.topic.as_str());
         let query = [("topic", pattern), ("after", after), ("max", Some("1000")), ("data_max", data_max)];
-        let page = admin.get(&with_query("retained", &query))?;
-        messages.extend_from_slice(items(&page["messages"]));
-        if page["more"] != true {
-            return admin.show(&json!({ "messages": messages }), |_| table(&messages, COLUMNS));
+        let page: MessagePage = decode(&admin.get(&with_query("retained", &query))?)?;
+        messages.extend(page.messages);
+        if !page.more {
+            let format = || Ok(table(&decode_all::<Retained>(&messages)?, COLUMNS));
+            return admin.print(&json!({ "messages": messages }), format);
         }
     }
 }

@@ -2,34 +2,56 @@
 
 use clap::{Args, Subcommand};
 use framegate_broker::routes::{Endpoint, RouteSpec};
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
 
 use super::VhostTarget;
 use super::admin::{Admin, flag, path};
 use super::api::{segment, with_query};
 use super::output::Format::{Left, Right};
-use super::output::{Columns, escape, items, table, text};
+use super::output::{Columns, escape, table, text};
+use super::reply::{decode_all, rows};
 use crate::exit::{Exit, FatalError};
 
-const COLUMNS: &Columns = &[
-    ("name", "name", Left),
-    ("from", "from", Right),
-    ("to", "to", Right),
-    ("state", "state", Right),
-    ("forwarded", "forwarded", Right),
-    ("skipped", "skipped", Right),
-    ("pending", "pending", Right),
+const COLUMNS: &Columns<Route> = &[
+    ("name", |route| json!(route.name), Left),
+    ("from", |route| json!(route.from), Right),
+    ("to", |route| json!(route.to), Right),
+    ("state", |route| json!(route.state), Right),
+    ("forwarded", |route| json!(route.forwarded), Right),
+    ("skipped", |route| json!(route.skipped), Right),
+    ("pending", |route| json!(route.pending), Right),
 ];
-const DETAILS: &Columns = &[
-    ("filter", "filter", Left),
-    ("from URL", "from_url", Left),
-    ("from vhost", "from_vhost", Left),
-    ("from key", "from_key", Left),
-    ("to URL", "to_url", Left),
-    ("to vhost", "to_vhost", Left),
-    ("to key", "to_key", Left),
-    ("error", "error", Left),
+const DETAILS: &Columns<Route> = &[
+    ("filter", |route| json!(route.filter), Left),
+    ("from URL", |route| json!(route.from_url), Left),
+    ("from vhost", |route| json!(route.from_vhost), Left),
+    ("from key", |route| json!(route.from_key), Left),
+    ("to URL", |route| json!(route.to_url), Left),
+    ("to vhost", |route| json!(route.to_vhost), Left),
+    ("to key", |route| json!(route.to_key), Left),
+    ("error", |route| json!(route.error), Left),
 ];
+
+/// A route with its state and counters.
+#[derive(Default, Serialize, Deserialize)]
+struct Route {
+    name: Option<String>,
+    from: String,
+    to: String,
+    state: String,
+    forwarded: u64,
+    skipped: u64,
+    pending: u64,
+    filter: Option<String>,
+    from_url: Option<String>,
+    from_vhost: Option<String>,
+    from_key: Option<String>,
+    to_url: Option<String>,
+    to_vhost: Option<String>,
+    to_key: Option<String>,
+    error: Option<String>,
+}
 
 #[derive(Debug, Args)]
 pub(crate) struct RoutesArgs {
@@ -116,7 +138,10 @@ pub(super) fn with_password(url: &str) -> String {
 pub(super) fn routes(args: &RoutesArgs) -> Result<Exit, FatalError> {
     let admin = Admin::for_vhost(&args.target)?;
     match &args.action {
-        None | Some(Action::List) => admin.show(&admin.get("routes")?, format_list),
+        None | Some(Action::List) => {
+            let response = admin.get("routes")?;
+            admin.print(&response, || Ok(format_list(decode_all(rows(&response))?)))
+        }
         Some(Action::Show { name }) => admin.describe(&["routes", name], &[COLUMNS, DETAILS]),
         Some(Action::Add { from, to, name, filter, relay }) => {
             let mut spec = RouteSpec::new(from.clone(), to.clone());
@@ -141,18 +166,21 @@ pub(super) fn routes(args: &RoutesArgs) -> Result<Exit, FatalError> {
 }
 
 /// Formats the table, followed by the errors of blocked routes.
-fn format_list(response: &Value) -> Vec<String> {
-    let mut routes = items(&response["routes"]).to_vec();
+fn format_list(mut routes: Vec<Route>) -> Vec<String> {
     for route in &mut routes {
-        for end in ["from", "to"] {
-            let place = |key| route[format!("{end}_{key}")].as_str();
-            let vhost = place("vhost").map(|vhost| format!("in {vhost}"));
-            if let Some(place) = place("url").map(|url| format!("at {url}")).or(vhost) {
-                route[end] = format!("{} {place}", route[end].as_str().unwrap_or_default()).into();
-            }
-        }
+        route.from += &format_place(route.from_url.as_deref(), route.from_vhost.as_deref());
+        route.to += &format_place(route.to_url.as_deref(), route.to_vhost.as_deref());
     }
     let error =
-        |route: &Value| Some(format!("{}: {}", text(&route["name"]), escape(route["error"].as_str()?)));
+        |route: &Route| Some(format!("{}: {}", text(&json!(route.name)), escape(route.error.as_ref()?)));
     table(&routes, COLUMNS).into_iter().chain(routes.iter().filter_map(error)).collect()
+}
+
+/// Returns the text that follows an endpoint outside the route's own vhost.
+fn format_place(url: Option<&str>, vhost: Option<&str>) -> String {
+    match (url, vhost) {
+        (Some(url), _) => format!(" at {url}"),
+        (None, Some(vhost)) => format!(" in {vhost}"),
+        (None, None) => String::new(),
+    }
 }

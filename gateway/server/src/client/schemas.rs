@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::VhostTarget;
@@ -12,15 +13,28 @@ use super::output::Columns;
 use super::output::Format::{Left, Right};
 use crate::exit::{Exit, FatalError};
 
-const COLUMNS: &Columns = &[
-    ("name", "name", Left),
-    ("pattern", "pattern", Left),
-    ("applies to", "apply_to", Left),
-    ("mode", "mode", Left),
-    ("checked", "checked", Right),
-    ("invalid", "invalid", Right),
+const COLUMNS: &Columns<Schema> = &[
+    ("name", |entry| json!(entry.name), Left),
+    ("pattern", |entry| json!(entry.pattern), Left),
+    ("applies to", |entry| json!(entry.apply_to), Left),
+    ("mode", |entry| json!(entry.mode), Left),
+    ("checked", |entry| json!(entry.checked), Right),
+    ("invalid", |entry| json!(entry.invalid), Right),
 ];
-const DETAILS: &Columns = &[("schema", "schema", Left)];
+const DETAILS: &Columns<Schema> = &[("schema", |entry| json!(entry.schema), Left)];
+
+/// A schema with its counters.
+#[derive(Default, Serialize, Deserialize)]
+struct Schema {
+    vhost: String,
+    name: String,
+    pattern: String,
+    apply_to: String,
+    mode: String,
+    checked: u64,
+    invalid: u64,
+    schema: Value,
+}
 
 #[derive(Debug, Args)]
 pub(crate) struct SchemasArgs {
@@ -66,7 +80,9 @@ pub(super) fn schemas(args: &SchemasArgs) -> Result<Exit, FatalError> {
     let admin = Admin::for_vhost(&args.target)?;
     match &args.action {
         None => admin.list("schemas", COLUMNS),
-        Some(Action::List(options)) => admin.list_with("schemas", COLUMNS, options),
+        Some(Action::List(options)) => {
+            admin.list_with("schemas", COLUMNS, |entry| json!(entry.vhost), options)
+        }
         Some(Action::Show { name }) => admin.describe(&["schemas", name], &[COLUMNS, DETAILS]),
         Some(Action::Set { name, pattern, file, apply_to, mode }) => {
             let schema: Value = serde_json::from_str(read_json(file)?.get())

@@ -1,34 +1,39 @@
 //! `framegate sessions`, and the session totals of `framegate status`.
 
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
 
 use super::VhostTarget;
-use super::admin::{Admin, rows};
+use super::admin::Admin;
 use super::api::with_query;
 use super::output::Format::{Elapsed, Left, Right};
-use super::output::{Columns, details, escape, items, members, table};
+use super::output::{Columns, details, escape, table};
+use super::reply::{Paging, decode, decode_all, find_row, rows};
 use crate::exit::{Exit, FatalError};
 
-const COLUMNS: &Columns = &[
-    ("protocol", "protocol", Left),
-    ("id", "id", Left),
-    ("user", "user", Left),
-    ("connection", "connection", Right),
-    ("offline", "offline_ms", Elapsed),
-    ("expiry", "expiry_ms", Elapsed),
-    ("ready", "ready", Right),
-    ("unacked", "unacked", Right),
-    ("dropped", "dropped", Right),
-    ("subscriptions", "subscriptions", Left),
+const COLUMNS: &Columns<SessionEntry> = &[
+    ("protocol", |session| json!(session.protocol), Left),
+    ("id", |session| json!(session.id), Left),
+    ("user", |session| json!(session.user), Left),
+    ("connection", |session| json!(session.connection), Right),
+    ("offline", |session| json!(session.offline_ms), Elapsed),
+    ("expiry", |session| session.expiry_ms.map_or(json!("never"), |ms| json!(ms)), Elapsed),
+    ("ready", |session| json!(session.ready), Right),
+    ("unacked", |session| json!(session.unacked), Right),
+    ("dropped", |session| json!(session.dropped), Right),
 ];
-const TOTALS: &Columns = &[
-    ("sessions", "sessions", Left),
-    ("sessions connected", "connected", Left),
-    ("session subscriptions", "subscriptions", Left),
-    ("session messages", "messages", Left),
-    ("session messages dropped", "dropped", Left),
-    ("retained messages", "retained", Left),
+const SOME_SUBSCRIPTIONS: &Columns<SessionEntry> =
+    &[("subscriptions", |session| json!(session.summarize(SUBSCRIPTIONS_SHOWN)), Left)];
+const ALL_SUBSCRIPTIONS: &Columns<SessionEntry> =
+    &[("subscriptions", |session| json!(session.summarize(usize::MAX)), Left)];
+const TOTALS: &Columns<SessionTotals> = &[
+    ("sessions", |totals| json!(totals.sessions), Left),
+    ("sessions connected", |totals| json!(totals.connected), Left),
+    ("session subscriptions", |totals| json!(totals.subscriptions), Left),
+    ("session messages", |totals| json!(totals.messages), Left),
+    ("session messages dropped", |totals| json!(totals.dropped), Left),
+    ("retained messages", |totals| json!(totals.retained), Left),
 ];
 /// The subscriptions that a row names. `--json` has more.
 const SUBSCRIPTIONS_SHOWN: usize = 3;
@@ -87,13 +92,13 @@ pub(super) fn sessions(args: &SessionsArgs) -> Result<Exit, FatalError> {
 fn list(admin: &Admin, page: &Page) -> Result<Exit, FatalError> {
     let (offset, max) = (page.offset.map(|n| n.to_string()), page.max.map(|n| n.to_string()));
     let query = [("search", page.search.as_deref()), ("offset", offset.as_deref()), ("max", max.as_deref())];
-    admin.show(&admin.get(&with_query("sessions", &query))?, |response| {
-        let sessions: Vec<_> =
-            rows(response).iter().map(|session| summarize(session, SUBSCRIPTIONS_SHOWN)).collect();
+    let response = admin.get(&with_query("sessions", &query))?;
+    admin.print(&response, || {
+        let sessions: Vec<SessionEntry> = decode_all(rows(&response))?;
         let next = page.offset.unwrap_or(0).saturating_add(sessions.len() as u64);
-        let more = response["total"].as_u64().filter(|total| *total > next);
+        let more = decode::<Paging>(&response)?.total.filter(|total| *total > next);
         let note = more.map(|total| format!("{} more; continue with --offset {next}", total - next));
-        table(&sessions, COLUMNS).into_iter().chain(note).collect()
+        Ok(table(&sessions, &[COLUMNS, SOME_SUBSCRIPTIONS].concat()).into_iter().chain(note).collect())
     })
 }
 
@@ -103,8 +108,12 @@ fn show(admin: &Admin, Session { protocol, id }: &Session) -> Result<Exit, Fatal
     loop {
         let page = admin.get(&format!("{search}&offset={offset}"))?;
         let sessions = rows(&page);
-        if let Some(session) = sessions.iter().find(|row| row["protocol"] == *protocol && row["id"] == *id) {
-            return admin.show(session, |session| details(&summarize(session, usize::MAX), COLUMNS));
+        if let Some(session) =
+            find_row(sessions, |row: &SessionEntry| row.protocol == *protocol && row.id == *id)?
+        {
+            return admin.show(session, |session: &SessionEntry| {
+                details(session, &[COLUMNS, ALL_SUBSCRIPTIONS].concat())
+            });
         }
         if sessions.is_empty() {
             return Err(FatalError::failed(format!(
@@ -115,33 +124,68 @@ fn show(admin: &Admin, Session { protocol, id }: &Session) -> Result<Exit, Fatal
     }
 }
 
-/// Replaces the members of a session that do not fit a table with text. The table escapes it.
-fn summarize(session: &Value, subscriptions_max: usize) -> Value {
-    let describe = |subscription: &Value| {
-        // An older server sends no filter.
-        let pattern =
-            subscription["filter"].as_str().or(subscription["pattern"].as_str()).unwrap_or_default();
-        match (subscription["group"].as_str(), subscription["group_ready"].as_u64()) {
-            (None, _) => pattern.to_owned(),
+/// A stored session.
+#[derive(Default, Serialize, Deserialize)]
+struct SessionEntry {
+    protocol: String,
+    id: String,
+    user: String,
+    connection: Option<u64>,
+    offline_ms: Option<u64>,
+    expiry_ms: Option<u64>,
+    ready: u64,
+    unacked: u64,
+    dropped: u64,
+    subscriptions: Vec<Subscription>,
+    subscription_count: u64,
+}
+
+impl SessionEntry {
+    /// Names at most `max` subscriptions, and counts the rest. The table escapes the text.
+    fn summarize(&self, max: usize) -> String {
+        let mut shown: Vec<_> = self.subscriptions.iter().take(max).map(Subscription::describe).collect();
+        let hidden = self.subscription_count.saturating_sub(shown.len() as u64);
+        if hidden > 0 {
+            shown.push(format!("and {hidden} more"));
+        }
+        shown.join(", ")
+    }
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Subscription {
+    pattern: String,
+    /// An older server sends no filter.
+    filter: Option<String>,
+    group: Option<String>,
+    group_ready: Option<u64>,
+}
+
+impl Subscription {
+    fn describe(&self) -> String {
+        let pattern = self.filter.as_ref().unwrap_or(&self.pattern);
+        match (&self.group, self.group_ready) {
+            (None, _) => pattern.clone(),
             (Some(group), None | Some(0)) => format!("{pattern} (group {group})"),
             (Some(group), Some(ready)) => format!("{pattern} (group {group}, {ready} ready)"),
         }
-    };
-    let mut shown: Vec<_> =
-        items(&session["subscriptions"]).iter().take(subscriptions_max).map(describe).collect();
-    let hidden = session["subscription_count"].as_u64().unwrap_or(0).saturating_sub(shown.len() as u64);
-    if hidden > 0 {
-        shown.push(format!("and {hidden} more"));
     }
-    let mut row = session.as_object().cloned().unwrap_or_default();
-    row.insert("subscriptions".to_owned(), json!(shown.join(", ")));
-    if session["expiry_ms"].is_null() {
-        row.insert("expiry_ms".to_owned(), json!("never"));
-    }
-    Value::Object(row)
+}
+
+/// The sessions and retained messages of a vhost.
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct SessionTotals {
+    sessions: u64,
+    connected: u64,
+    subscriptions: u64,
+    messages: u64,
+    dropped: u64,
+    retained: u64,
 }
 
 /// Formats the totals of a vhost, unless all of them are zero.
-pub(super) fn format_totals(totals: &Value) -> Vec<String> {
-    if members(totals).all(|(_, count)| *count == 0) { Vec::new() } else { details(totals, TOTALS) }
+pub(super) fn format_totals(totals: &SessionTotals) -> Vec<String> {
+    if *totals == SessionTotals::default() { Vec::new() } else { details(totals, TOTALS) }
 }

@@ -1,35 +1,54 @@
 //! `framegate status`, `nodes` and `health`.
 
 use clap::{Args, Subcommand};
-use framegate_management::Redundancy;
-use serde::Deserialize as _;
-use serde_json::{Value, json};
+use framegate_management::{Alarm, Listener, Node, Redundancy};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
 
-use super::admin::{Admin, rows};
+use super::admin::Admin;
 use super::output::Format::{Elapsed, Left, Right, Size};
-use super::output::{Columns, counted, details, escape, field, items, members, print_lines, table, text};
-use super::sessions::format_totals;
+use super::output::{Columns, counted, details, escape, field, print_lines, table, text};
+use super::reply::{Paging, decode, decode_all, rows};
+use super::sessions::{SessionTotals, format_totals};
 use super::target::base_url;
 use super::{Api, Target, VhostTarget};
 use crate::exit::{Exit, FatalError};
 
-const NODES: &Columns = &[
-    ("name", "name", Left),
-    ("version", "version", Left),
-    ("role", "role", Left),
-    ("shards", "shards", Left),
-    ("uptime", "uptime_ms", Elapsed),
-    ("memory", "memory_bytes", Size),
-    ("disk free", "disk_free_bytes", Size),
-    ("open files", "descriptors_open", Right),
+const NODES: &Columns<Node> = &[
+    ("name", |node| json!(node.name), Left),
+    ("version", |node| json!(node.version), Left),
+    ("role", |node| json!(node.role), Left),
+    ("shards", |node| json!(node.shards), Left),
+    ("uptime", |node| json!(node.uptime_ms), Elapsed),
+    ("memory", |node| json!(node.memory_bytes), Size),
+    ("disk free", |node| json!(node.disk_free_bytes), Size),
+    ("open files", |node| json!(node.descriptors_open), Right),
 ];
-const RESOURCES: &Columns = &[
-    ("node", "name", Left),
-    ("uptime", "uptime_ms", Elapsed),
-    ("memory", "memory_bytes", Size),
-    ("disk free", "disk_free_bytes", Size),
-    ("disk free minimum", "disk_free_min_bytes", Size),
+const RESOURCES: &Columns<Node> = &[
+    ("node", |node| json!(node.name), Left),
+    ("uptime", |node| json!(node.uptime_ms), Elapsed),
+    ("memory", |node| json!(node.memory_bytes), Size),
+    ("disk free", |node| json!(node.disk_free_bytes), Size),
+    ("disk free minimum", |node| json!(node.disk_free_min_bytes), Size),
 ];
+
+/// The overview, with the members that [`status`] adds to it.
+#[derive(Default, Serialize, Deserialize)]
+struct Status {
+    version: String,
+    generation: String,
+    listeners: Vec<Listener>,
+    totals: Map<String, Value>,
+    sessions: SessionTotals,
+    nodes: Vec<Node>,
+    alarms: Option<Vec<Alarm>>,
+}
+
+/// The alarms of a node or an overview, as they arrived.
+#[derive(Default, Serialize, Deserialize)]
+struct NodeAlarms {
+    alarms: Vec<Value>,
+}
 
 #[derive(Debug, Args)]
 pub(crate) struct NodesArgs {
@@ -66,7 +85,8 @@ pub(super) fn status(target: &VhostTarget) -> Result<Exit, FatalError> {
     let mut overview = admin.get("overview")?;
     // The overview has only the alarms of one node. An older server has no list of nodes.
     if let (Some(overview), Some(nodes)) = (overview.as_object_mut(), admin.find("nodes")?) {
-        overview.insert("alarms".to_owned(), alarms(&nodes).cloned().collect());
+        let alarms = decode_all::<NodeAlarms>(rows(&nodes))?.into_iter().flat_map(|node| node.alarms);
+        overview.insert("alarms".to_owned(), alarms.collect());
         overview.insert("nodes".to_owned(), rows(&nodes).into());
     }
     if let (Some(overview), Some(totals)) = (overview.as_object_mut(), admin.find("sessions/totals")?) {
@@ -75,56 +95,47 @@ pub(super) fn status(target: &VhostTarget) -> Result<Exit, FatalError> {
     // The overview counts neither event streams nor the subscribers of other nodes.
     if let Some(count) = overview.pointer_mut("/totals/connections")
         && let Ok(clients) = admin.get("connections?clients_only=true&max=0")
-        && let Some(total) = clients["total"].as_u64()
+        && let Some(total) = decode::<Paging>(&clients)?.total
     {
         *count = total.into();
     }
     admin.show(&overview, format_status)?;
-    match items(&overview["alarms"]).len() {
+    match decode::<NodeAlarms>(&overview)?.alarms.len() {
         0 => Ok(Exit::Success),
         count => Err(FatalError::failed(format!("the server has {}", counted(count as u64, "alarm")))),
     }
 }
 
-fn format_status(overview: &Value) -> Vec<String> {
-    let mut lines = vec![format!(
-        "framegate {}, generation {}",
-        text(&overview["version"]),
-        text(&overview["generation"])
-    )];
-    for listener in items(&overview["listeners"]) {
-        lines.push(format!("listener {:<16} {}", text(&listener["name"]), text(&listener["addr"])));
+fn format_status(status: &Status) -> Vec<String> {
+    let mut lines =
+        vec![format!("framegate {}, generation {}", escape(&status.version), escape(&status.generation))];
+    for listener in &status.listeners {
+        lines.push(format!("listener {:<16} {}", escape(&listener.name), escape(&listener.addr)));
     }
-    lines.extend(members(&overview["totals"]).map(|(name, value)| field(name, &text(value))));
-    lines.extend(format_totals(&overview["sessions"]));
-    for node in items(&overview["nodes"]) {
+    lines.extend(status.totals.iter().map(|(name, value)| field(name, &text(value))));
+    lines.extend(format_totals(&status.sessions));
+    for node in &status.nodes {
         lines.extend(details(node, RESOURCES));
-        lines.extend(items(&node["redundancy"]).iter().filter_map(format_redundancy));
-        for (limit, count) in members(&node["limit_refusals"]) {
-            lines.push(field("refused by a limit", &format!("{} ({})", text(count), escape(limit))));
+        lines.extend(node.redundancy.iter().map(format_redundancy));
+        for (limit, count) in &node.limit_refusals {
+            lines.push(field("refused by a limit", &format!("{count} ({})", escape(limit))));
         }
     }
-    if let Some(alarms) = overview["alarms"].as_array() {
+    if let Some(alarms) = &status.alarms {
         lines.push(field("alarms", &alarms.len().to_string()));
         lines.extend(alarms.iter().map(format_alarm));
     }
     lines
 }
 
-fn format_redundancy(redundancy: &Value) -> Option<String> {
-    let redundancy = Redundancy::deserialize(redundancy).ok()?;
+fn format_redundancy(redundancy: &Redundancy) -> String {
     let state = if redundancy.degraded { "degraded" } else { "ok" };
-    Some(field(&format!("redundancy of shard {}", redundancy.shard), &format!("{state}: {redundancy}")))
+    field(&format!("redundancy of shard {}", redundancy.shard), &format!("{state}: {redundancy}"))
 }
 
-fn alarms(nodes: &Value) -> impl Iterator<Item = &Value> {
-    rows(nodes).iter().flat_map(|node| items(&node["alarms"]))
-}
-
-fn format_alarm(alarm: &Value) -> String {
-    let [kind, node, shard, description] =
-        ["kind", "node", "shard", "description"].map(|key| text(&alarm[key]));
-    format!("alarm {kind} on node {node}, shard {shard}: {description}")
+fn format_alarm(alarm: &Alarm) -> String {
+    let Alarm { kind, node, shard, description, .. } = alarm;
+    format!("alarm {} on node {}, shard {shard}: {}", escape(kind), escape(node), escape(description))
 }
 
 pub(super) fn nodes(args: &NodesArgs) -> Result<Exit, FatalError> {
@@ -132,8 +143,11 @@ pub(super) fn nodes(args: &NodesArgs) -> Result<Exit, FatalError> {
     if let Some(NodeAction::Show { name }) = &args.action {
         return admin.describe_row("node", name, &[NODES]);
     }
-    admin.show(&admin.get("nodes")?, |response| {
-        table(rows(response), NODES).into_iter().chain(alarms(response).map(format_alarm)).collect()
+    let response = admin.get("nodes")?;
+    admin.print(&response, || {
+        let nodes: Vec<Node> = decode_all(rows(&response))?;
+        let alarms = nodes.iter().flat_map(|node| &node.alarms).map(format_alarm);
+        Ok(table(&nodes, NODES).into_iter().chain(alarms).collect())
     })
 }
 

@@ -1,6 +1,8 @@
 //! `framegate tokens`: bearer tokens that are stored in the broker.
 
 use clap::{Args, Subcommand};
+use framegate_management::TokenEntry;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::Target;
@@ -8,19 +10,21 @@ use super::admin::{Admin, flag, path, without_nulls};
 use super::api::with_query;
 use super::input::parse_ms;
 use super::output::Format::{Left, Time};
-use super::output::{Columns, text};
+use super::output::{Columns, escape};
 use super::permissions::InitialAccess;
 use crate::exit::{Exit, FatalError};
 
-const COLUMNS: &Columns = &[
-    ("name", "name", Left),
-    ("tags", "tags", Left),
-    ("created", "created_at_ms", Time),
-    ("expires", "expires_at_ms", Time),
-    ("source", "source", Left),
+const COLUMNS: &Columns<TokenEntry> = &[
+    ("name", |token| json!(token.name), Left),
+    ("tags", |token| json!(token.tags), Left),
+    ("created", |token| json!(token.created_at_ms), Time),
+    ("expires", |token| json!(token.expires_at_ms), Time),
+    ("source", |token| json!(token.source), Left),
 ];
-const DETAILS: &Columns =
-    &[("permissions", "permissions", Left), ("topic permissions", "topic_permissions", Left)];
+const DETAILS: &Columns<TokenEntry> = &[
+    ("permissions", |token| json!(token.permissions), Left),
+    ("topic permissions", |token| json!(token.topic_permissions), Left),
+];
 
 #[derive(Debug, Args)]
 pub(crate) struct TokensArgs {
@@ -82,16 +86,26 @@ pub(super) fn tokens(args: &TokensArgs) -> Result<Exit, FatalError> {
             let mut body = access.to_json();
             (body["name"], body["expires_in_ms"]) = (json!(name), json!(expires));
             let response = admin.post("tokens", &without_nulls(body))?;
-            admin.report(&response, text(&response["token"]))
+            admin.show(&response, format_secret)
         }
         Some(Action::Rotate { name, expires }) => {
             let body = without_nulls(json!({ "expires_in_ms": expires }));
             let response = admin.post(&path(&["tokens", name, "rotate"]), &body)?;
-            admin.report(&response, text(&response["token"]))
+            admin.show(&response, format_secret)
         }
         Some(Action::Delete { name, purge }) => {
             let token = with_query(&path(&["tokens", name]), &[("purge", flag(*purge))]);
             admin.report(&admin.delete(&token)?, format!("deleted token {name:?}"))
         }
     }
+}
+
+/// The secret of a new or rotated token.
+#[derive(Default, Serialize, Deserialize)]
+struct Secret {
+    token: String,
+}
+
+fn format_secret(secret: &Secret) -> Vec<String> {
+    vec![escape(&secret.token)]
 }

@@ -1,12 +1,15 @@
 //! `framegate move`: moves messages between two queues of a vhost.
 
 use clap::Args;
+use framegate_management::Queue;
 use indicatif::{ProgressBar, ProgressFinish};
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::VhostTarget;
 use super::admin::{Admin, path};
 use super::output::{counted, escape};
+use super::reply::decode;
 use crate::exit::{Exit, FatalError};
 
 /// Messages per request, few enough to finish within the server's request timeout.
@@ -29,12 +32,19 @@ pub(crate) struct MoveArgs {
     target: VhostTarget,
 }
 
+/// The outcome of one request.
+#[derive(Default, Serialize, Deserialize)]
+struct Batch {
+    moved: u64,
+    stopped_by: Option<String>,
+}
+
 pub(super) fn move_messages(args: &MoveArgs) -> Result<Exit, FatalError> {
     let MoveArgs { source, destination, count, origin, target } = args;
     let admin = Admin::for_vhost(target)?;
     // A fixed total ends the loop even if the messages return to the source as dead letters.
-    let queue = admin.get(&path(&["queues", source]))?;
-    let movable: u64 = ["ready", "parked"].iter().filter_map(|state| queue[state].as_u64()).sum();
+    let queue: Queue = decode(&admin.get(&path(&["queues", source]))?)?;
+    let movable = queue.ready + queue.parked;
     // An empty source still gets one request, which validates the target.
     let total = movable.min(count.unwrap_or(u64::MAX)).max(1);
     let progress = ProgressBar::new(total).with_finish(ProgressFinish::AndClear);
@@ -52,9 +62,9 @@ pub(super) fn move_messages(args: &MoveArgs) -> Result<Exit, FatalError> {
                     FatalError::failed(format!("{}; at least {moved} were moved before that", error.message))
                 }
             })?;
-        let batch = response["moved"].as_u64().unwrap_or(0);
+        let Batch { moved: batch, stopped_by } = decode(&response)?;
         moved += batch;
-        if let Some(reason) = response["stopped_by"].as_str() {
+        if let Some(reason) = &stopped_by {
             let moved = counted(moved, "message");
             return Err(FatalError::failed(format!("stopped after moving {moved}: {}", escape(reason))));
         }

@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use framegate_management::UserEntry;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::admin::{Admin, flag, path};
@@ -14,17 +16,26 @@ use super::permissions::{InitialAccess, TAGS, lowercase};
 use super::{Target, password};
 use crate::exit::{Exit, FatalError};
 
-const COLUMNS: &Columns = &[
-    ("name", "name", Left),
-    ("tags", "tags", Left),
-    ("password", "has_password", Left),
-    ("source", "source", Left),
+const COLUMNS: &Columns<UserEntry> = &[
+    ("name", |user| json!(user.name), Left),
+    ("tags", |user| json!(user.tags), Left),
+    ("password", |user| json!(user.has_password), Left),
+    ("source", |user| json!(user.source), Left),
 ];
-const DETAILS: &Columns = &[
-    ("maximum connections", "connections_max", Left),
-    ("maximum channels", "channels_max", Left),
-    ("topic rules", "topic_rules", Left),
+const DETAILS: &Columns<UserEntry> = &[
+    ("maximum connections", |user| json!(user.connections_max), Left),
+    ("maximum channels", |user| json!(user.channels_max), Left),
+    ("topic rules", |user| json!(user.topic_rules), Left),
 ];
+const IDENTITY: &Columns<Identity> =
+    &[("name", |user| json!(user.name), Left), ("tags", |user| json!(user.tags), Left)];
+
+/// The user that the credentials authenticate as.
+#[derive(Default, Serialize, Deserialize)]
+struct Identity {
+    name: String,
+    tags: Vec<String>,
+}
 
 #[derive(Debug, Args)]
 pub(crate) struct UsersArgs {
@@ -143,5 +154,5 @@ pub(super) fn users(args: &UsersArgs) -> Result<Exit, FatalError> {
 
 pub(super) fn whoami(target: &Target) -> Result<Exit, FatalError> {
     let admin = Admin::new(target)?;
-    admin.show(&admin.get("whoami")?, |user| details(user, COLUMNS))
+    admin.show(&admin.get("whoami")?, |user: &Identity| details(user, IDENTITY))
 }

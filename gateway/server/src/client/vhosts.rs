@@ -1,6 +1,8 @@
 //! `framegate vhosts` and `limits`.
 
 use clap::{Args, Subcommand};
+use framegate_management::VhostEntry;
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::admin::{Admin, path, without_nulls};
@@ -10,12 +12,19 @@ use super::output::{Columns, field};
 use super::{Target, VhostTarget};
 use crate::exit::{Exit, FatalError};
 
-const COLUMNS: &Columns = &[
-    ("name", "name", Left),
-    ("shard", "shard", Right),
-    ("source", "source", Left),
-    ("description", "description", Left),
+const COLUMNS: &Columns<VhostEntry> = &[
+    ("name", |vhost| json!(vhost.name), Left),
+    ("shard", |vhost| json!(vhost.shard), Right),
+    ("source", |vhost| json!(vhost.source), Left),
+    ("description", |vhost| json!(vhost.description), Left),
 ];
+
+/// The limits of a vhost.
+#[derive(Default, Serialize, Deserialize)]
+struct Limits {
+    queues_max: Option<u64>,
+    connections_max: Option<u64>,
+}
 
 #[derive(Debug, Args)]
 pub(crate) struct VhostsArgs {
@@ -92,11 +101,11 @@ pub(super) fn limits(args: &LimitsArgs) -> Result<Exit, FatalError> {
         flags.into_iter().filter_map(|(member, max)| Some((member.to_owned(), max.clone()?))).collect();
     let limits =
         if changes.is_empty() { admin.get("limits")? } else { admin.put("limits", &changes.into())? };
-    admin.show(&limits, |limits| {
-        let max = |member: &str| limits[member].as_u64().map_or("none".to_owned(), |max| max.to_string());
+    admin.show(&limits, |limits: &Limits| {
+        let max = |limit: Option<u64>| limit.map_or("none".to_owned(), |max| max.to_string());
         vec![
-            field("maximum queues", &max("queues_max")),
-            field("maximum connections", &max("connections_max")),
+            field("maximum queues", &max(limits.queues_max)),
+            field("maximum connections", &max(limits.connections_max)),
         ]
     })
 }
