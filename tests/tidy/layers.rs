@@ -32,7 +32,7 @@ const SHARD: Layers<'_> = &[
 const PLUGIN_API: Layers<'_> = &[
     "close_code", "counter", "task", "time", "json", "msgpack", "store",
     "connections driver http metadata payload plugin session sharding",
-    "codec", "owner", "webhook", "compat", "simple", "host", "prelude", "testing",
+    "codec", "owner", "webhook", "compat", "simple", "host", "internal", "prelude", "testing",
 ];
 
 #[rustfmt::skip]
