@@ -10,6 +10,7 @@ pub(crate) mod clients;
 pub(crate) mod fixture;
 mod inventory;
 mod log_injection;
+mod logins;
 mod model;
 mod neighbours;
 mod ownership;

@@ -15,7 +15,7 @@ use harness::{Gateway, http};
 use serde_json::{Value, json};
 
 use super::presence::{BACKEND, get, options, sse, stomp, token, token_with_info, websocket};
-use crate::webhooks::ALLOW_LOOPBACK;
+use crate::webhooks::subscriptions::ALLOW_LOOPBACK;
 
 const ROOMS: &str = "read:topic:rooms.*";
 const VISIT: [&str; 4] = ["occupied", "join", "leave", "vacated"];

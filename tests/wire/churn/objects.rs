@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::rounds::{ROUNDS, Rounds, expire_topics, fill_charts, names, publish, start};
 use super::{admin, options, send, token};
-use crate::webhooks;
+use crate::webhooks::subscriptions as webhooks;
 
 /// Calls `request` with a browser's token that expires within 3 s, and again with a new one if it came too late.
 fn with_short_token<T>(user: &str, request: impl Fn(&str) -> (u16, T)) -> T {

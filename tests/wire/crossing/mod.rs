@@ -2,5 +2,6 @@
 
 mod events;
 mod jobs;
+mod matrix;
 mod payloads;
 mod routes;

@@ -3,7 +3,7 @@
 use harness::bunqueue::{Value, map};
 
 use super::text;
-use crate::bunqueue_limits::{push, started};
+use crate::bunqueue::limits::{push, started};
 
 #[test]
 fn fields_are_accepted_at_their_limit_and_refused_above_it() {

@@ -4,7 +4,7 @@ use harness::bunqueue::{Bunqueue, Value, map};
 use harness::{Gateway, Options};
 
 use super::{complete, state, text};
-use crate::bunqueue_limits::{push, started};
+use crate::bunqueue::limits::{push, started};
 
 fn connect(gateway: &Gateway) -> Bunqueue {
     Bunqueue::connect(&gateway.address("bunqueue"))

@@ -7,7 +7,7 @@ use harness::peers::amqp::Amqp;
 use harness::websocket::Ws;
 
 use super::{complete, text};
-use crate::bunqueue_limits::{push, started};
+use crate::bunqueue::limits::{push, started};
 
 const MIB: usize = 1024 * 1024;
 

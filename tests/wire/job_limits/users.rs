@@ -238,7 +238,7 @@ fn workers_are_hidden_from_and_protected_against_other_users() {
 
 #[test]
 fn the_queue_of_finished_jobs_cannot_be_created_by_a_client() {
-    let (_gateway, mut client) = crate::bunqueue_limits::started();
+    let (_gateway, mut client) = crate::bunqueue::limits::started();
     for command in ["PUSH", "PULL", "Pause"] {
         let error = client.fails(command, [("queue", "amq.framegate.jobs".into())]);
         assert!(error.contains("amq.framegate.jobs"), "{error}");

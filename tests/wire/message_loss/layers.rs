@@ -12,8 +12,8 @@ use harness::{Gateway, Options, http, wait_until};
 use serde_json::json;
 
 use super::{connect, declare, next_body, publish, removed_count};
-use crate::eventmesh_sessions::encode_frame;
-use crate::webhooks::{ALLOW_LOOPBACK, subscribe};
+use crate::eventmesh::sessions::encode_frame;
+use crate::webhooks::subscriptions::{ALLOW_LOOPBACK, subscribe};
 
 const BODIES: [&str; 4] = ["first", "REFUSE", "PANIC", "last"];
 

@@ -73,7 +73,7 @@ mod tests {
             requests.push((text("method"), text("path")));
         }
         for source in
-            ["bunqueue_http", "bunqueue_events", "openapi"].map(|name| read(&format!("wire/{name}.rs")))
+            ["bunqueue/http", "bunqueue/events", "openapi/mod"].map(|name| read(&format!("wire/{name}.rs")))
         {
             let literals: Vec<&str> = source.split('"').skip(1).step_by(2).collect();
             requests.extend(literals.windows(2).map(|pair| (pair[0].to_owned(), pair[1].to_owned())));

@@ -5,10 +5,12 @@ mod configuration;
 mod help;
 mod identity;
 mod messages;
+mod pub_sub;
 mod reference;
 mod schemas;
 mod tls;
 mod topology;
+mod usage;
 
 use std::io::Write as _;
 use std::process::{Command, Stdio};

@@ -1,5 +1,7 @@
 //! Policies that are set over the admin API, as AMQP and HTTP clients see them.
 
+mod slices;
+
 use harness::amqp_spec::{
     BASIC_ACK, BASIC_CONSUME, BASIC_CONSUME_OK, BASIC_NACK, CONFIRM_SELECT, CONFIRM_SELECT_OK, DURABLE,
     NO_ACK, PERSISTENT, QUEUE_DECLARE_OK,

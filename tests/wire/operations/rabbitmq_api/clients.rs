@@ -71,7 +71,7 @@ fn churn_counts_all_shards_and_the_channels_of_a_lost_connection() {
         client.declare("q");
     }
     // Like an AMQP handshake, the greeting and `AUTH` of a MessageX SDK are two logins on one socket.
-    drop(crate::messagex_sdk::log_in(&server.0));
+    drop(crate::messagex::sdk::log_in(&server.0));
     server.expect(204, "DELETE queues/billing/q", Value::Null);
     let expected = [
         ("connection_created", 3),

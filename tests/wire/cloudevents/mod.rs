@@ -1,0 +1,9 @@
+//! CloudEvents over HTTP, Server-Sent Events and WebSocket.
+
+mod attributes;
+mod conventions;
+mod groups;
+mod polling;
+mod publishing;
+mod sse;
+mod websocket;

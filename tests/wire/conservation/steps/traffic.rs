@@ -1,0 +1,156 @@
+//! Publishing, consuming, moving and deduplication.
+
+use rand::Rng as _;
+use serde_json::{Value, json};
+
+use crate::conservation::consumers::{CONSUMERS, Source};
+use crate::conservation::ledger::{Id, Kind, Place, Via};
+use crate::conservation::publishers::{PUBLISHERS, Publisher, event};
+use crate::conservation::server::ROOT;
+use crate::conservation::world::World;
+
+/// Sends one message with every publisher.
+pub(super) fn publish(world: &mut World) {
+    for publisher in PUBLISHERS {
+        let place = world.place(|_, place| publisher.reaches.contains(&place.kind));
+        world.publish_with(publisher, &place);
+    }
+}
+
+/// An ephemeral event reaches only live subscribers. The ledger omits it, so nothing may store it.
+pub(super) fn publish_ephemeral(world: &mut World) {
+    // The MQTT session is offline, and the others read the topic's log.
+    const STORED_ONLY: [&str; 5] =
+        ["amqp/consume", "messagex/lines", "messagex/tcp", "mqtt/session", "stomp/stream"];
+    let topic = world.place(|_, place| place.is_topic());
+    let route = format!("POST /v1/topics/{}/events?ephemeral=true", topic.name);
+    let subscribers: Vec<_> = CONSUMERS
+        .iter()
+        .filter(|consumer| consumer.reads.contains(&Source::NewEvents))
+        .map(|consumer| (consumer, world.subscribe(consumer, &topic.name, Source::NewEvents)))
+        .collect();
+    // The broker can learn of a disconnect after the socket has closed.
+    harness::wait_until("the MQTT session to be offline", || {
+        (world.server.admin("GET /sessions/totals", Value::Null)["connected"] == 0).then_some(())
+    });
+    let ephemeral = world.next_id();
+    world.server.login(ROOT).http("http").ok(&route, &event(ephemeral));
+    let stored = world.publish(&topic);
+    for (consumer, mut receive) in subscribers {
+        let expected =
+            if STORED_ONLY.contains(&consumer.name) { vec![stored] } else { vec![ephemeral, stored] };
+        assert_eq!(world.receive(consumer, &mut receive, expected.len()), expected, "{}", consumer.name);
+    }
+}
+
+/// Reads two sources with the next consumer in turn.
+pub(super) fn consume(world: &mut World) {
+    let consumer = &CONSUMERS[world.totals.get("steps", "consume") % CONSUMERS.len()];
+    for _ in 0..2 {
+        let source = *world.pick(consumer.reads);
+        let kind = if source == Source::Group { Kind::Topic } else { source.kind() };
+        let place = world.place(|ledger, place| place.kind == kind && !ledger.forwards(place));
+        let (mut receive, expected) = match source {
+            Source::Queue | Source::Jobs | Source::Group => {
+                world.publish(&place);
+                world.drain_with(consumer, &Place::new(source.kind(), &place.name), source);
+                world.audit_all();
+                continue;
+            }
+            Source::History => {
+                world.publish(&place);
+                (world.subscribe(consumer, &place.name, source), world.ledger.contents(&place))
+            }
+            Source::NewEvents | Source::Pattern => {
+                let name =
+                    if source == Source::Pattern { format!("{}.#", place.name) } else { place.name.clone() };
+                let receive = world.subscribe(consumer, &name, source);
+                (receive, (0..3).map(|_| world.publish(&place)).collect())
+            }
+        };
+        let received = world.receive(consumer, &mut receive, expected.len());
+        assert_eq!(received, expected, "{} from {source:?} of {place}", consumer.name);
+        world.audit_all();
+    }
+}
+
+pub(super) fn move_messages(world: &mut World) {
+    let from = world.place(|ledger, place| place.is_queue() && !ledger.forwards(place));
+    // A job would make an ordinary queue a job queue.
+    let targets = world.ledger.places().into_iter().filter(|to| {
+        to.is_queue()
+            && (from.kind == Kind::Queue || to.kind == Kind::Jobs)
+            && !world.ledger.reach(to).contains(&from)
+    });
+    let targets: Vec<_> = targets.collect();
+    if targets.is_empty() {
+        return;
+    }
+    let (to, count) = (world.pick(targets), world.rng.random_range(1..20));
+    world.publish(&from);
+    // The target may dead-letter into the source, so the move must not ask for more than is there now.
+    let count = count.min(world.ledger.contents(&from).len());
+    let outcome = world.try_move(&from, &to, count);
+    // A move stops at a full target instead of making it drop messages.
+    let is_full = world.ledger.is_full(&to);
+    assert!(outcome.is_ok() || is_full, "move from {from} to {to}: {outcome:?}");
+}
+
+pub(super) fn renew_topic(world: &mut World) {
+    let topic = world.place(|_, place| place.is_topic());
+    world.renew(&topic);
+}
+
+fn deduplicating(world: &mut World) -> &'static Publisher {
+    world.pick(PUBLISHERS.iter().filter(|publisher| publisher.deduplicates))
+}
+
+/// An event that is sent again, on any transport, is stored once.
+pub(super) fn repeat_event(world: &mut World) {
+    let first = deduplicating(world);
+    let place = world.place(|_, place| first.reaches.contains(&place.kind));
+    let id = world.publish_with(first, &place);
+    for again in PUBLISHERS.iter().filter(|again| again.deduplicates && again.reaches.contains(&place.kind)) {
+        assert_eq!((again.send)(world.server.login(ROOT), &place, id), Ok(()), "{}", again.name);
+    }
+}
+
+/// An event that a full queue refuses is stored nowhere, and its retry is stored once when there is room.
+pub(super) fn repeat_refused_event(world: &mut World) {
+    let (topic, full) = (world.unused(Kind::Topic, "refusing"), world.unused(Kind::Queue, "full"));
+    world.declare(&topic, json!({}));
+    world.declare(&full, json!({"length_max": 1, "overflow": "reject-publish"}));
+    world.link(&topic, &full, Via::Binding);
+    world.publish(&topic);
+
+    let (publisher, id) = (deduplicating(world), world.next_id());
+    for _ in 0..3 {
+        let outcome = (publisher.send)(world.server.login(ROOT), &topic, id);
+        assert!(outcome.is_err(), "{} confirmed {id:?}, although {full} is full", publisher.name);
+        world.totals.add("refused", publisher.name, 1);
+    }
+    world.audit(&topic);
+    world.drain(&full);
+    for _ in 0..2 {
+        assert_eq!((publisher.send)(world.server.login(ROOT), &topic, id), Ok(()), "{}", publisher.name);
+    }
+    world.totals.add("confirmed", publisher.name, 1);
+    world.ledger.add(&topic, id);
+    world.retire(&full);
+    world.retire(&topic);
+}
+
+/// A vhost does not remember the events of a deleted vhost of the same name.
+pub(super) fn repeat_in_new_vhost(world: &mut World) {
+    let (id, client) = (world.next_id(), world.server.login(ROOT).http("http"));
+    for _ in 0..2 {
+        world.server.admin("PUT /vhosts/staging", json!({}));
+        client.ok("POST /v1/topics/t/events?vhost=staging", &event(id));
+        world.totals.add("confirmed", "cloudevents/http", 1);
+        let history = client.ok("GET /v1/topics/t/history?vhost=staging", &Value::Null);
+        let events = history.as_array().expect("a batch").iter();
+        let stored: Vec<_> = events.map(|event| Id::of_delivery(&event.to_string())).collect();
+        assert_eq!(stored, [id], "the events of the new vhost");
+        world.server.admin("DELETE /vhosts/staging", Value::Null);
+    }
+}

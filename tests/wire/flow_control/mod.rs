@@ -1,0 +1,4 @@
+//! Slow clients and slow, full or failing disks.
+
+mod backpressure;
+mod disk;

@@ -1,0 +1,4 @@
+//! Input that breaks the rules of its protocol.
+
+mod fuzz_corpus;
+mod listeners;

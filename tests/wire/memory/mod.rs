@@ -1,0 +1,5 @@
+//! Allocations, copies and memory budgets.
+
+mod allocations;
+mod budgets;
+mod large_messages;

@@ -1,0 +1,4 @@
+//! What the server requires of plugins and provides to them.
+
+mod compliance;
+mod session_store;

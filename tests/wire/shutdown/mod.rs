@@ -1,0 +1,4 @@
+//! Graceful shutdown.
+
+mod clients;
+mod consumers;

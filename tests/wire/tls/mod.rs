@@ -1,0 +1,3 @@
+//! TLS listeners and client certificates.
+
+mod listeners;

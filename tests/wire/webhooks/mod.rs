@@ -1,0 +1,6 @@
+//! Delivery of events to webhooks.
+
+mod batches;
+mod faults;
+mod patterns;
+pub(crate) mod subscriptions;
