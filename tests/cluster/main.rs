@@ -31,5 +31,5 @@ mod standby;
 mod stops;
 mod storage_faults;
 #[allow(dead_code, reason = "the wire tests use the rest")]
-#[path = "../wire/tls_authority.rs"]
+#[path = "../wire/tls/authority.rs"]
 mod tls_authority;

@@ -42,5 +42,4 @@ mod simple;
 mod stomp;
 mod storage;
 mod tls;
-mod tls_authority;
 mod webhooks;

@@ -6,7 +6,7 @@ use std::fs;
 use harness::gateway::run;
 
 use super::recordings::Release;
-use crate::tls_authority::Authority;
+use crate::tls::authority::Authority;
 
 const SECRET: &str = "a shared secret of 32 bytes or more";
 /// An Ed25519 key.

@@ -9,7 +9,7 @@ use harness::peers::mqtt::*;
 use harness::{Gateway, Options};
 
 use super::{start, subscriber};
-use crate::tls_authority::{Authority, tls_setting};
+use crate::tls::authority::{Authority, tls_setting};
 
 #[test]
 fn http_serves_mqtt_only_while_a_tcp_listener_is_on() {

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::{NONE, VERSIONS, call, start, subscriber};
 use crate::access::fixture::{Fixture, jwt};
-use crate::tls_authority::{self, Authority, tls_setting};
+use crate::tls::authority::{self, Authority, tls_setting};
 
 const EVERYTHING: &str = "permissions = [{ vhost = '*', configure = '.*', write = '.*', read = '.*' }]";
 
@@ -64,7 +64,7 @@ fn client_certificate_logs_in() {
     ));
     let open = |name: &str| {
         let stream =
-            tls_authority::connect(&gateway.address("mqtts"), &authority, Some(&authority.certify(name)));
+            authority::connect(&gateway.address("mqtts"), &authority, Some(&authority.certify(name)));
         Connect { user: Some("anything".to_owned()), ..v5("") }.over(stream)
     };
     let mut sensor = open("sensor").expect("accepted");
@@ -87,7 +87,7 @@ fn password_overrides_a_certificate_unless_the_certificate_is_preferred() {
              [listeners.mqtts]\naddr = '127.0.0.1:0'\ntls = {tls}\n"
         ));
         let may_write = ["DVES_USER", "ann"].map(|user| {
-            let stream = tls_authority::connect(&gateway.address("mqtts"), &authority, Some(&certificate));
+            let stream = authority::connect(&gateway.address("mqtts"), &authority, Some(&certificate));
             let mut client = v5("").with_login(user, "secret").over(stream).ok()?;
             Some(client.try_publish(&message("locks", "x")).is_ok())
         });

@@ -8,7 +8,7 @@ use framegate_client::{Error, Tls};
 use harness::{Gateway, Options};
 
 use super::options;
-use crate::tls_authority::{Authority, tls_setting};
+use crate::tls::authority::{Authority, tls_setting};
 
 fn trusting(authority: &Authority) -> Tls {
     Tls::new().root_certificates(fs::read(&authority.file).expect("read"))

@@ -8,7 +8,7 @@ use harness::gateway::run;
 use harness::{Gateway, Options, wait_until};
 use rustls::HandshakeKind;
 
-use crate::tls_authority::{
+use crate::tls::authority::{
     Authority, CertificateFiles, NUMERIC_STRING, PSEUDONYM, UTF8_STRING, X121_ADDRESS, client_config,
     connect, connect_with, log_in, read_method, tls_setting, write_pem,
 };

@@ -1,3 +1,4 @@
 //! TLS listeners and client certificates.
 
+pub(crate) mod authority;
 mod listeners;

@@ -15,7 +15,7 @@ use super::logins::{
 use super::rules::Model;
 use super::steps::{Revoker, Step};
 use crate::operations::identity::reload;
-use crate::tls_authority::{self, Authority, CertificateFiles, TlsStream, tls_setting};
+use crate::tls::authority::{self, Authority, CertificateFiles, TlsStream, tls_setting};
 
 /// Half of this exceeds the stored sessions and open MQTT connections that the other steps need.
 pub(super) const SESSIONS_MAX: usize = 140;
@@ -103,7 +103,7 @@ impl Server {
 
     /// Connects to the listener `mqtts` with the client certificate.
     pub(super) fn connect_with_certificate(&self) -> TlsStream {
-        let stream = tls_authority::connect(&self.address("mqtts"), &self.authority, Some(&self.certificate));
+        let stream = authority::connect(&self.address("mqtts"), &self.authority, Some(&self.certificate));
         stream.sock.set_read_timeout(Some(WAIT_MAX)).expect("set the timeout");
         stream.sock.set_nodelay(true).expect("set TCP_NODELAY");
         stream

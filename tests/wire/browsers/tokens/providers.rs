@@ -11,7 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 use harness::sse::Sse;
 
 use super::*;
-use crate::tls_authority::Authority;
+use crate::tls::authority::Authority;
 
 /// A signing key, with its modulus and exponent.
 static KEY: LazyLock<(EncodingKey, PublicKeyComponents<Vec<u8>>)> = LazyLock::new(|| {

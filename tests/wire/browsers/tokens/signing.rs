@@ -4,7 +4,7 @@ use aws_lc_rs::encoding::AsDer as _;
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _};
 
 use super::*;
-use crate::tls_authority::write_pem;
+use crate::tls::authority::write_pem;
 
 /// Runs the command in the server's directory. Returns the token, or the error.
 fn jwt_sign(gateway: &Gateway, flags: &str) -> Result<String, String> {

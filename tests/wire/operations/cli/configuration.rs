@@ -2,7 +2,7 @@
 
 use harness::gateway::run;
 
-use crate::tls_authority::{Authority, tls_setting};
+use crate::tls::authority::{Authority, tls_setting};
 
 /// Runs `--check` on a file, and returns the effective configuration or the error.
 pub(super) fn check(file: impl AsRef<[u8]>, env: &[(&str, &str)], flags: &[&str]) -> Result<String, String> {

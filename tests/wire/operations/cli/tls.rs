@@ -3,7 +3,7 @@
 use harness::{Gateway, Options};
 
 use super::Cli;
-use crate::tls_authority::{Authority, CertificateFiles, tls_setting};
+use crate::tls::authority::{Authority, CertificateFiles, tls_setting};
 
 /// Starts a server whose `cloudevents` listener has TLS, and whose `http` listener has none.
 fn start(files: &CertificateFiles) -> Gateway {

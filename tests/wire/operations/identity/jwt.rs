@@ -12,7 +12,7 @@ use harness::websocket::Ws;
 use jsonwebtoken::{Algorithm, EncodingKey, Header};
 
 use super::*;
-use crate::tls_authority::write_pem;
+use crate::tls::authority::write_pem;
 
 const ISSUER: &str = "[auth.jwt]\nissuer = 'test'\naudience = 'framegate'\n";
 const SECRET: &str = "a-secret-that-has-at-least-32-bytes";

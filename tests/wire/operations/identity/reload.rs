@@ -7,7 +7,7 @@ use harness::peers::mqtt;
 use harness::wait::WAIT_MAX;
 
 use super::*;
-use crate::tls_authority::{Authority, connect, tls_setting};
+use crate::tls::authority::{Authority, connect, tls_setting};
 
 fn user(name: &str, password: &str) -> String {
     format!("[[auth.users]]\nname = '{name}'\n{password}\n{ALL}")

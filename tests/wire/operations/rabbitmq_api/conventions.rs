@@ -4,7 +4,7 @@ use harness::{Gateway, http};
 use serde_json::{Value, json};
 
 use super::{Server, column};
-use crate::tls_authority::{Authority, tls_setting};
+use crate::tls::authority::{Authority, tls_setting};
 
 #[test]
 fn listener_is_off_by_default() {

@@ -23,7 +23,7 @@ use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
 use super::{admin, call, get, wait_for_ready};
-use crate::tls_authority::{Authority, tls_setting};
+use crate::tls::authority::{Authority, tls_setting};
 
 fn url(remote: &Gateway) -> String {
     format!("amqp://guest:guest@{}", remote.address("amqp"))
