@@ -1,4 +1,4 @@
-//! A blocking EventMesh TCP client that is independent of the server's codec.
+//! A blocking EventMesh TCP client, and EventMesh's HTTP requests. They are independent of the server's codec.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::TcpStream;
@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use serde_json::{Value, json};
+
+use crate::http::{Client, Response};
 
 /// The generation of EventMesh's TCP framing. The two differ in the value of the length field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -250,4 +252,35 @@ pub fn user_agent(purpose: &str, group: &str, user: &str, password: &str) -> Val
 #[must_use]
 pub fn mesh_message(topic: &str, body: &str) -> Value {
     json!({"topic": topic, "properties": {"ttl": "60000"}, "headers": {}, "body": body})
+}
+
+/// Publishes a CloudEvent through EventMesh's HTTP API, and expects it to be accepted.
+#[track_caller]
+pub fn publish(client: &Client, topic: &str, event: &Value) {
+    let reply = client.expect(202, &format!("POST /events/publish?topic={topic}"), event);
+    assert_eq!(reply, json!({"status": "accepted"}));
+}
+
+/// Posts a form of the legacy HTTP protocol, with the headers that the Java SDK sends.
+#[must_use]
+pub fn post_form(
+    client: Client,
+    (user, password): (&str, &str),
+    code: &str,
+    protocol: &str,
+    fields: &[(&str, &str)],
+) -> Response {
+    let headers = [
+        ("code", code),
+        ("protocoltype", protocol),
+        ("idc", "FT"),
+        ("sys", "1234"),
+        ("pid", "1"),
+        ("username", user),
+        ("passwd", password),
+        ("Content-Type", "application/x-www-form-urlencoded; charset=UTF-8"),
+    ];
+    let encode = |text: &str| text.bytes().map(|byte| format!("%{byte:02X}")).collect::<String>();
+    let form: Vec<_> = fields.iter().map(|(name, value)| format!("{name}={}", encode(value))).collect();
+    client.headers(&headers).send_text("POST /", &form.join("&"))
 }

@@ -13,7 +13,7 @@ use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use tempfile::TempDir;
 
-use crate::http;
+use crate::http::{self, Client};
 use crate::wait::{WAIT_MAX, wait_until, wait_until_logged};
 
 /// Options that contain one of these texts, in any case, need the faults, counters or plugins that only the server
@@ -200,6 +200,30 @@ impl Gateway {
             .get(listener)
             .unwrap_or_else(|| panic!("no listener {listener}: {:?}", self.listeners))
             .clone()
+    }
+
+    /// Returns a client of the `http` listener.
+    #[must_use]
+    pub fn http(&self) -> Client {
+        self.http_on("http")
+    }
+
+    /// Returns a client of any HTTP listener.
+    #[must_use]
+    pub fn http_on(&self, listener: &str) -> Client {
+        Client::of_server(self.address(listener), self.listeners.clone(), self.options.server())
+    }
+
+    /// Returns a client of the admin API, whose paths are relative to `/admin/v1`.
+    #[must_use]
+    pub fn admin(&self) -> Client {
+        self.http().admin()
+    }
+
+    /// Returns a client of RabbitMQ's management API, logged in as `guest`, whose paths are relative to `/api`.
+    #[must_use]
+    pub fn rabbitmq(&self) -> Client {
+        self.http_on("amqp-http").under("/api").password("guest", "guest")
     }
 
     /// Returns the listener addresses by name.

@@ -1,8 +1,10 @@
-//! A minimal blocking HTTP/1.1 client that uses one connection per request.
+//! Minimal blocking HTTP/1.1, with one connection per request. Most tests use it through [`Client`].
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
+
+pub use crate::client::Client;
 
 /// A complete response.
 #[derive(Debug, Clone)]
@@ -36,6 +38,32 @@ impl Response {
     pub fn json(&self) -> serde_json::Value {
         serde_json::from_slice(&self.body)
             .unwrap_or_else(|e| panic!("{e} in {:?} {}", self.status, self.text()))
+    }
+
+    /// Like [`Self::json`], but an empty body is null.
+    #[must_use]
+    pub fn json_or_null(&self) -> serde_json::Value {
+        if self.body.is_empty() { serde_json::Value::Null } else { self.json() }
+    }
+
+    /// Returns the cursor in the reply to a publish.
+    #[must_use]
+    pub fn cursor(&self) -> String {
+        self.json()["cursor"].as_str().expect("a cursor").to_owned()
+    }
+
+    /// Asserts that the status is below 300.
+    #[track_caller]
+    pub fn expect_success(self) -> Self {
+        assert!(self.status < 300, "{} {}", self.status, self.text());
+        self
+    }
+
+    /// Asserts the status.
+    #[track_caller]
+    pub fn expect_status(self, status: u16) -> Self {
+        assert_eq!(self.status, status, "{}", self.text());
+        self
     }
 }
 
