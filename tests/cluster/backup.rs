@@ -4,7 +4,7 @@
 mod load;
 
 use harness::gateway::run;
-use harness::sharding::{TWO_SHARDS, get};
+use harness::sharding::TWO_SHARDS;
 use harness::{Gateway, Options, wait_until};
 
 use self::load::{back_up, check_backups_under_load, connect, drain, put, restore_into};
@@ -34,7 +34,7 @@ fn any_node_backs_up_the_shards_of_all_nodes() {
     assert_eq!(code, Some(0), "{error}");
     for node in [&first, &second] {
         wait_until("the handover", || {
-            (get(node, "/clusterz").json()["shards"][1]["owner"] == "g1").then_some(())
+            (node.http().fetch("/clusterz").json()["shards"][1]["owner"] == "g1").then_some(())
         });
         node.wait_until_ready();
     }

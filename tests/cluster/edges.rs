@@ -9,10 +9,10 @@ use std::thread;
 use harness::gateway::run;
 use harness::messagex::MessageX;
 use harness::peers::amqp::Amqp;
-use harness::sharding::{TWO_SHARDS, check_vhost_selection, get, log_in};
+use harness::sharding::{TWO_SHARDS, check_vhost_selection, log_in};
 use harness::sse::Sse;
 use harness::websocket::Ws;
-use harness::{Gateway, Options, http, wait_until};
+use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
 use crate::gateways::{hand_over, options, start, wait_for_owner, wait_until_paused, wait_until_unready};
@@ -30,19 +30,13 @@ fn stop(node: &mut Gateway) {
     assert!(node.wait().success(), "{}", node.log());
 }
 
-fn publish(node: &Gateway, data: &[u8]) -> Value {
-    let response = http::request(&node.address("http"), "POST", "/v1/topics/t/events", &[], data);
-    assert_eq!(response.status, 202, "{}", response.text());
-    response.json()["id"].take()
-}
-
 #[test]
 fn an_edge_serves_every_vhost_and_shows_its_role() {
     let nats = Nats::single();
     let [owner, standby] = start(&nats, TWO_SHARDS);
     let mut edge = Gateway::start_with(edge(&nats, TWO_SHARDS));
     check_vhost_selection(&edge, "via-edge");
-    let roles = [&edge, &owner, &standby].map(|node| get(node, "/clusterz").json()["role"].take());
+    let roles = [&edge, &owner, &standby].map(|node| node.http().fetch("/clusterz").json()["role"].take());
     assert_eq!(roles, ["edge", "owner", "standby"]);
     wait_until("the roles of all nodes", || {
         let (_, table, _) = run(&["nodes", "--url", &owner.address("http")], &[], owner.home());
@@ -90,7 +84,7 @@ fn ephemeral_events_and_filtered_starts_work_through_an_edge() {
             }
         }
     }
-    let stored = publish(&edge, b"x");
+    let stored = edge.http().publish_bytes("t", b"x").expect_status(202).json()["id"].take();
     for from in ["earliest", &cursor] {
         assert_eq!(
             Sse::open(&address, &format!("topic=t&from={from}"), &[]).next_event().json()["id"],
@@ -122,7 +116,7 @@ fn an_edge_neither_creates_nor_claims_a_shard() {
     let config = "shutdown.grace_ms = '1h'\n";
     let [mut owner] = start(&nats, config);
     wait_for_owner(&edge, 0, "g0");
-    let id = publish(&edge, b"x");
+    let id = edge.http().publish_bytes("t", b"x").expect_status(202).json()["id"].take();
     // The owner stops as soon as its clients have gone, although the edge keeps its links open.
     let _clients = [&owner, &edge].map(|node| Amqp::connect(&node.address("amqp")));
     stop(&mut owner);
@@ -140,11 +134,11 @@ fn a_stream_on_an_edge_survives_a_takeover() {
     let [mut first, second] = start(&nats, "");
     let edge = Gateway::start_with(edge(&nats, ""));
     let mut stream = Sse::open(&edge.address("http"), "topic=t", &[]);
-    let id = publish(&first, b"before");
+    let id = first.http().publish_bytes("t", b"before").expect_status(202).json()["id"].take();
     assert_eq!(stream.next_event().json()["id"], id);
     stop(&mut first);
     wait_for_owner(&second, 0, "g1");
-    let id = publish(&second, b"after");
+    let id = second.http().publish_bytes("t", b"after").expect_status(202).json()["id"].take();
     assert_eq!(stream.next_event().json()["id"], id);
 }
 
@@ -183,7 +177,11 @@ fn an_edge_does_not_read_the_log_that_a_standby_reads() {
     const BATCH_BYTES: usize = 2 << 20;
     let nats = Nats::single();
     let [owner] = start(&nats, "");
-    let publish_batch = |node| (0..8).for_each(|_| drop(publish(node, &vec![b'x'; BATCH_BYTES / 8])));
+    let publish_batch = |node: &Gateway| {
+        for _ in 0..8 {
+            node.http().publish_bytes("t", &vec![b'x'; BATCH_BYTES / 8]).expect_status(202);
+        }
+    };
     publish_batch(&owner);
     let (edge, by_edge) = count_received(&nats, edge(&nats, ""));
     let (standby, by_standby) = count_received(&nats, options(&nats, "g1", ""));
@@ -196,16 +194,6 @@ fn an_edge_does_not_read_the_log_that_a_standby_reads() {
     assert!((1..BATCH_BYTES).contains(&received), "the edge received {received} bytes");
 }
 
-fn admin(node: &Gateway, route: &str, body: &Value) -> http::Response {
-    let (method, path) = route.split_once(' ').expect("a method and a path");
-    let (path, body) =
-        (format!("/admin/v1{path}"), if body.is_null() { String::new() } else { body.to_string() });
-    let response =
-        http::request(&node.address("http"), method, &path, &[("Authorization", ADMIN)], body.as_bytes());
-    assert!(response.status < 300, "{route}: {}", response.text());
-    response
-}
-
 #[test]
 fn an_edge_knows_the_stored_users_tokens_and_vhosts_of_each_owner() {
     let (nats, config) = (Nats::single(), "shards = 2\nplacement.shop = 1\n");
@@ -213,27 +201,28 @@ fn an_edge_knows_the_stored_users_tokens_and_vhosts_of_each_owner() {
     let everything = json!([{"vhost": "*", "configure": ".*", "write": ".*", "read": ".*"}]);
     let user =
         json!({"password": "secret", "tags": ["administrator"], "permissions": everything}).to_string();
-    let created = http::request(&first.address("http"), "PUT", "/admin/v1/users/admin", &[], user.as_bytes());
+    let created = first.admin().send_bytes("PUT /users/admin", user.as_bytes());
     assert_eq!(created.status, 201);
     let edge = Gateway::start_with(edge(&nats, config));
     // The edge itself authorizes a handover. Shard 9 does not exist, so 404 means that the caller was accepted.
     let status = |headers: &[(&str, &str)]| {
-        http::request(&edge.address("http"), "POST", "/admin/v1/shards/9/handover", headers, b"").status
+        edge.admin().headers(headers).send_bytes("POST /shards/9/handover", b"").status
     };
     assert_eq!([status(&[]), status(&[("Authorization", ADMIN)])], [401, 404]);
 
-    admin(&first, "PUT /vhosts/shop", &json!({}));
+    first.admin().authorization(ADMIN).put("/vhosts/shop", json!({}));
     let mut client = MessageX::connect(&edge.address("messagex"));
     client.ok("AUTH", json!({"username": "admin", "password": "secret", "vhost": "shop"}));
     client.declare("q");
     drop(client);
-    let token = admin(&edge, "POST /tokens", &json!({"name": "ci", "tags": ["administrator"]})).json();
+    let token =
+        edge.admin().authorization(ADMIN).post("/tokens", json!({"name": "ci", "tags": ["administrator"]}));
     let bearer = format!("Bearer {}", token["token"].as_str().expect("a secret"));
     assert_eq!(status(&[("Authorization", &bearer)]), 404);
 
     stop(&mut first);
     (0..2).for_each(|shard| wait_for_owner(&second, shard, "g1"));
-    admin(&second, "DELETE /tokens/ci", &Value::Null);
+    second.admin().authorization(ADMIN).delete("/tokens/ci");
     assert_eq!([status(&[("Authorization", &bearer)]), status(&[("Authorization", ADMIN)])], [401, 404]);
 }
 
@@ -247,7 +236,7 @@ fn an_edge_has_no_say_in_routes_or_retention() {
     wait_for_owner(&edge, 0, "g1");
     let _standby = Gateway::start_with(options(&nats, "g0", ""));
     wait_until("the route's removal", || {
-        (get(&owner, "/admin/v1/routes").json()["routes"] == json!([])).then_some(())
+        (owner.admin().fetch("/routes").json()["routes"] == json!([])).then_some(())
     });
     assert_eq!(owner.metric("framegate_cluster_settings_differing"), 0.0);
     edge.wait_until_ready();
@@ -319,8 +308,7 @@ fn a_webhook_that_a_jwt_created_through_an_edge_survives_a_takeover() {
     let post = |node: &Gateway, path: &str, token: &str, body: Value| {
         let bearer = format!("Bearer {token}");
         let headers = [("Authorization", bearer.as_str()), ("Content-Type", "application/json")];
-        let response =
-            http::request(&node.address("http"), "POST", path, &headers, body.to_string().as_bytes());
+        let response = node.http().headers(&headers).send_text(&format!("POST {path}"), &body.to_string());
         assert!(response.status < 300, "{}", response.text());
     };
     let (receiver, ann) = (harness::receiver::Receiver::start(), token("ann", "read:topic:t"));
@@ -343,7 +331,7 @@ fn a_stream_that_a_foreign_page_may_have_forged_creates_no_topic_through_an_edge
     let headers = [("Authorization", ADMIN), ("Sec-Fetch-Site", "cross-site")];
     for (headers, expected) in [(&headers[..], 404), (&headers[..1], 200)] {
         let _stream = Sse::open(&edge.address("http"), "topic=t", headers);
-        let shown = http::request(&owner.address("http"), "GET", "/admin/v1/topics/t", &headers[..1], b"");
+        let shown = owner.admin().headers(&headers[..1]).fetch("/topics/t");
         assert_eq!(shown.status, expected, "{headers:?}");
     }
 }
@@ -407,7 +395,7 @@ fn a_revocation_reaches_every_node_and_survives_a_takeover() {
 
     let (path, backend) =
         ("/v1/users/jwt:ann/revoke?vhost=billing", bearer("backend", "tag:revoker write:vhost:billing"));
-    let response = http::request(&edge.address("http"), "POST", path, &[("Authorization", &backend)], b"");
+    let response = edge.http().header("Authorization", &backend).send_bytes(&format!("POST {path}"), b"");
     assert_eq!(response.status, 204, "{}", response.text());
     let later = bearer("ann", "subscribe:topic:t@billing");
     let statuses = |node: &Gateway| [&earlier, &later].map(|bearer| open(node, bearer).status);

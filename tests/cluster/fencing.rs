@@ -10,11 +10,11 @@ use std::net::TcpStream;
 use harness::amqp_spec::*;
 use harness::messagex::MessageX;
 use harness::peers::amqp::{Amqp, args};
-use harness::sharding::{get, log_in};
+use harness::sharding::log_in;
 use harness::sse::Sse;
 use harness::wait::WAIT_MAX;
 use harness::websocket::Ws;
-use harness::{Gateway, http, wait_until};
+use harness::{Gateway, wait_until};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
@@ -30,24 +30,14 @@ const ADMIN: &str = "Basic YWRtaW46c2VjcmV0";
 const LEASE_LOST: &str = "does not confirm this node's lease";
 const PEEK_SHOP: &str = "GET /queues/q/messages?vhost=shop";
 
-fn send(node: &Gateway, authorization: &str, route: &str, body: &Value) -> http::Response {
-    let (method, path) = route.split_once(' ').expect("a method and a path");
-    let (path, body) =
-        (format!("/admin/v1{path}"), if body.is_null() { String::new() } else { body.to_string() });
-    http::request(&node.address("http"), method, &path, &[("Authorization", authorization)], body.as_bytes())
-}
-
-fn admin(node: &Gateway, route: &str, body: Value) -> http::Response {
-    let response = send(node, ADMIN, route, &body);
-    assert!(response.status < 300, "{route}: {}\n{}", response.text(), node.log());
-    response
-}
-
 /// Creates a token with all rights, and returns its secret.
 fn create_token(node: &Gateway, name: &str) -> String {
     let permissions = json!([{"vhost": "*", "configure": ".*", "write": ".*", "read": ".*"}]);
     let token = json!({"name": name, "tags": ["administrator"], "permissions": permissions});
-    admin(node, "POST /tokens", token).json()["token"].as_str().expect("a secret").to_owned()
+    node.admin().authorization(ADMIN).ok("POST /tokens", &token)["token"]
+        .as_str()
+        .expect("a secret")
+        .to_owned()
 }
 
 fn bearer(token: &str) -> String {
@@ -82,9 +72,9 @@ fn assert_silent(name: &str, socket: &TcpStream) {
 
 /// These round trips also give a node the time to handle the requests that were sent before.
 fn assert_probes_answer(node: &Gateway) {
-    assert!(get(node, "/readyz").text().starts_with("paused: "));
+    assert!(node.http().fetch("/readyz").text().starts_with("paused: "));
     for path in ["/healthz", "/readyz", "/clusterz", "/metrics"] {
-        assert_eq!(get(node, path).status, 200, "{path}");
+        assert_eq!(node.http().fetch(path).status, 200, "{path}");
     }
 }
 
@@ -190,15 +180,14 @@ fn a_replaced_owner_confirms_nothing_and_accepts_no_revoked_token() {
     partition.cut_all();
     wait_for_owner(&new, 0, "g1");
     // The owner's own view of its lease has ended before the takeover.
-    assert!(get(&old, "/readyz").text().contains(LEASE_LOST));
-    admin(&new, "DELETE /tokens/t", Value::Null);
+    assert!(old.http().fetch("/readyz").text().contains(LEASE_LOST));
+    new.admin().authorization(ADMIN).delete("/tokens/t");
     readers.send_requests();
     let mut peek = begin_get(&old, &bearer(&token), "/queues/transient/messages");
     let mut login = MessageX::connect(&old.address("messagex"));
     let request = login.try_send("AUTH", json!({"token": token})).expect("sent");
     assert_probes_answer(&old);
-    let metrics =
-        http::request(&old.address("http"), "GET", "/metrics", &[("Authorization", &bearer(&token))], b"");
+    let metrics = old.http().authorization(&bearer(&token)).fetch("/metrics");
     assert!(!metrics.text().contains("queue=\"transient\""));
 
     partition.heal();
@@ -248,7 +237,7 @@ fn a_read_that_fails_with_the_lease_raises_no_alarm() {
     drop(client);
     let owner = owner.restart();
     partition.cut_all();
-    let peek = get(&owner, "/admin/v1/queues/q/messages?max=1");
+    let peek = owner.admin().fetch("/queues/q/messages?max=1");
     assert_eq!(peek.status, 503, "{}", peek.text());
     // The node polls as a standby only after its broker has stopped, and with it the read.
     wait_until("the step down", || owner.log().contains("cannot read the shard's owner").then_some(()));
@@ -257,12 +246,14 @@ fn a_read_that_fails_with_the_lease_raises_no_alarm() {
 
 /// Adds the vhost `shop` with one message in its queue `q`, and returns a token that can read it.
 fn open_shop(node: &Gateway) -> String {
-    admin(node, "PUT /vhosts/shop", json!({}));
+    node.admin().authorization(ADMIN).put("/vhosts/shop", json!({}));
     let token = create_token(node, "old");
     let mut client = messagex(node, json!({"token": token, "vhost": "shop"}));
     client.declare("q");
     client.publish("q", &json!("private"));
-    assert!(send(node, &bearer(&token), PEEK_SHOP, &Value::Null).text().contains("private"));
+    assert!(
+        node.admin().authorization(&bearer(&token)).send(PEEK_SHOP, &Value::Null).text().contains("private")
+    );
     token
 }
 
@@ -276,12 +267,13 @@ fn a_node_that_has_lost_shard_0_follows_later_changes_of_tokens() {
     (0..2).for_each(|shard| wait_for_owner(&second, shard, "g1"));
     first.signal(Signal::SIGCONT);
     (0..2).for_each(|shard| wait_for_owner(&first, shard, "g1"));
-    admin(&second, "POST /shards/1/handover?node=g0", Value::Null);
+    second.admin().authorization(ADMIN).post("/shards/1/handover?node=g0", Value::Null);
 
-    admin(&second, "DELETE /tokens/old", Value::Null);
+    second.admin().authorization(ADMIN).delete("/tokens/old");
     let new = create_token(&second, "new");
     for node in [&first, &second] {
-        let statuses = [&old, &new].map(|token| send(node, &bearer(token), PEEK_SHOP, &Value::Null).status);
+        let statuses = [&old, &new]
+            .map(|token| node.admin().authorization(&bearer(token)).send(PEEK_SHOP, &Value::Null).status);
         assert_eq!(statuses, [401, 200], "{}", first.log());
     }
     assert!(!second.log().contains("not yet applied everywhere"), "{}", first.log());
@@ -293,15 +285,15 @@ fn a_node_that_cannot_follow_shard_0_serves_no_client_once_a_revocation_has_succ
     let partition = Partition::new(&nats);
     let first = Gateway::start_with(options(&nats, "g0", &config));
     let stale = Gateway::start_with(partition.route(options(&nats, "g1", &config)));
-    admin(&first, "POST /shards/1/handover?node=g1", Value::Null);
+    first.admin().authorization(ADMIN).post("/shards/1/handover?node=g1", Value::Null);
     wait_for_owner(&first, 1, "g1");
     let token = open_shop(&first);
     let mut revoked = messagex(&stale, json!({"token": token, "vhost": "shop"}));
     let mut innocent = amqp(&stale, "shop");
 
     partition.cut_shard_0();
-    admin(&first, "DELETE /tokens/old", Value::Null);
-    assert!(get(&stale, "/readyz").text().contains("the users and vhosts of node g1 are stale"));
+    first.admin().authorization(ADMIN).delete("/tokens/old");
+    assert!(stale.http().fetch("/readyz").text().contains("the users and vhosts of node g1 are stale"));
     revoked.try_send("QUEUE_PURGE", json!({"name": "q"})).expect("sent");
     innocent.send_declare(1, "q", PASSIVE, &[]);
     let peeks =
@@ -318,7 +310,15 @@ fn a_node_that_cannot_follow_shard_0_serves_no_client_once_a_revocation_has_succ
     let farewell = read_rest(revoked.socket());
     assert!(!farewell.contains("\"success\":true"), "{farewell}");
     innocent.expect_method(QUEUE_DECLARE_OK);
-    assert!(admin(&first, PEEK_SHOP, Value::Null).text().contains("private"));
+    assert!(
+        first
+            .admin()
+            .authorization(ADMIN)
+            .send(PEEK_SHOP, &Value::Null)
+            .expect_success()
+            .text()
+            .contains("private")
+    );
     stale.wait_until_ready();
 }
 
@@ -330,7 +330,7 @@ fn a_login_through_a_standby_finds_a_vhost_and_a_user_that_were_just_added() {
         // This client connects before its vhost exists.
         let mut early = MessageX::connect(&standby.address("messagex"));
         early.ok("PING", json!({}));
-        admin(&standby, &format!("PUT /vhosts/{name}"), json!({}));
+        standby.admin().authorization(ADMIN).put(&format!("/vhosts/{name}"), json!({}));
         amqp(&standby, name);
         early.ok("AUTH", json!({"token": create_token(&standby, name), "vhost": name}));
     }
@@ -351,7 +351,7 @@ fn the_clients_of_a_hung_standby_lose_their_messages_and_locks() {
     socket.subscribe("s", "t");
     let _stream = Sse::open(&hung.address("http"), "topic=t", &[]);
     let connections = || {
-        let list = get(&owner, "/admin/v1/connections").json()["connections"].take();
+        let list = owner.admin().fetch("/connections").json()["connections"].take();
         list.as_array().expect("a list").iter().filter(|row| row["peer"].is_string()).count()
     };
     assert_eq!(connections(), 4);

@@ -1,7 +1,6 @@
 //! Starts gateways that share a log, and waits for their states.
 
 use harness::gateway::run;
-use harness::sharding::get;
 use harness::{Gateway, Options, wait_until};
 
 use crate::nats::Nats;
@@ -28,20 +27,24 @@ pub(crate) fn start<const N: usize>(nats: &Nats, config: &str) -> [Gateway; N] {
 }
 
 pub(crate) fn wait_for_owner(gateway: &Gateway, shard: usize, owner: &str) {
-    wait_until(owner, || (get(gateway, "/clusterz").json()["shards"][shard]["owner"] == owner).then_some(()));
+    wait_until(owner, || {
+        (gateway.http().fetch("/clusterz").json()["shards"][shard]["owner"] == owner).then_some(())
+    });
     gateway.wait_until_ready();
 }
 
 pub(crate) fn wait_until_unready(gateway: &Gateway, cause: &str) {
     wait_until(cause, || {
-        Some(get(gateway, "/readyz")).filter(|ready| ready.status == 503 && ready.text().contains(cause))
+        Some(gateway.http().fetch("/readyz"))
+            .filter(|ready| ready.status == 503 && ready.text().contains(cause))
     });
 }
 
 /// Waits until the gateway makes its clients wait, but still reports that it is ready.
 pub(crate) fn wait_until_paused(gateway: &Gateway, cause: &str) {
     wait_until(cause, || {
-        Some(get(gateway, "/readyz")).filter(|ready| ready.status == 200 && ready.text().contains(cause))
+        Some(gateway.http().fetch("/readyz"))
+            .filter(|ready| ready.status == 200 && ready.text().contains(cause))
     });
 }
 

@@ -1,7 +1,6 @@
 //! What a cluster tells load balancers and operators about its health.
 
 use harness::gateway::run;
-use harness::sharding::get;
 use harness::{Gateway, wait_until};
 
 use crate::fencing::partition::Partition;
@@ -18,7 +17,7 @@ fn a_node_stays_ready_for_as_long_as_its_clients_wait() {
     let expect_outage = |cause: &str, code: &str| {
         wait_until_paused(&standby, cause);
         wait_until_unready(&standby, cause);
-        assert_eq!(get(&standby, "/readyz").json()["code"], code);
+        assert_eq!(standby.http().fetch("/readyz").json()["code"], code);
     };
 
     partition.cut_all();

@@ -1,7 +1,7 @@
 //! Users and vhosts in a cluster whose shards run on different nodes.
 
 use harness::messagex::{Failure, MessageX};
-use harness::{Gateway, http, wait_until};
+use harness::{Gateway, wait_until};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
@@ -11,18 +11,6 @@ use crate::nats::Nats;
 const PLACEMENT: &str = "shards = 2\n[placement]\nshop = 1\n";
 /// `admin:secret`.
 const ADMIN: &str = "Basic YWRtaW46c2VjcmV0";
-
-fn send(node: &Gateway, authorization: Option<&str>, route: &str, body: &Value) -> http::Response {
-    let (method, path) = route.split_once(' ').expect("a method and a path");
-    let headers: Vec<_> = authorization.iter().map(|value| ("Authorization", *value)).collect();
-    let body = if body.is_null() { String::new() } else { body.to_string() };
-    http::request(&node.address("http"), method, &format!("/admin/v1{path}"), &headers, body.as_bytes())
-}
-
-fn admin(node: &Gateway, route: &str, body: Value) {
-    let response = send(node, Some(ADMIN), route, &body);
-    assert!(response.status < 300, "{route}: {}", response.text());
-}
 
 fn try_log_in(node: &Gateway, user: &str, password: &str) -> Result<MessageX, Failure> {
     let mut client = MessageX::connect(&node.address("messagex"));
@@ -35,7 +23,10 @@ fn assert_closed(mut client: MessageX, reason: &str) {
 }
 
 fn move_shard_1(nodes: &[Gateway], authorization: Option<&str>) {
-    let response = send(&nodes[0], authorization, "POST /shards/1/handover?node=g1", &Value::Null);
+    let response = nodes[0]
+        .admin()
+        .authorization(authorization.unwrap_or_default())
+        .send("POST /shards/1/handover?node=g1", &Value::Null);
     assert!(response.status < 300, "{}", response.text());
     nodes.iter().for_each(|node| wait_for_owner(node, 1, "g1"));
 }
@@ -48,27 +39,33 @@ fn changes_reach_every_node_and_survive_a_takeover_and_a_restart() {
     let [mut first, second] = nodes;
     let everything = json!([{"vhost": "*", "configure": ".*", "write": ".*", "read": ".*"}]);
     let user = json!({"password": "secret", "tags": ["administrator"], "permissions": everything});
-    assert_eq!(send(&second, None, "PUT /users/admin", &user).status, 201);
-    admin(&second, "PUT /vhosts/shop", json!({}));
+    assert_eq!(second.admin().send("PUT /users/admin", &user).status, 201);
+    second.admin().authorization(ADMIN).put("/vhosts/shop", json!({}));
     // This request runs on shard 1, whose node sends the change to shard 0.
-    admin(&first, "PUT /users/ann?vhost=shop", json!({"password": "first", "permissions": everything}));
+    first
+        .admin()
+        .authorization(ADMIN)
+        .put("/users/ann?vhost=shop", json!({"password": "first", "permissions": everything}));
 
-    assert_eq!(send(&second, None, "GET /queues?vhost=shop", &Value::Null).status, 401);
+    assert_eq!(second.admin().fetch("/queues?vhost=shop").status, 401);
     let mut clients = [&first, &second].map(|node| try_log_in(node, "ann", "first").expect("no delay"));
     clients[0].declare("q");
     clients[1].publish("q", &json!("kept"));
-    admin(&first, "PUT /users/ann", json!({"password": "second"}));
+    first.admin().authorization(ADMIN).put("/users/ann", json!({"password": "second"}));
     clients.into_iter().for_each(|client| assert_closed(client, "the credentials were changed"));
 
     first.terminate();
     assert!(first.wait().success());
     wait_for_owner(&second, 0, "g1");
-    admin(&second, "PUT /users/bob", json!({"password": "first", "permissions": everything}));
+    second
+        .admin()
+        .authorization(ADMIN)
+        .put("/users/bob", json!({"password": "first", "permissions": everything}));
     let first = first.kill_and_restart();
     assert!(try_log_in(&first, "ann", "first").is_err());
     let mut client = try_log_in(&first, "bob", "first").expect("known from the start");
     assert_eq!(client.get("q").expect("a message")["body"], "kept");
-    admin(&first, "DELETE /vhosts/shop", Value::Null);
+    first.admin().authorization(ADMIN).delete("/vhosts/shop");
     assert_closed(client, "the vhost was deleted");
 }
 
@@ -89,8 +86,8 @@ fn nodes_stay_linked_while_they_reload_one_after_the_other() {
         node.signal(Signal::SIGHUP);
         wait_until("the reload", || node.log().contains("reloaded the configuration").then_some(()));
         // Each request opens a link, in one direction or the other.
-        admin(&nodes[0], "GET /queues?vhost=shop", Value::Null);
-        admin(&nodes[1], "GET /queues", Value::Null);
+        nodes[0].admin().authorization(ADMIN).get("/queues?vhost=shop");
+        nodes[1].admin().authorization(ADMIN).get("/queues");
     }
     try_log_in(&nodes[0], "ann", "secret").expect("the new user").declare("q");
 }

@@ -4,7 +4,6 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
 use harness::messagex::MessageX;
-use harness::sharding::get;
 use harness::wait::WAIT_MAX;
 use harness::wait_until;
 use nix::sys::signal::Signal;
@@ -32,7 +31,7 @@ fn the_owner_sees_the_address_that_a_proxy_gives_a_standby() {
     assert_eq!(&status, b"HTTP/1.1 200");
     for peer in ["192.0.2.7:4000", "[2001:db8::7]:4001"] {
         wait_until(peer, || {
-            let listed = get(&owner, "/admin/v1/connections").json();
+            let listed = owner.admin().fetch("/connections").json();
             listed["connections"].as_array()?.iter().any(|row| row["peer"] == peer).then_some(())
         });
     }
@@ -49,14 +48,14 @@ fn draining_nodes_serve_clients_and_leave_the_shard_to_another_standby() {
         client.declare("orders");
         client.publish("orders", &json!("teapot"));
     }
-    assert_eq!(get(&other, "/readyz").status, 200);
+    assert_eq!(other.http().fetch("/readyz").status, 200);
 
     // The other standby is frozen until the draining one has seen the vacancy, so it cannot win by speed.
     other.signal(Signal::SIGSTOP);
     owner.terminate();
     assert!(owner.wait().success());
     wait_until("the vacancy", || {
-        get(&draining, "/clusterz").json()["shards"][0]["owner"].is_null().then_some(())
+        draining.http().fetch("/clusterz").json()["shards"][0]["owner"].is_null().then_some(())
     });
     other.signal(Signal::SIGCONT);
     wait_for_owner(&other, 0, "g2");

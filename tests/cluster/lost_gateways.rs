@@ -9,11 +9,10 @@ use std::thread;
 use harness::amqp_spec::{AUTO_DELETE, DURABLE, PERSISTENT, QUEUE_DECLARE_OK};
 use harness::peers::amqp::{Amqp, Field};
 use harness::peers::stomp::Stomp;
-use harness::sharding::get;
 use harness::sse::Sse;
 use harness::wait::WAIT_MAX;
 use harness::websocket::Ws;
-use harness::{Gateway, Options, http, wait_until};
+use harness::{Gateway, Options, wait_until};
 use nix::sys::signal::Signal;
 use serde_json::json;
 
@@ -70,10 +69,10 @@ fn hold_messages(owner: &Gateway, edge: &Gateway) -> (Amqp, [Sse; 2], Ws) {
 /// Waits until all consumers are gone, and returns the queues that have lost their message.
 fn lost_messages(owner: &Gateway) -> Vec<String> {
     wait_until("the end of the consumers", || {
-        get(owner, "/admin/v1/consumers").json()["consumers"].as_array()?.is_empty().then_some(())
+        owner.admin().fetch("/consumers").json()["consumers"].as_array()?.is_empty().then_some(())
     });
     let is_lost = |queue: &String| {
-        let response = get(owner, &format!("/v1/queues/{queue}/events"));
+        let response = owner.http().fetch(&format!("/v1/queues/{queue}/events"));
         response.status != 200 || response.json() == json!([])
     };
     PROTOCOLS.into_iter().flat_map(queues).filter(is_lost).collect()
@@ -147,14 +146,14 @@ fn answer_poll(owner: &Gateway, edge: &Gateway) -> TcpStream {
 
 fn wait_for_long_poll(owner: &Gateway) {
     wait_until("the long poll", || {
-        let listed = get(owner, "/admin/v1/connections").json();
+        let listed = owner.admin().fetch("/connections").json();
         listed["connections"].as_array()?.iter().any(|row| row["transport"] == "long-poll").then_some(())
     });
 }
 
 /// Waits until the message of `polled` is ready again, and returns the number of its next attempt.
 fn next_attempt(owner: &Gateway) -> Option<u64> {
-    get(owner, "/v1/queues/polled/events?wait=20").json()[0]["framegateattempt"].as_u64()
+    owner.http().fetch("/v1/queues/polled/events?wait=20").json()[0]["framegateattempt"].as_u64()
 }
 
 #[test]
@@ -183,7 +182,7 @@ fn an_http_pull_that_is_answered_through_a_frozen_edge_uses_no_attempt() {
     let nats = Nats::single();
     let [owner, edge] = start(&nats, identity);
     let call = |method, path, body: &str| {
-        http::request(&owner.address("bunqueue-http"), method, path, &[], body.as_bytes()).json()
+        owner.http_on("bunqueue-http").send_bytes(&format!("{method} {path}"), body.as_bytes()).json()
     };
     let path = "/queues/q/jobs?timeout=20000";
     let mut pull = TcpStream::connect(edge.address("bunqueue-http")).expect("a connection");
@@ -199,7 +198,7 @@ fn stops_of_edges_do_not_dead_letter_the_event_of_an_eventmesh_stream() {
     let nats = Nats::single();
     let owner = Gateway::start_with(options(&nats, "g0", ""));
     let post = |path: &str, body: &str| {
-        http::request(&owner.address("eventmesh-http"), "POST", path, &[], body.as_bytes()).status
+        owner.http_on("eventmesh-http").send_bytes(&format!("POST {path}"), body.as_bytes()).status
     };
     assert_eq!(post("/events/subscribe", r#"{"clientId": "c", "topic": "t", "mode": "BROADCAST"}"#), 200);
     let event = r#"{"specversion": "1.0", "id": "held", "source": "/t", "type": "kind", "data": {"n": 1}}"#;

@@ -9,7 +9,6 @@ use std::process::{Child, Command};
 use framegate_storage::{ShardId, ShardStore};
 use framegate_storage_jetstream::JetStreamStore;
 use harness::gateway::{binary, run};
-use harness::sharding::get;
 use harness::{Gateway, Options, http, wait_until};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -51,7 +50,7 @@ fn the_only_stream_is_not_created_again_without_the_command() {
     stream_api(&nats, "PURGE", "0");
     assert_lost(&gateway, 0, "was purged");
     expect_exit(&gateway, &["recreate-shard", "0"], 0);
-    assert_eq!(get(&gateway.kill_and_restart(), "/clusterz").json()["shards"][0]["owner"], "g0");
+    assert_eq!(gateway.kill_and_restart().http().fetch("/clusterz").json()["shards"][0]["owner"], "g0");
 }
 
 #[test]
@@ -71,7 +70,7 @@ fn a_purged_stream_with_later_writes_must_be_deleted_first() {
     assert_advice();
     stream_api(&nats, "DELETE", "1");
     expect_exit(&gateway, &["recreate-shard", "1"], 0);
-    assert_eq!(get(&gateway.kill_and_restart(), "/admin/v1/queues/q?vhost=shop").status, 404);
+    assert_eq!(gateway.kill_and_restart().admin().fetch("/queues/q?vhost=shop").status, 404);
 }
 
 #[test]
@@ -94,7 +93,7 @@ fn a_stream_that_an_older_gateway_created_again_is_refused() {
     store.shutdown().expect("a release");
     assert_lost(&gateway, 1, "holds another log");
     expect_exit(&gateway, &["recreate-shard", "1", "--keep-replacement"], 0);
-    assert_eq!(get(&gateway.kill_and_restart(), "/admin/v1/queues/q?vhost=shop").status, 404);
+    assert_eq!(gateway.kill_and_restart().admin().fetch("/queues/q?vhost=shop").status, 404);
 }
 
 #[test]
@@ -266,9 +265,7 @@ fn a_starting_gateway_waits_for_nats_until_it_is_stopped() {
     nats.restart(0);
     let ports = wait_until("the ports file", || waiting.read("ports.json").parse::<Value>().ok());
     let address = ports["http"].as_str().expect("an address");
-    wait_until("readiness", || {
-        (http::request(address, "GET", "/readyz", &[], b"").status == 200).then_some(())
-    });
+    wait_until("readiness", || (http::Client::new(address).fetch("/readyz").status == 200).then_some(()));
 }
 
 #[test]

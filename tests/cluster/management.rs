@@ -1,23 +1,15 @@
 //! The admin API through any node of a cluster whose shards run on different nodes.
 
 use harness::sharding::{TWO_SHARDS, log_in};
-use harness::{Gateway, http, wait_until};
+use harness::{Gateway, wait_until};
 use serde_json::{Value, json};
 
 use crate::gateways::{start, wait_for_owner};
 use crate::nats::Nats;
 
-fn call(node: &Gateway, method: &str, path: &str, body: &Value) -> Value {
-    let text = if body.is_null() { String::new() } else { body.to_string() };
-    let response =
-        http::request(&node.address("http"), method, &format!("/admin/v1{path}"), &[], text.as_bytes());
-    assert!(response.status < 300, "{method} {path}: {}", response.text());
-    response.json()
-}
-
 /// Returns two fields of each row of a list.
 fn rows(node: &Gateway, list: &str, query: &str, fields: [&str; 2]) -> Value {
-    let page = call(node, "GET", &format!("/{list}?{query}"), &Value::Null);
+    let page = node.admin().get(&format!("/{list}?{query}"));
     page[list].as_array().expect("a list").iter().map(|row| json!(fields.map(|field| &row[field]))).collect()
 }
 
@@ -25,12 +17,12 @@ fn rows(node: &Gateway, list: &str, query: &str, fields: [&str; 2]) -> Value {
 fn every_node_lists_and_changes_all_shards() {
     let nats = Nats::single();
     let mut nodes: [Gateway; 3] = start(&nats, TWO_SHARDS);
-    call(&nodes[0], "POST", "/shards/1/handover?node=g1", &Value::Null);
+    nodes[0].admin().post("/shards/1/handover?node=g1", Value::Null);
     nodes.iter().for_each(|node| wait_for_owner(node, 1, "g1"));
     let standby = &nodes[2];
     for vhost in ["%2F", "billing"] {
-        call(standby, "POST", &format!("/queues?vhost={vhost}"), &json!({"name": "q"}));
-        call(standby, "POST", &format!("/queues/q/publish?vhost={vhost}"), &json!({"data": "x"}));
+        standby.admin().post(&format!("/queues?vhost={vhost}"), json!({"name": "q"}));
+        standby.admin().post(&format!("/queues/q/publish?vhost={vhost}"), json!({"data": "x"}));
     }
     let mut client = log_in(standby, "billing");
     client.consume("q", 1);
@@ -42,7 +34,7 @@ fn every_node_lists_and_changes_all_shards() {
             rows(node, "queues", "all_vhosts", ["vhost", "node"]),
             json!([["/", "g0"], ["billing", "g1"]])
         );
-        let totals = call(node, "GET", "/overview?all_vhosts", &Value::Null)["totals"].take();
+        let totals = node.admin().get("/overview?all_vhosts")["totals"].take();
         assert_eq!([&totals["ready"], &totals["unacked"]], [1, 1]);
         wait_until("all nodes", || (rows(node, "nodes", "", ["name", "shards"]) == expected).then_some(()));
     }
@@ -51,7 +43,7 @@ fn every_node_lists_and_changes_all_shards() {
     let peer = client.socket().local_addr().expect("an address").to_string();
     let consumers = rows(&nodes[0], "consumers", "all_vhosts", ["connection", "peer"]);
     assert_eq!(consumers[0][1], peer);
-    call(&nodes[0], "DELETE", &format!("/connections/{}?vhost=billing", consumers[0][0]), &Value::Null);
+    nodes[0].admin().delete(&format!("/connections/{}?vhost=billing", consumers[0][0]));
     let expected = json!([["/", 1], ["billing", 1]]);
     let depths = |node: &Gateway| rows(node, "queues", "all_vhosts", ["vhost", "ready"]);
     wait_until("the requeue", || (depths(standby) == expected).then_some(()));
@@ -60,8 +52,7 @@ fn every_node_lists_and_changes_all_shards() {
     assert!(nodes[1].wait().success());
     wait_until("the takeover", || {
         // A request that overlaps the takeover may fail with 503.
-        let response =
-            http::request(&nodes[2].address("http"), "GET", "/admin/v1/queues?all_vhosts", &[], b"");
+        let response = nodes[2].admin().fetch("/queues?all_vhosts");
         (response.status == 200).then_some(())
     });
     assert_eq!(depths(&nodes[2]), expected);

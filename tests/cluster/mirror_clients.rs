@@ -32,21 +32,6 @@ fn partitioned_cluster(nats: &Nats) -> (Gateway, Gateway, Partition) {
     (owner, standby, partition)
 }
 
-fn send(node: &Gateway, listener: &str, authorization: &str, route: &str, body: &Value) -> http::Response {
-    let (method, path) = route.split_once(' ').expect("a method and a path");
-    let body = if body.is_null() { String::new() } else { body.to_string() };
-    let headers = [("Authorization", authorization), ("Content-Type", "application/json")];
-    http::request(&node.address(listener), method, path, &headers, body.as_bytes())
-}
-
-/// Sends a request to the admin API, or to RabbitMQ's if its path starts with `/api/`.
-fn admin(node: &Gateway, route: &str, body: &Value) -> Value {
-    let listener = if route.contains(" /api/") { "amqp-http" } else { "http" };
-    let response = send(node, listener, &format!("Bearer {ADMIN}"), route, body);
-    assert!(response.status < 300, "{route}: {}", response.text());
-    serde_json::from_slice(&response.body).unwrap_or_default()
-}
-
 fn permissions(read: &str) -> Value {
     json!([{"vhost": "*", "configure": ".*", "write": ".*", "read": read}])
 }
@@ -55,7 +40,7 @@ fn permissions(read: &str) -> Value {
 fn create_user(node: &Gateway, name: &str, connections_max: Option<u32>) {
     let user =
         json!({"password": "secret", "permissions": permissions(".*"), "connections_max": connections_max});
-    admin(node, &format!("PUT /admin/v1/users/{name}"), &user);
+    node.admin().token(ADMIN).ok(&format!("PUT /users/{name}"), &user);
 }
 
 /// `ann:secret` and `bob:secret`.
@@ -65,7 +50,7 @@ const BOB: &str = "Basic Ym9iOnNlY3JldA==";
 /// Creates a token, and returns its `Authorization` header.
 fn create_token(node: &Gateway, name: &str, read: &str) -> String {
     let token =
-        admin(node, "POST /admin/v1/tokens", &json!({"name": name, "permissions": permissions(read)}));
+        node.admin().token(ADMIN).post("/tokens", json!({"name": name, "permissions": permissions(read)}));
     format!("Bearer {}", token["token"].as_str().expect("a secret"))
 }
 
@@ -95,13 +80,9 @@ fn closing_detail(stream: &mut Sse) -> Value {
     notice.expect("a notice").json()["detail"].take()
 }
 
-fn publish(node: &Gateway) {
-    admin(node, "POST /v1/topics/news/events", &json!({}));
-}
-
 /// Lists the connections of `ann` and `bob` by the name of their gateway.
 fn clients(node: &Gateway) -> Vec<Value> {
-    let list = admin(node, "GET /admin/v1/connections", &Value::Null)["connections"].take();
+    let list = node.admin().token(ADMIN).get("/connections")["connections"].take();
     let mut rows: Vec<_> = list
         .as_array()
         .expect("a list")
@@ -126,13 +107,13 @@ fn described_clients(node: &Gateway, count: usize) -> Vec<Value> {
 }
 
 fn hand_over(nodes: &[Gateway], to: &str) {
-    admin(&nodes[0], &format!("POST /admin/v1/shards/0/handover?node={to}"), &Value::Null);
+    nodes[0].admin().token(ADMIN).post(&format!("/shards/0/handover?node={to}"), Value::Null);
     nodes.iter().for_each(|node| wait_for_owner(node, 0, to));
 }
 
 fn refresh(node: &Gateway, stream: &Sse, authorization: &str) -> u16 {
     let route = format!("POST /v1/sse/refresh?stream={}", stream.header("framegate-stream").expect("an id"));
-    send(node, "http", authorization, &route, &Value::Null).status
+    node.http().authorization(authorization).send(&route, &Value::Null).status
 }
 
 #[test]
@@ -142,7 +123,7 @@ fn any_gateway_lists_and_closes_the_streams_of_all_even_after_a_takeover() {
     create_user(&nodes[0], "ann", None);
     let [mut first, mut second] = [&nodes[1], &nodes[2]].map(|node| stream(node, ANN));
     assert_eq!(column(&clients(&nodes[0]), "node"), json!(["g1", "g2"]));
-    publish(&nodes[0]);
+    nodes[0].http().token(ADMIN).publish_json("news", &json!({})).expect_success();
     second.next_event();
 
     let rows = described_clients(&nodes[1], 2);
@@ -153,14 +134,14 @@ fn any_gateway_lists_and_closes_the_streams_of_all_even_after_a_takeover() {
     assert!(row["bytes_out"].as_u64() > Some(0), "{row}");
     assert_ne!(rows[0]["id"], row["id"]);
     assert!(rows.iter().all(|row| row["id"].as_u64().is_some_and(|id| id < 1 << 53)), "{rows:?}");
-    let listed = admin(&nodes[2], "GET /api/connections?columns=node&sort=node", &Value::Null);
+    let listed = nodes[2].http_on("amqp-http").token(ADMIN).get("/api/connections?columns=node&sort=node");
     assert_eq!(listed, json!([{"node": "g1"}, {"node": "g2"}]));
 
     hand_over(&nodes, "g1");
     assert_eq!(column(&described_clients(&nodes[0], 2), "id"), column(&rows, "id"));
-    admin(&nodes[0], &format!("DELETE /admin/v1/connections/{}?reason=bye", row["id"]), &Value::Null);
+    nodes[0].admin().token(ADMIN).delete(&format!("/connections/{}?reason=bye", row["id"]));
     assert_eq!(closing_detail(&mut second), "bye");
-    admin(&nodes[2], "DELETE /api/connections/username/ann", &Value::Null);
+    nodes[2].http_on("amqp-http").token(ADMIN).delete("/api/connections/username/ann");
     assert_eq!(closing_detail(&mut first), "Closed via management plugin");
     wait_until("an empty list", || clients(&nodes[0]).is_empty().then_some(()));
 }
@@ -205,13 +186,13 @@ fn connection_limits_count_all_gateways_and_survive_a_takeover() {
 
     // This stream opens before the vhost has a limit, and is then above it.
     let mut unlimited = stream(&nodes[2], BOB);
-    admin(&nodes[0], "PUT /admin/v1/limits", &json!({"connections_max": 2}));
+    nodes[0].admin().token(ADMIN).put("/limits", json!({"connections_max": 2}));
     assert_refused(BOB, "2 connections per vhost");
     hand_over(&nodes, "g1");
     described_clients(&nodes[1], 3);
     assert_refused(ANN, "2 connections per user");
     assert_refused(BOB, "2 connections per vhost");
-    publish(&nodes[1]);
+    nodes[1].http().token(ADMIN).publish_json("news", &json!({})).expect_success();
     kept.next_event();
     unlimited.next_event();
 
@@ -228,17 +209,17 @@ fn stream_is_renewed_through_any_gateway_and_then_follows_its_new_credentials() 
     let mut renewed = stream(&nodes[1], ANN);
     let narrow = create_token(&nodes[0], "ann", "^news$");
     assert_eq!([narrow.as_str(), BOB].map(|login| refresh(&nodes[2], &renewed, login)), [403, 404]);
-    admin(&nodes[0], "DELETE /admin/v1/tokens/ann", &Value::Null);
+    nodes[0].admin().token(ADMIN).delete("/tokens/ann");
 
     let token = create_token(&nodes[0], "ann", ".*");
     let mut unchanged = stream(&nodes[1], ANN);
     assert_eq!(nodes.each_ref().map(|node| refresh(node, &renewed, &token)), [204; 3]);
-    admin(&nodes[2], "PUT /admin/v1/users/ann", &json!({"password": "another"}));
+    nodes[2].admin().token(ADMIN).put("/users/ann", json!({"password": "another"}));
     assert_eq!(closing_detail(&mut unchanged), "the credentials were changed");
-    publish(&nodes[0]);
+    nodes[0].http().token(ADMIN).publish_json("news", &json!({})).expect_success();
     renewed.next_event();
 
-    admin(&nodes[2], "DELETE /admin/v1/tokens/ann", &Value::Null);
+    nodes[2].admin().token(ADMIN).delete("/tokens/ann");
     assert_eq!(closing_detail(&mut renewed), "the user or token was deleted");
 }
 
@@ -248,10 +229,10 @@ fn deliveries_of_a_gateway_appear_in_the_flow_and_in_its_metrics() {
     let [owner, standby] = cluster(&nats);
     let (mut subscriber, mut events) = (stream(&standby, &format!("Bearer {ADMIN}")), 0.0);
     wait_until("a rate of deliveries", || {
-        publish(&owner);
+        owner.http().token(ADMIN).publish_json("news", &json!({})).expect_success();
         subscriber.next_event();
         events += 1.0;
-        let flow = admin(&owner, "GET /admin/v1/flow", &Value::Null);
+        let flow = owner.admin().token(ADMIN).get("/flow");
         let is_reading = |node: &Value| {
             node["kind"] == "consumer"
                 && node["name"] == "cloudevents"
@@ -274,10 +255,10 @@ fn websocket_is_listed_once_limited_and_closed() {
     client.subscribe("s", "news");
     let log_id = described_clients(&owner, 1)[0]["log_id"].clone();
     // The client gets a broker connection at the owner only now.
-    admin(&owner, "POST /admin/v1/queues", &json!({"name": "q"}));
+    owner.admin().token(ADMIN).post("/queues", json!({"name": "q"}));
     let reply = client.call(json!({"op": "subscribe", "sub": "c", "queue": "q", "ack": "explicit"}));
     assert_eq!(reply["op"], "ok", "{reply}");
-    let consumers = admin(&second, "GET /admin/v1/consumers", &Value::Null)["consumers"].take();
+    let consumers = second.admin().token(ADMIN).get("/consumers")["consumers"].take();
     let consumer =
         consumers.as_array().expect("a list").iter().find(|row| row["queue"] == "q").expect("a consumer");
     assert_eq!(consumer["protocol"], "cloudevents");
@@ -290,7 +271,7 @@ fn websocket_is_listed_once_limited_and_closed() {
         let messages: Value = std::iter::from_fn(|| refused.receive().ok()).collect();
         assert!(messages.to_string().contains("at most 1 connections per user"), "{messages}");
     }
-    admin(&second, &format!("DELETE /admin/v1/connections/{id}?reason=bye"), &Value::Null);
+    second.admin().token(ADMIN).delete(&format!("/connections/{id}?reason=bye"));
     assert_eq!(client.message()["detail"], "bye");
 }
 
@@ -298,13 +279,13 @@ fn websocket_is_listed_once_limited_and_closed() {
 fn subscribers_of_a_deleted_vhost_learn_the_reason() {
     let nats = Nats::single();
     let [owner, standby] = cluster(&nats);
-    admin(&owner, "PUT /admin/v1/vhosts/shop", &json!({}));
+    owner.admin().token(ADMIN).put("/vhosts/shop", json!({}));
     let mut stream = wait_until("the vhost on the standby", || {
         let path = format!("/v1/sse?topic=news&vhost=shop&access_token={ADMIN}");
         let response = http::open(&standby.address("http"), "GET", &path, &[], b"").expect("a response");
         (response.status == 200).then(|| Sse::of(response))
     });
-    admin(&owner, "DELETE /admin/v1/vhosts/shop", &Value::Null);
+    owner.admin().token(ADMIN).delete("/vhosts/shop");
     let last = std::iter::from_fn(|| stream.try_next().expect("a complete stream")).last().expect("a notice");
     assert_eq!(last.json(), json!({"closing": true, "code": "revoked", "detail": "the vhost was deleted"}));
 }
@@ -317,7 +298,7 @@ fn owner_refuses_a_deleted_user_whose_gateway_has_missed_the_deletion() {
     let mut socket = socket(&standby, ANN);
     assert_eq!(socket.call(json!({"op": "ping"}))["op"], "pong");
     partition.cut_all();
-    admin(&owner, "DELETE /admin/v1/users/ann", &Value::Null);
+    owner.admin().token(ADMIN).delete("/users/ann");
     let event = json!({"specversion": "1.0", "id": "1", "source": "/t", "type": "t"});
     socket.send(json!({"op": "publish", "topic": "news", "event": event}));
     // On a slow machine, the standby's directory may become stale first, which also keeps the publish back.
@@ -331,7 +312,7 @@ fn subscribers_of_a_vhost_are_closed_if_their_gateway_sees_only_its_successor() 
     let start_owner = |node| Gateway::start_with(with_short_lease(options(&nats, node, &config())));
     let (mut owner, partition) = (start_owner("g0"), Partition::new(&nats));
     let standby = Gateway::start_with(partition.route(options(&nats, "g1", &config())));
-    admin(&owner, "PUT /admin/v1/vhosts/shop", &json!({}));
+    owner.admin().token(ADMIN).put("/vhosts/shop", json!({}));
     let mut stream = wait_until("the vhost on the standby", || {
         let path = format!("/v1/sse?topic=news&vhost=shop&access_token={ADMIN}");
         let response = http::open(&standby.address("http"), "GET", &path, &[], b"").expect("a response");
@@ -342,8 +323,8 @@ fn subscribers_of_a_vhost_are_closed_if_their_gateway_sees_only_its_successor() 
     owner.kill();
     let owner = start_owner("g2");
     wait_for_owner(&owner, 0, "g2");
-    admin(&owner, "DELETE /admin/v1/vhosts/shop", &Value::Null);
-    admin(&owner, "PUT /admin/v1/vhosts/shop", &json!({}));
+    owner.admin().token(ADMIN).delete("/vhosts/shop");
+    owner.admin().token(ADMIN).put("/vhosts/shop", json!({}));
     partition.heal();
     assert_eq!(closing_detail(&mut stream), "the vhost was deleted");
 }
@@ -361,7 +342,7 @@ fn idle_consumer_outlives_the_login_that_it_has_replaced() {
     let mut socket = socket(&standby, ANN);
     assert_eq!(socket.call(json!({"op": "subscribe", "sub": "s", "queue": "q"}))["op"], "ok");
     assert_eq!(socket.call(json!({"op": "refresh", "token": bearer.strip_prefix("Bearer ")}))["op"], "ok");
-    admin(&owner, "DELETE /admin/v1/users/ann", &Value::Null);
+    owner.admin().token(ADMIN).delete("/users/ann");
     publisher.publish("q", &json!("later"));
     assert_eq!(socket.message()["event"]["data"], "later");
 }

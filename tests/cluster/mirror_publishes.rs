@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
 
-use harness::http::{self, Response};
+use harness::http::{self};
 use harness::{Gateway, wait_until};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::gateways::{options, wait_for_owner};
 use crate::lost_gateways::proxy;
@@ -16,15 +16,8 @@ use crate::nats::Nats;
 const USERS: &str = "[[auth.tokens]]\nname = 'admin'\ntoken = 'the-token-of-the-admin'\ntags = ['administrator']\n\
     permissions = [{ vhost = '*', configure = '.*', write = '.*', read = '.*' }]\n";
 const ADMIN: &str = "the-token-of-the-admin";
-const JSON: &str = "application/json";
 const TOPIC: &str = "POST /v1/topics/t/events";
 const CHECKED_TOPIC: &str = "POST /v1/topics/checked/events";
-
-fn send(address: &str, token: &str, line: &str, content_type: &str, body: &Value) -> Response {
-    let ((method, path), bearer) = (line.split_once(' ').expect("a method"), format!("Bearer {token}"));
-    let headers = [("Authorization", bearer.as_str()), ("Content-Type", content_type)];
-    http::request(address, method, path, &headers, body.to_string().as_bytes())
-}
 
 struct Cluster {
     edge: Gateway,
@@ -51,30 +44,24 @@ impl Cluster {
         self.links.lock().expect("lock").len()
     }
 
-    fn publish(&self, token: &str) -> u16 {
-        send(&self.edge.address("http"), token, "POST /v1/topics/probe/events", JSON, &json!(0)).status
-    }
-
     fn wait_for_batching(&self, token: &str) {
         wait_until("a publish without a link of its own", || {
             let before = self.link_sockets();
-            assert_eq!(self.publish(token), 202);
+            assert_eq!(self.edge.http().token(token).publish_json("probe", &json!(0)).status, 202);
             (self.link_sockets() == before).then_some(())
         });
-    }
-
-    fn admin(&self, line: &str, body: &Value) -> Response {
-        let response = send(&self.owner.address("http"), ADMIN, line, JSON, body);
-        assert!(response.status < 300, "{line}: {}", response.text());
-        response
     }
 }
 
 #[test]
 fn an_edge_responds_like_the_owner_without_opening_a_link() {
     let cluster = Cluster::start(USERS);
-    cluster.admin("POST /admin/v1/queues", &json!({"name": "q"}));
-    cluster.admin("PUT /admin/v1/schemas/s", &json!({"pattern": "checked", "schema": {"type": "object"}}));
+    cluster.owner.admin().token(ADMIN).post("/queues", json!({"name": "q"}));
+    cluster
+        .owner
+        .admin()
+        .token(ADMIN)
+        .put("/schemas/s", json!({"pattern": "checked", "schema": {"type": "object"}}));
     cluster.wait_for_batching(ADMIN);
     let event = |id: &str| json!({"specversion": "1.0", "id": id, "source": "/", "type": "t", "data": 1});
     let (single, batch) = ("application/cloudevents+json", "application/cloudevents-batch+json");
@@ -92,7 +79,7 @@ fn an_edge_responds_like_the_owner_without_opening_a_link() {
         let before = cluster.link_sockets();
         // The first request stores the event, so the other two are both duplicates.
         let [first, through_edge, direct] = [&cluster.edge, &cluster.edge, &cluster.owner]
-            .map(|node| send(&node.address("http"), ADMIN, line, content_type, &body));
+            .map(|node| node.http().token(ADMIN).header("Content-Type", content_type).send(line, &body));
         assert_eq!(first.status, status, "{line}: {}", first.text());
         assert_eq!((through_edge.status, through_edge.json()), (direct.status, direct.json()), "{line}");
         assert_eq!(cluster.link_sockets() > before, is_forwarded, "{line}");
@@ -104,21 +91,24 @@ fn a_token_publishes_through_an_edge_from_its_creation_to_its_deletion() {
     let cluster = Cluster::start(USERS);
     cluster.wait_for_batching(ADMIN);
     let permissions = json!([{"vhost": "*", "configure": "", "write": "^probe$", "read": ""}]);
-    let created =
-        cluster.admin("POST /admin/v1/tokens", &json!({"name": "ann", "permissions": permissions})).json();
+    let created = cluster
+        .owner
+        .admin()
+        .token(ADMIN)
+        .post("/tokens", json!({"name": "ann", "permissions": permissions}));
     let token = created["token"].as_str().expect("a token");
     cluster.wait_for_batching(token);
-    assert_eq!(send(&cluster.edge.address("http"), token, TOPIC, JSON, &json!(0)).status, 403);
-    cluster.admin("DELETE /admin/v1/tokens/ann", &json!({}));
+    assert_eq!(cluster.edge.http().token(token).send(TOPIC, &json!(0)).status, 403);
+    cluster.owner.admin().token(ADMIN).delete("/tokens/ann");
     // If the edge learns of the deletion during a request, it ends that request as revoked, and no login fails.
     let refused = |node: &Gateway| node.metric("framegate_listener_logins_refused_total");
     wait_until("a failed login", || {
-        assert_eq!(cluster.publish(token), 401);
+        assert_eq!(cluster.edge.http().token(token).publish_json("probe", &json!(0)).status, 401);
         (refused(&cluster.owner) > 0.0).then_some(())
     });
 
     // Only the owner reports a failed login.
-    assert_eq!(cluster.publish("an-unknown-token"), 401);
+    assert_eq!(cluster.edge.http().token("an-unknown-token").publish_json("probe", &json!(0)).status, 401);
     assert_eq!([&cluster.edge, &cluster.owner].map(refused), [0.0, 2.0]);
 }
 
@@ -127,7 +117,15 @@ fn the_tokens_of_the_owner_apply_while_an_edge_has_others() {
     let cluster = Cluster::start(&USERS.replace(ADMIN, "the-token-of-the-edge"));
     // The first publish starts the mirror.
     for _ in 0..10 {
-        assert_eq!([ADMIN, "the-token-of-the-edge"].map(|token| cluster.publish(token)), [202, 401]);
+        assert_eq!(
+            [ADMIN, "the-token-of-the-edge"].map(|token| cluster
+                .edge
+                .http()
+                .token(token)
+                .publish_json("probe", &json!(0))
+                .status),
+            [202, 401]
+        );
     }
 }
 
@@ -143,7 +141,7 @@ fn concurrent_publishes_are_stored_once_through_a_stop_of_the_owner() {
         thread::spawn(move || {
             let mut offsets = Vec::new();
             while !is_done.load(Ordering::Relaxed) {
-                let response = send(&address, ADMIN, TOPIC, JSON, &json!(0));
+                let response = http::Client::new(&address).token(ADMIN).send(TOPIC, &json!(0));
                 // A publish that arrives in the instant of the stop is refused, as it is on the owner.
                 if response.json()["code"] != "draining" {
                     assert_eq!(response.status, 202, "{}", response.text());
@@ -159,10 +157,14 @@ fn concurrent_publishes_are_stored_once_through_a_stop_of_the_owner() {
         wait_until("publishes", || (confirmed.load(Ordering::Relaxed) >= target).then_some(()));
     };
     wait_for_publishes();
-    cluster.admin("PUT /admin/v1/schemas/s", &json!({"pattern": "checked", "schema": {"type": "object"}}));
+    cluster
+        .owner
+        .admin()
+        .token(ADMIN)
+        .put("/schemas/s", json!({"pattern": "checked", "schema": {"type": "object"}}));
     cluster.owner.terminate();
     wait_for_owner(&standby, 0, "g1");
-    let refusal = send(&standby.address("http"), ADMIN, CHECKED_TOPIC, JSON, &json!(0));
+    let refusal = standby.http().token(ADMIN).send(CHECKED_TOPIC, &json!(0));
     assert_eq!(refusal.json()["code"], "schema_violation", "the new owner has the schema");
     wait_for_publishes();
     is_done.store(true, Ordering::Relaxed);

@@ -2,9 +2,9 @@
 
 use harness::gateway::run;
 use harness::messagex::MessageX;
-use harness::sharding::{get, log_in};
+use harness::sharding::log_in;
 use harness::websocket::Ws;
-use harness::{Gateway, http, wait_until};
+use harness::{Gateway, wait_until};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
@@ -375,8 +375,7 @@ fn a_token_is_valid_on_an_open_websocket_as_soon_as_it_is_created() {
     let permissions = json!([{"vhost": "/", "configure": ".*", "write": ".*", "read": ".*"}]);
     let token = json!({"name": "new", "permissions": permissions}).to_string();
     let headers = [("Authorization", "Bearer admin-secret")];
-    let created =
-        http::request(&owner.address("http"), "POST", "/admin/v1/tokens", &headers, token.as_bytes());
+    let created = owner.admin().headers(&headers).send_bytes("POST /tokens", token.as_bytes());
     assert!(created.status < 300, "{}", created.text());
     assert_eq!(socket.call(json!({"op": "hello", "token": created.json()["token"]}))["op"], "welcome");
 }
@@ -392,14 +391,14 @@ fn a_consumer_is_listed_once_with_its_deliveries_and_can_be_closed() {
     socket.message();
     // A busy gateway may fail to describe its client in time.
     let row = wait_until("one row for the WebSocket", || {
-        let list = get(&owner, "/admin/v1/connections").json()["connections"].take();
+        let list = owner.admin().fetch("/connections").json()["connections"].take();
         let is_socket = |row: &&Value| row["node"] == "g1" || row["consumers"] == 1;
         let rows: Vec<_> = list.as_array().expect("a list").iter().filter(is_socket).collect();
         (rows.len() == 1).then(|| rows[0].clone())
     });
     assert_eq!((&row["node"], &row["consumers"], &row["unacked"]), (&json!("g1"), &json!(1), &json!(1)));
     let path = format!("/admin/v1/connections/{}", row["id"]);
-    assert!(http::request(&owner.address("http"), "DELETE", &path, &[], b"").status < 300);
+    assert!(owner.http().send_bytes(&format!("DELETE {path}"), b"").status < 300);
     assert_eq!(wait_until("the requeued message", || client.get("q"))["body"], "held");
 }
 

@@ -1,8 +1,7 @@
 //! Topic streams that a standby serves itself.
 
-use harness::sharding::get;
 use harness::sse::Sse;
-use harness::{Gateway, http, wait_until};
+use harness::{Gateway, wait_until};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
@@ -12,28 +11,16 @@ use crate::nats::Nats;
 
 const USERS: &str = "[[auth.tokens]]\nname = 'admin'\ntoken = 'the-token-of-the-admin'\ntags = ['administrator']\n\
     permissions = [{ vhost = '*', configure = '.*', write = '.*', read = '.*' }]\n";
-const ADMIN: (&str, &str) = ("Authorization", "Bearer the-token-of-the-admin");
-
-fn send(node: &Gateway, method: &str, path: &str, body: &str) -> http::Response {
-    let headers = [ADMIN, ("Content-Type", "application/json")];
-    let response = http::request(&node.address("http"), method, path, &headers, body.as_bytes());
-    assert!(response.status < 300, "{method} {path}: {}", response.text());
-    response
-}
-
-fn publish(node: &Gateway, topic: &str, data: u32) {
-    send(node, "POST", &format!("/v1/topics/{topic}/events"), &data.to_string());
-}
+const ADMIN: &str = "the-token-of-the-admin";
 
 /// Creates a token that may only read the matching topics, and returns its header value.
 fn create_reader(node: &Gateway, name: &str, pattern: &str) -> String {
     let permissions = json!([{"vhost": "*", "configure": "", "write": "", "read": pattern}]);
-    let token = send(
-        node,
-        "POST",
-        "/admin/v1/tokens",
-        &json!({"name": name, "permissions": permissions}).to_string(),
-    );
+    let token = node
+        .admin()
+        .token(ADMIN)
+        .send("POST /tokens", &json!({"name": name, "permissions": permissions}))
+        .expect_success();
     format!("Bearer {}", token.json()["token"].as_str().expect("a token"))
 }
 
@@ -42,7 +29,7 @@ fn open_as(node: &Gateway, authorization: &str, query: &str) -> Sse {
 }
 
 fn open(node: &Gateway, query: &str) -> Sse {
-    let stream = open_as(node, ADMIN.1, query);
+    let stream = open_as(node, &format!("Bearer {ADMIN}"), query);
     assert_eq!(stream.status, 200, "{query}");
     stream
 }
@@ -78,18 +65,18 @@ fn streams_stay_open_through_a_kill_a_freeze_and_a_stop_of_the_owner() {
     for (round, signal) in (0..).zip([Signal::SIGKILL, Signal::SIGSTOP, Signal::SIGTERM]) {
         let owner = nodes.iter().position(|node| node.metric("framegate_cluster_shard_owned") == 1.0);
         let (owner, _stream) = owner.map(|at| (nodes.remove(at), streams.remove(at))).expect("an owner");
-        publish(&owner, "t", 2 * round);
-        let name = get(&owner, "/clusterz").json()["node"].take();
+        owner.http().token(ADMIN).publish_json("t", &json!(2 * round)).expect_success();
+        let name = owner.http().fetch("/clusterz").json()["node"].take();
         owner.signal(signal);
         gone.push(owner);
         for node in &nodes {
             wait_until("another owner", || {
-                let owner = get(node, "/clusterz").json()["shards"][0]["owner"].take();
+                let owner = node.http().fetch("/clusterz").json()["shards"][0]["owner"].take();
                 (owner.is_string() && owner != name).then_some(())
             });
             node.wait_until_ready();
         }
-        publish(&nodes[0], "t", 2 * round + 1);
+        nodes[0].http().token(ADMIN).publish_json("t", &json!(2 * round + 1)).expect_success();
         for stream in &mut streams {
             assert_eq!([next_data(stream), next_data(stream)], [2 * round, 2 * round + 1]);
         }
@@ -101,7 +88,11 @@ fn a_restricted_user_replays_and_resumes_on_any_gateway() {
     let nats = Nats::single();
     let [owner, first, second] = start(&nats, USERS);
     for data in 0..4 {
-        publish(&owner, ["rooms.a", "rooms.b"][data as usize % 2], data);
+        owner
+            .http()
+            .token(ADMIN)
+            .publish_json(["rooms.a", "rooms.b"][data as usize % 2], &json!(data))
+            .expect_success();
     }
     // The standby must know the token as soon as it has been created.
     let ann = create_reader(&owner, "ann", "^rooms\\.a$");
@@ -113,8 +104,8 @@ fn a_restricted_user_replays_and_resumes_on_any_gateway() {
     let headers = [("Authorization", ann.as_str()), ("Last-Event-ID", &cursor)];
     let mut resumed = Sse::open(&second.address("http"), "topic=rooms.*", &headers);
     assert_eq!(resumed.header("x-framegate-resume"), Some("exact"));
-    publish(&first, "rooms.b", 4);
-    publish(&second, "rooms.a", 5);
+    first.http().token(ADMIN).publish_json("rooms.b", &json!(4)).expect_success();
+    second.http().token(ADMIN).publish_json("rooms.a", &json!(5)).expect_success();
     for stream in [&mut stream, &mut resumed] {
         assert_eq!([next_data(stream), next_data(stream)], [2, 5]);
     }
@@ -124,13 +115,21 @@ fn a_restricted_user_replays_and_resumes_on_any_gateway() {
 fn a_vhost_on_another_shard_is_served_from_its_creation_to_its_deletion() {
     let nats = Nats::single();
     let [owner, standby] = start(&nats, &format!("shards = 2\n[placement]\nshop = 1\n{USERS}"));
-    assert_eq!([&owner, &standby].map(|node| open_as(node, ADMIN.1, "topic=t&vhost=shop").status), [403; 2]);
-    send(&owner, "PUT", "/admin/v1/vhosts/shop", "{}");
+    assert_eq!(
+        [&owner, &standby].map(|node| open_as(node, &format!("Bearer {ADMIN}"), "topic=t&vhost=shop").status),
+        [403; 2]
+    );
+    owner.admin().token(ADMIN).put("/vhosts/shop", json!({}));
     let mut stream = open(&standby, "topic=t&vhost=shop");
-    publish(&owner, "t", 0);
-    send(&owner, "POST", "/v1/topics/t/events?vhost=shop", "1");
+    owner.http().token(ADMIN).publish_json("t", &json!(0)).expect_success();
+    owner
+        .http()
+        .token(ADMIN)
+        .header("Content-Type", "application/json")
+        .send_text("POST /v1/topics/t/events?vhost=shop", "1")
+        .expect_success();
     assert_eq!(next_data(&mut stream), 1);
-    send(&owner, "DELETE", "/admin/v1/vhosts/shop", "");
+    owner.admin().token(ADMIN).delete("/vhosts/shop");
     assert_eq!(remaining_data(&mut stream), [0; 0]);
 }
 
@@ -141,11 +140,11 @@ fn presence_lists_the_users_of_all_gateways_after_a_handover() {
     let everything = json!([{"vhost": "*", "configure": ".*", "write": ".*", "read": ".*"}]);
     let _streams = [(&first, "ann"), (&second, "bob")].map(|(node, name)| {
         let token = json!({"name": name, "tags": ["administrator"], "permissions": everything}).to_string();
-        let token = http::request(&owner.address("http"), "POST", "/admin/v1/tokens", &[], token.as_bytes());
+        let token = owner.admin().send_bytes("POST /tokens", token.as_bytes());
         open_as(node, &format!("Bearer {}", token.json()["token"].as_str().expect("a token")), "topic=room")
     });
-    let counts = |node| {
-        let page = get(node, "/v1/topics/room/presence").json();
+    let counts = |node: &Gateway| {
+        let page = node.http().fetch("/v1/topics/room/presence").json();
         (page["subscribers"] == 2 && page["userCount"] == 2).then_some(())
     };
     assert!(counts(&owner).is_some());
@@ -174,7 +173,7 @@ fn a_presence_watcher_sees_nobody_leave_or_join_at_a_change_of_owner() {
     owner.terminate();
     wait_for_owner(&standby, 0, "g1");
     wait_until("the watcher", || {
-        (send(&standby, "GET", "/v1/topics/room/presence", "").json()["userCount"] == 1).then_some(())
+        (standby.http().token(ADMIN).get("/v1/topics/room/presence")["userCount"] == 1).then_some(())
     });
     edge.signal(Signal::SIGCONT);
     assert_eq!(next_presence(), json!(["sync", 2]));
@@ -190,14 +189,14 @@ fn a_gateway_that_cannot_read_the_users_delivers_nothing_to_a_revoked_token() {
     let cut_off = Gateway::start_with(partition.route(with_short_lease(options(&nats, "g1", USERS))));
     let ann = create_reader(&owner, "ann", ".*");
     let (mut revoked, mut valid) = (open_as(&cut_off, &ann, "topic=t"), open(&cut_off, "topic=t"));
-    publish(&owner, "t", 0);
+    owner.http().token(ADMIN).publish_json("t", &json!(0)).expect_success();
     assert_eq!([next_data(&mut revoked), next_data(&mut valid)], [0, 0]);
 
     partition.cut_all();
-    send(&owner, "DELETE", "/admin/v1/tokens/ann", "");
+    owner.admin().token(ADMIN).delete("/tokens/ann");
     // That takes longer than a lease.
     wait_until_paused(&cut_off, "stale");
-    publish(&owner, "t", 1);
+    owner.http().token(ADMIN).publish_json("t", &json!(1)).expect_success();
     partition.heal();
     assert_eq!(remaining_data(&mut revoked), [0; 0]);
     assert_eq!(next_data(&mut valid), 1);

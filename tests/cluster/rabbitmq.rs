@@ -4,20 +4,11 @@ use harness::amqp_spec::{CHANNEL_CLOSE, CONNECTION_OPEN_OK, DURABLE, NO_PROPERTI
 use harness::peers::amqp::{Amqp, Field, args};
 use harness::peers::stomp::Stomp;
 use harness::sharding::TWO_SHARDS;
-use harness::{Gateway, http, wait_until};
-use serde_json::{Value, json};
+use harness::{Gateway, wait_until};
+use serde_json::json;
 
 use crate::gateways::{options, start, wait_for_owner};
 use crate::nats::Nats;
-
-fn call(node: &Gateway, method: &str, path: &str, body: Value) -> Value {
-    let guest = [("Authorization", "Basic Z3Vlc3Q6Z3Vlc3Q=")];
-    let text = if body.is_null() { String::new() } else { body.to_string() };
-    let response =
-        http::request(&node.address("amqp-http"), method, &format!("/api/{path}"), &guest, text.as_bytes());
-    assert!(response.status < 300, "{method} {path}: {}", response.text());
-    serde_json::from_slice(&response.body).unwrap_or_default()
-}
 
 #[test]
 fn standby_serves_rabbitmqs_api_for_all_shards() {
@@ -25,16 +16,16 @@ fn standby_serves_rabbitmqs_api_for_all_shards() {
     let nodes: [Gateway; 3] =
         start(&nats, &format!("{TWO_SHARDS}[listeners.amqp-http]\naddr = '127.0.0.1:0'\n"));
     let handover = "/admin/v1/shards/1/handover?node=g1";
-    assert!(http::request(&nodes[0].address("http"), "POST", handover, &[], b"").status < 300);
+    assert!(nodes[0].http().send_bytes(&format!("POST {handover}"), b"").status < 300);
     nodes.iter().for_each(|node| wait_for_owner(node, 1, "g1"));
     let standby = &nodes[2];
-    let get = |path: &str| call(standby, "GET", path, Value::Null);
+    let get = |path: &str| standby.rabbitmq().get(&format!("/{path}"));
 
     let queues = ["billing", "shop"].map(|vhost| json!({"vhost": vhost, "name": "q", "durable": true}));
-    call(standby, "POST", "definitions", json!({"vhosts": [{"name": "shop"}], "queues": queues}));
+    standby.rabbitmq().post("/definitions", json!({"vhosts": [{"name": "shop"}], "queues": queues}));
     assert_eq!(get("definitions")["queues"].as_array().map(Vec::len), Some(2));
     let message = json!({"routing_key": "q", "payload": "x"});
-    call(standby, "POST", "exchanges/billing/amq.default/publish", message);
+    standby.rabbitmq().ok("POST /exchanges/billing/amq.default/publish", &message);
     assert_eq!(
         get("queues?columns=node,messages"),
         json!([{"node": "g1", "messages": 1}, {"node": "g0", "messages": 0}])
@@ -44,7 +35,7 @@ fn standby_serves_rabbitmqs_api_for_all_shards() {
     client.expect_method(CONNECTION_OPEN_OK);
     client.open(1);
     assert_eq!(get("channels?columns=node,number"), json!([{"node": "g1", "number": 1}]));
-    call(standby, "DELETE", "connections/username/guest", Value::Null);
+    standby.rabbitmq().delete("/connections/username/guest");
     assert!(client.method().summary().starts_with("connection 320"));
 }
 
@@ -60,9 +51,9 @@ fn each_node_imports_its_definitions_into_the_shards_of_any_owner() {
         std::fs::write(&file, json!({"queues": queues}).to_string()).expect("a file");
         Gateway::start_with(options(&nats, node, &config))
     };
-    let names = |node: &Gateway| call(node, "GET", "queues/billing?columns=name", Value::Null);
+    let names = |node: &Gateway| node.rabbitmq().get("/queues/billing?columns=name");
     let owner = start_node("g0", "a");
-    call(&owner, "DELETE", "queues/billing/a", Value::Null);
+    owner.rabbitmq().delete("/queues/billing/a");
     assert_eq!(names(&start_node("g1", "a")), json!([]));
     assert_eq!(names(&start_node("g2", "b")), json!([{"name": "b"}]));
 }
@@ -76,7 +67,7 @@ fn node_with_unchanged_definitions_starts_although_one_stream_is_full() {
     let queue = json!({"vhost": "billing", "name": "q", "durable": true});
     std::fs::write(&file, json!({"queues": [queue]}).to_string()).expect("a file");
     let owner = Gateway::start_with(options(&nats, "g0", &config));
-    call(&owner, "DELETE", "queues/billing/q", Value::Null);
+    owner.rabbitmq().delete("/queues/billing/q");
     let mut client = Amqp::login(&owner.address("amqp"), "billing");
     client.expect_method(CONNECTION_OPEN_OK);
     client.open(1);

@@ -1,6 +1,6 @@
 //! A route between vhosts whose shards have different owners.
 
-use harness::sharding::{TWO_SHARDS, get};
+use harness::sharding::TWO_SHARDS;
 use harness::{Gateway, http, wait_until};
 use serde_json::{Value, json};
 
@@ -13,12 +13,12 @@ fn route_follows_both_of_its_vhosts_to_other_nodes() {
     let nodes: [Gateway; 2] = start(&nats, TWO_SHARDS);
     let post = |path: &str, body: Value| {
         let (address, path) = (nodes[0].address("http"), format!("/admin/v1/{path}"));
-        let response = http::request(&address, "POST", &path, &[], body.to_string().as_bytes());
+        let response = http::Client::new(&address).send_text(&format!("POST {path}"), &body.to_string());
         assert!(response.status < 300, "{path}: {}", response.text());
     };
     let wait_for_count = |path: &str, member: &str, count: usize| {
         wait_until(&format!("{member} {count} in {path}"), || {
-            let response = get(&nodes[0], &format!("/admin/v1/{path}"));
+            let response = nodes[0].admin().fetch(&format!("/{path}"));
             (response.status == 200 && response.json()[member] == count).then_some(())
         });
     };
@@ -38,12 +38,12 @@ fn moving_or_stopping_a_blocked_relay_does_not_count_against_its_source() {
     let [source, mut other]: [Gateway; 2] = start(&nats, TWO_SHARDS);
     let call = |method: &str, path: &str, body: Value| {
         let (address, path) = (source.address("http"), format!("/admin/v1/{path}"));
-        let response = http::request(&address, method, &path, &[], body.to_string().as_bytes());
+        let response = http::Client::new(&address).send_text(&format!("{method} {path}"), &body.to_string());
         assert!(response.status < 300, "{path}: {}", response.text());
     };
     let wait_for = |path: &str, member: &str, value: Value| {
         wait_until(&format!("{member} {value} in {path}"), || {
-            let response = get(&source, &format!("/admin/v1/{path}"));
+            let response = source.admin().fetch(&format!("/{path}"));
             (response.status == 200 && response.json()[member] == value).then_some(())
         });
     };
@@ -72,7 +72,7 @@ fn moving_or_stopping_a_blocked_relay_does_not_count_against_its_source() {
     // The refused message may arrive twice.
     limit(100);
     wait_until("all messages in the target", || {
-        let ready = get(&source, "/admin/v1/queues/q?vhost=billing").json()["ready"].as_u64();
+        let ready = source.admin().fetch("/queues/q?vhost=billing").json()["ready"].as_u64();
         (ready >= Some(10)).then_some(())
     });
 }

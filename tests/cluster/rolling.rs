@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use framegate_adaptor_api::now_ms;
 use harness::messagex::MessageX;
-use harness::sharding::{get, log_in};
+use harness::sharding::log_in;
 use harness::sse::Sse;
-use harness::{Gateway, Options, http, wait_until};
+use harness::{Gateway, Options, wait_until};
 use jsonwebtoken::{EncodingKey, Header};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
@@ -39,24 +39,18 @@ fn wait_for_differences(owner: &Gateway, count: f64) {
     wait_until(&format!("{count} differences"), || (owner.metric(DIFFERING) == count).then_some(()));
 }
 
-fn publish(node: &Gateway, topic: &str, n: u64) {
-    let event = json!({"specversion": "1.0", "id": n.to_string(), "source": "/", "type": "t", "data": n});
-    let response = http::publish(&node.address("http"), topic, &event);
-    assert_eq!(response.status, 202, "{}", response.text());
+fn numbered_event(n: u64) -> Value {
+    json!({"specversion": "1.0", "id": n.to_string(), "source": "/", "type": "t", "data": n})
 }
 
 /// Returns the data of the oldest event in the topic `t`, once retention has certainly run.
 fn oldest_event(node: &Gateway) -> Value {
-    let admin = |method, path, body: Value| {
-        http::request(&node.address("http"), method, path, &[], body.to_string().as_bytes())
-    };
-    let created = admin("POST", "/admin/v1/topics", json!({"name": "probe", "age_ms_max": 1}));
-    assert!(created.status < 300, "{}", created.text());
+    node.admin().post("/topics", json!({"name": "probe", "age_ms_max": 1}));
     let removed = node.metric("framegate_messages_removed_total");
-    publish(node, "probe", now_ms());
+    node.http().publish("probe", &numbered_event(now_ms()));
     wait_until("retention", || (node.metric("framegate_messages_removed_total") > removed).then_some(()));
     let mut events = Sse::open(&node.address("http"), "topic=t&from=earliest", &[]);
-    publish(node, "t", 99);
+    node.http().publish("t", &numbered_event(99));
     events.next_event().json()["data"].take()
 }
 
@@ -78,7 +72,7 @@ fn accepts(node: &Gateway, version: &str) -> [bool; 3] {
     let jwt = jsonwebtoken::encode(&Header::default(), &claims, &key).expect("a token");
     let [token, jwt] = [format!("token-{version}"), jwt].map(|token| {
         let headers = [("Authorization", &*format!("Bearer {token}"))];
-        let status = http::request(&node.address("http"), "GET", "/admin/v1/queues", &headers, b"").status;
+        let status = node.admin().headers(&headers).fetch("/queues").status;
         assert!([200, 401, 403].contains(&status), "status {status}");
         status != 401
     });
@@ -146,7 +140,7 @@ fn a_vhost_and_a_listener_are_added_without_losing_their_data_to_an_old_node() {
     replace(&mut old, options(&nats, "g0", config));
     wait_for_differences(&new, 0.0);
     assert_eq!(log_in(&old, "b").get("q").expect("a message")["body"], "kept");
-    let queues = http::request(&old.address("b-http"), "GET", "/admin/v1/queues", &[], b"");
+    let queues = old.http_on("b-http").admin().fetch("/queues");
     assert_eq!(queues.json()["queues"][0]["name"], "q");
 }
 
@@ -158,7 +152,7 @@ fn routes(targets: &[(&str, &str)]) -> String {
 }
 
 fn route_targets(node: &Gateway) -> BTreeSet<String> {
-    let list = get(node, "/admin/v1/routes").json();
+    let list = node.admin().fetch("/routes").json();
     let routes = list["routes"].as_array().expect("a list");
     routes.iter().map(|route| route["to"].as_str().expect("a target").replace("queue:", "")).collect()
 }
@@ -171,7 +165,7 @@ fn take_events(node: &Gateway, queue: &str) -> Vec<Value> {
 
 fn wait_until_forwarded(node: &Gateway) {
     wait_until("empty backlogs", || {
-        let list = get(node, "/admin/v1/routes").json();
+        let list = node.admin().fetch("/routes").json();
         list["routes"].as_array()?.iter().all(|route| route["pending"] == 0).then_some(())
     });
 }
@@ -184,22 +178,22 @@ fn routes_miss_no_event_while_old_and_new_nodes_take_turns() {
     let mut nodes: [Gateway; 2] = start(&nats, &old);
     replace(&mut nodes[1], options(&nats, "g1", &new));
     wait_for_differences(&nodes[0], 1.0);
-    publish(&nodes[1], "t", 0);
+    nodes[1].http().publish("t", &numbered_event(0));
     for (n, owner) in [(1, "g1"), (2, "g0"), (3, "g1"), (4, "g0")] {
         hand_over(&nodes[0], "0", owner).expect("handed over");
-        publish(&nodes[0], "t", n);
+        nodes[0].http().publish("t", &numbered_event(n));
         assert_eq!(route_targets(&nodes[0]), ["added", "before", "removed"].map(String::from).into());
     }
     // The node that has not been updated is now the only one.
     stop(&mut nodes[1]);
-    publish(&nodes[0], "t", 5);
+    nodes[0].http().publish("t", &numbered_event(5));
 
     nodes[1] = Gateway::start_with(with_short_lease(options(&nats, "g1", &new)));
     replace(&mut nodes[0], options(&nats, "g0", &new));
     wait_until("the new routes", || {
         (route_targets(&nodes[0]) == ["added", "after"].map(String::from).into()).then_some(())
     });
-    publish(&nodes[0], "t", 6);
+    nodes[0].http().publish("t", &numbered_event(6));
     wait_until_forwarded(&nodes[0]);
     for (queue, events) in [("added", 1..7), ("removed", 0..6), ("before", 0..6), ("after", 6..7)] {
         assert_eq!(take_events(&nodes[0], queue), events.map(Value::from).collect::<Vec<_>>(), "{queue}");
@@ -210,7 +204,7 @@ fn routes_miss_no_event_while_old_and_new_nodes_take_turns() {
 fn a_standby_that_would_remove_data_is_refused_and_never_claims_the_shard() {
     let nats = Nats::single();
     let [mut owner] = start(&nats, WEEK);
-    publish(&owner, "t", 1);
+    owner.http().publish("t", &numbered_event(1));
     let config = format!(
         "{MOMENT}\nlimits.topic_bytes_max = 4096\nlimits.topic_idle_ms = 1000\n\
          protocols.eventmesh.subscription_idle_ms = 100\n[protocols.a2a]\n\
@@ -261,7 +255,7 @@ fn retention_is_raised_one_node_at_a_time_and_lowered_only_on_request() {
     hand_over(&old, "0", "g1").expect("handed over");
     // The node that has the old limit goes on serving clients, but cannot become the owner.
     wait_for_owner(&old, 0, "g1");
-    publish(&old, "t", 1);
+    old.http().publish("t", &numbered_event(1));
     let error = hand_over(&new, "0", "g0").expect_err("refused");
     assert!(error.contains("cannot take the shard: limits.topic_age_ms_max = 1 is below"), "{error}");
     stop(&mut new);

@@ -1,6 +1,6 @@
 //! Shards spread over the gateways without an operator.
 
-use harness::sharding::{get, log_in};
+use harness::sharding::log_in;
 use harness::{Gateway, Options, wait_until};
 use serde_json::json;
 
@@ -73,7 +73,7 @@ fn a_shard_that_an_operator_handed_over_stays_until_its_owner_stops() {
     hand_over(&first, "1", "g0").expect("handed over");
     let refusal = "the shard does not move to this node: an operator handed it over";
     wait_until(refusal, || second.log().contains(refusal).then_some(()));
-    assert_eq!(get(&first, "/clusterz").json()["shards"][1]["owner"], "g0");
+    assert_eq!(first.http().fetch("/clusterz").json()["shards"][1]["owner"], "g0");
 
     stop(&mut first);
     wait_for_counts(&[&second], &[2]);

@@ -8,7 +8,7 @@ use harness::lines::Lines;
 use harness::matrix::{check_all_pairs, for_matrix};
 use harness::peers::amqp::{Amqp, args};
 use harness::receiver::Receiver;
-use harness::sharding::{TWO_SHARDS, check_vhost_selection, get, log_in};
+use harness::sharding::{TWO_SHARDS, check_vhost_selection, log_in};
 use harness::sse::Sse;
 use harness::wait::WAIT_MAX;
 use harness::websocket::Ws;
@@ -19,13 +19,6 @@ use serde_json::{Value, json};
 use crate::gateways::{hand_over, options, start, wait_for_owner, wait_until_unready, with_short_lease};
 use crate::nats::Nats;
 use crate::tls_authority::{self, Authority, tls_setting};
-
-/// Publishes to the topic `t` and returns the event's id.
-fn publish(gateway: &Gateway) -> Value {
-    let response = http::request(&gateway.address("http"), "POST", "/v1/topics/t/events", &[], b"x");
-    assert_eq!(response.status, 202, "{}", response.text());
-    response.json()["id"].take()
-}
 
 fn send_raw(gateway: &Gateway, bytes: &[u8]) -> TcpStream {
     let mut socket = TcpStream::connect(gateway.address("http")).expect("connect failed");
@@ -53,19 +46,22 @@ fn the_owner_sees_the_client_and_applies_the_policy() {
     let nats = Nats::single();
     let [owner, standby] = start(&nats, "[http]\nbody_bytes_max = 1024");
     let shards = json!([{"shard": 0, "owner": "g0", "epoch": 1}]);
-    assert_eq!(get(&standby, "/clusterz").json(), json!({"node": "g1", "role": "standby", "shards": shards}));
+    assert_eq!(
+        standby.http().fetch("/clusterz").json(),
+        json!({"node": "g1", "role": "standby", "shards": shards})
+    );
     assert_eq!([&owner, &standby].map(|node| node.metric("framegate_cluster_shard_owned")), [1.0, 0.0]);
 
     let mut client = Amqp::connect(&standby.address("amqp"));
     let label = format!("amqp {}", client.socket().local_addr().expect("an address"));
-    assert!(get(&standby, "/admin/v1/connections").text().contains(&label));
+    assert!(standby.admin().fetch("/connections").text().contains(&label));
     let address = standby.address("http");
     for path in ["/v1/sse?topic=t", "/clusterz"] {
-        let response = http::request(&address, "GET", path, &[("Origin", "https://app.example")], b"");
+        let response = http::Client::new(&address).header("Origin", "https://app.example").fetch(path);
         assert_eq!(response.json()["code"], "origin_refused");
     }
-    assert_eq!(http::request(&address, "POST", "/v1/topics/t/events", &[], &[0; 1025]).status, 413);
-    let page = http::request(&address, "GET", "/", &[], b"");
+    assert_eq!(http::Client::new(&address).publish_bytes("t", &[0; 1025]).status, 413);
+    let page = http::Client::new(&address).fetch("/");
     let head = http::open(&address, "HEAD", "/", &[], b"").expect("a response");
     assert!(head.headers.contains(&("content-length".to_owned(), page.body.len().to_string())));
 }
@@ -90,11 +86,11 @@ fn end_of_input_cancels_long_polls_but_not_other_requests() {
     assert!(half_close(&(post(2) + "x")).starts_with("HTTP/1.1 400 "));
 
     let poll = "/v1/topics/t/events?group=g&ack=auto";
-    assert_eq!(get(&standby, poll).status, 200);
+    assert_eq!(standby.http().fetch(poll).status, 200);
     let response = half_close(&format!("GET {poll}&wait=25 HTTP/1.1\r\nHost: localhost\r\n\r\n"));
     assert!(response.starts_with("HTTP/1.1 503 "), "{response}");
-    let id = publish(&standby);
-    assert_eq!(get(&standby, &format!("{poll}&wait=25")).json()[0]["id"], id);
+    let id = standby.http().publish_bytes("t", b"x").expect_status(202).json()["id"].take();
+    assert_eq!(standby.http().fetch(&format!("{poll}&wait=25")).json()[0]["id"], id);
 }
 
 /// The preface and empty settings (RFC 9113).
@@ -125,7 +121,7 @@ fn http2_streams_share_one_link() {
         let path = format!("/v1/sse?topic=t&group=g{stream}&ack=explicit&from=earliest");
         socket.write_all(&http2_get(*stream, &path)).expect("write failed");
     }
-    let id = publish(&owner).to_string();
+    let id = owner.http().publish_bytes("t", b"x").expect_status(202).json()["id"].take().to_string();
     while !waiting.is_empty() {
         let (head, payload) = read_http2_frame(&mut socket);
         waiting.retain(|stream| *stream != head[8] || !String::from_utf8_lossy(&payload).contains(&id));
@@ -146,7 +142,10 @@ fn a_stopping_standby_waits_for_the_http2_reader_of_a_poll_with_automatic_acks()
     // The event exceeds the initial window of 64 KiB.
     let (path, headers) = ("/v1/queues/q/events", [("Content-Type", "text/plain")]);
     let body = "x".repeat(100_000);
-    assert_eq!(http::request(&owner.address("http"), "POST", path, &headers, body.as_bytes()).status, 202);
+    assert_eq!(
+        owner.http().headers(&headers).send_bytes(&format!("POST {path}"), body.as_bytes()).status,
+        202
+    );
     let request = http2_get(1, &format!("{path}?ack=auto"));
     let mut socket = send_raw(&standby, &[HTTP2_OPENING, &request].concat());
     while read_http2_frame(&mut socket).0[3] != DATA {}
@@ -189,7 +188,7 @@ fn a_frozen_owner_is_replaced_and_becomes_a_standby() {
     first.signal(Signal::SIGCONT);
     wait_for_owner(&first, 0, "g1");
     direct.socket().read_to_end(&mut Vec::new()).expect("the fenced owner closes its connections");
-    let id = publish(&first);
+    let id = first.http().publish_bytes("t", b"x").expect_status(202).json()["id"].take();
     second.terminate();
     assert!(second.wait().success());
     assert_eq!(Sse::open(&first.address("http"), "topic=t&from=earliest", &[]).next_event().json()["id"], id);
@@ -202,11 +201,11 @@ fn an_owner_without_its_store_steps_down_and_recovers() {
     let options =
         with_short_lease(options(&nats, "g0", "")).env("FRAMEGATE_STORAGE__JETSTREAM__TIMEOUT_MS", "5000");
     let owner = Gateway::start_with(options);
-    let id = publish(&owner);
+    let id = owner.http().publish_bytes("t", b"x").expect_status(202).json()["id"].take();
     nats.kill(0);
     wait_until_unready(&owner, "it has no owner");
-    assert_eq!(get(&owner, "/healthz").status, 200);
-    assert_eq!(get(&owner, "/clusterz").json()["shards"][0]["owner"], Value::Null);
+    assert_eq!(owner.http().fetch("/healthz").status, 200);
+    assert_eq!(owner.http().fetch("/clusterz").json()["shards"][0]["owner"], Value::Null);
     nats.restart(0);
     owner.wait_until_ready();
     assert_eq!(Sse::open(&owner.address("http"), "topic=t&from=earliest", &[]).next_event().json()["id"], id);
@@ -260,13 +259,10 @@ fn webhooks_move_with_their_shard() {
     let [first, second] = start(&nats, config);
     let receiver = Receiver::start();
     let body = json!({"sink": receiver.url(), "config": {"topic": "t"}, "handshake": false}).to_string();
-    assert_eq!(
-        http::request(&second.address("http"), "POST", "/v1/subscriptions", &[], body.as_bytes()).status,
-        201
-    );
+    assert_eq!(second.http().send_bytes("POST /v1/subscriptions", body.as_bytes()).status, 201);
     for owner in ["g1", "g0"] {
         hand_over(&first, "0", owner).expect("handed over");
-        let id = publish(&first);
+        let id = first.http().publish_bytes("t", b"x").expect_status(202).json()["id"].take();
         // The previous event may be repeated, if its delivery was not yet acknowledged.
         assert!((0..2).any(|_| receiver.post().json()["id"] == id));
     }
@@ -284,7 +280,7 @@ fn a_mismatched_node_names_the_cause_and_claims_nothing() {
     ] {
         let standby = Gateway::spawn(options);
         wait_until_unready(&standby, cause);
-        let response = http::request(&standby.address("http"), "POST", "/v1/topics/t/events", &[], b"");
+        let response = standby.http().publish_bytes("t", b"");
         assert_eq!((response.status, response.text().contains(cause)), (503, true));
         wait_until("both nodes to log the cause", || {
             (standby.log().contains(cause) && owner.log().contains(cause)).then_some(())
@@ -302,7 +298,7 @@ fn a_placement_changes_only_after_all_nodes_have_stopped() {
     let mut old =
         Gateway::start_with(options(&nats, "g0", "").env("FRAMEGATE_LISTENERS__CLUSTER__ADDR", "off"));
     let mut new = Gateway::spawn(options(&nats, "g1", TWO_SHARDS).env("FRAMEGATE_CLUSTER__LEASE_MS", "1000"));
-    publish(&old);
+    old.http().publish_bytes("t", b"x").expect_status(202);
     assert_eq!(new.wait().code(), Some(2));
     assert!(new.log().contains("[placement] differ from those of the running node g0"));
     assert!(!new.log().contains("serving the shard"));
@@ -336,7 +332,7 @@ fn a_tls_link_carries_the_certificate_name_of_the_client_only() {
     plain.expect(10, 10);
     plain.send(0, 10, 11, args().table(&[]).text("EXTERNAL").long_text(b"").text("en_US"));
     assert_eq!(plain.next_frame(), None);
-    assert_eq!(get(&standby, "/admin/v1/queues").status, 401);
+    assert_eq!(standby.admin().fetch("/queues").status, 401);
 }
 
 #[test]
@@ -358,7 +354,7 @@ fn a_tls_link_needs_a_trusted_or_shared_certificate() {
     let authority = Authority::new(dir.path(), "unlisted");
     let config = |name| format!("[listeners.cluster]\ntls = {}", tls_setting(&authority.certify(name), None));
     let [_owner, standby] = start(&nats, &config("shared"));
-    publish(&standby);
+    standby.http().publish_bytes("t", b"x").expect_status(202);
     wait_until_unready(&Gateway::spawn(options(&nats, "g2", &config("other"))), "invalid peer certificate");
     wait_until_unready(
         &Gateway::spawn(options(&nats, "g2", "")),

@@ -89,10 +89,10 @@ fn a_stopping_edge_waits_for_requests_whose_acks_are_not_yet_stored() {
     }
     let send = |method: &'static str, path: &'static str| {
         let address = edge.address("http");
-        thread::spawn(move || http::request(&address, method, path, &[], b""))
+        thread::spawn(move || http::Client::new(&address).send_bytes(&format!("{method} {path}"), b""))
     };
     let waiting = send("GET", "/v1/queues/empty/events?ack=auto&wait=300");
-    let list = || http::request(&owner.address("http"), "GET", "/admin/v1/connections", &[], b"").text();
+    let list = || owner.admin().fetch("/connections").text();
     wait_until("the waiting poll", || list().contains("cloudevents").then_some(()));
     let pid = Pid::from_raw(nats.pid(0).try_into().expect("a pid"));
     kill(pid, Signal::SIGSTOP).expect("a signal");
@@ -123,9 +123,10 @@ fn a_stopping_owner_delivers_a_large_get_through_an_edge() {
     MessageX::connect(&owner.address("messagex")).declare("q");
     publisher.publish(1, "", "q", 0, PERSISTENT, &vec![255; BYTES]);
     let address = edge.address("http");
-    let queue = || http::request(&address, "GET", "/admin/v1/queues/q", &[], b"").json();
+    let queue = || http::Client::new(&address).admin().fetch("/queues/q").json();
     wait_until("the message", || (queue()["ready"] == 1).then_some(()));
-    let get = thread::spawn(move || http::request(&address, "POST", "/admin/v1/queues/q/get", &[], b""));
+    let get =
+        thread::spawn(move || http::Client::new(&address).admin().send_bytes("POST /queues/q/get", b""));
     wait_until("the ack", || (owner.metric("framegate_acked_total") >= 1.0).then_some(()));
     owner.terminate();
     let response = get.join().expect("a response");

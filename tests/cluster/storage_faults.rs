@@ -1,8 +1,8 @@
 //! Gateways on a NATS cluster that has a damaged replica, or that runs out of space.
 
 use harness::messagex::MessageX;
-use harness::sharding::{get, log_in};
-use harness::{Gateway, http, wait_until};
+use harness::sharding::log_in;
+use harness::{Gateway, wait_until};
 use serde_json::json;
 
 use crate::gateways::options;
@@ -73,7 +73,7 @@ fn check_quota(gateway: Gateway) {
             });
         }
         wait_until_blocked(&gateway, true);
-        let node = get(&gateway, "/admin/v1/nodes").json()["nodes"][0].take();
+        let node = gateway.admin().fetch("/nodes").json()["nodes"][0].take();
         assert!(node["disk_free_min_bytes"].as_u64().is_some_and(|bytes| bytes <= QUOTA / 2), "{node}");
         assert!(node["disk_free_bytes"].as_u64().is_some_and(|bytes| bytes < QUOTA), "{node}");
         let mut numbers = consume(&gateway, 2 * PUBLISHERS);
@@ -141,9 +141,7 @@ fn a_message_beyond_the_quota_is_refused_and_removing_the_quota_unblocks() {
     wait_until("the quota", || {
         (gateway.metric("framegate_storage_free_min_bytes") == (QUOTA / 2) as f64).then_some(())
     });
-    let post = |bytes: usize| {
-        http::request(&gateway.address("http"), "POST", "/v1/topics/t/events", &[], &vec![0; bytes]).status
-    };
+    let post = |bytes: usize| gateway.http().publish_bytes("t", &vec![0; bytes]).status;
     assert_eq!(post(QUOTA as usize), 413);
     assert_eq!(post(QUOTA as usize / 2), 202);
     wait_until_blocked(&gateway, true);
@@ -163,7 +161,7 @@ fn a_publish_that_crosses_the_quota_is_refused_if_it_must_not_wait() {
         (gateway.metric("framegate_storage_free_min_bytes") == (QUOTA / 2) as f64).then_some(())
     });
     let body = vec![0; QUOTA as usize * 3 / 8];
-    let post = || http::request(&gateway.address("http"), "POST", "/v1/topics/t/events", &[], &body).status;
+    let post = || gateway.http().publish_bytes("t", &body).status;
     assert_eq!([post(), post()], [202, 503]);
 }
 

@@ -4,8 +4,10 @@
 //! start with the name of one, as in `amqp-http GET /api/queues`.
 
 use std::collections::BTreeMap;
-use std::io;
+use std::io::{self, BufRead as _, BufReader, Write as _};
+use std::net::TcpStream;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -245,6 +247,23 @@ impl Client {
         let route = format!("POST {path}");
         let stream = self.start(&route, Some(media_type), event.to_string().as_bytes());
         connected(&route, stream.and_then(Stream::finish))
+    }
+
+    /// Posts a body that the server may refuse before it has read it, or take minutes to process, and returns the status.
+    #[must_use]
+    pub fn post_large(&self, path: &str, content_type: &str, body: &str) -> u16 {
+        let address = &self.address;
+        let mut socket = TcpStream::connect(address).expect("connect");
+        socket.set_read_timeout(Some(Duration::from_secs(600))).expect("set timeout");
+        let mut head = format!("POST {}{path} HTTP/1.1\r\nHost: {address}\r\n", self.prefix);
+        for (name, value) in &self.headers {
+            head.push_str(&format!("{name}: {value}\r\n"));
+        }
+        head.push_str(&format!("Content-Type: {content_type}\r\nContent-Length: {}\r\n", body.len()));
+        let _ = socket.write_all(format!("{head}\r\n{body}").as_bytes());
+        let mut line = String::new();
+        BufReader::new(socket).read_line(&mut line).expect("read status line");
+        line.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("parse status line")
     }
 
     /// Opens `/v1/sse?{query}`.

@@ -4,7 +4,9 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
+use crate::Gateway;
 pub use crate::client::Client;
+use crate::wait::WAIT_MAX;
 
 /// A complete response.
 #[derive(Debug, Clone)]
@@ -193,4 +195,29 @@ pub fn publish(address: &str, topic: &str, event: &serde_json::Value) -> Respons
     let body = event.to_string();
     let path = format!("/v1/topics/{topic}/events");
     request(address, "POST", &path, &[("Content-Type", "application/cloudevents+json")], body.as_bytes())
+}
+
+/// Publishes over one connection that is kept alive.
+pub struct Publisher(BufReader<TcpStream>);
+
+impl Publisher {
+    /// Connects to the `http` listener.
+    #[must_use]
+    pub fn connect(gateway: &Gateway) -> Self {
+        let socket = TcpStream::connect(gateway.address("http")).expect("a connection");
+        socket.set_read_timeout(Some(WAIT_MAX)).expect("a timeout");
+        Self(BufReader::new(socket))
+    }
+
+    /// Expects a publish to be accepted. Each line of `headers` ends with CRLF.
+    pub fn publish(&mut self, topic: &str, headers: &str, body: &str) {
+        let head = format!("POST /v1/topics/{topic}/events HTTP/1.1\r\nHost: localhost\r\n{headers}");
+        let request = format!("{head}Content-Length: {}\r\n\r\n{body}", body.len());
+        self.0.get_mut().write_all(request.as_bytes()).expect("a sent request");
+        let lines = (&mut self.0).lines().map(|line| line.expect("a line"));
+        let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+        assert_eq!(head[0], "HTTP/1.1 202 Accepted");
+        let length = head.iter().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+        self.0.read_exact(&mut vec![0; length.expect("a length")]).expect("a body");
+    }
 }

@@ -14,12 +14,6 @@ pub const TWO_SHARDS: &str = "shards = 2\nvhosts = ['/', 'billing']\n[placement]
     [listeners.billing-jobs]\nkind = 'bunqueue'\naddr = '127.0.0.1:0'\nvhost = 'billing'\n\
     [listeners.billing-http]\nkind = 'http'\naddr = '127.0.0.1:0'\nvhost = 'billing'\n";
 
-/// Sends a GET request to the `http` listener.
-#[must_use]
-pub fn get(gateway: &Gateway, path: &str) -> http::Response {
-    http::request(&gateway.address("http"), "GET", path, &[], b"")
-}
-
 /// Logs in to a vhost over MessageX.
 #[must_use]
 pub fn log_in(gateway: &Gateway, vhost: &str) -> MessageX {
@@ -84,8 +78,8 @@ fn check_logins(gateway: &Gateway, queue: &str) {
     let mut jobs = Bunqueue::connect(&gateway.address("billing-jobs"));
     jobs.ok("PUSH", [("queue", queue.into()), ("data", "invoice".into())]);
     assert!(String::from_utf8_lossy(&amqp.delivery().2.body).contains("invoice"));
-    assert_eq!(get(gateway, &format!("/admin/v1/queues/{queue}?vhost=billing")).status, 200);
-    assert_eq!(get(gateway, &format!("/admin/v1/queues/{queue}")).status, 404);
+    assert_eq!(gateway.admin().fetch(&format!("/queues/{queue}?vhost=billing")).status, 200);
+    assert_eq!(gateway.admin().fetch(&format!("/queues/{queue}")).status, 404);
 
     // A first command that exceeds the replay limit goes to the listener's vhost.
     let mut consumer = log_in(gateway, "/");
@@ -113,12 +107,12 @@ fn check_requests(gateway: &Gateway, topic: &str) {
         assert_eq!(sse.next_event().json()["id"], id);
         assert_eq!(ws.message()["id"], id);
     }
-    assert_eq!(get(gateway, "/admin/v1/queues?vhost=nope").status, 404);
+    assert_eq!(gateway.admin().fetch("/queues?vhost=nope").status, 404);
     // Routes that are bound to the listener's vhost answer as they do with one shard.
-    assert_eq!(get(gateway, "/v1/subscriptions?vhost=billing").status, 400);
-    assert!(get(gateway, "/admin/v1/views?vhost=billing").json()["a2a"].is_object());
+    assert_eq!(gateway.http().fetch("/v1/subscriptions?vhost=billing").status, 400);
+    assert!(gateway.admin().fetch("/views?vhost=billing").json()["a2a"].is_object());
     assert_eq!(
-        get(gateway, "/.well-known/agent-card.json?vhost=billing").text(),
-        get(gateway, "/.well-known/agent-card.json").text()
+        gateway.http().fetch("/.well-known/agent-card.json?vhost=billing").text(),
+        gateway.http().fetch("/.well-known/agent-card.json").text()
     );
 }

@@ -51,13 +51,8 @@ fn event(id: &str) -> Value {
     json!({"specversion": "1.0", "id": id, "source": "/shop", "type": "order", "data": {}})
 }
 
-fn post(gateway: &Gateway, listener: &str, path: &str, headers: &[(&str, &str)], body: &Value) -> Response {
-    http::request(&gateway.address(listener), "POST", path, headers, body.to_string().as_bytes())
-}
-
 fn engines(gateway: &Gateway, query: &str) -> Value {
-    let response =
-        http::request(&gateway.address("http"), "GET", &format!("/admin/v1/engines{query}"), &[], b"");
+    let response = gateway.admin().fetch(&format!("/engines{query}"));
     assert_eq!(response.status, 200, "{}", response.text());
     response.json()["engines"].take()
 }
@@ -78,11 +73,16 @@ fn http_publishes_get_503_and_other_topics_continue() {
     for prefer in ["return=minimal", "return=representation"] {
         let headers = [("Content-Type", "application/cloudevents-batch+json"), ("Prefer", prefer)];
         let batch = json!([event("2"), event("3")]);
-        assert_unavailable(&post(&gateway, "http", "/v1/topics/orders.eu/events", &headers, &batch));
+        assert_unavailable(
+            &gateway
+                .http()
+                .headers(&headers)
+                .send_text("POST /v1/topics/orders.eu/events", &batch.to_string()),
+        );
     }
     let local = http::publish(&address, "local", &event("4"));
     assert_eq!((local.status, local.json().get("partition")), (202, None));
-    let copy = http::request(&address, "GET", "/admin/v1/topics/orders.eu", &[], b"");
+    let copy = http::Client::new(&address).admin().fetch("/topics/orders.eu");
     assert_eq!(copy.status, 404, "a refused event must not reach the local copy");
 
     gateway.terminate();
@@ -204,7 +204,9 @@ fn eventmesh_refuses_topics_and_lite_topics() {
     client.publish(&mesh_message("local", "x"));
 
     for path in ["/events/publish?topic=orders.eu", "/events/lite/publish?topic=orders.eu&lite=a"] {
-        assert_unavailable(&post(&gateway, "eventmesh-http", path, &[], &event("1")));
+        assert_unavailable(
+            &gateway.http_on("eventmesh-http").send_text(&format!("POST {path}"), &event("1").to_string()),
+        );
     }
 }
 
@@ -215,7 +217,7 @@ fn a2a_topic_message_gets_an_unavailable_error() {
     let params = json!({"_topic": TOPIC, "message": message});
     let request = json!({"jsonrpc": "2.0", "id": 1, "method": "SendMessage", "params": params});
     let headers = [("Content-Type", "application/json"), ("A2A-Version", "1.0")];
-    let response = post(&gateway, "http", "/a2a", &headers, &request).json();
+    let response = gateway.http().headers(&headers).send_text("POST /a2a", &request.to_string()).json();
     let error = &response["error"];
     assert_eq!(
         (&error["code"], &error["data"][0]["reason"]),
@@ -249,7 +251,7 @@ fn dead_letters_wait_for_the_engine_across_a_restart() {
     let is_waiting = |gateway: &Gateway| (engines(gateway, "")[0]["outbound_messages"] == 1).then_some(());
     wait_until("the dead letter", || is_waiting(&gateway));
     // This confirm follows the dead letter in the log.
-    assert_eq!(http::publish(&gateway.address("http"), "local", &event("1")).status, 202);
+    gateway.http().publish("local", &event("1"));
 
     let gateway = gateway.kill_and_restart();
     wait_until("the recovered dead letter", || is_waiting(&gateway));
@@ -270,7 +272,7 @@ fn each_shard_reports_the_engines_of_its_vhost() {
         assert_eq!((&list[0]["available"], &list[0]["partitions"]), (&json!(false), &json!([])));
     }
     assert_eq!(engines(&gateway, "?vhost=c"), json!([]));
-    let metrics = http::request(&gateway.address("http"), "GET", "/metrics", &[], b"").text();
+    let metrics = gateway.http().fetch("/metrics").text();
     for line in [
         r#"framegate_engine_up{shard="0",engine="main"} 0"#,
         r#"framegate_engine_up{shard="1",engine="billing"} 0"#,

@@ -7,7 +7,6 @@ use harness::bunqueue::{Bunqueue, Value};
 use harness::matrix::with_optional_listeners;
 use harness::peers::amqp::{Amqp, Field};
 use harness::peers::mqtt::v5;
-use harness::sharding::get;
 use harness::{Gateway, wait_until};
 use serde_json::json;
 
@@ -46,9 +45,9 @@ fn a_stall_of_nats_postpones_locks_and_the_expiry_of_queues() {
     worker.reply(&renewal);
 
     assert_eq!(state(&mut worker, &lock), "active");
-    assert_eq!(get(&node, "/admin/v1/queues/q").status, 200);
+    assert_eq!(node.admin().fetch("/queues/q").status, 200);
     wait_until("the lock to expire", || (state(&mut worker, &lock) == "failed").then_some(()));
-    wait_until("the queue to expire", || (get(&node, "/admin/v1/queues/q").status == 404).then_some(()));
+    wait_until("the queue to expire", || (node.admin().fetch("/queues/q").status == 404).then_some(()));
 }
 
 #[test]

@@ -6,7 +6,7 @@ use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use framegate_storage::{ShardStore, StoreError};
 use framegate_storage_jetstream::{JetStreamStore, Options};
-use harness::{Gateway, http};
+use harness::Gateway;
 use serde_json::{Value, json};
 
 use super::{Log, SHARD, without_heartbeats};
@@ -86,7 +86,7 @@ fn a_gateway_reconnects_with_the_new_content_of_its_secret_file() {
         for (content, login) in [(String::new(), first.0), (second.1 + "\n", second.0)] {
             std::fs::write(&file, content).expect("write failed");
             nats.reconfigure(&config(&login));
-            let published = http::request(&gateway.address("http"), "POST", "/v1/topics/t/events", &[], b"1");
+            let published = gateway.http().publish_bytes("t", b"1");
             assert_eq!(published.status, 202, "{login}: {}", published.text());
         }
     }
@@ -111,7 +111,7 @@ fn tls_first_reaches_a_server_that_sends_no_greeting() {
             .env("FRAMEGATE_STORAGE__JETSTREAM__TLS_FIRST", "true")
             .env("FRAMEGATE_STORAGE__JETSTREAM__AUTHORITY_FILE", &authority.file.to_string_lossy()),
     );
-    assert_eq!(http::request(&gateway.address("http"), "POST", "/v1/topics/t/events", &[], b"1").status, 202);
+    assert_eq!(gateway.http().publish_bytes("t", b"1").status, 202);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! A2A cards, the registry, the ways to connect an agent, and the HTTP+JSON binding.
 
 use harness::amqp_spec::*;
-use harness::http::{self, Response};
+use harness::http::{self};
 use harness::peers::a2a::error_code::{INVALID_PARAMS, TASK_NOT_FOUND};
 use harness::peers::a2a::{Agent, Client, text_message};
 use harness::peers::amqp::{Amqp, args};
@@ -12,21 +12,6 @@ use serde_json::{Value, json};
 
 /// Allows requests to the tests' loopback servers.
 const ALLOW_LOOPBACK: &str = "[protocols.a2a]\nplain_http = true\nallow_addresses = [\"127.0.0.1/32\"]\n";
-
-fn request(gateway: &Gateway, method: &str, path: &str, body: &Value) -> Response {
-    let body = if body.is_null() { String::new() } else { body.to_string() };
-    http::request(
-        &gateway.address("http"),
-        method,
-        path,
-        &[("Content-Type", "application/json")],
-        body.as_bytes(),
-    )
-}
-
-fn get(gateway: &Gateway, path: &str) -> Response {
-    request(gateway, "GET", path, &Value::Null)
-}
 
 fn completed_task(id: &Value) -> Value {
     json!({"task": {"id": id, "contextId": "c", "status": {"state": "TASK_STATE_COMPLETED"},
@@ -47,7 +32,7 @@ fn published_card_serves_both_versions_and_is_cacheable() {
         "/.well-known/agent.json",
         "/a2a/agents/echo/.well-known/agent-card.json",
     ] {
-        let response = get(&gateway, path);
+        let response = gateway.http().fetch(path);
         let card = response.json();
         let url = format!("http://{}/a2a/agents/echo", gateway.address("http"));
         assert_eq!((&card["url"], &card["supportedInterfaces"][0]["url"]), (&json!(url), &json!(url)));
@@ -55,15 +40,14 @@ fn published_card_serves_both_versions_and_is_cacheable() {
         assert!(response.header("cache-control").is_some_and(|value| value.contains("max-age")));
         for (name, value) in [("If-None-Match", "etag"), ("If-Modified-Since", "last-modified")] {
             let validator = response.header(value).expect("a validator").to_owned();
-            let repeated =
-                http::request(&gateway.address("http"), "GET", path, &[(name, validator.as_str())], b"");
+            let repeated = gateway.http().header(name, validator.as_str()).fetch(path);
             assert_eq!((repeated.status, repeated.text().as_str()), (304, ""));
         }
     }
     // The registry returns the original card unchanged.
-    assert_eq!(get(&gateway, "/a2a/agents/echo/card").text(), card.to_string());
+    assert_eq!(gateway.http().fetch("/a2a/agents/echo/card").text(), card.to_string());
     let _other = Agent::attach(&gateway, "other");
-    assert_eq!(get(&gateway, "/.well-known/agent-card.json").json()["skills"][0]["id"], "echo/say");
+    assert_eq!(gateway.http().fetch("/.well-known/agent-card.json").json()["skills"][0]["id"], "echo/say");
     let root = Client::new(&gateway, "/a2a");
     assert_eq!(root.fails("GetTask", &json!({"id": "none"})), INVALID_PARAMS);
     assert_eq!(root.fails("GetTask", &json!({"id": "none", "tenant": "echo"})), TASK_NOT_FOUND);
@@ -74,11 +58,11 @@ fn registry_is_searchable_and_survives_a_restart() {
     let gateway = Gateway::start();
     for (name, tag) in [("one", "red"), ("two", "blue")] {
         let card = json!({"name": name, "skills": [{"id": format!("skill-{name}"), "tags": [tag]}]});
-        assert_eq!(request(&gateway, "PUT", &format!("/a2a/agents/{name}/card"), &card).status, 200);
+        assert_eq!(gateway.http().send(&format!("PUT /a2a/agents/{name}/card"), &card).status, 200);
     }
     let gateway = gateway.kill_and_restart();
     let names = |query: &str| -> Vec<Value> {
-        let agents = get(&gateway, &format!("/a2a/agents?{query}")).json()["agents"].take();
+        let agents = gateway.http().fetch(&format!("/a2a/agents?{query}")).json()["agents"].take();
         agents.as_array().expect("agents").iter().map(|agent| agent["name"].clone()).collect()
     };
     assert_eq!(names(""), ["one", "two"]);
@@ -87,18 +71,18 @@ fn registry_is_searchable_and_survives_a_restart() {
         (vec![json!("one")], vec![json!("two")], vec![json!("one")])
     );
     assert!(names("status=live").is_empty());
-    assert_eq!(request(&gateway, "POST", "/a2a/agents/two/heartbeat", &Value::Null).status, 200);
+    assert_eq!(gateway.http().send("POST /a2a/agents/two/heartbeat", &Value::Null).status, 200);
     let _agent = Agent::listen(&gateway, "a2a/agents/one/requests");
     assert_eq!(names("status=live"), ["one", "two"]);
-    assert_eq!(request(&gateway, "DELETE", "/a2a/agents/two/card", &Value::Null).status, 204);
-    assert_eq!((names(""), get(&gateway, "/a2a/agents/two/card").status), (vec![json!("one")], 404));
+    assert_eq!(gateway.http().send("DELETE /a2a/agents/two/card", &Value::Null).status, 204);
+    assert_eq!((names(""), gateway.http().fetch("/a2a/agents/two/card").status), (vec![json!("one")], 404));
 }
 
 #[test]
 fn amqp_consumer_acts_as_an_agent() {
     let gateway = Gateway::start();
     let card = json!({"name": "worker"});
-    assert_eq!(request(&gateway, "PUT", "/a2a/agents/worker/card", &card).status, 200);
+    assert_eq!(gateway.http().send("PUT /a2a/agents/worker/card", &card).status, 200);
     let client = Client::new(&gateway, "/a2a/agents/worker");
     let pending = std::thread::spawn(move || client.call("SendMessage", &text_message("1", "hi")));
     let mut worker = Amqp::connect(&gateway.address("amqp"));
@@ -128,7 +112,7 @@ fn requests_and_streams_are_forwarded_to_an_agent_url() {
         "name": "front",
         "supportedInterfaces": [{"url": url, "protocolBinding": "JSONRPC", "protocolVersion": "1.0"}],
     });
-    assert_eq!(request(&gateway, "PUT", "/a2a/agents/front/card", &card).status, 200);
+    assert_eq!(gateway.http().send("PUT /a2a/agents/front/card", &card).status, 200);
     let client = Client::new(&gateway, "/a2a/agents/front");
     let pending = std::thread::spawn(move || client.call("SendMessage", &text_message("1", "hi")));
     let delivery = backend.next_request();
@@ -173,7 +157,7 @@ fn private_agent_urls_are_refused_by_default() {
     let gateway = Gateway::start();
     for (scheme, expected) in [("http", "https"), ("https", "loopback")] {
         let url = format!("{scheme}://{}/", gateway.address("http"));
-        let refused = request(&gateway, "PUT", "/a2a/agents/x/card", &json!({"url": url}));
+        let refused = gateway.http().send("PUT /a2a/agents/x/card", &json!({"url": url}));
         assert_eq!(refused.status, 400);
         assert!(refused.text().contains(expected), "{}", refused.text());
     }
@@ -191,7 +175,9 @@ fn http_json_binding_supports_the_task_operations() {
             ("A2A-Version", "1.0"),
             ("Accept", "application/a2a+json"),
         ];
-        http::request(&address, "POST", "/a2a/agents/a/message:send", &headers, body.as_bytes())
+        http::Client::new(&address)
+            .headers(&headers)
+            .send_bytes("POST /a2a/agents/a/message:send", body.as_bytes())
     });
     let delivery = agent.next_request();
     agent.respond(&delivery, &completed_task(&json!("t1")));
@@ -201,12 +187,13 @@ fn http_json_binding_supports_the_task_operations() {
         (Some("application/a2a+json"), completed_task(&json!("t1")).to_string())
     );
     assert_eq!(
-        get(&gateway, "/a2a/agents/a/tasks/t1?historyLength=0").json()["artifacts"][0]["parts"][0]["text"],
+        gateway.http().fetch("/a2a/agents/a/tasks/t1?historyLength=0").json()["artifacts"][0]["parts"][0]["text"],
         "done"
     );
-    let page =
-        get(&gateway, "/a2a/agents/a/tasks?pageSize=1&status=TASK_STATE_COMPLETED&includeArtifacts=true")
-            .json();
+    let page = gateway
+        .http()
+        .fetch("/a2a/agents/a/tasks?pageSize=1&status=TASK_STATE_COMPLETED&includeArtifacts=true")
+        .json();
     assert_eq!(
         (&page["totalSize"], &page["tasks"][0]["artifacts"][0]["artifactId"]),
         (&json!(1), &json!("a"))
@@ -225,7 +212,7 @@ fn http_json_binding_supports_the_task_operations() {
         ("GET", "/a2a/agents/a/other", 404, "METHOD_NOT_FOUND"),
         ("GET", "/a2a/agents/none/tasks", 404, "AGENT_NOT_FOUND"),
     ] {
-        let refused = request(&gateway, method, path, &Value::Null);
+        let refused = gateway.http().send(&format!("{method} {path}"), &Value::Null);
         let error = refused.json()["error"].take();
         assert_eq!((refused.status, &error["details"][0]["reason"]), (status, &json!(expected)), "{path}");
         assert_eq!(error["code"], status);
@@ -310,10 +297,10 @@ fn push_notifications_are_authenticated_retried_and_durable() {
 fn ignored_options_are_logged_once() {
     let gateway = Gateway::start();
     for _ in 0..2 {
-        assert_eq!(request(&gateway, "PUT", "/a2a/agents/a/card?via=pigeon", &json!({})).status, 200);
+        assert_eq!(gateway.http().send("PUT /a2a/agents/a/card?via=pigeon", &json!({})).status, 200);
     }
     let task = json!({"targetAgent": "a", "message": "hi", "priority": 1});
-    assert_eq!(request(&gateway, "POST", "/a2a/tasks", &task).status, 202);
+    assert_eq!(gateway.http().send("POST /a2a/tasks", &task).status, 202);
     let mut message = text_message("1", "hi");
     message["message"]["contextId"] = json!("c");
     let _ = Client::new(&gateway, "/a2a/topics/t").call("SendMessage", &message);

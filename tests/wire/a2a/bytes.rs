@@ -1,9 +1,9 @@
 //! Byte-exact A2A responses: results, events, request IDs, and error codes.
 
+use harness::Gateway;
 use harness::amqp_spec::*;
 use harness::peers::a2a::{Agent, Client, text_message};
 use harness::peers::amqp::{Amqp, args};
-use harness::{Gateway, http};
 use serde_json::{Value, json};
 
 /// Request IDs, most of which parsing and serializing would change.
@@ -171,7 +171,7 @@ fn each_error_has_its_code_and_its_reason() {
     let invalid = round_trip(&mut agent, "2", &json!(7));
 
     let post = |path: &str, headers: &[(&str, &str)], body: &str| {
-        http::request(&gateway.address("http"), "POST", path, headers, body.as_bytes()).json()
+        gateway.http().headers(headers).send_bytes(&format!("POST {path}"), body.as_bytes()).json()
     };
     let call = |method: &str, params: &Value| {
         post(

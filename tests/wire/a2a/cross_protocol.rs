@@ -138,7 +138,9 @@ impl TestAgent for HttpAgent {
             ("ce-id", id.as_str()),
             ("ce-emcorrelationid", correlation),
         ];
-        let response = http::request(&self.address, "POST", &path, &headers, content.as_bytes());
+        let response = http::Client::new(&self.address)
+            .headers(&headers)
+            .send_bytes(&format!("POST {path}"), content.as_bytes());
         assert!(response.status < 300, "{}", response.text());
     }
 

@@ -138,7 +138,7 @@ fn requests_fall_back_to_the_shared_queue_without_the_instance() {
     agent.ack(&delivery);
     pending.join().expect("client thread panicked");
     let path = format!("/admin/v1/queues/{}", instance_queue.replace('/', "%2F"));
-    assert_eq!(http::request(&gateway.address("http"), "DELETE", &path, &[], b"").status, 200);
+    assert_eq!(gateway.http().send_bytes(&format!("DELETE {path}"), b"").status, 200);
     let mut next = text_message("2", "more");
     next["message"]["taskId"] = json!("t");
     let client = Client::new(&gateway, "/a2a/agents/a");
@@ -219,13 +219,11 @@ fn webhook_agent_replies_inline_or_later() {
     let hook = Receiver::with(move |_| reactions.pop().unwrap_or(Reaction::status(500)));
     let url = hook.url().replace('?', "%3F").replace('=', "%3D");
     let path = format!("/a2a/agents/hooked/card?hook={url}");
-    let registered = http::request(&gateway.address("http"), "PUT", &path, &[], br#"{"name":"hooked"}"#);
+    let registered = gateway.http().send_bytes(&format!("PUT {path}"), br#"{"name":"hooked"}"#);
     let secret =
         registered.json()["secret"].as_str().unwrap_or_else(|| panic!("{}", registered.text())).to_owned();
     // The registry does not reveal the secret.
-    assert!(
-        !http::request(&gateway.address("http"), "GET", "/a2a/agents", &[], b"").text().contains(&secret)
-    );
+    assert!(!gateway.http().fetch("/a2a/agents").text().contains(&secret));
 
     let client = Client::new(&gateway, "/a2a/agents/hooked");
     let response = client.call("SendMessage", &text_message("1", "hi"));
@@ -251,7 +249,7 @@ fn webhook_agent_replies_inline_or_later() {
         "data": {"statusUpdate":
         {"status": {"state": "TASK_STATE_COMPLETED"}}},
         "emcorrelationid": request.header("ce-emcorrelationid")});
-    assert_eq!(http::publish(&gateway.address("http"), request.header("ce-replyto"), &event).status, 202);
+    gateway.http().publish(request.header("ce-replyto"), &event);
     let last = std::iter::from_fn(|| sse.try_next().expect("a readable stream"))
         .last()
         .expect("a final event")
@@ -327,12 +325,12 @@ fn extended_card_requires_credentials() {
     let mut client = Client::new(&gateway, "/a2a/agents/a");
     assert_eq!(client.fails("GetExtendedAgentCard", &json!({})), EXTENDED_CARD_NOT_CONFIGURED);
     let card = br#"{"name":"a","skills":[{"id":"more"}]}"#;
-    let put = http::request(&gateway.address("http"), "PUT", "/a2a/agents/a/extended-card", &[], card);
+    let put = gateway.http().send_bytes("PUT /a2a/agents/a/extended-card", card);
     assert_eq!(put.status, 204, "{}", put.text());
     assert_eq!(client.fails("GetExtendedAgentCard", &json!({})), INTERNAL_ERROR);
     for path in ["extendedAgentCard", "v1/card"] {
         let path = format!("/a2a/agents/a/{path}");
-        assert_eq!(http::request(&gateway.address("http"), "GET", &path, &[], b"").status, 403);
+        assert_eq!(gateway.http().fetch(&path).status, 403);
     }
     client.headers = vec![("Authorization".to_owned(), "Basic YW5uOmE=".to_owned())];
     assert_eq!(client.call("GetExtendedAgentCard", &json!({}))["skills"][0]["id"], "more");

@@ -4,7 +4,7 @@ use harness::peers::a2a::error_code::INVALID_AGENT_RESPONSE;
 use harness::peers::a2a::{Agent, AgentRequest, Client, text_message};
 use harness::receiver::{Reaction, Receiver};
 use harness::sse::Sse;
-use harness::{Gateway, Options, http, wait_until};
+use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
 /// Allows requests to the tests' loopback servers.
@@ -121,7 +121,7 @@ fn register(gateway: &Gateway, name: &str, url: &str) {
     let interface = json!({"url": url, "protocolBinding": "JSONRPC", "protocolVersion": "1.0"});
     let card = json!({"name": name, "supportedInterfaces": [interface]}).to_string();
     let path = format!("/a2a/agents/{name}/card");
-    let put = http::request(&gateway.address("http"), "PUT", &path, &[], card.as_bytes());
+    let put = gateway.http().send_bytes(&format!("PUT {path}"), card.as_bytes());
     assert_eq!(put.status, 200, "{}", put.text());
 }
 

@@ -1,7 +1,7 @@
 //! The older and the newer revision of EventMesh's REST API for agents, on the `http` listener and on the
 //! dedicated `eventmesh-a2a` listener.
 
-use harness::http::{self, Response};
+use harness::http::{self};
 use harness::peers::a2a::Agent;
 use harness::sse::Sse;
 use harness::{Gateway, Options};
@@ -11,15 +11,6 @@ use serde_json::{Value, json};
 fn start() -> Gateway {
     let args = ["--listen", "eventmesh-a2a=127.0.0.1:0"].map(str::to_owned).to_vec();
     Gateway::start_with(Options { args, ..Options::default() })
-}
-
-fn send(address: &str, method: &str, path: &str, body: &Value) -> Response {
-    let body = if body.is_null() { String::new() } else { body.to_string() };
-    http::request(address, method, path, &[("Content-Type", "application/json")], body.as_bytes())
-}
-
-fn get(address: &str, path: &str) -> Response {
-    send(address, "GET", path, &Value::Null)
 }
 
 fn reply_with_text(agent: &mut Agent, text: &str) {
@@ -33,10 +24,10 @@ fn newer_revision_submits_streams_and_lists_tasks() {
     let gateway = start();
     for address in [gateway.address("http"), gateway.address("eventmesh-a2a")] {
         let mut agent = Agent::attach(&gateway, "echo");
-        assert_eq!(get(&address, "/a2a/health").json()["status"], "ok");
+        assert_eq!(http::Client::new(&address).fetch("/a2a/health").json()["status"], "ok");
         let submission =
             json!({"targetAgent": "echo", "message": "hi", "contextId": "c", "parentTaskId": "p"});
-        let accepted = send(&address, "POST", "/a2a/tasks", &submission);
+        let accepted = http::Client::new(&address).send("POST /a2a/tasks", &submission);
         assert_eq!((accepted.status, &accepted.json()["state"]), (202, &json!("SUBMITTED")));
         let id = accepted.json()["taskId"].as_str().expect("an id").to_owned();
         let path = format!("/a2a/tasks/{id}");
@@ -47,8 +38,8 @@ fn newer_revision_submits_streams_and_lists_tasks() {
         assert_eq!((&last["state"], &last["data"]), (&json!("completed"), &json!("hello")));
         assert_eq!(sse.try_next().expect("a readable stream"), None);
 
-        let task = get(&address, &path).json();
-        assert_eq!(task, get(&address, &format!("{path}/wait")).json());
+        let task = http::Client::new(&address).fetch(&path).json();
+        assert_eq!(task, http::Client::new(&address).fetch(&format!("{path}/wait")).json());
         for (name, value) in [
             ("taskId", id.as_str()),
             ("state", "COMPLETED"),
@@ -64,19 +55,20 @@ fn newer_revision_submits_streams_and_lists_tasks() {
             (&sse.next_event().json()["state"], sse.next_event().name.as_str()),
             (&json!("COMPLETED"), "end")
         );
-        let page = get(&address, "/a2a/tasks?state=COMPLETED&limit=1").json();
+        let page = http::Client::new(&address).fetch("/a2a/tasks?state=COMPLETED&limit=1").json();
         assert_eq!((&page["tasks"][0]["taskId"], &page["totalListed"]), (&json!(id), &json!(1)));
         for (id, method, status, code) in [
             (id.as_str(), "DELETE", 404, "not_cancellable"),
             ("none", "DELETE", 404, "not_cancellable"),
             ("none", "GET", 404, "not_found"),
         ] {
-            let refused = send(&address, method, &format!("/a2a/tasks/{id}"), &Value::Null);
+            let refused =
+                http::Client::new(&address).send(&format!("{method} /a2a/tasks/{id}"), &Value::Null);
             assert_eq!((refused.status, &refused.json()["error"]), (status, &json!(code)), "{method} {id}");
         }
     }
     // Both listeners share the same tasks.
-    assert_eq!(get(&gateway.address("http"), "/a2a/tasks").json()["total"], 2);
+    assert_eq!(gateway.http().fetch("/a2a/tasks").json()["total"], 2);
 }
 
 #[test]
@@ -87,7 +79,8 @@ fn synchronous_calls_work_in_both_revisions() {
     for (path, sync) in [("/a2a/tasks", json!(true)), ("/a2a/tasks?mode=sync", Value::Null)] {
         let (target, submission) =
             (address.clone(), json!({"targetAgent": "echo", "message": "hi", "sync": sync}));
-        let pending = std::thread::spawn(move || send(&target, "POST", path, &submission));
+        let pending =
+            std::thread::spawn(move || http::Client::new(&target).send(&format!("POST {path}"), &submission));
         reply_with_text(&mut agent, "hello");
         let response = pending.join().expect("client thread panicked");
         assert_eq!((response.status, &response.json()["state"]), (200, &json!("COMPLETED")), "{path}");
@@ -96,7 +89,8 @@ fn synchronous_calls_work_in_both_revisions() {
     // A failed task has an error instead of data.
     let target = address.clone();
     let submission = json!({"targetAgent": "echo", "message": "hi", "sync": true});
-    let pending = std::thread::spawn(move || send(&target, "POST", "/a2a/tasks", &submission).json());
+    let pending =
+        std::thread::spawn(move || http::Client::new(&target).send("POST /a2a/tasks", &submission).json());
     let delivery = agent.next_request();
     let failed = json!({
         "state": "TASK_STATE_FAILED",
@@ -111,20 +105,20 @@ fn synchronous_calls_work_in_both_revisions() {
     assert_eq!(response.get("data"), None);
 
     let submission = json!({"targetAgent": "echo", "message": "hi"});
-    let accepted = send(&address, "POST", "/a2a/tasks?mode=async", &submission).json();
+    let accepted = http::Client::new(&address).send("POST /a2a/tasks?mode=async", &submission).json();
     assert_eq!(accepted["status"], "accepted");
     let path = format!("/a2a/tasks/{}", accepted["taskId"].as_str().expect("an id"));
-    let timed_out = get(&address, &format!("{path}/wait?timeout=1"));
+    let timed_out = http::Client::new(&address).fetch(&format!("{path}/wait?timeout=1"));
     assert_eq!((timed_out.status, &timed_out.json()["state"]), (200, &json!("SUBMITTED")));
     drop(agent);
-    let cancelled = send(&address, "DELETE", &path, &Value::Null);
+    let cancelled = http::Client::new(&address).send(&format!("DELETE {path}"), &Value::Null);
     assert_eq!((cancelled.status, &cancelled.json()["state"]), (200, &json!("CANCELLED")));
     for submission in [
         json!({"targetAgent": "none", "message": "x"}),
         json!({"message": "x"}),
         json!({"targetAgent": "echo"}),
     ] {
-        let refused = send(&address, "POST", "/a2a/tasks", &submission);
+        let refused = http::Client::new(&address).send("POST /a2a/tasks", &submission);
         assert_eq!((refused.status, &refused.json()["error"]), (400, &json!("bad_request")), "{submission}");
     }
 }
@@ -140,25 +134,23 @@ fn older_revision_registers_agents_by_identity() {
         json!({"url": "http://localhost:0/a2a", "protocolBinding": "JSONRPC", "protocolVersion": "0.3"});
     let card = json!({"name": "weather-agent", "version": "1.0.0", "supportedInterfaces": [interface]});
     let path = "/a2a/cards/card/org.a/unit/weather";
-    assert_eq!(send(&address, "POST", path, &card).status, 204);
-    let entry = get(&address, path).json();
+    assert_eq!(http::Client::new(&address).send(&format!("POST {path}"), &card).status, 204);
+    let entry = http::Client::new(&address).fetch(path).json();
     assert_eq!(
         (&entry["id"], &entry["name"], &entry["status"]),
         (&json!("org.a/unit/weather"), &json!("weather-agent"), &json!("online"))
     );
     assert_eq!(entry["card"], card);
     for (query, count) in [("", 1), ("?org_id=org.a&unit_id=%2B&agent_id=weather", 1), ("?org_id=org", 0)] {
-        let cards = get(&address, &format!("/a2a/cards/list{query}")).json();
+        let cards = http::Client::new(&address).fetch(&format!("/a2a/cards/list{query}")).json();
         assert_eq!(cards.as_array().expect("a list").len(), count, "{query}");
     }
-    assert_eq!(get(&address, "/a2a/agents").json()[0]["name"], "weather-agent");
-    assert_eq!(
-        get(&gateway.address("http"), "/a2a/agents").json()["agents"][0]["name"],
-        "org.a~unit~weather"
-    );
+    assert_eq!(http::Client::new(&address).fetch("/a2a/agents").json()[0]["name"], "weather-agent");
+    assert_eq!(gateway.http().fetch("/a2a/agents").json()["agents"][0]["name"], "org.a~unit~weather");
 
     let heartbeat = |id: &str| {
-        send(&address, "POST", "/a2a/heartbeat", &json!({"orgId": "org.a", "unitId": "unit", "agentId": id}))
+        http::Client::new(&address)
+            .send("POST /a2a/heartbeat", &json!({"orgId": "org.a", "unitId": "unit", "agentId": id}))
     };
     assert_eq!(
         (heartbeat("weather").json()["ok"].take(), heartbeat("none").json()["ok"].take()),
@@ -168,19 +160,26 @@ fn older_revision_registers_agents_by_identity() {
     let mut agent = Agent::listen(&gateway, "a2a/agents/org.a~unit~weather/requests");
     let (target, submission) =
         (address.clone(), json!({"targetAgent": "weather-agent", "message": "Beijing"}));
-    let pending =
-        std::thread::spawn(move || send(&target, "POST", "/a2a/tasks?mode=sync", &submission).json());
+    let pending = std::thread::spawn(move || {
+        http::Client::new(&target).send("POST /a2a/tasks?mode=sync", &submission).json()
+    });
     reply_with_text(&mut agent, "sunny");
     let response = pending.join().expect("client thread panicked");
     assert_eq!(response["data"], "sunny");
-    let task = get(&address, &format!("/a2a/tasks/{}", response["taskId"].as_str().expect("an id"))).json();
+    let task = http::Client::new(&address)
+        .fetch(&format!("/a2a/tasks/{}", response["taskId"].as_str().expect("an id")))
+        .json();
     assert!(task["result"] == "sunny" && task["createdAt"].is_u64() && task["updatedAt"].is_u64(), "{task}");
 
-    assert_eq!(send(&address, "DELETE", path, &Value::Null).status, 204);
+    assert_eq!(http::Client::new(&address).send(&format!("DELETE {path}"), &Value::Null).status, 204);
     for method in ["GET", "DELETE"] {
-        assert_eq!(send(&address, method, path, &Value::Null).status, 404, "{method}");
+        assert_eq!(
+            http::Client::new(&address).send(&format!("{method} {path}"), &Value::Null).status,
+            404,
+            "{method}"
+        );
     }
-    assert_eq!(send(&address, "POST", "/a2a/cards/card/org/unit", &card).status, 400);
+    assert_eq!(http::Client::new(&address).send("POST /a2a/cards/card/org/unit", &card).status, 400);
 }
 
 #[test]
@@ -191,7 +190,7 @@ fn eventmesh_listener_serves_jsonrpc_at_its_root() {
     let pending = std::thread::spawn(move || {
         let message = json!({"message": {"messageId": "1", "role": "ROLE_USER", "parts": [{"text": "hi"}]}});
         let request = json!({"jsonrpc": "2.0", "id": 7, "method": "SendMessage", "params": message});
-        send(&address, "POST", "/", &request).json()
+        http::Client::new(&address).send("POST /", &request).json()
     });
     reply_with_text(&mut agent, "hello");
     let response = pending.join().expect("client thread panicked");

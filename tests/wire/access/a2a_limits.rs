@@ -3,20 +3,14 @@
 use std::time::{Duration, Instant};
 
 use harness::receiver::{Reaction, Receiver};
-use harness::{Gateway, Options, http};
+use harness::{Gateway, Options};
 use serde_json::{Value, json};
 
 fn start(card: &Value) -> Gateway {
     let config = "[protocols.a2a]\ntasks_bytes_per_user_max = 1048576\nplain_http = true\nallow_addresses = ['127.0.0.0/8']\n";
     let gateway = Gateway::start_with(Options::default().config(config));
-    assert_eq!(request(&gateway, "PUT /a2a/agents/a/card", card).status, 200);
+    assert_eq!(gateway.http().send("PUT /a2a/agents/a/card", card).status, 200);
     gateway
-}
-
-fn request(gateway: &Gateway, route: &str, body: &Value) -> http::Response {
-    let (method, path) = route.split_once(' ').expect("a route");
-    let body = if body.is_null() { String::new() } else { body.to_string() };
-    http::request(&gateway.address("http"), method, path, &[], body.as_bytes())
 }
 
 fn message(parts: Value) -> Value {
@@ -29,14 +23,13 @@ fn tasks_are_charged_the_size_of_their_text_also_after_a_restart() {
     // 300 KB as text, and about 15 MB as a tree.
     let data = json!({"rows": vec![json!({"a": 0}); 37_500]});
     let task = json!({"targetAgent": "a", "message": data});
-    let responses = [(); 4].map(|()| request(&gateway, "POST /a2a/tasks", &task));
+    let responses = [(); 4].map(|()| gateway.http().send("POST /a2a/tasks", &task));
     assert_eq!(responses.each_ref().map(|response| response.status), [202, 202, 202, 429]);
     assert!(responses[3].text().contains("of 1048576 bytes (tasks_bytes_per_user_max)"));
     let gateway = gateway.kill_and_restart();
-    assert_eq!(request(&gateway, "POST /a2a/tasks", &task).status, 429);
+    assert_eq!(gateway.http().send("POST /a2a/tasks", &task).status, 429);
     let id = responses[0].json()["taskId"].take();
-    let stored =
-        request(&gateway, &format!("GET /a2a/agents/a/tasks/{}", id.as_str().expect("an id")), &Value::Null);
+    let stored = gateway.http().fetch(&format!("/a2a/agents/a/tasks/{}", id.as_str().expect("an id")));
     assert!(stored.json()["history"][0]["parts"][0]["data"] == data);
 }
 
@@ -46,7 +39,7 @@ fn a_request_with_too_many_values_is_refused() {
     let params = message(json!(vec![json!({"text": ""}); 5000]));
     let rpc = json!({"jsonrpc": "2.0", "id": 1, "method": "SendMessage", "params": params});
     for (route, body) in [("POST /a2a", &rpc), ("POST /a2a/agents/a/message:send", &params)] {
-        let text = request(&gateway, route, body).text();
+        let text = gateway.http().send(route, body).text();
         assert!(text.contains("more than 10000 JSON values"), "{route}: {text}");
     }
 }
@@ -65,10 +58,10 @@ fn payloads_are_unchanged_on_every_binding() {
     let reply = stream_reply(&parts);
     let agent = Receiver::with_all(move |_| reply.clone());
     let gateway = start(&json!({"url": agent.url()}));
-    let sent = request(&gateway, "POST /a2a/agents/a/message:send", &message(parts.clone())).json();
+    let sent = gateway.http().send("POST /a2a/agents/a/message:send", &message(parts.clone())).json();
     assert_eq!(sent["task"]["artifacts"][0]["parts"], parts, "{sent}");
     assert_eq!(agent.post().json()["params"]["message"]["parts"], parts);
-    let get = |path: &str| request(&gateway, &format!("GET /a2a/{path}"), &Value::Null).json();
+    let get = |path: &str| gateway.http().fetch(&format!("/a2a/{path}")).json();
     assert_eq!(get("agents/a/tasks")["tasks"][0]["history"][0]["parts"], parts);
     assert_eq!(get("agents/a/v1/tasks/t")["artifacts"][0]["parts"][0]["data"]["data"], parts[0]["data"]);
     assert_eq!(get("tasks/t")["output"].as_str(), Some(r#"{"rows":[1,{"b":2}]}"#));
@@ -81,7 +74,8 @@ fn an_agent_is_not_called_again_before_its_retry_after() {
     let agent = Receiver::with_all(move |_| busy.take().unwrap_or_else(|| stream_reply(&json!([]))));
     let gateway = start(&json!({"url": agent.url()}));
     let started = Instant::now();
-    let sent = request(&gateway, "POST /a2a/agents/a/message:send", &message(json!([{"text": "x"}]))).json();
+    let sent =
+        gateway.http().send("POST /a2a/agents/a/message:send", &message(json!([{"text": "x"}]))).json();
     assert_eq!(sent["task"]["status"]["state"], "TASK_STATE_COMPLETED");
     // The gateway's own backoff is 2 s. Only the lower bound is asserted, so load cannot fail this.
     assert!(started.elapsed() > Duration::from_millis(2900));
@@ -98,8 +92,7 @@ fn publish_cancellation(gateway: &Gateway, reply_to: Option<&str>) -> Value {
     }
     let path = "/v1/queues/a2a%2Fagents%2Fa%2Frequests/events";
     let headers = [("Content-Type", "application/cloudevents+json")];
-    let response =
-        http::request(&gateway.address("http"), "POST", path, &headers, event.to_string().as_bytes());
+    let response = gateway.http().headers(&headers).send_text(&format!("POST {path}"), &event.to_string());
     assert_eq!(response.status, 202, "{}", response.text());
     call
 }
@@ -120,11 +113,11 @@ fn a_message_in_the_queue_never_reaches_an_agent_url_as_json_rpc() {
 fn a_request_for_another_agent_never_reaches_an_agent_url_as_json_rpc() {
     let agent = Receiver::with_all(|_| stream_reply(&json!([])));
     let gateway = start(&json!({"url": agent.url()}));
-    assert_eq!(request(&gateway, "PUT /a2a/agents/b/card", &json!({})).status, 200);
+    assert_eq!(gateway.http().send("PUT /a2a/agents/b/card", &json!({})).status, 200);
     let task = json!({"targetAgent": "b", "message": "x", "contextId": "unchecked"});
-    assert_eq!(request(&gateway, "POST /a2a/tasks", &task).status, 202);
+    assert_eq!(gateway.http().send("POST /a2a/tasks", &task).status, 202);
     let route = "POST /admin/v1/queues/a2a%2Fagents%2Fb%2Frequests/move";
-    assert_eq!(request(&gateway, route, &json!({"target": "a2a/agents/a/requests"})).json()["moved"], 1);
+    assert_eq!(gateway.http().send(route, &json!({"target": "a2a/agents/a/requests"})).json()["moved"], 1);
     let posted = agent.post().json();
     let message = &posted["params"]["message"];
     assert!(message["contextId"].is_null(), "{posted}");
@@ -136,9 +129,9 @@ fn only_requests_of_the_gateway_name_a_user_and_a_task_to_a_hook() {
     let hook = Receiver::with_all(|_| stream_reply(&json!([])));
     let gateway = start(&json!({}));
     let url = hook.url().replace('?', "%3F").replace('=', "%3D");
-    assert_eq!(request(&gateway, &format!("PUT /a2a/agents/a/card?hook={url}"), &json!({})).status, 200);
+    assert_eq!(gateway.http().send(&format!("PUT /a2a/agents/a/card?hook={url}"), &json!({})).status, 200);
 
-    request(&gateway, "POST /a2a/agents/a/message:send", &message(json!([{"text": "x"}])));
+    gateway.http().send("POST /a2a/agents/a/message:send", &message(json!([{"text": "x"}])));
     assert_ne!(hook.post().header("ce-a2ataskid"), "");
 
     let call = publish_cancellation(&gateway, Some("framegate.reply.a2a"));
@@ -153,7 +146,7 @@ fn a_hook_gets_a_queued_body_unchanged_unless_it_could_pass_for_json_rpc() {
     let hook = Receiver::with_all(|_| Reaction::status(204));
     let gateway = start(&json!({}));
     let url = hook.url().replace('?', "%3F").replace('=', "%3D");
-    assert_eq!(request(&gateway, &format!("PUT /a2a/agents/a/card?hook={url}"), &json!({})).status, 200);
+    assert_eq!(gateway.http().send(&format!("PUT /a2a/agents/a/card?hook={url}"), &json!({})).status, 200);
     for (body, is_wrapped) in [
         (r#"{"METHOD":"CancelTask"}"#, true),
         (r#"{"param\u017f":{"message":{"taskId":"t"}}}"#, true),
@@ -166,7 +159,7 @@ fn a_hook_gets_a_queued_body_unchanged_unless_it_could_pass_for_json_rpc() {
         let path = "/v1/queues/a2a%2Fagents%2Fa%2Frequests/events";
         let headers = [("Content-Type", "text/plain")];
         assert_eq!(
-            http::request(&gateway.address("http"), "POST", path, &headers, body.as_bytes()).status,
+            gateway.http().headers(&headers).send_bytes(&format!("POST {path}"), body.as_bytes()).status,
             202
         );
         let posted = hook.post();

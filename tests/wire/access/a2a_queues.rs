@@ -3,7 +3,7 @@
 use harness::amqp_spec::{BASIC_REJECT, CONNECTION_OPEN_OK, DURABLE, EXCLUSIVE, property};
 use harness::peers::amqp::{Amqp, Field, args};
 use harness::receiver::{Reaction, Receiver};
-use harness::{Gateway, Options, http, wait_until};
+use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
 const USER: &str = "framegate.a2a";
@@ -20,25 +20,13 @@ fn start() -> Gateway {
     );
     let gateway = Gateway::start_with(Options::default().config(&config));
     for agent in ["a", "b"] {
-        ok(&gateway, &format!("PUT /a2a/agents/{agent}/card"), json!({}));
+        gateway.http().put(&format!("/a2a/agents/{agent}/card"), json!({}));
     }
     gateway
 }
 
-fn request(gateway: &Gateway, listener: &str, route: &str, body: &Value) -> http::Response {
-    let (method, path) = route.split_once(' ').expect("a route");
-    let body = if body.is_null() { String::new() } else { body.to_string() };
-    let headers = [("Content-Type", "application/json")];
-    http::request(&gateway.address(listener), method, path, &headers, body.as_bytes())
-}
-
-fn ok(gateway: &Gateway, route: &str, body: Value) {
-    let response = request(gateway, "http", route, &body);
-    assert!(response.status < 300, "{route}: {}", response.text());
-}
-
 fn call(gateway: &Gateway, agent: &str) {
-    ok(gateway, "POST /a2a/tasks", json!({"targetAgent": agent, "message": "x"}));
+    gateway.http().post("/a2a/tasks", json!({"targetAgent": agent, "message": "x"}));
 }
 
 /// Leases the next message of a queue, and returns its delivery tag and its `user-id`.
@@ -52,11 +40,7 @@ fn a_dead_lettered_request_has_the_user_id_only_in_its_own_queue() {
     let gateway = start();
     for (name, from, to) in [("a", A, B), ("b", B, A)] {
         let definition = json!({"dead-letter-exchange": "", "dead-letter-routing-key": to});
-        ok(
-            &gateway,
-            &format!("PUT /admin/v1/policies/{name}"),
-            json!({"pattern": from, "definition": definition}),
-        );
+        gateway.admin().put(&format!("/policies/{name}"), json!({"pattern": from, "definition": definition}));
     }
     call(&gateway, "a");
     let mut client = Amqp::connect(&gateway.address("amqp"));
@@ -71,8 +55,8 @@ fn a_dead_lettered_request_has_the_user_id_only_in_its_own_queue() {
 fn a_routed_or_relayed_request_has_no_user_id() {
     for to in [format!("queue:{B}"), format!("topic:{B}"), "exchange:amq.topic".to_owned()] {
         let gateway = start();
-        ok(&gateway, "POST /admin/v1/bindings", json!({"exchange": "amq.topic", "queue": B, "key": "#"}));
-        ok(&gateway, "POST /admin/v1/routes", json!({"from": format!("queue:{A}"), "to": to}));
+        gateway.admin().post("/bindings", json!({"exchange": "amq.topic", "queue": B, "key": "#"}));
+        gateway.admin().post("/routes", json!({"from": format!("queue:{A}"), "to": to}));
         call(&gateway, "a");
         assert_eq!(next(&mut Amqp::connect(&gateway.address("amqp")), B).1, None, "{to}");
     }
@@ -85,7 +69,7 @@ fn an_agents_reply_to_a_callers_address_has_no_user_id() {
     let agent =
         Receiver::with_all(move |_| Reaction::Respond(200, headers.to_owned(), body.to_string().into()));
     let gateway = start();
-    ok(&gateway, "PUT /a2a/agents/a/card", json!({"url": agent.url()}));
+    gateway.http().put("/a2a/agents/a/card", json!({"url": agent.url()}));
     let mut client = Amqp::connect(&gateway.address("amqp"));
     client.publish(1, "", A, 0, &args().short(property::REPLY_TO).text(B).0, b"x");
     assert_eq!(next(&mut client, B).1, None);
@@ -111,9 +95,10 @@ fn the_data_of_a_request_cannot_be_replaced_as_that_of_a_job() {
     let gateway = start();
     call(&gateway, "a");
     let list = format!("GET /queues/{}/jobs/list", A.replace('/', "%2F"));
-    let jobs = request(&gateway, "bunqueue-http", &list, &Value::Null).json();
+    let jobs = gateway.http_on("bunqueue-http").send(&list, &Value::Null).json();
     let route = format!("PUT /jobs/{}/data", jobs["jobs"][0]["id"].as_str().expect("a job"));
-    let text = request(&gateway, "bunqueue-http", &route, &json!({"data": {"method": "CancelTask"}})).text();
+    let text =
+        gateway.http_on("bunqueue-http").send(&route, &json!({"data": {"method": "CancelTask"}})).text();
     assert!(text.contains("is reserved for the server"), "{text}");
 }
 
@@ -127,7 +112,7 @@ fn an_agent_whose_queue_a_client_has_declared_is_refused_as_a_client_error() {
         let queue = format!("a2a/agents/{agent}/requests");
         client.send_declare(1, &queue, flags, arguments);
         assert_eq!(client.method().summary(), "50.11");
-        let response = request(&gateway, "http", &format!("PUT /a2a/agents/{agent}/card"), &json!({}));
+        let response = gateway.http().send(&format!("PUT /a2a/agents/{agent}/card"), &json!({}));
         assert!(response.status == 400 && response.text().contains(&queue), "{}", response.text());
     }
 }

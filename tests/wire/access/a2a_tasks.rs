@@ -1,7 +1,7 @@
 //! A caller cannot make an agent load another user's task or context.
 
 use harness::receiver::{Reaction, Receiver};
-use harness::{Gateway, Options, http};
+use harness::{Gateway, Options};
 use serde_json::{Value, json};
 
 /// Starts an agent that puts its nth request into the task `tN` and the context `cN`, and answers the text `chat`
@@ -30,14 +30,11 @@ fn start() -> (Gateway, Receiver) {
         Reaction::Respond(200, "Content-Type: application/json\r\n".to_owned(), body.into_bytes())
     });
     let gateway = Gateway::start_with(Options::default().config(&config));
-    request(&gateway, "root", "PUT", "/card", &json!({"url": agent.url()}).to_string());
+    gateway
+        .http()
+        .token("root")
+        .send_text("PUT /a2a/agents/a/card", &json!({"url": agent.url()}).to_string());
     (gateway, agent)
-}
-
-fn request(gateway: &Gateway, user: &str, method: &str, path: &str, body: &str) -> Value {
-    let (path, token) = (format!("/a2a/agents/a{path}"), format!("Bearer {user}"));
-    http::request(&gateway.address("http"), method, &path, &[("Authorization", &token)], body.as_bytes())
-        .json()
 }
 
 /// Sends a text, which is also the message's id, with additional members.
@@ -46,7 +43,7 @@ fn send(gateway: &Gateway, user: &str, text: &str, mut message: Value) -> Value 
     message["role"] = "ROLE_USER".into();
     message["parts"] = json!([{"text": text}]);
     let call = json!({"jsonrpc": "2.0", "id": 1, "method": "SendMessage", "params": {"message": message}});
-    request(gateway, user, "POST", "", &call.to_string())
+    gateway.http().token(user).send_text("POST /a2a/agents/a", &call.to_string()).json()
 }
 
 #[test]
@@ -97,7 +94,7 @@ fn a_context_is_reserved_although_the_agent_answered_with_an_error() {
     let assert_reserved = |gateway: &Gateway| {
         let response = send(gateway, "bob", "task", json!({"contextId": "own"}));
         assert!(response["error"].to_string().contains("belongs to another user"), "{response}");
-        assert_eq!(request(gateway, "ann", "GET", "/tasks", "")["tasks"], json!([]));
+        assert_eq!(gateway.http().token("ann").fetch("/a2a/agents/a/tasks").json()["tasks"], json!([]));
     };
     assert_reserved(&gateway);
     let gateway = gateway.restart();
@@ -115,7 +112,7 @@ fn other_spellings_of_checked_members_are_refused() {
     // In 0.3, the gateway does not read snake case, but some agents do.
     let message = json!({"messageId": "m", "role": "user", "parts": [{"text": "x"}], "task_id": "t1"});
     let call = json!({"jsonrpc": "2.0", "id": 1, "method": "message/send", "params": {"message": message}});
-    let response = request(&gateway, "bob", "POST", "", &call.to_string());
+    let response = gateway.http().token("bob").send_text("POST /a2a/agents/a", &call.to_string()).json();
     assert!(response["error"].to_string().contains("task_id must be spelled taskId"), "{response}");
 }
 
@@ -137,7 +134,7 @@ fn an_agent_gets_only_the_checked_one_of_repeated_members() {
         let body = format!(
             r#"{{"jsonrpc":"2.0","id":1,"method":"SendMessage",{call}"params":{{{params}"message":{message}}}}}"#
         );
-        let response = request(&gateway, "bob", "POST", "", &body);
+        let response = gateway.http().token("bob").send_text("POST /a2a/agents/a", &body).json();
         assert!(response["result"].is_object(), "{response}");
         let posted = String::from_utf8_lossy(&agent.post().body).into_owned();
         assert!(!posted.contains("unchecked"), "{posted}");

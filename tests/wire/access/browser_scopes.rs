@@ -17,24 +17,9 @@ fn start(config: &str) -> Fixture {
     Fixture::with(Gateway::start_with(Fixture::options(None).config(config)))
 }
 
-fn send(fixture: &Fixture, token: &str, route: &str, body: &Value) -> Response {
-    fixture.open(token, "http", route, body).finish().expect(route)
-}
-
-/// Publishes one batch, with an event for each of the rooms.
-fn publish(fixture: &Fixture, token: &str, rooms: impl IntoIterator<Item = u32>) -> Response {
+fn room_events(rooms: impl IntoIterator<Item = u32>) -> Value {
     let event = |(id, room): (usize, u32)| json!({"specversion": "1.0", "id": id.to_string(), "source": "/", "type": "t", "subject": format!("rooms.{room}")});
-    let body: Value = rooms.into_iter().enumerate().map(event).collect();
-    let bearer = format!("Bearer {token}");
-    let headers =
-        [("Authorization", bearer.as_str()), ("Content-Type", "application/cloudevents-batch+json")];
-    http::request(
-        &fixture.gateway.address("http"),
-        "POST",
-        "/v1/events",
-        &headers,
-        body.to_string().as_bytes(),
-    )
+    rooms.into_iter().enumerate().map(event).collect()
 }
 
 fn refusals(fixture: &Fixture, limit: &str) -> f64 {
@@ -51,23 +36,26 @@ fn assert_limited(fixture: &Fixture, response: &Response, max: u32, limit: &str)
 fn a_browser_cannot_take_the_events_of_a_backend() {
     let fixture = &start("[auth]\nanonymous_read = ['news']\n");
     let poll = |token: &str, group: &str| {
-        send(
-            fixture,
-            token,
-            &format!("GET /v1/topics/rooms.1/events?group={group}&ack=auto&wait=0"),
-            &Value::Null,
-        )
+        fixture
+            .gateway
+            .http()
+            .token(token)
+            .fetch(&format!("/v1/topics/rooms.1/events?group={group}&ack=auto&wait=0"))
     };
     assert!(poll("root", "archive").status < 300);
     let ann = jwt("ann", BROWSER, 3600.0);
-    fixture.ok(&ann, "http", "POST /v1/topics/rooms.1/events", json!("hello"));
+    fixture.gateway.http().token(&ann).post("/v1/topics/rooms.1/events", json!("hello"));
     // A wider scope on another topic changes nothing.
     for token in [&ann, &jwt("ann", &format!("{BROWSER} read:topic:other"), 3600.0)] {
         let [existing, missing] = ["archive", "missing"].map(|group| poll(token, group));
         assert_eq!((existing.status, existing.text()), (403, missing.text()));
         for topic in ["rooms.1", "news"] {
             let webhook = json!({"config": {"topic": topic}, "sink": fixture.receiver.url()});
-            assert_eq!(send(fixture, token, "POST /v1/subscriptions", &webhook).status, 403, "{topic}");
+            assert_eq!(
+                fixture.gateway.http().token(token).send("POST /v1/subscriptions", &webhook).status,
+                403,
+                "{topic}"
+            );
         }
     }
     let worker = jwt("worker", &format!("{BROWSER} read:topic:rooms.1"), 3600.0);
@@ -95,9 +83,9 @@ fn a_browser_cannot_hide_its_events_from_a_backend_with_a_lifetime_or_a_delay() 
         root.ok("QUEUE_BIND", json!({"queueName": queue, "exchangeName": "amq.topic", "routingKey": key}));
     }
     let poll_group = "GET /v1/topics/rooms.1/events?group=moderation&ack=auto&wait=0&max=100";
-    fixture.ok("root", "http", poll_group, Value::Null);
+    fixture.gateway.http().token("root").ok(poll_group, &Value::Null);
     let webhook = json!({"config": {"topic": "rooms.1"}, "sink": fixture.receiver.url()});
-    fixture.ok("root", "http", "POST /v1/subscriptions", webhook);
+    fixture.gateway.http().token("root").ok("POST /v1/subscriptions", &webhook);
     let ann = jwt("ann", BROWSER, 3600.0);
     let session = |id: &str, token: &str| mqtt::v5(id).stored().with_login("", token);
     for (id, token) in [("backend", "root"), ("device", &ann)] {
@@ -114,8 +102,7 @@ fn a_browser_cannot_hide_its_events_from_a_backend_with_a_lifetime_or_a_delay() 
             ("ce-type", "m"),
             (name, value),
         ];
-        let response =
-            http::request(&gateway.address("http"), "POST", "/v1/topics/rooms.1/events", &headers, b"x");
+        let response = gateway.http().headers(&headers).publish_bytes("rooms.1", b"x");
         assert_eq!(response.status, 202, "{}", response.text());
     }
     let commands = [
@@ -146,13 +133,15 @@ fn a_browser_cannot_hide_its_events_from_a_backend_with_a_lifetime_or_a_delay() 
     // A lifetime applies if the token has `write` for the topic, even beside a browser scope.
     let service = jwt("service", "publish:topic:# write:topic:clock", 3600.0);
     mqtt::v5("").with_login("", &service).open(gateway).publish(&brief("clock"));
-    let ready = |queue: &str| {
-        fixture.ok("root", "http", &format!("GET /admin/v1/queues/{queue}"), Value::Null)["ready"].clone()
-    };
+    let ready =
+        |queue: &str| fixture.gateway.admin().token("root").get(&format!("/queues/{queue}"))["ready"].clone();
     wait_until("the service's message to expire", || (ready("clock") == 0).then_some(()));
 
     assert_eq!(ready("archive"), sent);
-    assert_eq!(fixture.ok("root", "http", poll_group, Value::Null).as_array().map(Vec::len), Some(sent));
+    assert_eq!(
+        fixture.gateway.http().token("root").ok(poll_group, &Value::Null).as_array().map(Vec::len),
+        Some(sent)
+    );
     for _ in 0..sent {
         assert_eq!(fixture.receiver.post().json()["framegateuser"], "jwt:ann");
     }
@@ -168,8 +157,8 @@ fn a_browser_cannot_hide_its_events_from_a_backend_with_a_lifetime_or_a_delay() 
 fn a_route_to_another_vhost_keeps_the_lifetime_of_a_service_but_not_that_of_a_browser() {
     let fixture = &start("");
     let route = json!({"from": "topic:rooms.1", "to": "queue:archive", "to_vhost": "other"});
-    fixture.ok("root", "http", "POST /admin/v1/routes", route);
-    let status = || fixture.ok("root", "http", "GET /admin/v1/routes", Value::Null).to_string();
+    fixture.gateway.admin().token("root").ok("POST /routes", &route);
+    let status = || fixture.gateway.admin().token("root").get("/routes").to_string();
     wait_until("the route to run", || status().contains(r#""running""#).then_some(()));
     let connect = |token: &str, vhost: &str| {
         let credentials = format!("\0root\0{token}");
@@ -186,13 +175,9 @@ fn a_route_to_another_vhost_keeps_the_lifetime_of_a_service_but_not_that_of_a_br
         let bearer = format!("Bearer {token}");
         let headers = [("Authorization", bearer.as_str()), ("Content-Type", "application/cloudevents+json")];
         let address = fixture.gateway.address("http");
-        let response = http::request(
-            &address,
-            "POST",
-            "/v1/topics/rooms.1/events",
-            &headers,
-            event.to_string().as_bytes(),
-        );
+        let response = http::Client::new(&address)
+            .headers(&headers)
+            .send_text("POST /v1/topics/rooms.1/events", &event.to_string());
         assert_eq!(response.status, 202, "{}", response.text());
         let mut publisher = connect(&token, "/");
         publisher.publish(
@@ -214,14 +199,38 @@ fn a_route_to_another_vhost_keeps_the_lifetime_of_a_service_but_not_that_of_a_br
 fn a_browser_creates_a_limited_number_of_topics_and_a_backend_any_number() {
     let fixture = &start("[auth.jwt.browser_limits]\npublishes_per_second = 0\n");
     let ann = jwt("ann", BROWSER, 3600.0);
-    assert_eq!(publish(fixture, &ann, 0..1000).status, 202);
+    assert_eq!(
+        fixture.gateway.http().token(&ann).post_event("/v1/events", &room_events(0..1000)).status,
+        202
+    );
     let renewed = jwt("ann", BROWSER, 7200.0);
-    assert_limited(fixture, &publish(fixture, &renewed, 1000..2000), 1000, "new topics per hour per user");
-    assert_eq!(publish(fixture, &ann, 0..100).status, 202);
-    assert_eq!(publish(fixture, &jwt("bob", BROWSER, 3600.0), 2000..2100).status, 202);
+    assert_limited(
+        fixture,
+        &fixture.gateway.http().token(&renewed).post_event("/v1/events", &room_events(1000..2000)),
+        1000,
+        "new topics per hour per user",
+    );
+    assert_eq!(fixture.gateway.http().token(&ann).post_event("/v1/events", &room_events(0..100)).status, 202);
+    assert_eq!(
+        fixture
+            .gateway
+            .http()
+            .token(&jwt("bob", BROWSER, 3600.0))
+            .post_event("/v1/events", &room_events(2000..2100))
+            .status,
+        202
+    );
     let backend = jwt("backend", "write:topic:rooms.* subscribe:topic:news", 3600.0);
     for first in [3000, 4000, 5000] {
-        assert_eq!(publish(fixture, &backend, first..first + 1000).status, 202);
+        assert_eq!(
+            fixture
+                .gateway
+                .http()
+                .token(&backend)
+                .post_event("/v1/events", &room_events(first..first + 1000))
+                .status,
+            202
+        );
     }
 }
 
@@ -232,18 +241,31 @@ fn a_browser_has_limits_on_subscribed_topics_connections_and_publishes() {
     );
     let [ann, bob] = ["ann", "bob"].map(|user| jwt(user, BROWSER, 3600.0));
     let route = "GET /v1/sse?topic=rooms.1&topic=rooms.2";
-    let mut stream = Sse::of(fixture.open(&ann, "http", route, &Value::Null));
+    let mut stream = Sse::of(fixture.gateway.http().token(&ann).open(route, &Value::Null));
     assert_eq!((stream.status, refusals(fixture, "new topics per hour per user")), (200, 1.0));
-    assert_eq!(send(fixture, "root", "GET /admin/v1/topics/rooms.2", &Value::Null).status, 404);
-    assert_eq!(publish(fixture, &bob, [2; 5]).status, 202);
+    assert_eq!(fixture.gateway.admin().token("root").fetch("/topics/rooms.2").status, 404);
+    assert_eq!(fixture.gateway.http().token(&bob).post_event("/v1/events", &room_events([2; 5])).status, 202);
     let event = std::iter::repeat_with(|| stream.next_event()).find(|event| event.name != "framegate");
     assert!(event.unwrap().data.contains("rooms.2"));
 
-    assert_limited(fixture, &send(fixture, &ann, route, &Value::Null), 1, "connections per user");
+    assert_limited(
+        fixture,
+        &fixture.gateway.http().token(&ann).send(route, &Value::Null),
+        1,
+        "connections per user",
+    );
     drop(stream);
 
-    assert_limited(fixture, &publish(fixture, &bob, [1; 100]), 1, "publishes per second per user");
-    assert_eq!(publish(fixture, &ann, [1; 10]).status, 202);
+    assert_limited(
+        fixture,
+        &fixture.gateway.http().token(&bob).post_event("/v1/events", &room_events([1; 100])),
+        1,
+        "publishes per second per user",
+    );
+    assert_eq!(
+        fixture.gateway.http().token(&ann).post_event("/v1/events", &room_events([1; 10])).status,
+        202
+    );
     let mut client = fixture.messagex(&bob);
     let refusal = wait_until("a refusal", || {
         client.call("TOPIC_PUBLISH", json!({"topic": "rooms.1", "body": 1})).err()

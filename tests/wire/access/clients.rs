@@ -94,8 +94,8 @@ impl<'a> Client<'a> {
 
     fn http(&self, listener: &str, route: &str, body: &Value) -> Outcome {
         let stream = match self.headers {
-            Some(headers) => self.fixture.open_with(headers, listener, route, body),
-            None => self.fixture.open(self.user, listener, route, body),
+            Some(headers) => self.fixture.gateway.http_on(listener).headers(headers).open(route, body),
+            None => self.fixture.gateway.http_on(listener).token(self.user).open(route, body),
         };
         let is_endless = stream.headers.iter().any(|(_, value)| value.starts_with("text/event-stream"));
         if route.starts_with("HEAD") {
@@ -110,22 +110,15 @@ impl<'a> Client<'a> {
     fn eventmesh_form(&self, code: &str, fields: &Value) -> Outcome {
         let pairs = fields.as_object().expect("an object").iter();
         let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-        let form: Vec<_> = pairs.map(|(name, value)| format!("{name}={}", text(value))).collect();
-        let headers = [
-            ("code", code),
-            ("idc", "i"),
-            ("sys", "s"),
-            ("pid", "1"),
-            ("protocoltype", "eventmeshmessage"),
-            ("username", self.user),
-            ("passwd", self.user),
-        ];
-        http_outcome(&http::request(
-            &self.address("eventmesh-http"),
-            "POST",
-            "/",
-            &headers,
-            form.join("&").as_bytes(),
+        let texts: Vec<_> = pairs.map(|(name, value)| (name.as_str(), text(value))).collect();
+        let form: Vec<_> = texts.iter().map(|(name, value)| (*name, value.as_str())).collect();
+        let client = http::Client::new(&self.address("eventmesh-http"));
+        http_outcome(&harness::eventmesh::post_form(
+            client,
+            (self.user, self.user),
+            code,
+            "eventmeshmessage",
+            &form,
         ))
     }
 

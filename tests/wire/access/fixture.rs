@@ -8,7 +8,7 @@ use harness::messagex::MessageX;
 use harness::peers::mqtt;
 use harness::receiver::Receiver;
 use harness::sse::Sse;
-use harness::{Gateway, Options, http};
+use harness::{Gateway, Options};
 use jsonwebtoken::{EncodingKey, Header};
 use serde_json::{Value, json};
 
@@ -157,7 +157,7 @@ impl Fixture {
         device.disconnect();
 
         let url = format!("{}?classified", fixture.receiver.url());
-        let jobs = |route, body| fixture.ok(owner, "bunqueue-http", route, body);
+        let jobs = |route, body| fixture.gateway.http_on("bunqueue-http").token(owner).ok(route, &body);
         jobs("POST /queues/alice.jobs/jobs", json!({"jobId": "alice.job", "data": "classified"}));
         jobs(
             "POST /crons",
@@ -170,9 +170,9 @@ impl Fixture {
         let webhook =
             jobs("POST /webhooks", json!({"url": url, "events": ["job.failed"], "secret": "classified"}));
 
-        let web = |route, body| fixture.ok(owner, "http", route, body);
+        let web = |route, body| fixture.gateway.http().token(owner).ok(route, &body);
         web("POST /v1/topics/alice.topic/events", json!(EVENT));
-        fixture.ok("root", "http", "POST /admin/v1/topics", json!({"name": "alice.stream"}));
+        fixture.gateway.admin().token("root").post("/topics", json!({"name": "alice.stream"}));
         web("POST /v1/topics/alice.stream/events", json!(EVENT));
         let subscription =
             web("POST /v1/subscriptions", json!({"config": {"topic": "alice.quiet"}, "sink": url}));
@@ -183,7 +183,7 @@ impl Fixture {
             json!({"targetAgent": "shared", "message": "classified", "contextId": "alice.context"}),
         );
 
-        let mesh = |route, body| fixture.ok(owner, "eventmesh-http", route, body);
+        let mesh = |route, body| fixture.gateway.http_on("eventmesh-http").token(owner).ok(route, &body);
         mesh("POST /agent/register", json!({"agentId": "alice"}));
         mesh("POST /agent/ready", json!({"agentId": "alice"}));
         let session = mesh("POST /session/open", json!({"clientId": "alice"}));
@@ -227,9 +227,9 @@ impl Fixture {
             ("http", "GET /a2a/agents/alice/card"),
             ("http", "GET /a2a/tasks"),
         ]
-        .map(|(listener, route)| self.ok("alice", listener, route, Value::Null))
+        .map(|(listener, route)| self.gateway.http_on(listener).token("alice").ok(route, &Value::Null))
         .into_iter()
-        .chain([self.ok("root", "eventmesh-admin", "GET /admin/subscriptions", Value::Null)])
+        .chain([self.gateway.http_on("eventmesh-admin").token("root").get("/admin/subscriptions")])
         .collect()
     }
 
@@ -239,34 +239,7 @@ impl Fixture {
         client
     }
 
-    /// Sends `METHOD /path` with a JSON body, and returns once the response headers have arrived.
-    pub(crate) fn open(&self, user: &str, listener: &str, route: &str, body: &Value) -> http::Stream {
-        self.open_with(&[("Authorization", &format!("Bearer {user}"))], listener, route, body)
-    }
-
-    /// Like `open`, with other headers than a bearer token.
-    pub(super) fn open_with(
-        &self,
-        login: &[(&str, &str)],
-        listener: &str,
-        route: &str,
-        body: &Value,
-    ) -> http::Stream {
-        let (method, path) = route.split_once(' ').expect("a method and a path");
-        let headers = [login, &[("Content-Type", "application/json")]].concat();
-        let body = if matches!(method, "GET" | "HEAD") { String::new() } else { body.to_string() };
-        http::open(&self.gateway.address(listener), method, path, &headers, body.as_bytes()).expect(route)
-    }
-
-    pub(crate) fn ok(&self, user: &str, listener: &str, route: &str, body: Value) -> Value {
-        let response = self.open(user, listener, route, &body).finish().expect(route);
-        assert!(response.status < 300, "{route}: {} {}", response.status, response.text());
-        let reply: Value = serde_json::from_slice(&response.body).unwrap_or_default();
-        assert_ne!(reply["ok"], false, "{route}: {reply}");
-        reply
-    }
-
     pub(super) fn dashboard_events(&self, user: &str) -> Sse {
-        Sse::of(self.open(user, "bunqueue-http", "GET /events", &Value::Null))
+        Sse::of(self.gateway.http_on("bunqueue-http").token(user).open("GET /events", &Value::Null))
     }
 }

@@ -4,7 +4,6 @@ use std::fs;
 use std::path::Path;
 
 use harness::Gateway;
-use harness::sharding::get;
 use regex_lite::Regex;
 
 use super::table::all_rows;
@@ -101,7 +100,7 @@ fn segment_patterns(path: &str, marker: &str) -> Vec<String> {
 
 /// The operations in the admin API's OpenAPI document, which includes the routes of plugins.
 fn documented_admin_routes() -> Vec<String> {
-    let document = get(&Gateway::start(), "/admin/v1/openapi.json").json();
+    let document = Gateway::start().admin().fetch("/openapi.json").json();
     let mut patterns = Vec::new();
     for (path, operations) in document["paths"].as_object().expect("paths") {
         patterns.extend(operations.as_object().expect("operations").keys().map(|method| route(method, path)));

@@ -12,10 +12,6 @@ use serde_json::{Value, json};
 use crate::access::clients::Client;
 use crate::access::fixture::{Fixture, all_access, jwt};
 
-fn admin(fixture: &Fixture, route: &str, body: Value) -> Value {
-    fixture.ok("root", "http", &route.replacen(' ', " /admin/v1/", 1), body)
-}
-
 fn all_permissions(vhost: &str) -> Value {
     json!([{"vhost": vhost, "configure": ".*", "write": ".*", "read": ".*"}])
 }
@@ -30,15 +26,21 @@ fn status(fixture: &Fixture) -> String {
 
 /// Sends a request as ann, calls `change` while it waits, replies, and returns the response.
 fn call_during(fixture: &Fixture, vhost: &str, change: impl FnOnce()) -> http::Response {
-    admin(fixture, "PUT users/ann", json!({"password": "secret", "permissions": all_permissions("*")}));
+    fixture
+        .gateway
+        .admin()
+        .token("root")
+        .put("/users/ann", json!({"password": "secret", "permissions": all_permissions("*")}));
     let mut responder = MessageX::connect(&fixture.gateway.address("messagex"));
     responder.ok("AUTH", json!({"token": "root", "vhost": vhost}));
     responder.declare("q");
     let (address, path) = (fixture.gateway.address("http"), format!("/v1/queues/q/request?vhost={vhost}"));
     let headers = [("Authorization", "Basic YW5uOnNlY3JldA=="), ("Content-Type", "application/json")];
-    let call = thread::spawn(move || http::request(&address, "POST", &path, &headers, b"1"));
+    let call = thread::spawn(move || {
+        http::Client::new(&address).headers(&headers).send_bytes(&format!("POST {path}"), b"1")
+    });
     let poll = format!("GET /v1/queues/q/events?wait=20&vhost={vhost}");
-    let polled = fixture.ok("root", "http", &poll, Value::Null);
+    let polled = fixture.gateway.http().token("root").ok(&poll, &Value::Null);
     change();
     let request = &polled[0];
     let reply = json!({
@@ -49,13 +51,7 @@ fn call_during(fixture: &Fixture, vhost: &str, change: impl FnOnce()) -> http::R
         format!("/v1/topics/{}/events?vhost={vhost}", request["replyto"].as_str().expect("an address"));
     let headers = [("Authorization", "Bearer root"), ("Content-Type", "application/cloudevents+json")];
     // The reply is refused if its caller is gone.
-    drop(http::request(
-        &fixture.gateway.address("http"),
-        "POST",
-        &path,
-        &headers,
-        reply.to_string().as_bytes(),
-    ));
+    drop(fixture.gateway.http().headers(&headers).send_text(&format!("POST {path}"), &reply.to_string()));
     call.join().expect("a response")
 }
 
@@ -63,14 +59,17 @@ fn call_during(fixture: &Fixture, vhost: &str, change: impl FnOnce()) -> http::R
 fn revoked_caller_gets_no_reply() {
     let fixture = Fixture::empty();
     let narrow = json!({"configure": "", "write": "", "read": ""});
-    let reply = call_during(&fixture, "/", || drop(admin(&fixture, "PUT users/other", json!({}))));
+    let reply = call_during(&fixture, "/", || {
+        drop(fixture.gateway.admin().token("root").put("/users/other", json!({})));
+    });
     assert!(reply.status == 200 && reply.text().contains("classified"), "{}", reply.text());
     for (vhost, route, body, reason) in [
-        ("/", "DELETE users/ann", Value::Null, "the user or token was deleted"),
-        ("/", "PUT users/ann", json!({"password": "new"}), "the credentials were changed"),
-        ("other", "PUT users/ann/permissions?vhost=other", narrow, "the permissions were changed"),
+        ("/", "DELETE /users/ann", Value::Null, "the user or token was deleted"),
+        ("/", "PUT /users/ann", json!({"password": "new"}), "the credentials were changed"),
+        ("other", "PUT /users/ann/permissions?vhost=other", narrow, "the permissions were changed"),
     ] {
-        let reply = call_during(&fixture, vhost, || drop(admin(&fixture, route, body)));
+        let reply =
+            call_during(&fixture, vhost, || drop(fixture.gateway.admin().token("root").ok(route, &body)));
         assert_eq!((reply.status, reply.json()["detail"].as_str()), (401, Some(reason)), "{route}");
     }
 }
@@ -78,10 +77,14 @@ fn revoked_caller_gets_no_reply() {
 #[test]
 fn request_that_ends_its_own_login_gets_its_result() {
     let fixture = Fixture::empty();
-    let created = admin(&fixture, "POST tokens", json!({"name": "t", "tags": ["administrator"]}));
+    let created = fixture
+        .gateway
+        .admin()
+        .token("root")
+        .post("/tokens", json!({"name": "t", "tags": ["administrator"]}));
     let token = created["token"].as_str().expect("a token");
-    fixture.ok(token, "http", "DELETE /admin/v1/tokens/t", Value::Null);
-    assert_eq!(fixture.open(token, "http", "GET /admin/v1/whoami", &Value::Null).status, 401);
+    fixture.gateway.admin().token(token).delete("/tokens/t");
+    assert_eq!(fixture.gateway.admin().token(token).open("GET /whoami", &Value::Null).status, 401);
 }
 
 #[test]
@@ -89,7 +92,7 @@ fn vhost_connection_limit_refuses_every_protocol_and_is_reported() {
     let fixture = Fixture::empty();
     let mut first = fixture.messagex("root");
     first.declare("q");
-    admin(&fixture, "PUT limits", json!({"connections_max": 1}));
+    fixture.gateway.admin().token("root").put("/limits", json!({"connections_max": 1}));
     let client = Client::new(&fixture, "root");
     let attempts = [
         ("amqp", "BasicQos"),
@@ -117,7 +120,7 @@ fn vhost_connection_limit_refuses_every_protocol_and_is_reported() {
 
     let (status, count) = (status(&fixture), attempts.len());
     assert!(status.contains(&format!(" {count} (connections per vhost)")), "{status}");
-    let metrics = http::request(&fixture.gateway.address("http"), "GET", "/metrics", &[], b"").text();
+    let metrics = fixture.gateway.http().fetch("/metrics").text();
     assert!(metrics.contains(&format!("limit_refusals_total{{limit=\"connections per vhost\"}} {count}\n")));
     assert!(fixture.gateway.log().contains("a limit refused a client limit=\"connections per vhost\" max=1"));
     drop(first);
@@ -130,11 +133,7 @@ fn anonymous_client_is_told_of_the_connection_limit() {
     let limit = |max: u32| {
         let (headers, body) = ([("Content-Type", "application/json")], json!({"connections_max": max}));
         let body = body.to_string();
-        assert_eq!(
-            http::request(&gateway.address("http"), "PUT", "/admin/v1/limits", &headers, body.as_bytes())
-                .status,
-            200
-        );
+        assert_eq!(gateway.admin().headers(&headers).send_bytes("PUT /limits", body.as_bytes()).status, 200);
     };
     limit(0);
     let mut messagex = MessageX::connect(&gateway.address("messagex"));
@@ -149,7 +148,7 @@ fn anonymous_client_is_told_of_the_connection_limit() {
 #[test]
 fn queue_limit_refuses_every_protocol_and_is_reported() {
     let fixture = Fixture::empty();
-    admin(&fixture, "PUT limits", json!({"queues_max": 0}));
+    fixture.gateway.admin().token("root").put("/limits", json!({"queues_max": 0}));
     let attempts = [
         ("amqp", "QueueDeclare", json!({"queue": "q"})),
         ("stomp", "SEND", json!({"destination": "/queue/q"})),
@@ -219,14 +218,17 @@ fn hash_in_a_scope_matches_any_number_of_words() {
         let token = jwt("ann", &format!("write:topic:{name}"), 3600.0);
         for (topics, status) in [(covered, 202), (others, 403)] {
             for topic in topics {
-                let response =
-                    fixture.open(&token, "http", &format!("POST /v1/topics/{topic}/events"), &json!(1));
+                let response = fixture
+                    .gateway
+                    .http()
+                    .token(&token)
+                    .open(&format!("POST /v1/topics/{topic}/events"), &json!(1));
                 assert_eq!(response.status, status, "{name} on {topic}");
             }
         }
     }
     let token = jwt("ann", "read:topic:#.a.#.b.#.c.#.d.#", 3600.0);
-    assert_eq!(fixture.open(&token, "http", "GET /admin/v1/whoami", &Value::Null).status, 401);
+    assert_eq!(fixture.gateway.admin().token(&token).open("GET /whoami", &Value::Null).status, 401);
     assert!(fixture.gateway.log().contains("has more than 4 # wildcards"));
 }
 
@@ -255,10 +257,12 @@ fn topic_scope_allows_only_the_keys_of_its_topics() {
 #[test]
 fn user_that_is_read_and_written_back_keeps_its_password() {
     let fixture = Fixture::empty();
-    let api = |route: &str, body| fixture.ok("root", "amqp-http", &route.replacen(' ', " /api/", 1), body);
+    let api = |route: &str, body| {
+        fixture.gateway.http_on("amqp-http").token("root").ok(&route.replacen(' ', " /api/", 1), &body)
+    };
     let can_log_in = || {
         let basic = [("Authorization", "Basic YW5uOnNlY3JldA==")];
-        http::request(&fixture.gateway.address("http"), "GET", "/admin/v1/whoami", &basic, b"").status == 200
+        fixture.gateway.admin().headers(&basic).fetch("/whoami").status == 200
     };
     api("PUT users/ann", json!({"password": "secret", "tags": ""}));
     let user = api("GET users/ann", Value::Null);

@@ -6,10 +6,6 @@ use serde_json::{Value, json};
 
 use super::fixture::{Fixture, all_access, jwt, scopes_of};
 
-fn status(fixture: &Fixture, user: &str, route: &str) -> u16 {
-    fixture.open(user, "http", route, &Value::Null).status
-}
-
 fn id<'a>(fixture: &'a Fixture, placeholder: &str) -> &'a str {
     &fixture.ids.iter().find(|(name, _)| *name == placeholder).expect(placeholder).1
 }
@@ -22,18 +18,36 @@ fn a_reader_cannot_join_the_private_group_of_a_subscription() {
         [("alice.quiet", webhook.as_str()), ("alice.topic", "eventmesh.client.alice.client")]
     {
         for route in [format!("GET /v1/sse?topic={topic}"), format!("GET /v1/topics/{topic}/events?wait=0")] {
-            assert_eq!(status(&fixture, &reader, &format!("{route}&group={group}")), 403, "{route} {group}");
+            assert_eq!(
+                fixture
+                    .gateway
+                    .http()
+                    .token(&reader)
+                    .open(&format!("{route}&group={group}"), &Value::Null)
+                    .status,
+                403,
+                "{route} {group}"
+            );
         }
         let items = json!([{"topic": topic, "mode": "CLUSTERING", "type": "ASYNC"}]);
         let hook = json!({"url": fixture.receiver.url(), "consumerGroup": group, "topic": items});
         let response = fixture
-            .open(&reader, "eventmesh-http", "POST /eventmesh/subscribe/local", &hook)
-            .finish()
-            .expect("a response");
+            .gateway
+            .http_on("eventmesh-http")
+            .token(&reader)
+            .send("POST /eventmesh/subscribe/local", &hook);
         assert!(response.text().contains("configure"), "{}", response.text());
     }
     for user in ["alice", &reader] {
-        assert_eq!(status(&fixture, user, "GET /v1/sse?topic=alice.topic&group=webhook-senders"), 200);
+        assert_eq!(
+            fixture
+                .gateway
+                .http()
+                .token(user)
+                .open("GET /v1/sse?topic=alice.topic&group=webhook-senders", &Value::Null)
+                .status,
+            200
+        );
     }
 }
 
@@ -42,10 +56,14 @@ fn a_public_topic_does_not_open_its_groups() {
     let options = Fixture::options(None).config("[auth]\nanonymous_read = ['shared']\n");
     let fixture = Fixture::with(Gateway::start_with(options));
     let [visitor, worker] = ["read:topic:other", "read:topic:shared"].map(|scope| jwt("ann", scope, 3600.0));
-    let joined =
-        ["alice", &worker, &visitor].map(|user| status(&fixture, user, "GET /v1/sse?topic=shared&group=g"));
+    let joined = ["alice", &worker, &visitor].map(|user| {
+        fixture.gateway.http().token(user).open("GET /v1/sse?topic=shared&group=g", &Value::Null).status
+    });
     assert_eq!(joined, [200, 200, 403]);
-    assert_eq!(status(&fixture, &visitor, "GET /v1/sse?topic=shared"), 200);
+    assert_eq!(
+        fixture.gateway.http().token(&visitor).open("GET /v1/sse?topic=shared", &Value::Null).status,
+        200
+    );
 
     let device = |id, token: &str| mqtt::v5(id).with_login("", token).open(&fixture.gateway);
     let (mut member, mut visitor) = (device("member", "alice"), device("visitor", &visitor));
@@ -69,18 +87,22 @@ fn a_narrower_token_cannot_use_the_tasks_and_webhooks_of_its_user() {
     let changes = ["test", "pause", "enable", "replay?from=latest"]
         .map(|action| format!("POST /v1/subscriptions/{webhook}/{action}"));
     for route in reads.iter().chain(&changes) {
-        assert_eq!(status(&fixture, &narrow, route), 403, "{route}");
+        assert_eq!(fixture.gateway.http().token(&narrow).open(route, &Value::Null).status, 403, "{route}");
     }
-    assert_eq!([&reads[0], &changes[1]].map(|route| status(&fixture, &wide, route)), [200, 200]);
+    assert_eq!(
+        [&reads[0], &changes[1]].map(|route| fixture
+            .gateway
+            .http()
+            .token(&wide)
+            .open(route, &Value::Null)
+            .status),
+        [200, 200]
+    );
 }
 
 /// Returns a token of `jwt:ann` that may manage job webhooks, but has no right on alice's objects.
 fn narrow_token() -> String {
     jwt("ann", &["queue", "topic"].map(|kind| all_access(kind, "framegate/webhooks/jobs")).concat(), 3600.0)
-}
-
-fn text(fixture: &Fixture, user: &str, listener: &str, route: &str, body: &Value) -> String {
-    fixture.open(user, listener, route, body).finish().expect(route).text()
 }
 
 #[test]
@@ -98,8 +120,9 @@ fn a_narrower_token_neither_lists_nor_deletes_the_objects_of_its_user() {
         ("bunqueue-http", "GET /webhooks", webhook),
         ("bunqueue-http", "GET /workers", "alice.worker"),
     ] {
-        let sees = [&narrow, &wide]
-            .map(|user| text(&fixture, user, listener, route, &Value::Null).contains(expected));
+        let sees = [&narrow, &wide].map(|user| {
+            fixture.gateway.http_on(listener).token(user).send(route, &Value::Null).text().contains(expected)
+        });
         if sees != [false, true] {
             failures.push(format!("{route} {expected}: {sees:?}"));
         }
@@ -114,7 +137,7 @@ fn a_narrower_token_neither_lists_nor_deletes_the_objects_of_its_user() {
         ("eventmesh-http", format!("POST /session/close/{session}"), json!({})),
     ] {
         let deletes = [&narrow, &wide].map(|user| {
-            let response = fixture.open(user, listener, &route, &body).finish().expect("a response");
+            let response = fixture.gateway.http_on(listener).token(user).send(&route, &body);
             let reply: Value = serde_json::from_slice(&response.body).unwrap_or_default();
             response.status < 300
                 && reply["ok"] != false
@@ -136,7 +159,7 @@ fn a_token_for_another_client_id_cannot_open_or_close_a_session_of_its_user() {
         let scopes = format!("write:topic:eventmesh.agents/* read:topic:eventmesh.clients/client.{client}");
         let (token, body) = (jwt("ann", &scopes, 3600.0), json!({"clientId": "alice"}));
         ["POST /session/open", &route]
-            .map(|route| fixture.open(&token, "eventmesh-http", route, &body).status)
+            .map(|route| fixture.gateway.http_on("eventmesh-http").token(&token).open(route, &body).status)
     });
     assert_eq!(statuses, [[403; 2], [200; 2]]);
 }
@@ -145,13 +168,17 @@ fn a_token_for_another_client_id_cannot_open_or_close_a_session_of_its_user() {
 fn the_task_list_merges_the_agents_that_the_token_may_call() {
     let (fixture, wide) = (Fixture::empty(), jwt("ann", "write:queue:a2a/*", 3600.0));
     for agent in ["a", "b", "c"] {
-        fixture.ok("root", "http", &format!("PUT /a2a/agents/{agent}/card"), json!({}));
+        fixture.gateway.http().token("root").put(&format!("/a2a/agents/{agent}/card"), json!({}));
     }
     for agent in ["a", "b", "c", "a", "b", "c"] {
-        fixture.ok(&wide, "http", "POST /a2a/tasks", json!({"targetAgent": agent, "message": "hi"}));
+        fixture
+            .gateway
+            .http()
+            .token(&wide)
+            .post("/a2a/tasks", json!({"targetAgent": agent, "message": "hi"}));
     }
     let list =
-        |user: &str, query: &str| fixture.ok(user, "http", &format!("GET /a2a/tasks?{query}"), Value::Null);
+        |user: &str, query: &str| fixture.gateway.http().token(user).get(&format!("/a2a/tasks?{query}"));
     let mut expected = list(&wide, "limit=9")["tasks"].as_array().expect("tasks").clone();
     assert!(expected.iter().rev().map(|task| task["createdAt"].as_u64()).is_sorted());
     expected.retain(|task| task["targetAgent"] != "b");
@@ -167,17 +194,23 @@ fn a_narrower_token_does_not_poll_the_events_that_a_wider_one_has_fetched() {
     let (fixture, wide) = (Fixture::empty(), jwt("ann", &all_access("topic", "*"), 3600.0));
     for topic in ["a", "b"] {
         let subscription = json!({"clientId": "c", "topic": topic, "mode": "BROADCAST"});
-        fixture.ok(&wide, "eventmesh-http", "POST /events/subscribe", subscription);
-        fixture.ok(&wide, "http", &format!("POST /v1/topics/{topic}/events"), json!("classified"));
+        fixture.gateway.http_on("eventmesh-http").token(&wide).ok("POST /events/subscribe", &subscription);
+        fixture.gateway.http().token(&wide).post(&format!("/v1/topics/{topic}/events"), json!("classified"));
     }
     let poll = |user: &str| {
         let route = "GET /events/poll?clientId=c&max=1&timeoutMs=20000";
-        text(&fixture, user, "eventmesh-http", route, &Value::Null).contains("classified")
+        fixture
+            .gateway
+            .http_on("eventmesh-http")
+            .token(user)
+            .send(route, &Value::Null)
+            .text()
+            .contains("classified")
     };
     // The first poll fetches from both topics, and returns one event.
     assert!(poll(&wide));
     wait_until("both fetches", || {
-        let metrics = fixture.ok("root", "eventmesh-admin", "GET /admin/metrics", Value::Null);
+        let metrics = fixture.gateway.http_on("eventmesh-admin").token("root").get("/admin/metrics");
         (metrics["pendingDeliveries"] == 2).then_some(())
     });
     assert_eq!([poll(&narrow_token()), poll(&wide)], [false, true]);
@@ -188,10 +221,10 @@ fn a_narrower_token_does_not_receive_the_job_events_of_its_user() {
     let (wide, narrow) = (jwt("ann", &scopes_of("alice"), 3600.0), jwt("ann", &scopes_of("bob"), 3600.0));
     let fixture = Fixture::populated_by(&wide);
     let mut events = fixture.dashboard_events(&narrow);
-    fixture.ok(&wide, "bunqueue-http", "DELETE /crons/alice.cron", json!({}));
+    fixture.gateway.http_on("bunqueue-http").token(&wide).ok("DELETE /crons/alice.cron", &json!({}));
     let cron = json!({"name": "bob.cron", "queue": "bob.jobs", "data": 1, "repeatEvery": 86_400_000});
-    fixture.ok(&narrow, "bunqueue-http", "POST /crons", cron);
-    fixture.ok(&narrow, "bunqueue-http", "DELETE /crons/bob.cron", json!({}));
+    fixture.gateway.http_on("bunqueue-http").token(&narrow).ok("POST /crons", &cron);
+    fixture.gateway.http_on("bunqueue-http").token(&narrow).ok("DELETE /crons/bob.cron", &json!({}));
     let deleted = std::iter::repeat_with(|| events.next_event()).find(|event| event.name == "cron:deleted");
     assert!(deleted.is_some_and(|event| event.data.contains("bob.cron")));
 }
@@ -205,7 +238,7 @@ fn an_agent_that_the_gateway_calls_needs_read_permission() {
         [(hook.as_str(), json!({})), ("", json!({"url": url})), ("?via=queue", json!({"url": url}))].map(
             |(query, card)| {
                 let route = format!("PUT /a2a/agents/a/card{query}");
-                fixture.open(&jwt("ann", scopes, 3600.0), "http", &route, &card).status
+                fixture.gateway.http().token(&jwt("ann", scopes, 3600.0)).open(&route, &card).status
             },
         )
     };
@@ -227,7 +260,7 @@ fn a_queue_scope_does_not_reveal_the_topic_of_the_same_name() {
         ("ce-emcorrelationid", "c"),
     ];
     assert_eq!(
-        fixture.open_with(&headers, "http", "POST /v1/topics/alice.topic/events", &json!(1)).status,
+        fixture.gateway.http().headers(&headers).open("POST /v1/topics/alice.topic/events", &json!(1)).status,
         202
     );
     assert_eq!(client.ok("QUEUE_GET", json!({"name": "alice.topic"}))["messageCount"], 0);
@@ -245,7 +278,7 @@ fn job_commands_do_not_empty_an_exclusive_queue() {
     owner.ok("QUEUE_DECLARE", json!({"name": "shared", "exclusive": true}));
     owner.publish("shared", &json!(1));
     for route in ["POST /queues/shared/drain", "POST /queues/shared/obliterate"] {
-        let response = fixture.open("bob", "bunqueue-http", route, &json!({})).finish().expect(route);
+        let response = fixture.gateway.http_on("bunqueue-http").token("bob").send(route, &json!({}));
         assert!(response.text().contains("exclusive"), "{route}: {}", response.text());
     }
     assert_eq!(owner.ok("QUEUE_GET", json!({"name": "shared"}))["messageCount"], 1);
@@ -256,7 +289,10 @@ fn a_public_topic_does_not_allow_an_eventmesh_subscription() {
     let fixture = Fixture::populated_with("alice", "[auth]\nanonymous_read = ['alice.*']\n");
     let token = jwt("ann", "configure:topic:* write:topic:*", 3600.0);
     let body = json!({"clientId": "c", "topic": "alice.news", "mode": "BROADCAST"});
-    assert_eq!(fixture.open(&token, "eventmesh-http", "POST /events/subscribe", &body).status, 403);
+    assert_eq!(
+        fixture.gateway.http_on("eventmesh-http").token(&token).open("POST /events/subscribe", &body).status,
+        403
+    );
 }
 
 #[test]
@@ -266,22 +302,42 @@ fn dotted_names_do_not_share_a_private_group() {
         |(user, client)| {
             let body = json!({"clientId": client, "topic": "t", "mode": "BROADCAST"});
             let token = jwt(user, &all_access("topic", "*"), 3600.0);
-            fixture.open(&token, "eventmesh-http", "POST /events/subscribe", &body).status
+            fixture
+                .gateway
+                .http_on("eventmesh-http")
+                .token(&token)
+                .open("POST /events/subscribe", &body)
+                .status
         },
     );
     assert_eq!(statuses, [200, 409, 200, 200]);
 
     let (reader, group) = (jwt("ann", "read:topic:t", 3600.0), "eventmesh.client.jwt:ann.lee.other");
-    assert_eq!(status(&fixture, &reader, &format!("GET /v1/sse?topic=t&group={group}")), 403);
-    let shared = json!({"clientId": "c", "topic": "t", "mode": "LOAD_BALANCE", "group": group});
-    assert_eq!(fixture.open(&reader, "eventmesh-http", "POST /events/subscribe", &shared).status, 403);
-    fixture.ok("root", "http", "POST /v1/topics/t/events", json!(1));
-    let own = fixture.ok(
-        &reader,
-        "eventmesh-http",
-        "GET /events/poll?clientId=lee.app&timeoutMs=20000",
-        Value::Null,
+    assert_eq!(
+        fixture
+            .gateway
+            .http()
+            .token(&reader)
+            .open(&format!("GET /v1/sse?topic=t&group={group}"), &Value::Null)
+            .status,
+        403
     );
+    let shared = json!({"clientId": "c", "topic": "t", "mode": "LOAD_BALANCE", "group": group});
+    assert_eq!(
+        fixture
+            .gateway
+            .http_on("eventmesh-http")
+            .token(&reader)
+            .open("POST /events/subscribe", &shared)
+            .status,
+        403
+    );
+    fixture.gateway.http().token("root").post("/v1/topics/t/events", json!(1));
+    let own = fixture
+        .gateway
+        .http_on("eventmesh-http")
+        .token(&reader)
+        .get("/events/poll?clientId=lee.app&timeoutMs=20000");
     assert!(own[0]["deliveryId"].is_string(), "{own}");
 }
 
@@ -300,13 +356,15 @@ fn an_alternate_exchange_needs_read_on_its_source() {
 fn a_publisher_cannot_cancel_a_plain_message_as_a_job() {
     let fixture = Fixture::empty();
     fixture.messagex("alice").ok("QUEUE_DECLARE", json!({"name": "alice.inbox", "durable": true}));
-    fixture.ok("alice", "http", "POST /v1/queues/alice.inbox/events", json!({}));
-    let list = || fixture.ok("alice", "bunqueue-http", "GET /queues/alice.inbox/jobs/list", Value::Null);
+    fixture.gateway.http().token("alice").post("/v1/queues/alice.inbox/events", json!({}));
+    let list =
+        || fixture.gateway.http_on("bunqueue-http").token("alice").get("/queues/alice.inbox/jobs/list");
     let cancel = format!("DELETE /jobs/{}", list()["jobs"][0]["id"].as_str().expect("an id"));
 
     let publisher = jwt("ann", "write:queue:alice.inbox", 3600.0);
-    let refusal = text(&fixture, &publisher, "bunqueue-http", &cancel, &Value::Null);
+    let refusal =
+        fixture.gateway.http_on("bunqueue-http").token(&publisher).send(&cancel, &Value::Null).text();
     assert!(refusal.contains("no read permission"), "{refusal}");
-    fixture.ok("alice", "bunqueue-http", &cancel, Value::Null);
+    fixture.gateway.http_on("bunqueue-http").token("alice").ok(&cancel, &Value::Null);
     assert_eq!(list()["jobs"], json!([]));
 }

@@ -10,13 +10,23 @@ use super::fixture::{Fixture, all_access, jwt, scopes_of};
 const JOBS_LISTENER: &str = "bunqueue-http";
 
 fn push(fixture: &Fixture, user: &str, queue: &str) {
-    fixture.ok(user, JOBS_LISTENER, &format!("POST /queues/{queue}/jobs"), json!({"data": 1}));
+    fixture
+        .gateway
+        .http_on(JOBS_LISTENER)
+        .token(user)
+        .post(&format!("/queues/{queue}/jobs"), json!({"data": 1}));
 }
 
 fn wait_for_webhooks(fixture: &Fixture, count: usize) {
     wait_until("the webhooks to be active", || {
-        let metrics =
-            fixture.open("root", JOBS_LISTENER, "GET /prometheus", &Value::Null).finish().ok()?.text();
+        let metrics = fixture
+            .gateway
+            .http_on(JOBS_LISTENER)
+            .token("root")
+            .open("GET /prometheus", &Value::Null)
+            .finish()
+            .ok()?
+            .text();
         metrics.contains(&format!("\nbunqueue_webhooks_enabled {count}\n")).then_some(())
     });
 }
@@ -34,12 +44,11 @@ fn read_until(stream: &mut Sse, last: &str) -> String {
 #[test]
 fn a_job_webhook_receives_only_its_owners_queues_also_after_a_restart() {
     let mut fixture = Fixture::empty();
-    fixture.ok(
-        "bob",
-        JOBS_LISTENER,
-        "POST /webhooks",
-        json!({"url": fixture.receiver.url(), "events": ["job.pushed"]}),
-    );
+    fixture
+        .gateway
+        .http_on(JOBS_LISTENER)
+        .token("bob")
+        .post("/webhooks", json!({"url": fixture.receiver.url(), "events": ["job.pushed"]}));
     fixture.gateway = fixture.gateway.kill_and_restart();
     wait_for_webhooks(&fixture, 1);
     for _ in 0..3 {
@@ -47,8 +56,9 @@ fn a_job_webhook_receives_only_its_owners_queues_also_after_a_restart() {
         push(&fixture, "bob", "bob.jobs");
         assert_eq!(fixture.receiver.post().json()["queue"], "bob.jobs");
     }
-    let webhook_count =
-        |user| fixture.ok(user, JOBS_LISTENER, "GET /webhooks", Value::Null)["data"]["stats"]["total"].take();
+    let webhook_count = |user| {
+        fixture.gateway.http_on(JOBS_LISTENER).token(user).get("/webhooks")["data"]["stats"]["total"].take()
+    };
     assert_eq!(["alice", "bob", "root"].map(webhook_count), [0, 1, 1]);
 }
 
@@ -59,7 +69,7 @@ fn a_narrower_token_of_its_owner_hides_no_events_from_a_job_webhook() {
     });
     let mut fixture = Fixture::with(Gateway::start_with(Fixture::options(None).config(&tokens.concat())));
     let webhook = json!({"url": fixture.receiver.url(), "events": ["job.pushed"]});
-    fixture.ok("wide", JOBS_LISTENER, "POST /webhooks", webhook);
+    fixture.gateway.http_on(JOBS_LISTENER).token("wide").ok("POST /webhooks", &webhook);
     fixture.gateway = fixture.gateway.kill_and_restart();
     wait_for_webhooks(&fixture, 1);
     push(&fixture, "alice", "alice.jobs");
@@ -72,7 +82,7 @@ fn dashboard_events_are_isolated_per_user() {
     push(&fixture, "bob", "bob.jobs");
     // Bob subscribes first: opening the first stream triggers the `stats:snapshot` event asserted below.
     let [mut bob, mut alice, mut root] = ["bob", "alice", "root"].map(|user| fixture.dashboard_events(user));
-    let send = |route, body| fixture.ok("alice", JOBS_LISTENER, route, body);
+    let send = |route, body| fixture.gateway.http_on(JOBS_LISTENER).token("alice").ok(route, &body);
     send(
         "POST /webhooks",
         json!({"url": format!("{}?alice", fixture.receiver.url()), "events": ["job.pushed"]}),
@@ -106,7 +116,10 @@ fn an_eventmesh_worker_belongs_to_the_user_who_registered_it() {
     let fixture = Fixture::empty();
     let status = |user, action: &str| {
         fixture
-            .open(user, "eventmesh-http", &format!("POST /agent/{action}"), &json!({"agentId": "shared"}))
+            .gateway
+            .http_on("eventmesh-http")
+            .token(user)
+            .open(&format!("POST /agent/{action}"), &json!({"agentId": "shared"}))
             .status
     };
     assert_eq!(status("alice", "register"), 200);
@@ -115,7 +128,11 @@ fn an_eventmesh_worker_belongs_to_the_user_who_registered_it() {
         [403; 4]
     );
     assert_eq!(status("alice", "ready"), 200);
-    let session = fixture.ok("bob", "eventmesh-http", "POST /session/open", json!({"clientId": "bob"}));
+    let session = fixture
+        .gateway
+        .http_on("eventmesh-http")
+        .token("bob")
+        .post("/session/open", json!({"clientId": "bob"}));
     assert_eq!(session["agentId"], "shared");
     assert_eq!([status("root", "unregister"), status("bob", "register")], [200; 2]);
 }
@@ -156,7 +173,7 @@ fn the_a2a_reply_queue_is_write_only() {
     let properties = json!({"correlationId": request["properties"]["correlationId"]});
     agent.ok("PUBLISH", json!({"queueName": queue, "body": "done", "properties": properties}));
     wait_until("the task to complete", || {
-        (fixture.ok("alice", "http", "GET /a2a/tasks", Value::Null)["tasks"][0]["state"] == "COMPLETED")
+        (fixture.gateway.http().token("alice").get("/a2a/tasks")["tasks"][0]["state"] == "COMPLETED")
             .then_some(())
     });
 }
@@ -166,7 +183,7 @@ fn oversized_webhook_fields_are_refused() {
     let fixture = Fixture::empty();
     let error = |secret: usize, events: usize| {
         let body = json!({"url": fixture.receiver.url(), "secret": "s".repeat(secret), "events": vec!["job.pushed"; events]});
-        fixture.open("bob", JOBS_LISTENER, "POST /webhooks", &body).finish().expect("a response").json()["error"]
+        fixture.gateway.http_on(JOBS_LISTENER).token("bob").send("POST /webhooks", &body).json()["error"]
             .take()
     };
     assert_eq!(error(4096, 100), Value::Null);
@@ -183,7 +200,7 @@ fn refusal_of_a_request_by_id_does_not_name_another_users_queue() {
         "DELETE /crons/alice.cron",
         "DELETE /workers/alice.worker",
     ] {
-        let text = fixture.open("bob", JOBS_LISTENER, route, &Value::Null).finish().expect("response").text();
+        let text = fixture.gateway.http_on(JOBS_LISTENER).token("bob").send(route, &Value::Null).text();
         assert!(text.contains("refused for user 'bob'") && !text.contains("alice.jobs"), "{route}: {text}");
     }
 }
@@ -192,16 +209,18 @@ fn refusal_of_a_request_by_id_does_not_name_another_users_queue() {
 fn deliveries_of_a_removed_user_are_suspended() {
     let mut fixture = Fixture::empty();
     let url = fixture.receiver.url();
-    let alice = |route: &str, body| fixture.ok("alice", "http", route, body);
+    let alice = |route: &str, body| fixture.gateway.http().token("alice").ok(route, &body);
     alice("PUT /a2a/agents/alice/card", json!({"url": url}));
     alice("PUT /a2a/agents/shared/card", json!({}));
     let task = alice("POST /a2a/tasks", json!({"targetAgent": "shared", "message": "hi"}));
     let id = task["taskId"].as_str().expect("a task ID");
     alice(&format!("POST /a2a/agents/shared/tasks/{id}/pushNotificationConfigs"), json!({"url": url}));
     let webhook = json!({"url": url, "consumerGroup": "g", "topics": ["alice.topic"]});
-    fixture.ok("alice", "eventmesh-http", "POST /eventmesh/subscribe", webhook.clone());
+    fixture.gateway.http_on("eventmesh-http").token("alice").ok("POST /eventmesh/subscribe", &webhook);
     let unsubscribe = |fixture: &Fixture, user| {
-        fixture.ok(user, "eventmesh-http", "POST /eventmesh/unsubscribe", webhook.clone())["removed"].take()
+        fixture.gateway.http_on("eventmesh-http").token(user).ok("POST /eventmesh/unsubscribe", &webhook)
+                ["removed"]
+                .take()
     };
     assert_eq!(unsubscribe(&fixture, "root"), 0, "only the owner can remove an active webhook");
 
@@ -209,7 +228,7 @@ fn deliveries_of_a_removed_user_are_suspended() {
     wait_until("the forwarder and the notifier to be suspended", || {
         (fixture.gateway.log().matches("suspending A2A delivery").count() == 2).then_some(())
     });
-    fixture.ok("root", "http", "POST /a2a/tasks", json!({"targetAgent": "alice", "message": "hi"}));
+    fixture.gateway.http().token("root").post("/a2a/tasks", json!({"targetAgent": "alice", "message": "hi"}));
     assert!(fixture.messagex("root").get("a2a/agents/alice/requests").is_some());
     assert_eq!(["bob", "root"].map(|user| unsubscribe(&fixture, user)), [0, 1]);
 }
@@ -220,7 +239,7 @@ fn a_token_that_cannot_list_job_webhooks_gets_no_events_about_them() {
     let (wide, narrow) = (jwt("ann", &scopes_of("alice"), 3600.0), jwt("ann", "read:queue:alice.*", 3600.0));
     let streams = [&wide, &narrow].map(|token| fixture.dashboard_events(token));
     let webhook = json!({"url": fixture.receiver.url(), "events": ["job.failed"], "queue": "alice.jobs"});
-    fixture.ok(&wide, JOBS_LISTENER, "POST /webhooks", webhook);
+    fixture.gateway.http_on(JOBS_LISTENER).token(&wide).ok("POST /webhooks", &webhook);
     push(&fixture, &wide, "alice.last");
     let sees = streams.map(|mut stream| read_until(&mut stream, "job:pushed").contains("webhook:added"));
     assert_eq!(sees, [true, false]);
@@ -234,23 +253,26 @@ fn an_agent_replies_within_the_scopes_of_the_token_that_registered_it() {
         Receiver::with_all(move |_| Reaction::Respond(200, headers.to_owned(), body.to_string().into()));
     let mut fixture = Fixture::empty();
     let narrow = jwt("ann", &format!("{}write:queue:own", all_access("queue", "a2a/agents/g/*")), 3600.0);
-    fixture.ok(&narrow, "http", "PUT /a2a/agents/g/card", json!({"url": agent.url()}));
+    fixture.gateway.http().token(&narrow).put("/a2a/agents/g/card", json!({"url": agent.url()}));
     fixture.gateway = fixture.gateway.kill_and_restart();
 
     let (wide, requests) = (jwt("ann", &all_access("vhost", "/"), 3600.0), "a2a%2Fagents%2Fg%2Frequests");
     for name in ["own", "other"] {
-        fixture.ok("root", "http", "POST /admin/v1/queues", json!({"name": name}));
+        fixture.gateway.admin().token("root").post("/queues", json!({"name": name}));
         let event =
             json!({"specversion": "1.0", "id": name, "source": "/", "type": "t", "replyto": name, "data": 1});
         let login = format!("Bearer {wide}");
         let headers = [("Authorization", login.as_str()), ("Content-Type", "application/cloudevents+json")];
         let (address, path) = (fixture.gateway.address("http"), format!("/v1/queues/{requests}/events"));
         assert_eq!(
-            http::request(&address, "POST", &path, &headers, event.to_string().as_bytes()).status,
+            http::Client::new(&address)
+                .headers(&headers)
+                .send_text(&format!("POST {path}"), &event.to_string())
+                .status,
             202
         );
     }
-    let queue = |name: &str| fixture.ok("root", "http", &format!("GET /admin/v1/queues/{name}"), Value::Null);
+    let queue = |name: &str| fixture.gateway.admin().token("root").get(&format!("/queues/{name}"));
     wait_until("both requests to be answered", || {
         Some(queue(requests)).filter(|queue| queue["ready"] == 0 && queue["unacked"] == 0)
     });

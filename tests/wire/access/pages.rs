@@ -65,7 +65,7 @@ fn an_anonymous_reader_only_reads_public_topics() {
     let fixture = &Fixture::populated_with("alice", "[auth]\nanonymous_read = ['alice.*']\n");
     let client = page(fixture, &[]);
     // Joining a group that exists needs only `read` of a user who has logged in.
-    fixture.ok("alice", "http", "GET /v1/topics/alice.topic/events?group=g&wait=0", serde_json::Value::Null);
+    fixture.gateway.http().token("alice").get("/v1/topics/alice.topic/events?group=g&wait=0");
     let touches_nothing =
         |row: &Row| is_v1(row) && (matches!(row.name, "ping" | "pong") || row.name.starts_with("HEAD"));
     let is_other = |row: &Row| needs_login(row) && !is_anonymous_read(row) && !touches_nothing(row);

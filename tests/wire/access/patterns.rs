@@ -1,7 +1,7 @@
 //! Stored patterns allow the names that they allow in RabbitMQ.
 
 use framegate_broker::NamePattern;
-use harness::{Gateway, http};
+use harness::Gateway;
 use serde_json::json;
 
 #[test]
@@ -76,7 +76,8 @@ fn other_syntax_is_refused_as_input_but_keeps_its_meaning_in_stored_patterns() {
             ("/admin/v1/policies/p", json!({"pattern": pattern, "definition": {"max-length": 1}})),
         ] {
             let (headers, body) = ([("Content-Type", "application/json")], body.to_string());
-            let text = http::request(&gateway.address("http"), "PUT", path, &headers, body.as_bytes()).text();
+            let text =
+                gateway.http().headers(&headers).send_bytes(&format!("PUT {path}"), body.as_bytes()).text();
             assert!(text.contains("unsupported syntax"), "{path} {pattern}: {text}");
         }
     }

@@ -59,7 +59,7 @@ fn start() -> Fixture {
 #[test]
 fn tags_and_permissions_guard_every_route() {
     let fixture = start();
-    let root = |route: &str| fixture.ok("root", LISTENER, route, body());
+    let root = |route: &str| fixture.gateway.http_on(LISTENER).token("root").ok(route, &body());
     for route in [
         "PUT /api/queues/%2F/alice.queue",
         "PUT /api/exchanges/%2F/alice.exchange",
@@ -86,7 +86,11 @@ fn tags_and_permissions_guard_every_route() {
     let jwts = TAGGED_USERS.map(|(user, tag)| (user, jwt(user, &format!("{own}tag:{tag}"), 3600.0)));
     for (user, token) in logins.into_iter().chain(jwts) {
         for (heading, route) in rows() {
-            let request = fixture.open(&token, LISTENER, &route.replace("$connection", &connection), &body());
+            let request = fixture
+                .gateway
+                .http_on(LISTENER)
+                .token(&token)
+                .open(&route.replace("$connection", &connection), &body());
             let response = request.finish().expect("a response");
             let (status, text) = (response.status, response.text());
             let is_allowed = heading.split(' ').any(|allowed| allowed == user);
@@ -103,7 +107,11 @@ fn tags_and_permissions_guard_every_route() {
     for queue in INTERNAL_QUEUES.map(|queue| queue.replace('/', "%2F")) {
         for (_, route) in rows().into_iter().filter(|(_, route)| route.contains("queues/%2F/alice.queue")) {
             let route = route.replace("alice.queue", &queue);
-            assert_eq!(fixture.open("root", LISTENER, &route, &body()).status, 401, "{route}");
+            assert_eq!(
+                fixture.gateway.http_on(LISTENER).token("root").open(&route, &body()).status,
+                401,
+                "{route}"
+            );
         }
     }
 }

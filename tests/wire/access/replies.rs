@@ -29,14 +29,14 @@ fn register_slow_agent(fixture: &Fixture, token: &str) -> impl Fn() -> Sender<Re
         let _ = sender.send(respond);
         response.recv().unwrap_or(Reaction::status(503))
     });
-    fixture.ok(token, "http", "PUT /a2a/agents/alice/card", json!({"url": fixture.receiver.url()}));
-    fixture.ok("root", "http", "POST /admin/v1/queues", json!({"name": "alice.replies"}));
+    fixture.gateway.http().token(token).put("/a2a/agents/alice/card", json!({"url": fixture.receiver.url()}));
+    fixture.gateway.admin().token("root").post("/queues", json!({"name": "alice.replies"}));
     move || wait_until("a call", || calls.try_recv().ok())
 }
 
 fn wait_for_count(fixture: &Fixture, queue: &str, state: &str, count: u64) {
     wait_until(state, || {
-        let queue = fixture.ok("root", "http", &format!("GET /admin/v1/queues/{queue}"), Value::Null);
+        let queue = fixture.gateway.admin().token("root").get(&format!("/queues/{queue}"));
         (queue[state] == count).then_some(())
     });
 }
@@ -46,13 +46,19 @@ fn request(fixture: &Fixture, queue: &str, reply_to: &str) {
             "replyto": reply_to, "emcorrelationid": "c"});
     let headers = [("Authorization", "Bearer root"), ("Content-Type", "application/cloudevents+json")];
     let (address, path) = (fixture.gateway.address("http"), format!("/v1/queues/{queue}/events"));
-    assert_eq!(http::request(&address, "POST", &path, &headers, event.to_string().as_bytes()).status, 202);
+    assert_eq!(
+        http::Client::new(&address)
+            .headers(&headers)
+            .send_text(&format!("POST {path}"), &event.to_string())
+            .status,
+        202
+    );
 }
 
 /// Sends requests whose reply addresses are topics, of which only `*.old` exist. Returns those that get a reply.
 fn answered_topics(fixture: &Fixture, queue: &str, respond: impl Fn()) -> Vec<String> {
     for topic in ["alice.old", "bob.old"] {
-        fixture.ok("root", "http", &format!("POST /v1/topics/{topic}/events"), json!(0));
+        fixture.gateway.http().token("root").post(&format!("/v1/topics/{topic}/events"), json!(0));
     }
     let mut caller = mqtt::v5("").with_login("", "root").open(&fixture.gateway);
     for topic in ["alice.old", "alice.new", "bob.old", "bob.new"] {
@@ -62,7 +68,7 @@ fn answered_topics(fixture: &Fixture, queue: &str, respond: impl Fn()) -> Vec<St
         request(fixture, queue, topic);
         respond();
         wait_until("the request to be answered", || {
-            let queue = fixture.ok("root", "http", &format!("GET /admin/v1/queues/{queue}"), Value::Null);
+            let queue = fixture.gateway.admin().token("root").get(&format!("/queues/{queue}"));
             (queue["ready"] == 0 && queue["unacked"] == 0).then_some(())
         });
     }
@@ -90,8 +96,8 @@ fn an_agent_replies_to_the_topics_of_the_token_that_registered_it() {
     let agent = start_agent();
     for (token, expected) in responders() {
         let fixture = Fixture::with_rabbitmq_scopes();
-        fixture.ok(&token, "http", "PUT /a2a/agents/alice/card", json!({"url": agent.url()}));
-        fixture.ok(&jwt("ann", &all_access("vhost", "/"), 7200.0), "http", "GET /a2a/agents", Value::Null);
+        fixture.gateway.http().token(&token).put("/a2a/agents/alice/card", json!({"url": agent.url()}));
+        fixture.gateway.http().token(&jwt("ann", &all_access("vhost", "/"), 7200.0)).get("/a2a/agents");
         let topics = answered_topics(&fixture, REQUESTS, || {});
         assert_eq!(topics, expected, "{token}");
     }
@@ -102,7 +108,8 @@ fn a_worker_replies_to_its_topics() {
     for (token, expected) in responders() {
         let fixture = Fixture::with_rabbitmq_scopes();
         fixture.messagex("root").declare("alice.jobs");
-        let worker = |route: &str, body| fixture.ok(&token, "bunqueue-http", route, body);
+        let worker =
+            |route: &str, body| fixture.gateway.http_on("bunqueue-http").token(&token).ok(route, &body);
         let topics = answered_topics(&fixture, "alice.jobs", || {
             let pulled = worker("POST /queues/alice.jobs/jobs/pull-batch", json!({"count": 1, "owner": "w"}));
             let id = pulled["jobs"][0]["id"].as_str().expect("a job");
@@ -117,10 +124,10 @@ fn an_agent_replies_with_its_stored_grant_after_a_restart() {
     let (mut fixture, agent) = (Fixture::empty(), start_agent());
     let scopes = all_access("queue", "a2a/agents/alice/*");
     let (narrow, wide) = (jwt("ann", &scopes, 3600.0), jwt("ann", &format!("{scopes}write:queue:q"), 3600.0));
-    fixture.ok(&wide, "http", "PUT /a2a/agents/alice/card", json!({"url": agent.url()}));
+    fixture.gateway.http().token(&wide).put("/a2a/agents/alice/card", json!({"url": agent.url()}));
     fixture.gateway = fixture.gateway.kill_and_restart();
-    fixture.ok("root", "http", "POST /admin/v1/queues", json!({"name": "q"}));
-    fixture.ok(&narrow, "http", "GET /a2a/agents", Value::Null);
+    fixture.gateway.admin().token("root").post("/queues", json!({"name": "q"}));
+    fixture.gateway.http().token(&narrow).get("/a2a/agents");
     request(&fixture, REQUESTS, "q");
     wait_for_count(&fixture, "q", "ready", 1);
 }
@@ -144,7 +151,7 @@ fn an_agent_follows_the_current_permissions_of_its_token() {
         (vec![("own", "bob.*")], vec![("rotated", "alice.*")]),
     ] {
         let mut fixture = Fixture::with(Gateway::start_with(options(&before)));
-        fixture.ok("own", "http", "PUT /a2a/agents/alice/card", json!({"url": agent.url()}));
+        fixture.gateway.http().token("own").put("/a2a/agents/alice/card", json!({"url": agent.url()}));
         fixture.gateway = fixture.gateway.kill_and_restart_with(options(&after));
         let topics = answered_topics(&fixture, REQUESTS, || {});
         assert_eq!(topics, ["alice/old", "alice/new"], "{before:?}, then {after:?}");
@@ -159,7 +166,7 @@ fn a_failure_is_reported_despite_narrower_logins_during_the_call() {
     request(&fixture, REQUESTS, "alice.replies");
     let call = next_call();
     for lifetime_s in [4000.0, 5000.0, 6000.0, 7000.0] {
-        fixture.ok(&jwt("ann", &scopes, lifetime_s), "http", "GET /a2a/agents", Value::Null);
+        fixture.gateway.http().token(&jwt("ann", &scopes, lifetime_s)).get("/a2a/agents");
     }
     call.send(Reaction::status(400)).unwrap();
     wait_for_count(&fixture, "alice.replies", "ready", 1);
@@ -179,7 +186,8 @@ fn an_agents_reply_waits_for_the_end_of_an_alarm() {
     request(&fixture, REQUESTS, "forbidden");
     fs::write(&low, "").unwrap();
     wait_until("the alarm", || {
-        let metrics = fixture.open("root", "http", "GET /metrics", &Value::Null).finish().ok()?.text();
+        let metrics =
+            fixture.gateway.http().token("root").open("GET /metrics", &Value::Null).finish().ok()?.text();
         metrics
             .lines()
             .any(|line| line.starts_with("framegate_held_disk_low") && line.ends_with(" 1"))

@@ -240,7 +240,7 @@ fn administrator_cannot_access_or_list_internal_queues() {
         ("bunqueue-http", "GET /queues"),
         ("bunqueue-http", "GET /dashboard/queues"),
     ] {
-        let list = fixture.ok("root", listener, route, Value::Null).to_string();
+        let list = fixture.gateway.http_on(listener).token("root").ok(route, &Value::Null).to_string();
         assert!(list.contains("alice.jobs") && !list.contains("framegate"), "{route}: {list}");
     }
     // Version 0.1.0 stored webhooks as jobs. Their IDs no longer refer to jobs, so only PUSH succeeds.

@@ -2,7 +2,7 @@
 
 use harness::gateway::run;
 use harness::peers::mqtt;
-use harness::{Gateway, Options, http};
+use harness::{Gateway, Options};
 use serde_json::{Value, json};
 
 use super::clients::Client;
@@ -35,9 +35,10 @@ fn is_selected(row: &Row) -> bool {
 fn rules_grant_neither_other_topics_nor_the_names_of_subscribers() {
     let fixture = Fixture::populated_with("alice", USERS);
     fixture.messagex("bob").declare("bob.q");
-    let _subscriber = fixture.open("alice", "http", "GET /v1/sse?topic=shared.room", &Value::Null);
+    let _subscriber =
+        fixture.gateway.http().token("alice").open("GET /v1/sse?topic=shared.room", &Value::Null);
     let presence = "GET /v1/topics/shared.room/presence";
-    assert!(fixture.ok("bob", "http", presence, Value::Null).to_string().contains("alice"));
+    assert!(fixture.gateway.http().token("bob").ok(presence, &Value::Null).to_string().contains("alice"));
 
     for (user, login) in [("dina", "Basic ZGluYTpkaW5h"), ("cleo", "Basic Y2xlbzpjbGVv")] {
         let headers = [("Authorization", login)];
@@ -69,6 +70,6 @@ fn an_open_mosquitto_opens_only_its_own_listeners() {
     assert_eq!(page.take().body(), "ON");
 
     for path in ["/admin/v1/users", "/v1/topics/a/history"] {
-        assert_eq!(http::request(&gateway.address("http"), "GET", path, &[], b"").status, 401, "{path}");
+        assert_eq!(gateway.http().fetch(path).status, 401, "{path}");
     }
 }

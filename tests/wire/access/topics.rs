@@ -84,12 +84,11 @@ fn browser_scopes_allow_no_groups_webhooks_or_queues_on_any_protocol() {
 #[test]
 fn no_command_or_route_shows_a_browser_the_name_of_a_group() {
     let fixture = Fixture::populated();
-    let member = fixture.open(
-        "alice",
-        "http",
-        "GET /v1/sse?topic=alice.topic&group=archivist",
-        &serde_json::Value::Null,
-    );
+    let member = fixture
+        .gateway
+        .http()
+        .token("alice")
+        .open("GET /v1/sse?topic=alice.topic&group=archivist", &serde_json::Value::Null);
     assert_eq!(member.status, 200);
     let token = jwt("ann", "subscribe:topic:# publish:topic:#", 3600.0);
     for row in rows().iter().filter(|row| row.waiting == Waiting::AtOnce) {

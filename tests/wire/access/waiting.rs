@@ -16,16 +16,16 @@ const START_TIMES_S: [f64; 2] = [1.5, 8.0];
 
 /// Returns the rows that wait, each with the name of a new, empty queue.
 fn prepare(fixture: &Fixture, owner: &str) -> Vec<(Row, String)> {
-    let mesh = |route, body| fixture.ok(owner, "eventmesh-http", route, body);
+    let mesh = |route, body| fixture.gateway.http_on("eventmesh-http").token(owner).ok(route, &body);
     mesh("POST /events/lite/create?topic=alice&lite=l", Value::Null);
     // Without a URL, nothing answers the agent's requests.
-    fixture.ok(owner, "http", "PUT /a2a/agents/alice/card", json!({"name": "alice"}));
+    fixture.gateway.http().token(owner).put("/a2a/agents/alice/card", json!({"name": "alice"}));
     let mut client = fixture.messagex(owner);
     let mut prepared = Vec::new();
     for row in rows().into_iter().filter(|row| row.waiting == Waiting::Waits) {
         let queue = format!("alice.{}", prepared.len());
         client.declare(&queue);
-        fixture.ok("root", "http", "POST /admin/v1/topics", json!({"name": format!("{queue}.topic")}));
+        fixture.gateway.admin().token("root").post("/topics", json!({"name": format!("{queue}.topic")}));
         if row.transport.starts_with("eventmesh-") {
             mesh(
                 "POST /events/subscribe",
@@ -106,7 +106,7 @@ fn every_waiting_request_ends_when_its_user_is_deleted() {
         let revoke = || {
             // No API shows that a request is waiting, so a stream that expires marks the time.
             let token = jwt("clock", "read:topic:clock", start_s);
-            fixture.open(&token, "http", "GET /v1/sse?topic=clock", &Value::Null).finish().expect("the end");
+            fixture.gateway.http().token(&token).fetch("/v1/sse?topic=clock");
             let config = Fixture::options(Some("root")).config;
             std::fs::write(fixture.gateway.home().join("framegate.toml"), config)
                 .expect("a configuration file");
@@ -123,9 +123,14 @@ fn every_waiting_request_ends_when_its_jwt_is_revoked() {
         let fixture = Fixture::populated_by(&owner);
         let revoke = || {
             let token = jwt("clock", "read:topic:clock", start_s);
-            fixture.open(&token, "http", "GET /v1/sse?topic=clock", &Value::Null).finish().expect("the end");
+            fixture.gateway.http().token(&token).fetch("/v1/sse?topic=clock");
             assert_eq!(
-                fixture.open("root", "http", "POST /v1/users/jwt:alice/revoke", &Value::Null).status,
+                fixture
+                    .gateway
+                    .http()
+                    .token("root")
+                    .open("POST /v1/users/jwt:alice/revoke", &Value::Null)
+                    .status,
                 204
             );
         };
@@ -139,17 +144,20 @@ fn every_download_is_aborted_when_its_token_is_deleted() {
     fixture.messagex("root").declare("q");
     // More than the sockets and the server buffer.
     for _ in 0..32 {
-        fixture.ok("root", "http", "POST /v1/queues/q/events", json!("x".repeat(900_000)));
+        fixture.gateway.http().token("root").post("/v1/queues/q/events", json!("x".repeat(900_000)));
     }
     let mut downloads = rows();
     downloads.retain(|row| row.waiting == Waiting::Download);
     assert!(!downloads.is_empty());
     for row in downloads {
-        let admin = |route, body| fixture.ok("root", "http", route, body);
+        let admin = |route, body| fixture.gateway.http().token("root").ok(route, &body);
         let created = admin("POST /admin/v1/tokens", json!({"name": "t", "tags": ["administrator"]}));
         let route = row.name.replace("/shards/9/", "/shards/0/");
-        let download =
-            fixture.open(created["token"].as_str().expect("a token"), row.transport, &route, &row.fields);
+        let download = fixture
+            .gateway
+            .http_on(row.transport)
+            .token(created["token"].as_str().expect("a token"))
+            .open(&route, &row.fields);
         assert_eq!(download.status, 200, "{route}");
         admin("DELETE /admin/v1/tokens/t", Value::Null);
         assert!(download.finish().is_err(), "{route} was completed");

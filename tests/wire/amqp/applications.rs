@@ -353,7 +353,7 @@ fn stream_can_be_replayed_from_any_offset() {
     // Events published over another protocol are delivered too.
     let event =
         serde_json::json!({"specversion": "1.0", "id": "e", "source": "/s", "type": "t", "data": "5"});
-    assert_eq!(harness::http::publish(&gateway.address("http"), "log", &event).status, 202);
+    gateway.http().publish("log", &event);
     assert_eq!(client.delivery().2.text(property::MESSAGE_ID).as_deref(), Some("e"));
     client.send_method(1, BASIC_GET, args().short(0).text("log").octet(0));
     let error = client.method().summary();

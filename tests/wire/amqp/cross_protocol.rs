@@ -117,7 +117,7 @@ fn assert_attributes(transport: &str, event: &Value) {
 fn amqp_properties_reach_all_other_transports() {
     let gateway = webhooks::start();
     let http = gateway.address("http");
-    let poll = || http::request(&http, "GET", "/v1/topics/out/events?group=g&ack=auto", &[], b"").json();
+    let poll = || http::Client::new(&http).fetch("/v1/topics/out/events?group=g&ack=auto").json();
     assert_eq!(poll(), json!([]));
     let mut ws = Ws::connect(&http);
     ws.subscribe("s", "out");
@@ -258,7 +258,7 @@ fn foreign_messages_get_amqp_properties_and_headers() {
         names.iter().map(|n| (format!("ce-{n}"), binary[n].as_str().expect("a string"))).collect();
     let mut headers: Vec<_> = named.iter().map(|(name, value)| (name.as_str(), *value)).collect();
     headers.push(("content-type", "text/plain"));
-    assert_eq!(http::request(&address, "POST", "/v1/topics/in/events", &headers, b"x").status, 202);
+    assert_eq!(http::Client::new(&address).headers(&headers).publish_bytes("in", b"x").status, 202);
     assert_received("binary");
     let publish = json!({"op": "publish", "topic": "in", "event": event("websocket")});
     assert_eq!(Ws::connect(&address).call(publish)["op"], "ok");

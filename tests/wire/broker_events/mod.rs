@@ -2,7 +2,6 @@
 //! without a binding.
 
 use harness::Gateway;
-use harness::http;
 use harness::messagex::MessageX;
 use harness::websocket::Ws;
 use serde_json::{Value, json};
@@ -187,7 +186,7 @@ fn events_without_a_binding_are_not_built() {
     assert!(gateway.metric("framegate_events_total") < 0.5);
     client.ok("QUEUE_PURGE", json!({"name": "q"}));
     assert!((gateway.metric("framegate_events_total") - 1.0).abs() < 0.5);
-    let history = http::request(&gateway.address("http"), "GET", "/admin/v1/events?after=0", &[], b"");
+    let history = gateway.admin().fetch("/events?after=0");
     let history: Value = serde_json::from_str(&history.text()).expect("valid JSON");
     let event = &history["events"][0];
     assert_eq!((&event["type"], &event["subject"]), (&json!("queue.purged"), &json!("q")), "{history}");

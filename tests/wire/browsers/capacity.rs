@@ -7,7 +7,7 @@ use harness::matrix::with_optional_listeners;
 use harness::peers::mqtt::{tcp, v3};
 use harness::wait::WAIT_MAX;
 use harness::websocket::Ws;
-use harness::{Gateway, Options, http, wait_until};
+use harness::{Gateway, Options, wait_until};
 
 const SSE: &str = "GET /v1/sse?topic=t HTTP/1.1\r\nHost: localhost\r\nOrigin: http://localhost:3000\r\n\r\n";
 const WEBSOCKET: &str = "GET /v1/ws HTTP/1.1\r\nHost: localhost\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
@@ -37,20 +37,12 @@ fn read_to_close(mut socket: TcpStream) -> String {
     String::from_utf8_lossy(&response).into_owned()
 }
 
-fn get(gateway: &Gateway, path: &str) -> http::Response {
-    http::request(&gateway.address("http"), "GET", path, &[], b"")
-}
-
-fn publish(gateway: &Gateway) -> u16 {
-    http::request(&gateway.address("http"), "POST", "/v1/topics/t/events", &[], b"x").status
-}
-
 #[test]
 fn subscribers_leave_connections_and_request_slots_to_other_clients() {
     let gateway =
         Gateway::start_with(Options::default().config("limits.connections_max = 12\nhttp.requests_max = 2"));
     let address = gateway.address("http");
-    let listed = || get(&gateway, "/admin/v1/connections").text().matches(r#""listener":"http""#).count();
+    let listed = || gateway.admin().fetch("/connections").text().matches(r#""listener":"http""#).count();
     let mut subscribers = Vec::new();
     for request in [LONG_POLL, LONG_POLL, LONG_POLL, SSE, SSE] {
         let mut socket = send(&gateway, request);
@@ -78,7 +70,10 @@ fn subscribers_leave_connections_and_request_slots_to_other_clients() {
     let response = read_to_close(send(&gateway, SSE_OVER_HTTP2));
     assert!(response.contains("too_many_streams"), "{response}");
 
-    assert_eq!((publish(&gateway), get(&gateway, "/readyz").status), (202, 200));
+    assert_eq!(
+        (gateway.http().publish_bytes("t", b"x").status, gateway.http().fetch("/readyz").status),
+        (202, 200)
+    );
     assert_eq!(websocket.message()["op"], "event");
     let (_, output, error) =
         harness::gateway::run(&["status", "--url", &format!("http://{address}")], &[], gateway.home());
@@ -100,11 +95,11 @@ fn default_limits_follow_the_open_file_limit() {
         };
         let streams: Vec<_> = (0..200).filter_map(open).collect();
         assert!(admitted.contains(&streams.len()), "{} streams\n{}", streams.len(), gateway.log());
-        assert_eq!(publish(gateway), 202);
+        assert_eq!(gateway.http().publish_bytes("t", b"x").status, 202);
     }
     // No default stops short of the limit.
     let files =
-        get(&raised, "/admin/v1/nodes").json()["nodes"][0]["descriptors_max"].as_u64().expect("a limit");
+        raised.admin().fetch("/nodes").json()["nodes"][0]["descriptors_max"].as_u64().expect("a limit");
     let log = raised.log();
     let subscribers = log.split("subscribers_max=").nth(1).and_then(|rest| rest.split_whitespace().next());
     let subscribers: u64 = subscribers.and_then(|number| number.parse().ok()).expect(&log);
@@ -129,9 +124,9 @@ fn clients_of_tcp_protocols_leave_connections_to_http_requests() {
         wait_until("the connection limit", || gateway.log().contains("new ones wait").then_some(()));
 
         for _ in 0..10 {
-            assert_eq!(get(&gateway, "/healthz").status, 200);
-            assert_eq!(get(&gateway, "/admin/v1/connections").status, 200);
-            assert_eq!(publish(&gateway), 202);
+            assert_eq!(gateway.http().fetch("/healthz").status, 200);
+            assert_eq!(gateway.admin().fetch("/connections").status, 200);
+            assert_eq!(gateway.http().publish_bytes("t", b"x").status, 202);
         }
         assert_eq!(status(&mut send(&gateway, SSE)), "503");
 
@@ -151,7 +146,7 @@ fn idle_connections_make_room_before_any_timeout() {
     let gateway = Gateway::start_with(Options::default().config(config));
     let mut idle: Vec<_> = (0..16).map(|_| send(&gateway, HEALTH)).collect();
     idle.iter_mut().for_each(|socket| assert_eq!(status(socket), "200"));
-    assert_eq!(publish(&gateway), 202);
-    let nodes = get(&gateway, "/admin/v1/nodes").json();
+    assert_eq!(gateway.http().publish_bytes("t", b"x").status, 202);
+    let nodes = gateway.admin().fetch("/nodes").json();
     assert!(nodes["nodes"][0]["limit_refusals"]["connections"].as_u64() > Some(0), "{nodes}");
 }

@@ -5,7 +5,7 @@ use harness::sse::Sse;
 use harness::wait::wait_until;
 use serde_json::{Value, json};
 
-use super::origins::{ADMIN, Headers, LOGINS, refusal, send, socket, start, status};
+use super::origins::{ADMIN, Headers, LOGINS, body_of, refusal, socket, start};
 use crate::access::fixture::jwt;
 
 const APP: (&str, &str) = ("Origin", "https://app.example.org");
@@ -15,7 +15,15 @@ const HISTORY: &str = "GET /v1/topics/t/history";
 fn start_with_cookie() -> Gateway {
     let config = "[http]\nlogin_cookie = 'login'\nallowed_origins = ['*', 'https://app.example.org']\n";
     let gateway = start(&format!("{config}{LOGINS}"));
-    assert_eq!(status(&gateway, "POST /v1/topics/t/events", &[ADMIN]), 202);
+    assert_eq!(
+        gateway
+            .http()
+            .headers(&[ADMIN])
+            .header("Content-Type", "text/plain")
+            .open_bytes("POST /v1/topics/t/events", b"t")
+            .status,
+        202
+    );
     gateway
 }
 
@@ -61,8 +69,14 @@ fn only_scripts_of_a_listed_origin_or_of_the_server_can_use_the_cookie() {
     for (pages, is_trusted) in [(&trusted[..], true), (&foreign, false)] {
         for page in pages {
             let headers = [&[HOST, ("Cookie", &cookie)], *page].concat();
-            let statuses = [HISTORY, "GET /v1/sse?topic=t", "POST /v1/topics/t/events"]
-                .map(|route| status(&gateway, route, &headers));
+            let statuses = [HISTORY, "GET /v1/sse?topic=t", "POST /v1/topics/t/events"].map(|route| {
+                gateway
+                    .http()
+                    .headers(&headers)
+                    .header("Content-Type", "text/plain")
+                    .open_bytes(route, body_of(route))
+                    .status
+            });
             assert_eq!(statuses, if is_trusted { [200, 200, 202] } else { [401; 3] }, "{page:?}");
             let cookie = format!("login={token}");
             let headers = [&[HOST, ("Cookie", &cookie)], *page].concat();
@@ -71,10 +85,18 @@ fn only_scripts_of_a_listed_origin_or_of_the_server_can_use_the_cookie() {
         }
     }
 
-    let history = send(&gateway, HISTORY, &[APP, ("Cookie", &cookie)]);
+    let history = gateway
+        .http()
+        .headers(&[APP, ("Cookie", &cookie)])
+        .header("Content-Type", "text/plain")
+        .send_bytes(HISTORY, body_of(HISTORY));
     let names = ["access-control-allow-origin", "access-control-allow-credentials", "cache-control"];
     assert_eq!(names.map(|name| history.header(name)), [Some(APP.1), Some("true"), Some("no-store")]);
-    let other = send(&gateway, HISTORY, &[foreign[0][0], ("Cookie", &cookie)]);
+    let other = gateway
+        .http()
+        .headers(&[foreign[0][0], ("Cookie", &cookie)])
+        .header("Content-Type", "text/plain")
+        .send_bytes(HISTORY, body_of(HISTORY));
     assert_eq!(other.header("access-control-allow-credentials"), None);
     let warning = "origin \"https://other.example\" may not use the login cookie";
     let log = wait_until("the warning", || Some(gateway.log()).filter(|log| log.contains(warning)));
@@ -86,17 +108,68 @@ fn explicit_credentials_win_and_a_bad_cookie_is_refused_with_its_reason() {
     let gateway = start_with_cookie();
     let expired = format!("login={}", jwt("ann", "read:topic:t", -3600.0));
     let (expired, valid) = (("Cookie", expired.as_str()), ("Cookie", "login=\"secret\""));
-    let refused = send(&gateway, HISTORY, &[APP, expired]);
+    let refused = gateway
+        .http()
+        .headers(&[APP, expired])
+        .header("Content-Type", "text/plain")
+        .send_bytes(HISTORY, body_of(HISTORY));
     assert_eq!((refused.status, &refused.json()["reason"]), (401, &json!("token_expired")));
     let error = first_reply(&gateway, "", &[APP, expired], json!({"op": "hello"}));
     assert_eq!(error["reason"], "token_expired", "{error}");
 
-    assert_eq!(status(&gateway, HISTORY, &[APP, valid]), 200);
-    assert_eq!(status(&gateway, HISTORY, &[APP, expired, ADMIN]), 200);
-    assert_eq!(status(&gateway, &format!("{HISTORY}?access_token=secret"), &[APP, expired]), 200);
-    assert_eq!(status(&gateway, &format!("{HISTORY}?access_token=wrong"), &[APP, valid]), 401);
+    assert_eq!(
+        gateway
+            .http()
+            .headers(&[APP, valid])
+            .header("Content-Type", "text/plain")
+            .open_bytes(HISTORY, body_of(HISTORY))
+            .status,
+        200
+    );
+    assert_eq!(
+        gateway
+            .http()
+            .headers(&[APP, expired, ADMIN])
+            .header("Content-Type", "text/plain")
+            .open_bytes(HISTORY, body_of(HISTORY))
+            .status,
+        200
+    );
+    assert_eq!(
+        gateway
+            .http()
+            .headers(&[APP, expired])
+            .header("Content-Type", "text/plain")
+            .open_bytes(
+                &format!("{HISTORY}?access_token=secret"),
+                body_of(&format!("{HISTORY}?access_token=secret"))
+            )
+            .status,
+        200
+    );
+    assert_eq!(
+        gateway
+            .http()
+            .headers(&[APP, valid])
+            .header("Content-Type", "text/plain")
+            .open_bytes(
+                &format!("{HISTORY}?access_token=wrong"),
+                body_of(&format!("{HISTORY}?access_token=wrong"))
+            )
+            .status,
+        401
+    );
     for wrong in ["Bearer wrong", "malformed"] {
-        assert_eq!(status(&gateway, HISTORY, &[APP, valid, ("Authorization", wrong)]), 401, "{wrong}");
+        assert_eq!(
+            gateway
+                .http()
+                .headers(&[APP, valid, ("Authorization", wrong)])
+                .header("Content-Type", "text/plain")
+                .open_bytes(HISTORY, body_of(HISTORY))
+                .status,
+            401,
+            "{wrong}"
+        );
     }
     for (cookie, query, hello, expected) in [
         (expired, "", json!({"op": "hello", "token": "secret"}), "welcome"),
@@ -108,8 +181,24 @@ fn explicit_credentials_win_and_a_bad_cookie_is_refused_with_its_reason() {
     }
     // Another subdomain can plant a second cookie of the same name.
     let planted = format!("login=secret; login={}", jwt("eve", "read:topic:t", 3600.0));
-    assert_eq!(status(&gateway, HISTORY, &[APP, ("Cookie", &planted)]), 401);
-    assert_eq!(send(&gateway, HISTORY, &[APP, ("Cookie", "login=")]).json()["reason"], "missing");
+    assert_eq!(
+        gateway
+            .http()
+            .headers(&[APP, ("Cookie", &planted)])
+            .header("Content-Type", "text/plain")
+            .open_bytes(HISTORY, body_of(HISTORY))
+            .status,
+        401
+    );
+    assert_eq!(
+        gateway
+            .http()
+            .headers(&[APP, ("Cookie", "login=")])
+            .header("Content-Type", "text/plain")
+            .send_bytes(HISTORY, body_of(HISTORY))
+            .json()["reason"],
+        "missing"
+    );
 }
 
 #[test]
@@ -120,16 +209,49 @@ fn a_new_cookie_renews_a_stream() {
     let mut stream = Sse::open(&gateway.address("http"), "topic=t", &[APP, ("Cookie", &first)]);
     let refresh =
         format!("POST /v1/sse/refresh?stream={}", stream.header("framegate-stream").expect("an id"));
-    assert_eq!(status(&gateway, &refresh, &[("Origin", "https://other.example"), ("Cookie", &second)]), 401);
-    assert_eq!(status(&gateway, &refresh, &[APP, ("Cookie", &second)]), 204);
-    assert_eq!(status(&gateway, "POST /v1/topics/t/events", &[ADMIN]), 202);
+    assert_eq!(
+        gateway
+            .http()
+            .header("Origin", "https://other.example")
+            .header("Cookie", &second)
+            .header("Content-Type", "text/plain")
+            .open_bytes(&refresh, body_of(&refresh))
+            .status,
+        401
+    );
+    assert_eq!(
+        gateway
+            .http()
+            .headers(&[APP, ("Cookie", &second)])
+            .header("Content-Type", "text/plain")
+            .open_bytes(&refresh, body_of(&refresh))
+            .status,
+        204
+    );
+    assert_eq!(
+        gateway
+            .http()
+            .headers(&[ADMIN])
+            .header("Content-Type", "text/plain")
+            .open_bytes("POST /v1/topics/t/events", b"t")
+            .status,
+        202
+    );
     assert_eq!(stream.next_event().json()["data"], "t");
 }
 
 #[test]
 fn cookies_are_off_by_default_and_need_a_valid_name() {
     let gateway = start(&format!("[http]\nallowed_origins = ['https://app.example.org']\n{LOGINS}"));
-    assert_eq!(status(&gateway, HISTORY, &[APP, ("Cookie", "login=secret; =secret")]), 401);
+    assert_eq!(
+        gateway
+            .http()
+            .headers(&[APP, ("Cookie", "login=secret; =secret")])
+            .header("Content-Type", "text/plain")
+            .open_bytes(HISTORY, body_of(HISTORY))
+            .status,
+        401
+    );
     let error = refusal("[http]\nlogin_cookie = 'a=b'");
     assert!(error.contains("http.login_cookie = \"a=b\": expected"), "{error}");
 }

@@ -19,20 +19,8 @@ fn event(data: u32) -> Value {
     json!({"specversion": "1.0", "id": data.to_string(), "source": "/tests", "type": "t", "data": data})
 }
 
-fn post(address: &str, path: &str, body: &Value) -> http::Response {
-    let format =
-        if body.is_array() { "application/cloudevents-batch+json" } else { "application/cloudevents+json" };
-    http::request(address, "POST", path, &[("Content-Type", format)], body.to_string().as_bytes())
-}
-
-fn publish_stored(address: &str, topic: &str, data: u32) {
-    assert_eq!(http::publish(address, topic, &event(data)).status, 202);
-}
-
-fn publish_ephemeral(address: &str, topic: &str, data: Range<u32>) {
-    let response =
-        post(address, &format!("/v1/events?topic={topic}&ephemeral=true"), &data.map(event).collect());
-    assert_eq!(response.status, 202, "{}", response.text());
+fn events(data: Range<u32>) -> Value {
+    data.map(event).collect()
 }
 
 #[test]
@@ -40,10 +28,13 @@ fn every_publisher_reaches_subscribers_without_creating_a_topic_or_a_gap() {
     let gateway = Gateway::start();
     let address = gateway.address("http");
     let mut stream = Sse::open(&address, "topic=rooms.*", &[]);
-    publish_stored(&address, "rooms.stored", 0);
-    let reply = post(&address, "/v1/topics/rooms.a/events?ephemeral=true", &event(1)).json();
+    http::Client::new(&address).publish("rooms.stored", &event(0));
+    let reply =
+        http::Client::new(&address).post_event("/v1/topics/rooms.a/events?ephemeral=true", &event(1)).json();
     assert_eq!(reply, json!({"id": "1", "source": "/tests", "offset": null, "duplicate": false}));
-    publish_ephemeral(&address, "rooms.a", 1..3);
+    http::Client::new(&address)
+        .post_event("/v1/events?topic=rooms.a&ephemeral=true", &events(1..3))
+        .expect_status(202);
     let publish = json!({"op": "publish", "topic": "rooms.a", "event": event(3), "ephemeral": true});
     assert_eq!(Ws::connect(&address).call(publish)["op"], "ok");
     let mut client = MessageX::connect(&gateway.address("messagex"));
@@ -60,12 +51,12 @@ fn every_publisher_reaches_subscribers_without_creating_a_topic_or_a_gap() {
     });
     // The JavaScript client acknowledges by cursor, which therefore must identify one event.
     assert!(cursors.windows(2).all(|pair| pair[0] != pair[1]), "{cursors:?}");
-    assert_eq!(http::request(&address, "GET", "/v1/topics/rooms.a/history", &[], b"").status, 404);
+    assert_eq!(http::Client::new(&address).fetch("/v1/topics/rooms.a/history").status, 404);
     for path in ["/v1/queues/q/events?ephemeral=true", "/v1/topics/rooms.a/events?ephemeral=yes"] {
-        assert_eq!(post(&address, path, &event(9)).status, 400, "{path}");
+        assert_eq!(http::Client::new(&address).post_event(path, &event(9)).status, 400, "{path}");
     }
 
-    publish_stored(&address, "rooms.stored", 6);
+    http::Client::new(&address).publish("rooms.stored", &event(6));
     let assert_resumes = |gateway: &Gateway| {
         for cursor in &cursors {
             let mut stream =
@@ -92,7 +83,9 @@ fn an_ephemeral_event_causes_no_write_and_no_sync() {
     // The subscriptions cause a last write after a second. Other writes could be delayed for as long.
     let (mut counts, mut quiet_since) = (disk(), Instant::now());
     wait_until("two seconds of events without a write", || {
-        publish_ephemeral(&address, "t", 0..1);
+        http::Client::new(&address)
+            .post_event("/v1/events?topic=t&ephemeral=true", &events(0..1))
+            .expect_status(202);
         assert_eq!(stream.next_event().json()["data"], 0);
         assert_eq!(device.take().payload, b"0");
         if disk() != counts {
@@ -125,15 +118,21 @@ fn a_slow_subscriber_misses_ephemeral_events_without_a_notice() {
     );
     amqp.expect_method(QUEUE_BIND_OK);
     // The queue has no consumer yet.
-    publish_ephemeral(&address, "t", 7..8);
+    http::Client::new(&address)
+        .post_event("/v1/events?topic=t&ephemeral=true", &events(7..8))
+        .expect_status(202);
     amqp.consume("live", "", 0);
 
     for batch in 0..5 {
-        publish_stored(&address, "other", batch);
-        publish_ephemeral(&address, "t", 0..1000);
+        http::Client::new(&address).publish("other", &event(batch));
+        http::Client::new(&address)
+            .post_event("/v1/events?topic=t&ephemeral=true", &events(0..1000))
+            .expect_status(202);
     }
-    publish_stored(&address, "t", 9999);
-    publish_ephemeral(&address, "t", 0..1);
+    http::Client::new(&address).publish("t", &event(9999));
+    http::Client::new(&address)
+        .post_event("/v1/events?topic=t&ephemeral=true", &events(0..1))
+        .expect_status(202);
 
     for mut socket in sockets {
         socket.send(json!({"op": "resume", "sub": "s"}));
@@ -155,7 +154,7 @@ fn only_the_server_marks_events_of_any_size() {
     for (is_ephemeral, size) in [(false, 1), (true, 1), (true, 300_000)] {
         let body = json!({"type": "t", "framegateephemeral": !is_ephemeral, "data": "x".repeat(size)});
         let path = format!("/v1/topics/t/events?ephemeral={is_ephemeral}");
-        assert_eq!(post(&address, &path, &body).status, 202);
+        assert_eq!(http::Client::new(&address).post_event(&path, &body).status, 202);
         assert_eq!(stream.next_event().json()["framegateephemeral"], json!(is_ephemeral.then_some(true)));
     }
 }
@@ -165,12 +164,13 @@ fn replies_point_out_unknown_parameters_and_a_wrong_content_type() {
     let gateway = Gateway::start();
     let address = gateway.address("http");
     for body in [event(1), json!([event(2)])] {
-        let reply = post(&address, "/v1/topics/t/events?ephemral=true", &body).json();
+        let reply = http::Client::new(&address).post_event("/v1/topics/t/events?ephemral=true", &body).json();
         assert_eq!(reply["warnings"], json!(["unknown parameter 'ephemral' is ignored"]));
     }
-    let page = http::request(&address, "GET", "/v1/topics/t/history?last=2", &[], b"");
+    let page = http::Client::new(&address).fetch("/v1/topics/t/history?last=2");
     assert_eq!(page.header("framegate-warning"), Some("unknown parameter 'last' is ignored"));
     let headers = [("Content-Type", "application/json")];
-    let refusal = http::request(&address, "POST", "/v1/events", &headers, br#"{"subject":"t"}"#);
+    let refusal =
+        http::Client::new(&address).headers(&headers).send_bytes("POST /v1/events", br#"{"subject":"t"}"#);
     assert!(refusal.text().contains("Content-Type: application/cloudevents+json"), "{}", refusal.text());
 }

@@ -32,12 +32,9 @@ fn subscribe(address: &str, topics: &[&str]) -> [Subscriber; 2] {
     [Box::new(move || stream.next_event().json()), Box::new(read_socket)]
 }
 
-fn publish(address: &str, topic: &str, id: usize, bytes: usize) {
+fn padded_event(topic: &str, id: usize, bytes: usize) -> Value {
     let data = "x".repeat(bytes);
-    let event =
-        json!({"specversion": "1.0", "id": id.to_string(), "source": topic, "type": topic, "data": data});
-    let response = http::publish(address, topic, &event);
-    assert_eq!(response.status, 202, "{}", response.text());
+    json!({"specversion": "1.0", "id": id.to_string(), "source": topic, "type": topic, "data": data})
 }
 
 #[track_caller]
@@ -56,10 +53,10 @@ fn many_subscribers_receive_every_event_in_order_while_others_are_stalled() {
     let mut readers: Vec<Subscriber> =
         (0..SUBSCRIBERS).flat_map(|_| subscribe(&address, &["news"])).collect();
     for round in 0..ROUNDS {
-        publish(&address, "filler", round, FILLER_BYTES);
+        http::Client::new(&address).publish("filler", &padded_event("filler", round, FILLER_BYTES));
         let ids = round * EVENT_BYTES.len()..(round + 1) * EVENT_BYTES.len();
         for (id, bytes) in ids.clone().zip(EVENT_BYTES) {
-            publish(&address, "news", id, bytes);
+            http::Client::new(&address).publish("news", &padded_event("news", id, bytes));
         }
         for reader in &mut readers {
             expect_news(reader, ids.clone());

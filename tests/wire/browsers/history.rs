@@ -1,15 +1,14 @@
 //! Positions and times in history.
 
 use framegate_adaptor_api::now_ms;
+use harness::Gateway;
 use harness::sse::Sse;
 use harness::websocket::Ws;
-use harness::{Gateway, http};
 use serde_json::{Value, json};
 
 fn history(gateway: &Gateway, query: &str) -> Vec<Value> {
     let path = format!("/v1/topics/chat/history{query}");
-    serde_json::from_value(http::request(&gateway.address("http"), "GET", &path, &[], b"").json())
-        .expect("a batch")
+    serde_json::from_value(gateway.http().fetch(&path).json()).expect("a batch")
 }
 
 #[test]
@@ -26,7 +25,7 @@ fn history_has_positions_from_which_a_subscription_continues() {
                 event[name] = "forged".into();
             }
         }
-        assert_eq!(http::publish(&gateway.address("http"), "chat", &event).status, 202);
+        gateway.http().publish("chat", &event);
     }
     let finished_ms = now_ms();
 
@@ -46,7 +45,7 @@ fn history_has_positions_from_which_a_subscription_continues() {
         expected["framegatetime"] = event["framegatetime"].clone();
         assert_eq!(*event, expected);
     }
-    let text = http::request(&gateway.address("http"), "GET", "/v1/topics/chat/history", &[], b"").text();
+    let text = gateway.http().fetch("/v1/topics/chat/history").text();
     assert!(!text.contains("forged"));
     let page = Ws::connect(&gateway.address("http")).call(json!({"op": "history", "topic": "chat"}));
     assert_eq!(page["events"], json!(events));

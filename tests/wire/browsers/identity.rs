@@ -3,14 +3,13 @@
 use harness::amqp_spec::CONNECTION_OPEN_OK;
 use harness::bunqueue::{Bunqueue, Value as Packed, map};
 use harness::eventmesh::{EventMesh, Generation, user_agent};
-use harness::http::{self, Response};
 use harness::messagex::MessageX;
 use harness::peers::amqp::{Amqp, Field, args};
 use harness::peers::mqtt;
 use harness::{Gateway, wait_until};
 use serde_json::{Value, json};
 
-use super::presence::{BACKEND, get, options, sse, stomp, token, websocket};
+use super::presence::{BACKEND, options, sse, stomp, token, websocket};
 
 const FORGED: &str = "forged";
 /// Header names that a conversion between protocols would turn into the attribute.
@@ -22,19 +21,6 @@ const AMQP_HEADERS: u16 = 0x2000;
 
 fn ann() -> String {
     token("ann", "", "read:vhost:/ write:vhost:/ configure:vhost:/ tag:administrator")
-}
-
-fn post(gateway: &Gateway, token: &str, path: &str, headers: &[(&str, &str)], body: &Value) -> Response {
-    let listener = if path.starts_with("/api/") { "amqp-http" } else { "http" };
-    let bearer = format!("Bearer {token}");
-    let mut headers = [headers, &[("Authorization", bearer.as_str())]].concat();
-    if headers.iter().all(|(name, _)| *name != "Content-Type") {
-        headers.push(("Content-Type", "application/json"));
-    }
-    let response =
-        http::request(&gateway.address(listener), "POST", path, &headers, body.to_string().as_bytes());
-    assert!(response.status < 300, "{path}: {}", response.text());
-    response
 }
 
 fn amqp(gateway: &Gateway, token: &str) -> Amqp {
@@ -64,18 +50,39 @@ type Forgery = fn(&Gateway, token: &str) -> Box<dyn Send>;
 const FORGERIES: [(&str, Forgery); 14] = [
     ("structured", |gateway, token| {
         let event = forged_event(&format!("structured-{}", token.len()));
-        Box::new(post(gateway, token, "/v1/topics/t/events", &[("Content-Type", STRUCTURED)], &event))
+        Box::new(
+            gateway
+                .http()
+                .token(token)
+                .header("Content-Type", STRUCTURED)
+                .send("POST /v1/topics/t/events", &event)
+                .expect_success(),
+        )
     }),
     ("binary", |gateway, token| {
         let id = format!("binary-{}", token.len());
         let required = [("ce-specversion", "1.0"), ("ce-id", &id), ("ce-source", "/s"), ("ce-type", "t")];
         let headers = [&required[..], &[("CE-FramegateUser", FORGED)]].concat();
-        Box::new(post(gateway, token, "/v1/topics/t/events", &headers, &json!(1)))
+        Box::new(
+            gateway
+                .http()
+                .token(token)
+                .headers(&headers)
+                .send("POST /v1/topics/t/events", &json!(1))
+                .expect_success(),
+        )
     }),
     ("Framegate-Header", |gateway, token| {
         let items = SPELLINGS.map(|name| format!("{name}={FORGED}"));
         let headers = items.each_ref().map(|item| ("Framegate-Header", item.as_str()));
-        Box::new(post(gateway, token, "/v1/topics/t/events", &headers, &json!(1)))
+        Box::new(
+            gateway
+                .http()
+                .token(token)
+                .headers(&headers)
+                .send("POST /v1/topics/t/events", &json!(1))
+                .expect_success(),
+        )
     }),
     ("WebSocket", |gateway, token| {
         let (mut socket, event) = (websocket(gateway, token), forged_event(&format!("ws-{}", token.len())));
@@ -135,25 +142,33 @@ const FORGERIES: [(&str, Forgery); 14] = [
     }),
     ("admin API", |gateway, token| {
         let message = json!({"data": "1", "key": "t", "headers": forged_headers()});
-        Box::new(post(gateway, token, "/admin/v1/exchanges/amq.topic/publish", &[], &message))
+        Box::new(
+            gateway.admin().token(token).send("POST /exchanges/amq.topic/publish", &message).expect_success(),
+        )
     }),
     ("RabbitMQ's API", |gateway, token| {
         let message = json!({"routing_key": "t", "payload": "1", "payload_encoding": "string",
             "properties": {"headers": forged_headers()}});
-        Box::new(post(gateway, token, "/api/exchanges/%2F/amq.topic/publish", &[], &message))
+        Box::new(
+            gateway
+                .http_on("amqp-http")
+                .token(token)
+                .send("POST /api/exchanges/%2F/amq.topic/publish", &message)
+                .expect_success(),
+        )
     }),
 ];
 
 #[test]
 fn no_protocol_lets_a_client_set_the_identity() {
     let gateway = Gateway::start_with(options(""));
-    post(&gateway, BACKEND, "/v1/topics/t/events", &[], &json!("creates the topic"));
+    gateway.http().token(BACKEND).post("/v1/topics/t/events", json!("creates the topic"));
     let mut events = sse(&gateway, BACKEND, "topic=t");
     let (mut over_amqp, mut over_messagex) = (amqp(&gateway, BACKEND), messagex(&gateway, BACKEND));
     for queue in ["amqp", "messagex"] {
         over_messagex.declare(queue);
         let binding = json!({"exchange": "amq.topic", "queue": queue, "key": "t"});
-        post(&gateway, BACKEND, "/admin/v1/bindings", &[], &binding);
+        gateway.admin().token(BACKEND).ok("POST /bindings", &binding);
     }
     over_amqp.consume("amqp", "c", 0);
     over_messagex.consume("messagex", 100);
@@ -207,9 +222,10 @@ fn the_identity_survives_routes_dead_letters_retries_and_a_restart() {
     );
     let mut claimed = forged_event("1");
     claimed["framegateuser"] = "jwt:ann".into();
-    post(&gateway, BACKEND, "/v1/topics/chat/events", &structured, &claimed);
+    gateway.http().token(BACKEND).headers(&structured).ok("POST /v1/topics/chat/events", &claimed);
     for is_retry in [false, true] {
-        let receipt = post(&gateway, &ann, "/v1/topics/chat/events", &structured, &forged_event("2")).json();
+        let receipt =
+            gateway.http().token(&ann).headers(&structured).post("/v1/topics/chat/events", forged_event("2"));
         assert_eq!(receipt["duplicate"] == true, is_retry, "{receipt}");
     }
     assert_eq!(filtered.next_event().json()["id"], "2");
@@ -230,7 +246,7 @@ fn the_identity_survives_routes_dead_letters_retries_and_a_restart() {
     let gateway = gateway.restart();
     let mut client = messagex(&gateway, BACKEND);
     assert_eq!(client.get("dead").unwrap()["headers"]["framegateuser"], "jwt:ann");
-    let history = get(&gateway, BACKEND, "/v1/topics/chat/history").json();
+    let history = gateway.http().token(BACKEND).fetch("/v1/topics/chat/history").json();
     let users: Vec<_> = history.as_array().unwrap().iter().map(|event| &event["framegateuser"]).collect();
     assert_eq!(users, ["backend", "jwt:ann"]);
 }
@@ -246,7 +262,7 @@ fn replies_and_jobs_name_their_real_author() {
     let mut reply = forged_event("a");
     reply["emcorrelationid"] = request["emcorrelationid"].clone();
     let path = format!("/v1/topics/{}/events", request["replyto"].as_str().unwrap());
-    post(&gateway, &ann, &path, &[("Content-Type", STRUCTURED)], &reply);
+    gateway.http().token(&ann).header("Content-Type", STRUCTURED).ok(&format!("POST {path}"), &reply);
     assert_eq!(caller.message()["event"]["framegateuser"], "jwt:ann");
 
     let [mut as_ann, mut as_backend] = [ann.as_str(), BACKEND].map(|token| {
@@ -278,8 +294,7 @@ fn a_user_and_a_token_of_one_name_do_not_share_idempotency_keys() {
     let (as_user, as_token) = ("Basic YW5uOmFubg==", "Bearer secret");
     for (login, is_duplicate) in [(as_user, false), (as_token, false), (as_user, true), (as_token, true)] {
         let headers = [("Authorization", login), ("Idempotency-Key", "order-1")];
-        let response =
-            http::request(&gateway.address("http"), "POST", "/v1/topics/orders/events", &headers, b"cup");
+        let response = gateway.http().headers(&headers).publish_bytes("orders", b"cup");
         assert_eq!(response.json()["duplicate"], is_duplicate, "{login}: {}", response.text());
     }
 }
@@ -290,8 +305,7 @@ fn users_do_not_share_idempotency_keys() {
     for (user, is_duplicate) in [("ann", false), ("bob", false), ("ann", true), ("bob", true)] {
         let bearer = format!("Bearer {}", token(user, "", "write:topic:orders"));
         let headers = [("Authorization", bearer.as_str()), ("Idempotency-Key", "order-1")];
-        let response =
-            http::request(&gateway.address("http"), "POST", "/v1/topics/orders/events", &headers, b"cup");
+        let response = gateway.http().headers(&headers).publish_bytes("orders", b"cup");
         assert_eq!(response.json()["duplicate"], is_duplicate, "{user}: {}", response.text());
     }
 }

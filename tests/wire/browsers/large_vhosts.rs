@@ -23,23 +23,12 @@ const TOPICS: usize = 10_100;
 struct Server(Gateway);
 
 impl Server {
-    fn send(&self, token: &str, method: &str, path: &str, body: &str) -> http::Response {
-        let address = self.0.address(if path.starts_with("/api/") { "amqp-http" } else { "http" });
-        let headers = [("Authorization", &*format!("Bearer {token}-token"))];
-        let response = http::request(&address, method, path, &headers, body.as_bytes());
-        assert!(response.status < 300, "{method} {path}: {} {}", response.status, response.text());
-        response
-    }
-
-    fn get(&self, path: &str) -> Value {
-        self.send("root", "GET", path, "").json()
-    }
-
-    /// Like `get`, and checks that the shard reads only a few topics for it.
+    /// Reads a path as the administrator, and checks that the shard reads only a few topics for it.
     fn get_cheaply(&self, path: &str) -> http::Response {
         let inspected = || self.0.metric("framegate_topics_inspected_total");
         let before = inspected();
-        let response = self.send("root", "GET", path, "");
+        let listener = if path.starts_with("/api/") { "amqp-http" } else { "http" };
+        let response = self.0.http_on(listener).token("root-token").fetch(path).expect_success();
         let work = inspected() - before;
         assert!((1.0..500.0).contains(&work), "{path} read {work} topics");
         response
@@ -61,10 +50,15 @@ fn start() -> Server {
         socket.send_text(&format!("[{}]", Vec::from_iter((first..first + 100).map(publish)).join(",")));
         (0..100).for_each(|_| assert_eq!(socket.message()["op"], "ok"));
     }
-    server.send("root", "POST", "/admin/v1/topics", r#"{"name": "zone"}"#);
-    server.send("root", "POST", "/admin/v1/topics?vhost=small", r#"{"name": "a"}"#);
+    server.0.admin().token("root-token").send_text("POST /topics", r#"{"name": "zone"}"#).expect_success();
+    server
+        .0
+        .admin()
+        .token("root-token")
+        .send_text("POST /topics?vhost=small", r#"{"name": "a"}"#)
+        .expect_success();
     for queue in ["a", "u10001.queue"] {
-        server.send("root", "POST", "/admin/v1/queues", &json!({"name": queue}).to_string());
+        server.0.admin().token("root-token").post("/queues", json!({"name": queue}));
     }
     server
 }
@@ -84,11 +78,11 @@ fn check_rates(server: &Server) {
     let busy = |value: &Value| value.as_f64() > Some(0.0);
     let topic = "/admin/v1/topics/u10099";
     wait_until("a sample in which this topic is the busiest", || {
-        server.send("root", "POST", "/v1/topics/u10099/events", "x");
-        let history = server.get(&format!("{topic}/history"));
-        let flow = server.get("/admin/v1/flow");
-        let is_reported = busy(&server.get(topic)["rates"]["published"])
-            && busy(&server.get("/admin/v1/overview")["rates"]["published"])
+        server.0.http().token("root-token").send_text("POST /v1/topics/u10099/events", "x").expect_success();
+        let history = server.0.http().token("root-token").get(&format!("{topic}/history"));
+        let flow = server.0.admin().token("root-token").get("/flow");
+        let is_reported = busy(&server.0.http().token("root-token").get(topic)["rates"]["published"])
+            && busy(&server.0.admin().token("root-token").get("/overview")["rates"]["published"])
             && history["ready"].as_array().and_then(|ready| ready.last()).is_some_and(busy)
             && flow["nodes"]
                 .as_array()
@@ -98,8 +92,8 @@ fn check_rates(server: &Server) {
 }
 
 fn check_totals(server: &Server) {
-    let events =
-        TOPICS as u64 - 1 + server.get("/admin/v1/topics/u10099")["events"].as_u64().expect("events");
+    let events = TOPICS as u64 - 1
+        + server.0.admin().token("root-token").get("/topics/u10099")["events"].as_u64().expect("events");
     let metrics = server.get_cheaply("/metrics").text();
     for line in [
         "framegate_topics 10102",
@@ -121,7 +115,11 @@ fn check_totals(server: &Server) {
         server.get_cheaply(path);
     }
     // A restricted user learns nothing about the topics of others.
-    assert_eq!(server.send("tenant", "GET", "/api/overview", "").json()["queue_totals"]["messages"], 0);
+    assert_eq!(
+        server.0.http_on("amqp-http").token("tenant-token").fetch("/api/overview").expect_success().json()["queue_totals"]
+            ["messages"],
+        0
+    );
 }
 
 fn check_pages(server: &Server) {
@@ -146,15 +144,31 @@ fn check_pages(server: &Server) {
 
 fn check_searches(server: &Server) {
     for query in ["search=U10098", "name=*1009*8"] {
-        let found = server.get(&format!("/admin/v1/topics?{query}"));
+        let found = server.0.admin().token("root-token").get(&format!("/topics?{query}"));
         assert_eq!((names(&found["topics"]), &found["partial"]), (vec!["u10098"], &Value::Null), "{query}");
     }
-    assert_eq!(names(&server.get("/api/queues?page=1&name=10098")["items"]), ["u10098"]);
-    let visible = server.send("tenant", "GET", "/api/queues/%2F?page=1", "").json();
+    assert_eq!(
+        names(
+            &server.0.http_on("amqp-http").token("root-token").get("/api/queues?page=1&name=10098")["items"]
+        ),
+        ["u10098"]
+    );
+    let visible = server
+        .0
+        .http_on("amqp-http")
+        .token("tenant-token")
+        .fetch("/api/queues/%2F?page=1")
+        .expect_success()
+        .json();
     assert_eq!(names(&visible["items"]), Vec::from_iter((10_090..10_100).map(|number| format!("u{number}"))));
 
-    let sorted = server.get("/admin/v1/topics?sort=events&max=1");
+    let sorted = server.0.admin().token("root-token").get("/topics?sort=events&max=1");
     assert_eq!((names(&sorted["topics"]), &sorted["partial"]), (vec!["zone"], &json!(true)));
-    let filtered = server.send("root", "GET", "/api/queues?page=1&page_size=1&sort=messages", "");
+    let filtered = server
+        .0
+        .http_on("amqp-http")
+        .token("root-token")
+        .fetch("/api/queues?page=1&page_size=1&sort=messages")
+        .expect_success();
     assert_eq!(filtered.header("framegate-partial"), Some("true"));
 }

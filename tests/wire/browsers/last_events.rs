@@ -3,13 +3,13 @@
 use harness::Options;
 use serde_json::{Value, json};
 
-use super::streams::{EVERYTHING, Site, control, jwt};
+use super::streams::{EVERYTHING, Site, control, jwt, note};
 
 #[test]
 fn last_events_of_readable_topics_precede_live_events() {
     let mut site = Site::start(Options::default());
     for (topic, id) in [("m.a", "a1"), ("m.b", "b1"), ("m.a", "a2"), ("m.secret", "s1"), ("other", "o1")] {
-        site.publish(topic, id, &Value::Null);
+        site.http().publish(topic, &note(id, &Value::Null));
     }
     site.gateway = site.gateway.kill_and_restart();
     site.address = site.gateway.address("http");
@@ -23,7 +23,7 @@ fn last_events_of_readable_topics_precede_live_events() {
     let response =
         socket.call(json!({"op": "subscribe", "sub": "s", "topic": "m.*", "from": "last_per_topic"}));
     assert_eq!((&response["op"], &response["lost"]), (&json!("ok"), &json!(false)), "{response}");
-    site.publish("m.b", "b2", &Value::Null);
+    site.http().publish("m.b", &note("b2", &Value::Null));
     assert_eq!(stream.next_event().json()["id"], "b2");
     assert_eq!([(); 3].map(|()| socket.message()["event"]["id"].clone()), ["b1", "a2", "b2"]);
 

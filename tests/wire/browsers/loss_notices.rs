@@ -20,13 +20,6 @@ fn publish(gateway: &Gateway, topic: &str, ids: std::ops::Range<usize>) {
     }
 }
 
-fn admin(gateway: &Gateway, method: &str, topic: &str) -> http::Response {
-    let response =
-        http::request(&gateway.address("http"), method, &format!("/admin/v1/topics/{topic}"), &[], b"");
-    assert!(response.status < 300, "{}", response.text());
-    response
-}
-
 /// Starts a replay that waits for credit after its first event.
 fn stalled_replay(gateway: &Gateway, pattern: &str) -> Ws {
     let mut socket = Ws::connect(&gateway.address("http"));
@@ -52,7 +45,7 @@ fn deleting_a_topic_notifies_only_the_subscribers_that_are_behind_on_it() {
     publish(&gateway, "t.deleted", 0..EVENTS);
     let [named, wildcard, unaffected] =
         ["t.deleted", "t.*", "t.kept"].map(|pattern| stalled_replay(&gateway, pattern));
-    admin(&gateway, "DELETE", "t.deleted");
+    gateway.admin().delete("/topics/t.deleted");
     let later = stalled_replay(&gateway, "t.*");
     for topic in ["t.kept", "t.deleted"] {
         publish(&gateway, topic, EVENTS..EVENTS + 1);
@@ -66,7 +59,7 @@ fn start_at_a_removed_offset_is_a_gap() {
     let address = gateway.address("http");
     publish(&gateway, "t", 0..100);
     wait_until("retention", || {
-        let history = http::request(&address, "GET", "/v1/topics/t/history?limit=1", &[], b"").json();
+        let history = http::Client::new(&address).fetch("/v1/topics/t/history?limit=1").json();
         (history[0]["id"] != "0").then_some(())
     });
     for (from, resume) in [("offset:0", "gap"), ("offset:99", "exact")] {
@@ -89,7 +82,7 @@ fn start_at_a_removed_offset_is_a_gap() {
         assert_eq!(stream.header("x-framegate-resume"), Some(resume));
     };
     assert_resume("unused", "exact");
-    admin(&gateway, "DELETE", "t");
+    gateway.admin().delete("/topics/t");
     assert_resume("t", "gap");
     publish(&gateway, "t", 100..101);
     assert_resume("t", "exact");

@@ -1,7 +1,7 @@
 //! One origin policy for HTTP, SSE and WebSocket.
 
 use harness::gateway::run;
-use harness::http::{self, Response};
+use harness::http::{self};
 use harness::wait::wait_until;
 use harness::websocket::Ws;
 use harness::{Gateway, Options};
@@ -27,21 +27,9 @@ pub(super) fn start(config: &str) -> Gateway {
     Gateway::start_with(Options::default().config(config))
 }
 
-fn open(gateway: &Gateway, listener: &str, route: &str, headers: Headers<'_>) -> http::Stream {
-    let (method, path) = route.split_once(' ').expect("a method and a path");
-    // An event's data is the name of its topic.
-    let body = path.split('/').nth(3).filter(|_| method == "POST").unwrap_or_default();
-    let headers = [headers, &[("Content-Type", "text/plain")]].concat();
-    http::open(&gateway.address(listener), method, path, &headers, body.as_bytes()).expect(route)
-}
-
-/// Sends `METHOD /path` to the `http` listener.
-pub(super) fn send(gateway: &Gateway, route: &str, headers: Headers<'_>) -> Response {
-    open(gateway, "http", route, headers).finish().expect(route)
-}
-
-pub(super) fn status(gateway: &Gateway, route: &str, headers: Headers<'_>) -> u16 {
-    open(gateway, "http", route, headers).status
+/// Returns the body of a request. An event's data is the name of its topic.
+pub(super) fn body_of(route: &str) -> &[u8] {
+    route.split('/').nth(3).filter(|_| route.starts_with("POST ")).unwrap_or_default().as_bytes()
 }
 
 /// Opens `/v1/ws`, or returns the status of the refusal.
@@ -67,8 +55,16 @@ pub(super) fn refusal(config: &str) -> String {
 /// Checks that HTTP, SSE and WebSocket treat `origin` alike.
 fn assert_access(gateway: &Gateway, query: &str, origin: &str, is_allowed: bool) {
     let headers = [("Origin", origin)];
-    let published = send(gateway, &format!("POST /v1/topics/t/events?{query}"), &headers);
-    let stream = status(gateway, &format!("GET /v1/sse?topic=t&{query}"), &headers);
+    let published = gateway.http().headers(&headers).header("Content-Type", "text/plain").send_bytes(
+        &format!("POST /v1/topics/t/events?{query}"),
+        body_of(&format!("POST /v1/topics/t/events?{query}")),
+    );
+    let stream = gateway
+        .http()
+        .headers(&headers)
+        .header("Content-Type", "text/plain")
+        .open_bytes(&format!("GET /v1/sse?topic=t&{query}"), b"")
+        .status;
     let hello = socket(gateway, query, &headers).map(|mut ws| ws.call(json!({"op": "hello"}))["op"].clone());
     let expected = if is_allowed { (202, 200, Ok(json!("welcome"))) } else { (403, 403, Err(403)) };
     assert_eq!((published.status, stream, hello), expected, "{origin}");
@@ -112,11 +108,26 @@ fn loopback_and_allowed_origins_may_use_every_transport() {
                 ("bunqueue-http", "GET /queues"),
                 ("eventmesh-http", "GET /events/poll?clientId=c&timeoutMs=0"),
             ] {
-                let status = open(&gateway, listener, route, &headers).status;
+                let status = gateway
+                    .http_on(listener)
+                    .headers(&headers)
+                    .header("Content-Type", "text/plain")
+                    .open_bytes(route, body_of(route))
+                    .status;
                 assert_eq!(status, if is_allowed { 200 } else { 403 }, "{listener} {origin}");
             }
-            assert_eq!(status(&gateway, "GET /admin/v1/queues", &headers), 403, "{origin}");
-            let module = send(&gateway, "GET /v1/client.js", &headers);
+            assert_eq!(
+                gateway
+                    .admin()
+                    .headers(&headers)
+                    .header("Content-Type", "text/plain")
+                    .fetch("/queues")
+                    .status,
+                403,
+                "{origin}"
+            );
+            let module =
+                gateway.http().headers(&headers).header("Content-Type", "text/plain").fetch("/v1/client.js");
             assert_eq!(
                 (module.status, module.header("access-control-allow-origin")),
                 (200, Some("*")),
@@ -200,7 +211,11 @@ fn a_foreign_page_changes_nothing_with_a_password_unless_it_passed_a_preflight()
     ] {
         assert_eq!(status("http", route, headers) == 403, is_refused, "{route} {headers:?}");
     }
-    let refusal = send(&gateway, publish, &[foreign, ("Authorization", "Basic YW5uOmE=")]);
+    let refusal = gateway
+        .http()
+        .headers(&[foreign, ("Authorization", "Basic YW5uOmE=")])
+        .header("Content-Type", "text/plain")
+        .send_bytes(publish, body_of(publish));
     assert_eq!(refusal.header("access-control-allow-origin"), Some("*"));
     assert!(refusal.text().contains("X-Requested-With"), "{}", refusal.text());
 }
@@ -211,7 +226,12 @@ fn eventmesh_takes_its_own_list_of_origins() {
     for (origin, expected) in [("https://app.example", 200), (LOOPBACK[0], 403)] {
         let route = "GET /events/poll?clientId=c&timeoutMs=0";
         assert_eq!(
-            open(&gateway, "eventmesh-http", route, &[("Origin", origin)]).status,
+            gateway
+                .http_on("eventmesh-http")
+                .header("Origin", origin)
+                .header("Content-Type", "text/plain")
+                .open_bytes(route, body_of(route))
+                .status,
             expected,
             "{origin}"
         );
@@ -231,7 +251,15 @@ fn cors_origins_replaces_the_default_and_refusals_are_logged_and_counted() {
     assert_eq!(refused(), 0.0);
     assert_access(&gateway, "access_token=secret", LOOPBACK[0], false);
     let preflight = [("Origin", "https://\"\u{9b}.example"), ("Access-Control-Request-Method", "POST")];
-    assert_eq!(send(&gateway, "OPTIONS /v1/events", &preflight).header("access-control-allow-origin"), None);
+    assert_eq!(
+        gateway
+            .http()
+            .headers(&preflight)
+            .header("Content-Type", "text/plain")
+            .send_bytes("OPTIONS /v1/events", b"")
+            .header("access-control-allow-origin"),
+        None
+    );
     let log =
         wait_until("the warnings", || Some(gateway.log()).filter(|log| log.contains(r#"\"\u{9b}.example"#)));
     let line = log.lines().find(|line| line.contains(LOOPBACK[0])).expect(&log);
@@ -243,7 +271,12 @@ fn cors_origins_replaces_the_default_and_refusals_are_logged_and_counted() {
 
     for index in 0..100 {
         assert_eq!(
-            status(&gateway, "POST /v1/events", &[("Origin", &format!("https://{index}.example"))]),
+            gateway
+                .http()
+                .header("Origin", &format!("https://{index}.example"))
+                .header("Content-Type", "text/plain")
+                .open_bytes("POST /v1/events", b"")
+                .status,
             403
         );
     }
@@ -257,16 +290,38 @@ fn a_page_can_read_the_headers_of_responses_and_of_errors() {
     let gateway = start(LOGINS);
     let origin = ("Origin", "https://other.example");
     for _ in 0..2 {
-        assert_eq!(status(&gateway, "POST /v1/topics/t/events", &[ADMIN]), 202);
+        assert_eq!(
+            gateway
+                .http()
+                .headers(&[ADMIN])
+                .header("Content-Type", "text/plain")
+                .open_bytes("POST /v1/topics/t/events", b"t")
+                .status,
+            202
+        );
     }
-    let page = send(&gateway, "GET /v1/topics/t/history?limit=1", &[ADMIN, origin]);
+    let page = gateway
+        .http()
+        .headers(&[ADMIN, origin])
+        .header("Content-Type", "text/plain")
+        .fetch("/v1/topics/t/history?limit=1");
     assert!(page.header("framegate-next").is_some(), "{:?}", page.headers);
     let responses = [
         (200, page),
-        (401, send(&gateway, "GET /v1/sse?topic=t", &[origin])),
-        (404, send(&gateway, "GET /v1/missing", &[origin])),
+        (
+            401,
+            gateway.http().headers(&[origin]).header("Content-Type", "text/plain").fetch("/v1/sse?topic=t"),
+        ),
+        (404, gateway.http().headers(&[origin]).header("Content-Type", "text/plain").fetch("/v1/missing")),
         // The listener refuses this one before any route sees it.
-        (415, send(&gateway, "POST /v1/topics/t/events", &[ADMIN, origin, ("Content-Encoding", "unknown")])),
+        (
+            415,
+            gateway
+                .http()
+                .headers(&[ADMIN, origin, ("Content-Encoding", "unknown")])
+                .header("Content-Type", "text/plain")
+                .publish_bytes("t", b"t"),
+        ),
     ];
     for (status, response) in responses {
         assert_eq!((response.status, response.header("access-control-allow-origin")), (status, Some("*")));
@@ -277,7 +332,11 @@ fn a_page_can_read_the_headers_of_responses_and_of_errors() {
             assert!(exposed.split(", ").any(|listed| listed == name), "{status}: {name} is not in {exposed}");
         }
     }
-    let preflight = send(&gateway, "OPTIONS /v1/sse", &[origin, ("Access-Control-Request-Method", "GET")]);
+    let preflight = gateway
+        .http()
+        .headers(&[origin, ("Access-Control-Request-Method", "GET")])
+        .header("Content-Type", "text/plain")
+        .send_bytes("OPTIONS /v1/sse", b"");
     let allowed = preflight.header("access-control-allow-headers").expect("allowed headers");
     for name in ["authorization", "last-event-id", "prefer", "idempotency-key", "x-requested-with"] {
         assert!(allowed.split(", ").any(|listed| listed == name), "{name} is not in {allowed}");

@@ -3,13 +3,13 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
+use harness::Gateway;
 use harness::sse::Sse;
 use harness::wait::WAIT_MAX;
 use harness::websocket::Ws;
-use harness::{Gateway, http};
 use serde_json::json;
 
-use super::origins::{ADMIN, Headers, LOGINS, send, socket, start, status};
+use super::origins::{ADMIN, Headers, LOGINS, body_of, socket, start};
 
 /// `ann:a`, who may not read the topic `private`.
 const PASSWORD: (&str, &str) = ("Authorization", "Basic YW5uOmE=");
@@ -29,10 +29,17 @@ fn start_with_password() -> Gateway {
 
 /// Creates the queue `q` with one message.
 fn fill_queue(gateway: &Gateway, login: Headers<'_>) {
-    let created =
-        http::request(&gateway.address("http"), "POST", "/admin/v1/queues", login, br#"{"name":"q"}"#);
+    let created = gateway.admin().headers(login).send_bytes("POST /queues", br#"{"name":"q"}"#);
     assert_eq!(created.status, 201, "{}", created.text());
-    assert_eq!(status(gateway, "POST /v1/queues/q/events", login), 202);
+    assert_eq!(
+        gateway
+            .http()
+            .headers(login)
+            .header("Content-Type", "text/plain")
+            .open_bytes("POST /v1/queues/q/events", b"q")
+            .status,
+        202
+    );
 }
 
 #[test]
@@ -41,7 +48,16 @@ fn a_program_with_the_user_agent_of_a_browser_may_poll() {
     fill_queue(&gateway, &[ADMIN]);
     let node = [PASSWORD, GECKO, ("Accept-Language", "*"), ("Sec-Fetch-Mode", "cors")];
     for headers in [&[PASSWORD, GECKO][..], &node, &[PASSWORD, LANGUAGE]] {
-        assert_eq!(status(&gateway, POLL, headers), 200, "{headers:?}");
+        assert_eq!(
+            gateway
+                .http()
+                .headers(headers)
+                .header("Content-Type", "text/plain")
+                .open_bytes(POLL, body_of(POLL))
+                .status,
+            200,
+            "{headers:?}"
+        );
     }
 }
 
@@ -51,9 +67,28 @@ fn an_image_takes_no_message_even_on_the_servers_own_page() {
     fill_queue(&gateway, &[ADMIN]);
     let own = format!("http://{}/", gateway.address("http"));
     for page in [("Referer", "http://other.example/"), ("Referer", &own), ("Sec-Fetch-Site", "same-origin")] {
-        assert_eq!(status(&gateway, POLL, &[PASSWORD, ("Accept", "image/*"), page]), 403, "{page:?}");
+        assert_eq!(
+            gateway
+                .http()
+                .headers(&[PASSWORD, ("Accept", "image/*"), page])
+                .header("Content-Type", "text/plain")
+                .open_bytes(POLL, body_of(POLL))
+                .status,
+            403,
+            "{page:?}"
+        );
     }
-    assert_eq!(send(&gateway, POLL, &[PASSWORD]).json().as_array().map(Vec::len), Some(1));
+    assert_eq!(
+        gateway
+            .http()
+            .headers(&[PASSWORD])
+            .header("Content-Type", "text/plain")
+            .send_bytes(POLL, body_of(POLL))
+            .json()
+            .as_array()
+            .map(Vec::len),
+        Some(1)
+    );
 }
 
 #[test]
@@ -61,7 +96,11 @@ fn other_pages_cannot_embed_responses_of_the_admin_api() {
     let gateway = start_with_password();
     fill_queue(&gateway, &[ADMIN]);
     for (route, expected) in [("GET /admin/v1/queues/q", 200), ("GET /admin/v1/queues/missing", 404)] {
-        let response = send(&gateway, route, &[ADMIN]);
+        let response = gateway
+            .http()
+            .headers(&[ADMIN])
+            .header("Content-Type", "text/plain")
+            .send_bytes(route, body_of(route));
         assert_eq!((response.status, response.header("x-frame-options")), (expected, Some("SAMEORIGIN")));
     }
 }
@@ -75,7 +114,7 @@ fn only_listed_pages_can_embed_a_response_to_a_remembered_password() {
         ("amqp-http", "/api/queues/%2F/missing", policy),
         ("http", "/v1/topics/t/history?access_token=secret", None),
     ] {
-        let response = http::request(&gateway.address(listener), "GET", path, &page, b"");
+        let response = gateway.http_on(listener).headers(&page).fetch(path);
         assert_eq!(response.header("content-security-policy"), expected, "{path}");
     }
 }
@@ -91,7 +130,7 @@ fn other_pages_cannot_prefetch_a_response_to_a_remembered_password() {
         ("http", "/v1/topics/t/history", script, None),
         ("http", "/v1/client.js", prefetch, None),
     ] {
-        let response = http::request(&gateway.address(listener), "GET", path, &headers, b"");
+        let response = gateway.http_on(listener).headers(&headers).fetch(path);
         assert_eq!(response.header("cross-origin-resource-policy"), expected, "{path}");
     }
 }
@@ -99,9 +138,25 @@ fn other_pages_cannot_prefetch_a_response_to_a_remembered_password() {
 #[test]
 fn the_stream_of_a_foreign_page_does_not_show_in_presence() {
     let gateway = start_with_password();
-    assert_eq!(status(&gateway, "POST /v1/topics/t/events", &[ADMIN]), 202);
+    assert_eq!(
+        gateway
+            .http()
+            .headers(&[ADMIN])
+            .header("Content-Type", "text/plain")
+            .open_bytes("POST /v1/topics/t/events", b"t")
+            .status,
+        202
+    );
     let open = |page| Sse::open(&gateway.address("http"), "topic=t", &[PASSWORD, page]);
-    let users = || send(&gateway, "GET /v1/topics/t/presence", &[ADMIN]).json()["users"].take();
+    let users = || {
+        gateway
+            .http()
+            .headers(&[ADMIN])
+            .header("Content-Type", "text/plain")
+            .fetch("/v1/topics/t/presence")
+            .json()["users"]
+            .take()
+    };
     let foreign = open(FOREIGN);
     assert_eq!((foreign.status, users()), (200, json!([])));
     let _listed = open(LISTED);
@@ -120,9 +175,23 @@ fn a_foreign_page_streams_a_topic_without_creating_it() {
     ];
     for (index, (headers, expected)) in pages.into_iter().enumerate() {
         let mut stream = Sse::open(&gateway.address("http"), &format!("topic=t{index}"), headers);
-        let shown = status(&gateway, &format!("GET /admin/v1/topics/t{index}"), &[ADMIN]);
+        let shown = gateway
+            .admin()
+            .headers(&[ADMIN])
+            .header("Content-Type", "text/plain")
+            .fetch(&format!("/topics/t{index}"))
+            .status;
         assert_eq!(shown, expected, "{headers:?}");
-        let id = send(&gateway, &format!("POST /v1/topics/t{index}/events"), &[ADMIN]).json()["id"].take();
+        let id = gateway
+            .http()
+            .headers(&[ADMIN])
+            .header("Content-Type", "text/plain")
+            .send_bytes(
+                &format!("POST /v1/topics/t{index}/events"),
+                body_of(&format!("POST /v1/topics/t{index}/events")),
+            )
+            .json()["id"]
+            .take();
         assert_eq!(stream.next_event().json()["id"], id, "{headers:?}");
     }
 }
@@ -130,15 +199,36 @@ fn a_foreign_page_streams_a_topic_without_creating_it() {
 #[test]
 fn the_token_of_a_page_takes_precedence_over_a_remembered_password() {
     let gateway = start_with_password();
-    assert_eq!(status(&gateway, "POST /v1/topics/private/events", &[ADMIN]), 202);
+    assert_eq!(
+        gateway
+            .http()
+            .headers(&[ADMIN])
+            .header("Content-Type", "text/plain")
+            .open_bytes("POST /v1/topics/private/events", b"private")
+            .status,
+        202
+    );
     let page = [PASSWORD, GECKO, LANGUAGE, LISTED];
     let history = |token: &str, headers: Headers<'_>| {
-        status(&gateway, &format!("GET /v1/topics/private/history?access_token={token}"), headers)
+        gateway
+            .http()
+            .headers(headers)
+            .header("Content-Type", "text/plain")
+            .open_bytes(&format!("GET /v1/topics/private/history?access_token={token}"), b"")
+            .status
     };
     assert_eq!(["secret", "wrong", ""].map(|token| history(token, &page)), [200, 401, 403]);
     assert_eq!(history("secret", &[PASSWORD, LISTED]), 403, "a program chooses its header itself");
     let foreign = [PASSWORD, GECKO, LANGUAGE, FOREIGN];
-    assert_eq!(status(&gateway, "POST /v1/topics/t/events?access_token=secret", &foreign), 202);
+    assert_eq!(
+        gateway
+            .http()
+            .headers(&foreign)
+            .header("Content-Type", "text/plain")
+            .open_bytes("POST /v1/topics/t/events?access_token=secret", b"t")
+            .status,
+        202
+    );
 
     let offer = "framegate.v1.json, bearer.secret";
     let offered = Ws::try_open_with(&gateway.address("http"), "/v1/ws", offer, &page).expect("a socket");
@@ -160,12 +250,37 @@ fn a_page_that_hides_its_origin_takes_no_message_from_a_server_without_credentia
     let gateway = start("[http]\nallowed_hosts = ['broker.example']\n");
     fill_queue(&gateway, &[]);
     let host = ("Host", "broker.example");
-    assert_eq!(status(&gateway, POLL, &[host, GECKO, LANGUAGE]), 403);
-    assert_eq!(status(&gateway, "GET /admin/v1/queues", &[host, GECKO, LANGUAGE]), 200);
+    assert_eq!(
+        gateway
+            .http()
+            .headers(&[host, GECKO, LANGUAGE])
+            .header("Content-Type", "text/plain")
+            .open_bytes(POLL, body_of(POLL))
+            .status,
+        403
+    );
+    assert_eq!(
+        gateway
+            .admin()
+            .headers(&[host, GECKO, LANGUAGE])
+            .header("Content-Type", "text/plain")
+            .fetch("/queues")
+            .status,
+        200
+    );
     let own = [host, GECKO, LANGUAGE, ("Referer", "http://broker.example/")];
     let script = [host, GECKO, LANGUAGE, ("X-Requested-With", "page")];
     for headers in [&own[..], &script, &[host, GECKO], &[GECKO, LANGUAGE]] {
-        assert_eq!(status(&gateway, POLL, headers), 200, "{headers:?}");
+        assert_eq!(
+            gateway
+                .http()
+                .headers(headers)
+                .header("Content-Type", "text/plain")
+                .open_bytes(POLL, body_of(POLL))
+                .status,
+            200,
+            "{headers:?}"
+        );
     }
 }
 

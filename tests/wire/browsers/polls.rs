@@ -29,7 +29,7 @@ fn declare(site: &Site, queue: &str) {
 
 fn wait_until_ready(site: &Site, queue: &str, count: u64) -> Value {
     wait_until(&format!("{count} ready messages in {queue}"), || {
-        let info = site.admin("GET", &format!("queues/{queue}"), &Value::Null);
+        let info = site.http().admin().get(&format!("/queues/{queue}"));
         (info["ready"] == count).then_some(info)
     })
 }
@@ -42,7 +42,13 @@ fn fill(site: &Site, queue: &str) {
     let headers =
         [("Authorization", bearer.as_str()), ("Content-Type", "application/cloudevents-batch+json")];
     let path = format!("/v1/queues/{queue}/events");
-    assert_eq!(http::request(&site.address, "POST", &path, &headers, batch.as_bytes()).status, 202);
+    assert_eq!(
+        http::Client::new(&site.address)
+            .headers(&headers)
+            .send_bytes(&format!("POST {path}"), batch.as_bytes())
+            .status,
+        202
+    );
 }
 
 /// Takes messages until the token has expired, and returns their number.
@@ -51,7 +57,9 @@ fn take_until_refused(address: &str, [_, _, method, path, body]: [&str; 5], toke
     let headers = [("Authorization", bearer.as_str()), ("Content-Type", "application/json")];
     let mut taken = 0;
     loop {
-        let response = http::request(address, method, path, &headers, body.as_bytes());
+        let response = http::Client::new(address)
+            .headers(&headers)
+            .send_bytes(&format!("{method} {path}"), body.as_bytes());
         if response.status == 401 {
             return taken;
         }

@@ -1,7 +1,6 @@
 //! User names in presence, and join and leave events.
 
 use framegate_adaptor_api::now_ms;
-use harness::http::{self, Response};
 use harness::matrix::with_optional_listeners;
 use harness::peers::stomp::Stomp;
 use harness::sse::Sse;
@@ -56,12 +55,6 @@ fn authorization(token: &str) -> Option<String> {
     (!token.is_empty()).then(|| format!("Bearer {token}"))
 }
 
-pub(super) fn get(gateway: &Gateway, token: &str, path: &str) -> Response {
-    let bearer = authorization(token);
-    let headers: Vec<_> = bearer.iter().map(|bearer| ("Authorization", bearer.as_str())).collect();
-    http::request(&gateway.address("http"), "GET", path, &headers, b"")
-}
-
 pub(super) fn sse(gateway: &Gateway, token: &str, query: &str) -> Sse {
     let bearer = authorization(token);
     let headers: Vec<_> = bearer.iter().map(|bearer| ("Authorization", bearer.as_str())).collect();
@@ -87,7 +80,7 @@ fn reader(subject: &str, name: &str) -> String {
 }
 
 fn presence(gateway: &Gateway, token: &str, topic: &str, query: &str) -> Value {
-    let response = get(gateway, token, &format!("/v1/topics/{topic}/presence{query}"));
+    let response = gateway.http().token(token).fetch(&format!("/v1/topics/{topic}/presence{query}"));
     assert_eq!(response.status, 200, "{}", response.text());
     response.json()
 }
@@ -149,13 +142,13 @@ fn presence_lists_the_subscribers_of_an_exact_name_on_every_protocol() {
 
     for query in ["limit=0", "limit=1001", &format!("after={}", "x".repeat(256))] {
         assert_eq!(
-            get(&gateway, &bob, &format!("/v1/topics/rooms.a/presence?{query}")).status,
+            gateway.http().token(&bob).fetch(&format!("/v1/topics/rooms.a/presence?{query}")).status,
             400,
             "{query}"
         );
     }
     let outsider = token("ed", "", "read:topic:other");
-    assert_eq!(get(&gateway, &outsider, "/v1/topics/rooms.a/presence").status, 403);
+    assert_eq!(gateway.http().token(&outsider).fetch("/v1/topics/rooms.a/presence").status, 403);
     let refused = websocket(&gateway, &outsider).call(json!({"op": "presence", "topic": "rooms.a"}));
     assert_eq!((&refused["status"], &refused["users"]), (&json!(403), &Value::Null));
 

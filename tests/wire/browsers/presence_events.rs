@@ -8,28 +8,17 @@ use framegate_broker::{
     Startup, Subscribe, feed,
 };
 use framegate_storage_memory::MemoryStore;
+use harness::Gateway;
 use harness::peers::mqtt::v5;
 use harness::receiver::Receiver;
 use harness::sse::Sse;
-use harness::{Gateway, http};
 use serde_json::{Value, json};
 
-use super::presence::{BACKEND, get, options, sse, stomp, token, token_with_info, websocket};
+use super::presence::{BACKEND, options, sse, stomp, token, token_with_info, websocket};
 use crate::webhooks::subscriptions::ALLOW_LOOPBACK;
 
 const ROOMS: &str = "read:topic:rooms.*";
 const VISIT: [&str; 4] = ["occupied", "join", "leave", "vacated"];
-
-fn post(gateway: &Gateway, token: &str, path: &str, body: &Value) -> http::Response {
-    let bearer = format!("Bearer {token}");
-    let headers = [("Authorization", bearer.as_str()), ("Content-Type", "application/json")];
-    http::request(&gateway.address("http"), "POST", path, &headers, body.to_string().as_bytes())
-}
-
-fn post_ok(gateway: &Gateway, token: &str, path: &str, body: &Value) {
-    let response = post(gateway, token, path, body);
-    assert!(response.status < 300, "{path}: {}", response.text());
-}
 
 #[track_caller]
 fn assert_event(event: &Value, change: &str, topic: &str) {
@@ -85,7 +74,7 @@ fn a_webhook_of_an_ordinary_user_takes_presence_events() {
     let receivers = ["$presence.rooms.*", "$presence.rooms.a"].map(|topic| {
         let receiver = Receiver::start();
         let webhook = json!({"config": {"topic": topic}, "sink": receiver.url()});
-        post_ok(&gateway, &token("app", "", ROOMS), "/v1/subscriptions", &webhook);
+        gateway.http().token(&token("app", "", ROOMS)).ok("POST /v1/subscriptions", &webhook);
         receiver
     });
     let info = json!({"avatar": "/ann.png"});
@@ -106,7 +95,7 @@ fn a_webhook_of_an_ordinary_user_takes_presence_events() {
 fn a_route_takes_presence_events_including_the_leaves_of_a_shutdown() {
     let gateway = Gateway::start_with(options(""));
     for (from, to) in [("topic:$presence.rooms.*", "queue:all"), ("topic:$presence.rooms.a", "topic:log")] {
-        post_ok(&gateway, BACKEND, "/admin/v1/routes", &json!({"from": from, "to": to}));
+        gateway.admin().token(BACKEND).post("/routes", json!({"from": from, "to": to}));
     }
     let _ann = sse(&gateway, &token("ann", "", ROOMS), "topic=rooms.a");
     let gateway = gateway.restart();
@@ -118,13 +107,11 @@ fn a_route_takes_presence_events_including_the_leaves_of_a_shutdown() {
 #[test]
 fn presence_events_reach_only_readers_who_ask_for_them_and_may_see_the_users() {
     let gateway = Gateway::start_with(options("anonymous_read = ['rooms.#']"));
-    post_ok(&gateway, BACKEND, "/admin/v1/queues", &json!({"name": "all"}));
-    post_ok(
-        &gateway,
-        BACKEND,
-        "/admin/v1/bindings",
-        &json!({"exchange": "amq.topic", "queue": "all", "key": "#"}),
-    );
+    gateway.admin().token(BACKEND).post("/queues", json!({"name": "all"}));
+    gateway
+        .admin()
+        .token(BACKEND)
+        .post("/bindings", json!({"exchange": "amq.topic", "queue": "all", "key": "#"}));
     let without_events = [
         sse(&gateway, BACKEND, "topic=%23"),
         sse(&gateway, BACKEND, "queue=all"),
@@ -133,11 +120,11 @@ fn presence_events_reach_only_readers_who_ask_for_them_and_may_see_the_users() {
     let mut reader = sse(&gateway, &token("ann", "", ROOMS), "topic=$presence.%23");
     let _present = ["topic=secret", "topic=rooms.a"].map(|query| sse(&gateway, BACKEND, query));
     expect(&mut reader, &["occupied", "join"], "rooms.a");
-    post_ok(&gateway, BACKEND, "/v1/topics/rooms.a/events", &json!("first"));
+    gateway.http().token(BACKEND).post("/v1/topics/rooms.a/events", json!("first"));
     for mut stream in without_events {
         assert_eq!(stream.next_event().json()["data"], "first");
     }
-    assert_eq!(get(&gateway, "", "/v1/sse?topic=$presence.rooms.*").status, 401);
+    assert_eq!(gateway.http().fetch("/v1/sse?topic=$presence.rooms.*").status, 401);
 }
 
 #[test]
@@ -145,16 +132,22 @@ fn not_even_an_administrator_can_publish_a_presence_event() {
     let gateway = Gateway::start_with(options(""));
     let mut events = sse(&gateway, BACKEND, "topic=$presence.%23");
     let binding = json!({"exchange": "amq.fanout", "to_exchange": "amq.topic", "key": ""});
-    post_ok(&gateway, BACKEND, "/admin/v1/bindings", &binding);
+    gateway.admin().token(BACKEND).ok("POST /bindings", &binding);
     for key in ["$presence.rooms.a", "$presence"] {
         for path in [format!("/v1/topics/{key}/events"), format!("/v1/exchanges/amq.topic/events?key={key}")]
         {
-            assert_eq!(post(&gateway, BACKEND, &path, &json!(1)).status, 403, "{path}");
+            assert_eq!(
+                gateway.http().token(BACKEND).send(&format!("POST {path}"), &json!(1)).status,
+                403,
+                "{path}"
+            );
         }
-        let indirect =
-            post(&gateway, BACKEND, &format!("/v1/exchanges/amq.fanout/events?key={key}"), &json!(1));
+        let indirect = gateway
+            .http()
+            .token(BACKEND)
+            .send(&format!("POST /v1/exchanges/amq.fanout/events?key={key}"), &json!(1));
         assert_eq!(indirect.json()["code"], "unroutable");
-        let declared = post(&gateway, BACKEND, "/admin/v1/topics", &json!({"name": key})).text();
+        let declared = gateway.admin().token(BACKEND).send("POST /topics", &json!({"name": key})).text();
         assert!(declared.contains("is reserved"), "{declared}");
     }
     drop(sse(&gateway, BACKEND, "topic=rooms.b"));

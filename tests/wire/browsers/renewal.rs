@@ -10,7 +10,9 @@ use harness::websocket::Ws;
 use harness::{Options, http};
 use serde_json::{Value, json};
 
-use super::streams::{EVERYTHING, Site, assert_socket_closes, assert_stream_closes, control, jwt, jwt_until};
+use super::streams::{
+    EVERYTHING, Site, assert_socket_closes, assert_stream_closes, control, jwt, jwt_until, note,
+};
 
 fn refresh(site: &Site, stream: &Sse, token: &str) -> http::Response {
     refresh_id(site, stream.header("framegate-stream").unwrap_or_default(), token)
@@ -18,7 +20,7 @@ fn refresh(site: &Site, stream: &Sse, token: &str) -> http::Response {
 
 fn refresh_id(site: &Site, id: &str, token: &str) -> http::Response {
     let (path, bearer) = (format!("/v1/sse/refresh?stream={id}"), format!("Bearer {token}"));
-    http::request(&site.address, "POST", &path, &[("Authorization", &bearer)], b"")
+    http::Client::new(&site.address).header("Authorization", &bearer).send_bytes(&format!("POST {path}"), b"")
 }
 
 /// Opens a socket that subscribes to `news` and then sends `more`. Returns `None` if its token expires first.
@@ -62,7 +64,7 @@ fn expiry_is_announced_and_closes_only_what_was_not_renewed() {
         assert_eq!(assert_stream_closes(stream, "token_expired"), "the token has expired");
     }
     assert_socket_closes(&mut socket, "token_expired", 4401);
-    site.publish("news", "later", &Value::Null);
+    site.http().publish("news", &note("later", &Value::Null));
     assert_eq!(topic.next_event().json()["id"], "later");
     let mut messages = std::iter::repeat_with(|| renewed_socket.message());
     assert_eq!(messages.find(|message| message["op"] == "event").unwrap()["event"]["id"], "later");
@@ -88,8 +90,8 @@ fn added_rights_apply_at_once_and_lost_rights_are_refused() {
     let mut stream = site.stream("topic=room.*", &narrow);
     let mut socket = site.socket(&narrow);
     socket.subscribe("rooms", "room.*");
-    site.publish("room.b", "hidden", &Value::Null);
-    site.publish("room.a", "1", &Value::Null);
+    site.http().publish("room.b", &note("hidden", &Value::Null));
+    site.http().publish("room.a", &note("1", &Value::Null));
     assert_eq!(stream.next_event().json()["id"], "1");
     assert_eq!(socket.message()["event"]["id"], "1");
 
@@ -101,7 +103,7 @@ fn added_rights_apply_at_once_and_lost_rights_are_refused() {
     assert_eq!([socket.message(), socket.message()].map(|response| response["op"].clone()), ["ok", "ok"]);
     let refusal = refresh(&site, &stream, &narrow);
     assert_eq!((refusal.status, &refusal.json()["reason"]), (403, &json!("rights_lost")));
-    site.publish("room.b", "2", &Value::Null);
+    site.http().publish("room.b", &note("2", &Value::Null));
     assert_eq!(stream.next_event().json()["id"], "2");
     assert_eq!(socket.message()["event"]["id"], "2");
 
@@ -134,7 +136,7 @@ fn renewal_keeps_unacknowledged_deliveries() {
     let (path, acks) =
         (format!("/v1/acks?access_token={token}"), json!({"acks": [second.json()["framegateackid"]]}));
     assert_eq!(
-        http::request(&site.address, "POST", &path, &[], acks.to_string().as_bytes()).json()["settled"],
+        http::Client::new(&site.address).send_text(&format!("POST {path}"), &acks.to_string()).json()["settled"],
         1
     );
 }
@@ -153,7 +155,8 @@ fn new_token_acknowledges_an_event_of_a_stream_whose_token_has_expired() {
     assert_stream_closes(&mut stream, "token_expired");
 
     let ack = |token: &str| {
-        http::request(&site.address, "POST", &format!("/v1/acks?access_token={token}"), &[], acks.as_bytes())
+        http::Client::new(&site.address)
+            .send_bytes(&format!("POST /v1/acks?access_token={token}"), acks.as_bytes())
     };
     assert_eq!(ack(&jwt("ann", "read:topic:news")).status, 404);
     assert_eq!(ack(&lasting).json()["settled"], 1);
@@ -206,8 +209,8 @@ fn closing_a_stalled_socket_delivers_what_it_has_taken_and_requeues_the_rest() {
             assert_eq!(socket.call(json!({"op": "subscribe", "sub": "s", "queue": "work"}))["op"], "ok");
         }
         let total = publish_until_stalled(&mut publisher);
-        let consumer = &site.admin("GET", "consumers", &Value::Null)["consumers"][0];
-        site.admin("DELETE", &format!("connections/{}", consumer["connection"]), &Value::Null);
+        let consumer = &site.http().admin().get("/consumers")["consumers"][0];
+        site.http().admin().delete(&format!("/connections/{}", consumer["connection"]));
         // A socket that is closed answers these with a reset, which discards its buffer.
         socket.ping_without_reading(Tracked::CLOSE_TIMEOUT * 3 / 2);
 

@@ -88,7 +88,7 @@ fn slow_mqtt_publish_outlasts_the_keep_alive() {
 fn slow_replay_outlasts_the_ping_timeout() {
     let gateway = Gateway::start_with(Options::default().config(CONFIG));
     for id in 0..STEPS {
-        assert_eq!(harness::http::publish(&gateway.address("http"), "t", &event(id)).status, 202);
+        gateway.http().publish("t", &event(id));
     }
     let mut client = connect(&gateway, "/v1/ws", "framegate.v1.json");
     let subscribe = json!({"op": "subscribe", "id": 1, "sub": "s", "topic": "t", "from": "earliest"});

@@ -23,6 +23,13 @@ pub(super) struct Site {
     pub(super) address: String,
 }
 
+/// Returns an event with additional attributes.
+pub(super) fn note(id: &str, extra: &Value) -> Value {
+    let mut event = json!({"specversion": "1.0", "id": id, "source": "/test", "type": "note"});
+    event.as_object_mut().expect("an object").extend(extra.as_object().cloned().unwrap_or_default());
+    event
+}
+
 impl Site {
     pub(super) fn start(options: Options) -> Self {
         let gateway = Gateway::start_with(options.config(&format!(
@@ -42,32 +49,16 @@ impl Site {
         client
     }
 
-    fn request(&self, method: &str, path: &str, media_type: &str, body: &[u8]) -> http::Response {
-        let bearer = format!("Bearer {ADMIN}");
-        let headers = [("Authorization", bearer.as_str()), ("Content-Type", media_type)];
-        let response = http::request(&self.address, method, path, &headers, body);
-        assert!(response.status < 300, "{method} {path}: {}", response.text());
-        response
+    /// Returns a client that is logged in as the administrator.
+    pub(super) fn http(&self) -> http::Client {
+        self.gateway.http().token(ADMIN)
     }
 
     pub(super) fn metrics(&self) -> String {
-        String::from_utf8_lossy(&self.request("GET", "/metrics", "text/plain", b"").body).into_owned()
-    }
-
-    pub(super) fn admin(&self, method: &str, path: &str, body: &Value) -> Value {
-        let body = if body.is_null() { String::new() } else { body.to_string() };
-        let response =
-            self.request(method, &format!("/admin/v1/{path}"), "application/json", body.as_bytes());
-        serde_json::from_slice(&response.body).unwrap_or_default()
-    }
-
-    /// Publishes a structured event with the members of `extra`, and returns its cursor.
-    pub(super) fn publish(&self, topic: &str, id: &str, extra: &Value) -> String {
-        let mut event = json!({"specversion": "1.0", "id": id, "source": "/test", "type": "note"});
-        event.as_object_mut().expect("an object").extend(extra.as_object().cloned().unwrap_or_default());
-        let (path, body) = (format!("/v1/topics/{topic}/events"), event.to_string());
-        let response = self.request("POST", &path, "application/cloudevents+json", body.as_bytes());
-        response.json()["cursor"].as_str().expect("a cursor").to_owned()
+        String::from_utf8_lossy(
+            &self.http().header("Content-Type", "text/plain").fetch("/metrics").expect_success().body,
+        )
+        .into_owned()
     }
 
     pub(super) fn stream(&self, query: &str, token: &str) -> Sse {
@@ -186,7 +177,10 @@ fn a_stop_waits_for_the_http2_reader_of_a_poll_with_automatic_acks() {
     let mut site = Site::start(Options::default());
     site.messagex().ok("QUEUE_DECLARE", json!({"name": "q"}));
     // The event exceeds the initial window of 64 KiB.
-    site.request("POST", "/v1/queues/q/events", "text/plain", "x".repeat(100_000).as_bytes());
+    site.http()
+        .header("Content-Type", "text/plain")
+        .send_text("POST /v1/queues/q/events", &"x".repeat(100_000))
+        .expect_success();
     let path = format!("/v1/queues/q/events?ack=auto&access_token={ADMIN}");
     let mut poll = Http2Stream::request(&site.address, &path);
     assert!(poll.data().0.starts_with('['));
@@ -220,10 +214,10 @@ fn begin_large_response(site: &Site, route: &str, token: &str, body: &str) -> Tc
     };
     let mut message = json!({"data": "x".repeat(LARGE_DATA_BYTES)});
     if listener == "eventmesh-http" {
-        site.admin("POST", "topics", &json!({"name": "p/l"}));
+        site.http().admin().post("/topics", json!({"name": "p/l"}));
         message["key"] = "p/l".into();
     }
-    site.admin("POST", &format!("{target}/publish"), &message);
+    site.http().admin().ok(&format!("POST /{target}/publish"), &message);
     let mut poll = TcpStream::connect(site.gateway.address(listener)).expect("a connection");
     poll.set_read_timeout(Some(WAIT_MAX)).expect("a timeout");
     let headers = format!("Authorization: Bearer {token}\r\nContent-Length: {}", body.len());
@@ -269,10 +263,10 @@ fn a_stop_waits_for_the_http1_reader_of_a_poll_with_automatic_acks() {
 fn a_revocation_does_not_truncate_a_poll_with_automatic_acks() {
     let site = Site::start(Options::default());
     let permissions = json!([{"vhost": "/", "configure": ".*", "write": ".*", "read": ".*"}]);
-    let created = site.admin("POST", "tokens", &json!({"name": "app", "permissions": permissions}));
+    let created = site.http().admin().post("/tokens", json!({"name": "app", "permissions": permissions}));
     let poll = begin_large_poll(&site, created["token"].as_str().expect("a token"));
 
-    site.admin("DELETE", "tokens/app", &Value::Null);
+    site.http().admin().delete("/tokens/app");
 
     assert_large_poll_completes(poll);
 }
@@ -281,7 +275,7 @@ fn a_revocation_does_not_truncate_a_poll_with_automatic_acks() {
 fn pipelined_requests_do_not_truncate_a_poll_with_automatic_acks() {
     let mut site = Site::start(Options::default());
     site.messagex().declare("tasks");
-    site.admin("POST", "queues/tasks/publish", &json!({"data": "x".repeat(1 << 20)}));
+    site.http().admin().post("/queues/tasks/publish", json!({"data": "x".repeat(1 << 20)}));
     let mut poll = TcpStream::connect(&site.address).expect("a connection");
     poll.set_read_timeout(Some(WAIT_MAX)).expect("a timeout");
     let target = format!("/v1/queues/tasks/events?ack=auto&access_token={ADMIN}");
@@ -339,26 +333,26 @@ fn every_close_by_the_server_is_announced() {
     let site = Site::start(Options::default());
     let create_token = |name: &str, vhost: &str| {
         let permissions = json!([{"vhost": vhost, "configure": ".*", "write": ".*", "read": ".*"}]);
-        let created = site.admin("POST", "tokens", &json!({"name": name, "permissions": permissions}));
+        let created = site.http().admin().post("/tokens", json!({"name": name, "permissions": permissions}));
         created["token"].as_str().expect("a token").to_owned()
     };
     let token = create_token("app", "/");
 
     let clients = Clients::open(&site, &token, "/");
-    let listed = site.admin("GET", "connections", &Value::Null);
+    let listed = site.http().admin().get("/connections");
     let is_client = |row: &&Value| row["user"] == "app" && row["protocol"].is_string();
     for row in listed["connections"].as_array().expect("a list").iter().filter(is_client) {
-        site.admin("DELETE", &format!("connections/{}?reason=maintenance", row["id"]), &Value::Null);
+        site.http().admin().delete(&format!("/connections/{}?reason=maintenance", row["id"]));
     }
     clients.assert_closed("closed", 1008, "maintenance");
 
     let clients = Clients::open(&site, &token, "/");
-    site.admin("DELETE", "tokens/app", &Value::Null);
+    site.http().admin().delete("/tokens/app");
     clients.assert_closed("revoked", 4401, "the user or token was deleted");
 
-    site.admin("PUT", "vhosts/shop", &json!({}));
+    site.http().admin().put("/vhosts/shop", json!({}));
     let clients = Clients::open(&site, ADMIN, "shop");
-    site.admin("DELETE", "vhosts/shop", &Value::Null);
+    site.http().admin().delete("/vhosts/shop");
     clients.assert_closed("revoked", 4401, "the vhost was deleted");
 
     let clients = Clients::open(&site, ADMIN, "/");
@@ -397,7 +391,7 @@ fn skipped_events_advance_the_position_with_heartbeats_and_before_a_close() {
     let config = "[protocols.cloudevents]\nheartbeat_s = 1\nping_interval_ms = 1000";
     let site = Site::start(Options::default().config(config));
     let mut stream = site.stream(&format!("topic=news&{filter}"), ADMIN);
-    let skipped = site.publish("news", "1", &Value::Null);
+    let skipped = site.http().publish("news", &note("1", &Value::Null)).cursor();
     let position = control(&mut stream, "position").expect("a position");
     assert_eq!((position.json(), &position.id), (json!({"position": true}), &skipped));
     let mut socket = site.socket(ADMIN);
@@ -408,17 +402,22 @@ fn skipped_events_advance_the_position_with_heartbeats_and_before_a_close() {
 
     // The skipped event is removed, which is a loss only to a client that has not been sent the position.
     let policy = json!({"pattern": "^news$", "definition": {"max-length": 1}});
-    site.admin("PUT", "policies/short", &policy);
-    site.publish("news", "2", &json!({"type": "wanted"}));
+    site.http().admin().ok("PUT /policies/short", &policy);
+    site.http().publish("news", &note("2", &json!({"type": "wanted"})));
     let resume = |cursor: &str| site.stream(&format!("topic=news&{filter}&lastEventId={cursor}"), ADMIN);
     harness::wait_until("the removal", || {
-        let history = site.request("GET", "/v1/topics/news/history", "text/plain", b"").json();
+        let history = site
+            .http()
+            .header("Content-Type", "text/plain")
+            .fetch("/v1/topics/news/history")
+            .expect_success()
+            .json();
         (history[0]["id"] == "2").then_some(())
     });
     assert_eq!(resume(&skipped).try_next().unwrap().unwrap().json()["id"], "2");
 
     let site = Site::start(Options::default().config("[protocols.cloudevents]\nheartbeat_s = 0"));
-    let skipped = site.publish("news", "1", &Value::Null);
+    let skipped = site.http().publish("news", &note("1", &Value::Null)).cursor();
     // The stream has certainly skipped the event once it is live.
     let mut stream = site.stream(&format!("topic=news&{filter}&live=true&from=earliest"), ADMIN);
     assert!(control(&mut stream, "live").is_some());
@@ -433,10 +432,12 @@ fn published_events_cannot_pose_as_control_messages() {
     let forged = "x\n\nevent: framegate\ndata: {\"lost\":true}\r\rid: 1";
     let kinds = ["framegate", "error", "open", "framegate ", "a\u{2028}event: framegate"];
     for kind in kinds {
-        site.publish(
+        site.http().publish(
             "news",
-            kind,
-            &json!({"type": kind, "lost": true, "datacontenttype": "text/plain", "data": forged}),
+            &note(
+                kind,
+                &json!({"type": kind, "lost": true, "datacontenttype": "text/plain", "data": forged}),
+            ),
         );
     }
     let open = |query: &str| {
@@ -476,19 +477,26 @@ fn data_encoding_sends_bodies_bare() {
         let (source, path) = (format!("{kind}={name}"), format!("/v1/{kind}s/{name}/events"));
         let mut stream = site.stream(&format!("{source}&encoding=data"), ADMIN);
         for (media_type, body, expected) in bodies {
-            site.request("POST", &path, media_type, body);
+            site.http()
+                .header("Content-Type", media_type)
+                .send_bytes(&format!("POST {path}"), body)
+                .expect_success();
             let event = stream.next_event();
             assert!(event.name == "message" && event.data == expected, "{source}: {:.80?}", event.data);
         }
     }
     let mut streams = [(); 3].map(|()| site.stream("topic=named&encoding=data&event=type", ADMIN));
     let encoded = || {
-        let metrics = site.request("GET", "/metrics", "text/plain", b"").text();
+        let metrics =
+            site.http().header("Content-Type", "text/plain").fetch("/metrics").expect_success().text();
         let line = metrics.lines().find(|line| line.starts_with("framegate_cloudevents_sse_encoded"));
         line.and_then(|line| line.rsplit(' ').next()?.parse::<u64>().ok()).expect("the counter")
     };
     let before = encoded();
-    site.publish("named", "1", &json!({"type": "row", "datacontenttype": "text/html", "data": "<tr>"}));
+    site.http().publish(
+        "named",
+        &note("1", &json!({"type": "row", "datacontenttype": "text/html", "data": "<tr>"})),
+    );
     for event in streams.each_mut().map(Sse::next_event) {
         assert_eq!((event.name.as_str(), event.data.as_str()), ("row", "<tr>"));
     }
@@ -513,7 +521,7 @@ fn a_websocket_holds_a_thousand_subscriptions() {
     assert_eq!(socket.call(json!({"op": "unsubscribe", "sub": "s\"500"}))["op"], "ok");
     assert_eq!(socket.call(subscribe(1000))["op"], "ok");
     for n in [1000, 0, 501, 999] {
-        site.publish(&format!("t.{n}"), "1", &Value::Null);
+        site.http().publish(&format!("t.{n}"), &note("1", &Value::Null));
         assert_eq!(socket.message()["sub"], format!("s\"{n}"));
     }
 }

@@ -1,7 +1,7 @@
 //! One topic per user.
 
 use harness::sse::Sse;
-use harness::{Gateway, Options, http, wait_until};
+use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
 const USERS: &str = "
@@ -24,18 +24,8 @@ permissions = [{ configure = '', write = '.*', read = '.*' }]
 const BACKEND: [(&str, &str); 2] =
     [("Authorization", "Bearer backend"), ("Content-Type", "application/json")];
 
-fn publish(gateway: &Gateway, topic: &str, data: &str) -> u16 {
-    let (path, body) = (format!("/v1/topics/{topic}/events"), json!(data).to_string());
-    http::request(&gateway.address("http"), "POST", &path, &BACKEND, body.as_bytes()).status
-}
-
-fn subscribe(gateway: &Gateway, user: &str, query: &str) -> Sse {
-    Sse::open(&gateway.address("http"), query, &[("Authorization", &format!("Bearer {user}"))])
-}
-
 fn topic_count(gateway: &Gateway) -> Value {
-    http::request(&gateway.address("http"), "GET", "/admin/v1/topics?limit=1", &BACKEND, b"").json()["total"]
-        .clone()
+    gateway.admin().headers(&BACKEND).fetch("/topics?limit=1").json()["total"].clone()
 }
 
 /// Returns the data and the cursor of the next event. A loss notice fails the test.
@@ -55,12 +45,12 @@ fn default_limit_leaves_room_beyond_ten_thousand_topics() {
     let gateway = Gateway::start_with(Options::default().config(USERS));
     for stream in 0..101 {
         let topics: Vec<_> = (0..100).map(|n| format!("topic=users.{stream}.{n}")).collect();
-        drop(subscribe(&gateway, "reader", &topics.join("&")));
+        drop(gateway.http().token("reader").subscribe(&topics.join("&")));
     }
     // A subscription does not wait until its topics are durable, but a later publish does.
-    assert_eq!(publish(&gateway, "users.0.0", "x"), 202);
+    assert_eq!(gateway.http().headers(&BACKEND).publish_json("users.0.0", &json!("x")).status, 202);
     let gateway = gateway.kill_and_restart();
-    assert_eq!(publish(&gateway, "users.new", "x"), 202);
+    assert_eq!(gateway.http().headers(&BACKEND).publish_json("users.new", &json!("x")).status, 202);
     assert!(topic_count(&gateway).as_u64() > Some(10_000));
 }
 
@@ -71,24 +61,28 @@ fn subscribers_cannot_use_up_the_limit_and_a_refusal_is_reported() {
     assert_eq!(topic_count(&gateway), 0);
     let _streams = ["reader", "chatter"].map(|user| {
         let topics: Vec<_> = (0..10).map(|n| format!("topic={user}.{n}")).collect();
-        subscribe(&gateway, user, &topics.join("&"))
+        gateway.http().token(user).subscribe(&topics.join("&"))
     });
-    let mut waiting = subscribe(&gateway, "reader", "topic=users.ann");
+    let mut waiting = gateway.http().token("reader").subscribe("topic=users.ann");
     assert_eq!(topic_count(&gateway), 2);
 
     assert_eq!(
-        ["public.news", "users.ann", "a", "b"].map(|topic| publish(&gateway, topic, "first")),
+        ["public.news", "users.ann", "a", "b"].map(|topic| gateway
+            .http()
+            .headers(&BACKEND)
+            .publish_json(topic, &json!("first"))
+            .status),
         [202; 4]
     );
     assert_eq!(next_event(&mut anonymous).0, "first");
     let (data, cursor) = next_event(&mut waiting);
     assert_eq!(data, "first");
-    assert_eq!(publish(&gateway, "users.ann", "second"), 202);
+    assert_eq!(gateway.http().headers(&BACKEND).publish_json("users.ann", &json!("second")).status, 202);
     let gateway = gateway.kill_and_restart();
     let headers = [("Authorization", "Bearer reader"), ("Last-Event-ID", cursor.as_str())];
     assert_eq!(next_event(&mut Sse::open(&gateway.address("http"), "topic=users.ann", &headers)).0, "second");
 
-    assert_eq!(publish(&gateway, "c", "x"), 429);
+    assert_eq!(gateway.http().headers(&BACKEND).publish_json("c", &json!("x")).status, 429);
     wait_until("a warning", || gateway.log().contains("topics per vhost").then_some(()));
     let url = gateway.address("http");
     let env = [("FRAMEGATE_URL", url.as_str()), ("FRAMEGATE_TOKEN", "backend")];

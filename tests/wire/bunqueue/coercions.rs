@@ -2,7 +2,7 @@
 //! source. The counts, limits and HTTP defaults are what a running bunqueue 2.9.5 replied.
 
 use harness::bunqueue::{Bunqueue, Value};
-use harness::http::request;
+use harness::http;
 use serde_json::{Value as Json, json};
 
 use crate::bunqueue::http::value;
@@ -212,7 +212,11 @@ fn counts_limits_and_route_defaults_match_bunqueue() {
         let mut reply = match command.split_once(' ') {
             Some((method, route)) => {
                 let (address, route) = (gateway.address("bunqueue-http"), route.replace('$', &queue));
-                value(&request(&address, method, &route, &[], fields.to_string().as_bytes()).json())
+                value(
+                    &http::Client::new(&address)
+                        .send_text(&format!("{method} {route}"), &fields.to_string())
+                        .json(),
+                )
             }
             None => {
                 let mut all = target.clone();

@@ -6,7 +6,7 @@ use harness::messagex::MessageX;
 use harness::peers::amqp::{Amqp, args};
 use harness::sse::Sse;
 use harness::websocket::Ws;
-use harness::{Gateway, http, wait_until};
+use harness::{Gateway, wait_until};
 use serde_json::json;
 
 fn connect(gateway: &Gateway) -> Bunqueue {
@@ -136,6 +136,6 @@ fn messages_from_other_protocols_become_jobs_with_retries() {
     let plain = pull(&mut jobs);
     assert_eq!(plain.get("job").get("data").text(), "plain");
     ack(&mut jobs, &plain);
-    let status = http::request(&gateway.address("http"), "GET", "/readyz", &[], b"").status;
+    let status = gateway.http().fetch("/readyz").status;
     assert_eq!(status, 200);
 }

@@ -484,7 +484,7 @@ fn flow_schedule_and_webhook_events_are_emitted() {
     wait_for_event(&mut stream, "cron:updated");
     assert_eq!(wait_for_event(&mut stream, "cron:skipped")["reason"], "no-worker");
     let volatile = br#"{"name": "v", "durable": false}"#;
-    let response = http::request(&gateway.address("http"), "POST", "/admin/v1/queues", &[], volatile);
+    let response = gateway.admin().send_bytes("POST /queues", volatile);
     assert_eq!(response.status, 201, "{}", response.text());
     client.ok("Cron", [("name", "m".into()), ("queue", "v".into()), ("repeatEvery", 100.into())]);
     let missed = wait_for_event(&mut stream, "cron:missed");

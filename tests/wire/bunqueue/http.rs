@@ -275,7 +275,7 @@ fn long_poll_waits_for_a_job_and_ends_on_disconnect() {
     let address = gateway.address("bunqueue-http");
     let wait_for_polls = |count: usize| {
         wait_until(&format!("{count} long polls"), || {
-            let listed = request(&gateway.address("http"), "GET", "/admin/v1/connections", &[], b"").json();
+            let listed = gateway.admin().fetch("/connections").json();
             let rows = listed["connections"].as_array()?;
             let polls = rows.iter().filter(|row| row["transport"] == "long-poll").count();
             (polls == count).then_some(())

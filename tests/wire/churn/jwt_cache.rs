@@ -3,7 +3,7 @@
 use harness::{Gateway, wait_until};
 use serde_json::{Value, json};
 
-use super::{idle_bytes, options, send, token};
+use super::{idle_bytes, options, token};
 
 const MIB: f64 = 1_048_576.0;
 const CACHE_BYTES: &str = "framegate_jwt_cache_bytes";
@@ -23,7 +23,7 @@ fn scopes(template: &str, count: usize) -> String {
 fn use_tokens(gateway: &Gateway, prefix: &str, claims: &Value, count: usize) {
     for index in 0..count {
         let token = token(&format!("{prefix}-{index}"), claims.clone());
-        let response = send(gateway, &token, "POST /v1/topics/rooms.forbidden/events", &json!(1));
+        let response = gateway.http().token(&token).send("POST /v1/topics/rooms.forbidden/events", &json!(1));
         assert_eq!(response.status, 403, "{}", response.text());
     }
 }

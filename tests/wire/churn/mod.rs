@@ -9,7 +9,7 @@ mod objects;
 mod rounds;
 
 use framegate_adaptor_api::now_ms;
-use harness::{Gateway, Options, http};
+use harness::{Gateway, Options};
 use jsonwebtoken::{EncodingKey, Header};
 use serde_json::{Value, json};
 
@@ -38,24 +38,6 @@ fn token(user: &str, mut claims: Value) -> String {
     claims["exp"] = json!(claims["exp"].as_u64().unwrap_or(now_s + 3600));
     jsonwebtoken::encode(&Header::default(), &claims, &EncodingKey::from_secret(SECRET.as_bytes()))
         .expect("a token")
-}
-
-/// Sends `METHOD PATH` with a token, unless that is empty.
-fn send(gateway: &Gateway, token: &str, route: &str, body: &Value) -> http::Response {
-    let (method, path) = route.split_once(' ').expect("a method and a path");
-    let bearer = format!("Bearer {token}");
-    let headers = [("Content-Type", "application/json"), ("Authorization", bearer.as_str())];
-    let headers = if token.is_empty() { &headers[..1] } else { &headers[..] };
-    let body = if body.is_null() { String::new() } else { body.to_string() };
-    http::request(&gateway.address("http"), method, path, headers, body.as_bytes())
-}
-
-/// Sends `METHOD PATH` as an anonymous administrator, expects success, and returns the reply.
-#[track_caller]
-fn admin(gateway: &Gateway, route: &str, body: &Value) -> Value {
-    let response = send(gateway, "", route, body);
-    assert!(response.status < 300, "{route}: {}", response.text());
-    serde_json::from_slice(&response.body).unwrap_or_default()
 }
 
 /// Returns the live heap bytes. The lowest of several readings includes the least background work.

@@ -10,8 +10,8 @@ use harness::sse::Sse;
 use harness::{Gateway, wait_until};
 use serde_json::{Value, json};
 
-use super::rounds::{ROUNDS, Rounds, expire_topics, fill_charts, names, publish, start};
-use super::{admin, options, send, token};
+use super::rounds::{ROUNDS, Rounds, expire_topics, fill_charts, names, start};
+use super::{options, token};
 use crate::webhooks::subscriptions as webhooks;
 
 /// Calls `request` with a browser's token that expires within 3 s, and again with a new one if it came too late.
@@ -42,7 +42,9 @@ fn expired_topics_leave_nothing_behind() {
     expire_topics(&gateway, names(10_000..12_100));
     let rounds = Rounds { items: 2048, ..ROUNDS };
     rounds.assert_no_growth(&gateway, &mut |names| {
-        names.iter().for_each(|name| publish(&gateway, name));
+        for name in names {
+            gateway.http().publish_json(name, &json!(1)).expect_success();
+        }
     });
 }
 
@@ -52,7 +54,7 @@ fn expired_jwts_leave_nothing_behind() {
     ROUNDS.assert_no_growth(&gateway, &mut |names| {
         for name in names {
             with_short_token(name, |token| {
-                (send(&gateway, token, "POST /v1/topics/rooms.lobby/events", &json!(1)).status, ())
+                (gateway.http().token(token).send("POST /v1/topics/rooms.lobby/events", &json!(1)).status, ())
             });
         }
     });
@@ -63,7 +65,7 @@ fn expired_revocations_leave_nothing_behind() {
     let gateway = start(options());
     let revoke = |name: &String| {
         let mut stream = open_stream(&gateway, name, "topic=rooms.*");
-        admin(&gateway, &format!("POST /v1/users/jwt:{name}/revoke?ttl=1"), &Value::Null);
+        gateway.http().post(&format!("/v1/users/jwt:{name}/revoke?ttl=1"), Value::Null);
         while stream.try_next().is_ok_and(|event| event.is_some()) {}
     };
     ROUNDS.assert_no_growth(&gateway, &mut |names| {
@@ -106,11 +108,11 @@ fn deleted_webhooks_leave_nothing_behind() {
         for name in names {
             let sink = format!("http://{}/{name}", receiver.address());
             let subscription = webhooks::subscribe(&gateway, &receiver, name, &json!({"sink": sink}));
-            publish(&gateway, name);
+            gateway.http().publish_json(name, &json!(1)).expect_success();
             while !receiver.post().path.ends_with(name) {}
             let path = webhooks::subscription_path(&subscription);
-            admin(&gateway, &format!("DELETE /v1/subscriptions{path}"), &Value::Null);
-            admin(&gateway, &format!("DELETE /admin/v1/topics/{name}"), &Value::Null);
+            gateway.http().delete(&format!("/v1/subscriptions{path}"));
+            gateway.admin().delete(&format!("/topics/{name}"));
         }
     });
 }
@@ -141,7 +143,7 @@ fn deleted_job_queues_leave_nothing_behind() {
         for (index, name) in names.iter().enumerate() {
             let outcome = if index % 10 == 9 { "FAIL" } else { "ACK" };
             run_job(&mut client, name, outcome);
-            admin(&gateway, &format!("DELETE /admin/v1/queues/{name}"), &Value::Null);
+            gateway.admin().delete(&format!("/queues/{name}"));
         }
     });
 }

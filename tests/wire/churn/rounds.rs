@@ -4,9 +4,9 @@ use std::ops::Range;
 
 use harness::wait::wait_until_slowly;
 use harness::{Gateway, Options};
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::{admin, idle_bytes};
+use super::idle_bytes;
 
 /// Shortens what the server keeps by design, so that it expires between the rounds.
 const SHORT_RETENTION: &str = "
@@ -34,9 +34,9 @@ pub(super) fn start(options: Options) -> Gateway {
 /// Fills the table of charts, so that busy objects only replace others in it.
 pub(super) fn fill_charts(gateway: &Gateway) {
     for name in names(0..CHARTS_MAX).map(|name| format!("chart-{name}")) {
-        admin(gateway, "POST /admin/v1/topics", &json!({"name": name}));
-        admin(gateway, &format!("GET /admin/v1/topics/{name}/history"), &Value::Null);
-        admin(gateway, &format!("DELETE /admin/v1/topics/{name}"), &Value::Null);
+        gateway.admin().post("/topics", json!({"name": name}));
+        gateway.admin().get(&format!("/topics/{name}/history"));
+        gateway.admin().delete(&format!("/topics/{name}"));
     }
 }
 
@@ -45,13 +45,10 @@ pub(super) fn fill_charts(gateway: &Gateway) {
 /// A shard remembers the names of up to 4,096 deleted topics, to tell resuming subscribers about lost events. The
 /// test of topics fills that table. The other tests enter their topics in advance, which takes less time.
 pub(super) fn expire_topics(gateway: &Gateway, topics: impl Iterator<Item = String>) {
-    topics.for_each(|topic| publish(gateway, &topic));
+    for topic in topics {
+        gateway.http().publish_json(&topic, &json!(1)).expect_success();
+    }
     wait_until_slowly("the topics to expire", || (gateway.metric("framegate_topics") < 1.0).then_some(()));
-}
-
-/// Publishes an event without an id, which the deduplication window would keep for ten minutes.
-pub(super) fn publish(gateway: &Gateway, topic: &str) {
-    admin(gateway, &format!("POST /v1/topics/{topic}/events"), &json!(1));
 }
 
 /// Returns names of equal length.
@@ -125,8 +122,7 @@ fn gauges(gateway: &Gateway) -> [u64; GAUGES.len()] {
 }
 
 fn wait_for_sample(gateway: &Gateway) {
-    let count =
-        || admin(gateway, "GET /admin/v1/history", &Value::Null)["time_ms"].as_array().expect("times").len();
+    let count = || gateway.admin().get("/history")["time_ms"].as_array().expect("times").len();
     let before = count();
     wait_until_slowly("the next sample", || (count() > before).then_some(()));
 }

@@ -62,7 +62,7 @@ fn text_in_another_charset_is_delivered_as_base64() {
     let address = gateway.address("http");
     let mut sse = Sse::open(&address, "topic=t", &[]);
     let headers = [("Content-Type", "text/plain; charset=latin-1")];
-    assert_eq!(http::request(&address, "POST", "/v1/topics/t/events", &headers, b"caf\xe9").status, 202);
+    assert_eq!(http::Client::new(&address).headers(&headers).publish_bytes("t", b"caf\xe9").status, 202);
     assert_eq!(sse.next_event().json()["data_base64"], "Y2Fm6Q==");
 }
 
@@ -79,9 +79,17 @@ fn duplicates_are_stored_once_and_changed_content_conflicts() {
     assert_eq!((conflict.status, &conflict.json()["code"]), (409, &json!("conflict")));
     let headers = [("Content-Type", "application/cloudevents+json"), ("Prefer", "dedupe=none")];
     let path = "/v1/topics/t/events";
-    assert_eq!(http::request(&address, "POST", path, &headers, other.to_string().as_bytes()).status, 202);
+    assert_eq!(
+        http::Client::new(&address)
+            .headers(&headers)
+            .send_text(&format!("POST {path}"), &other.to_string())
+            .status,
+        202
+    );
     let idempotency_key = [("Idempotency-Key", "k")];
-    let send = |body: &[u8]| http::request(&address, "POST", path, &idempotency_key, body);
+    let send = |body: &[u8]| {
+        http::Client::new(&address).headers(&idempotency_key).send_bytes(&format!("POST {path}"), body)
+    };
     assert_eq!(
         (send(b"a").json()["duplicate"].clone(), send(b"a").json()["duplicate"].clone()),
         (json!(false), json!(true))
@@ -100,10 +108,18 @@ fn reply_without_a_waiting_caller_is_rejected() {
     let batch = [("Content-Type", "application/cloudevents-batch+json")];
     let two_events =
         json!([event, {"specversion": "1.0", "id": "2", "source": "/t", "type": "t"}]).to_string();
-    let rejected = http::request(&address, "POST", &path, &batch, two_events.as_bytes());
+    let rejected = http::Client::new(&address)
+        .headers(&batch)
+        .send_bytes(&format!("POST {path}"), two_events.as_bytes());
     assert_eq!((rejected.status, &rejected.json()["code"]), (404, &json!("not_found")));
     let partial = [batch[0], ("Prefer", "return=representation")];
-    assert_eq!(http::request(&address, "POST", &path, &partial, two_events.as_bytes()).status, 422);
+    assert_eq!(
+        http::Client::new(&address)
+            .headers(&partial)
+            .send_bytes(&format!("POST {path}"), two_events.as_bytes())
+            .status,
+        422
+    );
     let mut ws = Ws::connect(&address);
     for op in [
         json!({"op": "publish", "topic": reply, "event": event}),
@@ -226,7 +242,7 @@ fn options_without_effect_are_logged_once() {
         assert_eq!(Sse::open(&address, query, &[]).status, 200);
     }
     for path in ["events?group=g&ack=auto&lease=5", "history?filter=[]&limit=1"] {
-        assert_eq!(http::request(&address, "GET", &format!("/v1/topics/t/{path}"), &[], b"").status, 200);
+        assert_eq!(http::Client::new(&address).fetch(&format!("/v1/topics/t/{path}")).status, 200);
     }
     assert_eq!(http::publish(&address, "t", &event("1", &json!({"emttl": "soon"}))).status, 202);
     let mut ws = Ws::connect(&address);

@@ -17,7 +17,13 @@ fn delivery_that_is_published_again_keeps_its_attributes() {
     let event = json!({"specversion": "1.0", "id": "e1", "source": "/shop", "subject": "s", "type": "paid"});
     let structured = [("Content-Type", "Application/CloudEvents+JSON")];
     let path = "/v1/queues/q/events";
-    assert_eq!(http::request(&address, "POST", path, &structured, event.to_string().as_bytes()).status, 202);
+    assert_eq!(
+        http::Client::new(&address)
+            .headers(&structured)
+            .send_text(&format!("POST {path}"), &event.to_string())
+            .status,
+        202
+    );
     let (_, delivery) = client.get("q").expect("the event");
     let mut subscriber = Sse::open(&address, "topic=retry", &[]);
     client.publish(1, "amq.topic", "retry", 0, &delivery.properties, &delivery.body);
@@ -57,7 +63,7 @@ fn agent_media_types_are_case_insensitive() {
     });
     let url = hook.url().replace('?', "%3F").replace('=', "%3D");
     let path = format!("/a2a/agents/a/card?hook={url}");
-    assert!(http::request(&gateway.address("http"), "PUT", &path, &[], br#"{"name":"a"}"#).status < 300);
+    assert!(gateway.http().send_bytes(&format!("PUT {path}"), br#"{"name":"a"}"#).status < 300);
     let client = Client::new(&gateway, "/a2a/agents/a");
     let response = client.call("SendMessage", &text_message("1", "hi"));
     assert_eq!(response["message"]["parts"][0]["text"], "plain", "{response}");

@@ -6,11 +6,10 @@ use harness::websocket::Ws;
 use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
-fn publish(gateway: &Gateway, topic: &str, id: &str, extra: &Value) {
+fn event_with(id: &str, extra: &Value) -> Value {
     let mut event = json!({"specversion": "1.0", "id": id, "source": "/t", "type": "t"});
     event.as_object_mut().expect("an object").extend(extra.as_object().expect("an object").clone());
-    let response = http::publish(&gateway.address("http"), topic, &event);
-    assert_eq!(response.status, 202, "{}", response.text());
+    event
 }
 
 fn id_of(event: &Value) -> String {
@@ -20,7 +19,7 @@ fn id_of(event: &Value) -> String {
 /// Waits until the groups of topic `t` have `count` members in total.
 fn wait_for_members(gateway: &Gateway, count: usize) {
     wait_until("the members", || {
-        let response = http::request(&gateway.address("http"), "GET", "/v1/topics/t/presence", &[], b"");
+        let response = gateway.http().fetch("/v1/topics/t/presence");
         let members = response.json()["members"].as_array().map(Vec::len);
         (members == Some(count)).then_some(())
     });
@@ -34,7 +33,7 @@ fn group_streams_share_events_and_resume() {
         ["a", "b"].map(|member| Sse::open(&address, &format!("topic=t&group=g&member={member}"), &[]));
     wait_for_members(&gateway, 2);
     for n in 0..4 {
-        publish(&gateway, "t", &n.to_string(), &json!({}));
+        gateway.http().publish("t", &event_with(&n.to_string(), &json!({})));
     }
     let mut received: Vec<String> = streams
         .iter_mut()
@@ -45,7 +44,7 @@ fn group_streams_share_events_and_resume() {
     assert_eq!(received, ["0", "1", "2", "3"], "events are distributed round-robin");
     drop(streams);
     wait_for_members(&gateway, 0);
-    publish(&gateway, "t", "later", &json!({}));
+    gateway.http().publish("t", &event_with("later", &json!({})));
     // Events that were in flight when the streams closed may be redelivered first.
     let mut resumed = Sse::open(&address, "topic=t&group=g&from=earliest", &[]);
     while id_of(&resumed.next_event().json()) != "later" {}
@@ -56,13 +55,13 @@ fn stream_supports_explicit_acks() {
     let gateway = Gateway::start();
     let address = gateway.address("http");
     for id in ["1", "2"] {
-        publish(&gateway, "t", id, &json!({}));
+        gateway.http().publish("t", &event_with(id, &json!({})));
     }
     let mut sse = Sse::open(&address, "topic=t&group=g&from=earliest&ack=explicit&credit=1&lease=3", &[]);
     let first = sse.next_event().json();
     assert_eq!((id_of(&first), &first["framegateattempt"]), ("1".to_owned(), &json!(1)));
     let acks = json!({"acks": [first["framegateackid"]]}).to_string();
-    let settled = http::request(&address, "POST", "/v1/acks", &[], acks.as_bytes());
+    let settled = http::Client::new(&address).send_bytes("POST /v1/acks", acks.as_bytes());
     assert_eq!(settled.json()["settled"], 1);
     assert_eq!(id_of(&sse.next_event().json()), "2", "the ack restored credit");
     drop(sse);
@@ -99,7 +98,9 @@ fn sticky_and_filtered_groups_assign_events_consistently() {
     let keys: Vec<String> = (0..12).map(|n| format!("k{}", n % 6)).collect();
     for (n, key) in keys.iter().enumerate() {
         let colour = if n % 2 == 0 { "red" } else { "blue" };
-        publish(&gateway, "t", &n.to_string(), &json!({"partitionkey": key, "colour": colour}));
+        gateway
+            .http()
+            .publish("t", &event_with(&n.to_string(), &json!({"partitionkey": key, "colour": colour})));
     }
     for (index, worker) in workers.iter_mut().enumerate() {
         for n in 0..6 {
@@ -120,7 +121,7 @@ fn sticky_and_filtered_groups_assign_events_consistently() {
 fn unacked_events_of_a_closed_websocket_go_to_another_member() {
     let gateway = Gateway::start();
     let address = gateway.address("http");
-    publish(&gateway, "t", "1", &json!({}));
+    gateway.http().publish("t", &event_with("1", &json!({})));
     let join =
         json!({"op": "subscribe", "sub": "s", "topic": "t", "mode": "pop", "group": "g", "from": "earliest"});
     let mut first = Ws::connect(&address);
@@ -151,7 +152,7 @@ fn slow_consumer_policies_drop_events_only_on_request() {
     // The total exceeds the socket buffers of both ends.
     let data = json!({"data": "x".repeat(256 * 1024)});
     for n in 0..60 {
-        publish(&gateway, "t", &n.to_string(), &data);
+        gateway.http().publish("t", &event_with(&n.to_string(), &data));
     }
     let mut loss_notices = 0;
     let mut received = 0;
@@ -189,7 +190,13 @@ fn wildcard_delivers_only_readable_topics() {
     let send = |topic: &str| {
         let event = json!({"specversion": "1.0", "id": topic, "source": "/t", "type": "t"}).to_string();
         let path = format!("/v1/topics/{topic}/events");
-        assert_eq!(http::request(&address, "POST", &path, &bearer, event.as_bytes()).status, 202);
+        assert_eq!(
+            http::Client::new(&address)
+                .headers(&bearer)
+                .send_bytes(&format!("POST {path}"), event.as_bytes())
+                .status,
+            202
+        );
     };
     send("before.secret");
     send("before");
@@ -199,9 +206,8 @@ fn wildcard_delivers_only_readable_topics() {
     send("own");
     assert_eq!(id_of(&live.next_event().json()), "own");
     assert_eq!(["before", "own"].map(|_| id_of(&replayed.next_event().json())), ["before", "own"]);
-    let named = http::request(&address, "GET", "/v1/sse?topic=own.secret", &bearer, b"");
-    let unreadable =
-        http::request(&address, "GET", "/v1/sse?topic=%23", &[("Authorization", "Bearer none")], b"");
+    let named = http::Client::new(&address).headers(&bearer).fetch("/v1/sse?topic=own.secret");
+    let unreadable = http::Client::new(&address).token("none").fetch("/v1/sse?topic=%23");
     assert_eq!((named.status, unreadable.status), (403, 403));
 }
 
@@ -216,8 +222,8 @@ fn abandoned_poll_takes_no_event() {
     abandoned.shutdown(std::net::Shutdown::Both).expect("shut down socket");
     drop(abandoned);
     wait_for_members(&gateway, 0);
-    publish(&gateway, "t", "1", &json!({}));
-    let response = http::request(&address, "GET", "/v1/topics/t/events?group=g&wait=60", &[], b"");
+    gateway.http().publish("t", &event_with("1", &json!({})));
+    let response = http::Client::new(&address).fetch("/v1/topics/t/events?group=g&wait=60");
     assert_eq!(response.json()[0]["framegateattempt"], 1, "{}", response.text());
 }
 
@@ -228,7 +234,7 @@ fn unread_stream_does_not_delay_shutdown() {
     let mut stuck = Sse::open(&gateway.address("http"), "topic=t", &[]);
     let data = json!({"data": "x".repeat(512 * 1024)});
     for n in 0..40 {
-        publish(&gateway, "t", &n.to_string(), &data);
+        gateway.http().publish("t", &event_with(&n.to_string(), &data));
     }
     gateway.terminate();
     assert_eq!(gateway.wait().code(), Some(0), "{}", gateway.log());

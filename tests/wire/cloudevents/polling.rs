@@ -8,29 +8,13 @@ use harness::peers::amqp::{Amqp, args};
 use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
-fn call(gateway: &Gateway, method: &str, path: &str, body: &Value) -> Response {
-    let text = if body.is_null() { String::new() } else { body.to_string() };
-    let headers = [("Content-Type", "application/json")];
-    http::request(&gateway.address("http"), method, path, &headers, text.as_bytes())
-}
-
-fn get(gateway: &Gateway, path: &str) -> Value {
-    let response = call(gateway, "GET", path, &Value::Null);
-    assert_eq!(response.status, 200, "{path}: {}", response.text());
-    response.json()
-}
-
 fn poll(gateway: &Gateway, topic: &str, query: &str) -> Vec<Value> {
     let path = format!("/v1/topics/{topic}/events?{query}");
-    get(gateway, &path).as_array().expect("a batch").clone()
+    gateway.http().expect(200, &format!("GET {path}"), &Value::Null).as_array().expect("a batch").clone()
 }
 
 fn event(id: &str) -> Value {
     json!({"specversion": "1.0", "id": id, "source": "/t", "type": "kind", "data": {"n": id}})
-}
-
-fn publish(gateway: &Gateway, topic: &str, id: &str) {
-    assert_eq!(http::publish(&gateway.address("http"), topic, &event(id)).status, 202);
 }
 
 fn ids(events: &[Value]) -> Vec<&str> {
@@ -38,14 +22,14 @@ fn ids(events: &[Value]) -> Vec<&str> {
 }
 
 fn post_acks(gateway: &Gateway, body: &Value) -> Response {
-    call(gateway, "POST", "/v1/acks", body)
+    gateway.http().send("POST /v1/acks", body)
 }
 
 #[test]
 fn poll_leases_events_until_they_are_acked() {
     let gateway = Gateway::start();
-    publish(&gateway, "t", "1");
-    publish(&gateway, "t", "2");
+    gateway.http().publish("t", &event("1"));
+    gateway.http().publish("t", &event("2"));
     let polled = poll(&gateway, "t", "group=g&from=earliest&max=1");
     assert_eq!((ids(&polled), &polled[0]["framegateattempt"]), (vec!["1"], &json!(1)));
     assert_eq!(polled[0]["data"], json!({"n": "1"}));
@@ -74,13 +58,13 @@ fn poll_waits_for_an_event_and_auto_ack_settles_it() {
     assert_eq!(poll(&gateway, "t", "group=g&ack=auto"), Vec::<Value>::new());
     let address = gateway.address("http");
     let waiting = thread::spawn(move || {
-        http::request(&address, "GET", "/v1/topics/t/events?group=g&ack=auto&wait=60", &[], b"")
+        http::Client::new(&address).fetch("/v1/topics/t/events?group=g&ack=auto&wait=60")
     });
     wait_until("the poll", || {
-        let presence = get(&gateway, "/v1/topics/t/presence");
+        let presence = gateway.http().expect(200, "GET /v1/topics/t/presence", &Value::Null);
         (presence["members"][0]["group"] == "g").then_some(())
     });
-    publish(&gateway, "t", "1");
+    gateway.http().publish("t", &event("1"));
     let response = waiting.join().expect("a response");
     assert_eq!(response.header("content-type"), Some("application/cloudevents-batch+json"));
     let events = response.json();
@@ -104,7 +88,7 @@ fn errors_name_the_invalid_parameter() {
         ("/v1/topics/t/history?until=latest", "until"),
         ("/v1/topics/t/history?before=x", "before"),
     ] {
-        let response = call(&gateway, "GET", path, &Value::Null);
+        let response = gateway.http().fetch(path);
         assert_eq!(
             (response.status, response.text().contains(parameter)),
             (400, true),
@@ -124,7 +108,7 @@ fn errors_name_the_invalid_parameter() {
         ("GET", "/v1/topics/t/request", "POST, OPTIONS"),
         ("GET", "/v1/acks", "POST, OPTIONS"),
     ] {
-        let response = call(&gateway, method, path, &Value::Null);
+        let response = gateway.http().send(&format!("{method} {path}"), &Value::Null);
         assert_eq!((response.status, response.header("allow")), (405, Some(allowed)), "{method} {path}");
     }
     for (path, allowed) in [
@@ -132,7 +116,7 @@ fn errors_name_the_invalid_parameter() {
         ("/v1/topics/t/history", "GET, OPTIONS"),
         ("/v1/acks", "POST, OPTIONS"),
     ] {
-        let response = call(&gateway, "OPTIONS", path, &Value::Null);
+        let response = gateway.http().send(&format!("OPTIONS {path}"), &Value::Null);
         assert_eq!((response.status, response.header("allow")), (200, Some(allowed)), "{path}");
     }
 }
@@ -140,17 +124,18 @@ fn errors_name_the_invalid_parameter() {
 #[test]
 fn presence_counts_subscribers() {
     let gateway = Gateway::start();
-    publish(&gateway, "t", "1");
+    gateway.http().publish("t", &event("1"));
     assert_eq!(
-        get(&gateway, "/v1/topics/t/presence"),
+        gateway.http().expect(200, "GET /v1/topics/t/presence", &Value::Null),
         json!({"topic": "t", "subscribers": 0, "members": [], "users": [], "userCount": 0, "next": null})
     );
     let _sse = harness::sse::Sse::open(&gateway.address("http"), "topic=t", &[]);
     wait_until("the subscriber", || {
-        (get(&gateway, "/v1/topics/t/presence")["subscribers"] == 1).then_some(())
+        (gateway.http().expect(200, "GET /v1/topics/t/presence", &Value::Null)["subscribers"] == 1)
+            .then_some(())
     });
     assert_eq!(
-        get(&gateway, "/v1/topics/none/presence"),
+        gateway.http().expect(200, "GET /v1/topics/none/presence", &Value::Null),
         json!({"topic": "none", "subscribers": 0, "members": [], "users": [], "userCount": 0, "next": null})
     );
 }
@@ -159,9 +144,9 @@ fn presence_counts_subscribers() {
 fn history_is_read_in_pages_in_either_order() {
     let gateway = Gateway::start();
     for id in ["1", "2", "3", "4", "5"] {
-        publish(&gateway, "t", id);
+        gateway.http().publish("t", &event(id));
     }
-    let page = |query: &str| call(&gateway, "GET", &format!("/v1/topics/t/history?{query}"), &Value::Null);
+    let page = |query: &str| gateway.http().fetch(&format!("/v1/topics/t/history?{query}"));
     let events = |response: &Response| {
         let events = response.json();
         events.as_array().expect("a batch").iter().map(|e| e["id"].to_string()).collect::<Vec<_>>()
@@ -185,10 +170,11 @@ fn paging_backwards_through_large_events_skips_none() {
     // Five of these fill a page.
     let data = json!("x".repeat(1_000_000));
     for _ in 0..7 {
-        assert_eq!(call(&gateway, "POST", "/v1/topics/t/events", &data).status, 202);
+        assert_eq!(gateway.http().send("POST /v1/topics/t/events", &data).status, 202);
     }
     let offsets = |query: &str| -> Vec<Value> {
-        let page = get(&gateway, &format!("/v1/topics/t/history?from=latest{query}"));
+        let page =
+            gateway.http().expect(200, &format!("GET /v1/topics/t/history?from=latest{query}"), &Value::Null);
         page.as_array().expect("a batch").iter().map(|event| event["framegateoffset"].clone()).collect()
     };
     assert_eq!(offsets(""), ["2", "3", "4", "5", "6"]);
@@ -223,7 +209,9 @@ fn request_receives_a_reply_over_amqp() {
     let caller = thread::spawn(move || {
         let headers = [("Content-Type", "application/cloudevents+json"), ("Prefer", "wait=60")];
         let body = event("q").to_string();
-        http::request(&address, "POST", "/v1/topics/calls/request", &headers, body.as_bytes())
+        http::Client::new(&address)
+            .headers(&headers)
+            .send_bytes("POST /v1/topics/calls/request", body.as_bytes())
     });
     let (correlation, reply_to) = reply_over_amqp(&mut amqp, b"42");
     let reply = caller.join().expect("a response");
@@ -246,7 +234,9 @@ fn request_receives_a_reply_over_http_or_times_out() {
         thread::spawn(move || {
             let headers = [("Content-Type", "application/cloudevents+json"), ("Prefer", wait.as_str())];
             let body = event("q").to_string();
-            http::request(&address, "POST", "/v1/topics/calls/request", &headers, body.as_bytes())
+            http::Client::new(&address)
+                .headers(&headers)
+                .send_bytes("POST /v1/topics/calls/request", body.as_bytes())
         })
     };
     let caller = request("60");
@@ -259,14 +249,14 @@ fn request_receives_a_reply_over_http_or_times_out() {
     let mut response = event("a");
     response["emcorrelationid"] = polled[0]["emcorrelationid"].clone();
     let reply_to = polled[0]["replyto"].as_str().expect("a reply address");
-    assert_eq!(http::publish(&gateway.address("http"), reply_to, &response).status, 202);
+    gateway.http().publish(reply_to, &response);
     let reply = caller.join().expect("a response");
     assert_eq!((reply.status, &reply.json()["id"]), (200, &json!("a")));
     let late = request("0").join().expect("a response");
     assert_eq!((late.status, &late.json()["code"]), (504, &json!("timeout")), "{}", late.text());
     let headers = [("Content-Type", "application/cloudevents-batch+json")];
     let path = "/v1/topics/calls/request";
-    let batch = http::request(&gateway.address("http"), "POST", path, &headers, b"[]");
+    let batch = gateway.http().headers(&headers).send_bytes(&format!("POST {path}"), b"[]");
     assert_eq!((batch.status, &batch.json()["code"]), (415, &json!("unsupported_format")));
 }
 
@@ -274,9 +264,10 @@ fn request_receives_a_reply_over_http_or_times_out() {
 fn a_queue_poll_leases_exactly_the_requested_number() {
     let gateway = Gateway::start();
     let address = gateway.address("http");
-    let get = |path: &str| http::request(&address, "GET", path, &[], b"");
-    let post =
-        |path: &str, body: Value| http::request(&address, "POST", path, &[], body.to_string().as_bytes());
+    let get = |path: &str| http::Client::new(&address).fetch(path);
+    let post = |path: &str, body: Value| {
+        http::Client::new(&address).send_text(&format!("POST {path}"), &body.to_string())
+    };
     let depth = || {
         let queue = get("/admin/v1/queues/q").json();
         json!([queue["ready"], queue["unacked"]])
@@ -311,7 +302,7 @@ fn large_events_are_streamed_intact() {
     for body in [format!("{data:#}"), "2".to_owned()] {
         let headers = [("Content-Type", "application/json")];
         assert_eq!(
-            http::request(&address, "POST", "/v1/topics/t/events", &headers, body.as_bytes()).status,
+            http::Client::new(&address).headers(&headers).publish_bytes("t", body.as_bytes()).status,
             202
         );
     }
@@ -330,7 +321,7 @@ fn the_attempt_of_a_job_counts_its_failures() {
     let mut client = harness::bunqueue::Bunqueue::connect(&gateway.address("bunqueue"));
     client.ok("PUSH", [("queue", "q".into()), ("data", 1.into()), ("backoff", 1.into())]);
     for attempt in 1..=3 {
-        let event = get(&gateway, "/v1/queues/q/events?wait=20")[0].take();
+        let event = gateway.http().expect(200, "GET /v1/queues/q/events?wait=20", &Value::Null)[0].take();
         assert_eq!(event["framegateattempt"], attempt);
         post_acks(&gateway, &json!({"nacks": [{"id": event["framegateackid"], "requeue": false}]}));
     }
@@ -342,16 +333,20 @@ fn an_event_that_no_eventmesh_poll_takes_returns_without_a_failed_attempt() {
     let address = gateway.address("eventmesh-http");
     for topic in ["a", "b"] {
         let body = json!({"clientId": "c", "topic": topic, "mode": "LOAD_BALANCE", "group": "g"}).to_string();
-        assert_eq!(http::request(&address, "POST", "/events/subscribe", &[], body.as_bytes()).status, 200);
+        assert_eq!(
+            http::Client::new(&address).send_bytes("POST /events/subscribe", body.as_bytes()).status,
+            200
+        );
     }
     // The poll ends with the first event, while its fetch from the other topic goes on.
-    publish(&gateway, "a", "1");
-    let polled = http::request(&address, "GET", "/events/poll?clientId=c&timeoutMs=30000", &[], b"");
+    gateway.http().publish("a", &event("1"));
+    let polled = http::Client::new(&address).fetch("/events/poll?clientId=c&timeoutMs=30000");
     assert_eq!(polled.json()[0]["event"]["id"], "1");
     wait_until("the fetch", || {
-        (get(&gateway, "/v1/topics/b/presence")["members"][0]["group"] == "g").then_some(())
+        (gateway.http().expect(200, "GET /v1/topics/b/presence", &Value::Null)["members"][0]["group"] == "g")
+            .then_some(())
     });
-    publish(&gateway, "b", "2");
+    gateway.http().publish("b", &event("2"));
 
     let returned = wait_until("the event", || poll(&gateway, "b", "group=g&wait=5").pop());
     assert_eq!(returned["framegateattempt"], 1);

@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use harness::http::{self, Response};
+use harness::http::{self};
 use harness::sse::Sse;
 use harness::{Gateway, Options};
 use serde_json::{Value, json};
@@ -11,17 +11,13 @@ use serde_json::{Value, json};
 const STRUCTURED: (&str, &str) = ("Content-Type", "application/cloudevents+json");
 const BATCH: (&str, &str) = ("Content-Type", "application/cloudevents-batch+json");
 
-fn post(gateway: &Gateway, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Response {
-    http::request(&gateway.address("http"), "POST", path, headers, body)
-}
-
 fn event(id: &str) -> Value {
     json!({"specversion": "1.0", "id": id, "source": "/t", "type": "t"})
 }
 
 /// Publishes a structured event and returns the JSON that a subscriber receives.
 fn round_trip(gateway: &Gateway, sse: &mut Sse, body: &str) -> String {
-    let response = post(gateway, "/v1/topics/c/events", &[STRUCTURED], body.as_bytes());
+    let response = gateway.http().headers(&[STRUCTURED]).publish_bytes("c", body.as_bytes());
     assert_eq!(response.status, 202, "{body}: {}", response.text());
     sse.next_event().data
 }
@@ -59,7 +55,10 @@ fn a_type_and_data_are_enough_to_publish_and_to_retry() {
     let mut ids = std::collections::BTreeSet::new();
     for (query, headers, body, stored) in cases {
         for _ in 0..2 {
-            let response = post(&gateway, &format!("/v1/topics/c/events{query}"), &headers, body.as_bytes());
+            let response = gateway
+                .http()
+                .headers(&headers)
+                .send_bytes(&format!("POST /v1/topics/c/events{query}"), body.as_bytes());
             assert_eq!((response.status, response.json().get("warnings")), (202, None), "{headers:?}");
         }
         for _ in 0..stored {
@@ -72,7 +71,10 @@ fn a_type_and_data_are_enough_to_publish_and_to_retry() {
         }
         assert!(round_trip(&gateway, &mut sse, r#"{"type":"end"}"#).contains(r#""end""#), "{headers:?}");
     }
-    assert_eq!(post(&gateway, "/v1/topics/c/events?type=a%0Ab", &[json], b"1").status, 400);
+    assert_eq!(
+        gateway.http().headers(&[json]).send_bytes("POST /v1/topics/c/events?type=a%0Ab", b"1").status,
+        400
+    );
 }
 
 #[test]
@@ -93,7 +95,10 @@ fn a_wrong_content_type_is_accepted_with_a_warning() {
         ("", "text/plain", r#"{"a":1}"#, None),
     ] {
         let headers = Vec::from_iter((!content_type.is_empty()).then_some(("Content-Type", content_type)));
-        let response = post(&gateway, &format!("/v1/topics/c/events{query}"), &headers, body.as_bytes());
+        let response = gateway
+            .http()
+            .headers(&headers)
+            .send_bytes(&format!("POST /v1/topics/c/events{query}"), body.as_bytes());
         let warning = response.json()["warnings"][0].to_string();
         assert_eq!(response.status, 202);
         assert!(warning.contains(advice.unwrap_or("null")), "{body}: {warning}");
@@ -196,7 +201,8 @@ fn invalid_event_is_rejected_with_a_pointer() {
         ),
     ];
     for (body, pointer) in cases {
-        let response = post(&gateway, "/v1/topics/t/events", &[STRUCTURED], body.to_string().as_bytes());
+        let response =
+            gateway.http().headers(&[STRUCTURED]).send_text("POST /v1/topics/t/events", &body.to_string());
         assert_eq!(response.status, 400, "{body}: {}", response.text());
         assert_eq!(response.header("content-type"), Some("application/problem+json"));
         let problem = response.json();
@@ -209,19 +215,17 @@ fn invalid_event_is_rejected_with_a_pointer() {
     }
     for body in ["{", "[1]", r#"{"specversion":"1.0","id":"1","id":"2","source":"/t","type":"t"}"#] {
         assert_eq!(
-            post(&gateway, "/v1/topics/t/events", &[STRUCTURED], body.as_bytes()).status,
+            gateway.http().headers(&[STRUCTURED]).publish_bytes("t", body.as_bytes()).status,
             400,
             "{body}"
         );
     }
     let both = r#"{"specversion":"1.0","id":"1","source":"/t","type":"t","data":1,"data_base64":"AA=="}"#;
-    assert_eq!(post(&gateway, "/v1/topics/t/events", &[STRUCTURED], both.as_bytes()).status, 400);
-    let incomplete = post(
-        &gateway,
-        "/v1/topics/t/events",
-        &[("ce-specversion", "1.0"), ("ce-id", "1"), ("ce-type", "t")],
-        b"x",
-    );
+    assert_eq!(gateway.http().headers(&[STRUCTURED]).publish_bytes("t", both.as_bytes()).status, 400);
+    let incomplete = gateway
+        .http()
+        .headers(&[("ce-specversion", "1.0"), ("ce-id", "1"), ("ce-type", "t")])
+        .publish_bytes("t", b"x");
     assert_eq!(incomplete.status, 400);
     assert!(incomplete.text().contains("ce-source"), "{}", incomplete.text());
     let repeated = [
@@ -232,7 +236,7 @@ fn invalid_event_is_rejected_with_a_pointer() {
         ("ce-x", "1"),
         ("ce-x", "2"),
     ];
-    assert_eq!(post(&gateway, "/v1/topics/t/events", &repeated, b"x").status, 400);
+    assert_eq!(gateway.http().headers(&repeated).publish_bytes("t", b"x").status, 400);
 }
 
 #[test]
@@ -240,13 +244,18 @@ fn batch_is_atomic_unless_partial_results_are_preferred() {
     let gateway = Gateway::start();
     let path = "/v1/topics/b/events";
     let good = json!([event("1"), event("2"), event("3")]);
-    assert_eq!(post(&gateway, path, &[BATCH], good.to_string().as_bytes()).status, 202);
-    assert_eq!(post(&gateway, path, &[BATCH], b"[]").status, 202);
+    assert_eq!(
+        gateway.http().headers(&[BATCH]).send_text(&format!("POST {path}"), &good.to_string()).status,
+        202
+    );
+    assert_eq!(gateway.http().headers(&[BATCH]).send_bytes(&format!("POST {path}"), b"[]").status, 202);
     let bad = json!([event("4"), {"specversion": "1.0", "id": "5", "type": "t"}, event("6")]);
-    let rejected = post(&gateway, path, &[BATCH], bad.to_string().as_bytes());
+    let rejected = gateway.http().headers(&[BATCH]).send_text(&format!("POST {path}"), &bad.to_string());
     assert_eq!((rejected.status, &rejected.json()["errors"][0]["pointer"]), (400, &json!("/1/source")));
-    let partial =
-        post(&gateway, path, &[BATCH, ("Prefer", "return=representation")], bad.to_string().as_bytes());
+    let partial = gateway
+        .http()
+        .headers(&[BATCH, ("Prefer", "return=representation")])
+        .send_text(&format!("POST {path}"), &bad.to_string());
     assert_eq!(partial.status, 200, "{}", partial.text());
     assert_eq!(
         (&partial.json()["accepted"], &partial.json()["rejected"][0]["index"]),
@@ -254,7 +263,10 @@ fn batch_is_atomic_unless_partial_results_are_preferred() {
     );
     let all_invalid = json!([{"id": "x"}]).to_string();
     let prefer = [BATCH, ("Prefer", "return=representation")];
-    assert_eq!(post(&gateway, path, &prefer, all_invalid.as_bytes()).status, 422);
+    assert_eq!(
+        gateway.http().headers(&prefer).send_bytes(&format!("POST {path}"), all_invalid.as_bytes()).status,
+        422
+    );
     let mut sse = Sse::open(&gateway.address("http"), "topic=b&lastEventId=earliest", &[]);
     let ids: Vec<_> =
         (0..5).map(|_| sse.next_event().json()["id"].as_str().expect("id").to_owned()).collect();
@@ -265,20 +277,31 @@ fn batch_is_atomic_unless_partial_results_are_preferred() {
 fn topic_comes_from_path_subject_or_query() {
     let gateway = Gateway::start();
     let mut sse = Sse::open(&gateway.address("http"), "topic=a/b&topic=from.subject&topic=from.query", &[]);
-    assert_eq!(http::publish(&gateway.address("http"), "a/b", &event("path")).status, 202);
+    gateway.http().publish("a/b", &event("path"));
     assert_eq!(sse.next_event().json()["id"], "path");
-    assert_eq!(http::publish(&gateway.address("http"), "a%2Fb", &event("escaped")).status, 202);
+    gateway.http().publish("a%2Fb", &event("escaped"));
     assert_eq!(sse.next_event().json()["id"], "escaped");
     let mut subject = event("subject");
     subject["subject"] = json!("from.subject");
-    assert_eq!(post(&gateway, "/v1/events", &[STRUCTURED], subject.to_string().as_bytes()).status, 202);
+    assert_eq!(
+        gateway.http().headers(&[STRUCTURED]).send_text("POST /v1/events", &subject.to_string()).status,
+        202
+    );
     assert_eq!(sse.next_event().json()["id"], "subject");
-    let query =
-        post(&gateway, "/v1/events?topic=from.query", &[STRUCTURED], event("query").to_string().as_bytes());
+    let query = gateway
+        .http()
+        .headers(&[STRUCTURED])
+        .send_text("POST /v1/events?topic=from.query", &event("query").to_string());
     assert_eq!(query.status, 202);
     assert_eq!(sse.next_event().json()["id"], "query");
-    assert_eq!(post(&gateway, "/v1/events", &[STRUCTURED], event("no").to_string().as_bytes()).status, 400);
-    let wildcard = post(&gateway, "/v1/topics/a.*/events", &[STRUCTURED], event("no").to_string().as_bytes());
+    assert_eq!(
+        gateway.http().headers(&[STRUCTURED]).send_text("POST /v1/events", &event("no").to_string()).status,
+        400
+    );
+    let wildcard = gateway
+        .http()
+        .headers(&[STRUCTURED])
+        .send_text("POST /v1/topics/a.*/events", &event("no").to_string());
     assert_eq!(wildcard.status, 400, "{}", wildcard.text());
 }
 
@@ -286,10 +309,7 @@ fn topic_comes_from_path_subject_or_query() {
 fn a_plain_body_becomes_an_event() {
     let gateway = Gateway::start();
     let mut sse = Sse::open(&gateway.address("http"), "topic=p", &[]);
-    assert_eq!(
-        post(&gateway, "/v1/topics/p/events", &[("Content-Type", "text/plain")], b"hello").status,
-        202
-    );
+    assert_eq!(gateway.http().header("Content-Type", "text/plain").publish_bytes("p", b"hello").status, 202);
     let received = sse.next_event().json();
     assert_eq!(
         (&received["type"], &received["data"], &received["datacontenttype"]),
@@ -308,7 +328,7 @@ fn reserved_attributes_of_a_client_are_dropped() {
         sent[name] = json!("7");
     }
     sent["emttl"] = json!("60000");
-    assert_eq!(http::publish(&gateway.address("http"), "r", &sent).status, 202);
+    gateway.http().publish("r", &sent);
     let received = sse.next_event().json();
     assert!(received.get("empopck").is_none() && received.get("emmqoffset").is_none(), "{received}");
     assert_eq!(received["emttl"], "60000");
@@ -321,11 +341,10 @@ fn rejects_unsupported_sizes_formats_and_methods() {
     large["data"] = json!("x".repeat(1_100_000));
     let response = http::publish(&gateway.address("http"), "t", &large);
     assert_eq!(response.status, 413, "{}", response.text());
-    let avro =
-        post(&gateway, "/v1/topics/t/events", &[("Content-Type", "application/cloudevents+avro")], b"x");
+    let avro = gateway.http().header("Content-Type", "application/cloudevents+avro").publish_bytes("t", b"x");
     assert_eq!(avro.status, 415);
-    assert_eq!(http::request(&gateway.address("http"), "PUT", "/v1/topics/t/events", &[], b"").status, 405);
-    let missing = http::request(&gateway.address("http"), "GET", "/v1/nothing", &[], b"");
+    assert_eq!(gateway.http().send_bytes("PUT /v1/topics/t/events", b"").status, 405);
+    let missing = gateway.http().fetch("/v1/nothing");
     assert_eq!((missing.status, missing.header("content-type")), (404, Some("application/problem+json")));
 }
 
@@ -333,13 +352,10 @@ fn rejects_unsupported_sizes_formats_and_methods() {
 fn options_handles_webhook_validation_and_cors_preflight() {
     let gateway = Gateway::start();
     let path = "/v1/topics/t/events";
-    let handshake = http::request(
-        &gateway.address("http"),
-        "OPTIONS",
-        path,
-        &[("WebHook-Request-Origin", "events.example")],
-        b"",
-    );
+    let handshake = gateway
+        .http()
+        .header("WebHook-Request-Origin", "events.example")
+        .send_bytes(&format!("OPTIONS {path}"), b"");
     assert!(handshake.status == 200 || handshake.status == 204, "{}", handshake.status);
     assert!(handshake.header("allow").expect("allow").contains("POST"));
     assert!(handshake.header("webhook-allowed-origin").is_some(), "{:?}", handshake.headers);
@@ -351,7 +367,7 @@ fn options_handles_webhook_validation_and_cors_preflight() {
         ("Access-Control-Request-Method", "POST"),
         ("Access-Control-Request-Headers", "content-type,ce-id,ce-myext,authorization"),
     ];
-    let cors = http::request(&gateway.address("http"), "OPTIONS", path, &preflight, b"");
+    let cors = gateway.http().headers(&preflight).send_bytes(&format!("OPTIONS {path}"), b"");
     assert!(cors.header("access-control-allow-origin").is_some(), "{:?}", cors.headers);
     let allowed = cors.header("access-control-allow-headers").expect("headers").to_lowercase();
     for name in ["content-type", "ce-id", "ce-myext", "authorization", "last-event-id"] {
@@ -366,15 +382,25 @@ fn credentials_are_checked_before_anything_is_published() {
     let gateway = Gateway::start_with(Options::default().config(config));
     let body = event("1").to_string();
     let path = "/v1/topics/open/events";
-    assert_eq!(post(&gateway, path, &[STRUCTURED], body.as_bytes()).status, 401);
+    assert_eq!(
+        gateway.http().headers(&[STRUCTURED]).send_bytes(&format!("POST {path}"), body.as_bytes()).status,
+        401
+    );
     let bearer = ("Authorization", "Bearer tok");
-    assert_eq!(post(&gateway, path, &[STRUCTURED, bearer], body.as_bytes()).status, 202);
-    let rejected = post(&gateway, "/v1/topics/closed/events", &[STRUCTURED, bearer], body.as_bytes());
+    assert_eq!(
+        gateway
+            .http()
+            .headers(&[STRUCTURED, bearer])
+            .send_bytes(&format!("POST {path}"), body.as_bytes())
+            .status,
+        202
+    );
+    let rejected = gateway.http().headers(&[STRUCTURED, bearer]).publish_bytes("closed", body.as_bytes());
     assert_eq!((rejected.status, &rejected.json()["code"]), (403, &json!("forbidden")));
     // Parsing this body would give 400.
     for target in ["topics/closed/events", "queues/closed/events", "exchanges/amq.topic/events?key=closed"] {
         assert_eq!(
-            post(&gateway, &format!("/v1/{target}"), &[BATCH, bearer], b"[0,").status,
+            gateway.http().headers(&[BATCH, bearer]).send_bytes(&format!("POST /v1/{target}"), b"[0,").status,
             403,
             "{target}"
         );

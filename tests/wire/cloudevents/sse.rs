@@ -5,10 +5,8 @@ use harness::sse::Sse;
 use harness::{Gateway, Options, http, wait_until};
 use serde_json::{Value, json};
 
-fn publish(gateway: &Gateway, topic: &str, id: &str, data: &Value) {
-    let event = json!({"specversion": "1.0", "id": id, "source": "/t", "type": "com.example", "data": data});
-    let response = http::publish(&gateway.address("http"), topic, &event);
-    assert_eq!(response.status, 202, "{}", response.text());
+fn example(id: &str, data: &Value) -> Value {
+    json!({"specversion": "1.0", "id": id, "source": "/t", "type": "com.example", "data": data})
 }
 
 #[test]
@@ -35,7 +33,7 @@ fn every_event_has_an_id_and_lines_are_split() {
     let headers = [("Content-Type", "application/cloudevents+json")];
     let path = "/v1/topics/t/events";
     assert_eq!(
-        http::request(&gateway.address("http"), "POST", path, &headers, pretty.as_bytes()).status,
+        gateway.http().headers(&headers).send_bytes(&format!("POST {path}"), pretty.as_bytes()).status,
         202
     );
     let event = sse.next_event();
@@ -50,7 +48,7 @@ fn new_stream_starts_with_its_cursor() {
     let mut sse = Sse::open(&gateway.address("http"), "topic=t", &[]);
     let start = sse.try_next().expect("connection should be open").expect("a control event");
     assert_eq!((start.name.as_str(), &start.json()["subscribed"]), ("framegate", &json!(true)));
-    publish(&gateway, "t", "1", &json!("missed"));
+    gateway.http().publish("t", &example("1", &json!("missed")));
     let mut resumed = Sse::open(&gateway.address("http"), "topic=t", &[("Last-Event-ID", &start.id)]);
     assert_eq!(
         resumed.try_next().expect("connection should be open").expect("an event").json()["data"],
@@ -62,7 +60,7 @@ fn new_stream_starts_with_its_cursor() {
 fn the_event_name_can_be_the_type() {
     let gateway = Gateway::start();
     let mut sse = Sse::open(&gateway.address("http"), "topic=t&event=type", &[]);
-    publish(&gateway, "t", "1", &json!(1));
+    gateway.http().publish("t", &example("1", &json!(1)));
     assert_eq!(sse.next_event().name, "com.example");
 }
 
@@ -70,7 +68,7 @@ fn the_event_name_can_be_the_type() {
 fn supports_every_cursor_source_and_start_position() {
     let gateway = Gateway::start();
     for n in 0..6 {
-        publish(&gateway, "t", &n.to_string(), &json!(n));
+        gateway.http().publish("t", &example(&n.to_string(), &json!(n)));
     }
     let address = gateway.address("http");
     let first = |query: &str, headers: &[(&str, &str)]| Sse::open(&address, query, headers).next_event();
@@ -84,14 +82,14 @@ fn supports_every_cursor_source_and_start_position() {
     assert_eq!(first("topic=t&rewind=2", &[]).json()["data"], 4);
     assert_eq!(first("topic=t&since=2020-01-01T00:00:00Z", &[]).json()["data"], 0);
     let mut latest = Sse::open(&address, "topic=t&lastEventId=latest", &[]);
-    publish(&gateway, "t", "new", &json!("new"));
+    gateway.http().publish("t", &example("new", &json!("new")));
     assert_eq!(latest.next_event().json()["data"], "new");
 }
 
 #[test]
 fn unknown_cursor_gets_a_loss_notice_and_all_retained_events() {
     let gateway = Gateway::start();
-    publish(&gateway, "t", "1", &json!(1));
+    gateway.http().publish("t", &example("1", &json!(1)));
     for id in ["garbage", "zzz.0:1", "1"] {
         let mut sse = Sse::open(&gateway.address("http"), "topic=t", &[("Last-Event-ID", id)]);
         assert_ne!(sse.header("x-framegate-resume"), Some("exact"));
@@ -113,7 +111,7 @@ fn a_heartbeat_is_a_comment_without_an_event() {
         let address = gateway.address("http");
         std::thread::spawn(move || {
             wait_until("the heartbeat interval", || {
-                let metrics = http::request(&address, "GET", "/metrics", &[], b"").text();
+                let metrics = http::Client::new(&address).fetch("/metrics").text();
                 metrics
                     .lines()
                     .find(|l| l.starts_with("framegate_uptime_seconds"))
@@ -132,8 +130,7 @@ fn a_heartbeat_is_a_comment_without_an_event() {
 #[test]
 fn bad_subscriptions_are_refused_with_a_reason() {
     let gateway = Gateway::start();
-    let get =
-        |query: &str| http::request(&gateway.address("http"), "GET", &format!("/v1/sse{query}"), &[], b"");
+    let get = |query: &str| gateway.http().fetch(&format!("/v1/sse{query}"));
     assert_eq!(get("").status, 400);
     assert_eq!(get("?topic=").status, 400);
     assert_eq!(get("?topic=t&since=yesterday").status, 400);
@@ -159,7 +156,7 @@ fn filters_select_events_and_invalid_filters_are_rejected() {
     let mut by_all =
         Sse::open(&address, &query(r#"{"all":[{"suffix":{"id":"3"}},{"sql":"id <> '3'"}]}"#), &[]);
     for n in [1, 13, 3, 5, 23] {
-        publish(&gateway, "t", &n.to_string(), &json!(n));
+        gateway.http().publish("t", &example(&n.to_string(), &json!(n)));
     }
     let ids = |sse: &mut Sse| [sse.next_event(), sse.next_event()].map(|event| event.json()["data"].clone());
     assert_eq!(ids(&mut by_text), [3, 23]);
@@ -172,7 +169,7 @@ fn filters_select_events_and_invalid_filters_are_rejected() {
         (r#"{"sql":"id ="}"#, "at byte 4"),
         (r#"{"sql":"SOUNDEX(id) = 'a'"}"#, "unknown function SOUNDEX"),
     ] {
-        let response = http::request(&address, "GET", &format!("/v1/sse?{}", query(filter)), &[], b"");
+        let response = http::Client::new(&address).fetch(&format!("/v1/sse?{}", query(filter)));
         assert_eq!(response.status, 400, "{filter}");
         assert!(response.text().contains(expected), "{filter}: {}", response.text());
     }
@@ -181,16 +178,15 @@ fn filters_select_events_and_invalid_filters_are_rejected() {
 #[test]
 fn head_request_has_no_side_effects() {
     let gateway = Gateway::start();
-    let head =
-        |query: &str| http::request(&gateway.address("http"), "HEAD", &format!("/v1/sse?{query}"), &[], b"");
+    let head = |query: &str| gateway.http().send_bytes(&format!("HEAD /v1/sse?{query}"), b"");
     let response = head("topic=t");
     assert_eq!((response.status, response.body.len()), (200, 0));
     assert_eq!(response.header("content-type"), Some("text/event-stream; charset=utf-8"));
     assert_eq!(response.header("cache-control"), Some("no-store, no-transform"));
-    let topics = http::request(&gateway.address("http"), "GET", "/admin/v1/topics", &[], b"");
+    let topics = gateway.admin().fetch("/topics");
     assert_eq!((topics.status, topics.text().contains("\"t\"")), (200, false), "{}", topics.text());
     assert_eq!((head("").status, head("topic=t.*&group=g").status), (400, 400));
-    let other = http::request(&gateway.address("http"), "PUT", "/v1/sse?topic=t", &[], b"");
+    let other = gateway.http().send_bytes("PUT /v1/sse?topic=t", b"");
     assert_eq!((other.status, other.header("allow")), (405, Some("GET, HEAD, OPTIONS")));
 }
 
@@ -218,7 +214,7 @@ fn fan_out_encodes_each_event_once_per_format() {
     let mut typed: Vec<Sse> = (0..50).map(|_| Sse::open(&address, "topic=t&event=type", &[])).collect();
     let before = gateway.metric("framegate_cloudevents_sse_encoded_total");
     for n in 0..20 {
-        publish(&gateway, "t", &n.to_string(), &json!(n));
+        gateway.http().publish("t", &example(&n.to_string(), &json!(n)));
     }
     for sse in plain.iter_mut().chain(&mut typed) {
         for n in 0..20 {

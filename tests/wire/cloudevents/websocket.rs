@@ -5,7 +5,7 @@ use std::net::TcpStream;
 
 use harness::messagex::MessageX;
 use harness::websocket::Ws;
-use harness::{Gateway, Options, http};
+use harness::{Gateway, Options};
 use serde_json::{Value, json};
 
 fn event(id: &str, data: &Value) -> Value {
@@ -104,10 +104,7 @@ fn filtered_events_consume_no_credit() {
 fn supports_every_start_position_and_reports_lost_cursors() {
     let gateway = Gateway::start();
     for n in 0..4 {
-        assert_eq!(
-            http::publish(&gateway.address("http"), "t", &event(&n.to_string(), &json!(n))).status,
-            202
-        );
+        gateway.http().publish("t", &event(&n.to_string(), &json!(n)));
     }
     let mut client = connect(&gateway);
     let mut start = |sub: &str, from: Value| {

@@ -17,18 +17,9 @@ impl<'a> Client<'a> {
         Self { gateway, messagex, bunqueue: Bunqueue::connect(&gateway.address("bunqueue")) }
     }
 
-    /// Sends `METHOD /path` as the administrator and returns the response with its body unread.
-    pub(crate) fn open(&self, listener: &str, request: &str, body: &Value) -> http::Stream {
-        self.open_as("Bearer compat", listener, request, body)
-    }
-
-    fn open_as(&self, authorization: &str, listener: &str, request: &str, body: &Value) -> http::Stream {
-        let (method, path) = request.split_once(' ').expect("a method and a path");
-        let is_event = body.get("specversion").is_some();
-        let content_type = if is_event { "application/cloudevents+json" } else { "application/json" };
-        let headers = [("Authorization", authorization), ("Content-Type", content_type)];
-        let body = if body.is_null() { String::new() } else { body.to_string() };
-        http::open(&self.gateway.address(listener), method, path, &headers, body.as_bytes()).expect(request)
+    /// Returns a client of an HTTP listener that is logged in as the administrator.
+    pub(crate) fn http(&self, listener: &str) -> http::Client {
+        self.gateway.http_on(listener).token("compat").labelling_events()
     }
 
     /// Sends a MessageX command, bunqueue command or HTTP request, and returns the reply as JSON.
@@ -37,7 +28,7 @@ impl<'a> Client<'a> {
         match listener {
             "messagex" => self.messagex.call(request, fields).unwrap_or_else(|error| json!(error.message)),
             "bunqueue" => to_json(&self.bunqueue.try_call(request, to_msgpack(&fields)).expect(request)),
-            _ => self.open(listener, request, body).finish().expect(request).json(),
+            _ => self.http(listener).send(request, body).json(),
         }
     }
 
@@ -50,7 +41,9 @@ impl<'a> Client<'a> {
             return json!({"success": reply.is_ok()});
         }
         match check["authorization"].as_str() {
-            Some(login) => json!({"status": self.open_as(login, listener, request, body).status}),
+            Some(login) => {
+                json!({"status": self.http(listener).authorization(login).open(request, body).status})
+            }
             None => self.call(listener, request, body),
         }
     }

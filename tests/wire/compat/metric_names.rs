@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use harness::{Gateway, http};
+use harness::Gateway;
 
 use super::recordings::Release;
 
@@ -28,7 +28,7 @@ pub(crate) fn assert_metrics(release: Release, list: &str, gateway: &Gateway) {
         let [listener, path, kind, name, ref labels @ ..] = words[..] else {
             panic!("invalid line {line:?}")
         };
-        let fetch = || http::request(&gateway.address(listener), "GET", path, &[], b"").text();
+        let fetch = || gateway.http_on(listener).fetch(path).text();
         // Process metrics are read from /proc.
         let is_expected = cfg!(target_os = "linux") || !name.starts_with("framegate_process_");
         if is_expected && !has_metric(pages.entry(path).or_insert_with(fetch), kind, name, labels) {

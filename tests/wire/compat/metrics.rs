@@ -1,7 +1,7 @@
 //! Every released metric is still exported, with the same type and at least the same labels.
 
 use harness::peers::mqtt::{message, v5};
-use harness::{Gateway, http, wait_until};
+use harness::{Gateway, wait_until};
 use serde_json::{Value, json};
 use tokio::net::TcpSocket;
 
@@ -25,7 +25,7 @@ fn released_metrics_keep_their_names_types_and_labels(release: Release) {
         client.call("http", "PUT /admin/v1/schemas/s", &json!({"pattern": "checked", "schema": {}}));
         client.call("http", "POST /admin/v1/routes", &json!({"from": "queue:a", "to": "queue:b"}));
         wait_until("the route's metrics", || {
-            let page = http::request(&gateway.address("http"), "GET", "/metrics", &[], b"").text();
+            let page = gateway.http().fetch("/metrics").text();
             page.contains("framegate_route_blocked{").then_some(())
         });
     }

@@ -17,7 +17,7 @@ fn stored_arguments_policy_matches_and_restrictions_keep_their_meaning() {
     let gateway = gateway.kill_and_restart();
 
     let (address, login) = (gateway.address("amqp-http"), [("Authorization", "Bearer compat")]);
-    let queue = http::request(&address, "GET", "/api/queues/%2F/orders.dlq", &login, b"").json();
+    let queue = http::Client::new(&address).headers(&login).fetch("/api/queues/%2F/orders.dlq").json();
     assert_eq!(queue["arguments"], json!({"x-queue-mode": "lazy", "owner": "billing"}), "{queue}");
     assert_eq!(queue["policy"], "dlq", "{queue}");
 
@@ -27,7 +27,7 @@ fn stored_arguments_policy_matches_and_restrictions_keep_their_meaning() {
     for (queue, is_delivered) in [("open", true), ("secret", false)] {
         let event =
             json!({"specversion": "1.0", "id": queue, "source": "/", "type": "t", "emcorrelationid": "1"});
-        assert_eq!(http::publish(&gateway.address("http"), queue, &event).status, 202);
+        gateway.http().publish(queue, &event);
         assert_eq!(amqp.get(queue).is_some(), is_delivered, "{queue}");
     }
 

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use harness::gateway::run;
-use harness::{Gateway, Options, http, wait_until};
+use harness::{Gateway, Options, wait_until};
 use serde_json::json;
 
 use super::client::Client;
@@ -34,7 +34,7 @@ fn released_data_survives_a_new_snapshot_and_a_restart(release: Release) {
         Client::connect(&gateway).call("http", &request, &json!({}));
     }
     wait_until("a snapshot of each shard", || {
-        let page = http::request(&gateway.address("http"), "GET", "/metrics", &[], b"").text();
+        let page = gateway.http().fetch("/metrics").text();
         let counts: Vec<_> =
             page.lines().filter(|line| line.starts_with("framegate_snapshots_total")).collect();
         (!counts.is_empty() && counts.iter().all(|line| !line.ends_with(" 0"))).then_some(())
@@ -68,5 +68,5 @@ fn assert_login_is_required(release: Release) {
     let (without_credentials, _) = config.split_once("[auth]").expect("an auth section");
     let gateway =
         open_directory(Options::default().config(without_credentials), |data| unpack(release, data));
-    assert_eq!(http::request(&gateway.address("http"), "GET", "/admin/v1/whoami", &[], b"").status, 401);
+    assert_eq!(gateway.admin().fetch("/whoami").status, 401);
 }

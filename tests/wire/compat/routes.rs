@@ -25,7 +25,7 @@ fn assert_routes(release: Release, list: &str, gateway: &Gateway) {
         let words: Vec<_> = line.splitn(5, ' ').collect();
         let [listener, method, path, expected, ..] = words[..] else { panic!("invalid line {line:?}") };
         let body = words.get(4).map_or_else(|| body_for(method, path), |body| body.parse().expect(line));
-        let send = |path: &str| client.open(listener, &format!("{method} {path}"), &body);
+        let send = |path: &str| client.http(listener).open(&format!("{method} {path}"), &body);
         let error = |path: &str| send(path).finish().expect(line).text().replace(path, "");
         let status = send(path).status;
         if status.to_string() != expected {

@@ -86,7 +86,7 @@ pub(super) const CONSUMERS: &[Consumer] = &[
 
 fn a2a(login: Login<'_>, name: &str, _: Source) -> Result<Receive, Refusal> {
     let request = json!({"jsonrpc": "2.0", "id": 1, "method": "SubscribeToTask", "params": {"id": name}});
-    let mut stream = Sse::of(login.http("http").open(&format!("POST /a2a/topics/{name}"), &request)?);
+    let mut stream = Sse::of(login.http("http").try_open(&format!("POST /a2a/topics/{name}"), &request)?);
     // An error is a JSON body, which contains no event.
     let first = stream.try_next().expect("a response");
     accepted_if(first.as_ref().is_some_and(|event| event.json().get("result").is_some()), first)?;
@@ -137,7 +137,7 @@ fn poll(login: Login<'_>, name: &str, source: Source) -> Result<Receive, Refusal
         _ => format!("GET /v1/queues/{name}/events?max=1"),
     };
     let client = login.http("http");
-    let mut first = Some(client.call(&route, &Value::Null)?);
+    let mut first = Some(client.try_ok(&route, &Value::Null)?);
     Ok(Box::new(move |ids| {
         let batch = first.take().unwrap_or_else(|| client.ok(&route, &Value::Null));
         if let Some(event) = batch.get(0) {
@@ -155,7 +155,7 @@ fn sse(login: Login<'_>, name: &str, source: Source) -> Result<Receive, Refusal>
         History => format!("topic={name}&from=earliest"),
     };
     let client = login.http("http");
-    let mut stream = Sse::of(client.open(&format!("GET /v1/sse?{query}"), &Value::Null)?);
+    let mut stream = Sse::of(client.try_open(&format!("GET /v1/sse?{query}"), &Value::Null)?);
     Ok(Box::new(move |ids| {
         let event = stream.next_event();
         ids.push(Id::of_delivery(&event.data));

@@ -73,7 +73,7 @@ fn exchange(place: &Place) -> &'static str {
 fn a2a(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> {
     let params = text_message(&id.0.to_string(), &id.body());
     let request = json!({"jsonrpc": "2.0", "id": 1, "method": "SendMessage", "params": params});
-    let reply = login.http("http").call(&format!("POST /a2a/topics/{}", place.name), &request)?;
+    let reply = login.http("http").try_ok(&format!("POST /a2a/topics/{}", place.name), &request)?;
     accepted_if(reply.get("result").is_some(), reply)
 }
 
@@ -98,7 +98,7 @@ fn amqp_transaction(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refus
 
 fn bunqueue_http(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> {
     let route = format!("POST /queues/{}/jobs", place.name);
-    let reply = login.http("bunqueue-http").call(&route, &json!({"data": id.body()}))?;
+    let reply = login.http("bunqueue-http").try_ok(&route, &json!({"data": id.body()}))?;
     accepted_if(reply["ok"] == true, reply)
 }
 
@@ -110,7 +110,7 @@ fn bunqueue_tcp(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> 
 
 fn cloudevents_http(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> {
     let collection = if place.is_topic() { "topics" } else { "queues" };
-    login.http("http").call(&format!("POST /v1/{collection}/{}/events", place.name), &event(id)).map(drop)
+    login.http("http").try_ok(&format!("POST /v1/{collection}/{}/events", place.name), &event(id)).map(drop)
 }
 
 fn cloudevents_websocket(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> {
@@ -120,7 +120,7 @@ fn cloudevents_websocket(login: Login<'_>, place: &Place, id: Id) -> Result<(), 
 
 fn eventmesh_http(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> {
     let route = format!("POST /events/publish?topic={}", place.name);
-    login.http("eventmesh-http").call(&route, &event(id)).map(drop)
+    login.http("eventmesh-http").try_ok(&route, &event(id)).map(drop)
 }
 
 fn eventmesh_tcp(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> {

@@ -69,8 +69,8 @@ pub(crate) struct Login<'a> {
 }
 
 impl Login<'_> {
-    pub(crate) fn http(&self, listener: &str) -> Http {
-        Http { address: self.gateway.address(listener), authorization: format!("Bearer {}", self.user) }
+    pub(crate) fn http(&self, listener: &str) -> http::Client {
+        self.gateway.http_on(listener).token(self.user).labelling_events()
     }
 
     pub(crate) fn amqp(&self) -> Amqp {
@@ -130,37 +130,6 @@ impl Login<'_> {
     }
 }
 
-/// An HTTP client of one listener. A route is `METHOD /path`, and a null body is not sent.
-pub(crate) struct Http {
-    address: String,
-    authorization: String,
-}
-
-impl Http {
-    /// Returns a successful response whose body is still unread.
-    pub(super) fn open(&self, route: &str, body: &Value) -> Result<http::Stream, Refusal> {
-        let (method, path) = route.split_once(' ').expect("a method and a path");
-        let is_event = body.get("specversion").is_some();
-        let media_type = if is_event { "application/cloudevents+json" } else { "application/json" };
-        let headers = [("Authorization", self.authorization.as_str()), ("Content-Type", media_type)];
-        let text = if body.is_null() { String::new() } else { body.to_string() };
-        let stream = http::open(&self.address, method, path, &headers, text.as_bytes()).expect(route);
-        match stream.status {
-            ..300 => Ok(stream),
-            status => Err(format!("{route}: {status} {}", stream.finish().expect(route).text())),
-        }
-    }
-
-    pub(crate) fn call(&self, route: &str, body: &Value) -> Result<Value, Refusal> {
-        let response = self.open(route, body)?.finish().expect(route);
-        Ok(if response.body.is_empty() { Value::Null } else { response.json() })
-    }
-
-    pub(crate) fn ok(&self, route: &str, body: &Value) -> Value {
-        self.call(route, body).unwrap_or_else(|refusal| panic!("{refusal}"))
-    }
-}
-
 pub(crate) struct Server {
     /// It is absent only during a restart.
     gateway: Option<Gateway>,
@@ -212,18 +181,8 @@ impl Server {
         Login { gateway: self.gateway(), user }
     }
 
-    /// Calls the admin API. The path of `route` is relative to `/admin/v1`.
-    pub(crate) fn try_admin(&self, route: &str, body: &Value) -> Result<Value, Refusal> {
-        self.login(ROOT).http("http").call(&route.replacen(' ', " /admin/v1", 1), body)
-    }
-
-    pub(crate) fn admin(&self, route: &str, body: Value) -> Value {
-        self.try_admin(route, &body).unwrap_or_else(|refusal| panic!("{refusal}"))
-    }
-
-    /// Calls RabbitMQ's management API.
-    pub(super) fn rabbitmq(&self, route: &str, body: Value) {
-        self.login(ROOT).http("amqp-http").ok(route, &body);
+    pub(crate) fn admin(&self) -> http::Client {
+        self.login(ROOT).http("http").admin()
     }
 
     /// Reads the messages of a queue or topic without consuming them.
@@ -232,7 +191,7 @@ impl Server {
         let (mut ids, mut after) = (Vec::new(), String::new());
         loop {
             let route = format!("GET /{collection}/{}/messages?max=1000&data_max=32{after}", place.name);
-            let page = self.admin(&route, Value::Null);
+            let page = self.admin().ok(&route, &Value::Null);
             for message in page["messages"].as_array().expect("messages") {
                 let decoded = STANDARD.decode(message["data_base64"].as_str().unwrap_or_default());
                 let binary = String::from_utf8_lossy(&decoded.expect("base64")).into_owned();
@@ -247,7 +206,7 @@ impl Server {
 
     /// Returns how many events a topic's group has not settled.
     pub(super) fn lag(&self, topic: &str) -> usize {
-        let group = self.admin(&format!("GET /topics/{topic}/groups/{GROUP}"), Value::Null);
+        let group = self.admin().get(&format!("/topics/{topic}/groups/{GROUP}"));
         group["lag"].as_u64().expect("a lag") as usize
     }
 

@@ -118,7 +118,7 @@ impl World {
     /// Declares a queue or topic with further members of the admin API's request.
     pub(super) fn declare(&mut self, place: &Place, mut settings: Value) {
         settings["name"] = place.name.as_str().into();
-        self.server.admin(if place.is_topic() { "POST /topics" } else { "POST /queues" }, settings);
+        self.server.admin().ok(if place.is_topic() { "POST /topics" } else { "POST /queues" }, &settings);
         self.ledger.create(place);
     }
 
@@ -145,7 +145,7 @@ impl World {
             self.drain(place);
         }
         let collection = if place.is_topic() { "topics" } else { "queues" };
-        self.server.admin(&format!("DELETE /{collection}/{}", place.name), Value::Null);
+        self.server.admin().delete(&format!("/{collection}/{}", place.name));
         self.ledger.delete(place);
     }
 
@@ -225,19 +225,19 @@ impl World {
         let route =
             format!("GET /consumers?{}={}", if place.is_queue() { "queue" } else { "topic" }, place.name);
         wait_until(&format!("the consumers of {place} to leave"), || {
-            (self.server.admin(&route, Value::Null)["total"] == 0).then_some(())
+            (self.server.admin().ok(&route, &Value::Null)["total"] == 0).then_some(())
         });
     }
 
     pub(super) fn try_add_route(&mut self, from: &Place, to: &Place) -> Result<Value, Refusal> {
         let route = json!({"name": route_name(from, to), "from": from.to_string(), "to": to.to_string()});
-        self.server.try_admin("POST /routes", &route)
+        self.server.admin().try_ok("POST /routes", &route)
     }
 
     /// Adds a route or a binding.
     pub(super) fn link(&mut self, from: &Place, to: &Place, via: Via) {
         match via {
-            Via::Binding => self.server.admin("POST /bindings", binding(from, to)),
+            Via::Binding => self.server.admin().post("/bindings", binding(from, to)),
             _ => self.try_add_route(from, to).unwrap_or_else(|refusal| panic!("{refusal}")),
         };
         self.ledger.link(from, to, via);
@@ -247,12 +247,12 @@ impl World {
     pub(super) fn unlink(&mut self, from: &Place, to: &Place, via: Via) {
         self.audit_all();
         if via == Via::Binding {
-            self.server.admin("DELETE /bindings", binding(from, to));
+            self.server.admin().ok("DELETE /bindings", &binding(from, to));
         } else {
             let name = route_name(from, to);
-            self.server.admin(&format!("DELETE /routes/{name}"), Value::Null);
+            self.server.admin().delete(&format!("/routes/{name}"));
             wait_until("the route to end", || {
-                let routes = self.server.admin("GET /routes", Value::Null);
+                let routes = self.server.admin().get("/routes");
                 routes["routes"].as_array()?.iter().all(|route| route["name"] != name).then_some(())
             });
             self.wait_for_no_consumer(from);
@@ -264,7 +264,7 @@ impl World {
     pub(super) fn try_move(&mut self, from: &Place, to: &Place, count: usize) -> Result<(), Refusal> {
         self.audit_all();
         let route = format!("POST /queues/{}/move", from.name);
-        let reply = self.server.try_admin(&route, &json!({"target": to.name, "count": count}))?;
+        let reply = self.server.admin().try_ok(&route, &json!({"target": to.name, "count": count}))?;
         let moved = reply["moved"].as_u64().expect("a count") as usize;
         let expected = count.min(self.ledger.contents(from).len());
         self.ledger.transfer(from, to, moved);
@@ -275,7 +275,7 @@ impl World {
     pub(super) fn renew(&mut self, topic: &Place) {
         self.audit_all();
         self.drain(&Place::new(Kind::Group, &topic.name));
-        self.server.admin(&format!("DELETE /topics/{}", topic.name), Value::Null);
+        self.server.admin().delete(&format!("/topics/{}", topic.name));
         self.declare(topic, json!({}));
         self.declare_group(topic);
     }

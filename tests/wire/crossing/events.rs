@@ -37,6 +37,10 @@ const PREFER_JSON: &str = "[conversion]\nprefer_json = true\n";
 /// Returns the next event of a consumer.
 type Consumer<'a> = Box<dyn FnMut() -> Value + 'a>;
 
+fn listener_of(path: &str) -> &'static str {
+    if path.contains("/v1/") { "http" } else { "eventmesh-http" }
+}
+
 struct Server(Gateway);
 
 impl Server {
@@ -46,28 +50,16 @@ impl Server {
 
     /// Returns the address of the listener that serves `path`.
     fn address(&self, path: &str) -> String {
-        self.0.address(if path.contains("/v1/") { "http" } else { "eventmesh-http" })
-    }
-
-    fn get(&self, path: &str) -> Value {
-        http::request(&self.address(path), "GET", path, &[], b"").json()
-    }
-
-    fn post(&self, path: &str, headers: &[(&str, &str)], body: impl AsRef<[u8]>) -> Response {
-        http::request(&self.address(path), "POST", path, headers, body.as_ref())
-    }
-
-    fn post_ok(&self, path: &str, content_type: (&str, &str), body: &Value) -> Value {
-        let response = self.post(path, &[content_type], body.to_string());
-        assert!(response.status < 300, "{path}: {}", response.text());
-        response.json()
+        self.0.address(listener_of(path))
     }
 
     /// Sends a request with the data `{"a":1}` in the background.
     fn request(&self, path: &str) -> JoinHandle<Response> {
         let (address, path) = (self.address(path), path.to_owned());
         thread::spawn(move || {
-            http::request(&address, "POST", &path, &[EVENT], event(&path).to_string().as_bytes())
+            http::Client::new(&address)
+                .headers(&[EVENT])
+                .send_text(&format!("POST {path}"), &event(&path).to_string())
         })
     }
 
@@ -117,14 +109,14 @@ impl Server {
         let receiver = Receiver::start();
         let spec =
             json!({"config": {"topic": "t.eu"}, "sink": receiver.url(), "mode": mode, "accept": accept});
-        self.post_ok("/v1/subscriptions", JSON, &spec);
+        self.0.http().headers(&[JSON]).ok("POST /v1/subscriptions", &spec);
         receiver
     }
 
     fn mesh_webhook(&self, accept: &str) -> Receiver {
         let receiver = Receiver::start();
         let spec = json!({"url": receiver.url(), "consumerGroup": "g", "topics": ["t.eu"], "accept": accept});
-        self.post_ok("/eventmesh/subscribe", JSON, &spec);
+        self.0.http_on("eventmesh-http").headers(&[JSON]).ok("POST /eventmesh/subscribe", &spec);
         receiver
     }
 
@@ -150,7 +142,9 @@ impl Server {
         consumers.push(Box::new(move || Ws::connect(&address).call(history.clone())["events"][0].take()));
         self.bind(accept, "amq.topic", "t.#", &[]);
         for path in [format!("queues/{accept}/events?wait=30"), "topics/t.eu/history?limit=1".to_owned()] {
-            consumers.push(Box::new(move || self.get(&format!("/v1/{path}&accept={accept}"))[0].take()));
+            consumers.push(Box::new(move || {
+                self.0.http().fetch(&format!("/v1/{path}&accept={accept}")).json()[0].take()
+            }));
         }
         let (structured, batched) = (self.webhook("structured", accept), self.webhook("batched", accept));
         consumers.push(Box::new(move || structured.post().json()));
@@ -162,11 +156,10 @@ impl Server {
     fn eventmesh_consumers(&self, accept: &str) -> Vec<Consumer<'_>> {
         let [poll, sse, ws] = ["poll", "sse", "ws"].map(|kind| {
             let client = format!("{kind}-{accept}");
-            self.post_ok(
-                "/events/subscribe",
-                JSON,
-                &json!({"clientId": client, "topic": "t.eu", "mode": "BROADCAST"}),
-            );
+            self.0
+                .http_on("eventmesh-http")
+                .headers(&[JSON])
+                .post("/events/subscribe", json!({"clientId": client, "topic": "t.eu", "mode": "BROADCAST"}));
             format!("clientId={client}&accept={accept}")
         });
         let mut stream = self.sse(&format!("/events/stream?{sse}"));
@@ -174,7 +167,11 @@ impl Server {
             Ws::try_open(&self.address("/"), &format!("/events/stream?{ws}"), "").expect("connect");
         let webhook = self.mesh_webhook(accept);
         let mut consumers: Vec<Consumer<'_>> = vec![
-            Box::new(move || self.get(&format!("/events/poll?{poll}&timeoutMs=30000"))[0]["event"].take()),
+            Box::new(move || {
+                self.0.http_on("eventmesh-http").fetch(&format!("/events/poll?{poll}&timeoutMs=30000")).json()
+                    [0]["event"]
+                    .take()
+            }),
             Box::new(move || {
                 let event = stream.next_event();
                 assert!(!event.data.contains('\n'), "the SDKs expect one line");
@@ -230,7 +227,7 @@ fn invalid_accept_is_rejected_with_its_value() {
     for path in
         ["/v1/sse?topic=t&", "/v1/topics/t/history?", "/v1/queues/q/events?", "/events/poll?clientId=c&"]
     {
-        let response = http::request(&server.address(path), "GET", &format!("{path}accept=xml"), &[], b"");
+        let response = server.0.http_on(listener_of(path)).fetch(&format!("{path}accept=xml"));
         assert!(response.status == 400 && response.text().contains("xml"), "{path}: {}", response.text());
     }
 }
@@ -280,13 +277,16 @@ fn structured_amqp_event_is_unwrapped_before_filters() {
         .map(|group| server.sse(&format!("/v1/sse?topic=t.eu&event=type&filter={filter}{group}")));
     let multicast =
         json!({"clientId": "m", "topic": "t.eu", "mode": "MULTICAST", "filter": {"type": "order.paid"}});
-    server.post_ok("/events/subscribe", JSON, &multicast);
+    server.0.http_on("eventmesh-http").headers(&[JSON]).ok("POST /events/subscribe", &multicast);
     server.publish(args().short(CONTENT_TYPE).text(EVENT.1), event("e1").to_string().as_bytes());
     assert_all_receive(consumers, &event("e1"));
     for mut stream in filtered {
         assert_eq!(stream.next_event().name, "order.paid");
     }
-    assert_members(&server.get("/events/poll?clientId=m&timeoutMs=30000")[0]["event"], &event("e1"));
+    assert_members(
+        &server.0.http_on("eventmesh-http").fetch("/events/poll?clientId=m&timeoutMs=30000").json()[0]["event"],
+        &event("e1"),
+    );
 }
 
 #[test]
@@ -314,7 +314,15 @@ fn compressed_data_is_decoded_over_http_and_otherwise_labelled() {
     let request = webhook.post();
     assert_eq!((request.header("content-encoding"), request.body.as_slice()), ("gzip", GZIP));
     for path in ["/v1/topics/t.eu/events", "/eventmesh/publish/t.eu"] {
-        assert!(server.post(path, &[JSON, ("Content-Encoding", "gzip")], GZIP).status < 300);
+        assert!(
+            server
+                .0
+                .http_on(listener_of(path))
+                .headers(&[JSON, ("Content-Encoding", "gzip")])
+                .send_bytes(&format!("POST {path}"), GZIP)
+                .status
+                < 300
+        );
         assert_members(&stream.next_event().json(), &json!({"contentencoding": null, "data": {"a": 1}}));
     }
 }
@@ -325,16 +333,16 @@ fn prefer_json_detects_untyped_bodies_and_rejects_invalid_json() {
     let mut stream = server.sse("/v1/sse?topic=t");
     let form = ("Content-Type", "application/x-www-form-urlencoded");
     for (headers, body) in [(&[form][..], "[1]"), (&[], "[1]"), (&[JSON], "\u{feff}[1]")] {
-        assert_eq!(server.post("/v1/topics/t/events", headers, body).status, 202);
+        assert_eq!(server.0.http().headers(headers).publish_bytes("t", body.as_bytes()).status, 202);
         assert_eq!(stream.next_event().json()["data"], json!([1]));
     }
     assert_members(
-        &server.post("/v1/topics/t/events", &[JSON], "[1,]").json(),
+        &server.0.http().headers(&[JSON]).publish_bytes("t", b"[1,]").json(),
         &json!({"status": 400, "code": "invalid_json"}),
     );
     server.mesh("g", "json").publish(&mesh_message("t", "hello"));
     assert_eq!(stream.next_event().json()["data"], "hello");
-    assert_eq!(Server::start("").post("/v1/topics/t/events", &[JSON], "[1,]").status, 202);
+    assert_eq!(Server::start("").0.http().headers(&[JSON]).publish_bytes("t", b"[1,]").status, 202);
 }
 
 #[test]
@@ -345,7 +353,15 @@ fn request_trace_context_applies_to_events_without_their_own() {
         let mut batch = json!([event("1"), event("2")]);
         batch[1]["traceparent"] = "own".into();
         let headers = [BATCH, ("traceparent", TRACE), ("tracestate", "a=1"), ("baggage", "b=2")];
-        assert_eq!(server.post(path, &headers, batch.to_string()).status, 202);
+        assert_eq!(
+            server
+                .0
+                .http_on(listener_of(path))
+                .headers(&headers)
+                .send_text(&format!("POST {path}"), &batch.to_string())
+                .status,
+            202
+        );
         assert_members(
             &stream.next_event().json(),
             &json!({"traceparent": TRACE, "tracestate": "a=1", "baggage": "b=2"}),
@@ -360,35 +376,41 @@ fn request_trace_context_applies_to_events_without_their_own() {
 #[test]
 fn cursor_parameter_ignores_case_and_paths_may_end_in_a_slash() {
     let server = Server::start("");
-    let first = server.post_ok("/v1/topics/t/events/", EVENT, &event("1"));
-    server.post_ok("/v1/topics/t/events", EVENT, &event("2"));
+    let first = server.0.http().headers(&[EVENT]).post("/v1/topics/t/events/", event("1"));
+    server.0.http().headers(&[EVENT]).post("/v1/topics/t/events", event("2"));
     let mut stream =
         server.sse(&format!("/v1/sse?topic=t&Last-Event-ID={}", first["cursor"].as_str().unwrap()));
     assert_eq!(stream.next_event().json()["id"], "2");
-    assert_members(&server.get("/v1/nope"), &json!({"status": 404, "retryable": false}));
+    assert_members(&server.0.http().fetch("/v1/nope").json(), &json!({"status": 404, "retryable": false}));
 }
 
 #[test]
 fn queue_publish_is_durable_deduplicated_and_creates_nothing() {
     let server = Server::start("");
     for path in ["/v1/queues/q/events", "/v1/queues/q/request", "/v1/exchanges/q/events"] {
-        assert_members(&server.post(path, &[], "x").json(), &json!({"status": 404, "code": "not_found"}));
+        assert_members(
+            &server.0.http_on(listener_of(path)).send_bytes(&format!("POST {path}"), b"x").json(),
+            &json!({"status": 404, "code": "not_found"}),
+        );
     }
     server.amqp().declare("q");
     for (path, duplicate) in [("topics", false), ("queues", false), ("queues", true)] {
         assert_eq!(
-            server.post_ok(&format!("/v1/{path}/q/events"), EVENT, &event("1"))["duplicate"],
+            server.0.http().headers(&[EVENT]).post(&format!("/v1/{path}/q/events"), event("1"))["duplicate"],
             duplicate
         );
     }
-    assert_eq!(server.post_ok("/v1/queues/q/events", BATCH, &json!([event("2"), event("3")]))["accepted"], 2);
+    assert_eq!(
+        server.0.http().headers(&[BATCH]).post("/v1/queues/q/events", json!([event("2"), event("3")]))["accepted"],
+        2
+    );
     let server = Server(server.0.kill_and_restart());
-    let events = server.get("/v1/queues/q/events");
+    let events = server.0.http().fetch("/v1/queues/q/events").json();
     assert_eq!(
         events.as_array().unwrap().iter().map(|event| &event["id"]).collect::<Vec<_>>(),
         ["1", "2", "3"]
     );
-    assert_eq!(server.get("/v1/topics/q/history").as_array().unwrap().len(), 1);
+    assert_eq!(server.0.http().fetch("/v1/topics/q/history").json().as_array().unwrap().len(), 1);
 }
 
 #[test]
@@ -398,28 +420,56 @@ fn exchange_publish_routes_by_key_and_headers() {
     server.bind("q", "amq.headers", "", &[("Order-Kind", Field::Text("a,€"))]);
     server.bind("q", "amq.headers", "", &[("tier", Field::Text("gold"))]);
     let unroutable = json!({"status": 422, "code": "unroutable", "retryable": false});
-    assert_members(&server.post("/v1/exchanges/amq.direct/events?key=b", &[], "x").json(), &unroutable);
+    assert_members(
+        &server.0.http().send_bytes("POST /v1/exchanges/amq.direct/events?key=b", b"x").json(),
+        &unroutable,
+    );
     let path = "/v1/exchanges/amq.headers/events";
     let mut batch = json!([event("1"), event("2")]);
     batch[0]["tier"] = "gold".into();
-    assert_members(&server.post(path, &[BATCH], batch.to_string()).json(), &unroutable);
-    assert_eq!(server.get("/v1/queues/q/events"), json!([]));
+    assert_members(
+        &server
+            .0
+            .http_on(listener_of(path))
+            .headers(&[BATCH])
+            .send_text(&format!("POST {path}"), &batch.to_string())
+            .json(),
+        &unroutable,
+    );
+    assert_eq!(server.0.http().fetch("/v1/queues/q/events").json(), json!([]));
 
-    let partial = server.post(path, &[BATCH, ("Prefer", "return=representation")], batch.to_string()).json();
+    let partial = server
+        .0
+        .http_on(listener_of(path))
+        .headers(&[BATCH, ("Prefer", "return=representation")])
+        .send_text(&format!("POST {path}"), &batch.to_string())
+        .json();
     assert_members(&partial["rejected"][0], &json!({"index": 1, "code": "unroutable"}));
-    assert_eq!(server.post(path, &[("Framegate-Header", "Order-Kind=a%2C%E2%82%AC, n=1")], "x").status, 202);
-    server.post_ok("/v1/exchanges/amq.direct/events?key=a+b", EVENT, &event("3"));
-    let events = server.get("/v1/queues/q/events");
+    assert_eq!(
+        server
+            .0
+            .http_on(listener_of(path))
+            .header("Framegate-Header", "Order-Kind=a%2C%E2%82%AC, n=1")
+            .send_bytes(&format!("POST {path}"), b"x")
+            .status,
+        202
+    );
+    server.0.http().headers(&[EVENT]).post("/v1/exchanges/amq.direct/events?key=a+b", event("3"));
+    let events = server.0.http().fetch("/v1/queues/q/events").json();
     assert_eq!(events[0]["id"], "1");
     assert_members(&events[1], &json!({"orderkind": "a,€", "n": "1"}));
     assert_members(&events[2], &json!({"id": "3", "framegatetopic": "a b"}));
 
     for item in ["novalue", "=1", "id=1", "~amqp=1", "emorigin=1"] {
-        let response = server.post(path, &[("Framegate-Header", item)], "x");
+        let response = server
+            .0
+            .http_on(listener_of(path))
+            .header("Framegate-Header", item)
+            .send_bytes(&format!("POST {path}"), b"x");
         assert!(response.status == 400 && response.text().contains(item), "{}", response.text());
     }
     let mut stream = server.sse("/v1/sse?topic=live.*");
-    server.post_ok("/v1/exchanges/amq.topic/events?key=live.a", EVENT, &event("4"));
+    server.0.http().headers(&[EVENT]).post("/v1/exchanges/amq.topic/events?key=live.a", event("4"));
     assert_eq!(stream.next_event().json()["id"], "4");
 }
 
@@ -484,7 +534,10 @@ fn eventmesh_replies_reach_callers_with_equal_or_no_correlation_ids() {
     for (queue, request) in calls.iter().rev() {
         responder.try_send("RESPONSE_TO_SERVER", "1", request).unwrap();
         let expected = json!({"data": queue, "emcorrelationid": request["emcorrelationid"]});
-        assert_members(&server.get(&format!("/v1/queues/{queue}/events?wait=20"))[0], &expected);
+        assert_members(
+            &server.0.http().fetch(&format!("/v1/queues/{queue}/events?wait=20")).json()[0],
+            &expected,
+        );
     }
 }
 
@@ -500,9 +553,17 @@ fn sse_subscriber_and_eventmesh_webhook_answer_an_amqp_caller() {
     server.publish(args().short(CORRELATION_ID | REPLY_TO).text("c1").text(&queue), b"ping");
 
     let path = format!("/v1/topics/{}/events", stream.next_event().json()["replyto"].as_str().unwrap());
-    assert_eq!(server.post(&path, &[("ce-emcorrelationid", "c1")], "pong").status, 202);
+    assert_eq!(
+        server
+            .0
+            .http_on(listener_of(&path))
+            .header("ce-emcorrelationid", "c1")
+            .send_bytes(&format!("POST {path}"), b"pong")
+            .status,
+        202
+    );
     let reply = json!({"correlationId": webhook.post().json()["emcorrelationid"], "event": event("r")});
-    server.post_ok("/events/reply", JSON, &reply);
+    server.0.http_on("eventmesh-http").headers(&[JSON]).ok("POST /events/reply", &reply);
     for body in ["pong", r#"{"a":1}"#] {
         let (_, _, reply) = caller.delivery();
         assert_eq!(
@@ -520,7 +581,7 @@ fn mesh_message_names_the_identity_and_topic_of_an_event() {
     client.listen("t", "CLUSTERING", "ASYNC");
     let headers =
         [("Content-Type", "application/msgpack"), ("ce-subject", "17"), ("Framegate-Header", "x-a=b")];
-    let published = server.post("/v1/topics/t/events", &headers, b"\x91\x01").json();
+    let published = server.0.http().headers(&headers).publish_bytes("t", b"\x91\x01").json();
     let message = client.push().body;
     assert_members(&message, &json!({"body": "[1]", "properties": {"x-a": "b"}}));
     assert_members(

@@ -12,7 +12,6 @@ use harness::{Gateway, Options, http};
 use serde_json::json;
 
 const TRACE: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
-const JSON: (&str, &str) = ("content-type", "application/json");
 
 fn start(config: &str) -> (Gateway, Bunqueue) {
     let gateway = Gateway::start_with(Options::default().config(config));
@@ -20,20 +19,17 @@ fn start(config: &str) -> (Gateway, Bunqueue) {
     (gateway, worker)
 }
 
-fn call(gateway: &Gateway, method: &str, path: &str, body: &serde_json::Value) -> http::Response {
-    http::request(
-        &gateway.address("http"),
-        method,
-        path,
-        &[JSON, ("traceparent", TRACE)],
-        body.to_string().as_bytes(),
-    )
-}
-
 fn bind_topic(gateway: &Gateway) {
     let binding = json!({"exchange": "amq.topic", "queue": "q", "key": "orders.#"});
-    assert!(call(gateway, "POST", "/admin/v1/queues", &json!({"name": "q", "durable": true})).status < 300);
-    assert!(call(gateway, "POST", "/admin/v1/bindings", &binding).status < 300);
+    assert!(
+        gateway
+            .admin()
+            .header("traceparent", TRACE)
+            .send("POST /queues", &json!({"name": "q", "durable": true}))
+            .status
+            < 300
+    );
+    assert!(gateway.admin().header("traceparent", TRACE).send("POST /bindings", &binding).status < 300);
 }
 
 fn pull(worker: &mut Bunqueue, queue: &str) -> Value {
@@ -58,7 +54,7 @@ fn event_is_a_listed_job_with_attributes_and_progress() {
     let mut events = Sse::request(&gateway.address("bunqueue-http"), "GET", "/events/queues/q", &[], b"");
     let event = json!({"specversion": "1.0", "id": "e1", "source": "/shop", "type": "paid",
         "traceparent": TRACE, "data": {"a": 1}});
-    assert_eq!(http::publish(&gateway.address("http"), "orders.eu", &event).status, 202);
+    gateway.http().publish("orders.eu", &event);
     let listed = worker.ok("GetJobs", [("queue", "q".into()), ("state", "waiting".into())]);
     let id = listed.get("jobs").at(0).get("id").clone();
     assert_eq!(listed.get("jobs").at(0).get("data").get("a").number(), 1.0);
@@ -120,7 +116,10 @@ fn result_answers_amqp_and_http_requests() {
     }
     std::thread::scope(|scope| {
         scope.spawn(|| complete_next(&mut worker, "q", map([("n", 2.into())])));
-        let reply = call(&gateway, "POST", "/v1/topics/orders.eu/request", &json!({"a": 1}));
+        let reply = gateway
+            .http()
+            .header("traceparent", TRACE)
+            .send("POST /v1/topics/orders.eu/request", &json!({"a": 1}));
         assert_eq!((reply.status, &reply.json()["data"]), (200, &json!({"n": 2})), "{}", reply.text());
     });
 }
@@ -229,8 +228,7 @@ fn retry_dlq_honours_offset_and_limit() {
 fn longest_queue_name_and_unusual_json_survive_a_restart() {
     let (gateway, queue) = (Gateway::start(), "q".repeat(256));
     let body = br#"{"data":["\ud83d",0.9452706955539223]}"#;
-    let pushed =
-        http::request(&gateway.address("bunqueue-http"), "POST", &format!("/queues/{queue}/jobs"), &[], body);
+    let pushed = gateway.http_on("bunqueue-http").send_bytes(&format!("POST /queues/{queue}/jobs"), body);
     assert_eq!(pushed.status, 200, "{}", pushed.text());
     let gateway = gateway.kill_and_restart();
     let job = pull(&mut Bunqueue::connect(&gateway.address("bunqueue")), &queue);
@@ -241,7 +239,14 @@ fn longest_queue_name_and_unusual_json_survive_a_restart() {
 fn worker_serves_as_an_agent() {
     const QUEUE: &str = "a2a/agents/a/requests";
     let (gateway, mut worker) = start("");
-    assert_eq!(call(&gateway, "PUT", "/a2a/agents/a/card", &json!({"name": "a"})).status, 200);
+    assert_eq!(
+        gateway
+            .http()
+            .header("traceparent", TRACE)
+            .send("PUT /a2a/agents/a/card", &json!({"name": "a"}))
+            .status,
+        200
+    );
     let agent = std::thread::spawn(move || {
         let job = complete_next(&mut worker, QUEUE, map([("n", 1.into())]));
         assert_eq!(job.get("data").get("params").get("message").get("parts").at(0).get("text").text(), "hi");
@@ -274,13 +279,13 @@ fn credentials_reach_only_the_url_they_were_given_for() {
     let agent = Receiver::with(|_| Reaction::status(400));
     let register = |gateway: &Gateway, path: &str| {
         let card = json!({"name": "a", "url": format!("http://{}/{path}", agent.address())});
-        let response = call(gateway, "PUT", "/a2a/agents/a/card", &card);
+        let response = gateway.http().header("traceparent", TRACE).send("PUT /a2a/agents/a/card", &card);
         assert!(response.status == 200 && !response.text().contains(SECRET));
     };
     let sent_key = |gateway: &Gateway, id: &str| {
         let request =
             json!({"jsonrpc": "2.0", "id": 1, "method": "SendMessage", "params": text_message(id, "hi")});
-        call(gateway, "POST", "/a2a/agents/a", &request);
+        gateway.http().header("traceparent", TRACE).send("POST /a2a/agents/a", &request);
         // Registering again can repeat a request that was in flight.
         let mut posts = std::iter::repeat_with(|| agent.post());
         let mut post =
@@ -290,24 +295,34 @@ fn credentials_reach_only_the_url_they_were_given_for() {
     };
     register(&gateway, "old");
     for headers in [json!(SECRET), json!({"Host": SECRET}), json!({"x": format!("{SECRET}\n")})] {
-        let refusal = call(&gateway, "PUT", PATH, &json!({"headers": headers}));
+        let refusal = gateway
+            .http()
+            .header("traceparent", TRACE)
+            .send(&format!("PUT {PATH}"), &json!({"headers": headers}));
         assert!(refusal.status == 400 && !refusal.text().contains(SECRET), "{}", refusal.text());
     }
     let credentials = json!({"headers": {"X-API-Key": SECRET}});
-    assert_eq!(call(&gateway, "PUT", PATH, &credentials).status, 204);
+    assert_eq!(
+        gateway.http().header("traceparent", TRACE).send(&format!("PUT {PATH}"), &credentials).status,
+        204
+    );
     let gateway = gateway.kill_and_restart();
     register(&gateway, "old");
     assert_eq!(sent_key(&gateway, "1").as_deref(), Some(SECRET));
     for path in [PATH, "/a2a/agents", "/a2a/agents/a", "/a2a/agents/a/card"] {
-        assert!(
-            !http::request(&gateway.address("http"), "GET", path, &[], b"").text().contains(SECRET),
-            "{path}"
-        );
+        assert!(!gateway.http().fetch(path).text().contains(SECRET), "{path}");
     }
     register(&gateway, "new");
     assert_eq!(sent_key(&gateway, "2"), None);
     for (method, expected) in [("PUT", Some(SECRET)), ("DELETE", None)] {
-        assert_eq!(call(&gateway, method, PATH, &credentials).status, 204);
+        assert_eq!(
+            gateway
+                .http()
+                .header("traceparent", TRACE)
+                .send(&format!("{method} {PATH}"), &credentials)
+                .status,
+            204
+        );
         assert_eq!(sent_key(&gateway, method).as_deref(), expected);
     }
     assert!(!gateway.log().contains(SECRET));
@@ -327,7 +342,10 @@ fn topic_receives_parts_or_the_whole_request() {
         for (method, is_whole) in [("SendMessage", verbatim), ("notifications/alert", true)] {
             let params = json!({"_topic": "t", "message": message});
             let request = json!({"jsonrpc": "2.0", "id": 1, "method": method, "params": params});
-            assert!(call(&gateway, "POST", "/a2a", &request).json()["result"].is_object());
+            assert!(
+                gateway.http().header("traceparent", TRACE).send("POST /a2a", &request).json()["result"]
+                    .is_object()
+            );
             let expected = if is_whole { &request } else { &data };
             let event = events.next_event().json();
             let artifact = artifacts.next_event().json()["result"]["artifactUpdate"]["artifact"].take();
@@ -358,8 +376,22 @@ fn remote_agent_answers_an_amqp_request() {
     let (gateway, _) = start("[protocols.a2a]\nplain_http = true\nallow_addresses = [\"127.0.0.1\"]\n");
     let (remote, mut worker) = start("");
     let url = format!("http://{}/a2a/agents/a", remote.address("http"));
-    assert_eq!(call(&remote, "PUT", "/a2a/agents/a/card", &json!({"name": "a"})).status, 200);
-    assert_eq!(call(&gateway, "PUT", "/a2a/agents/a/card", &json!({"name": "a", "url": url})).status, 200);
+    assert_eq!(
+        remote
+            .http()
+            .header("traceparent", TRACE)
+            .send("PUT /a2a/agents/a/card", &json!({"name": "a"}))
+            .status,
+        200
+    );
+    assert_eq!(
+        gateway
+            .http()
+            .header("traceparent", TRACE)
+            .send("PUT /a2a/agents/a/card", &json!({"name": "a", "url": url}))
+            .status,
+        200
+    );
     let mut amqp = Amqp::connect(&gateway.address("amqp"));
     amqp.declare("replies");
     amqp.consume("replies", "c", 0);

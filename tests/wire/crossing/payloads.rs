@@ -7,7 +7,7 @@ use harness::messagex::MessageX;
 use harness::peers::amqp::{Amqp, Content, Field, args};
 use harness::peers::bound_queue;
 use harness::sse::Sse;
-use harness::{Gateway, Options, http, wait_until};
+use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
 const JSON: &str = "application/json";
@@ -218,7 +218,8 @@ fn http_bodies_are_decompressed_within_the_size_limit() {
             ("gzip", GZIP_JSON, success),
         ] {
             let headers = [("content-type", JSON), ("content-encoding", encoding)];
-            let response = http::request(&gateway.address(listener), "POST", path, &headers, body);
+            let response =
+                gateway.http_on(listener).headers(&headers).send_bytes(&format!("POST {path}"), body);
             assert_eq!(response.status, status, "{path}: {}", response.text());
             assert!(status == success || response.json()["retryable"] == false);
         }

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use harness::gateway::run;
-use harness::http::{self, Response};
+use harness::http::{self};
 use harness::peers::amqp::{Amqp, Field, args};
 use harness::sse::Sse;
 use harness::{Gateway, Options, wait_until};
@@ -20,32 +20,19 @@ fn config(routes: &[(&str, &str)]) -> Options {
     })
 }
 
-fn admin(gateway: &Gateway, method: &str, path: &str, body: &Value) -> Response {
-    let body = if body.is_null() { String::new() } else { body.to_string() };
-    http::request(&gateway.address("http"), method, &format!("/admin/v1/{path}"), &[], body.as_bytes())
-}
-
-fn get(gateway: &Gateway, path: &str) -> Value {
-    admin(gateway, "GET", path, &Value::Null).json()
-}
-
-fn delete(gateway: &Gateway, path: &str) -> u16 {
-    admin(gateway, "DELETE", path, &Value::Null).status
-}
-
-fn create(gateway: &Gateway, path: &str, body: &Value) {
-    let response = admin(gateway, "POST", path, body);
-    assert_eq!(response.status, 201, "{}", response.text());
-}
-
 fn names(gateway: &Gateway, list: &str) -> Vec<Value> {
-    get(gateway, list)[list].as_array().expect("an array").iter().map(|item| item["name"].clone()).collect()
+    gateway.admin().fetch(&format!("/{list}")).json()[list]
+        .as_array()
+        .expect("an array")
+        .iter()
+        .map(|item| item["name"].clone())
+        .collect()
 }
 
 /// Waits until the oldest route has all the members of `expected`.
 fn wait_for_route(gateway: &Gateway, expected: &Value) {
     wait_until(&format!("a route with {expected}"), || {
-        let route = get(gateway, "routes")["routes"][0].take();
+        let route = gateway.admin().fetch("/routes").json()["routes"][0].take();
         expected.as_object().expect("an object").iter().all(|(key, value)| route[key] == *value).then_some(())
     });
 }
@@ -54,28 +41,19 @@ fn event(n: u64) -> Value {
     json!({"specversion": "1.0", "id": n.to_string(), "source": "/test", "type": "number", "n": n, "data": n})
 }
 
-fn publish(gateway: &Gateway, topic: &str, numbers: Range<u64>) {
-    let body = Value::from_iter(numbers.map(event)).to_string();
-    let headers = [("Content-Type", "application/cloudevents-batch+json")];
-    let response = http::request(
-        &gateway.address("http"),
-        "POST",
-        &format!("/v1/topics/{topic}/events"),
-        &headers,
-        body.as_bytes(),
-    );
-    assert_eq!(response.status, 202, "{}", response.text());
+fn events(numbers: Range<u64>) -> Value {
+    numbers.map(event).collect()
 }
 
 /// Waits until a queue has `count` ready messages, and returns them without consuming any.
 fn messages(gateway: &Gateway, queue: &str, count: usize) -> Vec<Value> {
     wait_until(&format!("{count} messages in {queue}"), || {
-        (get(gateway, &format!("queues/{queue}"))["ready"] == count).then_some(())
+        (gateway.admin().fetch(&format!("/queues/{queue}")).json()["ready"] == count).then_some(())
     });
     let mut messages: Vec<Value> = Vec::new();
     wait_until("the last page", || {
         let after = messages.last().map(|last| format!("&after={}", last["seq"])).unwrap_or_default();
-        let mut page = get(gateway, &format!("queues/{queue}/messages?max=1000{after}"));
+        let mut page = gateway.admin().fetch(&format!("/queues/{queue}/messages?max=1000{after}")).json();
         messages.append(page["messages"].as_array_mut().expect("an array"));
         (messages.len() >= count).then_some(())
     });
@@ -97,9 +75,17 @@ fn cli(gateway: &Gateway, line: &str) -> (Option<i32>, String, String) {
 /// Starts the route `r` from the topic `t` to the queue `small`, which has room for 2 of the 5 events.
 fn blocked_route() -> Gateway {
     let gateway = Gateway::start();
-    create(&gateway, "queues", &json!({"name": "small", "length_max": 2, "overflow": "reject-publish"}));
-    create(&gateway, "routes", &json!({"name": "r", "from": "topic:t", "to": "queue:small"}));
-    publish(&gateway, "t", 0..5);
+    gateway.admin().expect(
+        201,
+        "POST /queues",
+        &json!({"name": "small", "length_max": 2, "overflow": "reject-publish"}),
+    );
+    gateway.admin().expect(
+        201,
+        "POST /routes",
+        &json!({"name": "r", "from": "topic:t", "to": "queue:small"}),
+    );
+    gateway.http().publish("t", &events(0..5));
     wait_for_route(
         &gateway,
         &json!({"state": "blocked", "error": "queue 'small' is full", "forwarded": 2, "pending": 3}),
@@ -111,15 +97,15 @@ fn blocked_route() -> Gateway {
 fn topic_route_creates_its_target_and_copies_matching_events() {
     let gateway = Gateway::start_with(config(&[("topic:orders.#", "queue:q")]).config("filter = 'n > 1'"));
     assert_eq!(names(&gateway, "queues"), ["q"]);
-    assert_eq!(get(&gateway, "bindings")["bindings"], json!([]));
-    assert_eq!(delete(&gateway, "queues/framegate.route-backlog.1"), 403);
-    publish(&gateway, "other", 8..9);
-    publish(&gateway, "orders.eu", 0..5);
+    assert_eq!(gateway.admin().fetch("/bindings").json()["bindings"], json!([]));
+    assert_eq!(gateway.admin().send("DELETE /queues/framegate.route-backlog.1", &Value::Null).status, 403);
+    gateway.http().publish("other", &events(8..9));
+    gateway.http().publish("orders.eu", &events(0..5));
 
     assert_eq!(numbers(&gateway, "q", 3), [2, 3, 4]);
     let first = &messages(&gateway, "q", 3)[0];
     assert_eq!((&first["exchange"], &first["keys"]), (&json!("amq.topic"), &json!(["orders.eu"])));
-    assert_eq!(get(&gateway, "topics/orders.eu")["events"], 5);
+    assert_eq!(gateway.admin().fetch("/topics/orders.eu").json()["events"], 5);
     wait_for_route(
         &gateway,
         &json!({"name": "topic:orders.#->queue:q", "origin": "config", "forwarded": 3, "skipped": 2, "pending": 0}),
@@ -141,16 +127,20 @@ fn stream_publish_is_forwarded_with_its_properties() {
 #[test]
 fn unmatched_queue_messages_stay_for_other_routes_and_consumers() {
     let gateway = Gateway::start();
-    create(
-        &gateway,
-        "queues",
+    gateway.admin().expect(
+        201,
+        "POST /queues",
         &json!({"name": "in", "delivery_limit": 0, "dead_letter_exchange": "amq.fanout"}),
     );
-    create(&gateway, "bindings", &json!({"exchange": "amq.topic", "queue": "in", "key": "t"}));
+    gateway.admin().expect(
+        201,
+        "POST /bindings",
+        &json!({"exchange": "amq.topic", "queue": "in", "key": "t"}),
+    );
     for (to, filter) in [("queue:a", "n % 3 = 0"), ("queue:b", "n % 3 = 1")] {
-        create(&gateway, "routes", &json!({"from": "queue:in", "to": to, "filter": filter}));
+        gateway.admin().expect(201, "POST /routes", &json!({"from": "queue:in", "to": to, "filter": filter}));
     }
-    publish(&gateway, "t", 0..300);
+    gateway.http().publish("t", &events(0..300));
     for (first, queue) in (0..).zip(["a", "b", "in"]) {
         assert_eq!(numbers(&gateway, queue, 100), Vec::from_iter((first..300).step_by(3)), "{queue}");
     }
@@ -166,21 +156,16 @@ fn job_is_forwarded_when_due_and_completes() {
     let mut events = Sse::open(&gateway.address("http"), "topic=t", &[]);
     let push = |id: &str, delay: u64| {
         let body = json!({"jobId": id, "data": {"job": id}, "delay": delay}).to_string();
-        let response = http::request(
-            &gateway.address("bunqueue-http"),
-            "POST",
-            "/queues/tasks/jobs",
-            &[],
-            body.as_bytes(),
-        );
+        let response =
+            gateway.http_on("bunqueue-http").send_bytes("POST /queues/tasks/jobs", body.as_bytes());
         assert_eq!(response.json()["ok"], true);
     };
     push("late", 3_600_000);
     push("now", 0);
     assert_eq!(events.next_event().json()["data"], json!({"job": "now"}));
-    assert_eq!(get(&gateway, "jobs/now")["state"], "completed");
-    assert_eq!(get(&gateway, "jobs/late")["state"], "delayed");
-    assert_eq!(admin(&gateway, "POST", "jobs/late/promote", &Value::Null).status, 200);
+    assert_eq!(gateway.admin().fetch("/jobs/now").json()["state"], "completed");
+    assert_eq!(gateway.admin().fetch("/jobs/late").json()["state"], "delayed");
+    assert_eq!(gateway.admin().send("POST /jobs/late/promote", &Value::Null).status, 200);
     assert_eq!(events.next_event().json()["data"], json!({"job": "late"}));
 }
 
@@ -188,15 +173,15 @@ fn job_is_forwarded_when_due_and_completes() {
 fn longest_job_queue_name_works_in_routes_and_the_admin_api() {
     let name = "q".repeat(256);
     let gateway = Gateway::start_with(config(&[("topic:t", &format!("jobs:{name}"))]));
-    publish(&gateway, "t", 0..1);
+    gateway.http().publish("t", &events(0..1));
     assert_eq!(numbers(&gateway, &name, 1), [0]);
-    assert_eq!(delete(&gateway, &format!("queues/{name}")), 200);
+    assert_eq!(gateway.admin().send(&format!("DELETE /queues/{name}"), &Value::Null).status, 200);
 }
 
 #[test]
 fn full_target_receives_everything_in_order_once_it_has_room() {
     let gateway = blocked_route();
-    create(&gateway, "routes", &json!({"from": "queue:small", "to": "queue:out"}));
+    gateway.admin().expect(201, "POST /routes", &json!({"from": "queue:small", "to": "queue:out"}));
     assert_eq!(numbers(&gateway, "out", 5), [0, 1, 2, 3, 4]);
     wait_for_route(&gateway, &json!({"state": "running", "error": null, "forwarded": 5}));
 }
@@ -205,21 +190,29 @@ fn full_target_receives_everything_in_order_once_it_has_room() {
 fn deleted_endpoints_are_created_again() {
     let gateway = Gateway::start_with(config(&[("topic:t", "queue:a"), ("queue:a", "queue:b")]));
     assert_eq!(
-        (delete(&gateway, "topics/t"), delete(&gateway, "queues/a"), delete(&gateway, "queues/b")),
+        (
+            gateway.admin().send("DELETE /topics/t", &Value::Null).status,
+            gateway.admin().send("DELETE /queues/a", &Value::Null).status,
+            gateway.admin().send("DELETE /queues/b", &Value::Null).status
+        ),
         (200, 200, 200)
     );
-    publish(&gateway, "t", 0..3);
+    gateway.http().publish("t", &events(0..3));
     assert_eq!(numbers(&gateway, "b", 3), [0, 1, 2]);
 }
 
 #[test]
 fn deleted_route_drains_its_backlog_across_a_restart() {
     let gateway = blocked_route();
-    assert_eq!(delete(&gateway, "routes/r"), 200);
+    assert_eq!(gateway.admin().send("DELETE /routes/r", &Value::Null).status, 200);
     let gateway = gateway.kill_and_restart();
-    publish(&gateway, "t", 5..6);
+    gateway.http().publish("t", &events(5..6));
     wait_for_route(&gateway, &json!({"state": "draining", "pending": 3}));
-    create(&gateway, "routes", &json!({"name": "out", "from": "queue:small", "to": "queue:out"}));
+    gateway.admin().expect(
+        201,
+        "POST /routes",
+        &json!({"name": "out", "from": "queue:small", "to": "queue:out"}),
+    );
     wait_until("the route to disappear", || (names(&gateway, "routes") == ["out"]).then_some(()));
     assert_eq!(numbers(&gateway, "out", 5), [0, 1, 2, 3, 4]);
 }
@@ -227,8 +220,8 @@ fn deleted_route_drains_its_backlog_across_a_restart() {
 #[test]
 fn forced_deletion_discards_the_backlog_and_counts_it() {
     let gateway = blocked_route();
-    assert_eq!(delete(&gateway, "routes/r?force=true"), 200);
-    assert_eq!(delete(&gateway, "routes/r"), 404);
+    assert_eq!(gateway.admin().send("DELETE /routes/r?force=true", &Value::Null).status, 200);
+    assert_eq!(gateway.admin().send("DELETE /routes/r", &Value::Null).status, 404);
     assert_eq!(gateway.metric("framegate_messages_removed_total{reason=\"queue_deleted\"}") as u64, 3);
 }
 
@@ -237,13 +230,17 @@ fn restart_keeps_added_routes_and_follows_the_configuration() {
     let options =
         config(&[("topic:t", "queue:removed"), ("topic:t", "queue:old")]).config("name = 'changed'");
     let gateway = Gateway::start_with(options);
-    create(&gateway, "routes", &json!({"name": "added", "from": "topic:t", "to": "queue:added"}));
-    assert_eq!(delete(&gateway, "routes/changed"), 409);
+    gateway.admin().expect(
+        201,
+        "POST /routes",
+        &json!({"name": "added", "from": "topic:t", "to": "queue:added"}),
+    );
+    assert_eq!(gateway.admin().send("DELETE /routes/changed", &Value::Null).status, 409);
     let gateway = gateway
         .kill_and_restart_with(config(&[("topic:t", "queue:new")]).config("name = 'changed'"))
         .restart();
     assert_eq!(names(&gateway, "routes"), ["added", "changed"]);
-    publish(&gateway, "t", 0..1);
+    gateway.http().publish("t", &events(0..1));
     for (queue, count) in [("added", 1), ("new", 1), ("old", 0), ("removed", 0)] {
         assert_eq!(messages(&gateway, queue, count).len(), count);
     }
@@ -257,69 +254,70 @@ fn kill_neither_loses_nor_duplicates_nor_reorders() {
     let routes: Vec<_> = chain.windows(2).map(|pair| (pair[0], pair[1])).collect();
     let mut gateway = Gateway::start_with(config(&routes));
     for round in 0..ROUNDS {
-        publish(&gateway, "in", round * BATCH..(round + 1) * BATCH);
+        gateway.http().publish("in", &events(round * BATCH..(round + 1) * BATCH));
         // Each round interrupts the chain at a later route.
         wait_until("forwarding to begin", || {
-            (get(&gateway, "routes")["routes"][round as usize]["forwarded"] != 0).then_some(())
+            (gateway.admin().fetch("/routes").json()["routes"][round as usize]["forwarded"] != 0)
+                .then_some(())
         });
         gateway = gateway.kill_and_restart();
     }
     // A duplicate would arrive before this event.
     let total = ROUNDS * BATCH + 1;
-    publish(&gateway, "in", total - 1..total);
+    gateway.http().publish("in", &events(total - 1..total));
     assert_eq!(numbers(&gateway, "out", total as usize), Vec::from_iter(0..total));
 }
 
 #[test]
 fn cycle_is_refused_with_its_path() {
     let gateway = Gateway::start_with(config(&[("topic:a.*", "queue:q"), ("queue:q", "topic:b")]));
-    create(
-        &gateway,
-        "bindings",
+    gateway.admin().expect(
+        201,
+        "POST /bindings",
         &json!({"exchange": "amq.topic", "to_exchange": "amq.fanout", "key": "c.#"}),
     );
-    create(&gateway, "bindings", &json!({"exchange": "amq.fanout", "queue": "q"}));
+    gateway.admin().expect(201, "POST /bindings", &json!({"exchange": "amq.fanout", "queue": "q"}));
     for (from, to, path) in [
         ("queue:x", "jobs:x", "queue:x -> jobs:x -> queue:x"),
         ("topic:#", "topic:x", "topic:# -> topic:x -> topic:#"),
         ("topic:b", "topic:a.1", "topic:b -> topic:a.1 -> topic:a.* -> queue:q -> topic:b"),
         ("topic:b", "topic:c.1", "topic:b -> topic:c.1 -> queue:q -> topic:b"),
     ] {
-        let problem = admin(&gateway, "POST", "routes", &json!({"from": from, "to": to})).json();
+        let problem = gateway.admin().send("POST /routes", &json!({"from": from, "to": to})).json();
         assert_eq!((&problem["status"], &problem["code"]), (&json!(409), &json!("cycle")));
         assert_eq!(problem["detail"], format!("the route forms a cycle: {path}"));
     }
     assert_eq!(names(&gateway, "topics"), ["b"]);
-    create(&gateway, "routes", &json!({"from": "topic:b", "to": "topic:a.1.2"}));
+    gateway.admin().expect(201, "POST /routes", &json!({"from": "topic:b", "to": "topic:a.1.2"}));
 }
 
 #[test]
 fn later_binding_blocks_the_cycle_but_not_a_restart() {
     let gateway = Gateway::start_with(config(&[("queue:q", "topic:t")]));
     let binding = json!({"exchange": "amq.topic", "queue": "q", "key": "#"});
-    create(&gateway, "bindings", &binding);
-    publish(&gateway, "other", 0..2);
+    gateway.admin().expect(201, "POST /bindings", &binding);
+    gateway.http().publish("other", &events(0..2));
     let gateway = gateway.restart();
     wait_for_route(
         &gateway,
         &json!({"error": "the route forms a cycle: queue:q -> topic:t -> queue:q", "pending": 2}),
     );
-    assert_eq!(admin(&gateway, "DELETE", "bindings", &binding).status, 200);
+    assert_eq!(gateway.admin().send("DELETE /bindings", &binding).status, 200);
     wait_for_route(&gateway, &json!({"state": "running", "forwarded": 2, "pending": 0}));
-    assert_eq!(get(&gateway, "topics/t")["events"], 2);
+    assert_eq!(gateway.admin().fetch("/topics/t").json()["events"], 2);
 }
 
 #[test]
 fn dead_letter_loop_ends_with_the_message_in_the_source() {
     let gateway = Gateway::start();
-    create(
-        &gateway,
-        "queues",
+    gateway.admin().expect(
+        201,
+        "POST /queues",
         &json!({"name": "b", "message_ttl_ms": 1, "dead_letter_exchange": "", "dead_letter_key": "a"}),
     );
-    create(&gateway, "routes", &json!({"from": "queue:a", "to": "queue:b"}));
-    create(&gateway, "routes", &json!({"from": "topic:t", "to": "queue:a"}));
-    publish(&gateway, "t", 7..8);
+    gateway.admin().expect(201, "POST /routes", &json!({"from": "queue:a", "to": "queue:b"}));
+    gateway.admin().expect(201, "POST /routes", &json!({"from": "topic:t", "to": "queue:a"}));
+    gateway.http().publish("t", &events(7..8));
     // A route stops forwarding a message once it has expired 16 times in one queue.
     wait_for_route(&gateway, &json!({"forwarded": 16, "skipped": 1}));
     assert_eq!(numbers(&gateway, "a", 1), [7]);
@@ -364,7 +362,7 @@ fn routes_and_replies_need_permissions() {
     ));
     let status = |method, path: &str, body: Value| {
         let headers = [("Authorization", "Bearer secret"), ("Content-Type", "application/cloudevents+json")];
-        http::request(&gateway.address("http"), method, path, &headers, body.to_string().as_bytes()).status
+        gateway.http().headers(&headers).send_text(&format!("{method} {path}"), &body.to_string()).status
     };
     for (from, to, expected) in [
         ("topic:out", "queue:out", 403),
@@ -407,10 +405,7 @@ fn topic_publish_reaches_every_kind_of_reply_queue() {
         let properties = args().short(CORRELATION_ID | REPLY_TO).text("call").text(queue).0;
         caller.publish(1, "", "requests", 0, &properties, b"request");
         let request = requests.next_event().json();
-        assert_eq!(
-            http::publish(&gateway.address("http"), request["replyto"].as_str().unwrap(), &reply(n)).status,
-            202
-        );
+        gateway.http().publish(request["replyto"].as_str().unwrap(), &reply(n));
         let (_, _, content) = caller.delivery();
         assert_eq!(content.text(CORRELATION_ID).as_deref(), Some("call"));
         assert_eq!(content.body, n.to_string().as_bytes());
@@ -430,13 +425,9 @@ fn http_request_passes_through_routes_and_is_answered_on_either_exchange() {
     for exchange in ["", "amq.topic"] {
         let address = gateway.address("http");
         let call = std::thread::spawn(move || {
-            http::request(
-                &address,
-                "POST",
-                "/v1/topics/service/request",
-                &[("Content-Type", "application/json")],
-                b"1",
-            )
+            http::Client::new(&address)
+                .header("Content-Type", "application/json")
+                .send_bytes("POST /v1/topics/service/request", b"1")
         });
         let (_, _, request) = service.delivery();
         let properties = args().short(CORRELATION_ID).text(&request.text(CORRELATION_ID).unwrap()).0;
@@ -448,9 +439,9 @@ fn http_request_passes_through_routes_and_is_answered_on_either_exchange() {
 #[test]
 fn late_reply_does_not_disable_a_temporary_reply_queue() {
     let gateway = Gateway::start();
-    assert_eq!(http::publish(&gateway.address("http"), "replies", &reply(1)).status, 202);
-    create(&gateway, "queues", &json!({"name": "replies", "durable": false}));
-    assert_eq!(http::publish(&gateway.address("http"), "replies", &reply(2)).status, 202);
+    gateway.http().publish("replies", &reply(1));
+    gateway.admin().expect(201, "POST /queues", &json!({"name": "replies", "durable": false}));
+    gateway.http().publish("replies", &reply(2));
     assert_eq!(numbers(&gateway, "replies", 1), [2]);
 }
 
@@ -464,23 +455,27 @@ fn replies_to_a_durable_queue_are_also_retained_and_keep_arriving() {
         amqp
     };
     declare(&gateway);
-    assert_eq!(http::publish(&gateway.address("http"), "replies", &reply(1)).status, 202);
+    gateway.http().publish("replies", &reply(1));
     let gateway = gateway.kill_and_restart();
     let mut amqp = declare(&gateway);
-    assert_eq!(http::publish(&gateway.address("http"), "replies", &reply(2)).status, 202);
+    gateway.http().publish("replies", &reply(2));
     amqp.publish(1, "", "replies", 0, &args().short(0).0, b"3");
     assert_eq!(numbers(&gateway, "replies", 3), [1, 2, 3]);
-    assert_eq!(get(&gateway, "topics/replies")["events"], 2);
+    assert_eq!(gateway.admin().fetch("/topics/replies").json()["events"], 2);
 }
 
 #[test]
 fn event_named_like_a_queue_is_not_taken_for_a_reply() {
     let gateway = Gateway::start_with(config(&[("topic:unused", "jobs:tasks")]));
     for name in ["uncorrelated", "request", "declared", "bound"] {
-        create(&gateway, "queues", &json!({"name": name}));
+        gateway.admin().expect(201, "POST /queues", &json!({"name": name}));
     }
-    create(&gateway, "topics", &json!({"name": "declared"}));
-    create(&gateway, "bindings", &json!({"exchange": "amq.topic", "queue": "bound", "key": "bound"}));
+    gateway.admin().expect(201, "POST /topics", &json!({"name": "declared"}));
+    gateway.admin().expect(
+        201,
+        "POST /bindings",
+        &json!({"exchange": "amq.topic", "queue": "bound", "key": "bound"}),
+    );
     let mut request = reply(1);
     request["replyto"] = json!("elsewhere");
     for (name, event, copies) in [
@@ -490,9 +485,9 @@ fn event_named_like_a_queue_is_not_taken_for_a_reply() {
         ("tasks", reply(1), 0),
         ("bound", reply(1), 1),
     ] {
-        assert_eq!(http::publish(&gateway.address("http"), name, &event).status, 202);
-        assert_eq!(get(&gateway, &format!("topics/{name}"))["events"], 1, "{name}");
-        assert_eq!(get(&gateway, &format!("queues/{name}"))["ready"], copies, "{name}");
+        gateway.http().publish(name, &event);
+        assert_eq!(gateway.admin().fetch(&format!("/topics/{name}")).json()["events"], 1, "{name}");
+        assert_eq!(gateway.admin().fetch(&format!("/queues/{name}")).json()["ready"], copies, "{name}");
     }
 }
 
@@ -516,8 +511,12 @@ fn cli_adds_lists_and_deletes_routes() {
 #[test]
 fn cli_publishes_to_queues_and_exchanges() {
     let gateway = Gateway::start();
-    create(&gateway, "queues", &json!({"name": "q"}));
-    create(&gateway, "bindings", &json!({"exchange": "amq.direct", "queue": "q", "key": "a&b"}));
+    gateway.admin().expect(201, "POST /queues", &json!({"name": "q"}));
+    gateway.admin().expect(
+        201,
+        "POST /bindings",
+        &json!({"exchange": "amq.direct", "queue": "q", "key": "a&b"}),
+    );
     for line in ["pub --queue q 1 --header x-request-id=é=1", "pub --exchange amq.direct a&b 2"] {
         let (code, _, error) = cli(&gateway, line);
         assert_eq!((code, error.as_str()), (Some(0), ""), "{line}");
@@ -537,8 +536,7 @@ fn filter_sees_the_content_type_that_subscribers_see() {
         let gateway =
             Gateway::start_with(config(&[("topic:t", "queue:q")]).config(filter).config(&conversion));
         for body in ["{}", "text"] {
-            let response =
-                http::request(&gateway.address("http"), "POST", "/v1/topics/t/events", &[], body.as_bytes());
+            let response = gateway.http().publish_bytes("t", body.as_bytes());
             assert_eq!(response.status, 202);
         }
         wait_for_route(&gateway, &json!({"forwarded": forwarded, "skipped": 2 - forwarded}));
@@ -551,8 +549,8 @@ fn a_routed_event_names_the_topic_that_it_came_from() {
         Gateway::start_with(config(&[("topic:rooms.*", "topic:archive"), ("topic:rooms.*", "queue:q")]));
     let mut forged = event(1);
     forged["framegatefromtopic"] = "rooms.x".into();
-    publish(&gateway, "rooms.a", 0..1);
-    assert_eq!(http::publish(&gateway.address("http"), "rooms.b", &forged).status, 202);
+    gateway.http().publish("rooms.a", &events(0..1));
+    gateway.http().publish("rooms.b", &forged);
     let gateway = gateway.restart();
     for (query, attribute) in
         [("topic=archive&from=earliest", "framegatefromtopic"), ("queue=q", "framegatetopic")]

@@ -10,30 +10,36 @@ fn start(exchange: &str) -> Server {
         format!("tags = ['administrator']\n{ALL}\ntopic_permissions = [{{ write = 'news.*', read = '.*' }}]");
     let server = Server::start("", &[("ann", &ann)]);
     let definition = json!({"dead-letter-exchange": exchange});
-    server.admin("PUT /policies/p", json!({"pattern": "work$", "definition": definition}));
+    server.0.admin().token("root").put("/policies/p", json!({"pattern": "work$", "definition": definition}));
     server
 }
 
 /// Binds a new queue to `amq.fanout`, so that any key reaches it.
 fn bind_new_queue(server: &Server, queue: &str) {
-    server.admin("POST /queues", json!({"name": queue}));
-    server.admin("POST /bindings", json!({"exchange": "amq.fanout", "queue": queue}));
+    server.0.admin().token("root").post("/queues", json!({"name": queue}));
+    server.0.admin().token("root").post("/bindings", json!({"exchange": "amq.fanout", "queue": queue}));
 }
 
 fn publish_statuses(server: &Server) -> [u16; 2] {
-    ["pay.x", "news.x"]
-        .map(|key| server.status("ann", &format!("POST /v1/exchanges/amq.fanout/events?key={key}"), json!(1)))
+    ["pay.x", "news.x"].map(|key| {
+        server
+            .0
+            .http()
+            .token("ann")
+            .open(&format!("POST /v1/exchanges/amq.fanout/events?key={key}"), &json!(1))
+            .status
+    })
 }
 
 fn add_route(server: &Server, user: &str, from: &str, to: &str) -> u16 {
-    server.status(user, "POST /admin/v1/routes", json!({"from": from, "to": to}))
+    server.0.admin().token(user).open("POST /routes", &json!({"from": from, "to": to})).status
 }
 
 #[test]
 fn jobs_are_checked_with_the_name_of_their_queue() {
     let server = start("amq.topic");
     let is_ok = |user: &str, route: &str, body: Value| {
-        let response = server.request(user, "bunqueue-http", route, body);
+        let response = server.0.http_on("bunqueue-http").token(user).send(route, &body);
         serde_json::from_slice::<Value>(&response.body).expect("JSON")["ok"] == true
     };
     for (queue, is_allowed) in [("pay.work", false), ("news.work", true), ("pay.other", true)] {
@@ -75,7 +81,11 @@ fn a_commit_checks_the_queues_that_its_publishes_were_routed_to() {
         );
         client.expect_method(QUEUE_UNBIND_OK);
         let definition = json!({"dead-letter-exchange": "amq.topic"});
-        server.admin("PUT /policies/q", json!({"pattern": "^first$", "definition": definition}));
+        server
+            .0
+            .admin()
+            .token("root")
+            .put("/policies/q", json!({"pattern": "^first$", "definition": definition}));
         client.send_method(1, TX_COMMIT, args());
         client.expect_method(expected);
     }
@@ -87,7 +97,7 @@ fn header_bindings_are_followed() {
     bind_new_queue(&server, "work");
     assert_eq!(publish_statuses(&server), [202, 202]);
     let binding = json!({"exchange": "amq.headers", "to_exchange": "amq.topic", "arguments": {"a": "b"}});
-    server.admin("POST /bindings", binding);
+    server.0.admin().token("root").ok("POST /bindings", &binding);
     assert_eq!(publish_statuses(&server), [403, 202]);
     assert_eq!(add_route(&server, "ann", "queue:first", "queue:work"), 403);
 }
@@ -110,12 +120,12 @@ fn routes_are_checked_and_followed() {
 fn relays_that_keep_keys_are_followed() {
     let server = start("amq.topic");
     bind_new_queue(&server, "first");
-    server.admin("POST /queues", json!({"name": "work"}));
-    server.admin("PUT /vhosts/other", json!({}));
-    server.admin("POST /queues?vhost=other", json!({"name": "work"}));
+    server.0.admin().token("root").post("/queues", json!({"name": "work"}));
+    server.0.admin().token("root").put("/vhosts/other", json!({}));
+    server.0.admin().token("root").post("/queues?vhost=other", json!({"name": "work"}));
     let policy = json!({"pattern": "work", "definition": {"dead-letter-exchange": "amq.topic"}});
-    server.admin("PUT /policies/p?vhost=other", policy);
-    server.admin("POST /bindings", json!({"exchange": "amq.headers", "queue": "work"}));
+    server.0.admin().token("root").ok("PUT /policies/p?vhost=other", &policy);
+    server.0.admin().token("root").post("/bindings", json!({"exchange": "amq.headers", "queue": "work"}));
     for (vhost, mut relay, status) in [
         ("%2F", json!({"to": "exchange:amq.topic"}), 403),
         ("%2F", json!({"to": "exchange:amq.headers"}), 403),
@@ -126,9 +136,9 @@ fn relays_that_keep_keys_are_followed() {
         ("%2F", json!({"to": "exchange:amq.direct"}), 202),
     ] {
         (relay["name"], relay["from"]) = (json!("r"), json!("queue:first"));
-        server.admin(&format!("POST /routes?vhost={vhost}"), relay.clone());
+        server.0.admin().token("root").ok(&format!("POST /routes?vhost={vhost}"), &relay);
         assert_eq!(publish_statuses(&server), [status, 202], "{relay}");
-        server.admin(&format!("DELETE /routes/r?vhost={vhost}"), Value::Null);
+        server.0.admin().token("root").delete(&format!("/routes/r?vhost={vhost}"));
         assert_eq!(publish_statuses(&server), [202, 202], "{relay}");
     }
 }
@@ -136,21 +146,22 @@ fn relays_that_keep_keys_are_followed() {
 #[test]
 fn a_delayed_publish_is_checked_like_an_immediate_one() {
     let server = start("amq.topic");
-    server.admin("POST /queues", json!({"name": "work"}));
+    server.0.admin().token("root").post("/queues", json!({"name": "work"}));
     let properties = args().short(property::HEADERS).table(&[("x-delay", Field::Int(60_000))]).0;
     for (name, mut binding) in [("a", json!({"queue": "work"})), ("b", json!({"to_exchange": "amq.topic"}))] {
         let arguments = json!({"x-delayed-type": "fanout"});
-        server.admin(
-            "POST /exchanges",
-            json!({"name": name, "kind": "x-delayed-message", "arguments": arguments}),
-        );
+        server
+            .0
+            .admin()
+            .token("root")
+            .post("/exchanges", json!({"name": name, "kind": "x-delayed-message", "arguments": arguments}));
         let is_refused = |key: &str| {
             let summary = server.amqp("ann", |client| client.publish(1, name, key, 0, &properties, b""));
             summary.contains("ACCESS_REFUSED")
         };
         assert!(!is_refused("pay.x"));
         binding["exchange"] = json!(name);
-        server.admin("POST /bindings", binding);
+        server.0.admin().token("root").ok("POST /bindings", &binding);
         assert_eq!(["pay.x", "news.x"].map(is_refused), [true, false], "{name}");
     }
 }
@@ -167,11 +178,11 @@ fn may_declare(server: &Server, queue: &str, exchange: &'static str, key: Option
 fn a_checked_dead_letter_key_gets_no_later_way_into_the_exchange() {
     let server = start("amq.topic");
     bind_new_queue(&server, "work");
-    server.admin("POST /exchanges", json!({"name": "own", "kind": "fanout"}));
+    server.0.admin().token("root").post("/exchanges", json!({"name": "own", "kind": "fanout"}));
     assert!(may_declare(&server, "first", "own", Some("pay.x")));
     let bind = |source: &str, target: &str| {
         let binding = json!({"exchange": source, "to_exchange": target, "key": "news.x"});
-        server.status("ann", "POST /admin/v1/bindings", binding)
+        server.0.admin().token("ann").open("POST /bindings", &binding).status
     };
     assert_eq!(
         [bind("own", "amq.fanout"), bind("own", "amq.direct"), bind("amq.topic", "amq.fanout")],
@@ -204,18 +215,19 @@ fn a_dead_letter_key_is_checked_against_alternate_exchanges_that_it_may_take_lat
     let table = [("alternate-exchange", Field::Text("amq.topic"))];
     let declare = args().short(0).text("bound").text("fanout").octet(0).table(&table);
     server.amqp("root", |client| client.send_method(1, EXCHANGE_DECLARE, declare));
-    server.admin("POST /queues", json!({"name": "q"}));
-    server.admin("POST /bindings", json!({"exchange": "bound", "queue": "q"}));
+    server.0.admin().token("root").post("/queues", json!({"name": "q"}));
+    server.0.admin().token("root").post("/bindings", json!({"exchange": "bound", "queue": "q"}));
     assert_eq!(
         ["pay.x", "news.x"].map(|key| may_declare(&server, "first", "bound", Some(key))),
         [false, true]
     );
 
     assert!(may_declare(&server, "second", "late", Some("pay.x")));
-    server.admin(
-        "PUT /policies/a",
-        json!({"pattern": "^late$", "definition": {"alternate-exchange": "amq.topic"}}),
-    );
+    server
+        .0
+        .admin()
+        .token("root")
+        .put("/policies/a", json!({"pattern": "^late$", "definition": {"alternate-exchange": "amq.topic"}}));
     assert_eq!(
         ["pay.x", "news.x"].map(|key| may_declare(&server, "third", "late", Some(key))),
         [false, true]
@@ -229,7 +241,11 @@ fn a_published_key_is_checked_against_the_alternate_that_a_policy_gives_a_missin
     assert_eq!(publish_statuses(&server), [202, 202]);
     for (pattern, status) in [("^unrelated$", 202), ("^late$", 403)] {
         let definition = json!({"alternate-exchange": "amq.topic"});
-        server.admin("PUT /policies/a", json!({"pattern": pattern, "definition": definition}));
+        server
+            .0
+            .admin()
+            .token("root")
+            .put("/policies/a", json!({"pattern": pattern, "definition": definition}));
         assert_eq!(publish_statuses(&server), [status, 202], "{pattern}");
     }
 }
@@ -253,13 +269,13 @@ fn routes_are_followed_through_a_missing_queue() {
     let server = start("amq.topic");
     bind_new_queue(&server, "first");
     for queue in ["second", "work"] {
-        server.admin("POST /queues", json!({"name": queue}));
+        server.0.admin().token("root").post("/queues", json!({"name": queue}));
     }
     assert_eq!(add_route(&server, "root", "queue:first", "queue:second"), 201);
     assert_eq!(add_route(&server, "root", "queue:second", "queue:work"), 201);
     // The limit keeps the routes from declaring the queue again.
-    server.admin("PUT /limits", json!({"queues_max": 2}));
-    server.admin("DELETE /queues/second", Value::Null);
+    server.0.admin().token("root").put("/limits", json!({"queues_max": 2}));
+    server.0.admin().token("root").delete("/queues/second");
     assert_eq!(publish_statuses(&server), [403, 202]);
     assert!(!may_declare(&server, "third", "", Some("second")));
 }
@@ -268,10 +284,19 @@ fn routes_are_followed_through_a_missing_queue() {
 fn a_key_that_is_forwarded_to_the_default_exchange_is_checked_against_a_missing_queue() {
     let server = start("amq.topic");
     server
-        .admin("PUT /policies/d", json!({"pattern": "^first$", "definition": {"dead-letter-exchange": ""}}));
+        .0
+        .admin()
+        .token("root")
+        .put("/policies/d", json!({"pattern": "^first$", "definition": {"dead-letter-exchange": ""}}));
     bind_new_queue(&server, "first");
-    let publish =
-        |key| server.status("ann", &format!("POST /v1/exchanges/amq.fanout/events?key={key}"), json!(1));
+    let publish = |key| {
+        server
+            .0
+            .http()
+            .token("ann")
+            .open(&format!("POST /v1/exchanges/amq.fanout/events?key={key}"), &json!(1))
+            .status
+    };
     assert_eq!(["pay.work", "news.work", "pay.other"].map(publish), [403, 202, 202]);
 }
 
@@ -291,8 +316,12 @@ fn several_keys_that_are_forwarded_to_the_default_exchange_must_all_be_allowed()
 #[test]
 fn routes_are_followed_from_a_stream() {
     let server = start("amq.topic");
-    server.admin("POST /topics", json!({"name": "news.stream"}));
-    server.admin("POST /bindings", json!({"exchange": "amq.fanout", "queue": "news.stream"}));
+    server.0.admin().token("root").post("/topics", json!({"name": "news.stream"}));
+    server
+        .0
+        .admin()
+        .token("root")
+        .post("/bindings", json!({"exchange": "amq.fanout", "queue": "news.stream"}));
     let bind = || {
         let binding = args().short(0).text("news.stream").text("amq.direct").text("k").octet(0).table(&[]);
         !server.amqp("ann", |client| client.send_method(1, QUEUE_BIND, binding)).contains("ACCESS_REFUSED")
@@ -310,9 +339,9 @@ fn routes_are_followed_from_a_stream() {
 #[test]
 fn a_relay_is_followed_while_its_source_exchange_is_missing() {
     let server = start("amq.topic");
-    server.admin("POST /exchanges", json!({"name": "own", "kind": "fanout"}));
+    server.0.admin().token("root").post("/exchanges", json!({"name": "own", "kind": "fanout"}));
     assert_eq!(add_route(&server, "root", "exchange:own", "exchange:amq.topic"), 201);
-    server.admin("DELETE /exchanges/own", Value::Null);
+    server.0.admin().token("root").delete("/exchanges/own");
     assert_eq!(["pay.x", "news.x"].map(|key| may_declare(&server, "first", "own", Some(key))), [false, true]);
 }
 
@@ -321,7 +350,11 @@ fn a_dead_letter_exchange_is_checked_with_the_key_of_a_policy() {
     let server = start("amq.topic");
     bind_new_queue(&server, "work");
     let definition = json!({"dead-letter-exchange": "amq.direct", "dead-letter-routing-key": "pay.x"});
-    server.admin("PUT /policies/k", json!({"pattern": "^news.keyed$", "definition": definition}));
+    server
+        .0
+        .admin()
+        .token("root")
+        .put("/policies/k", json!({"pattern": "^news.keyed$", "definition": definition}));
     assert_eq!(
         ["news.keyed", "news.other"].map(|queue| may_declare(&server, queue, "amq.fanout", None)),
         [false, true]
@@ -332,17 +365,18 @@ fn a_dead_letter_exchange_is_checked_with_the_key_of_a_policy() {
 fn a_call_to_an_agent_is_checked_with_the_name_of_its_queue() {
     let server = start("amq.topic");
     let card = json!({"name": "x", "description": "x"});
-    assert!(server.status("root", "PUT /a2a/agents/x/card?via=queue", card) < 300);
+    assert!(server.0.http().token("root").open("PUT /a2a/agents/x/card?via=queue", &card).status < 300);
     let call = |user: &str| {
         let message = json!({"messageId": "m", "role": "ROLE_USER", "parts": [{"text": "x"}]});
         let body = json!({"message": message, "configuration": {"returnImmediately": true}});
-        server.status(user, "POST /a2a/agents/x/message:send", body)
+        server.0.http().token(user).open("POST /a2a/agents/x/message:send", &body).status
     };
     assert_eq!(call("ann"), 200);
-    server.admin(
-        "PUT /policies/a",
-        json!({"pattern": "^a2a/", "definition": {"dead-letter-exchange": "amq.topic"}}),
-    );
+    server
+        .0
+        .admin()
+        .token("root")
+        .put("/policies/a", json!({"pattern": "^a2a/", "definition": {"dead-letter-exchange": "amq.topic"}}));
     assert_eq!(["ann", "root"].map(call), [403, 200]);
 }
 
@@ -359,22 +393,28 @@ fn an_agents_reply_is_checked_with_the_token_that_registered_it() {
     );
     let server = Server::start(&config, &[("ann", ALL)]);
     let definition = json!({"dead-letter-exchange": "amq.topic"});
-    server.admin("PUT /policies/p", json!({"pattern": "work$", "definition": definition}));
-    assert_eq!(server.status("narrow", "PUT /a2a/agents/x/card", json!({"url": agent.url()})), 200);
+    server.0.admin().token("root").put("/policies/p", json!({"pattern": "work$", "definition": definition}));
+    assert_eq!(
+        server.0.http().token("narrow").open("PUT /a2a/agents/x/card", &json!({"url": agent.url()})).status,
+        200
+    );
 
     let (names, requests) = (["news.work", "pay.work"], "a2a%2Fagents%2Fx%2Frequests");
     for name in names {
-        server.admin("POST /queues", json!({"name": name}));
+        server.0.admin().token("root").post("/queues", json!({"name": name}));
         let event =
             json!({"specversion": "1.0", "id": name, "source": "/", "type": "t", "replyto": name, "data": 1});
         let headers = [("Authorization", "Bearer root"), ("Content-Type", "application/cloudevents+json")];
         let (address, path) = (server.0.address("http"), format!("/v1/queues/{requests}/events"));
         assert_eq!(
-            http::request(&address, "POST", &path, &headers, event.to_string().as_bytes()).status,
+            http::Client::new(&address)
+                .headers(&headers)
+                .send_text(&format!("POST {path}"), &event.to_string())
+                .status,
             202
         );
     }
-    let queue = |name: &str| server.admin(&format!("GET /queues/{name}"), Value::Null);
+    let queue = |name: &str| server.0.admin().token("root").get(&format!("/queues/{name}"));
     harness::wait_until("both requests to be answered", || {
         Some(queue(requests)).filter(|queue| queue["ready"] == 0 && queue["unacked"] == 0)
     });

@@ -46,34 +46,8 @@ impl Server {
         Self(Gateway::start_with(options))
     }
 
-    fn open(&self, user: &str, listener: &str, route: &str, body: &Value) -> http::Stream {
-        let (method, path) = route.split_once(' ').expect("a method and a path");
-        let authorization = format!("Bearer {user}");
-        let headers = [("Authorization", authorization.as_str()), ("Content-Type", "application/json")];
-        let body = if method == "GET" { String::new() } else { body.to_string() };
-        http::open(&self.0.address(listener), method, path, &headers, body.as_bytes()).expect(route)
-    }
-
-    fn request(&self, user: &str, listener: &str, route: &str, body: Value) -> http::Response {
-        self.open(user, listener, route, &body).finish().expect(route)
-    }
-
-    fn status(&self, user: &str, route: &str, body: Value) -> u16 {
-        self.open(user, "http", route, &body).status
-    }
-
-    fn admin(&self, route: &str, body: Value) -> Value {
-        let response = self.request("root", "http", &route.replacen(' ', " /admin/v1", 1), body);
-        assert!(response.status < 300, "{route}: {}", response.text());
-        serde_json::from_slice(&response.body).unwrap_or_default()
-    }
-
-    fn publish(&self, user: &str, topic: &str) -> u16 {
-        self.status(user, &format!("POST /v1/topics/{topic}/events"), json!(topic))
-    }
-
     fn events(&self, user: &str, query: &str) -> Sse {
-        let stream = self.open(user, "http", &format!("GET /v1/sse?{query}"), &Value::Null);
+        let stream = self.0.http().token(user).open(&format!("GET /v1/sse?{query}"), &Value::Null);
         assert_eq!(stream.status, 200);
         Sse::of(stream)
     }

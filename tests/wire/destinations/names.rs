@@ -18,7 +18,7 @@ fn a_stomp_message_for_a_missing_queue_does_not_go_to_the_topic() {
         assert_eq!(receive(&mut subscriber), "for the topic");
         subscribe(&mut consumer, &queue);
         assert_eq!(receive(&mut consumer), "for the queue");
-        assert_eq!(server.admin(&format!("GET /topics/{name}"), Value::Null)["events"], 2);
+        assert_eq!(server.0.admin().token("root").get(&format!("/topics/{name}"))["events"], 2);
     }
 }
 
@@ -27,7 +27,7 @@ fn nothing_creates_a_queue_that_hides_a_stream() {
     let mut server = Server::start("", &[]);
     server.amqp("root", |client| client.send_declare(1, "audit", DURABLE, &STREAM));
     server.0 = server.0.kill_and_restart();
-    let http = |listener, route, body| server.request("root", listener, route, body).text();
+    let http = |listener, route, body| server.0.http_on(listener).token("root").send(route, &body).text();
     let route = |from, to| http("http", "POST /admin/v1/routes", json!({"from": from, "to": to}));
     for error in [
         route("topic:a", "queue:audit"),
@@ -49,8 +49,8 @@ fn nothing_creates_a_queue_that_hides_a_stream() {
 
     server.amqp("root", |client| client.publish(1, "", "audit", 0, NO_PROPERTIES, b""));
     send(&mut server.stomp("root"), "/queue/audit", "a");
-    assert_eq!(server.admin("GET /topics/audit", Value::Null)["events"], 2);
-    assert_eq!(server.status("root", "GET /admin/v1/queues/audit", Value::Null), 404);
+    assert_eq!(server.0.admin().token("root").get("/topics/audit")["events"], 2);
+    assert_eq!(server.0.admin().token("root").open("GET /queues/audit", &Value::Null).status, 404);
 }
 
 #[test]
@@ -61,7 +61,7 @@ fn a_stream_cannot_take_the_name_of_a_queue() {
     for _ in 0..2 {
         for error in [
             server.amqp("root", |client| client.send_declare(1, "audit", DURABLE, &STREAM)),
-            server.request("root", "amqp-http", "PUT /api/queues/%2F/audit", stream.clone()).text(),
+            server.0.http_on("amqp-http").token("root").send("PUT /api/queues/%2F/audit", &stream).text(),
         ] {
             assert!(error.contains("x-queue-type") && error.contains("classic"), "{error}");
         }
@@ -73,10 +73,10 @@ fn a_stream_cannot_take_the_name_of_a_queue() {
 #[test]
 fn the_default_exchange_and_http_fall_back_to_a_topic() {
     let server = Server::start("", &[]);
-    assert_eq!(server.publish("root", "orders"), 202);
+    assert_eq!(server.0.http().token("root").publish_json("orders", &json!("orders")).status, 202);
     server.amqp("root", |client| client.publish(1, "", "orders", 0, NO_PROPERTIES, b""));
-    assert_eq!(server.status("root", "POST /v1/queues/orders/events", json!(1)), 202);
-    assert_eq!(server.admin("GET /topics/orders", Value::Null)["events"], 3);
+    assert_eq!(server.0.http().token("root").open("POST /v1/queues/orders/events", &json!(1)).status, 202);
+    assert_eq!(server.0.admin().token("root").get("/topics/orders")["events"], 3);
 }
 
 #[test]
@@ -84,10 +84,14 @@ fn a_full_queue_is_named_only_to_a_publisher_who_may_see_it() {
     let server = Server::start("", &[("ann", r"permissions = [{ write = 'news|amq\.topic' }]")]);
     let arguments = [("x-max-length", Field::Int(0)), ("x-overflow", Field::Text("reject-publish"))];
     server.amqp("root", |client| client.send_declare(1, "secret", DURABLE, &arguments));
-    server.admin("POST /bindings", json!({"exchange": "amq.topic", "queue": "secret", "key": "news"}));
+    server
+        .0
+        .admin()
+        .token("root")
+        .post("/bindings", json!({"exchange": "amq.topic", "queue": "secret", "key": "news"}));
     for (user, expected) in [("ann", "queue '<hidden>' is full"), ("root", "queue 'secret' is full")] {
         for error in [
-            server.request(user, "http", "POST /v1/topics/news/events", json!(1)).text(),
+            server.0.http().token(user).send("POST /v1/topics/news/events", &json!(1)).text(),
             server.stomp_error(user, "SEND", &[("destination", "/topic/news")]).expect("a refusal"),
         ] {
             assert!(error.contains(expected), "{user}: {error}");

@@ -194,7 +194,7 @@ fn an_exact_subscription_creates_its_topic_and_a_broker_publish_does_not() {
     let publish = json!({"exchangeName": "amq.topic", "routingKey": "t1", "body": 1});
     assert_eq!(client.ok("PUBLISH", publish.clone())["routed"], false);
     let topics = |gateway: &Gateway| {
-        let response = http::request(&gateway.address("http"), "GET", "/admin/v1/topics", &[], b"").json();
+        let response = gateway.admin().fetch("/topics").json();
         response["topics"].as_array().expect("topics").len()
     };
     assert_eq!(topics(&gateway), 0);

@@ -15,7 +15,7 @@ fn reply(server: &Server, topic: &str, data: &str) {
     let path = format!("/v1/topics/{topic}/events");
     headers.push(("Content-Type", "text/plain"));
     assert_eq!(
-        http::request(&server.0.address("http"), "POST", &path, &headers, data.as_bytes()).status,
+        server.0.http().headers(&headers).send_bytes(&format!("POST {path}"), data.as_bytes()).status,
         202
     );
 }
@@ -32,7 +32,7 @@ fn get(client: &mut Amqp, queue: &str) -> Option<String> {
 }
 
 fn ready(server: &Server, queue: &str) -> Value {
-    server.admin(&format!("GET /queues/{queue}"), Value::Null)["ready"].take()
+    server.0.admin().token("root").get(&format!("/queues/{queue}"))["ready"].take()
 }
 
 #[test]
@@ -45,7 +45,7 @@ fn no_way_of_reading_a_queue_reveals_the_forbidden_topic_of_its_name() {
     let server = start();
     for queue in ["0", "1", "2", "get", "consume"] {
         // As after an import, an administrator is the declarer.
-        server.admin("POST /queues", json!({"name": queue}));
+        server.0.admin().token("root").post("/queues", json!({"name": queue}));
         reply(&server, queue, "secret");
         let destination = format!("/queue/{queue}");
         let headers =
@@ -54,8 +54,12 @@ fn no_way_of_reading_a_queue_reveals_the_forbidden_topic_of_its_name() {
     }
     let server = Server(server.0.restart());
     for (queue, (listener, route)) in routes.into_iter().enumerate() {
-        let text =
-            server.request("ann", listener, &route.replace('$', &queue.to_string()), Value::Null).text();
+        let text = server
+            .0
+            .http_on(listener)
+            .token("ann")
+            .send(&route.replace('$', &queue.to_string()), &Value::Null)
+            .text();
         assert!(text.contains("public") && !text.contains("secret"), "{route}: {text}");
     }
     let mut puller = connect(&server, "ann");
@@ -66,7 +70,7 @@ fn no_way_of_reading_a_queue_reveals_the_forbidden_topic_of_its_name() {
 
     // The replies wait for a reader who may have them, and look like any other message.
     for queue in ["0", "get", "consume"] {
-        let messages = server.admin(&format!("GET /queues/{queue}/messages"), Value::Null);
+        let messages = server.0.admin().token("root").get(&format!("/queues/{queue}/messages"));
         assert_eq!(messages["messages"][0]["deaths"], json!([]), "{messages}");
         assert_eq!(get(&mut connect(&server, "root"), queue).as_deref(), Some("secret"), "{queue}");
     }
@@ -75,11 +79,19 @@ fn no_way_of_reading_a_queue_reveals_the_forbidden_topic_of_its_name() {
 #[test]
 fn a_revocation_applies_to_the_queues_that_the_user_has_declared() {
     let server = start();
-    server.admin("PUT /users/bob", json!({"password": "bob"}));
-    server.admin("PUT /users/bob/permissions", json!({"configure": ".*", "write": ".*", "read": ".*"}));
+    server.0.admin().token("root").put("/users/bob", json!({"password": "bob"}));
+    server
+        .0
+        .admin()
+        .token("root")
+        .put("/users/bob/permissions", json!({"configure": ".*", "write": ".*", "read": ".*"}));
     assert_eq!(server.amqp("bob", |client| client.send_declare(1, "pay", DURABLE, &[])), "50.11");
     for (readable, expected) in [("^news", None), ("^pay", Some("^news"))] {
-        server.admin("PUT /users/bob/topic-permissions/amq.topic", json!({"write": "", "read": readable}));
+        server
+            .0
+            .admin()
+            .token("root")
+            .put("/users/bob/topic-permissions/amq.topic", json!({"write": "", "read": readable}));
         reply(&server, "pay", readable);
         assert_eq!(get(&mut connect(&server, "bob"), "pay").as_deref(), expected);
     }
@@ -96,11 +108,11 @@ fn a_transient_queue_does_not_capture_a_forbidden_topic_that_is_missing() {
     for name in ["own", "consumed"] {
         reply(&server, name, "secret");
         assert_eq!(ready(&server, name), 0, "{name}");
-        assert_eq!(server.admin(&format!("GET /topics/{name}"), Value::Null)["events"], 1, "{name}");
+        assert_eq!(server.0.admin().token("root").get(&format!("/topics/{name}"))["events"], 1, "{name}");
     }
     reply(&server, "news.replies", "allowed");
     assert_eq!(get(&mut consumer, "news.replies").as_deref(), Some("allowed"));
-    assert_eq!(server.status("root", "GET /admin/v1/topics/news.replies", Value::Null), 404);
+    assert_eq!(server.0.admin().token("root").open("GET /topics/news.replies", &Value::Null).status, 404);
 }
 
 #[test]
@@ -119,7 +131,7 @@ fn only_the_consumers_that_may_read_the_topic_get_its_replies() {
 #[test]
 fn a_dead_letter_is_still_withheld_but_a_bound_event_is_not() {
     let server = start();
-    server.admin("POST /queues", json!({"name": "dead"}));
+    server.0.admin().token("root").post("/queues", json!({"name": "dead"}));
     let arguments = [
         ("x-dead-letter-exchange", Field::Text("")),
         ("x-dead-letter-routing-key", Field::Text("dead")),
@@ -127,7 +139,11 @@ fn a_dead_letter_is_still_withheld_but_a_bound_event_is_not() {
     ];
     server.amqp("root", |client| client.send_declare(1, "pay", DURABLE, &arguments));
     reply(&server, "pay", "secret");
-    server.admin("POST /bindings", json!({"exchange": "amq.topic", "queue": "pay", "key": "pay"}));
+    server
+        .0
+        .admin()
+        .token("root")
+        .post("/bindings", json!({"exchange": "amq.topic", "queue": "pay", "key": "pay"}));
     reply(&server, "pay", "bound");
     assert_eq!(ready(&server, "dead"), 1);
     let mut reader = connect(&server, "ann");
@@ -141,7 +157,11 @@ fn a_relay_does_not_forward_the_marker_of_a_dead_letter() {
     let mut reader = Amqp::connect(&remote.address("amqp"));
     reader.declare("to");
     let to_url = format!("amqp://{}", remote.address("amqp"));
-    server.admin("POST /routes", json!({"from": "topic:dead", "to": "queue:to", "to_url": to_url}));
+    server
+        .0
+        .admin()
+        .token("root")
+        .post("/routes", json!({"from": "topic:dead", "to": "queue:to", "to_url": to_url}));
     let arguments = [
         ("x-dead-letter-exchange", Field::Text("amq.topic")),
         ("x-dead-letter-routing-key", Field::Text("dead")),
@@ -206,7 +226,9 @@ fn mesh_event(data: &str) -> Value {
 /// Makes a request with the id `c` as `caller`. Each responder is a user, and whether it copies `replyto`.
 /// Returns the statuses of their replies, and the caller's result.
 fn mesh_call(server: &Server, caller: &str, responders: &[(&str, bool)]) -> (Vec<u16>, Value) {
-    let call = |user: &str, route: &str, body: Value| server.request(user, "eventmesh-http", route, body);
+    let call = |user: &str, route: &str, body: Value| {
+        server.0.http_on("eventmesh-http").token(user).send(route, &body)
+    };
     let subscription = json!({"clientId": "w", "topic": "t", "mode": "LOAD_BALANCE"});
     assert_eq!(call("root", "POST /events/subscribe", subscription).status, 200);
     std::thread::scope(|scope| {
@@ -260,7 +282,10 @@ fn another_tenants_eventmesh_request_does_not_block_replies_with_its_id() {
     let server = Server::start("", &[("ann", ann), ("bob", bob)]);
     for (topic, timeout_ms, status) in [("other", 1, 504), ("t", 30_000, 403)] {
         let route = format!("POST /events/request?topic={topic}&timeoutMs={timeout_ms}");
-        assert_eq!(server.request("bob", "eventmesh-http", &route, mesh_event("")).status, status);
+        assert_eq!(
+            server.0.http_on("eventmesh-http").token("bob").send(&route, &mesh_event("")).status,
+            status
+        );
         assert_eq!(mesh_call(&server, "ann", &[("ann", false)]), (vec![200], json!("ann")), "{topic}");
     }
 }
@@ -274,7 +299,13 @@ fn a_late_eventmesh_reply_does_not_reach_a_client_with_the_name_of_its_caller() 
         let server = Server::start(&tokens, &[]);
         let (address, body) = (server.0.address("eventmesh-http"), mesh_event("").to_string());
         let (path, headers) = ("/events/request?topic=other&timeoutMs=1", [("Authorization", earlier)]);
-        assert_eq!(http::request(&address, "POST", path, &headers, body.as_bytes()).status, 504);
+        assert_eq!(
+            http::Client::new(&address)
+                .headers(&headers)
+                .send_bytes(&format!("POST {path}"), body.as_bytes())
+                .status,
+            504
+        );
         assert_eq!(mesh_call(&server, caller, &[("root", false), ("root", true)]).0, [409, 200], "{caller}");
     }
 }

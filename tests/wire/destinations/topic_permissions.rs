@@ -21,9 +21,9 @@ fn is_refused(summary: &str) -> bool {
 #[test]
 fn every_http_route_refuses_a_forbidden_topic() {
     let (server, receiver) = (start(r"news\..*"), Receiver::start());
-    server.admin("POST /queues", json!({"name": "q"}));
+    server.0.admin().token("root").post("/queues", json!({"name": "q"}));
     for (topic, is_allowed) in [("pay.x", false), ("news.x", true)] {
-        assert_eq!(server.publish("root", topic), 202);
+        assert_eq!(server.0.http().token("root").publish_json(topic, &json!(topic)).status, 202);
         let event = json!({"specversion": "1.0", "id": "1", "source": "/", "type": "t", "subject": topic});
         let webhook = json!({"config": {"topic": topic}, "sink": receiver.url()});
         let dead_letters =
@@ -54,7 +54,7 @@ fn every_http_route_refuses_a_forbidden_topic() {
             ),
         ] {
             let route = route.replace('$', topic);
-            let stream = server.open("ann", listener, &route, &body);
+            let stream = server.0.http_on(listener).token("ann").open(&route, &body);
             if is_allowed {
                 assert!(stream.status < 300, "{route}: {}", stream.finish().expect("a response").text());
             } else {
@@ -64,13 +64,18 @@ fn every_http_route_refuses_a_forbidden_topic() {
             }
         }
     }
-    assert_eq!(server.admin("GET /topics/pay.x", Value::Null)["events"], 1);
+    assert_eq!(server.0.admin().token("root").get("/topics/pay.x")["events"], 1);
 }
 
 #[test]
 fn a_wildcard_subscription_skips_forbidden_topics_in_replay_and_live() {
     let server = start(r"news\..*");
-    let publish = |topics: [&str; 2]| assert_eq!(topics.map(|topic| server.publish("root", topic)), [202; 2]);
+    let publish = |topics: [&str; 2]| {
+        assert_eq!(
+            topics.map(|topic| server.0.http().token("root").publish_json(topic, &json!(topic)).status),
+            [202; 2]
+        );
+    };
     publish(["pay.old", "news.old"]);
     let mut events = server.events("ann", "topic=%23&from=earliest");
     assert_eq!(next_data(&mut events), "news.old");
@@ -115,9 +120,9 @@ fn a_stream_is_no_way_around_a_topic_permission() {
         let destination = format!("/queue/{stream}");
         assert_eq!(server.stomp_error("ann", "SEND", &[("destination", &destination)]).is_some(), refused);
     }
-    assert_eq!(server.admin("GET /topics/payroll", Value::Null)["events"], 0);
+    assert_eq!(server.0.admin().token("root").get("/topics/payroll")["events"], 0);
     // Queues are not restricted, even if a topic has their name.
-    assert_eq!(server.publish("root", "orders"), 202);
+    assert_eq!(server.0.http().token("root").publish_json("orders", &json!("orders")).status, 202);
     send(&mut server.stomp("ann"), "/queue/orders", "a");
     assert!(!is_refused(&server.amqp("ann", |client| client.publish(
         1,
@@ -127,7 +132,7 @@ fn a_stream_is_no_way_around_a_topic_permission() {
         NO_PROPERTIES,
         b""
     ))));
-    assert_eq!(server.admin("GET /queues/orders", Value::Null)["ready"], 2);
+    assert_eq!(server.0.admin().token("root").get("/queues/orders")["ready"], 2);
 }
 
 #[test]
@@ -143,18 +148,34 @@ fn a_binding_into_amq_topic_does_not_lift_the_restriction() {
 #[test]
 fn a_webhook_is_suspended_when_its_owner_loses_the_topic() {
     let (server, receiver) = (Server::start("", &[]), Receiver::start());
-    server.admin("PUT /users/bob", json!({"password": "bob"}));
-    server.admin("PUT /users/bob/permissions", json!({"configure": ".*", "write": ".*", "read": ".*"}));
+    server.0.admin().token("root").put("/users/bob", json!({"password": "bob"}));
+    server
+        .0
+        .admin()
+        .token("root")
+        .put("/users/bob/permissions", json!({"configure": ".*", "write": ".*", "read": ".*"}));
     for topic in ["pay.x", "news.x"] {
         let headers = [("Authorization", "Basic Ym9iOmJvYg=="), ("Content-Type", "application/json")];
         let body = json!({"config": {"topic": topic}, "sink": receiver.url()}).to_string();
         let response =
-            http::request(&server.0.address("http"), "POST", "/v1/subscriptions", &headers, body.as_bytes());
+            server.0.http().headers(&headers).send_bytes("POST /v1/subscriptions", body.as_bytes());
         assert_eq!(response.status, 201, "{}", response.text());
     }
-    server.admin("PUT /users/bob/topic-permissions/amq.topic", json!({"write": "", "read": "^news"}));
+    server
+        .0
+        .admin()
+        .token("root")
+        .put("/users/bob/topic-permissions/amq.topic", json!({"write": "", "read": "^news"}));
     wait_until("the webhook to be suspended", || server.0.log().contains("suspend").then_some(()));
-    assert_eq!(["pay.x", "news.x"].map(|topic| server.publish("root", topic)), [202; 2]);
+    assert_eq!(
+        ["pay.x", "news.x"].map(|topic| server
+            .0
+            .http()
+            .token("root")
+            .publish_json(topic, &json!(topic))
+            .status),
+        [202; 2]
+    );
     assert!(receiver.post().json().to_string().contains("news.x"));
     assert_eq!(
         receiver.requests().iter().filter(|request| request.body.windows(5).any(|w| w == b"pay.x")).count(),
@@ -165,17 +186,33 @@ fn a_webhook_is_suspended_when_its_owner_loses_the_topic() {
 #[test]
 fn variables_are_expanded_for_configured_and_stored_users() {
     let server = start(r"{username}\..*");
-    assert_eq!(["ann.a", "bob.a"].map(|topic| server.publish("ann", topic)), [202, 403]);
+    assert_eq!(
+        ["ann.a", "bob.a"].map(|topic| server
+            .0
+            .http()
+            .token("ann")
+            .publish_json(topic, &json!(topic))
+            .status),
+        [202, 403]
+    );
 
-    server.admin("PUT /users/a.n", json!({"password": "a.n"}));
-    server.admin("PUT /users/a.n/permissions", json!({"configure": ".*", "write": ".*", "read": ".*"}));
+    server.0.admin().token("root").put("/users/a.n", json!({"password": "a.n"}));
+    server
+        .0
+        .admin()
+        .token("root")
+        .put("/users/a.n/permissions", json!({"configure": ".*", "write": ".*", "read": ".*"}));
     let is_allowed = |key| {
         !is_refused(&server.amqp("a.n", |client| client.publish(1, "amq.topic", key, 0, NO_PROPERTIES, b"")))
     };
     for (pattern, allowed, refused) in
         [(r"^{vhost}{username}\.", "/a/n.x", "/a.n.x"), (r"^(?!{username}\.)", "ann.x", "a/n.x")]
     {
-        server.admin("PUT /users/a.n/topic-permissions/amq.topic", json!({"write": pattern, "read": ""}));
+        server
+            .0
+            .admin()
+            .token("root")
+            .put("/users/a.n/topic-permissions/amq.topic", json!({"write": pattern, "read": ""}));
         assert_eq!([allowed, refused].map(is_allowed), [true, false], "{pattern}");
     }
 }
@@ -193,7 +230,7 @@ fn rights_on_amq_topic_are_enough_for_stomp_topics() {
         send(&mut server.stomp("ann"), "/topic/a", "hello");
         assert_eq!(receive(&mut client), "hello");
     }
-    assert_eq!(server.publish("ann", "a"), 403);
+    assert_eq!(server.0.http().token("ann").publish_json("a", &json!("a")).status, 403);
 }
 
 #[test]
@@ -212,16 +249,16 @@ fn dead_letters_do_not_reach_a_forbidden_topic_that_is_created_later() {
     let dead_letter = || {
         server.amqp("ann", |client| client.publish(1, "", "work", 0, NO_PROPERTIES, b"x"));
         wait_until("the message to expire", || {
-            (server.admin("GET /queues/work", Value::Null)["ready"] == 0).then_some(())
+            (server.0.admin().token("root").get("/queues/work")["ready"] == 0).then_some(())
         });
     };
 
-    assert_eq!(server.publish("root", "payroll"), 202);
+    assert_eq!(server.0.http().token("root").publish_json("payroll", &json!("payroll")).status, 202);
     dead_letter();
-    assert_eq!(server.admin("GET /topics/payroll", Value::Null)["events"], 1);
+    assert_eq!(server.0.admin().token("root").get("/topics/payroll")["events"], 1);
     server.amqp("ann", |client| client.send_declare(1, "payroll", DURABLE, &[]));
     dead_letter();
-    assert_eq!(server.admin("GET /queues/payroll", Value::Null)["ready"], 1);
+    assert_eq!(server.0.admin().token("root").get("/queues/payroll")["ready"], 1);
 }
 
 /// Returns an event that looks like a reply, or like a request if it has `replyto`.
@@ -240,18 +277,22 @@ fn a_queue_takes_no_events_from_a_forbidden_topic_of_its_name() {
     }
     send(&mut server.stomp("ann"), "/queue/sent", "own");
     let server = Server(server.0.restart());
-    assert_eq!(server.publish("root", "transient"), 202);
+    assert_eq!(server.0.http().token("root").publish_json("transient", &json!("transient")).status, 202);
     server.amqp("ann", |client| client.send_declare(1, "transient", 0, &[]));
     for (name, ready, events) in
         [("declared", 0, 1), ("sent", 1, 1), ("transient", 0, 2), ("news.allowed", 1, 1)]
     {
         let path = format!("/v1/topics/{name}/events");
         assert_eq!(
-            http::request(&server.0.address("http"), "POST", &path, &correlated(None), b"x").status,
+            server.0.http().headers(&correlated(None)).send_bytes(&format!("POST {path}"), b"x").status,
             202
         );
-        assert_eq!(server.admin(&format!("GET /queues/{name}"), Value::Null)["ready"], ready, "{name}");
-        assert_eq!(server.admin(&format!("GET /topics/{name}"), Value::Null)["events"], events, "{name}");
+        assert_eq!(server.0.admin().token("root").get(&format!("/queues/{name}"))["ready"], ready, "{name}");
+        assert_eq!(
+            server.0.admin().token("root").get(&format!("/topics/{name}"))["events"],
+            events,
+            "{name}"
+        );
     }
 }
 
@@ -259,15 +300,25 @@ fn a_queue_takes_no_events_from_a_forbidden_topic_of_its_name() {
 fn a_job_result_does_not_reach_a_forbidden_topic() {
     for (topic, events) in [("payroll", 1), ("news.results", 2)] {
         let server = start(r"news\..*");
-        assert_eq!(server.publish("root", topic), 202);
+        assert_eq!(server.0.http().token("root").publish_json(topic, &json!(topic)).status, 202);
         server.amqp("ann", |client| client.send_declare(1, "tasks", DURABLE, &[]));
         let (address, request) = (server.0.address("http"), correlated(Some(topic)));
-        assert_eq!(http::request(&address, "POST", "/v1/queues/tasks/events", &request, b"x").status, 202);
+        assert_eq!(
+            http::Client::new(&address)
+                .headers(&request)
+                .send_bytes("POST /v1/queues/tasks/events", b"x")
+                .status,
+            202
+        );
         let mut worker = Bunqueue::connect(&server.0.address("bunqueue"));
         worker.ok("Auth", [("token", "ann".into())]);
         let id = worker.ok("PULL", [("queue", "tasks".into())]).get("job").get("id").clone();
         worker.ok("ACK", [("id", id), ("result", "done".into())]);
-        assert_eq!(server.admin(&format!("GET /topics/{topic}"), Value::Null)["events"], events, "{topic}");
+        assert_eq!(
+            server.0.admin().token("root").get(&format!("/topics/{topic}"))["events"],
+            events,
+            "{topic}"
+        );
     }
 }
 
@@ -286,11 +337,11 @@ fn dead_letters_under_a_policy_do_not_reach_a_forbidden_topic() {
         (json!({"alternate-exchange": "amq.topic"}), false),
         (json!({"dead-letter-exchange": "amq.topic", "dead-letter-routing-key": "news.x"}), true),
     ] {
-        let status = server.status("ann", "PUT /admin/v1/policies/p", policy(definition));
+        let status = server.0.admin().token("ann").open("PUT /policies/p", &policy(definition)).status;
         assert_eq!(status, if is_allowed { 201 } else { 403 });
     }
 
-    server.admin("PUT /policies/p", policy(json!({"dead-letter-exchange": "amq.topic"})));
+    server.0.admin().token("root").put("/policies/p", policy(json!({"dead-letter-exchange": "amq.topic"})));
     server.amqp("ann", |client| client.send_declare(1, "work", DURABLE, &[]));
     let bind = |user: &str, exchange: &str| {
         let bind = args().short(0).text("work").text(exchange).text("news.x").octet(0).table(&[]);
@@ -309,7 +360,7 @@ fn dead_letters_under_a_policy_do_not_reach_a_forbidden_topic() {
         ("x-dead-letter-routing-key", Field::Text("pay.x")),
     ];
     assert!(is_refused(&server.amqp("ann", |client| client.send_declare(1, "first", DURABLE, &arguments))));
-    server.admin("DELETE /policies/p", Value::Null);
+    server.0.admin().token("root").delete("/policies/p");
     assert!(!publish("pay.x"));
 }
 
@@ -318,21 +369,22 @@ fn a_restricted_policy_maker_cannot_suspend_the_forwarding_of_another_user() {
     let server = start(r"news\..*");
     let definition = json!({"dead-letter-exchange": "amq.topic", "dead-letter-routing-key": "news.x"});
     let shadow = json!({"pattern": "^work$", "priority": 9, "definition": definition});
-    let put = || server.status("ann", "PUT /admin/v1/policies/shadow", shadow.clone());
-    let delete = || server.status("ann", "DELETE /admin/v1/policies/shadow", Value::Null);
+    let put = || server.0.admin().token("ann").open("PUT /policies/shadow", &shadow).status;
+    let delete = || server.0.admin().token("ann").open("DELETE /policies/shadow", &Value::Null).status;
     assert_eq!(put(), 201);
-    server.admin(
-        "PUT /policies/p",
-        json!({"pattern": "", "definition": {"dead-letter-exchange": "amq.topic"}}),
-    );
+    server
+        .0
+        .admin()
+        .token("root")
+        .put("/policies/p", json!({"pattern": "", "definition": {"dead-letter-exchange": "amq.topic"}}));
     assert_eq!([put(), delete()], [403, 403]);
-    server.admin("DELETE /policies/p", Value::Null);
+    server.0.admin().token("root").delete("/policies/p");
     assert_eq!(delete(), 200);
 
     let arguments = [("x-dead-letter-exchange", Field::Text("amq.topic"))];
     server.amqp("root", |client| client.send_declare(1, "work", DURABLE, &arguments));
     assert_eq!(put(), 403);
-    server.admin("PUT /policies/shadow", shadow.clone());
+    server.0.admin().token("root").ok("PUT /policies/shadow", &shadow);
     assert_eq!([put(), delete()], [403, 403], "the queue would forward again without the policy's key");
 }
 

@@ -8,7 +8,7 @@ use harness::matrix::with_optional_listeners;
 use harness::messagex::MessageX;
 use harness::sse::Sse;
 use harness::websocket::Ws;
-use harness::{Gateway, Options, wait_until};
+use harness::{Gateway, Options, http, wait_until};
 use serde_json::{Value, json};
 
 #[test]
@@ -119,8 +119,7 @@ fn publish_in_mqtt_spelling_gets_a_warning() {
         ("spBv1.0/plant/NCMD", Some("as in 'spBv1/0.plant.NCMD'")),
         ("spBv1/0.plant.NCMD", None),
     ] {
-        let response =
-            harness::http::request(&http, "POST", &format!("/v1/topics/{topic}/events"), &[], b"ON");
+        let response = http::Client::new(&http).send_bytes(&format!("POST /v1/topics/{topic}/events"), b"ON");
         assert_eq!(response.status, 202);
         assert_warning(&response.json(), warning);
 

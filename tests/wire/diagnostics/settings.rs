@@ -1,7 +1,7 @@
 //! Operator diagnostics: warnings about misspelt settings, and masking of secrets.
 
 use harness::gateway::run;
-use harness::{Gateway, Options, http, wait_until};
+use harness::{Gateway, Options, wait_until};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
@@ -52,7 +52,7 @@ fn the_server_logs_sighup_and_keeps_serving() {
     let mut gateway = Gateway::start();
     kill(Pid::from_raw(gateway.pid().cast_signed()), Signal::SIGHUP).expect("send");
     wait_until("the log line", || gateway.log().contains("SIGHUP").then_some(()));
-    assert_eq!(http::request(&gateway.address("http"), "GET", "/readyz", &[], b"").status, 200);
+    assert_eq!(gateway.http().fetch("/readyz").status, 200);
     gateway.terminate();
     assert!(gateway.wait().success());
 }

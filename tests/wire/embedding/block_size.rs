@@ -12,7 +12,7 @@ use framegate_broker::{
     QueueProperties, QueueSpec, Reply, Request, RequestId, Settle, StoreBatch, Timing,
 };
 use framegate_frame::{Frame, FrameKind, Limits};
-use harness::http::{self, Response};
+use harness::http::{self};
 use harness::wait::wait_until;
 use serde_json::{Value, json};
 
@@ -75,15 +75,6 @@ async fn push_job(client: &Client, bytes: usize) -> Result<Reply, BrokerError> {
     client.call(Request::Job(Box::new(JobRequest::Push(vec![job])))).await
 }
 
-fn send(gateway: &Gateway, method: &str, path: &str, body: &Value) -> Response {
-    let (headers, body) = ([("Content-Type", "application/json")], body.to_string());
-    http::request(&http_address(gateway), method, path, &headers, body.as_bytes())
-}
-
-fn get(gateway: &Gateway, path: &str) -> Response {
-    http::request(&http_address(gateway), "GET", path, &[], b"")
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn compaction_leaves_a_body_that_no_longer_fits_a_block() {
     let store = Minimal::new(LARGE_BLOCK_BYTES);
@@ -134,7 +125,9 @@ async fn dead_letters_share_a_body_that_no_longer_fits_a_block() {
         let reject = Settle { lease, outcome: Outcome::Reject, answer: true };
         client.call(Request::Settle(reject)).await.expect("a rejection");
         let path = format!("/admin/v1/queues/{last}");
-        wait_until("the dead letter", || (get(&gateway, &path).json()["ready"] == 1).then_some(()));
+        wait_until("the dead letter", || {
+            (http::Client::new(&http_address(&gateway)).fetch(&path).json()["ready"] == 1).then_some(())
+        });
         assert_eq!(fetch(&client, last).await.frame.data().len(), BODY_BYTES);
         gateway.shutdown().await.expect("a clean stop");
     }
@@ -180,7 +173,11 @@ async fn a_route_skips_a_job_whose_event_would_exceed_a_block() {
     for bytes in [largest, 100] {
         push_job(&client, bytes).await.expect("a job");
     }
-    let count = |path| get(&gateway, path).json()["messages"].as_array().map_or(0, Vec::len);
+    let count = |path| {
+        http::Client::new(&http_address(&gateway)).fetch(path).json()["messages"]
+            .as_array()
+            .map_or(0, Vec::len)
+    };
     wait_until("the small job", || (count("/admin/v1/topics/done/messages") == 1).then_some(()));
     assert_eq!(count("/admin/v1/queues/jobs/messages"), 1);
     gateway.shutdown().await.expect("a clean stop");
@@ -191,11 +188,11 @@ async fn a_policy_or_session_value_that_exceeds_a_block_is_refused() {
     let (gateway, client) = start(&Minimal::new(SMALL_BLOCK_BYTES), "").await;
     let put_policy = |bytes| {
         let policy = json!({"pattern": "", "definition": {"federation-upstream": "x".repeat(bytes)}});
-        send(&gateway, "PUT", "/admin/v1/policies/p", &policy)
+        http::Client::new(&http_address(&gateway)).admin().send("PUT /policies/p", &policy)
     };
     let refusal = put_policy(SMALL_BLOCK_BYTES);
     assert_eq!(refusal.status, 413, "{}", refusal.text());
-    assert_eq!(get(&gateway, "/admin/v1/policies/p").status, 404);
+    assert_eq!(http::Client::new(&http_address(&gateway)).admin().fetch("/policies/p").status, 404);
     assert_eq!(put_policy(SMALL_BLOCK_BYTES / 2).status, 201);
 
     let (connection, mut outbox) = client.connect("test").expect("a connection");
@@ -233,7 +230,7 @@ async fn a_broker_event_that_exceeds_a_block_is_counted() {
         client.publish(Publish::new(Name::default(), name("q"), frame)).await.expect("a confirm");
     }
     assert_eq!(fetch(&client, "events").await.frame.attr("subject"), Some("short"));
-    let metrics = get(&gateway, "/metrics").text();
+    let metrics = http::Client::new(&http_address(&gateway)).fetch("/metrics").text();
     let counter = metrics.lines().find(|line| line.starts_with("framegate_events_dropped_total"));
     assert!(counter.is_some_and(|line| line.ends_with(" 1")), "{counter:?}");
     gateway.shutdown().await.expect("a clean stop");
@@ -243,9 +240,13 @@ async fn a_broker_event_that_exceeds_a_block_is_counted() {
 async fn an_agent_card_that_exceeds_a_block_is_refused_and_changes_nothing() {
     let (gateway, _) = start(&Minimal::new(SMALL_BLOCK_BYTES), "").await;
     let put = |description: &str| {
-        send(&gateway, "PUT", "/a2a/agents/a/card", &json!({"name": "a", "description": description})).status
+        http::Client::new(&http_address(&gateway))
+            .send("PUT /a2a/agents/a/card", &json!({"name": "a", "description": description}))
+            .status
     };
-    let description = || get(&gateway, "/a2a/agents").json()["agents"][0]["card"]["description"].clone();
+    let description = || {
+        http::Client::new(&http_address(&gateway)).fetch("/a2a/agents").json()["agents"][0]["card"]["description"].clone()
+    };
     let long = "x".repeat(SMALL_BLOCK_BYTES);
     assert_eq!((put(&long), description()), (400, Value::Null));
     assert_eq!(put("short"), 200);

@@ -43,10 +43,6 @@ fn http_address(gateway: &Gateway) -> String {
     gateway.address("http").expect("an HTTP listener").to_string()
 }
 
-fn post_event(gateway: &Gateway, headers: &[(&str, &str)]) -> u16 {
-    http::request(&http_address(gateway), "POST", "/v1/topics/orders/events", headers, b"hello").status
-}
-
 async fn publish(client: &Client) {
     let frame =
         Frame::build(FrameKind::Event, [("type", "test")], b"hello", &Limits::GATEWAY).expect("a frame");
@@ -66,11 +62,11 @@ async fn events(gateway: &Gateway) -> Option<u64> {
 async fn two_gateways_in_one_process_share_no_state() {
     let first = with_http().config(MEMORY).start().await.expect("a start");
     let second = with_http().config(MEMORY).start().await.expect("a start");
-    assert_eq!(post_event(&first, &[]), 202);
+    assert_eq!(http::Client::new(&http_address(&first)).publish_bytes("orders", b"hello").status, 202);
     assert_eq!((events(&first).await, events(&second).await), (Some(1), None));
 
     first.shutdown().await.expect("a clean stop");
-    assert_eq!(post_event(&second, &[]), 202);
+    assert_eq!(http::Client::new(&http_address(&second)).publish_bytes("orders", b"hello").status, 202);
     assert_eq!(events(&second).await, Some(1));
     second.shutdown().await.expect("a clean stop");
 }
@@ -128,7 +124,7 @@ fn stopped_gateway_keeps_no_reference_to_its_store() {
     let builder =
         listeners.into_iter().fold(with_http(), |builder, name| builder.listen(name, "127.0.0.1:0"));
     let gateway = runtime.block_on(builder.storage(store.clone()).start()).expect("a start");
-    assert_eq!(post_event(&gateway, &[]), 202);
+    assert_eq!(http::Client::new(&http_address(&gateway)).publish_bytes("orders", b"hello").status, 202);
     runtime.block_on(gateway.shutdown()).expect("a clean stop");
     wait_until("the store is released", || (Arc::strong_count(&store) == 1).then_some(()));
 }
@@ -164,9 +160,21 @@ impl Authenticator for OneToken {
 async fn supplied_authenticator_decides_every_login() {
     let gateway =
         with_http().config(MEMORY).authenticator(Arc::new(OneToken)).start().await.expect("a start");
-    assert_eq!(post_event(&gateway, &[]), 401);
-    assert_eq!(post_event(&gateway, &[("authorization", "Bearer other")]), 401);
-    assert_eq!(post_event(&gateway, &[("authorization", "Bearer open-sesame")]), 202);
+    assert_eq!(http::Client::new(&http_address(&gateway)).publish_bytes("orders", b"hello").status, 401);
+    assert_eq!(
+        http::Client::new(&http_address(&gateway))
+            .header("authorization", "Bearer other")
+            .publish_bytes("orders", b"hello")
+            .status,
+        401
+    );
+    assert_eq!(
+        http::Client::new(&http_address(&gateway))
+            .header("authorization", "Bearer open-sesame")
+            .publish_bytes("orders", b"hello")
+            .status,
+        202
+    );
     gateway.shutdown().await.expect("a clean stop");
 }
 

@@ -26,16 +26,18 @@ impl Replay {
         Self { gateway, worker: None, session: String::new(), delivery: String::new() }
     }
 
-    fn post(&self, path: &str, body: &str) -> Value {
-        let received =
-            http::request(&self.gateway.address("eventmesh-http"), "POST", path, &[], body.as_bytes());
-        assert!(received.status < 300, "{path}: {}", received.text());
-        received.json()
-    }
-
     fn subscribe_and_publish(&self) {
-        self.post("/events/subscribe", r#"{"clientId":"c1","topic":"orders","mode":"LOAD_BALANCE"}"#);
-        self.post("/events/publish?topic=orders", EVENT);
+        self.gateway
+            .http_on("eventmesh-http")
+            .send_text(
+                "POST /events/subscribe",
+                r#"{"clientId":"c1","topic":"orders","mode":"LOAD_BALANCE"}"#,
+            )
+            .expect_success();
+        self.gateway
+            .http_on("eventmesh-http")
+            .send_text("POST /events/publish?topic=orders", EVENT)
+            .expect_success();
     }
 
     /// Brings the gateway into the state that an exchange needs.
@@ -45,8 +47,7 @@ impl Replay {
             "ack_ok" => {
                 self.subscribe_and_publish();
                 let address = self.gateway.address("eventmesh-http");
-                let polled =
-                    http::request(&address, "GET", "/events/poll?clientId=c1&max=1", &[], b"").json();
+                let polled = http::Client::new(&address).fetch("/events/poll?clientId=c1&max=1").json();
                 self.delivery = polled[0]["deliveryId"].as_str().expect("a delivery").to_owned();
             }
             "session_stream_chunk" => {
@@ -138,14 +139,16 @@ impl Replay {
 
     /// Starts a request with the correlation ID `req-1`, and waits until it is delivered.
     fn start_request(&self, address: &str) -> std::thread::JoinHandle<http::Response> {
-        self.post("/events/subscribe", r#"{"clientId":"w","topic":"price","mode":"LOAD_BALANCE"}"#);
+        self.gateway
+            .http_on("eventmesh-http")
+            .send_text("POST /events/subscribe", r#"{"clientId":"w","topic":"price","mode":"LOAD_BALANCE"}"#)
+            .expect_success();
         let event = r#"{"specversion":"1.0","id":"q","source":"/x","type":"t","emcorrelationid":"req-1"}"#;
         let caller = address.to_owned();
         let waiting = std::thread::spawn(move || {
-            http::request(&caller, "POST", "/events/request?topic=price", &[], event.as_bytes())
+            http::Client::new(&caller).send_bytes("POST /events/request?topic=price", event.as_bytes())
         });
-        let polled =
-            http::request(address, "GET", "/events/poll?clientId=w&timeoutMs=30000", &[], b"").json();
+        let polled = http::Client::new(address).fetch("/events/poll?clientId=w&timeoutMs=30000").json();
         assert_eq!(polled[0]["event"]["emcorrelationid"], "req-1");
         waiting
     }

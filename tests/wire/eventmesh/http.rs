@@ -2,8 +2,9 @@
 
 use std::time::{Duration, Instant};
 
+use harness::eventmesh;
 use harness::eventmesh::{EventMesh, Generation, mesh_message};
-use harness::http::{self, Response};
+use harness::http::{self};
 use harness::peers::amqp::{Amqp, args};
 use harness::sse::Sse;
 use harness::websocket::Ws;
@@ -12,29 +13,19 @@ use serde_json::{Value, json};
 
 use crate::eventmesh::tcp::{keep_dead_letters, reason_of_dead_letter};
 
-fn call(gateway: &Gateway, method: &str, path: &str, body: &Value) -> Response {
-    let text = if body.is_null() { String::new() } else { body.to_string() };
-    http::request(&gateway.address("eventmesh-http"), method, path, &[], text.as_bytes())
-}
-
 fn event(id: &str) -> Value {
     json!({"specversion": "1.0", "id": id, "source": "/t", "type": "kind", "data": {"n": id}})
 }
 
-fn publish(gateway: &Gateway, topic: &str, id: &str) {
-    let response = call(gateway, "POST", &format!("/events/publish?topic={topic}"), &event(id));
-    assert_eq!((response.status, response.json()), (202, json!({"status": "accepted"})));
-}
-
 fn subscribe(gateway: &Gateway, client: &str, topic: &str, mode: &str) -> String {
     let body = json!({"clientId": client, "topic": topic, "mode": mode});
-    let response = call(gateway, "POST", "/events/subscribe", &body);
+    let response = gateway.http_on("eventmesh-http").send("POST /events/subscribe", &body);
     assert_eq!(response.status, 200, "{}", response.text());
     response.json()["subscriptionId"].as_str().expect("an id").to_owned()
 }
 
 fn poll(gateway: &Gateway, query: &str) -> Vec<Value> {
-    let response = call(gateway, "GET", &format!("/events/poll?{query}"), &Value::Null);
+    let response = gateway.http_on("eventmesh-http").fetch(&format!("/events/poll?{query}"));
     assert_eq!(response.status, 200, "{}", response.text());
     response.json().as_array().expect("a list").clone()
 }
@@ -44,7 +35,10 @@ fn ids(deliveries: &[Value]) -> Vec<&str> {
 }
 
 fn ack(gateway: &Gateway, delivery: &Value) -> u16 {
-    call(gateway, "POST", "/events/ack", &json!({"deliveryId": delivery["deliveryId"]})).status
+    gateway
+        .http_on("eventmesh-http")
+        .send("POST /events/ack", &json!({"deliveryId": delivery["deliveryId"]}))
+        .status
 }
 
 fn stream(gateway: &Gateway, client: &str) -> Sse {
@@ -66,8 +60,8 @@ fn subscriptions_and_acks_survive_a_restart() {
     let first = subscribe(&gateway, "c", "a", "BROADCAST");
     assert_eq!(subscribe(&gateway, "c", "a", "BROADCAST"), first, "subscribing is idempotent");
     subscribe(&gateway, "c", "b", "LOAD_BALANCE");
-    publish(&gateway, "a", "1");
-    publish(&gateway, "b", "2");
+    eventmesh::publish(&gateway.http_on("eventmesh-http"), "a", &event("1"));
+    eventmesh::publish(&gateway.http_on("eventmesh-http"), "b", &event("2"));
     let mut deliveries = Vec::new();
     while deliveries.len() < 2 {
         deliveries.extend(poll(&gateway, "clientId=c&timeoutMs=30000"));
@@ -81,9 +75,15 @@ fn subscriptions_and_acks_survive_a_restart() {
     assert_eq!(ids(&redelivered), ["2"], "the subscription and acks survive a restart");
     assert_eq!(ack(&gateway, &redelivered[0]), 200);
     let unsubscribe = json!({"clientId": "c"});
-    assert_eq!(call(&gateway, "POST", "/events/unsubscribe", &unsubscribe).json(), json!({"removed": true}));
-    assert_eq!(call(&gateway, "POST", "/events/unsubscribe", &unsubscribe).json(), json!({"removed": false}));
-    publish(&gateway, "a", "3");
+    assert_eq!(
+        gateway.http_on("eventmesh-http").send("POST /events/unsubscribe", &unsubscribe).json(),
+        json!({"removed": true})
+    );
+    assert_eq!(
+        gateway.http_on("eventmesh-http").send("POST /events/unsubscribe", &unsubscribe).json(),
+        json!({"removed": false})
+    );
+    eventmesh::publish(&gateway.http_on("eventmesh-http"), "a", &event("3"));
     assert_eq!(poll(&gateway, "clientId=c"), Vec::<Value>::new());
 }
 
@@ -96,13 +96,13 @@ fn modes_distribute_events_and_groups_are_shared_with_tcp() {
         subscribe(&gateway, client, "t", mode);
     }
     let filtered = json!({"clientId": "m", "topic": "t", "mode": "MULTICAST", "filter": {"type": "other"}});
-    assert_eq!(call(&gateway, "POST", "/events/subscribe", &filtered).status, 200);
+    assert_eq!(gateway.http_on("eventmesh-http").send("POST /events/subscribe", &filtered).status, 200);
     let grouped = json!({"clientId": "g", "topic": "t", "mode": "LOAD_BALANCE", "group": "workers"});
-    assert_eq!(call(&gateway, "POST", "/events/subscribe", &grouped).status, 200);
-    publish(&gateway, "t", "1");
+    assert_eq!(gateway.http_on("eventmesh-http").send("POST /events/subscribe", &grouped).status, 200);
+    eventmesh::publish(&gateway.http_on("eventmesh-http"), "t", &event("1"));
     let mut other = event("2");
     other["type"] = json!("other");
-    assert_eq!(call(&gateway, "POST", "/events/publish?topic=t", &other).status, 202);
+    assert_eq!(gateway.http_on("eventmesh-http").send("POST /events/publish?topic=t", &other).status, 202);
     for client in ["b1", "b2"] {
         assert_eq!(ids(&poll(&gateway, &format!("clientId={client}&timeoutMs=30000"))), ["1", "2"]);
     }
@@ -121,14 +121,14 @@ fn stream_follows_subscriptions_and_requeues_on_close() {
     let gateway = Gateway::start();
     subscribe(&gateway, "c", "a", "LOAD_BALANCE");
     let mut first = stream(&gateway, "c");
-    publish(&gateway, "a", "1");
+    eventmesh::publish(&gateway.http_on("eventmesh-http"), "a", &event("1"));
     let delivery = next_delivery(&mut first);
     assert_eq!(delivery["event"]["data"], json!({"n": "1"}));
     assert_eq!(ack(&gateway, &delivery), 200);
     subscribe(&gateway, "c", "b", "BROADCAST");
-    publish(&gateway, "b", "2");
+    eventmesh::publish(&gateway.http_on("eventmesh-http"), "b", &event("2"));
     assert_eq!(next_delivery(&mut first)["event"]["id"], "2", "a new subscription joins the open stream");
-    publish(&gateway, "a", "3");
+    eventmesh::publish(&gateway.http_on("eventmesh-http"), "a", &event("3"));
     assert_eq!(next_delivery(&mut first)["event"]["id"], "3");
     subscribe(&gateway, "d", "a", "LOAD_BALANCE");
     drop(first);
@@ -158,7 +158,7 @@ fn a_websocket_acks_and_changes_its_subscriptions() {
         round_trip(json!({"type": "ack", "deliveryId": "d-nope"})),
         json!({"error": "unknown deliveryId"})
     );
-    publish(&gateway, "t", "1");
+    eventmesh::publish(&gateway.http_on("eventmesh-http"), "t", &event("1"));
     let delivery = socket.message();
     assert_eq!(delivery["event"]["id"], "1");
     socket.send_text(&json!({"type": "nack", "deliveryId": delivery["deliveryId"]}).to_string());
@@ -175,11 +175,19 @@ fn a_websocket_acks_and_changes_its_subscriptions() {
 fn batch_publish_is_atomic() {
     let gateway = Gateway::start();
     subscribe(&gateway, "c", "t", "BROADCAST");
-    let bad = call(&gateway, "POST", "/events/publish-batch?topic=t", &json!([event("1"), {"id": "2"}]));
+    let bad = gateway
+        .http_on("eventmesh-http")
+        .send("POST /events/publish-batch?topic=t", &json!([event("1"), {"id": "2"}]));
     assert_eq!(bad.status, 400, "{}", bad.text());
-    assert_eq!(call(&gateway, "POST", "/events/publish-batch?topic=t", &json!([])).status, 202);
+    assert_eq!(
+        gateway.http_on("eventmesh-http").send("POST /events/publish-batch?topic=t", &json!([])).status,
+        202
+    );
     let good = json!([event("3"), event("4")]);
-    assert_eq!(call(&gateway, "POST", "/events/publish-batch?topic=t", &good).status, 202);
+    assert_eq!(
+        gateway.http_on("eventmesh-http").send("POST /events/publish-batch?topic=t", &good).status,
+        202
+    );
     assert_eq!(ids(&poll(&gateway, "clientId=c&timeoutMs=30000")), ["3", "4"]);
 }
 
@@ -193,13 +201,6 @@ fn with_admin(settings: &str) -> Gateway {
     Gateway::start_with(Options { args, ..Options::default() }.config(&config))
 }
 
-fn admin(gateway: &Gateway, method: &str, path: &str) -> Value {
-    let key = [("Authorization", "Bearer key")];
-    let response = http::request(&gateway.address("eventmesh-admin"), method, path, &key, b"");
-    assert_eq!(response.status, 200, "{path}: {}", response.text());
-    response.json()
-}
-
 #[test]
 fn idle_client_loses_its_subscriptions() {
     let gateway = with_admin("subscription_idle_ms = 200\n");
@@ -207,7 +208,12 @@ fn idle_client_loses_its_subscriptions() {
     subscribe(&gateway, "here", "t", "BROADCAST");
     let _stream = stream(&gateway, "here");
     wait_until("the idle subscription to expire", || {
-        let rows = admin(&gateway, "GET", "/admin/subscriptions?topic=t");
+        let rows = gateway
+            .http_on("eventmesh-admin")
+            .token("key")
+            .fetch("/admin/subscriptions?topic=t")
+            .expect_status(200)
+            .json();
         (rows.as_array().map(Vec::len) == Some(1) && rows[0]["clientId"] == "here").then_some(())
     });
 }
@@ -216,55 +222,131 @@ fn idle_client_loses_its_subscriptions() {
 fn unacked_event_is_dead_lettered_and_can_be_replayed() {
     let gateway = with_admin("");
     subscribe(&gateway, "c", "t", "BROADCAST");
-    publish(&gateway, "t", "bad");
-    publish(&gateway, "t", "good");
-    assert_eq!(admin(&gateway, "GET", "/admin/clients?topic=t"), json!([]), "no client is connected");
+    eventmesh::publish(&gateway.http_on("eventmesh-http"), "t", &event("bad"));
+    eventmesh::publish(&gateway.http_on("eventmesh-http"), "t", &event("good"));
+    assert_eq!(
+        gateway
+            .http_on("eventmesh-admin")
+            .token("key")
+            .fetch("/admin/clients?topic=t")
+            .expect_status(200)
+            .json(),
+        json!([]),
+        "no client is connected"
+    );
     let deliveries = poll(&gateway, "clientId=c&timeoutMs=30000");
     assert_eq!(ids(&deliveries), ["bad", "good"]);
-    let nack = call(&gateway, "POST", "/events/nack", &json!({"deliveryId": deliveries[0]["deliveryId"]}));
+    let nack = gateway
+        .http_on("eventmesh-http")
+        .send("POST /events/nack", &json!({"deliveryId": deliveries[0]["deliveryId"]}));
     assert_eq!((nack.json(), ack(&gateway, &deliveries[1])), (json!({"status": "nacked"}), 200));
     // Five more attempts fail, because each stream closes without an ack.
     for _ in 0..5 {
         assert_eq!(next_delivery(&mut stream(&gateway, "c"))["event"]["id"], "bad");
     }
     let letters = wait_until("a dead letter", || {
-        let letters = admin(&gateway, "GET", "/admin/dlq/browse?topic=t");
+        let letters = gateway
+            .http_on("eventmesh-admin")
+            .token("key")
+            .fetch("/admin/dlq/browse?topic=t")
+            .expect_status(200)
+            .json();
         letters[0].is_object().then_some(letters)
     });
     let letter = &letters[0];
     assert_eq!((&letter["id"], &letter["emdlqtopic"]), (&json!("bad"), &json!("t")));
     assert_eq!((&letter["emdlqreason"], &letter["emdlqattempts"]), (&json!("delivery_limit"), &json!("6")));
-    let counts = admin(&gateway, "GET", "/admin/metrics");
+    let counts =
+        gateway.http_on("eventmesh-admin").token("key").fetch("/admin/metrics").expect_status(200).json();
     assert_eq!(
         (&counts["dlqCount"], &counts["publishCount"], &counts["ackCount"]),
         (&json!(1), &json!(2), &json!(1))
     );
-    assert_eq!(admin(&gateway, "GET", "/admin/offsets?topic=t")[0]["lag"], 0);
-    let mut stream = stream(&gateway, "c");
-    assert_eq!(admin(&gateway, "POST", "/admin/dlq/replay?topic=t"), json!({"replayed": 1}));
-    assert_eq!(next_delivery(&mut stream)["event"]["id"], "bad");
-    assert_eq!(admin(&gateway, "GET", "/admin/clients?topic=t")[0]["clientId"], "c");
     assert_eq!(
-        admin(&gateway, "POST", "/admin/dlq/replay?topic=t"),
+        gateway
+            .http_on("eventmesh-admin")
+            .token("key")
+            .fetch("/admin/offsets?topic=t")
+            .expect_status(200)
+            .json()[0]["lag"],
+        0
+    );
+    let mut stream = stream(&gateway, "c");
+    assert_eq!(
+        gateway
+            .http_on("eventmesh-admin")
+            .token("key")
+            .send_text("POST /admin/dlq/replay?topic=t", "")
+            .expect_status(200)
+            .json(),
+        json!({"replayed": 1})
+    );
+    assert_eq!(next_delivery(&mut stream)["event"]["id"], "bad");
+    assert_eq!(
+        gateway
+            .http_on("eventmesh-admin")
+            .token("key")
+            .fetch("/admin/clients?topic=t")
+            .expect_status(200)
+            .json()[0]["clientId"],
+        "c"
+    );
+    assert_eq!(
+        gateway
+            .http_on("eventmesh-admin")
+            .token("key")
+            .send_text("POST /admin/dlq/replay?topic=t", "")
+            .expect_status(200)
+            .json(),
         json!({"replayed": 0}),
         "each event is delivered once"
     );
-    assert_eq!(admin(&gateway, "POST", "/admin/client/reject?clientId=c"), json!({"rejected": true}));
-    assert_eq!(admin(&gateway, "GET", "/admin/subscriptions"), json!([]));
+    assert_eq!(
+        gateway
+            .http_on("eventmesh-admin")
+            .token("key")
+            .send_text("POST /admin/client/reject?clientId=c", "")
+            .expect_status(200)
+            .json(),
+        json!({"rejected": true})
+    );
+    assert_eq!(
+        gateway
+            .http_on("eventmesh-admin")
+            .token("key")
+            .fetch("/admin/subscriptions")
+            .expect_status(200)
+            .json(),
+        json!([])
+    );
 }
 
 #[test]
 fn admin_routes_require_a_token_and_set_rate_limits() {
     let gateway = with_admin("");
     let address = gateway.address("eventmesh-admin");
-    assert_eq!(http::request(&address, "GET", "/admin/health", &[], b"").json(), json!({"status": "UP"}));
-    let refused = http::request(&address, "GET", "/admin/metrics", &[("Authorization", "Bearer x")], b"");
+    assert_eq!(http::Client::new(&address).fetch("/admin/health").json(), json!({"status": "UP"}));
+    let refused = http::Client::new(&address).token("x").fetch("/admin/metrics");
     assert_eq!((refused.status, refused.json()), (401, json!({"error": "unauthorized"})));
-    admin(&gateway, "POST", "/admin/ratelimit?topic=t&rate=0");
-    assert_eq!(admin(&gateway, "GET", "/admin/ratelimit"), json!({"t": 0}));
-    assert_eq!(call(&gateway, "POST", "/events/publish?topic=t", &event("1")).status, 429);
-    admin(&gateway, "POST", "/admin/ratelimit?topic=t");
-    publish(&gateway, "t", "1");
+    gateway
+        .http_on("eventmesh-admin")
+        .token("key")
+        .send_text("POST /admin/ratelimit?topic=t&rate=0", "")
+        .expect_status(200);
+    assert_eq!(
+        gateway.http_on("eventmesh-admin").token("key").fetch("/admin/ratelimit").expect_status(200).json(),
+        json!({"t": 0})
+    );
+    assert_eq!(
+        gateway.http_on("eventmesh-http").send("POST /events/publish?topic=t", &event("1")).status,
+        429
+    );
+    gateway
+        .http_on("eventmesh-admin")
+        .token("key")
+        .send_text("POST /admin/ratelimit?topic=t", "")
+        .expect_status(200);
+    eventmesh::publish(&gateway.http_on("eventmesh-http"), "t", &event("1"));
 }
 
 #[test]
@@ -285,7 +367,9 @@ permissions = [{ vhost = "*", configure = ".*", write = ".*", read = ".*" }]
     let address = gateway.address("eventmesh-http");
     let send = |token: &str, method: &str, path: &str, body: &Value| {
         let body = if body.is_null() { String::new() } else { body.to_string() };
-        http::request(&address, method, path, &[("Authorization", token)], body.as_bytes())
+        http::Client::new(&address)
+            .header("Authorization", token)
+            .send_bytes(&format!("{method} {path}"), body.as_bytes())
     };
     for path in ["/events/poll?clientId=c", "/events/stream?clientId=c"] {
         let refused = send("wrong", "GET", path, &Value::Null);
@@ -319,7 +403,8 @@ permissions = [{ vhost = "*", configure = ".*", write = ".*", read = ".*" }]
     );
     assert_eq!(send("secret", "POST", "/events/ack", &ack).status, 200);
     let foreign = [("Authorization", "secret"), ("Origin", "http://elsewhere")];
-    let refused = http::request(&address, "POST", "/events/publish?topic=ok", &foreign, b"{}");
+    let refused =
+        http::Client::new(&address).headers(&foreign).send_bytes("POST /events/publish?topic=ok", b"{}");
     assert_eq!(refused.status, 403, "cross-origin request");
 }
 
@@ -327,7 +412,9 @@ permissions = [{ vhost = "*", configure = ".*", write = ".*", read = ".*" }]
 fn lite_topic_cursor_advances_on_read() {
     let gateway = Gateway::start();
     let lite = |method: &str, action: &str, body: &Value| {
-        call(&gateway, method, &format!("/events/lite/{action}?topic=p&lite=l"), body)
+        gateway
+            .http_on("eventmesh-http")
+            .send(&format!("{method} /events/lite/{action}?topic=p&lite=l"), body)
     };
     assert_eq!(lite("POST", "create", &Value::Null).json(), json!({"status": "created"}));
     assert_eq!(lite("POST", "publish", &event("1")).status, 202);
@@ -335,17 +422,23 @@ fn lite_topic_cursor_advances_on_read() {
     let read = lite("GET", "poll", &Value::Null).json();
     assert_eq!((&read[0]["id"], &read[1]["id"]), (&json!("1"), &json!("2")));
     assert_eq!(
-        call(&gateway, "GET", "/events/lite/poll?topic=p&lite=l&timeoutMs=0", &Value::Null).json(),
+        gateway.http_on("eventmesh-http").fetch("/events/lite/poll?topic=p&lite=l&timeoutMs=0").json(),
         json!([])
     );
-    assert_eq!(call(&gateway, "POST", "/events/lite/create?topic=p", &Value::Null).status, 400);
+    assert_eq!(
+        gateway.http_on("eventmesh-http").send("POST /events/lite/create?topic=p", &Value::Null).status,
+        400
+    );
     let path = "/events/lite/publish-bytes?topic=p&lite=l";
     let address = gateway.address("eventmesh-http");
-    assert_eq!(http::request(&address, "POST", path, &[], b"").json(), json!({"error": "empty body"}));
-    assert_eq!(http::request(&address, "POST", path, &[], b"no frame").status, 400);
+    assert_eq!(
+        http::Client::new(&address).send_bytes(&format!("POST {path}"), b"").json(),
+        json!({"error": "empty body"})
+    );
+    assert_eq!(http::Client::new(&address).send_bytes(&format!("POST {path}"), b"no frame").status, 400);
     // A stream chunk with session `s`, sequence 7 and text `hi`.
     let frame = b"\xEF\x01\x02\x00\x00\x00\x00\x07\x00\x01\x00\x00\x00\x02\x00\x03sid\x00\x00\x00\x01shi";
-    assert_eq!(http::request(&address, "POST", path, &[], frame).status, 202);
+    assert_eq!(http::Client::new(&address).send_bytes(&format!("POST {path}"), frame).status, 202);
     let encoded = base64::Engine::encode(&base64::engine::general_purpose::STANDARD, frame);
     assert_eq!(lite("GET", "poll-bytes", &Value::Null).json(), json!([encoded]));
 }
@@ -357,7 +450,7 @@ fn request_reply_works_between_http_and_tcp() {
     worker.listen("price", "CLUSTERING", "SYNC");
     let address = gateway.address("eventmesh-http");
     let waiting = std::thread::spawn(move || {
-        http::request(&address, "POST", "/events/request?topic=price", &[], event("q").to_string().as_bytes())
+        http::Client::new(&address).send_text("POST /events/request?topic=price", &event("q").to_string())
     });
     let push = worker.push();
     let reply = json!({
@@ -379,7 +472,10 @@ fn request_reply_works_between_http_and_tcp() {
     caller.try_send("REQUEST_TO_SERVER", "42", &mesh_message("time", "now?")).expect("send failed");
     let polled = poll(&gateway, "clientId=w&timeoutMs=30000");
     let reply = json!({"correlationId": polled[0]["event"]["emcorrelationid"], "event": event("noon")});
-    assert_eq!(call(&gateway, "POST", "/events/reply", &reply).json(), json!({"status": "ok"}));
+    assert_eq!(
+        gateway.http_on("eventmesh-http").send("POST /events/reply", &reply).json(),
+        json!({"status": "ok"})
+    );
     let replied = caller.answer("42");
     assert_eq!((replied.code(), replied.body["body"].as_str()), (0, Some(r#"{"n":"noon"}"#)));
 }
@@ -392,12 +488,15 @@ fn callers_with_the_same_correlation_id_get_their_own_replies() {
         let (address, mut request) = (gateway.address("eventmesh-http"), event(id));
         request["emcorrelationid"] = json!("1");
         let caller = std::thread::spawn(move || {
-            http::request(&address, "POST", "/events/request?topic=t", &[], request.to_string().as_bytes())
+            http::Client::new(&address).send_text("POST /events/request?topic=t", &request.to_string())
         });
         (caller, poll(&gateway, "clientId=w&timeoutMs=30000")[0]["event"]["replyto"].take())
     });
     let reply = |event: &Value| {
-        call(&gateway, "POST", "/events/reply", &json!({"correlationId": "1", "event": event})).status
+        gateway
+            .http_on("eventmesh-http")
+            .send("POST /events/reply", &json!({"correlationId": "1", "event": event}))
+            .status
     };
     let mut response = event("a");
     assert_eq!(reply(&response), 409);
@@ -417,13 +516,21 @@ fn unencodable_event_is_dead_lettered_without_blocking_others() {
     // A stream chunk cannot be encoded as a CloudEvent.
     let frame = b"\xEF\x01\x02\x00\x00\x00\x00\x07\x00\x01\x00\x00\x00\x02\x00\x03sid\x00\x00\x00\x01shi";
     let path = "/events/lite/publish-bytes?topic=p&lite=l";
-    assert_eq!(http::request(&gateway.address("eventmesh-http"), "POST", path, &[], frame).status, 202);
-    publish(&gateway, "p/l", "good");
+    assert_eq!(gateway.http_on("eventmesh-http").send_bytes(&format!("POST {path}"), frame).status, 202);
+    eventmesh::publish(&gateway.http_on("eventmesh-http"), "p/l", &event("good"));
     let good = next_delivery(&mut stream);
     assert_eq!((good["event"]["id"].as_str(), ack(&gateway, &good)), (Some("good"), 200));
     wait_until("the chunk to be dead-lettered", || {
-        let offsets = admin(&gateway, "GET", "/admin/offsets?topic=p/l");
-        let is_dead = admin(&gateway, "GET", "/admin/metrics")["dlqCount"] == 1;
+        let offsets = gateway
+            .http_on("eventmesh-admin")
+            .token("key")
+            .fetch("/admin/offsets?topic=p/l")
+            .expect_status(200)
+            .json();
+        let is_dead =
+            gateway.http_on("eventmesh-admin").token("key").fetch("/admin/metrics").expect_status(200).json()
+                ["dlqCount"]
+                == 1;
         (offsets[0]["lag"] == 0 && is_dead).then_some(())
     });
     assert_eq!(reason_of_dead_letter(&gateway, &[("Authorization", "Bearer key")]), "undeliverable");
@@ -474,7 +581,11 @@ fn concurrent_replace_and_unsubscribe_leave_memory_and_store_equal() {
     let gateway = Gateway::start();
     let clients: Vec<_> = (0..20).map(|number| format!("c{number}")).collect();
     let unsubscribe = |gateway: &Gateway, client: &str| {
-        call(gateway, "POST", "/events/unsubscribe", &json!({"clientId": client})).json()["removed"] == true
+        gateway
+            .http_on("eventmesh-http")
+            .send("POST /events/unsubscribe", &json!({"clientId": client}))
+            .json()["removed"]
+            == true
     };
     for client in &clients {
         subscribe(&gateway, client, "t", "LOAD_BALANCE_STICKY");
@@ -518,8 +629,8 @@ fn open_large(address: &str, method: &str, path: &str, headers: &[(&str, &str)],
 fn poll_without_a_subscription_waits_for_one() {
     let gateway = Gateway::start();
     subscribe(&gateway, "former", "t", "BROADCAST");
-    call(&gateway, "POST", "/events/unsubscribe", &json!({"clientId": "former"}));
-    publish(&gateway, "t", "1");
+    gateway.http_on("eventmesh-http").send("POST /events/unsubscribe", &json!({"clientId": "former"}));
+    eventmesh::publish(&gateway.http_on("eventmesh-http"), "t", &event("1"));
     for client in ["unknown", "former"] {
         let started = Instant::now();
         assert!(poll(&gateway, &format!("clientId={client}&timeoutMs=200")).is_empty());
@@ -529,7 +640,7 @@ fn poll_without_a_subscription_waits_for_one() {
             // This gives the other poll time to start.
             poll(&gateway, "clientId=other&timeoutMs=100");
             let body = json!({"clientId": client, "topic": "t", "mode": "BROADCAST", "from": "earliest"});
-            assert_eq!(call(&gateway, "POST", "/events/subscribe", &body).status, 200);
+            assert_eq!(gateway.http_on("eventmesh-http").send("POST /events/subscribe", &body).status, 200);
             assert_eq!(ids(&waiting.join().expect("the poll")), ["1"]);
         });
     }
@@ -572,7 +683,7 @@ fn stalled_dead_letter_readers_share_one_event() {
     publisher.publish(1, "", "q", 0, &args().short(0).0, &vec![0xff; LARGE_BYTES]);
     let (address, path) = (gateway.address("eventmesh-admin"), "/admin/dlq/browse?topic=t");
     let length = wait_until("the dead letter", || {
-        admin(&gateway, "GET", path)[0]["data_base64"].as_str().map(str::len)
+        gateway.http_on("eventmesh-admin").token("key").fetch(path).expect_status(200).json()[0]["data_base64"].as_str().map(str::len)
     });
     assert_eq!(length, LARGE_BYTES.div_ceil(3) * 4);
     let open = |_| open_large(&address, "GET", path, &[("Authorization", "Bearer key")], "");

@@ -6,7 +6,7 @@ use std::thread;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use harness::http::{self, Response};
+use harness::http::{self};
 use harness::sse::Sse;
 use harness::{Gateway, Options};
 use serde_json::{Value, json};
@@ -51,11 +51,6 @@ fn decode_frame(frame: &[u8]) -> (Vec<(String, String)>, String) {
     (attributes, text(offset, number(10, 4)))
 }
 
-fn call(address: &str, method: &str, path: &str, body: &Value) -> Response {
-    let body = if body.is_null() { String::new() } else { body.to_string() };
-    http::request(address, method, path, &[], body.as_bytes())
-}
-
 /// A streaming agent that uses only the binary lite topic routes.
 pub(crate) struct Worker {
     address: String,
@@ -77,9 +72,9 @@ impl Worker {
         let address = gateway.address("eventmesh-http");
         let mut registration = registration;
         registration["agentId"] = json!(id);
-        let parents = call(&address, "POST", "/agent/register", &registration).json();
+        let parents = http::Client::new(&address).send("POST /agent/register", &registration).json();
         assert_eq!(
-            call(&address, "POST", "/agent/ready", &json!({"agentId": id})).json(),
+            http::Client::new(&address).send("POST /agent/ready", &json!({"agentId": id})).json(),
             json!({"status": "ok"})
         );
         Self { address, id, parents }
@@ -90,7 +85,7 @@ impl Worker {
         let parent = self.parents["parent"].as_str().expect("a parent");
         let path =
             format!("/events/lite/poll-bytes?topic={parent}&lite=agent.{}&max=1&timeoutMs=30000", self.id);
-        let frames = call(&self.address, "GET", &path, &Value::Null).json();
+        let frames = http::Client::new(&self.address).fetch(&path).json();
         let bytes = STANDARD.decode(frames[0].as_str().expect("a frame")).expect("valid base64");
         assert_eq!(bytes[..3], [0xEF, 1, 1], "a stream request");
         let (attributes, prompt) = decode_frame(&bytes);
@@ -110,14 +105,14 @@ impl Turn {
         let (parent, lite) = self.reply_to.split_once('#').expect("parent#lite");
         let path = format!("/events/lite/publish-bytes?topic={parent}&lite={lite}");
         let chunk = encode_frame(2, (seq, done), &[("sid", &self.session_id)], text.as_bytes());
-        assert_eq!(http::request(&self.address, "POST", &path, &[], &chunk).status, 202);
+        assert_eq!(http::Client::new(&self.address).send_bytes(&format!("POST {path}"), &chunk).status, 202);
     }
 }
 
 /// Opens a session and returns its id.
 pub(crate) fn open(gateway: &Gateway, client: &str) -> String {
     let body = json!({"clientId": client, "model": "m"});
-    let opened = call(&gateway.address("eventmesh-http"), "POST", "/session/open", &body);
+    let opened = gateway.http_on("eventmesh-http").send("POST /session/open", &body);
     assert_eq!(opened.status, 200, "{}", opened.text());
     opened.json()["sessionId"].as_str().expect("a session").to_owned()
 }
@@ -164,13 +159,15 @@ fn concurrent_sessions_receive_only_their_own_chunks() {
         }
     }
     let address = gateway.address("eventmesh-http");
-    let close =
-        |session: &str| call(&address, "POST", &format!("/session/close/{session}"), &Value::Null).status;
+    let close = |session: &str| {
+        http::Client::new(&address).send(&format!("POST /session/close/{session}"), &Value::Null).status
+    };
     assert_eq!((close(&first), close(&first)), (200, 404));
-    let closed = call(&address, "POST", &format!("/session/stream/{first}"), &json!({"prompt": "x"}));
+    let closed =
+        http::Client::new(&address).send(&format!("POST /session/stream/{first}"), &json!({"prompt": "x"}));
     assert_eq!(closed.status, 404);
     assert_eq!(
-        call(&address, "GET", "/session/recommend?clientId=c", &Value::Null).json(),
+        http::Client::new(&address).fetch("/session/recommend?clientId=c").json(),
         json!({"instanceUrl": ""})
     );
 }
@@ -189,7 +186,9 @@ fn stale_worker_fails_its_turn_and_is_replaced() {
     assert_eq!((&chunks[1]["done"], &chunks[1]["error"]), (&json!(true), &json!("the agent is gone")));
     let address = gateway.address("eventmesh-http");
     let heartbeat = |id: &str| {
-        call(&address, "POST", "/agent/heartbeat", &json!({"agentId": id, "activeSessions": 0})).status
+        http::Client::new(&address)
+            .send("POST /agent/heartbeat", &json!({"agentId": id, "activeSessions": 0}))
+            .status
     };
     assert_eq!(heartbeat("stale"), 404);
     let replacement = Worker::start(&gateway, "replacement", json!({}));
@@ -197,8 +196,11 @@ fn stale_worker_fails_its_turn_and_is_replaced() {
     let stream = start_turn(&gateway, &open(&gateway, "c"), "hi");
     replacement.turn().send_chunk(0, "Hello", true);
     assert_eq!(self::chunks(stream)[0]["chunk"], "Hello");
-    assert_eq!(call(&address, "POST", "/agent/unregister", &json!({"agentId": "replacement"})).status, 200);
-    assert_eq!(call(&address, "POST", "/session/open", &json!({"clientId": "c"})).status, 429);
+    assert_eq!(
+        http::Client::new(&address).send("POST /agent/unregister", &json!({"agentId": "replacement"})).status,
+        200
+    );
+    assert_eq!(http::Client::new(&address).send("POST /session/open", &json!({"clientId": "c"})).status, 429);
 }
 
 /// Sends more than the socket and the gateway can buffer.
@@ -227,7 +229,7 @@ fn session_has_one_subscriber_that_reads_from_the_start() {
     let address = gateway.address("eventmesh-http");
     let publish = |seq: i32, text: &str, done: bool| {
         let chunk = json!({"seq": seq, "chunk": text, "done": done, "eventType": "text", "meta": {"n": seq}});
-        let response = call(&address, "POST", "/session/publish/s-1", &chunk);
+        let response = http::Client::new(&address).send("POST /session/publish/s-1", &chunk);
         assert_eq!((response.status, response.json()), (201, json!({"status": "published"})));
     };
     publish(0, "Hel", false);
@@ -253,14 +255,14 @@ fn a_json_poll_returns_the_prompts_and_chunks_that_it_consumes() {
     let session = open(&gateway, "c");
     let _stream = start_turn(&gateway, &session, "hi");
     let lite = "?topic=eventmesh.agents&lite=agent.json&timeoutMs=30000";
-    let poll = || call(&address, "GET", &format!("/events/lite/poll{lite}"), &Value::Null).json()[0].take();
+    let poll = || http::Client::new(&address).fetch(&format!("/events/lite/poll{lite}")).json()[0].take();
     let request = poll();
     assert_eq!(request["type"], "framegate.stream.request");
     assert_eq!((&request["data"]["prompt"], &request["data"]["sid"]), (&json!("hi"), &json!(session)));
 
     let chunk = encode_frame(2, (0, true), &[("sid", &session)], b"hello");
     let path = format!("/events/lite/publish-bytes{lite}");
-    assert_eq!(http::request(&address, "POST", &path, &[], &chunk).status, 202);
+    assert_eq!(http::Client::new(&address).send_bytes(&format!("POST {path}"), &chunk).status, 202);
     assert_eq!(poll()["data"]["text"], "hello");
 }
 
@@ -269,12 +271,12 @@ fn a_poll_does_not_acknowledge_an_event_that_it_cannot_encode() {
     let gateway = Gateway::start();
     let poll = |gateway: &Gateway, route: &str| {
         let path = format!("/events/lite/{route}?topic=p&lite=l&timeoutMs=10000");
-        call(&gateway.address("eventmesh-http"), "GET", &path, &Value::Null).json()
+        gateway.http_on("eventmesh-http").fetch(&path).json()
     };
     // EventMesh's binary frames limit an attribute to 4 KiB.
     let event =
         json!({"specversion": "1.0", "id": "1", "source": "/", "type": "t", "note": "x".repeat(5000)});
-    assert_eq!(http::publish(&gateway.address("http"), "p%2Fl", &event).status, 202);
+    gateway.http().publish("p%2Fl", &event);
     assert_eq!(poll(&gateway, "poll-bytes"), json!([]));
     harness::wait_until("the warning", || gateway.log().contains("cannot carry a message").then_some(()));
     assert_eq!(poll(&gateway.restart(), "poll")[0]["id"], "1");

@@ -10,7 +10,7 @@ use framegate_frame::{Frame, FrameKind, Limits};
 use harness::eventmesh::{EventMesh, Generation, Package, mesh_message, user_agent};
 use harness::messagex::MessageX;
 use harness::wait::wait_until;
-use harness::{Gateway, Options, http};
+use harness::{Gateway, Options};
 use serde_json::{Value, json};
 
 const GENERATIONS: [Generation; 2] = [Generation::A, Generation::B];
@@ -32,7 +32,7 @@ pub(crate) fn keep_dead_letters(gateway: &Gateway, topic: &str) {
 pub(crate) fn reason_of_dead_letter(gateway: &Gateway, headers: &[(&str, &str)]) -> String {
     wait_until("a dead letter", || {
         let path = "/admin/v1/queues/letters/messages";
-        let letters = http::request(&gateway.address("http"), "GET", path, headers, b"").json();
+        let letters = gateway.http().headers(headers).fetch(path).json();
         letters["messages"][0]["deaths"][0]["reason"].as_str().map(str::to_owned)
     })
 }

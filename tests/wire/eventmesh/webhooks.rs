@@ -5,8 +5,9 @@
 //! 105 and requests with 106. In its responses, a `retCode` of 0 means success.
 
 use aws_lc_rs::hmac;
+use harness::eventmesh::post_form;
 use harness::eventmesh::{EventMesh, Generation};
-use harness::http::{self, Response};
+use harness::http::{self};
 use harness::peers::amqp::{Amqp, args};
 use harness::receiver::{Reaction, ReceivedRequest, Receiver};
 use harness::{Gateway, Options, wait_until};
@@ -19,33 +20,12 @@ fn start() -> Gateway {
     Gateway::start_with(Options { args, ..Options::default() }.config(config))
 }
 
-fn percent_encode(text: &str) -> String {
-    text.bytes().map(|byte| format!("%{byte:02X}")).collect()
-}
-
-/// Posts a form with the headers that the Java SDK sends.
+/// Sends a legacy request, which is always answered with status 200, and returns the reply.
 fn send(gateway: &Gateway, code: &str, protocol: &str, fields: &[(&str, &str)]) -> Value {
-    let headers = [
-        ("code", code),
-        ("protocoltype", protocol),
-        ("idc", "FT"),
-        ("sys", "1234"),
-        ("pid", "1"),
-        ("username", "u"),
-        ("passwd", "p"),
-        ("Content-Type", "application/x-www-form-urlencoded; charset=UTF-8"),
-    ];
-    let form: Vec<String> =
-        fields.iter().map(|(name, value)| format!("{name}={}", percent_encode(value))).collect();
-    let address = gateway.address("eventmesh-http");
-    let response = http::request(&address, "POST", "/", &headers, form.join("&").as_bytes());
-    assert_eq!(response.status, 200, "{}", response.text());
-    assert!(response.json()["resTime"].is_u64());
-    response.json()
-}
-
-fn post(gateway: &Gateway, path: &str, body: &Value) -> Response {
-    http::request(&gateway.address("eventmesh-http"), "POST", path, &[], body.to_string().as_bytes())
+    let response = post_form(gateway.http_on("eventmesh-http"), ("u", "p"), code, protocol, fields);
+    let reply = response.expect_status(200).json();
+    assert!(reply["resTime"].is_u64());
+    reply
 }
 
 /// Decodes a field of a posted form.
@@ -156,7 +136,7 @@ fn form_has_the_whole_event_only_if_it_was_published_as_cloudevents() {
         .with_cloudevents()
         .publish(&event);
     assert_whole(&event);
-    assert_eq!(post(&gateway, "/events/publish?topic=t", &event).status, 202);
+    assert_eq!(gateway.http_on("eventmesh-http").send("POST /events/publish?topic=t", &event).status, 202);
     assert_eq!(content(), r#"{"cups":2}"#);
 
     // The Go example publishes this type, and can read its data only as base64.
@@ -236,7 +216,7 @@ fn invalid_forms_get_specific_ret_codes() {
         code("206", "", &[("topic", r#"[{"topic":"t"}]"#), ("consumerGroup", "C"), ("url", "here")]),
         7
     );
-    let bare = http::request(&gateway.address("eventmesh-http"), "POST", "/", &[("code", "104")], b"");
+    let bare = gateway.http_on("eventmesh-http").header("code", "104").send_bytes("POST /", b"");
     assert_eq!(bare.json()["retCode"], 6, "{}", bare.text());
 }
 
@@ -249,10 +229,16 @@ fn hanging_or_rejected_event_does_not_block_others() {
         _ => Reaction::status(200),
     });
     let subscriber = json!({"url": receiver.url(), "consumerGroup": "g", "topics": ["t"], "secret": "key"});
-    assert_eq!(post(&gateway, "/eventmesh/subscribe", &subscriber).json(), json!({"status": "ok"}));
+    assert_eq!(
+        gateway.http_on("eventmesh-http").send("POST /eventmesh/subscribe", &subscriber).json(),
+        json!({"status": "ok"})
+    );
     for id in ["hang", "bad", "good"] {
         let message = json!({"topic": "t", "bizSeqNo": id, "uniqueId": "u", "content": "{}"});
-        assert_eq!(post(&gateway, "/eventmesh/publish", &message).json(), json!({"status": "ok"}));
+        assert_eq!(
+            gateway.http_on("eventmesh-http").send("POST /eventmesh/publish", &message).json(),
+            json!({"status": "ok"})
+        );
     }
     let good = std::iter::repeat_with(|| receiver.post()).find(|request| request.json()["id"] == "good");
     let good = good.expect("the valid event");
@@ -261,15 +247,15 @@ fn hanging_or_rejected_event_does_not_block_others() {
     let letter = wait_until("a dead letter", || {
         let path = "/events/subscribe";
         let reader = json!({"clientId": "dead", "topic": "t_DLQ", "mode": "BROADCAST", "from": "earliest"});
-        assert_eq!(post(&gateway, path, &reader).status, 200);
+        assert_eq!(gateway.http_on("eventmesh-http").send(&format!("POST {path}"), &reader).status, 200);
         let address = gateway.address("eventmesh-http");
-        let polled = http::request(&address, "GET", "/events/poll?clientId=dead", &[], b"").json();
+        let polled = http::Client::new(&address).fetch("/events/poll?clientId=dead").json();
         polled[0].is_object().then(|| polled[0]["event"].clone())
     });
     assert_eq!((&letter["id"], &letter["emdlqreason"]), (&json!("bad"), &json!("rejected")));
     let unsubscribe = json!({"url": receiver.url(), "consumerGroup": "g"});
     assert_eq!(
-        post(&gateway, "/eventmesh/unsubscribe", &unsubscribe).json(),
+        gateway.http_on("eventmesh-http").send("POST /eventmesh/unsubscribe", &unsubscribe).json(),
         json!({"status": "ok", "removed": 1})
     );
 }
@@ -279,7 +265,7 @@ fn path_routes_respond_with_ret_codes() {
     let gateway = start();
     let receiver = Receiver::with(|_| ret_code(1));
     let ok = |path: &str, body: &Value| {
-        let response = post(&gateway, path, body);
+        let response = gateway.http_on("eventmesh-http").send(&format!("POST {path}"), body);
         assert_eq!(
             (response.status, &response.json()["retCode"]),
             (200, &json!(0)),
@@ -294,7 +280,10 @@ fn path_routes_respond_with_ret_codes() {
     assert_eq!(field(&receiver.post(), "content"), r#"{"plain":"data"}"#);
     ok("/eventmesh/unsubscribe/local", &json!({"url": receiver.url(), "consumerGroup": "g", "topic": ["t"]}));
     ok("/eventmesh/topic/delete", &json!({"topic": "t"}));
-    assert_eq!(post(&gateway, "/eventmesh/bridge/publish", &json!({})).status, 404);
+    assert_eq!(
+        gateway.http_on("eventmesh-http").send("POST /eventmesh/bridge/publish", &json!({})).status,
+        404
+    );
 }
 
 #[test]
@@ -304,19 +293,37 @@ fn subscribing_again_replaces_the_secret_but_never_removes_it() {
     let subscriber =
         |secret| json!({"url": receiver.url(), "consumerGroup": "g", "topics": ["t"], "secret": secret});
     for secret in [Some("old"), Some("new"), None] {
-        assert_eq!(post(&gateway, "/eventmesh/subscribe", &subscriber(secret)).status, 200);
+        assert_eq!(
+            gateway.http_on("eventmesh-http").send("POST /eventmesh/subscribe", &subscriber(secret)).status,
+            200
+        );
     }
     let legacy = json!({"url": receiver.url(), "consumerGroup": "g", "topic": [{"topic": "t"}]});
-    assert_eq!(post(&gateway, "/eventmesh/subscribe/local", &legacy).json()["retCode"], 0);
+    assert_eq!(
+        gateway.http_on("eventmesh-http").send("POST /eventmesh/subscribe/local", &legacy).json()["retCode"],
+        0
+    );
     let gateway = gateway.kill_and_restart();
-    assert_eq!(post(&gateway, "/eventmesh/publish", &json!({"topic": "t", "content": "x"})).status, 200);
+    assert_eq!(
+        gateway
+            .http_on("eventmesh-http")
+            .send("POST /eventmesh/publish", &json!({"topic": "t", "content": "x"}))
+            .status,
+        200
+    );
     let request = receiver.post();
     let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, b"new"), &request.body);
     let expected: String = tag.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
     assert_eq!(request.header("x-em-signature"), expected);
-    assert_eq!(post(&gateway, "/eventmesh/unsubscribe", &subscriber(None)).json()["removed"], 1);
+    assert_eq!(
+        gateway.http_on("eventmesh-http").send("POST /eventmesh/unsubscribe", &subscriber(None)).json()["removed"],
+        1
+    );
     let gateway = gateway.kill_and_restart();
-    assert_eq!(post(&gateway, "/eventmesh/unsubscribe", &subscriber(None)).json()["removed"], 0);
+    assert_eq!(
+        gateway.http_on("eventmesh-http").send("POST /eventmesh/unsubscribe", &subscriber(None)).json()["removed"],
+        0
+    );
 }
 
 #[test]
@@ -326,18 +333,22 @@ fn form_requests_and_lite_events_need_a_signature() {
     let fields = [("topic", "t"), ("content", "x"), ("bizseqno", "1"), ("ttl", "1")];
     assert_eq!(send(&gateway, "101", "", &fields)["retMsg"], "invalid signature");
     let event = json!({"specversion": "1.0", "id": "1", "source": "/s", "type": "k"});
-    assert_eq!(post(&gateway, "/events/lite/publish?topic=p&lite=l", &event).status, 401);
+    assert_eq!(
+        gateway.http_on("eventmesh-http").send("POST /events/lite/publish?topic=p&lite=l", &event).status,
+        401
+    );
 }
 
 #[test]
 fn ignored_options_are_logged_once() {
     let gateway = start();
     for _ in 0..2 {
-        post(&gateway, "/events/lite/create?topic=p&lite=l&queueCount=4", &json!({}));
+        gateway
+            .http_on("eventmesh-http")
+            .send("POST /events/lite/create?topic=p&lite=l&queueCount=4", &json!({}));
     }
-    post(
-        &gateway,
-        "/events/subscribe",
+    gateway.http_on("eventmesh-http").send(
+        "POST /events/subscribe",
         &json!({"clientId": "c", "topic": "t", "mode": "BROADCAST", "group": "g"}),
     );
     send(&gateway, "104", "", &[("topic", "t"), ("bizseqno", "1"), ("extFields", r#"{"a":"b"}"#)]);
@@ -378,7 +389,7 @@ fn form_reply_is_escaped_at_any_size() {
 
 /// Returns the state of each webhook, in the order of their topics.
 fn states(gateway: &Gateway) -> Vec<Value> {
-    let list = http::request(&gateway.address("http"), "GET", "/admin/v1/webhooks", &[], b"").json();
+    let list = gateway.admin().fetch("/webhooks").json();
     let mut hooks = list["webhooks"].as_array().expect("a list").clone();
     hooks.sort_by_key(|hook| hook["source"].to_string());
     hooks.iter().map(|hook| hook["state"].clone()).collect()
@@ -393,8 +404,14 @@ fn subscription_to_a_disallowed_address_is_refused() {
         assert!(refusal["retCode"] == 7 && refusal.to_string().contains("hook_addresses"), "{refusal}");
         let subscriber =
             json!({"url": url, "consumerGroup": "g", "topic": [{"topic": "t"}], "topics": ["t"]});
-        assert_eq!(post(&gateway, "/eventmesh/subscribe/local", &subscriber).json()["retCode"], 7);
-        assert_eq!(post(&gateway, "/eventmesh/subscribe", &subscriber).status, 400);
+        assert_eq!(
+            gateway.http_on("eventmesh-http").send("POST /eventmesh/subscribe/local", &subscriber).json()["retCode"],
+            7
+        );
+        assert_eq!(
+            gateway.http_on("eventmesh-http").send("POST /eventmesh/subscribe", &subscriber).status,
+            400
+        );
     }
     assert!(states(&gateway).is_empty() && receiver.requests().is_empty());
 }

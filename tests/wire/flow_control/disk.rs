@@ -100,7 +100,7 @@ fn low_disk_space_blocks_publishers_but_not_consumers() {
         client.expect_method(BASIC_ACK);
     }
     assert_eq!(ws.message()["code"], "unblocked");
-    assert_eq!(http::publish(&gateway.address("http"), "t", &event(2)).status, 202);
+    gateway.http().publish("t", &event(2));
     wait_until_blocked(&gateway, false);
     assert_eq!(gateway.metric("framegate_holds_total"), 1.0);
     let mut received: Vec<String> =

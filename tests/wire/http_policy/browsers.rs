@@ -2,7 +2,7 @@
 
 use harness::gateway::run;
 
-use super::{Headers, TOKEN, send, start, status};
+use super::{Headers, TOKEN, start};
 
 const BROWSER: (&str, &str) = ("User-Agent", "Mozilla/5.0 AppleWebKit/537.36 (KHTML, like Gecko) Chrome/140");
 const FOREIGN_ORIGIN: (&str, &str) = ("Origin", "http://other.example");
@@ -13,7 +13,10 @@ const PUBLISH: &str = "http POST /v1/topics/t/events";
 #[test]
 fn foreign_origins_are_rejected_on_every_listener() {
     let gateway = start("");
-    assert_eq!(send(&gateway, "bunqueue-http POST /queues/q/jobs", &[], r#"{"data":7}"#).status, 200);
+    assert_eq!(
+        gateway.http_on("bunqueue-http").send_text("POST /queues/q/jobs", r#"{"data":7}"#).status,
+        200
+    );
     let routes = [
         PUBLISH,
         "http GET /v1/sse?queue=q",
@@ -48,13 +51,13 @@ fn foreign_origins_are_rejected_on_every_listener() {
     ];
     for route in routes {
         for (headers, code) in requests {
-            let response = send(&gateway, route, headers, "");
+            let response = gateway.http().headers(headers).send_text(route, "");
             assert_eq!(response.status, 403, "{route} {headers:?}");
             assert_eq!(response.json()["code"], code, "{route} {headers:?}");
             assert_eq!(response.header("access-control-allow-origin"), None);
         }
     }
-    assert_eq!(send(&gateway, "bunqueue-http GET /queues/q/jobs", &[], "").json()["job"]["data"], 7);
+    assert_eq!(gateway.http_on("bunqueue-http").fetch("/queues/q/jobs").json()["job"]["data"], 7);
 }
 
 #[test]
@@ -70,12 +73,12 @@ fn loopback_pages_links_and_other_clients_are_served() {
         &[FOREIGN_HOST, ("User-Agent", "Mozilla/5.0 (Windows NT 10.0) PowerShell/7.4")],
     ];
     for headers in requests {
-        assert_eq!(status(&gateway, PUBLISH, headers), 202, "{headers:?}");
+        assert_eq!(gateway.http().headers(headers).open_bytes(PUBLISH, b"").status, 202, "{headers:?}");
     }
-    assert_eq!(status(&gateway, "http GET /", &[BROWSER, CROSS_SITE]), 200);
-    assert_eq!(status(&gateway, "http GET /admin/v1/queues", requests[0]), 403);
+    assert_eq!(gateway.http().headers(&[BROWSER, CROSS_SITE]).open_bytes("GET /", b"").status, 200);
+    assert_eq!(gateway.admin().headers(requests[0]).fetch("/queues").status, 403);
     for route in ["bunqueue-http GET /queues", "eventmesh-http GET /events/poll?clientId=c&timeoutMs=0"] {
-        let response = send(&gateway, route, requests[0], "");
+        let response = gateway.http().headers(requests[0]).send_text(route, "");
         assert_eq!(response.status, 200, "{route}: {}", response.text());
         assert_eq!(response.header("access-control-allow-origin"), Some("http://localhost:3000"), "{route}");
     }
@@ -89,12 +92,30 @@ fn listed_hosts_and_origins_are_served() {
     );
     let same_origin = [("Host", "broker.example:81"), ("Origin", "http://broker.example:81")];
     let jobs = [("Origin", "https://jobs.example")];
-    assert_eq!(status(&gateway, "http GET /admin/v1/queues", &same_origin), 200);
-    assert_eq!(status(&gateway, "http GET /a2a/tasks", &[("Origin", "https://app.example")]), 200);
-    assert_eq!(status(&gateway, "bunqueue-http GET /queues", &jobs), 200);
-    assert_eq!(status(&gateway, PUBLISH, &jobs), 403, "listed for another listener");
-    assert_eq!(status(&gateway, PUBLISH, &[("Origin", "http://app.example")]), 403, "another scheme");
-    assert_eq!(status(&gateway, PUBLISH, &[same_origin[0], ("Sec-Fetch-Site", "same-site")]), 403);
+    assert_eq!(gateway.admin().headers(&same_origin).fetch("/queues").status, 200);
+    assert_eq!(
+        gateway.http().header("Origin", "https://app.example").open_bytes("GET /a2a/tasks", b"").status,
+        200
+    );
+    assert_eq!(gateway.http_on("bunqueue-http").headers(&jobs).open_bytes("GET /queues", b"").status, 200);
+    assert_eq!(
+        gateway.http().headers(&jobs).open_bytes(PUBLISH, b"").status,
+        403,
+        "listed for another listener"
+    );
+    assert_eq!(
+        gateway.http().header("Origin", "http://app.example").open_bytes(PUBLISH, b"").status,
+        403,
+        "another scheme"
+    );
+    assert_eq!(
+        gateway
+            .http()
+            .headers(&[same_origin[0], ("Sec-Fetch-Site", "same-site")])
+            .open_bytes(PUBLISH, b"")
+            .status,
+        403
+    );
 }
 
 #[test]
@@ -102,13 +123,16 @@ fn token_or_explicit_setting_allows_any_origin() {
     let page = [FOREIGN_ORIGIN, FOREIGN_HOST];
     for config in ["[auth]\nallow_anonymous = true", "[protocols.cloudevents]\ncors_origins = ['*']"] {
         let gateway = start(config);
-        assert_eq!(status(&gateway, PUBLISH, &page), 202, "{config}");
-        assert_eq!(status(&gateway, "http GET /a2a/tasks", &page), 200, "{config}");
-        assert_eq!(status(&gateway, "http GET /admin/v1/queues", &page), 403, "{config}");
+        assert_eq!(gateway.http().headers(&page).open_bytes(PUBLISH, b"").status, 202, "{config}");
+        assert_eq!(gateway.http().headers(&page).open_bytes("GET /a2a/tasks", b"").status, 200, "{config}");
+        assert_eq!(gateway.admin().headers(&page).fetch("/queues").status, 403, "{config}");
     }
     let gateway = start(TOKEN);
-    assert_eq!(status(&gateway, &format!("{PUBLISH}?access_token=secret"), &page), 202);
-    assert_eq!(status(&gateway, PUBLISH, &page), 401);
+    assert_eq!(
+        gateway.http().headers(&page).open_bytes(&format!("{PUBLISH}?access_token=secret"), b"").status,
+        202
+    );
+    assert_eq!(gateway.http().headers(&page).open_bytes(PUBLISH, b"").status, 401);
 }
 
 #[test]

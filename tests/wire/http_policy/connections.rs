@@ -8,7 +8,7 @@ use harness::websocket::Ws;
 use harness::{Gateway, Options, wait_until};
 use serde_json::json;
 
-use super::{send, start};
+use super::start;
 
 const PUBLISH: &str = "POST /v1/topics/t/events HTTP/1.1\r\nHost: localhost\r\n";
 
@@ -58,10 +58,13 @@ fn a_truncated_body_is_refused_at_once() {
 fn end_of_input_cancels_long_polls_and_streams() {
     let gateway = start("");
     let poll = "http GET /v1/topics/t/events?group=g";
-    assert_eq!(send(&gateway, poll, &[], "").status, 200);
-    assert_eq!(send(&gateway, "http POST /admin/v1/queues", &[], r#"{"name":"q"}"#).status, 201);
+    assert_eq!(gateway.http().send_text(poll, "").status, 200);
+    assert_eq!(gateway.admin().send_text("POST /queues", r#"{"name":"q"}"#).status, 201);
     let subscription = r#"{"clientId":"c","topic":"t","mode":"BROADCAST"}"#;
-    assert_eq!(send(&gateway, "eventmesh-http POST /events/subscribe", &[], subscription).status, 200);
+    assert_eq!(
+        gateway.http_on("eventmesh-http").send_text("POST /events/subscribe", subscription).status,
+        200
+    );
     for (listener, path) in [
         ("http", "/v1/topics/t/events?group=g&wait=25&ack=auto"),
         ("http", "/v1/sse?topic=t"),
@@ -74,11 +77,11 @@ fn end_of_input_cancels_long_polls_and_streams() {
             half_close(&gateway, listener, &format!("GET {path} HTTP/{version}\r\nHost: localhost\r\n\r\n"));
         }
     }
-    let id = send(&gateway, "http POST /v1/topics/t/events", &[], "x").json()["id"].take();
-    assert_eq!(send(&gateway, &format!("{poll}&wait=10"), &[], "").json()[0]["id"], id);
-    send(&gateway, "bunqueue-http POST /queues/q/jobs", &[], r#"{"data":7}"#);
+    let id = gateway.http().send_text("POST /v1/topics/t/events", "x").json()["id"].take();
+    assert_eq!(gateway.http().send_text(&format!("{poll}&wait=10"), "").json()[0]["id"], id);
+    gateway.http_on("bunqueue-http").send_text("POST /queues/q/jobs", r#"{"data":7}"#);
     assert_eq!(
-        send(&gateway, "bunqueue-http GET /queues/q/jobs?timeout=10000", &[], "").json()["job"]["data"],
+        gateway.http_on("bunqueue-http").fetch("/queues/q/jobs?timeout=10000").json()["job"]["data"],
         7
     );
 }
@@ -112,16 +115,16 @@ fn stalled_webhook_receivers_leave_file_descriptors_for_storage() {
     let subscription =
         json!({"sink": sink, "protocol": "HTTP", "config": {"topic": "t"}, "handshake": false});
     for _ in 0..120 {
-        let response = send(&gateway, "http POST /v1/subscriptions", &[], &subscription.to_string());
+        let response = gateway.http().send_text("POST /v1/subscriptions", &subscription.to_string());
         assert_eq!(response.status, 201, "{}", response.text());
     }
-    assert_eq!(send(&gateway, "http POST /v1/topics/t/events", &[], "x").status, 202);
+    assert_eq!(gateway.http().send_text("POST /v1/topics/t/events", "x").status, 202);
     receiver.set_nonblocking(true).expect("set socket option");
     let accept = || wait_until("a delivery", || receiver.accept().ok());
     // Webhook connections may use an eighth of the open-file limit.
     let stalled: Vec<_> = (0..128 / 8).map(|_| accept()).collect();
     let large = json!({"data": "x".repeat(1_100_000)}).to_string();
-    assert_eq!(send(&gateway, "bunqueue-http POST /queues/q/jobs", &[], &large).status, 200);
+    assert_eq!(gateway.http_on("bunqueue-http").send_text("POST /queues/q/jobs", &large).status, 200);
     assert!(receiver.accept().is_err(), "further deliveries wait");
     drop(stalled);
     accept();

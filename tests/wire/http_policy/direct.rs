@@ -7,7 +7,7 @@ use harness::wait::WAIT_MAX;
 use harness::{Gateway, Options};
 use serde_json::{Value, json};
 
-use super::{TOKEN, send};
+use super::TOKEN;
 
 /// The extra header of a request that takes the direct path, and of one that takes the router.
 const PATHS: [&str; 2] = ["", "Upgrade: h2c\r\n"];
@@ -152,12 +152,12 @@ fn a_publish_ends_when_its_token_is_deleted() {
     let rights = json!([{"vhost": "/", "configure": ".*", "write": ".*", "read": ".*"}]);
     for path in PATHS {
         let token = json!({"name": "t", "permissions": rights}).to_string();
-        let created = send(&gateway, "http POST /admin/v1/tokens", &admin, &token).json();
+        let created = gateway.admin().headers(&admin).send_text("POST /tokens", &token).json();
         let login = format!("Authorization: Bearer {}\r\n", created["token"].as_str().expect("a token"));
         let mut connection = Connection::open(&gateway);
         assert_eq!(connection.post(PUBLISH, &format!("{path}{login}{EMPTY}")).status, 202);
         assert_eq!(connection.post(PUBLISH, &format!("{path}{login}{STALLED}")).status, 100);
-        assert!(send(&gateway, "http DELETE /admin/v1/tokens/t", &admin, "").status < 300);
+        assert!(gateway.admin().headers(&admin).send("DELETE /tokens/t", &Value::Null).status < 300);
         assert_eq!(connection.answer().code(), (401, "unauthorized"));
     }
 }

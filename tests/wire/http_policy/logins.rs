@@ -7,7 +7,7 @@ use harness::wait::WAIT_MAX;
 use harness::wait_until;
 use harness::websocket::Ws;
 
-use super::{TOKEN, send, start, status};
+use super::{TOKEN, start};
 
 const LOGINS_REFUSED_METRIC: &str = "framegate_listener_logins_refused_total";
 
@@ -31,8 +31,8 @@ fn each_failed_login_is_logged_and_counted_once() {
         let listener = route.split(' ').next().expect("a listener");
         let count = || gateway.metric(&format!("{LOGINS_REFUSED_METRIC}{{listener=\"{listener}\"}}"));
         let before = count();
-        status(&gateway, route, &[("Authorization", "Bearer secret")]);
-        status(&gateway, route, &[("Authorization", "Bearer wr0ng")]);
+        gateway.http().token("secret").open_bytes(route, b"").status;
+        gateway.http().token("wr0ng").open_bytes(route, b"").status;
         assert_eq!(count(), before + 1.0, "{route}");
     }
     let mut events =
@@ -43,7 +43,7 @@ fn each_failed_login_is_logged_and_counted_once() {
     jobs.send_text(r#"{"cmd":"Auth","token":"wr0ng"}"#);
     assert_eq!(jobs.message()["ok"], false);
     // The credentials are "a\nFORGED:wr0ng" in base64.
-    status(&gateway, routes[0], &[("Authorization", "Basic YQpGT1JHRUQ6d3Iwbmc=")]);
+    gateway.http().header("Authorization", "Basic YQpGT1JHRUQ6d3Iwbmc=").open_bytes(routes[0], b"").status;
 
     let failures = routes.len() + 3;
     wait_until("the log lines", || (gateway.log().matches("login failed").count() == failures).then_some(()));
@@ -55,7 +55,10 @@ fn each_failed_login_is_logged_and_counted_once() {
 #[test]
 fn a_fallback_to_anonymous_access_is_not_a_failed_login() {
     let gateway = start("");
-    assert_eq!(status(&gateway, "bunqueue-http GET /queues?access_token=unknown", &[]), 200);
+    assert_eq!(
+        gateway.http_on("bunqueue-http").open_bytes("GET /queues?access_token=unknown", b"").status,
+        200
+    );
     assert_eq!(gateway.metric(LOGINS_REFUSED_METRIC), 0.0);
 }
 
@@ -86,5 +89,5 @@ fn a_request_without_credentials_is_refused_before_its_body_is_read() {
         }
     }
     let large = format!(r#"{{"name":"q"{}}}"#, " ".repeat(100_000));
-    assert_eq!(send(&gateway, "http POST /admin/v1/queues?access_token=secret", &[], &large).status, 201);
+    assert_eq!(gateway.admin().send_text("POST /queues?access_token=secret", &large).status, 201);
 }

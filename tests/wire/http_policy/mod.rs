@@ -7,7 +7,7 @@ mod logins;
 mod parameters;
 mod proxies;
 
-use harness::{Gateway, Options, http};
+use harness::{Gateway, Options};
 
 /// Configures the administrator token `secret`.
 const TOKEN: &str = r#"
@@ -27,20 +27,4 @@ fn start(config: &str) -> Gateway {
         options.args.extend(["--listen".to_owned(), format!("{listener}=127.0.0.1:0")]);
     }
     Gateway::start_with(options)
-}
-
-/// Sends `route` ("LISTENER METHOD PATH") and returns once the response head has arrived.
-fn open(gateway: &Gateway, route: &str, headers: Headers<'_>, body: &str) -> http::Stream {
-    let [listener, method, path] = route.split(' ').collect::<Vec<_>>()[..] else {
-        panic!("bad route {route}")
-    };
-    http::open(&gateway.address(listener), method, path, headers, body.as_bytes()).expect("a response")
-}
-
-fn send(gateway: &Gateway, route: &str, headers: Headers<'_>, body: &str) -> http::Response {
-    open(gateway, route, headers, body).finish().expect("a body")
-}
-
-fn status(gateway: &Gateway, route: &str, headers: Headers<'_>) -> u16 {
-    open(gateway, route, headers, "").status
 }

@@ -4,15 +4,15 @@ use harness::sse::Sse;
 use harness::websocket::Ws;
 use serde_json::json;
 
-use super::{TOKEN, send, start, status};
+use super::{TOKEN, start};
 
 #[test]
 fn vhost_selects_the_vhost_of_requests_streams_and_websockets() {
     let gateway = start("vhosts = ['/', 'shop']");
     let address = gateway.address("http");
-    let id = send(&gateway, "http POST /v1/topics/x/events?vhost=shop", &[], "x").json()["id"].take();
-    assert_eq!(status(&gateway, "http GET /admin/v1/topics/x?vhost=shop", &[]), 200);
-    assert_eq!(status(&gateway, "http GET /admin/v1/topics/x", &[]), 404);
+    let id = gateway.http().send_text("POST /v1/topics/x/events?vhost=shop", "x").json()["id"].take();
+    assert_eq!(gateway.admin().fetch("/topics/x?vhost=shop").status, 200);
+    assert_eq!(gateway.admin().fetch("/topics/x").status, 404);
 
     let query = "topic=x&from=earliest&vhost=shop";
     assert_eq!(Sse::open(&address, query, &[]).next_event().json()["id"], id);
@@ -21,25 +21,25 @@ fn vhost_selects_the_vhost_of_requests_streams_and_websockets() {
     assert_eq!(connect("cloudevents.json").message()["id"], id);
     assert_eq!(connect("").call(json!({"op": "history", "topic": "x"}))["events"][0]["id"], id);
 
-    assert_eq!(status(&gateway, "http POST /v1/topics/x/events?vhost=nope", &[]), 404);
-    assert_eq!(status(&gateway, "http POST /v1/topics/x/events?vhost=", &[]), 400);
-    assert_eq!(status(&gateway, "http GET /v1/subscriptions?vhost=shop", &[]), 400);
-    assert_eq!(status(&gateway, "http GET /v1/subscriptions?vhost=%2F", &[]), 200);
+    assert_eq!(gateway.http().open_bytes("POST /v1/topics/x/events?vhost=nope", b"").status, 404);
+    assert_eq!(gateway.http().open_bytes("POST /v1/topics/x/events?vhost=", b"").status, 400);
+    assert_eq!(gateway.http().open_bytes("GET /v1/subscriptions?vhost=shop", b"").status, 400);
+    assert_eq!(gateway.http().open_bytes("GET /v1/subscriptions?vhost=%2F", b"").status, 200);
 }
 
 #[test]
 fn vhost_requires_permission() {
     let gateway = start(&format!("vhosts = ['/', 'shop']\n{}", TOKEN.replace("\"*\"", "\"shop\"")));
     let publish = "http POST /v1/topics/x/events?access_token=secret&vhost=";
-    assert_eq!(status(&gateway, &format!("{publish}shop"), &[]), 202);
-    assert_eq!(status(&gateway, &format!("{publish}/"), &[]), 403);
+    assert_eq!(gateway.http().open_bytes(&format!("{publish}shop"), b"").status, 202);
+    assert_eq!(gateway.http().open_bytes(&format!("{publish}/"), b"").status, 403);
 }
 
 #[test]
 fn from_selects_the_start_of_a_stream() {
     let gateway = start("");
     let address = gateway.address("http");
-    let publish = || send(&gateway, "http POST /v1/topics/t/events", &[], "x").json();
+    let publish = || gateway.http().send_text("POST /v1/topics/t/events", "x").json();
     let mut published = vec![publish(), publish(), publish()];
     let cursor = published[0]["cursor"].as_str().expect("a cursor").to_owned();
     let open = |from: &str| Sse::open(&address, &format!("topic=t&from={from}"), &[]);
@@ -73,7 +73,7 @@ fn from_selects_the_start_of_a_stream() {
         ("topic=t&topic=u", "offset:1"),
         ("queue=q", "lastest"),
     ] {
-        let problem = send(&gateway, &format!("http GET /v1/sse?{source}&from={from}"), &[], "").json();
+        let problem = gateway.http().fetch(&format!("/v1/sse?{source}&from={from}")).json();
         assert_eq!(problem["status"], 400, "{source} {from}");
         assert!(problem["detail"].as_str().expect("a string").contains(&format!("{from:?}")), "{problem}");
     }
@@ -91,7 +91,11 @@ fn a_misspelled_parameter_is_accepted_and_logged_once() {
     ];
     for (route, warning) in cases {
         for _ in 0..2 {
-            assert_eq!(status(&gateway, &format!("{route}&cachebuster=1&_=2"), &[]), 200, "{route}");
+            assert_eq!(
+                gateway.http().open_bytes(&format!("{route}&cachebuster=1&_=2"), b"").status,
+                200,
+                "{route}"
+            );
         }
         assert!(gateway.log().contains(warning), "{warning}");
     }

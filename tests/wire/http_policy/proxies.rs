@@ -7,7 +7,7 @@ use harness::Gateway;
 use harness::wait::WAIT_MAX;
 use serde_json::{Value, json};
 
-use super::{Headers, TOKEN, open, send, start, status};
+use super::{Headers, TOKEN, start};
 
 const TRUSTED: &str = "[http]\ntrusted_proxies = ['127.0.0.1', '10.0.0.0/8']\n";
 const CARD: &str = "http GET /.well-known/agent-card.json";
@@ -65,9 +65,12 @@ fn forwarded_headers_count_only_from_trusted_proxies() {
         ("[http]\ntrusted_proxies = ['10.0.0.0/8']\n", "http://upstream/a2a", 403, "peer=127.0.0.1:"),
     ] {
         let gateway = start(&format!("{config}{TOKEN}"));
-        assert_eq!(send(&gateway, CARD, &forwarded, "").json()["url"], url);
-        assert_eq!(status(&gateway, "http GET /admin/v1/queues?access_token=secret", &forwarded), admin);
-        assert_eq!(status(&gateway, "http GET /v1/sse?access_token=wrong", &forwarded), 401);
+        assert_eq!(gateway.http().headers(&forwarded).send_text(CARD, "").json()["url"], url);
+        assert_eq!(gateway.admin().headers(&forwarded).fetch("/queues?access_token=secret").status, admin);
+        assert_eq!(
+            gateway.http().headers(&forwarded).open_bytes("GET /v1/sse?access_token=wrong", b"").status,
+            401
+        );
         assert!(gateway.log().contains(peer));
     }
 }
@@ -78,7 +81,7 @@ fn forwarded_headers_are_validated_and_cannot_hide_a_foreign_host() {
     for (name, value) in
         [("x-forwarded-proto", "ftp"), ("x-forwarded-host", "a/b"), ("x-forwarded-prefix", "@a")]
     {
-        let response = send(&gateway, CARD, &[(name, value)], "");
+        let response = gateway.http().header(name, value).send_text(CARD, "");
         assert_eq!(response.status, 400);
         let detail = response.json()["detail"].take();
         assert!(
@@ -88,8 +91,8 @@ fn forwarded_headers_are_validated_and_cannot_hide_a_foreign_host() {
     }
     let rebound =
         [("Host", "a.example"), ("X-Forwarded-Host", "localhost"), ("Sec-Fetch-Site", "same-origin")];
-    assert_eq!(status(&gateway, "http GET /a2a/tasks", &rebound), 403);
-    assert_eq!(status(&gateway, "http GET /admin/v1/queues", &rebound[..2]), 403);
+    assert_eq!(gateway.http().headers(&rebound).open_bytes("GET /a2a/tasks", b"").status, 403);
+    assert_eq!(gateway.admin().headers(&rebound[..2]).fetch("/queues").status, 403);
 }
 
 #[test]
@@ -102,7 +105,7 @@ fn event_streams_disable_proxy_buffering_and_ignore_an_h2c_offer() {
         "eventmesh-http GET /events/stream?clientId=c",
         "eventmesh-http GET /session/subscribe/s",
     ] {
-        let stream = open(&gateway, route, &offer, "");
+        let stream = gateway.http().headers(&offer).open_bytes(route, b"");
         assert_eq!(stream.status, 200, "{route}");
         assert!(stream.headers.contains(&("x-accel-buffering".to_owned(), "no".to_owned())), "{route}");
     }

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use harness::sse::Sse;
-use harness::{Gateway, Options, http};
+use harness::{Gateway, Options};
+use serde_json::Value;
 
-use super::{copy_dir, publish, publish_event, publisher, stop};
+use super::{copy_dir, publish, publisher, stop, text_event};
 
 /// Resumes a stream at `cursor` and checks that `x-framegate-resume` is `expected`: `exact` or `gap`. A gap
 /// must also produce a loss notice.
@@ -24,16 +25,16 @@ fn resume(gateway: &Gateway, topic: &str, cursor: &str, expected: &str) -> Sse {
 #[test]
 fn cursor_newer_than_a_restored_backup_gets_a_loss_notice() {
     let mut gateway = Gateway::start();
-    let shared = publish_event(&gateway, "t", "shared");
+    let shared = gateway.http().publish("t", &text_event("shared")).cursor();
     stop(&mut gateway);
     let (data, backup) = (gateway.home().join("data"), gateway.home().join("backup"));
     copy_dir(&data, &backup);
     let mut gateway = gateway.kill_and_restart();
-    let abandoned = publish_event(&gateway, "t", "abandoned");
+    let abandoned = gateway.http().publish("t", &text_event("abandoned")).cursor();
     gateway.kill();
     copy_dir(&backup, &data);
     let gateway = gateway.kill_and_restart();
-    let cursors = ["a", "b", "c", "d"].map(|text| publish_event(&gateway, "t", text));
+    let cursors = ["a", "b", "c", "d"].map(|text| gateway.http().publish("t", &text_event(text)).cursor());
 
     let mut stream = resume(&gateway, "t", &abandoned, "gap");
     for text in ["shared", "a", "b", "c", "d"] {
@@ -55,7 +56,7 @@ fn a_missed_unretained_event_gets_a_loss_notice() {
     publish(&mut amqp, "amq.topic", "unwatched.a", b"other");
     resume(&gateway, "z.*", &cursor, "exact");
     publish(&mut amqp, "amq.topic", "z.a", b"2");
-    publish_event(&gateway, "z.b", "retained");
+    gateway.http().publish("z.b", &text_event("retained"));
     drop(amqp);
 
     let check = |gateway: &Gateway| {
@@ -75,8 +76,8 @@ fn a_missed_unretained_event_gets_a_loss_notice() {
 #[test]
 fn events_deleted_with_their_topic_get_a_loss_notice() {
     let gateway = Gateway::start();
-    let [first, last] = ["1", "2"].map(|text| publish_event(&gateway, "d.a", text));
-    let response = http::request(&gateway.address("http"), "DELETE", "/admin/v1/topics/d.a", &[], b"");
+    let [first, last] = ["1", "2"].map(|text| gateway.http().publish("d.a", &text_event(text)).cursor());
+    let response = gateway.admin().send("DELETE /topics/d.a", &Value::Null);
     assert!(response.status < 300, "{}", response.text());
     for topic in ["d.*", "d.a"] {
         resume(&gateway, topic, &first, "gap");
@@ -99,13 +100,13 @@ token = "tenant-token"
 permissions = [{ vhost = "/", read = 'own\..*' }]
 "#;
     let gateway = Gateway::start_with(Options::default().config(CONFIG)).restart();
-    let cursor = publish_event(&gateway, "own.start", "start");
+    let cursor = gateway.http().publish("own.start", &text_event("start")).cursor();
     let mut amqp = publisher(&gateway, "/");
     for name in ["own.a", "other.b"] {
         publish(&mut amqp, "amq.topic", &format!("{name}.unretained"), b"1");
-        publish_event(&gateway, &format!("{name}.deleted"), "1");
+        gateway.http().publish(&format!("{name}.deleted"), &text_event("1"));
         let path = format!("/admin/v1/topics/{name}.deleted");
-        let response = http::request(&gateway.address("http"), "DELETE", &path, &[], b"");
+        let response = gateway.http().send_bytes(&format!("DELETE {path}"), b"");
         assert!(response.status < 300, "{}", response.text());
     }
     drop(amqp);

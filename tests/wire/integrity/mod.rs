@@ -8,9 +8,9 @@ mod unreadable;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use harness::Gateway;
 use harness::amqp_spec::*;
 use harness::peers::amqp::{Amqp, args};
-use harness::{Gateway, http};
 use serde_json::json;
 
 /// An AMQP connection in confirm mode.
@@ -29,11 +29,8 @@ fn publish(amqp: &mut Amqp, exchange: &str, key: &str, body: &[u8]) {
     amqp.expect_method(BASIC_ACK);
 }
 
-/// Publishes an event whose id and data are `text`, and returns its cursor.
-fn publish_event(gateway: &Gateway, topic: &str, text: &str) -> String {
-    let event = json!({"specversion": "1.0", "id": text, "source": "/t", "type": "t", "data": text});
-    let response = http::publish(&gateway.address("http"), topic, &event).json();
-    response["cursor"].as_str().expect("a cursor").to_owned()
+fn text_event(text: &str) -> serde_json::Value {
+    json!({"specversion": "1.0", "id": text, "source": "/t", "type": "t", "data": text})
 }
 
 fn stop(gateway: &mut Gateway) {

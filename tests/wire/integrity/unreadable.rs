@@ -8,7 +8,7 @@ use harness::peers::mqtt;
 use harness::sse::Sse;
 use harness::{Gateway, Options, wait_until};
 
-use super::{files, publish, publish_event, publisher};
+use super::{files, publish, publisher, text_event};
 
 const BODIES: [&str; 3] = ["first", "needle!", "last"];
 
@@ -54,7 +54,7 @@ fn a_queue_keeps_an_unreadable_message_and_resumes_in_order() {
 fn subscriptions_and_groups_wait_at_an_unreadable_event() {
     let gateway = Gateway::start();
     for body in BODIES {
-        publish_event(&gateway, "t", body);
+        gateway.http().publish("t", &text_event(body));
     }
     let gateway = gateway.kill_and_restart();
     flip_bit(&gateway);

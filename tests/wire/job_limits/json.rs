@@ -1,14 +1,14 @@
 //! JSON job data over HTTP.
 
-use harness::Gateway;
-use harness::http::request;
+use harness::{Gateway, http};
 use serde_json::{Value, json};
 
 fn round_trip(gateway: &Gateway, data: &str) -> Value {
     let address = gateway.address("bunqueue-http");
-    let pushed = request(&address, "POST", "/queues/q/jobs", &[], format!(r#"{{"data":{data}}}"#).as_bytes());
+    let pushed =
+        http::Client::new(&address).send_text("POST /queues/q/jobs", &format!(r#"{{"data":{data}}}"#));
     assert_eq!(pushed.status, 200, "{}", pushed.text());
-    request(&address, "GET", "/queues/q/jobs?timeout=10000", &[], b"").json()["job"]["data"].take()
+    http::Client::new(&address).fetch("/queues/q/jobs?timeout=10000").json()["job"]["data"].take()
 }
 
 #[test]

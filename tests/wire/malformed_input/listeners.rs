@@ -60,7 +60,9 @@ fn send_deep_json(address: &str) {
         ("POST", "/v1/topics/deep/events", "", deep.as_str(), 202),
     ] {
         let headers = [("Content-Type", "application/json")];
-        let response = http::request(address, method, &format!("{path}{query}"), &headers, body.as_bytes());
+        let response = http::Client::new(address)
+            .headers(&headers)
+            .send_bytes(&format!("{method} {path}{query}"), body.as_bytes());
         assert_eq!(response.status, status, "{method} {path}");
     }
 }

@@ -3,15 +3,12 @@
 //! Each client waits for one message before it sends the next. Nothing is batched then, which is the most
 //! expensive case, so the counts hold at any load.
 
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::TcpStream;
-
 use framegate_adaptor_api::now_ms;
 use harness::amqp_spec::{BASIC_ACK, CONFIRM_SELECT, CONFIRM_SELECT_OK, PERSISTENT};
 use harness::bunqueue::{Bunqueue, map};
+use harness::http::Publisher;
 use harness::peers::amqp::{Amqp, args};
 use harness::sse::Sse;
-use harness::wait::WAIT_MAX;
 use harness::websocket::Ws;
 use harness::{Gateway, Options};
 use jsonwebtoken::{EncodingKey, Header};
@@ -54,28 +51,6 @@ fn per_round(gateway: &Gateway, warm_up: usize, max: f64, mut round: impl FnMut(
 fn assert_within_limits(cases: &[(&str, f64, f64)]) {
     println!("{cases:.1?}");
     assert!(cases.iter().all(|(_, allocations, max)| allocations <= max), "{cases:.1?}");
-}
-
-/// Publishes over one HTTP connection.
-struct Publisher(BufReader<TcpStream>);
-
-impl Publisher {
-    fn connect(gateway: &Gateway) -> Self {
-        let socket = TcpStream::connect(gateway.address("http")).expect("a connection");
-        socket.set_read_timeout(Some(WAIT_MAX)).expect("a timeout");
-        Self(BufReader::new(socket))
-    }
-
-    fn publish(&mut self, topic: &str, headers: &str, body: &str) {
-        let head = format!("POST /v1/topics/{topic}/events HTTP/1.1\r\nHost: localhost\r\n{headers}");
-        let request = format!("{head}Content-Length: {}\r\n\r\n{body}", body.len());
-        self.0.get_mut().write_all(request.as_bytes()).expect("a sent request");
-        let lines = (&mut self.0).lines().map(|line| line.expect("a line"));
-        let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
-        assert_eq!(head[0], "HTTP/1.1 202 Accepted");
-        let length = head.iter().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
-        self.0.read_exact(&mut vec![0; length.expect("a length")]).expect("a body");
-    }
 }
 
 fn open_stream(gateway: &Gateway, topic: &str) -> Sse {

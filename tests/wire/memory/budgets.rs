@@ -8,7 +8,6 @@ use base64::engine::general_purpose::STANDARD;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use harness::amqp_spec::*;
-use harness::http::{self, Response};
 use harness::matrix::with_optional_listeners;
 use harness::peers::amqp::{Amqp, Args, Field, args};
 use harness::peers::stomp::Stomp;
@@ -81,10 +80,6 @@ fn assert_reported(gateway: &Gateway, limit: &str, count: u32) {
 
 fn basic(user: &str) -> String {
     format!("Basic {}", STANDARD.encode(format!("{user}:{user}")))
-}
-
-fn rabbitmq(gateway: &Gateway, method: &str, path: &str, body: &[u8]) -> Response {
-    http::request(&gateway.address("amqp-http"), method, path, &[("Authorization", &basic("guest"))], body)
 }
 
 /// Returns a queue's definition whose arguments hold `count` tiny objects.
@@ -201,7 +196,8 @@ fn wide_json_is_refused_before_it_is_parsed() {
         for (encoding, body) in [("identity", &wide), ("gzip", &gzip)] {
             let headers = [("Content-Encoding", encoding), ("Authorization", authorization.as_str())];
             let headers = if listener == "http" { &headers[..1] } else { &headers[..] };
-            let response = http::request(&gateway.address(listener), method, path, headers, body);
+            let response =
+                gateway.http_on(listener).headers(headers).send_bytes(&format!("{method} {path}"), body);
             assert_eq!(response.status, 413, "{path} as {encoding}");
             assert!(response.text().contains("bytes of memory: the limit is 4194304"), "{}", response.text());
         }
@@ -222,11 +218,11 @@ fn management_request_is_refused_while_transactions_hold_the_budget() {
     let mut holder = transaction(&gateway, 2 * MIB);
     wait_for_metric(&gateway, HELD, MIB..2 * MIB);
     let large = json!({"queues": [], "unknown": "x".repeat(100 * KIB)}).to_string();
-    let response = rabbitmq(&gateway, "POST", "/api/definitions", large.as_bytes());
+    let response = gateway.rabbitmq().send_bytes("POST /definitions", large.as_bytes());
     assert!(response.status == 503 && response.text().contains(HOLD_LIMIT), "{}", response.text());
-    assert_eq!(rabbitmq(&gateway, "PUT", "/api/queues/%2F/q", b"{}").status, 201);
+    assert_eq!(gateway.rabbitmq().send_bytes("PUT /queues/%2F/q", b"{}").status, 201);
     call(&mut holder, TX_ROLLBACK, args());
-    assert_eq!(rabbitmq(&gateway, "POST", "/api/definitions", large.as_bytes()).status, 204);
+    assert_eq!(gateway.rabbitmq().send_bytes("POST /definitions", large.as_bytes()).status, 204);
 }
 
 /// An index of 4 MiB, of which definitions may use a quarter.
@@ -260,11 +256,11 @@ fn definitions_are_counted_and_refused_past_their_budget() {
     let declared = declared.count();
     assert!((700..720).contains(&declared), "{declared} exchanges");
     let arguments = json!({"arguments": {"a": "x".repeat(3000)}}).to_string();
-    let response = rabbitmq(&gateway, "PUT", "/api/queues/%2F/large", arguments.as_bytes());
+    let response = gateway.rabbitmq().send_bytes("PUT /queues/%2F/large", arguments.as_bytes());
     assert!(response.status == 400 && response.text().contains(DEFINITION_LIMIT), "{}", response.text());
     assert_reported(&gateway, DEFINITION_LIMIT, 3);
 
-    assert_eq!(rabbitmq(&gateway, "DELETE", "/api/queues/%2F/q", b"").status, 204);
+    assert_eq!(gateway.rabbitmq().send_bytes("DELETE /queues/%2F/q", b"").status, 204);
     wait_for_metric(&gateway, "framegate_definition_bytes", declared * 768..declared * 773);
 }
 
@@ -289,12 +285,9 @@ fn messages_that_a_route_skips_count_towards_the_index() {
     (0..2000).for_each(|_| client.publish(1, "", "in", 0, NO_PROPERTIES, b"x"));
     wait_for_metric(&gateway, "framegate_index_bytes", 2000 * 32..2000 * 64);
     let route = json!({"from": "queue:in", "to": "queue:out", "filter": "type = 'none'"}).to_string();
-    assert_eq!(
-        http::request(&gateway.address("http"), "POST", "/admin/v1/routes", &[], route.as_bytes()).status,
-        201
-    );
+    assert_eq!(gateway.admin().send_bytes("POST /routes", route.as_bytes()).status, 201);
     wait_for_metric(&gateway, "framegate_index_bytes", 2000 * 250..2000 * 400);
-    assert_eq!(rabbitmq(&gateway, "DELETE", "/api/queues/%2F/in/contents", b"").status, 204);
+    assert_eq!(gateway.rabbitmq().send_bytes("DELETE /queues/%2F/in/contents", b"").status, 204);
     wait_for_metric(&gateway, "framegate_index_bytes", 0..2000 * 64);
 }
 

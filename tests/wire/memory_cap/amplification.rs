@@ -14,8 +14,8 @@ use serde_json::{Value, json};
 use tungstenite::ClientRequestBuilder;
 
 use super::{
-    EVENT_BATCH, JSON, MIB, READ_TIMEOUT, amqp, post, publish, send_job_packet, with_capped_server,
-    with_string, with_tiny_values,
+    EVENT_BATCH, JSON, MIB, READ_TIMEOUT, amqp, publish, send_job_packet, with_capped_server, with_string,
+    with_tiny_values,
 };
 
 /// The number of consumers. One copy of a large message for each would exceed the memory cap.
@@ -118,9 +118,9 @@ fn batch_of_tiny_jobs() {
 fn http_bodies_of_tiny_values() {
     with_capped_server(|gateway| {
         let batch = with_tiny_values("@", 16 * MIB);
-        assert_eq!(post(&gateway.address("http"), "/v1/topics/t/events", EVENT_BATCH, &batch), 413);
+        assert_eq!(gateway.http().post_large("/v1/topics/t/events", EVENT_BATCH, &batch), 413);
         let job = with_tiny_values(r#"{"data":@}"#, 8 * MIB);
-        assert_eq!(post(&gateway.address("bunqueue-http"), "/queues/q/jobs", JSON, &job), 200);
+        assert_eq!(gateway.http_on("bunqueue-http").post_large("/queues/q/jobs", JSON, &job), 200);
     });
 }
 
@@ -129,14 +129,16 @@ fn schema_refuses_tiny_values_without_parsing_them() {
     with_capped_server(|gateway| {
         let (address, path) = (gateway.address("http"), "/v1/topics/t/events");
         let schema = br#"{"pattern":"t","schema":{"type":"array"}}"#;
-        assert_eq!(http::request(&address, "PUT", "/admin/v1/schemas/s", &[], schema).status, 201);
+        assert_eq!(http::Client::new(&address).admin().send_bytes("PUT /schemas/s", schema).status, 201);
         let before_kib = gateway.peak_rss_kib();
         for (content_type, body) in [
             (JSON, with_tiny_values("@", MIB).into_bytes()),
             ("application/msgpack", msgpack_array(&[0x91, 0x91, 0x91, 0], MIB / 4 - 2)),
         ] {
-            let reply =
-                http::request(&address, "POST", path, &[("Content-Type", content_type)], &body).text();
+            let reply = http::Client::new(&address)
+                .header("Content-Type", content_type)
+                .send_bytes(&format!("POST {path}"), &body)
+                .text();
             assert!(reply.contains("too many elements"), "{content_type}: {reply}");
         }
         let growth = gateway.peak_rss_kib().saturating_sub(before_kib) as usize * 1024;
@@ -145,7 +147,7 @@ fn schema_refuses_tiny_values_without_parsing_them() {
         // Ordinary records can fill the size limit.
         let record = r#"{"id":12345,"name":"widget","price":12.5},"#;
         let records = format!("[{}0]", record.repeat(MIB / record.len() - 1));
-        assert_eq!(post(&address, path, JSON, &records), 202);
+        assert_eq!(http::Client::new(&address).post_large(path, JSON, &records), 202);
     });
 }
 
@@ -278,7 +280,7 @@ fn fan_out_to_stalled_webhooks() {
         let spec = json!({"config": source, "sink": sink, "mode": mode, "handshake": false}).to_string();
         receiver.set_nonblocking(true).unwrap();
         assert_shared(gateway, |_| {
-            assert_eq!(post(&gateway.address("http"), "/v1/subscriptions", JSON, &spec), 201);
+            assert_eq!(gateway.http().post_large("/v1/subscriptions", JSON, &spec), 201);
             let (socket, _) = harness::wait_until("a webhook request", || receiver.accept().ok());
             socket.set_read_timeout(Some(READ_TIMEOUT)).unwrap();
             socket
@@ -295,7 +297,10 @@ fn fan_out_to_stalled_eventmesh_subscribers() {
             assert_shared(gateway, |index| {
                 let client = format!("c{index}");
                 let body = json!({"clientId": client, "topic": "q", "mode": "BROADCAST", "from": "earliest"});
-                assert_eq!(post(&address, "/events/subscribe", JSON, &body.to_string()), 200);
+                assert_eq!(
+                    http::Client::new(&address).post_large("/events/subscribe", JSON, &body.to_string()),
+                    200
+                );
                 let path = format!("/events/{route}?clientId={client}&timeoutMs=300000");
                 if upgrades {
                     open_websocket(&address, &path, None, None)

@@ -8,7 +8,7 @@ use harness::amqp_spec::*;
 use harness::peers::amqp::args;
 use harness::{Gateway, http, wait_until};
 
-use super::{JSON, MIB, amqp, post, with_capped_server, with_tiny_values};
+use super::{JSON, MIB, amqp, with_capped_server, with_tiny_values};
 
 /// The connections of each of the ten kinds.
 const EACH: usize = 50;
@@ -133,7 +133,10 @@ fn five_hundred_connections_that_hold_all_they_may_leave_the_server_answering() 
         assert!(input >= (256 * MIB) as f64, "the budget is not exhausted: {input} bytes");
         let address = gateway.address("http");
         let wide = with_tiny_values(r#"{"queues":@}"#, MIB);
-        assert!(matches!(post(&address, "/admin/v1/definitions", JSON, &wide), 413 | 503));
+        assert!(matches!(
+            http::Client::new(&address).post_large("/admin/v1/definitions", JSON, &wide),
+            413 | 503
+        ));
 
         let mut client = amqp(gateway);
         client.declare("served");
@@ -143,8 +146,11 @@ fn five_hundred_connections_that_hold_all_they_may_leave_the_server_answering() 
         client.send_method(1, TX_COMMIT, args());
         client.expect_method(TX_COMMIT_OK);
         assert_eq!(client.get("served").expect("a message").1.body.len(), 10_000);
-        assert_eq!(post(&address, "/v1/topics/served/events", JSON, "{}"), 202);
-        assert_eq!(post(&address, "/admin/v1/queues", JSON, r#"{"name":"declared"}"#), 201);
-        assert_eq!(http::request(&address, "GET", "/readyz", &[], b"").status, 200);
+        assert_eq!(http::Client::new(&address).post_large("/v1/topics/served/events", JSON, "{}"), 202);
+        assert_eq!(
+            http::Client::new(&address).post_large("/admin/v1/queues", JSON, r#"{"name":"declared"}"#),
+            201
+        );
+        assert_eq!(http::Client::new(&address).fetch("/readyz").status, 200);
     });
 }

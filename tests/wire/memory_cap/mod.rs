@@ -8,8 +8,6 @@ mod crowd;
 mod resident;
 mod size_limits;
 
-use std::io::{BufRead, BufReader, Write};
-use std::net::TcpStream;
 use std::time::Duration;
 
 use harness::amqp_spec::*;
@@ -73,18 +71,6 @@ fn send_job_packet(gateway: &Gateway, packet: &[u8]) -> std::io::Result<bunqueue
     client.socket().set_read_timeout(Some(READ_TIMEOUT))?;
     client.write_packet(packet)?;
     client.try_next_reply()
-}
-
-/// Returns the status of a POST, even if the server responds before it has read the body.
-fn post(address: &str, path: &str, content_type: &str, body: &str) -> u16 {
-    let mut socket = TcpStream::connect(address).expect("connect");
-    socket.set_read_timeout(Some(READ_TIMEOUT)).expect("set timeout");
-    let headers =
-        format!("Host: {address}\r\nContent-Type: {content_type}\r\nContent-Length: {}", body.len());
-    let _ = socket.write_all(format!("POST {path} HTTP/1.1\r\n{headers}\r\n\r\n{body}").as_bytes());
-    let mut line = String::new();
-    BufReader::new(socket).read_line(&mut line).expect("read status line");
-    line.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("parse status line")
 }
 
 /// Expands the `@` in `template` to a JSON string, so that the result has exactly `len` bytes.

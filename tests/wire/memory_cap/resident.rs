@@ -2,7 +2,7 @@
 
 use harness::{Gateway, wait_until};
 
-use super::{EVENT_BATCH, JSON, MIB, amqp, post, publish, with_capped_server};
+use super::{EVENT_BATCH, JSON, MIB, amqp, publish, with_capped_server};
 
 #[test]
 fn freed_memory_returns_to_the_system_after_a_burst() {
@@ -16,7 +16,7 @@ fn freed_memory_returns_to_the_system_after_a_burst() {
             }
         });
         assert!(gateway.peak_rss_kib() > limit_kib, "the burst is too small");
-        assert_eq!(post(&gateway.address("http"), "/admin/v1/queues/q/purge", JSON, ""), 200);
+        assert_eq!(gateway.http().post_large("/admin/v1/queues/q/purge", JSON, ""), 200);
         wait_until("the memory to return", || (gateway.rss_kib() < limit_kib).then_some(()));
     });
 }
@@ -27,7 +27,7 @@ fn oversized_batch_is_refused_without_collecting_its_elements() {
     let gateway = Gateway::start();
     let before_kib = gateway.peak_rss_kib();
     let batch = format!("[{}0]", "0,".repeat(ELEMENTS));
-    assert_eq!(post(&gateway.address("http"), "/v1/events", EVENT_BATCH, &batch), 413);
+    assert_eq!(gateway.http().post_large("/v1/events", EVENT_BATCH, &batch), 413);
     let growth = (gateway.peak_rss_kib() - before_kib) as usize * 1024;
     assert!(growth < ELEMENTS * size_of::<&str>(), "memory grew by {} MiB", growth / MIB);
 }

@@ -11,8 +11,7 @@ use harness::peers::amqp::args;
 use harness::websocket::Ws;
 
 use super::{
-    EVENT_BATCH, JSON, MIB, amqp, post, publish, send_job_packet, with_capped_server, with_string,
-    with_tiny_values,
+    EVENT_BATCH, JSON, MIB, amqp, publish, send_job_packet, with_capped_server, with_string, with_tiny_values,
 };
 
 const EVENT: &str = r#"{"specversion":"1.0","id":"1","source":"/","type":"t","data":@}"#;
@@ -50,7 +49,11 @@ fn bunqueue_http_body() {
     let template = format!(r#"{{"jobs":[{},{{"data":@}}]}}"#, with_string(r#"{"data":@}"#, 8 * MIB));
     with_capped_server(|gateway| {
         let push = |len| {
-            post(&gateway.address("bunqueue-http"), "/queues/q/jobs/bulk", JSON, &with_string(&template, len))
+            gateway.http_on("bunqueue-http").post_large(
+                "/queues/q/jobs/bulk",
+                JSON,
+                &with_string(&template, len),
+            )
         };
         assert_eq!([16 * MIB, 16 * MIB + 1].map(push), [200, 413]);
     });
@@ -97,8 +100,7 @@ fn http_event() {
             [("http", "/v1/topics/a/events"), ("eventmesh-http", "/events/publish?topic=b")]
         {
             let send = |len| {
-                post(
-                    &gateway.address(listener),
+                http::Client::new(&gateway.address(listener)).post_large(
                     path,
                     "application/cloudevents+json",
                     &with_tiny_values(EVENT, len),
@@ -114,9 +116,8 @@ fn cloudevents_batch() {
     let event = |id| with_string(&EVENT.replace(r#""1""#, &format!(r#""{id}""#)), 16 * 1024) + ",";
     let template = format!("[{}{EVENT}]", (2..=1000).map(event).collect::<String>());
     with_capped_server(|gateway| {
-        let send = |len| {
-            post(&gateway.address("http"), "/v1/topics/t/events", EVENT_BATCH, &with_string(&template, len))
-        };
+        let send =
+            |len| gateway.http().post_large("/v1/topics/t/events", EVENT_BATCH, &with_string(&template, len));
         assert_eq!([16 * MIB, 16 * MIB + 1].map(send), [202, 413]);
     });
 }
@@ -140,15 +141,11 @@ fn a2a_request() {
         "configuration":{"returnImmediately":true,"historyLength":0}}"#;
     with_capped_server(|gateway| {
         let address = gateway.address("http");
-        let card = http::request(
-            &address,
-            "PUT",
-            "/a2a/agents/a/card?via=queue",
-            &[],
-            br#"{"name":"a","description":"d"}"#,
-        );
+        let card = http::Client::new(&address)
+            .send_bytes("PUT /a2a/agents/a/card?via=queue", br#"{"name":"a","description":"d"}"#);
         assert!(card.status < 300, "{}", card.text());
-        let send = |body: String| post(&address, "/a2a/agents/a/message:send", JSON, &body);
+        let send =
+            |body: String| http::Client::new(&address).post_large("/a2a/agents/a/message:send", JSON, &body);
         assert_eq!(send(with_string(template, 16 * MIB)), 200);
         assert_eq!(send(with_string(template, 16 * MIB + 1)), 413);
         let with_data = template.replace("text", "data").replace(r#""m""#, r#""n""#);

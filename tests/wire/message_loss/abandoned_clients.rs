@@ -8,7 +8,6 @@ use harness::amqp_spec::*;
 use harness::messagex::MessageX;
 use harness::peers::amqp::{Amqp, Field, args};
 use harness::peers::mqtt::{framed, message, string, tcp, v3, websocket};
-use harness::sharding::get;
 use harness::wait::wait_until_stopped;
 use harness::websocket::Ws;
 use harness::{Gateway, wait_until};
@@ -118,7 +117,7 @@ fn http_request(route: &str) -> String {
 }
 
 fn stored_messages(gateway: &Gateway, queue: &str) -> Option<usize> {
-    get(gateway, &format!("/admin/v1/queues/{queue}/messages")).json()["messages"].as_array().map(Vec::len)
+    gateway.admin().fetch(&format!("/queues/{queue}/messages")).json()["messages"].as_array().map(Vec::len)
 }
 
 /// Abandons MQTT connections whose client ids have live successors.
@@ -202,7 +201,7 @@ pub(crate) fn check_consumers(gateway: &Gateway, stall: Stall<'_>) {
     let mut messagex = [(); 2].map(|()| MessageX::connect(&gateway.address("messagex")));
     let mut ws = Some(Ws::connect(&address));
     ws.iter_mut().for_each(|ws| ws.subscribe("greeting", "t"));
-    let has_websocket = || get(gateway, "/admin/v1/connections").text().contains("websocket");
+    let has_websocket = || gateway.admin().fetch("/connections").text().contains("websocket");
     wait_until("the WebSocket to be listed", || has_websocket().then_some(()));
 
     let mut sockets = Vec::new();
@@ -299,7 +298,7 @@ pub(crate) fn check_queues_are_kept(gateway: &Gateway, stall: Stall<'_>) {
         let amqp = [(); 2].map(|()| Amqp::connect(&gateway.address("amqp")));
         (kind, amqp, MessageX::connect(&gateway.address("messagex")), Some(ws))
     });
-    let websockets = || get(gateway, "/admin/v1/connections").text().contains("websocket");
+    let websockets = || gateway.admin().fetch("/connections").text().contains("websocket");
     wait_until("the WebSockets to be listed", || websockets().then_some(()));
 
     let mut sockets = Vec::new();
@@ -340,7 +339,7 @@ pub(crate) fn check_queues_are_kept(gateway: &Gateway, stall: Stall<'_>) {
     }
     wait_until("the WebSockets to close", || (!websockets()).then_some(()));
     wait_until("the end of the consumers", || {
-        get(gateway, "/admin/v1/consumers").json()["consumers"].as_array()?.is_empty().then_some(())
+        gateway.admin().fetch("/consumers").json()["consumers"].as_array()?.is_empty().then_some(())
     });
     let lost: Vec<_> = queues.iter().filter(|queue| stored_messages(gateway, queue) != Some(1)).collect();
     assert!(lost.is_empty(), "{lost:?}");

@@ -6,7 +6,6 @@ use std::net::Shutdown;
 use harness::amqp_spec::*;
 use harness::peers::amqp::{Amqp, Field};
 use harness::peers::mqtt::tcp;
-use harness::sharding::get;
 use harness::{Gateway, Options, wait_until};
 use serde_json::json;
 
@@ -24,7 +23,7 @@ fn a_get_that_was_abandoned_during_a_freeze_neither_rejects_nor_requeues() {
         ("amqp-http", "/api/queues/%2F", "ackmode", "ack_requeue_true"),
     ];
     let has_message = |queue: &str| {
-        !get(&gateway, &format!("/admin/v1/queues/{queue}/messages")).json()["messages"][0].is_null()
+        !gateway.admin().fetch(&format!("/queues/{queue}/messages")).json()["messages"][0].is_null()
     };
     let mut publisher = Amqp::connect(&gateway.address("amqp"));
     let limit = [("x-queue-type", Field::Text("quorum")), ("x-delivery-limit", Field::Int(0))];

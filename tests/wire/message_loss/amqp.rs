@@ -66,7 +66,7 @@ fn stream_has_only_the_retention_of_its_arguments_and_survives_being_idle() {
     publish(&mut client, "messagex", NO_PROPERTIES, b"kept");
     let event = json!({"specversion": "1.0", "id": "1", "source": "/test", "type": "test"});
     assert_eq!(http::publish(&address, "implicit", &event).status, 202);
-    let topics = || http::request(&address, "GET", "/admin/v1/topics", &[], b"").text();
+    let topics = || http::Client::new(&address).admin().fetch("/topics").text();
     wait_until("the implicit topic to be removed", || (!topics().contains("implicit")).then_some(()));
     for (stream, count) in [("idle", 0), ("amqp", 1), ("messagex", 1)] {
         client.send_declare(1, stream, PASSIVE, &[]);
@@ -140,7 +140,7 @@ fn an_implicit_topic_releases_an_at_least_once_dead_letter_only_through_amq_topi
         let gateway = Gateway::start();
         let mut client = connect(&gateway);
         let address = gateway.address("http");
-        let get = |path: &str| http::request(&address, "GET", &format!("/admin/v1/{path}"), &[], b"").json();
+        let get = |path: &str| http::Client::new(&address).admin().fetch(&format!("/{path}")).json();
         let event = json!({"specversion": "1.0", "id": "e1", "source": "/s", "type": "t"});
         assert!(http::publish(&address, "target", &event).status < 300);
         let events = || get("topics/target")["events"].as_u64().expect("a count");
@@ -171,8 +171,7 @@ fn at_least_once_takes_its_overflow_from_a_policy() {
 
     let policy = json!({"pattern": "^q$", "definition": {"overflow": "reject-publish"}}).to_string();
     let headers = [("Content-Type", "application/json")];
-    let response =
-        http::request(&gateway.address("http"), "PUT", "/admin/v1/policies/p", &headers, policy.as_bytes());
+    let response = gateway.admin().headers(&headers).send_bytes("PUT /policies/p", policy.as_bytes());
     assert!(response.status < 300, "{}", response.text());
     publish(&mut client, "q", NO_PROPERTIES, b"rejected");
     reject_head(&mut client, "q");

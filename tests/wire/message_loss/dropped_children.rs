@@ -31,7 +31,7 @@ fn a_dropped_child_counts_as_failed() {
     ] {
         let fixture = Fixture::empty();
         let policy = json!({"pattern": "^children$", "definition": definition});
-        fixture.ok("root", "http", "PUT /admin/v1/policies/p", policy);
+        fixture.gateway.admin().token("root").ok("PUT /policies/p", &policy);
         let mut client = Bunqueue::connect(&fixture.gateway.address("bunqueue"));
         client.ok("Auth", [("token", "root".into())]);
         for (option, expected) in [

@@ -16,12 +16,12 @@ fn an_event_outlives_any_number_of_disconnects() {
         assert_eq!(event["framegateattempt"], attempt);
         drop(member);
         wait_until("the member to leave", || {
-            let listed = http::request(&address, "GET", "/admin/v1/consumers", &[], b"").json();
+            let listed = http::Client::new(&address).admin().fetch("/consumers").json();
             // The holder of the remaining lease is listed too, as an inactive consumer.
             listed["consumers"].as_array()?.iter().all(|consumer| consumer["active"] == false).then_some(())
         });
         // The lease outlives the stream, so shorten it instead of waiting.
         let body = json!({"extends": [{"id": event["framegateackid"], "by": 1}]}).to_string();
-        assert_eq!(http::request(&address, "POST", "/v1/acks", &[], body.as_bytes()).status, 200);
+        assert_eq!(http::Client::new(&address).send_bytes("POST /v1/acks", body.as_bytes()).status, 200);
     }
 }

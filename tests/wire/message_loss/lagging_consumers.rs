@@ -9,7 +9,7 @@ use harness::messagex::MessageX;
 use harness::peers::amqp::{Amqp, args};
 use harness::peers::stomp::Stomp;
 use harness::wait::WAIT_MAX;
-use harness::{Gateway, Options, http, wait_until};
+use harness::{Gateway, Options, wait_until};
 use serde_json::json;
 use tungstenite::client::IntoClientRequest as _;
 use tungstenite::{Message, WebSocket};
@@ -52,16 +52,21 @@ impl Fixture {
             bind(&mut publisher, queue, "amq.fanout", "", &[]);
         }
         let fixture = Self { gateway, publisher };
-        fixture.admin("PUT", "users/ann", r#"{"password": "secret"}"#);
-        fixture.admin("PUT", "users/ann/permissions", r#"{"configure": ".*", "write": ".*", "read": ".*"}"#);
         fixture
-    }
-
-    fn admin(&self, method: &str, path: &str, body: &str) {
-        let path = format!("/admin/v1/{path}");
-        let headers = [("Content-Type", "application/json"), ("Authorization", "Basic Z3Vlc3Q6Z3Vlc3Q=")];
-        let response = http::request(&self.gateway.address("http"), method, &path, &headers, body.as_bytes());
-        assert!(response.status < 300, "{}", response.text());
+            .gateway
+            .admin()
+            .password("guest", "guest")
+            .header("Content-Type", "application/json")
+            .send_text("PUT /users/ann", r#"{"password": "secret"}"#)
+            .expect_success();
+        fixture
+            .gateway
+            .admin()
+            .password("guest", "guest")
+            .header("Content-Type", "application/json")
+            .send_text("PUT /users/ann/permissions", r#"{"configure": ".*", "write": ".*", "read": ".*"}"#)
+            .expect_success();
+        fixture
     }
 
     fn amqp(&self, queue: &str) -> Amqp {
@@ -173,7 +178,7 @@ fn revocation_loses_no_message_and_delivers_no_later_one() {
     fixture.publisher.send_method(1, QUEUE_PURGE, args().short(0).text("idle").octet(0));
     fixture.publisher.expect_method(QUEUE_PURGE_OK);
     let mut idle = fixture.amqp("idle");
-    fixture.admin("DELETE", "users/ann", "");
+    fixture.gateway.admin().password("guest", "guest").delete("/users/ann");
     fixture.publish(1);
     assert_eq!(read_amqp(&mut idle, "connection 320"), 0);
     fixture.assert_rest("idle", 0, 1);
@@ -235,7 +240,7 @@ fn check_websocket_end(frames: &[u8]) {
     for _ in 0..MESSAGES {
         fixture.publish(1);
         // The list waits for the consumer's task, which would otherwise encode its whole window at once.
-        fixture.admin("GET", "connections", "");
+        fixture.gateway.admin().password("guest", "guest").fetch("/connections").expect_success();
     }
     client.get_mut().write_all(frames).expect("write");
     // Reading earlier could let the server empty its output before it sees the frames.
@@ -275,7 +280,7 @@ fn websocket_pong_behind_a_close_frame_loses_no_message() {
     fixture.publish(5);
     client.get_mut().write_all(&CLOSE_FRAME).expect("write");
     fixture.wait_until_unused("stomp");
-    fixture.admin("GET", "connections", "");
+    fixture.gateway.admin().password("guest", "guest").get("/connections");
     client.get_mut().write_all(&PONG_FRAME).expect("write");
     let messages = std::iter::repeat_with(|| client.read().expect("a message or a close frame"));
     let messages = messages.take_while(|message| !message.is_close());
@@ -297,10 +302,10 @@ fn websocket_pong_behind_a_close_frame_loses_no_message_acknowledged_after_its_w
     // These exceed the client's receive buffer, so the rest waits in the server's send buffer.
     fixture.publish(5);
     wait_until("the deliveries", || (declare(&mut fixture.publisher, "events", &[]) == 0).then_some(()));
-    fixture.admin("GET", "connections", "");
+    fixture.gateway.admin().password("guest", "guest").get("/connections");
     client.get_mut().write_all(&CLOSE_FRAME).expect("write");
     fixture.wait_until_unused("events");
-    fixture.admin("GET", "connections", "");
+    fixture.gateway.admin().password("guest", "guest").get("/connections");
     client.get_mut().write_all(&PONG_FRAME).expect("write");
     let messages = std::iter::repeat_with(|| client.read().expect("a message or a close frame"));
     let messages = messages.take_while(|message| !message.is_close());
@@ -384,7 +389,7 @@ fn messagex_disconnect_loses_no_message() {
     for _ in 0..MESSAGES {
         fixture.publish(1);
         // The list waits for the consumer's task, which would otherwise encode its whole window at once.
-        fixture.admin("GET", "connections", "");
+        fixture.gateway.admin().password("guest", "guest").fetch("/connections").expect_success();
     }
     let id = client.try_send("DISCONNECT", json!({})).expect("write");
     fixture.wait_until_unused("messagex");

@@ -25,10 +25,6 @@ fn start_with(config: &str) -> Gateway {
     Gateway::start_with(with_optional_listeners(Options::default().config(config).env("REFUSE_MARKED", "1")))
 }
 
-fn send_json(address: &str, method: &str, path: &str, body: &serde_json::Value) -> http::Response {
-    http::request(address, method, path, &[("Content-Type", "application/json")], body.to_string().as_bytes())
-}
-
 #[test]
 fn consumers_with_automatic_acks_leave_refused_messages_in_the_queue() {
     let gateway = start();
@@ -81,8 +77,7 @@ fn refused_job_reaches_no_worker_and_ends_in_the_dead_letter_queue() {
     let pulled = client.ok("PULLB", [("queue", "tcp".into()), ("count", 4.into()), ("owner", "w".into())]);
     let data: Vec<_> = pulled.get("jobs").list().iter().map(|job| job.get("data").text()).collect();
     assert_eq!((data, pulled.get("tokens").list().len()), (vec!["first", "last"], 2));
-    let pull =
-        || http::request(&gateway.address("bunqueue-http"), "GET", "/queues/http/jobs", &[], b"").json();
+    let pull = || gateway.http_on("bunqueue-http").fetch("/queues/http/jobs").json();
     assert_eq!(json!(BODIES.map(|_| pull()["job"]["data"].take())), json!(["first", null, null, "last"]));
     for id in refused {
         let reply: Value = client.ok("GetJob", [("id", id)]);
@@ -98,7 +93,7 @@ fn webhook_continues_after_a_panic() {
     subscribe(&gateway, &receiver, "t", &json!({}));
     for data in ["PANIC", "last"] {
         let event = json!({"specversion": "1.0", "id": data, "source": "/t", "type": "t", "data": data});
-        assert_eq!(http::publish(&gateway.address("http"), "t", &event).status, 202);
+        gateway.http().publish("t", &event);
     }
     assert_eq!(receiver.post().json()["data"], "last");
 }
@@ -112,7 +107,13 @@ fn bare_data_streams_withhold_refused_messages() {
         let mut stream = Sse::open(&address, &format!("{kind}={name}&encoding=data"), &[]);
         let (path, headers) = (format!("/v1/{kind}s/{name}/events"), [("Content-Type", "text/plain")]);
         for body in BODIES {
-            assert_eq!(http::request(&address, "POST", &path, &headers, body.as_bytes()).status, 202);
+            assert_eq!(
+                http::Client::new(&address)
+                    .headers(&headers)
+                    .send_bytes(&format!("POST {path}"), body.as_bytes())
+                    .status,
+                202
+            );
         }
         assert_eq!([(); 2].map(|()| stream.next_event().data), ["first", "last"], "{kind}");
     }
@@ -134,7 +135,9 @@ fn refused_unroutable_message_is_returned_empty_before_its_confirm() {
 fn refused_reply_of_an_agent_fails_its_task() {
     let gateway = start();
     let (address, mut agent) = (gateway.address("http"), connect(&gateway));
-    let send = |method: &str, path: &str, body: serde_json::Value| send_json(&address, method, path, &body);
+    let send = |method: &str, path: &str, body: serde_json::Value| {
+        http::Client::new(&address).send(&format!("{method} {path}"), &body)
+    };
     let call = |method: &str, params: serde_json::Value| {
         let request = json!({"jsonrpc": "2.0", "id": 1, "method": method, "params": params});
         send("POST", "/a2a/agents/a", request).json()["result"].take()
@@ -166,7 +169,9 @@ fn refused_or_oversized_response_of_a_hook_fails_its_call() {
     let receiver = Receiver::start();
     let path = format!("/a2a/agents/a/card?hook={}", receiver.url());
     assert_eq!(
-        send_json(&address, "PUT", &path, &json!({"name": "a", "description": "An agent"})).status,
+        http::Client::new(&address)
+            .send(&format!("PUT {path}"), &json!({"name": "a", "description": "An agent"}))
+            .status,
         200
     );
     declare(&mut caller, "replies", &[]);
@@ -181,7 +186,7 @@ fn refused_or_oversized_response_of_a_hook_fails_its_call() {
         let message = json!({"messageId": id.to_string(), "role": "ROLE_USER", "parts": [{"text": "hi"}]});
         let request =
             json!({"jsonrpc": "2.0", "id": 1, "method": "SendMessage", "params": {"message": message}});
-        let response = send_json(&address, "POST", "/a2a/agents/a", &request).json();
+        let response = http::Client::new(&address).send("POST /a2a/agents/a", &request).json();
         assert_eq!(response["error"]["code"], -32006, "{response}");
         assert!(!response.to_string().contains("REJECT"), "{response}");
 
@@ -204,14 +209,11 @@ fn management_get_returns_the_other_messages_and_keeps_the_refused_ones() {
     let guest = [("Authorization", "Basic Z3Vlc3Q6Z3Vlc3Q=")];
     for mode in ["ack_requeue_true", "ack_requeue_false"] {
         let options = json!({"count": 2, "ackmode": mode}).to_string();
-        let rows = http::request(
-            &gateway.address("amqp-http"),
-            "POST",
-            "/api/queues/%2F/q/get",
-            &guest,
-            options.as_bytes(),
-        )
-        .json();
+        let rows = gateway
+            .http_on("amqp-http")
+            .headers(&guest)
+            .send_bytes("POST /api/queues/%2F/q/get", options.as_bytes())
+            .json();
         assert_eq!(json!([rows[0]["payload"], rows[1]["payload"]]), json!(["first", "last"]), "{rows}");
     }
     assert_eq!(declare(&mut publisher, "q", &[]), 2);
@@ -224,7 +226,7 @@ fn session_chunks_pass_through_layers_and_a_refused_one_ends_the_stream() {
     let address = gateway.address("eventmesh-http");
     for (seq, text) in ["SECRET", "REFUSE", "last"].into_iter().enumerate() {
         let chunk = json!({"seq": seq, "chunk": text, "done": text == "last"});
-        assert_eq!(send_json(&address, "POST", "/session/publish/s", &chunk).status, 201);
+        assert_eq!(http::Client::new(&address).send("POST /session/publish/s", &chunk).status, 201);
     }
     let mut stream = Sse::request(&address, "GET", "/session/subscribe/s", &[], b"");
     let [first, second] = [(); 2].map(|()| stream.try_next().expect("read").expect("a chunk").json());
@@ -238,11 +240,11 @@ fn json_poll_of_session_chunks_passes_through_layers() {
     for text in ["SECRET", "REFUSE", "last"] {
         let chunk = encode_frame(2, (0, false), &[("sid", "s")], text.as_bytes());
         let path = format!("/events/lite/publish-bytes{lite}");
-        assert_eq!(http::request(&address, "POST", &path, &[], &chunk).status, 202);
+        assert_eq!(http::Client::new(&address).send_bytes(&format!("POST {path}"), &chunk).status, 202);
     }
     let mut texts = Vec::new();
     wait_until("the last chunk", || {
-        let events = http::request(&address, "GET", &format!("/events/lite/poll{lite}"), &[], b"").json();
+        let events = http::Client::new(&address).fetch(&format!("/events/lite/poll{lite}")).json();
         texts.extend(events.as_array()?.iter().map(|event| event["data"]["text"].clone()));
         texts.contains(&json!("last")).then_some(())
     });

@@ -36,7 +36,7 @@ fn a_freeze_postpones_the_expiry_of_a_queue() {
     declare(&mut client, "q", &[("x-expires", Field::Int(DEADLINE_MS))]);
     publish(&mut client, "q", PERSISTENT, b"kept");
     freeze(&gateway);
-    let status = || http::request(&gateway.address("http"), "GET", "/admin/v1/queues/q", &[], b"").status;
+    let status = || gateway.admin().fetch("/queues/q").status;
     assert_eq!(status(), 200);
     wait_until("the queue to expire", || (status() == 404).then_some(()));
 }
@@ -102,7 +102,10 @@ fn a_freeze_keeps_the_subscription_of_a_polling_eventmesh_client() {
     let call = |method, path, body: serde_json::Value| {
         let (address, headers) = (gateway.address("eventmesh-http"), [("Content-Type", "application/json")]);
         let body = if body.is_null() { String::new() } else { body.to_string() };
-        http::request(&address, method, path, &headers, body.as_bytes()).json()
+        http::Client::new(&address)
+            .headers(&headers)
+            .send_bytes(&format!("{method} {path}"), body.as_bytes())
+            .json()
     };
     call("POST", "/events/subscribe", json!({"clientId": "c", "topic": "t", "mode": "BROADCAST"}));
     let event = json!({"specversion": "1.0", "id": "1", "source": "/t", "type": "t"});

@@ -13,7 +13,7 @@ fn leases_and_a_durable_queue_outlast_the_lifetime_and_expired_leases_count() {
     let address = gateway.address("http");
     let post = |path: &str, body: Value| {
         let headers = [("Content-Type", "application/json")];
-        http::request(&address, "POST", path, &headers, body.to_string().as_bytes())
+        http::Client::new(&address).headers(&headers).send_text(&format!("POST {path}"), &body.to_string())
     };
     let mut client = connect(&gateway);
     let streams = [("acked", 30), ("expired", 3)].map(|(name, lease_s)| {
@@ -31,7 +31,7 @@ fn leases_and_a_durable_queue_outlast_the_lifetime_and_expired_leases_count() {
 
     assert_eq!(post("/v1/acks", json!({"acks": [acked["framegateackid"]]})).json()["settled"], 1);
     let redelivered = wait_until("the lease to expire", || {
-        http::request(&address, "GET", "/v1/queues/expired/events", &[], b"").json().get(0).cloned()
+        http::Client::new(&address).fetch("/v1/queues/expired/events").json().get(0).cloned()
     });
     assert_eq!(redelivered["framegateattempt"], 2);
 }

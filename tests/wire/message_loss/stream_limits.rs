@@ -1,7 +1,7 @@
 //! A stream that sets one retention limit does not inherit the other from the defaults for topics.
 
+use harness::Gateway;
 use harness::peers::amqp::Field;
-use harness::{Gateway, http};
 use serde_json::json;
 
 use super::{connect, declare};
@@ -19,7 +19,7 @@ fn stream_reports_only_its_declared_limit_after_a_restart() {
     let gateway = gateway.kill_and_restart();
     let limits = |name: &str| {
         let path = format!("/admin/v1/topics/{name}");
-        let topic = http::request(&gateway.address("http"), "GET", &path, &[], b"").json();
+        let topic = gateway.http().fetch(&path).json();
         json!([topic["age_ms_max"], topic["bytes_max"]])
     };
     assert_eq!(limits("by-age"), json!([604_800_000, UNLIMITED]));

@@ -5,7 +5,7 @@ use harness::messagex::MessageX;
 use harness::peers::amqp::{Amqp, Field, args};
 use harness::sse::Sse;
 use harness::websocket::Ws;
-use harness::{Gateway, http, wait_until};
+use harness::{Gateway, wait_until};
 use serde_json::json;
 
 use super::{bind, connect, declare, next_body, publish, removed_count};
@@ -111,7 +111,7 @@ fn cloudevents_consumers_skip_a_frame_that_is_not_an_event() {
     // A stream chunk frame with the text `hi`, which has no CloudEvent form.
     let chunk = b"\xEF\x01\x02\x00\x00\x00\x00\x07\x00\x01\x00\x00\x00\x02\x00\x03sid\x00\x00\x00\x01shi";
     let path = "/events/lite/publish-bytes?topic=p&lite=l";
-    assert_eq!(http::request(&gateway.address("eventmesh-http"), "POST", path, &[], chunk).status, 202);
+    assert_eq!(gateway.http_on("eventmesh-http").send_bytes(&format!("POST {path}"), chunk).status, 202);
     wait_for_undeliverable(&gateway, 4);
     for queue in queues {
         assert_eq!(next_body(&mut amqp, queue), b"hi");

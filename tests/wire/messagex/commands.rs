@@ -528,7 +528,7 @@ fn cloudevent_maps_to_body_properties_and_headers() {
     client.consume("q", 1);
     let event = json!({"specversion": "1.0", "id": "e1", "source": "/s", "type": "kind", "myext": "v",
         "datacontenttype": "application/json", "data": {"n": [1, 2.50]}});
-    assert_eq!(harness::http::publish(&gateway.address("http"), "t", &event).status, 202);
+    gateway.http().publish("t", &event);
     let delivered = client.delivery();
     assert_eq!((&delivered["messageId"], &delivered["body"]), (&json!("e1"), &json!({"n": [1, 2.5]})));
     assert_eq!(

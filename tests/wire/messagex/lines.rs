@@ -3,8 +3,8 @@
 use std::io::Write as _;
 use std::net::Shutdown;
 
+use harness::Gateway;
 use harness::messagex::MessageX;
-use harness::{Gateway, http};
 use serde_json::{Value, json};
 
 /// Sends `input`, ends it as `nc -N` does, and returns every line of the output.
@@ -64,8 +64,7 @@ fn message_with_line_breaks_is_delivered_on_one_line() {
     let body = json!({"text": "a\n".repeat(5000)});
     for text in [format!("{body}"), format!("{body:#}\n")] {
         let headers = [("Content-Type", "application/json")];
-        let response =
-            http::request(&gateway.address("http"), "POST", "/v1/topics/t/events", &headers, text.as_bytes());
+        let response = gateway.http().headers(&headers).publish_bytes("t", text.as_bytes());
         assert_eq!((response.status, &client.event()["payload"]["body"]), (202, &body));
     }
     let payload = json!({"topic": "t", "body": 1, "headers": {"a": [1]}, "properties": {"b": [2]}});

@@ -3,7 +3,7 @@
 use std::io::Read as _;
 
 use harness::messagex::MessageX;
-use harness::{Gateway, Options, http, wait_until};
+use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
 const USERS: &str = r#"
@@ -110,7 +110,7 @@ fn topology_commands_have_the_members_that_the_sdks_read() {
         assert_eq!((&deleted[field], &deleted["deleted"]), (&json!(name), &json!(true)));
     }
     wait_until("the client's name in the list of connections", || {
-        let listed = http::request(&gateway.address("http"), "GET", "/admin/v1/connections", &[], b"").json();
+        let listed = gateway.admin().fetch("/connections").json();
         listed["connections"].as_array()?.iter().any(|row| row["name"] == "billing").then_some(())
     });
 }

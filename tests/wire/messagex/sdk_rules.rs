@@ -2,7 +2,7 @@
 
 use harness::messagex::MessageX;
 use harness::peers::amqp::{Amqp, args};
-use harness::{Gateway, Options, http, wait_until};
+use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
 use crate::messagex::sdk::{log_in, publish};
@@ -192,13 +192,8 @@ fn exhausted_message_is_kept_until_it_has_a_dead_letter_queue() {
             let definition = json!({"dead-letter-exchange": "", "dead-letter-routing-key": "dead"});
             let policy = json!({"pattern": "^orders$", "definition": definition}).to_string();
             let headers = [("Content-Type", "application/json")];
-            let response = http::request(
-                &gateway.address("http"),
-                "PUT",
-                "/admin/v1/policies/rescue",
-                &headers,
-                policy.as_bytes(),
-            );
+            let response =
+                gateway.admin().headers(&headers).send_bytes("PUT /policies/rescue", policy.as_bytes());
             assert!(response.status < 300, "{}", response.text());
         }
         let dead = wait_until("the dead letter", || client.get("dead"));
@@ -354,7 +349,7 @@ fn an_exhausted_message_prevents_a_deletion_if_empty() {
     standard.publish("q", &json!(1));
     fail_one(&mut standard, "q");
     assert_eq!(standard.get("q"), None);
-    let delete = |path| http::request(&gateway.address("http"), "DELETE", path, &[], b"");
+    let delete = |path| gateway.http().send_bytes(&format!("DELETE {path}"), b"");
     let refusal = delete("/admin/v1/queues/q?if_empty=true");
     assert_eq!(refusal.status, 409, "{}", refusal.text());
     assert_eq!(client.ok("QUEUE_DELETE", json!({"queueName": "q"}))["messageCount"], 1);
@@ -364,8 +359,7 @@ fn an_exhausted_message_prevents_a_deletion_if_empty() {
 fn exported_definitions_keep_the_retry_rules() {
     let (old, new) = (Gateway::start(), Gateway::start());
     let definitions = |gateway: &Gateway, method: &str, body: &str| {
-        let response =
-            http::request(&gateway.address("http"), method, "/admin/v1/definitions", &[], body.as_bytes());
+        let response = gateway.admin().send_bytes(&format!("{method} /definitions"), body.as_bytes());
         assert_eq!(response.status, 200, "{}", response.text());
         serde_json::from_str::<Value>(&response.text()).expect("JSON")
     };
@@ -411,7 +405,7 @@ fn exhausted_messages_are_counted_and_can_be_moved() {
         fail_one(&mut client, "q");
     }
     let counts = |gateway: &Gateway| {
-        let queue = http::request(&gateway.address("http"), "GET", "/admin/v1/queues/q", &[], b"").json();
+        let queue = gateway.admin().fetch("/queues/q").json();
         json!([queue["messages"], queue["ready"], queue["parked"]])
     };
     let command = |line: &str| {
@@ -422,7 +416,7 @@ fn exhausted_messages_are_counted_and_can_be_moved() {
     };
     assert_eq!(counts(&gateway), json!([4, 1, 3]));
     let guest = [("Authorization", "Basic Z3Vlc3Q6Z3Vlc3Q=")];
-    let row = http::request(&gateway.address("amqp-http"), "GET", "/api/queues/%2F/q", &guest, b"").json();
+    let row = gateway.http_on("amqp-http").headers(&guest).fetch("/api/queues/%2F/q").json();
     assert_eq!([&row["messages"], &row["messages_ready"]], [4, 1]);
     let table = command("queues q").1.to_lowercase();
     let last_column: Vec<_> = table.lines().filter_map(|line| line.split_whitespace().last()).collect();

@@ -93,7 +93,7 @@ fn topic_is_consumed_as_a_filtered_stream() {
     let gateway = Gateway::start();
     let event =
         |id: &str| json!({"specversion": "1.0", "id": id, "source": "/s", "type": "kind", "data": id});
-    assert_eq!(http::publish(&gateway.address("http"), "t", &event("1")).status, 202);
+    gateway.http().publish("t", &event("1"));
     let mut client = connect(&gateway);
     client.ok("CONSUME", json!({"queueName": "t", "arguments": {"x-stream-offset": "first"}}));
     let received = client.delivery();
@@ -126,7 +126,7 @@ fn http_api_serves_health_and_lists() {
     let args = vec!["--listen".to_owned(), "messagex-http=127.0.0.1:0".to_owned()];
     let gateway = Gateway::start_with(Options { args, ..Options::default() }.config(config));
     let address = gateway.address("messagex-http");
-    let get = |path: &str, headers: &[(&str, &str)]| http::request(&address, "GET", path, headers, b"");
+    let get = |path: &str, headers: &[(&str, &str)]| http::Client::new(&address).headers(headers).fetch(path);
     assert_eq!((get("/health", &[]).status, get("/health", &[]).json()), (200, json!({"status": "ok"})));
     assert_eq!(get("/api/queues", &[]).status, 401);
     let mut client = connect(&gateway);

@@ -48,7 +48,7 @@ fn pattern_receives_new_topics_and_shares_cursors_with_sse() {
     }
 
     let json = [("Content-Type", "application/json")];
-    assert_eq!(http::request(&web, "POST", "/v1/topics/orders.paid/events", &json, b"[8]").status, 202);
+    assert_eq!(http::Client::new(&web).headers(&json).publish_bytes("orders.paid", b"[8]").status, 202);
     let paid = expect(&mut subscriber, "TOPIC_MESSAGE");
     assert_eq!(paid["body"], json!([8]));
     let query = format!("topic=orders.%23&from={}", started["cursor"].as_str().expect("a cursor"));
@@ -105,10 +105,7 @@ fn foreign_cursor_and_oversized_event_get_loss_notices() {
     let mut client = connect(&gateway);
     publish(&mut client, "t", 1);
     let large = vec![b'x'; 1 << 20];
-    assert_eq!(
-        http::request(&gateway.address("http"), "POST", "/v1/topics/t/events", &[], &large).status,
-        202
-    );
+    assert_eq!(gateway.http().publish_bytes("t", &large).status, 202);
     publish(&mut client, "t", 3);
 
     let request = json!({"topic": "t", "subscriptionId": "s", "from": "zzz.0:1"});

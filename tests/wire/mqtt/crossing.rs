@@ -13,17 +13,12 @@ use harness::sse::Sse;
 use harness::{Gateway, http};
 use serde_json::json;
 
-use super::{call, start, subscriber};
+use super::{start, subscriber};
 
 fn bind(gateway: &Gateway, queue: &str, key: &str) -> Amqp {
     let mut client = Amqp::connect(&gateway.address("amqp"));
     client.declare(queue);
-    call(
-        gateway,
-        "",
-        "POST /admin/v1/bindings",
-        &json!({"exchange": "amq.topic", "queue": queue, "key": key}),
-    );
+    gateway.admin().post("/bindings", json!({"exchange": "amq.topic", "queue": queue, "key": key}));
     client
 }
 
@@ -38,7 +33,7 @@ fn topic_is_a_key_and_a_publish_creates_no_topic() {
         (method.text_at(9 + 1 + "amq.topic".len()).as_str(), &content.body[..]),
         ("a.v1/2.t", &b"x"[..])
     );
-    assert_eq!(call(&gateway, "", "GET /admin/v1/topics", &json!(null))["total"], 0);
+    assert_eq!(gateway.admin().get("/topics")["total"], 0);
 
     for (properties, qos) in [(NO_PROPERTIES, 0), (PERSISTENT, 1)] {
         amqp.publish(1, "amq.topic", "a.v1/2.t+", 0, properties, b"y");
@@ -145,7 +140,7 @@ fn attributes_and_headers_become_properties() {
         "specversion": "1.0", "id": "e1", "type": "reading", "source": "/sensor", "datacontenttype": "text/plain",
         "data": "text", "emcorrelationid": "c1", "replyto": "replies.a", "count": 7,
     });
-    assert_eq!(http::publish(&gateway.address("http"), "t.a", &event).status, 202);
+    gateway.http().publish("t.a", &event);
     let received = client.take();
     let texts = [CONTENT_TYPE, CORRELATION_DATA, RESPONSE_TOPIC].map(|id| received.text(id));
     assert_eq!((received.qos, texts), (1, ["text/plain", "c1", "replies/a"].map(Some)), "{received:?}");
@@ -204,7 +199,7 @@ fn message_expiry_is_the_ttl_in_a_queue() {
     client.publish(&message("t", "brief").with_number(MESSAGE_EXPIRY, 1));
     client.publish(&message("t", "lasting"));
     harness::wait_until("the message to expire", || {
-        (call(&gateway, "", "GET /admin/v1/queues/q", &json!(null))["ready"] == 1).then_some(())
+        (gateway.admin().get("/queues/q")["ready"] == 1).then_some(())
     });
     assert_eq!(amqp.get("q").expect("a message").1.body, b"lasting");
 }
@@ -297,7 +292,7 @@ const REQUESTERS: [(&str, Requester); 4] = [
     ("amqp", |gateway, topic| amqp_request(gateway, topic, "inbox")),
     ("direct", |gateway, topic| amqp_request(gateway, topic, "amq.rabbitmq.reply-to")),
     ("http", |gateway, topic| {
-        call(gateway, "", &format!("POST /v1/topics/{topic}/request"), &json!(1)).to_string()
+        gateway.http().post(&format!("/v1/topics/{topic}/request"), json!(1)).to_string()
     }),
     ("eventmesh", |gateway, topic| {
         let request = json!({"topic": topic, "properties": {"ttl": "20000"}, "headers": {}, "body": "ping"});
@@ -351,7 +346,7 @@ fn correlated_event_reaches_the_target_of_a_route_only_through_the_route() {
         json!({"from": "topic:replies", "to": "queue:archive"}),
         json!({"from": "topic:other", "to": "queue:replies"}),
     ] {
-        call(&gateway, "", "POST /admin/v1/routes", &route);
+        gateway.admin().ok("POST /routes", &route);
     }
     let (mut client, mut amqp) = (v5("").open(&gateway), Amqp::connect(&gateway.address("amqp")));
     let event = |topic: &str, kind: &str, body: &str| {

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use harness::Gateway;
 use harness::peers::mqtt::{message, v3, v5};
 use harness::sse::{Event, Sse};
 use harness::websocket::Ws;
-use harness::{Gateway, http};
 use serde_json::{Value, json};
 
-use super::{call, numbers, start, subscriber};
+use super::{numbers, start, subscriber};
 
 fn open(gateway: &Gateway, query: &str, headers: &[(&str, &str)]) -> Sse {
     Sse::open(&gateway.address("http"), &format!("{query}&from=last_per_topic&live=true"), headers)
@@ -74,7 +74,7 @@ fn last_values_include_thousands_of_retained_messages_after_a_kill() {
     for (query, topic, more) in
         [("after=t.n10000.v&max=1", "t.n10001.v", true), ("topic=t.*.w", "t.z.w", false)]
     {
-        let page = call(&gateway, "", &format!("GET /admin/v1/retained?{query}"), &Value::Null);
+        let page = gateway.admin().get(&format!("/retained?{query}"));
         assert_eq!((&page["messages"][0]["topic"], &page["more"]), (&json!(topic), &json!(more)));
     }
 }
@@ -128,7 +128,7 @@ fn http_sets_and_clears_the_retained_message_of_a_topic() {
     let gateway = start("");
     let post = |path: &str, body: &str| {
         let headers = [("Content-Type", "text/plain")];
-        http::request(&gateway.address("http"), "POST", path, &headers, body.as_bytes()).status
+        gateway.http().headers(&headers).send_bytes(&format!("POST {path}"), body.as_bytes()).status
     };
     let retained = || subscriber(&gateway, &v5(""), "plugs/#", 1).bodies();
     assert_eq!(post("/v1/topics/plugs.desk/events?type=state&retain=true", "ON"), 202);
@@ -138,7 +138,7 @@ fn http_sets_and_clears_the_retained_message_of_a_topic() {
     assert_eq!(post("/v1/topics/plugs.desk/events?type=state&retain=true&ephemeral=true", "x"), 400);
     assert_eq!(post("/v1/exchanges/amq.topic/events?key=plugs.desk&type=state&retain=true", "x"), 400);
 
-    call(&gateway, "", "DELETE /admin/v1/topics/plugs.desk", &Value::Null);
+    gateway.admin().delete("/topics/plugs.desk");
     assert_eq!(data(&last_values(&gateway, "topic=plugs.*")), ["ON"]);
     assert_eq!(post("/v1/topics/plugs.desk/events?type=state&retain=true", ""), 202);
     assert!(retained().is_empty());
@@ -148,7 +148,7 @@ fn http_sets_and_clears_the_retained_message_of_a_topic() {
 #[test]
 fn existing_topic_stores_qos_0_but_a_publish_creates_no_topic() {
     let gateway = start("");
-    let created = http::request(&gateway.address("http"), "POST", "/v1/topics/sensors.old/events", &[], b"1");
+    let created = gateway.http().publish_bytes("sensors.old", b"1");
     assert_eq!(created.status, 202);
     let mut live = Sse::open(&gateway.address("http"), "topic=sensors.*", &[]);
     let mut device = v3("").open(&gateway);

@@ -5,7 +5,7 @@ use harness::wait_until;
 use serde_json::json;
 
 use super::permissions::USERS;
-use super::{VERSIONS, call, start, subscriber};
+use super::{VERSIONS, start, subscriber};
 
 #[test]
 fn connack_announces_the_limits() {
@@ -172,16 +172,14 @@ fn takeover_needs_no_room_in_a_connection_limit() {
     ] {
         let gateway = start(USERS);
         let permissions = json!([{"vhost": "/", "configure": "", "write": ".*", "read": ".*"}]);
-        call(
-            &gateway,
-            "root",
-            "PUT /admin/v1/users/eve",
-            &json!({"password": "eve", "permissions": permissions}),
-        );
+        gateway
+            .admin()
+            .token("root")
+            .put("/users/eve", json!({"password": "eve", "permissions": permissions}));
         let eve = |id: &str| v5(id).stored().with_login("eve", "eve");
         eve("offline").open(&gateway).disconnect();
         let mut holder = eve("c").open(&gateway);
-        call(&gateway, "root", route, &json!({"connections_max": 1}));
+        gateway.http().token("root").ok(route, &json!({"connections_max": 1}));
         for _ in 0..2 {
             let successor = eve("c").resume(&gateway);
             assert_eq!(std::mem::replace(&mut holder, successor).closed().code, 0x8e);

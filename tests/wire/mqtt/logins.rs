@@ -4,7 +4,7 @@ use harness::peers::mqtt::*;
 use harness::sharding::TWO_SHARDS;
 use serde_json::json;
 
-use super::{NONE, VERSIONS, call, start, subscriber};
+use super::{NONE, VERSIONS, start, subscriber};
 use crate::access::fixture::{Fixture, jwt};
 use crate::tls::authority::{self, Authority, tls_setting};
 
@@ -142,11 +142,11 @@ fn deleting_a_vhost_deletes_its_sessions_and_retained_messages() {
     let gateway = start("");
     let connect = Connect { user: Some("staging:".to_owned()), ..v5("c").stored() };
     let connect = connect.with_will(message("t/will", "gone").retained());
-    let create = |gateway: &harness::Gateway| call(gateway, "", "PUT /admin/v1/vhosts/staging", &json!({}));
+    let create = |gateway: &harness::Gateway| gateway.admin().put("/vhosts/staging", json!({}));
     create(&gateway);
     let mut client = subscriber(&gateway, &connect, "$share/g/t", 1);
     client.publish(&message("t", "x").retained());
-    call(&gateway, "", "DELETE /admin/v1/vhosts/staging", &json!(null));
+    gateway.admin().delete("/vhosts/staging");
     assert!(client.closed().code >= 0x80);
     create(&gateway);
     let gateway = gateway.kill_and_restart();

@@ -27,8 +27,7 @@ mod wills;
 
 use harness::matrix::with_optional_listeners;
 use harness::peers::mqtt::{Connect, Mqtt, v3, v5};
-use harness::{Gateway, Options, http};
-use serde_json::Value;
+use harness::{Gateway, Options};
 
 const VERSIONS: [fn(&str) -> Connect; 2] = [v3, v5];
 const NONE: [&str; 0] = [];
@@ -51,19 +50,6 @@ fn subscriber(gateway: &Gateway, connect: &Connect, filter: &str, options: u8) -
     let mut client = connect.open(gateway);
     client.subscribe(filter, options);
     client
-}
-
-/// Sends `METHOD /path` with a JSON body, and with a token unless that is empty.
-#[track_caller]
-fn call(gateway: &Gateway, token: &str, route: &str, body: &Value) -> Value {
-    let (method, path) = route.split_once(' ').expect("a method and a path");
-    let (bearer, body) =
-        (format!("Bearer {token}"), if body.is_null() { String::new() } else { body.to_string() });
-    let headers = [("Content-Type", "application/json"), ("Authorization", &bearer)];
-    let headers = &headers[..if token.is_empty() { 1 } else { 2 }];
-    let response = http::request(&gateway.address("http"), method, path, headers, body.as_bytes());
-    assert!(response.status < 300, "{route}: {} {}", response.status, response.text());
-    serde_json::from_slice(&response.body).unwrap_or_default()
 }
 
 /// Waits for a log line that contains all of `parts`.

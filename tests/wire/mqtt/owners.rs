@@ -6,7 +6,7 @@ use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
 use super::permissions::{USERS, root};
-use super::{call, start, subscriber};
+use super::{start, subscriber};
 use crate::access::fixture::{Fixture, jwt};
 
 /// Creates the user `eve`, or changes it and keeps its password.
@@ -15,7 +15,7 @@ fn put_user(gateway: &Gateway, password: Option<&str>, write: &str, read: &str) 
     if let Some(password) = password {
         user["password"] = password.into();
     }
-    call(gateway, "root", "PUT /admin/v1/users/eve", &user);
+    gateway.admin().token("root").ok("PUT /users/eve", &user);
 }
 
 fn restart(gateway: Gateway, config: &str) -> Gateway {
@@ -25,7 +25,7 @@ fn restart(gateway: Gateway, config: &str) -> Gateway {
 /// Creates a token that may read every topic, and returns the reply.
 fn create_token(gateway: &Gateway, name: &str) -> Value {
     let permissions = json!([{"configure": "", "write": "", "read": ".*"}]);
-    call(gateway, "root", "POST /admin/v1/tokens", &json!({"name": name, "permissions": permissions}))
+    gateway.admin().token("root").post("/tokens", json!({"name": name, "permissions": permissions}))
 }
 
 fn device(id: &str, token: &Value) -> Connect {
@@ -88,7 +88,7 @@ fn clients_of_an_anonymous_user_leave_half_of_the_sessions_and_connections_to_lo
     assert_eq!(codes, [0, 0, 3]);
 
     let gateway = start_with_anonymous_user("");
-    call(&gateway, "root", "PUT /admin/v1/limits", &json!({"connections_max": 4}));
+    gateway.admin().token("root").put("/limits", json!({"connections_max": 4}));
     let _open = ["a", "b"].map(|id| v5(id).open(&gateway));
     assert!(v5("c").try_open(&gateway).is_err());
     v5("c").with_login("", "root").open(&gateway);
@@ -101,9 +101,9 @@ fn sessions_are_deleted_with_their_token() {
     subscriber(&gateway, &device("offline", &old), "t", 1).disconnect();
     let mut online = subscriber(&gateway, &device("online", &old), "t", 1);
     assert_eq!(device("offline", &new).code(&gateway), 0x87);
-    call(&gateway, "root", "DELETE /admin/v1/tokens/old", &Value::Null);
+    gateway.admin().token("root").delete("/tokens/old");
     assert_eq!(online.closed().code, 0x87);
-    let list = || call(&gateway, "root", "GET /admin/v1/sessions", &Value::Null);
+    let list = || gateway.admin().token("root").get("/sessions");
     wait_until("the sessions to end", || (list()["sessions"] == json!([])).then_some(()));
     for id in ["offline", "online"] {
         assert!(!device(id, &new).open(&gateway).connack.session_present, "{id}");
@@ -116,7 +116,7 @@ fn any_login_replaces_the_session_of_a_removed_user_or_an_expired_token() {
     let [old, new] = ["old", "new"].map(|name| create_token(&gateway, name));
     device("expired", &old).open(&gateway).disconnect();
     v5("removed").stored().with_login("ann", "ann").open(&gateway).disconnect();
-    call(&gateway, "root", "POST /admin/v1/tokens/old/rotate", &json!({"expires_in_ms": 1000}));
+    gateway.admin().token("root").post("/tokens/old/rotate", json!({"expires_in_ms": 1000}));
     let gateway = restart(gateway, &USERS.replace("name = 'ann'", "name = 'other'"));
     for id in ["removed", "expired"] {
         let client = wait_until("the id to be free", || device(id, &new).try_open(&gateway).ok());
@@ -129,7 +129,7 @@ fn rotating_a_token_closes_its_connection_and_keeps_its_messages() {
     let gateway = start(USERS);
     let old = device("c", &create_token(&gateway, "app"));
     let mut client = subscriber(&gateway, &old, "t", 1);
-    let new = device("c", &call(&gateway, "root", "POST /admin/v1/tokens/app/rotate", &Value::Null));
+    let new = device("c", &gateway.admin().token("root").post("/tokens/app/rotate", Value::Null));
     assert_eq!(client.closed().code, 0x87);
     root().open(&gateway).publish(&message("t", "kept"));
     assert_eq!(old.code(&gateway), 0x86);
@@ -168,13 +168,7 @@ fn narrower_login_resumes_its_session_without_what_it_may_not_read() {
     assert_eq!(narrow.resume(&gateway).take().topic, "a/x");
     let is_warning = |line: &str| line.contains("MQTT client may not read") && line.contains("client_id");
     wait_until("a warning", || gateway.log().lines().any(is_warning).then_some(()));
-    let metrics = harness::http::request(
-        &gateway.address("http"),
-        "GET",
-        "/metrics",
-        &[("Authorization", "Bearer root")],
-        b"",
-    );
+    let metrics = gateway.http().token("root").fetch("/metrics");
     assert!(metrics.text().contains("framegate_mqtt_skipped_forbidden_total 1\n"), "{}", metrics.text());
 }
 
@@ -195,7 +189,7 @@ fn will_depends_only_on_the_permission_to_write_it() {
         put_user(&gateway, None, write, "b");
         assert_eq!(online.closed().code, 0x87);
         for id in ["online", "offline"] {
-            call(&gateway, "root", &format!("DELETE /admin/v1/sessions?protocol=mqtt&id={id}"), &json!(null));
+            gateway.admin().token("root").delete(&format!("/sessions?protocol=mqtt&id={id}"));
         }
         assert_eq!(watcher.bodies(), expected);
     }

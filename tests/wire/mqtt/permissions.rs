@@ -6,7 +6,7 @@ use harness::peers::stomp::Stomp;
 use harness::{Gateway, Options};
 use serde_json::json;
 
-use super::{NONE, call, numbers, start, subscriber};
+use super::{NONE, numbers, start, subscriber};
 use crate::access::fixture::{Fixture, jwt};
 
 /// No user but `root` has a permission on a queue. Each name is also the password.
@@ -187,7 +187,7 @@ fn restricted_member_does_not_reorder_the_messages_of_another() {
 
 fn put_user(gateway: &Gateway, pattern: &str) {
     let permissions = json!([{"vhost": "/", "configure": "", "write": pattern, "read": pattern}]);
-    call(gateway, "root", "PUT /admin/v1/users/eve", &json!({"password": "eve", "permissions": permissions}));
+    gateway.admin().token("root").put("/users/eve", json!({"password": "eve", "permissions": permissions}));
 }
 
 #[test]
@@ -255,7 +255,7 @@ fn qos_2_message_that_cannot_be_repeated_releases_its_packet_id() {
 fn will_is_dropped_when_its_user_is_deleted_or_loses_a_permission() {
     let revocations: [fn(&Gateway); 2] = [
         |gateway| put_user(gateway, "other"),
-        |gateway| drop(call(gateway, "root", "DELETE /admin/v1/users/eve", &json!(null))),
+        |gateway| drop(gateway.admin().token("root").delete("/users/eve")),
     ];
     for (revoke, remaining) in revocations.into_iter().zip([&["online", "offline", "root"][..], &["root"]]) {
         let gateway = start(USERS);
@@ -275,7 +275,7 @@ fn will_is_dropped_when_its_user_is_deleted_or_loses_a_permission() {
             .with_will(message("wills", "root"))
             .open(&gateway);
         for id in remaining {
-            call(&gateway, "root", &format!("DELETE /admin/v1/sessions?protocol=mqtt&id={id}"), &json!(null));
+            gateway.admin().token("root").delete(&format!("/sessions?protocol=mqtt&id={id}"));
         }
         let mut watcher = watcher.resume(&gateway);
         assert_eq!(watcher.take().body(), "root");
@@ -291,7 +291,7 @@ fn expired_token_closes_the_connection() {
 }
 
 fn delete_user(gateway: &Gateway) {
-    call(gateway, "root", "DELETE /admin/v1/users/eve", &json!(null));
+    gateway.admin().token("root").delete("/users/eve");
 }
 
 #[test]
@@ -361,8 +361,7 @@ fn will_of_a_jwt_survives_a_restart() {
     let _client = subscriber(&gateway, &connect, "t", 1);
     let gateway = gateway.kill_and_restart();
     harness::wait_until("the will", || {
-        (call(&gateway, "root", "GET /admin/v1/sessions", &json!(null))["sessions"][0]["ready"] == 1)
-            .then_some(())
+        (gateway.admin().token("root").get("/sessions")["sessions"][0]["ready"] == 1).then_some(())
     });
     assert_eq!(connect.resume(&gateway).take().body(), "gone");
 }

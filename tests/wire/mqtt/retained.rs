@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use harness::peers::mqtt::*;
 use serde_json::json;
 
-use super::{NONE, VERSIONS, call, numbers, start, subscriber};
+use super::{NONE, VERSIONS, numbers, start, subscriber};
 
 fn flags(client: &mut Mqtt) -> Vec<(String, bool)> {
     client.take_all().iter().map(|message| (message.body(), message.retain)).collect()
@@ -87,9 +87,9 @@ fn a_subscription_that_is_pipelined_behind_a_publish_gets_its_retained_message()
 fn other_protocols_neither_set_nor_receive_retained_messages() {
     let gateway = start("");
     v5("").open(&gateway).publish(&message("t", "retained").retained());
-    call(&gateway, "", "POST /v1/topics/t/events", &json!("event"));
+    gateway.http().post("/v1/topics/t/events", json!("event"));
     assert_eq!(subscriber(&gateway, &v5(""), "t", 1).bodies(), ["retained"]);
-    let history = call(&gateway, "", "GET /v1/topics/t/history", &json!(null));
+    let history = gateway.http().get("/v1/topics/t/history");
     assert_eq!((history.as_array().map(Vec::len), &history[0]["data"]), (Some(1), &json!("event")));
 }
 

@@ -7,15 +7,15 @@ use harness::{Gateway, wait_until};
 use serde_json::json;
 
 use super::permissions::{USERS, root};
-use super::{call, start, subscriber};
+use super::{start, subscriber};
 
 fn start_with_alternate_exchange() -> Gateway {
     let gateway = start(USERS);
     let policy = json!({"pattern": r"^amq\.topic$", "definition": {"alternate-exchange": "amq.fanout"}});
-    call(&gateway, "root", "PUT /admin/v1/policies/p", &policy);
-    call(&gateway, "root", "POST /admin/v1/queues", &json!({"name": "rest"}));
+    gateway.admin().token("root").ok("PUT /policies/p", &policy);
+    gateway.admin().token("root").post("/queues", json!({"name": "rest"}));
     let binding = json!({"exchange": "amq.fanout", "queue": "rest", "key": ""});
-    call(&gateway, "root", "POST /admin/v1/bindings", &binding);
+    gateway.admin().token("root").ok("POST /bindings", &binding);
     gateway
 }
 
@@ -28,7 +28,7 @@ fn amqp(gateway: &Gateway, user: &str) -> Amqp {
 
 /// Publishes a message, and returns whether it reaches the alternate exchange.
 fn takes_alternate(gateway: &Gateway, topic: &str) -> bool {
-    let count = || call(gateway, "root", "GET /admin/v1/queues/rest", &json!(null))["ready"].as_u64();
+    let count = || gateway.admin().token("root").get("/queues/rest")["ready"].as_u64();
     let before = count().expect("a count");
     root().open(gateway).publish(&message(topic, "x"));
     count() == Some(before + 1)

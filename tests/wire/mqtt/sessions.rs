@@ -210,7 +210,7 @@ fn silent_client_is_closed_and_its_will_is_published() {
 fn deleting_a_session_is_an_administrative_action() {
     let gateway = start("");
     let mut client = v5("c").stored().open(&gateway);
-    super::call(&gateway, "", "DELETE /admin/v1/sessions?protocol=mqtt&id=c", &serde_json::Value::Null);
+    gateway.admin().delete("/sessions?protocol=mqtt&id=c");
     let farewell = client.closed();
     assert_eq!((farewell.code, farewell.reason()), (0x98, "the session was deleted"));
 }

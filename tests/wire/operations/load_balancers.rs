@@ -5,7 +5,7 @@ use std::net::TcpStream;
 
 use harness::messagex::MessageX;
 use harness::wait::WAIT_MAX;
-use harness::{Gateway, Options, http, wait_until};
+use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
 const USERS: &str = "[[auth.tokens]]\nname = 'root'\ntoken = 'root-secret'\ntags = ['administrator']\n\
@@ -24,14 +24,6 @@ fn start_proxied() -> Gateway {
         [listeners.proxied-http]\nkind = 'http'\naddr = '127.0.0.1:0'\n\
         proxy_protocol.trusted_proxies = ['127.0.0.0/8']\n[http]\ntrusted_proxies = ['127.0.0.1']\n";
     Gateway::start_with(Options::default().config(USERS).config(listeners))
-}
-
-fn admin(gateway: &Gateway, method: &str, path: &str, body: &str) -> Value {
-    let headers = [("Authorization", "Bearer root-secret"), ("Content-Type", "application/json")];
-    let path = format!("/admin/v1/{path}");
-    let response = http::request(&gateway.address("http"), method, &path, &headers, body.as_bytes());
-    assert!(response.status < 300, "{path}: {}", response.text());
-    response.json()
 }
 
 fn send(gateway: &Gateway, listener: &str, input: &[u8]) -> TcpStream {
@@ -76,7 +68,7 @@ fn a_proxy_header_gives_the_address_in_lists_and_logs() {
         client.ok("AUTH", json!({"token": "root-secret"}));
         clients.push(client);
         let row = wait_until("the connection", || {
-            let listed = admin(&gateway, "GET", "connections", "");
+            let listed = gateway.admin().token("root-secret").get("/connections");
             let rows = listed["connections"].as_array()?.iter().filter(|row| row["listener"] == "messagex");
             let rows = Vec::from_iter(rows.cloned());
             let is_complete = rows.len() == clients.len();
@@ -92,7 +84,12 @@ fn a_remote_client_of_a_local_proxy_is_not_local() {
     let gateway = start_proxied();
     let permissions = json!([{"vhost": "/", "configure": ".*", "write": ".*", "read": ".*"}]);
     let guest = json!({"password": "guest", "permissions": permissions});
-    admin(&gateway, "PUT", "users/guest", &guest.to_string());
+    gateway
+        .admin()
+        .token("root-secret")
+        .header("Content-Type", "application/json")
+        .send_text("PUT /users/guest", &guest.to_string())
+        .expect_success();
     let request = b"GET /admin/v1/whoami HTTP/1.1\r\nHost: a\r\nAuthorization: Basic Z3Vlc3Q6Z3Vlc3Q=\r\n\
         X-Forwarded-For: 127.0.0.1\r\nConnection: close\r\n\r\n";
     for (header, is_local) in [
@@ -139,7 +136,7 @@ fn the_health_listener_serves_only_probes_and_metrics_without_a_proxy_header() {
         "[listeners]\nhttp.proxy_protocol.trusted_proxies = ['127.0.0.1']\nhealth.addr = '127.0.0.1:0'\n";
     let gateway = Gateway::spawn(Options::default().config(USERS).config(listeners));
     let headers = [("Authorization", "Bearer root-secret")];
-    let status = |path: &str| http::request(&gateway.address("health"), "GET", path, &headers, b"").status;
+    let status = |path: &str| gateway.http_on("health").headers(&headers).fetch(path).status;
     wait_until("readiness", || (status("/readyz") == 200).then_some(()));
     assert_eq!(
         ["/healthz", "/metrics", "/", "/admin/v1/whoami", "/v1/sse"].map(status),
@@ -217,7 +214,7 @@ fn idle_http_connections_close_after_their_own_timeout() {
 #[test]
 fn a_draining_server_is_unready_and_serves_new_clients_until_a_second_signal() {
     let mut gateway = Gateway::start_with(Options::default().config("shutdown.drain_ms = '1h'"));
-    let status = |path| http::request(&gateway.address("http"), "GET", path, &[], b"").status;
+    let status = |path| gateway.http().fetch(path).status;
     gateway.terminate();
     wait_until("503", || (status("/readyz") == 503).then_some(()));
     assert_eq!(status("/healthz"), 200);

@@ -10,6 +10,7 @@ use harness::peers::amqp::Amqp;
 use harness::wait::WAIT_MAX;
 use harness::{Gateway, Options, http, wait_until};
 use nix::sys::signal::Signal;
+use serde_json::json;
 
 const DROPPED: &str = "framegate_log_lines_dropped_total";
 
@@ -26,12 +27,6 @@ fn full_stream() -> (UnixStream, OwnedFd) {
 fn start(options: Options) -> (Gateway, UnixStream) {
     let (reader, writer) = full_stream();
     (Gateway::start_with(options.output(writer)), reader)
-}
-
-/// Makes an administrative change, which is logged.
-fn create_vhost(gateway: &Gateway, name: &str) -> std::io::Result<http::Response> {
-    let headers = [("Content-Type", "application/json")];
-    http::try_request(&gateway.address("http"), "PUT", &format!("/admin/v1/vhosts/{name}"), &headers, b"{}")
 }
 
 #[test]
@@ -52,10 +47,10 @@ fn clients_are_served_and_dropped_lines_are_counted() {
         (gateway.metric(DROPPED) > 0.0).then_some(())
     });
     let address = gateway.address("http");
-    assert!(create_vhost(&gateway, "shop").expect("a response").status < 300);
+    assert!(gateway.admin().try_send("PUT /vhosts/shop", &json!({})).expect("a response").status < 300);
     Amqp::connect(&gateway.address("amqp")).declare("q");
-    assert_eq!(http::request(&address, "POST", "/v1/topics/t/events", &[], b"x").status, 202);
-    assert_eq!(http::request(&address, "GET", "/healthz", &[], b"").status, 200);
+    assert_eq!(http::Client::new(&address).publish_bytes("t", b"x").status, 202);
+    assert_eq!(http::Client::new(&address).fetch("/healthz").status, 200);
 
     let mut lines = BufReader::new(reader).lines().map(|line| line.expect("a further line"));
     for expected in ["panicked at", "log lines were dropped"] {
@@ -70,12 +65,12 @@ fn queued_lines_are_written_before_the_exit() {
     let faults = format!("fail-sync-when={}", fault.display());
     for (code, last_line) in [(0, "INFO stopped"), (70, "framegate: ")] {
         let (mut gateway, mut reader) = start(Options::default().env("FRAMEGATE_FAULTS", &faults));
-        assert!(create_vhost(&gateway, "queued").expect("a response").status < 300);
+        assert!(gateway.admin().try_send("PUT /vhosts/queued", &json!({})).expect("a response").status < 300);
         if code == 0 {
             gateway.terminate();
         } else {
             std::fs::write(&fault, "").expect("enable the fault");
-            let _ = create_vhost(&gateway, "lost");
+            let _ = gateway.admin().try_send("PUT /vhosts/lost", &json!({}));
         }
         wait_until("the listener to close", || TcpStream::connect(gateway.address("http")).err());
         let reading = std::thread::spawn(move || {

@@ -9,7 +9,7 @@ use harness::peers::amqp::{Amqp, Field, args};
 use harness::peers::stomp::Stomp;
 use harness::peers::{bound_queue, mqtt};
 use harness::receiver::{Reaction, Receiver};
-use harness::{Gateway, Options, http, pusher, wait_until};
+use harness::{Gateway, Options, pusher, wait_until};
 use serde_json::{Value, json};
 
 const PAYLOAD: &str = "confidential payload";
@@ -44,39 +44,38 @@ fn stop(gateway: &mut Gateway) {
     assert!(gateway.wait().success(), "{}", gateway.log());
 }
 
-/// Publishes 100 events, each with its own trace. `round` makes their ids unique.
-fn publish_batch(gateway: &Gateway, round: usize) {
+fn traced_batch(round: usize) -> Value {
     let event = |id: usize| json!({"specversion": "1.0", "id": id.to_string(), "source": "/", "type": "t", "traceparent": traceparent(id)});
-    let batch: Value = (1..=100).map(|index| event(round * 100 + index)).collect();
-    let (headers, body) = ([("Content-Type", "application/cloudevents-batch+json")], batch.to_string());
-    let response =
-        http::request(&gateway.address("http"), "POST", "/v1/topics/t/events", &headers, body.as_bytes());
-    assert_eq!(response.status, 202, "{}", response.text());
+    (1..=100).map(|index| event(round * 100 + index)).collect()
 }
 
 fn publish_http(gateway: &Gateway, topic: &str, parent: &str) {
     let headers = [("Content-Type", "text/plain"), ("traceparent", parent), ("baggage", "note=confidential")];
     let path = format!("/v1/topics/{topic}/events");
-    let response = http::request(&gateway.address("http"), "POST", &path, &headers, PAYLOAD.as_bytes());
+    let response = gateway.http().headers(&headers).send_bytes(&format!("POST {path}"), PAYLOAD.as_bytes());
     assert_eq!(response.status, 202, "{}", response.text());
-}
-
-fn post_json(gateway: &Gateway, listener: &str, path: &str, parent: &str, body: &str) {
-    let headers = [("Content-Type", "application/json"), ("traceparent", parent)];
-    let response = http::request(&gateway.address(listener), "POST", path, &headers, body.as_bytes());
-    assert_eq!(response.status, 200, "{}", response.text());
 }
 
 /// Pushes to the queue that `bound_queue` names after the topic.
 fn push_job(gateway: &Gateway, topic: &str, parent: &str) {
     let body = json!({"data": {"text": PAYLOAD}}).to_string();
-    post_json(gateway, "bunqueue-http", &format!("/queues/to-{topic}/jobs"), parent, &body);
+    gateway
+        .http_on("bunqueue-http")
+        .header("Content-Type", "application/json")
+        .header("traceparent", parent)
+        .send_text(&format!("POST /queues/to-{topic}/jobs"), &body)
+        .expect_status(200);
 }
 
 fn publish_pusher(gateway: &Gateway, topic: &str, parent: &str) {
     let channel = topic.trim_start_matches("pusher.1.");
     let body = json!({"name": "created", "channel": channel, "data": PAYLOAD}).to_string();
-    post_json(gateway, "pusher", &pusher::signed_path("POST", "/events", &[], &body), parent, &body);
+    gateway
+        .http_on("pusher")
+        .header("Content-Type", "application/json")
+        .header("traceparent", parent)
+        .send_text(&format!("POST {}", pusher::signed_path("POST", "/events", &[], &body)), &body)
+        .expect_status(200);
 }
 
 fn publish_amqp(gateway: &Gateway, topic: &str, parent: &str) {
@@ -183,8 +182,7 @@ fn a_worker_sees_the_trace_context_of_a_pushed_job_only_with_attributes_key() {
     for (config, is_visible) in [("", false), ("protocols.bunqueue.attributes_key = '_event'", true)] {
         let gateway = Gateway::start_with(Options::default().config(config));
         push_job(&gateway, "t", &traceparent(1));
-        let reply =
-            http::request(&gateway.address("bunqueue-http"), "GET", "/queues/to-t/jobs", &[], b"").json();
+        let reply = gateway.http_on("bunqueue-http").fetch("/queues/to-t/jobs").json();
         assert_eq!(reply["job"]["data"]["text"], PAYLOAD);
         assert_eq!(reply.to_string().contains(&traceparent(1)), is_visible, "{reply}");
     }
@@ -211,7 +209,7 @@ fn a_stalled_collector_blocks_neither_publishers_nor_shutdown() {
     let mut gateway =
         Gateway::start_with(options(&collector).config("tracing.spans_per_second_max = 1000000"));
     let has_overflowed = (0..200).any(|round| {
-        publish_batch(&gateway, round);
+        gateway.http().publish("t", &traced_batch(round));
         round % 10 == 0 && dropped(&gateway, "buffer_full") > 0.0
     });
     assert!(has_overflowed);
@@ -239,7 +237,7 @@ fn failed_exports_are_retried_and_then_counted() {
 fn spans_above_the_rate_limit_are_dropped_and_counted() {
     let collector = Receiver::start();
     let mut gateway = Gateway::start_with(options(&collector).config("tracing.spans_per_second_max = 10"));
-    publish_batch(&gateway, 0);
+    gateway.http().publish("t", &traced_batch(0));
     wait_until("dropped spans", || (dropped(&gateway, "rate_limited") > 0.0).then_some(()));
     stop(&mut gateway);
     let exported = received_spans(&collector).len();

@@ -1,6 +1,5 @@
 //! The HTTP API: events, queries and the signatures of requests.
 
-use harness::http;
 use harness::pusher::{Pusher, api, signed_path, trigger};
 use serde_json::json;
 
@@ -80,7 +79,7 @@ fn a_refused_request_publishes_nothing() {
         (signed_path("POST", "/events", &[], ""), 401, "body_md5"),
         (signed(&[]).replace("/apps/1/", "/apps/2/"), 404, "no app"),
     ] {
-        let response = http::request(&gateway.address("pusher"), "POST", &path, &[], body.as_bytes());
+        let response = gateway.http_on("pusher").send_bytes(&format!("POST {path}"), body.as_bytes());
         assert!(response.status == status && response.text().contains(reason), "{path}: {}", response.text());
     }
     harness::wait_until("the reason in the log", || {

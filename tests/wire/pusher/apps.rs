@@ -26,10 +26,10 @@ fn any_page_with_the_key_may_connect_and_reaches_only_its_app() {
     let mut page = open_from(&gateway, "https://shop.example").expect("a WebSocket");
     assert_eq!(page.message()["event"], "pusher:connection_established");
     assert_eq!(
-        http::request(&address, "GET", "/metrics", &[("Origin", "https://shop.example")], b"").status,
+        http::Client::new(&address).header("Origin", "https://shop.example").fetch("/metrics").status,
         403
     );
-    assert_eq!(http::request(&address, "GET", "/metrics", &[], b"").status, 404);
+    assert_eq!(http::Client::new(&address).fetch("/metrics").status, 404);
     let mut swift =
         Ws::try_open(&address, "/app/app-key", "pusher-channels-protocol-7").expect("a subprotocol");
     assert_eq!(swift.message()["event"], "pusher:connection_established");

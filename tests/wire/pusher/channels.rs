@@ -12,7 +12,7 @@ fn a_channel_is_a_topic_that_other_protocols_share() {
     let gateway = start("");
     let (address, mut client) = (gateway.address("http"), Pusher::connect(&gateway));
     assert_eq!(client.subscribe("orders.7"), json!({}));
-    let history = http::request(&address, "GET", "/v1/topics/pusher.1.orders.7/history", &[], b"");
+    let history = http::Client::new(&address).fetch("/v1/topics/pusher.1.orders.7/history");
     assert_eq!(history.status, 404, "a page must not create topics");
 
     trigger(&gateway, "orders.7", r"App\Events\Shipped", r#"{"n": 1}"#);
@@ -32,7 +32,10 @@ fn a_channel_is_a_topic_that_other_protocols_share() {
     ] {
         let path = format!("/v1/topics/{topic}/events?type={kind}");
         assert_eq!(
-            http::request(&address, "POST", &path, &[("Content-Type", content_type)], body).status,
+            http::Client::new(&address)
+                .header("Content-Type", content_type)
+                .send_bytes(&format!("POST {path}"), body)
+                .status,
             202
         );
         if let Some(expected) = expected {

@@ -22,8 +22,7 @@ fn webhooks_are_signed_and_keep_their_order_through_a_retry() {
     // No webhook reports an event that a schema refuses.
     let schema = br#"{"pattern": "pusher.1.presence-a", "schema": {"required": ["on"]}}"#;
     let headers = [("Content-Type", "application/json")];
-    let response =
-        harness::http::request(&gateway.address("http"), "PUT", "/admin/v1/schemas/typing", &headers, schema);
+    let response = gateway.admin().headers(&headers).send_bytes("PUT /schemas/typing", schema);
     assert_eq!(response.json()["name"], "typing");
     client.whisper("presence-a", "client-typing", json!({}));
     expect_error(&mut client, Some(4301), "does not match schema 'typing'");

@@ -4,7 +4,7 @@ use harness::gateway::run;
 use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
-use super::{PROTOCOLS, call, over_amqp, put_queue, queue, send, start};
+use super::{PROTOCOLS, over_amqp, put_queue, queue, start};
 
 fn samples() -> [(&'static str, Value); 5] {
     [
@@ -28,8 +28,8 @@ fn samples() -> [(&'static str, Value); 5] {
 /// Checks the samples in RabbitMQ's API and in an export, and returns the export.
 #[track_caller]
 fn assert_as_declared(gateway: &Gateway) -> Value {
-    let export = call(gateway, "GET /api/definitions/%2F", &Value::Null);
-    let listed = call(gateway, "GET /api/queues", &Value::Null);
+    let export = gateway.rabbitmq().get("/definitions/%2F");
+    let listed = gateway.rabbitmq().get("/queues");
     for (name, arguments) in samples() {
         assert_eq!(queue(gateway, name)["arguments"], arguments, "{name}");
         for rows in [&export["queues"], &listed] {
@@ -52,8 +52,8 @@ fn arguments_survive_a_restart_a_snapshot_a_backup_and_an_export() {
     let gateway = gateway.kill_and_restart();
     assert_as_declared(&gateway);
     wait_until("a snapshot", || {
-        send(&gateway, "POST /v1/topics/filler/events", &json!({}));
-        let page = send(&gateway, "GET /metrics", &Value::Null).text();
+        gateway.http().password("guest", "guest").send("POST /v1/topics/filler/events", &json!({}));
+        let page = gateway.http().password("guest", "guest").fetch("/metrics").text();
         page.lines()
             .any(|line| line.starts_with("framegate_snapshots_total") && !line.ends_with(" 0"))
             .then_some(())
@@ -71,9 +71,9 @@ fn arguments_survive_a_restart_a_snapshot_a_backup_and_an_export() {
     let export = assert_as_declared(&gateway.kill_and_restart());
 
     let copy = start();
-    call(&copy, "POST /api/definitions/%2F", &export);
+    copy.rabbitmq().ok("POST /definitions/%2F", &export);
     assert_as_declared(&copy);
-    let shown = call(&copy, "GET /admin/v1/queues/lazy", &Value::Null);
+    let shown = copy.admin().password("guest", "guest").get("/queues/lazy");
     assert_eq!((&shown["declared_arguments"], &shown["arguments"]), (&samples()[0].1, &json!({})));
 }
 
@@ -82,10 +82,10 @@ fn arguments_are_deleted_with_their_queue() {
     let gateway = start();
     for (name, arguments) in samples() {
         put_queue(&gateway, name, &arguments);
-        call(&gateway, &format!("DELETE /api/queues/%2F/{name}"), &Value::Null);
+        gateway.rabbitmq().delete(&format!("/queues/%2F/{name}"));
     }
     put_queue(&gateway, "lazy", &json!({}));
-    call(&gateway, "POST /v1/topics/month/events", &json!({}));
+    gateway.http().password("guest", "guest").post("/v1/topics/month/events", json!({}));
     let gateway = gateway.kill_and_restart();
     assert_eq!(queue(&gateway, "lazy")["arguments"], json!({}));
     assert_eq!(queue(&gateway, "month")["arguments"].get("x-stream-max-segment-size-bytes"), None);
@@ -97,7 +97,7 @@ fn a_changed_retention_replaces_the_declared_one() {
     let mut arguments = json!({"x-queue-type": "stream", "x-max-age": "24h", "note": {"tags": ["a", 1.5]}});
     put_queue(&gateway, "log", &arguments);
     assert_eq!(queue(&gateway, "log")["arguments"], arguments);
-    call(&gateway, "PATCH /admin/v1/topics/log", &json!({"age_ms_max": 60_000}));
+    gateway.admin().password("guest", "guest").ok("PATCH /topics/log", &json!({"age_ms_max": 60_000}));
     arguments["x-max-age"] = json!("1m");
     assert_eq!(queue(&gateway, "log")["arguments"], arguments);
 }
@@ -119,7 +119,7 @@ fn only_a_new_queue_is_refused_for_the_size_of_its_arguments() {
             assert_eq!(queue(&gateway, &name)["arguments"], sized(4096), "{name}");
         }
         let queues = json!([{"name": "small"}, {"name": "large", "arguments": sized(4097)}]);
-        assert_eq!(send(&gateway, "POST /api/definitions/%2F", &json!({"queues": queues})).status, 400);
-        assert_eq!(send(&gateway, "GET /api/queues/%2F/small", &Value::Null).status, 404);
+        assert_eq!(gateway.rabbitmq().send("POST /definitions/%2F", &json!({"queues": queues})).status, 400);
+        assert_eq!(gateway.rabbitmq().fetch("/queues/%2F/small").status, 404);
     }
 }

@@ -1,8 +1,8 @@
 //! The defaults of an import.
 
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::{amqp, call, over_amqp, publish, queue, send, start};
+use super::{amqp, over_amqp, publish, queue, start};
 
 #[test]
 fn an_import_defaults_to_durable() {
@@ -16,9 +16,9 @@ fn an_import_defaults_to_durable() {
         "exchanges": [{"vhost": "/", "name": "x", "type": "fanout"}],
         "bindings": [{"vhost": "/", "source": "x", "destination": "q", "destination_type": "queue"}],
     });
-    call(&gateway, "POST /api/definitions", &definitions);
-    call(&gateway, "PUT /api/queues/%2F/put", &json!({}));
-    call(&gateway, "PUT /api/exchanges/%2F/put", &json!({"type": "fanout"}));
+    gateway.rabbitmq().ok("POST /definitions", &definitions);
+    gateway.rabbitmq().put("/queues/%2F/put", json!({}));
+    gateway.rabbitmq().put("/exchanges/%2F/put", json!({"type": "fanout"}));
     amqp(&gateway).declare("q");
     publish(&gateway, "x", "");
 
@@ -27,7 +27,7 @@ fn an_import_defaults_to_durable() {
     assert_eq!(queue(&gateway, "q")["messages"], 2);
     assert_eq!(queue(&gateway, "quorum")["type"], "quorum");
     for path in ["queues/%2F/transient", "queues/%2F/put", "exchanges/%2F/put"] {
-        assert_eq!(send(&gateway, &format!("GET /api/{path}"), &Value::Null).status, 404, "{path}");
+        assert_eq!(gateway.rabbitmq().fetch(&format!("/{path}")).status, 404, "{path}");
     }
 }
 
@@ -48,32 +48,28 @@ fn a_quorum_queue_has_a_default_delivery_limit_if_it_dead_letters_or_comes_from_
         let mut arguments = arguments.clone();
         arguments["x-queue-type"] = json!("quorum");
         let queues = json!([{"vhost": "/", "name": name, "arguments": arguments}]);
-        call(&gateway, "POST /api/definitions", &json!({"rabbit_version": version, "queues": queues}));
+        gateway.rabbitmq().post("/definitions", json!({"rabbit_version": version, "queues": queues}));
         if *policy != none {
-            call(
-                &gateway,
-                &format!("PUT /api/policies/%2F/{name}"),
-                &json!({"pattern": name, "definition": policy}),
-            );
+            gateway
+                .rabbitmq()
+                .put(&format!("/policies/%2F/{name}"), json!({"pattern": name, "definition": policy}));
         }
         assert_eq!(over_amqp(&gateway, name, &arguments), Ok(()), "{name}");
         publish(&gateway, "amq.default", name);
         let get = json!({"count": 1, "ackmode": "reject_requeue_true", "encoding": "auto"});
-        let route = format!("POST /api/queues/%2F/{name}/get");
-        let deliveries = (0..22).filter(|_| call(&gateway, &route, &get) != json!([])).count();
+        let route = format!("POST /queues/%2F/{name}/get");
+        let deliveries = (0..22).filter(|_| gateway.rabbitmq().ok(&route, &get) != json!([])).count();
         assert_eq!(deliveries, if *limit == 20 { 21 } else { 22 }, "{name}");
         let row = queue(&gateway, name);
         assert_eq!([&row["delivery_limit"], &row["arguments"]], [limit, &arguments], "{name}");
     }
 
-    let export = call(&gateway, "GET /api/definitions/%2F", &Value::Null);
-    call(&gateway, "DELETE /api/queues/%2F/four", &Value::Null);
-    call(&gateway, "POST /api/definitions/%2F", &export);
+    let export = gateway.rabbitmq().get("/definitions/%2F");
+    gateway.rabbitmq().delete("/queues/%2F/four");
+    gateway.rabbitmq().ok("POST /definitions/%2F", &export);
     assert_eq!(queue(&gateway, "four")["delivery_limit"], 20, "an export keeps the limit");
-    call(
-        &gateway,
-        "POST /api/definitions/%2F",
-        &json!({"rabbit_version": "4.2.5", "queues": export["queues"]}),
-    );
+    gateway
+        .rabbitmq()
+        .post("/definitions/%2F", json!({"rabbit_version": "4.2.5", "queues": export["queues"]}));
     assert_eq!(queue(&gateway, "three")["delivery_limit"], unlimited, "an existing queue gets no limit");
 }

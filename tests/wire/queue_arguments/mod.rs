@@ -7,7 +7,6 @@ mod protocols;
 mod stomp;
 
 use harness::amqp_spec::{DURABLE, QUEUE_DECLARE_OK};
-use harness::http::{self, Response};
 use harness::matrix::with_optional_listeners;
 use harness::messagex::MessageX;
 use harness::peers::amqp::{Amqp, Field};
@@ -48,38 +47,21 @@ fn over_messagex(gateway: &Gateway, name: &str, arguments: &Value) -> Result<(),
 
 fn over_http(gateway: &Gateway, name: &str, arguments: &Value) -> Result<(), String> {
     let body = json!({"durable": true, "arguments": arguments});
-    let response = send(gateway, &format!("PUT /api/queues/%2F/{name}"), &body);
+    let response = gateway.rabbitmq().send(&format!("PUT /queues/%2F/{name}"), &body);
     if response.status < 300 { Ok(()) } else { Err(response.text()) }
 }
 
 const PROTOCOLS: [(&str, Declare); 3] =
     [("amqp", over_amqp), ("messagex", over_messagex), ("http", over_http)];
 
-/// Sends `METHOD path` as `guest`, to RabbitMQ's API if the path starts with `/api/`.
-fn send(gateway: &Gateway, route: &str, body: &Value) -> Response {
-    let (method, path) = route.split_once(' ').expect("a method and a path");
-    let listener = if path.starts_with("/api/") { "amqp-http" } else { "http" };
-    let headers = [("Authorization", "Basic Z3Vlc3Q6Z3Vlc3Q="), ("Content-Type", "application/json")];
-    let body = if body.is_null() { String::new() } else { body.to_string() };
-    http::request(&gateway.address(listener), method, path, &headers, body.as_bytes())
-}
-
-/// Sends a request that must succeed, and returns the response body.
-#[track_caller]
-fn call(gateway: &Gateway, route: &str, body: &Value) -> Value {
-    let response = send(gateway, route, body);
-    assert!(response.status < 300, "{route} {body}: {} {}", response.status, response.text());
-    serde_json::from_slice(&response.body).unwrap_or_default()
-}
-
 #[track_caller]
 fn queue(gateway: &Gateway, name: &str) -> Value {
-    call(gateway, &format!("GET /api/queues/%2F/{name}"), &Value::Null)
+    gateway.rabbitmq().get(&format!("/queues/%2F/{name}"))
 }
 
 #[track_caller]
 fn put_queue(gateway: &Gateway, name: &str, arguments: &Value) {
-    call(gateway, &format!("PUT /api/queues/%2F/{name}"), &json!({"durable": true, "arguments": arguments}));
+    gateway.rabbitmq().put(&format!("/queues/%2F/{name}"), json!({"durable": true, "arguments": arguments}));
 }
 
 /// Publishes a persistent message, which must be routed.
@@ -87,7 +69,7 @@ fn put_queue(gateway: &Gateway, name: &str, arguments: &Value) {
 fn publish(gateway: &Gateway, exchange: &str, key: &str) {
     let message = json!({"routing_key": key, "payload": "x", "properties": {"delivery_mode": 2}});
     assert_eq!(
-        call(gateway, &format!("POST /api/exchanges/%2F/{exchange}/publish"), &message)["routed"],
+        gateway.rabbitmq().ok(&format!("POST /exchanges/%2F/{exchange}/publish"), &message)["routed"],
         true
     );
 }

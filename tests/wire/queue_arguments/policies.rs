@@ -3,7 +3,7 @@
 use harness::{Gateway, wait_until};
 use serde_json::{Value, json};
 
-use super::{call, publish, put_queue, queue, start};
+use super::{publish, put_queue, queue, start};
 
 const TYPES: [&str; 3] = ["classic", "quorum", "stream"];
 
@@ -28,16 +28,16 @@ fn a_policy_with_a_key_of_another_queue_type_discards_nothing() {
     let mut entry = mixed.clone();
     entry["name"] = json!("p");
     for (route, body, member) in [
-        ("PUT /api/policies/%2F/p", &mixed, "policy"),
-        ("PUT /api/operator-policies/%2F/p", &mixed, "operator_policy"),
-        ("POST /api/definitions/%2F", &json!({"policies": [entry]}), "policy"),
+        ("amqp-http PUT /api/policies/%2F/p", &mixed, "policy"),
+        ("amqp-http PUT /api/operator-policies/%2F/p", &mixed, "operator_policy"),
+        ("amqp-http POST /api/definitions/%2F", &json!({"policies": [entry]}), "policy"),
         ("POST /admin/v1/definitions?vhost=%2F", &json!({"policies": [entry]}), "policy"),
     ] {
         let gateway = start_with_queues();
         for name in TYPES {
             (0..5).for_each(|_| publish(&gateway, "amq.default", name));
         }
-        call(&gateway, route, body);
+        gateway.http().password("guest", "guest").ok(route, body);
         wait_until("the limit of the quorum queue", || {
             (queue(&gateway, "quorum")["messages"] == 2).then_some(())
         });
@@ -50,7 +50,7 @@ fn a_policy_with_a_key_of_another_queue_type_discards_nothing() {
 #[test]
 fn a_skipped_policy_does_not_hide_the_next_one() {
     let gateway = start_with_queues();
-    call(&gateway, "PUT /api/policies/%2F/low", &policy(0, &json!({"max-length-bytes": 1000})));
+    gateway.rabbitmq().put("/policies/%2F/low", policy(0, &json!({"max-length-bytes": 1000})));
     for (definition, expected) in [
         (json!({"delivery-limit": 5}), ["low", "high", "low"]),
         (json!({"dead-letter-strategy": "at-most-once"}), ["low", "high", "low"]),
@@ -62,7 +62,7 @@ fn a_skipped_policy_does_not_hide_the_next_one() {
         (json!({"max-age": "1D", "max-length": 1}), ["low", "low", "low"]),
         (json!({"queue-leader-locator": "balanced", "consumer-timeout": 5000}), ["high", "high", "high"]),
     ] {
-        call(&gateway, "PUT /api/policies/%2F/high", &policy(9, &definition));
+        gateway.rabbitmq().put("/policies/%2F/high", policy(9, &definition));
         assert_eq!(selected(&gateway, "policy"), json!(expected), "{definition}");
     }
 }
@@ -72,10 +72,10 @@ fn a_rejected_message_follows_the_policy_below_a_skipped_one() {
     let gateway = start_with_queues();
     put_queue(&gateway, "dead", &json!({}));
     let target = json!({"dead-letter-exchange": "", "dead-letter-routing-key": "dead"});
-    call(&gateway, "PUT /api/policies/%2F/low", &policy(0, &target));
-    call(&gateway, "PUT /api/policies/%2F/high", &policy(9, &json!({"delivery-limit": 5})));
+    gateway.rabbitmq().put("/policies/%2F/low", policy(0, &target));
+    gateway.rabbitmq().put("/policies/%2F/high", policy(9, &json!({"delivery-limit": 5})));
     publish(&gateway, "amq.default", "classic");
-    call(&gateway, "POST /api/queues/%2F/classic/get", &json!({"ackmode": "reject_requeue_false"}));
+    gateway.rabbitmq().post("/queues/%2F/classic/get", json!({"ackmode": "reject_requeue_false"}));
     wait_until("the dead letter", || (queue(&gateway, "dead")["messages"] == 1).then_some(()));
 }
 
@@ -83,10 +83,15 @@ fn a_rejected_message_follows_the_policy_below_a_skipped_one() {
 fn a_policy_of_the_admin_api_matches_whatever_its_keys() {
     let gateway = start_with_queues();
     let mixed = policy(0, &json!({"max-length": 2, "delivery-limit": 5}));
-    call(&gateway, "PUT /api/policies/%2F/p", &mixed);
-    call(&gateway, "PUT /admin/v1/policies/p", &mixed);
+    gateway.rabbitmq().ok("PUT /policies/%2F/p", &mixed);
+    // The admin API accepts RabbitMQ's spelling `apply-to`, which its document omits.
+    gateway
+        .admin()
+        .password("guest", "guest")
+        .send_text("PUT /policies/p", &mixed.to_string())
+        .expect_success();
     let gateway = gateway.kill_and_restart();
     assert_eq!(selected(&gateway, "policy"), json!(["p", "p", "p"]));
-    call(&gateway, "PUT /api/policies/%2F/p", &mixed);
+    gateway.rabbitmq().ok("PUT /policies/%2F/p", &mixed);
     assert_eq!(selected(&gateway, "policy"), json!([null, "p", null]));
 }

@@ -5,7 +5,7 @@ use harness::messagex::MessageX;
 use harness::wait_until;
 use serde_json::{Value, json};
 
-use super::{PROTOCOLS, call, over_amqp, over_messagex, queue, start};
+use super::{PROTOCOLS, over_amqp, over_messagex, queue, start};
 
 /// Returns a valid and an invalid value of an argument, and a second valid one that means something else.
 fn values(argument: &QueueArgument) -> (Value, Option<Value>, Option<Value>) {
@@ -91,7 +91,7 @@ fn a_queue_keeps_the_defaults_of_its_first_declaration() {
     assert_eq!(over_amqp(&gateway, "retrying", &retrying("at-least-once")), Ok(()));
     assert_eq!(queue(&gateway, "retrying")["arguments"], retrying("at-least-once"));
     let limit = |name| {
-        call(&gateway, &format!("GET /admin/v1/queues/{name}"), &Value::Null)["delivery_limit"].clone()
+        gateway.admin().password("guest", "guest").get(&format!("/queues/{name}"))["delivery_limit"].clone()
     };
     assert_eq!(["amqp", "messagex", "retrying"].map(limit), [Value::Null, json!(20), json!(20)]);
 
@@ -108,7 +108,7 @@ fn a_redeclared_argument_that_cannot_take_effect_is_logged_once() {
     for declare in [over_amqp, over_amqp, over_messagex, over_messagex] {
         assert_eq!(declare(&gateway, "q", &arguments), Ok(()));
     }
-    assert_eq!(call(&gateway, "GET /admin/v1/queues/q", &Value::Null)["delivery_limit"], Value::Null);
+    assert_eq!(gateway.admin().password("guest", "guest").get("/queues/q")["delivery_limit"], Value::Null);
     let warning = "keeps the behaviour of its first declaration";
     let log = wait_until("the warning", || Some(gateway.log()).filter(|log| log.contains(warning)));
     assert_eq!(log.matches(warning).count(), 1);
@@ -119,7 +119,7 @@ fn the_default_type_of_a_vhost_does_not_fail_a_redeclaration() {
     let gateway = start();
     let plain = json!({});
     assert_eq!(over_amqp(&gateway, "earlier", &plain), Ok(()));
-    call(&gateway, "PUT /api/vhosts/%2F", &json!({"default_queue_type": "quorum"}));
+    gateway.rabbitmq().put("/vhosts/%2F", json!({"default_queue_type": "quorum"}));
     assert_eq!(over_amqp(&gateway, "later", &plain), Ok(()));
     for (name, kind) in [("earlier", "classic"), ("later", "quorum")] {
         for (protocol, declare) in PROTOCOLS {
@@ -143,7 +143,7 @@ fn messagex_has_its_own_name_for_every_argument() {
         assert_eq!(&shown["arguments"][name], value, "{name}");
     }
     assert_eq!(
-        call(&gateway, "GET /admin/v1/queues/q", &Value::Null)["arguments"],
+        gateway.admin().password("guest", "guest").get("/queues/q")["arguments"],
         json!({"x-queue-type": "quorum", "x-consumer-timeout": "5000", "x-dead-letter-strategy": "at-least-once"})
     );
 }

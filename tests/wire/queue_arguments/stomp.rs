@@ -2,9 +2,9 @@
 
 use harness::peers::stomp::Stomp;
 use harness::wait_until;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::{call, over_amqp, put_queue, queue, send, start};
+use super::{over_amqp, put_queue, queue, start};
 
 #[test]
 fn send_creates_a_queue_with_its_arguments() {
@@ -44,7 +44,7 @@ fn an_invalid_argument_creates_no_queue() {
             client.expect("ERROR").header("message"),
             "invalid x-expires \"0\": expected an integer from 1"
         );
-        assert_eq!(send(&gateway, "GET /api/queues/%2F/q", &Value::Null).status, 404);
+        assert_eq!(gateway.rabbitmq().fetch("/queues/%2F/q").status, 404);
     }
 }
 
@@ -60,7 +60,7 @@ fn subscribe_applies_queue_arguments_and_ignores_unknown_headers() {
             b"",
         );
     }
-    let queues = call(&gateway, "GET /api/queues", &Value::Null);
+    let queues = gateway.rabbitmq().get("/queues");
     let queues = queues.as_array().expect("an array").iter().filter(|queue| queue["type"] == "classic");
     let expected = json!({"x-expires": 60_000, "x-single-active-consumer": true});
     assert_eq!(queues.map(|queue| &queue["arguments"]).collect::<Vec<_>>(), [&expected; 3]);

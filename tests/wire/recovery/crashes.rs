@@ -168,7 +168,7 @@ fn cursor_resumes_after_a_restart_and_reports_loss_on_another_store() {
     for n in 0..5 {
         let event =
             json!({"specversion": "1.0", "id": format!("e{n}"), "source": "/t", "type": "t", "data": n});
-        assert_eq!(http::publish(&gateway.address("http"), "t", &event).status, 202);
+        gateway.http().publish("t", &event);
     }
     let mut sse = Sse::open(&gateway.address("http"), "topic=t&lastEventId=earliest", &[]);
     let cursor = (0..3).map(|_| sse.next_event().id).last().expect("third event");
@@ -180,7 +180,7 @@ fn cursor_resumes_after_a_restart_and_reports_loss_on_another_store() {
 
     let other = Gateway::start();
     let event = json!({"specversion": "1.0", "id": "n", "source": "/t", "type": "t", "data": "new"});
-    assert_eq!(http::publish(&other.address("http"), "t", &event).status, 202);
+    other.http().publish("t", &event);
     let mut sse = Sse::open(&other.address("http"), "topic=t", &[("Last-Event-ID", &cursor)]);
     let notice = sse.try_next().expect("connection should be open").expect("event");
     assert_eq!(notice.name, "framegate");

@@ -4,11 +4,11 @@ use harness::websocket::Ws;
 use harness::{Gateway, wait_until};
 use serde_json::{Value, json};
 
-use super::{add_route, admin, call, get, wait_for_ready};
+use super::add_route;
 
 /// Makes a request of the bunqueue API, which must succeed.
 fn jobs(gateway: &Gateway, route: &str, body: Value) -> Value {
-    let (_, reply) = call(gateway, "bunqueue-http", route, &body);
+    let (_, reply) = gateway.http_on("bunqueue-http").call(route, &body);
     assert_eq!(reply["ok"], true, "{route}: {reply}");
     reply
 }
@@ -23,7 +23,7 @@ fn pull(gateway: &Gateway, queue: &str) -> Value {
 }
 
 fn state(gateway: &Gateway, id: &str) -> Value {
-    get(gateway, &format!("/jobs/{id}"))["state"].take()
+    gateway.admin().get(&format!("/jobs/{id}"))["state"].take()
 }
 
 /// Starts a server with the job `child` in the queue `a`, and `parent`, which depends on it.
@@ -36,7 +36,7 @@ fn start_flow() -> Gateway {
 
 fn wait_for_route(gateway: &Gateway, forwarded: u64, skipped: u64) {
     wait_until("the route's counts", || {
-        let route = get(gateway, "/routes")["routes"][0].take();
+        let route = gateway.admin().get("/routes")["routes"][0].take();
         (route["forwarded"] == forwarded && route["skipped"] == skipped).then_some(())
     });
 }
@@ -46,14 +46,14 @@ fn moved_or_routed_job_releases_its_parent_only_once_a_worker_has_run_it() {
     for route_to in [None, Some("jobs:b"), Some("queue:b")] {
         let gateway = start_flow();
         let waiting = state(&gateway, "parent");
-        admin(&gateway, "POST /queues", json!({"name": "b"}));
+        gateway.admin().post("/queues", json!({"name": "b"}));
         match route_to {
             Some(target) => add_route(&gateway, "jobs:a", target),
-            None => assert_eq!(admin(&gateway, "POST /queues/a/move", json!({"target": "b"}))["moved"], 1),
+            None => assert_eq!(gateway.admin().post("/queues/a/move", json!({"target": "b"}))["moved"], 1),
         }
-        wait_for_ready(&gateway, "b", 1);
+        gateway.admin().wait_for_ready("b", 1);
         let gateway = gateway.kill_and_restart();
-        wait_for_ready(&gateway, "b", 1);
+        gateway.admin().wait_for_ready("b", 1);
         assert_eq!([state(&gateway, "child"), state(&gateway, "parent")], [json!("waiting"), waiting]);
         assert_eq!([pull(&gateway, "a"), pull(&gateway, "parents")], [Value::Null, Value::Null]);
 
@@ -70,11 +70,11 @@ fn moved_or_routed_job_releases_its_parent_only_once_a_worker_has_run_it() {
 #[test]
 fn move_of_a_job_to_a_queue_that_is_not_durable_is_refused() {
     let gateway = start_flow();
-    admin(&gateway, "POST /queues", json!({"name": "b", "durable": false}));
-    let (status, problem) = call(&gateway, "http", "POST /admin/v1/queues/a/move", &json!({"target": "b"}));
+    gateway.admin().post("/queues", json!({"name": "b", "durable": false}));
+    let (status, problem) = gateway.admin().call("POST /queues/a/move", &json!({"target": "b"}));
     let detail = problem["detail"].as_str().unwrap_or_default();
     assert!(status >= 400 && detail.contains("a job in a queue that is not durable"), "{status} {problem}");
-    assert_eq!(get(&gateway, "/queues/b")["ready"], 0);
+    assert_eq!(gateway.admin().get("/queues/b")["ready"], 0);
     assert_eq!(pull(&gateway, "a")["id"], "child");
 }
 
@@ -84,7 +84,7 @@ fn route_to_a_topic_leaves_an_awaited_job_for_a_worker() {
     push(&gateway, "a", "single", json!({}));
     add_route(&gateway, "jobs:a", "topic:t");
     wait_for_route(&gateway, 1, 1);
-    assert_eq!(get(&gateway, "/topics/t")["events"], 1);
+    assert_eq!(gateway.admin().get("/topics/t")["events"], 1);
     assert_eq!(pull(&gateway, "parents"), Value::Null);
     assert_eq!(pull(&gateway, "a")["id"], "child");
 }
@@ -92,7 +92,7 @@ fn route_to_a_topic_leaves_an_awaited_job_for_a_worker() {
 #[test]
 fn skipped_job_uses_no_token_or_attempt() {
     let gateway = Gateway::start();
-    admin(&gateway, "POST /routes", json!({"from": "jobs:a", "to": "queue:b", "filter": "type = 'none'"}));
+    gateway.admin().post("/routes", json!({"from": "jobs:a", "to": "queue:b", "filter": "type = 'none'"}));
     jobs(&gateway, "PUT /queues/a/rate-limit", json!({"limit": 5, "duration": 3_600_000}));
     for number in 0..6 {
         push(&gateway, "a", &format!("j{number}"), json!({}));
@@ -115,15 +115,18 @@ fn forwarded_job_uses_a_token() {
     add_route(&gateway, "jobs:a", "jobs:b");
     wait_for_route(&gateway, 4, 0);
     assert_eq!(pull(&gateway, "a"), Value::Null);
-    assert_eq!([&get(&gateway, "/queues/a")["ready"], &get(&gateway, "/queues/b")["ready"]], [2, 4]);
+    assert_eq!(
+        [&gateway.admin().get("/queues/a")["ready"], &gateway.admin().get("/queues/b")["ready"]],
+        [2, 4]
+    );
 }
 
 #[test]
 fn rejected_routed_event_is_retried_and_then_kept_as_a_failed_job() {
     let gateway = Gateway::start();
     add_route(&gateway, "topic:t", "jobs:pay");
-    assert_eq!(call(&gateway, "http", "POST /v1/topics/t/events", &json!({"a": 1})).0, 202);
-    wait_for_ready(&gateway, "pay", 1);
+    assert_eq!(gateway.http().call("POST /v1/topics/t/events", &json!({"a": 1})).0, 202);
+    gateway.admin().wait_for_ready("pay", 1);
     let listed = jobs(&gateway, "GET /queues/pay/jobs/list", Value::Null);
     let id = listed["jobs"][0]["id"].as_str().expect("a job id");
     let mut worker = Ws::connect(&gateway.address("http"));
@@ -135,7 +138,7 @@ fn rejected_routed_event_is_retried_and_then_kept_as_a_failed_job() {
         assert_eq!(worker.call(nack)["op"], "ok");
         assert_eq!(jobs(&gateway, &format!("GET /jobs/{id}"), Value::Null)["job"]["attempts"], attempt);
         // Skips the backoff, if the job is waiting for one.
-        call(&gateway, "bunqueue-http", &format!("POST /jobs/{id}/promote"), &json!({}));
+        gateway.http_on("bunqueue-http").call(&format!("POST /jobs/{id}/promote"), &json!({}));
     }
     assert_eq!(state(&gateway, id), "failed");
 }
@@ -144,14 +147,14 @@ fn rejected_routed_event_is_retried_and_then_kept_as_a_failed_job() {
 fn rejected_routed_event_goes_to_a_dead_letter_exchange_at_once() {
     let gateway = Gateway::start();
     add_route(&gateway, "topic:t", "jobs:pay");
-    admin(&gateway, "POST /queues", json!({"name": "dead"}));
+    gateway.admin().post("/queues", json!({"name": "dead"}));
     let definition = json!({"dead-letter-exchange": "", "dead-letter-routing-key": "dead"});
-    admin(&gateway, "PUT /policies/dead", json!({"pattern": "^pay$", "definition": definition}));
-    assert_eq!(call(&gateway, "http", "POST /v1/topics/t/events", &json!({"a": 1})).0, 202);
+    gateway.admin().put("/policies/dead", json!({"pattern": "^pay$", "definition": definition}));
+    assert_eq!(gateway.http().call("POST /v1/topics/t/events", &json!({"a": 1})).0, 202);
     let mut worker = Ws::connect(&gateway.address("http"));
     let subscribe = json!({"op": "subscribe", "sub": "s", "queue": "pay", "ack": "explicit", "credit": 10});
     assert_eq!(worker.call(subscribe)["op"], "ok");
     let nack = json!({"op": "nack", "sub": "s", "ackIds": [worker.message()["ackId"]], "requeue": false});
     assert_eq!(worker.call(nack)["op"], "ok");
-    wait_for_ready(&gateway, "dead", 1);
+    gateway.admin().wait_for_ready("dead", 1);
 }

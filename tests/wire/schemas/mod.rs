@@ -24,12 +24,14 @@ type Outcome = Result<(), Refusal>;
 type Publisher = (&'static str, &'static str, fn(Login<'_>, &str) -> Outcome);
 
 const TO_TOPIC: &[Publisher] = &[
-    ("http", "schema_violation", |login, total| post(login, PUBLISH_EVENT, &order(total))),
+    ("http", "schema_violation", |login, total| {
+        login.http("http").try_ok(PUBLISH_EVENT, &order(total)).map(drop)
+    }),
     ("ephemeral", "schema_violation", |login, total| {
-        post(login, &format!("{PUBLISH_EVENT}?ephemeral=true"), &order(total))
+        login.http("http").try_ok(&format!("{PUBLISH_EVENT}?ephemeral=true"), &order(total)).map(drop)
     }),
     ("retained", "schema_violation", |login, total| {
-        post(login, &format!("{PUBLISH_EVENT}?retain=true"), &order(total))
+        login.http("http").try_ok(&format!("{PUBLISH_EVENT}?retain=true"), &order(total)).map(drop)
     }),
     ("websocket", "schema_violation", |login, total| {
         let reply =
@@ -37,18 +39,21 @@ const TO_TOPIC: &[Publisher] = &[
         accepted_if(reply["op"] == "ok", reply)
     }),
     ("admin", "schema_violation", |login, total| {
-        post(login, "POST /admin/v1/exchanges/amq.topic/publish", &json!({"key": TOPIC, "data": text(total)}))
+        login
+            .http("http")
+            .try_ok("POST /admin/v1/exchanges/amq.topic/publish", &json!({"key": TOPIC, "data": text(total)}))
+            .map(drop)
     }),
     ("a2a", "-32602", |login, total| {
         let params = text_message(total, &text(total));
         let request = json!({"jsonrpc": "2.0", "id": 1, "method": "SendMessage", "params": params});
-        let reply = login.http("http").call(&format!("POST /a2a/topics/{TOPIC}"), &request)?;
+        let reply = login.http("http").try_ok(&format!("POST /a2a/topics/{TOPIC}"), &request)?;
         accepted_if(reply.get("result").is_some(), reply)
     }),
     ("amqp", "406", |login, total| amqp(login, "amq.topic", TOPIC, total)),
     ("eventmesh/http", "400", |login, total| {
         let route = format!("POST /events/publish?topic={TOPIC}");
-        login.http("eventmesh-http").call(&route, &event("eventmesh", total)).map(drop)
+        login.http("eventmesh-http").try_ok(&route, &event("eventmesh", total)).map(drop)
     }),
     ("eventmesh/tcp", "ASYNC_MESSAGE_TO_SERVER_ACK", |login, total| {
         let message = json!({"topic": TOPIC, "properties": {}, "headers": {}, "body": text(total)});
@@ -87,7 +92,7 @@ const TO_TOPIC: &[Publisher] = &[
 
 const TO_QUEUE: &[Publisher] = &[
     ("http/queue", "schema_violation", |login, total| {
-        post(login, &format!("POST /v1/queues/{QUEUE}/events"), &order(total))
+        login.http("http").try_ok(&format!("POST /v1/queues/{QUEUE}/events"), &order(total)).map(drop)
     }),
     ("amqp/queue", "406", |login, total| amqp(login, "", QUEUE, total)),
     ("amqp/binding", "406", |login, total| amqp(login, "amq.fanout", "", total)),
@@ -131,7 +136,7 @@ const TO_JOBS: &[Publisher] = &[
     }),
     ("jobs/http", "error", |login, total| {
         let route = format!("POST /queues/{JOBS}/jobs");
-        let reply = login.http("bunqueue-http").call(&route, &json!({"data": order(total)}))?;
+        let reply = login.http("bunqueue-http").try_ok(&route, &json!({"data": order(total)}))?;
         accepted_if(reply["ok"] == true, reply)
     }),
 ];
@@ -146,10 +151,6 @@ fn text(total: &str) -> String {
 
 fn event(id: &str, total: &str) -> Value {
     json!({"specversion": "1.0", "id": id, "source": "/shop", "type": "order", "data": order(total)})
-}
-
-fn post(login: Login<'_>, route: &str, body: &Value) -> Outcome {
-    login.http("http").call(route, body).map(drop)
 }
 
 fn amqp(login: Login<'_>, exchange: &str, key: &str, total: &str) -> Outcome {
@@ -200,7 +201,7 @@ fn order_schema() -> Value {
 
 fn start() -> Server {
     let server = Server::start();
-    server.admin("PUT /schemas/order", order_schema());
+    server.admin().put("/schemas/order", order_schema());
     server
 }
 
@@ -214,7 +215,7 @@ fn assert_refused<T: std::fmt::Debug>(outcome: Result<T, Refusal>, expected: &st
 fn every_protocol_refuses_an_invalid_payload_and_no_consumer_receives_it() {
     let server = start();
     let login = server.login(ROOT);
-    server.admin("POST /queues", json!({"name": QUEUE}));
+    server.admin().post("/queues", json!({"name": QUEUE}));
     let mut client = login.messagex();
     let delayed =
         json!({"name": "later", "type": "x-delayed-message", "arguments": {"delayedType": "fanout"}});
@@ -240,7 +241,7 @@ fn every_protocol_refuses_an_invalid_payload_and_no_consumer_receives_it() {
     // The update and the schedule add no job, and the bulk push adds two.
     for (queue, count) in [(QUEUE, TO_QUEUE.len()), (JOBS, TO_JOBS.len() - 1)] {
         wait_until(queue, || {
-            let page = server.admin(&format!("GET /queues/{queue}/messages?max=100"), Value::Null);
+            let page = server.admin().get(&format!("/queues/{queue}/messages?max=100"));
             (page["messages"].as_array()?.len() == count).then_some(())
         });
     }
@@ -295,7 +296,7 @@ fn a_nullable_schema_accepts_a_typing_indicator_and_locates_other_errors() {
         json!({"anyOf": [message, {"type": "null"}]}),
         json!({"anyOf": [{"type": "null"}, message]}),
     ] {
-        server.admin("PUT /schemas/chat", json!({"pattern": "rooms.*", "schema": schema}));
+        server.admin().put("/schemas/chat", json!({"pattern": "rooms.*", "schema": schema}));
         assert_eq!(publish(Value::Null), Ok(()), "{schema}");
         assert_refused(publish(json!({"text": "too long"})), "at '/text'");
     }
@@ -304,7 +305,7 @@ fn a_nullable_schema_accepts_a_typing_indicator_and_locates_other_errors() {
 #[test]
 fn asyncapi_gives_each_server_the_address_that_its_clients_use() {
     let server = start();
-    let document = server.login(ROOT).http("http").call("GET /v1/asyncapi.json", &Value::Null).unwrap();
+    let document = server.login(ROOT).http("http").try_ok("GET /v1/asyncapi.json", &Value::Null).unwrap();
     for (listener, expected) in [
         ("mqtt", vec!["orders/{word2}"]),
         // One is the topic's, and the other is the queue's.
@@ -333,9 +334,14 @@ fn patterns_can_use_look_around_within_the_backtracking_limit() {
         (r"^(?:(a|a(?=.))+\1b|a+c)$", "aac", "aaaaaaaaaaaaaaaac", "backtracking"),
     ] {
         let schema = json!({"properties": {"text": {"pattern": pattern}}});
-        server.admin("PUT /schemas/note", json!({"pattern": "notes", "schema": schema}));
-        let publish =
-            |text: &str| post(server.login(ROOT), "POST /v1/topics/notes/events", &json!({"text": text}));
+        server.admin().put("/schemas/note", json!({"pattern": "notes", "schema": schema}));
+        let publish = |text: &str| {
+            server
+                .login(ROOT)
+                .http("http")
+                .try_ok("POST /v1/topics/notes/events", &json!({"text": text}))
+                .map(drop)
+        };
         assert_eq!(publish(valid), Ok(()), "{pattern}");
         assert_refused(publish(invalid), expected);
     }
@@ -363,43 +369,43 @@ fn schemas_and_payloads_beyond_the_limits_are_refused() {
     ] {
         let mut body = order_schema();
         body[member] = value;
-        assert_refused(server.try_admin("PUT /schemas/bad", &body), expected);
+        assert_refused(server.admin().try_ok("PUT /schemas/bad", &body), expected);
     }
 
     assert_refused(amqp(login, "amq.topic", TOPIC, &"1".repeat(1 << 20)), "larger than 1048576 bytes");
     let deep = |levels: usize| json!({"total": VALID, "more": nested("a", levels - 1)});
-    assert_eq!(post(login, PUBLISH_EVENT, &deep(64)), Ok(()));
-    assert_refused(post(login, PUBLISH_EVENT, &deep(65)), "more than 64 levels");
+    assert_eq!(login.http("http").try_ok(PUBLISH_EVENT, &deep(64)).map(drop), Ok(()));
+    assert_refused(login.http("http").try_ok(PUBLISH_EVENT, &deep(65)).map(drop), "more than 64 levels");
     let disguised = json!({"$serde_json::private::RawValue": text(VALID)});
-    assert_refused(post(login, PUBLISH_EVENT, &disguised), "is not JSON");
+    assert_refused(login.http("http").try_ok(PUBLISH_EVENT, &disguised).map(drop), "is not JSON");
 
     // Explaining every alternative at every level would take 2^60 steps.
     let branch = |key: &str| json!({"type": "object", "required": [key], "properties": {"a": {"$ref": "#"}}});
-    server.admin(
-        "PUT /schemas/tree",
-        json!({"pattern": "tree", "schema": {"anyOf": [branch("a"), branch("b")]}}),
-    );
+    server
+        .admin()
+        .put("/schemas/tree", json!({"pattern": "tree", "schema": {"anyOf": [branch("a"), branch("b")]}}));
     assert_refused(
-        post(login, "POST /v1/topics/tree/events", &nested("a", 60)),
+        login.http("http").try_ok("POST /v1/topics/tree/events", &nested("a", 60)).map(drop),
         "at the top level: value does not match the alternatives",
     );
 
     for number in 2..256 {
-        server.admin(&format!("PUT /schemas/s{number}"), json!({"pattern": "unused", "schema": true}));
+        server.admin().put(&format!("/schemas/s{number}"), json!({"pattern": "unused", "schema": true}));
     }
-    assert_refused(server.try_admin("PUT /schemas/more", &order_schema()), "256 schemas");
-    server.admin("PUT /schemas/order", order_schema());
+    assert_refused(server.admin().try_ok("PUT /schemas/more", &order_schema()), "256 schemas");
+    server.admin().put("/schemas/order", order_schema());
 }
 
 #[test]
 fn a_schema_applies_after_a_kill_and_a_restore_until_it_is_changed() {
     let mut server = start();
-    let publish = |server: &Server| post(server.login(ROOT), PUBLISH_EVENT, &order(INVALID));
+    let publish =
+        |server: &Server| server.login(ROOT).http("http").try_ok(PUBLISH_EVENT, &order(INVALID)).map(drop);
     server.gateway().signal(Signal::SIGKILL);
     server.start_again(false);
     assert_refused(publish(&server), VIOLATION);
     server.back_up();
-    server.admin("DELETE /schemas/order", Value::Null);
+    server.admin().delete("/schemas/order");
     assert_eq!(publish(&server), Ok(()));
     server.restore();
     assert_refused(publish(&server), VIOLATION);
@@ -408,18 +414,18 @@ fn a_schema_applies_after_a_kill_and_a_restore_until_it_is_changed() {
     {
         let mut body = order_schema();
         body[member] = value.into();
-        server.admin("PUT /schemas/order", body);
+        server.admin().ok("PUT /schemas/order", &body);
         assert_eq!(publish(&server), Ok(()), "{member}");
-        assert_eq!(server.admin("GET /schemas/order", Value::Null)["invalid"], invalid, "{member}");
+        assert_eq!(server.admin().get("/schemas/order")["invalid"], invalid, "{member}");
     }
     wait_until("a log line for each mode", || {
         (server.gateway().log().matches("a payload does not match its schema").count() == 2).then_some(())
     });
 
-    server.admin("PUT /vhosts/shop", json!({}));
-    server.admin("PUT /schemas/order?vhost=shop", order_schema());
+    server.admin().put("/vhosts/shop", json!({}));
+    server.admin().put("/schemas/order?vhost=shop", order_schema());
     assert_eq!(publish(&server), Ok(()));
-    server.admin("DELETE /vhosts/shop", Value::Null);
-    server.admin("PUT /vhosts/shop", json!({}));
-    assert_eq!(server.admin("GET /schemas?vhost=shop", Value::Null)["schemas"], json!([]));
+    server.admin().delete("/vhosts/shop");
+    server.admin().put("/vhosts/shop", json!({}));
+    assert_eq!(server.admin().get("/schemas?vhost=shop")["schemas"], json!([]));
 }

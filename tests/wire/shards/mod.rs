@@ -2,7 +2,7 @@
 
 use harness::gateway::run;
 use harness::messagex::MessageX;
-use harness::sharding::{TWO_SHARDS, check_vhost_selection, get, log_in};
+use harness::sharding::{TWO_SHARDS, check_vhost_selection, log_in};
 use harness::{Gateway, Options, http};
 use serde_json::json;
 
@@ -47,17 +47,23 @@ fn a_placement_that_separates_a_vhost_from_its_data_is_refused() {
         assert_eq!(code, Some(2), "{error}");
         assert!(error.contains(expected), "{error}");
     }
-    assert_eq!(get(&gateway.kill_and_restart(), "/admin/v1/queues/q?vhost=billing").status, 200);
+    assert_eq!(gateway.kill_and_restart().admin().fetch("/queues/q?vhost=billing").status, 200);
 }
 
 #[test]
 fn probes_cover_all_shards_and_memory_limits_are_divided() {
     let gateway = start("[cluster]\nnode = 'g0'\n[limits]\ncache_bytes_max = 64000000\n");
     let shards = [0, 1].map(|shard| json!({"shard": shard, "owner": "g0", "epoch": 1}));
-    assert_eq!(get(&gateway, "/clusterz").json(), json!({"node": "g0", "role": "owner", "shards": shards}));
+    assert_eq!(
+        gateway.http().fetch("/clusterz").json(),
+        json!({"node": "g0", "role": "owner", "shards": shards})
+    );
     assert_eq!(gateway.metric("framegate_cache_bytes_max{shard=\"1\"}"), 32e6);
     assert_eq!(gateway.metric("framegate_cache_bytes_max"), 64e6);
-    assert_eq!(get(&gateway, "/metrics").text().matches("# TYPE framegate_messages_removed ").count(), 1);
+    assert_eq!(
+        gateway.http().fetch("/metrics").text().matches("# TYPE framegate_messages_removed ").count(),
+        1
+    );
 }
 
 #[test]
@@ -72,11 +78,7 @@ fn permissions_apply_on_every_shard() {
         [("vhost=billing", 401), ("vhost=billing&access_token=t", 403), ("access_token=t", 202)]
     {
         let path = format!("/v1/topics/t/events?{query}");
-        assert_eq!(
-            http::request(&gateway.address("http"), "POST", &path, &[], b"x").status,
-            status,
-            "{query}"
-        );
+        assert_eq!(gateway.http().send_bytes(&format!("POST {path}"), b"x").status, status, "{query}");
     }
 }
 
@@ -99,6 +101,12 @@ fn invalid_handovers_are_rejected_with_their_cause() {
         assert!(error.contains(expected), "{error}");
     }
     let path = "/admin/v1/shards/0/handover?access_token=admin";
-    assert_eq!(http::request(&url, "POST", path, &[], b"").status, 400);
-    assert_eq!(http::request(&url, "POST", path, &[("Origin", "http://localhost")], b"").status, 403);
+    assert_eq!(http::Client::new(&url).send_bytes(&format!("POST {path}"), b"").status, 400);
+    assert_eq!(
+        http::Client::new(&url)
+            .header("Origin", "http://localhost")
+            .send_bytes(&format!("POST {path}"), b"")
+            .status,
+        403
+    );
 }

@@ -161,9 +161,7 @@ fn stop_loses_nothing_of_slow_consumers_with_automatic_acks() {
 fn operators_close_loses_nothing_of_slow_consumers_with_automatic_acks() {
     let gateway = Gateway::start_with(with_optional_listeners(Options::default()));
     let readers = SlowReaders::start(&gateway, &gateway);
-    let admin = |method, path: &str| {
-        harness::http::request(&gateway.address("http"), method, &format!("/admin/v1/{path}"), &[], b"")
-    };
+    let admin = |method, path: &str| gateway.admin().send_bytes(&format!("{method} /{path}"), b"");
     for row in admin("GET", "consumers").json()["consumers"].as_array().expect("a list") {
         assert_eq!(admin("DELETE", &format!("connections/{}", row["connection"])).status, 200);
     }

@@ -44,10 +44,12 @@ fn syslog_publishes_to_its_configured_topic_on_a_secured_server() {
     assert!(device.finish().is_empty());
 
     let address = gateway.address("syslog-http");
-    assert_eq!(http::request(&address, "POST", "/messages", &[], b"x").status, 401);
+    assert_eq!(http::Client::new(&address).send_bytes("POST /messages", b"x").status, 401);
     let (reader, ann) = ("Basic cmVhZGVyOnI=", "Basic YW5uOmEgc2VjcmV0");
     for (login, status) in [(reader, 403), (ann, 202)] {
-        let response = http::request(&address, "POST", "/messages", &[("authorization", login)], b"posted");
+        let response = http::Client::new(&address)
+            .header("authorization", login)
+            .send_bytes("POST /messages", b"posted");
         assert_eq!(response.status, status);
     }
     expect("posted");

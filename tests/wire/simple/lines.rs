@@ -7,7 +7,7 @@ use harness::sse::Sse;
 use serde_json::json;
 use tungstenite::Message;
 
-use super::{USERS, assert_starts, connect, post, start};
+use super::{USERS, assert_starts, connect, start};
 use crate::access::fixture::{Fixture, jwt};
 
 /// Reads `MSG topic cursor body` or `JOB queue tag body`, and returns the third word.
@@ -28,7 +28,11 @@ fn topics_cross_protocols_and_resume_from_a_cursor_after_a_kill() {
     connect(&gateway).ok("PUB a.b one two");
     assert_eq!(events.next_event().json()["data"], "one two");
     let cursor = receive(&mut client, "MSG a.b", "one two");
-    post(&gateway, "a.c", b"line\nbreak");
+    gateway
+        .http()
+        .header("Content-Type", "text/plain")
+        .publish_bytes("a.c", b"line\nbreak")
+        .expect_status(202);
     assert_eq!(client.line(), "LOST a.*");
     client.ok("UNSUB a.*");
     client.ok("PUB a.b later");

@@ -10,7 +10,7 @@ mod scripted;
 mod sequence;
 
 use harness::lines::Lines;
-use harness::{Gateway, Options, http};
+use harness::{Gateway, Options};
 
 const LISTENERS: &str = r#"
 [listeners]
@@ -38,12 +38,6 @@ fn start(config: &str) -> Gateway {
 
 fn connect(gateway: &Gateway) -> Lines {
     Lines::open(&gateway.address("lines"))
-}
-
-fn post(gateway: &Gateway, topic: &str, body: &[u8]) {
-    let (path, headers) = (format!("/v1/topics/{topic}/events"), [("content-type", "text/plain")]);
-    let response = http::request(&gateway.address("http"), "POST", &path, &headers, body);
-    assert_eq!(response.status, 202, "{}", response.text());
 }
 
 #[track_caller]

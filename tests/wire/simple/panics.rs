@@ -15,10 +15,10 @@ use framegate_frame::{Frame, FrameKind, Limits};
 use framegate_storage_memory::MemoryStore;
 use harness::lines::Lines;
 use harness::wait::WAIT_MAX;
-use harness::{Gateway, Options, http, wait_until};
+use harness::{Gateway, Options, wait_until};
 use serde_json::json;
 
-use super::{post, start};
+use super::start;
 
 /// Panics when it is asked, and when it is dropped.
 #[derive(Debug, Default)]
@@ -50,14 +50,18 @@ fn a_group_filter_that_panics_accepts_the_event_and_stops_nothing() {
     assert_eq!(member.call("LOGIN ann /"), "1 OK");
     assert_eq!([member.call("JOIN t"), member.line()], ["2 OK", "2 OK"]);
     for body in ["other", "panic", "match"] {
-        post(&gateway, "t", body.as_bytes());
+        gateway
+            .http()
+            .header("Content-Type", "text/plain")
+            .publish_bytes("t", body.as_bytes())
+            .expect_status(202);
     }
     let deliveries = [member.line(), member.line()];
     assert!(deliveries[0].ends_with("panic") && deliveries[1].ends_with("match"), "{deliveries:?}");
     // The filter also panics when the shard drops it.
     drop(member);
     wait_until("the filter to be dropped", || gateway.log().contains("destructor panicked").then_some(()));
-    post(&gateway, "t", b"match");
+    gateway.http().header("Content-Type", "text/plain").publish_bytes("t", b"match").expect_status(202);
 }
 
 #[test]
@@ -69,7 +73,7 @@ fn a_listener_and_the_metrics_outlive_a_panic_in_a_constructor_or_a_counter() {
         assert_eq!(socket.read(&mut [0]).expect("an orderly close"), 0);
     }
     wait_until("both panics", || (gateway.log().matches("session panicked").count() == 2).then_some(()));
-    assert_eq!(http::request(&gateway.address("http"), "GET", "/metrics", &[], b"").status, 200);
+    assert_eq!(gateway.http().fetch("/metrics").status, 200);
     wait_until("the counter's panic", || gateway.log().contains("counter panicked").then_some(()));
 }
 

@@ -3,7 +3,7 @@
 use harness::Gateway;
 use harness::lines::Lines;
 
-use super::{USERS, assert_starts, post, start};
+use super::{USERS, assert_starts, start};
 
 fn connect(gateway: &Gateway) -> Lines {
     Lines::open(&gateway.address("redis"))
@@ -23,8 +23,8 @@ fn each_channel_and_pattern_is_confirmed_and_receives_its_messages() {
     client.write("PING hi\r\nSUBSCRIBE a b\r\nPSUBSCRIBE n.*\r\nPING\r\n");
     expect(&mut client, "$2 hi *3 $9 subscribe $1 a :1 *3 $9 subscribe $1 b :2");
     expect(&mut client, "*3 $10 psubscribe $3 n.* :3 *2 $4 pong $0 ");
-    post(&gateway, "n", b"unmatched");
-    post(&gateway, "n.x.y", b"deep");
+    gateway.http().header("Content-Type", "text/plain").publish_bytes("n", b"unmatched").expect_status(202);
+    gateway.http().header("Content-Type", "text/plain").publish_bytes("n.x.y", b"deep").expect_status(202);
     expect(&mut client, "*4 $8 pmessage $3 n.* $5 n.x.y $4 deep");
     let large = "x".repeat(200_000);
     let mut publisher = connect(&gateway);

@@ -1,11 +1,10 @@
 //! Batched webhooks: size and time limits, retries and rejections.
 
-use harness::http::request;
 use harness::receiver::{Reaction, Receiver};
 use harness::wait_until;
 use serde_json::{Value, json};
 
-use crate::webhooks::subscriptions::{TopicReader, publish, start, subscribe};
+use crate::webhooks::subscriptions::{TopicReader, event_with, start, subscribe};
 
 #[test]
 fn batch_is_sent_when_full_or_after_the_wait() {
@@ -14,7 +13,7 @@ fn batch_is_sent_when_full_or_after_the_wait() {
     let settings = json!({"mode": "batched", "maxBatch": 3, "maxWaitMs": 60000});
     subscribe(&gateway, &receiver, "t", &settings);
     for n in 0..3 {
-        publish(&gateway, "t", &n.to_string());
+        gateway.http().publish("t", &event_with(json!({"id": n.to_string()})));
     }
     let post = receiver.post();
     assert_eq!(post.header("content-type"), "application/cloudevents-batch+json; charset=utf-8");
@@ -23,7 +22,7 @@ fn batch_is_sent_when_full_or_after_the_wait() {
     // A partial batch is sent after `maxWaitMs`.
     let other = Receiver::start();
     subscribe(&gateway, &other, "u", &json!({"mode": "batched", "maxWaitMs": 50}));
-    publish(&gateway, "u", "alone");
+    gateway.http().publish("u", &event_with(json!({"id": "alone"})));
     assert_eq!(other.post().json()[0]["id"], "alone");
 }
 
@@ -37,7 +36,7 @@ fn failed_batch_is_retried_unchanged() {
     let settings = json!({"mode": "batched", "maxBatch": 20, "maxWaitMs": 60000, "retry": retry});
     subscribe(&gateway, &receiver, "t", &settings);
     for n in 0..20 {
-        publish(&gateway, "t", &n.to_string());
+        gateway.http().publish("t", &event_with(json!({"id": n.to_string()})));
     }
     let (failed, retried) = (receiver.post(), receiver.post());
     assert_eq!(failed.header("webhook-id"), retried.header("webhook-id"));
@@ -53,8 +52,7 @@ fn batch_is_sent_at_the_byte_limit() {
     let event = |n: u32| json!({"specversion": "1.0", "id": n.to_string(), "source": "/t", "type": "kind", "data": "x".repeat(1100)});
     let batch = Value::Array((0..999).map(event).collect()).to_string();
     let headers = [("Content-Type", "application/cloudevents-batch+json")];
-    let response =
-        request(&gateway.address("http"), "POST", "/v1/topics/t/events", &headers, batch.as_bytes());
+    let response = gateway.http().headers(&headers).publish_bytes("t", batch.as_bytes());
     assert_eq!(response.status, 202, "{}", response.text());
     let count = receiver.post().json().as_array().map_or(0, Vec::len);
     assert!(count > 100 && count < 999, "{count}");
@@ -70,7 +68,7 @@ fn rejected_batch_is_resent_as_single_events() {
     let settings = json!({"mode": "batched", "maxBatch": 3, "maxWaitMs": 60000, "deadLetterTopic": "dead"});
     subscribe(&gateway, &receiver, "t", &settings);
     for id in ["good1", "bad", "good2"] {
-        publish(&gateway, "t", id);
+        gateway.http().publish("t", &event_with(json!({"id": id})));
     }
     let sizes: Vec<usize> =
         (0..4).map(|_| receiver.post().json().as_array().expect("an array").len()).collect();

@@ -7,7 +7,7 @@ use harness::{Gateway, Options, http, wait_until};
 use serde_json::{Value, json};
 
 use crate::webhooks::subscriptions::{
-    ALLOW_LOOPBACK, TopicReader, call, fast_retries, publish, start, subscribe, subscription_path,
+    ALLOW_LOOPBACK, TopicReader, event_with, fast_retries, start, subscribe, subscription_path,
 };
 
 const EVENTS: usize = 6;
@@ -15,8 +15,8 @@ const EVENTS: usize = 6;
 /// Publishes to the topics `bad` and `good`, and checks that `healthy` receives all events of `good`.
 fn assert_isolated(gateway: &Gateway, healthy: &Receiver) {
     for n in 0..EVENTS {
-        publish(gateway, "bad", &n.to_string());
-        publish(gateway, "good", &n.to_string());
+        gateway.http().publish("bad", &event_with(json!({"id": n.to_string()})));
+        gateway.http().publish("good", &event_with(json!({"id": n.to_string()})));
     }
     let seen: BTreeSet<String> = (0..EVENTS).map(|_| healthy.post().json()["id"].to_string()).collect();
     assert_eq!(seen.len(), EVENTS);
@@ -44,7 +44,9 @@ fn assert_tolerates(reaction: Reaction) {
     assert_isolated(&gateway, &healthy);
     let _ = faulty.post();
     wait_until("a failed attempt", || {
-        let log = call(&gateway, "GET", &format!("{}/deliveries", subscription_path(&created)), &Value::Null)
+        let log = gateway
+            .http()
+            .fetch(&format!("/v1/subscriptions{}/deliveries", subscription_path(&created)))
             .json();
         log["deliveries"].as_array()?.iter().any(|attempt| attempt["outcome"] == "retry").then_some(())
     });
@@ -88,7 +90,7 @@ fn endless_response_body_does_not_block_delivery() {
     let receiver = Receiver::with(|_| Reaction::Endless(200));
     subscribe(&gateway, &receiver, "t", &json!({"retry": fast_retries(100)}));
     for n in 0..EVENTS {
-        publish(&gateway, "t", &n.to_string());
+        gateway.http().publish("t", &event_with(json!({"id": n.to_string()})));
     }
     let seen: BTreeSet<String> = (0..EVENTS).map(|_| receiver.post().json()["id"].to_string()).collect();
     assert_eq!(seen.len(), EVENTS, "only the status matters");
@@ -107,7 +109,7 @@ fn a_redirect_is_not_followed() {
         let receiver = Receiver::with(move |_| Reaction::with(status, &location));
         let topic = format!("t{status}");
         subscribe(&gateway, &receiver, &topic, &json!({"deadLetterTopic": "dead"}));
-        publish(&gateway, &topic, &status.to_string());
+        gateway.http().publish(&topic, &event_with(json!({"id": status.to_string()})));
         let _ = receiver.post();
     }
     let mut dead = TopicReader::open(&gateway, "dead");
@@ -126,7 +128,7 @@ fn hanging_receivers_do_not_delay_a_healthy_one() {
     let healthy = Receiver::start();
     subscribe(&gateway, &healthy, "t", &json!({}));
     for n in 0..EVENTS {
-        publish(&gateway, "t", &n.to_string());
+        gateway.http().publish("t", &event_with(json!({"id": n.to_string()})));
     }
     for receiver in &hanging {
         let _ = receiver.post();
@@ -143,14 +145,14 @@ fn connection_reuse_causes_no_failed_attempts() {
     let receiver = Receiver::start();
     subscribe(&gateway, &receiver, "t", &json!({"maxInflight": 1}));
     for n in 0..20 {
-        publish(&gateway, "t", &n.to_string());
+        gateway.http().publish("t", &event_with(json!({"id": n.to_string()})));
         assert_eq!(receiver.post().json()["id"], n.to_string());
     }
     assert_eq!(gateway.metric("framegate_cloudevents_webhook_attempts_total"), 20.0);
     let closing = Receiver::with(|_| Reaction::with(204, "Connection: close"));
     subscribe(&gateway, &closing, "u", &json!({"maxInflight": 1}));
     for n in 0..5 {
-        publish(&gateway, "u", &n.to_string());
+        gateway.http().publish("u", &event_with(json!({"id": n.to_string()})));
         assert_eq!(closing.post().json()["id"], n.to_string());
     }
     assert_eq!(gateway.metric("framegate_cloudevents_webhook_retried_total"), 0.0);
@@ -168,7 +170,7 @@ fn webhook_pauses_while_its_owner_lacks_permission() {
         |owner: &str| Options::default().config(ALLOW_LOOPBACK).config(&token("root", ".*")).config(owner);
     let send = |gateway: &Gateway, user: &str, method: &str, path: &str, body: Value| {
         let path = format!("/v1/{path}?access_token={user}");
-        http::request(&gateway.address("http"), method, &path, &[], body.to_string().as_bytes())
+        gateway.http().send_text(&format!("{method} {path}"), &body.to_string())
     };
     let mut gateway = Gateway::start_with(options(&token("ann", "t")));
     let receiver = Receiver::start();
@@ -201,7 +203,7 @@ fn webhook_pauses_while_its_owner_lacks_permission() {
 fn dead_letters_survive_the_limit_on_topics() {
     let gateway =
         Gateway::start_with(Options::default().config(ALLOW_LOOPBACK).config("[limits]\ntopics_max = 1\n"));
-    let request = |method, path: &str| http::request(&gateway.address("http"), method, path, &[], b"");
+    let request = |method, path: &str| gateway.http().send_bytes(&format!("{method} {path}"), b"");
     let wait_for_dead_letter = |topic: &str| {
         wait_until("a dead letter", || {
             (request("GET", &format!("/v1/topics/{topic}/history")).json()[0]["id"] == "e").then_some(())
@@ -209,7 +211,7 @@ fn dead_letters_survive_the_limit_on_topics() {
     };
     let receivers = [(); 2].map(|()| Receiver::with(|_| Reaction::status(400)));
     subscribe(&gateway, &receivers[0], "t", &json!({"deadLetterTopic": "first"}));
-    publish(&gateway, "t", "e");
+    gateway.http().publish("t", &event_with(json!({"id": "e"})));
     wait_for_dead_letter("first");
 
     // The reserve is used up, so this webhook keeps its event until there is room.
@@ -234,7 +236,7 @@ fn publishers_cannot_set_the_attributes_of_a_delivery() {
         event[format!("framegate{name}")] = "forged".into();
     }
     assert_eq!(http::publish(&address, "t", &event).status, 202);
-    let history = http::request(&address, "GET", "/v1/topics/t/history", &[], b"").text();
+    let history = http::Client::new(&address).fetch("/v1/topics/t/history").text();
     let [structured, binary, batched] = receivers.each_ref().map(Receiver::post);
     for text in [stream.next_event().data, history, structured.json().to_string(), batched.json().to_string()]
     {

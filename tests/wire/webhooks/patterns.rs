@@ -2,7 +2,6 @@
 
 use framegate_adaptor_api::now_ms;
 use framegate_broker::BACKLOG_TOPIC_PREFIX;
-use harness::http::{Response, request};
 use harness::receiver::{Reaction, Receiver};
 use harness::sse::Sse;
 use harness::{Gateway, Options};
@@ -10,29 +9,27 @@ use jsonwebtoken::{EncodingKey, Header};
 use serde_json::{Value, json};
 
 use crate::webhooks::subscriptions::{
-    ALLOW_LOOPBACK, TopicReader, call, publish, start, subscribe, subscription_path,
+    ALLOW_LOOPBACK, TopicReader, event_with, start, subscribe, subscription_path,
 };
 
 const SECRET: &str = "a-secret-that-has-at-least-32-bytes";
 
-fn get(gateway: &Gateway, path: &str) -> Response {
-    request(&gateway.address("http"), "GET", path, &[], b"")
-}
-
 #[test]
 fn a_pattern_takes_new_topics_and_loses_nothing_through_a_kill() {
     let (gateway, receiver) = (start(), Receiver::start());
-    publish(&gateway, "rooms.old", "earlier");
+    gateway.http().publish("rooms.old", &event_with(json!({"id": "earlier"})));
     let path = subscription_path(&subscribe(&gateway, &receiver, "rooms.*", &json!({"maxInflight": 1})));
-    assert_eq!(call(&gateway, "POST", &format!("{path}/pause"), &Value::Null).status, 200);
+    assert_eq!(gateway.http().send(&format!("POST /v1/subscriptions{path}/pause"), &Value::Null).status, 200);
     for topic in ["rooms.old", "other", "rooms.a.b", "rooms.new"] {
-        publish(&gateway, topic, "same");
+        gateway.http().publish(topic, &event_with(json!({"id": "same"})));
     }
     let gateway = gateway.kill_and_restart();
-    publish(&gateway, "rooms.later", "same");
-    assert_eq!(get(&gateway, "/admin/v1/webhooks").json()["webhooks"][0]["pending"], 3);
+    gateway.http().publish("rooms.later", &event_with(json!({"id": "same"})));
+    assert_eq!(gateway.admin().fetch("/webhooks").json()["webhooks"][0]["pending"], 3);
     for action in ["enable", "replay?from=earliest"] {
-        assert!(call(&gateway, "POST", &format!("{path}/{action}"), &Value::Null).status < 300);
+        assert!(
+            gateway.http().send(&format!("POST /v1/subscriptions{path}/{action}"), &Value::Null).status < 300
+        );
         let ids = ["rooms.old", "rooms.new", "rooms.later"].map(|topic| {
             let post = receiver.post();
             assert_eq!([&post.json()["framegatetopic"], &post.json()["id"]], [topic, "same"]);
@@ -40,10 +37,10 @@ fn a_pattern_takes_new_topics_and_loses_nothing_through_a_kill() {
         });
         assert_ne!(ids[0], ids[1]);
     }
-    let listed = call(&gateway, "GET", "?topic=rooms.*", &Value::Null).json();
+    let listed = gateway.http().fetch("/v1/subscriptions?topic=rooms.*").json();
     assert_eq!(subscription_path(&listed["subscriptions"][0]), path);
-    assert_eq!(call(&gateway, "DELETE", &path, &Value::Null).status, 204);
-    assert!(!get(&gateway, "/admin/v1/topics").text().contains(BACKLOG_TOPIC_PREFIX));
+    assert_eq!(gateway.http().send(&format!("DELETE /v1/subscriptions{path}"), &Value::Null).status, 204);
+    assert!(!gateway.admin().fetch("/topics").text().contains(BACKLOG_TOPIC_PREFIX));
 }
 
 #[test]
@@ -53,8 +50,8 @@ fn subscribers_and_routes_do_not_see_the_backlog() {
     let receiver = Receiver::start();
     let path = subscription_path(&subscribe(&gateway, &receiver, "#", &json!({})));
     let mut live = TopicReader::open(&gateway, "%23");
-    publish(&gateway, "a", "1");
-    publish(&gateway, "b", "2");
+    gateway.http().publish("a", &event_with(json!({"id": "1"})));
+    gateway.http().publish("b", &event_with(json!({"id": "2"})));
     let mut replayed = TopicReader::open(&gateway, "%23");
     let mut routed = Sse::open(&gateway.address("http"), "queue=all", &[]);
     for id in ["1", "2"] {
@@ -62,7 +59,7 @@ fn subscribers_and_routes_do_not_see_the_backlog() {
         assert_eq!(routed.next_event().json()["id"], id);
     }
     assert_eq!(
-        get(&gateway, &format!("/v1/topics/{BACKLOG_TOPIC_PREFIX}{}/history", &path[1..])).status,
+        gateway.http().fetch(&format!("/v1/topics/{BACKLOG_TOPIC_PREFIX}{}/history", &path[1..])).status,
         403
     );
 }
@@ -71,7 +68,7 @@ fn subscribers_and_routes_do_not_see_the_backlog() {
 fn a_dead_letter_names_its_topic() {
     let (gateway, receiver) = (start(), Receiver::with(|_| Reaction::status(400)));
     subscribe(&gateway, &receiver, "rooms.*", &json!({"deadLetterTopic": "dead"}));
-    publish(&gateway, "rooms.a", "1");
+    gateway.http().publish("rooms.a", &event_with(json!({"id": "1"})));
     let mut dead = Sse::open(&gateway.address("http"), "topic=dead&from=earliest", &[]);
     assert_eq!(dead.next_event().json()["framegatefromtopic"], "rooms.a");
 }
@@ -91,14 +88,11 @@ users = [{{ name = 'ann', password = 'pw', permissions = [{{ vhost = '/', config
         format!("Bearer {}", token.expect("a token"))
     };
     let post = |login: &str, path: &str, body: Value| {
-        request(
-            &gateway.address("http"),
-            "POST",
-            path,
-            &[("Authorization", login)],
-            body.to_string().as_bytes(),
-        )
-        .status
+        gateway
+            .http()
+            .header("Authorization", login)
+            .send_text(&format!("POST {path}"), &body.to_string())
+            .status
     };
     let (ann, restricted, other) = ("Basic YW5uOnB3", Receiver::start(), Receiver::start());
     for (login, receiver, dead_letters, status) in [
@@ -134,13 +128,7 @@ users = [{ name = 'ann', password = 'pw', permissions = [{ vhost = '/', configur
     ] {
         let body =
             json!({"config": {"topic": topic}, "sink": receiver.url(), "deadLetterTopic": dead_letters});
-        let response = request(
-            &gateway.address("http"),
-            "POST",
-            "/v1/subscriptions",
-            &login,
-            body.to_string().as_bytes(),
-        );
+        let response = gateway.http().headers(&login).send_text("POST /v1/subscriptions", &body.to_string());
         let reply = response.json();
         assert_eq!((response.status, reply["warnings"].is_array()), (status, has_warning), "{reply}");
         assert_eq!(reply["detail"].to_string().contains("deadLetterTopic"), status == 403, "{reply}");

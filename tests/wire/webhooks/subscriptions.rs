@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use harness::http::{Response, request};
 use harness::receiver::{Reaction, Receiver};
 use harness::sse::Sse;
-use harness::{Gateway, Options, wait_until};
+use harness::{Gateway, Options, http, wait_until};
 use serde_json::{Value, json};
 
 /// Allows webhooks to loopback addresses without TLS.
@@ -21,19 +20,13 @@ pub(crate) fn start() -> Gateway {
     Gateway::start_with(Options::default().config(ALLOW_LOOPBACK))
 }
 
-pub(crate) fn call(gateway: &Gateway, method: &str, path: &str, body: &Value) -> Response {
-    let text = if body.is_null() { String::new() } else { body.to_string() };
-    let path = format!("/v1/subscriptions{path}");
-    request(&gateway.address("http"), method, &path, &[("Content-Type", "application/json")], text.as_bytes())
-}
-
 /// Subscribes a receiver to a topic with additional `members`, and returns the subscription.
 pub(crate) fn subscribe(gateway: &Gateway, receiver: &Receiver, topic: &str, members: &Value) -> Value {
     let mut body = json!({"config": {"topic": topic}, "sink": receiver.url()});
     for (name, value) in members.as_object().expect("members") {
         body[name] = value.clone();
     }
-    let response = call(gateway, "POST", "", &body);
+    let response = gateway.http().send("POST /v1/subscriptions", &body);
     assert_eq!(response.status, 201, "{}", response.text());
     response.json()
 }
@@ -42,21 +35,17 @@ pub(crate) fn subscription_path(subscription: &Value) -> String {
     format!("/{}", subscription["id"].as_str().expect("an id"))
 }
 
-pub(crate) fn publish(gateway: &Gateway, topic: &str, id: &str) {
-    publish_with(gateway, topic, json!({"id": id}));
-}
-
-fn publish_with(gateway: &Gateway, topic: &str, members: Value) {
+pub(crate) fn event_with(members: Value) -> Value {
     let mut event =
         json!({"specversion": "1.0", "id": "1", "source": "/t", "type": "kind", "data": {"n": 1}});
     for (name, value) in members.as_object().expect("members") {
         event[name] = value.clone();
     }
-    assert_eq!(harness::http::publish(&gateway.address("http"), topic, &event).status, 202);
+    event
 }
 
 fn subscription_status(gateway: &Gateway, path: &str) -> Value {
-    call(gateway, "GET", path, &Value::Null).json()["status"].clone()
+    gateway.http().fetch(&format!("/v1/subscriptions{path}")).json()["status"].clone()
 }
 
 /// Returns a retry policy without noticeable delays.
@@ -90,7 +79,7 @@ fn delivers_signed_events_after_the_handshake() {
         (1, "OPTIONS", "/in?k=v")
     );
     assert_eq!(requests[0].header("webhook-request-origin"), "gateway.example");
-    publish(&gateway, "t", "e1");
+    gateway.http().publish("t", &event_with(json!({"id": "e1"})));
     let post = receiver.post();
     assert_eq!(post.path, "/in?k=v");
     assert_eq!(post.header("content-type"), "application/cloudevents+json; charset=utf-8");
@@ -101,7 +90,8 @@ fn delivers_signed_events_after_the_handshake() {
     assert!(post.header("webhook-timestamp").parse::<u64>().expect("seconds") > 1_600_000_000);
     assert!(post.header("webhook-signature").starts_with("v1,"));
     // The secret is returned only on creation.
-    let subscription = call(&gateway, "GET", &subscription_path(&created), &Value::Null).json();
+    let subscription =
+        gateway.http().fetch(&format!("/v1/subscriptions{}", subscription_path(&created))).json();
     assert_eq!((&subscription["secret"], &subscription["secrets"]), (&Value::Null, &json!(1)));
     wait_until("the counter", || {
         (gateway.metric("framegate_cloudevents_webhook_delivered_total") == 1.0).then_some(())
@@ -120,7 +110,7 @@ fn failed_handshake_creates_no_subscription() {
     ] {
         let receiver = Receiver::with_all(move |_| reaction.clone());
         let body = json!({"config": {"topic": "t"}, "sink": receiver.url()});
-        let response = call(&gateway, "POST", "", &body);
+        let response = gateway.http().send("POST /v1/subscriptions", &body);
         assert_eq!(
             (response.status, &response.json()["code"]),
             (422, &json!("handshake_refused")),
@@ -128,7 +118,7 @@ fn failed_handshake_creates_no_subscription() {
             response.text()
         );
     }
-    assert_eq!(call(&gateway, "GET", "", &Value::Null).json(), json!({"subscriptions": []}));
+    assert_eq!(gateway.http().fetch("/v1/subscriptions").json(), json!({"subscriptions": []}));
     // Consent depends on the headers, not on the status.
     let receiver = Receiver::with_all(|_| Reaction::with(405, "WebHook-Allowed-Origin: gateway.example"));
     subscribe(&gateway, &receiver, "t", &json!({}));
@@ -139,7 +129,7 @@ fn requested_rate_must_be_granted_and_is_enforced() {
     let gateway = start();
     let silent = Receiver::with_all(|_| Reaction::with(200, "WebHook-Allowed-Origin: *"));
     let body = json!({"config": {"topic": "t"}, "sink": silent.url(), "rate": 600});
-    assert_eq!(call(&gateway, "POST", "", &body).status, 422);
+    assert_eq!(gateway.http().send("POST /v1/subscriptions", &body).status, 422);
     assert_eq!(silent.requests()[0].header("webhook-request-rate"), "600");
     let allowed = "WebHook-Allowed-Origin: *\r\nWebHook-Allowed-Rate: 240";
     let receiver = Receiver::with_all(move |request| match request.method.as_str() {
@@ -149,7 +139,7 @@ fn requested_rate_must_be_granted_and_is_enforced() {
     let created = subscribe(&gateway, &receiver, "t", &json!({"rate": 600}));
     assert_eq!(created["allowedRate"], 240);
     for n in 0..4 {
-        publish(&gateway, "t", &n.to_string());
+        gateway.http().publish("t", &event_with(json!({"id": n.to_string()})));
     }
     let times: Vec<_> = (0..4).map(|_| receiver.post().at).collect();
     // 240 per minute is one every 250 ms. The bound allows for scheduling jitter.
@@ -170,20 +160,30 @@ fn receiver_can_consent_later_at_the_callback() {
         "{path}"
     );
     for action in ["pause", "test"] {
-        let rejected =
-            call(&gateway, "POST", &format!("{}/{action}", subscription_path(&created)), &Value::Null);
+        let rejected = gateway
+            .http()
+            .send(&format!("POST /v1/subscriptions{}/{action}", subscription_path(&created)), &Value::Null);
         assert_eq!((rejected.status, &rejected.json()["code"]), (409, &json!("pending")), "{action}");
     }
     assert_eq!(receiver.requests().len(), 1, "no requests before consent");
     let address = gateway.address("http");
     let wrong_token = format!("{path}x");
-    assert_eq!(request(&address, "GET", &wrong_token, &[], b"").status, 404);
-    publish(&gateway, "t", "early");
-    assert_eq!(request(&address, "POST", &path, &[("WebHook-Allowed-Rate", "6000")], b"").status, 204);
+    assert_eq!(http::Client::new(&address).fetch(&wrong_token).status, 404);
+    gateway.http().publish("t", &event_with(json!({"id": "early"})));
+    assert_eq!(
+        http::Client::new(&address)
+            .header("WebHook-Allowed-Rate", "6000")
+            .send_bytes(&format!("POST {path}"), b"")
+            .status,
+        204
+    );
     assert_eq!(receiver.post().json()["id"], "early");
-    assert_eq!(call(&gateway, "GET", &subscription_path(&created), &Value::Null).json()["allowedRate"], 6000);
+    assert_eq!(
+        gateway.http().fetch(&format!("/v1/subscriptions{}", subscription_path(&created))).json()["allowedRate"],
+        6000
+    );
     // The token is single-use.
-    assert_eq!(request(&address, "GET", &path, &[], b"").status, 404);
+    assert_eq!(http::Client::new(&address).fetch(&path).status, 404);
 }
 
 #[test]
@@ -194,7 +194,10 @@ fn delivers_in_binary_mode_with_custom_headers() {
         "sinkcredential": {"credentialtype": "ACCESSTOKEN", "accesstoken": "tok"}});
     let created = subscribe(&gateway, &receiver, "t", &settings);
     assert_eq!(created["sinkcredential"], json!({"credentialtype": "ACCESSTOKEN"}));
-    publish_with(&gateway, "t", json!({"datacontenttype": "text/plain", "data": "hi", "subject": "a b%€"}));
+    gateway.http().publish(
+        "t",
+        &event_with(json!({"datacontenttype": "text/plain", "data": "hi", "subject": "a b%€"})),
+    );
     let post = receiver.post();
     assert_eq!((post.header("content-type"), post.body.as_slice()), ("text/plain", &b"hi"[..]));
     assert_eq!((post.header("ce-id"), post.header("ce-subject")), ("1", "a%20b%25%E2%82%AC"));
@@ -202,8 +205,11 @@ fn delivers_in_binary_mode_with_custom_headers() {
     assert_eq!(receiver.requests()[0].header("authorization"), "Bearer tok");
     let raw = json!({"protocolsettings": {"headerEncoding": "none"}, "sinkcredential": {"credentialtype": "PLAIN",
         "identifier": "u", "secret": "p"}});
-    assert_eq!(call(&gateway, "PATCH", &subscription_path(&created), &raw).status, 200);
-    publish_with(&gateway, "t", json!({"id": "2", "subject": "a b"}));
+    assert_eq!(
+        gateway.http().send(&format!("PATCH /v1/subscriptions{}", subscription_path(&created)), &raw).status,
+        200
+    );
+    gateway.http().publish("t", &event_with(json!({"id": "2", "subject": "a b"})));
     let post = receiver.post();
     assert_eq!((post.header("ce-subject"), post.header("authorization")), ("a b", "Basic dTpw"));
 }
@@ -221,7 +227,7 @@ fn source_types_and_filters_select_events() {
         ("yes3", "a", "/t"),
         ("yes4", "b", "/t"),
     ] {
-        publish_with(&gateway, "t", json!({"id": id, "type": kind, "source": source}));
+        gateway.http().publish("t", &event_with(json!({"id": id, "type": kind, "source": source})));
     }
     let mut ids = [receiver.post().json()["id"].clone(), receiver.post().json()["id"].clone()];
     ids.sort_by_key(Value::to_string);
@@ -242,17 +248,17 @@ fn retries_with_the_same_id_and_then_dead_letters() {
     });
     let created =
         subscribe(&gateway, &receiver, "t", &json!({"retry": fast_retries(3), "deadLetterTopic": "dead"}));
-    publish(&gateway, "t", "flaky");
+    gateway.http().publish("t", &event_with(json!({"id": "flaky"})));
     let ids: Vec<String> = (0..3).map(|_| receiver.post().header("webhook-id").to_owned()).collect();
     assert!(ids.iter().all(|id| *id == ids[0]), "{ids:?}");
-    publish(&gateway, "t", "doomed");
+    gateway.http().publish("t", &event_with(json!({"id": "doomed"})));
     let mut dead = TopicReader::open(&gateway, "dead");
     assert_eq!(dead.next(), "doomed");
     let doomed: Vec<_> = (0..3).map(|_| receiver.post()).collect();
     assert!(doomed.iter().all(|post| post.json()["id"] == "doomed"));
     assert!(receiver.try_post().is_none(), "expected exactly three attempts");
     let log =
-        call(&gateway, "GET", &format!("{}/deliveries", subscription_path(&created)), &Value::Null).json();
+        gateway.http().fetch(&format!("/v1/subscriptions{}/deliveries", subscription_path(&created))).json();
     let newest = &log["deliveries"][0];
     assert_eq!(
         (&newest["status"], &newest["attempt"], &newest["outcome"]),
@@ -268,7 +274,7 @@ fn client_errors_are_final_unless_configured_otherwise() {
         let receiver = Receiver::with(move |_| Reaction::status(status));
         let topic = format!("t{status}");
         subscribe(&gateway, &receiver, &topic, &json!({"retry": fast_retries(5), "deadLetterTopic": "dead"}));
-        publish(&gateway, &topic, &status.to_string());
+        gateway.http().publish(&topic, &event_with(json!({"id": status.to_string()})));
         let _ = receiver.post();
     }
     let mut dead = TopicReader::open(&gateway, "dead");
@@ -278,7 +284,7 @@ fn client_errors_are_final_unless_configured_otherwise() {
     let receiver = Receiver::with(|_| Reaction::status(400));
     let retry = json!({"maxAttempts": 3, "scheduleMs": [1], "clientErrors": "retry"});
     subscribe(&gateway, &receiver, "stubborn", &json!({"retry": retry}));
-    publish(&gateway, "stubborn", "x");
+    gateway.http().publish("stubborn", &event_with(json!({"id": "x"})));
     for _ in 0..3 {
         let _ = receiver.post();
     }
@@ -290,7 +296,7 @@ fn events_older_than_max_age_are_not_retried() {
     let receiver = Receiver::with(|_| Reaction::status(500));
     let retry = json!({"maxAttempts": 100, "scheduleMs": [30], "maxAgeMs": 1});
     subscribe(&gateway, &receiver, "t", &json!({"retry": retry, "deadLetterTopic": "dead"}));
-    publish(&gateway, "t", "old");
+    gateway.http().publish("t", &event_with(json!({"id": "old"})));
     assert_eq!(TopicReader::open(&gateway, "dead").next(), "old");
     assert!(receiver.requests().len() < 10);
 }
@@ -302,8 +308,8 @@ fn every_matching_event_that_reaches_the_age_limit_is_dead_lettered() {
     subscribe(&gateway, &receiver, "t", &json!({"types": ["kind"], "deadLetterTopic": "dead"}));
     let ids: Vec<String> = (0..30).map(|number| number.to_string()).collect();
     for id in &ids {
-        publish_with(&gateway, "t", json!({"id": format!("other-{id}"), "type": "other"}));
-        publish(&gateway, "t", id);
+        gateway.http().publish("t", &event_with(json!({"id": format!("other-{id}"), "type": "other"})));
+        gateway.http().publish("t", &event_with(json!({"id": id})));
     }
     let _ = receiver.post();
     let url = format!("http://{}", gateway.address("http"));
@@ -323,18 +329,21 @@ fn status_410_disables_the_subscription_and_keeps_its_events() {
     let receiver = Receiver::with(|_| Reaction::status(410));
     let created = subscribe(&gateway, &receiver, "t", &json!({}));
     let path = subscription_path(&created);
-    publish(&gateway, "t", "e1");
+    gateway.http().publish("t", &event_with(json!({"id": "e1"})));
     let _ = receiver.post();
     wait_until("the disabled status", || (subscription_status(&gateway, &path) == "disabled").then_some(()));
-    let subscription = call(&gateway, "GET", &path, &Value::Null).json();
+    let subscription = gateway.http().fetch(&format!("/v1/subscriptions{path}")).json();
     assert_eq!(subscription["reason"], "gone");
-    publish(&gateway, "t", "e2");
+    gateway.http().publish("t", &event_with(json!({"id": "e2"})));
     let gateway = gateway.restart();
     assert_eq!(subscription_status(&gateway, &path), "disabled");
     // Pausing must not bypass the new handshake.
-    assert_eq!(call(&gateway, "POST", &format!("{path}/pause"), &Value::Null).status, 409);
+    assert_eq!(gateway.http().send(&format!("POST /v1/subscriptions{path}/pause"), &Value::Null).status, 409);
     receiver.react(|_| Reaction::status(204));
-    assert_eq!(call(&gateway, "POST", &format!("{path}/enable"), &Value::Null).json()["status"], "active");
+    assert_eq!(
+        gateway.http().send(&format!("POST /v1/subscriptions{path}/enable"), &Value::Null).json()["status"],
+        "active"
+    );
     let mut ids = [receiver.post().json()["id"].clone(), receiver.post().json()["id"].clone()];
     ids.sort_by_key(Value::to_string);
     assert_eq!(ids, ["e1", "e2"]);
@@ -348,11 +357,14 @@ fn continuous_failure_disables_the_subscription() {
     // The second attempt comes after `disable_after_s` and before the circuit breaker opens.
     let retry = json!({"maxAttempts": 9, "scheduleMs": [1300]});
     let created = subscribe(&gateway, &receiver, "t", &json!({"retry": retry}));
-    publish(&gateway, "t", "x");
+    gateway.http().publish("t", &event_with(json!({"id": "x"})));
     wait_until("the disabled status", || {
         (subscription_status(&gateway, &subscription_path(&created)) == "disabled").then_some(())
     });
-    assert_eq!(call(&gateway, "GET", &subscription_path(&created), &Value::Null).json()["reason"], "failing");
+    assert_eq!(
+        gateway.http().fetch(&format!("/v1/subscriptions{}", subscription_path(&created))).json()["reason"],
+        "failing"
+    );
 }
 
 #[test]
@@ -364,7 +376,7 @@ fn honors_retry_after() {
         false => Reaction::status(204),
     });
     subscribe(&gateway, &receiver, "t", &json!({"retry": fast_retries(5)}));
-    publish(&gateway, "t", "x");
+    gateway.http().publish("t", &event_with(json!({"id": "x"})));
     let (rejected, retried) = (receiver.post(), receiver.post());
     assert!(retried.at - rejected.at >= Duration::from_millis(990), "{:?}", retried.at - rejected.at);
     assert!(gateway.metric("framegate_cloudevents_webhook_throttled_total") >= 1.0);
@@ -376,17 +388,17 @@ fn subscriptions_and_backlog_survive_restarts_and_kills() {
     let receiver = Receiver::start();
     let created = subscribe(&gateway, &receiver, "t", &json!({"retry": fast_retries(100)}));
     let path = subscription_path(&created);
-    publish(&gateway, "t", "0");
+    gateway.http().publish("t", &event_with(json!({"id": "0"})));
     let first = receiver.post();
     wait_until("the ack", || {
         (gateway.metric("framegate_cloudevents_webhook_delivered_total") == 1.0).then_some(())
     });
     receiver.react(|_| Reaction::status(500));
     for (n, kill) in [(1, true), (2, false), (3, true)] {
-        publish(&gateway, "t", &n.to_string());
+        gateway.http().publish("t", &event_with(json!({"id": n.to_string()})));
         gateway = if kill { gateway.kill_and_restart() } else { gateway.restart() };
         let subscription = wait_until("the subscription", || {
-            let response = call(&gateway, "GET", &path, &Value::Null);
+            let response = gateway.http().fetch(&format!("/v1/subscriptions{path}"));
             (response.status == 200).then(|| response.json())
         });
         assert_eq!(
@@ -413,44 +425,69 @@ fn a_subscription_is_paused_changed_replayed_and_deleted() {
     let receiver = Receiver::start();
     let created = subscribe(&gateway, &receiver, "t", &json!({}));
     let path = subscription_path(&created);
-    assert_eq!(call(&gateway, "POST", &format!("{path}/pause"), &Value::Null).json()["status"], "paused");
-    publish(&gateway, "t", "waits");
+    assert_eq!(
+        gateway.http().send(&format!("POST /v1/subscriptions{path}/pause"), &Value::Null).json()["status"],
+        "paused"
+    );
+    gateway.http().publish("t", &event_with(json!({"id": "waits"})));
     // A test event is sent even while the subscription is paused.
-    let tested = call(&gateway, "POST", &format!("{path}/test"), &Value::Null).json();
+    let tested = gateway.http().send(&format!("POST /v1/subscriptions{path}/test"), &Value::Null).json();
     assert_eq!(tested["status"], 204, "{tested}");
     let post = receiver.post();
     assert_eq!(
         (&post.json()["type"], post.header("webhook-id")),
         (&json!("framegate.webhook.test"), tested["id"].as_str().expect("an id"))
     );
-    assert_eq!(call(&gateway, "POST", &format!("{path}/enable"), &Value::Null).json()["status"], "active");
+    assert_eq!(
+        gateway.http().send(&format!("POST /v1/subscriptions{path}/enable"), &Value::Null).json()["status"],
+        "active"
+    );
     assert_eq!(receiver.post().json()["id"], "waits");
     // PATCH merges, whereas PUT replaces.
-    let patched = call(&gateway, "PATCH", &path, &json!({"maxInflight": 1, "types": ["kind"]})).json();
+    let patched = gateway
+        .http()
+        .send(&format!("PATCH /v1/subscriptions{path}"), &json!({"maxInflight": 1, "types": ["kind"]}))
+        .json();
     assert_eq!((&patched["maxInflight"], &patched["types"]), (&json!(1), &json!(["kind"])));
     let replacement = json!({"config": {"topic": "t"}, "sink": receiver.url(), "mode": "binary"});
-    let put = call(&gateway, "PUT", &path, &replacement).json();
+    let put = gateway.http().send(&format!("PUT /v1/subscriptions{path}"), &replacement).json();
     assert_eq!((&put["mode"], &put["types"], &put["secrets"]), (&json!("binary"), &Value::Null, &json!(1)));
     for immutable in [json!({"config": {"topic": "u"}}), json!({"deadLetterTopic": "d"})] {
-        assert_eq!(call(&gateway, "PATCH", &path, &immutable).status, 400, "{immutable}");
+        assert_eq!(
+            gateway.http().send(&format!("PATCH /v1/subscriptions{path}"), &immutable).status,
+            400,
+            "{immutable}"
+        );
     }
-    assert_eq!(call(&gateway, "POST", &format!("{path}/replay?from=earliest"), &Value::Null).status, 202);
+    assert_eq!(
+        gateway
+            .http()
+            .send(&format!("POST /v1/subscriptions{path}/replay?from=earliest"), &Value::Null)
+            .status,
+        202
+    );
     let replayed = receiver.post();
     assert_eq!((replayed.header("ce-id"), replayed.header("content-type")), ("waits", "application/json"));
-    assert_eq!(call(&gateway, "POST", &format!("{path}/replay"), &Value::Null).status, 400);
-    let listed = call(&gateway, "GET", "?topic=t", &Value::Null).json();
+    assert_eq!(
+        gateway.http().send(&format!("POST /v1/subscriptions{path}/replay"), &Value::Null).status,
+        400
+    );
+    let listed = gateway.http().fetch("/v1/subscriptions?topic=t").json();
     assert_eq!(listed["subscriptions"][0]["id"], created["id"]);
-    assert_eq!(call(&gateway, "GET", "?topic=other", &Value::Null).json()["subscriptions"], json!([]));
-    assert_eq!(call(&gateway, "DELETE", &path, &Value::Null).status, 204);
+    assert_eq!(gateway.http().fetch("/v1/subscriptions?topic=other").json()["subscriptions"], json!([]));
+    assert_eq!(gateway.http().send(&format!("DELETE /v1/subscriptions{path}"), &Value::Null).status, 204);
     for (method, at) in [("GET", path.clone()), ("DELETE", path.clone()), ("POST", format!("{path}/enable"))]
     {
-        assert_eq!(call(&gateway, method, &at, &Value::Null).status, 404);
+        assert_eq!(gateway.http().send(&format!("{method} /v1/subscriptions{at}"), &Value::Null).status, 404);
     }
     let gateway = gateway.kill_and_restart();
-    assert_eq!(call(&gateway, "GET", "", &Value::Null).json()["subscriptions"], json!([]));
-    let rejected = call(&gateway, "POST", &path, &Value::Null);
+    assert_eq!(gateway.http().fetch("/v1/subscriptions").json()["subscriptions"], json!([]));
+    let rejected = gateway.http().send(&format!("POST /v1/subscriptions{path}"), &Value::Null);
     assert_eq!((rejected.status, rejected.header("allow")), (405, Some("GET, PUT, PATCH, DELETE, OPTIONS")));
-    assert_eq!(call(&gateway, "OPTIONS", "", &Value::Null).header("allow"), Some("GET, POST, OPTIONS"));
+    assert_eq!(
+        gateway.http().send("OPTIONS /v1/subscriptions", &Value::Null).header("allow"),
+        Some("GET, POST, OPTIONS")
+    );
 }
 
 #[test]
@@ -459,7 +496,7 @@ fn exactly_one_concurrent_delete_succeeds() {
     let receiver = Receiver::start();
     for n in 0..8 {
         let path = subscription_path(&subscribe(&gateway, &receiver, &format!("t{n}"), &json!({})));
-        let delete = || call(&gateway, "DELETE", &path, &Value::Null).status;
+        let delete = || gateway.http().send(&format!("DELETE /v1/subscriptions{path}"), &Value::Null).status;
         let statuses: Vec<u16> = std::thread::scope(|scope| {
             let all: Vec<_> = (0..4).map(|_| scope.spawn(delete)).collect();
             all.into_iter().map(|thread| thread.join().expect("a response")).collect()
@@ -467,7 +504,7 @@ fn exactly_one_concurrent_delete_succeeds() {
         assert_eq!(statuses.iter().filter(|status| **status == 204).count(), 1, "{statuses:?}");
         assert!(statuses.iter().all(|status| [204, 404, 409].contains(status)), "{statuses:?}");
     }
-    assert_eq!(call(&gateway, "GET", "", &Value::Null).json()["subscriptions"], json!([]));
+    assert_eq!(gateway.http().fetch("/v1/subscriptions").json()["subscriptions"], json!([]));
 }
 
 #[test]
@@ -478,10 +515,13 @@ fn rotated_secret_signs_alongside_the_new_one() {
     let created = subscribe(&gateway, &receiver, "t", &json!({"secret": secret}));
     assert_eq!(created.get("secret"), None, "a supplied secret is not echoed");
     let key = "whsk_AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=";
-    let changed = call(&gateway, "PATCH", &subscription_path(&created), &json!({"secret": key})).json();
+    let changed = gateway
+        .http()
+        .send(&format!("PATCH /v1/subscriptions{}", subscription_path(&created)), &json!({"secret": key}))
+        .json();
     assert_eq!(changed["secrets"], 2);
     assert!(changed["publicKey"].as_str().expect("a key").starts_with("whpk_"), "{changed}");
-    publish(&gateway, "t", "x");
+    gateway.http().publish("t", &event_with(json!({"id": "x"})));
     let post = receiver.post();
     let entries: Vec<&str> = post.header("webhook-signature").split(' ').collect();
     assert!(
@@ -506,7 +546,7 @@ fn loopback_and_malformed_sinks_are_rejected_by_default() {
         "not a URL",
     ] {
         let sink = &format!("{prefix}:{port}/");
-        let response = call(&gateway, "POST", "", &body(sink));
+        let response = gateway.http().send("POST /v1/subscriptions", &body(sink));
         assert_eq!(
             (response.status, &response.json()["errors"][0]["pointer"]),
             (400, &json!("/sink")),
@@ -514,7 +554,8 @@ fn loopback_and_malformed_sinks_are_rejected_by_default() {
         );
     }
     // A host name is checked when it is resolved.
-    let response = call(&gateway, "POST", "", &body(&format!("https://localhost:{port}/")));
+    let response =
+        gateway.http().send("POST /v1/subscriptions", &body(&format!("https://localhost:{port}/")));
     assert_eq!(response.status, 422);
     assert!(response.text().contains("is not allowed: it is loopback"), "{}", response.text());
     assert!(receiver.requests().is_empty(), "the receiver was contacted");
@@ -544,11 +585,11 @@ fn subscriptions_are_private_and_require_permissions() {
     let as_user = |token: &str, method: &str, path: &str, body: &Value| {
         let text = if body.is_null() { String::new() } else { body.to_string() };
         let path = format!("/v1/subscriptions{path}");
-        request(&gateway.address("http"), method, &path, &[("Authorization", token)], text.as_bytes())
+        gateway.http().header("Authorization", token).send_bytes(&format!("{method} {path}"), text.as_bytes())
     };
     let (ann, bob, root) = ("Basic YW5uOmE=", "Basic Ym9iOmI=", "Basic cm9vdDpy");
     let body = |topic: &str| json!({"config": {"topic": topic}, "sink": receiver.url()});
-    assert_eq!(call(&gateway, "GET", "", &Value::Null).status, 401);
+    assert_eq!(gateway.http().fetch("/v1/subscriptions").status, 401);
     assert_eq!(as_user(ann, "POST", "", &body("secret")).status, 403);
     let mut dead = body("t");
     dead["deadLetterTopic"] = json!("dead");
@@ -575,9 +616,15 @@ fn clients_cannot_forge_or_delete_stored_subscriptions() {
     assert_eq!(messagex.fails("PUBLISH", json!({"queueName": queue, "body": {"id": "forged"}})), "FORBIDDEN");
     assert_eq!(messagex.fails("QUEUE_DELETE", json!({"name": queue})), "FORBIDDEN");
     let gateway = gateway.kill_and_restart();
-    publish(&gateway, "t", "after");
+    gateway.http().publish("t", &event_with(json!({"id": "after"})));
     assert_eq!(receiver.post().json()["id"], "after");
-    assert_eq!(call(&gateway, "DELETE", &subscription_path(&created), &Value::Null).status, 204);
+    assert_eq!(
+        gateway
+            .http()
+            .send(&format!("DELETE /v1/subscriptions{}", subscription_path(&created)), &Value::Null)
+            .status,
+        204
+    );
 }
 
 #[test]
@@ -588,8 +635,8 @@ fn subscription_count_is_limited() {
     // With `handshake_required = false`, a subscription may skip the handshake.
     subscribe(&gateway, &receiver, "t", &json!({"handshake": false}));
     let body = json!({"config": {"topic": "t"}, "sink": receiver.url(), "handshake": false});
-    let response = call(&gateway, "POST", "", &body);
+    let response = gateway.http().send("POST /v1/subscriptions", &body);
     assert_eq!((response.status, &response.json()["code"]), (429, &json!("limit")));
-    publish(&gateway, "t", "x");
+    gateway.http().publish("t", &event_with(json!({"id": "x"})));
     assert_eq!(receiver.post().json()["id"], "x");
 }

@@ -28,8 +28,8 @@ pub(super) struct Backend {
 impl Backend {
     /// Creates the consumers. None of them takes a message before [`Self::fetch_late`].
     pub(super) fn create(server: &Server) -> Self {
-        server.call("POST /admin/v1/topics", &json!({"name": MODERATED}));
-        server.call(&format!("GET /v1/topics/{MODERATED}/events?group=archive"), &Value::Null);
+        server.gateway().admin().token("root").post("/topics", json!({"name": MODERATED}));
+        server.gateway().http().token("root").get(&format!("/v1/topics/{MODERATED}/events?group=archive"));
 
         let mut client = MessageX::connect(&server.address("messagex"));
         client.ok("AUTH", json!({"token": "root"}));
@@ -42,9 +42,9 @@ impl Backend {
         let webhooks = [("webhook", MODERATED), ("pattern webhook", "rooms.*")].map(|(name, topic)| {
             let receiver = Receiver::start();
             let definition = json!({"config": {"topic": topic}, "sink": receiver.url(), "maxInflight": 1});
-            let created = server.call("POST /v1/subscriptions", &definition);
+            let created = server.gateway().http().token("root").ok("POST /v1/subscriptions", &definition);
             let path = format!("/v1/subscriptions/{}", created["id"].as_str().expect("an id"));
-            server.call(&format!("POST {path}/pause"), &Value::Null);
+            server.gateway().http().token("root").post(&format!("{path}/pause"), Value::Null);
             Webhook { name, path, receiver }
         });
         Self { webhooks }
@@ -54,20 +54,29 @@ impl Backend {
     pub(super) fn fetch_late(&self, server: &Server) -> Vec<(&'static str, BTreeSet<String>)> {
         let published = Instant::now();
         wait_until("the lifetimes to end", || (published.elapsed() > LIFETIME_MAX * 11 / 10).then_some(()));
-        server.call(&format!("POST /v1/topics/{MODERATED}/events"), &json!(LAST));
+        server.gateway().http().token("root").post(&format!("/v1/topics/{MODERATED}/events"), json!(LAST));
 
         let poll = |path: &str| {
             let route = format!("GET {path}ack=auto&max=100&wait=20");
-            until_last(|| server.call(&route, &Value::Null).as_array().expect("events").clone())
+            until_last(|| {
+                server
+                    .gateway()
+                    .http()
+                    .token("root")
+                    .ok(&route, &Value::Null)
+                    .as_array()
+                    .expect("events")
+                    .clone()
+            })
         };
         let mut received = vec![
             ("consumer group", poll(&format!("/v1/topics/{MODERATED}/events?group=archive&"))),
             ("queue", poll("/v1/queues/archive/events?")),
         ];
         for Webhook { name, path, receiver } in &self.webhooks {
-            server.call(&format!("POST {path}/enable"), &Value::Null);
+            server.gateway().http().token("root").post(&format!("{path}/enable"), Value::Null);
             received.push((name, until_last(|| vec![receiver.post().json()])));
-            server.call(&format!("POST {path}/pause"), &Value::Null);
+            server.gateway().http().token("root").post(&format!("{path}/pause"), Value::Null);
         }
         received
     }

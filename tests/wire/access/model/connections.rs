@@ -125,10 +125,8 @@ impl Http {
 impl Connection for Http {
     fn publish(&mut self, topic: Topic, text: &str, lifetime: Lifetime) -> Outcome {
         let path = format!("/v1/topics/{topic}/events?vhost={}", self.vhost);
-        let mut headers = self.headers();
-        headers.push(("Content-Type", "application/cloudevents+json"));
-        let body = event(text, lifetime).to_string();
-        http_outcome(http::request(&self.address, "POST", &path, &headers, body.as_bytes()).status)
+        let client = http::Client::new(&self.address).headers(&self.headers());
+        http_outcome(client.post_event(&path, &event(text, lifetime)).status)
     }
 
     fn subscribe(&mut self, topic: Topic) -> Outcome {

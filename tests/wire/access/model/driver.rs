@@ -188,7 +188,7 @@ impl Driver {
             }
             if marked.insert((target.vhost, target.topic)) {
                 let route = format!("POST /v1/topics/{}/events?vhost={}", target.topic, target.vhost);
-                self.server.call(&route, &json!(marker));
+                self.server.gateway().http().token("root").ok(&route, &json!(marker));
             }
             let is_open = std::iter::from_fn(|| connection.receive()).any(|text| text.contains(&marker));
             self.compare(if is_open { Fate::Open } else { Fate::Closed }, fate);

@@ -36,7 +36,14 @@ pub(super) fn action_groups(login: &Login) -> Vec<Vec<Action>> {
 pub(super) fn attempt(server: &Server, login: &Login, action: Action) -> Outcome {
     let credentials = server.credentials(login);
     let request = |route: &str, body: Value| {
-        http_outcome(server.send(authorization(&credentials).as_deref(), route, &body).status)
+        http_outcome(
+            server
+                .gateway()
+                .http()
+                .authorization(authorization(&credentials).as_deref().unwrap_or_default())
+                .send(route, &body)
+                .status,
+        )
     };
     match action {
         Action::Publish(Target { protocol, vhost, topic }) => {
@@ -50,7 +57,7 @@ pub(super) fn attempt(server: &Server, login: &Login, action: Action) -> Outcome
         Action::WhoAmI => request("GET /admin/v1/whoami", Value::Null),
         Action::CreateToken => {
             request("POST /admin/v1/tokens", json!({"name": "probe", "tags": ["administrator"]}))?;
-            server.call("DELETE /admin/v1/tokens/probe", &Value::Null);
+            server.gateway().admin().token("root").delete("/tokens/probe");
             Ok(())
         }
     }
@@ -91,7 +98,7 @@ pub(super) fn fill_sessions(server: &Server, untrusted: &Login, device: &Login) 
     let count = (0..SESSIONS_MAX).take_while(|number| store(untrusted, format!("filler-{number}"))).count();
     let has_room = store(device, "device".to_owned());
     for client_id in stored {
-        server.call(&format!("DELETE /admin/v1/sessions?protocol=mqtt&id={client_id}"), &Value::Null);
+        server.gateway().admin().token("root").delete(&format!("/sessions?protocol=mqtt&id={client_id}"));
     }
     (count, has_room)
 }

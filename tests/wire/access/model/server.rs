@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use harness::http::{self, Response};
 use harness::wait::WAIT_MAX;
 use harness::{Gateway, Options};
 use jsonwebtoken::{EncodingKey, Header, get_current_timestamp};
@@ -85,9 +84,17 @@ impl Server {
         };
         for vhost in VHOSTS {
             for topic in TOPICS {
-                server.call(&format!("POST /admin/v1/topics?vhost={vhost}"), &json!({"name": topic}));
+                server
+                    .gateway()
+                    .admin()
+                    .token("root")
+                    .post(&format!("/topics?vhost={vhost}"), json!({"name": topic}));
                 // The first poll creates the consumer group.
-                server.call(&format!("GET /v1/topics/{topic}/events?group=g&vhost={vhost}"), &Value::Null);
+                server
+                    .gateway()
+                    .http()
+                    .token("root")
+                    .get(&format!("/v1/topics/{topic}/events?group=g&vhost={vhost}"));
             }
         }
         server
@@ -97,7 +104,7 @@ impl Server {
         self.gateway().address(listener)
     }
 
-    fn gateway(&self) -> &Gateway {
+    pub(super) fn gateway(&self) -> &Gateway {
         self.gateway.as_ref().expect("a running server")
     }
 
@@ -123,22 +130,6 @@ impl Server {
                 }
             },
         }
-    }
-
-    /// Sends `METHOD /path` with a JSON body, unless that is null.
-    pub(super) fn send(&self, authorization: Option<&str>, route: &str, body: &Value) -> Response {
-        let (method, path) = route.split_once(' ').expect("a method and a path");
-        let mut headers = vec![("Content-Type", "application/json")];
-        headers.extend(authorization.map(|value| ("Authorization", value)));
-        let body = if body.is_null() { String::new() } else { body.to_string() };
-        http::request(&self.address("http"), method, path, &headers, body.as_bytes())
-    }
-
-    /// Sends a request as the administrator, and returns the body of its successful response.
-    pub(super) fn call(&self, route: &str, body: &Value) -> Value {
-        let response = self.send(Some("Bearer root"), route, body);
-        assert!(response.status < 300, "{route}: {} {}", response.status, response.text());
-        serde_json::from_slice(&response.body).unwrap_or_default()
     }
 
     /// Makes the change that has brought the model into the state `after`.
@@ -187,7 +178,7 @@ impl Server {
             _ => Value::Null,
         };
         let method = if matches!(step, Step::Delete(_)) { "DELETE" } else { "PUT" };
-        self.call(&format!("{method} {route}"), &changes);
+        self.gateway().http().token("root").ok(&format!("{method} {route}"), &changes);
     }
 
     fn change_stored_token(&mut self, step: &Step) {
@@ -198,13 +189,14 @@ impl Server {
                     "tags": tags(definition.is_administrator),
                     "permissions": permissions(definition),
                 });
-                (definition.secret, self.call("POST /admin/v1/tokens", &token))
+                (definition.secret, self.gateway().admin().token("root").ok("POST /tokens", &token))
             }
-            Step::Rotate(_, secret) => {
-                (*secret, self.call("POST /admin/v1/tokens/StoredToken/rotate", &Value::Null))
-            }
+            Step::Rotate(_, secret) => (
+                *secret,
+                self.gateway().admin().token("root").post("/tokens/StoredToken/rotate", Value::Null),
+            ),
             Step::Delete(_) => {
-                self.call("DELETE /admin/v1/tokens/StoredToken", &Value::Null);
+                self.gateway().admin().token("root").delete("/tokens/StoredToken");
                 return;
             }
             _ => panic!("the admin API cannot change the rights of a token"),
@@ -218,8 +210,11 @@ impl Server {
             Revoker::AdministratorIn(vhost) => ("Bearer root", format!("?vhost={vhost}")),
             Revoker::Moderator => ("Bearer moderator", String::new()),
         };
-        let response =
-            self.send(Some(caller), &format!("POST /v1/users/jwt:user{user}/revoke{query}"), &Value::Null);
+        let response = self
+            .gateway()
+            .http()
+            .authorization(caller)
+            .send(&format!("POST /v1/users/jwt:user{user}/revoke{query}"), &Value::Null);
         assert_eq!(response.status, 204, "{}", response.text());
     }
 

@@ -8,7 +8,7 @@ mod signing;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use framegate_adaptor_api::now_ms;
-use harness::http::{self, Response};
+use harness::http::Response;
 use harness::receiver::{Reaction, Receiver};
 use harness::{Gateway, Options};
 use jsonwebtoken::{Algorithm, EncodingKey};
@@ -53,25 +53,8 @@ fn token(changes: &Value) -> String {
     hmac_token(&json!({"alg": "HS256"}), changes, SECRET)
 }
 
-fn send(gateway: &Gateway, listener: &str, token: &str, route: &str) -> Response {
-    let (method, path) = route.split_once(' ').expect("a method and a path");
-    let bearer = format!("Bearer {token}");
-    let headers = [("Authorization", bearer.as_str()), ("Content-Type", "application/json")];
-    http::request(
-        &gateway.address(listener),
-        method,
-        path,
-        &headers,
-        if method == "POST" { b"1" } else { b"" },
-    )
-}
-
 fn whoami(gateway: &Gateway, token: &str) -> Response {
-    send(gateway, "http", token, "GET /admin/v1/whoami")
-}
-
-fn publish(gateway: &Gateway, token: &str, topic: &str) -> u16 {
-    send(gateway, "http", token, &format!("POST /v1/topics/{topic}/events")).status
+    gateway.admin().token(token).fetch("/whoami")
 }
 
 fn publish_keys(issuer: &Receiver, keys: &[Value]) {

@@ -58,7 +58,9 @@ impl Provider {
     }
 
     fn publish<const N: usize>(&self, changes: &Value, topics: [&str; N]) -> [u16; N] {
-        topics.map(|topic| publish(&self.gateway, &self.token(changes), topic))
+        topics.map(|topic| {
+            self.gateway.http().token(&self.token(changes)).publish_json(topic, &json!(1)).status
+        })
     }
 }
 
@@ -202,7 +204,7 @@ fn auth0_permissions_and_namespaced_claims_are_read() {
     let stream = Sse::open(&gateway.address("http"), &format!("topic=orders&access_token={token}"), &[]);
     assert_eq!(stream.status, 200);
     let name = harness::wait_until("the subscriber", || {
-        let presence = send(gateway, "http", &token, "GET /v1/topics/orders/presence").json();
+        let presence = gateway.http().token(&token).fetch("/v1/topics/orders/presence").json();
         presence["users"][0]["name"].as_str().map(str::to_owned)
     });
     assert_eq!(name, format!("Ann {}", "é".repeat(62)));

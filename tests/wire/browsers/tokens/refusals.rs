@@ -101,14 +101,14 @@ fn refusal_names_its_cause() {
         ("wrong".to_owned(), "invalid", "login refused"),
     ] {
         for route in ["POST /v1/topics/t/events", "GET /admin/v1/whoami", "GET /a2a/tasks"] {
-            let response = send(&gateway, "http", &token, route);
+            let response = gateway.http().token(&token).send(route, &json!(1));
             assert_eq!(
                 (response.status, &response.json()["reason"]),
                 (401, &json!(reason)),
                 "{route}: {detail}"
             );
         }
-        let response = send(&gateway, "http", &token, "POST /v1/topics/t/events");
+        let response = gateway.http().token(&token).send("POST /v1/topics/t/events", &json!(1));
         let (problem, challenge) = (response.json(), response.header("www-authenticate").unwrap());
         assert!(
             problem["code"] == "unauthenticated" && problem["detail"].as_str().unwrap().contains(detail),
@@ -120,7 +120,7 @@ fn refusal_names_its_cause() {
         let timeless = |error: &Value| seconds.replace(error["detail"].as_str().unwrap(), "N s").into_owned();
         assert_eq!((&error["reason"], timeless(&error), code), (&json!(reason), timeless(&problem), 4401));
     }
-    let anonymous = http::request(&gateway.address("http"), "GET", "/v1/sse?topic=t", &[], b"");
+    let anonymous = gateway.http().fetch("/v1/sse?topic=t");
     assert_eq!((anonymous.status, &anonymous.json()["reason"]), (401, &json!("missing")));
 }
 
@@ -131,7 +131,7 @@ fn every_protocol_reports_an_expired_token() {
     let challenge =
         r#"Bearer realm="framegate", error="invalid_token", error_description="the token has expired""#;
     for (listener, route) in ROUTES {
-        let response = send(&fixture.gateway, listener, &expired, route);
+        let response = fixture.gateway.http_on(listener).token(&expired).send(route, &json!(1));
         assert_eq!((response.status, response.header("www-authenticate")), (401, Some(challenge)), "{route}");
         assert!(response.text().contains("the token has expired"), "{route}: {}", response.text());
     }
@@ -164,7 +164,7 @@ fn key_set_that_is_unavailable_gives_a_retryable_error_and_an_empty_one_withdraw
         all_listeners(&hmac_config(&format!("jwks_url = '{}'\njwks_refresh_ms = 1000", issuer.url())));
     let gateway = &fixture.gateway;
     for (listener, route) in ROUTES {
-        let response = send(gateway, listener, &valid, route);
+        let response = gateway.http_on(listener).token(&valid).send(route, &json!(1));
         let headers = ["retry-after", "www-authenticate"].map(|name| response.header(name).is_some());
         assert_eq!((response.status, headers), (503, [true, false]), "{route}: {}", response.text());
     }
@@ -208,7 +208,7 @@ fn failed_logins_of_all_listeners_share_one_log_limit() {
     let (expired, started) = (token(&json!({"exp": 1})), Instant::now());
     for _ in 0..100 {
         assert_eq!(whoami(&gateway, &expired).status, 401);
-        assert_eq!(send(&gateway, "bunqueue-http", "wrong", "GET /queues/summary").status, 401);
+        assert_eq!(gateway.http_on("bunqueue-http").token("wrong").fetch("/queues/summary").status, 401);
         MessageX::connect(&gateway.address("messagex")).fails("AUTH", json!({"token": expired}));
     }
     let log = wait_until("a count of the omitted lines", || {

@@ -45,7 +45,7 @@ fn scope_with_a_hash_delivers_on_every_protocol() {
     let mut messagex = log_in(&gateway, &reader, "/").unwrap();
     assert_eq!(messagex.fails("CONSUME", json!({"queueName": "users.ann"})), "QUEUE_NOT_FOUND");
     assert_eq!(messagex.fails("CONSUME", json!({"queueName": "users.bob"})), "FORBIDDEN");
-    assert_eq!(publish(&gateway, &writer, "users.ann"), 202);
+    assert_eq!(gateway.http().token(&writer).publish_json("users.ann", &json!(1)).status, 202);
     messagex.consume("users.ann", 10);
 
     let mut stream = open_stream(&gateway, &reader, "users.#");
@@ -64,7 +64,7 @@ fn scope_with_a_hash_delivers_on_every_protocol() {
 
     // In a scope, `*` also matches dots.
     for topic in ["users.bob", "users.anna", "users.ann.a.b", "users.ann"] {
-        assert_eq!(publish(&gateway, &writer, topic), 202, "{topic}");
+        assert_eq!(gateway.http().token(&writer).publish_json(topic, &json!(1)).status, 202, "{topic}");
     }
     let mut events = std::iter::repeat_with(|| stream.next_event()).filter(|event| event.name != "framegate");
     for topic in ["users.ann.a.b\"", "users.ann\""] {
@@ -108,7 +108,7 @@ fn subscription_that_can_never_deliver_is_refused() {
 #[test]
 fn rabbitmq_scopes_select_vhosts_and_names() {
     let gateway = start(&format!("vhosts = ['/', 'prod-eu', 'prod-us', 'test']\n{}", hmac_config(RABBITMQ)));
-    assert_eq!(publish(&gateway, &prefixed("write:*/*"), "orders"), 202);
+    assert_eq!(gateway.http().token(&prefixed("write:*/*")).publish_json("orders", &json!(1)).status, 202);
     for (scopes, vhost, queue, expected) in [
         ("configure:*/*", "test", "q", true),
         ("read:*/* write:*/*", "test", "q", false),
@@ -166,7 +166,14 @@ fn rabbitmq_scopes_restrict_routing_keys() {
     let bind = |key| json!({"queueName": "q", "exchangeName": "amq.topic", "routingKey": key});
     assert_eq!(["orders.#", "#"].map(|key| is_allowed(&mut client, "QUEUE_BIND", bind(key))), [true, false]);
     assert_eq!(["orders.eu", "users"].map(|topic| open_stream(gateway, &token, topic).status), [200, 403]);
-    assert_eq!(["orders.eu", "users"].map(|topic| publish(gateway, &token, topic)), [202, 403]);
+    assert_eq!(
+        ["orders.eu", "users"].map(|topic| gateway
+            .http()
+            .token(&token)
+            .publish_json(topic, &json!(1))
+            .status),
+        [202, 403]
+    );
 
     for (before, after, expected) in [
         ("read:*/logs/a.b", "read:*/lo*/a.* write:*/*", true),
@@ -187,13 +194,20 @@ fn rabbitmq_scopes_restrict_routing_keys() {
 fn scopes_that_grant_nothing_are_reported_at_a_limited_rate() {
     let gateway = start(&hmac_config(""));
     let started = std::time::Instant::now();
-    assert_eq!(publish(&gateway, &scoped("openid write:messages https://example.org/mail.read"), "t"), 403);
+    assert_eq!(
+        gateway
+            .http()
+            .token(&scoped("openid write:messages https://example.org/mail.read"))
+            .publish_json("t", &json!(1))
+            .status,
+        403
+    );
     let suspects = ["write:*/*", "rabbitmq.write:*/*", "write:topics:t", "produce:topic:t", "WRITE:topic:t"];
     for scope in suspects {
-        assert_eq!(publish(&gateway, &scoped(scope), "t"), 403, "{scope}");
+        assert_eq!(gateway.http().token(&scoped(scope)).publish_json("t", &json!(1)).status, 403, "{scope}");
     }
     for n in 0..50 {
-        publish(&gateway, &scoped(&format!("read:topics:{n}")), "t");
+        gateway.http().token(&scoped(&format!("read:topics:{n}"))).publish_json("t", &json!(1)).status;
     }
     let log = wait_until("the warnings", || Some(gateway.log()).filter(|log| log.contains("read:topics:0")));
     let warnings: Vec<_> = log.lines().filter(|line| line.contains("JWT scope ignored")).collect();
@@ -201,7 +215,14 @@ fn scopes_that_grant_nothing_are_reported_at_a_limited_rate() {
     assert!(warnings[0].contains("needs auth.jwt.rabbitmq_scopes = true"), "{warnings:#?}");
     assert!(warnings.len() as u64 <= 11 + started.elapsed().as_secs() / 10, "{warnings:#?}");
 
-    assert_eq!(publish(&start(&hmac_config("rabbitmq_scopes = true")), &scoped("write:*/*"), "t"), 202);
+    assert_eq!(
+        start(&hmac_config("rabbitmq_scopes = true"))
+            .http()
+            .token(&scoped("write:*/*"))
+            .publish_json("t", &json!(1))
+            .status,
+        202
+    );
 }
 
 #[test]
@@ -211,5 +232,8 @@ fn token_may_be_filled_with_long_wildcard_scopes() {
     let scopes: Vec<_> = (0..100).map(|n| format!("write:topic:{}.#", room(n))).collect();
     let token = scoped(&scopes.join(" "));
     let topics = [room(0), room(99) + ".chat", room(99) + "0", room(100)];
-    assert_eq!(topics.map(|topic| publish(&gateway, &token, &topic)), [202, 202, 403, 403]);
+    assert_eq!(
+        topics.map(|topic| gateway.http().token(&token).publish_json(&topic, &json!(1)).status),
+        [202, 202, 403, 403]
+    );
 }

@@ -36,7 +36,10 @@ fn signed_tokens_log_in_with_the_settings_of_the_configuration_or_of_flags() {
     let flags =
         "--scope write:topic:a --scope fg.write:topic:b --expires 5m --name Ann --claim n=[1] --claim t=x=y";
     let token = jwt_sign(&gateway, &format!("{configured} {flags}")).unwrap();
-    assert_eq!(["a", "b", "c"].map(|topic| publish(&gateway, &token, topic)), [202, 202, 403]);
+    assert_eq!(
+        ["a", "b", "c"].map(|topic| gateway.http().token(&token).publish_json(topic, &json!(1)).status),
+        [202, 202, 403]
+    );
     let payload = URL_SAFE_NO_PAD.decode(token.split('.').nth(1).unwrap()).unwrap();
     let claims: Value = serde_json::from_slice(&payload).unwrap();
     assert_eq!(json!([claims["name"], claims["n"], claims["t"]]), json!(["Ann", [1], "x=y"]));

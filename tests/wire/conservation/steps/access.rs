@@ -79,7 +79,7 @@ pub(super) fn create(world: &mut World) {
     for (publisher, kind) in queue_creators().filter(|&(_, kind)| kind == Kind::Queue) {
         let (queue, id) = (world.unused(kind, "shop"), world.next_id());
         let outcome = (publisher.send)(world.server.login(NO_CONFIGURE_USER), &queue, id);
-        let created = world.server.try_admin(&format!("GET /queues/{}", queue.name), &Value::Null);
+        let created = world.server.admin().try_ok(&format!("GET /queues/{}", queue.name), &Value::Null);
         assert!(outcome.is_err() && created.is_err(), "{} created {queue} without configure", publisher.name);
         world.totals.add("refused", publisher.name, 1);
 

@@ -75,6 +75,6 @@ pub(super) fn queue_beside_stream(world: &mut World) {
         }
     }
     world.retire(&stream);
-    let queue = world.server.try_admin(&format!("GET /queues/{}", stream.name), &Value::Null);
+    let queue = world.server.admin().try_ok(&format!("GET /queues/{}", stream.name), &Value::Null);
     assert!(queue.is_err(), "a queue was created beside {stream}: {queue:?}");
 }

@@ -49,7 +49,9 @@ pub(super) fn follow(world: &mut World) {
     let path = format!("/v1/sse/refresh?stream={}", stream.header("framegate-stream").expect("a stream id"));
     let renewed = format!("Bearer {}", jwt("ann", "subscribe:topic:page.#", 7200.0));
     let address = world.server.gateway().address("http");
-    let response = http::request(&address, "POST", &path, &[("Authorization", &renewed)], b"");
+    let response = http::Client::new(&address)
+        .header("Authorization", &renewed)
+        .send_bytes(&format!("POST {path}"), b"");
     assert_eq!(response.status, 204, "{}", response.text());
     assert_eq!(read(&mut stream, 1, &mut cursor), [unread.remove(0)]);
 
@@ -71,13 +73,13 @@ pub(super) fn follow(world: &mut World) {
 /// A confirmed retained message outlives its topic and a kill, and is a new page's first value.
 pub(super) fn keep_retained(world: &mut World) {
     let prefix = format!("page.retained{}", world.next_id().0);
-    world.server.admin("POST /retained", json!({"key": format!("{prefix}.plug"), "data": "ON"}));
-    world.server.admin(&format!("DELETE /topics/{prefix}.plug"), Value::Null);
+    world.server.admin().post("/retained", json!({"key": format!("{prefix}.plug"), "data": "ON"}));
+    world.server.admin().delete(&format!("/topics/{prefix}.plug"));
     restarts::kill(world);
     let (query, bearer) = (format!("topic={prefix}.*&from=last_per_topic"), format!("Bearer {ROOT}"));
     let mut page = Sse::open(&world.server.gateway().address("http"), &query, &[("Authorization", &bearer)]);
     assert_eq!(page.next_event().json()["data"], "ON");
-    world.server.admin(&format!("DELETE /retained?topic={prefix}.plug"), Value::Null);
+    world.server.admin().delete(&format!("/retained?topic={prefix}.plug"));
 }
 
 /// A queue receives each presence event of a visit once and in order, through a kill. The topic receives none.
@@ -85,8 +87,8 @@ pub(super) fn report_presence(world: &mut World) {
     let (topic, queue) = (world.unused(Kind::Topic, "page"), format!("visits.{}", world.next_id().0));
     world.create_by_publishing(&topic);
     let key = format!("$presence.{}", topic.name);
-    world.server.admin("POST /queues", json!({"name": queue}));
-    world.server.admin("POST /bindings", json!({"exchange": "amq.topic", "queue": queue, "key": key}));
+    world.server.admin().post("/queues", json!({"name": queue}));
+    world.server.admin().post("/bindings", json!({"exchange": "amq.topic", "queue": queue, "key": key}));
 
     let bearer = format!("Bearer {}", jwt("ann", "subscribe:topic:page.*", 3600.0));
     let address = world.server.gateway().address("http");
@@ -112,14 +114,14 @@ pub(super) fn report_presence(world: &mut World) {
         (stored.len() >= seen.len()).then_some(())
     });
     assert_eq!(stored, seen);
-    world.server.admin(&format!("DELETE /queues/{queue}"), Value::Null);
+    world.server.admin().delete(&format!("/queues/{queue}"));
     world.retire(&topic);
 }
 
 /// A message that a revoked user has not acknowledged stays in its queue, and the token is refused after a kill.
 pub(super) fn revoke(world: &mut World) {
     let queue = world.unused(Kind::Queue, "revoked");
-    world.server.admin("POST /queues", json!({"name": queue.name}));
+    world.server.admin().post("/queues", json!({"name": queue.name}));
     world.ledger.create(&queue);
     let id = world.publish(&queue);
     let bearer = format!("Bearer {}", jwt(&queue.name, "read:queue:revoked.*", 3600.0));
@@ -132,7 +134,13 @@ pub(super) fn revoke(world: &mut World) {
 
     let (path, root) = (format!("/v1/users/jwt:{}/revoke", queue.name), format!("Bearer {ROOT}"));
     let address = world.server.gateway().address("http");
-    assert_eq!(http::request(&address, "POST", &path, &[("Authorization", &root)], b"").status, 204);
+    assert_eq!(
+        http::Client::new(&address)
+            .header("Authorization", &root)
+            .send_bytes(&format!("POST {path}"), b"")
+            .status,
+        204
+    );
     while let Ok(Some(event)) = stream.try_next() {
         assert_eq!(event.name, "framegate");
     }

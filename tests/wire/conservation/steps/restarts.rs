@@ -37,9 +37,9 @@ pub(super) fn import(world: &mut World) {
     let queue = world.unused(Kind::Queue, "imported");
     let definitions = json!({"queues": [{"vhost": "/", "name": queue.name}]});
     if world.rng.random() {
-        world.server.admin("POST /definitions", definitions);
+        world.server.admin().ok("POST /definitions", &definitions);
     } else {
-        world.server.rabbitmq("POST /api/definitions", definitions);
+        world.server.login(ROOT).http("amqp-http").ok("POST /api/definitions", &definitions);
     }
     world.ledger.create(&queue);
     world.publish(&queue);

@@ -49,15 +49,19 @@ fn set_limit(world: &mut World, queue: &Place, limit: Limit) {
     }
     let policy = policy(queue, 0, definition);
     if world.rng.random() {
-        world.server.admin(&format!("PUT /policies/{}", queue.name), policy);
+        world.server.admin().ok(&format!("PUT /policies/{}", queue.name), &policy);
     } else {
-        world.server.rabbitmq(&format!("PUT /api/policies/%2F/{}", queue.name), policy);
+        world
+            .server
+            .login(ROOT)
+            .http("amqp-http")
+            .ok(&format!("PUT /api/policies/%2F/{}", queue.name), &policy);
     }
     world.ledger.set_limit(queue, limit);
 }
 
 fn lift_limit(world: &mut World, queue: &Place) {
-    world.server.admin(&format!("DELETE /policies/{}", queue.name), Value::Null);
+    world.server.admin().delete(&format!("/policies/{}", queue.name));
     world.ledger.lift_limit(queue);
 }
 
@@ -79,7 +83,7 @@ pub(super) fn unsupported_policy(world: &mut World) {
     world.declare(&queue, json!({}));
     let mut mixed = policy(&queue, 9, json!({"max-length": 1, "delivery-limit": 5}));
     mixed["apply-to"] = "queues".into();
-    world.server.rabbitmq("PUT /api/policies/%2F/mixed", mixed);
+    world.server.login(ROOT).http("amqp-http").ok("PUT /api/policies/%2F/mixed", &mixed);
     for _ in 0..3 {
         world.publish(&queue);
     }
@@ -87,7 +91,7 @@ pub(super) fn unsupported_policy(world: &mut World) {
     set_limit(world, &queue, Limit { length: 2, dead_letters: Some(Place::new(Kind::Queue, DEAD_LETTERS)) });
     world.publish(&queue);
     world.audit_all();
-    world.server.rabbitmq("DELETE /api/policies/%2F/mixed", Value::Null);
+    world.server.login(ROOT).http("amqp-http").delete("/api/policies/%2F/mixed");
     lift_limit(world, &queue);
     world.retire(&queue);
 }
@@ -128,11 +132,11 @@ pub(super) fn relay(world: &mut World) {
     for (source, target, remote) in [(&from, &via, "to_url"), (&via, &to, "from_url")] {
         let [from, to] = [source, target].map(|queue| format!("queue:{}", queue.name));
         let route = json!({"name": "relay", "from": from, "to": to, remote: url, "until_empty": true});
-        world.server.admin("POST /routes", route);
+        world.server.admin().ok("POST /routes", &route);
         wait_until("the relay to finish", || {
-            (world.server.admin("GET /routes/relay", Value::Null)["state"] == "finished").then_some(())
+            (world.server.admin().get("/routes/relay")["state"] == "finished").then_some(())
         });
-        world.server.admin("DELETE /routes/relay", Value::Null);
+        world.server.admin().delete("/routes/relay");
         world.ledger.transfer(source, target, 4);
         world.audit(target);
     }
@@ -166,13 +170,13 @@ pub(super) fn schema(world: &mut World) {
     world.declare(&to, json!({}));
     world.declare(&routed, json!({}));
     world.declare(&expiring, dead_lettering_to(&to, json!({"message_ttl_ms": 1})));
-    world.server.admin("PUT /schemas/nothing", json!({"pattern": "#", "schema": false}));
+    world.server.admin().put("/schemas/nothing", json!({"pattern": "#", "schema": false}));
     for publisher in PUBLISHERS {
         let place = world.place(|_, place| publisher.reaches.contains(&place.kind));
         assert!(world.try_publish(ROOT, publisher, &place).is_err(), "{} to {place}", publisher.name);
     }
 
-    world.server.admin("PUT /schemas/nothing", json!({"pattern": to.name, "schema": false}));
+    world.server.admin().put("/schemas/nothing", json!({"pattern": to.name, "schema": false}));
     world.link(&routed, &to, Via::Route);
     world.publish(&routed);
     world.unlink(&routed, &to, Via::Route);
@@ -181,5 +185,5 @@ pub(super) fn schema(world: &mut World) {
     for queue in [&to, &expiring, &routed] {
         world.retire(queue);
     }
-    world.server.admin("DELETE /schemas/nothing", Value::Null);
+    world.server.admin().delete("/schemas/nothing");
 }

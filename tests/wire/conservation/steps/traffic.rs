@@ -31,7 +31,7 @@ pub(super) fn publish_ephemeral(world: &mut World) {
         .collect();
     // The broker can learn of a disconnect after the socket has closed.
     harness::wait_until("the MQTT session to be offline", || {
-        (world.server.admin("GET /sessions/totals", Value::Null)["connected"] == 0).then_some(())
+        (world.server.admin().get("/sessions/totals")["connected"] == 0).then_some(())
     });
     let ephemeral = world.next_id();
     world.server.login(ROOT).http("http").ok(&route, &event(ephemeral));
@@ -144,13 +144,13 @@ pub(super) fn repeat_refused_event(world: &mut World) {
 pub(super) fn repeat_in_new_vhost(world: &mut World) {
     let (id, client) = (world.next_id(), world.server.login(ROOT).http("http"));
     for _ in 0..2 {
-        world.server.admin("PUT /vhosts/staging", json!({}));
+        world.server.admin().put("/vhosts/staging", json!({}));
         client.ok("POST /v1/topics/t/events?vhost=staging", &event(id));
         world.totals.add("confirmed", "cloudevents/http", 1);
         let history = client.ok("GET /v1/topics/t/history?vhost=staging", &Value::Null);
         let events = history.as_array().expect("a batch").iter();
         let stored: Vec<_> = events.map(|event| Id::of_delivery(&event.to_string())).collect();
         assert_eq!(stored, [id], "the events of the new vhost");
-        world.server.admin("DELETE /vhosts/staging", Value::Null);
+        world.server.admin().delete("/vhosts/staging");
     }
 }

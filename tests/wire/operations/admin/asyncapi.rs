@@ -16,17 +16,17 @@ fn asyncapi_lists_a_bounded_number_of_the_topics_and_schemas_that_the_caller_may
     let schema = json!({"items": {"$ref": "#/$defs/id"}, "$defs": {"id": {"type": "integer"}}});
     for name in ["orders", "prices", "secret"] {
         let body = json!({"pattern": format!("{name}.*"), "apply_to": "topics", "schema": schema});
-        admin.ok(&format!("PUT /schemas/{name}"), body);
-        admin.ok("POST /topics", json!({"name": format!("{name}.eu")}));
+        admin.put(&format!("/schemas/{name}"), body);
+        admin.post("/topics", json!({"name": format!("{name}.eu")}));
     }
     let permissions =
         json!([{"vhost": "/", "configure": ".*", "write": "^(orders|room).*", "read": "^prices.eu$"}]);
-    let token = admin.ok("POST /tokens", json!({"name": "shop", "permissions": permissions}));
+    let token = admin.post("/tokens", json!({"name": "shop", "permissions": permissions}));
     let bearer = format!("Bearer {}", token["token"].as_str().expect("a secret"));
     let headers =
         [("Authorization", bearer.as_str()), ("Content-Type", "application/cloudevents-batch+json")];
     let address = gateway.address("http");
-    let describe = || http::request(&address, "GET", "/v1/asyncapi.json", &headers[..1], b"").json();
+    let describe = || http::Client::new(&address).headers(&headers[..1]).fetch("/v1/asyncapi.json").json();
 
     let document = describe();
     check_references(&document);
@@ -42,7 +42,8 @@ fn asyncapi_lists_a_bounded_number_of_the_topics_and_schemas_that_the_caller_may
     for batch in 0..10 {
         let event = |room| json!({"type": "opened", "subject": format!("room.{batch}.{room}")});
         let events = (0..100).map(event).collect::<Value>().to_string();
-        let response = http::request(&address, "POST", "/v1/events", &headers, events.as_bytes());
+        let response =
+            http::Client::new(&address).headers(&headers).send_bytes("POST /v1/events", events.as_bytes());
         assert_eq!(response.status, 202, "{}", response.text());
     }
     let document = describe();

@@ -1,23 +1,23 @@
 //! Connections, consumers and consumer groups.
 
 use harness::peers::amqp::Amqp;
-use harness::sharding::{TWO_SHARDS, get};
+use harness::sharding::TWO_SHARDS;
 use harness::sse::Sse;
-use harness::{Gateway, Options, http, wait_until};
+use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
-use super::client::{Admin, column};
+use harness::client::column;
 
 #[test]
 fn stuck_consumer_is_found_and_closed() {
     let gateway = Gateway::start_with(Options::default().config(TWO_SHARDS));
-    let admin = Admin::new(&gateway);
+    let admin = gateway.admin();
     let mut client = Amqp::login(&gateway.address("amqp"), "billing");
     client.expect_method(harness::amqp_spec::CONNECTION_OPEN_OK);
     client.open(1);
     client.declare("q");
     client.consume("q", "stuck", 0);
-    admin.ok("POST /queues/q/publish?vhost=billing", json!({"data": "x"}));
+    admin.post("/queues/q/publish?vhost=billing", json!({"data": "x"}));
     client.delivery();
 
     let consumer = admin.get("/consumers?all_vhosts=true&queue=q")["consumers"][0].take();
@@ -31,7 +31,7 @@ fn stuck_consumer_is_found_and_closed() {
     let connection = admin.get(&format!("{path}?vhost=billing"));
     assert!(connection["peer"] == peer && connection["unacked"] == 1, "{connection}");
 
-    admin.ok(&format!("DELETE {path}?vhost=billing&reason=stuck"), Value::Null);
+    admin.delete(&format!("{path}?vhost=billing&reason=stuck"));
     while client.next_frame().is_some() {}
     wait_until("the requeue", || (admin.get("/queues/q?vhost=billing")["ready"] == 1).then_some(()));
     admin.fails("DELETE /connections/999999", Value::Null, 404, "connection 999999 does not exist");
@@ -41,9 +41,9 @@ fn stuck_consumer_is_found_and_closed() {
 #[test]
 fn event_stream_is_listed_and_closed_but_a_route_is_not_closed() {
     let gateway = Gateway::start();
-    let admin = Admin::new(&gateway);
+    let admin = gateway.admin();
     let mut stream = Sse::open(&gateway.address("http"), "topic=orders", &[]);
-    admin.ok("POST /routes", json!({"name": "copy", "from": "queue:a", "to": "queue:b"}));
+    admin.post("/routes", json!({"name": "copy", "from": "queue:a", "to": "queue:b"}));
     let find = |field: &str, value: &str| {
         let connections = admin.get("/connections")["connections"].take();
         connections.as_array().expect("a list").iter().find(|row| row[field] == value).cloned()
@@ -54,20 +54,17 @@ fn event_stream_is_listed_and_closed_but_a_route_is_not_closed() {
     assert_eq!(subscriber["subscriptions"], json!(["orders"]));
     let total = |filter: &str| admin.get(&format!("/connections?{filter}"))["total"].take();
     assert_eq!(["topic=orders", "topic=orders.eu", "clients_only=true"].map(total), [1, 0, 1]);
-    admin.ok(&format!("DELETE /connections/{}", subscriber["id"]), Value::Null);
+    admin.delete(&format!("/connections/{}", subscriber["id"]));
     while stream.try_next().expect("the stream ends").is_some() {}
 }
 
 #[test]
 fn group_shows_its_lag_and_is_repositioned_and_deleted() {
     let gateway = Gateway::start();
-    let admin = Admin::new(&gateway);
-    assert_eq!(get(&gateway, "/v1/topics/t/events?group=g&ack=auto").status, 200);
+    let admin = gateway.admin();
+    assert_eq!(gateway.http().fetch("/v1/topics/t/events?group=g&ack=auto").status, 200);
     for _ in 0..3 {
-        assert_eq!(
-            http::request(&gateway.address("http"), "POST", "/v1/topics/t/events", &[], b"x").status,
-            202
-        );
+        assert_eq!(gateway.http().publish_bytes("t", b"x").status, 202);
     }
     assert_eq!(column(&admin.get("/groups?topic=t")["groups"], "lag"), json!([3]));
     assert_eq!(admin.get("/groups?topic=other")["total"], 0);
@@ -80,10 +77,10 @@ fn group_shows_its_lag_and_is_repositioned_and_deleted() {
         (json!({"time_ms": 1}), 3),
         (json!({"to": "earliest"}), 3),
     ] {
-        assert_eq!(admin.ok("POST /topics/t/groups/g/seek", position)["lag"], lag);
+        assert_eq!(admin.post("/topics/t/groups/g/seek", position)["lag"], lag);
     }
     admin.fails("POST /topics/t/groups/g/seek", json!({"to": "lastest"}), 400, "invalid to \"lastest\"");
     admin.fails("POST /topics/t/groups/g/seek", json!({"to": "latest", "offset": 1}), 400, "exactly one");
-    admin.ok("DELETE /topics/t/groups/g", Value::Null);
+    admin.delete("/topics/t/groups/g");
     admin.fails("DELETE /topics/t/groups/g", Value::Null, 404, "'g' does not exist");
 }

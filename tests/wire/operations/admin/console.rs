@@ -12,7 +12,7 @@ use harness::websocket::Ws;
 use harness::{Gateway, Options, http, wait_until};
 use serde_json::{Value, json};
 
-use super::client::{Admin, column};
+use harness::client::{Client, column};
 
 const TOKEN: &str = "cm9v/dA+==";
 const CONFIG: &str = r#"
@@ -39,20 +39,10 @@ plain_http = true
 allow_addresses = ["127.0.0.0/8"]
 "#;
 
-pub(super) fn start_secured() -> (Gateway, Admin, Admin) {
+pub(super) fn start_secured() -> (Gateway, Client, Client) {
     let gateway = Gateway::start_with(Options::default().config(CONFIG));
-    let (admin, monitor) = (Admin::with_token(&gateway, TOKEN), Admin::with_token(&gateway, "mona"));
+    let (admin, monitor) = (gateway.admin().token(TOKEN), gateway.admin().token("mona"));
     (gateway, admin, monitor)
-}
-
-/// Sends a request of a protocol's own API as the administrator.
-fn send(gateway: &Gateway, listener: &str, route: &str, body: Value) {
-    let (method, path) = route.split_once(' ').expect("a method and a path");
-    let authorization = format!("Bearer {TOKEN}");
-    let headers = [("Authorization", &*authorization), ("Content-Type", "application/json")];
-    let response =
-        http::request(&gateway.address(listener), method, path, &headers, body.to_string().as_bytes());
-    assert!(response.status < 300, "{route}: {}", response.text());
 }
 
 #[test]
@@ -60,7 +50,7 @@ fn browser_logs_in_without_a_native_prompt_and_opens_a_websocket() {
     let (gateway, ..) = start_secured();
     let address = gateway.address("http");
     let challenge = |path, headers: &[(&str, &str)]| {
-        let response = http::request(&address, "GET", path, headers, b"");
+        let response = http::Client::new(&address).headers(headers).fetch(path);
         assert_eq!(response.status, 401, "{path}");
         response.header("www-authenticate").expect("a challenge").to_owned()
     };
@@ -83,8 +73,8 @@ fn browser_logs_in_without_a_native_prompt_and_opens_a_websocket() {
 #[test]
 fn traffic_is_attributed_to_the_protocols_of_publishers_and_consumers() {
     let gateway = Gateway::start();
-    let (admin, address) = (Admin::new(&gateway), gateway.address("http"));
-    admin.ok("POST /routes", json!({"name": "r", "from": "topic:orders", "to": "jobs:mail"}));
+    let (admin, address) = (gateway.admin(), gateway.address("http"));
+    admin.post("/routes", json!({"name": "r", "from": "topic:orders", "to": "jobs:mail"}));
     let mut events = Sse::open(&address, "topic=orders", &[]);
     let mut publisher = Amqp::connect(&gateway.address("amqp"));
     let expected = [
@@ -99,8 +89,8 @@ fn traffic_is_attributed_to_the_protocols_of_publishers_and_consumers() {
     wait_until("a sample with traffic on every path", || {
         publisher.publish(1, "amq.topic", "orders", 0, &[0, 0], b"x");
         events.next_event();
-        admin.ok("POST /job-queues/mail/jobs", json!({"data": 1}));
-        let pulled = http::request(&gateway.address("bunqueue-http"), "GET", "/queues/mail/jobs", &[], b"");
+        admin.post("/job-queues/mail/jobs", json!({"data": 1}));
+        let pulled = gateway.http_on("bunqueue-http").fetch("/queues/mail/jobs");
         assert_eq!(pulled.status, 200);
         let flow = admin.get("/flow");
         let has_traffic = |(from, to): &(&str, &str)| {
@@ -127,8 +117,8 @@ fn traffic_is_attributed_to_the_protocols_of_publishers_and_consumers() {
 #[test]
 fn flow_shows_long_polls_while_they_wait() {
     let gateway = Gateway::start();
-    let admin = Admin::new(&gateway);
-    admin.ok("POST /queues", json!({"name": "mail"}));
+    let admin = gateway.admin();
+    admin.post("/queues", json!({"name": "mail"}));
     let polls = [
         ("http", "/v1/queues/mail/events?wait=300"),
         ("http", "/v1/topics/t/events?group=g&wait=300"),
@@ -156,18 +146,20 @@ fn flow_shows_long_polls_while_they_wait() {
 #[test]
 fn a_routes_job_queue_is_always_listed_and_counts_acknowledged_messages() {
     let gateway = Gateway::start();
-    let (admin, address) = (Admin::new(&gateway), gateway.address("http"));
-    admin.ok("POST /routes", json!({"name": "r", "from": "topic:orders", "to": "jobs:mail"}));
+    let (admin, address) = (gateway.admin(), gateway.address("http"));
+    admin.post("/routes", json!({"name": "r", "from": "topic:orders", "to": "jobs:mail"}));
     let totals = || column(&admin.get("/job-queues")["queues"], "completed_total");
     wait_until("the empty queue to be listed", || (totals() == json!([0])).then_some(()));
     let post = |path: &str, body: Value| {
         let headers = [("Content-Type", "application/json")];
-        let response = http::request(&address, "POST", path, &headers, body.to_string().as_bytes());
+        let response = http::Client::new(&address)
+            .headers(&headers)
+            .send_text(&format!("POST {path}"), &body.to_string());
         assert!(response.status < 300, "{path}: {}", response.text());
     };
     let complete_one = || {
         let id = wait_until("a job", || {
-            let response = http::request(&address, "GET", "/v1/queues/mail/events?max=1&wait=1", &[], b"");
+            let response = http::Client::new(&address).fetch("/v1/queues/mail/events?max=1&wait=1");
             serde_json::from_slice::<Value>(&response.body).ok()?.get(0)?.get("framegateackid").cloned()
         });
         post("/v1/acks", json!({"acks": [id]}));
@@ -175,7 +167,7 @@ fn a_routes_job_queue_is_always_listed_and_counts_acknowledged_messages() {
     post("/v1/topics/orders/events", json!(1));
     complete_one();
     assert_eq!(totals(), json!([1]));
-    admin.ok("POST /job-queues/mail/jobs", json!({"data": 2}));
+    admin.post("/job-queues/mail/jobs", json!({"data": 2}));
     post("/v1/queues/mail/events", json!(3));
     complete_one();
     complete_one();
@@ -186,11 +178,11 @@ fn a_routes_job_queue_is_always_listed_and_counts_acknowledged_messages() {
 fn webhooks_of_all_protocols_are_listed_without_their_secrets() {
     let ((gateway, admin, monitor), receiver) = (start_secured(), Receiver::start());
     let url = format!("{}&key=classified", receiver.url());
-    send(&gateway, "http", "POST /v1/subscriptions", json!({"config": {"topic": "a"}, "sink": url}));
+    gateway.http().token(TOKEN).post("/v1/subscriptions", json!({"config": {"topic": "a"}, "sink": url}));
     let webhook = json!({"url": url, "events": ["job.failed"], "secret": "classified"});
-    send(&gateway, "bunqueue-http", "POST /webhooks", webhook);
+    gateway.http_on("bunqueue-http").token(TOKEN).post("/webhooks", webhook);
     let subscription = json!({"url": url, "consumerGroup": "g", "topics": ["b"]});
-    send(&gateway, "eventmesh-http", "POST /eventmesh/subscribe", subscription);
+    gateway.http_on("eventmesh-http").token(TOKEN).post("/eventmesh/subscribe", subscription);
 
     let webhooks = admin.get("/webhooks")["webhooks"].take();
     assert_eq!(column(&webhooks, "protocol"), json!(["bunqueue", "cloudevents", "eventmesh"]));
@@ -208,16 +200,19 @@ fn webhooks_of_all_protocols_report_their_failures_until_they_recover() {
     let ((gateway, admin, _), receiver) = (start_secured(), Receiver::with(|_| Reaction::status(415)));
     let url = receiver.url();
     let subscription = json!({"config": {"topic": "a"}, "sink": url, "types": ["framegate.plain"]});
-    send(&gateway, "http", "POST /v1/subscriptions", subscription);
-    send(&gateway, "bunqueue-http", "POST /webhooks", json!({"url": url, "events": ["job.pushed"]}));
+    gateway.http().token(TOKEN).post("/v1/subscriptions", subscription);
+    gateway
+        .http_on("bunqueue-http")
+        .token(TOKEN)
+        .post("/webhooks", json!({"url": url, "events": ["job.pushed"]}));
     let subscription = json!({"url": url, "consumerGroup": "g", "topics": ["b"]});
-    send(&gateway, "eventmesh-http", "POST /eventmesh/subscribe", subscription);
+    gateway.http_on("eventmesh-http").token(TOKEN).post("/eventmesh/subscribe", subscription);
     // The filter skips this event, which is neither delivered nor failed.
-    admin.ok("POST /exchanges/amq.topic/publish", json!({"key": "a", "data": "other type"}));
+    admin.post("/exchanges/amq.topic/publish", json!({"key": "a", "data": "other type"}));
     let publish_and_expect = |delivered: u64, error: Value| {
-        send(&gateway, "http", "POST /v1/topics/a/events", json!(1));
-        send(&gateway, "http", "POST /v1/topics/b/events", json!(1));
-        admin.ok("POST /job-queues/mail/jobs", json!({"data": 1}));
+        gateway.http().token(TOKEN).post("/v1/topics/a/events", json!(1));
+        gateway.http().token(TOKEN).post("/v1/topics/b/events", json!(1));
+        admin.post("/job-queues/mail/jobs", json!({"data": 1}));
         wait_until("each webhook to report the outcome", || {
             let webhooks = admin.get("/webhooks")["webhooks"].take();
             let has_outcome =
@@ -225,7 +220,7 @@ fn webhooks_of_all_protocols_report_their_failures_until_they_recover() {
             (0..3).all(|index| has_outcome(&webhooks[index])).then_some(())
         });
         let headers = [("Authorization", &*format!("Bearer {TOKEN}"))];
-        let own = http::request(&gateway.address("http"), "GET", "/v1/subscriptions", &headers, b"");
+        let own = gateway.http().headers(&headers).fetch("/v1/subscriptions");
         assert_eq!(own.text().contains("lastError"), !error.is_null(), "{}", own.text());
     };
     publish_and_expect(0, json!("HTTP status 415"));
@@ -237,12 +232,15 @@ fn webhooks_of_all_protocols_report_their_failures_until_they_recover() {
 fn schedules_and_agents_are_listed_without_their_content() {
     let (gateway, admin, monitor) = start_secured();
     let schedule = json!({"name": "daily", "queue": "mail", "data": "classified", "repeatEvery": 86_400_000});
-    send(&gateway, "bunqueue-http", "POST /crons", schedule);
+    gateway.http_on("bunqueue-http").token(TOKEN).post("/crons", schedule);
     for agent in ["writer", "editor"] {
-        send(&gateway, "http", &format!("PUT /a2a/agents/{agent}/card"), json!({"name": agent}));
-        send(&gateway, "http", "POST /a2a/tasks", json!({"targetAgent": agent, "message": "classified"}));
+        gateway.http().token(TOKEN).put(&format!("/a2a/agents/{agent}/card"), json!({"name": agent}));
+        gateway
+            .http()
+            .token(TOKEN)
+            .post("/a2a/tasks", json!({"targetAgent": agent, "message": "classified"}));
     }
-    admin.ok("POST /job-queues/mail/jobs", json!({"data": 1, "delay_ms": 3_600_000}));
+    admin.post("/job-queues/mail/jobs", json!({"data": 1, "delay_ms": 3_600_000}));
 
     assert_eq!(admin.get("/job-queues/mail")["delayed"], 1);
     let (schedules, tasks) = (admin.get("/schedules?queue=mail"), monitor.get("/agent-tasks?agent=editor"));
@@ -251,6 +249,6 @@ fn schedules_and_agents_are_listed_without_their_content() {
     assert!(!format!("{schedules} {tasks}").contains("classified"));
     assert_eq!(column(&monitor.get("/agents?search=WRIT")["agents"], "name"), json!(["writer"]));
 
-    admin.ok("DELETE /schedules/daily", Value::Null);
+    admin.delete("/schedules/daily");
     admin.fails("DELETE /schedules/daily", Value::Null, 404, "schedule \"daily\" does not exist");
 }

@@ -5,7 +5,7 @@ use harness::sharding::TWO_SHARDS;
 use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
-use super::client::{Admin, column};
+use harness::client::column;
 
 fn start() -> Gateway {
     Gateway::start_with(Options::default().config(TWO_SHARDS).config(
@@ -17,15 +17,15 @@ fn start() -> Gateway {
 #[test]
 fn user_is_created_granted_a_new_vhost_and_deleted() {
     let gateway = start();
-    let admin = Admin::with_token(&gateway, "root-secret");
+    let admin = gateway.admin().token("root-secret");
     assert_eq!(admin.call("PUT /vhosts/shop", &json!({"description": "The shop"})).0, 201);
     // The request runs on shard 1, and shard 0 stores the user.
     let (status, user) = admin.call("PUT /users/ann?vhost=billing", &json!({"password": "ann-secret"}));
     assert_eq!((status, &user["source"], &user["has_password"]), (201, &json!("stored"), &json!(true)));
     let patterns = json!({"configure": "^ann", "write": ".*", "read": "^ann"});
-    admin.ok("PUT /users/ann/permissions?vhost=shop", patterns);
-    admin.ok("PUT /users/ann/topic-permissions/amq.topic?vhost=shop", json!({"write": "^eu", "read": ""}));
-    let updated = admin.ok("PUT /users/ann", json!({"tags": ["monitoring"], "connections_max": 3}));
+    admin.put("/users/ann/permissions?vhost=shop", patterns);
+    admin.put("/users/ann/topic-permissions/amq.topic?vhost=shop", json!({"write": "^eu", "read": ""}));
+    let updated = admin.put("/users/ann", json!({"tags": ["monitoring"], "connections_max": 3}));
     assert_eq!([&updated["tags"], &updated["connections_max"]], [&json!(["monitoring"]), &json!(3)]);
 
     let mut client = MessageX::connect(&gateway.address("messagex"));
@@ -49,10 +49,10 @@ fn user_is_created_granted_a_new_vhost_and_deleted() {
         "/users/ann/permissions?vhost=shop",
         "/users/ann",
     ] {
-        admin.ok(&format!("DELETE {path}"), Value::Null);
+        admin.delete(path);
     }
     admin.fails("GET /users/ann", Value::Null, 404, "user \"ann\" does not exist");
-    admin.ok("DELETE /vhosts/shop", Value::Null);
+    admin.delete("/vhosts/shop");
     assert_eq!(column(&admin.get("/vhosts")["vhosts"], "name"), json!(["/", "billing"]));
     assert!(!gateway.log().contains("ann-secret"));
 }
@@ -60,16 +60,16 @@ fn user_is_created_granted_a_new_vhost_and_deleted() {
 #[test]
 fn token_sees_only_its_vhosts_until_it_is_deleted() {
     let gateway = start();
-    let admin = Admin::with_token(&gateway, "root-secret");
-    admin.ok("POST /queues", json!({"name": "hidden"}));
-    admin.ok("POST /queues?vhost=billing", json!({"name": "visible"}));
+    let admin = gateway.admin().token("root-secret");
+    admin.post("/queues", json!({"name": "hidden"}));
+    admin.post("/queues?vhost=billing", json!({"name": "visible"}));
     let permission = json!({"vhost": "billing", "configure": "", "write": "", "read": ""});
-    let created = admin
-        .ok("POST /tokens", json!({"name": "watch", "tags": ["monitoring"], "permissions": [permission]}));
+    let created =
+        admin.post("/tokens", json!({"name": "watch", "tags": ["monitoring"], "permissions": [permission]}));
     let secret = created["token"].as_str().expect("a secret");
     assert!(!admin.get("/tokens").to_string().contains(secret));
 
-    let watcher = Admin::with_token(&gateway, secret);
+    let watcher = gateway.admin().token(secret);
     let identity = json!({
         "name": "watch", "tags": ["monitoring"], "may_monitor": true, "may_administer": false,
         "anonymous": false, "default_vhost": "/", "vhosts": ["billing"],
@@ -82,7 +82,7 @@ fn token_sees_only_its_vhosts_until_it_is_deleted() {
     for path in ["/users", "/users/ann", "/tokens", "/permissions", "/topic-permissions"] {
         watcher.fails(&format!("GET {path}"), Value::Null, 403, "needs the tag administrator");
     }
-    admin.ok("DELETE /tokens/watch", Value::Null);
+    admin.delete("/tokens/watch");
     watcher.fails("GET /whoami", Value::Null, 401, "");
     assert!(!gateway.log().contains(secret));
 }
@@ -90,15 +90,12 @@ fn token_sees_only_its_vhosts_until_it_is_deleted() {
 #[test]
 fn each_change_is_logged_on_one_line_with_its_user() {
     let gateway = start();
-    let admin = Admin::with_token(&gateway, "root-secret");
-    admin.ok("POST /queues?vhost=billing", json!({"name": "q"}));
+    let admin = gateway.admin().token("root-secret");
+    admin.post("/queues?vhost=billing", json!({"name": "q"}));
     admin.fails("POST /queues?vhost=billing", json!({"name": "q", "durable": false}), 409, "durable");
-    admin.ok(
-        "POST /bindings?vhost=billing",
-        json!({"exchange": "amq.topic", "queue": "q", "key": "a\nforged"}),
-    );
+    admin.post("/bindings?vhost=billing", json!({"exchange": "amq.topic", "queue": "q", "key": "a\nforged"}));
     admin.get("/queues?vhost=billing");
-    admin.ok("DELETE /queues/q?vhost=billing", Value::Null);
+    admin.delete("/queues/q?vhost=billing");
     let log =
         wait_until("the last change", || Some(gateway.log()).filter(|log| log.contains("delete queue")));
     let changes: Vec<_> =
@@ -116,14 +113,14 @@ fn each_change_is_logged_on_one_line_with_its_user() {
 #[test]
 fn updating_a_user_keeps_the_permissions_of_omitted_vhosts() {
     let gateway = start();
-    let admin = Admin::with_token(&gateway, "root-secret");
+    let admin = gateway.admin().token("root-secret");
     let grant =
         |vhost: &str| json!({"permissions": [{"vhost": vhost, "configure": "", "write": "", "read": ".*"}]});
     let vhosts =
         |user: &str| column(&admin.get(&format!("/permissions?user={user}"))["permissions"], "vhost");
     assert_eq!(admin.call("PUT /users/ann", &json!({"permissions": []})).0, 201);
     for body in [grant("/"), grant("billing"), json!({"tags": []}), json!({"permissions": []})] {
-        admin.ok("PUT /users/ann", body);
+        admin.put("/users/ann", body);
     }
     assert_eq!(vhosts("ann"), json!(["/", "billing"]));
 }

@@ -5,8 +5,8 @@ use harness::sse::Sse;
 use harness::{Gateway, Options};
 use serde_json::{Value, json};
 
-use super::client::{Admin, column};
 use super::console::start_secured;
+use harness::client::{Client, column};
 
 fn delivery<'a>(inspection: &'a Value, adaptor: &str) -> &'a Value {
     let mut deliveries = inspection["deliveries"].as_array().expect("deliveries").iter();
@@ -14,7 +14,7 @@ fn delivery<'a>(inspection: &'a Value, adaptor: &str) -> &'a Value {
 }
 
 /// Inspects the first message of a queue or topic.
-fn inspect(admin: &Admin, object: &str) -> Value {
+fn inspect(admin: &Client, object: &str) -> Value {
     let seq = admin.get(&format!("{object}/messages?data_max=0"))["messages"][0]["seq"].take();
     admin.get(&format!("{object}/messages/{seq}"))
 }
@@ -24,14 +24,14 @@ fn preview_matches_what_a_subscriber_receives() {
     // Unlike a packaged server, this binary has the example plugins that the test's own registry lists.
     let options = Options { binary: Some(harness::gateway::binary()), ..Options::default() };
     let gateway = Gateway::start_with(options.config("[conversion]\nprefer_json = true\n"));
-    let admin = Admin::new(&gateway);
+    let admin = gateway.admin();
     let mut events = Sse::open(&gateway.address("http"), "topic=t", &[]);
     // The MessagePack form of {"a":1}.
     let message = json!({
         "key": "t", "data_base64": "gaFhAQ==", "content_type": "application/msgpack",
         "headers": {"region": "eu"},
     });
-    admin.ok("POST /exchanges/amq.topic/publish", message);
+    admin.post("/exchanges/amq.topic/publish", message);
     let received = events.next_event().json();
 
     let inspection = inspect(&admin, "/topics/t");
@@ -63,7 +63,7 @@ fn preview_matches_what_a_subscriber_receives() {
 #[test]
 fn inspection_is_bounded_and_changes_nothing() {
     let gateway = Gateway::start();
-    let admin = Admin::new(&gateway);
+    let admin = gateway.admin();
     let mut client = Amqp::connect(&gateway.address("amqp"));
     client.declare("q");
     client.publish(1, "", "q", 0, &[0, 0], "€".repeat(30_000).as_bytes());
@@ -91,10 +91,10 @@ fn inspection_is_bounded_and_changes_nothing() {
 #[test]
 fn adaptor_explains_why_it_cannot_deliver_a_message() {
     let gateway = Gateway::start();
-    let admin = Admin::new(&gateway);
-    admin.ok("POST /queues", json!({"name": "q"}));
+    let admin = gateway.admin();
+    admin.post("/queues", json!({"name": "q"}));
     let headers: Value = (0..50).map(|index| (format!("h{index}"), "x".repeat(4000))).collect();
-    admin.ok("POST /queues/q/publish", json!({"data": "x", "headers": headers}));
+    admin.post("/queues/q/publish", json!({"data": "x", "headers": headers}));
 
     let inspection = inspect(&admin, "/queues/q");
     let error = delivery(&inspection, "amqp")["error"].as_str().expect("an error");
@@ -107,10 +107,10 @@ fn adaptor_explains_why_it_cannot_deliver_a_message() {
 #[test]
 fn topic_is_read_in_pages() {
     let gateway = Gateway::start();
-    let admin = Admin::new(&gateway);
-    admin.ok("POST /topics", json!({"name": "t"}));
+    let admin = gateway.admin();
+    admin.post("/topics", json!({"name": "t"}));
     for data in ["a", "b", "c"] {
-        admin.ok("POST /exchanges/amq.topic/publish", json!({"key": "t", "data": data}));
+        admin.post("/exchanges/amq.topic/publish", json!({"key": "t", "data": data}));
     }
     let first = admin.get("/topics/t/messages?max=2");
     assert_eq!((column(&first["messages"], "data"), &first["more"]), (json!(["a", "b"]), &json!(true)));
@@ -122,10 +122,10 @@ fn topic_is_read_in_pages() {
 #[test]
 fn monitoring_user_without_read_permission_sees_no_payload() {
     let (_gateway, admin, monitor) = start_secured();
-    admin.ok("POST /topics", json!({"name": "t"}));
-    admin.ok("POST /queues", json!({"name": "q"}));
-    admin.ok("POST /bindings", json!({"exchange": "amq.topic", "queue": "q", "key": "t"}));
-    admin.ok("POST /exchanges/amq.topic/publish", json!({"key": "t", "data": "classified"}));
+    admin.post("/topics", json!({"name": "t"}));
+    admin.post("/queues", json!({"name": "q"}));
+    admin.post("/bindings", json!({"exchange": "amq.topic", "queue": "q", "key": "t"}));
+    admin.post("/exchanges/amq.topic/publish", json!({"key": "t", "data": "classified"}));
     for object in ["/queues/q", "/topics/t"] {
         let seq = inspect(&admin, object)["message"]["seq"].take();
         monitor.fails(&format!("GET {object}/messages"), Value::Null, 403, "refused for user 'mona'");

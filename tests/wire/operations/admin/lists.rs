@@ -4,16 +4,16 @@ use harness::sharding::{TWO_SHARDS, log_in};
 use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
-use super::client::{Admin, column};
+use harness::client::column;
 
 #[test]
 fn lists_are_searched_sorted_and_paged_on_the_server() {
     let gateway = Gateway::start();
-    let admin = Admin::new(&gateway);
+    let admin = gateway.admin();
     for (queue, messages) in [("audit", 3), ("eu.Billing", 1), ("us.billing.old", 0), ("us.billing", 2)] {
-        admin.ok("POST /queues", json!({"name": queue}));
+        admin.post("/queues", json!({"name": queue}));
         for _ in 0..messages {
-            admin.ok(&format!("POST /queues/{queue}/publish"), json!({"data": "x", "persistent": false}));
+            admin.post(&format!("/queues/{queue}/publish"), json!({"data": "x", "persistent": false}));
         }
     }
     for (query, names, total) in [
@@ -40,7 +40,7 @@ fn lists_are_searched_sorted_and_paged_on_the_server() {
 #[test]
 fn lists_and_the_overview_gather_all_shards() {
     let gateway = Gateway::start_with(Options::default().config(TWO_SHARDS));
-    let admin = Admin::new(&gateway);
+    let admin = gateway.admin();
     let _clients = ["billing", "/"].map(|vhost| {
         let mut client = log_in(&gateway, vhost);
         client.declare("q");
@@ -50,11 +50,11 @@ fn lists_and_the_overview_gather_all_shards() {
         client
     });
     for vhost in ["billing", "%2F"] {
-        admin.ok(&format!("POST /topics?vhost={vhost}"), json!({"name": "t"}));
-        admin.ok(&format!("POST /exchanges?vhost={vhost}"), json!({"name": "own", "kind": "fanout"}));
-        admin.ok(&format!("POST /bindings?vhost={vhost}"), json!({"exchange": "own", "queue": "q"}));
+        admin.post(&format!("/topics?vhost={vhost}"), json!({"name": "t"}));
+        admin.post(&format!("/exchanges?vhost={vhost}"), json!({"name": "own", "kind": "fanout"}));
+        admin.post(&format!("/bindings?vhost={vhost}"), json!({"exchange": "own", "queue": "q"}));
         let policy = json!({"pattern": "^none$", "definition": {"max-length": 1}});
-        admin.ok(&format!("PUT /policies/p?vhost={vhost}"), policy);
+        admin.put(&format!("/policies/p?vhost={vhost}"), policy);
     }
     for (list, filter) in [
         ("queues", ""),
@@ -80,10 +80,10 @@ fn lists_and_the_overview_gather_all_shards() {
 #[test]
 fn busy_queue_reports_a_publish_rate() {
     let gateway = Gateway::start();
-    let admin = Admin::new(&gateway);
-    admin.ok("POST /queues", json!({"name": "q"}));
+    let admin = gateway.admin();
+    admin.post("/queues", json!({"name": "q"}));
     wait_until("a publish rate", || {
-        admin.ok("POST /queues/q/publish", json!({"data": "x", "persistent": false}));
+        admin.post("/queues/q/publish", json!({"data": "x", "persistent": false}));
         let rates = admin.get("/queues/q")["rates"].take();
         assert_eq!(rates["acked"], 0.0);
         (rates["published"].as_f64() > Some(0.0)).then_some(())
@@ -94,7 +94,7 @@ fn busy_queue_reports_a_publish_rate() {
 fn node_reports_its_resources_and_a_disk_alarm() {
     let options = Options::default().env("FRAMEGATE_FAULTS", &format!("quota={}", 512 << 20));
     let gateway = Gateway::start_with(options.config("[limits]\ndisk_free_min_bytes = 1073741824\n"));
-    let admin = Admin::new(&gateway);
+    let admin = gateway.admin();
     let alarms = wait_until("the alarm", || Some(admin.get("/alarms")).filter(|list| list["total"] != 0));
     assert_eq!(column(&alarms["alarms"], "kind"), json!(["disk_low"]));
     assert_eq!(admin.get("/overview")["alarms"], alarms["alarms"]);

@@ -1,20 +1,19 @@
 //! Publishing, inspecting, taking and moving messages and jobs.
 
+use harness::Gateway;
 use harness::amqp_spec::property;
 use harness::bunqueue::Bunqueue;
 use harness::peers::amqp::{Amqp, Field, args};
-use harness::{Gateway, http};
 use serde_json::{Value, json};
 
-use super::client::{Admin, column};
+use harness::client::column;
 
 #[test]
 fn dead_letters_are_inspected_with_their_headers_and_replayed() {
     let gateway = Gateway::start();
-    let admin = Admin::new(&gateway);
-    admin.ok("POST /queues", json!({"name": "dead"}));
-    admin
-        .ok("POST /queues", json!({"name": "orders", "dead_letter_exchange": "", "dead_letter_key": "dead"}));
+    let admin = gateway.admin();
+    admin.post("/queues", json!({"name": "dead"}));
+    admin.post("/queues", json!({"name": "orders", "dead_letter_exchange": "", "dead_letter_key": "dead"}));
     let mut client = Amqp::connect(&gateway.address("amqp"));
     let headers = [("x-tenant", Field::Text("acme")), ("tries", Field::Int(3))];
     let properties = args().short(property::HEADERS).table(&headers).0;
@@ -24,7 +23,7 @@ fn dead_letters_are_inspected_with_their_headers_and_replayed() {
     // The reply proves that the broker has handled the publishes before it.
     client.declare("barrier");
 
-    let rejected = admin.ok("POST /queues/orders/get", json!({"count": 10, "outcome": "reject"}));
+    let rejected = admin.post("/queues/orders/get", json!({"count": 10, "outcome": "reject"}));
     assert_eq!(
         (column(&rejected["messages"], "data"), &rejected["remaining"]),
         (json!(["a", "b", "c"]), &json!(0))
@@ -34,15 +33,15 @@ fn dead_letters_are_inspected_with_their_headers_and_replayed() {
     assert_eq!(first["headers"], json!({"x-tenant": "acme", "tries": 3}));
     assert_eq!(first["deaths"][0]["reason"], "rejected");
 
-    let moved = admin.ok("POST /queues/dead/move", json!({"target": "orders", "count": 2}));
+    let moved = admin.post("/queues/dead/move", json!({"target": "orders", "count": 2}));
     assert_eq!(moved, json!({"moved": 2, "remaining": 1, "stopped_by": null}));
-    assert_eq!(admin.ok("POST /queues/dead/move", json!({"target": "orders"}))["moved"], 1);
-    let requeued = admin.ok("POST /queues/orders/get", json!({"count": 2, "outcome": "requeue"}));
+    assert_eq!(admin.post("/queues/dead/move", json!({"target": "orders"}))["moved"], 1);
+    let requeued = admin.post("/queues/orders/get", json!({"count": 2, "outcome": "requeue"}));
     assert_eq!(column(&requeued["messages"], "data"), json!(["a", "b"]));
-    let taken = admin.ok("POST /queues/orders/get", Value::Null)["messages"][0].take();
+    let taken = admin.post("/queues/orders/get", Value::Null)["messages"][0].take();
     assert_eq!([&taken["data"], &taken["redelivered"]], [&json!("a"), &json!(true)]);
     assert_eq!(taken["headers"], first["headers"]);
-    assert_eq!(admin.ok("POST /queues/orders/purge", Value::Null)["messages"], 2);
+    assert_eq!(admin.post("/queues/orders/purge", Value::Null)["messages"], 2);
 
     admin.fails("POST /queues/orders/move", json!({"target": "none"}), 404, "'none' does not exist");
     admin.fails("POST /queues/orders/get", json!({"count": 1001}), 400, "invalid count 1001");
@@ -52,18 +51,18 @@ fn dead_letters_are_inspected_with_their_headers_and_replayed() {
 #[test]
 fn published_message_is_routed_by_its_headers_and_reaches_a_client() {
     let gateway = Gateway::start();
-    let admin = Admin::new(&gateway);
-    admin.ok("POST /queues", json!({"name": "q"}));
+    let admin = gateway.admin();
+    admin.post("/queues", json!({"name": "q"}));
     let binding = json!({"exchange": "amq.headers", "queue": "q", "arguments": {"X-Region": "eu"}});
-    admin.ok("POST /bindings", binding);
+    admin.post("/bindings", binding);
     let publish = |region| {
         let message =
             json!({"data": "{}", "content_type": "application/json", "headers": {"X-Region": region}});
-        admin.ok("POST /exchanges/amq.headers/publish", message)
+        admin.post("/exchanges/amq.headers/publish", message)
     };
     assert_eq!(publish("us"), json!({"routed": false, "queues": 0}));
     assert_eq!(publish("eu"), json!({"routed": true, "queues": 1}));
-    admin.ok("POST /exchanges/amq.default/publish", json!({"key": "q", "data_base64": "/wA="}));
+    admin.post("/exchanges/amq.default/publish", json!({"key": "q", "data_base64": "/wA="}));
 
     let mut client = Amqp::connect(&gateway.address("amqp"));
     let (_, content) = client.get("q").expect("a message");
@@ -90,26 +89,25 @@ fn published_message_is_routed_by_its_headers_and_reaches_a_client() {
 #[test]
 fn job_is_added_paused_promoted_and_deleted() {
     let gateway = Gateway::start();
-    let admin = Admin::new(&gateway);
+    let admin = gateway.admin();
     let add = |id| {
-        admin.ok(
-            "POST /job-queues/mail/jobs",
+        admin.post(
+            "/job-queues/mail/jobs",
             json!({"id": id, "name": "hi", "data": {"to": "ann"}, "delay_ms": 3_600_000}),
         )
     };
     assert_eq!(add("a"), json!({"id": "a", "state": "delayed"}));
     add("b");
-    assert_eq!(admin.ok("POST /jobs/a/promote", Value::Null)["state"], "waiting");
-    admin.ok("DELETE /jobs/b", Value::Null);
+    assert_eq!(admin.post("/jobs/a/promote", Value::Null)["state"], "waiting");
+    admin.delete("/jobs/b");
     admin.fails("GET /jobs/b", Value::Null, 404, "b");
     assert_eq!(column(&admin.get("/job-queues/mail/jobs")["jobs"], "id"), json!(["a"]));
 
-    let pull =
-        || http::request(&gateway.address("bunqueue-http"), "GET", "/queues/mail/jobs", &[], b"").json();
-    admin.ok("POST /job-queues/mail/pause", Value::Null);
+    let pull = || gateway.http_on("bunqueue-http").fetch("/queues/mail/jobs").json();
+    admin.post("/job-queues/mail/pause", Value::Null);
     assert_eq!(admin.get("/job-queues?search=MAIL")["queues"][0]["paused"], true);
     assert_eq!(pull()["job"], Value::Null);
-    admin.ok("POST /job-queues/mail/resume", Value::Null);
+    admin.post("/job-queues/mail/resume", Value::Null);
     let job = pull()["job"].take();
     assert_eq!([&job["name"], &job["data"]["to"]], ["hi", "ann"]);
     assert_eq!(admin.get("/jobs/a")["state"], "active");
@@ -127,9 +125,9 @@ fn a_parent_does_not_quote_its_childs_error_across_a_move() {
         ("other", "parents", "secret"),
     ] {
         let gateway = Gateway::start();
-        let admin = Admin::new(&gateway);
+        let admin = gateway.admin();
         let mut client = Bunqueue::connect(&gateway.address("bunqueue"));
-        admin.ok("POST /queues", json!({"name": "other"}));
+        admin.post("/queues", json!({"name": "other"}));
         client.ok(
             "PUSH",
             [
@@ -145,7 +143,7 @@ fn a_parent_does_not_quote_its_childs_error_across_a_move() {
             "PUSH",
             [("queue", "parents".into()), ("jobId", "p".into()), ("childrenIds", vec!["c"].into())],
         );
-        admin.ok(&format!("POST /queues/{source}/move"), json!({"target": target}));
+        admin.post(&format!("/queues/{source}/move"), json!({"target": target}));
         let [children, parents] =
             ["children", "parents"].map(|name| if name == source { target } else { name });
 

@@ -1,7 +1,7 @@
-//! Tests of the admin API. Every response is checked against the OpenAPI document.
+//! The admin API.
 
 mod asyncapi;
-mod client;
+
 mod clients;
 mod console;
 mod identity;

@@ -5,10 +5,10 @@ use std::net::TcpStream;
 
 use harness::gateway::run;
 use harness::wait::WAIT_MAX;
-use harness::{Gateway, Options, http, wait_until};
+use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
-use super::client::{Admin, column};
+use harness::client::{Client, column};
 
 const CONFIG: &str = r#"
 shards = 2
@@ -38,9 +38,9 @@ token = "bob"
 permissions = [{ vhost = "/", configure = "bob", write = "bob", read = "bob" }]
 "#;
 
-fn start() -> (Gateway, Admin) {
+fn start() -> (Gateway, Client) {
     let gateway = Gateway::start_with(Options::default().config(CONFIG));
-    let admin = Admin::with_token(&gateway, "root");
+    let admin = gateway.admin().token("root");
     (gateway, admin)
 }
 
@@ -95,7 +95,7 @@ impl Device {
 
 /// Leaves the offline session `id` with two waiting messages and three dropped ones, and a retained message.
 /// Returns the publisher, whose session is `sensor`.
-fn overflow(gateway: &Gateway, admin: &Admin, id: &str) -> Device {
+fn overflow(gateway: &Gateway, admin: &Client, id: &str) -> Device {
     let mut absent = Device::connect(gateway, id);
     absent.subscribe("rooms/+/heat", 1);
     absent.subscribe("$share/workers/jobs/#", 1);
@@ -106,7 +106,7 @@ fn overflow(gateway: &Gateway, admin: &Admin, id: &str) -> Device {
     sensor
 }
 
-fn ids(admin: &Admin, query: &str) -> (Value, Value) {
+fn ids(admin: &Client, query: &str) -> (Value, Value) {
     let mut page = admin.get(&format!("/sessions{query}"));
     (column(&page["sessions"], "id"), page["total"].take())
 }
@@ -159,7 +159,7 @@ fn session_with_any_id_is_deleted_on_its_shard_and_stays_deleted() {
         let (mut device, _) = Device::connect_as(&gateway, "billing:ann", id);
         assert_eq!(ids(&admin, "?vhost=billing").0, json!([id]));
         let route = format!("DELETE /sessions?vhost=billing&protocol=mqtt&id={encoded}");
-        admin.ok(&route, Value::Null);
+        admin.ok(&route, &Value::Null);
         assert_eq!(device.0.read(&mut [0]).expect("the end of the connection"), 0);
         let missing = format!("session {id:?} of protocol \"mqtt\" does not exist in vhost 'billing'");
         admin.fails(&route, Value::Null, 404, &missing);
@@ -179,7 +179,7 @@ fn only_monitoring_users_of_the_vhost_see_sessions_and_their_metrics() {
     let (gateway, admin) = start();
     let series = |token: &str| -> Vec<String> {
         let path = format!("/metrics?access_token={token}");
-        let page = http::request(&gateway.address("http"), "GET", &path, &[], b"").text();
+        let page = gateway.http().fetch(&path).text();
         let names = page.lines().filter_map(|line| line.strip_prefix("framegate_"));
         names
             .filter(|line| line.starts_with("session") || line.starts_with("retained_messages"))
@@ -201,7 +201,7 @@ fn only_monitoring_users_of_the_vhost_see_sessions_and_their_metrics() {
     assert!(series("root").iter().any(|line| line == r#"sessions{vhost="billing"} 1"#));
     assert_eq!([series("bob"), series("wrong")].concat(), [""; 0]);
 
-    let (monitor, user) = (Admin::with_token(&gateway, "mona"), Admin::with_token(&gateway, "bob"));
+    let (monitor, user) = (gateway.admin().token("mona"), gateway.admin().token("bob"));
     monitor.fails("DELETE /sessions?protocol=mqtt&id=panel", Value::Null, 403, "needs the tag administrator");
     for path in ["/sessions", "/sessions/totals", "/flow"] {
         user.fails(&format!("GET {path}"), Value::Null, 403, "needs the tag");
@@ -265,7 +265,7 @@ fn command_line_shows_whose_messages_wait() {
 #[test]
 fn flow_graph_has_one_node_for_all_sessions() {
     let (gateway, _) = start();
-    let monitor = Admin::with_token(&gateway, "mona");
+    let monitor = gateway.admin().token("mona");
     let mut sensor = Device::connect(&gateway, "sensor");
     let mut panels = ["panel-1", "panel-2"].map(|id| Device::connect(&gateway, id));
     panels.iter_mut().for_each(|panel| panel.subscribe("heat", 0));
@@ -298,10 +298,10 @@ fn flow_graph_has_one_node_for_all_sessions() {
 #[test]
 fn inspector_explains_an_mqtt_delivery_in_fields() {
     let (_gateway, admin) = start();
-    admin.ok("POST /topics", json!({"name": "rooms.hall"}));
+    admin.post("/topics", json!({"name": "rooms.hall"}));
     let message =
         json!({"key": "rooms.hall", "data": "21.5", "content_type": "text/plain", "headers": {"unit": "C"}});
-    admin.ok("POST /exchanges/amq.topic/publish", message);
+    admin.post("/exchanges/amq.topic/publish", message);
     let inspection = admin.get("/topics/rooms.hall/messages/0");
     let mut deliveries = inspection["deliveries"].as_array().expect("deliveries").iter();
     let delivery = deliveries.find(|delivery| delivery["adaptor"] == "mqtt").expect("a preview");

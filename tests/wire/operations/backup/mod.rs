@@ -10,9 +10,9 @@ use std::process::{Command, Stdio};
 
 use harness::bunqueue::Bunqueue;
 use harness::gateway::{binary, run};
-use harness::sharding::{TWO_SHARDS, get};
+use harness::sharding::TWO_SHARDS;
 use harness::sse::Sse;
-use harness::{Gateway, Options, http, wait_until};
+use harness::{Gateway, Options, wait_until};
 
 use self::load::{back_up, check_backups_under_load, connect, drain, put, restore_into};
 
@@ -50,7 +50,7 @@ fn twenty_backups_under_load_restore_every_confirmed_message() {
 fn a_backup_restores_all_shards_with_jobs_and_reports_lost_events() {
     let gateway = two_shards();
     let publish = |gateway: &Gateway| {
-        let response = http::request(&gateway.address("http"), "POST", "/v1/topics/t/events", &[], b"x");
+        let response = gateway.http().publish_bytes("t", b"x");
         response.json()["cursor"].as_str().expect("a cursor").to_owned()
     };
     Bunqueue::connect(&gateway.address("billing-jobs"))
@@ -58,7 +58,7 @@ fn a_backup_restores_all_shards_with_jobs_and_reports_lost_events() {
     let kept = publish(&gateway);
     back_up(&gateway);
     let lost = publish(&gateway);
-    assert_eq!(get(&gateway, "/admin/v1/shards/2/backup").status, 404);
+    assert_eq!(gateway.admin().fetch("/shards/2/backup").status, 404);
     let file = gateway.home().join("backup.fgb");
     assert_eq!(fs::metadata(&file).expect("a file").permissions().mode() & 0o077, 0);
 
@@ -82,7 +82,7 @@ fn a_damaged_backup_or_a_used_directory_is_refused_and_nothing_is_left() {
     let gateway = two_shards();
     let home = gateway.home();
     let intact = fs::read(home.join("backup.fgb")).expect("a backup");
-    let first_shard = get(&gateway, "/admin/v1/shards/0/backup").body;
+    let first_shard = gateway.admin().fetch("/shards/0/backup").body;
     let mut flipped = intact.clone();
     flipped[intact.len() - 30] ^= 1;
     fs::create_dir(home.join("empty")).expect("a directory");

@@ -1,7 +1,7 @@
 //! Peeking, moving and purging messages, and managing jobs.
 
 use harness::bunqueue::Bunqueue;
-use harness::{Gateway, Options, http, wait_until};
+use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
 use super::{Cli, column};
@@ -145,7 +145,8 @@ fn json_bodies_may_start_with_a_byte_order_mark() {
         ("http", "/admin/v1/queues", r#"{"name":"q"}"#),
     ] {
         let (headers, body) = ([("Content-Type", "application/json")], format!("\u{feff}{body}\r\n"));
-        let response = http::request(&gateway.address(listener), "POST", path, &headers, body.as_bytes());
+        let response =
+            gateway.http_on(listener).headers(&headers).send_bytes(&format!("POST {path}"), body.as_bytes());
         assert!((200..300).contains(&response.status), "{path}: {}", response.text());
     }
     Cli::new(&gateway).prints("jobs", "mail 1");

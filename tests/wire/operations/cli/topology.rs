@@ -232,13 +232,7 @@ fn nouns_add_show_and_delete_their_objects() {
     cli.prints(&format!("nodes show {}", nodes["nodes"][0]["name"].as_str().expect("a name")), "role owner");
 
     cli.ok("pub orders 1");
-    let pulled = harness::http::request(
-        &gateway.address("http"),
-        "GET",
-        "/v1/topics/orders/events?group=g&wait=0",
-        &[],
-        b"",
-    );
+    let pulled = gateway.http().fetch("/v1/topics/orders/events?group=g&wait=0");
     assert_eq!(pulled.status, 200);
     cli.prints("groups show orders g", "group g");
     for line in ["peek orders", "purge orders", "queues show orders", "sub --queue orders"] {

@@ -30,7 +30,7 @@ fn startup_log_names_the_console_and_warns_of_a_debug_build() {
     let log = wait_until("the log", || Some(gateway.log()).filter(|log| log.contains("INFO ready")));
     let address = gateway.address("http");
     assert!(log.contains(&format!("the web console is at http://{address}/\n")), "{log}");
-    assert!(http::request(&address, "GET", "/", &[], b"").text().contains("/app.js"));
+    assert!(http::Client::new(&address).fetch("/").text().contains("/app.js"));
     let warnings = log.lines().filter(|line| line.contains("debug build") && line.contains("--release"));
     assert_eq!(warnings.count(), usize::from(cfg!(debug_assertions)), "{log}");
 }

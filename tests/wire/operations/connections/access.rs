@@ -6,10 +6,10 @@ use harness::http;
 use harness::messagex::MessageX;
 use harness::websocket::Ws;
 use jsonwebtoken::{EncodingKey, Header};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::clients::{
-    admin, all_permissions, assert_farewells, connect_all, create_app, start, wait_for_connections,
+    ADMIN_TOKEN, all_permissions, assert_farewells, connect_all, create_app, start, wait_for_connections,
 };
 
 const JWT_SECRET: &str = "a-secret-that-has-at-least-32-bytes";
@@ -35,8 +35,8 @@ fn deleting_credentials_closes_every_kind_of_client() {
     let gateway = start("");
     let clients = connect_all(&gateway, &create_app(&gateway));
     wait_for_connections(&gateway, "app", clients.len());
-    admin(&gateway, "DELETE", "tokens/app", Value::Null);
-    admin(&gateway, "DELETE", "users/app", Value::Null);
+    gateway.admin().token(ADMIN_TOKEN).delete("/tokens/app");
+    gateway.admin().token(ADMIN_TOKEN).delete("/users/app");
     assert_farewells(clients, &Revocation::Deleted.to_string());
 }
 
@@ -69,8 +69,7 @@ fn every_kind_of_client_can_present_a_jwt_of_the_largest_size() {
 
     let bearer = format!("Bearer {token}");
     for (listener, path) in [("http", "/a2a/agents"), ("messagex-http", "/api/queues")] {
-        let response =
-            http::request(&gateway.address(listener), "GET", path, &[("Authorization", &bearer)], b"");
+        let response = gateway.http_on(listener).header("Authorization", &bearer).fetch(path);
         assert_eq!(response.status, 200, "{path}: {}", response.text());
     }
 }
@@ -92,7 +91,7 @@ fn narrower_token_does_not_prolong_a_subscription() {
 fn connection_limit_spans_sessions_and_event_streams() {
     let gateway = start("");
     let user = json!({"password": "secret", "connections_max": 1, "permissions": all_permissions()});
-    admin(&gateway, "PUT", "users/ann", user);
+    gateway.admin().token(ADMIN_TOKEN).ok("PUT /users/ann", &user);
     let log_in = || {
         let mut client = MessageX::connect(&gateway.address("messagex"));
         client.call("AUTH", json!({"username": "ann", "password": "secret"})).map(|_| client)

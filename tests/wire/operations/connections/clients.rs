@@ -23,26 +23,22 @@ pub(super) fn start(config: &str) -> Gateway {
     Gateway::start_with(Options { args, ..Options::default() }.config(&format!("{config}\n{admin}")))
 }
 
-pub(super) fn admin(gateway: &Gateway, method: &str, path: &str, body: Value) -> Value {
-    let bearer = format!("Bearer {ADMIN_TOKEN}");
-    let headers = [("Authorization", bearer.as_str()), ("Content-Type", "application/json")];
-    let body = if body.is_null() { String::new() } else { body.to_string() };
-    let path = format!("/admin/v1/{path}");
-    let response = http::request(&gateway.address("http"), method, &path, &headers, body.as_bytes());
-    assert!(response.status < 300, "{method} {path}: {}", response.text());
-    response.json()
-}
-
 /// Creates a token with every permission, and returns its secret.
 pub(super) fn create_token(gateway: &Gateway, name: &str) -> String {
-    let created = admin(gateway, "POST", "tokens", json!({"name": name, "permissions": all_permissions()}));
+    let created = gateway
+        .admin()
+        .token(ADMIN_TOKEN)
+        .post("/tokens", json!({"name": name, "permissions": all_permissions()}));
     created["token"].as_str().expect("a token").to_owned()
 }
 
 /// Creates the token `app`, and for AMQP a user of that name whose password is the token's secret.
 pub(super) fn create_app(gateway: &Gateway) -> String {
     let token = create_token(gateway, "app");
-    admin(gateway, "PUT", "users/app", json!({"password": token, "permissions": all_permissions()}));
+    gateway
+        .admin()
+        .token(ADMIN_TOKEN)
+        .put("/users/app", json!({"password": token, "permissions": all_permissions()}));
     token
 }
 
@@ -51,7 +47,7 @@ pub(super) fn all_permissions() -> Value {
 }
 
 fn connections_of(gateway: &Gateway, user: &str) -> Vec<Value> {
-    let listed = admin(gateway, "GET", "connections", Value::Null);
+    let listed = gateway.admin().token(ADMIN_TOKEN).get("/connections");
     listed["connections"]
         .as_array()
         .expect("a list")
@@ -68,7 +64,10 @@ pub(super) fn wait_for_connections(gateway: &Gateway, user: &str, count: usize) 
 }
 
 pub(super) fn close(gateway: &Gateway, connection: &Value) {
-    admin(gateway, "DELETE", &format!("connections/{}?reason=maintenance", connection["id"]), Value::Null);
+    gateway
+        .admin()
+        .token(ADMIN_TOKEN)
+        .delete(&format!("/connections/{}?reason=maintenance", connection["id"]));
 }
 
 /// An open connection.

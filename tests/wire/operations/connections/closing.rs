@@ -7,7 +7,7 @@ use harness::wait_until;
 use serde_json::{Value, json};
 
 use super::clients::{
-    admin, assert_farewells, close, connect_all, create_app, create_token, start, wait_for_connections,
+    ADMIN_TOKEN, assert_farewells, close, connect_all, create_app, create_token, start, wait_for_connections,
 };
 
 #[test]
@@ -44,9 +44,9 @@ fn job_poll_ends_with_401_when_its_token_is_deleted() {
     let gateway = start("");
     let address = gateway.address("bunqueue-http");
     let path = format!("/queues/q/jobs?timeout=60000&access_token={}", create_token(&gateway, "app"));
-    let poll = std::thread::spawn(move || http::request(&address, "GET", &path, &[], b""));
+    let poll = std::thread::spawn(move || http::Client::new(&address).fetch(&path));
     wait_for_connections(&gateway, "app", 1);
-    admin(&gateway, "DELETE", "tokens/app", Value::Null);
+    gateway.admin().token(ADMIN_TOKEN).delete("/tokens/app");
     let response = poll.join().unwrap();
     assert_eq!((response.status, response.json()["ok"].as_bool()), (401, Some(false)));
 }
@@ -57,22 +57,22 @@ fn task_stream_and_long_poll_of_an_agent_are_listed_and_closed() {
     let (address, _agent) = (gateway.address("http"), Agent::attach(&gateway, "echo"));
     let (headers, task) =
         ([("Content-Type", "application/json")], br#"{"targetAgent":"echo","message":"hi"}"#);
-    let task = http::request(&address, "POST", "/a2a/tasks", &headers, task).json();
+    let task = http::Client::new(&address).headers(&headers).send_bytes("POST /a2a/tasks", task).json();
     let get = |action: &str| {
         let (address, path) =
             (address.clone(), format!("/a2a/tasks/{}/{action}", task["taskId"].as_str().unwrap()));
-        std::thread::spawn(move || http::request(&address, "GET", &path, &[], b"").text())
+        std::thread::spawn(move || http::Client::new(&address).fetch(&path).text())
     };
     let requests = [get("stream"), get("wait?timeout=60000")];
     let rows = wait_until("both requests", || {
-        let listed = http::request(&address, "GET", "/admin/v1/connections", &[], b"").json();
+        let listed = http::Client::new(&address).admin().fetch("/connections").json();
         let mut rows = listed["connections"].as_array().unwrap().clone();
         rows.retain(|row| row["protocol"] == "a2a");
         (rows.len() == 2).then_some(rows)
     });
     for row in rows {
         let path = format!("/admin/v1/connections/{}?reason=maintenance", row["id"]);
-        assert_eq!(http::request(&address, "DELETE", &path, &[], b"").status, 200);
+        assert_eq!(http::Client::new(&address).send_bytes(&format!("DELETE {path}"), b"").status, 200);
     }
     for request in requests {
         let response = request.join().unwrap();
@@ -94,7 +94,7 @@ fn event_stream_that_is_not_read_releases_its_messages_and_its_socket() {
 
     let path = format!("/v1/sse?queue=work&ack=explicit&lease=3&access_token={token}");
     let _stuck = http::open(&gateway.address("http"), "GET", &path, &[], b"").unwrap();
-    let queue = || admin(&gateway, "GET", "queues/work", Value::Null);
+    let queue = || gateway.admin().token(ADMIN_TOKEN).get("/queues/work");
     wait_until("a delivery", || (queue()["unacked"] != 0).then_some(()));
     close(&gateway, &wait_for_connections(&gateway, "app", 1)[0]);
     wait_until("the messages to return", || (queue()["ready"] == MESSAGES).then_some(()));
@@ -104,8 +104,7 @@ fn event_stream_that_is_not_read_releases_its_messages_and_its_socket() {
 
 fn open_http_sockets(gateway: &harness::Gateway) -> u64 {
     let bearer = format!("Bearer {}", super::clients::ADMIN_TOKEN);
-    let metrics =
-        http::request(&gateway.address("http"), "GET", "/metrics", &[("Authorization", &bearer)], b"");
+    let metrics = gateway.http().header("Authorization", &bearer).fetch("/metrics");
     let text = metrics.text();
     let gauge = text
         .lines()

@@ -9,7 +9,7 @@ use harness::peers::amqp::Amqp;
 use harness::{Gateway, Options, wait_until};
 use serde_json::json;
 
-use super::clients::admin;
+use super::clients::ADMIN_TOKEN;
 
 fn wait_for_line(gateway: &Gateway, parts: &[&str]) -> String {
     let find =
@@ -61,9 +61,12 @@ fn text_of_a_client_cannot_forge_a_line() {
 fn amqp_login_is_logged_as_failed_only_for_the_vhost_that_it_names() {
     let gateway = super::clients::start("");
     let permissions = json!([{"vhost": "shop", "configure": ".*", "write": ".*", "read": ".*"}]);
-    admin(&gateway, "PUT", "vhosts/shop", json!({}));
-    admin(&gateway, "PUT", "vhosts/other", json!({}));
-    admin(&gateway, "PUT", "users/ann", json!({"password": "secret", "permissions": permissions}));
+    gateway.admin().token(ADMIN_TOKEN).put("/vhosts/shop", json!({}));
+    gateway.admin().token(ADMIN_TOKEN).put("/vhosts/other", json!({}));
+    gateway
+        .admin()
+        .token(ADMIN_TOKEN)
+        .put("/users/ann", json!({"password": "secret", "permissions": permissions}));
     Amqp::login_as(&gateway.address("amqp"), "shop", b"\0ann\0secret").expect_method(CONNECTION_OPEN_OK);
     Amqp::login_as(&gateway.address("amqp"), "other", b"\0ann\0secret").expect_method(CONNECTION_CLOSE);
     wait_for_line(&gateway, &["login failed", "vhost 'other'"]);

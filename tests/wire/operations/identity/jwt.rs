@@ -108,7 +108,7 @@ fn invalid_tokens_are_refused() {
     ] {
         assert!(!accepts(&gateway, &forged) && !is_accepted(&gateway, &basic("ann", &forged)), "{forged}");
     }
-    admin(&gateway, "PUT /users/tiger", json!({"password": "eye.of.tiger"}));
+    gateway.admin().authorization(ROOT).put("/users/tiger", json!({"password": "eye.of.tiger"}));
     assert!(is_accepted(&gateway, &basic("tiger", "eye.of.tiger")), "a password with two dots is no JWT");
     let log = gateway.log();
     assert!(log.contains("JWT refused: its audience is not") && !log.contains("eyJ"), "{log}");
@@ -122,25 +122,25 @@ fn browser_token_reaches_only_its_topic() {
     let open = |query: &str| {
         Sse::open(&address, &format!("{query}&{credential}"), &[("Origin", "https://a.example")])
     };
-    admin(&gateway, "POST /queues", json!({"name": "orders.eu"}));
+    gateway.admin().authorization(ROOT).post("/queues", json!({"name": "orders.eu"}));
     for query in ["topic=orders.us", "topic=ordersxeu", "topic=orders.eu.x", "queue=orders.eu"] {
         assert_eq!(open(query).status, 403, "{query}");
     }
     let bearer = format!("Bearer {token}");
-    assert_eq!(send(&gateway, "http", &bearer, "POST /v1/topics/orders.eu/events", &json!(1)).status, 403);
+    assert_eq!(
+        gateway.http().authorization(&bearer).send("POST /v1/topics/orders.eu/events", &json!(1)).status,
+        403
+    );
 
     let mut stream = open("topic=orders.*");
     let mut socket = Ws::connect(&address);
     socket.call(json!({"op": "hello", "token": token}));
     socket.subscribe("s", "orders.eu");
     for region in ["us", "eu"] {
-        ok(
-            &gateway,
-            "http",
-            ROOT,
-            &format!("POST /v1/topics/orders.{region}/events"),
-            json!(format!("in-{region}")),
-        );
+        gateway
+            .http()
+            .authorization(ROOT)
+            .post(&format!("/v1/topics/orders.{region}/events"), json!(format!("in-{region}")));
     }
     let first = std::iter::repeat_with(|| stream.next_event().data).find(|data| data.contains("in-"));
     assert!(first.unwrap().contains("in-eu") && socket.message().to_string().contains("in-eu"));
@@ -172,7 +172,7 @@ fn scopes_select_vhosts_kinds_and_names() {
         let declared = log_in(&gateway, "any", &token, vhost).call("QUEUE_DECLARE", json!({"name": queue}));
         assert_eq!(declared.is_ok(), is_allowed, "{queue} in {vhost}");
     }
-    let me = send(&gateway, "http", &format!("Bearer {token}"), "GET /admin/v1/whoami", &Value::Null).json();
+    let me = gateway.admin().token(&token).fetch("/whoami").json();
     assert_eq!([&me["name"], &me["tags"]], [&json!("jwt:ann"), &json!(["monitoring"])]);
 }
 
@@ -192,7 +192,7 @@ fn connection_ends_when_its_token_expires() {
 
 /// Asserts that the verification itself refuses a token, and not the later check of a login.
 fn assert_refused_for(gateway: &Gateway, token: &str, cause: &str) {
-    let response = send(gateway, "http", &format!("Bearer {token}"), "POST /v1/topics/t/events", &json!(1));
+    let response = gateway.http().token(token).send("POST /v1/topics/t/events", &json!(1));
     assert!(response.status == 401 && response.text().contains(cause), "{}", response.text());
 }
 
@@ -202,9 +202,9 @@ fn cached_token_follows_new_vhosts_and_settings() {
     let gateway = start(&config);
     let token = token(json!({"scope": "rabbitmq.write:prod-*/*"}));
     let route = "POST /v1/topics/t/events?vhost=prod-eu";
-    let publish = || send(&gateway, "http", &format!("Bearer {token}"), route, &json!(1)).status;
+    let publish = || gateway.http().token(&token).send(route, &json!(1)).status;
     assert_eq!([publish(), publish()], [403, 403]);
-    admin(&gateway, "PUT /vhosts/prod-eu", json!({}));
+    gateway.admin().authorization(ROOT).put("/vhosts/prod-eu", json!({}));
     assert_eq!([publish(), publish()], [202, 202]);
     reload(&gateway, &with_root(&config.replace("audience = 'framegate'", "audience = 'other'")));
     assert_refused_for(&gateway, &token, "its audience is not");
@@ -247,7 +247,7 @@ fn published_keys_are_cached_followed_and_kept_during_an_outage() {
     let withdrawn = session(&gateway, &old.token());
     let bearer = format!("Bearer {}", new.token());
     wait_until("a fetch that lacks the new key", || {
-        (send(&gateway, "http", &bearer, "GET /admin/v1/whoami", &Value::Null).status == 401).then_some(())
+        (gateway.admin().authorization(&bearer).fetch("/whoami").status == 401).then_some(())
     });
     for _ in 0..20 {
         assert!(!accepts(&gateway, &new.token()) && !accepts(&gateway, &token(json!({}))));

@@ -10,7 +10,6 @@ mod webhooks;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use harness::http::{self, Response};
 use harness::messagex::MessageX;
 use harness::{Gateway, Options, wait_until};
 use nix::sys::signal::Signal;
@@ -34,26 +33,8 @@ fn basic(user: &str, password: &str) -> String {
     format!("Basic {}", STANDARD.encode(format!("{user}:{password}")))
 }
 
-/// Sends `METHOD /path`. An empty `authorization` and a null body are left out.
-fn send(gateway: &Gateway, listener: &str, authorization: &str, route: &str, body: &Value) -> Response {
-    let (method, path) = route.split_once(' ').expect("a method and a path");
-    let mut headers = vec![("Content-Type", "application/json"), ("Authorization", authorization)];
-    headers.retain(|(_, value)| !value.is_empty());
-    let body = if body.is_null() { String::new() } else { body.to_string() };
-    http::request(&gateway.address(listener), method, path, &headers, body.as_bytes())
-}
-
-fn ok(gateway: &Gateway, listener: &str, authorization: &str, route: &str, body: Value) {
-    let response = send(gateway, listener, authorization, route, &body);
-    assert!(response.status < 300, "{route}: {}", response.text());
-}
-
-fn admin(gateway: &Gateway, route: &str, body: Value) {
-    ok(gateway, "http", ROOT, &route.replacen(' ', " /admin/v1", 1), body);
-}
-
 fn is_accepted(gateway: &Gateway, authorization: &str) -> bool {
-    let status = send(gateway, "http", authorization, "GET /admin/v1/whoami", &Value::Null).status;
+    let status = gateway.admin().authorization(authorization).fetch("/whoami").status;
     assert!(matches!(status, 200 | 401), "{status}");
     status == 200
 }

@@ -22,7 +22,10 @@ fn options(config: &str) -> Options {
 }
 
 fn put_user(gateway: &Gateway, name: &str) {
-    admin(gateway, &format!("PUT /users/{name}"), json!({"password": "pw", "permissions": full_access("/")}));
+    gateway
+        .admin()
+        .authorization(ROOT)
+        .put(&format!("/users/{name}"), json!({"password": "pw", "permissions": full_access("/")}));
 }
 
 fn user(name: &str) -> (Connect, String) {
@@ -31,21 +34,24 @@ fn user(name: &str) -> (Connect, String) {
 
 fn add_token(gateway: &Gateway) -> (Connect, String) {
     let token = json!({"name": "app", "permissions": full_access("/")});
-    let created = send(gateway, "http", ROOT, "POST /admin/v1/tokens", &token).json();
+    let created = gateway.admin().authorization(ROOT).send("POST /tokens", &token).json();
     let secret = created["token"].as_str().expect("a secret");
     (v5("app").stored().with_login("", secret), format!("Bearer {secret}"))
 }
 
 fn leave_session_and_task(gateway: &Gateway, (connect, login): &(Connect, String)) {
     connect.open(gateway).disconnect();
-    ok(gateway, "http", ROOT, "PUT /a2a/agents/private/card?via=queue", json!({"name": "private"}));
-    ok(gateway, "http", login, "POST /a2a/tasks", json!({"targetAgent": "private", "message": "text"}));
+    gateway.http().authorization(ROOT).put("/a2a/agents/private/card?via=queue", json!({"name": "private"}));
+    gateway
+        .http()
+        .authorization(login)
+        .post("/a2a/tasks", json!({"targetAgent": "private", "message": "text"}));
 }
 
 /// Returns whether a login resumes its session or the code that refuses it, and whether it has a task.
 fn reach(gateway: &Gateway, (connect, login): &(Connect, String)) -> (Result<bool, u8>, bool) {
     let session = connect.try_open(gateway).map(|client| client.connack.session_present);
-    let tasks = send(gateway, "http", login, "GET /a2a/tasks", &Value::Null);
+    let tasks = gateway.http().authorization(login).fetch("/a2a/tasks");
     assert_eq!(tasks.status, 200, "{}", tasks.text());
     (session.map_err(|connack| connack.code), tasks.text().contains("private"))
 }
@@ -82,8 +88,8 @@ fn a_user_who_is_stored_and_configured_keeps_its_session_when_one_definition_is_
     }
     let gateway = gateway.kill_and_restart_with(options(&names.map(entry).concat()));
     assert_eq!(names.map(|name| resumes(&gateway, name)), [true; 3]);
-    admin(&gateway, "DELETE /users/configured", Value::Null);
-    admin(&gateway, "DELETE /users/replaced", Value::Null);
+    gateway.admin().authorization(ROOT).delete("/users/configured");
+    gateway.admin().authorization(ROOT).delete("/users/replaced");
 
     let gateway = gateway.kill_and_restart_with(options(&entry("configured")));
     put_user(&gateway, "replaced");
@@ -102,8 +108,8 @@ fn a_user_who_is_stored_and_configured_keeps_its_tasks_when_one_definition_is_re
     for name in names {
         leave_session_and_task(&gateway, &user(name));
     }
-    admin(&gateway, "DELETE /users/configured", Value::Null);
-    admin(&gateway, "DELETE /users/replaced", Value::Null);
+    gateway.admin().authorization(ROOT).delete("/users/configured");
+    gateway.admin().authorization(ROOT).delete("/users/replaced");
 
     let gateway = gateway.kill_and_restart_with(options(&entry("configured")));
     put_user(&gateway, "replaced");
@@ -119,13 +125,13 @@ fn a_configured_user_inherits_no_tasks_from_the_override_of_a_deleted_user() {
     leave_session_and_task(&gateway, &user("ann"));
     let gateway = gateway.kill_and_restart_with(options(""));
     assert_eq!(reach(&gateway, &user("ann")), OWNER);
-    admin(&gateway, "DELETE /users/ann", Value::Null);
+    gateway.admin().authorization(ROOT).delete("/users/ann");
     // The later deletion of an overridden user does not release the first user's tasks.
     put_user(&gateway, "ann");
 
     let gateway = gateway.kill_and_restart_with(options(&entry));
     assert_eq!(reach(&gateway, &user("ann")), NEW);
-    admin(&gateway, "DELETE /users/ann", Value::Null);
+    gateway.admin().authorization(ROOT).delete("/users/ann");
     assert!(!reach(&gateway, &user("ann")).1);
 }
 
@@ -135,17 +141,16 @@ fn a_new_user_does_not_resume_the_push_notifications_of_a_deleted_one() {
     let settings = "[protocols.a2a]\nplain_http = true\nallow_addresses = ['127.0.0.0/8']";
     let (gateway, login) = (Gateway::start_with(options(settings)), basic("ann", "pw"));
     put_user(&gateway, "ann");
-    ok(&gateway, "http", ROOT, "PUT /a2a/agents/private/card?via=queue", json!({"name": "private"}));
+    gateway.http().authorization(ROOT).put("/a2a/agents/private/card?via=queue", json!({"name": "private"}));
     let task = json!({"targetAgent": "private", "message": "text"});
-    let task = send(&gateway, "http", &login, "POST /a2a/tasks", &task).json();
+    let task = gateway.http().authorization(&login).send("POST /a2a/tasks", &task).json();
     let id = task["taskId"].as_str().expect("a task ID");
     let route = format!("POST /a2a/agents/private/tasks/{id}/pushNotificationConfigs");
-    ok(&gateway, "http", &login, &route, json!({"url": receiver.url()}));
-    let status = |gateway: &Gateway| {
-        send(gateway, "http", &login, &format!("GET /a2a/tasks/{id}"), &Value::Null).status
-    };
+    gateway.http().authorization(&login).ok(&route, &json!({"url": receiver.url()}));
+    let status =
+        |gateway: &Gateway| gateway.http().authorization(&login).fetch(&format!("/a2a/tasks/{id}")).status;
     assert_eq!(status(&gateway), 200);
-    admin(&gateway, "DELETE /users/ann", Value::Null);
+    gateway.admin().authorization(ROOT).delete("/users/ann");
     put_user(&gateway, "ann");
 
     // The task is deleted with its account, and so is its push configuration.
@@ -163,12 +168,12 @@ fn a_stored_user_does_not_resume_the_push_notifications_of_a_removed_configured_
     let settings = "[protocols.a2a]\nplain_http = true\nallow_addresses = ['127.0.0.0/8']";
     let configured = format!("[[auth.users]]\nname = 'ann'\npassword = 'pw'\n{ALL}{settings}");
     let (gateway, login) = (Gateway::start_with(options(&configured)), basic("ann", "pw"));
-    ok(&gateway, "http", ROOT, "PUT /a2a/agents/private/card?via=queue", json!({"name": "private"}));
+    gateway.http().authorization(ROOT).put("/a2a/agents/private/card?via=queue", json!({"name": "private"}));
     let task = json!({"targetAgent": "private", "message": "text"});
-    let task = send(&gateway, "http", &login, "POST /a2a/tasks", &task).json();
+    let task = gateway.http().authorization(&login).send("POST /a2a/tasks", &task).json();
     let id = task["taskId"].as_str().expect("a task ID");
     let route = format!("POST /a2a/agents/private/tasks/{id}/pushNotificationConfigs");
-    ok(&gateway, "http", &login, &route, json!({"url": receiver.url()}));
+    gateway.http().authorization(&login).ok(&route, &json!({"url": receiver.url()}));
     let suspensions = |gateway: &Gateway| gateway.log().matches("suspending A2A delivery").count();
 
     let gateway = gateway.kill_and_restart_with(options(settings));
@@ -201,7 +206,7 @@ fn a_task_of_0_1_1_does_not_pass_to_the_successor_of_a_deleted_user_or_token() {
     for name in ["kept", "replaced", "successor"] {
         put_user(&gateway, name);
     }
-    admin(&gateway, "DELETE /users/successor", Value::Null);
+    gateway.admin().authorization(ROOT).delete("/users/successor");
     put_user(&gateway, "successor");
     for login in [user("kept"), user("replaced"), add_token(&gateway), user("successor")] {
         leave_session_and_task(&gateway, &login);
@@ -217,9 +222,9 @@ fn a_task_of_0_1_1_does_not_pass_to_the_successor_of_a_deleted_user_or_token() {
         }
         assert_eq!(count, 4);
     });
-    admin(&gateway, "DELETE /users/replaced", Value::Null);
+    gateway.admin().authorization(ROOT).delete("/users/replaced");
     put_user(&gateway, "replaced");
-    admin(&gateway, "DELETE /tokens/app", Value::Null);
+    gateway.admin().authorization(ROOT).delete("/tokens/app");
     let logins = [user("kept"), user("replaced"), add_token(&gateway), user("successor")];
     assert_eq!(logins.map(|login| reach(&gateway, &login)), [OWNER, NEW, NEW, OWNER]);
 }
@@ -228,7 +233,7 @@ fn a_task_of_0_1_1_does_not_pass_to_the_successor_of_a_deleted_user_or_token() {
 fn a_rotated_token_keeps_its_session_and_tasks() {
     let gateway = Gateway::start_with(options(""));
     let rotate = |name: &str, body: Value| {
-        send(&gateway, "http", ROOT, &format!("POST /admin/v1/tokens/{name}/rotate"), &body)
+        gateway.admin().authorization(ROOT).send(&format!("POST /tokens/{name}/rotate"), &body)
     };
     let old = add_token(&gateway);
     leave_session_and_task(&gateway, &old);
@@ -247,18 +252,22 @@ fn a_rotated_token_keeps_its_session_and_tasks() {
 fn a_vhost_that_left_the_configuration_is_listed_until_it_is_deleted_or_added_with_a_warning() {
     let gateway = start("vhosts = ['/', 'empty', 'old', 'shop']");
     for vhost in ["old", "shop"] {
-        admin(&gateway, &format!("POST /queues?vhost={vhost}"), json!({"name": "q"}));
+        gateway.admin().authorization(ROOT).post(&format!("/queues?vhost={vhost}"), json!({"name": "q"}));
     }
-    admin(&gateway, "PUT /users/ann", json!({"password": "pw", "permissions": full_access("old")}));
+    gateway
+        .admin()
+        .authorization(ROOT)
+        .put("/users/ann", json!({"password": "pw", "permissions": full_access("old")}));
     let gateway = gateway.kill_and_restart_with(options(""));
-    let call =
-        |route: &str| send(&gateway, "http", ROOT, &route.replacen(' ', " /admin/v1", 1), &Value::Null);
+    let call = |route: &str| {
+        gateway.http().authorization(ROOT).send(&route.replacen(' ', " /admin/v1", 1), &Value::Null)
+    };
     let names = || -> Vec<Value> {
         let list = call("GET /vhosts").json();
         list["vhosts"].as_array().expect("a list").iter().map(|vhost| vhost["name"].clone()).collect()
     };
     assert_eq!(names(), ["/", "old", "shop"]);
-    admin(&gateway, "DELETE /vhosts/old", Value::Null);
+    gateway.admin().authorization(ROOT).delete("/vhosts/old");
     assert_eq!(names(), ["/", "shop"]);
     assert_eq!(call("GET /permissions?user=ann").json()["permissions"], json!([]));
     for (vhost, has_data) in [("old", false), ("shop", true)] {

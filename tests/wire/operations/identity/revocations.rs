@@ -8,35 +8,48 @@ fn token(subject: &str, scope: &str) -> String {
     jwt::token(json!({"sub": subject, "scope": scope, "iat": get_current_timestamp()}))
 }
 
-fn post(gateway: &Gateway, token: &str, path: &str) -> Response {
-    send(gateway, "http", &format!("Bearer {token}"), &format!("POST /v1/{path}"), &json!(1))
-}
-
-fn publish(gateway: &Gateway, token: &str, vhost: &str) -> Response {
-    post(gateway, token, &format!("topics/t/events?vhost={vhost}"))
-}
-
 #[test]
 fn only_earlier_tokens_are_refused_also_after_a_kill() {
     let gateway = start(&jwt::hmac_config());
     let [earlier, bob] = ["ann", "bob"].map(|subject| token(subject, "publish:topic:t"));
-    assert_eq!(publish(&gateway, &earlier, "/").status, 202);
+    assert_eq!(
+        gateway.http().token(&earlier).send("POST /v1/topics/t/events?vhost=/", &json!(1)).status,
+        202
+    );
     let backend = token("backend", "tag:revoker write:topic:t");
-    assert_eq!(post(&gateway, &backend, "users/jwt:ann/revoke").status, 204);
+    assert_eq!(gateway.http().token(&backend).send("POST /v1/users/jwt:ann/revoke", &json!(1)).status, 204);
     let (later, undated) = (token("ann", "publish:topic:t"), jwt::token(json!({"scope": "publish:topic:t"})));
     let check = |gateway: &Gateway| {
-        let statuses = [&earlier, &undated, &later, &bob].map(|token| publish(gateway, token, "/").status);
+        let statuses = [&earlier, &undated, &later, &bob].map(|token| {
+            gateway.http().token(token).send("POST /v1/topics/t/events?vhost=/", &json!(1)).status
+        });
         assert_eq!(statuses, [401, 401, 202, 202]);
-        assert_eq!(publish(gateway, &earlier, "/").json()["reason"], "token_revoked");
-        assert!(publish(gateway, &undated, "/").text().contains("needs the claim iat"));
+        assert_eq!(
+            gateway.http().token(&earlier).send("POST /v1/topics/t/events?vhost=/", &json!(1)).json()["reason"],
+            "token_revoked"
+        );
+        assert!(
+            gateway
+                .http()
+                .token(&undated)
+                .send("POST /v1/topics/t/events?vhost=/", &json!(1))
+                .text()
+                .contains("needs the claim iat")
+        );
         MessageX::connect(&gateway.address("messagex")).fails("AUTH", json!({"token": earlier}));
     };
     check(&gateway);
     let gateway = gateway.kill_and_restart();
     check(&gateway);
 
-    assert_eq!(post(&gateway, &backend, "users/jwt:bob/revoke?ttl=1").status, 204);
-    wait_until("the end of the revocation", || (publish(&gateway, &bob, "/").status == 202).then_some(()));
+    assert_eq!(
+        gateway.http().token(&backend).send("POST /v1/users/jwt:bob/revoke?ttl=1", &json!(1)).status,
+        204
+    );
+    wait_until("the end of the revocation", || {
+        (gateway.http().token(&bob).send("POST /v1/topics/t/events?vhost=/", &json!(1)).status == 202)
+            .then_some(())
+    });
 }
 
 #[test]
@@ -55,14 +68,26 @@ fn only_a_revoker_revokes_and_only_in_its_vhost() {
         ("tag:revoker write:vhost:/", "jwt:ann/revoke?ttl=99999999", 400),
         ("tag:revoker write:vhost:other", "jwt:ann/revoke?vhost=other", 204),
     ] {
-        let response = post(&gateway, &token("backend", scope), &format!("users/{path}"));
+        let response =
+            gateway.http().token(&token("backend", scope)).send(&format!("POST /v1/users/{path}"), &json!(1));
         assert_eq!(response.status, status, "{path} with {scope}: {}", response.text());
     }
-    let refusal = post(&gateway, &token("backend", "tag:revoker"), "users/jwt:ann/revoke");
+    let refusal = gateway
+        .http()
+        .token(&token("backend", "tag:revoker"))
+        .send("POST /v1/users/jwt:ann/revoke", &json!(1));
     assert!(refusal.text().contains("read, write or configure"), "{}", refusal.text());
     assert_closed(closed, "the token was revoked");
     kept.ok("PING", json!({}));
-    let statuses = tokens.map(|token| ["/", "other"].map(|vhost| publish(&gateway, &token, vhost).status));
+    let statuses = tokens.map(|token| {
+        ["/", "other"].map(|vhost| {
+            gateway
+                .http()
+                .token(&token)
+                .send(&format!("POST /v1/topics/t/events?vhost={vhost}"), &json!(1))
+                .status
+        })
+    });
     assert_eq!(statuses, [[202, 403], [401, 401], [202, 403]]);
 }
 
@@ -82,16 +107,29 @@ fn administrator_revokes_the_whole_token_unless_it_names_a_vhost() {
     let tokens = cases.map(|(user, scope, ..)| token(user, scope));
     let connection = log_in(&gateway, "full", &tokens[0], "other");
     for (user, _, actor, query, _) in cases {
-        assert_eq!(post(&gateway, actor, &format!("users/jwt:{user}/revoke{query}")).status, 204, "{user}");
+        assert_eq!(
+            gateway
+                .http()
+                .token(actor)
+                .send(&format!("POST /v1/users/jwt:{user}/revoke{query}"), &json!(1))
+                .status,
+            204,
+            "{user}"
+        );
     }
     assert_closed(connection, "the token was revoked");
 
     let check = |gateway: &Gateway, round: &str| {
         for ((user, .., expected), token) in cases.iter().zip(&tokens) {
             let new_token = json!({"name": format!("{user}-{round}"), "tags": ["administrator"]});
-            let created =
-                send(gateway, "http", &format!("Bearer {token}"), "POST /admin/v1/tokens", &new_token);
-            let [default, other] = ["/", "other"].map(|vhost| publish(gateway, token, vhost).status);
+            let created = gateway.admin().token(&token).send("POST /tokens", &new_token);
+            let [default, other] = ["/", "other"].map(|vhost| {
+                gateway
+                    .http()
+                    .token(token)
+                    .send(&format!("POST /v1/topics/t/events?vhost={vhost}"), &json!(1))
+                    .status
+            });
             assert_eq!([created.status, default, other], *expected, "{user}");
         }
         assert!(is_accepted(gateway, &format!("Bearer {}", token("tags", "tag:administrator"))));
@@ -110,16 +148,46 @@ fn token_from_the_future_counts_as_earlier_than_a_revocation() {
     for (user, iat) in [("fast", fast_clock_s), ("milliseconds", now_s * 1000), ("hour", now_s + 3600)] {
         let earlier = issued(user, iat);
         let connection = log_in(&gateway, user, &earlier, "/");
-        assert_eq!(post(&gateway, "root-secret", &format!("users/jwt:{user}/revoke?vhost=/")).status, 204);
+        assert_eq!(
+            gateway
+                .http()
+                .token("root-secret")
+                .send(&format!("POST /v1/users/jwt:{user}/revoke?vhost=/"), &json!(1))
+                .status,
+            204
+        );
         assert_closed(connection, "the token was revoked");
-        assert_eq!(publish(&gateway, &earlier, "/").json()["reason"], "token_revoked", "{user}");
-        assert_eq!(publish(&gateway, &token(user, "publish:topic:t"), "/").status, 202, "{user}");
+        assert_eq!(
+            gateway.http().token(&earlier).send("POST /v1/topics/t/events?vhost=/", &json!(1)).json()["reason"],
+            "token_revoked",
+            "{user}"
+        );
+        assert_eq!(
+            gateway
+                .http()
+                .token(&token(user, "publish:topic:t"))
+                .send("POST /v1/topics/t/events?vhost=/", &json!(1))
+                .status,
+            202,
+            "{user}"
+        );
     }
-    let refusal = publish(&gateway, &issued("milliseconds", now_s * 1000), "/").text();
+    let refusal = gateway
+        .http()
+        .token(&issued("milliseconds", now_s * 1000))
+        .send("POST /v1/topics/t/events?vhost=/", &json!(1))
+        .text();
     assert!(refusal.contains("iat is in the future"), "{refusal}");
 
     wait_until("the issue time to pass", || (get_current_timestamp() > fast_clock_s).then_some(()));
-    assert_eq!(publish(&gateway, &issued("fast", fast_clock_s), "/").status, 401);
+    assert_eq!(
+        gateway
+            .http()
+            .token(&issued("fast", fast_clock_s))
+            .send("POST /v1/topics/t/events?vhost=/", &json!(1))
+            .status,
+        401
+    );
 }
 
 #[test]

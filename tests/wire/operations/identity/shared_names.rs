@@ -9,19 +9,18 @@ const RABBITMQ_API: &str = "[listeners.amqp-http]\naddr = '127.0.0.1:0'\n";
 
 /// Creates a user and a token that are both named `ann`, and returns their `Authorization` headers.
 fn create_user_and_token(gateway: &Gateway, tags: &[&str]) -> [String; 2] {
-    admin(
-        gateway,
-        "PUT /users/ann",
-        json!({"password": "secret", "tags": tags, "permissions": full_access("/")}),
-    );
+    gateway
+        .admin()
+        .authorization(ROOT)
+        .put("/users/ann", json!({"password": "secret", "tags": tags, "permissions": full_access("/")}));
     let token = json!({"name": "ann", "tags": tags, "permissions": full_access("/")});
-    let token = send(gateway, "http", ROOT, "POST /admin/v1/tokens", &token).json();
+    let token = gateway.admin().authorization(ROOT).send("POST /tokens", &token).json();
     [basic("ann", "secret"), format!("Bearer {}", token["token"].as_str().expect("a secret"))]
 }
 
 /// Returns the length of a list of RabbitMQ's API.
 fn count(gateway: &Gateway, login: &str, list: &str) -> usize {
-    let rows = send(gateway, "amqp-http", login, &format!("GET /api/{list}"), &Value::Null).json();
+    let rows = gateway.http_on("amqp-http").authorization(login).fetch(&format!("/api/{list}")).json();
     rows.as_array().unwrap_or_else(|| panic!("{rows}")).len()
 }
 
@@ -30,7 +29,7 @@ fn token_cannot_use_the_streaming_session_of_a_user() {
     let gateway = start("");
     let [user, token] = create_user_and_token(&gateway, &[]);
     let post = |login: &str, path: &str, body| {
-        send(&gateway, "eventmesh-http", login, &format!("POST {path}"), &body)
+        gateway.http_on("eventmesh-http").authorization(login).send(&format!("POST {path}"), &body)
     };
     for path in ["/agent/register", "/agent/ready"] {
         assert_eq!(post(ROOT, path, json!({"agentId": "a"})).status, 200);
@@ -64,10 +63,9 @@ fn token_sees_neither_the_consumers_nor_the_webhook_paths_of_a_user() {
             json!({"url": url, "consumerGroup": "g", "topics": ["t"]}),
         ),
     ] {
-        ok(&gateway, listener, &logins[0], route, body);
+        gateway.http_on(listener).authorization(&logins[0]).ok(route, &body);
     }
-    let lists =
-        logins.map(|login| send(&gateway, "http", &login, "GET /admin/v1/webhooks", &Value::Null).text());
+    let lists = logins.map(|login| gateway.admin().authorization(&login).fetch("/webhooks").text());
     assert!(!lists[0].contains("account"), "{}", lists[0]);
     assert_eq!(lists.map(|list| list.matches("classified").count()), [3, 0]);
 }
@@ -77,10 +75,10 @@ fn vhost_that_a_token_creates_is_not_granted_to_a_user() {
     let gateway = start(RABBITMQ_API);
     let [user, token] = create_user_and_token(&gateway, &["administrator"]);
     for (login, name) in [(&user, "by-user"), (&token, "by-token")] {
-        ok(&gateway, "http", login, &format!("PUT /admin/v1/vhosts/{name}-1"), json!({}));
-        ok(&gateway, "amqp-http", login, &format!("PUT /api/vhosts/{name}-2"), json!({}));
+        gateway.admin().authorization(login).put(&format!("/vhosts/{name}-1"), json!({}));
+        gateway.http_on("amqp-http").authorization(login).put(&format!("/api/vhosts/{name}-2"), json!({}));
     }
-    let granted = send(&gateway, "amqp-http", ROOT, "GET /api/users/ann/permissions", &Value::Null).text();
+    let granted = gateway.http_on("amqp-http").authorization(ROOT).fetch("/api/users/ann/permissions").text();
     assert_eq!(["by-user", "by-token"].map(|name| granted.matches(name).count()), [2, 0], "{granted}");
 }
 
@@ -94,9 +92,9 @@ fn narrower_token_cannot_delete_the_webhook_of_another_token_of_its_name() {
     let gateway = start(&[LOOPBACK_RECEIVERS, &token("wide", ".*"), &token("narrow", "other")].concat());
     let receiver = Receiver::start();
     let subscription = json!({"config": {"topic": "t"}, "sink": receiver.url()});
-    let created = send(&gateway, "http", "Bearer wide", "POST /v1/subscriptions", &subscription).json();
+    let created = gateway.http().token("wide").send("POST /v1/subscriptions", &subscription).json();
     let route = format!("DELETE /v1/subscriptions/{}", created["id"].as_str().expect("an id"));
-    let delete = |login| send(&gateway, "http", login, &route, &Value::Null).status;
+    let delete = |login| gateway.http().authorization(login).send(&route, &Value::Null).status;
     assert_eq!(["Bearer narrow", "Bearer wide"].map(delete), [403, 204]);
 }
 
@@ -104,12 +102,15 @@ fn narrower_token_cannot_delete_the_webhook_of_another_token_of_its_name() {
 fn user_named_routes_does_not_own_the_connections_of_routes() {
     let gateway = start(&format!("vhosts = ['/', 'other']\n{RABBITMQ_API}"));
     let user = json!({"password": "secret", "tags": ["management"], "connections_max": 1, "permissions": full_access("/")});
-    admin(&gateway, "PUT /users/routes", user);
+    gateway.admin().authorization(ROOT).ok("PUT /users/routes", &user);
     for queue in ["a", "b"] {
-        admin(&gateway, "POST /queues", json!({"name": queue}));
+        gateway.admin().authorization(ROOT).post("/queues", json!({"name": queue}));
     }
-    admin(&gateway, "POST /routes", json!({"from": "queue:a", "to": "queue:c", "to_vhost": "other"}));
-    admin(&gateway, "POST /routes", json!({"from": "queue:b", "to": "queue:c"}));
+    gateway
+        .admin()
+        .authorization(ROOT)
+        .post("/routes", json!({"from": "queue:a", "to": "queue:c", "to_vhost": "other"}));
+    gateway.admin().authorization(ROOT).post("/routes", json!({"from": "queue:b", "to": "queue:c"}));
     wait_until("the relay to consume", || (count(&gateway, ROOT, "consumers") > 0).then_some(()));
     let counts =
         || ["connections", "consumers"].map(|list| count(&gateway, &basic("routes", "secret"), list));

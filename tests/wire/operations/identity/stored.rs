@@ -13,14 +13,8 @@ fn first_user_closes_anonymous_clients_and_locks_every_listener() {
     session.declare("q");
     let mut stream = Sse::open(&gateway.address("http"), "topic=t", &[]);
     let user = json!({"password": "secret", "permissions": full_access("/")});
-    assert_eq!(send(&gateway, "http", "", "PUT /admin/v1/users/ann", &user).status, 409);
-    ok(
-        &gateway,
-        "http",
-        "",
-        "PUT /admin/v1/users/ann",
-        json!({"password": "secret", "tags": ["administrator"]}),
-    );
+    assert_eq!(gateway.admin().send("PUT /users/ann", &user).status, 409);
+    gateway.admin().put("/users/ann", json!({"password": "secret", "tags": ["administrator"]}));
     assert_closed(session, "requires a login");
     while stream.try_next().expect("an orderly end").is_some() {}
 
@@ -33,13 +27,14 @@ fn first_user_closes_anonymous_clients_and_locks_every_listener() {
             ("eventmesh-http", "GET /events/poll?clientId=c"),
         ] {
             for authorization in ["", "Bearer unknown", &basic("guest", "guest")] {
-                let status = send(&gateway, listener, authorization, route, &Value::Null).status;
+                let status =
+                    gateway.http_on(listener).authorization(authorization).send(route, &Value::Null).status;
                 assert_eq!(status, 401, "{route} with {authorization:?}");
             }
         }
         MessageX::connect(&gateway.address("messagex")).fails("QUEUE_DECLARE", json!({"name": "q"}));
         harness::bunqueue::Bunqueue::connect(&gateway.address("bunqueue")).fails("Stats", []);
-        ok(&gateway, "http", &basic("ann", "secret"), "PUT /admin/v1/users/ann", user.clone());
+        gateway.admin().authorization(&basic("ann", "secret")).ok("PUT /users/ann", &user);
         log_in(&gateway, "ann", "secret", "/").declare("q");
         gateway = gateway.kill_and_restart();
     }
@@ -49,10 +44,10 @@ fn first_user_closes_anonymous_clients_and_locks_every_listener() {
 fn stored_guest_is_refused_beyond_loopback_and_to_foreign_pages() {
     let gateway = Gateway::start_with(Options::default().config("[http]\ntrusted_proxies = ['127.0.0.1']"));
     let guest = basic("guest", "guest");
-    ok(&gateway, "http", &guest, "PUT /admin/v1/users/app", json!({"password": "secret"}));
+    gateway.admin().authorization(&guest).put("/users/app", json!({"password": "secret"}));
     let publish = |header: (&str, &str)| {
         let headers = [("Authorization", guest.as_str()), header];
-        http::request(&gateway.address("http"), "POST", "/v1/topics/t/events", &headers, b"x").status
+        gateway.http().headers(&headers).publish_bytes("t", b"x").status
     };
     assert_eq!(publish(("X-Forwarded-For", "127.0.0.2")), 202);
     for client in ["192.0.2.1", "unknown", "fe80::1%eth0", "unknown, 127.0.0.1"] {
@@ -66,11 +61,11 @@ fn stored_guest_is_refused_beyond_loopback_and_to_foreign_pages() {
     let from_page = |client| {
         let headers =
             [("Authorization", ROOT), ("Origin", "https://other.example"), ("X-Forwarded-For", client)];
-        http::request(&gateway.address("http"), "POST", "/v1/topics/t/events", &headers, b"x")
+        gateway.http().headers(&headers).publish_bytes("t", b"x")
     };
     assert!(from_page("127.0.0.2").text().contains("delete the user guest"));
     assert_eq!(from_page("192.0.2.1").status, 202);
-    admin(&gateway, "DELETE /users/guest", Value::Null);
+    gateway.admin().authorization(ROOT).delete("/users/guest");
     assert_eq!(from_page("127.0.0.2").status, 202);
 }
 
@@ -92,8 +87,11 @@ fn placed_vhost_lives_on_its_shard_until_it_is_deleted() {
     let config = "shards = 2\n[placement]\nshop = 1\n";
     let mut gateway = start(config);
     assert!(gateway.log().contains("names a vhost that does not exist yet"));
-    admin(&gateway, "PUT /vhosts/shop", json!({}));
-    admin(&gateway, "PUT /users/ann", json!({"password": "secret", "permissions": full_access("*")}));
+    gateway.admin().authorization(ROOT).put("/vhosts/shop", json!({}));
+    gateway
+        .admin()
+        .authorization(ROOT)
+        .put("/users/ann", json!({"password": "secret", "permissions": full_access("*")}));
     let mut client = log_in(&gateway, "ann", "secret", "shop");
     client.declare("q");
     client.publish("q", &json!(1));
@@ -110,11 +108,11 @@ fn placed_vhost_lives_on_its_shard_until_it_is_deleted() {
     let mut amqp = Amqp::login_as(&gateway.address("amqp"), "shop", b"\0ann\0secret");
     amqp.expect_method(CONNECTION_OPEN_OK);
     let mut elsewhere = log_in(&gateway, "ann", "secret", "/");
-    admin(&gateway, "DELETE /vhosts/shop", Value::Null);
+    gateway.admin().authorization(ROOT).delete("/vhosts/shop");
     assert!(amqp.expect_method(CONNECTION_CLOSE).text_at(2).contains("the vhost was deleted"));
     elsewhere.declare("unaffected");
 
-    admin(&gateway, "PUT /vhosts/shop", json!({}));
+    gateway.admin().authorization(ROOT).put("/vhosts/shop", json!({}));
     let mut client = log_in(&gateway, "ann", "secret", "shop");
     client.declare("q");
     assert_eq!(client.get("q"), None);
@@ -123,14 +121,20 @@ fn placed_vhost_lives_on_its_shard_until_it_is_deleted() {
 #[test]
 fn changed_password_and_reduced_permission_close_connections() {
     let gateway = start("");
-    admin(&gateway, "PUT /users/ann", json!({"password": "first", "permissions": full_access("/")}));
+    gateway
+        .admin()
+        .authorization(ROOT)
+        .put("/users/ann", json!({"password": "first", "permissions": full_access("/")}));
     let client = log_in(&gateway, "ann", "first", "/");
-    admin(&gateway, "PUT /users/ann", json!({"password": "second"}));
+    gateway.admin().authorization(ROOT).put("/users/ann", json!({"password": "second"}));
     assert_closed(client, "the credentials were changed");
     assert!(!is_accepted(&gateway, &basic("ann", "first")));
 
     let client = log_in(&gateway, "ann", "second", "/");
-    admin(&gateway, "PUT /users/ann/permissions", json!({"configure": "^ann", "write": ".*", "read": ".*"}));
+    gateway
+        .admin()
+        .authorization(ROOT)
+        .put("/users/ann/permissions", json!({"configure": "^ann", "write": ".*", "read": ".*"}));
     assert_closed(client, "the permissions were changed");
     log_in(&gateway, "ann", "second", "/").fails("QUEUE_DECLARE", json!({"name": "bob"}));
 }
@@ -138,9 +142,12 @@ fn changed_password_and_reduced_permission_close_connections() {
 #[test]
 fn user_without_tags_learns_its_own_vhosts() {
     let gateway = start("");
-    admin(&gateway, "PUT /vhosts/shop", json!({}));
-    admin(&gateway, "PUT /users/ann", json!({"password": "secret", "permissions": full_access("shop")}));
-    let identity = send(&gateway, "http", &basic("ann", "secret"), "GET /admin/v1/whoami", &Value::Null);
+    gateway.admin().authorization(ROOT).put("/vhosts/shop", json!({}));
+    gateway
+        .admin()
+        .authorization(ROOT)
+        .put("/users/ann", json!({"password": "secret", "permissions": full_access("shop")}));
+    let identity = gateway.admin().authorization(&basic("ann", "secret")).fetch("/whoami");
     assert_eq!(identity.json()["vhosts"], json!(["shop"]));
 }
 
@@ -148,15 +155,18 @@ fn user_without_tags_learns_its_own_vhosts() {
 fn vhost_is_not_created_apart_from_its_data() {
     let options = |config| Options::default().config(&with_root(config));
     let gateway = start("shards = 2\nvhosts = ['/', 'shop']\n[placement]\nshop = 1\n");
-    admin(&gateway, "PUT /users/ann", json!({"password": "secret", "permissions": full_access("*")}));
+    gateway
+        .admin()
+        .authorization(ROOT)
+        .put("/users/ann", json!({"password": "secret", "permissions": full_access("*")}));
     let mut client = log_in(&gateway, "ann", "secret", "shop");
     client.declare("q");
     client.publish("q", &json!(1));
 
     let gateway = gateway.kill_and_restart_with(options("shards = 2\n"));
-    let refusal = send(&gateway, "http", ROOT, "PUT /admin/v1/vhosts/shop", &json!({}));
+    let refusal = gateway.admin().authorization(ROOT).send("PUT /vhosts/shop", &json!({}));
     assert!(refusal.status == 400 && refusal.text().contains("has data in shard 1"), "{}", refusal.text());
     let gateway = gateway.kill_and_restart_with(options("shards = 2\n[placement]\nshop = 1\n"));
-    admin(&gateway, "PUT /vhosts/shop", json!({}));
+    gateway.admin().authorization(ROOT).put("/vhosts/shop", json!({}));
     assert_eq!(log_in(&gateway, "ann", "secret", "shop").get("q").expect("a message")["body"], 1);
 }

@@ -27,7 +27,7 @@ fn register_receivers(gateway: &Gateway, login: &str) -> [Receiver; 4] {
         ("http", "PUT /a2a/agents/bot/card", json!({"url": agent.url()})),
         ("bunqueue-http", "POST /webhooks", json!({"url": jobs.url(), "events": ["job.pushed"]})),
     ] {
-        ok(gateway, listener, login, route, body);
+        gateway.http_on(listener).authorization(login).ok(route, &body);
     }
     [cloudevents, eventmesh, agent, jobs]
 }
@@ -35,10 +35,13 @@ fn register_receivers(gateway: &Gateway, login: &str) -> [Receiver; 4] {
 /// Causes a request to each of [`register_receivers`], and waits for it.
 fn assert_delivered(gateway: &Gateway, receivers: &[Receiver; 4], text: &str) {
     // Once the webhook service answers, it is watching jobs.
-    ok(gateway, "bunqueue-http", ROOT, "GET /webhooks", Value::Null);
-    ok(gateway, "bunqueue-http", ROOT, &format!("POST /queues/{text}/jobs"), json!({"data": 1}));
-    ok(gateway, "http", ROOT, "POST /v1/topics/t/events", json!(text));
-    ok(gateway, "http", ROOT, "POST /a2a/tasks", json!({"targetAgent": "bot", "message": text}));
+    gateway.http_on("bunqueue-http").authorization(ROOT).get("/webhooks");
+    gateway
+        .http_on("bunqueue-http")
+        .authorization(ROOT)
+        .post(&format!("/queues/{text}/jobs"), json!({"data": 1}));
+    gateway.http().authorization(ROOT).post("/v1/topics/t/events", json!(text));
+    gateway.http().authorization(ROOT).post("/a2a/tasks", json!({"targetAgent": "bot", "message": text}));
     for receiver in receivers {
         while !String::from_utf8_lossy(&receiver.post().body).contains(text) {}
     }
@@ -56,19 +59,19 @@ fn grant_of_a_jwt_survives_narrower_tokens_and_a_restart() {
     let gateway = start(&(LOOPBACK_RECEIVERS.to_owned() + &jwt::hmac_config()));
     let (login, notified) = (bearer(ALL_SCOPES, 3600), Receiver::start());
     let receivers = register_receivers(&gateway, &login);
-    ok(&gateway, "http", &login, "PUT /a2a/agents/idle/card?via=queue", json!({"name": "idle"}));
+    gateway.http().authorization(&login).put("/a2a/agents/idle/card?via=queue", json!({"name": "idle"}));
     let message = json!({"kind": "message", "messageId": "m", "role": "user", "parts": [{"kind": "text", "text": "a"}]});
     let configuration = json!({"blocking": false, "pushNotificationConfig": {"url": notified.url()}});
     let params = json!({"message": message, "configuration": configuration});
     let call = json!({"jsonrpc": "2.0", "id": 1, "method": "message/send", "params": params});
-    let task = send(&gateway, "http", &login, "POST /a2a/agents/idle", &call);
+    let task = gateway.http().authorization(&login).send("POST /a2a/agents/idle", &call);
     assert!(task.json()["result"].is_object(), "{}", task.text());
 
     for lifetime_s in [4000, 5000, 6000, 7000] {
         assert!(is_accepted(&gateway, &bearer("read:topic:other", lifetime_s)));
     }
     // A change of users makes the server check all owners at once.
-    admin(&gateway, "PUT /users/bob", json!({"password": "secret"}));
+    gateway.admin().authorization(ROOT).put("/users/bob", json!({"password": "secret"}));
     assert_delivered(&gateway, &receivers, "narrowed");
     let gateway = gateway.kill_and_restart();
     assert_delivered(&gateway, &receivers, "restarted");
@@ -79,14 +82,14 @@ fn grant_of_a_jwt_survives_narrower_tokens_and_a_restart() {
 fn grants_of_a_revoked_user_end_until_a_later_token_logs_in() {
     let gateway = start(&(LOOPBACK_RECEIVERS.to_owned() + &jwt::hmac_config()));
     let receivers = register_receivers(&gateway, &bearer(ALL_SCOPES, 3600));
-    ok(&gateway, "http", ROOT, "POST /v1/users/jwt:ann/revoke", Value::Null);
+    gateway.http().authorization(ROOT).post("/v1/users/jwt:ann/revoke", Value::Null);
     for kind in ["webhook", "EventMesh webhook", "A2A delivery", "job webhook"] {
         wait_for_log(&gateway, &format!("suspending {kind}"));
     }
     let later = jwt::token(json!({"scope": ALL_SCOPES, "iat": jsonwebtoken::get_current_timestamp()}));
     assert!(is_accepted(&gateway, &format!("Bearer {later}")));
     // A change of users makes the server check all owners at once.
-    admin(&gateway, "PUT /users/bob", json!({"password": "secret"}));
+    gateway.admin().authorization(ROOT).put("/users/bob", json!({"password": "secret"}));
     assert_delivered(&gateway, &receivers, "resumed");
 }
 
@@ -95,24 +98,24 @@ fn grant_ends_with_its_token_and_only_its_owner_renews_it() {
     let gateway = start(&(LOOPBACK_RECEIVERS.to_owned() + &jwt::hmac_config()));
     let receiver = Receiver::start();
     let subscription = json!({"config": {"topic": "t"}, "sink": receiver.url()});
-    let created =
-        send(&gateway, "http", &bearer(ALL_SCOPES, 4), "POST /v1/subscriptions", &subscription).json();
+    let created = gateway
+        .http()
+        .authorization(&bearer(ALL_SCOPES, 4))
+        .send("POST /v1/subscriptions", &subscription)
+        .json();
     let path = format!("/v1/subscriptions/{}", created["id"].as_str().expect("an id"));
     assert!(created["warnings"].to_string().contains("JWT expires at"), "{created}");
-    let is_active = |gateway: &Gateway| {
-        send(gateway, "http", ROOT, &format!("GET {path}"), &Value::Null).json()["status"] == "active"
-    };
-    ok(&gateway, "http", ROOT, &format!("PATCH {path}"), json!({}));
+    let is_active =
+        |gateway: &Gateway| gateway.http().authorization(ROOT).fetch(&path).json()["status"] == "active";
+    gateway.http().authorization(ROOT).ok(&format!("PATCH {path}"), &json!({}));
     wait_until("the expiry", || (!is_active(&gateway)).then_some(()));
 
     let login = bearer(ALL_SCOPES, 3600);
     assert!(is_accepted(&gateway, &login) && is_active(&gateway));
     assert!(
-        send(&gateway, "http", &login, "GET /v1/subscriptions", &Value::Null)
-            .text()
-            .contains("JWT expired at")
+        gateway.http().authorization(&login).fetch("/v1/subscriptions").text().contains("JWT expired at")
     );
-    ok(&gateway, "http", &login, &format!("POST {path}/enable"), Value::Null);
+    gateway.http().authorization(&login).post(&format!("{path}/enable"), Value::Null);
     assert!(is_active(&gateway.restart()));
 }
 
@@ -120,24 +123,27 @@ fn grant_ends_with_its_token_and_only_its_owner_renews_it() {
 fn webhooks_of_every_protocol_pause_while_their_owner_is_gone() {
     let gateway = start(LOOPBACK_RECEIVERS);
     let user = json!({"password": "secret", "permissions": full_access("/")});
-    admin(&gateway, "PUT /users/ann", user.clone());
+    gateway.admin().authorization(ROOT).ok("PUT /users/ann", &user);
     let [cloudevents, eventmesh, agent, jobs] = register_receivers(&gateway, &basic("ann", "secret"));
     let push = |queue| {
-        ok(&gateway, "bunqueue-http", ROOT, &format!("POST /queues/{queue}/jobs"), json!({"data": 1}));
+        gateway
+            .http_on("bunqueue-http")
+            .authorization(ROOT)
+            .post(&format!("/queues/{queue}/jobs"), json!({"data": 1}));
     };
 
-    admin(&gateway, "DELETE /users/ann", Value::Null);
+    gateway.admin().authorization(ROOT).delete("/users/ann");
     for kind in ["webhook", "EventMesh webhook", "A2A delivery", "job webhook"] {
         wait_for_log(&gateway, &format!("suspending {kind}"));
     }
-    ok(&gateway, "http", ROOT, "POST /v1/topics/t/events", json!("kept"));
-    ok(&gateway, "http", ROOT, "POST /a2a/tasks", json!({"targetAgent": "bot", "message": "kept"}));
+    gateway.http().authorization(ROOT).post("/v1/topics/t/events", json!("kept"));
+    gateway.http().authorization(ROOT).post("/a2a/tasks", json!({"targetAgent": "bot", "message": "kept"}));
     // Once the webhook service answers, it has also stopped watching jobs.
-    ok(&gateway, "bunqueue-http", ROOT, "GET /webhooks", Value::Null);
+    gateway.http_on("bunqueue-http").authorization(ROOT).get("/webhooks");
     push("missed");
     assert!([&cloudevents, &eventmesh, &agent, &jobs].iter().all(|receiver| receiver.try_post().is_none()));
 
-    admin(&gateway, "PUT /users/ann", user);
+    gateway.admin().authorization(ROOT).ok("PUT /users/ann", &user);
     for receiver in [cloudevents, eventmesh, agent] {
         assert!(String::from_utf8_lossy(&receiver.post().body).contains("kept"));
     }
@@ -151,20 +157,26 @@ fn webhooks_of_every_protocol_pause_while_their_owner_is_gone() {
 #[test]
 fn owner_without_read_permission_gets_no_requests_but_can_delete_its_webhook() {
     let (gateway, receiver, ann) = (start(LOOPBACK_RECEIVERS), Receiver::start(), basic("ann", "secret"));
-    admin(&gateway, "PUT /users/ann", json!({"password": "secret", "permissions": full_access("/")}));
-    ok(&gateway, "http", &ann, "PUT /a2a/agents/bot/card", json!({"url": receiver.url()}));
+    gateway
+        .admin()
+        .authorization(ROOT)
+        .put("/users/ann", json!({"password": "secret", "permissions": full_access("/")}));
+    gateway.http().authorization(&ann).put("/a2a/agents/bot/card", json!({"url": receiver.url()}));
     let subscription = json!({"config": {"topic": "t"}, "sink": receiver.url()});
-    let id = send(&gateway, "http", &ann, "POST /v1/subscriptions", &subscription).json()["id"].take();
+    let id =
+        gateway.http().authorization(&ann).send("POST /v1/subscriptions", &subscription).json()["id"].take();
 
     let permissions = json!([{"vhost": "/", "configure": ".*", "write": ".*", "read": ""}]);
-    admin(&gateway, "PUT /users/ann", json!({"password": "secret", "permissions": permissions}));
+    gateway
+        .admin()
+        .authorization(ROOT)
+        .put("/users/ann", json!({"password": "secret", "permissions": permissions}));
     wait_for_log(&gateway, "suspending A2A delivery");
-    ok(&gateway, "http", ROOT, "POST /a2a/tasks", json!({"targetAgent": "bot", "message": "kept"}));
-    let request =
-        send(&gateway, "http", ROOT, "GET /v1/queues/a2a%2Fagents%2Fbot%2Frequests/events", &Value::Null);
+    gateway.http().authorization(ROOT).post("/a2a/tasks", json!({"targetAgent": "bot", "message": "kept"}));
+    let request = gateway.http().authorization(ROOT).fetch("/v1/queues/a2a%2Fagents%2Fbot%2Frequests/events");
     assert!(request.text().contains("kept") && receiver.try_post().is_none(), "{}", request.text());
     let route = format!("DELETE /v1/subscriptions/{}", id.as_str().expect("an id"));
-    ok(&gateway, "http", &ann, &route, Value::Null);
+    gateway.http().authorization(&ann).ok(&route, &Value::Null);
 }
 
 #[test]
@@ -173,8 +185,8 @@ fn webhook_of_a_jwt_user_runs_until_the_key_is_withdrawn() {
     let bearer = format!("Bearer {}", jwt::token(json!({"scope": "read:topic:t configure:topic:t"})));
     let receiver = Receiver::start();
     let subscription = json!({"config": {"topic": "t"}, "sink": receiver.url()});
-    ok(&gateway, "http", &bearer, "POST /v1/subscriptions", subscription);
-    ok(&gateway, "http", ROOT, "POST /v1/topics/t/events", json!("delivered"));
+    gateway.http().authorization(&bearer).ok("POST /v1/subscriptions", &subscription);
+    gateway.http().authorization(ROOT).post("/v1/topics/t/events", json!("delivered"));
     assert!(String::from_utf8_lossy(&receiver.post().body).contains("delivered"));
     reload(&gateway, &with_root(LOOPBACK_RECEIVERS));
     wait_for_log(&gateway, "suspending webhook");
@@ -184,7 +196,7 @@ fn webhook_of_a_jwt_user_runs_until_the_key_is_withdrawn() {
 fn token_is_another_owner_than_the_user_of_its_name_and_a_later_user_inherits_no_tasks() {
     let (gateway, receiver) = (start(LOOPBACK_RECEIVERS), Receiver::start());
     let user = json!({"password": "secret", "permissions": full_access("/")});
-    admin(&gateway, "PUT /users/ann", user.clone());
+    gateway.admin().authorization(ROOT).ok("PUT /users/ann", &user);
     let (ann, url) = (basic("ann", "secret"), receiver.url());
     for (listener, route, body) in [
         ("http", "POST /v1/subscriptions", json!({"config": {"topic": "private"}, "sink": url})),
@@ -206,34 +218,43 @@ fn token_is_another_owner_than_the_user_of_its_name_and_a_later_user_inherits_no
             json!({"clientId": "c", "topic": "t", "mode": "BROADCAST"}),
         ),
     ] {
-        ok(&gateway, listener, &ann, route, body);
+        gateway.http_on(listener).authorization(&ann).ok(route, &body);
     }
     let gateway = gateway.restart();
     let sees = |login: &str| {
         [("http", "GET /v1/subscriptions"), ("bunqueue-http", "GET /webhooks"), ("http", "GET /a2a/tasks")]
             .map(|(listener, route)| {
-                send(&gateway, listener, login, route, &Value::Null).text().contains("private")
+                gateway
+                    .http_on(listener)
+                    .authorization(login)
+                    .send(route, &Value::Null)
+                    .text()
+                    .contains("private")
             })
     };
-    let delete_agent =
-        |login: &str| send(&gateway, "http", login, "DELETE /a2a/agents/private/card", &Value::Null).status;
+    let delete_agent = |login: &str| {
+        gateway.http().authorization(login).send("DELETE /a2a/agents/private/card", &Value::Null).status
+    };
     let unsubscribe = |login: &str| {
-        send(&gateway, "eventmesh-http", login, "POST /events/unsubscribe", &json!({"clientId": "c"}))
+        gateway
+            .http_on("eventmesh-http")
+            .authorization(login)
+            .send("POST /events/unsubscribe", &json!({"clientId": "c"}))
     };
     assert_eq!(sees(&ann), [true; 3]);
 
     let token = json!({"name": "ann", "permissions": full_access("/")});
-    let token = send(&gateway, "http", ROOT, "POST /admin/v1/tokens", &token).json();
+    let token = gateway.admin().authorization(ROOT).send("POST /tokens", &token).json();
     let token = format!("Bearer {}", token["token"].as_str().expect("a secret"));
     assert_eq!(sees(&token), [false; 3]);
     assert_eq!([delete_agent(&token), unsubscribe(&token).status], [403; 2]);
 
     // The token does not keep the deleted user's webhooks running.
-    admin(&gateway, "DELETE /users/ann", Value::Null);
+    gateway.admin().authorization(ROOT).delete("/users/ann");
     for kind in ["webhook", "EventMesh webhook", "job webhook"] {
         wait_for_log(&gateway, &format!("suspending {kind}"));
     }
-    admin(&gateway, "PUT /users/ann", user);
+    gateway.admin().authorization(ROOT).ok("PUT /users/ann", &user);
     assert_eq!(sees(&ann), [true, true, false]);
     assert_eq!(unsubscribe(&ann).json()["removed"], true);
 }
@@ -243,23 +264,23 @@ fn webhook_resumes_when_its_token_is_replaced() {
     let (gateway, receiver) = (start(LOOPBACK_RECEIVERS), Receiver::start());
     let create_token = || {
         let token = json!({"name": "app", "permissions": full_access("/")});
-        let token = send(&gateway, "http", ROOT, "POST /admin/v1/tokens", &token).json();
+        let token = gateway.admin().authorization(ROOT).send("POST /tokens", &token).json();
         format!("Bearer {}", token["token"].as_str().expect("a secret"))
     };
     let subscription = json!({"config": {"topic": "private"}, "sink": receiver.url()});
-    ok(&gateway, "http", &create_token(), "POST /v1/subscriptions", subscription);
-    admin(&gateway, "DELETE /tokens/app", Value::Null);
+    gateway.http().authorization(&create_token()).ok("POST /v1/subscriptions", &subscription);
+    gateway.admin().authorization(ROOT).delete("/tokens/app");
     wait_for_log(&gateway, "suspending webhook");
     let token = create_token();
     wait_for_log(&gateway, "resuming webhook");
-    assert!(send(&gateway, "http", &token, "GET /v1/subscriptions", &Value::Null).text().contains("private"));
+    assert!(gateway.http().authorization(&token).fetch("/v1/subscriptions").text().contains("private"));
 }
 
 #[test]
 fn deletion_warns_of_webhooks_and_agents_until_they_are_purged() {
     let mut gateway = start(LOOPBACK_RECEIVERS);
     let call = |gateway: &Gateway, route: &str, body: &Value| {
-        send(gateway, "http", ROOT, &route.replacen(' ', " /admin/v1", 1), body)
+        gateway.http().authorization(ROOT).send(&route.replacen(' ', " /admin/v1", 1), body)
     };
     let length = |list: &Value| list.as_array().map_or(0, Vec::len);
     let counts = |gateway: &Gateway| {
@@ -268,7 +289,7 @@ fn deletion_warns_of_webhooks_and_agents_until_they_are_purged() {
     };
     let receiver = Receiver::start();
     let unrelated = json!({"config": {"topic": "t"}, "sink": receiver.url()});
-    ok(&gateway, "http", ROOT, "POST /v1/subscriptions", unrelated);
+    gateway.http().authorization(ROOT).ok("POST /v1/subscriptions", &unrelated);
     for (kind, other, create, mut account) in [
         ("users", "tokens", "PUT /users/ann", json!({"password": "secret"})),
         ("tokens", "users", "POST /tokens", json!({"name": "ann"})),
@@ -279,8 +300,11 @@ fn deletion_warns_of_webhooks_and_agents_until_they_are_purged() {
         let login =
             created["token"].as_str().map_or(basic("ann", "secret"), |token| format!("Bearer {token}"));
         let _receivers = register_receivers(&gateway, &login);
-        ok(&gateway, "http", &login, "PUT /a2a/agents/idle/card?via=queue", json!({"name": "idle"}));
-        ok(&gateway, "http", &login, "POST /a2a/tasks", json!({"targetAgent": "idle", "message": "text"}));
+        gateway.http().authorization(&login).put("/a2a/agents/idle/card?via=queue", json!({"name": "idle"}));
+        gateway
+            .http()
+            .authorization(&login)
+            .post("/a2a/tasks", json!({"targetAgent": "idle", "message": "text"}));
         assert_eq!(call(&gateway, &format!("DELETE /{other}/ann?purge=true"), &Value::Null).status, 404);
         assert_eq!(counts(&gateway), [4, 2, 1]);
 
@@ -290,7 +314,7 @@ fn deletion_warns_of_webhooks_and_agents_until_they_are_purged() {
         assert_eq!(length(&call(&gateway, create, &account).json()["warnings"]), 5);
         // A purge works both with the deletion and after it.
         if kind == "tokens" {
-            admin(&gateway, &delete, Value::Null);
+            gateway.admin().authorization(ROOT).ok(&delete, &Value::Null);
         }
         let url = format!("http://{}", gateway.address("http"));
         let args = [kind, "delete", "ann", "--purge", "--url", &url];

@@ -7,7 +7,6 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use harness::gateway::run;
-use harness::sharding::get;
 use harness::{Gateway, Options};
 
 use self::shop::{
@@ -85,7 +84,7 @@ fn an_older_copy_of_shard_0_leaves_the_other_shards_intact() {
     for vhost in ["b", "c", "shop"] {
         add_vhost(&gateway, vhost);
     }
-    assert_eq!(get(&gateway, "/admin/v1/queues/q?vhost=shop").status, 200);
+    assert_eq!(gateway.admin().fetch("/queues/q?vhost=shop").status, 200);
 }
 
 #[test]
@@ -117,7 +116,7 @@ fn shards_can_be_added_and_removed_but_fewer_shards_hide_no_loss() {
         fs::remove_dir_all(data.join(shard)).expect("removal");
     }
     let gateway = gateway.kill_and_restart_with(config("shards = 2"));
-    assert_eq!(get(&gateway, "/clusterz").json()["shards"][1]["epoch"], 1);
+    assert_eq!(gateway.http().fetch("/clusterz").json()["shards"][1]["epoch"], 1);
 }
 
 #[test]

@@ -2,10 +2,10 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use harness::Gateway;
 use harness::matrix::with_optional_listeners;
 use harness::peers::mqtt::{Connect, WILL_DELAY, message, v5};
-use harness::{Gateway, http};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::shop::{expect_exit, stop};
 use super::{config, copy_files, remove_journal};
@@ -17,23 +17,18 @@ token = 'root'
 tags = ['administrator']
 permissions = [{ vhost = '*', configure = '.*', write = '.*', read = '.*' }]";
 
-fn admin(gateway: &Gateway, method: &str, path: &str, body: &Value) {
-    let headers = [("Content-Type", "application/json"), ("Authorization", "Bearer root")];
-    let (path, body) =
-        (format!("/admin/v1/{path}"), if body.is_null() { String::new() } else { body.to_string() });
-    let response = http::request(&gateway.address("http"), method, &path, &headers, body.as_bytes());
-    assert!(response.status < 300, "{}", response.text());
-}
-
 /// Creates a user, and returns its login with this client id.
 fn add_user(gateway: &Gateway, name: &str, id: &str) -> Connect {
     let permissions = json!([{"vhost": "*", "configure": "", "write": ".*", "read": ".*"}]);
-    admin(gateway, "PUT", &format!("users/{name}"), &json!({"password": "pw", "permissions": permissions}));
+    gateway
+        .admin()
+        .token("root")
+        .put(&format!("/users/{name}"), json!({"password": "pw", "permissions": permissions}));
     v5(id).stored().with_login(&format!("shop:{name}"), "pw")
 }
 
 fn delete_user(gateway: &Gateway, name: &str) {
-    admin(gateway, "DELETE", &format!("users/{name}"), &Value::Null);
+    gateway.admin().token("root").delete(&format!("/users/{name}"));
 }
 
 /// Leaves a session with one waiting message.
@@ -92,7 +87,8 @@ fn a_user_who_is_added_again_keeps_its_will_and_tasks_unless_it_was_deleted() {
         Gateway::start_with(with_optional_listeners(config(&format!("placement.'/' = 1\n{CONFIG}"))));
     let a2a = |gateway: &Gateway, login: &str, method: &str, path: &str, body: &str| {
         let headers = [("Content-Type", "application/json"), ("Authorization", login)];
-        let response = http::request(&gateway.address("http"), method, path, &headers, body.as_bytes());
+        let response =
+            gateway.http().headers(&headers).send_bytes(&format!("{method} {path}"), body.as_bytes());
         assert!(response.status < 300, "{}", response.text());
         response.text().contains("private")
     };
@@ -117,6 +113,6 @@ fn a_user_who_is_added_again_keeps_its_will_and_tasks_unless_it_was_deleted() {
         assert_eq!(a2a(&gateway, &basic(name), "GET", "/a2a/tasks", ""), has_task, "{name}");
     }
     // The end of a session publishes its will.
-    admin(&gateway, "DELETE", "sessions?vhost=shop&protocol=mqtt&id=ann", &Value::Null);
+    gateway.admin().token("root").delete("/sessions?vhost=shop&protocol=mqtt&id=ann");
     assert_eq!(watcher.take().body(), "ann");
 }

@@ -2,15 +2,13 @@
 
 use harness::gateway::run;
 use harness::sharding::log_in;
-use harness::{Gateway, Options, http};
+use harness::{Gateway, Options};
 use serde_json::json;
 
 pub(crate) const SHOP: &str = "shards = 2\nplacement.shop = 1\n";
 
 pub(crate) fn add_vhost(gateway: &Gateway, name: &str) {
-    let (path, headers) = (format!("/admin/v1/vhosts/{name}"), [("Content-Type", "application/json")]);
-    let response = http::request(&gateway.address("http"), "PUT", &path, &headers, b"{}");
-    assert!(response.status < 300, "{}", response.text());
+    gateway.admin().put(&format!("/vhosts/{name}"), json!({}));
 }
 
 pub(crate) fn stop(gateway: &mut Gateway) {

@@ -43,12 +43,6 @@ fn with_confirms(mut client: Amqp) -> Amqp {
     client
 }
 
-fn scrape(gateway: &Gateway, query: &str, headers: &[(&str, &str)]) -> String {
-    let response = http::request(&gateway.address("http"), "GET", &format!("/metrics{query}"), headers, b"");
-    assert_eq!(response.status, 200, "{}", response.text());
-    response.text()
-}
-
 fn value(page: &str, series: &str) -> f64 {
     let line = page.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
     line.and_then(|value| value.parse().ok()).unwrap_or_else(|| panic!("{series} is missing in:\n{page}"))
@@ -67,11 +61,11 @@ fn server_without_logins_reports_queues_topics_and_groups() {
     fill(&mut client, "q", 3);
     client.get("q").expect("a message");
     let address = gateway.address("http");
-    assert_eq!(http::request(&address, "GET", "/v1/topics/t/events?group=g&wait=0", &[], b"").status, 200);
+    assert_eq!(http::Client::new(&address).fetch("/v1/topics/t/events?group=g&wait=0").status, 200);
     let event = serde_json::json!({"specversion": "1.0", "id": "1", "source": "/test", "type": "test"});
     assert_eq!(http::publish(&address, "t", &event).status, 202);
 
-    let page = scrape(&gateway, "", &[]);
+    let page = gateway.http().fetch("/metrics").expect_status(200).text();
     for (series, expected) in [
         (r#"framegate_queue_messages_ready{vhost="/",queue="q"}"#, 2.0),
         (r#"framegate_queue_messages_unacked{vhost="/",queue="q"}"#, 1.0),
@@ -112,7 +106,7 @@ fn scrape_names_only_what_its_caller_may_see() {
     ] {
         let bearer = token.map(|token| format!("Bearer {token}"));
         let headers: Vec<_> = bearer.iter().map(|bearer| ("Authorization", bearer.as_str())).collect();
-        let page = scrape(&gateway, "", &headers);
+        let page = gateway.http().headers(&headers).fetch("/metrics").expect_status(200).text();
         assert_eq!(queues(&page), expected, "{token:?}");
         assert_eq!(page.contains("payroll"), expected.contains(&"payroll"), "{token:?}");
         assert_eq!(value(&page, "framegate_scrape_authenticated") > 0.0, !expected.is_empty());
@@ -132,14 +126,14 @@ fn series_are_limited_to_the_deepest_queues_and_exclude_exclusive_ones() {
     client.send_declare(1, "private", EXCLUSIVE, &[]);
     client.expect_method(QUEUE_DECLARE_OK);
 
-    assert_eq!(queues(&scrape(&gateway, "", &[])), ["a", "b", r#"c \"\\"#]);
-    let page = scrape(&gateway, "?objects_max=2", &[]);
+    assert_eq!(queues(&gateway.http().fetch("/metrics").expect_status(200).text()), ["a", "b", r#"c \"\\"#]);
+    let page = gateway.http().fetch("/metrics?objects_max=2").expect_status(200).text();
     assert_eq!(queues(&page), [r#"c \"\\"#, "a"]);
     assert_eq!(value(&page, r#"framegate_scrape_omitted_objects{kind="queue"}"#) as u64, 1);
     assert_eq!(value(&page, "framegate_queues") as u64, 4);
     for invalid in ["-1", "many", "100001"] {
         let path = format!("/metrics?objects_max={invalid}");
-        let response = http::request(&gateway.address("http"), "GET", &path, &[], b"");
+        let response = gateway.http().fetch(&path);
         assert!(response.status == 400 && response.text().contains(invalid), "{}", response.text());
     }
 }

@@ -7,6 +7,7 @@ use std::thread;
 use harness::amqp_spec::*;
 use harness::peers::amqp::Amqp;
 use harness::{Gateway, http, wait_until};
+use serde_json::json;
 
 use super::with_confirms;
 
@@ -20,9 +21,9 @@ fn shuttle(address: &str, stop: &AtomicBool) {
     for [source, target] in
         [["a", "b"], ["b", "a"]].into_iter().cycle().take_while(|_| !stop.load(Ordering::SeqCst))
     {
-        let (path, body) = (format!("/admin/v1/queues/{source}/move"), format!(r#"{{"target":"{target}"}}"#));
-        let headers = [("Content-Type", "application/json")];
-        let Ok(response) = http::try_request(address, "POST", &path, &headers, body.as_bytes()) else {
+        let route = format!("POST /queues/{source}/move");
+        let Ok(response) = http::Client::new(address).admin().try_send(&route, &json!({"target": target}))
+        else {
             return;
         };
         assert_eq!(response.status, 200, "{}", response.text());

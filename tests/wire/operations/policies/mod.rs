@@ -7,30 +7,17 @@ use harness::amqp_spec::{
     NO_ACK, PERSISTENT, QUEUE_DECLARE_OK,
 };
 use harness::peers::amqp::{Amqp, Field, args};
-use harness::{Gateway, http, wait_until};
+use harness::{Gateway, wait_until};
 use serde_json::{Value, json};
 
-fn admin(gateway: &Gateway, method: &str, path: &str, body: &Value) -> http::Response {
-    let body = if body.is_null() { String::new() } else { body.to_string() };
-    let (path, headers) = (format!("/admin/v1/{path}"), [("Content-Type", "application/json")]);
-    http::request(&gateway.address("http"), method, &path, &headers, body.as_bytes())
-}
-
-fn change(gateway: &Gateway, method: &str, path: &str, body: &Value) {
-    let response = admin(gateway, method, path, body);
-    assert!((200..300).contains(&response.status), "{method} {path}: {}", response.text());
-}
-
 fn put_policy(gateway: &Gateway, path: &str, pattern: &str, definition: Value) {
-    change(gateway, "PUT", path, &json!({ "pattern": pattern, "definition": definition }));
-}
-
-fn get(gateway: &Gateway, path: &str) -> Value {
-    admin(gateway, "GET", path, &Value::Null).json()
+    gateway.admin().put(&format!("/{path}"), json!({ "pattern": pattern, "definition": definition }));
 }
 
 fn wait_for_ready(gateway: &Gateway, queue: &str, count: u64) {
-    wait_until(queue, || (get(gateway, &format!("queues/{queue}"))["ready"] == count).then_some(()));
+    wait_until(queue, || {
+        (gateway.admin().fetch(&format!("/queues/{queue}")).json()["ready"] == count).then_some(())
+    });
 }
 
 fn connect(gateway: &Gateway) -> Amqp {
@@ -62,7 +49,7 @@ fn policies_change_an_existing_queue_survive_a_kill_and_can_be_lifted() {
 
     let gateway = gateway.kill_and_restart();
     wait_for_ready(&gateway, "dead", 2);
-    let queue = get(&gateway, "queues/shop.orders");
+    let queue = gateway.admin().fetch("/queues/shop.orders").json();
     assert_eq!((&queue["policy"], &queue["operator_policy"]), (&json!("cap"), &json!("ceiling")));
     assert_eq!((&queue["effective_policy"]["max-length"], &queue["ready"]), (&json!(2), &json!(2)));
     let mut client = connect(&gateway);
@@ -71,7 +58,7 @@ fn policies_change_an_existing_queue_survive_a_kill_and_can_be_lifted() {
 
     put_policy(&gateway, "policies/cap", "orders", json!({ "overflow": "reject-publish" }));
     assert!(!publish(&mut client, "shop.orders", "5"));
-    change(&gateway, "DELETE", "operator-policies/ceiling", &Value::Null);
+    gateway.admin().delete("/operator-policies/ceiling");
     assert!(publish(&mut client, "shop.orders", "5"));
     let gateway = gateway.kill_and_restart();
     assert!(publish(&mut connect(&gateway), "shop.orders", "6"));
@@ -101,7 +88,7 @@ fn a_consumer_timeout_closes_the_channel_and_max_queues_refuses_a_declaration() 
     let close = client.method().summary();
     assert!(close.starts_with("channel 406") && close.contains("100 ms"), "{close}");
 
-    change(&gateway, "PUT", "limits", &json!({ "queues_max": 1 }));
+    gateway.admin().put("/limits", json!({ "queues_max": 1 }));
     let mut client = connect(&gateway);
     client.send_declare(1, "second", DURABLE, &[]);
     let close = client.method().summary();
@@ -112,18 +99,15 @@ fn a_consumer_timeout_closes_the_channel_and_max_queues_refuses_a_declaration() 
 fn the_retention_of_a_topic_changes_by_policy_and_in_place() {
     let gateway = Gateway::start();
     for _ in 0..3 {
-        assert_eq!(
-            http::request(&gateway.address("http"), "POST", "/v1/topics/t/events", &[], b"x").status,
-            202
-        );
+        assert_eq!(gateway.http().publish_bytes("t", b"x").status, 202);
     }
-    change(&gateway, "PATCH", "topics/t", &json!({ "bytes_max": 1_000_000 }));
+    gateway.admin().ok("PATCH /topics/t", &json!({ "bytes_max": 1_000_000 }));
     let policy =
         json!({ "pattern": "^t$", "apply_to": "topics", "definition": { "max-length": 1, "max-age": "2D" } });
-    change(&gateway, "PUT", "policies/latest", &policy);
+    gateway.admin().ok("PUT /policies/latest", &policy);
     let gateway = gateway.kill_and_restart();
     let topic = wait_until("retention", || {
-        Some(get(&gateway, "topics/t")).filter(|topic| topic["first_offset"] == 2)
+        Some(gateway.admin().fetch("/topics/t").json()).filter(|topic| topic["first_offset"] == 2)
     });
     assert_eq!((&topic["age_ms_max"], &topic["bytes_max"]), (&json!(172_800_000), &json!(1_000_000)));
 }
@@ -140,7 +124,7 @@ fn a_policy_with_a_topic_pattern_gets_a_warning() {
         ("rooms.+", None),
     ] {
         let policy = json!({ "pattern": pattern, "definition": { "max-age": "30D" } });
-        let reply = admin(&gateway, "PUT", "policies/keep", &policy).json();
+        let reply = gateway.admin().send("PUT /policies/keep", &policy).json();
         assert_eq!(reply["pattern"], pattern, "{reply}");
         let suggested = reply["warnings"][0].as_str().and_then(|warning| warning.rsplit(' ').next());
         assert_eq!(suggested, intended, "{reply}");
@@ -158,8 +142,11 @@ fn only_operator_policies_apply_to_direct_replies() {
         args().short(0).text("amq.rabbitmq.reply-to").text("").octet(NO_ACK).table(&[]),
     );
     caller.expect_method(BASIC_CONSUME_OK);
-    let name = get(&gateway, "queues")["queues"][0]["name"].as_str().expect("a reply queue").to_owned();
-    let limits = || get(&gateway, &format!("queues/{name}"))["effective_policy"].take();
+    let name = gateway.admin().fetch("/queues").json()["queues"][0]["name"]
+        .as_str()
+        .expect("a reply queue")
+        .to_owned();
+    let limits = || gateway.admin().fetch(&format!("/queues/{name}")).json()["effective_policy"].take();
     assert_eq!(limits()["max-length"], Value::Null);
     put_policy(&gateway, "policies/early", "", json!({ "message-ttl": 1 }));
     put_policy(&gateway, "operator-policies/cap", "", json!({ "max-length": 9 }));

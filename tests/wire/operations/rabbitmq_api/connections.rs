@@ -2,7 +2,7 @@
 
 use harness::amqp_spec::*;
 use harness::peers::amqp::{Amqp, Field, args};
-use harness::{http, wait_until};
+use harness::wait_until;
 use jsonwebtoken::{EncodingKey, Header};
 use serde_json::{Value, json};
 
@@ -26,30 +26,47 @@ fn stuck_consumer_is_found_and_closed_with_a_reason() {
     client.publish(1, "", "work", 0, NO_PROPERTIES, b"job");
     client.delivery();
 
-    let connection = &server.get("connections")[0];
+    let connection = &server.0.rabbitmq().expect(200, "GET /connections", &Value::Null)[0];
     let peer = client.socket().local_addr().expect("an address");
     let name = json!(format!("{peer} -> {}", server.0.address("amqp")));
     assert_eq!((&connection["name"], &connection["channels"]), (&name, &json!(1)));
     assert_eq!(connection["client_properties"]["capabilities"]["connection.blocked"], true);
     let columns = "number,consumer_count,prefetch_count,messages_unacknowledged,connection_details.name";
     assert_eq!(
-        server.get(&format!("channels/{}%20(1)?columns={columns}", encode(&name))),
+        server.0.rabbitmq().expect(
+            200,
+            &format!("GET /channels/{}%20(1)?columns={columns}", encode(&name)),
+            &Value::Null
+        ),
         json!({
             "number": 1, "consumer_count": 2, "prefetch_count": 7, "messages_unacknowledged": 1,
             "connection_details": {"name": name},
         })
     );
-    assert_eq!(column(&server.get("consumers?sort=consumer_tag"), "consumer_tag"), ["reader", "worker"]);
-    assert_eq!(server.get("consumers/%2F"), json!([]));
-    let details = &server.get("queues/billing/work")["consumer_details"];
+    assert_eq!(
+        column(
+            &server.0.rabbitmq().expect(200, "GET /consumers?sort=consumer_tag", &Value::Null),
+            "consumer_tag"
+        ),
+        ["reader", "worker"]
+    );
+    assert_eq!(server.0.rabbitmq().expect(200, "GET /consumers/%2F", &Value::Null), json!([]));
+    let details =
+        &server.0.rabbitmq().expect(200, "GET /queues/billing/work", &Value::Null)["consumer_details"];
     assert_eq!(column(details, "consumer_tag"), ["worker"]);
     assert_eq!(details[0]["channel_details"]["connection_name"], name);
 
     let headers = [("Authorization", "Basic Z3Vlc3Q6Z3Vlc3Q="), ("X-Reason", "stuck")];
     let path = format!("/api/connections/{}", encode(&name));
-    assert_eq!(http::request(&server.0.address("amqp-http"), "DELETE", &path, &headers, b"").status, 204);
+    assert_eq!(
+        server.0.http_on("amqp-http").headers(&headers).send_bytes(&format!("DELETE {path}"), b"").status,
+        204
+    );
     assert_eq!(client.method().summary(), "connection 320 CONNECTION_FORCED - stuck 0.0");
-    wait_until("the requeue", || (server.get("queues/billing/work")["messages_ready"] == 1).then_some(()));
+    wait_until("the requeue", || {
+        (server.0.rabbitmq().expect(200, "GET /queues/billing/work", &Value::Null)["messages_ready"] == 1)
+            .then_some(())
+    });
 }
 
 #[test]
@@ -120,7 +137,8 @@ fn argument_named_like_a_private_key_of_the_json_parser_is_exported_with_a_prefi
     client.send_method(1, QUEUE_BIND, binding);
     client.expect_method(QUEUE_BIND_OK);
 
-    let (export, renamed) = (server.get("definitions"), format!("_{KEY}"));
+    let (export, renamed) =
+        (server.0.rabbitmq().expect(200, "GET /definitions", &Value::Null), format!("_{KEY}"));
     assert_eq!(export["queues"][0]["arguments"]["note"][&renamed], "[");
     assert_eq!(export["bindings"][0]["arguments"][&renamed], "[");
 }

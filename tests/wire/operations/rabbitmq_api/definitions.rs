@@ -1,7 +1,6 @@
 //! Import and export of definitions.
 
 use harness::amqp_spec::*;
-use harness::http;
 use harness::peers::amqp::Field;
 use serde_json::{Value, json};
 
@@ -13,18 +12,17 @@ fn sample() -> Value {
         .expect("valid JSON")
 }
 
-/// Imports through the admin API, which returns the report.
+/// Imports definitions that start with a byte order mark.
 fn import(server: &Server, query: &str, definitions: &Value) -> (u16, Value) {
-    let headers = [("Authorization", "Basic Z3Vlc3Q6Z3Vlc3Q="), ("Content-Type", "application/json")];
-    let (path, body) = (format!("/admin/v1/definitions?{query}"), format!("\u{feff}{definitions}"));
-    let response = http::request(&server.0.address("http"), "POST", &path, &headers, body.as_bytes());
+    let admin = server.0.admin().password("guest", "guest").header("Content-Type", "application/json");
+    let response = admin.send_text(&format!("POST /definitions?{query}"), &format!("\u{feff}{definitions}"));
     (response.status, response.json())
 }
 
 #[test]
 fn sample_imports_repeatably_and_survives_a_restart_and_a_round_trip() {
     let server = Server::start();
-    let before = server.get("definitions");
+    let before = server.0.rabbitmq().expect(200, "GET /definitions", &Value::Null);
     let (status, report) = import(&server, "dry_run=true", &sample());
     let counts = json!({
         "vhosts": 3, "users": 4, "permissions": 5, "topic_permissions": 1, "policies": 1,
@@ -32,10 +30,10 @@ fn sample_imports_repeatably_and_survives_a_restart_and_a_round_trip() {
     });
     let warnings = ["user 'guest': can log in from loopback addresses only"];
     assert_eq!((status, report), (200, json!({"dry_run": true, "counts": counts, "warnings": warnings})));
-    assert_eq!(server.get("definitions"), before);
+    assert_eq!(server.0.rabbitmq().expect(200, "GET /definitions", &Value::Null), before);
 
-    server.expect(204, "POST definitions", sample());
-    let export = server.get("definitions");
+    server.0.rabbitmq().expect(204, "POST /definitions", &sample());
+    let export = server.0.rabbitmq().expect(200, "GET /definitions", &Value::Null);
     let mut imported = sample();
     for queue in imported["queues"].as_array_mut().expect("queues") {
         if queue["arguments"]["x-queue-type"] == "quorum"
@@ -63,7 +61,7 @@ fn sample_imports_repeatably_and_survives_a_restart_and_a_round_trip() {
     }
     assert_eq!(import(&server, "", &sample()).1["warnings"], json!(warnings));
     let server = Server(server.0.kill_and_restart());
-    assert_eq!(server.get("definitions"), export);
+    assert_eq!(server.0.rabbitmq().expect(200, "GET /definitions", &Value::Null), export);
 
     let mut client = server.connect_as("shop", "shop-app", "example-app");
     let arguments = [("x-max-priority", Field::Tiny(5)), ("x-message-ttl", Field::Int(86_400_000))];
@@ -71,19 +69,30 @@ fn sample_imports_repeatably_and_survives_a_restart_and_a_round_trip() {
     client.expect_method(QUEUE_DECLARE_OK);
     client.publish(1, "shop.events", "refund", 0, NO_PROPERTIES, b"");
     assert!(client.method().summary().starts_with("channel 403"), "the topic permission applies");
-    assert_eq!(server.send_as("shop-watch:example-watch", "GET overview", "").status, 200);
+    assert_eq!(server.0.rabbitmq().password("shop-watch", "example-watch").fetch("/overview").status, 200);
 
-    server.expect(201, "PUT users/recent", json!({"password": "example", "tags": "management"}));
+    server.0.rabbitmq().expect(
+        201,
+        "PUT /users/recent",
+        &json!({"password": "example", "tags": "management"}),
+    );
     let copy = Server::start();
-    copy.expect(204, "POST definitions", server.get("definitions"));
-    assert_eq!(copy.get("definitions"), server.get("definitions"));
-    assert_eq!(copy.send_as("recent:example", "GET whoami", "").status, 200);
+    copy.0.rabbitmq().expect(
+        204,
+        "POST /definitions",
+        &server.0.rabbitmq().expect(200, "GET /definitions", &Value::Null),
+    );
+    assert_eq!(
+        copy.0.rabbitmq().expect(200, "GET /definitions", &Value::Null),
+        server.0.rabbitmq().expect(200, "GET /definitions", &Value::Null)
+    );
+    assert_eq!(copy.0.rabbitmq().password("recent", "example").fetch("/whoami").status, 200);
 }
 
 #[test]
 fn invalid_definitions_change_nothing() {
     let server = Server::start();
-    let before = server.get("definitions");
+    let before = server.0.rabbitmq().expect(200, "GET /definitions", &Value::Null);
     for (pointer, value, expected) in [
         ("/queues/4/vhost", json!("nope"), "queues[4]: vhost 'nope' does not exist"),
         (
@@ -108,19 +117,19 @@ fn invalid_definitions_change_nothing() {
     ] {
         let mut definitions = sample();
         *definitions.pointer_mut(pointer).expect(pointer) = value;
-        let reason = server.refusal("POST definitions", definitions);
+        let reason = server.refusal("POST /definitions", definitions);
         assert!(reason.contains(expected), "{pointer}: {reason}");
     }
     let (status, problem) = import(&server, "", &json!({"queues": vec![json!({}); 25]}));
     assert_eq!((status, &problem["code"]), (400, &json!("invalid")));
     assert_eq!(problem["detail"].as_str().and_then(|detail| detail.lines().nth(20)), Some("and 5 more"));
-    assert_eq!(server.get("definitions"), before);
+    assert_eq!(server.0.rabbitmq().expect(200, "GET /definitions", &Value::Null), before);
 }
 
 #[test]
 fn import_into_one_vhost_reports_what_it_does_not_enforce() {
     let server = Server::start();
-    server.expect(201, "PUT queues/billing/kept", json!({}));
+    server.0.rabbitmq().expect(201, "PUT /queues/billing/kept", &json!({}));
     let mut client = server.connect("billing");
     client.send_declare(1, "private", EXCLUSIVE, &[]);
     client.expect_method(QUEUE_DECLARE_OK);
@@ -151,9 +160,12 @@ fn import_into_one_vhost_reports_what_it_does_not_enforce() {
             "shovel 's' in vhost 'billing': skipped: it has neither src-queue nor src-exchange",
         ])
     );
-    let export = server.get("definitions/billing");
+    let export = server.0.rabbitmq().expect(200, "GET /definitions/billing", &Value::Null);
     assert_eq!(column(&export["queues"], "name"), ["kept", "lazy"]);
     assert_eq!(column(&export["queues"], "durable"), [false, true]);
     assert!(export.get("users").is_none() && export["queues"][0].get("vhost").is_none(), "{export}");
-    assert_eq!(column(&server.get("definitions")["queues"], "vhost"), ["billing", "billing"]);
+    assert_eq!(
+        column(&server.0.rabbitmq().expect(200, "GET /definitions", &Value::Null)["queues"], "vhost"),
+        ["billing", "billing"]
+    );
 }

@@ -1,16 +1,11 @@
 //! The metric names of RabbitMQ's Prometheus plugin.
 
-use harness::http;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::Server;
 
 const ENABLED: &str = "metrics.rabbitmq_names = true\n";
 const GUEST: [(&str, &str); 1] = [("Authorization", "Basic Z3Vlc3Q6Z3Vlc3Q=")];
-
-fn scrape(server: &Server, path: &str, headers: &[(&str, &str)]) -> String {
-    http::request(&server.0.address("http"), "GET", path, headers, b"").text()
-}
 
 #[track_caller]
 fn assert_has_lines(text: &str, lines: &[&str]) {
@@ -23,26 +18,27 @@ fn assert_has_lines(text: &str, lines: &[&str]) {
 #[test]
 fn the_names_are_off_by_default() {
     let server = Server::start();
-    assert!(!scrape(&server, "/metrics", &[]).contains("rabbitmq_"));
-    assert_eq!(http::request(&server.0.address("http"), "GET", "/metrics/per-object", &[], b"").status, 404);
+    assert!(!server.0.http().fetch("/metrics").text().contains("rabbitmq_"));
+    assert_eq!(server.0.http().fetch("/metrics/per-object").status, 404);
 }
 
 #[test]
 fn totals_cover_all_shards_and_queues_have_their_own_endpoints() {
     let server = Server::start_with(ENABLED);
-    server.expect(204, "PUT cluster-name", json!({"name": "a\"b"}));
+    server.0.rabbitmq().expect(204, "PUT /cluster-name", &json!({"name": "a\"b"}));
     for (vhost, key) in [("%2F", "q"), ("billing", "q"), ("billing", "missing")] {
-        server.send_as("guest:guest", &format!("PUT queues/{vhost}/q"), "{}");
+        server.0.rabbitmq().password("guest", "guest").send_text(&format!("PUT /queues/{vhost}/q"), "{}");
         let message = json!({"routing_key": key, "payload": "x"});
-        server.expect(200, &format!("POST exchanges/{vhost}/amq.default/publish"), message);
+        server.0.rabbitmq().expect(200, &format!("POST /exchanges/{vhost}/amq.default/publish"), &message);
     }
     let mut client = server.connect("billing");
     client.consume("q", "worker", 0);
     harness::wait_until("the delivery", || {
-        (server.get("queues/billing/q")["messages_ready"] == 0).then_some(())
+        (server.0.rabbitmq().expect(200, "GET /queues/billing/q", &Value::Null)["messages_ready"] == 0)
+            .then_some(())
     });
 
-    let text = scrape(&server, "/metrics", &[]);
+    let text = server.0.http().fetch("/metrics").text();
     assert_has_lines(
         &text,
         &[
@@ -62,11 +58,11 @@ fn totals_cover_all_shards_and_queues_have_their_own_endpoints() {
     );
     assert!(text.contains(r#"rabbitmq_cluster="a\"b",rabbitmq_endpoint="aggregated"} 1"#), "{text}");
     assert_has_lines(
-        &scrape(&server, "/metrics/per-object", &[]),
+        &server.0.http().fetch("/metrics/per-object").text(),
         &[r#"rabbitmq_queue_messages_unacked{vhost="billing",queue="q"} 1"#, "rabbitmq_queues 2"],
     );
     assert_has_lines(
-        &scrape(&server, "/metrics/detailed?family=queue_coarse_metrics", &[]),
+        &server.0.http().fetch("/metrics/detailed?family=queue_coarse_metrics").text(),
         &[
             r#"rabbitmq_detailed_queue_messages{vhost="/",queue="q"} 1"#,
             r#"rabbitmq_detailed_queue_consumers{vhost="billing",queue="q"} 1"#,
@@ -82,9 +78,10 @@ fn a_scrape_names_only_the_queues_that_its_user_may_see() {
         "permissions": [{"user": "guest", "vhost": "/", "configure": ".*", "write": ".*", "read": ".*"}],
         "queues": [{"vhost": "/", "name": "own"}, {"vhost": "billing", "name": "secret"}],
     });
-    server.expect(204, "POST definitions", definitions);
+    server.0.rabbitmq().expect(204, "POST /definitions", &definitions);
     for path in ["/metrics/per-object", "/metrics/detailed"] {
-        let [anonymous, guest] = [&[][..], &GUEST[..]].map(|headers| scrape(&server, path, headers));
+        let [anonymous, guest] =
+            [&[][..], &GUEST[..]].map(|headers| server.0.http().headers(headers).fetch(path).text());
         assert!(
             anonymous.contains("rabbitmq_identity_info") && !anonymous.contains("queue=\""),
             "{anonymous}"

@@ -11,10 +11,7 @@ mod startup;
 mod stomp;
 mod topology;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use harness::amqp_spec::CONNECTION_OPEN_OK;
-use harness::http::{self, Response};
 use harness::peers::amqp::Amqp;
 use harness::{Gateway, Options};
 use serde_json::Value;
@@ -40,38 +37,10 @@ impl Server {
         Self(Gateway::start_with(Options::default().config(CONFIG).config(config)))
     }
 
-    /// Sends `METHOD path`, where the path is relative to `/api/`. `login` is `user:password`.
-    fn send_as(&self, login: &str, route: &str, body: &str) -> Response {
-        let (method, path) = route.split_once(' ').expect("a method and a path");
-        let authorization = format!("Basic {}", STANDARD.encode(login));
-        let headers = [("Authorization", authorization.as_str())];
-        http::request(
-            &self.0.address("amqp-http"),
-            method,
-            &format!("/api/{path}"),
-            &headers,
-            body.as_bytes(),
-        )
-    }
-
-    /// Sends a request that must have this status, and returns the response body.
-    #[track_caller]
-    fn expect(&self, status: u16, route: &str, body: Value) -> Value {
-        let body = if body.is_null() { String::new() } else { body.to_string() };
-        let response = self.send_as("guest:guest", route, &body);
-        assert_eq!(response.status, status, "{route}: {}", response.text());
-        serde_json::from_slice(&response.body).unwrap_or_default()
-    }
-
     /// Sends a request that must fail with 400, and returns the reason.
     #[track_caller]
     fn refusal(&self, route: &str, body: Value) -> String {
-        self.expect(400, route, body)["reason"].as_str().expect("a reason").to_owned()
-    }
-
-    #[track_caller]
-    fn get(&self, path: &str) -> Value {
-        self.expect(200, &format!("GET {path}"), Value::Null)
+        self.0.rabbitmq().expect(400, route, &body)["reason"].as_str().expect("a reason").to_owned()
     }
 
     /// Logs in and sends `connection.open`.

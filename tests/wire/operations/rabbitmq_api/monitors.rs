@@ -9,21 +9,21 @@ use super::{Server, column};
 #[test]
 fn monitors_see_the_totals_of_all_vhosts_and_administrators_their_objects() {
     let server = Server::start();
-    server.expect(201, "PUT queues/billing/q", json!({}));
+    server.0.rabbitmq().expect(201, "PUT /queues/billing/q", &json!({}));
     let message = json!({"properties": {}, "routing_key": "q", "payload": "x", "payload_encoding": "string"});
-    server.expect(200, "POST exchanges/billing/amq.default/publish", message);
+    server.0.rabbitmq().expect(200, "POST /exchanges/billing/amq.default/publish", &message);
     for (tag, messages, queues) in [("management", 0_u64, 0), ("monitoring", 1, 0), ("administrator", 1, 1)] {
-        server.expect(201, &format!("PUT users/{tag}"), json!({"password": "p", "tags": tag}));
+        server.0.rabbitmq().expect(201, &format!("PUT /users/{tag}"), &json!({"password": "p", "tags": tag}));
         let permission = json!({"configure": "", "write": "", "read": ".*"});
-        server.expect(201, &format!("PUT permissions/%2F/{tag}"), permission);
-        let send = |route| server.send_as(&format!("{tag}:p"), route, "");
-        let overview = send("GET overview").json();
+        server.0.rabbitmq().expect(201, &format!("PUT /permissions/%2F/{tag}"), &permission);
+        let send = |route| server.0.rabbitmq().password(tag, "p").send_text(route, "");
+        let overview = send("GET /overview").json();
         assert_eq!(overview["queue_totals"]["messages"], messages, "{tag}");
         assert_eq!(overview["message_stats"]["drop_unroutable"].is_null(), tag == "management");
-        let depths = column(&send("GET vhosts").json(), "messages");
+        let depths = column(&send("GET /vhosts").json(), "messages");
         assert_eq!(depths.iter().filter_map(Value::as_u64).sum::<u64>(), messages, "{tag}");
-        assert_eq!(column(&send("GET queues").json(), "name").len(), queues, "{tag}");
-        assert_eq!(send("DELETE queues/billing/q/contents").status, 401, "{tag}");
+        assert_eq!(column(&send("GET /queues").json(), "name").len(), queues, "{tag}");
+        assert_eq!(send("DELETE /queues/billing/q/contents").status, 401, "{tag}");
     }
 }
 
@@ -38,8 +38,9 @@ fn statistics_follow_the_messages() {
         }
     }
     wait_until("a sample of all publishes", || {
-        let [exchange, total] = ["exchanges/billing/amq.default", "overview"]
-            .map(|path| server.get(path)["message_stats"].take());
+        let [exchange, total] = ["exchanges/billing/amq.default", "overview"].map(|path| {
+            server.0.rabbitmq().expect(200, &format!("GET /{path}"), &Value::Null)["message_stats"].take()
+        });
         let counts = [
             &exchange["publish_in"],
             &exchange["publish_out"],
@@ -48,15 +49,15 @@ fn statistics_follow_the_messages() {
         ];
         (counts.map(Value::as_u64) == [13, 10, 2, 1].map(Some)).then_some(())
     });
-    let queue = server.get("queues/billing/q");
+    let queue = server.0.rabbitmq().expect(200, "GET /queues/billing/q", &Value::Null);
     assert_eq!(queue["message_bytes"], 100);
     assert!(queue["head_message_timestamp"].is_u64() && queue["consumer_utilisation"] == 0.0, "{queue}");
 
-    server.expect(204, "DELETE queues/billing/q/contents", Value::Null);
+    server.0.rabbitmq().expect(204, "DELETE /queues/billing/q/contents", &Value::Null);
     let mut consumer = server.connect("billing");
     consumer.consume("q", "tag", 0);
     let queue = wait_until("a falling depth", || {
-        let queue = server.get("queues/billing/q");
+        let queue = server.0.rabbitmq().expect(200, "GET /queues/billing/q", &Value::Null);
         (queue["messages_details"]["rate"].as_f64()? < 0.0).then_some(queue)
     });
     assert_eq!(queue["message_bytes"], 0);

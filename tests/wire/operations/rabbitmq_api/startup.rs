@@ -43,14 +43,24 @@ fn the_files_of_a_directory_refer_to_each_other_and_a_restart_keeps_messages() {
     fs::create_dir(directory.path().join("old")).expect("a directory");
 
     let server = Server(Gateway::start_with(options(directory.path(), "")));
-    assert_eq!(column(&server.get("queues"), "vhost"), ["billing", "shop"]);
+    assert_eq!(
+        column(&server.0.rabbitmq().expect(200, "GET /queues", &Value::Null), "vhost"),
+        ["billing", "shop"]
+    );
     let message = json!({"routing_key": "", "payload": "x", "properties": {"delivery_mode": 2}});
-    assert_eq!(server.expect(200, "POST exchanges/shop/amq.fanout/publish", message)["routed"], true);
-    server.expect(204, "DELETE queues/billing/q", Value::Null);
+    assert_eq!(
+        server.0.rabbitmq().expect(200, "POST /exchanges/shop/amq.fanout/publish", &message)["routed"],
+        true
+    );
+    server.0.rabbitmq().expect(204, "DELETE /queues/billing/q", &Value::Null);
 
     let server = Server(server.0.kill_and_restart());
-    assert_eq!(column(&server.get("queues"), "messages"), [0, 1]);
-    assert_eq!(column(&server.get("queues"), "delivery_limit"), [20, 20], "the default of RabbitMQ 4");
+    assert_eq!(column(&server.0.rabbitmq().expect(200, "GET /queues", &Value::Null), "messages"), [0, 1]);
+    assert_eq!(
+        column(&server.0.rabbitmq().expect(200, "GET /queues", &Value::Null), "delivery_limit"),
+        [20, 20],
+        "the default of RabbitMQ 4"
+    );
 }
 
 #[test]
@@ -61,11 +71,13 @@ fn configured_routes_create_only_the_queues_that_the_files_do_not_define() {
     let routes = "routes = [{ from = 'queue:a', to = 'queue:b' }, { from = 'queue:b', to = 'queue:c' }]\n";
     let server = Server(Gateway::start_with(options(directory.path(), routes)));
     let limits = ["a", "b", "c"]
-        .map(|name| server.get(&format!("queues/%2F/{name}"))["arguments"]["x-max-length"].as_u64());
+        .map(|name| server.0.rabbitmq().expect(200, &format!("GET /queues/%2F/{name}"), &Value::Null)["arguments"]["x-max-length"].as_u64());
     assert_eq!(limits, [Some(9), Some(9), None]);
     let message = json!({"routing_key": "a", "payload": "x", "properties": {}});
-    server.expect(200, "POST exchanges/%2F/amq.default/publish", message);
-    harness::wait_until("the routes", || (server.get("queues/%2F/c")["messages"] == 1).then_some(()));
+    server.0.rabbitmq().expect(200, "POST /exchanges/%2F/amq.default/publish", &message);
+    harness::wait_until("the routes", || {
+        (server.0.rabbitmq().expect(200, "GET /queues/%2F/c", &Value::Null)["messages"] == 1).then_some(())
+    });
 }
 
 #[test]
@@ -75,14 +87,14 @@ fn unchanged_files_can_be_skipped() {
     write(directory.path(), "d.json", &definitions);
     let options = options(&directory.path().join("d.json"), "definitions.skip_if_unchanged = true\n");
     let server = Server(Gateway::start_with(options));
-    server.expect(204, "DELETE queues/%2F/q", Value::Null);
+    server.0.rabbitmq().expect(204, "DELETE /queues/%2F/q", &Value::Null);
     let server = Server(server.0.kill_and_restart());
-    assert_eq!(server.get("queues"), json!([]));
+    assert_eq!(server.0.rabbitmq().expect(200, "GET /queues", &Value::Null), json!([]));
 
     definitions["queues"][0]["name"] = "changed".into();
     write(directory.path(), "d.json", &definitions);
     let server = Server(server.0.kill_and_restart());
-    assert_eq!(column(&server.get("queues"), "name"), ["changed"]);
+    assert_eq!(column(&server.0.rabbitmq().expect(200, "GET /queues", &Value::Null), "name"), ["changed"]);
 }
 
 #[test]
@@ -121,6 +133,15 @@ fn a_bad_file_stops_the_start_names_the_entry_and_changes_nothing() {
     assert!(start("missing.json").contains("cannot read the definitions in missing.json"));
 
     let server = Server(gateway.kill_and_restart());
-    assert_eq!([server.get("queues"), server.get("users")], [json!([]), json!([])]);
-    assert_eq!(column(&server.get("vhosts"), "name"), ["/", "billing"]);
+    assert_eq!(
+        [
+            server.0.rabbitmq().expect(200, "GET /queues", &Value::Null),
+            server.0.rabbitmq().expect(200, "GET /users", &Value::Null)
+        ],
+        [json!([]), json!([])]
+    );
+    assert_eq!(
+        column(&server.0.rabbitmq().expect(200, "GET /vhosts", &Value::Null), "name"),
+        ["/", "billing"]
+    );
 }

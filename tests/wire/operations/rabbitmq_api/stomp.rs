@@ -46,16 +46,19 @@ fn error(mut client: Stomp, destination: &str, headers: &[(&str, &str)]) -> Stri
 fn import_backlog(server: &Server, name: &str, auto_delete: bool) {
     let binding = json!({"source": "amq.topic", "destination": name, "destination_type": "queue", "routing_key": "news"});
     let definitions = json!({"queues": [{"name": name, "auto_delete": auto_delete}], "bindings": [binding]});
-    server.expect(204, "POST definitions/%2F", definitions);
-    server.expect(
+    server.0.rabbitmq().expect(204, "POST /definitions/%2F", &definitions);
+    server.0.rabbitmq().expect(
         200,
-        "POST exchanges/%2F/amq.default/publish",
-        json!({"routing_key": name, "payload": name}),
+        "POST /exchanges/%2F/amq.default/publish",
+        &json!({"routing_key": name, "payload": name}),
     );
 }
 
 fn subscription_queues(server: &Server, member: &str) -> Vec<Value> {
-    column(&server.get("queues?page=1&name=stomp-subscription")["items"], member)
+    column(
+        &server.0.rabbitmq().expect(200, "GET /queues?page=1&name=stomp-subscription", &Value::Null)["items"],
+        member,
+    )
 }
 
 #[test]
@@ -68,7 +71,14 @@ fn durable_subscriptions_have_rabbitmqs_queue_names() {
         ("4", "/exchange/amq.fanout", "Qth9-n-Rs7soDzCAypyN1A"),
     ] {
         subscribe(&server, id, destination, &[DURABLE[0], DURABLE[1], ("exclusive", "false")]);
-        assert_eq!(server.get(&format!("queues/%2F/stomp-subscription-{digest}"))["durable"], true);
+        assert_eq!(
+            server.0.rabbitmq().expect(
+                200,
+                &format!("GET /queues/%2F/stomp-subscription-{digest}"),
+                &Value::Null
+            )["durable"],
+            true
+        );
     }
 }
 
@@ -127,7 +137,7 @@ fn subscriptions_with_the_same_id_do_not_share_a_queue() {
 #[test]
 fn new_queues_get_the_default_type_of_the_vhost() {
     let (server, mut client) = start();
-    server.expect(204, "PUT vhosts/%2F", json!({"default_queue_type": "quorum"}));
+    server.0.rabbitmq().expect(204, "PUT /vhosts/%2F", &json!({"default_queue_type": "quorum"}));
     for destination in ["/queue/sent", "/queue/sent", "plain"] {
         send(&mut client, destination, "x");
     }
@@ -136,7 +146,7 @@ fn new_queues_get_the_default_type_of_the_vhost() {
         [subscribe(&server, "1", "/queue/read", &[]), subscribe(&server, "1", "/topic/news", &DURABLE)];
     let row = |name, kind, messages| json!({"name": name, "type": kind, "messages": messages});
     assert_eq!(
-        server.get("queues?columns=name,type,messages"),
+        server.0.rabbitmq().expect(200, "GET /queues?columns=name,type,messages", &Value::Null),
         json!([
             row("plain", "quorum", 1),
             row("read", "quorum", 0),
@@ -156,7 +166,10 @@ fn the_consumer_with_the_higher_priority_is_served_first() {
         send(&mut sender, "/queue/q", body);
         message(&mut high, body);
     }
-    assert!(column(&server.get("consumers"), "arguments").contains(&json!({"x-priority": 5})));
+    assert!(
+        column(&server.0.rabbitmq().expect(200, "GET /consumers", &Value::Null), "arguments")
+            .contains(&json!({"x-priority": 5}))
+    );
 }
 
 #[test]
@@ -193,7 +206,7 @@ fn a_stream_is_read_from_an_offset_with_a_filter_and_a_prefetch_limit() {
     let last = message(&mut client, "e");
     client.call("UNSUBSCRIBE", &[("id", "1")], b"");
     client.call("ACK", &[("id", last.header("ack"))], b"");
-    assert_eq!(server.get("queues/%2F/log")["messages"], 5);
+    assert_eq!(server.0.rabbitmq().expect(200, "GET /queues/%2F/log", &Value::Null)["messages"], 5);
 }
 
 #[test]
@@ -207,7 +220,7 @@ fn a_subscription_can_declare_and_bind_a_stream() {
         assert_eq!(message(client, "x").header("x-stream-offset"), "0");
     }
     bound.call("UNSUBSCRIBE", &[("id", "1"), DURABLE[0]], b"");
-    assert_eq!(column(&server.get("queues"), "name"), ["log"]);
+    assert_eq!(column(&server.0.rabbitmq().expect(200, "GET /queues", &Value::Null), "name"), ["log"]);
 }
 
 #[test]
@@ -225,7 +238,7 @@ fn only_a_declared_stream_that_the_user_may_read_is_a_stream() {
         "permissions": [{"user": "ann", "vhost": "/", "configure": "", "write": ".*", "read": "^own$"}],
         "queues": [{"vhost": "/", "name": "log", "arguments": {"x-queue-type": "stream"}}],
     });
-    server.expect(204, "POST definitions", definitions);
+    server.0.rabbitmq().expect(204, "POST /definitions", &definitions);
     for headers in [&first[..], &[]] {
         let mut ann = Stomp::open(&server.0.address("stomp"));
         ann.send("CONNECT", &[("accept-version", "1.2"), ("login", "ann"), ("passcode", "ann")], b"");
@@ -241,7 +254,7 @@ fn only_the_redeliveries_of_a_quorum_queue_have_a_count() {
     let quorum = ("x-queue-type", "quorum");
     for name in ["a", "b"] {
         let queue = json!({"durable": true, "arguments": {"x-queue-type": "quorum"}});
-        server.expect(201, &format!("PUT queues/%2F/{name}"), queue);
+        server.0.rabbitmq().expect(201, &format!("PUT /queues/%2F/{name}"), &queue);
     }
     for (destination, headers, counts) in [
         ("/queue/a", &[][..], ["", "1", "2"]),

@@ -3,10 +3,10 @@
 use std::fs;
 
 use harness::gateway::run;
-use harness::{Gateway, Options, http};
+use harness::{Gateway, Options};
 use serde_json::{Value, json};
 
-use super::{admin, call, get, wait_for, wait_for_error};
+use super::{wait_for, wait_for_error};
 
 const SECRET: &str = "s3cret-word";
 
@@ -47,9 +47,9 @@ fn the_password_survives_a_restart_and_appears_in_no_output() {
     assert_eq!(wait_for(&gateway, "forwarded", 1)["to_url"], format!("amqp://ann:***@{address}"));
     cli(&gateway, "definitions export", "");
     for path in ["routes", "routes/r", "flow", "connections", "consumers", "events", "overview"] {
-        shown += &get(&gateway, &format!("/{path}")).to_string();
+        shown += &gateway.admin().get(&format!("/{path}")).to_string();
     }
-    shown += &http::request(&gateway.address("http"), "GET", "/metrics", &[], b"").text();
+    shown += &gateway.http().fetch("/metrics").text();
 
     let url = format!("amqp://ann:{SECRET}@{address}");
     for (route, code) in [
@@ -72,7 +72,7 @@ fn the_password_survives_a_restart_and_appears_in_no_output() {
 fn invalid_relays_are_refused_with_the_reason() {
     let gateway = Gateway::start_with(Options::default().config("vhosts = ['/', 'other']\n"));
     let url = |rest: &str| format!("amqp://ann:{SECRET}@127.0.0.1{rest}");
-    admin(&gateway, "POST /routes", json!({"from": "queue:x", "to": "queue:y", "to_vhost": "other"}));
+    gateway.admin().post("/routes", json!({"from": "queue:x", "to": "queue:y", "to_vhost": "other"}));
     for (members, status, reason) in [
         (json!({"to_url": format!("http://ann:{SECRET}@127.0.0.1")}), 400, "expected amqp://"),
         (json!({"to_url": url(":0")}), 400, "expected a port"),
@@ -99,7 +99,7 @@ fn invalid_relays_are_refused_with_the_reason() {
     ] {
         let mut route = json!({"from": "queue:a", "to": "queue:b"});
         members.as_object().into_iter().flatten().for_each(|(key, value)| route[key] = value.clone());
-        let (actual, problem) = call(&gateway, "http", "POST /admin/v1/routes", &route);
+        let (actual, problem) = gateway.admin().call("POST /routes", &route);
         let detail = problem["detail"].as_str().unwrap_or_default();
         assert!(
             actual == status && detail.contains(reason) && !detail.contains(SECRET),
@@ -120,14 +120,7 @@ fn each_end_needs_the_permissions_of_its_own_vhost_and_a_remote_one_an_administr
     )));
     let add = |user: &str, route: Value| {
         let login = [("Authorization", &*format!("Bearer {user}-token-0123456789"))];
-        http::request(
-            &gateway.address("http"),
-            "POST",
-            "/admin/v1/routes",
-            &login,
-            route.to_string().as_bytes(),
-        )
-        .status
+        gateway.admin().headers(&login).send_text("POST /routes", &route.to_string()).status
     };
     let remote =
         json!({"from": "queue:q", "to": "queue:r", "to_url": format!("amqp://{}", gateway.address("amqp"))});
@@ -163,7 +156,7 @@ fn an_imported_shovel_needs_the_permissions_of_its_route() {
         }})
     };
     let routes = |vhost: &str| {
-        let reply = get(&gateway, &format!("/routes?vhost={vhost}"));
+        let reply = gateway.admin().get(&format!("/routes?vhost={vhost}"));
         Vec::from_iter(reply["routes"].as_array().into_iter().flatten().map(|route| route["name"].clone()))
     };
     let login = [("Authorization", "Bearer ann-token-0123456789")];
@@ -182,7 +175,7 @@ fn an_imported_shovel_needs_the_permissions_of_its_route() {
             shovel("allowed", "/", ("", "ann.5"), ("/shared", "ann")),
         ]});
         let response =
-            http::request(&gateway.address(listener), "POST", path, &login, file.to_string().as_bytes());
+            gateway.http_on(listener).headers(&login).send_text(&format!("POST {path}"), &file.to_string());
         let text = response.text();
         assert!(response.status < 300, "{path}: {text}");
         if listener == "http" {
@@ -190,6 +183,6 @@ fn an_imported_shovel_needs_the_permissions_of_its_route() {
         }
         assert_eq!(routes("%2F"), ["allowed"], "{path}");
         assert!(routes("closed").is_empty(), "{path}");
-        admin(&gateway, "DELETE /routes/allowed", Value::Null);
+        gateway.admin().delete("/routes/allowed");
     }
 }

@@ -6,17 +6,17 @@ use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
 use super::failures::start_on_reserved_port;
-use super::{add, admin, connect, get, numbered, publish, url, wait_for, wait_for_error, wait_for_ready};
+use super::{add, connect, numbered, publish, url, wait_for, wait_for_error};
 
 fn wait_for_routes(gateway: &Gateway, count: usize) {
     wait_until("the old route to end", || {
-        (get(gateway, "/routes")["routes"].as_array()?.len() == count).then_some(())
+        (gateway.admin().get("/routes")["routes"].as_array()?.len() == count).then_some(())
     });
 }
 
 fn wait_for_binding(server: &Gateway, vhost: &str, exchange: &str) {
     wait_until("the binding", || {
-        let bindings = get(server, &format!("/bindings?vhost={vhost}"));
+        let bindings = server.admin().get(&format!("/bindings?vhost={vhost}"));
         bindings.to_string().contains(exchange).then_some(())
     });
 }
@@ -28,34 +28,36 @@ fn blocked_route(member: &str, source: &str) -> Value {
 
 /// Declares that exchange, which passes every message on to the queue `to` from its first moment.
 fn declare_target(gateway: &Gateway) {
-    admin(gateway, "POST /queues", json!({"name": "to"}));
-    admin(gateway, "POST /bindings", json!({"exchange": "amq.fanout", "queue": "to", "key": ""}));
+    gateway.admin().post("/queues", json!({"name": "to"}));
+    gateway.admin().post("/bindings", json!({"exchange": "amq.fanout", "queue": "to", "key": ""}));
     let arguments = json!({"alternate-exchange": "amq.fanout"});
     let exchange = json!({"vhost": "/", "name": "later", "type": "fanout", "arguments": arguments});
-    admin(gateway, "POST /definitions", json!({"exchanges": [exchange]}));
+    gateway.admin().post("/definitions", json!({"exchanges": [exchange]}));
 }
 
 #[test]
 fn a_relay_is_running_only_once_its_queue_is_bound() {
     let gateway = Gateway::start_with(Options::default().config(TWO_SHARDS));
     let route = json!({"from": "exchange:amq.topic", "from_vhost": "billing", "to": "queue:to"});
-    assert_eq!(admin(&gateway, "POST /routes", route)["state"], "running");
+    assert_eq!(gateway.admin().ok("POST /routes", &route)["state"], "running");
     // Release 0.1.1 applies no policy to a queue with this prefix.
-    assert!(get(&gateway, "/bindings?vhost=billing").to_string().contains("\"framegate.route-backlog."));
+    assert!(
+        gateway.admin().get("/bindings?vhost=billing").to_string().contains("\"framegate.route-backlog.")
+    );
 
     let route = json!({"name": "r", "from": "exchange:missing", "from_vhost": "billing", "to": "queue:to"});
-    assert_eq!(admin(&gateway, "POST /routes", route)["state"], "blocked");
+    assert_eq!(gateway.admin().ok("POST /routes", &route)["state"], "blocked");
 }
 
 #[test]
 fn a_relay_binds_again_to_an_exchange_that_was_replaced() {
     let (gateway, remote) = (Gateway::start(), Gateway::start());
     let exchanges = json!({"exchanges": [{"vhost": "/", "name": "orders", "type": "fanout"}]});
-    admin(&remote, "POST /definitions", exchanges.clone());
+    remote.admin().ok("POST /definitions", &exchanges);
     add(&gateway, json!({"from": "exchange:orders", "from_url": url(&remote), "to": "queue:to"}));
     wait_for_binding(&remote, "%2F", "orders");
-    admin(&remote, "DELETE /exchanges/orders", Value::Null);
-    admin(&remote, "POST /definitions", exchanges);
+    remote.admin().delete("/exchanges/orders");
+    remote.admin().ok("POST /definitions", &exchanges);
     wait_for_binding(&remote, "%2F", "orders");
 }
 
@@ -74,11 +76,14 @@ fn a_relay_whose_key_or_url_is_reconfigured_forwards_its_old_backlog() {
         let (source, key) = if changes_url { (&new, "a") } else { (&old, "b") };
         let gateway = gateway.kill_and_restart_with(options(source, key));
         declare_target(&gateway);
-        wait_for_ready(&gateway, "to", 5);
+        gateway.admin().wait_for_ready("to", 5);
         wait_for_routes(&gateway, 1);
-        assert_eq!(get(&old, "/queues")["queues"].as_array().map(Vec::len), Some(usize::from(!changes_url)));
+        assert_eq!(
+            old.admin().get("/queues")["queues"].as_array().map(Vec::len),
+            Some(usize::from(!changes_url))
+        );
         publish(connect(source, "/"), "amq.topic", key, &numbered(1));
-        wait_for_ready(&gateway, "to", 6);
+        gateway.admin().wait_for_ready("to", 6);
     }
 }
 
@@ -90,15 +95,15 @@ fn a_deleted_relay_forwards_its_backlog_once_its_source_is_back() {
     wait_for_binding(&remote, "%2F", "amq.topic");
     publish(connect(&remote, "/"), "amq.topic", "a", &numbered(5));
     remote.kill();
-    admin(&gateway, "DELETE /routes/r", Value::Null);
+    gateway.admin().delete("/routes/r");
     let gateway = gateway.kill_and_restart();
-    assert_eq!(get(&gateway, "/routes/r")["state"], "draining");
+    assert_eq!(gateway.admin().get("/routes/r")["state"], "draining");
 
     let remote = remote.kill_and_restart();
     declare_target(&gateway);
-    wait_for_ready(&gateway, "to", 5);
+    gateway.admin().wait_for_ready("to", 5);
     wait_for_routes(&gateway, 0);
-    assert_eq!(get(&remote, "/queues")["queues"], json!([]));
+    assert_eq!(remote.admin().get("/queues")["queues"], json!([]));
 }
 
 #[test]
@@ -116,12 +121,12 @@ fn the_queue_limit_spares_the_obliterated_target_of_a_remote_or_draining_relay()
         let is_refused =
             |n| client.call("PUSH", queue(&format!("new{n}"))).get("ok") == &bunqueue::Value::Bool(false);
         assert!((0..=8).any(is_refused), "the limit is reached");
-        assert_eq!(get(&gateway, "/queues/to")["name"], "to");
+        assert_eq!(gateway.admin().get("/queues/to")["name"], "to");
     };
     assert_spared();
 
     remote.kill();
-    admin(&gateway, "DELETE /routes/r", Value::Null);
+    gateway.admin().delete("/routes/r");
     wait_for(&gateway, "state", "draining");
     assert_spared();
 }
@@ -134,7 +139,7 @@ fn a_relay_that_is_added_again_with_another_login_continues_its_queue() {
     publish(connect(&remote, "/"), "amq.topic", "a", &numbered(5));
     let from_url = format!("amqp://{}?heartbeat=5", remote.address("amqp"));
     add(&gateway, json!({"from": "exchange:amq.topic", "from_url": from_url, "to": "queue:to"}));
-    wait_for_ready(&gateway, "to", 5);
+    gateway.admin().wait_for_ready("to", 5);
     wait_for_routes(&gateway, 1);
 }
 
@@ -142,34 +147,34 @@ fn a_relay_that_is_added_again_with_another_login_continues_its_queue() {
 fn a_relay_whose_source_has_no_queue_is_deleted_at_once() {
     let (gateway, remote) = (Gateway::start(), Gateway::start());
     add(&gateway, blocked_route("from_url", &format!("{}/misspelt", url(&remote))));
-    admin(&gateway, "DELETE /routes/r", Value::Null);
-    assert_eq!(get(&gateway, "/routes")["routes"], json!([]));
+    gateway.admin().delete("/routes/r");
+    assert_eq!(gateway.admin().get("/routes")["routes"], json!([]));
 
-    admin(&gateway, "PUT /vhosts/shop", json!({}));
+    gateway.admin().put("/vhosts/shop", json!({}));
     add(&gateway, json!({"from": "topic:t", "from_vhost": "shop", "to": "queue:to"}));
-    admin(&gateway, "DELETE /vhosts/shop", Value::Null);
+    gateway.admin().delete("/vhosts/shop");
     wait_for_error(&gateway, "source:");
-    admin(&gateway, "DELETE /routes/r", Value::Null);
-    assert_eq!(get(&gateway, "/routes")["routes"], json!([]));
+    gateway.admin().delete("/routes/r");
+    assert_eq!(gateway.admin().get("/routes")["routes"], json!([]));
 }
 
 #[test]
 fn deleting_the_vhost_of_a_relay_deletes_its_queue_in_the_source() {
     let (gateway, remote) = (Gateway::start(), Gateway::start());
-    admin(&gateway, "PUT /vhosts/shop", json!({}));
+    gateway.admin().put("/vhosts/shop", json!({}));
     for (server, member, source) in
         [(&gateway, "from_vhost", "/"), (&remote, "from_url", url(&remote).as_str())]
     {
         let mut route = blocked_route(member, source);
         route["name"] = json!(member);
-        admin(&gateway, "POST /routes?vhost=shop", route);
+        gateway.admin().ok("POST /routes?vhost=shop", &route);
         wait_for_binding(server, "%2F", "amq.topic");
         publish(connect(server, "/"), "amq.topic", "a", &numbered(2));
     }
-    admin(&gateway, "DELETE /vhosts/shop", Value::Null);
+    gateway.admin().delete("/vhosts/shop");
     for server in [&gateway, &remote] {
         wait_until("the queue to be deleted", || {
-            (get(server, "/queues")["queues"] == json!([])).then_some(())
+            (server.admin().get("/queues")["queues"] == json!([])).then_some(())
         });
     }
 }
@@ -178,7 +183,7 @@ fn deleting_the_vhost_of_a_relay_deletes_its_queue_in_the_source() {
 fn only_an_operator_policy_limits_the_queue_of_a_relay() {
     let gateway = Gateway::start_with(Options::default().config(TWO_SHARDS));
     let limit = |max: u64| json!({"pattern": ".*", "definition": {"max-length": max}});
-    admin(&gateway, "PUT /policies/short?vhost=billing", limit(1));
+    gateway.admin().put("/policies/short?vhost=billing", limit(1));
     // A relay that cannot log in to its target consumes nothing, so all messages count against the limit.
     let to_url = format!("{}/missing", url(&gateway));
     let route =
@@ -186,7 +191,7 @@ fn only_an_operator_policy_limits_the_queue_of_a_relay() {
     add(&gateway, route);
     wait_for_binding(&gateway, "billing", "amq.topic");
     publish(connect(&gateway, "billing"), "amq.topic", "a", &numbered(5));
-    assert_eq!(get(&gateway, "/queues?vhost=billing")["queues"][0]["ready"], 5);
-    admin(&gateway, "PUT /operator-policies/cap?vhost=billing", limit(3));
+    assert_eq!(gateway.admin().get("/queues?vhost=billing")["queues"][0]["ready"], 5);
+    gateway.admin().put("/operator-policies/cap?vhost=billing", limit(3));
     wait_for(&gateway, "pending", 3);
 }

@@ -1,20 +1,20 @@
 //! Relays from and to the exchanges of their own vhost.
 
 use harness::sse::Sse;
-use harness::{Gateway, http, wait_until};
+use harness::{Gateway, wait_until};
 use serde_json::{Value, json};
 
-use super::{add, admin, call, connect, numbered, publish, wait_for};
+use super::{add, connect, numbered, publish, wait_for};
 
 #[test]
 fn a_topic_gets_the_routing_key_and_mistakes_in_the_source_are_reported() {
     let gateway = Gateway::start();
     let route = json!({"from": "exchange:events", "from_key": "order.*", "to": "topic:dash"});
-    assert_eq!(call(&gateway, "http", "POST /admin/v1/routes", &route).0, 404);
-    assert_eq!(call(&gateway, "http", "GET /admin/v1/topics/dash", &Value::Null).0, 404);
+    assert_eq!(gateway.admin().call("POST /routes", &route).0, 404);
+    assert_eq!(gateway.admin().call("GET /topics/dash", &Value::Null).0, 404);
 
-    admin(&gateway, "POST /exchanges", json!({"name": "events", "kind": "topic", "alternate": "amq.fanout"}));
-    assert_eq!(admin(&gateway, "POST /routes", route)["warnings"], Value::Null);
+    gateway.admin().post("/exchanges", json!({"name": "events", "kind": "topic", "alternate": "amq.fanout"}));
+    assert_eq!(gateway.admin().ok("POST /routes", &route)["warnings"], Value::Null);
     publish(connect(&gateway, "/"), "events", "order.paid", &numbered(1));
     let mut stream = Sse::open(&gateway.address("http"), "topic=dash&from=earliest", &[]);
     assert_eq!(stream.next_event().json()["framegatefromtopic"], "order.paid");
@@ -22,7 +22,7 @@ fn a_topic_gets_the_routing_key_and_mistakes_in_the_source_are_reported() {
     for (from, warning) in
         [("exchange:events", "alternate exchange"), ("exchange:amq.direct", "not a wildcard")]
     {
-        let reply = admin(&gateway, "POST /routes", json!({"from": from, "to": "queue:all"}));
+        let reply = gateway.admin().post("/routes", json!({"from": from, "to": "queue:all"}));
         assert!(reply["warnings"].to_string().contains(warning), "{reply}");
     }
 }
@@ -34,7 +34,7 @@ fn metrics_report_a_blocked_route_and_its_replacement_as_one_series() {
         let expected = [("blocked", blocked), ("messages_pending", pending)]
             .map(|(name, value)| format!(r#"framegate_route_{name}{{vhost="/",route="r"}} {value}"#));
         wait_until(&expected.join(", "), || {
-            let page = http::request(&gateway.address("http"), "GET", "/metrics", &[], b"").text();
+            let page = gateway.http().fetch("/metrics").text();
             let series: Vec<&str> =
                 page.lines().filter(|line| line.starts_with("framegate_route_")).collect();
             (series == expected).then_some(())

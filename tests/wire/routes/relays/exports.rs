@@ -4,7 +4,7 @@ use harness::Gateway;
 use harness::peers::amqp::{Content, args};
 use serde_json::{Value, json};
 
-use super::{admin, call, connect, get, publish};
+use super::{connect, publish};
 
 #[test]
 fn headers_bindings_match_as_before_their_export_and_survive_another() {
@@ -16,14 +16,14 @@ fn headers_bindings_match_as_before_their_export_and_survive_another() {
         },
     });
     let definitions = json!({"queues": [{"vhost": "/", "name": "q"}], "bindings": [binding]});
-    let warnings = admin(&gateway, "POST /definitions", definitions)["warnings"].to_string();
+    let warnings = gateway.admin().ok("POST /definitions", &definitions)["warnings"].to_string();
     for text in ["argument v matches any value", "argument d is imported as a float"] {
         assert!(warnings.contains(text), "{warnings}");
     }
-    let exported = get(&gateway, "/definitions");
+    let exported = gateway.admin().get("/definitions");
     assert_eq!(exported["bindings"][0]["arguments"]["l"], json!([1, {"a": 2}]));
     let copy = Gateway::start();
-    assert_eq!(admin(&copy, "POST /definitions", exported)["warnings"], json!([]));
+    assert_eq!(copy.admin().ok("POST /definitions", &exported)["warnings"], json!([]));
 
     let messages =
         [("v", b'S', b"x"), ("b", b'x', b"\xff"), ("b", b'x', b"\xfe")].map(|(name, tag, value)| {
@@ -32,7 +32,7 @@ fn headers_bindings_match_as_before_their_export_and_survive_another() {
         });
     for server in [&gateway, &copy] {
         publish(connect(server, "/"), "amq.headers", "", &messages);
-        assert_eq!(get(server, "/queues/q")["ready"], 2);
+        assert_eq!(server.admin().get("/queues/q")["ready"], 2);
     }
 }
 
@@ -63,51 +63,47 @@ fn values_that_rabbitmq_accepts_do_not_fail_an_import() {
         "shovel 'axb' in vhost '/': skipped: 'log' is a stream; add a route with topic:log instead",
     ]);
     for path in ["POST /definitions?dry_run=true", "POST /definitions"] {
-        assert_eq!(admin(&gateway, path, definitions.clone())["warnings"], warnings);
+        assert_eq!(gateway.admin().ok(path, &definitions)["warnings"], warnings);
     }
-    let exported = get(&gateway, "/definitions");
+    let exported = gateway.admin().get("/definitions");
     assert_eq!(exported["policies"][0]["pattern"], r"^a\.b$");
     assert_eq!(exported["parameters"][0]["value"], json!({"max-queues": 1}));
-    get(&gateway, "/queues/axb");
-    assert!(call(&gateway, "http", "POST /admin/v1/queues", &json!({"name": "more"})).0 >= 400);
+    gateway.admin().get("/queues/axb");
+    assert!(gateway.admin().call("POST /queues", &json!({"name": "more"})).0 >= 400);
 }
 
 #[test]
 fn an_export_keeps_what_policies_match_and_does_not_declare_their_limits() {
     let (gateway, copy) = (Gateway::start(), Gateway::start());
     connect(&gateway, "/").declare("q");
-    admin(&gateway, "POST /topics", json!({"name": "t"}));
-    let default_age = get(&gateway, "/topics/t")["age_ms_max"].as_u64().expect("an age");
-    admin(
-        &gateway,
-        "PUT /policies/q",
-        json!({"pattern": "^q$", "definition": {"delivery-limit": 3, "max-length": 9}}),
-    );
-    admin(
-        &gateway,
-        "PUT /policies/t",
-        json!({"pattern": "^t$", "apply-to": "topics", "definition": {"max-age": "2s"}}),
-    );
+    gateway.admin().post("/topics", json!({"name": "t"}));
+    let default_age = gateway.admin().get("/topics/t")["age_ms_max"].as_u64().expect("an age");
+    gateway
+        .admin()
+        .put("/policies/q", json!({"pattern": "^q$", "definition": {"delivery-limit": 3, "max-length": 9}}));
+    gateway
+        .admin()
+        .put("/policies/t", json!({"pattern": "^t$", "apply_to": "topics", "definition": {"max-age": "2s"}}));
 
-    admin(&copy, "POST /definitions", get(&gateway, "/definitions"));
-    assert_eq!(get(&copy, "/queues/q")["policy"], "q");
-    assert_eq!(get(&copy, "/topics/t")["age_ms_max"], 2000);
-    admin(&copy, "DELETE /policies/t", Value::Null);
-    assert_eq!(get(&copy, "/topics/t")["age_ms_max"], default_age);
+    copy.admin().ok("POST /definitions", &gateway.admin().get("/definitions"));
+    assert_eq!(copy.admin().get("/queues/q")["policy"], "q");
+    assert_eq!(copy.admin().get("/topics/t")["age_ms_max"], 2000);
+    copy.admin().delete("/policies/t");
+    assert_eq!(copy.admin().get("/topics/t")["age_ms_max"], default_age);
 }
 
 #[test]
 fn a_policy_for_topics_is_exported_for_streams_and_imported_as_it_was() {
     let (gateway, copy) = (Gateway::start(), Gateway::start());
-    let policy = json!({"pattern": "^t", "apply-to": "topics", "definition": {"max-length-bytes": 4096}});
+    let policy = json!({"pattern": "^t", "apply_to": "topics", "definition": {"max-length-bytes": 4096}});
     for kind in ["policies", "operator-policies"] {
-        admin(&gateway, &format!("PUT /{kind}/p"), policy.clone());
+        gateway.admin().ok(&format!("PUT /{kind}/p"), &policy);
     }
-    let exported = get(&gateway, "/definitions");
+    let exported = gateway.admin().get("/definitions");
     assert_eq!(exported["policies"][0]["apply-to"], "streams");
     assert_eq!(exported["parameters"][0]["value"]["apply-to"], "streams");
-    admin(&copy, "POST /definitions", exported);
+    copy.admin().ok("POST /definitions", &exported);
     for path in ["/policies/p", "/operator-policies/p"] {
-        assert_eq!(get(&copy, path), get(&gateway, path));
+        assert_eq!(copy.admin().get(path), gateway.admin().get(path));
     }
 }

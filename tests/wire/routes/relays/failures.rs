@@ -3,13 +3,10 @@
 use harness::amqp_spec::{AUTO_DELETE, DURABLE, QUEUE_DECLARE_OK};
 use harness::peers::amqp::Field;
 use harness::{Gateway, Options, wait_until};
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::net::TcpSocket;
 
-use super::{
-    add, admin, connect, contents, fill, get, numbered, publish, url, wait_for, wait_for_error,
-    wait_for_ready,
-};
+use super::{add, connect, contents, fill, numbered, publish, url, wait_for, wait_for_error};
 
 /// Starts a server whose listener `fixed` keeps its address across a restart.
 ///
@@ -35,7 +32,7 @@ fn kills_of_either_server_lose_nothing_keep_the_order_and_repeat_at_most_the_win
             json!({"from": "queue:from", "to": "queue:to", "prefetch": PREFETCH, "until_empty": true});
         route[if is_pull { "from_url" } else { "to_url" }] = json!(format!("amqp://{address}"));
         add(&gateway, route);
-        wait_until("progress", || (get(&gateway, "/routes/r")["forwarded"] != 0).then_some(()));
+        wait_until("progress", || (gateway.admin().get("/routes/r")["forwarded"] != 0).then_some(()));
         if kills_remote {
             remote = remote.kill_and_restart();
         } else {
@@ -60,16 +57,16 @@ fn kills_of_either_server_lose_nothing_keep_the_order_and_repeat_at_most_the_win
 #[test]
 fn a_full_target_blocks_the_route_without_using_up_the_delivery_limit() {
     let (gateway, remote) = (Gateway::start(), Gateway::start());
-    admin(&gateway, "POST /queues", json!({"name": "from", "delivery_limit": 1}));
-    admin(&remote, "POST /queues", json!({"name": "to"}));
+    gateway.admin().post("/queues", json!({"name": "from", "delivery_limit": 1}));
+    remote.admin().post("/queues", json!({"name": "to"}));
     let limit = json!({"pattern": "^to$", "definition": {"max-length": 2, "overflow": "reject-publish"}});
-    admin(&remote, "PUT /policies/full", limit);
+    remote.admin().ok("PUT /policies/full", &limit);
     publish(connect(&gateway, "/"), "", "from", &numbered(10));
     add(&gateway, json!({"from": "queue:from", "to": "queue:to", "to_url": url(&remote)}));
     wait_for_error(&gateway, "target: the broker refused a message");
     assert_eq!(wait_for(&gateway, "pending", 8)["forwarded"], 2);
 
-    admin(&remote, "DELETE /policies/full", Value::Null);
+    remote.admin().delete("/policies/full");
     assert_eq!(wait_for(&gateway, "forwarded", 10)["state"], "running");
     assert_eq!(contents(connect(&remote, "/"), "to"), numbered(10));
 }
@@ -80,7 +77,7 @@ fn a_deleted_target_queue_is_declared_again_and_a_missing_exchange_or_source_blo
     add(&gateway, json!({"from": "queue:q", "to": "queue:to", "to_url": url(&remote)}));
     publish(connect(&gateway, "/"), "", "q", &numbered(1));
     wait_for(&gateway, "forwarded", 1);
-    admin(&remote, "DELETE /queues/to", Value::Null);
+    remote.admin().delete("/queues/to");
     publish(connect(&gateway, "/"), "", "q", &numbered(3));
     wait_for(&gateway, "forwarded", 4);
     assert_eq!(contents(connect(&remote, "/"), "to"), numbered(3));
@@ -93,7 +90,7 @@ fn a_deleted_target_queue_is_declared_again_and_a_missing_exchange_or_source_blo
         json!({"from": "queue:typo", "from_url": url(&remote), "to": "queue:q", "until_empty": true}),
     );
     wait_for_error(&gateway, "source: NOT_FOUND");
-    wait_for_ready(&gateway, "q", 2);
+    gateway.admin().wait_for_ready("q", 2);
 }
 
 #[test]
@@ -106,11 +103,11 @@ fn a_deleted_route_from_an_exchange_first_forwards_its_backlog() {
         json!({"from": "exchange:amq.fanout", "to": "queue:to", "to_url": format!("amqp://{address}")}),
     );
     publish(connect(&gateway, "/"), "amq.fanout", "", &numbered(5));
-    admin(&gateway, "DELETE /routes/r", Value::Null);
+    gateway.admin().delete("/routes/r");
     let gateway = gateway.restart();
     assert_eq!(wait_for(&gateway, "state", "draining")["pending"], 5);
     let remote = remote.kill_and_restart();
-    wait_until("the route to end", || (get(&gateway, "/routes")["routes"] == json!([])).then_some(()));
+    wait_until("the route to end", || (gateway.admin().get("/routes")["routes"] == json!([])).then_some(()));
     assert_eq!(contents(connect(&remote, "/"), "to"), numbered(5));
 }
 
@@ -129,9 +126,9 @@ fn an_implicit_topic_does_not_replace_the_target_queue_but_a_stream_does() {
         let event = json!({"specversion": "1.0", "id": "e1", "source": "/s", "type": "t"});
         assert!(harness::http::publish(&target.address("http"), "b", &event).status < 300);
         relay("a", "b");
-        wait_for_ready(target, "b", 2);
+        target.admin().wait_for_ready("b", 2);
         if is_pull {
-            admin(target, "DELETE /queues/b", Value::Null);
+            target.admin().delete("/queues/b");
             publish(connect(source, "/"), "", "a", &numbered(3));
             wait_for(&gateway, "forwarded", 5);
             assert_eq!(contents(connect(target, "/"), "b"), numbered(3));
@@ -163,6 +160,6 @@ fn deleting_a_relay_keeps_the_backlog_of_an_auto_delete_source() {
     client.expect_method(QUEUE_DECLARE_OK);
     add(&gateway, json!({"from": "queue:from", "to": "queue:to", "to_url": url(&remote)}));
     wait_for(&gateway, "forwarded", 2);
-    admin(&gateway, "DELETE /routes/r", Value::Null);
-    wait_for_ready(&gateway, "from", 3);
+    gateway.admin().delete("/routes/r");
+    gateway.admin().wait_for_ready("from", 3);
 }

@@ -8,7 +8,7 @@ use std::thread;
 use harness::{Gateway, wait_until};
 use serde_json::json;
 
-use super::{add, connect, fill, get, numbered, wait_for, wait_for_error, wait_for_ready};
+use super::{add, connect, fill, numbered, wait_for, wait_for_error};
 
 const FLOW: u8 = 20;
 const FLOW_OK: u8 = 21;
@@ -51,16 +51,16 @@ fn a_relay_publishes_nothing_while_its_target_has_stopped_the_flow() {
         wait_until("a frame", || frames.try_iter().find(|seen| seen == frame));
     };
     expect(&CONFIRM_SELECT_OK);
-    wait_until("the consumer", || (get(&gateway, "/queues/from")["consumers"] == 1).then_some(()));
+    wait_until("the consumer", || (gateway.admin().get("/queues/from")["consumers"] == 1).then_some(()));
 
     relay.write_all(&flow_frame(FLOW, false)).expect("write failed");
     expect(&flow_frame(FLOW_OK, false));
     fill(connect(&gateway, "/"), "from", &numbered(3));
     wait_for_error(&gateway, "channel.flow");
     assert_eq!(wait_for(&gateway, "pending", 3)["forwarded"], 0);
-    wait_for_ready(&remote, "to", 0);
+    remote.admin().wait_for_ready("to", 0);
 
     relay.write_all(&flow_frame(FLOW, true)).expect("write failed");
     expect(&flow_frame(FLOW_OK, true));
-    wait_for_ready(&remote, "to", 3);
+    remote.admin().wait_for_ready("to", 3);
 }

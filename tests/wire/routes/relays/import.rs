@@ -8,7 +8,7 @@ use harness::receiver::{Reaction, Receiver};
 use harness::{Gateway, Options};
 use serde_json::{Value, json};
 
-use super::{admin, connect, contents, fill, get, numbered, publish, url, wait_for_ready};
+use super::{connect, contents, fill, numbered, publish, url};
 
 #[test]
 fn shovels_become_routes_and_the_others_are_reported() {
@@ -37,13 +37,13 @@ fn shovels_become_routes_and_the_others_are_reported() {
         "shovel 'counted' in vhost 'shop': skipped: a route cannot stop after a number of messages",
     ]);
     for path in ["POST /definitions?dry_run=true", "POST /definitions", "POST /definitions"] {
-        assert_eq!(admin(&gateway, path, definitions.clone())["warnings"], warnings);
+        assert_eq!(gateway.admin().ok(path, &definitions)["warnings"], warnings);
     }
-    let routes = get(&gateway, "/routes?vhost=shop")["routes"].take();
+    let routes = gateway.admin().get("/routes?vhost=shop")["routes"].take();
     assert_eq!(routes.as_array().map(Vec::len), Some(2));
     assert_eq!((&routes[0]["prefetch"], &routes[1]["to_vhost"]), (&json!(2), &json!("/")));
     connect(&gateway, "/").declare("end");
-    wait_for_ready(&gateway, "end", 3);
+    gateway.admin().wait_for_ready("end", 3);
 }
 
 #[test]
@@ -61,9 +61,9 @@ fn shovel_gives_messages_the_name_of_its_queue_as_their_key() {
             }],
             "parameters": [{"component": "shovel", "vhost": "/", "name": "s", "value": shovel}],
         });
-        assert_eq!(admin(&gateway, "POST /definitions", definitions)["warnings"], json!([]));
+        assert_eq!(gateway.admin().ok("POST /definitions", &definitions)["warnings"], json!([]));
         fill(connect(&gateway, if source == "amqp://" { "/" } else { "shop" }), "a", &numbered(3));
-        wait_for_ready(&gateway, "dead", 3);
+        gateway.admin().wait_for_ready("dead", 3);
     }
 }
 
@@ -79,7 +79,7 @@ fn import_from_a_server_moves_every_queue_and_can_be_repeated() {
         "permissions": [grant("/"), grant("a/b")],
         "queues": [{"vhost": "/", "name": "log", "arguments": {"x-queue-type": "stream"}}],
     });
-    admin(&old, "POST /definitions", definitions);
+    old.admin().ok("POST /definitions", &definitions);
     publish(connect(&old, "/"), "", "log", &numbered(20));
     fill(connect(&old, "/"), "orders", &numbered(30));
     fill(connect(&old, "a/b"), "q 1", &numbered(2));
@@ -109,7 +109,7 @@ fn import_from_a_server_moves_every_queue_and_can_be_repeated() {
             "q 1 2 0 2 null would be drained"
         ]
     );
-    assert_eq!(get(&gateway, "/queues")["queues"], json!([]));
+    assert_eq!(gateway.admin().get("/queues")["queues"], json!([]));
     assert_eq!(import(&[]), ["log 20 20 0 20 copied", "orders 30 30 0 30 drained", "q 1 2 2 0 2 drained"]);
     fill(connect(&old, "a/b"), "q 1", &numbered(1));
     publish(connect(&old, "/"), "", "log", &numbered(2));
@@ -147,12 +147,12 @@ fn messages_are_not_moved_into_a_queue_that_expires_them_sooner() {
     let old = Gateway::start_with(Options::default().config("[listeners.amqp-http]\naddr = '127.0.0.1:0'\n"));
     let queue = |name: &str, key: &str| json!({"vhost": "/", "name": name, "arguments": {key: 600_000}});
     let equal = queue("equal", "x-message-ttl");
-    admin(&old, "POST /definitions", json!({"queues": [equal]}));
+    old.admin().post("/definitions", json!({"queues": [equal]}));
     publish(connect(&old, "/"), "", "equal", &numbered(2));
     let keys = ["x-message-ttl", "x-expires"];
     for key in keys {
         fill(connect(&old, "/"), key, &numbered(2));
-        admin(&gateway, "POST /definitions", json!({"queues": [queue(key, key)]}));
+        gateway.admin().post("/definitions", json!({"queues": [queue(key, key)]}));
     }
     let (from, to) = (format!("http://guest:guest@{}", old.address("amqp-http")), gateway.address("http"));
     let args = ["import", "rabbitmq", "--from", &from, "--url", &to, "--vhost", "/", "--move-messages"];
@@ -162,7 +162,7 @@ fn messages_are_not_moved_into_a_queue_that_expires_them_sooner() {
         assert!(out.contains(&format!("declared with a shorter {key}")), "{out}");
         assert_eq!(contents(connect(&old, "/"), key), numbered(2));
     }
-    wait_for_ready(&gateway, "equal", 2);
+    gateway.admin().wait_for_ready("equal", 2);
 }
 
 #[test]
@@ -171,7 +171,7 @@ fn messages_are_not_moved_under_a_shorter_policy_or_without_their_dead_letter_ex
     let old = Gateway::start_with(Options::default().config("[listeners.amqp-http]\naddr = '127.0.0.1:0'\n"));
     let limit = |server: &Gateway, queue: &str, key: &str| {
         let policy = json!({"pattern": format!("^{queue}$"), "definition": {key: 600_000}});
-        admin(server, &format!("PUT /policies/{queue}"), policy);
+        server.admin().ok(&format!("PUT /policies/{queue}"), &policy);
     };
     for key in ["message-ttl", "expires"] {
         fill(connect(&old, "/"), key, &numbered(2));
@@ -180,9 +180,9 @@ fn messages_are_not_moved_under_a_shorter_policy_or_without_their_dead_letter_ex
     fill(connect(&old, "/"), "equal", &numbered(2));
     limit(&old, "equal", "expires");
     let retry = json!({"vhost": "/", "name": "retry", "arguments": {"x-dead-letter-exchange": ""}});
-    admin(&old, "POST /definitions", json!({"queues": [retry]}));
+    old.admin().post("/definitions", json!({"queues": [retry]}));
     publish(connect(&old, "/"), "", "retry", &numbered(2));
-    admin(&gateway, "POST /queues", json!({"name": "retry"}));
+    gateway.admin().post("/queues", json!({"name": "retry"}));
     let (from, to) = (format!("http://guest:guest@{}", old.address("amqp-http")), gateway.address("http"));
     let args = ["import", "rabbitmq", "--from", &from, "--url", &to, "--vhost", "/", "--move-messages"];
     let (code, out, error) = run(&args, &[], gateway.home());
@@ -195,7 +195,7 @@ fn messages_are_not_moved_under_a_shorter_policy_or_without_their_dead_letter_ex
         assert!(out.contains(flaw), "{out}");
         assert_eq!(contents(connect(&old, "/"), queue), numbered(2));
     }
-    wait_for_ready(&gateway, "equal", 2);
+    gateway.admin().wait_for_ready("equal", 2);
 }
 
 #[test]
@@ -210,7 +210,7 @@ fn messages_are_not_moved_into_a_queue_that_dead_letters_at_most_once() {
             "x-dead-letter-strategy": strategy,
         });
         let queue = json!({"vhost": "/", "name": name, "arguments": arguments});
-        admin(server, "POST /definitions", json!({"queues": [queue]}));
+        server.admin().post("/definitions", json!({"queues": [queue]}));
     };
     declare(&old, "equal", "at-least-once");
     declare(&old, "weaker", "at-least-once");
@@ -218,7 +218,7 @@ fn messages_are_not_moved_into_a_queue_that_dead_letters_at_most_once() {
     // The imported policy raises this queue's default delivery limit.
     declare(&old, "raised", "at-least-once");
     declare(&gateway, "raised", "at-least-once");
-    admin(&old, "PUT /policies/raised", json!({"pattern": "raised", "definition": {"delivery-limit": 50}}));
+    old.admin().put("/policies/raised", json!({"pattern": "raised", "definition": {"delivery-limit": 50}}));
     for flags in [&["--dry-run"][..], &[]] {
         assert_eq!(refused_queues(&old, &gateway, flags), ["weaker"], "{flags:?}");
     }
@@ -233,17 +233,17 @@ fn messages_are_not_moved_into_a_queue_that_dead_letters_elsewhere() {
         fill(connect(&old, "/"), queue, &numbered(2));
     }
     let definition = json!({"dead-letter-exchange": "amq.direct", "dead-letter-routing-key": "work"});
-    admin(&old, "PUT /policies/retry", json!({"pattern": ".", "definition": definition}));
+    old.admin().put("/policies/retry", json!({"pattern": ".", "definition": definition}));
     for (name, definition) in [
         ("no-key", json!({"dead-letter-exchange": "amq.direct"})),
         ("other-policy", json!({"max-length": 100})),
     ] {
         let policy = json!({"pattern": name, "priority": 1, "definition": definition});
-        admin(&gateway, &format!("PUT /policies/{name}"), policy);
+        gateway.admin().ok(&format!("PUT /policies/{name}"), &policy);
     }
     let queue =
         json!({"vhost": "/", "name": "other-exchange", "arguments": {"x-dead-letter-exchange": "gone"}});
-    admin(&gateway, "POST /definitions", json!({"queues": [queue]}));
+    gateway.admin().post("/definitions", json!({"queues": [queue]}));
     let (from, to) = (format!("http://guest:guest@{}", old.address("amqp-http")), gateway.address("http"));
     let args = ["import", "rabbitmq", "--from", &from, "--url", &to, "--vhost", "/", "--move-messages"];
     let (code, out, error) = run(&args, &[], gateway.home());
@@ -252,7 +252,7 @@ fn messages_are_not_moved_into_a_queue_that_dead_letters_elsewhere() {
     for queue in refused {
         assert_eq!(contents(connect(&old, "/"), queue), numbered(2));
     }
-    wait_for_ready(&gateway, "equal", 2);
+    gateway.admin().wait_for_ready("equal", 2);
 }
 
 #[test]
@@ -266,9 +266,9 @@ fn policies_are_compared_although_the_list_of_queues_omits_them() {
     ];
     let queues = expected.map(|(name, _)| json!({"vhost": "/", "name": name, "messages": 1}));
     for (name, _) in expected {
-        admin(&gateway, "POST /queues", json!({"name": name}));
+        gateway.admin().post("/queues", json!({"name": name}));
     }
-    admin(&gateway, "PUT /policies/ttl", json!({"pattern": ".", "definition": {"message-ttl": 1000}}));
+    gateway.admin().put("/policies/ttl", json!({"pattern": ".", "definition": {"message-ttl": 1000}}));
     // RabbitMQ 4.2 answers like this for classic queues.
     let rabbit = Receiver::with(move |request| {
         let body = match request.path.split('?').next().unwrap_or_default() {
@@ -331,7 +331,7 @@ fn a_quorum_queue_keeps_the_default_delivery_limit_of_rabbitmq_4() {
         let args = ["import", "rabbitmq", "--from", &from, "--url", &to];
         let (code, out, error) = run(&[&args[..], flags].concat(), &[], gateway.home());
         assert_eq!(code, Some(0), "{out} {error}");
-        assert_eq!(get(&gateway, &format!("/queues/{name}"))["delivery_limit"], limit, "{name}");
+        assert_eq!(gateway.admin().get(&format!("/queues/{name}"))["delivery_limit"], limit, "{name}");
     }
 }
 
@@ -342,9 +342,9 @@ fn a_dry_run_predicts_refused_moves() {
     let quorum = |name: &str| json!({"vhost": "/", "name": name, "arguments": {"x-queue-type": "quorum"}});
     let [classic, short] = ["classic", "short"].map(|name| json!({"vhost": "/", "name": name}));
     let queues = [quorum("classic"), quorum("equal"), quorum("new"), short];
-    admin(&old, "POST /definitions", json!({"queues": queues}));
+    old.admin().post("/definitions", json!({"queues": queues}));
     let short = json!({"vhost": "/", "name": "short", "arguments": {"x-message-ttl": 1}});
-    admin(&gateway, "POST /definitions", json!({"queues": [classic, quorum("equal"), short]}));
+    gateway.admin().post("/definitions", json!({"queues": [classic, quorum("equal"), short]}));
     let (from, to) = (format!("http://guest:guest@{}", old.address("amqp-http")), gateway.address("http"));
     let args =
         ["import", "rabbitmq", "--from", &from, "--url", &to, "--move-messages", "--dry-run", "--json"];
@@ -370,14 +370,14 @@ fn a_dry_run_applies_the_policies_of_both_servers_to_new_and_existing_queues() {
         fill(connect(&old, "/"), queue, &numbered(2));
     }
     let definition = json!({"dead-letter-exchange": "amq.direct", "dead-letter-routing-key": "work"});
-    admin(&old, "PUT /policies/dead", json!({"pattern": "displaced|existing", "definition": definition}));
-    admin(&old, "PUT /policies/kept", json!({"pattern": "kept", "definition": {"max-length": 9}}));
+    old.admin().put("/policies/dead", json!({"pattern": "displaced|existing", "definition": definition}));
+    old.admin().put("/policies/kept", json!({"pattern": "kept", "definition": {"max-length": 9}}));
     for (name, key) in [("displaced", "max-length"), ("kept", "expires"), ("shorter", "expires")] {
         let policy = json!({"pattern": name, "priority": 1, "definition": {key: 600_000}});
-        admin(&gateway, &format!("PUT /policies/{name}"), policy);
+        gateway.admin().ok(&format!("PUT /policies/{name}"), &policy);
     }
     for queue in ["existing", "kept"] {
-        admin(&gateway, "POST /queues", json!({"name": queue}));
+        gateway.admin().post("/queues", json!({"name": queue}));
     }
     for flags in [&["--dry-run"][..], &["--dry-run", "--vhost", "/"], &[]] {
         assert_eq!(refused_queues(&old, &gateway, flags), ["displaced", "kept", "shorter"], "{flags:?}");
@@ -406,7 +406,7 @@ fn an_import_enforces_only_the_result_of_its_policies() {
     }
     let policy = |name: &str, pattern: &str, priority: u8, definition: Value| json!({"vhost": "/", "name": name, "pattern": pattern, "priority": priority, "definition": definition});
     let large = |name, pattern| policy(name, pattern, 5, json!({"max-length": 100}));
-    admin(&gateway, "POST /definitions", json!({"policies": [large("large", "^renamed$")]}));
+    gateway.admin().post("/definitions", json!({"policies": [large("large", "^renamed$")]}));
     let operator = policy("o", "^rejecting$", 0, json!({"overflow": "reject-publish"}));
     let definitions = json!({
         "policies": [
@@ -419,11 +419,11 @@ fn an_import_enforces_only_the_result_of_its_policies() {
         "queues": [{"vhost": "/", "name": "dead"}],
         "bindings": [{"vhost": "/", "source": "dlx", "destination": "dead", "destination_type": "queue"}],
     });
-    admin(&gateway, "POST /definitions", definitions);
-    wait_for_ready(&gateway, "trimmed", 2);
+    gateway.admin().ok("POST /definitions", &definitions);
+    gateway.admin().wait_for_ready("trimmed", 2);
     let ready = |gateway: &Gateway| {
         ["exempt", "renamed", "rejecting", "dead"]
-            .map(|queue| get(gateway, &format!("/queues/{queue}"))["ready"].take())
+            .map(|queue| gateway.admin().get(&format!("/queues/{queue}"))["ready"].take())
     };
     assert_eq!(ready(&gateway), [10, 10, 10, 8]);
     assert_eq!(ready(&gateway.kill_and_restart())[..3], [10, 10, 10]);
@@ -438,14 +438,14 @@ fn an_import_skips_a_queue_with_a_reserved_name_and_its_bindings() {
             "exchanges": [{"vhost": "/", "name": name, "type": "fanout"}],
             "bindings": [{"vhost": "/", "source": name, "destination": name, "destination_type": "queue"}],
         });
-        let warnings = admin(&gateway, "POST /definitions", definitions)["warnings"].take();
+        let warnings = gateway.admin().ok("POST /definitions", &definitions)["warnings"].take();
         assert_eq!(
             warnings[0],
             format!("queue '{name}' in vhost '/': skipped, because the name is reserved")
         );
         assert_eq!(warnings.as_array().map(Vec::len), Some(2), "{warnings}");
     }
-    assert_eq!(get(&gateway, "/queues")["queues"][0]["name"], "plain");
+    assert_eq!(gateway.admin().get("/queues")["queues"][0]["name"], "plain");
 }
 
 #[test]
@@ -461,7 +461,7 @@ fn queues_of_mqtt_sessions_stay_in_the_old_server() {
     let (code, out, error) = run(&args, &[], gateway.home());
     assert_eq!(code, Some(1), "{out} {error}");
     assert_eq!(out.matches("skipped: it belongs to a session of another protocol").count(), 2, "{out}");
-    assert_eq!(get(&gateway, "/queues")["queues"], json!([]));
+    assert_eq!(gateway.admin().get("/queues")["queues"], json!([]));
     for queue in queues {
         assert_eq!(contents(connect(&old, "/"), queue), numbered(2));
     }

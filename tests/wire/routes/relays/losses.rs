@@ -10,10 +10,7 @@ use harness::sharding::TWO_SHARDS;
 use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
-use super::{
-    add, admin, call, connect, contents, fill, get, numbered, publish, url, wait_for, wait_for_error,
-    wait_for_ready,
-};
+use super::{add, connect, contents, fill, numbered, publish, url, wait_for, wait_for_error};
 
 const STOMP: &str = "[listeners.stomp]\naddr = '127.0.0.1:0'\n";
 
@@ -48,7 +45,7 @@ fn a_moved_message_is_dead_lettered_by_its_original_key() {
         ],
         "bindings": [bind("amq.direct", "orders"), bind("amq.topic", "wait")],
     });
-    admin(&old, "POST /definitions", definitions);
+    old.admin().ok("POST /definitions", &definitions);
     publish(connect(&old, "/"), "amq.topic", "order.created", &numbered(20));
     let (code, output) = importer(&gateway, &old)(&["--move-messages"]);
     assert_eq!(code, Some(0), "{output}");
@@ -61,22 +58,19 @@ fn a_moved_message_is_dead_lettered_by_its_original_key() {
         // `basic.reject` without requeueing.
         client.send(1, 60, 90, args().longlong(delivery.longlong_at(0)).octet(0));
     }
-    wait_for_ready(&gateway, "orders", 20);
+    gateway.admin().wait_for_ready("orders", 20);
 }
 
 #[test]
 fn a_full_drop_head_queue_stops_a_move_and_the_next_run_takes_the_relay_over() {
     let (gateway, old) = (Gateway::start(), start_old());
     let arguments = json!({"x-queue-type": "quorum", "x-delivery-limit": 0});
-    admin(
-        &old,
-        "POST /definitions",
-        json!({"queues": [{"vhost": "/", "name": "a", "arguments": arguments}]}),
-    );
+    old.admin()
+        .post("/definitions", json!({"queues": [{"vhost": "/", "name": "a", "arguments": arguments}]}));
     fill(connect(&old, "/"), "z", &numbered(1));
     let (import, messages) = (importer(&gateway, &old), numbered(10));
     assert_eq!(import(&[]).0, Some(0));
-    admin(&gateway, "PUT /policies/full", json!({"pattern": "^a$", "definition": {"max-length": 4}}));
+    gateway.admin().put("/policies/full", json!({"pattern": "^a$", "definition": {"max-length": 4}}));
     publish(connect(&gateway, "/"), "", "a", &messages[..3]);
     publish(connect(&old, "/"), "", "a", &messages[3..]);
     let broker_url = url(&old);
@@ -84,17 +78,17 @@ fn a_full_drop_head_queue_stops_a_move_and_the_next_run_takes_the_relay_over() {
         "name": "import:a", "from": "queue:a", "from_url": format!("{broker_url}/%2F"), "to": "queue:a",
         "until_empty": true, "to_predeclared": true, "prefetch": 1,
     });
-    admin(&gateway, "POST /routes", route);
+    gateway.admin().ok("POST /routes", &route);
     let route = wait_until("the relay to be blocked", || {
-        Some(get(&gateway, "/routes/import:a")).filter(|route| route["state"] == "blocked")
+        Some(gateway.admin().get("/routes/import:a")).filter(|route| route["state"] == "blocked")
     });
     assert_eq!(route["forwarded"], 1);
 
     std::thread::scope(|scope| {
         let command = scope.spawn(|| import(&["--move-messages", "--broker-url", &broker_url]));
         // The command reaches `z` after `a`.
-        wait_for_ready(&gateway, "z", 1);
-        admin(&gateway, "DELETE /policies/full", Value::Null);
+        gateway.admin().wait_for_ready("z", 1);
+        gateway.admin().delete("/policies/full");
         let (code, output) = command.join().expect("the command's thread");
         assert_eq!(code, Some(0), "{output}");
     });
@@ -114,12 +108,12 @@ fn a_queue_whose_messages_do_not_all_arrive_is_not_reported_as_drained() {
         output.contains("failed: messages are left") && output.contains("with 1 message left"),
         "{output}"
     );
-    wait_for_ready(&gateway, "q", 2);
+    gateway.admin().wait_for_ready("q", 2);
 }
 
 fn declare(server: &Gateway, name: &str, mut queue: Value) {
     (queue["vhost"], queue["name"]) = (json!("/"), json!(name));
-    admin(server, "POST /definitions", json!({"queues": [queue]}));
+    server.admin().post("/definitions", json!({"queues": [queue]}));
 }
 
 #[test]
@@ -149,11 +143,11 @@ fn queues_with_risks_are_moved_and_each_risk_is_one_line() {
     for queue in ["mail", "routed", "differs"] {
         declare(&old, queue, json!({}));
     }
-    admin(&old, "PUT /policies/ttl", json!({"pattern": "mail", "definition": {"message-ttl": 86_400_000}}));
+    old.admin().put("/policies/ttl", json!({"pattern": "mail", "definition": {"message-ttl": 86_400_000}}));
     declare(&gateway, "differs", json!({"arguments": {"x-max-length": 1}}));
     add(&gateway, json!({"from": "queue:routed", "to": "queue:elsewhere"}));
     declare(&old, "log", json!({"arguments": {"x-queue-type": "stream"}}));
-    admin(&gateway, "POST /topics", json!({"name": "log"}));
+    gateway.admin().post("/topics", json!({"name": "log"}));
     for queue in ["delay.1", "delay.2", "idle", "log", "mail", "routed"] {
         publish(connect(&old, "/"), "", queue, &numbered(2));
     }
@@ -176,21 +170,21 @@ fn queues_with_risks_are_moved_and_each_risk_is_one_line() {
         }
     }
     for queue in ["delay.1", "delay.2", "idle", "mail", "elsewhere"] {
-        wait_for_ready(&gateway, queue, 2);
+        gateway.admin().wait_for_ready(queue, 2);
     }
 }
 
 #[test]
 fn a_dry_run_and_a_move_both_skip_a_vhost_without_a_permission() {
     let (gateway, old) = (Gateway::start(), start_old());
-    admin(&old, "PUT /vhosts/shop", json!({}));
-    admin(&old, "POST /queues?vhost=shop", json!({"name": "q"}));
-    admin(&old, "POST /queues/q/publish?vhost=shop", json!({"data": "x"}));
+    old.admin().put("/vhosts/shop", json!({}));
+    old.admin().post("/queues?vhost=shop", json!({"name": "q"}));
+    old.admin().post("/queues/q/publish?vhost=shop", json!({"data": "x"}));
     let definitions = json!({
         "users": [{"name": "guest", "password": "guest", "tags": "administrator"}],
         "permissions": [{"user": "guest", "vhost": "/", "configure": ".*", "write": ".*", "read": ".*"}],
     });
-    admin(&old, "POST /definitions", definitions);
+    old.admin().ok("POST /definitions", &definitions);
     for flags in [&["--move-messages", "--dry-run"][..], &["--move-messages"]] {
         let (code, output) = importer(&gateway, &old)(flags);
         assert!(code == Some(1) && output.contains("has no permission on this vhost"), "{output}");
@@ -215,7 +209,7 @@ fn a_move_gives_up_on_a_queue_whose_active_consumer_is_another() {
     );
 
     drop(active);
-    wait_for_ready(&gateway, "q", 3);
+    gateway.admin().wait_for_ready("q", 3);
 }
 
 #[test]
@@ -226,7 +220,7 @@ fn a_relay_fills_a_quorum_queue_to_one_message_over_its_limit_as_rabbitmq_does()
     fill(connect(&remote, "/"), "q", &numbered(5));
     add(&gateway, json!({"from": "queue:q", "from_url": url(&remote), "to": "queue:q"}));
     wait_for_error(&gateway, "target: the broker refused a message");
-    assert_eq!(get(&gateway, "/queues/q")["ready"], 3);
+    assert_eq!(gateway.admin().get("/queues/q")["ready"], 3);
 }
 
 #[test]
@@ -243,7 +237,7 @@ fn the_death_counts_of_a_moved_message_go_on() {
     };
     reject(&old);
     let (_, before) = reject(&old);
-    wait_for_ready(&old, "q", 1);
+    old.admin().wait_for_ready("q", 1);
     let (code, output) = importer(&gateway, &old)(&["--move-messages"]);
     assert_eq!(code, Some(0), "{output}");
 
@@ -259,23 +253,23 @@ fn a_moved_message_may_return_to_a_queue_in_which_it_expired() {
     let to = |queue| json!({"arguments": {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": queue}});
     declare(&old, "retry", to("work"));
     declare(&old, "work", to("retry"));
-    admin(&old, "PUT /policies/p", json!({"pattern": "^work$", "definition": {"message-ttl": 0}}));
+    old.admin().put("/policies/p", json!({"pattern": "^work$", "definition": {"message-ttl": 0}}));
     publish(connect(&old, "/"), "", "work", &numbered(1));
-    wait_for_ready(&old, "retry", 1);
-    admin(&old, "DELETE /policies/p", Value::Null);
+    old.admin().wait_for_ready("retry", 1);
+    old.admin().delete("/policies/p");
     let (code, output) = importer(&gateway, &old)(&["--move-messages"]);
     assert_eq!(code, Some(0), "{output}");
 
-    admin(&gateway, "PUT /policies/p", json!({"pattern": "^retry$", "definition": {"max-length": 1}}));
+    gateway.admin().put("/policies/p", json!({"pattern": "^retry$", "definition": {"max-length": 1}}));
     publish(connect(&gateway, "/"), "", "retry", &numbered(1));
-    wait_for_ready(&gateway, "work", 1);
+    gateway.admin().wait_for_ready("work", 1);
 }
 
 #[test]
 fn an_import_names_the_exchanges_that_hash_differently() {
     let (gateway, old) = (Gateway::start(), start_old());
     let exchange = json!({"vhost": "/", "name": "x", "type": "x-consistent-hash"});
-    admin(&old, "POST /definitions", json!({"exchanges": [exchange]}));
+    old.admin().post("/definitions", json!({"exchanges": [exchange]}));
     let (_, output) = importer(&gateway, &old)(&["--dry-run"]);
     assert!(output.contains(r#"exchange "x" in vhost "/": keys map to other queues"#), "{output}");
 }
@@ -292,7 +286,7 @@ fn an_import_warns_of_queues_that_expire_and_of_streams() {
         (queue(json!({"x-queue-type": "stream"})), r#"queue "n" in vhost "/": streams are topics here"#),
     ] {
         let (gateway, old) = (Gateway::start(), start_old());
-        admin(&old, "POST /definitions", definitions);
+        old.admin().ok("POST /definitions", &definitions);
         let (_, output) = importer(&gateway, &old)(&[]);
         assert!(output.contains(warning) && output.matches("warning").count() == 1, "{output}");
     }
@@ -302,7 +296,7 @@ fn an_import_warns_of_queues_that_expire_and_of_streams() {
 fn a_relay_keeps_a_ttl_that_is_not_an_attribute() {
     let (gateway, remote) = (Gateway::start(), Gateway::start());
     connect(&gateway, "/").declare("q");
-    admin(&gateway, "POST /queues/q/publish", json!({"data": "x", "ttl_ms": 600_000}));
+    gateway.admin().post("/queues/q/publish", json!({"data": "x", "ttl_ms": 600_000}));
     add(&gateway, json!({"from": "queue:q", "to": "queue:q", "to_url": url(&remote)}));
     wait_for(&gateway, "forwarded", 1);
     assert_eq!(contents(connect(&remote, "/"), "q")[0].text(0x0100).as_deref(), Some("600000"));
@@ -311,12 +305,12 @@ fn a_relay_keeps_a_ttl_that_is_not_an_attribute() {
 #[test]
 fn an_import_of_one_vhost_creates_it_except_in_a_dry_run() {
     let (gateway, old) = (Gateway::start(), start_old());
-    admin(&old, "PUT /vhosts/shop", json!({}));
+    old.admin().put("/vhosts/shop", json!({}));
     fill(connect(&old, "shop"), "q", &numbered(2));
     let import = importer(&gateway, &old);
     let (code, output) = import(&["--vhost", "shop", "--move-messages", "--dry-run"]);
     assert_eq!(code, Some(0), "{output}");
-    assert_eq!(call(&gateway, "http", "GET /admin/v1/vhosts/shop", &Value::Null).0, 404);
+    assert_eq!(gateway.admin().call("GET /vhosts/shop", &Value::Null).0, 404);
     let (code, output) = import(&["--vhost", "shop", "--move-messages"]);
     assert_eq!(code, Some(0), "{output}");
     assert_eq!(contents(connect(&gateway, "shop"), "q"), numbered(2));
@@ -381,14 +375,14 @@ fn a_move_fails_if_its_address_leads_to_the_target() {
         2,
         "{output}"
     );
-    assert_eq!(get(&gateway, "/routes")["routes"], json!([]));
+    assert_eq!(gateway.admin().get("/routes")["routes"], json!([]));
 }
 
 #[test]
 fn a_topic_that_was_created_on_first_use_does_not_replace_an_imported_queue() {
     let gateway = Gateway::start_with(Options::default().config(STOMP));
     Stomp::connect(&gateway).call("SEND", &[("destination", "/topic/orders")], b"event");
-    get(&gateway, "/topics/orders");
+    gateway.admin().get("/topics/orders");
     let definitions = json!({
         "queues": [{"vhost": "/", "name": "orders", "arguments": {"x-max-priority": 5}}],
         "bindings": [{
@@ -396,9 +390,9 @@ fn a_topic_that_was_created_on_first_use_does_not_replace_an_imported_queue() {
             "routing_key": "new",
         }],
     });
-    assert_eq!(admin(&gateway, "POST /definitions", definitions)["warnings"], json!([]));
+    assert_eq!(gateway.admin().ok("POST /definitions", &definitions)["warnings"], json!([]));
     publish(connect(&gateway, "/"), "amq.direct", "new", &numbered(1));
-    let queue = get(&gateway, "/queues/orders");
+    let queue = gateway.admin().get("/queues/orders");
     assert_eq!((&queue["ready"], &queue["max_priority"]), (&json!(1), &json!(5)));
 }
 
@@ -408,7 +402,7 @@ fn a_deleted_relay_leaves_a_queue_that_has_delayed_messages_or_a_consumer() {
         let (gateway, remote) = (Gateway::start(), Gateway::start());
         add(&gateway, json!({"from": "topic:orders", "from_url": url(&remote), "to": "queue:here"}));
         let queue = wait_until("the relay's consumer", || {
-            let queue = get(&remote, "/queues")["queues"][0].clone();
+            let queue = remote.admin().get("/queues")["queues"][0].clone();
             queue["name"].as_str().filter(|_| queue["consumers"] == 1).map(str::to_owned)
         });
         let mut client = harness::messagex::MessageX::connect(&remote.address("messagex"));
@@ -417,8 +411,8 @@ fn a_deleted_relay_leaves_a_queue_that_has_delayed_messages_or_a_consumer() {
         } else {
             client.ok("CONSUME", json!({"queueName": queue}));
         }
-        admin(&gateway, "DELETE /routes/r", Value::Null);
-        assert_eq!(get(&remote, "/queues")["queues"][0]["name"], queue, "delayed: {is_delayed}");
+        gateway.admin().delete("/routes/r");
+        assert_eq!(remote.admin().get("/queues")["queues"][0]["name"], queue, "delayed: {is_delayed}");
     }
 }
 
@@ -427,11 +421,11 @@ fn an_import_leaves_the_queue_of_a_relay_in_its_source() {
     let (gateway, old) = (Gateway::start(), start_old());
     let queue = format!("framegate.route.{:032x}", 1);
     fill(connect(&old, "/"), &queue, &numbered(3));
-    admin(&old, "POST /bindings", json!({"exchange": "amq.topic", "queue": queue, "key": "#"}));
+    old.admin().post("/bindings", json!({"exchange": "amq.topic", "queue": queue, "key": "#"}));
     let (_, output) = importer(&gateway, &old)(&["--move-messages"]);
     assert!(output.contains("it belongs to a route"), "{output}");
-    assert_eq!(get(&gateway, "/queues")["queues"], json!([]));
-    assert_eq!(get(&old, &format!("/queues/{queue}"))["ready"], 3);
+    assert_eq!(gateway.admin().get("/queues")["queues"], json!([]));
+    assert_eq!(old.admin().get(&format!("/queues/{queue}"))["ready"], 3);
 }
 
 #[test]
@@ -440,5 +434,5 @@ fn an_import_moves_a_queue_that_only_has_the_prefix_of_a_relay() {
     fill(connect(&old, "/"), "framegate.route.mine", &numbered(3));
     let (code, output) = importer(&gateway, &old)(&["--move-messages"]);
     assert_eq!(code, Some(0), "{output}");
-    assert_eq!(get(&gateway, "/queues/framegate.route.mine")["ready"], 3);
+    assert_eq!(gateway.admin().get("/queues/framegate.route.mine")["ready"], 3);
 }

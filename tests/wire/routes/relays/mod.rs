@@ -22,7 +22,6 @@ use harness::sharding::TWO_SHARDS;
 use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
-use super::{admin, call, get, wait_for_ready};
 use crate::tls::authority::{Authority, tls_setting};
 
 fn url(remote: &Gateway) -> String {
@@ -64,21 +63,21 @@ fn contents(mut client: Amqp, queue: &str) -> Vec<Content> {
 
 /// Adds the route `r`, which may replace an earlier one.
 fn add(gateway: &Gateway, mut route: Value) {
-    call(gateway, "http", "DELETE /admin/v1/routes/r", &Value::Null);
+    gateway.admin().call("DELETE /routes/r", &Value::Null);
     route["name"] = json!("r");
-    admin(gateway, "POST /routes", route);
+    gateway.admin().ok("POST /routes", &route);
 }
 
 fn wait_for(gateway: &Gateway, member: &str, value: impl Into<Value>) -> Value {
     let value = value.into();
     wait_until(&format!("{member} {value}"), || {
-        Some(get(gateway, "/routes/r")).filter(|route| route[member] == value)
+        Some(gateway.admin().get("/routes/r")).filter(|route| route[member] == value)
     })
 }
 
 fn wait_for_error(gateway: &Gateway, text: &str) {
     wait_until(&format!("the error {text:?}"), || {
-        let route = get(gateway, "/routes/r");
+        let route = gateway.admin().get("/routes/r");
         (route["error"].as_str()?.contains(text) && route["state"] == "blocked").then_some(())
     });
 }
@@ -103,7 +102,7 @@ fn a_queue_is_pulled_and_pushed_back_unchanged_and_a_finished_route_stays_finish
     let pull = json!({"from": "queue:q", "from_url": url(&remote), "to": "queue:here", "until_empty": true});
     add(&gateway, pull);
     assert_eq!(wait_for(&gateway, "state", "finished")["forwarded"], 52);
-    let left = get(&remote, "/queues/q");
+    let left = remote.admin().get("/queues/q");
     assert_eq!((&left["ready"], &left["unacked"]), (&json!(0), &json!(0)));
     let gateway = gateway.kill_and_restart();
     assert_eq!(wait_for(&gateway, "state", "finished")["forwarded"], 52);
@@ -139,15 +138,15 @@ fn vhosts_on_different_shards_exchange_messages_without_a_listener_or_a_login() 
 #[test]
 fn a_remote_exchange_is_collected_while_the_server_is_down_and_released_with_the_route() {
     let (mut gateway, remote) = (Gateway::start(), Gateway::start());
-    let queues = || get(&remote, "/queues")["queues"].as_array().map_or(0, Vec::len);
-    admin(&gateway, "POST /queues", json!({"name": "eu"}));
-    admin(&gateway, "POST /bindings", json!({"exchange": "amq.direct", "queue": "eu", "key": "order.eu"}));
+    let queues = || remote.admin().get("/queues")["queues"].as_array().map_or(0, Vec::len);
+    gateway.admin().post("/queues", json!({"name": "eu"}));
+    gateway.admin().post("/bindings", json!({"exchange": "amq.direct", "queue": "eu", "key": "order.eu"}));
     let route = json!({
         "from": "exchange:amq.topic", "from_key": "order.*", "from_url": url(&remote), "to": "exchange:amq.direct",
     });
     add(&gateway, route);
     wait_until("the route's consumer", || {
-        (get(&remote, "/queues")["queues"][0]["consumers"] == 1).then_some(())
+        (remote.admin().get("/queues")["queues"][0]["consumers"] == 1).then_some(())
     });
     gateway.kill();
     for key in ["order.eu", "invoice.eu", "order.us"] {
@@ -155,9 +154,9 @@ fn a_remote_exchange_is_collected_while_the_server_is_down_and_released_with_the
     }
     let gateway = gateway.kill_and_restart();
     assert_eq!(wait_for(&gateway, "skipped", 1)["forwarded"], 1);
-    wait_for_ready(&gateway, "eu", 1);
+    gateway.admin().wait_for_ready("eu", 1);
     assert_eq!(queues(), 1);
-    admin(&gateway, "DELETE /routes/r", Value::Null);
+    gateway.admin().delete("/routes/r");
     assert_eq!(queues(), 0);
 }
 
@@ -215,16 +214,16 @@ fn tls_verifies_the_broker_and_can_present_a_client_certificate() {
     };
     add(&gateway, route(&other));
     wait_for_error(&gateway, "target: TLS: invalid peer certificate");
-    wait_for_ready(&gateway, "q", 3);
+    gateway.admin().wait_for_ready("q", 3);
     add(&gateway, route(&ours));
     wait_for(&gateway, "forwarded", 3);
-    wait_for_ready(&remote, "q", 3);
+    remote.admin().wait_for_ready("q", 3);
 }
 
 #[test]
 fn a_topic_and_its_key_of_amq_topic_form_a_cycle() {
     let gateway = Gateway::start();
-    let post = |route: Value| call(&gateway, "http", "POST /admin/v1/routes", &route);
+    let post = |route: Value| gateway.admin().call("POST /routes", &route);
     for route in [
         json!({"from": "topic:l.#", "to": "exchange:amq.topic"}),
         json!({"from": "topic:l.#", "to": "exchange:amq.topic", "to_key": "l.a"}),

@@ -9,9 +9,7 @@ use harness::peers::amqp::args;
 use harness::{Gateway, Options, wait_until};
 use serde_json::json;
 
-use super::{
-    add, admin, connect, contents, get, numbered, publish, wait_for, wait_for_error, wait_for_ready,
-};
+use super::{add, connect, contents, numbered, publish, wait_for, wait_for_error};
 
 const METHOD: u8 = 1;
 const HEADER: u8 = 2;
@@ -46,7 +44,7 @@ fn copy_frames(mut from: TcpStream, mut to: &TcpStream, replace: fn() -> Option<
 /// Relays ten messages, with the poison at `position`, from a queue with a delivery limit. Returns the source.
 fn relay(gateway: &Gateway, position: usize, replace: fn() -> Option<Vec<u8>>) -> Gateway {
     let source = Gateway::start();
-    admin(&source, "POST /queues", json!({"name": "from", "delivery_limit": 5}));
+    source.admin().post("/queues", json!({"name": "from", "delivery_limit": 5}));
     let mut messages = numbered(10);
     messages[position].body = POISON.to_vec();
     publish(connect(&source, "/"), "", "from", &messages);
@@ -79,9 +77,9 @@ fn properties_above_the_frame_limit_block_the_relay_and_stay_in_the_source() {
     let source = relay(&gateway, 5, large_properties);
     wait_for_error(&gateway, "bytes of properties do not fit a frame");
     wait_for(&gateway, "forwarded", 5);
-    admin(&gateway, "DELETE /routes/r", json!(null));
-    wait_for_ready(&source, "from", 5);
-    assert_eq!(get(&gateway, "/queues/to")["ready"], 5);
+    gateway.admin().delete("/routes/r");
+    source.admin().wait_for_ready("from", 5);
+    assert_eq!(gateway.admin().get("/queues/to")["ready"], 5);
 }
 
 #[test]
@@ -90,7 +88,7 @@ fn a_higher_frame_limit_lets_larger_properties_pass() {
         Gateway::start_with(Options::default().config("[protocols.amqp]\nframe_bytes_max = '256KiB'\n"));
     let _source = relay(&gateway, 3, large_properties);
     wait_for(&gateway, "forwarded", 10);
-    wait_for_ready(&gateway, "to", 10);
+    gateway.admin().wait_for_ready("to", 10);
 }
 
 #[test]
@@ -100,7 +98,7 @@ fn a_message_that_ends_every_connection_takes_no_other_with_it() {
         let source = relay(&gateway, position, || None);
         let mut bodies = Vec::new();
         wait_until("the last message", || {
-            if get(&gateway, "/routes/r")["forwarded"] != 0 {
+            if gateway.admin().get("/routes/r")["forwarded"] != 0 {
                 bodies.extend(contents(connect(&gateway, "/"), "to").into_iter().map(|message| message.body));
             }
             bodies.contains(&b"9".to_vec()).then_some(())
@@ -110,6 +108,6 @@ fn a_message_that_ends_every_connection_takes_no_other_with_it() {
         let mut expected = Vec::from_iter(numbered(10).into_iter().map(|message| message.body));
         expected.remove(position);
         assert_eq!(bodies, expected);
-        wait_for_ready(&source, "from", 0);
+        source.admin().wait_for_ready("from", 0);
     }
 }

@@ -1,7 +1,7 @@
 //! Who may use the queue that a relay binds to its source, and which queues escape regular policies.
 
 use harness::messagex::MessageX;
-use harness::{Gateway, Options, http, wait_until};
+use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
 /// `root` is an administrator. `ann` has the same permissions, but is none.
@@ -21,49 +21,43 @@ permissions = [{ vhost = '*', configure = '.*', write = '.*', read = '.*' }]
 const ROOT: &str = "Basic cm9vdDpy";
 const ANN: &str = "Basic YW5uOmE=";
 
-fn send(gateway: &Gateway, login: &str, route: &str, body: &Value) -> http::Response {
-    let (method, path) = route.split_once(' ').expect("a method and a path");
-    let headers = [("Authorization", login), ("Content-Type", "application/json")];
-    let body = if body.is_null() { String::new() } else { body.to_string() };
-    let listener = if path.starts_with("/api/") { "amqp-http" } else { "http" };
-    http::request(&gateway.address(listener), method, path, &headers, body.as_bytes())
-}
-
-fn ok(gateway: &Gateway, login: &str, route: &str, body: &Value) -> http::Response {
-    let response = send(gateway, login, route, body);
-    assert!(response.status < 300, "{route}: {}", response.text());
-    response
-}
-
 fn show(gateway: &Gateway, queue: &str) -> Value {
-    ok(gateway, ROOT, &format!("GET /admin/v1/queues/{queue}"), &Value::Null).json()
+    gateway.admin().authorization(ROOT).get(&format!("/queues/{queue}"))
 }
 
 #[test]
 fn only_an_administrator_may_use_the_queue_of_a_local_relay() {
     let gateway = Gateway::start_with(Options::default().config(LOGINS));
     let route = json!({"from": "topic:a.#", "from_vhost": "/", "to": "exchange:missing", "prefetch": 1});
-    ok(&gateway, ROOT, "POST /admin/v1/routes?vhost=other", &route);
+    gateway.admin().authorization(ROOT).ok("POST /routes?vhost=other", &route);
     let queue = wait_until("the relay's queue", || {
-        let list = ok(&gateway, ROOT, "GET /admin/v1/queues", &Value::Null).json();
+        let list = gateway.admin().authorization(ROOT).get("/queues");
         list["queues"][0]["name"].as_str().map(str::to_owned)
     });
     for _ in 0..3 {
-        ok(&gateway, ROOT, "POST /v1/topics/a.b/events", &json!(1));
+        gateway.http().authorization(ROOT).post("/v1/topics/a.b/events", json!(1));
     }
-    let is_listed = |login| ok(&gateway, login, "GET /api/queues", &Value::Null).text().contains(&queue);
+    let is_listed = |login| {
+        gateway
+            .http_on("amqp-http")
+            .authorization(login)
+            .fetch("/api/queues")
+            .expect_success()
+            .text()
+            .contains(&queue)
+    };
     assert_eq!([ROOT, ANN].map(is_listed), [true, false]);
     let path = format!("/api/queues/%2F/{queue}");
     let get = json!({"count": 1, "ackmode": "ack_requeue_false", "encoding": "auto"});
     for (route, body, expected) in [
         (format!("GET /v1/queues/{queue}/events?ack=auto"), Value::Null, 403),
         (format!("POST /v1/queues/{queue}/events"), json!(1), 403),
-        (format!("POST {path}/get"), get, 401),
-        (format!("DELETE {path}/contents"), Value::Null, 401),
-        (format!("POST /api/bindings/%2F/e/amq.fanout/q/{queue}"), json!({}), 401),
-        (format!("DELETE {path}"), Value::Null, 401),
+        (format!("amqp-http POST {path}/get"), get, 401),
+        (format!("amqp-http DELETE {path}/contents"), Value::Null, 401),
+        (format!("amqp-http POST /api/bindings/%2F/e/amq.fanout/q/{queue}"), json!({}), 401),
+        (format!("amqp-http DELETE {path}"), Value::Null, 401),
     ] {
-        let response = send(&gateway, ANN, &route, &body);
+        let response = gateway.http().authorization(ANN).send(&route, &body);
         assert_eq!(response.status, expected, "{route}: {}", response.text());
     }
     let mut client = MessageX::connect(&gateway.address("messagex"));
@@ -72,14 +66,14 @@ fn only_an_administrator_may_use_the_queue_of_a_local_relay() {
 
     let counts = show(&gateway, &queue);
     assert_eq!(["ready", "unacked"].iter().filter_map(|count| counts[count].as_u64()).sum::<u64>(), 3);
-    ok(&gateway, ROOT, &format!("DELETE {path}"), &Value::Null);
+    gateway.http_on("amqp-http").authorization(ROOT).delete(&path);
 }
 
 #[test]
 fn a_client_cannot_escape_policies_with_the_name_of_a_relays_queue() {
     let gateway = Gateway::start_with(Options::default().config(LOGINS));
     let policy = json!({"pattern": ".*", "definition": {"max-length": 1}});
-    ok(&gateway, ROOT, "PUT /admin/v1/policies/cap", &policy);
+    gateway.admin().authorization(ROOT).ok("PUT /policies/cap", &policy);
     let durable = json!({"durable": true});
     let queues = [
         (ROOT, "framegate.route.mine".to_owned(), json!("cap")),
@@ -87,12 +81,19 @@ fn a_client_cannot_escape_policies_with_the_name_of_a_relays_queue() {
         (ROOT, format!("framegate.route.{:032x}", 2), Value::Null),
     ];
     for (login, name, policy) in &queues {
-        ok(&gateway, login, &format!("PUT /api/queues/%2F/{name}"), &durable);
+        gateway
+            .http_on("amqp-http")
+            .authorization(login)
+            .ok(&format!("PUT /api/queues/%2F/{name}"), &durable);
         assert_eq!(show(&gateway, name)["policy"], *policy, "{name}");
     }
     for id in ["mine".to_owned(), format!("{:032x}", 1)] {
         let route = format!("PUT /api/queues/%2F/framegate.route-backlog.relay.{id}");
-        assert_eq!(send(&gateway, ANN, &route, &durable).status, 401, "{id}");
+        assert_eq!(
+            gateway.http_on("amqp-http").authorization(ANN).send(&route, &durable).status,
+            401,
+            "{id}"
+        );
     }
     let gateway = gateway.kill_and_restart();
     for (_, name, policy) in &queues {

@@ -4,10 +4,7 @@ use harness::gateway::run;
 use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
-use super::{
-    add, admin, connect, contents, fill, get, numbered, publish, url, wait_for, wait_for_error,
-    wait_for_ready,
-};
+use super::{add, connect, contents, fill, numbered, publish, url, wait_for, wait_for_error};
 
 fn old_server() -> Gateway {
     Gateway::start_with(Options::default().config("[listeners.amqp-http]\naddr = '127.0.0.1:0'\n"))
@@ -19,7 +16,7 @@ fn import(old: &Gateway, gateway: &Gateway, flags: &[&str]) -> (Option<i32>, Str
 }
 
 fn limit(server: &Gateway, kind: &str, max: u64) {
-    admin(server, &format!("PUT /{kind}/p"), json!({"pattern": "", "definition": {"max-length": max}}));
+    server.admin().put(&format!("/{kind}/p"), json!({"pattern": "", "definition": {"max-length": max}}));
 }
 
 /// Starts a move, and makes a change once a full target has blocked it.
@@ -27,7 +24,7 @@ fn interrupt_move(old: &Gateway, gateway: &Gateway, change: impl FnOnce()) -> (O
     std::thread::scope(|scope| {
         let command = scope.spawn(|| import(old, gateway, &["--move-messages"]));
         wait_until("a blocked move", || {
-            (get(gateway, "/routes")["routes"][0]["state"] == "blocked").then_some(())
+            (gateway.admin().get("/routes")["routes"][0]["state"] == "blocked").then_some(())
         });
         change();
         command.join().expect("the command")
@@ -57,7 +54,7 @@ fn a_url_from_the_browser_is_accepted_and_the_amqp_port_gets_a_hint() {
 fn a_user_that_was_deleted_in_the_old_server_is_reported() {
     let (old, gateway) =
         (old_server(), Gateway::start_with(Options::default().config("auth.allow_anonymous = true")));
-    admin(&gateway, "PUT /users/bill", json!({"password": "secret"}));
+    gateway.admin().put("/users/bill", json!({"password": "secret"}));
     let (code, _, error) = import(&old, &gateway, &[]);
     assert!(code == Some(0) && error.contains(r#"user "bill": not in RabbitMQ"#), "{error}");
 }
@@ -70,12 +67,12 @@ fn a_move_waits_for_free_connections() {
     }
     connect(&old, "/").declare("empty");
     for server in [&old, &gateway] {
-        admin(server, "PUT /limits", json!({"connections_max": 1}));
+        server.admin().put("/limits", json!({"connections_max": 1}));
     }
     let (code, out, error) = import(&old, &gateway, &["--move-messages"]);
     assert!(code == Some(0) && out.contains("1 empty queue not shown"), "{out} {error}");
     for queue in ["a", "b", "c", "d"] {
-        wait_for_ready(&gateway, queue, 2);
+        gateway.admin().wait_for_ready(queue, 2);
     }
 }
 
@@ -106,11 +103,9 @@ fn a_new_policy_is_refused_while_the_vhost_has_messages() {
         let gateway = Gateway::start();
         let stream = json!({"vhost": "/", "name": "stream", "arguments": {"x-queue-type": "stream"}});
         let full = json!({"vhost": "/", "name": "full", "arguments": {"x-max-length": 0, "x-overflow": "reject-publish"}});
-        admin(
-            &gateway,
-            "POST /definitions",
-            json!({"queues": [stream, full, {"vhost": "/", "name": "queue"}]}),
-        );
+        gateway
+            .admin()
+            .post("/definitions", json!({"queues": [stream, full, {"vhost": "/", "name": "queue"}]}));
         add(&gateway, json!({"from": "exchange:amq.fanout", "to": "queue:full"}));
         match holder {
             "nothing" => {}
@@ -123,7 +118,7 @@ fn a_new_policy_is_refused_while_the_vhost_has_messages() {
             assert_eq!(code, Some(is_refused.into()), "{holder}: {error}");
             assert_eq!(error.contains("policy 'p' in vhost '/': a new policy"), is_refused, "{error}");
         }
-        let policies = get(&gateway, "/definitions")["policies"].take();
+        let policies = gateway.admin().get("/definitions")["policies"].take();
         assert_eq!(policies == json!([]), is_refused, "{holder}: {policies}");
     }
 }
@@ -151,7 +146,7 @@ fn policies_that_tie_are_refused_by_a_move_and_named_by_an_import() {
             "queues": [{"vhost": "/", "name": "q"}, {"vhost": "/", "name": "retry", "arguments": retry}],
             "bindings": [binding],
         });
-        let warnings = admin(&old, "POST /definitions", definitions.clone())["warnings"].to_string();
+        let warnings = old.admin().ok("POST /definitions", &definitions)["warnings"].to_string();
         let (code, out, error) = import(&old, &gateway, &["--move-messages"]);
         let Some(object) = tied else {
             assert!(code == Some(0) && !warnings.contains("both match"), "{warnings} {out} {error}");
@@ -160,9 +155,9 @@ fn policies_that_tie_are_refused_by_a_move_and_named_by_an_import() {
         let message = format!("{object} in vhost '/': the policies 'a' and 'b' both match with priority 0");
         assert!(warnings.contains(&message), "{warnings}");
         assert!(code == Some(1) && error.contains(&message), "{error}");
-        assert_eq!(get(&gateway, "/definitions")["policies"], json!([]));
+        assert_eq!(gateway.admin().get("/definitions")["policies"], json!([]));
 
-        admin(&gateway, "POST /definitions", definitions);
+        gateway.admin().ok("POST /definitions", &definitions);
         let (code, out, error) = import(&old, &gateway, &["--move-messages"]);
         assert!(code == Some(0) && error.contains(&message), "{out} {error}");
     }
@@ -189,10 +184,10 @@ fn a_queue_is_not_moved_into_one_with_a_lower_delivery_limit() {
     };
     let sources =
         [queue("lower", None), queue("unlimited", Some(-1)), queue("default", None), queue("ruled", None)];
-    admin(&old, "POST /definitions", json!({"queues": sources}));
+    old.admin().post("/definitions", json!({"queues": sources}));
     let targets = [queue("lower", Some(19)), queue("unlimited", Some(20)), queue("default", Some(20))];
-    admin(&gateway, "POST /definitions", json!({"queues": targets}));
-    admin(&gateway, "PUT /policies/p", json!({"pattern": "ruled", "definition": {"delivery-limit": 3}}));
+    gateway.admin().post("/definitions", json!({"queues": targets}));
+    gateway.admin().put("/policies/p", json!({"pattern": "ruled", "definition": {"delivery-limit": 3}}));
     let (_, out, error) = import(&old, &gateway, &["--move-messages", "--json"]);
     let report: Value = serde_json::from_str(&out).expect(&error);
     for row in report["queues"].as_array().expect("rows") {
@@ -213,19 +208,18 @@ fn a_queue_that_a_lost_connection_would_harm_is_moved_one_message_at_a_time() {
     ] {
         let (old, gateway) = (old_server(), Gateway::start());
         let arguments = json!({"x-queue-type": "quorum", argument: value});
-        admin(
-            &old,
-            "POST /definitions",
-            json!({"queues": [{"vhost": "/", "name": "q", "arguments": arguments}]}),
-        );
+        old.admin()
+            .post("/definitions", json!({"queues": [{"vhost": "/", "name": "q", "arguments": arguments}]}));
         publish(connect(&old, "/"), "", "q", &numbered(5));
         limit(&gateway, "policies", 1);
         let (code, out, error) = interrupt_move(&old, &gateway, || {
             if prefetch.is_some() {
-                wait_until("one held message", || (get(&old, "/queues/q")["unacked"] == 1).then_some(()));
+                wait_until("one held message", || {
+                    (old.admin().get("/queues/q")["unacked"] == 1).then_some(())
+                });
             }
-            assert_eq!(get(&gateway, "/routes")["routes"][0]["prefetch"].as_u64(), prefetch);
-            admin(&gateway, "DELETE /policies/p", Value::Null);
+            assert_eq!(gateway.admin().get("/routes")["routes"][0]["prefetch"].as_u64(), prefetch);
+            gateway.admin().delete("/policies/p");
         });
         assert_eq!(code, Some(0), "{out} {error}");
         assert_eq!(error.contains("the low delivery limit"), value < 5, "{error}");
@@ -240,11 +234,11 @@ fn a_running_move_stops_when_its_target_becomes_unfit() {
     limit(&gateway, "policies", 0);
     let (code, out, error) = interrupt_move(&old, &gateway, || {
         let definition = json!({"max-length": 0, "message-ttl": 1});
-        admin(&gateway, "PUT /policies/p", json!({"pattern": "", "definition": definition}));
+        gateway.admin().put("/policies/p", json!({"pattern": "", "definition": definition}));
     });
     assert!(code == Some(1) && out.contains("a shorter message-ttl"), "{out} {error}");
-    assert_eq!(get(&gateway, "/routes")["routes"], json!([]));
-    wait_for_ready(&old, "q", 5);
+    assert_eq!(gateway.admin().get("/routes")["routes"], json!([]));
+    old.admin().wait_for_ready("q", 5);
 }
 
 #[test]
@@ -253,7 +247,7 @@ fn a_move_names_the_delayed_exchanges() {
     let arguments = json!({"x-delayed-type": "direct"});
     let exchange =
         json!({"vhost": "/", "name": "later", "type": "x-delayed-message", "arguments": arguments});
-    admin(&old, "POST /definitions", json!({"exchanges": [exchange]}));
+    old.admin().post("/definitions", json!({"exchanges": [exchange]}));
     for (flags, warns) in [(&[][..], false), (&["--move-messages"], true)] {
         let (code, _, error) = import(&old, &gateway, flags);
         assert_eq!((code, error.contains("cannot be moved yet")), (Some(0), warns), "{error}");
@@ -264,20 +258,19 @@ fn a_move_names_the_delayed_exchanges() {
 fn a_move_fails_if_its_target_is_deleted_and_a_repeat_restores_the_definition() {
     let (old, gateway) = (old_server(), Gateway::start());
     let queue = json!({"vhost": "/", "name": "q", "arguments": {"x-max-priority": 3}});
-    admin(&old, "POST /definitions", json!({"queues": [queue]}));
+    old.admin().post("/definitions", json!({"queues": [queue]}));
     publish(connect(&old, "/"), "", "q", &numbered(5));
     limit(&gateway, "policies", 0);
-    let (code, out, error) =
-        interrupt_move(&old, &gateway, || drop(admin(&gateway, "DELETE /queues/q", Value::Null)));
+    let (code, out, error) = interrupt_move(&old, &gateway, || drop(gateway.admin().delete("/queues/q")));
     assert!(code == Some(1) && out.contains("failed: framegate's queue was deleted"), "{out} {error}");
-    assert_eq!(get(&gateway, "/queues")["queues"], json!([]));
-    assert_eq!(get(&gateway, "/routes")["routes"], json!([]));
+    assert_eq!(gateway.admin().get("/queues")["queues"], json!([]));
+    assert_eq!(gateway.admin().get("/routes")["routes"], json!([]));
 
-    admin(&gateway, "DELETE /policies/p", Value::Null);
-    wait_for_ready(&old, "q", 5);
+    gateway.admin().delete("/policies/p");
+    old.admin().wait_for_ready("q", 5);
     let (code, out, error) = import(&old, &gateway, &["--move-messages"]);
     assert_eq!(code, Some(0), "{out} {error}");
-    assert_eq!(get(&gateway, "/queues/q")["declared_arguments"]["x-max-priority"], 3);
+    assert_eq!(gateway.admin().get("/queues/q")["declared_arguments"]["x-max-priority"], 3);
     assert_eq!(contents(connect(&gateway, "/"), "q"), numbered(5));
 }
 
@@ -292,7 +285,7 @@ fn a_relay_waits_for_a_predeclared_queue_also_after_a_restart() {
     wait_for_error(&gateway, "NOT_FOUND");
     let gateway = gateway.kill_and_restart();
     wait_for_error(&gateway, "NOT_FOUND");
-    assert_eq!(get(&gateway, "/queues")["queues"], json!([]));
+    assert_eq!(gateway.admin().get("/queues")["queues"], json!([]));
     connect(&gateway, "/").declare("q");
     wait_for(&gateway, "forwarded", 3);
 }

@@ -6,9 +6,7 @@ use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
 use super::waiting::{REFUSED, bodies, declare_full};
-use super::{
-    admin, connect, contents, fill, get, numbered, publish, url, wait_for, wait_for_error, wait_for_ready,
-};
+use super::{connect, contents, fill, numbered, publish, url, wait_for, wait_for_error};
 
 fn shovel(name: &str, from: &str, to: &str, delete_after: &str) -> Value {
     let target = if to.starts_with("amq.") { "dest-exchange" } else { "dest-queue" };
@@ -21,7 +19,7 @@ fn shovel(name: &str, from: &str, to: &str, delete_after: &str) -> Value {
 /// Returns the warnings, which a dry run must predict.
 fn import(gateway: &Gateway, shovels: &[Value]) -> Value {
     let [predicted, warnings] = ["POST /definitions?dry_run=true", "POST /definitions"]
-        .map(|path| admin(gateway, path, json!({"parameters": shovels}))["warnings"].take());
+        .map(|path| gateway.admin().ok(path, &json!({"parameters": shovels}))["warnings"].take());
     assert_eq!(predicted, warnings);
     warnings
 }
@@ -59,9 +57,9 @@ fn a_shovel_starts_after_the_bindings_of_every_vhost_exist() {
     let queues = Vec::from_iter((0..1000).map(|n| json!({"vhost": "shop", "name": format!("q{n}")})));
     let binding =
         json!({"vhost": "shop", "source": "amq.fanout", "destination": "q0", "destination_type": "queue"});
-    admin(&gateway, "POST /definitions", json!({"vhosts": [{"name": "/"}, {"name": "shop"}]}));
+    gateway.admin().post("/definitions", json!({"vhosts": [{"name": "/"}, {"name": "shop"}]}));
     let definitions = json!({"queues": queues, "bindings": [binding], "parameters": [away]});
-    admin(&gateway, "POST /definitions", definitions);
+    gateway.admin().ok("POST /definitions", &definitions);
     assert_eq!(wait_for(&gateway, "forwarded", 3)["skipped"], 0);
     assert_eq!(contents(connect(&gateway, "shop"), "q0").len(), 3);
 }
@@ -77,7 +75,7 @@ fn a_finished_shovel_can_be_repeated_and_reversed() {
         assert_eq!(wait_for(&gateway, "state", "finished")["forwarded"], count);
     }
     assert_eq!(import(&gateway, &[shovel("back", "b", "a", "queue-length")]), json!([]));
-    wait_for_ready(&gateway, "a", 5);
+    gateway.admin().wait_for_ready("a", 5);
 }
 
 #[test]
@@ -88,16 +86,16 @@ fn queue_length_leaves_later_messages_in_the_source() {
     import(&gateway, &[shovel("r", "from", "to", "queue-length")]);
     wait_for_error(&gateway, REFUSED);
     fill(connect(&gateway, "/"), "from", &numbered(2));
-    admin(&gateway, "DELETE /policies/full", Value::Null);
+    gateway.admin().delete("/policies/full");
     wait_for(&gateway, "state", "finished");
     assert_eq!(bodies(&gateway), ["0", "1", "2"]);
-    wait_for_ready(&gateway, "from", 2);
+    gateway.admin().wait_for_ready("from", 2);
 }
 
 #[test]
 fn a_full_target_drops_its_head_for_a_shovel() {
     let gateway = Gateway::start();
-    admin(&gateway, "PUT /policies/short", json!({"pattern": "^to$", "definition": {"max-length": 2}}));
+    gateway.admin().put("/policies/short", json!({"pattern": "^to$", "definition": {"max-length": 2}}));
     fill(connect(&gateway, "/"), "from", &numbered(5));
     import(&gateway, &[shovel("r", "from", "to", "never")]);
     wait_for(&gateway, "forwarded", 5);
@@ -108,17 +106,17 @@ fn a_full_target_drops_its_head_for_a_shovel() {
 fn retries_leave_no_copies_in_the_other_queues_of_a_local_exchange() {
     let gateway = Gateway::start();
     declare_full(&gateway);
-    admin(&gateway, "POST /queues", json!({"name": "other"}));
+    gateway.admin().post("/queues", json!({"name": "other"}));
     for queue in ["to", "other"] {
-        admin(&gateway, "POST /bindings", json!({"exchange": "amq.fanout", "queue": queue, "key": ""}));
+        gateway.admin().post("/bindings", json!({"exchange": "amq.fanout", "queue": queue, "key": ""}));
     }
     fill(connect(&gateway, "/"), "from", &numbered(2));
     import(&gateway, &[shovel("r", "from", "amq.fanout", "never")]);
     wait_for_error(&gateway, REFUSED);
-    admin(&gateway, "DELETE /policies/full", Value::Null);
+    gateway.admin().delete("/policies/full");
     wait_for(&gateway, "forwarded", 2);
     assert_eq!(bodies(&gateway), ["0", "1"]);
-    assert_eq!(get(&gateway, "/queues/other")["ready"], 2);
+    assert_eq!(gateway.admin().get("/queues/other")["ready"], 2);
 }
 
 #[test]
@@ -156,7 +154,7 @@ fn a_shovel_whose_url_leads_back_through_a_binding_is_blocked() {
         let bindings = ["in", "out"].map(|name| {
             json!({"vhost": "/", "source": "amq.direct", "destination": name, "destination_type": "queue", "routing_key": name})
         });
-        admin(&gateway, "POST /definitions", json!({"queues": queues, "bindings": bindings}));
+        gateway.admin().post("/definitions", json!({"queues": queues, "bindings": bindings}));
         publish(connect(&gateway, "/"), "amq.direct", "in", &numbered(3));
         let mut bridge = shovel("r", "in", "amq.direct", "never");
         bridge["value"][end] = url(&gateway).into();
@@ -166,11 +164,11 @@ fn a_shovel_whose_url_leads_back_through_a_binding_is_blocked() {
         assert_eq!(import(&gateway, &[bridge]), json!([]));
         if is_cycle {
             wait_for_error(&gateway, "its target exchange routes to its source queue");
-            assert_eq!(get(&gateway, "/routes")["routes"][0]["forwarded"], 0);
-            admin(&gateway, "DELETE /routes/r", Value::Null);
+            assert_eq!(gateway.admin().get("/routes")["routes"][0]["forwarded"], 0);
+            gateway.admin().delete("/routes/r");
         }
         let holder = if is_cycle { "in" } else { "out" };
-        wait_for_ready(&gateway, holder, 3);
+        gateway.admin().wait_for_ready(holder, 3);
         assert_eq!(contents(connect(&gateway, "/"), holder), numbered(3));
     }
 }
@@ -185,7 +183,7 @@ fn shovels_that_form_a_cycle_through_a_url_of_this_server_are_blocked() {
         let shovels = Vec::from_iter(std::iter::once(looping).chain(back));
         assert_eq!(import(&gateway, &shovels), json!([]));
         let routes = wait_until("a blocked relay", || {
-            Some(get(&gateway, "/routes")).filter(|routes| routes.to_string().contains("forms a cycle"))
+            Some(gateway.admin().get("/routes")).filter(|routes| routes.to_string().contains("forms a cycle"))
         });
         let routes = routes["routes"].as_array().expect("a list");
         assert!(routes.iter().any(|route| route["state"] == "blocked" && route["forwarded"] == 0));
@@ -202,11 +200,11 @@ fn queues_that_routes_create_have_the_default_type_unless_that_is_a_stream() {
         let mut away = shovel("r", "from", "away", "never");
         away["value"]["dest-uri"] = "amqp:///shop".into();
         let parameters = [shovel("near", "a", "b", "never"), away];
-        admin(&gateway, "POST /definitions", json!({"vhosts": vhosts, "parameters": parameters}));
+        gateway.admin().post("/definitions", json!({"vhosts": vhosts, "parameters": parameters}));
         publish(connect(&gateway, "/"), "", "from", &numbered(1));
         wait_for(&gateway, "forwarded", 1);
         let gateway = gateway.kill_and_restart_with(Options::default().config(routes));
-        let exported = get(&gateway, "/definitions");
+        let exported = gateway.admin().get("/definitions");
         let queues = exported["queues"].as_array().expect("a list");
         assert_eq!(queues.len(), 5);
         for queue in queues {
@@ -222,7 +220,7 @@ fn relay_connections_have_distinct_names() {
     import(&gateway, &[shovel("r", "a", "b", "never"), shovel("other", "c", "d", "never")]);
     let (address, login) = (gateway.address("amqp-http"), [("Authorization", "Basic Z3Vlc3Q6Z3Vlc3Q=")]);
     let rows = wait_until("two relay connections", || {
-        let reply = super::super::http::request(&address, "GET", "/api/connections", &login, b"").json();
+        let reply = harness::http::Client::new(&address).headers(&login).fetch("/api/connections").json();
         reply.as_array().filter(|rows| rows.len() >= 2).cloned()
     });
     for row in &rows {
@@ -260,7 +258,7 @@ fn a_shovel_that_reads_from_a_host_is_copied_only_at_the_cutover() {
             "{error}"
         );
         assert!(error.contains("shovel \"push\"") && !error.contains("shovel \"local\""), "{error}");
-        let routes = get(&gateway, "/routes")["routes"].take();
+        let routes = gateway.admin().get("/routes")["routes"].take();
         let mut names = Vec::from_iter(
             routes.as_array().expect("a list").iter().filter_map(|route| route["name"].as_str()),
         );
@@ -273,7 +271,7 @@ fn a_shovel_that_reads_from_a_host_is_copied_only_at_the_cutover() {
 fn a_shovel_from_a_host_does_not_start_while_the_move_refuses_a_queue() {
     let (upstream, gateway) = (Gateway::start(), Gateway::start());
     let short = json!({"vhost": "a/b", "name": "out", "arguments": {"x-message-ttl": 1}});
-    admin(&gateway, "POST /definitions", json!({"vhosts": [{"name": "a/b"}], "queues": [short]}));
+    gateway.admin().post("/definitions", json!({"vhosts": [{"name": "a/b"}], "queues": [short]}));
     let mut shovels = [("due", "out"), ("refused", "out")].map(|(from, to)| shovel(from, from, to, "never"));
     for shovel in &mut shovels {
         shovel["value"]["dest-uri"] = "amqp:///a%2Fb".into();
@@ -300,6 +298,6 @@ fn a_shovel_from_a_host_does_not_start_while_the_move_refuses_a_queue() {
         error.contains(r#""refused" in vhost "/": it delivers into framegate's copy of another vhost"#),
         "{error}"
     );
-    let routes = get(&gateway, "/routes").to_string();
+    let routes = gateway.admin().get("/routes").to_string();
     assert!(routes.contains("due") && !routes.contains("refused"), "{routes}");
 }

@@ -5,18 +5,16 @@ use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
 use super::waiting::{REFUSED, declare_full};
-use super::{add, admin, connect, contents, fill, get, numbered, url, wait_for, wait_for_error};
+use super::{add, connect, contents, fill, numbered, url, wait_for, wait_for_error};
 
 const UNROUTABLE: &str = "target: no binding of the exchange matches yet";
 
 /// Binds `queue` to `exchange`, and declares the queue unless it exists.
 fn bind(server: &Gateway, vhost: &str, exchange: &str, queue: &str) {
     let queues = [json!({"vhost": vhost, "name": queue})];
-    admin(
-        server,
-        "POST /definitions",
-        json!({"queues": queues, "bindings": [binding(vhost, exchange, queue)]}),
-    );
+    server
+        .admin()
+        .post("/definitions", json!({"queues": queues, "bindings": [binding(vhost, exchange, queue)]}));
 }
 
 fn binding(vhost: &str, exchange: &str, queue: &str) -> Value {
@@ -31,11 +29,11 @@ fn a_waiting_relay_resumes_only_after_an_import() {
     let names = Vec::from_iter((0..3000).map(|n| format!("q{n}")));
     let queues = Vec::from_iter(names.iter().map(|name| json!({"vhost": "billing", "name": name})));
     let bindings = Vec::from_iter(names.iter().map(|name| binding("billing", "x", name)));
-    admin(&gateway, "POST /definitions", json!({"queues": queues}));
+    gateway.admin().post("/definitions", json!({"queues": queues}));
     add(&gateway, json!({"from": "queue:from", "to": "exchange:x", "to_vhost": "billing"}));
     wait_for_error(&gateway, "target: NOT_FOUND");
     let exchange = json!({"vhost": "billing", "name": "x", "type": "fanout"});
-    admin(&gateway, "POST /definitions", json!({"exchanges": [exchange], "bindings": bindings}));
+    gateway.admin().post("/definitions", json!({"exchanges": [exchange], "bindings": bindings}));
     wait_for(&gateway, "forwarded", 3);
     for queue in ["q0", "q2999"] {
         assert_eq!(contents(connect(&gateway, "billing"), queue), numbered(3), "{queue}");
@@ -48,11 +46,9 @@ fn a_relay_that_waited_for_an_exchange_also_waits_for_its_binding() {
     fill(connect(&gateway, "/"), "from", &numbered(3));
     add(&gateway, json!({"from": "queue:from", "to": "exchange:x", "to_url": url(&remote)}));
     wait_for_error(&gateway, "target: NOT_FOUND");
-    admin(
-        &remote,
-        "POST /definitions",
-        json!({"exchanges": [{"vhost": "/", "name": "x", "type": "fanout"}]}),
-    );
+    remote
+        .admin()
+        .post("/definitions", json!({"exchanges": [{"vhost": "/", "name": "x", "type": "fanout"}]}));
     wait_for_error(&gateway, UNROUTABLE);
     bind(&remote, "/", "x", "to");
     assert_eq!(wait_for(&gateway, "forwarded", 3)["skipped"], 0);
@@ -66,7 +62,7 @@ fn a_relay_that_waited_for_a_vhost_also_waits_for_a_binding() {
     let to_url = format!("{}/shop", url(&remote));
     add(&gateway, json!({"from": "queue:from", "to": "exchange:amq.fanout", "to_url": to_url}));
     wait_for_error(&gateway, "target: NOT_ALLOWED");
-    admin(&remote, "POST /definitions", json!({"vhosts": [{"name": "shop"}]}));
+    remote.admin().post("/definitions", json!({"vhosts": [{"name": "shop"}]}));
     wait_for_error(&gateway, UNROUTABLE);
     bind(&remote, "shop", "amq.fanout", "to");
     assert_eq!(wait_for(&gateway, "forwarded", 3)["skipped"], 0);
@@ -80,7 +76,7 @@ fn replacing_the_full_queue_that_blocks_a_relay_keeps_its_backlog() {
     bind(&gateway, "/", "amq.fanout", "to");
     add(&gateway, json!({"from": "queue:from", "to": "exchange:amq.fanout"}));
     wait_for_error(&gateway, REFUSED);
-    admin(&gateway, "DELETE /queues/to", Value::Null);
+    gateway.admin().delete("/queues/to");
     wait_for_error(&gateway, UNROUTABLE);
     bind(&gateway, "/", "amq.fanout", "larger");
     assert_eq!(wait_for(&gateway, "forwarded", 3)["skipped"], 0);
@@ -96,7 +92,7 @@ fn a_restart_does_not_end_the_wait_for_a_binding() {
         wait_for_error(&gateway, "target: NOT_FOUND");
         let declare = || {
             let exchange = json!({"vhost": "/", "name": "x", "type": "fanout"});
-            admin(&remote, "POST /definitions", json!({"exchanges": [exchange]}));
+            remote.admin().post("/definitions", json!({"exchanges": [exchange]}));
         };
         if has_consumed {
             declare();
@@ -111,6 +107,6 @@ fn a_restart_does_not_end_the_wait_for_a_binding() {
         wait_until("the last message", || {
             contents(connect(&remote, "/"), "to").contains(&numbered(3)[2]).then_some(())
         });
-        assert_eq!(get(&gateway, "/routes/r")["skipped"], 0);
+        assert_eq!(gateway.admin().get("/routes/r")["skipped"], 0);
     }
 }
