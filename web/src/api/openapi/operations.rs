@@ -259,5 +259,5 @@ fn operation(path: &str, (_, id, summary, parameters, body, returns): Row) -> Op
         let description = if status == 201 { "Created" } else { "Success" };
         operation = operation.response(status, description, [(JSON, schema.clone())]);
     }
-    operation.error_responses("Problem", &[400, 401, 403, 404, 409, 413, 429, 503, 504])
+    operation.error_responses("Problem", &[400, 401, 403, 404, 408, 409, 413, 429, 501, 503, 504])
 }
