@@ -17,7 +17,7 @@ const REQUEST: RequestId = RequestId(1);
 
 const MOUNTS: &[Mount] =
     &[Mount::stream("sequence", DefaultListener::Off(7100), |_| Box::<Sequence>::default())];
-inventory::submit! { ProtocolPlugin::new("sequence", MOUNTS) }
+inventory::submit! { Protocol::new("sequence", MOUNTS) }
 
 type Result<T, E = SessionError> = std::result::Result<T, E>;
 

@@ -31,8 +31,8 @@ const SHARD: Layers<'_> = &[
 #[rustfmt::skip]
 const PLUGIN_API: Layers<'_> = &[
     "close_code", "counter", "task", "time", "json", "msgpack", "store",
-    "connections driver http metadata payload plugin session sharding",
-    "codec", "owner", "webhook", "compat", "simple", "host", "internal", "prelude", "testing",
+    "codec connections driver http metadata payload plugin session sharding",
+    "owner", "webhook", "adaptor", "state", "util", "compat", "simple", "host", "internal", "prelude", "testing",
 ];
 
 #[rustfmt::skip]
@@ -228,7 +228,9 @@ fn assert_layered(directory: &str, layers: Layers<'_>, known: &[(&str, &str)]) {
 
 #[test]
 fn plugin_api_modules_import_only_lower_layers() {
-    assert_layered("adaptors/api/src", PLUGIN_API, &[("plugin::registry", "compat")]);
+    // The released items must see every server and every descriptor.
+    let known = [("plugin::registry", "compat"), ("plugin::table", "compat")];
+    assert_layered("adaptors/api/src", PLUGIN_API, &known);
 }
 
 #[test]

@@ -53,6 +53,7 @@ const IMMUTABLE_TYPES: &[&str] = &[
     "mimalloc::MiMalloc",
     "LazyLock<Document>",
     "LazyLock<KnownParameters>",
+    "LazyLock<ProtocolTable>",
     "LazyLock<String>",
     "LazyLock<Vec<&str>>",
     "LazyLock<Vec<&PrivateFilterPlugin>>",

@@ -43,10 +43,38 @@ mod jsonrpc;
 mod limits;
 mod metrics;
 mod model;
-mod plugin;
 mod preview;
 mod queues;
 mod service;
 mod settings;
 mod store;
 mod tasks;
+
+use std::sync::Arc;
+
+use framegate_adaptor_api::{DefaultListener, Mount, Protocol, inventory, submit_bundled};
+use framegate_broker::InternalQueue;
+
+use crate::adaptor::{A2aAdaptor, NAME};
+use crate::metrics::Counters;
+use crate::settings::Settings;
+
+/// The default port of EventMesh's agent gateway.
+const MESH_PORT: u16 = 10_108;
+
+const MOUNTS: &[Mount] = &[
+    Mount::http(NAME, DefaultListener::Shared("http"), http::router),
+    Mount::http("eventmesh-a2a", DefaultListener::Off(MESH_PORT), http::mesh_router),
+];
+
+submit_bundled! {
+    Protocol::new(NAME, MOUNTS)
+        .check(|section| Settings::parse(section).map(drop))
+        .adaptor(|| Arc::new(A2aAdaptor))
+        .preview(preview::render)
+        .counters(|state| state.get::<Counters>().snapshot(), Counters::HELP)
+        .retention(|section| Settings::parse(section).unwrap_or_default().retention())
+}
+
+inventory::submit! { InternalQueue::write_only(queues::REPLY_QUEUE) }
+inventory::submit! { InternalQueue::private(store::layout::LEGACY_QUEUE) }

@@ -2,15 +2,13 @@
 
 use bytes::BytesMut;
 use framegate_adaptor_api::payload::{Accept, Converter};
-use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Preview, PreviewPlugin};
+use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Preview};
 use serde_json::Value;
 
-use crate::adaptor::{Artifact, NAME};
+use crate::adaptor::Artifact;
 use crate::document;
 
-framegate_adaptor_api::submit_bundled! { PreviewPlugin::new(NAME, render) }
-
-fn render(
+pub(crate) fn render(
     adaptor: &dyn FrameAdaptor,
     converter: &Converter,
     message: Egress<'_>,

@@ -1,17 +1,14 @@
 //! Broker requests for the agents' request queues and the shared reply queue.
 
-use framegate_adaptor_api::inventory;
 use framegate_broker::{
-    Answer, Define, Delivery, InternalQueue, Name, Principal, Publish, QueueProperties, QueueSpec, Request,
+    Answer, Define, Delivery, Name, Principal, Publish, QueueProperties, QueueSpec, Request,
 };
 use framegate_frame::{Frame, names};
 
 /// Where agents reply. Protocols that publish to topics treat names with this prefix as queues.
 pub(crate) const REPLY_QUEUE: &str = "framegate.reply.a2a";
-/// The broker [reserves](InternalQueue::exists) this publisher, because an internal queue has the same name.
+/// The broker [reserves](framegate_broker::InternalQueue::exists) this publisher, because an internal queue has the same name.
 const USER: &str = "framegate.a2a";
-
-inventory::submit! { InternalQueue::write_only(REPLY_QUEUE) }
 
 /// The identity under which the gateway uses the broker.
 pub(crate) fn principal() -> Principal {

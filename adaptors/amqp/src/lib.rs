@@ -71,10 +71,67 @@ mod json;
 mod limits;
 mod management;
 mod outgoing;
-mod plugin;
 mod private_filter;
 mod representation;
 mod session;
 mod settings;
 
-pub use fuzz::{fuzz_content_header, fuzz_frames, fuzz_method, fuzz_table};
+use std::sync::Arc;
+
+use framegate_adaptor_api::host::Bundled;
+use framegate_adaptor_api::session::{Serve, SessionContext};
+use framegate_adaptor_api::sharding::VhostRoutes;
+use framegate_adaptor_api::{DefaultListener, Mount, Protocol, Session, submit_bundled};
+use framegate_broker::{DeathHeaderPlugin, ReplyPrefix, UserHeaderPlugin};
+use framegate_management::VhostSelector;
+
+pub use crate::fuzz::{fuzz_content_header, fuzz_frames, fuzz_method, fuzz_table};
+use crate::headers::ADAPTOR;
+use crate::session::AmqpSession;
+use crate::settings::Settings;
+
+const PORT: u16 = 5672;
+const SECURE_PORT: u16 = 5671;
+const MANAGEMENT_PORT: u16 = 15672;
+
+const MOUNTS: &[Mount] = &[
+    Mount::stream(ADAPTOR, DefaultListener::Port(PORT), open),
+    Mount::stream("amqps", DefaultListener::Secure(SECURE_PORT), open),
+    Mount::new(management::LISTENER, DefaultListener::Off(MANAGEMENT_PORT), Serve::Site(management::router)),
+];
+
+submit_bundled! {
+    Protocol::new(ADAPTOR, MOUNTS)
+        .check(|section| Settings::parse(section).map(drop))
+        .adaptor(|| Arc::new(adaptor::Amqp))
+        .headers(headers::read)
+        .preview(management::render)
+        .private_filter(private_filter::filter)
+        // The vhost is in the path, so no route reads the `vhost` query parameter.
+        .vhost_routes(&[VhostRoutes::new(management::LISTENER, |_| false, management::router)])
+        .extensions(&[
+            &VhostSelector::new(management::LISTENER, management::vhost_of),
+            &management::ADMIN_ROUTES,
+            &management::IMPORTER,
+        ])
+}
+
+inventory::submit! {
+    UserHeaderPlugin::new(ADAPTOR, headers::replace_user)
+        .with_condition(|| Bundled::is_active(env!("CARGO_PKG_NAME")))
+}
+inventory::submit! { DeathHeaderPlugin::new(deaths::read) }
+inventory::submit! { ReplyPrefix::new(session::REPLY_PREFIX) }
+inventory::submit! { ReplyPrefix::new(arguments::GENERATED_PREFIX) }
+inventory::submit! { client::RELAY }
+
+// The calls that RabbitMQ's API makes to the owners of shards.
+inventory::submit! { management::EXPORT_SHARD }
+inventory::submit! { management::IMPORT_SHARD }
+inventory::submit! { management::LIST_POLICIES }
+inventory::submit! { management::READ_CHURN }
+inventory::submit! { management::RELAY_CONNECTS }
+
+fn open(context: &SessionContext) -> Box<dyn Session> {
+    Box::new(AmqpSession::new(context))
+}

@@ -108,10 +108,8 @@ impl WireCodecPlugin {
 /// Returns the part of a private attribute that is safe to deliver, or `None` if it is malformed.
 pub type PrivateFilter = fn(&[u8]) -> Option<Cow<'_, [u8]>>;
 
-/// Lets an adaptor's private attribute pass through a topic engine.
-///
-/// Any client of the engine can write a record, so the filter must repeat the checks of a publish and remove
-/// claims such as the publisher's identity. Without a filter, the attribute is dropped.
+/// Lets an adaptor's private attribute pass through a topic engine. Superseded by
+/// [`Protocol::private_filter`](crate::Protocol::private_filter).
 #[derive(Debug, Clone, Copy)]
 pub struct PrivateFilterPlugin {
     adaptor: &'static str,
@@ -130,13 +128,12 @@ impl PrivateFilterPlugin {
     pub fn find(adaptor: &str) -> Option<PrivateFilter> {
         // Searching the plugin registry is too slow for every message, and its result is fixed at link time.
         static ACTIVE: LazyLock<Vec<&PrivateFilterPlugin>> =
-            LazyLock::new(|| crate::plugin::bundled::registered::<PrivateFilterPlugin>().collect());
+            LazyLock::new(|| crate::plugin::table::registered::<PrivateFilterPlugin>().collect());
         ACTIVE.iter().find(|plugin| plugin.adaptor == adaptor).map(|plugin| plugin.filter)
     }
 }
 
 inventory::collect!(WireCodecPlugin);
-inventory::collect!(PrivateFilterPlugin);
 
 inventory::submit! { WireCodecPlugin::new(FRAME, || Arc::new(FrameCodec::default())).with_fallback() }
 
@@ -164,7 +161,7 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use super::*;
-    use crate::plugin::bundled::Bundled;
+    use crate::host::ListedCopy;
 
     static SEARCHES: AtomicUsize = AtomicUsize::new(0);
 
@@ -174,7 +171,7 @@ mod tests {
     }
 
     inventory::submit! { PrivateFilterPlugin::new("counted", |_| None) }
-    inventory::submit! { Bundled::new("counter", &()).with_copy(count_search) }
+    inventory::submit! { ListedCopy(count_search) }
 
     #[test]
     fn the_registry_is_searched_for_private_filters_once() {

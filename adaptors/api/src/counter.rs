@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// A count that only grows, and that tasks can share. A [`ServerCounterPlugin`](crate::ServerCounterPlugin)
+/// A count that only grows, and that tasks can share. [`Protocol::counters`](crate::Protocol::counters)
 /// exports it as a metric.
 #[derive(Debug, Default)]
 pub struct Counter(AtomicU64);

@@ -1,41 +1,33 @@
 //! What a server calls to run the plugins. A plugin needs none of it.
 
+#[doc(hidden)]
+pub use crate::compat::registries::{Bundled, CopyName, ListedCopy, ListedParts};
 pub use crate::driver::{DriverDeps, DriverMetrics, ServerSocket, drive_stream, drive_websocket};
 pub use crate::http::websocket::websocket_router;
-pub use crate::plugin::bundled::{Bundled, CopyName, registered, replaced_protocols};
 pub use crate::plugin::counters::server_counters;
 #[doc(hidden)]
 pub use crate::plugin::counters::state_counters;
-pub use crate::plugin::import::imports;
+pub use crate::plugin::import::{AskBroker, Import, OpenImport, imports};
 #[doc(hidden)]
 pub use crate::plugin::import::{ConfigImport, ReadText};
-pub use crate::plugin::registry::{protocols, start_tasks};
+pub use crate::plugin::registry::{ProtocolPlugin, RegistryError, protocols, start_tasks};
+pub use crate::plugin::table::{registered, replaced_protocols};
 
-/// Like `inventory::submit!`, but an outside plugin can replace the descriptor if this is the package
-/// `framegate-NAME` of the protocol `NAME`. In any other package, the two are the same.
+/// Registers a [`Protocol`](crate::Protocol) of this repository, which an outside plugin can replace.
+///
+/// Write `submit_bundled! { Protocol::new(NAME, MOUNTS).adaptor(build) }` in the package `framegate-NAME`. In any other
+/// package, it is the same as `inventory::submit!`. It also accepts the descriptors of [`compat`](crate::compat).
 #[macro_export]
 macro_rules! submit_bundled {
-    // Programs can list these four types with `inventory::iter` and read their fields, so each is also
-    // submitted as a copy, which the registry recognizes by the address of its name.
-    (AdaptorPlugin $($rest:tt)*) => { $crate::submit_bundled!(@listed AdaptorPlugin, name, $($rest)*); };
-    (ProtocolPlugin $($rest:tt)*) => { $crate::submit_bundled!(@listed ProtocolPlugin, name, $($rest)*); };
-    (TaskPlugin $($rest:tt)*) => { $crate::submit_bundled!(@listed TaskPlugin, protocol, $($rest)*); };
-    (ImportPlugin $($rest:tt)*) => { $crate::submit_bundled!(@listed ImportPlugin, protocol, $($rest)*); };
-    (@listed $type:ident, $name:ident, $($rest:tt)*) => {
-        const _: () = {
-            use $crate::host::{Bundled, CopyName};
-
-            const BUNDLED: $type = $type $($rest)*;
-            static COPY_NAME: CopyName = CopyName::new(BUNDLED.$name);
-            $crate::inventory::submit! { $type { $name: COPY_NAME.as_str(), ..BUNDLED } }
-            $crate::inventory::submit! {
-                Bundled::new(env!("CARGO_PKG_NAME"), &BUNDLED).with_copy(|entry| {
-                    entry.downcast_ref::<$type>().is_some_and(|entry| ::std::ptr::eq(entry.$name, COPY_NAME.as_str()))
-                })
-            }
-        };
+    (Protocol::new $arguments:tt $(.$hook:ident $values:tt)*) => {
+        $crate::submit_listed!(
+            Protocol::new $arguments $(.$hook $values)*.bundled(env!("CARGO_PKG_NAME")),
+            hooks: $($hook)*
+        );
     };
-    ($descriptor:expr) => {
-        $crate::inventory::submit! { $crate::host::Bundled::new(env!("CARGO_PKG_NAME"), &$descriptor) }
-    };
+    (AdaptorPlugin $($rest:tt)*) => { $crate::submit_listed!(@single AdaptorPlugin.name, AdaptorPlugin $($rest)*); };
+    (ProtocolPlugin $($rest:tt)*) => { $crate::submit_listed!(@single ProtocolPlugin.name, ProtocolPlugin $($rest)*); };
+    (TaskPlugin $($rest:tt)*) => { $crate::submit_listed!(@single TaskPlugin.protocol, TaskPlugin $($rest)*); };
+    (ImportPlugin $($rest:tt)*) => { $crate::submit_listed!(@single ImportPlugin.protocol, ImportPlugin $($rest)*); };
+    ($descriptor:expr) => { $crate::submit_listed!(@wrap $descriptor); };
 }

@@ -4,8 +4,8 @@
 //! [`Session::may_select_vhost`](crate::Session::may_select_vhost). The server then calls [`select_vhost`]
 //! where the client connected, and [`resume_stream`] on the shard of that vhost.
 //!
-//! HTTP routes that take a `vhost` query parameter register [`VhostRoutes`]. A WebSocket mount runs on
-//! the shard that this parameter selects, unless its protocol registers [`PathVhost`].
+//! HTTP routes that take a `vhost` query parameter declare [`VhostRoutes`]. A WebSocket mount runs on
+//! the shard that this parameter selects, unless its protocol has a [`path_vhost`](crate::Protocol::path_vhost).
 
 use axum::Router;
 use axum::extract::Request;
@@ -44,16 +44,14 @@ pub fn client_stopping(stopping: &watch::Receiver<bool>) -> watch::Receiver<bool
     CLIENT_STOPPING.try_with(Clone::clone).unwrap_or_else(|_| stopping.clone())
 }
 
-/// Registers a protocol whose configuration assigns vhosts to paths, so that each HTTP request or WebSocket runs on the
-/// shard of its vhost. An HTTP mount also needs [`VhostRoutes`], which builds its routes on the other shards.
+/// Registers a protocol whose configuration assigns vhosts to paths. Superseded by
+/// [`Protocol::path_vhost`](crate::Protocol::path_vhost).
 pub struct PathVhost {
     protocol: &'static str,
     select: SelectVhost,
 }
 
 type SelectVhost = for<'a> fn(&'a Value, &str) -> Option<&'a str>;
-
-inventory::collect!(PathVhost);
 
 impl PathVhost {
     /// Creates the descriptor. `select` takes the protocol's configuration section and an encoded path, and returns
@@ -66,13 +64,13 @@ impl PathVhost {
     /// Returns the vhost that the `settings` of `protocol` assign to `path`.
     #[must_use]
     pub fn select<'a>(protocol: &str, settings: &'a Value, path: &str) -> Option<&'a str> {
-        let descriptor =
-            crate::plugin::bundled::matching::<Self>(|entry| entry.protocol == protocol).next()?;
+        let descriptor = crate::plugin::table::matching::<Self>(|entry| entry.protocol == protocol).next()?;
         (descriptor.select)(settings, path)
     }
 }
 
-/// Registers the routes of an HTTP mount that act on the vhost in the `vhost` query parameter.
+/// The routes of an HTTP mount that act on the vhost in the `vhost` query parameter. Pass them to
+/// [`Protocol::vhost_routes`](crate::Protocol::vhost_routes).
 pub struct VhostRoutes {
     mount: &'static str,
     matches: fn(&str) -> bool,
@@ -138,7 +136,7 @@ impl VhostRoutes {
     /// Returns the descriptor of a mount, if it has one.
     #[must_use]
     pub fn find(mount: &str) -> Option<&'static Self> {
-        crate::plugin::bundled::matching::<Self>(|routes| routes.mount == mount).next()
+        crate::plugin::table::matching::<Self>(|routes| routes.mount == mount).next()
     }
 
     /// Returns whether `path` belongs to these routes.

@@ -59,7 +59,6 @@ mod http;
 mod import;
 mod limits;
 mod metrics;
-mod plugin;
 mod preview;
 mod reply;
 mod services;
@@ -68,5 +67,48 @@ mod settings;
 mod shutdown;
 mod webhook;
 
+use std::sync::Arc;
+
+use framegate_adaptor_api::adaptor::ReadablePlugin;
+use framegate_adaptor_api::host::OpenImport;
+use framegate_adaptor_api::payload::MSGPACK;
+use framegate_adaptor_api::session::Serve;
+use framegate_adaptor_api::{DefaultListener, Mount, Protocol, submit_bundled};
+use framegate_broker::{InternalQueue, JobResultCodec};
+
+use crate::adaptor::{ADAPTOR, Bunqueue};
+use crate::codec::{Raw, result, to_bounded_json};
 #[doc(hidden)]
-pub use fuzz::{fuzz_packets, fuzz_value};
+pub use crate::fuzz::{fuzz_packets, fuzz_value};
+use crate::services::Services;
+use crate::session::BunqueueSession;
+use crate::settings::Settings;
+
+/// bunqueue's default ports.
+const PORT: u16 = 6789;
+const HTTP_PORT: u16 = 6790;
+
+const MOUNTS: &[Mount] = &[
+    Mount::stream(ADAPTOR, DefaultListener::Port(PORT), |context| Box::new(BunqueueSession::new(context))),
+    Mount::new("bunqueue-http", DefaultListener::Port(HTTP_PORT), Serve::Site(http::router)),
+];
+
+#[cfg(feature = "import")]
+const IMPORT: Option<OpenImport> = Some(import::open);
+#[cfg(not(feature = "import"))]
+const IMPORT: Option<OpenImport> = None;
+
+submit_bundled! {
+    Protocol::new(ADAPTOR, MOUNTS)
+        .check(|section| Settings::read(section).map(drop))
+        .adaptor(|| Arc::new(Bunqueue))
+        .preview(preview::render)
+        // Stored options are only echoed to clients, so any well-formed value is safe.
+        .private_filter(|options| Raw::parse(options).map(|_| options.into()))
+        .task(|context| drop(Services::start(context)))
+        .import(IMPORT)
+}
+
+inventory::submit! { ReadablePlugin { media_type: MSGPACK, read: |data| Raw::parse(data).and_then(to_bounded_json) } }
+inventory::submit! { JobResultCodec::new(result::to_reply, result::from_reply) }
+inventory::submit! { InternalQueue::private(webhook::LEGACY_QUEUE) }

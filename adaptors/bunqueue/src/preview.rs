@@ -2,13 +2,11 @@
 
 use bytes::BytesMut;
 use framegate_adaptor_api::payload::{Accept, Converter, MSGPACK};
-use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Preview, PreviewPlugin, readable};
+use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Preview, readable};
 
-use crate::adaptor::{ADAPTOR, DataFormat, job_name};
+use crate::adaptor::{DataFormat, job_name};
 
-framegate_adaptor_api::submit_bundled! { PreviewPlugin::new(ADAPTOR, render) }
-
-fn render(
+pub(crate) fn render(
     adaptor: &dyn FrameAdaptor,
     converter: &Converter,
     message: Egress<'_>,

@@ -33,7 +33,6 @@ mod ignored;
 mod limits;
 mod metrics;
 mod openapi;
-mod plugin;
 mod presence;
 mod preview;
 mod settings;
@@ -43,5 +42,43 @@ mod webhook;
 mod wire_codec;
 mod ws;
 
-pub use adaptor::CloudEventsAdaptor;
-pub use filter::{Attributes, EvalError, Expression, Failure, ParseError, Value};
+use std::sync::Arc;
+
+use framegate_adaptor_api::http::origin::BrowserApi;
+use framegate_adaptor_api::{DefaultListener, Mount, Protocol, inventory, submit_bundled};
+use framegate_broker::mirror::MemberFilterPlugin;
+use framegate_broker::routes::FilterPlugin;
+use framegate_broker::{InternalQueue, PrivateGroups, ReplyPrefix};
+
+pub use crate::adaptor::CloudEventsAdaptor;
+use crate::adaptor::NAME;
+pub use crate::filter::{Attributes, EvalError, Expression, Failure, ParseError, Value};
+use crate::metrics::Counters;
+use crate::settings::Settings;
+
+const SHARED: DefaultListener = DefaultListener::Shared("http");
+
+const MOUNTS: &[Mount] = &[
+    Mount::http(NAME, SHARED, http::router),
+    Mount::websocket("cloudevents-ws", SHARED, ws::PATH, ws::SUBPROTOCOLS, ws::open),
+];
+
+submit_bundled! {
+    Protocol::new(NAME, MOUNTS)
+        .check(|section| Settings::read(section).map(drop))
+        .adaptor(|| Arc::new(CloudEventsAdaptor))
+        .headers(adaptor::headers)
+        .preview(preview::render)
+        .private_filter(wire_codec::filter_private)
+        .counters(|state| state.get::<Counters>().snapshot(), Counters::HELP)
+        .browser_api(BrowserApi::new(NAME, "/v1/", http::access::EXPOSED_HEADERS))
+        .vhost_routes(&[http::VHOST_ROUTES])
+}
+
+inventory::submit! { wire_codec::JSON_CODEC }
+inventory::submit! { FilterPlugin::new(filter::route::compile) }
+inventory::submit! { MemberFilterPlugin::new(source::group::restore_filter) }
+inventory::submit! { ReplyPrefix::new(http::call::REPLY_PREFIX) }
+inventory::submit! { PrivateGroups::new(webhook::is_webhook_group) }
+// Hides the secrets in records that have not been migrated yet.
+inventory::submit! { InternalQueue::private(webhook::LEGACY_QUEUE) }

@@ -1,11 +1,9 @@
 //! Shows the message inspector the structured event that a subscriber receives.
 
 use framegate_adaptor_api::payload::{Accept, Converter};
-use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Preview, PreviewPlugin};
+use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Preview};
 
-framegate_adaptor_api::submit_bundled! { PreviewPlugin::new(crate::adaptor::NAME, render) }
-
-fn render(
+pub(crate) fn render(
     adaptor: &dyn FrameAdaptor,
     converter: &Converter,
     message: Egress<'_>,

@@ -10,9 +10,8 @@ use std::sync::Arc;
 use base64::display::Base64Display;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use framegate_adaptor_api::codec::PrivateFilterPlugin;
 use framegate_adaptor_api::payload::{CLOUDEVENTS_JSON, JSON, MediaClass};
-use framegate_adaptor_api::{Egress, WireCodecPlugin, inventory};
+use framegate_adaptor_api::{Egress, WireCodecPlugin};
 use framegate_broker::{AMQ_TOPIC, Envelope, HeaderTable, Name, Origin};
 use framegate_frame::names::{DATACONTENTTYPE, ID, SPECVERSION, TYPE};
 use framegate_frame::{Event, Frame, FrameError, FrameKind, Limits, StreamChunk, StreamRequest, WireCodec};
@@ -21,7 +20,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 
-use crate::adaptor::NAME;
 use crate::event::{self, EVENT_LIMITS, JsonFormat, check_value};
 use crate::limits::MEMBERS_MAX;
 
@@ -36,17 +34,16 @@ const WRITE_LIMITS: Limits = Limits { attributes_max: MEMBERS_MAX - 5, ..Limits:
 /// The error for a value that is not an event. The plugin's diagnosis gives the details.
 const NOT_AN_EVENT: FrameError = FrameError::MissingAttribute { name: SPECVERSION };
 
-inventory::submit! {
+pub(crate) const JSON_CODEC: WireCodecPlugin =
     WireCodecPlugin::new("cloudevents-json", || Arc::new(JsonCodec::new()))
         .with_content_type(CLOUDEVENTS_JSON)
         .with_fallback()
-        .with_diagnosis(|value| event::read_event(value).err().map(|error| error.to_string()))
-}
+        .with_diagnosis(|value| event::read_event(value).err().map(|error| error.to_string()));
 
-// The private attribute holds hints (see `event::hints`). Any ASCII value is safe to accept, because hints
-// only select a representation, and each is checked against the value that it applies to.
-framegate_adaptor_api::submit_bundled! {
-    PrivateFilterPlugin::new(NAME, |hints| hints.is_ascii().then_some(Cow::Borrowed(hints)))
+/// The private attribute holds hints (see `event::hints`). Any ASCII value is safe to accept, because hints
+/// only select a representation, and each is checked against the value that it applies to.
+pub(crate) fn filter_private(hints: &[u8]) -> Option<Cow<'_, [u8]>> {
+    hints.is_ascii().then_some(Cow::Borrowed(hints))
 }
 
 #[derive(Serialize, Deserialize)]

@@ -1,7 +1,7 @@
 //! EventMesh's consumer group policy: a 30 s ack timeout and six attempts, followed by dead-lettering.
 
 use framegate_adaptor_api::Client;
-use framegate_broker::{BrokerError, GroupSpec, Name, PrivateGroups};
+use framegate_broker::{BrokerError, GroupSpec, Name};
 
 use crate::limits::ACK_TIMEOUT_MS;
 
@@ -13,7 +13,10 @@ pub(crate) const HOOK_PREFIX: &str = "eventmesh.hook.";
 /// Precedes `USER.CLIENT` in the group name of a broadcast or multicast subscription.
 pub(crate) const CLIENT_PREFIX: &str = "eventmesh.client.";
 
-inventory::submit! { PrivateGroups::new(|group| group.starts_with(HOOK_PREFIX) || group.starts_with(CLIENT_PREFIX)) }
+/// Returns whether a group belongs to a stored subscription, so that no other client may join it.
+pub(crate) fn is_private(group: &str) -> bool {
+    group.starts_with(HOOK_PREFIX) || group.starts_with(CLIENT_PREFIX)
+}
 
 /// Lets a client join the groups of its stored subscriptions, whose names were checked when it subscribed.
 pub(crate) fn as_subscriber(client: &Client) -> Client {

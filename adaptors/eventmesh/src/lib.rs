@@ -49,10 +49,50 @@ mod groups;
 mod http;
 mod limits;
 mod metrics;
-mod plugin;
 mod session;
 mod settings;
 mod store;
 mod streaming;
 mod subscriptions;
 mod webhook;
+
+use std::sync::Arc;
+
+use framegate_adaptor_api::{DefaultListener, Mount, Protocol, submit_bundled};
+use framegate_broker::{InternalQueue, PrivateGroups, ReplyPrefix};
+
+use crate::adaptor::MeshMessage;
+use crate::metrics::Counters;
+use crate::session::EventMeshSession;
+use crate::settings::Settings;
+
+/// The default ports of Apache EventMesh.
+const PORT: u16 = 10_000;
+const HTTP_PORT: u16 = 10_105;
+const ADMIN_PORT: u16 = 10_106;
+const WEBSOCKET_PORT: u16 = 10_107;
+
+const MOUNTS: &[Mount] = &[
+    Mount::stream("eventmesh", DefaultListener::Port(PORT), |context| {
+        Box::new(EventMeshSession::new(context))
+    }),
+    Mount::http("eventmesh-http", DefaultListener::Port(HTTP_PORT), http::router),
+    Mount::http("eventmesh-ws", DefaultListener::Off(WEBSOCKET_PORT), http::router),
+    Mount::http("eventmesh-admin", DefaultListener::Off(ADMIN_PORT), http::admin::router),
+];
+
+submit_bundled! {
+    Protocol::new("eventmesh", MOUNTS)
+        .check(|section| Settings::parse(section).map(drop))
+        .named_adaptor(adaptor::NAME, || Arc::new(MeshMessage))
+        .counters(|state| state.get::<Counters>().snapshot(), Counters::HELP)
+        .retention(|section| {
+            let idle = Settings::parse(section).unwrap_or_default().subscription_idle;
+            vec![("subscription_idle_ms", idle.as_millis() as u64)]
+        })
+}
+
+inventory::submit! { ReplyPrefix::new(http::call::PREFIX) }
+inventory::submit! { PrivateGroups::new(groups::is_private) }
+inventory::submit! { InternalQueue::private(subscriptions::subscription::LEGACY_QUEUE) }
+inventory::submit! { InternalQueue::private(webhook::LEGACY_QUEUE) }

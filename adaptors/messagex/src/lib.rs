@@ -33,7 +33,6 @@ mod mistakes;
 mod outgoing;
 mod output;
 mod pending;
-mod plugin;
 mod preview;
 mod private_filter;
 mod properties;
@@ -43,3 +42,37 @@ mod settings;
 mod streams;
 mod topics;
 mod unsettled;
+
+use std::sync::Arc;
+
+use framegate_adaptor_api::host::Bundled;
+use framegate_adaptor_api::{DefaultListener, Mount, Protocol, submit_bundled};
+use framegate_broker::{ReplyPrefix, UserHeaderPlugin};
+
+use crate::headers::ADAPTOR;
+use crate::session::MessagexSession;
+use crate::settings::Settings;
+
+/// The default ports are those of the MessageX broker.
+const PORT: u16 = 5678;
+const HTTP_PORT: u16 = 3000;
+
+const MOUNTS: &[Mount] = &[
+    Mount::stream(ADAPTOR, DefaultListener::Port(PORT), |context| Box::new(MessagexSession::new(context))),
+    Mount::http("messagex-http", DefaultListener::Off(HTTP_PORT), http::router),
+];
+
+submit_bundled! {
+    Protocol::new(ADAPTOR, MOUNTS)
+        .check(|section| Settings::parse(section).map(drop))
+        .adaptor(|| Arc::new(adaptor::Messagex))
+        .headers(headers::read)
+        .preview(preview::render)
+        .private_filter(private_filter::filter)
+}
+
+inventory::submit! {
+    UserHeaderPlugin::new(ADAPTOR, headers::replace_user)
+        .with_condition(|| Bundled::is_active(env!("CARGO_PKG_NAME")))
+}
+inventory::submit! { ReplyPrefix::new(commands::GENERATED_PREFIX) }

@@ -1,14 +1,11 @@
 //! Shows the message inspector the properties, headers and body that a MessageX consumer receives.
 
 use framegate_adaptor_api::payload::{Accept, Converter};
-use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Preview, PreviewPlugin};
+use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Preview};
 
 use crate::delivery::convert;
-use crate::headers::ADAPTOR;
 
-framegate_adaptor_api::submit_bundled! { PreviewPlugin::new(ADAPTOR, render) }
-
-fn render(
+pub(crate) fn render(
     adaptor: &dyn FrameAdaptor,
     converter: &Converter,
     message: Egress<'_>,

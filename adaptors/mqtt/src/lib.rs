@@ -18,11 +18,8 @@ mod topic;
 use std::sync::Arc;
 
 use framegate_adaptor_api::broker::UserHeaderPlugin;
-use framegate_adaptor_api::codec::PrivateFilterPlugin;
-use framegate_adaptor_api::host::ConfigImport;
-use framegate_adaptor_api::{
-    AdaptorPlugin, DefaultListener, Mount, ProtocolPlugin, ServerCounterPlugin, inventory,
-};
+use framegate_adaptor_api::host::{Bundled, ConfigImport};
+use framegate_adaptor_api::{DefaultListener, Mount, Protocol, inventory, submit_bundled};
 
 use crate::session::MqttSession;
 use crate::settings::Settings;
@@ -39,16 +36,19 @@ const MOUNTS: &[Mount] = &[
     }),
 ];
 
-framegate_adaptor_api::submit_bundled! {
-    ProtocolPlugin::new(NAME, MOUNTS).with_check(|section| Settings::read(section).map(drop))
+submit_bundled! {
+    Protocol::new(NAME, MOUNTS)
+        .check(|section| Settings::read(section).map(drop))
+        .adaptor(|| Arc::new(adaptor::Mqtt))
+        .headers(adaptor::read_headers)
+        .preview(preview::render)
+        .private_filter(adaptor::filter_private)
+        .counters(counters::read, counters::HELP)
+        .spelling(topic::swapped)
+        .config_import(ConfigImport { server: "mosquitto", convert: import::convert })
 }
-framegate_adaptor_api::submit_bundled! {
-    AdaptorPlugin::new(NAME, || Arc::new(adaptor::Mqtt)).with_headers(adaptor::read_headers)
-}
-framegate_adaptor_api::submit_bundled! { PrivateFilterPlugin::new(NAME, adaptor::filter_private) }
-framegate_adaptor_api::submit_bundled! { ServerCounterPlugin::new(NAME, counters::read).with_help(counters::HELP) }
-framegate_adaptor_api::submit_bundled! { ConfigImport { server: "mosquitto", convert: import::convert } }
+
 inventory::submit! {
     UserHeaderPlugin::new(NAME, adaptor::replace_user)
-        .with_condition(|| framegate_adaptor_api::host::Bundled::is_active(env!("CARGO_PKG_NAME")))
+        .with_condition(|| Bundled::is_active(env!("CARGO_PKG_NAME")))
 }

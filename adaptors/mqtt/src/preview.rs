@@ -1,15 +1,13 @@
 //! Shows the message inspector the topic, QoS, properties and payload that a 5.0 subscriber receives.
 
 use framegate_adaptor_api::payload::Converter;
-use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Preview, PreviewPlugin};
+use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Preview};
 
 use crate::adaptor::{Head, convert_foreign};
 use crate::codec::property::{self, Property, Value};
-use crate::{NAME, topic};
+use crate::topic;
 
-framegate_adaptor_api::submit_bundled! { PreviewPlugin::new(NAME, render) }
-
-fn render(
+pub(crate) fn render(
     adaptor: &dyn FrameAdaptor,
     converter: &Converter,
     message: Egress<'_>,

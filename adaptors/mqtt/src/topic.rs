@@ -1,11 +1,8 @@
 //! Converts between MQTT's topics and routing keys, by swapping `/` with `.` and `+` with `*`.
 
-use framegate_adaptor_api::SpellingPlugin;
 use framegate_adaptor_api::broker::Name;
 
 use crate::codec::{Fault, is_disallowed, reason};
-
-framegate_adaptor_api::submit_bundled! { SpellingPlugin::new(crate::NAME, swapped) }
 
 /// Maps a byte of a topic to that of its key, and back.
 pub(crate) fn swap(byte: u8) -> u8 {

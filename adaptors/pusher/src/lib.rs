@@ -21,10 +21,8 @@ mod webhook;
 use std::sync::Arc;
 
 use framegate_adaptor_api::http::origin::BrowserApi;
-use framegate_adaptor_api::sharding::{PathVhost, VhostRoutes};
-use framegate_adaptor_api::{
-    AdaptorPlugin, DefaultListener, Mount, ProtocolPlugin, ServerCounterPlugin, submit_bundled,
-};
+use framegate_adaptor_api::sharding::VhostRoutes;
+use framegate_adaptor_api::{DefaultListener, Mount, Protocol, submit_bundled};
 
 use crate::session::PusherSession;
 
@@ -45,13 +43,16 @@ const MOUNTS: &[Mount] = &[
     ),
 ];
 
-submit_bundled! { ProtocolPlugin::new(NAME, MOUNTS).with_check(|section| settings::read(section).map(drop)) }
-submit_bundled! { AdaptorPlugin::new(NAME, || Arc::new(adaptor::Pusher)) }
-submit_bundled! { BrowserApi::new(NAME, WEBSOCKET_PREFIX, "").with_own_credentials() }
-submit_bundled! { PathVhost::new(NAME, settings::vhost_of_path) }
-// Builds the routes on every shard. None of them takes a `vhost` parameter.
-submit_bundled! { VhostRoutes::new(NAME, |_| false, http::routes) }
-submit_bundled! { ServerCounterPlugin::new(NAME, webhook::counters).with_help(webhook::COUNTER_HELP) }
+submit_bundled! {
+    Protocol::new(NAME, MOUNTS)
+        .check(|section| settings::read(section).map(drop))
+        .adaptor(|| Arc::new(adaptor::Pusher))
+        .counters(webhook::counters, webhook::COUNTER_HELP)
+        .browser_api(BrowserApi::new(NAME, WEBSOCKET_PREFIX, "").with_own_credentials())
+        .path_vhost(settings::vhost_of_path)
+        // Builds the routes on every shard. None of them takes a `vhost` parameter.
+        .vhost_routes(&[VhostRoutes::new(NAME, |_| false, http::routes)])
+}
 
 #[cfg(test)]
 mod tests {
@@ -60,7 +61,7 @@ mod tests {
 
     use super::*;
 
-    inventory::submit! { ProtocolPlugin::new(NAME, &[]) }
+    inventory::submit! { Protocol::new(NAME, &[]) }
 
     #[test]
     fn an_outside_plugin_of_the_same_name_replaces_the_protocol() {

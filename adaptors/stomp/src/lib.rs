@@ -26,8 +26,8 @@ mod session;
 use std::sync::Arc;
 
 use framegate_adaptor_api::broker::{ReplyPrefix, UserHeaderPlugin};
-use framegate_adaptor_api::codec::PrivateFilterPlugin;
-use framegate_adaptor_api::{AdaptorPlugin, DefaultListener, Mount, ProtocolPlugin, inventory};
+use framegate_adaptor_api::host::Bundled;
+use framegate_adaptor_api::{DefaultListener, Mount, Protocol, inventory, submit_bundled};
 
 use crate::session::StompSession;
 
@@ -46,15 +46,16 @@ const MOUNTS: &[Mount] = &[
     ),
 ];
 
-framegate_adaptor_api::submit_bundled! {
-    ProtocolPlugin::new(NAME, MOUNTS).with_check(|section| heartbeat::min_interval_ms(section).map(drop))
+submit_bundled! {
+    Protocol::new(NAME, MOUNTS)
+        .check(|section| heartbeat::min_interval_ms(section).map(drop))
+        .adaptor(|| Arc::new(adaptor::Stomp))
+        .headers(adaptor::read_headers)
+        .private_filter(adaptor::filter_private)
 }
-framegate_adaptor_api::submit_bundled! {
-    AdaptorPlugin::new(NAME, || Arc::new(adaptor::Stomp)).with_headers(adaptor::read_headers)
-}
-framegate_adaptor_api::submit_bundled! { PrivateFilterPlugin::new(NAME, adaptor::filter_private) }
+
 inventory::submit! {
     UserHeaderPlugin::new(NAME, adaptor::replace_user)
-        .with_condition(|| framegate_adaptor_api::host::Bundled::is_active(env!("CARGO_PKG_NAME")))
+        .with_condition(|| Bundled::is_active(env!("CARGO_PKG_NAME")))
 }
 inventory::submit! { ReplyPrefix::new(REPLY_PREFIX) }

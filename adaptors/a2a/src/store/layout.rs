@@ -9,8 +9,7 @@
 //! Each numbered entry is a *segment* of its list. A record migrated from version 0.1.0 has its lists inline
 //! until it is next written.
 
-use framegate_adaptor_api::inventory;
-use framegate_broker::{Delivery, InternalQueue, WriteBatch};
+use framegate_broker::{Delivery, WriteBatch};
 use framegate_frame::names;
 use serde::de::Error as _;
 use serde_json::Value;
@@ -22,9 +21,7 @@ use crate::tasks::{TaskDelta, TaskRecord, TaskTable};
 pub(super) const AGENT_PREFIX: &str = "agent/";
 pub(super) const TASK_PREFIX: &str = "task/";
 /// The queue in which version 0.1.0 stored its records. It stays reserved to protect them until migration.
-pub(super) const LEGACY_QUEUE: &str = "framegate.a2a";
-
-inventory::submit! { InternalQueue::private(LEGACY_QUEUE) }
+pub(crate) const LEGACY_QUEUE: &str = "framegate.a2a";
 
 /// The number of stored segments of each list in [`LISTS`].
 pub(crate) type SegmentCounts = [u32; 2];

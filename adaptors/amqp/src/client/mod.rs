@@ -25,13 +25,11 @@ use crate::headers::ADAPTOR;
 /// RabbitMQ keeps MQTT subscriptions and delayed wills in queues, which no MQTT client of framegate would read.
 pub(crate) const SESSION_QUEUES: [&str; 2] = ["mqtt-subscription-", "mqtt-will-"];
 
-inventory::submit! {
-    RelayPlugin {
-        protocol: ADAPTOR,
-        schemes: [("amqp", "amqp"), ("amqps", "amqp/ssl")],
-        session_queues: &SESSION_QUEUES,
-        check: |url| url::Address::parse(url.expose()).map(drop),
-        run: |relay| Box::pin(pump::run(relay)),
-        release: |source, dialer, force| Box::pin(endpoints::release(source, dialer, force)),
-    }
-}
+pub(crate) const RELAY: RelayPlugin = RelayPlugin {
+    protocol: ADAPTOR,
+    schemes: [("amqp", "amqp"), ("amqps", "amqp/ssl")],
+    session_queues: &SESSION_QUEUES,
+    check: |url| url::Address::parse(url.expose()).map(drop),
+    run: |relay| Box::pin(pump::run(relay)),
+    release: |source, dialer, force| Box::pin(endpoints::release(source, dialer, force)),
+};

@@ -51,18 +51,18 @@ use axum::http::header;
 use axum::http::uri::Authority;
 use axum::response::{IntoResponse, Redirect, Response};
 use framegate_adaptor_api::HttpContext;
-use framegate_adaptor_api::sharding::VhostRoutes;
-use framegate_management::{Management, VhostSelector};
+use framegate_management::Management;
 
+pub(crate) use self::definitions::{ADMIN_ROUTES, EXPORT_SHARD, IMPORT_SHARD, IMPORTER, RELAY_CONNECTS};
 use self::error::ApiResult;
+pub(crate) use self::policies::LIST_POLICIES;
+pub(crate) use self::preview::render;
 use self::request::Call;
+pub(crate) use self::routes::vhost_of;
+pub(crate) use self::server::READ_CHURN;
 
 /// The name of the listener.
 pub(crate) const LISTENER: &str = "amqp-http";
-
-framegate_adaptor_api::submit_bundled! { VhostSelector::new(LISTENER, routes::vhost_of) }
-// The vhost is in the path, so no route reads the `vhost` query parameter.
-framegate_adaptor_api::submit_bundled! { VhostRoutes::new(LISTENER, |_| false, router) }
 
 pub(crate) fn router(context: &HttpContext) -> Router {
     Router::new().fallback(serve).with_state(Arc::new(context.clone()))

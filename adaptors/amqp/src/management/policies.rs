@@ -82,7 +82,7 @@ impl VhostPolicies {
 #[derive(Clone, Serialize, Deserialize)]
 struct ListPolicies {}
 
-inventory::submit! { ShardService::of::<ListPolicies>() }
+pub(crate) const LIST_POLICIES: ShardService = ShardService::of::<ListPolicies>();
 
 impl ShardCall for ListPolicies {
     const NAME: &'static str = "amqp.policies";

@@ -4,19 +4,16 @@ use std::borrow::Cow;
 
 use bytes::BytesMut;
 use framegate_adaptor_api::payload::Converter;
-use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Preview, PreviewPlugin, WireMessage};
+use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Preview, WireMessage};
 use serde_json::Value;
 
 use super::tables::properties_to_json;
 use crate::adaptor::DeliveryFormat;
 use crate::codec::Properties;
-use crate::headers::ADAPTOR;
 use crate::limits::FRAME_BYTES_MAX;
 use crate::outgoing::QueueHeaders;
 
-framegate_adaptor_api::submit_bundled! { PreviewPlugin::new(ADAPTOR, render) }
-
-fn render(
+pub(crate) fn render(
     adaptor: &dyn FrameAdaptor,
     converter: &Converter,
     message: Egress<'_>,

@@ -177,7 +177,7 @@ pub(super) fn find(method: &str, path: &str) -> ApiResult<(&'static Route, Param
 }
 
 /// Returns the vhost that a path names.
-pub(super) fn vhost_of(path: &str) -> Option<String> {
+pub(crate) fn vhost_of(path: &str) -> Option<String> {
     let segments = split(path).ok()?;
     let parameters = ROUTES.iter().find_map(|route| route.parameters(&segments))?;
     parameters.into_iter().find(|(name, _)| *name == "vhost").map(|(_, vhost)| vhost)

@@ -101,7 +101,7 @@ async fn churn(management: &Management) -> Map<String, Value> {
 #[derive(Serialize, Deserialize)]
 struct ReadChurn {}
 
-inventory::submit! { ShardService::of::<ReadChurn>() }
+pub(crate) const READ_CHURN: ShardService = ShardService::of::<ReadChurn>();
 
 impl ShardCall for ReadChurn {
     const NAME: &'static str = "amqp.churn";

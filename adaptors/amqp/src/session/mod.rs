@@ -41,6 +41,7 @@ use self::dispatcher::{Dispatcher, FrameOutcome};
 use self::ending::Ending;
 pub(crate) use self::handshake::VERSION;
 use self::heartbeat::{Heartbeat, HeartbeatAction};
+pub(crate) use self::queue::REPLY_PREFIX;
 pub(crate) use self::status::{ChannelStatus, SessionStatus};
 use crate::codec::{
     FrameType, HEARTBEAT, Method, MethodId, PROTOCOL_HEADER, ParsedFrame, Short, next_frame, put_method,

@@ -11,16 +11,13 @@ use super::content::resource_name;
 use super::exchange::default_exchange;
 use super::pending::{Continuation, LocalReply};
 use crate::adaptor::{REPLY_TO, X_REFUSE_STREAM};
-use crate::arguments::{ArgumentReader, GENERATED_PREFIX, declare_queue, warn_once};
+use crate::arguments::{ArgumentReader, declare_queue, warn_once};
 use crate::codec::{Method, MethodId, Short, Table};
 use crate::failure::{Code, Failure};
 use crate::headers;
 
 /// The prefix of direct reply-to queues.
-pub(super) const REPLY_PREFIX: &str = "amq.rabbitmq.reply-to.";
-
-framegate_adaptor_api::inventory::submit! { framegate_broker::ReplyPrefix::new(REPLY_PREFIX) }
-framegate_adaptor_api::inventory::submit! { framegate_broker::ReplyPrefix::new(GENERATED_PREFIX) }
+pub(crate) const REPLY_PREFIX: &str = "amq.rabbitmq.reply-to.";
 
 pub(super) fn is_reply_to(name: &Name) -> bool {
     name.starts_with(REPLY_PREFIX)

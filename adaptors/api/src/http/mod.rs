@@ -31,6 +31,10 @@ mod timeout;
 pub(crate) mod websocket;
 
 pub use address::{FORWARDED_PREFIX, FORWARDED_PROTO, UnlistedHosts, base_url, host_name};
+pub use body::{BodyError, read_body};
+pub use call::{Call, CallError, preferred_wait};
+pub use client::{Client, HttpContext, credentials_of};
+pub use clocks::{Clocks, Tick};
 pub use decompress::{decompress_request, with_decompression};
 pub use direct::DirectRoute;
 #[doc(hidden)]
@@ -44,9 +48,10 @@ pub use long_poll::EndOfInput;
 pub(crate) use long_poll::admit_long_poll;
 pub use long_poll::{LongPoll, LongPollLimit, with_long_poll_limit};
 pub use parameters::KnownParameters;
-pub use problem::{is_retryable, login_problem, problem_with_reason};
+pub use problem::{is_retryable, login_problem, problem, problem_with_reason};
 pub use query::Query;
 pub(crate) use revocation::is_removing;
 pub use revocation::{begin_removal, hold_for_response, until_revoked, unwatch_login, watch_login};
 pub use segmented::SegmentedBody;
 pub use timeout::{extend_timeout, with_timeout, with_timer};
+pub use websocket::is_origin_allowed;

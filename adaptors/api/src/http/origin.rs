@@ -222,7 +222,7 @@ pub fn is_loopback(authority: &str) -> bool {
     })
 }
 
-/// Registers the routes under a path prefix as an API for web pages.
+/// The routes under a path prefix that are an API for web pages. Pass it to [`Protocol::browser_api`](crate::Protocol::browser_api).
 ///
 /// Such an API admits every origin by default. The server adds the CORS headers to its responses, and a
 /// [`DefaultLogin`] to its requests. The routes must still call [`check`].
@@ -261,7 +261,7 @@ impl BrowserApi {
     /// Returns the API of a protocol, if it has one.
     #[must_use]
     pub fn find(protocol: &str) -> Option<&'static Self> {
-        crate::plugin::bundled::matching::<Self>(|api| api.protocol == protocol).next()
+        crate::plugin::table::matching::<Self>(|api| api.protocol == protocol).next()
     }
 }
 

@@ -3,10 +3,10 @@
 use framegate_broker::contain;
 use framegate_broker::sort::SharedSort as _;
 
-use super::bundled::registered;
 use super::state::ServerState;
+use super::table::registered;
 
-/// Monotonic counters that a protocol keeps for the whole process. Prefer [`ServerCounterPlugin`].
+/// Monotonic counters that a protocol keeps for the whole process. Superseded by [`Protocol::counters`](crate::Protocol::counters).
 pub struct CounterPlugin {
     /// The registry name of the protocol.
     pub name: &'static str,
@@ -16,7 +16,7 @@ pub struct CounterPlugin {
 
 type ReadCounters = fn(&ServerState) -> Vec<(&'static str, u64)>;
 
-/// Monotonic counters that a protocol keeps in the [`ServerState`].
+/// Monotonic counters that a protocol keeps in the [`ServerState`]. Superseded by [`Protocol::counters`](crate::Protocol::counters).
 pub struct ServerCounterPlugin {
     protocol: &'static str,
     read: ReadCounters,
@@ -43,9 +43,6 @@ impl ServerCounterPlugin {
         plugins.flat_map(|plugin| plugin.help).find(|(name, _)| *name == counter).map(|(_, help)| *help)
     }
 }
-
-inventory::collect!(CounterPlugin);
-inventory::collect!(ServerCounterPlugin);
 
 type Sample = (&'static str, &'static str, u64);
 

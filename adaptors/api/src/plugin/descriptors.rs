@@ -6,8 +6,8 @@ use framegate_broker::HeadersFn;
 use serde_json::Value;
 
 use super::adaptor::FrameAdaptor;
-use super::bundled::matching;
 use super::registry::{AdaptorPlugin, DefaultListener, Mount, OpenWebSocket, ProtocolPlugin, Serve};
+use super::table::matching;
 use crate::http::client::HttpContext;
 use crate::http::cors::check_origin;
 use crate::session::{Session, SessionContext};

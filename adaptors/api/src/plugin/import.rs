@@ -17,15 +17,13 @@ pub type Import = Box<dyn FnOnce(&mut AskBroker<'_>) -> Result<Vec<String>, Stri
 /// Opens a file read-only. Fails if it is corrupt or has an unknown format or version.
 pub type OpenImport = fn(&Path) -> Result<Import, String>;
 
-/// Registers an importer.
+/// Registers an importer. Superseded by [`Protocol::import`](crate::Protocol::import).
 pub struct ImportPlugin {
     /// Registry name of the protocol.
     pub protocol: &'static str,
     /// `None` if the `import` feature is disabled.
     pub open: Option<OpenImport>,
 }
-
-inventory::collect!(ImportPlugin);
 
 /// Reads a text file in any encoding that the server accepts.
 #[doc(hidden)]
@@ -47,7 +45,7 @@ inventory::collect!(ConfigImport);
 /// Returns the registered importers, sorted by protocol.
 #[must_use]
 pub fn imports() -> Vec<&'static ImportPlugin> {
-    let mut all: Vec<&ImportPlugin> = super::bundled::registered().collect();
+    let mut all: Vec<&ImportPlugin> = super::table::registered().collect();
     all.shared_sort_by_key(|plugin| plugin.protocol);
     all
 }

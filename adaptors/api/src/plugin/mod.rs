@@ -1,7 +1,6 @@
 //! What a plugin registers with the server, and the state that it keeps there.
 
 pub(crate) mod adaptor;
-pub(crate) mod bundled;
 mod contained;
 pub(crate) mod counters;
 mod descriptors;
@@ -12,12 +11,14 @@ pub(crate) mod partial;
 pub(crate) mod per_vhost;
 mod permission_warnings;
 pub(crate) mod preview;
+pub(crate) mod protocol;
 pub(crate) mod readable;
 pub(crate) mod registry;
 pub(crate) mod retention;
 pub(crate) mod section;
 pub(crate) mod spelling;
 pub(crate) mod state;
+pub(crate) mod table;
 mod vhost_queues;
 pub(crate) mod views;
 pub(crate) mod warnings;

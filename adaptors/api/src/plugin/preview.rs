@@ -3,8 +3,8 @@
 use bytes::Bytes;
 
 use super::adaptor::{AdaptError, Egress, FrameAdaptor, WireMessage};
-use super::bundled::registered;
 use super::registry::Adaptors;
+use super::table::registered;
 use crate::payload::{Accept, Converter};
 
 /// A message as a consumer without options would receive it.
@@ -33,16 +33,11 @@ impl Preview {
 
 type Render = fn(&dyn FrameAdaptor, &Converter, Egress<'_>) -> Result<Preview, AdaptError>;
 
-/// Replaces an adaptor's default preview, which is [`Converter::convert`] followed by
-/// [`FrameAdaptor::to_wire`].
-///
-/// Register one if the protocol's sessions convert differently, or if its encoding is not text.
+/// Replaces an adaptor's default preview. Superseded by [`Protocol::preview`](crate::Protocol::preview).
 pub struct PreviewPlugin {
     adaptor: &'static str,
     render: Render,
 }
-
-inventory::collect!(PreviewPlugin);
 
 impl PreviewPlugin {
     /// Creates the descriptor. `render` receives the stored message, and must have no side effects.

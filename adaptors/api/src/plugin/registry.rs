@@ -10,12 +10,12 @@ use crate::http::client::HttpContext;
 use crate::metadata::EVENT_ADAPTOR;
 use crate::payload::Converter;
 use crate::plugin::adaptor::{AdaptError, Egress, FrameAdaptor, Inbound, WireMessage};
-use crate::plugin::bundled::registered;
 use crate::plugin::contained::Contained;
 use crate::plugin::state::ServerState;
+use crate::plugin::table::registered;
 use crate::session::{Session, SessionContext};
 
-/// Registers a [`FrameAdaptor`].
+/// Registers a [`FrameAdaptor`]. Superseded by [`Protocol::adaptor`](crate::Protocol::adaptor).
 pub struct AdaptorPlugin {
     /// Registry name, lower case.
     pub name: &'static str,
@@ -25,7 +25,7 @@ pub struct AdaptorPlugin {
     pub headers: Option<HeadersFn>,
 }
 
-/// Registers a protocol and its listeners.
+/// The name and the listeners of a registered protocol. To register one, prefer [`Protocol`](crate::Protocol).
 pub struct ProtocolPlugin {
     /// Registry name, lower case; also the name of its section in the configuration.
     pub name: &'static str,
@@ -96,7 +96,7 @@ pub struct WebSocketRequest {
     pub origin: Option<String>,
 }
 
-/// Registers a background task of a protocol.
+/// Registers a background task of a protocol. Superseded by [`Protocol::task`](crate::Protocol::task).
 ///
 /// It starts on the runtime once per stream listener, after all listeners are bound, and must end when
 /// [`HttpContext::stopping`] becomes `true`.
@@ -158,9 +158,6 @@ impl FrameAdaptor for Unregistered {
 }
 
 inventory::collect!(AdaptorLayer);
-inventory::collect!(TaskPlugin);
-inventory::collect!(AdaptorPlugin);
-inventory::collect!(ProtocolPlugin);
 
 /// A conflict between plugins, or a reference to a missing one.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -5,14 +5,12 @@ use serde_json::Value;
 /// Reads the settings from a protocol's section, which is `Null` if it is absent.
 type Read = fn(&Value) -> Vec<(&'static str, u64)>;
 
-/// Registers the settings that limit how long or how much a protocol stores. A cluster refuses a node that
-/// has a lower value than the owner of a shard, because the node would remove data when it takes over.
+/// Registers the settings that limit how long or how much a protocol stores. Superseded by
+/// [`Protocol::retention`](crate::Protocol::retention).
 pub struct RetentionPlugin {
     protocol: &'static str,
     read: Read,
 }
-
-inventory::collect!(RetentionPlugin);
 
 impl RetentionPlugin {
     /// `read` returns each key with its effective value. A higher value must keep more data.

@@ -1,7 +1,7 @@
 //! Topic names in protocols that do not separate words with dots.
 
-use super::bundled::registered;
 use super::registry::ProtocolPlugin;
+use super::table::registered;
 
 /// Converts topics and patterns to a protocol's own spelling, for the operators who look at its clients.
 #[derive(Debug)]

@@ -1,4 +1,4 @@
-//! The [`Session`] trait and the types that it exchanges with the driver.
+//! The types that a [`Session`] exchanges with the driver, and building blocks for framing, acks and transactions.
 
 pub(crate) mod auth;
 pub(crate) mod budget;
@@ -22,13 +22,20 @@ use framegate_broker::{
     PresenceEvent, Principal, Request, RequestId,
 };
 
+pub use self::auth::{Authenticator, RevokeError};
+pub use self::budget::{Reservation, UNFINISHED_BYTES_MAX, UnfinishedBudget};
+pub use self::consume::ConsumeOrDeclare;
+pub use self::framing::{FramingError, PREFIX_BYTES, Packet, next_packet, put_packet};
+pub use self::held::Held;
 pub use self::login::{CREDENTIAL_BYTES_MAX, Credentials, Login, LoginError, Secret, TokenFault, Welcome};
+pub use self::outbound::{Chunk, Close, Outbound};
+pub use self::subscription_budget::{SubscriptionBudget, SubscriptionCharge};
+pub use self::unacked::{ConsumerSeqs, Unacked, UnackedError};
 use crate::connections::{CloseNotice, ConnectionDetails, ConnectionEnd, ConnectionHandle, Disconnect};
+pub use crate::driver::SUBSCRIPTIONS_MAX;
 use crate::plugin::registry::Adaptors;
+pub use crate::plugin::registry::{OpenWebSocket, Serve, WebSocketRequest};
 use crate::plugin::state::ServerState;
-use crate::session::auth::Authenticator;
-use crate::session::budget::UnfinishedBudget;
-use crate::session::outbound::Outbound;
 
 /// The default size limit of an incoming WebSocket message.
 pub const MESSAGE_BYTES_MAX: usize = 1024 * 1024;

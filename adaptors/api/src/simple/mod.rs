@@ -162,11 +162,12 @@ macro_rules! register_protocol {
                 ),)?
                 $($crate::Mount::http(concat!($name, "-http"), $crate::DefaultListener::Off($http), $routes),)?
             ];
-            $crate::inventory::submit! {
-                $crate::ProtocolPlugin::new($name, MOUNTS)
-                    $(.with_check(|section| $crate::simple::read_settings::<$settings>(section).map(|_| ())))?
-            }
-            $crate::inventory::submit! { $crate::AdaptorPlugin::new($name, || $crate::simple::adaptor($name)) }
+            $crate::submit_listed!(
+                $crate::Protocol::new($name, MOUNTS)
+                    $(.check(|section| $crate::simple::read_settings::<$settings>(section).map(|_| ())))?
+                    .adaptor(|| $crate::simple::adaptor($name)),
+                hooks: adaptor
+            );
         };
     };
 }

@@ -13,17 +13,15 @@ mod url;
 pub(crate) use command::{WebhookCommand, WebhookResult};
 use framegate_adaptor_api::Owner;
 use framegate_adaptor_api::store::Record;
-use framegate_broker::{Access, BrokerError, InternalQueue, Kind, Name, Principal};
+use framegate_broker::{Access, BrokerError, Kind, Name, Principal};
 use serde::{Deserialize, Serialize};
 pub(crate) use service::Webhooks;
 
 /// The queue in which 0.1.0 stored webhooks. Permissions on its name still govern the webhook commands.
-const LEGACY_QUEUE: &str = "framegate/webhooks/jobs";
+pub(crate) const LEGACY_QUEUE: &str = "framegate/webhooks/jobs";
 /// The events that a webhook can subscribe to.
 pub(crate) const EVENTS: [&str; 5] =
     ["job.pushed", "job.started", "job.completed", "job.failed", "job.progress"];
-
-framegate_adaptor_api::inventory::submit! { InternalQueue::private(LEGACY_QUEUE) }
 
 /// A webhook. The field names are part of the storage format.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

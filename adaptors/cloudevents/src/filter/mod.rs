@@ -1,7 +1,7 @@
 //! Subscription filters in the dialects of the CloudEvents Subscriptions API. They examine attributes only.
 
 mod cesql;
-mod route;
+pub(crate) mod route;
 mod view;
 
 pub use cesql::{Attributes, EvalError, Expression, Failure, ParseError, Value};

@@ -4,19 +4,17 @@ use std::any::Any;
 use std::sync::Arc;
 
 use framegate_adaptor_api::payload::Converter;
-use framegate_adaptor_api::{Adaptors, Egress, inventory};
+use framegate_adaptor_api::{Adaptors, Egress};
 use framegate_broker::Delivery;
-use framegate_broker::routes::{FilterPlugin, Predicate};
+use framegate_broker::routes::Predicate;
 
 use super::Expression;
 use super::view::ConsumerView;
 use crate::codec::Codec;
 
-inventory::submit! { FilterPlugin::new(compile) }
-
 /// Compiles a route filter. With the server's [`Converter`] as `context`, the filter sees the same attributes
 /// as a subscriber.
-fn compile(text: &str, context: &dyn Any) -> Result<Predicate, String> {
+pub(crate) fn compile(text: &str, context: &dyn Any) -> Result<Predicate, String> {
     let expression = Expression::parse(text).map_err(|error| error.to_string())?;
     if let Some(function) = expression.unknown_function() {
         return Err(format!("unknown function {function}"));

@@ -1,18 +1,14 @@
 //! Admits a request by its origin, and logs it in.
 
 use axum::http::{Extensions, HeaderMap, Method, header};
-use framegate_adaptor_api::http::origin::{
-    self, BrowserApi, DefaultLogin, FORGERY_DETAIL, OriginAccess, REFUSAL_DETAIL,
-};
+use framegate_adaptor_api::http::origin::{self, DefaultLogin, FORGERY_DETAIL, OriginAccess, REFUSAL_DETAIL};
 use framegate_adaptor_api::{Client, Credentials, credentials_of};
 
 use super::Context;
 use super::problem::Problem;
 use super::query::Query;
 
-const EXPOSED_HEADERS: &str = "x-framegate-resume, framegate-next, framegate-stream, retry-after, location, www-authenticate, allow, accept-post";
-
-framegate_adaptor_api::submit_bundled! { BrowserApi::new("cloudevents", "/v1/", EXPOSED_HEADERS) }
+pub(crate) const EXPOSED_HEADERS: &str = "x-framegate-resume, framegate-next, framegate-stream, retry-after, location, www-authenticate, allow, accept-post";
 
 /// Logs in with the request's credentials, or else its cookie. A request with neither becomes an anonymous
 /// reader if it only reads topics (`is_read`).

@@ -28,8 +28,6 @@ use crate::limits::{CALL_WAIT_DEFAULT, POLL_WAIT_MAX};
 /// The name prefix of reply queues. An event published to a topic with this prefix is a reply.
 pub(crate) const REPLY_PREFIX: &str = "framegate.reply.";
 
-framegate_adaptor_api::inventory::submit! { framegate_broker::ReplyPrefix::new(REPLY_PREFIX) }
-
 /// Returns the reply timeout from `Prefer: wait=<seconds>`.
 pub(crate) fn wait(headers: &HeaderMap) -> Duration {
     preferred_wait(headers).unwrap_or(CALL_WAIT_DEFAULT).min(POLL_WAIT_MAX)

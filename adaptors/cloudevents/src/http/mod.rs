@@ -21,7 +21,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use framegate_adaptor_api::HttpContext;
 
-pub(crate) use self::routes::router;
+pub(crate) use self::routes::{VHOST_ROUTES, router};
 use crate::codec::Codec;
 use crate::settings::Settings;
 

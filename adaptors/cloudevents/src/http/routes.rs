@@ -37,16 +37,14 @@ fn routes() -> Router<Arc<Context>> {
     Router::new().route("/v1/{*rest}", any(serve))
 }
 
-framegate_adaptor_api::submit_bundled! {
-    VhostRoutes::new(
-        "cloudevents",
-        |path| Resource::find_named(RESOURCES, path).is_some(),
-        |http| routes().with_state(Arc::new(Context::new(http))),
-    )
-    .with_direct(|http| Box::new(Publishes(Context::new(http))))
-    .with_mirrored(is_mirrored)
-    .with_batched(is_batched)
-}
+pub(crate) const VHOST_ROUTES: VhostRoutes = VhostRoutes::new(
+    "cloudevents",
+    |path| Resource::find_named(RESOURCES, path).is_some(),
+    |http| routes().with_state(Arc::new(Context::new(http))),
+)
+.with_direct(|http| Box::new(Publishes(Context::new(http))))
+.with_mirrored(is_mirrored)
+.with_batched(is_batched);
 
 /// Returns whether a request publishes with a single call to the broker. `Prefer` can ask for a partial batch, which
 /// takes several.

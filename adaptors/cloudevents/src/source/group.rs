@@ -14,8 +14,7 @@ use std::mem::discriminant;
 use std::sync::Arc;
 
 use framegate_adaptor_api::payload::Accept;
-use framegate_adaptor_api::{Adaptors, Client, Egress, inventory};
-use framegate_broker::mirror::MemberFilterPlugin;
+use framegate_adaptor_api::{Adaptors, Client, Egress};
 use framegate_broker::{
     BrokerError, Define, Distribution, Envelope, Filter, GroupSpec, GroupStart, KeySource, Kind, Member,
     Name, Offset, Origin, Query as BrokerQuery, Reply, Request, Retry,
@@ -176,10 +175,8 @@ pub(crate) fn member_filter(
     Arc::new(MemberFilter { filters, codec, origin })
 }
 
-inventory::submit! { MemberFilterPlugin::new(restore_filter) }
-
 /// Rebuilds the filter of a member on another gateway. `context` holds the shard's adaptors.
-fn restore_filter(text: &str, context: &dyn Any) -> Option<Arc<dyn Filter>> {
+pub(crate) fn restore_filter(text: &str, context: &dyn Any) -> Option<Arc<dyn Filter>> {
     let (topic, accept, filters): (String, Option<String>, Filters) = serde_json::from_str(text).ok()?;
     let accept = accept.map_or(Ok(Accept::Default), |accept| accept.parse()).ok()?;
     let codec = Codec::new(context.downcast_ref::<Adaptors>()?).with_accept(accept);

@@ -19,4 +19,5 @@ mod service;
 mod spec;
 pub(crate) mod table;
 
+pub(crate) use record::{LEGACY_QUEUE, is_webhook_group};
 pub(crate) use routes::router;

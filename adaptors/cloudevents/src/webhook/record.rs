@@ -1,10 +1,8 @@
 //! The stored form of a webhook subscription. Field names are part of the storage format.
 
 use framegate_adaptor_api::webhook::Secret;
-use framegate_adaptor_api::{Owner, inventory, store};
-use framegate_broker::{
-    BACKLOG_TOPIC_PREFIX, BrokerError, GroupSpec, GroupStart, InternalQueue, Name, PrivateGroups, Retry,
-};
+use framegate_adaptor_api::{Owner, store};
+use framegate_broker::{BACKLOG_TOPIC_PREFIX, BrokerError, GroupSpec, GroupStart, Name, Retry};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -47,9 +45,7 @@ impl Status {
 
 const GROUP_PREFIX: &str = "webhook-";
 
-inventory::submit! { PrivateGroups::new(is_webhook_group) }
-
-fn is_webhook_group(group: &str) -> bool {
+pub(crate) fn is_webhook_group(group: &str) -> bool {
     group
         .strip_prefix(GROUP_PREFIX)
         .is_some_and(|id| uuid::Uuid::try_parse(id).is_ok_and(|id| id.get_version_num() == 7))
@@ -81,10 +77,7 @@ pub(crate) struct Record {
 }
 
 /// The queue in which version 0.1.0 stored subscriptions.
-const LEGACY_QUEUE: &str = "framegate.webhooks";
-
-// Hides the secrets in records that have not been migrated yet.
-inventory::submit! { InternalQueue::private(LEGACY_QUEUE) }
+pub(crate) const LEGACY_QUEUE: &str = "framegate.webhooks";
 
 impl store::Record for Record {
     const NAMESPACE: &'static str = crate::adaptor::NAME;

@@ -21,9 +21,7 @@ use super::response::{HttpError, HttpResult, json_response, with_content_type};
 use super::state::HttpState;
 use crate::subscriptions::replies::Caller;
 
-const PREFIX: &str = "eventmesh.reply.";
-
-framegate_adaptor_api::inventory::submit! { framegate_broker::ReplyPrefix::new(PREFIX) }
+pub(crate) const PREFIX: &str = "eventmesh.reply.";
 
 /// Publishes a request and waits for its reply.
 pub(crate) async fn send(

@@ -1,7 +1,7 @@
 //! The HTTP API: routing and the helpers that all routes share.
 
 pub(crate) mod admin;
-mod call;
+pub(crate) mod call;
 mod event;
 mod events;
 mod guard;

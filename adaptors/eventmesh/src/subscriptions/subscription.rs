@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
+use framegate_adaptor_api::Client;
 use framegate_adaptor_api::payload::Converter;
 use framegate_adaptor_api::store::Record;
-use framegate_adaptor_api::{Client, inventory};
 use framegate_broker::{
-    BrokerError, Distribution, Envelope, Filter, GroupSpec, GroupStart, InternalQueue, KeySource, Member,
-    Name,
+    BrokerError, Distribution, Envelope, Filter, GroupSpec, GroupStart, KeySource, Member, Name,
 };
 use framegate_frame::{Frame, names};
 use serde::de::IgnoredAny;
@@ -87,7 +86,7 @@ pub(crate) struct Subscription {
 }
 
 /// The queue in which version 0.1.0 stored these records.
-const LEGACY_QUEUE: &str = "framegate.eventmesh.subscriptions";
+pub(crate) const LEGACY_QUEUE: &str = "framegate.eventmesh.subscriptions";
 
 impl Record for Subscription {
     const NAMESPACE: &'static str = crate::store::NAMESPACE;
@@ -99,8 +98,6 @@ impl Record for Subscription {
         serde_json::json!([self.client_key.user, self.client_key.client, self.topic]).to_string()
     }
 }
-
-inventory::submit! { InternalQueue::private(LEGACY_QUEUE) }
 
 /// The body of `POST /events/subscribe`.
 #[derive(Debug, Default, Deserialize)]

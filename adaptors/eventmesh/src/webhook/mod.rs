@@ -16,14 +16,11 @@ use framegate_adaptor_api::payload::Accept;
 use framegate_adaptor_api::store::Record;
 use framegate_adaptor_api::webhook::{AddressFilter, HttpClient, OwnerAccess, Sink, WebhookStatus};
 use framegate_adaptor_api::{
-    Cleanup, Client, HttpContext, OwnedObjects, OwnedServices, Owner, ServerState, StatusLists, inventory,
-    task,
+    Cleanup, Client, HttpContext, OwnedObjects, OwnedServices, Owner, ServerState, StatusLists, task,
 };
 use framegate_broker::internal::Action;
 use framegate_broker::lock::LockExt as _;
-use framegate_broker::{
-    Broker, BrokerError, Define, GroupSpec, InternalQueue, Kind, Name, Principal, Request,
-};
+use framegate_broker::{Broker, BrokerError, Define, GroupSpec, Kind, Name, Principal, Request};
 use futures_util::future::{BoxFuture, join_all};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -79,7 +76,7 @@ pub(crate) struct Webhook {
 }
 
 /// The queue in which version 0.1.0 stored these records.
-const LEGACY_QUEUE: &str = "framegate.eventmesh.hooks";
+pub(crate) const LEGACY_QUEUE: &str = "framegate.eventmesh.hooks";
 
 impl Record for Webhook {
     const NAMESPACE: &'static str = crate::store::NAMESPACE;
@@ -90,8 +87,6 @@ impl Record for Webhook {
         self.id.clone()
     }
 }
-
-inventory::submit! { InternalQueue::private(LEGACY_QUEUE) }
 
 impl Webhook {
     /// The subscription's consumer group. A broadcast subscription has its own.

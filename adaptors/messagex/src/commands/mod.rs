@@ -18,7 +18,7 @@ mod topic_options;
 
 pub(crate) use exchange::exchange_json;
 pub(crate) use publish::Publication;
-pub(crate) use queue::binding_json;
+pub(crate) use queue::{GENERATED_PREFIX, binding_json};
 pub(crate) use sdk::{Dialect, PREFETCH as SDK_PREFETCH, greeting_json, parse_greeting};
 pub(crate) use sdk_bindings::Unbinding;
 pub(crate) use session::{parse_login, pong_json, stats_json, welcome_json};

@@ -18,12 +18,10 @@ use crate::pending::Continuation;
 use crate::schema::Key;
 
 /// The prefix of server-named queues.
-const GENERATED_PREFIX: &str = "mx.gen-";
+pub(crate) const GENERATED_PREFIX: &str = "mx.gen-";
 /// The name prefix that MessageX reserves. The broker itself checks the prefix `amq.`, because it knows which
 /// of those names exist.
 const RESERVED_PREFIX: &str = "mx.";
-
-framegate_adaptor_api::inventory::submit! { framegate_broker::ReplyPrefix::new(GENERATED_PREFIX) }
 
 pub(super) fn check_not_reserved(kind: &str, name: &str) -> Result<(), Failure> {
     if name.starts_with(RESERVED_PREFIX) {

@@ -18,7 +18,7 @@ use super::import::{Options, import};
 use crate::management::error::json_response;
 use crate::management::fields::parse_object;
 
-framegate_adaptor_api::submit_bundled! { AdminRoutes::new(routes, describe) }
+pub(crate) const ADMIN_ROUTES: AdminRoutes = AdminRoutes::new(routes, describe);
 
 fn routes(_: &HttpContext) -> Router {
     Router::new().route("/definitions", get(export_definitions).post(import_definitions))

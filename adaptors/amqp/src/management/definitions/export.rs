@@ -105,7 +105,7 @@ pub(super) async fn export(caller: &Caller, vhost: Option<&Name>) -> Result<Valu
 #[derive(Clone, Serialize, Deserialize)]
 struct ExportShard {}
 
-inventory::submit! { ShardService::of::<ExportShard>() }
+pub(crate) const EXPORT_SHARD: ShardService = ShardService::of::<ExportShard>();
 
 impl ShardCall for ExportShard {
     const NAME: &'static str = "amqp.export";

@@ -26,9 +26,8 @@ const SECTIONS: [&str; 11] = [
     SCHEMAS,
 ];
 
-framegate_adaptor_api::submit_bundled! {
-    DefinitionsImporter::new(|caller, files| Box::pin(import_files(caller, files)))
-}
+pub(crate) const IMPORTER: DefinitionsImporter =
+    DefinitionsImporter::new(|caller, files| Box::pin(import_files(caller, files)));
 
 async fn import_files(caller: Caller, files: Vec<(String, Value)>) -> Result<(), Error> {
     import(&caller, None, &merge(files).map_err(Error::invalid)?, Options::default()).await.map(drop)

@@ -148,7 +148,7 @@ impl ImportShard {
     }
 }
 
-inventory::submit! { ShardService::of::<ImportShard>() }
+pub(crate) const IMPORT_SHARD: ShardService = ShardService::of::<ImportShard>();
 
 impl ShardCall for ImportShard {
     const NAME: &'static str = "amqp.import";

@@ -49,7 +49,7 @@ enum RelayConnects {
     Release(u64),
 }
 
-inventory::submit! { ShardService::of::<RelayConnects>() }
+pub(crate) const RELAY_CONNECTS: ShardService = ShardService::of::<RelayConnects>();
 
 impl ShardCall for RelayConnects {
     const NAME: &'static str = "amqp.import.relay_connects";
