@@ -8,7 +8,7 @@ import tempfile
 import unittest
 from pathlib import Path
 
-LAUNCHER = Path(__file__).parent / "../deploy/packaging/launcher.cjs"
+LAUNCHER = Path(__file__).parent / "../../deploy/packaging/launcher.cjs"
 PACKAGE = subprocess.check_output(["node", "-p", "`framegate-${process.platform}-${process.arch}`"], text=True).strip()
 
 

@@ -6,7 +6,7 @@ import tempfile
 import unittest
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parent.parent
+ROOT = Path(__file__).resolve().parents[2]
 ROWS = [line.split() for line in (ROOT / ".ci/suites").read_text().splitlines() if line and line[0] != "#"]
 SUITES = {row[0] for row in ROWS}
 ALWAYS = {"amqp-python", "crossing", "js-client", "mqtt", "raw-clients", "sse-ws-npm"}
