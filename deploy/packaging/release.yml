@@ -14,6 +14,15 @@ defaults:
     shell: bash
 
 jobs:
+  audit:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+      - run: cargo install --locked cargo-deny@0.19.0
+      - name: Check the dependencies for known vulnerabilities and unknown sources
+        run: cargo deny --locked check --config deploy/packaging/deny.toml advisories sources
+
   packages:
     strategy:
       fail-fast: false
@@ -71,7 +80,7 @@ jobs:
           path: framegate-image-*
 
   release:
-    needs: [packages, image]
+    needs: [audit, packages, image]
     runs-on: ubuntu-24.04
     permissions:
       contents: write
