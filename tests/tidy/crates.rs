@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 
-use crate::workspace::{Package, built, packages, root};
+use crate::workspace::{Package, built, built_for_the_server, packages, root};
 
 /// Returns the layer of a workspace crate. A crate may only depend on lower layers.
 fn layer(name: &str) -> Option<u32> {
@@ -159,6 +159,32 @@ fn only_one_version_of_each_crate_is_built() {
         ["cpufeatures", "fancy-regex", "getrandom", "rand", "rand_chacha", "rand_core", "syn", "untrusted"];
     versions.retain(|name, versions| versions.len() > 1 && !allowed.contains(&name.as_str()));
     assert!(versions.is_empty(), "{versions:?}");
+}
+
+/// The budget of the default build, including build dependencies. Raise it only with a reason in the commit message.
+const CRATES_MAX: usize = 276;
+
+#[test]
+fn the_default_build_stays_within_its_budget_of_crates() {
+    let crates = built_for_the_server().len();
+    assert!(crates <= CRATES_MAX, "the server needs {crates} crates, but the budget is {CRATES_MAX}");
+}
+
+/// Cargo unifies the features of the default members, so one of them could enable a feature for `cargo run`.
+#[test]
+fn the_default_members_are_the_product_without_fault_injection() {
+    let output = Command::new(std::env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned()))
+        .args("tree --locked --edges normal --prefix none --format".split(' '))
+        .arg("{p} {f}")
+        .current_dir(root())
+        .output()
+        .expect("cargo tree runs");
+    let crates = String::from_utf8_lossy(&output.stdout);
+    let is_listed = |name: &str| crates.lines().any(|line| line.starts_with(&format!("{name} ")));
+    assert!(is_listed("framegate") && is_listed("framegate-client"), "{output:?}");
+    assert!(!is_listed("framegate-tests") && !is_listed("framegate-storage-kafka"), "{crates}");
+    let has_faults = |line: &&str| line.split([',', ' ']).any(|word| word == "faults");
+    assert_eq!(crates.lines().find(has_faults), None);
 }
 
 #[test]

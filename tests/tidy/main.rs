@@ -3,6 +3,7 @@
 // Links the protocols into the plugin registry.
 use harness as _;
 
+mod conventions;
 mod crates;
 mod generated;
 mod layers;

@@ -205,7 +205,7 @@ fn sources_contain_no_forbidden_strings() {
 #[test]
 fn required_documents_exist() {
     let mut required: Vec<String> =
-        ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "CHANGELOG.md", "LICENSE"]
+        ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "CHANGELOG.md", "SECURITY.md", "LICENSE"]
             .iter()
             .map(ToString::to_string)
             .collect();

@@ -68,11 +68,21 @@ pub(crate) fn packages() -> BTreeMap<String, Package> {
 
 /// Returns the name and version of every package built for Linux, including dev and build dependencies.
 pub(crate) fn built() -> BTreeSet<(String, String)> {
+    tree(&["--workspace", "--edges", "normal,build,dev"])
+}
+
+/// Returns the name and version of every package that `cargo run` builds for Linux.
+pub(crate) fn built_for_the_server() -> BTreeSet<(String, String)> {
+    tree(&["--package", "framegate", "--edges", "normal,build"])
+}
+
+fn tree(selection: &[&str]) -> BTreeSet<(String, String)> {
     let cargo = std::env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned());
     let target = "x86_64-unknown-linux-gnu";
     let output = Command::new(cargo)
-        .args(["tree", "--workspace", "--locked", "--prefix", "none", "--no-dedupe", "--format", "{p}"])
-        .args(["--edges", "normal,build,dev", "--target", target])
+        .args(["tree", "--locked", "--prefix", "none", "--no-dedupe", "--format", "{p}"])
+        .args(["--target", target])
+        .args(selection)
         .current_dir(root())
         .output()
         .expect("cargo tree runs");
