@@ -21,10 +21,6 @@ fn ids(events: &[Value]) -> Vec<&str> {
     events.iter().map(|event| event["id"].as_str().expect("an id")).collect()
 }
 
-fn post_acks(gateway: &Gateway, body: &Value) -> Response {
-    gateway.http().send("POST /v1/acks", body)
-}
-
 #[test]
 fn poll_leases_events_until_they_are_acked() {
     let gateway = Gateway::start();
@@ -37,17 +33,18 @@ fn poll_leases_events_until_they_are_acked() {
     assert_eq!(ids(&other), ["2"]);
     assert_eq!(ids(&poll(&gateway, "t", "group=h&from=earliest")), ["1", "2"], "groups are independent");
     let (first, second) = (&polled[0]["framegateackid"], &other[0]["framegateackid"]);
-    let settled = post_acks(&gateway, &json!({"acks": [first], "nacks": [second]})).json();
+    let settled = gateway.http().send("POST /v1/acks", &json!({"acks": [first], "nacks": [second]})).json();
     assert_eq!(settled, json!({"settled": 2, "unknown": []}));
     let redelivered = poll(&gateway, "t", "group=g&wait=10");
     assert_eq!((ids(&redelivered), &redelivered[0]["framegateattempt"]), (vec!["2"], &json!(2)));
     // Redelivery invalidates the previous ack id.
-    let stale = post_acks(&gateway, &json!({"acks": [second]}));
+    let stale = gateway.http().send("POST /v1/acks", &json!({"acks": [second]}));
     assert_eq!((stale.status, &stale.json()["code"]), (404, &json!("unknown_delivery")));
-    let extended =
-        post_acks(&gateway, &json!({"extends": [{"id": redelivered[0]["framegateackid"], "by": 60_000}]}));
+    let extended = gateway
+        .http()
+        .send("POST /v1/acks", &json!({"extends": [{"id": redelivered[0]["framegateackid"], "by": 60_000}]}));
     assert_eq!(extended.json()["settled"], 1);
-    post_acks(&gateway, &json!({"acks": [redelivered[0]["framegateackid"]]}));
+    gateway.http().send("POST /v1/acks", &json!({"acks": [redelivered[0]["framegateackid"]]}));
     let gateway = gateway.restart();
     assert_eq!(poll(&gateway, "t", "group=g"), Vec::<Value>::new(), "acks survive");
 }
@@ -97,10 +94,10 @@ fn errors_name_the_invalid_parameter() {
         );
     }
     for body in [json!({}), json!({"acks": [1]}), json!({"acks": vec!["x"; 1001]}), json!({"ack": []})] {
-        assert_eq!(post_acks(&gateway, &body).status, 400, "{body}");
+        assert_eq!(gateway.http().send("POST /v1/acks", &body).status, 400, "{body}");
     }
     let long = json!({"acks": ["x".repeat(300_000)]});
-    assert_eq!(post_acks(&gateway, &long).status, 413);
+    assert_eq!(gateway.http().send("POST /v1/acks", &long).status, 413);
     for (method, path, allowed) in [
         ("DELETE", "/v1/topics/t/events", "GET, POST, OPTIONS"),
         ("POST", "/v1/topics/t/presence", "GET, OPTIONS"),
@@ -323,7 +320,9 @@ fn the_attempt_of_a_job_counts_its_failures() {
     for attempt in 1..=3 {
         let event = gateway.http().expect(200, "GET /v1/queues/q/events?wait=20", &Value::Null)[0].take();
         assert_eq!(event["framegateattempt"], attempt);
-        post_acks(&gateway, &json!({"nacks": [{"id": event["framegateackid"], "requeue": false}]}));
+        gateway
+            .http()
+            .send("POST /v1/acks", &json!({"nacks": [{"id": event["framegateackid"], "requeue": false}]}));
     }
 }
 
