@@ -6,8 +6,6 @@
 use std::borrow::Cow;
 use std::sync::{Arc, LazyLock};
 
-use framegate_broker::sort::SharedSort as _;
-
 pub use bytes::Bytes;
 pub use framegate_frame::{
     Event, Frame, FrameCodec, FrameError, FrameKind, Limits, StreamChunk, StreamRequest, WireCodec,
@@ -138,7 +136,7 @@ inventory::collect!(WireCodecPlugin);
 inventory::submit! { WireCodecPlugin::new(FRAME, || Arc::new(FrameCodec::default())).with_fallback() }
 
 fn sorted(mut plugins: Vec<WireCodecPlugin>) -> Result<Vec<WireCodecPlugin>, RegistryError> {
-    plugins.shared_sort_by_key(|plugin| (plugin.name != FRAME, plugin.name));
+    plugins.sort_by_key(|plugin| (plugin.name != FRAME, plugin.name));
     if plugins.iter().any(|plugin| plugin.name == RAW) {
         return Err(RegistryError(format!("a wire codec has the reserved name '{RAW}'")));
     }

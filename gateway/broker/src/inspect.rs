@@ -6,7 +6,6 @@ pub use crate::record::lost_records;
 use crate::shard::log::recovery::{Recovered, StartError, check_bodies, load, replay_from};
 use crate::shard::log::segment_usage::SegmentUsage;
 use crate::shard::session_queue_label;
-use crate::sort::SharedSort as _;
 use crate::types::name::Name;
 
 /// A summary of a log. Message counts cover only persistent messages in durable queues.
@@ -172,7 +171,7 @@ pub fn unreadable(store: &dyn ShardStore) -> Result<usize, StartError> {
     let mut bodies = Vec::new();
     load(store, ShardId(0))?.state.freeze().bodies(&mut |_, body| bodies.push(body));
     // Sort so that the bodies of a block are read together.
-    bodies.shared_sort_by_key(|body| (body.block, body.offset));
+    bodies.sort_by_key(|body| (body.block, body.offset));
     Ok(store.fetch(ShardId(0), &bodies).iter().filter(|body| body.is_err()).count())
 }
 

@@ -3,7 +3,6 @@
 use std::collections::HashMap;
 
 use framegate_adaptor_api::connections::{ConnectionStatus, Connections, Disconnect, DisconnectCause};
-use framegate_broker::sort::SharedSort as _;
 use framegate_broker::{ConnectionInfo, Name, Principal, Query, Reply, Request};
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
@@ -108,7 +107,7 @@ impl Caller {
             let call =
                 ListConnections { principal: self.principal().clone(), vhost: vhost.map(Name::to_string) };
             let mut connections: Vec<_> = self.gather(vhost, call).await?.into_iter().flatten().collect();
-            connections.shared_sort_by(|a, b| a.vhost.cmp(&b.vhost));
+            connections.sort_by(|a, b| a.vhost.cmp(&b.vhost));
             Ok(connections)
         })
     }
@@ -160,7 +159,7 @@ impl Caller {
         for connection in connections.iter_mut().filter(|connection| connection.node.is_empty()) {
             shard.shards().node_name().clone_into(&mut connection.node);
         }
-        connections.shared_sort_by_key(|connection| connection.id);
+        connections.sort_by_key(|connection| connection.id);
         Ok(connections)
     }
 }
@@ -182,7 +181,7 @@ impl VhostAdmin {
         let shard = self.caller().management();
         let mut consumers = shard.broker().consumers(self.caller().principal(), Some(self.name())).await?;
         consumers.retain(|consumer| consumer.is_push || consumer.unacked > 0);
-        consumers.shared_sort_by(|a, b| {
+        consumers.sort_by(|a, b| {
             (&a.queue, a.connection, a.consumer.0).cmp(&(&b.queue, b.connection, b.consumer.0))
         });
         let mut clients: HashMap<_, _> =

@@ -3,7 +3,6 @@
 use std::marker::PhantomData;
 
 use framegate_broker::policy::PolicyKind;
-use framegate_broker::sort::SharedSort as _;
 use framegate_broker::{BrokerError, Kind, Name, Principal, Query, Reply};
 use futures_util::future::BoxFuture;
 use serde::de::DeserializeOwned;
@@ -219,7 +218,7 @@ impl Caller {
         let call = List { principal, vhost: vhost.map(Name::to_string), kind: PhantomData };
         let mut lists: Vec<(String, Vec<T>)> =
             self.gather(vhost, call).await?.into_iter().flatten().collect();
-        lists.shared_sort_by(|a, b| a.0.cmp(&b.0));
+        lists.sort_by(|a, b| a.0.cmp(&b.0));
         Ok(lists.into_iter().flat_map(|(_, rows)| rows).collect())
     }
 

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use framegate_broker::sort::SharedSort as _;
 use framegate_broker::{Name, Statistics, TransferPath};
 
 use crate::{Counts, Rates, Routing};
@@ -138,7 +137,7 @@ impl Sample {
             _ => None,
         };
         let mut ranked: Vec<_> = self.rates.iter().filter_map(rate).collect();
-        ranked.shared_sort();
+        ranked.sort();
         ranked.into_iter().take(max).map(|(_, name)| name).collect()
     }
 

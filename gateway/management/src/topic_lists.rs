@@ -3,7 +3,6 @@
 use std::ops::Range;
 
 use framegate_broker::limits::TOPICS_LISTED_MAX;
-use framegate_broker::sort::SharedSort as _;
 use framegate_broker::{Name, Principal};
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
@@ -142,7 +141,7 @@ impl ShardCall for SelectTopics {
             let busiest = shard.state().get::<RateTable>().latest().busiest_topics(vhost, BUSIEST_MAX);
             let prominent = admin.summary().await?.topics.into_iter().map(|topic| topic.name);
             names.extend(prominent.chain(busiest).filter(|name| matches(name)));
-            names.shared_sort();
+            names.sort();
             names.dedup();
         }
         Ok(TopicList { topics: admin.named_topics(&names).await?, page_of: None, is_partial })
@@ -163,7 +162,7 @@ impl Caller {
         Box::pin(async move {
             let call = CountTopics { principal: self.principal().clone(), vhost: vhost.map(Name::to_string) };
             let mut counts: Vec<_> = self.gather(vhost, call).await?.into_iter().flatten().collect();
-            counts.shared_sort_by(|a, b| a.vhost.cmp(&b.vhost));
+            counts.sort_by(|a, b| a.vhost.cmp(&b.vhost));
             Ok(counts)
         })
     }

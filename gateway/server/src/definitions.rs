@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use framegate_broker::sort::SharedSort as _;
 use framegate_broker::{Name, Principal};
 use framegate_management::{DefinitionsImporter, Error, Management, ShardCall, ShardService};
 use serde::{Deserialize, Serialize};
@@ -152,7 +151,7 @@ fn list(path: &Path) -> io::Result<Vec<PathBuf>> {
             return Err(io::Error::other(format!("it has more than {FILES_MAX} files")));
         }
     }
-    files.shared_sort();
+    files.sort();
     Ok(files)
 }
 

@@ -3,7 +3,6 @@
 use std::cmp::Ordering;
 
 use axum::http::StatusCode;
-use framegate_broker::sort::SharedSort as _;
 use framegate_management::Error;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
@@ -71,7 +70,7 @@ fn sorted(count: usize, row: &dyn Fn(usize) -> Value, sort: &str) -> Result<Vec<
         };
         keyed.push((key.clone(), index));
     }
-    keyed.shared_sort_by(|(a, _), (b, _)| if is_descending { compare(b, a) } else { compare(a, b) });
+    keyed.sort_by(|(a, _), (b, _)| if is_descending { compare(b, a) } else { compare(a, b) });
     Ok(keyed.into_iter().map(|(_, index)| index).collect())
 }
 

@@ -9,7 +9,6 @@ use axum::routing::get;
 use framegate_adaptor_api::StatusLists;
 use framegate_adaptor_api::webhook::WebhookStatus;
 use framegate_broker::BACKLOG_TOPIC_PREFIX;
-use framegate_broker::sort::SharedSort as _;
 use framegate_management::Error;
 use serde_json::Value;
 
@@ -35,7 +34,7 @@ async fn webhooks(admin: Admin) -> ApiResult {
     let rows = read(&admin, StatusLists::WEBHOOKS, "id", "id").await?;
     let mut webhooks: Vec<WebhookStatus> = serde_json::from_value(rows.into())
         .map_err(|error| Error::internal(format!("a protocol reported an invalid webhook: {error}")))?;
-    webhooks.shared_sort_by(|a, b| (&a.protocol, &a.id).cmp(&(&b.protocol, &b.id)));
+    webhooks.sort_by(|a, b| (&a.protocol, &a.id).cmp(&(&b.protocol, &b.id)));
     let groups = admin.vhost()?.groups(None).await?;
     let groups: HashMap<_, _> = groups.iter().map(|group| ((&*group.topic, &*group.name), group)).collect();
     for webhook in &mut webhooks {

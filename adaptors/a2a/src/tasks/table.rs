@@ -9,7 +9,6 @@ use std::hash::{DefaultHasher, Hash, Hasher as _};
 use std::sync::{Arc, Mutex};
 
 use framegate_broker::lock::LockExt as _;
-use framegate_broker::sort::SharedSort as _;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
@@ -294,7 +293,7 @@ impl TaskTable {
             records.select_nth_unstable_by_key(limit, newest);
             records.truncate(limit);
         }
-        records.shared_sort_by_key(newest);
+        records.sort_by_key(newest);
         Page { items: records.into_iter().map(render).collect(), next: None, total }
     }
 

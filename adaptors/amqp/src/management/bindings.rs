@@ -6,7 +6,6 @@ use axum::http::{StatusCode, header};
 use axum::response::IntoResponse as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use framegate_broker::sort::SharedSort as _;
 use framegate_broker::{BindTarget, BindingSpec, Define, Name, Query, Reply, Request};
 use framegate_management::{Error, TopicQuery};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
@@ -75,7 +74,7 @@ async fn default_destinations(
             *is_partial = list.is_partial;
             let topics = list.topics.into_iter().map(|topic| (topic.vhost, topic.name));
             let mut names: Vec<_> = queues.chain(topics).collect();
-            names.shared_sort();
+            names.sort();
             names.dedup();
             Ok(names)
         }

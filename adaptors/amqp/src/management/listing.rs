@@ -7,7 +7,6 @@ use std::ops::Range;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
 use framegate_adaptor_api::http::Query;
-use framegate_broker::sort::SharedSort as _;
 use framegate_management::TopicOrder;
 use regex_lite::RegexBuilder;
 use serde_json::{Map, Value, json};
@@ -24,7 +23,7 @@ const PATTERN_BYTES_MAX: usize = 16 * 1024;
 pub(super) fn list(mut rows: Vec<Value>, query: &Query) -> ApiResult<Value> {
     let columns = Columns::parse(query)?;
     if let Some(path) = parameter(query, "sort") {
-        rows.shared_sort_by(|a, b| compare(lookup(a, path), lookup(b, path)));
+        rows.sort_by(|a, b| compare(lookup(a, path), lookup(b, path)));
     }
     if query.get("sort_reverse") == Some("true") {
         rows.reverse();

@@ -2,7 +2,6 @@
 
 use framegate_broker::Name;
 use framegate_broker::policy::{Policy, PolicyKind};
-use framegate_broker::sort::SharedSort as _;
 use framegate_management::{Error, Management, ShardCall, ShardService};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -53,7 +52,7 @@ impl VhostPolicies {
         }
         let vhosts = management.shards().call_all(ListPolicies {}).await?.into_iter().flatten();
         let mut vhosts: Vec<Self> = vhosts.filter(|v| call.caller.principal().may_enter(&v.name)).collect();
-        vhosts.shared_sort_by(|a, b| a.name.cmp(&b.name));
+        vhosts.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(vhosts)
     }
 

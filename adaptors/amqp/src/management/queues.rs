@@ -1,7 +1,6 @@
 //! Queues and streams. Every topic is listed as a stream, because AMQP clients can consume it as one.
 
 use framegate_adaptor_api::now_ms;
-use framegate_broker::sort::SharedSort as _;
 use framegate_broker::{
     BrokerError, Define, Kind, Name, Query, QueueInfo, QueueSpec, QueueType, Reply, Request, TopicInfo,
     TopicSpec,
@@ -61,13 +60,13 @@ pub(super) async fn list(call: Call) -> ApiResult {
     let list = call.caller.select_topics(scope.as_ref(), selection).await?;
     let mut rows: Vec<_> = queues.iter().map(Row::Queue).chain(list.topics.iter().map(Row::Stream)).collect();
     let Some((page, topics)) = page.zip(list.page_of) else {
-        rows.shared_sort_by_key(|row| row.key(TopicOrder::Vhost));
+        rows.sort_by_key(|row| row.key(TopicOrder::Vhost));
         rows.dedup_by_key(|row| row.key(TopicOrder::Vhost));
         return Ok(mark_partial(call.list(rows.iter().map(|row| row.to_json(&call)))?, list.is_partial));
     };
     // Counting the topics that were not read, each row from the page's start onwards is in its position.
     let unread = page.rows().start.saturating_sub(queues.len());
-    rows.shared_sort_by_key(|row| row.key(order));
+    rows.sort_by_key(|row| row.key(order));
     let mut rows: Vec<_> =
         rows.into_iter().skip(page.rows().start - unread).take(page.rows().len()).collect();
     rows.dedup_by_key(|row| row.key(order));

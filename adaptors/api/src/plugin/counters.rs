@@ -1,7 +1,6 @@
 //! Protocol counters, exported as `framegate_<protocol>_<counter>_total`.
 
 use framegate_broker::contain;
-use framegate_broker::sort::SharedSort as _;
 
 use super::state::ServerState;
 use super::table::registered;
@@ -51,7 +50,7 @@ type Sample = (&'static str, &'static str, u64);
 #[must_use]
 pub fn server_counters(state: &ServerState) -> Vec<Sample> {
     let mut samples: Vec<_> = process_counters().chain(state_counters(state)).collect();
-    samples.shared_sort();
+    samples.sort();
     samples
 }
 

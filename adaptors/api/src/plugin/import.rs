@@ -3,7 +3,6 @@
 
 use std::path::Path;
 
-use framegate_broker::sort::SharedSort as _;
 use framegate_broker::{BrokerError, Reply, Request};
 
 /// Sends a request to the broker and blocks until it replies.
@@ -46,6 +45,6 @@ inventory::collect!(ConfigImport);
 #[must_use]
 pub fn imports() -> Vec<&'static ImportPlugin> {
     let mut all: Vec<&ImportPlugin> = super::table::registered().collect();
-    all.shared_sort_by_key(|plugin| plugin.protocol);
+    all.sort_by_key(|plugin| plugin.protocol);
     all
 }

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use framegate_broker::sort::SharedSort as _;
 use framegate_broker::{HeaderTable, HeadersFn};
 
 use crate::http::client::HttpContext;
@@ -185,7 +184,7 @@ impl Adaptors {
         let state = ServerState::default();
         crate::compat::register_server(&state);
         let mut layers: Vec<_> = inventory::iter::<AdaptorLayer>.into_iter().collect();
-        layers.shared_sort_by_key(|layer| layer.name);
+        layers.sort_by_key(|layer| layer.name);
         let mut has_layers = false;
         for plugin in registered::<AdaptorPlugin>() {
             let own = (plugin.build)();
@@ -272,7 +271,7 @@ impl Adaptors {
 /// Fails on a duplicate protocol name, listener name or WebSocket path.
 pub fn protocols() -> Result<Vec<&'static ProtocolPlugin>, RegistryError> {
     let mut all: Vec<&ProtocolPlugin> = registered().collect();
-    all.shared_sort_by_key(|p| p.name);
+    all.sort_by_key(|p| p.name);
     let mut seen = BTreeMap::new();
     for plugin in &all {
         for (kind, name) in plugin.claims() {

@@ -7,7 +7,6 @@ use framegate_adaptor_api::store::RecordStore;
 use framegate_adaptor_api::webhook::WebhookStatus;
 use framegate_adaptor_api::{Cleanup, HttpContext, OwnedObjects, OwnedServices, StatusLists, now_ms, task};
 use framegate_broker::lock::LockExt as _;
-use framegate_broker::sort::SharedSort as _;
 use framegate_broker::{
     AMQ_TOPIC, Arguments, BindTarget, BindingSpec, BrokerError, Define, GroupStart, Name, Principal, Request,
 };
@@ -120,7 +119,7 @@ impl Webhooks {
     /// Returns all subscriptions, oldest first.
     pub(super) fn list(&self) -> Vec<Arc<Record>> {
         let mut records: Vec<_> = self.entries().values().map(|entry| Arc::clone(&entry.record)).collect();
-        records.shared_sort_by(|a, b| (a.created_ms, &a.id).cmp(&(b.created_ms, &b.id)));
+        records.sort_by(|a, b| (a.created_ms, &a.id).cmp(&(b.created_ms, &b.id)));
         records
     }
 

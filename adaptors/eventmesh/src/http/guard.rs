@@ -7,7 +7,6 @@ use aws_lc_rs::hmac;
 use axum::http::StatusCode;
 use framegate_adaptor_api::rate_limit::RateLimiter;
 use framegate_broker::lock::LockExt as _;
-use framegate_broker::sort::SharedSort as _;
 use framegate_broker::{Access, Kind, Name, Principal};
 use framegate_frame::{Frame, names};
 use tokio::time::Instant;
@@ -66,7 +65,7 @@ impl Guard {
         let limiters = self.limiters();
         let mut rates: Vec<_> =
             limiters.iter().map(|(topic, limiter)| (topic.clone(), limiter.rate())).collect();
-        rates.shared_sort();
+        rates.sort();
         rates
     }
 

@@ -3,7 +3,6 @@
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
-use framegate_adaptor_api::broker::sort::SharedSort as _;
 use framegate_adaptor_api::host::ReadText;
 
 /// The first bytes of `mosquitto.db`, when they are read as text.
@@ -101,7 +100,7 @@ impl Files {
         }
         let order =
             |name: &str| name.bytes().map(|byte| (byte.to_ascii_uppercase(), byte)).collect::<Vec<_>>();
-        names.shared_sort_by_key(|name| order(name));
+        names.sort_by_key(|name| order(name));
         let mut lines = Vec::new();
         for name in names.iter().filter(|name| name.ends_with(".conf")) {
             lines.extend(self.lines(&directory.join(name))?);

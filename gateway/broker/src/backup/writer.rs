@@ -13,7 +13,6 @@ use crate::migrate::SHARD;
 use crate::migrate::digest::{next_batch, storage_order};
 use crate::shard::command::Command;
 use crate::shard::log::pin::PinnedState;
-use crate::sort::SharedSort as _;
 use crate::state::{BodyOwner, Export, index};
 use crate::types::error::BrokerError;
 
@@ -109,7 +108,7 @@ impl SectionWriter {
                 bodies.push(body);
             }
         });
-        bodies.shared_sort_by_key(|body| storage_order(*body));
+        bodies.sort_by_key(|body| storage_order(*body));
         bodies.dedup();
         let is_discarded =
             |body: &mut BodyRef| matches!(store.body_status(SHARD, *body), BodyStatus::Discarded);

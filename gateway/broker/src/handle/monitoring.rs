@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use super::Broker;
 use crate::histogram::Latencies;
 use crate::shard::command::{Command, MonitorRequest};
-use crate::sort::{SharedSort as _, insert_all};
 use crate::trace::Tracer;
 use crate::types::churn::Churn;
 use crate::types::error::{Access, BrokerError, Kind};
@@ -103,11 +102,9 @@ impl Broker {
             for vhost in &remaining {
                 stats.topics.append(&mut self.read_topic_range(principal, vhost, 0..usize::MAX).await?);
             }
-            stats.queues.shared_sort_by(|a, b| (&a.vhost, &a.name).cmp(&(&b.vhost, &b.name)));
-            stats.topics.shared_sort_by(|a, b| (&a.vhost, &a.name).cmp(&(&b.vhost, &b.name)));
-            stats
-                .groups
-                .shared_sort_by(|a, b| (&a.vhost, &a.topic, &a.name).cmp(&(&b.vhost, &b.topic, &b.name)));
+            stats.queues.sort_by(|a, b| (&a.vhost, &a.name).cmp(&(&b.vhost, &b.name)));
+            stats.topics.sort_by(|a, b| (&a.vhost, &a.name).cmp(&(&b.vhost, &b.name)));
+            stats.groups.sort_by(|a, b| (&a.vhost, &a.topic, &a.name).cmp(&(&b.vhost, &b.topic, &b.name)));
             for summary in &mut stats.topic_summaries {
                 summary.is_unrestricted = principal.may_see_all_topics(&summary.vhost);
                 if !summary.is_unrestricted || !summary.is_large {
@@ -164,7 +161,7 @@ impl Broker {
             (principal.may_monitor() || principal.is_owner(&consumer.user, Some(consumer.account)))
                 && principal.may_see(kind, &consumer.queue, &consumer.vhost)
         });
-        consumers.shared_sort_by_key(|consumer| (consumer.connection, consumer.consumer));
+        consumers.sort_by_key(|consumer| (consumer.connection, consumer.consumer));
         Ok(consumers)
     }
 
@@ -196,10 +193,10 @@ impl Broker {
     ) -> Result<BTreeSet<Name>, BrokerError> {
         if let Some(vhost) = vhost {
             self.check_vhost(principal, vhost)?;
-            return Ok(insert_all([vhost.clone()]));
+            return Ok(BTreeSet::from([vhost.clone()]));
         }
         let served = self.shared().served_vhosts.all();
-        Ok(insert_all(served.into_iter().filter(|vhost| principal.may_enter(vhost))))
+        Ok(served.into_iter().filter(|vhost| principal.may_enter(vhost)).collect())
     }
 }
 

@@ -7,7 +7,6 @@ use framegate_storage::{BodyRef, Pos, ShardStore};
 
 use super::{MigrationError, SHARD};
 use crate::shard::log::segment_usage::LiveBody;
-use crate::sort::SharedSort as _;
 use crate::state::State;
 
 const BATCH_BYTES: u64 = 4 * 1024 * 1024;
@@ -22,7 +21,7 @@ pub(crate) fn storage_order(body: BodyRef) -> (Pos, u32) {
 pub(crate) fn live_bodies(state: &State) -> Vec<LiveBody> {
     let mut live = Vec::new();
     state.freeze().bodies(&mut |owner, body| live.push(LiveBody { owner, body }));
-    live.shared_sort_by_key(|live| storage_order(live.body));
+    live.sort_by_key(|live| storage_order(live.body));
     live
 }
 

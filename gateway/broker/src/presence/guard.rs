@@ -8,7 +8,6 @@ use super::event::PresentUser;
 use super::rooms::{Registry, Rooms};
 use super::watcher::PresenceWatcher;
 use crate::limits::PRESENCE_USERS_MAX;
-use crate::sort::SharedSort as _;
 use crate::types::fence::Fence;
 use crate::types::name::Name;
 use crate::types::presence_key;
@@ -42,7 +41,7 @@ impl Registry {
         if topics.is_empty() {
             return PresenceGuard::default();
         }
-        topics.shared_sort();
+        topics.sort();
         topics.dedup();
         let rooms = self.rooms(vhost, fence);
         let sees_names = principal.may(Action::SeePresence, vhost);

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use crate::sort::SharedSort as _;
 use crate::types::flow::{ChildFailurePolicy, ChildOutcome};
 use crate::types::job::JobId;
 use crate::types::name::Name;
@@ -78,7 +77,7 @@ impl JobLinks {
     pub(crate) fn ids(&self, predicate: impl Fn(&Dependency) -> bool) -> Vec<JobId> {
         let mut selected: Vec<_> =
             self.dependencies.iter().filter(|(_, dependency)| predicate(dependency)).collect();
-        selected.shared_sort_by_key(|(_, dependency)| dependency.index);
+        selected.sort_by_key(|(_, dependency)| dependency.index);
         selected.into_iter().map(|(id, _)| JobId::clone(id)).collect()
     }
 

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use foldhash::HashMap;
 
 use super::value::Value;
-use crate::sort::SharedSort as _;
 use crate::types::definition::{BindTarget, BindingSpec};
 use crate::types::name::Name;
 
@@ -25,7 +24,7 @@ impl Identity {
     fn of(binding: &BindingSpec) -> Self {
         let mut arguments: Vec<_> =
             binding.arguments.iter().map(|(name, value)| (name.clone(), Value(value.clone()))).collect();
-        arguments.shared_sort_by(|a, b| a.0.cmp(&b.0));
+        arguments.sort_by(|a, b| a.0.cmp(&b.0));
         Self { target: binding.target.clone(), key: binding.key.clone(), arguments }
     }
 }
@@ -128,7 +127,7 @@ impl BindingIndex {
             }
             (None, None) => self.exchanges.values().flat_map(ExchangeBindings::all).collect(),
         };
-        bindings.shared_sort_by_key(|(order, _)| *order);
+        bindings.sort_by_key(|(order, _)| *order);
         bindings.into_iter().map(|(_, binding)| binding).collect()
     }
 }

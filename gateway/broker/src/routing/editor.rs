@@ -17,7 +17,6 @@ use super::route::Matches;
 use super::topology::{Exchange, ForwardingExchange, Table, Topology, Vhost};
 use super::watches::Watches;
 use super::{consistent_hash, headers};
-use crate::sort::SharedSort as _;
 use crate::types::definition::{BindTarget, BindingSpec, ExchangeKind, ExchangeSpec};
 use crate::types::error::{BrokerError, Kind};
 use crate::types::event::{AMQ_EVENT, EventKind};
@@ -373,7 +372,7 @@ impl TopologyEditor {
 
     /// Removes the bindings identified by exchange and order number.
     fn remove_bindings(&mut self, vhost: &str, mut ids: Vec<(Name, u64)>) -> Removed {
-        ids.shared_sort_by_key(|(_, order)| *order);
+        ids.sort_by_key(|(_, order)| *order);
         let mut removed = Removed::default();
         for (exchange, order) in ids {
             let binding =

@@ -15,7 +15,6 @@ use super::route::Matches;
 use super::seen::VisitedSet;
 use super::value::{AnyValue, Value};
 use crate::shared_map::SharedMap;
-use crate::sort::SharedSort as _;
 use crate::types::definition::{Arguments, HeaderValue};
 use crate::types::error::{BrokerError, MATCH_MODE};
 use crate::types::name::Name;
@@ -269,7 +268,7 @@ fn verify<'t>(candidates: &[&'t IndexedBinding], headers: &HeaderSource<'_>, mat
     let mut owned: Vec<(Box<str>, Value<'static>)> = Vec::new();
     headers(&mut |name, value| owned.push((name.into(), Value(value.into_owned()))));
     // A stable sort keeps the first occurrence of a repeated header first.
-    owned.shared_sort_by(|a, b| a.0.cmp(&b.0));
+    owned.sort_by(|a, b| a.0.cmp(&b.0));
     for binding in candidates {
         let is_match = binding.others.iter().all(|(name, value)| {
             matches.comparisons += 1;

@@ -16,7 +16,6 @@ use super::sessions::Audience;
 use super::topic::Trie;
 use crate::AMQ_TOPIC;
 use crate::shared_map::SharedMap;
-use crate::sort::SharedSort as _;
 use crate::types::definition::{BindingSpec, ExchangeKind, ExchangeSpec};
 use crate::types::event::AMQ_EVENT;
 use crate::types::external::ExternalTopics;
@@ -112,7 +111,7 @@ impl Topology {
     pub(crate) fn queues_and_exchanges(&self, vhost: &str) -> (Vec<QueueId>, Vec<Name>) {
         let Some(tables) = self.vhosts.get(vhost) else { return Default::default() };
         let mut queues: Vec<_> = tables.queues.values().copied().collect();
-        queues.shared_sort_by_key(|id| id.0);
+        queues.sort_by_key(|id| id.0);
         (queues, tables.exchanges.keys().cloned().collect())
     }
 

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use foldhash::HashMap;
 
-use crate::sort::SharedSort as _;
 use crate::types::ids::WatchId;
 use crate::types::name::Name;
 
@@ -45,7 +44,7 @@ impl Watches {
     /// Adds a subscription. Returns its watch and whether that watch is new.
     pub(super) fn add(&mut self, vhost: &Name, patterns: &[Name]) -> (WatchId, bool) {
         let mut patterns = patterns.to_vec();
-        patterns.shared_sort();
+        patterns.sort();
         patterns.dedup();
         let key = (vhost.clone(), Arc::<[Name]>::from(patterns));
         if let Some(id) = self.ids.get(&key).copied()

@@ -7,7 +7,6 @@ use tokio::sync::watch;
 
 use crate::limits::VHOSTS_MAX;
 use crate::shared_map::SharedMap;
-use crate::sort::SharedSort as _;
 use crate::types::error::{BrokerError, Kind};
 use crate::types::name::Name;
 
@@ -30,7 +29,7 @@ impl ServedVhosts {
     /// Lists the vhosts in sorted order.
     pub(crate) fn all(&self) -> Vec<Name> {
         let mut vhosts: Vec<Name> = self.served.load().keys().cloned().collect();
-        vhosts.shared_sort();
+        vhosts.sort();
         vhosts
     }
 

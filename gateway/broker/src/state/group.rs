@@ -10,7 +10,6 @@ use std::collections::BTreeMap;
 use super::runs::RangeSet;
 use super::time_shift::TimeShift;
 use crate::record::{Record, SeqSet, Settled};
-use crate::sort::insert_all;
 use crate::types::group::{GroupCounts, GroupSpec};
 use crate::types::ids::{QueueId, TopicId};
 use crate::types::name::Name;
@@ -160,9 +159,9 @@ impl GroupState {
         self.settle(settled, Settled::Acked);
         (self.delivered_below, self.counts) = (delivered_below, counts);
         let failed = failed.iter().filter(|f| self.is_unsettled(f.0));
-        self.failed = insert_all(
-            failed.map(|(o, attempts, due_ms)| (*o, RetryState { attempts: *attempts, due_ms: *due_ms })),
-        );
+        self.failed = failed
+            .map(|(o, attempts, due_ms)| (*o, RetryState { attempts: *attempts, due_ms: *due_ms }))
+            .collect();
     }
 
     /// Resets the group to start at `floor`.

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use super::time_shift::TimeShift;
 use crate::schedule::Schedule;
-use crate::sort::SharedSort as _;
 use crate::types::name::Name;
 
 /// A vhost and a schedule name.
@@ -34,7 +33,7 @@ impl Schedules {
     pub(crate) fn in_vhost(&self, vhost: &Name) -> Vec<Arc<Schedule>> {
         let schedules = self.by_key.iter().filter(|((owner, _), _)| owner == vhost);
         let mut schedules: Vec<_> = schedules.map(|(_, schedule)| Arc::clone(schedule)).collect();
-        schedules.shared_sort_by_key(|schedule| schedule.number);
+        schedules.sort_by_key(|schedule| schedule.number);
         schedules
     }
 

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use framegate_broker::AMQ_TOPIC;
 use framegate_broker::external::patterns_overlap;
-use framegate_broker::sort::SharedSort as _;
 
 use crate::rates::round;
 use crate::{Flow, FlowEdge, FlowKind, FlowNode, FlowOmissions};
@@ -118,7 +117,7 @@ impl Graph {
         let is_kept = |(from, to): &(Key, Key)| self.nodes.contains_key(from) && self.nodes.contains_key(to);
         let mut edges: Vec<_> = self.edges.iter().filter(|(ends, _)| is_kept(ends)).collect();
         // An unmeasured edge may be busy, so it ranks above an idle one.
-        edges.shared_sort_by_key(|(_, rate)| Reverse(rate.map_or(1, hundredths)));
+        edges.sort_by_key(|(_, rate)| Reverse(rate.map_or(1, hundredths)));
         edges.truncate(max * EDGES_PER_NODE);
         let edge = |((from, to), rate): (&(Key, Key), &Option<f64>)| FlowEdge {
             from: from.id(),

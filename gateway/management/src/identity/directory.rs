@@ -3,8 +3,6 @@
 use std::fmt;
 use std::sync::Arc;
 
-use framegate_broker::sort::SharedSort as _;
-
 use super::account::{TokenAccount, UserAccount};
 use super::change::IdentityError;
 use super::configured::Configured;
@@ -216,7 +214,7 @@ impl Directory {
 
 fn by_name<T>(table: &Table<T>) -> impl Iterator<Item = &T> {
     let mut entries: Vec<_> = table.iter().collect();
-    entries.shared_sort_by_key(|(name, _)| *name);
+    entries.sort_by_key(|(name, _)| *name);
     entries.into_iter().map(|(_, value)| &**value)
 }
 

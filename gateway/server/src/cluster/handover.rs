@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use framegate_broker::sort::SharedSort as _;
 use framegate_storage::Epoch;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -57,7 +56,7 @@ impl Standbys {
         let node = Linked { name, is_edge };
         self.linked.send_modify(|linked| {
             linked.push(node.clone());
-            linked.shared_sort();
+            linked.sort();
         });
         Registration(self, node)
     }

@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use framegate_adaptor_api::task;
 use framegate_broker::lock::LockExt as _;
-use framegate_broker::sort::SharedSort as _;
 use framegate_storage::{Epoch, Owner};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
@@ -138,7 +137,7 @@ impl View {
         let load = |owner: &Owner| self.remote.iter().filter(|other| other.owner.node == owner.node).count();
         let mut shards: Vec<&RemoteShard> = self.remote.iter().map(Arc::as_ref).collect();
         shards.retain(|shard| shard.index != 0 && load(&shard.owner) >= self.owned + 2);
-        shards.shared_sort_by_key(|shard| Reverse((load(&shard.owner), shard.index)));
+        shards.sort_by_key(|shard| Reverse((load(&shard.owner), shard.index)));
         shards
     }
 }

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
 
-use framegate_broker::sort::insert_all;
 use serde::{Deserialize, Serialize, Serializer};
 use toml::{Table, Value};
 
@@ -72,7 +71,7 @@ impl ClientOptions {
 
     fn masked(&self) -> Table {
         let mask = |name: &str, value: &Value| if is_secret(name) { MASK.into() } else { value.clone() };
-        insert_all(self.0.iter().map(|(name, value)| (name.clone(), mask(name, value))))
+        self.0.iter().map(|(name, value)| (name.clone(), mask(name, value))).collect()
     }
 }
 

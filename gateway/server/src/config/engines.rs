@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use framegate_adaptor_api::codec::{RAW, WireCodecPlugin};
 use framegate_broker::external::{ExternalTopics, patterns_overlap};
-use framegate_broker::sort::SharedSort as _;
 use framegate_broker::{BrokerError, Name};
 use framegate_engine::{EnginePlugin, EngineSettings};
 use serde::{Deserialize, Serialize};
@@ -148,7 +147,7 @@ impl EngineSection {
                 return origins.error(&key, format!("{kind:?}"), detail);
             }
             let mut kinds: Vec<_> = EnginePlugin::all().map(|plugin| plugin.name).chain(OPTIONAL_KINDS).collect();
-            kinds.shared_sort();
+            kinds.sort();
             kinds.dedup();
             let value = if kind.is_empty() { "(unset)".to_owned() } else { format!("{kind:?}") };
             origins.error(&key, value, format!("must be {}", alternatives(&kinds)))

@@ -8,7 +8,6 @@
 
 use std::path::{Path, PathBuf};
 
-use framegate_broker::sort::SharedSort as _;
 use toml::{Table, Value};
 
 use super::backend::Backend;
@@ -132,7 +131,7 @@ fn merge(
     let mut origins = Origins { file: file.map(Path::to_owned), ..Origins::default() };
     let (mut variables, other_variables): (Vec<_>, Vec<_>) =
         env.into_iter().partition(|(name, _)| name.starts_with(ENV_PREFIX));
-    variables.shared_sort();
+    variables.sort();
     if let Some((_, path)) =
         variables.iter().find(|(name, path)| name == DEFAULTS_VARIABLE && !path.is_empty())
     {

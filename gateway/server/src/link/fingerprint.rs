@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 
 use aws_lc_rs::hmac;
-use framegate_broker::sort::insert_all;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -96,7 +95,7 @@ impl Fingerprint {
             node: config.cluster.node_name(),
             revision: 0,
             has_joined: false,
-            listeners: insert_all(listeners),
+            listeners: listeners.into_iter().collect(),
             retention: Retention::new(config),
             allows_lower_retention: config.cluster.allow_lower_retention,
             is_exposed: for_clients().any(|listener| !listener.addr.ip().is_loopback()),
@@ -106,7 +105,7 @@ impl Fingerprint {
             has_logins: false,
             is_edge: config.cluster.edge,
         };
-        Self { current: insert_all(current), details }.with_auth(key, auth)
+        Self { current: current.into_iter().collect(), details }.with_auth(key, auth)
     }
 
     /// Sets the digests of the settings that can be reloaded.

@@ -9,7 +9,6 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use framegate_adaptor_api::http::origin::BrowserApi;
 use framegate_adaptor_api::{DefaultListener, Mount, ProtocolPlugin, Serve, Session, SessionContext};
 use framegate_broker::Name;
-use framegate_broker::sort::SharedSort as _;
 
 use super::anonymous_user;
 use super::proxy::ProxyList;
@@ -162,7 +161,7 @@ pub(crate) fn plan(
     for listener in &mut planned {
         listener.proxy = trusted_proxies(listener.name, config, origins)?;
     }
-    planned.shared_sort_by_key(|p| p.name);
+    planned.sort_by_key(|p| p.name);
     Ok(planned)
 }
 
@@ -341,7 +340,7 @@ fn check_names(
 ) -> Result<(), ConfigError> {
     let mut listeners: Vec<&str> = protocols.iter().flat_map(|p| p.mounts.iter().map(|m| m.name)).collect();
     listeners.push(HTTP);
-    listeners.shared_sort();
+    listeners.sort();
     for (name, section) in &config.listeners {
         let is_built_in = name == CLUSTER || listeners.contains(&name.as_str());
         if let Some(kind) = &section.kind {

@@ -3,7 +3,6 @@
 use std::cmp::Reverse;
 use std::fmt;
 
-use framegate_broker::sort::SharedSort as _;
 use framegate_broker::{GroupStats, Kind, Name, Principal, QueueStats, Statistics, TopicStats};
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _};
 use prometheus_client::metrics::MetricType;
@@ -205,7 +204,7 @@ impl<'a, T> Selected<'a, T> {
         let mut objects: Vec<_> = objects.collect();
         let omitted = objects.len().saturating_sub(max) as u64;
         if omitted > 0 {
-            objects.shared_sort_by_key(|object| Reverse(backlog(object)));
+            objects.sort_by_key(|object| Reverse(backlog(object)));
             objects.truncate(max);
         }
         Self { objects: objects.into_iter().map(|object| (object, labels(object))).collect(), omitted }

@@ -3,7 +3,6 @@
 use std::fmt;
 
 use framegate_broker::Histogram;
-use framegate_broker::sort::SharedSort as _;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
@@ -60,7 +59,7 @@ impl Samples {
     }
 
     pub(super) fn encode(mut self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        self.samples.shared_sort_by(|a, b| a.name.cmp(&b.name));
+        self.samples.sort_by(|a, b| a.name.cmp(&b.name));
         for samples in self.samples.chunk_by(|a, b| a.name == b.name) {
             let Some(first) = samples.first() else { continue };
             let mut family =

@@ -10,7 +10,6 @@ pub(crate) mod schemas;
 use std::sync::LazyLock;
 
 use framegate_adaptor_api::openapi::{Document, list, schema, text};
-use framegate_broker::sort::SharedSort as _;
 use framegate_management::AdminRoutes;
 use serde_json::{Map, Value, json};
 
@@ -73,7 +72,7 @@ pub(super) fn query_parameters() -> Vec<&'static str> {
     let in_query = parameters.filter(|parameter| parameter["in"] == "query");
     let mut names: Vec<_> = in_query.filter_map(|parameter| parameter["name"].as_str()).collect();
     names.push("access_token");
-    names.shared_sort();
+    names.sort();
     names.dedup();
     names
 }

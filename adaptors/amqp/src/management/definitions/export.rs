@@ -11,7 +11,6 @@
 use std::collections::HashSet;
 
 use framegate_broker::schema::Schema;
-use framegate_broker::sort::SharedSort as _;
 use framegate_broker::{Name, QueueType, TopicSpec};
 use framegate_management::{Caller, Error, Management, Role, ShardCall, ShardService};
 use serde::{Deserialize, Serialize};
@@ -71,7 +70,7 @@ pub(super) async fn export(caller: &Caller, vhost: Option<&Name>) -> Result<Valu
             vhosts
         }
     };
-    vhosts.shared_sort_by(|a, b| a.name.cmp(&b.name));
+    vhosts.sort_by(|a, b| a.name.cmp(&b.name));
     let mut sections =
         ["parameters", "policies", "queues", "exchanges", "bindings", SCHEMAS].map(|name| (name, Vec::new()));
     for export in vhosts {

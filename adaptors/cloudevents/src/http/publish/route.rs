@@ -10,7 +10,6 @@ use axum::http::{HeaderMap, Response, StatusCode};
 use framegate_adaptor_api::http::EngineTopics;
 use framegate_adaptor_api::{Client, Warnings};
 use framegate_broker::external::EngineFailure;
-use framegate_broker::sort::SharedSort as _;
 use framegate_broker::{Answer, BrokerError, Effect, Publish, Request, RequestId};
 use futures_util::FutureExt as _;
 use serde_json::{Value, json};
@@ -162,7 +161,7 @@ async fn publish_valid(
         return Err(error.clone().into());
     }
     rejected.extend(failures.into_iter().map(|(at, error)| (indexes[at], publish_error(target, error))));
-    rejected.shared_sort_by_key(|(index, _)| *index);
+    rejected.sort_by_key(|(index, _)| *index);
     if let (0, Some((_, first))) = (accepted, rejected.first()) {
         let detail = format!("no event of the batch was accepted; first error: {}", first.detail);
         let violations =

@@ -19,7 +19,6 @@ use crate::lock::LockExt as _;
 use crate::mirror::wire::{Reader, Writer};
 use crate::mirror::{Channel, error};
 use crate::routing::WatchIndex;
-use crate::sort::SharedSort as _;
 use crate::types::error::BrokerError;
 use crate::types::fence::Fence;
 use crate::types::ids::WatchId;
@@ -101,7 +100,7 @@ impl FeedSource for Arc<MirroredFeeds> {
         authorizer: Option<TopicAuthorizer>,
     ) -> SubscribeFuture {
         let Subscribe { mut patterns, from } = request;
-        patterns.shared_sort();
+        patterns.sort();
         let (reply, started) = oneshot::channel();
         let mut table = self.table();
         if table.is_closed {

@@ -14,7 +14,6 @@ use crate::limits::{GROUP_ASSIGNED_MAX, SLOW_MEMBER_MS};
 use crate::shard::consumer::Consumers;
 use crate::shard::ids::ConsumerKey;
 use crate::shard::outbox::Outboxes;
-use crate::sort::SharedSort as _;
 use crate::types::group::{Distribution, Filter, Member, MemberInfo, MemberState};
 use crate::types::headers::HeaderTable;
 use crate::types::message::Envelope;
@@ -197,7 +196,7 @@ impl Members {
             }
         };
         let mut members: Vec<_> = self.by_key.iter().map(describe).collect();
-        members.shared_sort_by_key(|member| (member.since_ms, member.connection, member.consumer));
+        members.sort_by_key(|member| (member.since_ms, member.connection, member.consumer));
         members
     }
 

@@ -8,7 +8,6 @@ use crate::limits::TOPICS_LISTED_MAX;
 use crate::shard::command::Peer;
 use crate::shard::consumer::Consumers;
 use crate::shard::queue::Queue;
-use crate::sort::SharedSort as _;
 use crate::state::TopicState;
 use crate::types::definition::ExchangeSpec;
 use crate::types::error::{BrokerError, Kind};
@@ -21,7 +20,7 @@ pub(super) fn handle(shard: &Shard, vhost: &Name, query: Query) -> Result<Reply,
         Query::Queues => {
             let states = shard.log.queues().filter(|state| state.vhost == *vhost && !state.role.is_hidden());
             let mut queues: Vec<_> = states.filter_map(|state| queue_info(shard, state.id)).collect();
-            queues.shared_sort_by(|a, b| a.name.cmp(&b.name));
+            queues.sort_by(|a, b| a.name.cmp(&b.name));
             Reply::Queues(queues)
         }
         Query::Queue(name) => {
@@ -31,7 +30,7 @@ pub(super) fn handle(shard: &Shard, vhost: &Name, query: Query) -> Result<Reply,
         Query::Exchanges => {
             let mut exchanges: Vec<_> =
                 shard.topology.exchanges(vhost).into_iter().map(exchange_info).collect();
-            exchanges.shared_sort_by(|a, b| a.name.cmp(&b.name));
+            exchanges.sort_by(|a, b| a.name.cmp(&b.name));
             Reply::Exchanges(exchanges)
         }
         Query::Bindings { exchange, queue } => {
@@ -51,7 +50,7 @@ pub(super) fn handle(shard: &Shard, vhost: &Name, query: Query) -> Result<Reply,
                 .peers()
                 .map(|(id, peer)| connection_info(&shard.consumers, id, peer))
                 .collect();
-            connections.shared_sort_by_key(|connection| connection.id);
+            connections.sort_by_key(|connection| connection.id);
             Reply::Connections(connections)
         }
         Query::Stats => Reply::Stats(stats(shard)),
@@ -65,7 +64,7 @@ fn topics(shard: &Shard, vhost: &Name) -> Vec<TopicInfo> {
     let mut topics: Vec<_> = state.topics_by_name(vhost, Bound::Unbounded).take(max).collect();
     if is_large {
         topics.extend(state.declared_topics(vhost));
-        topics.shared_sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
+        topics.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
         topics.dedup_by_key(|topic| topic.id);
     }
     statistics::count_inspected(shard, topics.len());

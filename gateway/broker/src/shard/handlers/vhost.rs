@@ -4,7 +4,6 @@ use super::{Shard, connection, define, kv, policy, publish, reply, session, topi
 use crate::limits::VHOSTS_MAX;
 use crate::record::Record;
 use crate::shard::command::{ReplyTo, VhostChange};
-use crate::sort::SharedSort as _;
 use crate::types::error::{BrokerError, Kind};
 use crate::types::kv::KvWrite;
 use crate::types::name::Name;
@@ -79,7 +78,7 @@ fn remove_queues_and_topics(shard: &mut Shard, vhost: &Name) {
     let queues = shard.log.queues().filter(|queue| queue.vhost == *vhost);
     let mut queues: Vec<_> = queues.map(|queue| (queue.role.is_hidden(), queue.id)).collect();
     // The hidden queues go last, because deleting a job queue removes its jobs from the archive.
-    queues.shared_sort();
+    queues.sort();
     for (_, id) in queues {
         define::discard_queue(shard, id, RemovalReason::QueueDeleted);
     }

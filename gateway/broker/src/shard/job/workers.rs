@@ -6,7 +6,6 @@ use std::sync::Arc;
 use crate::clock::Now;
 use crate::limits::{JOB_WORKER_MS, JOB_WORKER_SEEN_MS, JOB_WORKERS_BYTES_MAX, JOB_WORKERS_MAX};
 use crate::shard::context::Context;
-use crate::sort::SharedSort as _;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::ids::ConnectionId;
 use crate::types::name::Name;
@@ -127,7 +126,7 @@ impl WorkerRegistry {
             // Callers compare this with the system clock.
             worker.seen_ms = ctx.clock_offset().to_system(worker.seen_ms);
         }
-        workers.shared_sort_by_key(|worker| worker.since_ms);
+        workers.sort_by_key(|worker| worker.since_ms);
         workers
     }
 

@@ -4,7 +4,6 @@
 
 use crate::feed::TopicAuthorizer;
 use crate::routing::pattern_matches;
-use crate::sort::SharedSort as _;
 use crate::state::{State, TopicState};
 use crate::types::name::Name;
 
@@ -34,7 +33,7 @@ pub(super) struct MatchingTopics {
 impl MatchingTopics {
     pub(super) fn new(vhost: &Name, patterns: &[Name], authorizer: Option<TopicAuthorizer>) -> Self {
         let mut patterns = patterns.to_vec();
-        patterns.shared_sort();
+        patterns.sort();
         patterns.dedup();
         let (mut patterns, names): (Vec<_>, Vec<_>) =
             patterns.into_iter().partition(|pattern| pattern.contains(['*', '#']));

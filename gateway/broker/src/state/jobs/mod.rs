@@ -28,7 +28,6 @@ use crate::record::{
     JobEntry, JobHome, LogLines, PackedId, PackedJob, SeqSet, home_of_packed, index_fields_of_packed,
     unpack_job,
 };
-use crate::sort::SharedSort as _;
 use crate::types::ids::{QueueId, Seq};
 use crate::types::job::{JobLock, JobLogLine, JobMinute, JobPhase, JobQueuePolicy, JobRules};
 use crate::types::job_group::{JobGroup, JobGroupRules};
@@ -538,7 +537,7 @@ impl Jobs {
         let entries =
             self.by_location.iter().flat_map(|(queue, jobs)| jobs.iter().map(|(seq, _)| (*queue, seq)));
         let mut entries: Vec<_> = entries.filter_map(|(queue, seq)| self.at(queue, seq)).collect();
-        entries.shared_sort_by(|a, b| (&a.vhost, &a.job.id).cmp(&(&b.vhost, &b.job.id)));
+        entries.sort_by(|a, b| (&a.vhost, &a.job.id).cmp(&(&b.vhost, &b.job.id)));
         for entry in entries {
             format!("{entry:?}").hash(hasher);
         }

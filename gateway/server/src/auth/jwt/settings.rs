@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use framegate_adaptor_api::{LoginError, TokenFault};
-use framegate_broker::sort::SharedSort as _;
 use framegate_management::identity::Identity;
 use jsonwebtoken::AlgorithmFamily;
 use serde_json::{Value, json};
@@ -50,7 +49,7 @@ impl JwtSettings {
     /// Describes what the nodes of a cluster compare.
     pub(in crate::auth) fn describe(&self) -> Value {
         let mut keys: Vec<_> = self.keys.iter().map(|key| key.digest).collect();
-        keys.shared_sort();
+        keys.sort();
         json!([self.rules_id, keys, self.section.jwks_url])
     }
 

@@ -2,7 +2,6 @@
 
 use super::definition::find;
 use crate::shard::handlers::{Shard, not_found, topic};
-use crate::sort::SharedSort as _;
 use crate::state::GroupState;
 use crate::types::error::{BrokerError, Kind};
 use crate::types::group::{GroupInfo, MemberInfo, Presence};
@@ -20,7 +19,7 @@ pub(crate) fn list(shard: &Shard, vhost: &Name, topic_name: Option<&Name>) -> Re
     };
     let mut groups: Vec<_> =
         shard.log.logged().groups().filter(matches).filter_map(|group| group_info(shard, group.id)).collect();
-    groups.shared_sort_by(|a, b| (&a.spec.topic, &a.spec.name).cmp(&(&b.spec.topic, &b.spec.name)));
+    groups.sort_by(|a, b| (&a.spec.topic, &a.spec.name).cmp(&(&b.spec.topic, &b.spec.name)));
     Ok(Reply::Groups(groups))
 }
 

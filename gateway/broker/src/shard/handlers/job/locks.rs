@@ -23,7 +23,6 @@ use crate::shard::handlers::{Shard, consume, settle};
 use crate::shard::ids::{ConsumerKey, DETACHED};
 use crate::shard::job::{Attempt, Location, lifecycle};
 use crate::shard::log::ShardLog;
-use crate::sort::insert_all;
 use crate::state::JobEntry;
 use crate::types::ids::{ConnectionId, ConsumerId, QueueId, Seq};
 use crate::types::job::{Job, JobLock};
@@ -200,7 +199,7 @@ pub(crate) fn detach_leases(
         .filter(|seq| attempts.outlives_connection((queue, Seq(*seq)), is_draining))
         .collect();
     if !seqs.is_empty() {
-        let detached = insert_all(seqs.iter().filter_map(|seq| leases.remove_entry(seq)));
+        let detached = seqs.iter().filter_map(|seq| leases.remove_entry(seq)).collect();
         let consumer = shard.consumers.adopt_leases(queue, detached, &mut shard.ctx);
         // A failed gateway may not have forwarded the reply to the pull.
         let is_uncounted = shard.consumers.is_gateway_lost(connection);
@@ -264,7 +263,7 @@ pub(crate) fn recover_locks(shard: &mut Shard) {
             let since_ms = now.mono_ms;
             (*seq, LeaseEntry { since_ms, deadline_ms, token, is_provisional: false, is_uncounted: false })
         });
-        let consumer = shard.consumers.adopt_leases(queue, insert_all(leases), &mut shard.ctx);
+        let consumer = shard.consumers.adopt_leases(queue, leases.into_iter().collect(), &mut shard.ctx);
         for ((_, seq), lock) in run {
             recover_attempt(shard, (queue, Seq(*seq)), *lock, consumer, takeover_ms);
         }

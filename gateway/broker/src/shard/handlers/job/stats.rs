@@ -8,7 +8,6 @@ use crate::record::SeqSet;
 use crate::shard::handlers::Shard;
 use crate::shard::job::Finish;
 use crate::shard::queue::RoundRobin;
-use crate::sort::SharedSort as _;
 use crate::state::{QueueState, VOLATILE_BIT};
 use crate::types::error::{Access, Kind};
 use crate::types::ids::QueueId;
@@ -77,7 +76,7 @@ pub(super) fn vhost_stats(shard: &mut Shard, vhost: &Name, principal: &Principal
     let workers = list_workers(shard, vhost, principal);
     let state = shard.log.logged();
     let mut queues: Vec<_> = readable_queues(shard, vhost, principal).collect();
-    queues.shared_sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
+    queues.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
     let visible: HashSet<QueueId> = queues.iter().map(|queue| queue.id).collect();
     JobStats {
         uptime_ms: shard.ctx.now.mono_ms,

@@ -8,7 +8,6 @@ use crate::shard::command::ReplyTo;
 use crate::shard::handlers::{Shard, not_found, reply, topic};
 use crate::shard::ids::AnswerTo;
 use crate::shard::policy::{Deferred, Sweep, Target};
-use crate::sort::insert_all;
 use crate::types::definition::TopicSpec;
 use crate::types::error::{BrokerError, Kind};
 use crate::types::name::Name;
@@ -67,14 +66,14 @@ fn start(
     shard.ctx.shared.served_vhosts.check(vhost)?;
     match change {
         PolicyChange::Put(policy) => {
-            return replace(shard, vhost, insert_all([(id(&policy), Some(policy))]), to);
+            return replace(shard, vhost, BTreeMap::from([(id(&policy), Some(policy))]), to);
         }
         PolicyChange::PutAll(policies) => {
             let changes = policies.into_iter().map(|policy| (id(&policy), Some(policy)));
-            return replace(shard, vhost, insert_all(changes), to);
+            return replace(shard, vhost, changes.into_iter().collect(), to);
         }
         PolicyChange::Delete(kind, name) => {
-            return replace(shard, vhost, insert_all([((kind, name), None)]), to);
+            return replace(shard, vhost, BTreeMap::from([((kind, name), None)]), to);
         }
         PolicyChange::Schema(name, schema) => {
             return Ok(Progress::Done { had_policy: schemas::replace(shard, vhost, name, schema)? });

@@ -15,7 +15,6 @@ use crate::feed::{Cursor, Page, PageQuery, RetainedQuery};
 use crate::routing::pattern_matches;
 use crate::shard::bodies::{PageRead, StoredEvent};
 use crate::shard::topic::PageSelection;
-use crate::sort::SharedSort as _;
 use crate::state::{OPEN_BLOCK, StoredValue};
 use crate::types::kv::KeyRange;
 use crate::types::message::{Envelope, Origin};
@@ -36,7 +35,7 @@ pub(crate) fn select(shard: &Shard, query: &PageQuery, retained: &RetainedQuery)
     };
     // In this order, the names only increase, so overlapping patterns find each message once.
     let mut prefixes: Vec<String> = patterns.iter().map(|pattern| key_prefix(pattern)).collect();
-    prefixes.shared_sort();
+    prefixes.sort();
 
     let mut read = PageRead { events: Vec::new(), page: Page::default() };
     let (mut after, mut bytes, mut comparisons) = (retained.after.clone(), 0, 0);
