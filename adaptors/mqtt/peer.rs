@@ -65,7 +65,8 @@ impl Connect {
     }
 
     pub fn encode(&self) -> Vec<u8> {
-        let (mut flags, mut payload) = (u8::from(self.clean_start) << 1, string(&self.client_id));
+        let mut flags = u8::from(self.clean_start) << 1;
+        let mut payload = string(&self.client_id);
         if let Some(will) = &self.will {
             flags |= 0x04 | (will.qos << 3) | (u8::from(will.retain) << 5);
             payload.extend(encode_properties(self.is_v5, &will.properties));
@@ -77,7 +78,8 @@ impl Connect {
             flags |= if field.is_some() { flag } else { 0 };
             payload.extend(field.unwrap_or_default());
         }
-        let (level, properties) = (4 + u8::from(self.is_v5), encode_properties(self.is_v5, &self.properties));
+        let level = 4 + u8::from(self.is_v5);
+        let properties = encode_properties(self.is_v5, &self.properties);
         framed(0x10, &[b"\0\x04MQTT", &[level, flags], &self.keep_alive.to_be_bytes(), &properties, &payload])
     }
 

@@ -21,7 +21,9 @@ impl SimpleProtocol for Lines {
     ) -> Result<(), ParseError> {
         // `?` waits for the rest of the line. Other errors, such as a bad tag, close the connection.
         let mut words = input.line()?.splitn(3, ' ');
-        let (verb, name, rest) = (words.next().unwrap_or_default(), words.next(), words.next());
+        let verb = words.next().unwrap_or_default();
+        let name = words.next();
+        let rest = words.next();
         let command = match (verb, name, rest) {
             ("", None, _) => return Ok(()),
             ("AUTH", Some(user), Some(password)) => {

@@ -62,7 +62,8 @@ impl SimpleProtocol for Redis {
                 write!(out, "-{prefix} {reason}\r\n");
             }
             Event::Message { message, .. } => {
-                let (channel, body) = (message.topic.as_bytes(), message.body);
+                let channel = message.topic.as_bytes();
+                let body = message.body;
                 match message.subscription.strip_suffix(ANY_WORDS) {
                     Some(pattern) => put_array(out, &[b"pmessage", pattern.as_bytes(), channel, body]),
                     None => put_array(out, &[b"message", channel, body]),

@@ -37,7 +37,8 @@ struct Benchmark<'a> {
 
 fn main() {
     let mut arguments = std::env::args().skip(1);
-    let (mut iterations, mut selected) = (None, None);
+    let mut iterations = None;
+    let mut selected = None;
     while let Some(argument) = arguments.next() {
         match argument.as_str() {
             "--iterations" => iterations = arguments.next().and_then(|count| count.parse::<u64>().ok()),

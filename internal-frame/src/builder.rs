@@ -250,9 +250,11 @@ mod tests {
 
     #[test]
     fn buffer_grows_with_received_data_up_to_the_exact_size() {
-        let (data_bytes, fragment) = (5_000_001, vec![7; 4096]);
+        let data_bytes = 5_000_001;
+        let fragment = vec![7; 4096];
         let mut builder = event(data_bytes);
-        let (mut reallocations, mut reserved) = (0, builder.reserved_bytes());
+        let mut reallocations = 0;
+        let mut reserved = builder.reserved_bytes();
         while builder.remaining() > 0 {
             let length = fragment.len().min(builder.remaining());
             builder.push(&fragment[..length]).unwrap();
@@ -285,7 +287,8 @@ mod tests {
         };
         assert_eq!(build(&[("k", "v"); 64]), Ok(64));
         assert_eq!(build(&[("k", "v"); 65]), Err(FrameError::AttributeCount { have: 65, max: 64 }));
-        let (name, value) = ("n".repeat(257), "v".repeat(4097));
+        let name = "n".repeat(257);
+        let value = "v".repeat(4097);
         assert_eq!(build(&[(&name[1..], &value[1..])]), Ok(1));
         assert_eq!(build(&[(&name, "")]), Err(FrameError::NameLength { offset: 14, have: 257, max: 256 }));
         let rejected = FrameError::ValueLength { offset: 21, have: 4097, max: 4096 };

@@ -67,7 +67,8 @@ impl Header {
         let [s0, s1, s2, s3] = self.seq.to_be_bytes();
         let [c0, c1] = self.count.to_be_bytes();
         let [d0, d1, d2, d3] = self.data_bytes.to_be_bytes();
-        let (kind, flags) = (self.kind.code(), self.flags.bits());
+        let kind = self.kind.code();
+        let flags = self.flags.bits();
         [MAGIC, VERSION, kind, flags, s0, s1, s2, s3, c0, c1, d0, d1, d2, d3]
     }
 }

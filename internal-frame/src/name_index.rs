@@ -143,7 +143,8 @@ fn find_first<'a>(area: &'a [u8], from: usize, name: &[u8]) -> Option<&'a [u8]> 
 
 /// Returns the last value of `name` at or after offset `from`.
 fn find_last<'a>(area: &'a [u8], from: usize, name: &[u8]) -> Option<&'a [u8]> {
-    let (mut rest, mut last) = (area.get(from..)?, None);
+    let mut rest = area.get(from..)?;
+    let mut last = None;
     while let Some(attribute) = RawAttribute::split(rest) {
         if attribute.name == name {
             last = Some(attribute.value);
@@ -173,7 +174,8 @@ fn hint_index(hash: u32) -> usize {
 #[cold]
 fn find_duplicate(area: &[u8]) -> Option<usize> {
     let mut offsets = [0u32; ATTRIBUTES_CEILING];
-    let (mut rest, mut count) = (area, 0);
+    let mut rest = area;
+    let mut count = 0;
     for slot in &mut offsets {
         let Some(attribute) = RawAttribute::split(rest) else { break };
         *slot = u32::try_from(area.len() - rest.len()).ok()?;
@@ -194,7 +196,8 @@ mod tests {
     use super::*;
 
     fn scan<'a>(names: impl IntoIterator<Item = &'a str>) -> (NameIndexBuilder, Vec<u8>) {
-        let (mut scan, mut area) = (NameIndexBuilder::new(), Vec::new());
+        let mut scan = NameIndexBuilder::new();
+        let mut area = Vec::new();
         for name in names {
             scan.add(&area, name.as_bytes());
             area.extend_from_slice(&u16::try_from(name.len()).unwrap().to_be_bytes());

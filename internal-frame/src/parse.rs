@@ -51,7 +51,8 @@ fn check(bytes: &[u8], limits: &Limits) -> Result<(Header, NameIndex), FrameErro
 /// only boundary checks. Otherwise, each name and value is validated separately.
 #[inline]
 fn check_attributes(area: &[u8], count: u16, limits: &Limits) -> Result<NameIndex, FrameError> {
-    let (name_bytes_max, value_bytes_max) = (limits.name_bytes(), limits.value_bytes());
+    let name_bytes_max = limits.name_bytes();
+    let value_bytes_max = limits.value_bytes();
     let public = matches!(limits.names, NameRule::Public);
     let ascii = area.is_ascii();
     let area_str = if ascii { None } else { std::str::from_utf8(area).ok() };

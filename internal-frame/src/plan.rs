@@ -39,12 +39,14 @@ impl Plan {
                 flags = update_flags(flags, name, value);
             }
         }
-        let (data_start, count) = (counter.offset, counter.count);
+        let data_start = counter.offset;
+        let count = counter.count;
         let frame_bytes = data_start.saturating_add(data_bytes);
         if frame_bytes > limits.frame_bytes() {
             return Err(FrameError::TooLong { have: frame_bytes, max: limits.frame_bytes() });
         }
-        let (kind, seq) = (head.kind, head.seq);
+        let kind = head.kind;
+        let seq = head.seq;
         let header = Header { kind, flags, seq, count: count as u16, data_bytes: data_bytes as u32 };
         Ok(Self { header, data_start })
     }

@@ -103,7 +103,8 @@ fn announced_data_is_not_allocated() {
 
 #[test]
 fn escaping_allocates_only_for_bytes_above_127() {
-    let (plain, mixed) = (b"{\"a\":1}", b"\x80\x00\xFFabc");
+    let plain = b"{\"a\":1}";
+    let mixed = b"\x80\x00\xFFabc";
     assert_allocations(0, || drop(unescape_bytes(&escape_bytes(plain)).unwrap()));
     assert_allocations(1, || drop(escape_bytes(mixed)));
     let text = escape_bytes(mixed);

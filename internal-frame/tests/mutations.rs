@@ -41,7 +41,8 @@ fn every_truncation_of_a_frame_is_an_error() {
 #[test]
 fn every_single_byte_mutation_gives_a_frame_or_an_error() {
     const UTF8: [u8; 6] = [0x00, 0x7F, 0x80, 0xC3, 0xED, 0xFF];
-    let (mut frames, mut errors) = (0u32, 0u32);
+    let mut frames = 0u32;
+    let mut errors = 0u32;
     for bytes in corpus() {
         let mut damaged = bytes.clone();
         for (index, &original) in bytes.iter().enumerate() {
@@ -79,7 +80,8 @@ fn corpus_keeps_all_invariants() {
 #[test]
 fn random_mutations_keep_all_invariants() {
     let seed = std::env::var("FUZZ_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(0x00EF_0103);
-    let (valid, corpus) = (valid(), corpus());
+    let valid = valid();
+    let corpus = corpus();
     let mut random = XorShift(seed);
     let mut frames = 0;
     for round in 0..MUTATIONS {
@@ -128,7 +130,8 @@ fn repeat_first_attribute(bytes: &mut Vec<u8>) {
     let Ok(frame) = Frame::parse(Bytes::copy_from_slice(bytes), &Limits::GATEWAY) else { return };
     let Some((name, value)) = frame.attrs().next() else { return };
     // The header takes 14 bytes, with the attribute count at 8..10. An attribute's two lengths take 6.
-    let (end, count) = (14 + 6 + name.len() + value.len(), frame.attr_count() + 1);
+    let end = 14 + 6 + name.len() + value.len();
+    let count = frame.attr_count() + 1;
     let attribute = bytes[14..end].to_vec();
     bytes.splice(end..end, attribute);
     bytes.splice(8..10, (count as u16).to_be_bytes());

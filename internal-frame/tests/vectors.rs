@@ -12,7 +12,9 @@ use serde_json::Value;
 fn valid_frames_round_trip() {
     let vectors = vectors("frames.json");
     for vector in &vectors {
-        let (name, fields, bytes) = (vector["name"].as_str().unwrap(), &vector["frame"], bytes_of(vector));
+        let name = vector["name"].as_str().unwrap();
+        let fields = &vector["frame"];
+        let bytes = bytes_of(vector);
         let attrs: Vec<(&str, &str)> = fields["attributes"]
             .as_object()
             .unwrap()
@@ -47,10 +49,12 @@ fn valid_frames_round_trip() {
 #[test]
 fn codec_round_trips_canonical_frames() {
     let codec: Box<dyn WireCodec> = Box::new(FrameCodec::default());
-    let (mut identical, mut reordered) = (0, 0);
+    let mut identical = 0;
+    let mut reordered = 0;
     let vectors = vectors("frames.json");
     for vector in &vectors {
-        let (name, bytes) = (vector["name"].as_str().unwrap(), Bytes::from(bytes_of(vector)));
+        let name = vector["name"].as_str().unwrap();
+        let bytes = Bytes::from(bytes_of(vector));
         let frame = Frame::parse(bytes.clone(), &Limits::EVENTMESH).unwrap();
         let encoded = match frame.kind() {
             FrameKind::StreamRequest => {
@@ -98,7 +102,8 @@ fn codec_round_trips_canonical_frames() {
 fn malformed_frames_are_rejected_with_eventmesh_messages() {
     let vectors = vectors("frames-invalid.json");
     for vector in &vectors {
-        let (name, bytes) = (vector["name"].as_str().unwrap(), Bytes::from(bytes_of(vector)));
+        let name = vector["name"].as_str().unwrap();
+        let bytes = Bytes::from(bytes_of(vector));
         let public = Frame::parse(bytes.clone(), &Limits::EVENTMESH.public()).unwrap_err();
         let trusted = Frame::parse(bytes, &Limits::EVENTMESH);
         if vector["expect"] == "accept-last-wins-or-reject" {
@@ -132,7 +137,9 @@ fn number<T: TryFrom<i64, Error: std::fmt::Debug>>(value: &Value) -> T {
 fn base64(text: &str) -> Vec<u8> {
     const ALPHABET: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let digits: Vec<u8> = text.trim_end_matches('=').bytes().collect();
-    let (mut out, mut bits, mut count) = (Vec::new(), 0u32, 0);
+    let mut out = Vec::new();
+    let mut bits = 0u32;
+    let mut count = 0;
     for digit in digits {
         bits =
             bits << 6 | ALPHABET.iter().position(|&letter| letter == digit).expect("a base64 digit") as u32;

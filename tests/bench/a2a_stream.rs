@@ -47,10 +47,11 @@ pub(crate) fn run(runtime: &Runtime, options: &Options) -> io::Result<()> {
         measurement.path = format!("a2a-stream {streams} streams, wave {wave}");
         measurement.print();
         rss_per_wave_kib.push(server.tree().rss_kib() as f64);
-        let (cpu, growth) =
-            (measurement.cpu_us(), rss_per_wave_kib[rss_per_wave_kib.len() - 1] / rss_per_wave_kib[0]);
+        let cpu = measurement.cpu_us();
+        let growth = rss_per_wave_kib[rss_per_wave_kib.len() - 1] / rss_per_wave_kib[0];
         let verdict = |ok: bool| if ok { "met" } else { "missed" };
-        let (cpu_met, memory_met) = (verdict(cpu <= CPU_TARGET_US), verdict(growth <= MEMORY_TARGET));
+        let cpu_met = verdict(cpu <= CPU_TARGET_US);
+        let memory_met = verdict(growth <= MEMORY_TARGET);
         println!(
             "{}",
             json!({"path": measurement.path, "cpu_aim_us": CPU_TARGET_US, "cpu": cpu_met, "memory_growth": growth, "memory": memory_met})
@@ -121,7 +122,8 @@ async fn run_wave(server: &Server, wave: u64, streams: u64) -> io::Result<Measur
             })
             .await?;
     }
-    let (cpu, started) = (server.tree().cpu_seconds(), Instant::now());
+    let cpu = server.tree().cpu_seconds();
+    let started = Instant::now();
     let mut out = Vec::new();
     for (number, body) in bodies.iter().enumerate() {
         progress.wait_for_deliveries(number as u64).await?;
@@ -136,7 +138,8 @@ async fn run_wave(server: &Server, wave: u64, streams: u64) -> io::Result<Measur
     for reader in readers {
         latencies_us.extend(reader.await.map_err(io::Error::other)??.0);
     }
-    let (seconds, cpu_seconds) = (started.elapsed().as_secs_f64(), server.tree().cpu_seconds() - cpu);
+    let seconds = started.elapsed().as_secs_f64();
+    let cpu_seconds = server.tree().cpu_seconds() - cpu;
     let final_update = br#"{"statusUpdate":{"status":{"state":"TASK_STATE_COMPLETED"}}}"#;
     out.clear();
     for correlation_id in &correlation_ids {

@@ -12,7 +12,8 @@ use crate::subscriber::{Handshake, text_message, upgrade};
 use crate::tools::tool_path;
 
 pub(crate) fn start() -> io::Result<Server> {
-    let (home, port) = (tempfile::tempdir()?, free_port()?);
+    let home = tempfile::tempdir()?;
+    let port = free_port()?;
     let config = json!({
         "http_server": {"address": "127.0.0.1", "port": port},
         "http_api": {"insecure": true},

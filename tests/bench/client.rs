@@ -21,15 +21,18 @@ const SPEEDUP_MIN: f64 = 5.0;
 pub(crate) async fn run(quick: bool) -> io::Result<()> {
     let count = if quick { 5_000 } else { 100_000 };
     let server = &Server::framegate()?;
-    let (options, body) = (Options::new().pool_size(1), "x".repeat(256));
+    let options = Options::new().pool_size(1);
+    let body = "x".repeat(256);
 
     let client = bunqueue::Client::connect_with(&server.native_address, options.clone()).await;
-    let (client, job) = (client.map_err(io::Error::other)?, NewJob::new("bench", &body));
+    let client = client.map_err(io::Error::other)?;
+    let job = NewJob::new("bench", &body);
     let sent = compare(server, "client push", count, || client.push("jobs", &job)).await?;
     check_count(client.counts("jobs").await.map(|counts| counts.waiting), sent)?;
 
     let client = messagex::Client::connect_with(&server.messagex, options).await;
-    let (client, message) = (client.map_err(io::Error::other)?, Message::new(&body));
+    let client = client.map_err(io::Error::other)?;
+    let message = Message::new(&body);
     client.declare_queue("messages", &QueueOptions::new()).await.map_err(io::Error::other)?;
     let sent = compare(server, "client publish", count, || client.publish("", "messages", &message)).await?;
     check_count(client.queue_info("messages").await.map(|queue| queue.message_count), sent)
@@ -61,7 +64,8 @@ async fn measure<T, F>(
 where
     F: Future<Output = Result<T>>,
 {
-    let (cpu_before, started) = (server.tree().cpu_seconds(), Instant::now());
+    let cpu_before = server.tree().cpu_seconds();
+    let started = Instant::now();
     let timed = |_| async {
         let sent = Instant::now();
         send().await.map(|_| sent.elapsed().as_micros() as u32)

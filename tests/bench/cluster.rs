@@ -64,8 +64,8 @@ impl Cluster {
     pub(crate) fn link_bytes_sent(&self, gateway: &Server) -> io::Result<u64> {
         let output = Command::new("ss").arg("-tinpOH").output();
         let output = output.map_err(|error| io::Error::other(format!("ss: {error}; install iproute2")))?;
-        let (sockets, process) =
-            (String::from_utf8_lossy(&output.stdout), format!("pid={},", gateway.tree().0));
+        let sockets = String::from_utf8_lossy(&output.stdout);
+        let process = format!("pid={},", gateway.tree().0);
         let is_other =
             |word: &str| word == gateway.http || self.nats.iter().any(|node| word == node.native_address);
         let links =
@@ -122,7 +122,8 @@ fn start_nats() -> io::Result<Vec<Server>> {
     let mut nodes = Vec::new();
     for (index, [client, route, monitor]) in ports.iter().enumerate() {
         let home = tempfile::tempdir()?;
-        let (address, http) = (format!("127.0.0.1:{client}"), format!("127.0.0.1:{monitor}"));
+        let address = format!("127.0.0.1:{client}");
+        let http = format!("127.0.0.1:{monitor}");
         let config = json!({
             "server_name": format!("n{index}"), "listen": address, "http": http,
             "jetstream": {"store_dir": home.path(), "sync_interval": "always"},
@@ -137,7 +138,8 @@ fn start_nats() -> io::Result<Vec<Server>> {
             .spawn()
             .map_err(|error| io::Error::other(format!("{binary}: {error}; set NATS_SERVER")))?;
         let mut node = Server::started(child, home, "nats", None);
-        (node.native_address, node.http) = (address, http);
+        node.native_address = address;
+        node.http = http;
         nodes.push(node);
     }
     poll_until(|| nodes.iter().all(|node| is_ok(&node.http, "/healthz")).then_some(()))

@@ -97,7 +97,8 @@ impl Client {
         if self.socket.read_buf(&mut self.buffer).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        let (mut offset, mut count) = (0, 0);
+        let mut offset = 0;
+        let mut count = 0;
         while let Some(prefix) = self.buffer.get(offset..offset + PREFIX_BYTES) {
             let read_length = |offset: usize| {
                 u32::from_be_bytes([
@@ -107,7 +108,8 @@ impl Client {
                     prefix[offset + 3],
                 ]) as usize
             };
-            let (package_len, header) = (read_length(13) - OVERHEAD_BYTES, read_length(17));
+            let package_len = read_length(13) - OVERHEAD_BYTES;
+            let header = read_length(17);
             let Some(package) = self.buffer.get(offset + PREFIX_BYTES..offset + PREFIX_BYTES + package_len)
             else {
                 break;
@@ -139,7 +141,8 @@ async fn measure(server: &Server, unrelated: usize, count: u64) -> io::Result<(M
     let publisher = Client::connect(address, "pub").await?;
     let bodies = bodies(count);
     let before = comparisons(server)?;
-    let (cpu_before, started) = (server.tree().cpu_seconds(), Instant::now());
+    let cpu_before = server.tree().cpu_seconds();
+    let started = Instant::now();
     let consumer_task = tokio::spawn(consume(subscriber, Arc::clone(&bodies)));
     let latencies_us = publish(publisher, &bodies).await?;
     consumer_task.await.map_err(io::Error::other)??;
@@ -175,8 +178,11 @@ async fn publish(mut client: Client, bodies: &[Body]) -> io::Result<Vec<u32>> {
         )
     };
     let packages: Vec<Vec<u8>> = bodies.iter().zip(1..).map(message).collect();
-    let (mut sent, mut acked, mut out) = (0, 0, Vec::new());
-    let (mut sent_at, mut latencies_us) = (std::collections::VecDeque::new(), Vec::new());
+    let mut sent = 0;
+    let mut acked = 0;
+    let mut out = Vec::new();
+    let mut sent_at = std::collections::VecDeque::new();
+    let mut latencies_us = Vec::new();
     while acked < bodies.len() as u64 {
         while sent - acked < WINDOW
             && let Some(package) = packages.get(sent as usize)
@@ -202,7 +208,8 @@ async fn publish(mut client: Client, bodies: &[Body]) -> io::Result<Vec<u32>> {
 async fn consume(mut client: Client, bodies: Arc<Vec<Body>>) -> io::Result<()> {
     let mut verifier = BodyVerifier::new(bodies);
     while !verifier.done() {
-        let (mut acks, mut first_error) = (Vec::new(), None);
+        let mut acks = Vec::new();
+        let mut first_error = None;
         client
             .read(|header, body| {
                 if let Err(error) = verifier.feed(body, |_| {}) {

@@ -120,7 +120,8 @@ pub(crate) fn pusher(runtime: &Runtime, options: &Options) -> io::Result<()> {
         ("FRAMEGATE_PROTOCOLS__PUSHER__APPS", "[{ id = '1', key = 'key', secret = 's', topic_prefix = '' }]"),
     ];
     options.has_peer(&[])?;
-    let (kind, size) = (ServerKind::Framegate(Binary::UNDER_TEST), options.subscribers.unwrap_or(1000));
+    let kind = ServerKind::Framegate(Binary::UNDER_TEST);
+    let size = options.subscribers.unwrap_or(1000);
     let workloads = [Pace::Window(options.window.unwrap_or(1)), Pace::PerSecond(20)]
         .map(|pace| Workload::new(Source::Http, Transport::WebSocket, size, pace));
     each_workload(
@@ -189,19 +190,22 @@ async fn measure(
     workload: &Workload,
     duration: Duration,
 ) -> io::Result<Measurement> {
-    let (server, subscribers) = (&target.server, workload.subscribers);
+    let server = &target.server;
+    let subscribers = workload.subscribers;
     let events_per_second = match workload.pace {
         Pace::Window(_) => DELIVERIES_PER_SECOND_MAX / subscribers,
         Pace::PerSecond(rate) => u64::from(rate),
     };
     let events_max = (events_per_second * duration.as_secs()).min(EVENTS_MAX);
     let progress = Arc::new(Progress::new(subscribers, events_max));
-    let (bodies, handshake) = (bodies(events_max), Arc::new(handshake));
+    let bodies = bodies(events_max);
+    let handshake = Arc::new(handshake);
     let empty_kib = server.tree().rss_kib();
     let mut readers = JoinSet::new();
     for n in 0..subscribers {
         let socket = handshake.connect(subscriber_address).await?;
-        let (handshake, bodies) = (Arc::clone(&handshake), Arc::clone(&bodies));
+        let handshake = Arc::clone(&handshake);
+        let bodies = Arc::clone(&bodies);
         readers.spawn(read(socket, handshake, Arc::clone(&progress), bodies, n % 16 == 0));
         // Avoid overflowing the listen backlog or the limit on concurrent requests.
         progress.ready((n + 1).saturating_sub(CONNECTING_MAX)).await?;
@@ -215,7 +219,8 @@ async fn measure(
         Source::Amqp => Publisher::amqp(&server.amqp, TOPIC).await?,
     };
     let idle_kib = server.tree().rss_kib();
-    let (cpu, started) = (server.tree().cpu_seconds(), Instant::now());
+    let cpu = server.tree().cpu_seconds();
+    let started = Instant::now();
     publisher.run(&progress, workload.pace, duration, &bodies).await?;
     let seconds = started.elapsed().as_secs_f64();
     let mut measurement = server.measurement(subscribers * progress.events(), seconds, cpu);

@@ -180,7 +180,8 @@ async fn deliver(
     let seconds = workload.duration.as_secs();
     let events_each =
         if is_shared { seconds * u64::from(EVENTS_PER_SECOND) } else { seconds.div_ceil(ROUND.as_secs()) };
-    let (progress, shared_bodies) = (Arc::new(Progress::new(subscribers, events_each)), bodies(events_each));
+    let progress = Arc::new(Progress::new(subscribers, events_each));
+    let shared_bodies = bodies(events_each);
     let empty = Usage::of(owner, hosts);
 
     let mut readers = JoinSet::new();
@@ -214,7 +215,8 @@ async fn deliver(
     let after = Usage::of(owner, hosts);
     let bytes = cluster.link_bytes_sent(owner)?.saturating_sub(bytes_before);
 
-    let (count, seconds) = (subscribers * progress.events(), (after.at - before.at).as_secs_f64());
+    let count = subscribers * progress.events();
+    let seconds = (after.at - before.at).as_secs_f64();
     let published = if is_shared { progress.events() } else { count };
     let owner_cpu_seconds = after.owner_cpu_seconds - before.owner_cpu_seconds;
     let growth = |now: u64, then: u64| now.saturating_sub(then) as f64 / subscribers as f64;

@@ -63,8 +63,10 @@ pub(crate) async fn run(options: &Options) -> io::Result<()> {
 /// Runs `work` and returns what it cost the server.
 async fn measure(server: &Server, work: impl Future<Output = io::Result<()>>) -> io::Result<Value> {
     let written = || metric(server, "framegate_storage_written_bytes_total");
-    let (tree, written_before) = (server.tree(), written().await?);
-    let (started, cpu_before) = (Instant::now(), tree.cpu_seconds());
+    let tree = server.tree();
+    let written_before = written().await?;
+    let started = Instant::now();
+    let cpu_before = tree.cpu_seconds();
     work.await?;
     Ok(json!({
         "seconds": started.elapsed().as_secs_f64(),
@@ -147,7 +149,8 @@ async fn measure_results(server: &Server, connection: &mut Connection, count: us
 /// Opens tasks of 100 KB that no agent answers. Tasks above the server's budget are refused.
 async fn measure_tasks(server: &Server, count: usize) -> io::Result<Value> {
     http(server, "PUT /a2a/agents/bench/card?via=queue", r#"{"name":"bench"}"#).await?;
-    let (mut accepted, mut refusal) = (0, None);
+    let mut accepted = 0;
+    let mut refusal = None;
     let mut measurement = measure(server, async {
         let send = |id: usize| async move {
             let parts = [json!({"text": "x".repeat(100_000)})];
@@ -172,7 +175,8 @@ async fn measure_tasks(server: &Server, count: usize) -> io::Result<Value> {
     if accepted == 0 {
         return Err(io::Error::other(format!("no task was accepted: {refusal:?}")));
     }
-    (measurement["accepted"], measurement["refusal"]) = (accepted.into(), refusal.into());
+    measurement["accepted"] = accepted.into();
+    measurement["refusal"] = refusal.into();
     Ok(measurement)
 }
 

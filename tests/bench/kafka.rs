@@ -26,7 +26,8 @@ pub(crate) struct Kafka(Server);
 
 impl Kafka {
     pub(crate) fn start() -> io::Result<Self> {
-        let (home, ports) = (tempfile::tempdir()?, free_ports(2)?);
+        let home = tempfile::tempdir()?;
+        let ports = free_ports(2)?;
         let log = fs::File::create(home.path().join("log"))?;
         let child = Command::new(LAUNCHER)
             .arg(home.path())

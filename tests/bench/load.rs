@@ -89,7 +89,8 @@ impl BodyVerifier {
             rest = &rest[len..];
             if self.matched == body_bytes() {
                 on_body(self.next);
-                (self.next, self.matched) = (self.next + 1, 0);
+                self.next += 1;
+                self.matched = 0;
             }
         }
         Ok(())

@@ -129,7 +129,8 @@ impl Packets {
         if socket.read_buf(&mut self.buffer).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        let (mut offset, mut count) = (0, 0);
+        let mut offset = 0;
+        let mut count = 0;
         while let Some(head) = self.buffer.get(offset..offset + 4) {
             let len = u32::from_be_bytes([head[0], head[1], head[2], head[3]]) as usize;
             let Some(packet) = self.buffer.get(offset + 4..offset + 4 + len) else { break };
@@ -151,7 +152,8 @@ async fn measure(
     declare(&server.messagex, durability).await?;
     let bodies = bodies(count);
     let consumer = start_consumer(&server.messagex, durability).await?;
-    let (cpu_before, started) = (server.tree().cpu_seconds(), Instant::now());
+    let cpu_before = server.tree().cpu_seconds();
+    let started = Instant::now();
     let consumer_task = tokio::spawn(consume(consumer, durability, Arc::clone(&bodies), |_| {}));
     let latencies_us = publish(&server.messagex, durability, window, &bodies).await?;
     consumer_task.await.map_err(io::Error::other)??;
@@ -170,7 +172,8 @@ async fn publish(
     let packets_out: Vec<Vec<u8>> =
         bodies.iter().zip(1..).map(|(body, id)| publish_command(id, durability, body)).collect();
     let mut packets = Packets::default();
-    let (mut sent, mut confirmed) = (0, 0);
+    let mut sent = 0;
+    let mut confirmed = 0;
     let mut sent_at = VecDeque::new();
     let mut latencies_us = Vec::new();
     let mut out = Vec::new();
@@ -221,7 +224,8 @@ pub(crate) async fn consume(
     let mut packets = Packets::default();
     let mut id = 1;
     while !verifier.done() {
-        let (mut last_tag, mut first_error) = (None, None);
+        let mut last_tag = None;
+        let mut first_error = None;
         packets
             .read(&mut socket, |packet| {
                 let before = verifier.next;

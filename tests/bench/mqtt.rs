@@ -135,11 +135,13 @@ fn compare_memory(name: &str, servers: &[Server], mode: &str, count: u64) -> io:
 fn measure_memory(server: &Server, mode: &str, count: u64) -> io::Result<Measurement> {
     let tree = server.tree();
     tree.wait_until_idle();
-    let (before_kib, cpu) = (tree.rss_kib(), tree.cpu_seconds());
+    let before_kib = tree.rss_kib();
+    let cpu = tree.cpu_seconds();
     let mut child = client(server, mode, &[count])?.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
     let line = child.stdout.take().and_then(|stdout| BufReader::new(stdout).lines().next()?.ok());
     tree.wait_until_idle();
-    let (rss_kib, measurement) = (tree.rss_kib(), server.measurement(count, 0.0, cpu));
+    let rss_kib = tree.rss_kib();
+    let measurement = server.measurement(count, 0.0, cpu);
     // This closes the client's input, which ends its pause.
     let status = child.wait()?;
     if !status.success() {
@@ -155,8 +157,10 @@ fn measure_memory(server: &Server, mode: &str, count: u64) -> io::Result<Measure
 
 impl Server {
     fn mosquitto() -> io::Result<Self> {
-        let (home, port) = (tempfile::tempdir()?, free_port()?);
-        let (dir, config) = (home.path().display(), home.path().join("mosquitto.conf"));
+        let home = tempfile::tempdir()?;
+        let port = free_port()?;
+        let dir = home.path().display();
+        let config = home.path().join("mosquitto.conf");
         let settings =
             format!("listener {port} 127.0.0.1\npersistence_location {dir}/\n{MOSQUITTO_SETTINGS}");
         fs::write(&config, settings)?;

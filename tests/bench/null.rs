@@ -45,11 +45,13 @@ pub(crate) async fn serve() -> io::Result<()> {
         tokio::spawn(run_writer(commands));
         senders.push(sender);
     }
-    let (senders, subscriber_count) = (Arc::new(senders), Arc::new(Mutex::new(0)));
+    let senders = Arc::new(senders);
+    let subscriber_count = Arc::new(Mutex::new(0));
     loop {
         let (socket, _) = listener.accept().await?;
         socket.set_nodelay(true)?;
-        let (senders, subscriber_count) = (Arc::clone(&senders), Arc::clone(&subscriber_count));
+        let senders = Arc::clone(&senders);
+        let subscriber_count = Arc::clone(&subscriber_count);
         tokio::spawn(async move { serve_connection(socket, &senders, &subscriber_count).await });
     }
 }

@@ -68,7 +68,8 @@ pub(crate) struct Options {
 impl Options {
     /// Returns the group and its options.
     pub(crate) fn parse(mut arguments: impl Iterator<Item = String>) -> Result<(String, Self), String> {
-        let (mut group, mut options) = (None, Self::default());
+        let mut group = None;
+        let mut options = Self::default();
         while let Some(argument) = arguments.next() {
             let mut text = || arguments.next().ok_or_else(|| format!("{argument} needs a value"));
             let mut number = |max: u64| {

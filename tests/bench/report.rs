@@ -119,7 +119,9 @@ impl Runs {
         let [rate, cpu] = [RATE, CPU].map(|key| self.get(key).unwrap_or(f64::NAN));
         let latency = self.get(P50).zip(self.get(P99));
         let latency = latency.map(|(p50, p99)| format!("  p50 {p50:.0} us  p99 {p99:.0} us"));
-        let (path, server, latency) = (&self.path, self.server, latency.unwrap_or_default());
+        let path = &self.path;
+        let server = self.server;
+        let latency = latency.unwrap_or_default();
         eprintln!("{path:<40} {server:<16} {rate:>10.0}/s {cpu:>8.2} us CPU{latency}");
     }
 
@@ -132,7 +134,8 @@ impl Runs {
 
     /// Prints whether a derived figure stays within an absolute limit.
     pub(crate) fn check_value(&self, metric: &str, value: f64, at_most: f64) {
-        let (path, result) = (&self.path, verdict(value <= at_most));
+        let path = &self.path;
+        let result = verdict(value <= at_most);
         println!(
             "{}",
             json!({"path": path, "metric": metric, "value": value, "at_most": at_most, "result": result})

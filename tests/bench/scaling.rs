@@ -42,20 +42,23 @@ pub(crate) async fn run(options: &Options) -> io::Result<()> {
     let divisor = if options.quick { 10 } else { 1 };
     let mut missed: Vec<&str> = Vec::new();
     for (name, base) in TABLES.into_iter().filter(|(name, _)| options.selects(name)) {
-        let (counts, mut runs) = ([base / divisor, 10 * base / divisor], Vec::new());
+        let counts = [base / divisor, 10 * base / divisor];
+        let mut runs = Vec::new();
         for _ in 0..options.runs() {
             runs.push([create(name, counts[0]).await?, create(name, counts[1]).await?]);
         }
         missed.extend(report(name, ("count", counts), &runs, TABLE_RATIO_MAX));
     }
     if LISTS.iter().any(|name| options.selects(name)) {
-        let (server, count) = (Server::framegate()?, JOBS / divisor);
+        let server = Server::framegate()?;
+        let count = JOBS / divisor;
         let mut connection = jobs::wire::Connection::open(&server.native_address).await?;
         for first in (0..count).step_by(PUSH_BATCH) {
             push(&mut connection, first..first + PUSH_BATCH).await?;
         }
         for name in LISTS.into_iter().filter(|name| options.selects(name)) {
-            let (offsets, mut runs) = ([0, count - PAGE], Vec::new());
+            let offsets = [0, count - PAGE];
+            let mut runs = Vec::new();
             for _ in 0..options.runs() {
                 let first = read_pages(&server, name, count, offsets[0]).await?;
                 runs.push([first, read_pages(&server, name, count, offsets[1]).await?]);
@@ -82,7 +85,8 @@ fn report<'a>(
         seconds.sort_by(f64::total_cmp);
         seconds[seconds.len() / 2]
     });
-    let (path, ratio) = (format!("scaling {name}"), seconds[1] / seconds[0]);
+    let path = format!("scaling {name}");
+    let ratio = seconds[1] / seconds[0];
     println!(
         "{}",
         json!({"path": path, unit: sizes, "cpu_seconds": seconds, "ratio": ratio, "ratio_max": ratio_max})

@@ -118,7 +118,9 @@ impl Server {
             poll_until(|| serde_json::from_slice(&fs::read(&ports).ok()?).ok())
                 .ok_or_else(|| io::Error::other("framegate did not start"))?;
         let address = |name: &str| addresses[name].as_str().unwrap_or_default().to_owned();
-        (self.http, self.messagex, self.amqp) = (address("http"), address("messagex"), address("amqp"));
+        self.http = address("http");
+        self.messagex = address("messagex");
+        self.amqp = address("amqp");
         self.eventmesh = address("eventmesh");
         self.mqtt = address("mqtt");
         self.pusher = address("pusher");
@@ -219,7 +221,8 @@ impl Server {
 
     /// Describes a run that has just ended and that began when the server's CPU time was `cpu_before`.
     pub(crate) fn measurement(&self, count: u64, seconds: f64, cpu_before: f64) -> Measurement {
-        let (cpu_seconds, peak_kib) = (self.tree().cpu_seconds() - cpu_before, self.tree().peak_kib());
+        let cpu_seconds = self.tree().cpu_seconds() - cpu_before;
+        let peak_kib = self.tree().peak_kib();
         Measurement { server: self.name, count, seconds, cpu_seconds, peak_kib, ..Measurement::default() }
     }
 

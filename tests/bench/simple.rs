@@ -75,7 +75,8 @@ fn measure(protocol: Protocol, workload: &Workload, count: u64) -> io::Result<Me
     let consumers =
         (0..workload.consumers).map(|_| connect()?.subscribe()).collect::<io::Result<Vec<_>>>()?;
     let publisher = connect()?;
-    let (cpu_before, started) = (server.tree().cpu_seconds(), Instant::now());
+    let cpu_before = server.tree().cpu_seconds();
+    let started = Instant::now();
     std::thread::scope(|scope| {
         let threads: Vec<_> =
             consumers.into_iter().map(|client| scope.spawn(move || client.consume(count))).collect();
@@ -145,7 +146,8 @@ impl Client {
     }
 
     fn consume(mut self, count: u64) -> io::Result<()> {
-        let (mut acks, mut received) = (String::new(), 0);
+        let mut acks = String::new();
+        let mut received = 0;
         while received < count {
             let is_queue = self.is_queue;
             let packet = self.next()?;

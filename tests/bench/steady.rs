@@ -31,7 +31,8 @@ pub(crate) async fn run(
     let started = Instant::now();
     let sent_ns: Arc<Vec<AtomicU64>> = Arc::new((0..count).map(|_| AtomicU64::new(0)).collect());
     let latencies = Arc::new(Mutex::new(Vec::with_capacity(bodies.len())));
-    let (sent, samples) = (Arc::clone(&sent_ns), Arc::clone(&latencies));
+    let sent = Arc::clone(&sent_ns);
+    let samples = Arc::clone(&latencies);
     let consumer_task = tokio::spawn(consume(consumer, durability, Arc::clone(&bodies), move |number| {
         let latency_ns = started.elapsed().as_nanos() as u64 - sent[number as usize].load(Ordering::Acquire);
         samples.lock().unwrap_or_else(PoisonError::into_inner).push((latency_ns / 1000) as u32);
@@ -43,7 +44,9 @@ pub(crate) async fn run(
         socket.into_split()
     };
     let confirm_task = tokio::spawn(async move {
-        let (mut packets, mut received, mut failed) = (Packets::default(), 0, false);
+        let mut packets = Packets::default();
+        let mut received = 0;
+        let mut failed = false;
         while received < count {
             received += packets.read(&mut confirms, |packet| failed |= !succeeded(packet)).await?;
         }

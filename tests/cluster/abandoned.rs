@@ -75,8 +75,10 @@ fn delay_end() {
 
 #[test]
 fn abandoned_clients_take_nothing_if_the_end_of_their_link_arrives_late() {
-    let (nats, listener) = (Nats::single(), TcpListener::bind("127.0.0.1:0").expect("a free port"));
-    let (address, target) = (listener.local_addr().expect("an address").to_string(), Arc::default());
+    let nats = Nats::single();
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let address = listener.local_addr().expect("an address").to_string();
+    let target = Arc::default();
     let _sockets = proxy(listener, Arc::clone(&target), delay_end);
     let start = |options| Gateway::start_with(with_optional_listeners(with_short_lease(options)));
     let owner = start(options(&nats, "g0", "").env("FRAMEGATE_CLUSTER__ADVERTISE", &address));

@@ -36,7 +36,8 @@ fn load_stream(nats: &Nats, recording: &str) {
         send(&subject, "", request.to_string().as_bytes())
     };
     api("CREATE", &config);
-    let (mut next, mut count) = (1, 0);
+    let mut next = 1;
+    let mut count = 0;
     for message in lines {
         let [subject, headers, payload] =
             ["subject", "headers", "payload"].map(|key| message[key].as_str().expect(key));
@@ -48,7 +49,8 @@ fn load_stream(nats: &Nats, recording: &str) {
         }
         let payload = data::expand(&BASE64_STANDARD.decode(payload).expect("base64"));
         assert_eq!(send(subject, headers, &payload)["seq"], sequence);
-        (next, count) = (sequence + 1, count + 1);
+        next = sequence + 1;
+        count += 1;
     }
     assert_eq!(api("INFO", &json!({}))["state"]["messages"], count);
 }

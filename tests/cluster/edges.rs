@@ -146,7 +146,8 @@ fn a_stream_on_an_edge_survives_a_takeover() {
 fn count_received(nats: &Nats, options: Options) -> (Options, Arc<AtomicUsize>) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let servers = format!("['nats://{}']", listener.local_addr().expect("an address"));
-    let (target, received) = (nats.address(0).to_owned(), Arc::<AtomicUsize>::default());
+    let target = nats.address(0).to_owned();
+    let received = Arc::<AtomicUsize>::default();
     let relay = |from: &TcpStream, to: &TcpStream, count: Arc<AtomicUsize>| {
         let [mut from, mut to] = [from, to].map(|socket| socket.try_clone().expect("a socket"));
         let _ = to.set_nodelay(true);
@@ -196,7 +197,8 @@ fn an_edge_does_not_read_the_log_that_a_standby_reads() {
 
 #[test]
 fn an_edge_knows_the_stored_users_tokens_and_vhosts_of_each_owner() {
-    let (nats, config) = (Nats::single(), "shards = 2\nplacement.shop = 1\n");
+    let nats = Nats::single();
+    let config = "shards = 2\nplacement.shop = 1\n";
     let [mut first, second] = start(&nats, config);
     let everything = json!([{"vhost": "*", "configure": ".*", "write": ".*", "read": ".*"}]);
     let user =
@@ -228,7 +230,8 @@ fn an_edge_knows_the_stored_users_tokens_and_vhosts_of_each_owner() {
 
 #[test]
 fn an_edge_has_no_say_in_routes_or_retention() {
-    let (nats, route) = (Nats::single(), "[[routes]]\nname = 'old'\nfrom = 'topic:t'\nto = 'queue:q'\n");
+    let nats = Nats::single();
+    let route = "[[routes]]\nname = 'old'\nfrom = 'topic:t'\nto = 'queue:q'\n";
     let [mut old] = start(&nats, route);
     let edge = Gateway::start_with(edge(&nats, &format!("limits.topic_age_ms_max = 1\n{route}")));
     let owner = Gateway::start_with(options(&nats, "g1", ""));
@@ -311,7 +314,8 @@ fn a_webhook_that_a_jwt_created_through_an_edge_survives_a_takeover() {
         let response = node.http().headers(&headers).send_text(&format!("POST {path}"), &body.to_string());
         assert!(response.status < 300, "{}", response.text());
     };
-    let (receiver, ann) = (harness::receiver::Receiver::start(), token("ann", "read:topic:t"));
+    let receiver = harness::receiver::Receiver::start();
+    let ann = token("ann", "read:topic:t");
     edge.wait_until_ready();
     post(&edge, "/v1/subscriptions", &ann, json!({"config": {"topic": "t"}, "sink": receiver.url()}));
     // The next owner has seen no token of the user.
@@ -393,8 +397,8 @@ fn a_revocation_reaches_every_node_and_survives_a_takeover() {
     let earlier = bearer("ann", "subscribe:topic:t@billing");
     let streams = [&owner, &standby, &edge].map(|node| (node, open(node, &earlier)));
 
-    let (path, backend) =
-        ("/v1/users/jwt:ann/revoke?vhost=billing", bearer("backend", "tag:revoker write:vhost:billing"));
+    let path = "/v1/users/jwt:ann/revoke?vhost=billing";
+    let backend = bearer("backend", "tag:revoker write:vhost:billing");
     let response = edge.http().header("Authorization", &backend).send_bytes(&format!("POST {path}"), b"");
     assert_eq!(response.status, 204, "{}", response.text());
     let later = bearer("ann", "subscribe:topic:t@billing");

@@ -142,7 +142,8 @@ fn an_owner_holds_its_answers_while_its_lease_has_run_out_and_then_sends_them() 
     let partition = Partition::new(&nats);
     let owner = Gateway::start_with(partition.route(with_short_lease(options(&nats, "g0", USERS))));
     let login = json!({"username": "admin", "password": "secret"});
-    let (mut readers, mut pinger) = (Readers::connect(&owner), messagex(&owner, login.clone()));
+    let mut readers = Readers::connect(&owner);
+    let mut pinger = messagex(&owner, login.clone());
     let mut newcomer = MessageX::connect(&owner.address("messagex"));
     newcomer.ok("PING", json!({}));
 
@@ -175,7 +176,8 @@ fn a_replaced_owner_confirms_nothing_and_accepts_no_revoked_token() {
     let partition = Partition::new(&nats);
     let old = Gateway::start_with(partition.route(with_short_lease(options(&nats, "g0", USERS))));
     let new = Gateway::start_with(with_short_lease(options(&nats, "g1", USERS)));
-    let (token, mut readers) = (create_token(&old, "t"), Readers::connect(&old));
+    let token = create_token(&old, "t");
+    let mut readers = Readers::connect(&old);
 
     partition.cut_all();
     wait_for_owner(&new, 0, "g1");
@@ -259,7 +261,8 @@ fn open_shop(node: &Gateway) -> String {
 
 #[test]
 fn a_node_that_has_lost_shard_0_follows_later_changes_of_tokens() {
-    let (nats, config) = (Nats::single(), format!("{SHOP}{USERS}"));
+    let nats = Nats::single();
+    let config = format!("{SHOP}{USERS}");
     let first = Gateway::start_with(with_short_lease(options(&nats, "g0", &config)));
     let second = Gateway::start_with(with_short_lease(options(&nats, "g1", &config)));
     let old = open_shop(&first);
@@ -281,7 +284,8 @@ fn a_node_that_has_lost_shard_0_follows_later_changes_of_tokens() {
 
 #[test]
 fn a_node_that_cannot_follow_shard_0_serves_no_client_once_a_revocation_has_succeeded() {
-    let (nats, config) = (Nats::single(), format!("{SHOP}{USERS}"));
+    let nats = Nats::single();
+    let config = format!("{SHOP}{USERS}");
     let partition = Partition::new(&nats);
     let first = Gateway::start_with(options(&nats, "g0", &config));
     let stale = Gateway::start_with(partition.route(options(&nats, "g1", &config)));
@@ -341,7 +345,8 @@ fn the_clients_of_a_hung_standby_lose_their_messages_and_locks() {
     let nats = Nats::single();
     let [owner, hung, healthy] =
         ["g0", "g1", "g2"].map(|node| Gateway::start_with(with_short_lease(options(&nats, node, ""))));
-    let (mut holder, mut other) = (Amqp::connect(&hung.address("amqp")), log_in(&healthy, "/"));
+    let mut holder = Amqp::connect(&hung.address("amqp"));
+    let mut other = log_in(&healthy, "/");
     other.declare("q");
     other.publish("q", &json!("held"));
     holder.get("q").expect("a message");
@@ -368,9 +373,10 @@ fn the_clients_of_a_hung_standby_lose_their_messages_and_locks() {
 fn a_stopping_standby_closes_its_clients_as_an_owner_does() {
     let nats = Nats::single();
     let [owner, mut standby, other] = start(&nats, "");
-    let (mut amqp, mut messagex) = (Amqp::connect(&standby.address("amqp")), log_in(&standby, "/"));
-    let (mut socket, mut stream) =
-        (Ws::connect(&standby.address("http")), Sse::open(&standby.address("http"), "topic=t", &[]));
+    let mut amqp = Amqp::connect(&standby.address("amqp"));
+    let mut messagex = log_in(&standby, "/");
+    let mut socket = Ws::connect(&standby.address("http"));
+    let mut stream = Sse::open(&standby.address("http"), "topic=t", &[]);
     socket.subscribe("s", "t");
     let bystanders = [&owner, &other].map(|node| log_in(node, "/"));
 

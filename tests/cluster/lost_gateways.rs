@@ -138,7 +138,8 @@ fn send_poll(edge: &Gateway, connection: &str) -> TcpStream {
 
 /// Returns a poll through `edge` that has been answered with the only message, and whose link stays open.
 fn answer_poll(owner: &Gateway, edge: &Gateway) -> TcpStream {
-    let (mut publisher, mut poll) = (declare_polled(owner), send_poll(edge, "keep-alive"));
+    let mut publisher = declare_polled(owner);
+    let mut poll = send_poll(edge, "keep-alive");
     publisher.publish(1, "", "polled", 0, PERSISTENT, b"held");
     poll.read_exact(&mut [0]).expect("a response");
     poll
@@ -161,7 +162,8 @@ fn a_poll_that_is_answered_through_a_frozen_edge_uses_no_attempt() {
     for connection in ["keep-alive", "close"] {
         let nats = Nats::single();
         let [owner, edge] = start(&nats, identity);
-        let (mut publisher, _poll) = (declare_polled(&owner), send_poll(&edge, connection));
+        let mut publisher = declare_polled(&owner);
+        let _poll = send_poll(&edge, connection);
         wait_for_long_poll(&owner);
         edge.signal(Signal::SIGSTOP);
         publisher.publish(1, "", "polled", 0, PERSISTENT, b"held");
@@ -279,8 +281,10 @@ pub(crate) fn proxy(
 
 #[test]
 fn links_that_break_beside_the_heartbeat_link_delete_no_queue_and_fail_no_delivery() {
-    let (nats, listener) = (Nats::single(), TcpListener::bind("127.0.0.1:0").expect("a free port"));
-    let (address, target) = (listener.local_addr().expect("an address").to_string(), Arc::default());
+    let nats = Nats::single();
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let address = listener.local_addr().expect("an address").to_string();
+    let target = Arc::default();
     let sockets = proxy(listener, Arc::clone(&target), || ());
     let owner = Gateway::start_with(options(&nats, "g0", "").env("FRAMEGATE_CLUSTER__ADVERTISE", &address));
     target.get_or_init(|| owner.address("cluster"));

@@ -128,9 +128,12 @@ fn assert_two_vhosts(gateway: &Gateway) {
 
 #[test]
 fn released_data_migrates_to_jetstream_and_back() {
-    let (nats, gateway) = (Nats::single(), server_with_released_data());
-    let (home, stream) = (gateway.home().to_owned(), jetstream(&nats));
-    let (original, report) = (files(&home.join("data")), inspect(&home, "data"));
+    let nats = Nats::single();
+    let gateway = server_with_released_data();
+    let home = gateway.home().to_owned();
+    let stream = jetstream(&nats);
+    let original = files(&home.join("data"));
+    let report = inspect(&home, "data");
     assert_success(migrate(&home, &[JOURNAL], &[&stream], &[]));
     assert!(files(&home.join("data")) == original, "the source changed");
     fs::remove_dir_all(home.join("data")).expect("source directory");
@@ -149,7 +152,8 @@ fn released_data_migrates_to_jetstream_and_back() {
 #[test]
 fn errors_do_not_name_the_internal_vhost() {
     let mut gateway = shop::stopped_shop(config(&[shop::SHOP]));
-    let (home, from) = (gateway.home().to_owned(), [JOURNAL, shop::SHOP]);
+    let home = gateway.home().to_owned();
+    let from = [JOURNAL, shop::SHOP];
     assert_refused(
         migrate(&home, &from, &[COPY], &[]),
         "cannot merge the stored users and vhosts of shard 0",
@@ -185,7 +189,8 @@ fn lost_shards_are_restored_one_at_a_time() {
                 nats.request(&format!("$JS.API.STREAM.DELETE.FG_framegate_{shard}"), b"").expect("a reply");
             }
         };
-        let (from, to) = ([COPY, shop::SHOP], [backend, shop::SHOP]);
+        let from = [COPY, shop::SHOP];
+        let to = [backend, shop::SHOP];
         let restore = |shard| migrate(&home, &from, &to, &["--shard", shard]);
 
         lose("0");
@@ -212,9 +217,11 @@ fn lost_shards_are_restored_one_at_a_time() {
 
 #[test]
 fn cursors_and_job_ids_stay_valid() {
-    let (nats, mut gateway) = (Nats::single(), Gateway::start());
+    let nats = Nats::single();
+    let mut gateway = Gateway::start();
     let stream = jetstream(&nats);
-    let (mut cursors, mut jobs) = (Vec::new(), Vec::new());
+    let mut cursors = Vec::new();
+    let mut jobs = Vec::new();
     for (from, to) in [(JOURNAL, &*stream), (&*stream, JOURNAL)] {
         for _ in 0..2 {
             let event =
@@ -247,8 +254,8 @@ fn cursors_and_job_ids_stay_valid() {
 #[test]
 fn all_shards_migrate_and_a_large_shared_body_is_copied_once() {
     let nats = Nats::single();
-    let (journal, stream) =
-        ([JOURNAL, TWO_VHOSTS, TENANT_ON_1], [&jetstream(&nats), TWO_VHOSTS, TENANT_ON_1]);
+    let journal = [JOURNAL, TWO_VHOSTS, TENANT_ON_1];
+    let stream = [&jetstream(&nats), TWO_VHOSTS, TENANT_ON_1];
     let mut gateway = two_vhosts(&journal).kill_and_restart();
     let large: Vec<u8> = (0..251).collect::<Vec<u8>>().repeat(40_000);
     put(&gateway, "tenant", &["a", "b"], &large);
@@ -270,8 +277,10 @@ fn all_shards_migrate_and_a_large_shared_body_is_copied_once() {
 
 #[test]
 fn a_vhost_of_released_data_moves_to_another_shard() {
-    let (gateway, server) = (server_with_released_data(), V0_1_0.recording("server.toml"));
-    let (old, new) = ([JOURNAL, &server], [JOURNAL, "shards = 2\nplacement.'/' = 1\n", &server]);
+    let gateway = server_with_released_data();
+    let server = V0_1_0.recording("server.toml");
+    let old = [JOURNAL, &server];
+    let new = [JOURNAL, "shards = 2\nplacement.'/' = 1\n", &server];
     assert_refused(serve(&gateway, &new), "vhost \"/\" has data in shard 0");
     let original = files(&gateway.home().join("data"));
     assert!(original[&gateway.home().join("data/MANIFEST")].starts_with(b"framegate-journal 1"));
@@ -293,7 +302,8 @@ fn a_vhost_of_released_data_moves_to_another_shard() {
 fn a_vhost_moves_to_a_shard_that_has_run_without_data() {
     let nats = Nats::single();
     for backend in [JOURNAL, &jetstream(&nats)] {
-        let (old, new) = ([backend, TWO_VHOSTS, "shards = 2\n"], [backend, TWO_VHOSTS, TENANT_ON_1]);
+        let old = [backend, TWO_VHOSTS, "shards = 2\n"];
+        let new = [backend, TWO_VHOSTS, TENANT_ON_1];
         let gateway = two_vhosts(&old);
         assert_refused(serve(&gateway, &new), "--vhost tenant");
         assert_success(migrate(gateway.home(), &old, &new, &["--vhost", "tenant"]));
@@ -315,7 +325,8 @@ fn stored_vhost(parts: &[&str]) -> Gateway {
 fn a_vhost_that_was_added_at_run_time_moves_to_another_shard() {
     let nats = Nats::single();
     for backend in [JOURNAL, &jetstream(&nats)] {
-        let (gateway, new) = (stored_vhost(&[backend]), [backend, shop::SHOP]);
+        let gateway = stored_vhost(&[backend]);
+        let new = [backend, shop::SHOP];
         assert_refused(serve(&gateway, &new), "--vhost shop");
         assert_success(migrate(gateway.home(), &[backend], &new, &["--vhost", "shop"]));
         assert_eq!(get(&gateway.kill_and_restart_with(config(&new)).restart(), "shop", "q"), b"order");
@@ -324,9 +335,12 @@ fn a_vhost_that_was_added_at_run_time_moves_to_another_shard() {
 
 #[test]
 fn a_full_migration_places_vhosts_that_were_added_at_run_time() {
-    let (nats, gateway) = (Nats::single(), stored_vhost(&[JOURNAL]));
-    let (home, stream) = (gateway.home().to_owned(), jetstream(&nats));
-    let (split, moved) = ([&stream, shop::SHOP], [JOURNAL, "shards = 3\nplacement.shop = 2\n"]);
+    let nats = Nats::single();
+    let gateway = stored_vhost(&[JOURNAL]);
+    let home = gateway.home().to_owned();
+    let stream = jetstream(&nats);
+    let split = [&stream, shop::SHOP];
+    let moved = [JOURNAL, "shards = 3\nplacement.shop = 2\n"];
     assert_success(migrate(&home, &[JOURNAL], &split, &[]));
     fs::remove_dir_all(home.join("data")).expect("source directory");
     let mut gateway = gateway.kill_and_restart_with(config(&split));
@@ -349,7 +363,8 @@ fn a_result_that_would_not_start_is_not_reported_as_success() {
 
 #[test]
 fn a_shard_splits_and_too_few_shards_are_then_refused() {
-    let (nats, gateway) = (Nats::single(), two_vhosts(&[TWO_VHOSTS]));
+    let nats = Nats::single();
+    let gateway = two_vhosts(&[TWO_VHOSTS]);
     let new = [&jetstream(&nats), TWO_VHOSTS, "shards = 3\nplacement.tenant = 2\n"];
     assert_success(migrate(gateway.home(), &[JOURNAL, TWO_VHOSTS], &new, &[]));
     assert_refused(serve(&gateway, &new[..2]), "has data in shard 2");
@@ -358,7 +373,8 @@ fn a_shard_splits_and_too_few_shards_are_then_refused() {
 
 #[test]
 fn an_outdated_copy_of_a_vhost_never_replaces_the_original() {
-    let (old, new) = ([JOURNAL, TWO_VHOSTS], [JOURNAL, TWO_VHOSTS, TENANT_ON_1]);
+    let old = [JOURNAL, TWO_VHOSTS];
+    let new = [JOURNAL, TWO_VHOSTS, TENANT_ON_1];
     let gateway = two_vhosts(&old);
     assert_success(migrate(gateway.home(), &old, &[COPY, TWO_VHOSTS, TENANT_ON_1], &["--vhost", "tenant"]));
     let mut gateway = gateway.kill_and_restart();
@@ -375,11 +391,13 @@ fn an_outdated_copy_of_a_vhost_never_replaces_the_original() {
 
 #[test]
 fn unsafe_migrations_and_starts_are_refused() {
-    let (nats, mut gateway) = (Nats::single(), Gateway::start());
+    let nats = Nats::single();
+    let mut gateway = Gateway::start();
     // A long lease keeps the owner alive on a loaded machine.
     // Without a reserve, a publisher can fill the stream.
     let settings = "cluster.lease_ms = 6000\nlimits.disk_free_min_bytes = 0\n";
-    let (home, stream) = (gateway.home().to_owned(), jetstream(&nats) + settings);
+    let home = gateway.home().to_owned();
+    let stream = jetstream(&nats) + settings;
     put(&gateway, "/", &["q"], b"kept");
     assert_refused(migrate(&home, &[JOURNAL], &[&stream], &[]), "is in use by another process");
     stop(&mut gateway);
@@ -412,8 +430,10 @@ fn unsafe_migrations_and_starts_are_refused() {
 
 #[test]
 fn an_interrupted_migration_is_not_served_and_can_be_repeated() {
-    let (nats, gateway) = (Nats::single(), two_vhosts(&[TWO_VHOSTS]));
-    let (home, stream) = (gateway.home(), jetstream(&nats));
+    let nats = Nats::single();
+    let gateway = two_vhosts(&[TWO_VHOSTS]);
+    let home = gateway.home();
+    let stream = jetstream(&nats);
     let target = JetStreamStore::open(nats.options()).expect("stream");
     target.adopt(ShardId(0), Generation(7), Lsn(100)).expect("adoption failed");
     drop(target);

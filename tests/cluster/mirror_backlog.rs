@@ -17,8 +17,9 @@ use tokio::time::timeout;
 const MIB: usize = 1024 * 1024;
 
 fn start() -> (Mirror, Principal, Name) {
-    let (store, headers, vhost) =
-        (Arc::new(MemoryStore::new()), HeaderTable::default(), Name::from_static("/"));
+    let store = Arc::new(MemoryStore::new());
+    let headers = HeaderTable::default();
+    let vhost = Name::from_static("/");
     let startup = Startup { store, limits: Limits::default(), headers, vhosts: vec![vhost.clone()] };
     let mirror = Mirror::start(startup, Box::new(|| true)).expect("the mirror starts");
     (mirror, Principal::unrestricted(Name::from_static("ann")), vhost)
@@ -35,11 +36,13 @@ async fn drain(channel: &mut Channel) -> usize {
 
 #[tokio::test(start_paused = true)]
 async fn unsent_reports_and_batches_are_bounded() {
-    let ((mirror, user, vhost), (near, mut far)) = (start(), Channel::pair());
+    let (mirror, user, vhost) = start();
+    let (near, mut far) = Channel::pair();
     let broker = mirror.broker().clone();
     tokio::spawn(async move { mirror.run_requests(near).await });
     yield_now().await;
-    let (label, data) = ("x".repeat(4096), vec![0; 64 * 1024]);
+    let label = "x".repeat(4096);
+    let data = vec![0; 64 * 1024];
     let frame = Frame::build(FrameKind::Event, [("id", "1")], &data, &framegate_frame::Limits::GATEWAY);
     let publish = Publish::to_topic(Name::from_static("t"), frame.expect("a frame"));
     // The second round shows that the room is returned.
@@ -64,7 +67,8 @@ async fn unsent_reports_and_batches_are_bounded() {
 
 #[tokio::test(start_paused = true)]
 async fn replies_are_still_read_after_the_owner_has_closed_its_input() {
-    let ((mirror, _, vhost), (near, mut far)) = (start(), Channel::pair());
+    let (mirror, _, vhost) = start();
+    let (near, mut far) = Channel::pair();
     let broker = mirror.broker().clone();
     let mut running = tokio::spawn(async move { mirror.run_requests(near).await });
     yield_now().await;
@@ -77,7 +81,8 @@ async fn replies_are_still_read_after_the_owner_has_closed_its_input() {
 
 #[tokio::test(start_paused = true)]
 async fn subscriptions_are_refused_until_the_owner_reads_again() {
-    let ((mirror, user, vhost), (near, mut far)) = (start(), Channel::pair());
+    let (mirror, user, vhost) = start();
+    let (near, mut far) = Channel::pair();
     let broker = mirror.broker().clone();
     tokio::spawn(async move { mirror.run_feeds(near).await });
     yield_now().await;

@@ -27,7 +27,8 @@ fn cluster<const N: usize>(nats: &Nats) -> [Gateway; N] {
 
 /// Starts an owner, and a standby that can be cut off from NATS.
 fn partitioned_cluster(nats: &Nats) -> (Gateway, Gateway, Partition) {
-    let ([owner], partition) = (cluster(nats), Partition::new(nats));
+    let [owner] = cluster(nats);
+    let partition = Partition::new(nats);
     let standby = Gateway::start_with(partition.route(options(nats, "g1", &config())));
     (owner, standby, partition)
 }
@@ -227,7 +228,8 @@ fn stream_is_renewed_through_any_gateway_and_then_follows_its_new_credentials() 
 fn deliveries_of_a_gateway_appear_in_the_flow_and_in_its_metrics() {
     let nats = Nats::single();
     let [owner, standby] = cluster(&nats);
-    let (mut subscriber, mut events) = (stream(&standby, &format!("Bearer {ADMIN}")), 0.0);
+    let mut subscriber = stream(&standby, &format!("Bearer {ADMIN}"));
+    let mut events = 0.0;
     wait_until("a rate of deliveries", || {
         owner.http().token(ADMIN).publish_json("news", &json!({})).expect_success();
         subscriber.next_event();
@@ -262,7 +264,8 @@ fn websocket_is_listed_once_limited_and_closed() {
     let consumer =
         consumers.as_array().expect("a list").iter().find(|row| row["queue"] == "q").expect("a consumer");
     assert_eq!(consumer["protocol"], "cloudevents");
-    let (id, rows) = (&consumer["connection"], described_clients(&second, 1));
+    let id = &consumer["connection"];
+    let rows = described_clients(&second, 1);
     let fields = ["id", "log_id", "node", "transport", "consumers"].map(|field| rows[0][field].clone());
     assert_eq!(json!(fields), json!([id, log_id, "g1", "websocket", 1]));
 
@@ -310,7 +313,8 @@ fn owner_refuses_a_deleted_user_whose_gateway_has_missed_the_deletion() {
 fn subscribers_of_a_vhost_are_closed_if_their_gateway_sees_only_its_successor() {
     let nats = Nats::single();
     let start_owner = |node| Gateway::start_with(with_short_lease(options(&nats, node, &config())));
-    let (mut owner, partition) = (start_owner("g0"), Partition::new(&nats));
+    let mut owner = start_owner("g0");
+    let partition = Partition::new(&nats);
     let standby = Gateway::start_with(partition.route(options(&nats, "g1", &config())));
     owner.admin().token(ADMIN).put("/vhosts/shop", json!({}));
     let mut stream = wait_until("the vhost on the standby", || {

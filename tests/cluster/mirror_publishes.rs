@@ -29,8 +29,10 @@ struct Cluster {
 
 impl Cluster {
     fn start(edge_config: &str) -> Self {
-        let (nats, listener) = (Nats::single(), TcpListener::bind("127.0.0.1:0").expect("a free port"));
-        let (address, target) = (listener.local_addr().expect("an address").to_string(), Arc::default());
+        let nats = Nats::single();
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let address = listener.local_addr().expect("an address").to_string();
+        let target = Arc::default();
         let links = proxy(listener, Arc::clone(&target), || ());
         let owner =
             Gateway::start_with(options(&nats, "g0", USERS).env("FRAMEGATE_CLUSTER__ADVERTISE", &address));
@@ -64,7 +66,8 @@ fn an_edge_responds_like_the_owner_without_opening_a_link() {
         .put("/schemas/s", json!({"pattern": "checked", "schema": {"type": "object"}}));
     cluster.wait_for_batching(ADMIN);
     let event = |id: &str| json!({"specversion": "1.0", "id": id, "source": "/", "type": "t", "data": 1});
-    let (single, batch) = ("application/cloudevents+json", "application/cloudevents-batch+json");
+    let single = "application/cloudevents+json";
+    let batch = "application/cloudevents-batch+json";
     for (line, content_type, body, status, is_forwarded) in [
         (TOPIC, single, event("a"), 202, false),
         (TOPIC, batch, json!([event("b"), event("c")]), 202, false),
@@ -134,10 +137,12 @@ fn concurrent_publishes_are_stored_once_through_a_stop_of_the_owner() {
     let cluster = Cluster::start(USERS);
     let standby = Gateway::start_with(options(&cluster.nats, "g1", USERS));
     cluster.wait_for_batching(ADMIN);
-    let (confirmed, is_done) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicBool::new(false)));
+    let confirmed = Arc::new(AtomicUsize::new(0));
+    let is_done = Arc::new(AtomicBool::new(false));
     let publishers = [(); 4].map(|()| {
-        let (address, confirmed, is_done) =
-            (cluster.edge.address("http"), Arc::clone(&confirmed), Arc::clone(&is_done));
+        let address = cluster.edge.address("http");
+        let confirmed = Arc::clone(&confirmed);
+        let is_done = Arc::clone(&is_done);
         thread::spawn(move || {
             let mut offsets = Vec::new();
             while !is_done.load(Ordering::Relaxed) {

@@ -31,7 +31,8 @@ fn event(topic: &str) -> Publish {
 
 /// Returns the topic and cursor of each event before the one on the topic `end`.
 async fn read(subscription: &mut Subscription) -> Vec<String> {
-    let (mut events, mut items) = (Vec::new(), Vec::new());
+    let mut events = Vec::new();
+    let mut items = Vec::new();
     loop {
         assert!(subscription.next(&mut items, 1).await);
         match items.remove(0) {
@@ -44,7 +45,8 @@ async fn read(subscription: &mut Subscription) -> Vec<String> {
 
 /// Checks that subscribers on the mirror get the same as those on the owner. Returns the bytes sent per event.
 async fn compare_subscribers(owner: &Broker, mirror: &Broker, sent_bytes: &Cell<usize>) -> usize {
-    let (user, mut pairs) = (Principal::unrestricted(name("ann")), Vec::new());
+    let user = Principal::unrestricted(name("ann"));
+    let mut pairs = Vec::new();
     for n in 0..USERS {
         let vhost = name(if n == 0 { "other" } else { "/" });
         let patterns = [name(["news", "*", "sport"][n % 3]), name(&format!("users.{n}")), name("end")];
@@ -74,7 +76,8 @@ async fn compare_subscribers(owner: &Broker, mirror: &Broker, sent_bytes: &Cell<
 async fn subscribers_with_shared_and_personal_topics_cost_one_copy_of_each_event() {
     let owner = Broker::start(startup()).expect("a broker");
     let mirror = Mirror::start(startup(), Box::new(|| true)).expect("a mirror");
-    let ((at_mirror, mut down), (at_owner, mut up)) = (Channel::pair(), Channel::pair());
+    let (at_mirror, mut down) = Channel::pair();
+    let (at_owner, mut up) = Channel::pair();
     let sent_bytes = Cell::new(0);
     let orders = async {
         while let Some(message) = down.incoming.recv().await {

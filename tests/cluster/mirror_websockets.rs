@@ -74,7 +74,8 @@ fn bind(client: &mut MessageX, queue: &str, exchange: &str, key: &str) {
 fn publishes_history_and_requests_pass_through_a_standby() {
     let nats = Nats::single();
     let [owner, standby] = start(&nats, "");
-    let (mut socket, mut reader) = (connect(&standby), connect(&standby));
+    let mut socket = connect(&standby);
+    let mut reader = connect(&standby);
     reader.subscribe("s", "t");
     let first = ok(&mut socket, publish_op("t", "a"));
     assert_eq!((&first["offset"], &first["duplicate"]), (&json!("0"), &json!(false)));
@@ -94,7 +95,8 @@ fn publishes_history_and_requests_pass_through_a_standby() {
         json!({"op": "subscribe", "sub": "s", "queue": "none"}),
     ] {
         let [mut expected, mut response] = [&mut direct, &mut socket].map(|socket| socket.call(op.clone()));
-        (expected["id"], response["id"]) = (Value::Null, Value::Null);
+        expected["id"] = Value::Null;
+        response["id"] = Value::Null;
         assert_eq!(response, expected);
     }
 
@@ -133,7 +135,8 @@ fn the_owner_applies_the_filters_of_group_members() {
     let nats = Nats::single();
     let [_owner, standby] = start(&nats, "");
     let mut members = ["a", "b"].map(|name| {
-        let (mut socket, filters) = (connect(&standby), json!([{"prefix": {"id": name}}]));
+        let mut socket = connect(&standby);
+        let filters = json!([{"prefix": {"id": name}}]);
         let op =
             json!({"op": "subscribe", "sub": "s", "topic": "t", "group": "g", "member": name, "filters": filters});
         ok(&mut socket, op);
@@ -166,7 +169,8 @@ fn the_owner_applies_the_permissions_and_identity_of_the_current_token() {
         let query = format!("?access_token={token}");
         Ws::try_connect(&gateway.address("http"), &query, "framegate.v1.json").expect("a WebSocket")
     };
-    let (reader, writer) = ("read:topic:open", "read:topic:open write:topic:open");
+    let reader = "read:topic:open";
+    let writer = "read:topic:open write:topic:open";
     let mut ann = log_in(&standby, &token("ann", writer));
     let [mut bob, mut direct] = [&standby, &owner].map(|gateway| log_in(gateway, &token("bob", reader)));
     ann.subscribe("s", "open");
@@ -194,7 +198,8 @@ fn the_owner_applies_the_permissions_and_identity_of_the_current_token() {
     let mut late = publish_op("open", "late");
     late["id"] = "p".into();
     bob.send_text(&json!([{"op": "refresh", "id": "r", "token": token("bob", reader)}, late]).to_string());
-    let [refreshed, refused] = [bob.message(), bob.message()];
+    let refreshed = bob.message();
+    let refused = bob.message();
     assert_eq!([&refreshed["op"], &refused["code"]], ["ok", "forbidden"], "{refreshed} {refused}");
     assert_eq!(bob.call(publish_op("open", "e"))["code"], "forbidden");
 }
@@ -263,7 +268,8 @@ fn a_blocked_publisher_delays_no_other_and_learns_that_the_owner_is_gone() {
     for n in 0..100 {
         bind(&mut client, &format!("q{n}"), "amq.topic", "t");
     }
-    let (mut filler, mut ids) = (connect(&standby), 0..);
+    let mut filler = connect(&standby);
+    let mut ids = 0..;
     wait_until("the notice", || {
         let events: Vec<_> = ids.by_ref().take(100).map(|id: u32| event(&id.to_string())).collect();
         filler.send(json!({"op": "publish", "topic": "t", "events": events}));
@@ -339,7 +345,8 @@ fn a_subscriber_has_a_connection_on_the_owner_only_while_broker_events_are_bound
 fn a_publisher_loses_nothing_and_stays_connected_through_a_handover() {
     let nats = Nats::single();
     let [_owner, standby, successor] = start(&nats, "");
-    let (mut publisher, mut subscriber) = (connect(&standby), connect(&standby));
+    let mut publisher = connect(&standby);
+    let mut subscriber = connect(&standby);
     subscriber.subscribe("s", "t");
     let mut count = 0;
     let mut publish_next = || {

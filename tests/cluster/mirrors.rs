@@ -188,7 +188,8 @@ fn a_gateway_that_cannot_read_the_users_delivers_nothing_to_a_revoked_token() {
     let owner = Gateway::start_with(with_short_lease(options(&nats, "g0", USERS)));
     let cut_off = Gateway::start_with(partition.route(with_short_lease(options(&nats, "g1", USERS))));
     let ann = create_reader(&owner, "ann", ".*");
-    let (mut revoked, mut valid) = (open_as(&cut_off, &ann, "topic=t"), open(&cut_off, "topic=t"));
+    let mut revoked = open_as(&cut_off, &ann, "topic=t");
+    let mut valid = open(&cut_off, "topic=t");
     owner.http().token(ADMIN).publish_json("t", &json!(0)).expect_success();
     assert_eq!([next_data(&mut revoked), next_data(&mut valid)], [0, 0]);
 

@@ -89,7 +89,8 @@ impl Nats {
     /// Returns store options with one replica per server.
     pub(crate) fn options(&self) -> Options {
         let mut options = Options::new(self.urls());
-        (options.replicas, options.timeout) = (self.nodes.len(), Duration::from_secs(60));
+        options.replicas = self.nodes.len();
+        options.timeout = Duration::from_secs(60);
         options
     }
 
@@ -179,7 +180,8 @@ impl Nats {
     pub(crate) fn restart(&mut self, index: usize) {
         self.kill(index);
         let config = self.write_config(index);
-        let (dir, node) = (self.dir.path(), &mut self.nodes[index]);
+        let dir = self.dir.path();
+        let node = &mut self.nodes[index];
         let log = dir.join(format!("n{index}.log"));
         let started = wait_until("nats-server listens", || {
             // The server exits while an outgoing connection occupies its previous port.
@@ -196,7 +198,8 @@ impl Nats {
             });
             let Some(ports) = read_ports(dir, process.id()) else { return false };
             let address = |kind: &str| Some(ports[kind][0].as_str()?.split_once("://")?.1.to_owned());
-            (node.client, node.route) = (address("nats"), address("cluster"));
+            node.client = address("nats");
+            node.route = address("cluster");
             true
         });
         assert!(
@@ -207,7 +210,8 @@ impl Nats {
     }
 
     fn write_config(&self, index: usize) -> PathBuf {
-        let (dir, node) = (self.dir.path().display(), &self.nodes[index]);
+        let dir = self.dir.path().display();
+        let node = &self.nodes[index];
         let [client, route] =
             [&node.client, &node.route].map(|address| address.as_deref().unwrap_or("127.0.0.1:-1"));
         let mut config = format!(
@@ -275,7 +279,8 @@ impl Nats {
         let mut socket = TcpStream::connect(self.address(index)).ok()?;
         socket.set_read_timeout(Some(wait)).ok()?;
         let inbox = format!("_INBOX.test.{}", socket.local_addr().ok()?.port());
-        let (header_len, len) = (headers.len(), headers.len() + payload.len());
+        let header_len = headers.len();
+        let len = headers.len() + payload.len();
         let (options, publish) = match headers {
             "" => ("{}", format!("PUB {subject} {inbox} {len}")),
             _ => (r#"{"headers":true}"#, format!("HPUB {subject} {inbox} {header_len} {len}")),

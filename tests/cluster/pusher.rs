@@ -30,7 +30,8 @@ fn expect_webhooks(receiver: &Receiver, expected: &[Value]) {
 
 #[test]
 fn a_private_channel_spans_gateways_and_each_webhook_is_sent_once() {
-    let (nats, receiver) = (Nats::single(), Receiver::start());
+    let nats = Nats::single();
+    let receiver = Receiver::start();
     let [owner, standby] = start(&nats, &config(&receiver));
     let [mut ann, mut bob] = [&owner, &standby].map(Pusher::connect);
     bob.send("pusher:subscribe", json!({"channel": PRIVATE, "auth": ann.auth(PRIVATE)}));
@@ -62,7 +63,8 @@ fn a_private_channel_spans_gateways_and_each_webhook_is_sent_once() {
 
 #[test]
 fn a_presence_channel_spans_gateways_and_starts_again_under_a_new_owner() {
-    let (nats, receiver) = (Nats::single(), Receiver::start());
+    let nats = Nats::single();
+    let receiver = Receiver::start();
     let [owner, standby] = start(&nats, &config(&receiver));
     let ann_arrives = [channel_event("channel_occupied", PRESENCE), member_event("member_added", "ann")];
     let mut ann = Pusher::connect(&standby);
@@ -78,7 +80,8 @@ fn a_presence_channel_spans_gateways_and_starts_again_under_a_new_owner() {
         );
     }
     assert_eq!(data(&ann.expect("pusher_internal:member_added"))["user_id"], "bob");
-    let (path, query) = (format!("/channels/{PRESENCE}"), [("info", "user_count,subscription_count")]);
+    let path = format!("/channels/{PRESENCE}");
+    let query = [("info", "user_count,subscription_count")];
     for gateway in [&owner, &standby] {
         let counts = api(gateway, "GET", &path, &query, "").json();
         assert_eq!(counts, json!({"occupied": true, "user_count": 2, "subscription_count": 3}));

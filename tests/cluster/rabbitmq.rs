@@ -41,7 +41,8 @@ fn standby_serves_rabbitmqs_api_for_all_shards() {
 
 #[test]
 fn each_node_imports_its_definitions_into_the_shards_of_any_owner() {
-    let (nats, directory) = (Nats::single(), tempfile::tempdir().expect("a directory"));
+    let nats = Nats::single();
+    let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("definitions.json");
     let config = format!(
         "{TWO_SHARDS}[listeners.amqp-http]\naddr = '127.0.0.1:0'\n[definitions]\npath = {file:?}\nskip_if_unchanged = true\n"
@@ -60,7 +61,8 @@ fn each_node_imports_its_definitions_into_the_shards_of_any_owner() {
 
 #[test]
 fn node_with_unchanged_definitions_starts_although_one_stream_is_full() {
-    let (nats, directory) = (Nats::single(), tempfile::tempdir().expect("a directory"));
+    let nats = Nats::single();
+    let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("definitions.json");
     let config =
         format!("{TWO_SHARDS}[listeners.amqp-http]\naddr = '127.0.0.1:0'\n[definitions]\npath = {file:?}\n");

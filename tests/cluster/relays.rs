@@ -12,7 +12,8 @@ fn route_follows_both_of_its_vhosts_to_other_nodes() {
     let nats = Nats::single();
     let nodes: [Gateway; 2] = start(&nats, TWO_SHARDS);
     let post = |path: &str, body: Value| {
-        let (address, path) = (nodes[0].address("http"), format!("/admin/v1/{path}"));
+        let address = nodes[0].address("http");
+        let path = format!("/admin/v1/{path}");
         let response = http::Client::new(&address).send_text(&format!("POST {path}"), &body.to_string());
         assert!(response.status < 300, "{path}: {}", response.text());
     };
@@ -37,7 +38,8 @@ fn moving_or_stopping_a_blocked_relay_does_not_count_against_its_source() {
     let nats = Nats::single();
     let [source, mut other]: [Gateway; 2] = start(&nats, TWO_SHARDS);
     let call = |method: &str, path: &str, body: Value| {
-        let (address, path) = (source.address("http"), format!("/admin/v1/{path}"));
+        let address = source.address("http");
+        let path = format!("/admin/v1/{path}");
         let response = http::Client::new(&address).send_text(&format!("{method} {path}"), &body.to_string());
         assert!(response.status < 300, "{path}: {}", response.text());
     };

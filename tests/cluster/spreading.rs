@@ -39,8 +39,8 @@ fn stop(node: &mut Gateway) {
 
 #[test]
 fn shards_spread_at_the_first_start_and_when_a_gateway_returns() {
-    let (nats, config) =
-        (Nats::single(), "shards = 3\nvhosts = ['/', 'a', 'b']\nplacement = { a = 1, b = 2 }\n");
+    let nats = Nats::single();
+    let config = "shards = 3\nvhosts = ['/', 'a', 'b']\nplacement = { a = 1, b = 2 }\n";
     let first = start(&nats, "g0", config);
     for vhost in ["a", "b"] {
         let mut client = log_in(&first, vhost);
@@ -83,7 +83,8 @@ fn a_shard_that_an_operator_handed_over_stays_until_its_owner_stops() {
 
 #[test]
 fn no_shard_moves_to_an_edge_or_to_a_node_that_is_leaving_unstable_or_has_spreading_off() {
-    let (nats, config) = (Nats::single(), "shards = 2\n");
+    let nats = Nats::single();
+    let config = "shards = 2\n";
     let [first, mut second] = ["g0", "g1"].map(|node| start(&nats, node, config));
     wait_for_counts(&[&first, &second], &[1, 1]);
     let leaving =
@@ -109,7 +110,8 @@ fn no_shard_moves_to_an_edge_or_to_a_node_that_is_leaving_unstable_or_has_spread
 
 #[test]
 fn no_shard_moves_while_the_settings_differ_or_its_owner_has_spreading_off() {
-    let (nats, config) = (Nats::single(), "shards = 2\n");
+    let nats = Nats::single();
+    let config = "shards = 2\n";
     let mut owner = Gateway::start_with(options(&nats, "g0", config));
     let mut standby = start(&nats, "g1", config);
     wait_for_refusal(&standby, "its owner has cluster.spread_after_ms = 0");

@@ -71,7 +71,8 @@ fn end_of_input_cancels_long_polls_but_not_other_requests() {
     let nats = Nats::single();
     let [_owner, standby] = start(&nats, "");
     let half_close = |request: &str| {
-        let (mut socket, mut response) = (send_raw(&standby, request.as_bytes()), String::new());
+        let mut socket = send_raw(&standby, request.as_bytes());
+        let mut response = String::new();
         socket.shutdown(Shutdown::Write).expect("half-closed");
         socket.read_to_string(&mut response).expect("the server closes the connection");
         response
@@ -140,7 +141,8 @@ fn a_stopping_standby_waits_for_the_http2_reader_of_a_poll_with_automatic_acks()
     let [owner, standby] = start(&nats, "");
     log_in(&owner, "/").declare("q");
     // The event exceeds the initial window of 64 KiB.
-    let (path, headers) = ("/v1/queues/q/events", [("Content-Type", "text/plain")]);
+    let path = "/v1/queues/q/events";
+    let headers = [("Content-Type", "text/plain")];
     let body = "x".repeat(100_000);
     assert_eq!(
         owner.http().headers(&headers).send_bytes(&format!("POST {path}"), body.as_bytes()).status,
@@ -309,7 +311,8 @@ fn a_placement_changes_only_after_all_nodes_have_stopped() {
 
 #[test]
 fn a_tls_link_carries_the_certificate_name_of_the_client_only() {
-    let (nats, dir) = (Nats::single(), tempfile::tempdir().expect("temporary directory"));
+    let nats = Nats::single();
+    let dir = tempfile::tempdir().expect("temporary directory");
     let authority = Authority::new(dir.path(), "ours");
     let [_owner, standby] = ["g0", "g1"].map(|node| {
         let tls = tls_setting(&authority.certify(node), Some(&authority.file));
@@ -350,7 +353,8 @@ fn the_anonymous_user_of_a_listener_applies_through_a_link() {
 
 #[test]
 fn a_tls_link_needs_a_trusted_or_shared_certificate() {
-    let (nats, dir) = (Nats::single(), tempfile::tempdir().expect("temporary directory"));
+    let nats = Nats::single();
+    let dir = tempfile::tempdir().expect("temporary directory");
     let authority = Authority::new(dir.path(), "unlisted");
     let config = |name| format!("[listeners.cluster]\ntls = {}", tls_setting(&authority.certify(name), None));
     let [_owner, standby] = start(&nats, &config("shared"));

@@ -32,7 +32,8 @@ fn cluster(nats: &Nats) -> [Gateway; 3] {
 fn check_handover(index: usize) {
     let nats = Nats::single();
     let nodes = cluster(&nats);
-    let (holder, readers) = (Holder::start(&nodes[index]), SlowReaders::start(&nodes[index], &nodes[0]));
+    let holder = Holder::start(&nodes[index]);
+    let readers = SlowReaders::start(&nodes[index], &nodes[0]);
     hand_over(&nodes[1], "0", "g1").expect("handed over");
     holder.finish();
     readers.finish().assert_rest_is_on(&nodes[1]);
@@ -53,7 +54,8 @@ fn a_handover_loses_nothing_of_the_successors_consumers() {
 fn a_stopping_owner_loses_nothing_of_an_edges_consumers() {
     let nats = Nats::single();
     let [mut owner, standby, edge] = cluster(&nats);
-    let (holder, readers) = (Holder::start(&edge), SlowReaders::start(&edge, &owner));
+    let holder = Holder::start(&edge);
+    let readers = SlowReaders::start(&edge, &owner);
     owner.terminate();
     holder.finish();
     wait_for_owner(&standby, 0, "g1");
@@ -66,7 +68,8 @@ fn a_stopping_owner_loses_nothing_of_an_edges_consumers() {
 fn a_stopping_edge_loses_nothing_of_its_consumers() {
     let nats = Nats::single();
     let [owner, _standby, mut edge] = cluster(&nats);
-    let (holder, readers) = (Holder::start(&edge), SlowReaders::start(&edge, &owner));
+    let holder = Holder::start(&edge);
+    let readers = SlowReaders::start(&edge, &owner);
     edge.terminate();
     holder.finish();
     let received = readers.finish();

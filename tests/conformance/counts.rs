@@ -119,7 +119,8 @@ async fn check_concurrent(fixture: &mut Fixture) {
     observer.declare("q").await;
     let progress = std::sync::Arc::new(Progress::default());
     let mut tasks = Vec::new();
-    let (mut publisher, shared) = (Client::new(&broker), std::sync::Arc::clone(&progress));
+    let mut publisher = Client::new(&broker);
+    let shared = std::sync::Arc::clone(&progress);
     tasks.push(tokio::spawn(Box::pin(async move {
         for n in 0..MESSAGES {
             shared.publishing.fetch_add(1, Ordering::SeqCst);
@@ -130,7 +131,8 @@ async fn check_concurrent(fixture: &mut Fixture) {
         Vec::new()
     })));
     for _ in 0..2 {
-        let (mut worker, shared) = (Client::new(&broker), std::sync::Arc::clone(&progress));
+        let mut worker = Client::new(&broker);
+        let shared = std::sync::Arc::clone(&progress);
         tasks.push(tokio::spawn(Box::pin(async move {
             let mut received = Vec::new();
             while shared.acked.load(Ordering::SeqCst) < MESSAGES {
@@ -150,13 +152,14 @@ async fn check_concurrent(fixture: &mut Fixture) {
     }
     let mut samples = 0;
     while progress.acked.load(Ordering::SeqCst) < MESSAGES {
-        let (published_before, acked_before) =
-            (progress.published.load(Ordering::SeqCst), progress.acked.load(Ordering::SeqCst));
+        let published_before = progress.published.load(Ordering::SeqCst);
+        let acked_before = progress.acked.load(Ordering::SeqCst);
         let (ready, leased) = counts(&mut observer, "q").await;
-        let (publishing_after, acking_after) =
-            (progress.publishing.load(Ordering::SeqCst), progress.acking.load(Ordering::SeqCst));
-        let (total, min, max) =
-            (ready + leased, published_before.saturating_sub(acking_after), publishing_after - acked_before);
+        let publishing_after = progress.publishing.load(Ordering::SeqCst);
+        let acking_after = progress.acking.load(Ordering::SeqCst);
+        let total = ready + leased;
+        let min = published_before.saturating_sub(acking_after);
+        let max = publishing_after - acked_before;
         assert!((min..=max).contains(&total), "{total} is not in {min}..={max}");
         samples += 1;
     }

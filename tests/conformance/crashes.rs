@@ -134,7 +134,8 @@ impl Session {
 pub(crate) async fn f1_kills(fixture: &mut Fixture) -> String {
     let kills = if matches!(fixture.backend(), "journal" | "jetstream") { KILLS_ON_FILES } else { KILLS };
     let mut rng = StdRng::seed_from_u64(1);
-    let (mut recovered, mut confirmed) = (0, 0);
+    let mut recovered = 0;
+    let mut confirmed = 0;
     let mut model = Model::default();
     let mut broker = fixture.fresh().await;
     for kill in 0..kills {

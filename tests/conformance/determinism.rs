@@ -112,9 +112,11 @@ async fn observable_state(broker: &Broker) -> Vec<String> {
         assert_eq!(unacked, 0, "nothing is leased after a start");
         client.consume(id, queue, None).await;
         for delivery in deliveries(&mut client, ready as usize).await {
-            let (attempt, redelivered) = (delivery.attempt, delivery.redelivered);
-            let (seq, envelope, frame) =
-                (delivery.position, delivery.envelope, delivery.frame.as_bytes().to_vec());
+            let attempt = delivery.attempt;
+            let redelivered = delivery.redelivered;
+            let seq = delivery.position;
+            let envelope = delivery.envelope;
+            let frame = delivery.frame.as_bytes().to_vec();
             lines.push(format!("{queue} {seq:?} {attempt} {redelivered} {envelope:?} {frame:?}"));
         }
     }

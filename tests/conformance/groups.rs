@@ -13,7 +13,8 @@ use crate::support::{Client, consumer, name, text};
 use crate::topics;
 
 async fn declare(client: &mut Client, group: &str, distribution: Distribution) {
-    let (start, retry) = (GroupStart::Earliest, Retry::AT_ONCE);
+    let start = GroupStart::Earliest;
+    let retry = Retry::AT_ONCE;
     let spec = GroupSpec { start, retry, distribution, ..GroupSpec::new(name("t"), name(group)) };
     client.call(Request::Define(Define::Group(spec))).await.expect("declare failed");
 }
@@ -50,7 +51,8 @@ pub(crate) async fn t2_groups(fixture: &mut Fixture) -> String {
     let acked: Vec<&Delivery> = [0, 1, 2, 5, 8].iter().map(|index| &first_deliveries[*index]).collect();
     client.settle(&acked, Outcome::Ack).await.expect("ack failed");
     assert_eq!(texts(&deliveries(&mut client, 5).await), numbers(12..17), "each ack frees one prefetch slot");
-    let (first, second) = (info(&mut client, "one").await, info(&mut client, "two").await);
+    let first = info(&mut client, "one").await;
+    let second = info(&mut client, "two").await;
     assert_eq!((first.floor.0, first.settled_above, first.lag), (3, 2, 15), "{first:?}");
     assert_eq!((second.floor.0, second.settled_above, second.lag), (0, 0, 20), "groups are independent");
     join(&mut client, 2, "two", None).await;

@@ -23,7 +23,8 @@ impl JetStream {
     /// Uses small extents, and blocks of up to three messages.
     pub(crate) fn small() -> Self {
         let mut factory = Self::new();
-        (factory.options.extent_bytes, factory.options.block_bytes_max) = (600 << 10, 1 << 20);
+        factory.options.extent_bytes = 600 << 10;
+        factory.options.block_bytes_max = 1 << 20;
         factory
     }
 }

@@ -26,7 +26,8 @@ pub(crate) fn job_options() -> JobOptions {
 }
 
 pub(crate) fn new_job(id: Option<&str>, delay_ms: u64) -> NewJob {
-    let (queue, frame) = (name("q"), frame("job"));
+    let queue = name("q");
+    let frame = frame("job");
     NewJob {
         queue,
         id: id.map(JobId::from),
@@ -55,7 +56,8 @@ pub(crate) async fn push(client: &mut Client, job: NewJob) -> JobId {
 
 /// Waits for a job and locks it.
 pub(crate) async fn pull(client: &mut Client, lock_ms: u64) -> (JobInfo, Token) {
-    let (consumer, queue) = (ConsumerId(1), name("q"));
+    let consumer = ConsumerId(1);
+    let queue = name("q");
     let pull = JobPull {
         consumer,
         queue,
@@ -94,12 +96,14 @@ pub(crate) async fn ack(
     token: Token,
     result: &'static [u8],
 ) -> Result<JobReply, BrokerError> {
-    let (id, result) = (JobId::from(id), Some(bytes::Bytes::from_static(result)));
+    let id = JobId::from(id);
+    let result = Some(bytes::Bytes::from_static(result));
     call(client, JobRequest::Ack(vec![JobAck { id, token: Some(token), result, remove: None }])).await
 }
 
 pub(crate) async fn fail(client: &mut Client, id: &str, token: Token) -> Result<JobReply, BrokerError> {
-    let (id, error) = (JobId::from(id), Some("no".into()));
+    let id = JobId::from(id);
+    let error = Some("no".into());
     let token = Some(token);
     let fail = JobFail { id, token, error, stack: Vec::new(), is_final: false, remove: None };
     call(client, JobRequest::Fail(fail)).await

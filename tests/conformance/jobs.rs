@@ -149,7 +149,8 @@ pub(crate) async fn q10_schedules(fixture: &mut Fixture) -> String {
         client = Client::new(&fixture.crash().await);
         let (current, totals) = loop {
             // Retry if the schedule fired between the queries.
-            let (before, totals) = (get_schedule(&mut client, "often").await, counts(&mut client).await);
+            let before = get_schedule(&mut client, "often").await;
+            let totals = counts(&mut client).await;
             let after = get_schedule(&mut client, "often").await;
             if before == after {
                 break (after, totals);
@@ -183,7 +184,8 @@ async fn check_missed_runs(fixture: &mut Fixture) {
     let mut client = Client::new(&fixture.reopen());
     loop {
         // Retry until both schedules are in the same period, however long the restart took.
-        let (before, totals) = (get_both_schedules(&mut client).await, counts(&mut client).await);
+        let before = get_both_schedules(&mut client).await;
+        let totals = counts(&mut client).await;
         let (skipping, catching_up) = &before;
         if before == get_both_schedules(&mut client).await
             && catching_up.next_ms == skipping.next_ms + (catch_up_due - skip_due)

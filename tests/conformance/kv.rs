@@ -28,8 +28,10 @@ fn owner() -> Principal {
 /// Starts a broker whose sizes are small enough to cause blobs, split blocks, snapshots and compaction.
 fn start(files: &SimFiles) -> (Broker, KvStore) {
     let mut options = Options::new("/sim");
-    (options.segment_bytes, options.first_segment_bytes) = (32 << 10, 32 << 10);
-    (options.block_bytes_max, options.body_bytes_min) = (8 << 10, 4 << 10);
+    options.segment_bytes = 32 << 10;
+    options.first_segment_bytes = 32 << 10;
+    options.block_bytes_max = 8 << 10;
+    options.body_bytes_min = 4 << 10;
     let store = Arc::new(Journal::open_with(Arc::new(files.clone()), options).expect("open"));
     let limits = Limits { snapshot_log_bytes: 64 << 10, ..Limits::default() };
     let vhosts = vec![name("/"), name("other")];
@@ -86,7 +88,8 @@ async fn refused_batch_changes_nothing() {
     let mut valid = store.batch();
     valid.put("key", b"value");
     valid.push(Request::Publish(record("1", b"")));
-    let (mut long_key, mut missing_exchange) = (valid.clone(), valid.clone());
+    let mut long_key = valid.clone();
+    let mut missing_exchange = valid.clone();
     long_key.put(&"k".repeat(65_537), b"");
     missing_exchange.push(Request::Publish(Publish { exchange: name("missing"), ..record("2", b"") }));
 
@@ -99,7 +102,9 @@ async fn refused_batch_changes_nothing() {
 
 #[tokio::test]
 async fn committed_values_survive_compaction_and_power_cuts() {
-    let (mut files, mut rng, mut model) = (SimFiles::new(), StdRng::seed_from_u64(1), BTreeMap::new());
+    let mut files = SimFiles::new();
+    let mut rng = StdRng::seed_from_u64(1);
+    let mut model = BTreeMap::new();
     for round in 0..3 {
         let (broker, store) = start(&files);
         assert!(entries(&store, "").await == Vec::from_iter(model.clone()), "after power cut {round}");
@@ -112,7 +117,8 @@ async fn committed_values_survive_compaction_and_power_cuts() {
             step += 1;
             assert!(step < 20_000, "compaction never ran");
             // A value that is never overwritten keeps its segment alive until compaction relocates it.
-            let (mut batch, pinned) = (store.batch(), format!("pinned/{round}/{step}"));
+            let mut batch = store.batch();
+            let pinned = format!("pinned/{round}/{step}");
             batch.put(&pinned, pinned.as_bytes());
             model.insert(pinned.clone(), pinned.into_bytes());
             for _ in 0..8 {

@@ -19,7 +19,8 @@ pub(crate) async fn q2_lost_connections(fixture: &mut Fixture) -> String {
     let broker = fixture.fresh().await;
     let mut publisher = Client::new(&broker);
     publisher.declare("q").await;
-    let (mut dropped, mut client) = (Client::new(&broker), Client::new(&broker));
+    let mut dropped = Client::new(&broker);
+    let mut client = Client::new(&broker);
     dropped.consume(1, "q", Some(5)).await;
     dropped.consume(2, "q", Some(5)).await;
     client.consume(1, "q", Some(10)).await;

@@ -126,7 +126,8 @@ async fn check_dead_letters(fixture: &mut Fixture) {
     client.call(Request::Define(Define::Exchange(exchange))).await.expect("declare failed");
     declare_with_dlq(&mut client, "q", "dead").await;
     declare_with_dlq(&mut client, "dead", "q").await;
-    let (exchange, target) = (name("orders"), BindTarget::Queue(name("q")));
+    let exchange = name("orders");
+    let target = BindTarget::Queue(name("q"));
     let binding = BindingSpec { exchange, target, key: name("new"), arguments: Vec::new() };
     client.call(Request::Define(Define::Bind(binding))).await.expect("bind failed");
     let answer = Answer::Reply;
@@ -178,7 +179,8 @@ async fn check_dead_letters(fixture: &mut Fixture) {
 
 pub(crate) async fn q9_purge_and_delete(fixture: &mut Fixture) -> String {
     let broker = fixture.fresh().await;
-    let (mut admin, mut consumer) = (Client::new(&broker), Client::new(&broker));
+    let mut admin = Client::new(&broker);
+    let mut consumer = Client::new(&broker);
     admin.declare("q").await;
     for n in 0..1500 {
         admin.publish("q", &n.to_string(), Answer::None).await;
@@ -210,7 +212,8 @@ pub(crate) async fn q9_purge_and_delete(fixture: &mut Fixture) -> String {
     drop(admin);
     drop(consumer);
     let broker = fixture.crash().await;
-    (admin, consumer) = (Client::new(&broker), Client::new(&broker));
+    admin = Client::new(&broker);
+    consumer = Client::new(&broker);
     assert_eq!(counts(&mut admin, "q").await, (1, 0), "the purge survives a kill");
     consumer.consume(7, "q", None).await;
     assert_eq!(consumer.texts(1).await, ["after the purge"]);

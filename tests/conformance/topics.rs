@@ -43,7 +43,9 @@ async fn subscribe(broker: &Broker, pattern: &str, from: From) -> Subscription {
 
 /// Reads at least `n` events. Also returns the number of loss notices.
 async fn receive(subscription: &mut Subscription, n: usize) -> (Vec<Event>, usize) {
-    let (mut events, mut lost, mut items) = (Vec::new(), 0, Vec::new());
+    let mut events = Vec::new();
+    let mut lost = 0;
+    let mut items = Vec::new();
     while events.len() < n {
         assert!(subscription.next(&mut items, 64).await, "broker stopped");
         for item in items.drain(..) {

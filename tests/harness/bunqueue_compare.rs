@@ -190,7 +190,8 @@ impl Comparer {
     }
 
     fn compare_text(&mut self, path: &str, recorded: &str, actual: &str) -> Result<(), String> {
-        let (a, b) = (split_ids(recorded), split_ids(actual));
+        let a = split_ids(recorded);
+        let b = split_ids(actual);
         let mismatch = || Err(format!("{path}: '{actual}' where '{recorded}' was recorded"));
         if a.len() != b.len() {
             return mismatch();
@@ -316,7 +317,8 @@ enum Part<'a> {
 /// Splits a string into ids and the text between them.
 fn split_ids(text: &str) -> Vec<Part<'_>> {
     let mut parts = Vec::new();
-    let (mut from, mut offset) = (0, 0);
+    let mut from = 0;
+    let mut offset = 0;
     while offset + ID_BYTES <= text.len() {
         match text.get(offset..offset + ID_BYTES).filter(|candidate| is_id(candidate)) {
             Some(id) => {

@@ -155,7 +155,8 @@ impl EventMesh {
         let number = |at: usize| {
             u32::from_be_bytes([prefix[at], prefix[at + 1], prefix[at + 2], prefix[at + 3]]) as usize
         };
-        let (length, header) = (number(13) - self.generation.overhead(), number(17));
+        let length = number(13) - self.generation.overhead();
+        let header = number(17);
         let mut rest = vec![0; length];
         self.socket.read_exact(&mut rest)?;
         let body = match &rest[header..] {

@@ -299,7 +299,8 @@ impl Gateway {
         self.terminate();
         let status = self.wait();
         assert!(status.success(), "clean stop: {status}: {}", self.log());
-        let (home, options) = (Arc::clone(&self.home), self.options.clone());
+        let home = Arc::clone(&self.home);
+        let options = self.options.clone();
         drop(self);
         Self::start_in(home, options)
     }

@@ -34,7 +34,8 @@ impl SlowReaders {
     /// Connects to `gateway`, which needs a STOMP listener, and publishes a backlog through `owner` without reading it.
     #[must_use]
     pub fn start(gateway: &Gateway, owner: &Gateway) -> Self {
-        let (mut amqp, mut stomp) = (Amqp::connect(&gateway.address("amqp")), Stomp::connect(gateway));
+        let mut amqp = Amqp::connect(&gateway.address("amqp"));
+        let mut stomp = Stomp::connect(gateway);
         for queue in ["sse", "amqp", "stomp"] {
             amqp.declare(queue);
             let binding = args().short(0).text(queue).text("amq.topic").text("t").octet(0).table(&[]);

@@ -67,7 +67,8 @@ impl Worker {
             let reply = server.try_call("PULLB", map(pull))?;
             let Value::List(jobs) = reply.get("jobs") else { continue };
             for (index, job) in jobs.iter().enumerate() {
-                let (id, token) = (job.get("id").text(), reply.get("tokens").at(index).text());
+                let id = job.get("id").text();
+                let token = reply.get("tokens").at(index).text();
                 self.log_line(&format!("begin {id} {token} {} {requested_at}", now_us()?))?;
             }
             for (index, job) in jobs.iter().enumerate() {

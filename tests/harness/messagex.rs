@@ -87,7 +87,8 @@ impl MessageX {
     /// If the connection is closed.
     pub fn read_message(&mut self) -> io::Result<Value> {
         if self.has_lines {
-            let (mut line, mut buffer) = (Vec::new(), [0; 4096]);
+            let mut line = Vec::new();
+            let mut buffer = [0; 4096];
             while !line.ends_with(b"\n") {
                 let available = self.socket.peek(&mut buffer)?;
                 let count = buffer[..available]

@@ -26,7 +26,9 @@ impl Sample {
     /// A line of text without id and type.
     #[must_use]
     pub fn text(line: &str) -> Self {
-        let (id, kind, content_type) = (String::new(), String::new(), "text/plain".to_owned());
+        let id = String::new();
+        let kind = String::new();
+        let content_type = "text/plain".to_owned();
         Self { id, kind, content_type, data: line.as_bytes().to_vec() }
     }
 

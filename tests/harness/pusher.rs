@@ -53,7 +53,8 @@ pub fn signed_path(method: &str, path: &str, query: &[(&str, &str)], body: &str)
 /// Sends a [signed](signed_path) request.
 #[must_use]
 pub fn api(gateway: &Gateway, method: &str, path: &str, query: &[(&str, &str)], body: &str) -> Response {
-    let (path, headers) = (signed_path(method, path, query, body), [("Content-Type", "application/json")]);
+    let path = signed_path(method, path, query, body);
+    let headers = [("Content-Type", "application/json")];
     http::request(&gateway.address("pusher"), method, &path, &headers, body.as_bytes())
 }
 

@@ -118,11 +118,13 @@ impl Receiver {
         let (post_sender, posts) = channel();
         let requests: Arc<Mutex<Vec<ReceivedRequest>>> = Arc::default();
         let handler: Arc<Mutex<Handler>> = Arc::new(Mutex::new(Box::new(handler)));
-        let (log, shared_handler) = (Arc::clone(&requests), Arc::clone(&handler));
+        let log = Arc::clone(&requests);
+        let shared_handler = Arc::clone(&handler);
         std::thread::spawn(move || {
             for socket in listener.incoming().flatten() {
-                let (post_sender, log, shared_handler) =
-                    (post_sender.clone(), Arc::clone(&log), Arc::clone(&shared_handler));
+                let post_sender = post_sender.clone();
+                let log = Arc::clone(&log);
+                let shared_handler = Arc::clone(&shared_handler);
                 std::thread::spawn(move || serve(socket, &post_sender, &log, &shared_handler));
             }
         });
@@ -195,7 +197,8 @@ fn read_request(reader: &mut BufReader<TcpStream>) -> Option<ReceivedRequest> {
     let mut line = String::new();
     reader.read_line(&mut line).ok().filter(|bytes| *bytes > 0)?;
     let mut parts = line.split(' ');
-    let (method, path) = (parts.next()?.to_owned(), parts.next()?.to_owned());
+    let method = parts.next()?.to_owned();
+    let path = parts.next()?.to_owned();
     let mut headers = BTreeMap::new();
     loop {
         let mut raw = Vec::new();

@@ -38,7 +38,8 @@ fn mask(frame: &Frame) -> Cow<'_, Frame> {
     if !data.contains("SECRET") {
         return Cow::Borrowed(frame);
     }
-    let (attributes, data) = (frame.attrs().collect::<Vec<_>>(), data.replace("SECRET", "masked"));
+    let attributes = frame.attrs().collect::<Vec<_>>();
+    let data = data.replace("SECRET", "masked");
     Cow::Owned(Frame::build(frame.kind(), attributes, data.as_bytes(), &Limits::GATEWAY).expect("a frame"))
 }
 

@@ -31,7 +31,8 @@ pub fn check_vhost_selection(gateway: &Gateway, name: &str) {
 }
 
 fn check_failed_login(gateway: &Gateway, user: &str) {
-    let (mut observer, queue) = (log_in(gateway, "billing"), format!("{user}-events"));
+    let mut observer = log_in(gateway, "billing");
+    let queue = format!("{user}-events");
     observer.declare(&queue);
     observer.ok(
         "QUEUE_BIND",
@@ -90,7 +91,8 @@ fn check_logins(gateway: &Gateway, queue: &str) {
 }
 
 fn check_requests(gateway: &Gateway, topic: &str) {
-    let (address, path) = (gateway.address("http"), format!("/v1/topics/{topic}/events"));
+    let address = gateway.address("http");
+    let path = format!("/v1/topics/{topic}/events");
     let publish = |address: &str, query: &str| {
         let response = http::request(address, "POST", &format!("{path}{query}"), &[], b"x");
         assert_eq!(response.status, 202, "{}", response.text());

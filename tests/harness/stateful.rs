@@ -165,7 +165,8 @@ impl Stateful {
                 out.request(id, Request::Consume(Consume::new(CONSUMER, Name::new(queue).ok()?)));
             }
             ["JOIN", topic] => {
-                let (topic, group) = (Name::new(topic).ok()?, Name::from_static("faulty"));
+                let topic = Name::new(topic).ok()?;
+                let group = Name::from_static("faulty");
                 let member = Member { filter: Some(Arc::new(FaultyFilter)), ..Member::of(group.clone()) };
                 let spec = GroupSpec {
                     distribution: Distribution::Filtered,

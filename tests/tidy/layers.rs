@@ -105,7 +105,8 @@ impl Imports {
 
     /// Adds the paths in a macro call, whose tokens `syn` does not parse.
     fn add_tokens(&mut self, tokens: TokenStream) {
-        let (mut segments, mut colons) = (Vec::new(), 0);
+        let mut segments = Vec::new();
+        let mut colons = 0;
         for token in tokens {
             if matches!(&token, TokenTree::Punct(punct) if punct.as_char() == ':') {
                 colons += 1;
@@ -189,7 +190,8 @@ enum UnitTests {
 }
 
 fn read_modules(directory: &str, unit_tests: UnitTests) -> Modules {
-    let (directory, mut modules) = (root().join(directory), Modules::new());
+    let directory = root().join(directory);
+    let mut modules = Modules::new();
     for path in files(&[".rs"]) {
         let Some(name) = path.strip_prefix(&directory).ok().and_then(|name| name.to_str()) else { continue };
         if name == "main.rs" || (unit_tests == UnitTests::Skipped && is_test_file(name)) {
@@ -217,7 +219,8 @@ fn broker_modules_import_only_lower_layers() {
 fn assert_layered(directory: &str, layers: Layers<'_>, known: &[(&str, &str)]) {
     let mut violations = violations(&read_modules(directory, UnitTests::Skipped), &[], layers);
     for (module, target) in known {
-        let (prefix, before) = (format!("{module} must not use crate::{target}"), violations.len());
+        let prefix = format!("{module} must not use crate::{target}");
+        let before = violations.len();
         violations.retain(|violation| !violation.starts_with(&prefix));
         if violations.len() == before {
             violations.push(format!("{module} no longer uses {target}, so remove that exception"));

@@ -35,7 +35,8 @@ fn resolves(document: &Path, link: &str) -> bool {
 #[test]
 fn relative_links_lead_to_existing_files_and_headings() {
     let link = Regex::new(r"\]\(([^):\s]+)\)").expect("regex");
-    let (mut checked, mut broken) = (0, Vec::new());
+    let mut checked = 0;
+    let mut broken = Vec::new();
     for document in files(&[".md"]) {
         for found in link.captures_iter(&prose(&document).join("\n")) {
             checked += 1;

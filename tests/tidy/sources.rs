@@ -90,7 +90,8 @@ fn product_code_has_no_mutable_statics() {
         let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
         for line in code.lines().filter(|line| line.contains("static ")) {
             let Some(captures) = declaration.captures(line) else { continue };
-            let (name, ty) = (&captures[1], captures[2].trim_start_matches("std::cell::"));
+            let name = &captures[1];
+            let ty = captures[2].trim_start_matches("std::cell::");
             // Cells are not `Sync`, so they only compile in thread-local and task-local statics.
             let is_local = ty.starts_with("Cell<") || ty.starts_with("RefCell<");
             let is_immutable = IMMUTABLE_TYPES.iter().any(|prefix| ty.starts_with(prefix));

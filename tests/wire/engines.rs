@@ -168,7 +168,8 @@ fn a_stomp_ack_has_no_effect_behind_a_refused_send() {
 #[test]
 fn an_mqtt_ack_has_no_effect_behind_a_refused_publish_that_closes_the_connection() {
     let (gateway, _port) = start();
-    let (login, mut publisher) = (v3("worker").stored(), v3("").open(&gateway));
+    let login = v3("worker").stored();
+    let mut publisher = v3("").open(&gateway);
     let mut worker = login.open(&gateway);
     worker.subscribe("work", 1);
     publisher.publish(&message("work", "input"));
@@ -261,7 +262,8 @@ fn dead_letters_wait_for_the_engine_across_a_restart() {
 #[test]
 fn each_shard_reports_the_engines_of_its_vhost() {
     let port = closed_port();
-    let (main, billing) = (engine("main", KIND, &port), engine("billing", "rocketmq", &port));
+    let main = engine("main", KIND, &port);
+    let billing = engine("billing", "rocketmq", &port);
     let config = format!("shards = 2\nvhosts = ['/', 'b', 'c']\nplacement.b = 1\n{main}{billing}vhost = 'b'");
     let gateway = start_with(&config);
     for (query, name, kind) in [("", "main", KIND), ("?vhost=b", "billing", "rocketmq")] {

@@ -109,7 +109,8 @@ fn build(attributes: &[(&str, Option<&str>)], data: &[u8], limits: &Limits) -> R
 }
 
 fn decode_request(request: WireRef<'_>) -> Result<Inbound, AdaptError> {
-    let (agent, method) = (request.text("agent"), request.text("method"));
+    let agent = request.text("agent");
+    let method = request.text("method");
     let subject = format!("a2a/default/agents/{}/requests", agent.unwrap_or_default());
     let attributes = [
         (names::SPECVERSION, Some("1.0")),
@@ -197,7 +198,8 @@ fn decode_jsonrpc(body: &[u8], media_type: Option<&str>) -> Result<Inbound, Adap
     let subject = param("_topic").or_else(|| {
         Some(format!("a2a/v1/discovery/{}/{}/{}", param("org_id")?, param("unit_id")?, param("agent_id")?))
     });
-    let (agent, seq) = (param("_agentId"), param("_seq"));
+    let agent = param("_agentId");
+    let seq = param("_seq");
     let attributes = [
         (names::SPECVERSION, Some("1.0")),
         (names::ID, Some(&*id)),
@@ -221,7 +223,8 @@ fn attribute_value(value: &RawValue) -> Option<String> {
 }
 
 fn encode_artifact(message: Egress<'_>) -> Value {
-    let (frame, id) = (message.frame, metadata::id(message));
+    let frame = message.frame;
+    let id = metadata::id(message);
     let media_type = frame.attr(names::DATACONTENTTYPE).unwrap_or("application/octet-stream");
     let mut metadata = json!({});
     visit_headers(frame, message.headers, &mut |name, value| {

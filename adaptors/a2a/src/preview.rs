@@ -13,7 +13,8 @@ pub(crate) fn render(
     converter: &Converter,
     message: Egress<'_>,
 ) -> Result<Preview, AdaptError> {
-    let (frame, mut artifact) = (&converter.convert(message.frame, Accept::Default), Artifact(Value::Null));
+    let frame = &converter.convert(message.frame, Accept::Default);
+    let mut artifact = Artifact(Value::Null);
     adaptor.encode(Egress { frame, ..message }, &mut artifact, &mut BytesMut::new())?;
     Ok(Preview::from_body(document::to_string(&artifact.0).into()))
 }

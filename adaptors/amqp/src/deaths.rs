@@ -65,7 +65,8 @@ fn read_entry(entry: Value<'_>, headers: &Table<'_>) -> Option<Death> {
     else {
         return None;
     };
-    let (queue, reason) = (entry.get("queue")?, entry.get("reason")?);
+    let queue = entry.get("queue")?;
+    let reason = entry.get("reason")?;
     // The header has whole seconds, but the first death must have the earliest time.
     let is_first = headers.get("x-first-death-queue") == Some(queue)
         && headers.get("x-first-death-reason") == Some(reason);

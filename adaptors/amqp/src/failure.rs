@@ -137,8 +137,8 @@ impl Failure {
     pub(crate) fn from_broker(error: BrokerError, method: MethodId, vhost: &Name) -> Self {
         let describe = |kind: Kind, name: &Name| format!("{} '{name}' in vhost '{vhost}'", kind.noun());
         let case = error.case();
-        let (is_exclusive, is_consumer_limit) =
-            (case == Some(ErrorCase::ExclusiveQueue), case == Some(ErrorCase::TooManyConsumers));
+        let is_exclusive = case == Some(ErrorCase::ExclusiveQueue);
+        let is_consumer_limit = case == Some(ErrorCase::TooManyConsumers);
         if let Some(text) = case.and_then(invalid_value_text) {
             return Self::precondition(method, text);
         }

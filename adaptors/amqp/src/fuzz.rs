@@ -15,7 +15,8 @@ const FRAME_BYTES_MAX: usize = 131_072;
 /// If an invariant is violated.
 #[doc(hidden)]
 pub fn fuzz_frames(input: &[u8]) -> usize {
-    let (mut rest, mut frames) = (input, 0);
+    let mut rest = input;
+    let mut frames = 0;
     loop {
         match next_frame(rest, FRAME_BYTES_MAX) {
             ParsedFrame::Complete { kind, channel, payload, bytes } => {
@@ -35,7 +36,8 @@ pub fn fuzz_frames(input: &[u8]) -> usize {
                     FrameType::Header => drop(fuzz_content_header(payload)),
                     FrameType::Body | FrameType::Heartbeat => {}
                 }
-                (rest, frames) = (remaining, frames + 1);
+                rest = remaining;
+                frames += 1;
             }
             ParsedFrame::Partial { need } => {
                 assert!(need > rest.len(), "{need} bytes are already available");

@@ -64,7 +64,9 @@ impl<'a> Incoming<'a> {
         state: Option<&ServerState>,
     ) -> Result<Self, InvalidMessage> {
         let ttl_ms = properties.expiration.map(expiration).transpose()?;
-        let (mut keys, mut delay_ms, mut has_bcc) = (Keys::new(), 0, false);
+        let mut keys = Keys::new();
+        let mut delay_ms = 0;
+        let mut has_bcc = false;
         let mut event: Option<EventHeaders> = None;
         if let Some(table) = properties.headers {
             for entry in table.iter() {

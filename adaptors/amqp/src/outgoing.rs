@@ -88,7 +88,8 @@ fn remove_expiration(out: &mut BytesMut, start: usize) {
 fn put_native(message: Egress<'_>, changes: Changes<'_>, original: &Properties<'_>, out: &mut BytesMut) {
     let mut table = BytesMut::new();
     let mut writer = TableWriter::begin(&mut table);
-    let (deaths, queue_headers) = (&message.envelope.deaths, changes.queue_headers);
+    let deaths = &message.envelope.deaths;
+    let queue_headers = changes.queue_headers;
     deaths::put(&mut writer, deaths, original);
     // A dead-letter routing key replaces the message's CC keys.
     let keys_replaced = !deaths.is_empty() && message.envelope.keys.len() == 1;

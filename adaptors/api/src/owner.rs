@@ -185,7 +185,8 @@ mod tests {
         };
         let mut stored: Value =
             serde_json::from_str(include_str!("../../../tests/compat/formats/grant.json")).unwrap();
-        let (login, vhost) = (read(&stored).unwrap().login, Name::from_static("/"));
+        let login = read(&stored).unwrap().login;
+        let vhost = Name::from_static("/");
         for (access, kind, name, is_allowed) in [
             (Access::Read, Kind::Topic, "rooms.a", true),
             (Access::Read, Kind::Topic, "other", false),

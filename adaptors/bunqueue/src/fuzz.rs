@@ -14,7 +14,8 @@ use crate::codec::{
 #[doc(hidden)]
 #[must_use]
 pub fn fuzz_packets(input: &[u8]) -> usize {
-    let (mut rest, mut packets) = (input, 0);
+    let mut rest = input;
+    let mut packets = 0;
     loop {
         match next_packet(rest) {
             Framing::Complete { payload, bytes } => {
@@ -25,7 +26,8 @@ pub fn fuzz_packets(input: &[u8]) -> usize {
                     "trailing bytes changed the result"
                 );
                 drop(fuzz_value(payload));
-                (rest, packets) = (remaining, packets + 1);
+                rest = remaining;
+                packets += 1;
             }
             Framing::Partial { need } => {
                 assert!(need > rest.len(), "{need} bytes are already available");

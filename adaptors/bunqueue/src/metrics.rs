@@ -164,7 +164,8 @@ impl Process {
     /// Reads procfs, which does not block on disk I/O.
     pub(crate) fn now() -> Self {
         let read = |name: &str| std::fs::read_to_string(format!("/proc/self/{name}")).unwrap_or_default();
-        let (status, stat) = (read("status"), read("stat"));
+        let status = read("status");
+        let stat = read("stat");
         let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
         let resident = resident.and_then(|rest| rest.split_whitespace().next()?.parse::<u64>().ok());
         // User and system time are the 12th and 13th fields after the command name, in units of 10 ms.

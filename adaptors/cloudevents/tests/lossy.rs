@@ -9,7 +9,8 @@ use framegate_frame::{Frame, FrameKind, Limits};
 const HEAD: &str = r#""specversion":"1.0","id":"1","source":"/t","type":"t""#;
 
 fn encode(frame: &Frame) -> Result<String, AdaptError> {
-    let (envelope, headers) = (Envelope::default(), HeaderTable::default());
+    let envelope = Envelope::default();
+    let headers = HeaderTable::default();
     let origin = Origin { vhost: Name::from_static("/"), name: Name::from_static("q"), id: 1, seq: 2 };
     let wire = CloudEventsAdaptor.to_wire(Egress {
         envelope: &envelope,

@@ -77,7 +77,8 @@ fn decode_lite(message: &LiteMessage) -> Result<Frame, AdaptError> {
     Ok(match message {
         LiteMessage::Binary(bytes) => Frame::parse(bytes.clone(), public)?.strip_reserved(public)?,
         LiteMessage::Prompt { session, reply_to, model, prompt } => {
-            let (reply_to, model) = (Some(reply_to.as_str()), model.as_deref());
+            let reply_to = Some(reply_to.as_str());
+            let model = model.as_deref();
             StreamRequest { sid: session, reply_to, model, conversation: None, prompt }
                 .to_frame(&Limits::EVENTMESH)?
         }
@@ -131,14 +132,16 @@ fn to_inbound(body: &[u8], seq: &str) -> Result<Inbound, AdaptError> {
     if raw.body.is_none() {
         check_no_misplaced_payload(&unwrapped)?;
     }
-    let (properties, headers) = (raw.properties.unwrap_or_default(), raw.headers.unwrap_or_default());
+    let properties = raw.properties.unwrap_or_default();
+    let headers = raw.headers.unwrap_or_default();
     let count = properties.0.len() + headers.0.len();
     if count > MEMBERS_MAX {
         return Err(AdaptError::invalid("properties", format!("too many properties and headers: {count}")));
     }
     let mut extensions: Vec<(&str, &str)> = Vec::with_capacity(count);
     for (name, value) in properties.0.iter().chain(&headers.0) {
-        let (name, value) = (&**name, &**value);
+        let name = &**name;
+        let value = &**value;
         if name.is_empty() || name == TOPIC || FIXED.contains(&name) || is_reserved_from_clients(name) {
             continue;
         }

@@ -16,7 +16,8 @@ fn inbound(head: &Value, body: &Value) -> Result<Inbound, AdaptError> {
 
 fn outbound(frame: &Frame, headers: &HeaderTable) -> Value {
     let adaptors = Adaptors::collect().unwrap();
-    let (envelope, origin) = (Envelope::default(), origin("t"));
+    let envelope = Envelope::default();
+    let origin = origin("t");
     let message = Egress { envelope: &envelope, frame, origin: &origin, headers };
     let wire = adaptors.get("meshmessage").unwrap().to_wire(message).unwrap();
     serde_json::from_slice(&wire.body).unwrap()

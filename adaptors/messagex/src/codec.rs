@@ -180,7 +180,8 @@ mod tests {
 
     #[test]
     fn packet_above_the_limit_is_rolled_back() {
-        let (mut outbound, mut warnings) = (Outbound::default(), PendingWarnings::default());
+        let mut outbound = Outbound::default();
+        let mut warnings = PendingWarnings::default();
         let mut out = Output::new(&mut outbound, Framing::LengthPrefix, &mut warnings);
         out.put(b"before");
         let packet = Packet::begin(&mut out);
@@ -196,7 +197,8 @@ mod tests {
 
     #[test]
     fn response_that_does_not_fit_becomes_a_failure() {
-        let (mut outbound, mut warnings) = (Outbound::default(), PendingWarnings::default());
+        let mut outbound = Outbound::default();
+        let mut warnings = PendingWarnings::default();
         let mut out = Output::new(&mut outbound, Framing::LengthPrefix, &mut warnings);
         put_success("r", &mut out, &" ".repeat(PAYLOAD_BYTES_MAX));
         let bytes = written(&mut out);

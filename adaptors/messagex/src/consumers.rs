@@ -108,7 +108,8 @@ impl Consumers {
         let tag: Arc<str> = Arc::from(tag);
         self.by_tag.insert(Arc::clone(&tag), id);
         let prefetch = start.prefetch;
-        let (phase, start) = (Phase::Starting(Vec::new()), Some(Box::new(start)));
+        let phase = Phase::Starting(Vec::new());
+        let start = Some(Box::new(start));
         self.by_id.insert(id, Consumer { tag, queue, auto_ack, prefetch, accept, phase, start });
         Some(id)
     }

@@ -233,7 +233,8 @@ impl Handler {
         for (consumer, seqs) in
             self.unsettled.take_overdue(now, timeout, |consumer| self.streams.contains(consumer))
         {
-            let (lease, outcome) = (Lease::Positions(consumer, seqs), Outcome::Requeue { delay_ms: 0 });
+            let lease = Lease::Positions(consumer, seqs);
+            let outcome = Outcome::Requeue { delay_ms: 0 };
             out.request(
                 self.in_progress.untracked(),
                 Request::Settle(Settle { lease, outcome, answer: false }),

@@ -62,7 +62,8 @@ fn members_lossy(headers: &str, visit: &mut dyn FnMut(&str, &str)) -> Result<(),
 
 /// Returns the private attribute with `user` as the only header that names the publisher.
 pub(crate) fn replace_user(private: &[u8], user: Option<&str>) -> Option<Vec<u8>> {
-    let (mut buffer, mut original) = (BytesMut::new(), "{}");
+    let mut buffer = BytesMut::new();
+    let mut original = "{}";
     let mut object = Object::begin(&mut buffer);
     let parsed = json::members(str::from_utf8(private).ok()?, |name, raw| match &*name {
         "headers" => original = raw,
@@ -146,7 +147,8 @@ pub(crate) fn put_sdk_deaths(object: &mut Object<'_>, deaths: &[Death], headers:
         DeathReason::DeliveryLimit => "max-delivery-count",
         other => other.as_str(),
     };
-    let (mut entries, mut first_queue) = (Vec::<Value>::new(), None);
+    let mut entries = Vec::<Value>::new();
+    let mut first_queue = None;
     let _ = json::members(headers.unwrap_or("{}"), |name, raw| match &*name {
         "x-death" => entries = framegate_broker::json::parse(raw.as_bytes()).unwrap_or_default(),
         "x-first-death-queue" => first_queue = json::text(raw),

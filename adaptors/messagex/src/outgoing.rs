@@ -32,7 +32,9 @@ impl<'a> Outgoing<'a> {
     /// Prepares a message. `private` is the frame's `~messagex` attribute, or empty. `is_converted` means
     /// that the body was converted, so the publisher's form and content type no longer apply.
     pub(crate) fn read(message: Egress<'a>, private: &'a str, is_converted: bool) -> Self {
-        let (mut form, mut raw_properties, mut raw_headers) = (None, None, None);
+        let mut form = None;
+        let mut raw_properties = None;
+        let mut raw_headers = None;
         if !private.is_empty() {
             // The attribute was validated when the message was published.
             let _ = json::members(private, |name, value| match &*name {

@@ -9,7 +9,9 @@ use crate::properties::Properties;
 
 /// Rejects malformed properties and headers, and removes `userId`, which consumers trust.
 pub(crate) fn filter(bytes: &[u8]) -> Option<Cow<'_, [u8]>> {
-    let (mut form, mut properties, mut headers) = (None, None, None);
+    let mut form = None;
+    let mut properties = None;
+    let mut headers = None;
     let parsed = json::members(str::from_utf8(bytes).ok()?, |name, raw| match &*name {
         "form" => form = Some(raw),
         "properties" => properties = Some(raw),

@@ -155,7 +155,8 @@ impl<'a> Payload<'a> {
     }
 
     fn read(fields: &'static [Field], object: &'a str, is_strict: bool) -> Result<Self, Failure> {
-        let (mut raw, mut unknown) = ([None; FIELDS_MAX], None);
+        let mut raw = [None; FIELDS_MAX];
+        let mut unknown = None;
         json::members(object, |name, value| {
             if let Some(slot) = field_index(fields, &name).and_then(|index| raw.get_mut(index)) {
                 *slot = Some(value);

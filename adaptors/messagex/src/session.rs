@@ -382,7 +382,8 @@ impl MessagexSession {
         out: &mut Outbound,
         write: impl FnOnce(&mut Self, &mut Output<'_>) -> T,
     ) -> T {
-        let (framing, mut warnings) = (self.framing.unwrap_or_default(), std::mem::take(&mut self.warnings));
+        let framing = self.framing.unwrap_or_default();
+        let mut warnings = std::mem::take(&mut self.warnings);
         let result = write(self, &mut Output::new(out, framing, &mut warnings));
         self.warnings = warnings;
         result

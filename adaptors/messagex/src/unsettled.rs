@@ -158,7 +158,8 @@ mod tests {
 
     #[test]
     fn tag_is_valid_once_and_only_on_its_connection() {
-        let (mut table, mut other) = (Unsettled::new(7), Unsettled::new(8));
+        let mut table = Unsettled::new(7);
+        let mut other = Unsettled::new(8);
         let tag = table.push(B, Some(Seq(5)));
         assert_eq!(tag.get_version_num(), 8);
         let parsed = table.find(&tag.to_string()).unwrap();

@@ -397,7 +397,8 @@ fn settlements() {
 #[test]
 fn multiple_covers_only_the_same_consumer() {
     let mut peer = Peer::logged_in();
-    let (a, b) = (peer.consumer("a", false), peer.consumer("b", false));
+    let a = peer.consumer("a", false);
+    let b = peer.consumer("b", false);
     peer.deliver(a, 1);
     peer.deliver(b, 2);
     let third = peer.deliver(a, 3);
@@ -416,7 +417,8 @@ fn multiple_covers_only_the_same_consumer() {
 #[test]
 fn ack_across_consumers_has_one_response() {
     let mut peer = Peer::logged_in();
-    let (a, b) = (peer.consumer("a", false), peer.consumer("b", false));
+    let a = peer.consumer("a", false);
+    let b = peer.consumer("b", false);
     let tags = [peer.deliver(a, 1), peer.deliver(b, 2), peer.deliver(a, 3)];
     peer.send("ACK", "r", json!({"deliveryTags": tags}));
     let requests = peer.requests();

@@ -115,7 +115,8 @@ fn read_text(input: &mut &[u8]) -> io::Result<String> {
 
 fn read_properties(input: &mut &[u8]) -> io::Result<Vec<(u8, Value)>> {
     let len = read_varint(input)?;
-    let (bytes, mut properties) = (read_bytes(input, len as usize)?, Vec::new());
+    let bytes = read_bytes(input, len as usize)?;
+    let mut properties = Vec::new();
     let input = &mut &bytes[..];
     while let Some(&id) = input.split_off_first() {
         let value = match (id, width(id)) {
@@ -149,7 +150,8 @@ pub struct Packet {
 
 /// Returns a message with QoS 1 and the packet id 1.
 pub fn message(topic: &str, payload: impl AsRef<[u8]>) -> Packet {
-    let (topic, payload) = (topic.to_owned(), payload.as_ref().to_vec());
+    let topic = topic.to_owned();
+    let payload = payload.as_ref().to_vec();
     Packet { kind: PUBLISH, qos: 1, id: 1, topic, payload, ..Packet::default() }
 }
 
@@ -227,10 +229,13 @@ impl Packet {
     }
 
     pub(super) fn parse(first: u8, mut body: &[u8], is_v5: bool) -> io::Result<Self> {
-        let (mut packet, input) = (Self { kind: first >> 4, ..Self::default() }, &mut body);
+        let mut packet = Self { kind: first >> 4, ..Self::default() };
+        let input = &mut body;
         match packet.kind {
             PUBLISH => {
-                (packet.dup, packet.qos, packet.retain) = (first & 8 != 0, (first >> 1) & 3, first & 1 != 0);
+                packet.dup = first & 8 != 0;
+                packet.qos = (first >> 1) & 3;
+                packet.retain = first & 1 != 0;
                 packet.topic = read_text(input)?;
             }
             CONNACK => packet.session_present = read_number(input, 1)? == 1,

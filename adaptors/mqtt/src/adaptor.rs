@@ -50,7 +50,8 @@ impl<'a> Head<'a> {
         if flags & !7 != LAYOUT || flags & 3 == 3 {
             return Err(Fault::malformed(format_args!("{flags:#04x} are not the flags of a message")));
         }
-        let (publisher, properties) = (reader.text()?, Properties::parse(reader.0, property::OF_MESSAGE)?);
+        let publisher = reader.text()?;
+        let properties = Properties::parse(reader.0, property::OF_MESSAGE)?;
         Ok(Self { qos: flags & 3, retain: flags & RETAIN != 0, publisher, properties })
     }
 
@@ -180,7 +181,9 @@ fn is_derived(id: u8) -> bool {
 }
 
 fn build_frame(head: &Head<'_>, body: &[u8]) -> Result<Frame, AdaptError> {
-    let (mut private, mut event, properties) = (BytesMut::new(), EventHeaders::default(), head.properties);
+    let mut private = BytesMut::new();
+    let mut event = EventHeaders::default();
+    let properties = head.properties;
     head.put(&mut private, |id, _| !is_derived(id));
     // The CloudEvents binding for MQTT has no prefix, so only `specversion` tells an event from other headers.
     let is_event = properties.pairs().any(|(name, _)| name == names::SPECVERSION);

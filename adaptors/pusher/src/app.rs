@@ -117,7 +117,8 @@ impl App {
     }
 
     pub(crate) fn check_data_size(&self, data: &str) -> Result<(), String> {
-        let (bytes, max) = (data.len(), self.settings.data_bytes_max());
+        let bytes = data.len();
+        let max = self.settings.data_bytes_max();
         if bytes > max {
             return Err(format!("data has {bytes} bytes, but the app's data_bytes_max is {max}"));
         }

@@ -250,7 +250,8 @@ mod tests {
 
     fn join(registry: &Registry, id: &str, info_bytes: usize) -> Result<(Arc<User>, Arc<Socket>), String> {
         let info = RawValue::from_string("1".repeat(info_bytes)).ok();
-        let (user, socket) = (Arc::new(User { id: id.to_owned(), info }), Arc::new(Socket::new()));
+        let user = Arc::new(User { id: id.to_owned(), info });
+        let socket = Arc::new(Socket::new());
         registry.join(&channel(), Some(&user), &socket, ConsumerId(1))?;
         Ok((user, socket))
     }

@@ -136,7 +136,8 @@ impl AppSettings {
         }
         // With overlapping prefixes, a public channel of one app would be a private channel of the other.
         let may_share_vhost = self.vhost.is_none() || other.vhost.is_none() || self.vhost == other.vhost;
-        let (ours, theirs) = (self.topic_prefix(), other.topic_prefix());
+        let ours = self.topic_prefix();
+        let theirs = other.topic_prefix();
         if may_share_vhost && (ours.starts_with(&theirs) || theirs.starts_with(&ours)) {
             return Err(format!(
                 "topic_prefix = {ours:?}: overlaps {theirs:?} of the app {:?}; change it, or give each app its own vhost",

@@ -40,7 +40,8 @@ impl Verifier {
         if query.get("auth_key") != Some(self.key.as_str()) {
             return Err("auth_key is missing, or is not the app's key".to_owned());
         }
-        let (timestamp, skew_s) = (query.get("auth_timestamp").unwrap_or_default(), CLOCK_SKEW_MAX.as_secs());
+        let timestamp = query.get("auth_timestamp").unwrap_or_default();
+        let skew_s = CLOCK_SKEW_MAX.as_secs();
         if !timestamp.parse::<u64>().is_ok_and(|time_s| time_s.abs_diff(now_s) <= skew_s) {
             return Err(format!(
                 "auth_timestamp '{timestamp:.40}' is not within {skew_s} seconds of the server's time, {now_s}"
@@ -50,7 +51,8 @@ impl Verifier {
         let mut pairs: Vec<_> = signed.map(|(name, value)| (name.to_ascii_lowercase(), value)).collect();
         pairs.sort_unstable();
         let pairs: Vec<_> = pairs.iter().map(|(name, value)| format!("{name}={value}")).collect();
-        let (parameters, signature) = (pairs.join("&"), query.get("auth_signature").unwrap_or_default());
+        let parameters = pairs.join("&");
+        let signature = query.get("auth_signature").unwrap_or_default();
         let is_signed = |path: &str| self.is_signed(&format!("{method}\n{path}\n{parameters}"), signature);
         // A library may sign the path before its HTTP client escapes it.
         if is_signed(path) || is_signed(&percent_decode_str(path).decode_utf8_lossy()) {

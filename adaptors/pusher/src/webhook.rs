@@ -79,7 +79,8 @@ impl Webhooks {
             let client =
                 HttpClient::for_server(context, AddressFilter::new(networks.collect()), WEBHOOK_TIMEOUT)
                     .with_title_case_headers();
-            let (webhook, mut stopping) = (Arc::clone(webhook), context.stopping.clone());
+            let webhook = Arc::clone(webhook);
+            let mut stopping = context.stopping.clone();
             tokio::spawn(async move {
                 // A stopping node does not report that its clients leave. That report could arrive after the next
                 // owner has reported their return.
@@ -136,7 +137,8 @@ impl Backlog {
     }
 
     fn take_batch(&mut self) -> Vec<Box<str>> {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         while bytes < WEBHOOK_BATCH_BYTES
             && let Some(event) = self.events.pop_front()
         {
@@ -203,7 +205,8 @@ mod tests {
 
     #[test]
     fn public_channels_and_client_events_leave_room_in_the_backlog() {
-        let (mut backlog, quarter) = (Backlog::default(), || "x".repeat(WEBHOOK_BACKLOG_BYTES_MAX / 4));
+        let mut backlog = Backlog::default();
+        let quarter = || "x".repeat(WEBHOOK_BACKLOG_BYTES_MAX / 4);
         for (kind, channel, accepted) in [
             (EventKind::ChannelOccupied, ChannelKind::Public, 2),
             (EventKind::ClientEvent, ChannelKind::Presence, 1),

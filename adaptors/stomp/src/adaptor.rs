@@ -101,7 +101,8 @@ impl FrameAdaptor for Stomp {
 }
 
 fn build_frame(headers: &Headers, body: &[u8]) -> Result<Frame, AdaptError> {
-    let (mut private, mut event) = (BytesMut::new(), EventHeaders::default());
+    let mut private = BytesMut::new();
+    let mut event = EventHeaders::default();
     for (name, value) in headers.iter() {
         if !RESERVED.contains(&name) && ATTRIBUTES.iter().all(|(header, _)| *header != name) {
             put_header(&mut private, Version::V1_2, name, value);
@@ -191,7 +192,8 @@ pub(crate) fn read_headers(frame: &Frame, visit: &mut dyn FnMut(&str, HeaderValu
 
 /// Returns the header lines with `user` as the only one that names the publisher.
 pub(crate) fn replace_user(lines: &[u8], user: Option<&str>) -> Option<Vec<u8>> {
-    let (headers, mut out) = (Headers::parse(lines, Version::V1_2).ok()?, BytesMut::new());
+    let headers = Headers::parse(lines, Version::V1_2).ok()?;
+    let mut out = BytesMut::new();
     let others = headers.iter().filter(|(name, _)| !names::is_user_header(name));
     for (name, value) in others.chain(user.map(|user| (names::FRAMEGATEUSER, user))) {
         put_header(&mut out, Version::V1_2, name, value);

@@ -155,7 +155,8 @@ fn unescape(text: &str, version: Version) -> Option<String> {
     if version == Version::V1_0 || !text.contains('\\') {
         return Some(text.to_owned());
     }
-    let (mut chars, mut plain) = (text.chars(), String::with_capacity(text.len()));
+    let mut chars = text.chars();
+    let mut plain = String::with_capacity(text.len());
     while let Some(c) = chars.next() {
         plain.push(match c {
             '\\' => match chars.next()? {

@@ -32,7 +32,9 @@ fn sessions_do_not_depend_on_fragmentation() {
 
 #[test]
 fn sessions_comply_against_a_broker() {
-    let (queue, topic, body) = (Scenario::QUEUE, Scenario::TOPIC, Scenario::BODY);
+    let queue = Scenario::QUEUE;
+    let topic = Scenario::TOPIC;
+    let body = Scenario::BODY;
     let ack = |output: &[u8]| {
         let output = String::from_utf8_lossy(output);
         let id = output.split_once("\nack:")?.1.split_once('\n')?.0;

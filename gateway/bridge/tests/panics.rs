@@ -86,7 +86,8 @@ impl TopicReader for Faulty<Box<dyn TopicReader>> {
 }
 
 async fn start(setup: &Setup) -> (Gateway, Faults) {
-    let (broker, faults) = (setup.start_broker(), Faults::default());
+    let broker = setup.start_broker();
+    let faults = Faults::default();
     let engine: Arc<dyn TopicEngine> = Arc::new(Faulty(setup.engine.clone(), faults.clone()));
     let engines = vec![(setup.settings.clone(), engine, record_format("frame"))];
     let gateway = Gateway { bridges: Bridges::start(&broker, engines).expect("starts"), broker };

@@ -106,11 +106,14 @@ async fn deleted_offsets_are_counted_and_reading_resumes_at_the_earliest_record(
 
 #[tokio::test]
 async fn shared_readers_divide_the_partitions_and_take_over_at_the_committed_offset() {
-    let (mut first, mut second) = (Setup::new(), Setup::new());
+    let mut first = Setup::new();
+    let mut second = Setup::new();
     first.settings.group = Some("gateways".into());
-    (second.settings, second.engine) = (first.settings.clone(), first.engine.clone());
+    second.settings = first.settings.clone();
+    second.engine = first.engine.clone();
     first.engine.create("orders.new", 2).unwrap();
-    let (a, b) = (first.start(), second.start());
+    let a = first.start();
+    let b = second.start();
     for gateway in [&a, &b] {
         gateway.bind("all", "#", Default::default()).await;
     }
@@ -173,7 +176,8 @@ async fn only_an_unchanged_record_of_the_gateway_names_its_publisher() {
         gateway.stop().await;
 
         let (_, signed) = setup.engine.records("orders.new").remove(0);
-        let (mut unsigned, mut changed) = (signed.clone(), signed.clone());
+        let mut unsigned = signed.clone();
+        let mut changed = signed.clone();
         unsigned.headers.retain(|(name, _)| name != "framegate-signature");
         changed.headers.push(("Framegate-User".to_owned(), "ann".into()));
         setup.write_record("orders.new", unsigned);

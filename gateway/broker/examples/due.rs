@@ -46,7 +46,10 @@ fn main() -> Result<(), BoxError> {
         let quantile = |share: f64| {
             lateness_ms.get(((lateness_ms.len() as f64 * share) as usize).min(lateness_ms.len() - 1)).copied()
         };
-        let (min, p50, p99, max) = (quantile(0.0), quantile(0.5), quantile(0.99), quantile(1.0));
+        let min = quantile(0.0);
+        let p50 = quantile(0.5);
+        let p99 = quantile(0.99);
+        let max = quantile(1.0);
         let early = lateness_ms.iter().filter(|lateness_ms| **lateness_ms < 0).count();
         println!(
             "{{\"path\":\"due: {case}\",\"count\":{},\"early\":{early},\"late_min_ms\":{},\"late_p50_ms\":{},\
@@ -164,7 +167,8 @@ struct Measurement {
 
 async fn run(case: &str, dir: &std::path::Path) -> Result<Measurement, BoxError> {
     let store: Arc<dyn ShardStore> = Arc::new(Journal::open(Options::new(dir))?);
-    let (limits, headers) = (Limits::default(), HeaderTable::default());
+    let limits = Limits::default();
+    let headers = HeaderTable::default();
     let broker = Broker::start(Startup { store, limits, headers, vhosts: vec![name("/")] })?;
     let (connection, outbox) =
         broker.connect(&Principal::unrestricted(name("bench")), &name("/"), "bench")?;
@@ -237,7 +241,8 @@ async fn prepare_delays(bench: &mut Bench, due: &[u64]) -> Result<(), BoxError> 
 
 async fn prepare_dead_letters(bench: &mut Bench, due: &[u64]) -> Result<(), BoxError> {
     bench.call(queue("dead", QueueProperties::default())).await?;
-    let (exchange, key) = (Some(name("")), Some(name("dead")));
+    let exchange = Some(name(""));
+    let key = Some(name("dead"));
     let properties = QueueProperties {
         dead_letter_exchange: exchange,
         dead_letter_key: key,
@@ -304,7 +309,8 @@ async fn prepare_jobs(bench: &mut Bench, due: &[u64]) -> Result<(), BoxError> {
 /// at most 65,536 events after its oldest unsettled one.
 async fn prepare_retries(bench: &mut Bench, due: &[u64]) -> Result<(), BoxError> {
     for topic in 0..2 {
-        let (topic, group) = (format!("t{topic}"), name("g"));
+        let topic = format!("t{topic}");
+        let group = name("g");
         let spec = GroupSpec {
             start: GroupStart::Earliest,
             distribution: Distribution::LoadBalance,
@@ -321,7 +327,8 @@ async fn prepare_retries(bench: &mut Bench, due: &[u64]) -> Result<(), BoxError>
     }
     let mut seen = 0;
     while seen < MESSAGES {
-        let (deliveries, now) = (bench.deliveries().await?, wall_ms());
+        let deliveries = bench.deliveries().await?;
+        let now = wall_ms();
         seen += deliveries.len() as u64;
         let mut requeues = Vec::new();
         for delivery in deliveries {

@@ -48,7 +48,8 @@ fn thread_cpu_time() -> Duration {
 
 /// Publishes all events. Returns the publisher's CPU time and the wall time until every event was read.
 fn drive(paced: bool, events_read: &AtomicU64, mut publish: impl FnMut()) -> (Duration, Duration) {
-    let (start, mut publishing) = (Instant::now(), Duration::ZERO);
+    let start = Instant::now();
+    let mut publishing = Duration::ZERO;
     for n in 1..=EVENTS {
         let before = thread_cpu_time();
         publish();
@@ -79,7 +80,8 @@ fn measure_subscriptions(
     let Some(mut feed) = Feed::new(256) else { return Default::default() };
     let events_read = Arc::new(AtomicU64::new(0));
     for _ in 0..SUBSCRIBERS {
-        let (mut subscription, events_read) = (feed.subscribe(), Arc::clone(&events_read));
+        let mut subscription = feed.subscribe();
+        let events_read = Arc::clone(&events_read);
         runtime.spawn(async move {
             let mut events = Vec::new();
             while subscription.next(&mut events, 64).await {
@@ -109,14 +111,18 @@ fn read_batch(shared: &EventRing, from: &mut usize, events: &mut Vec<SharedEvent
 
 fn notify(runtime: &tokio::runtime::Runtime, paced: bool) -> (Duration, Duration) {
     let Some(mut feed) = Feed::new(256) else { return Default::default() };
-    let (events_read, ring, notify) =
-        (Arc::new(AtomicU64::new(0)), EventRing::default(), Arc::new(Notify::new()));
+    let events_read = Arc::new(AtomicU64::new(0));
+    let ring = EventRing::default();
+    let notify = Arc::new(Notify::new());
     let waiting = Arc::new(AtomicUsize::new(0));
     for _ in 0..SUBSCRIBERS {
-        let (events_read, ring, notify, waiting) =
-            (events_read.clone(), ring.clone(), notify.clone(), waiting.clone());
+        let events_read = events_read.clone();
+        let ring = ring.clone();
+        let notify = notify.clone();
+        let waiting = waiting.clone();
         runtime.spawn(async move {
-            let (mut from, mut events) = (0, Vec::new());
+            let mut from = 0;
+            let mut events = Vec::new();
             while from < EVENTS as usize {
                 let notified = notify.notified();
                 read_batch(&ring, &mut from, &mut events);
@@ -143,12 +149,16 @@ fn notify(runtime: &tokio::runtime::Runtime, paced: bool) -> (Duration, Duration
 
 fn channel(runtime: &tokio::runtime::Runtime, paced: bool) -> (Duration, Duration) {
     let Some(mut feed) = Feed::new(256) else { return Default::default() };
-    let (events_read, ring) = (Arc::new(AtomicU64::new(0)), EventRing::default());
+    let events_read = Arc::new(AtomicU64::new(0));
+    let ring = EventRing::default();
     let (sender, receiver) = watch::channel(0_u64);
     for _ in 0..SUBSCRIBERS {
-        let (events_read, ring, mut receiver) = (events_read.clone(), ring.clone(), receiver.clone());
+        let events_read = events_read.clone();
+        let ring = ring.clone();
+        let mut receiver = receiver.clone();
         runtime.spawn(async move {
-            let (mut from, mut events) = (0, Vec::new());
+            let mut from = 0;
+            let mut events = Vec::new();
             while receiver.changed().await.is_ok() {
                 loop {
                     read_batch(&ring, &mut from, &mut events);

@@ -31,7 +31,8 @@ fn main() -> Result<(), BoxError> {
     let mut arguments = std::env::args().skip(1);
     let mut next_argument =
         |default: u64| arguments.next().and_then(|text| text.parse().ok()).unwrap_or(default);
-    let (messages, group) = (next_argument(1_000_000), next_argument(TARGET_GROUP).max(1));
+    let messages = next_argument(1_000_000);
+    let group = next_argument(TARGET_GROUP).max(1);
     let bytes = next_argument(BODY_BYTES);
     let runtime = tokio::runtime::Builder::new_current_thread().build()?;
     let dir = std::env::temp_dir().join(format!("framegate-steady-{}", std::process::id()));
@@ -75,7 +76,8 @@ fn name(text: &str) -> Name {
 async fn run(messages: u64, group: u64, body_bytes: usize, dir: &Path) -> Result<Measurement, BoxError> {
     let journal = Arc::new(Journal::open(Options::new(dir))?);
     let store: Arc<dyn ShardStore> = Arc::clone(&journal) as Arc<dyn ShardStore>;
-    let (limits, headers) = (Limits::default(), HeaderTable::default());
+    let limits = Limits::default();
+    let headers = HeaderTable::default();
     let broker = Broker::start(Startup { store, limits, headers, vhosts: vec![name("/")] })?;
     let principal = Principal::unrestricted(name("bench"));
     let (connection, mut outbox) = broker.connect(&principal, &name("/"), "bench")?;
@@ -86,16 +88,21 @@ async fn run(messages: u64, group: u64, body_bytes: usize, dir: &Path) -> Result
     let setup =
         vec![(RequestId(1), Request::Define(Define::Queue(spec))), (RequestId(2), Request::Consume(consume))];
     connection.submit(setup).await?;
-    let (mut next, mut started, mut cpu_at_start) = (3, Instant::now(), cpu_seconds());
+    let mut next = 3;
+    let mut started = Instant::now();
+    let mut cpu_at_start = cpu_seconds();
     let metrics = journal.metrics();
     let mut syncs = 0;
     let groups = messages.div_ceil(group);
     let mut unacked: Vec<Seq> = Vec::new();
-    let (mut remaining, mut warm) = (groups, false);
+    let mut remaining = groups;
+    let mut warm = false;
     while remaining > 0 {
         if !warm && metrics.bytes_written.load(Relaxed) >= WARMUP_BYTES {
             warm = true;
-            (started, cpu_at_start, syncs) = (Instant::now(), cpu_seconds(), metrics.syncs.load(Relaxed));
+            started = Instant::now();
+            cpu_at_start = cpu_seconds();
+            syncs = metrics.syncs.load(Relaxed);
         }
         let mut batch = Vec::with_capacity(group as usize + 1);
         if !unacked.is_empty() {

@@ -82,12 +82,14 @@ fn job(frame: &Frame) -> NewJob {
 /// Returns the elapsed wall time and CPU time in seconds.
 async fn run(jobs: u64, dir: &Path) -> Result<(f64, f64), BoxError> {
     let store: Arc<dyn ShardStore> = Arc::new(Journal::open(Options::new(dir))?);
-    let (limits, headers) = (Limits::default(), HeaderTable::default());
+    let limits = Limits::default();
+    let headers = HeaderTable::default();
     let broker = Broker::start(Startup { store, limits, headers, vhosts: vec![name("/")] })?;
     let mut client = broker.connect(&Principal::unrestricted(name("bench")), &name("/"), "bench")?;
     let attributes: [(&str, &str); 0] = [];
     let frame = Frame::build(FrameKind::Event, attributes, &vec![b'x'; DATA_BYTES], &FrameLimits::GATEWAY)?;
-    let (started, cpu) = (Instant::now(), cpu_seconds());
+    let started = Instant::now();
+    let cpu = cpu_seconds();
     for batch in 0..jobs / BATCH {
         call(&mut client, JobRequest::Push((0..BATCH).map(|_| job(&frame)).collect())).await?;
         let pull = JobPull {

@@ -111,7 +111,8 @@ async fn start(dir: &Path) -> Result<(Broker, Client), BoxError> {
         }
     };
     let store: Arc<dyn ShardStore> = Arc::new(journal);
-    let (limits, headers) = (Limits::default(), HeaderTable::default());
+    let limits = Limits::default();
+    let headers = HeaderTable::default();
     let broker = Broker::start(Startup { store, limits, headers, vhosts: vec![name("/")] })?;
     let (connection, outbox) =
         broker.connect(&Principal::unrestricted(name("bench")), &name("/"), "bench")?;
@@ -164,7 +165,8 @@ async fn run(jobs: u64, dir: &Path) -> Result<f64, BoxError> {
     }
     let full_mb = resident_mb();
     let gauge = |gauge: &AtomicU64| gauge.load(Relaxed) as f64 / 1e6;
-    let (index_mb, cache_mb) = (gauge(&broker.metrics().index_bytes), gauge(&broker.metrics().cache_bytes));
+    let index_mb = gauge(&broker.metrics().index_bytes);
+    let cache_mb = gauge(&broker.metrics().cache_bytes);
     drop(client);
     broker.stop().await?;
     drop(broker);
@@ -177,11 +179,14 @@ async fn run(jobs: u64, dir: &Path) -> Result<f64, BoxError> {
     }
     let started_mb = resident_mb();
     let scanned = || broker.metrics().slots_looked_at.load(Relaxed);
-    let (started, scanned_before) = (Instant::now(), scanned());
+    let started = Instant::now();
+    let scanned_before = scanned();
     let mut pulled = 0;
     while pulled < PULLS.min(jobs / 2) {
         let max = BATCH as u32;
-        let (consumer, queue, lock_ms) = (ConsumerId(1), name("jobs"), Some(30_000));
+        let consumer = ConsumerId(1);
+        let queue = name("jobs");
+        let lock_ms = Some(30_000);
         let pull =
             JobPull { consumer, queue, max, wait_ms: 0, lock_ms, detach: true, choice: Default::default() };
         let JobReply::Pulled(batch) = client.call(JobRequest::Pull(pull)).await? else {

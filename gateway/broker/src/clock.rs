@@ -158,7 +158,8 @@ pub(crate) struct Clock {
 impl Clock {
     /// Starts monotonic time at zero, and broker time between `log_ms` and `latest_ms`.
     pub(crate) fn start(log_ms: u64, latest_ms: u64) -> (Self, Now) {
-        let (started, system) = (Instant::now(), system_time());
+        let started = Instant::now();
+        let system = system_time();
         let phase = Duration::from_nanos(u64::from(system.subsec_nanos() % 1_000_000));
         let steps = StepDetector::new(log_ms, latest_ms, millis(system), uptime_ms());
         let wall_ms = log_ms.max(steps.offset.to_broker(millis(system)));

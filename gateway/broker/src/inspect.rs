@@ -88,7 +88,8 @@ pub fn inspect_with_labels(store: &dyn ShardStore) -> Result<(Inspection, Vec<Op
     let shard = ShardId(0);
     let loaded = load(store, shard)?;
     check_bodies(&loaded.state, store, shard)?;
-    let (mut extents, bodies) = (store.extents(shard), store.bodies(shard));
+    let mut extents = store.extents(shard);
+    let bodies = store.bodies(shard);
     extents.retain(|extent| *extent != Extent::WHOLE_LOG);
     let frozen = loaded.state.freeze();
     let usage = SegmentUsage::new(&extents, &[&frozen]);

@@ -40,7 +40,8 @@ pub fn check(text: &[u8]) -> serde_json::Result<()> {
 /// The key can get there from other formats, such as an AMQP table.
 #[must_use]
 pub fn sanitize(text: &[u8]) -> Cow<'_, [u8]> {
-    let (mut sanitized, mut copied) = (Vec::new(), 0);
+    let mut sanitized = Vec::new();
+    let mut copied = 0;
     for offset in reserved_keys(text) {
         sanitized.extend_from_slice(&text[copied..offset]);
         sanitized.push(b'_');

@@ -80,7 +80,8 @@ impl<K: Clone + Eq + Hash, V: Clone> SharedMap<K, V> {
         K: Borrow<Q>,
     {
         let hash = self.hasher.hash_one(key);
-        let (mut node, mut rest) = (&self.root, hash);
+        let mut node = &self.root;
+        let mut rest = hash;
         while let Node::Branch(children) = node {
             node = &children[rest as usize % CHILDREN];
             rest >>= BITS;
@@ -263,7 +264,8 @@ mod tests {
         fn behaves_like_a_map_and_preserves_snapshots(
             steps in proptest::collection::vec((0_u16..500, 0_u8..4, 0_u8..100), 0..1000),
         ) {
-            let (mut map, mut model) = (SharedMap::default(), BTreeMap::new());
+            let mut map = SharedMap::default();
+            let mut model = BTreeMap::new();
             let mut snapshots = Vec::new();
             for (key, value, snapshot) in steps {
                 match value {

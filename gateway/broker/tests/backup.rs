@@ -148,7 +148,8 @@ async fn compaction_keeps_the_bodies_of_a_backup_until_it_ends() {
         client.put("q", body).await;
     }
     let writer = begin(&broker).await;
-    let (oldest_segment, blobs) = (store.extents(ShardId(0))[0], store.bodies(ShardId(0)));
+    let oldest_segment = store.extents(ShardId(0))[0];
+    let blobs = store.bodies(ShardId(0));
     assert!(!blobs.is_empty());
 
     let mut churn = async || {
@@ -156,7 +157,8 @@ async fn compaction_keeps_the_bodies_of_a_backup_until_it_ends() {
         client.put("q", &bodies[1]).await;
     };
     let snapshots = || broker.metrics().snapshots.load(Ordering::Relaxed);
-    let (before, released) = (snapshots(), || broker.metrics().extents_released.load(Ordering::Relaxed));
+    let before = snapshots();
+    let released = || broker.metrics().extents_released.load(Ordering::Relaxed);
     while snapshots() < before + 6 || released() < 2 {
         churn().await;
     }

@@ -99,7 +99,8 @@ async fn an_exchange_that_reads_the_content_routes_each_publish() {
     client.call(Request::Define(Define::Exchange(spec))).await.expect("declare failed");
     for (consumer, queue) in [(1, "a"), (2, "b")] {
         client.declare(queue).await;
-        let (exchange, target) = (name("spread"), BindTarget::Queue(name(queue)));
+        let exchange = name("spread");
+        let target = BindTarget::Queue(name(queue));
         let binding = BindingSpec { exchange, target, key: name("10"), arguments: Default::default() };
         client.call(Request::Define(Define::Bind(binding))).await.expect("bind failed");
         client.consume(consumer, queue, None).await;

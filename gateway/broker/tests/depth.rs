@@ -96,7 +96,8 @@ async fn publish(client: &mut Client, from: u64, count: u64) {
 
 /// Returns the slots scanned and bytes read while pulling the first `messages` of `depth` messages.
 async fn pull_cost(messages: u64, depth: u64, read_ahead_bytes_max: usize) -> (u64, u64) {
-    let (files, blocking_reads) = (SimFiles::new(), Arc::default());
+    let files = SimFiles::new();
+    let blocking_reads = Arc::default();
     let (broker, journal) = start(&files, read_ahead_bytes_max, &blocking_reads);
     let mut client = Client::new(&broker);
     client.declare("q").await;
@@ -115,7 +116,8 @@ async fn pull_cost(messages: u64, depth: u64, read_ahead_bytes_max: usize) -> (u
     let scanned = || broker.metrics().slots_looked_at.load(Relaxed);
     // The reply waits for the startup record to be durable, so the queue is open for the first pull.
     client.declare("another").await;
-    let (scanned_before, read_before) = (scanned(), read());
+    let scanned_before = scanned();
+    let read_before = read();
     let mut next = 0;
     while next < messages {
         let fetch = Fetch {
@@ -168,7 +170,8 @@ async fn drain_cost_is_linear_in_queue_depth() {
     let extra_blocks = depth / BATCH - 1;
     assert_eq!(deep_scanned, one_scanned + extra_blocks * (two_scanned - one_scanned), "slots scanned");
     // The sequence number at the start of each block has a longer encoding in a deep queue.
-    let (min_read, extra_seq_bytes) = (one_read + extra_blocks * (two_read - one_read), 3 * extra_blocks);
+    let min_read = one_read + extra_blocks * (two_read - one_read);
+    let extra_seq_bytes = 3 * extra_blocks;
     assert!(
         (min_read..=min_read + extra_seq_bytes).contains(&deep_read),
         "{deep_read} bytes read, {min_read} expected"

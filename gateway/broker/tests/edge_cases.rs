@@ -62,7 +62,8 @@ async fn call_gets_a_reply_in_every_confirm_mode() {
 #[tokio::test]
 async fn queue_does_not_expire_while_the_broker_stops() {
     let (broker, _store) = start();
-    let (mut worker, mut observer) = (Client::new(&broker), Client::new(&broker));
+    let mut worker = Client::new(&broker);
+    let mut observer = Client::new(&broker);
     worker.declare_with("q", QueueProperties { expires_ms: Some(1000), ..Default::default() }).await;
     worker.consume(1, "q", None).await;
     broker.refuse_publishes();
@@ -194,9 +195,12 @@ async fn clean_stop_preserves_redelivered_flags_and_sequence_numbers() {
 #[tokio::test]
 async fn consume_reply_precedes_the_first_delivery() {
     let store = MemoryStore::paused();
-    let (enabled, finished) = (Arc::new(AtomicBool::new(true)), Arc::new(AtomicBool::new(false)));
+    let enabled = Arc::new(AtomicBool::new(true));
+    let finished = Arc::new(AtomicBool::new(false));
     let flusher = {
-        let (store, enabled, finished) = (store.clone(), Arc::clone(&enabled), Arc::clone(&finished));
+        let store = store.clone();
+        let enabled = Arc::clone(&enabled);
+        let finished = Arc::clone(&finished);
         std::thread::spawn(move || {
             while !finished.load(Ordering::Acquire) {
                 if enabled.load(Ordering::Acquire) {

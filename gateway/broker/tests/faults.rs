@@ -194,12 +194,14 @@ async fn full_disk_blocks_publishers_but_not_consumers() {
         let files = SimFiles::new();
         let (broker, mut first) = start_with_messages(&files).await;
         files.faults(|faults| {
-            (faults.full, faults.full_log) = (true, mid_write);
+            faults.full = true;
+            faults.full_log = mid_write;
             // Short writes make the disk fill up partway through a block.
             faults.write_bytes_max = Some(1000);
         });
         let blocked = &broker.metrics().held_disk_full;
-        let (mut second, mut third) = (Publisher::new(&broker, 1000), Publisher::new(&broker, 2000));
+        let mut second = Publisher::new(&broker, 1000);
+        let mut third = Publisher::new(&broker, 2000);
         let mut image = None;
         let publish = async {
             tokio::join!(second.send(60, 500), third.send(60, 500));

@@ -78,7 +78,8 @@ async fn admission_budget_blocks_only_publishes() {
     let store = MemoryStore::paused();
     let limits = Limits { admission_bytes_max: 16 * 1024, ..Limits::default() };
     let broker = start_on(&store, limits);
-    let (first, second) = (Client::new(&broker), Client::new(&broker));
+    let first = Client::new(&broker);
+    let second = Client::new(&broker);
     let body = "x".repeat(12 * 1024);
     let publish =
         || Request::Publish(Publish { persistent: true, ..Publish::new(name(""), name("q"), frame(&body)) });
@@ -100,7 +101,8 @@ async fn admission_budget_blocks_only_publishes() {
 async fn wide_fanout_of_empty_messages_uses_up_the_admission_budget() {
     let store = MemoryStore::paused();
     let broker = start_on(&store, Limits { admission_bytes_max: 16 * 1024, ..Limits::default() });
-    let (first, second) = (Client::new(&broker), Client::new(&broker));
+    let first = Client::new(&broker);
+    let second = Client::new(&broker);
     let publish = || {
         Request::Publish(Publish {
             persistent: true,
@@ -136,7 +138,8 @@ struct Flusher(#[expect(dead_code, reason = "its drop ends the thread")] std::sy
 impl Flusher {
     fn start(store: &MemoryStore) -> Self {
         let alive = std::sync::Arc::new(());
-        let (store, weak) = (store.clone(), std::sync::Arc::downgrade(&alive));
+        let store = store.clone();
+        let weak = std::sync::Arc::downgrade(&alive);
         std::thread::spawn(move || {
             while weak.strong_count() > 0 {
                 store.release(1);

@@ -50,7 +50,9 @@ async fn large_publishes_do_not_delay_small_confirms() {
     let frame = frame_of_size(64 * MIB);
     let pending = Arc::new(AtomicUsize::new(LARGE_MESSAGES));
     for _ in 0..LARGE_MESSAGES {
-        let (broker, frame, pending) = (broker.clone(), frame.clone(), Arc::clone(&pending));
+        let broker = broker.clone();
+        let frame = frame.clone();
+        let pending = Arc::clone(&pending);
         tokio::spawn(async move {
             publish(broker, frame).await;
             pending.fetch_sub(1, Ordering::Release);
@@ -58,7 +60,8 @@ async fn large_publishes_do_not_delay_small_confirms() {
     }
     // Measure how much the log grows between a small publish and its confirm.
     let log_size = || journal.usage(ShardId(0)).log_bytes;
-    let (mut max_growth, mut confirmed) = (0, 0);
+    let mut max_growth = 0;
+    let mut confirmed = 0;
     while pending.load(Ordering::Acquire) > 0 {
         let before = log_size();
         client.put("small", "a small one").await;

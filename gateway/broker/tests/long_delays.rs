@@ -59,7 +59,8 @@ impl Workload {
         let journal = Journal::open_with(Arc::clone(&self.files), self.options.clone()).expect("open failed");
         let journal = Arc::new(journal);
         let store: Arc<dyn ShardStore> = Arc::clone(&journal) as Arc<dyn ShardStore>;
-        let (limits, headers) = (self.limits.clone(), HeaderTable::default());
+        let limits = self.limits.clone();
+        let headers = HeaderTable::default();
         let broker = Broker::start(Startup { store, limits, headers, vhosts: vec![name("/")] });
         (broker.expect("start failed"), journal)
     }
@@ -76,7 +77,8 @@ impl Workload {
         let body = frame(&"x".repeat(BODY_BYTES));
         // Allow the segments written since the older snapshot, plus some slack.
         let segments_max = 2 * self.limits.snapshot_log_bytes / self.options.segment_bytes + 8;
-        let (mut disk_max, mut segments) = (0, 0);
+        let mut disk_max = 0;
+        let mut segments = 0;
         for from in (0..self.messages).step_by(BATCH as usize) {
             if (from / BATCH).is_multiple_of(self.messages / BATCH / self.delayed_count) {
                 let publish = Publish::new(name(""), name("later"), frame("in a year"));
@@ -94,7 +96,8 @@ impl Workload {
                 .submit((from..from + BATCH).map(publish).collect())
                 .await
                 .expect("submit failed");
-            let (mut delivered, mut confirmed) = (0, false);
+            let mut delivered = 0;
+            let mut confirmed = false;
             while delivered < BATCH || !confirmed {
                 match client.effect().await {
                     Effect::Delivery(delivery) => {
@@ -122,11 +125,14 @@ impl Workload {
                 usage = journal.usage(ShardId(0));
             }
         }
-        let (metrics, log) = (broker.metrics(), journal.metrics());
+        let metrics = broker.metrics();
+        let log = journal.metrics();
         let published = metrics.published_bytes.load(Relaxed);
         let written = log.bytes_written.load(Relaxed);
-        let (snapshots, relocated) = (metrics.snapshots.load(Relaxed), metrics.survivors.load(Relaxed));
-        let (created, deleted) = (log.segments.load(Relaxed), log.segments_deleted.load(Relaxed));
+        let snapshots = metrics.snapshots.load(Relaxed);
+        let relocated = metrics.survivors.load(Relaxed);
+        let created = log.segments.load(Relaxed);
+        let deleted = log.segments_deleted.load(Relaxed);
         let relocated_bytes = metrics.survivor_bytes.load(Relaxed);
         println!(
             "{} messages, {published} bytes published, {written} written ({:.2} times), {relocated} bodies of {relocated_bytes} \

@@ -23,7 +23,8 @@ use crate::support::{anyone, frame, name, start, start_on, text};
 const LOST: &str = "lost";
 
 fn start_mirror_with(is_current: impl Fn() -> bool + Send + Sync + 'static) -> Mirror {
-    let (store, headers) = (Arc::new(MemoryStore::new()), HeaderTable::default());
+    let store = Arc::new(MemoryStore::new());
+    let headers = HeaderTable::default();
     let startup = Startup { store, limits: Limits::default(), headers, vhosts: vec![name("/")] };
     Mirror::start(startup, Box::new(is_current)).expect("the mirror starts")
 }
@@ -40,9 +41,12 @@ struct Link {
 
 impl Link {
     fn open(mirror: &Mirror, owner: &Broker) -> Self {
-        let ((at_mirror, mut down), (at_owner, mut up)) = (Channel::pair(), Channel::pair());
+        let (at_mirror, mut down) = Channel::pair();
+        let (at_owner, mut up) = Channel::pair();
         std::mem::swap(&mut down.outgoing, &mut up.outgoing);
-        let (mirror, owner, mut tasks) = (mirror.clone(), owner.clone(), JoinSet::new());
+        let mirror = mirror.clone();
+        let owner = owner.clone();
+        let mut tasks = JoinSet::new();
         let (is_stalled, stalls) = watch::channel(false);
         tasks.spawn(async move { mirror.run_feeds(at_mirror).await });
         tasks.spawn(async move { serve_feeds(&owner, at_owner).await });
@@ -82,7 +86,8 @@ async fn publish(owner: &Broker, topic: &str, body: &str) {
 
 /// Reads up to and including the event `last`.
 async fn read_to(feed: &mut Subscription, last: &str) -> Vec<String> {
-    let (mut texts, mut items) = (Vec::<String>::new(), Vec::new());
+    let mut texts = Vec::<String>::new();
+    let mut items = Vec::new();
     while texts.last().is_none_or(|text| text != last) {
         assert!(feed.next(&mut items, 1).await, "the subscription ended after {texts:?}");
         texts.extend(items.drain(..).map(|item| match item {
@@ -115,7 +120,8 @@ async fn next_change(watcher: &mut PresenceWatcher) -> PresenceChange {
 
 #[tokio::test]
 async fn every_start_gives_the_same_events_and_cursors_as_on_the_owner() {
-    let ((owner, _store), mirror) = (start(), start_mirror());
+    let (owner, _store) = start();
+    let mirror = start_mirror();
     let _link = Link::open(&mirror, &owner);
     for n in 0..600 {
         publish(&owner, &format!("t.{}", n % 3), &n.to_string()).await;
@@ -148,7 +154,8 @@ async fn every_start_gives_the_same_events_and_cursors_as_on_the_owner() {
 
 #[tokio::test]
 async fn readable_retained_messages_precede_the_last_events_through_a_change_of_owner() {
-    let ((owner, store), mirror) = (start(), start_mirror());
+    let (owner, store) = start();
+    let mirror = start_mirror();
     let link = Link::open(&mirror, &owner);
     let mut topics: Vec<_> = (100..400).map(|n| format!("t.{n}")).collect();
     for topic in topics.iter().map(String::as_str).chain(["t.secret"]) {
@@ -177,8 +184,10 @@ async fn readable_retained_messages_precede_the_last_events_through_a_change_of_
 async fn streams_equal_their_topic_through_cut_channels_and_new_owners() {
     for seed in 0..8 {
         let mut random = StdRng::seed_from_u64(seed);
-        let ((mut owner, store), mirror) = (start(), start_mirror());
-        let (mut link, mut published) = (Link::open(&mirror, &owner), Vec::new());
+        let (mut owner, store) = start();
+        let mirror = start_mirror();
+        let mut link = Link::open(&mirror, &owner);
+        let mut published = Vec::new();
         let mut streams = Vec::new();
         for step in 0..300 {
             match random.random_range(0..20) {
@@ -225,8 +234,11 @@ async fn streams_equal_their_topic_through_cut_channels_and_new_owners() {
 
 #[tokio::test]
 async fn stalled_mirror_delays_no_other_and_catches_up_from_the_log() {
-    let ((owner, _store), [slow, fast]) = (start(), [start_mirror(), start_mirror()]);
-    let (link, _other) = (Link::open(&slow, &owner), Link::open(&fast, &owner));
+    let (owner, _store) = start();
+    let slow = start_mirror();
+    let fast = start_mirror();
+    let link = Link::open(&slow, &owner);
+    let _other = Link::open(&fast, &owner);
     let mut behind = subscribe(slow.broker(), "t", From::Latest).await;
     let mut current = subscribe(fast.broker(), "t", From::Latest).await;
     link.is_stalled.send_replace(true);
@@ -241,7 +253,8 @@ async fn stalled_mirror_delays_no_other_and_catches_up_from_the_log() {
 
 #[tokio::test]
 async fn unretained_events_arrive_once_or_are_reported_as_lost() {
-    let ((owner, _store), mirror) = (start(), start_mirror());
+    let (owner, _store) = start();
+    let mirror = start_mirror();
     let link = Link::open(&mirror, &owner);
     let mut stream = subscribe(mirror.broker(), "t.*", From::Latest).await;
     send(&owner, "t.live", "first", false).await;
@@ -264,7 +277,9 @@ async fn unretained_events_arrive_once_or_are_reported_as_lost() {
 
 #[tokio::test]
 async fn subscription_ends_if_the_new_owner_has_another_log() {
-    let ((owner, _store), (stranger, _other), mirror) = (start(), start(), start_mirror());
+    let (owner, _store) = start();
+    let (stranger, _other) = start();
+    let mirror = start_mirror();
     let link = Link::open(&mirror, &owner);
     let mut stream = subscribe(mirror.broker(), "t", From::Latest).await;
     link.cut().await;
@@ -291,7 +306,8 @@ async fn owner_applies_the_topic_limit_to_the_subscribers_of_a_mirror() {
 async fn mirror_delivers_nothing_while_it_is_not_current() {
     let is_current = Arc::new(AtomicBool::new(true));
     let condition = Arc::clone(&is_current);
-    let ((owner, _store), mirror) = (start(), start_mirror_with(move || condition.load(Ordering::Relaxed)));
+    let (owner, _store) = start();
+    let mirror = start_mirror_with(move || condition.load(Ordering::Relaxed));
     let _link = Link::open(&mirror, &owner);
     let mut held = subscribe(mirror.broker(), "t", From::Latest).await;
     let mut witness = subscribe(mirror.broker(), "t", From::Latest).await;
@@ -306,8 +322,11 @@ async fn mirror_delivers_nothing_while_it_is_not_current() {
 
 #[tokio::test]
 async fn presence_covers_all_mirrors_and_is_listed_again_by_a_new_owner() {
-    let ((owner, store), [first, second]) = (start(), [start_mirror(), start_mirror()]);
-    let (link, other) = (Link::open(&first, &owner), Link::open(&second, &owner));
+    let (owner, store) = start();
+    let first = start_mirror();
+    let second = start_mirror();
+    let link = Link::open(&first, &owner);
+    let other = Link::open(&second, &owner);
     let [ann, bob] = ["ann", "bob"].map(|user| Principal::unrestricted(name(user)));
     let stream = subscribe_as(&ann, first.broker(), "room", From::Latest).await;
     let mut watcher = stream.watch_presence();

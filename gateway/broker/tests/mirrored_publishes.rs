@@ -14,9 +14,12 @@ use crate::support::{anyone, frame, name, start};
 #[tokio::test]
 async fn a_stopping_owner_answers_the_publish_that_it_took_and_returns_one_in_transit() {
     for (has_arrived, expected) in [(true, Attempt::Answered), (false, Attempt::NotTaken)] {
-        let (owner, mirror, (drain, draining)) = (start().0, start_mirror(), watch::channel(false));
+        let owner = start().0;
+        let mirror = start_mirror();
+        let (drain, draining) = watch::channel(false);
         // The messages for the owner pass through `link`.
-        let ((at_mirror, mut at_owner), (mut spare, mut link)) = (Channel::pair(), Channel::pair());
+        let (at_mirror, mut at_owner) = Channel::pair();
+        let (mut spare, mut link) = Channel::pair();
         std::mem::swap(&mut at_owner.incoming, &mut spare.incoming);
         link.incoming = spare.incoming;
         // The stop begins as soon as the owner has taken a publish.
@@ -25,7 +28,8 @@ async fn a_stopping_owner_answers_the_publish_that_it_took_and_returns_one_in_tr
             on_admit.send_replace(true);
             Some(on_admit.subscribe())
         };
-        let (mut tasks, linked) = (JoinSet::new(), mirror.clone());
+        let mut tasks = JoinSet::new();
+        let linked = mirror.clone();
         tasks.spawn(async move { linked.run_requests(at_mirror).await });
         tasks.spawn(async move {
             let find_login = Box::new(|_: &str| Ok(None));
@@ -35,7 +39,8 @@ async fn a_stopping_owner_answers_the_publish_that_it_took_and_returns_one_in_tr
             yield_now().await;
         }
 
-        let (user, vhost) = (anyone(), name("/"));
+        let user = anyone();
+        let vhost = name("/");
         let publish = Publish { create_topic: true, ..Publish::to_topic(name("t"), frame("a")) };
         let call = pin!(mirror.broker().call(&user, &vhost, Request::Publish(publish)));
         let ((result, attempt), ()) = tokio::join!(attempt_publish(0, call), async {

@@ -409,7 +409,8 @@ async fn max_queues_refuses_only_new_queues() {
 #[tokio::test]
 async fn policies_belong_to_their_vhost_and_are_limited() {
     let mut f = Fixture::new();
-    let (vhost, body) = (name("shop"), on("q", json!({ "max-length": 1 })));
+    let vhost = name("shop");
+    let body = on("q", json!({ "max-length": 1 }));
     let policies = f.broker.policies(&vhost);
     let put = async |n: usize| policies.put(parse(PolicyKind::Regular, &n.to_string(), &body)).await;
     assert!(matches!(put(0).await, Err(PolicyError::Broker(BrokerError::NotFound { .. }))));
@@ -428,7 +429,8 @@ async fn policies_belong_to_their_vhost_and_are_limited() {
 
 #[tokio::test]
 async fn a_vhost_that_stores_only_a_policy_applies_it_after_a_restart() {
-    let (f, vhost) = (Fixture::new(), name("shop"));
+    let f = Fixture::new();
+    let vhost = name("shop");
     f.broker.add_vhost(&vhost).await.expect("add failed");
     let policy =
         parse(PolicyKind::Regular, "ae", &on("direct", json!({ "alternate-exchange": "amq.fanout" })));

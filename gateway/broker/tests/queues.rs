@@ -49,7 +49,8 @@ async fn settlement_is_atomic_and_rejects_unknown_deliveries() {
 #[tokio::test]
 async fn a_lost_connection_returns_its_leases_in_order() {
     let (broker, _store) = start();
-    let (mut client, mut other) = (Client::new(&broker), Client::new(&broker));
+    let mut client = Client::new(&broker);
+    let mut other = Client::new(&broker);
     client.declare("q").await;
     for n in 0..5 {
         client.put("q", &n.to_string()).await;
@@ -81,7 +82,8 @@ async fn pool_limits_the_combined_prefetch_of_its_consumers() {
         let consume = Consume { pool: Some(PoolId(1)), ..consumer(id, "q", None) };
         client.call(Request::Consume(consume)).await.expect("consume failed");
     }
-    let (first, second) = (client.delivery().await, client.delivery().await);
+    let first = client.delivery().await;
+    let second = client.delivery().await;
     client.call(Request::Query(Query::Stats)).await.expect("stats query failed");
     assert_eq!(client.pending(), 0, "the pool is used up");
     client.settle(&[&first], Outcome::Ack).await.expect("ack failed");
@@ -145,7 +147,8 @@ async fn pull_returns_immediately_or_waits_for_the_first_message() {
 #[tokio::test]
 async fn token_settles_from_any_connection_until_the_lease_expires() {
     let (broker, _store) = start();
-    let (mut client, mut other) = (Client::new(&broker), Client::new(&broker));
+    let mut client = Client::new(&broker);
+    let mut other = Client::new(&broker);
     client.declare("q").await;
     client.put("q", "x").await;
     let consume = Consume { tokens: true, lease_ms: Some(1), ..consumer(1, "q", Some(1)) };
@@ -223,7 +226,8 @@ async fn undeliverable_message_is_skipped_and_stays_for_another_consumer() {
 #[tokio::test]
 async fn exclusive_and_auto_delete_queues_are_deleted_automatically() {
     let (broker, _store) = start();
-    let (mut client, mut other) = (Client::new(&broker), Client::new(&broker));
+    let mut client = Client::new(&broker);
+    let mut other = Client::new(&broker);
     let spec = QueueSpec { prefix: "gen-", exclusive: true, ..QueueSpec::default() };
     let Ok(Reply::Queue(info)) = client.call(Request::Define(Define::Queue(spec))).await else {
         panic!("expected a declare reply")
@@ -243,7 +247,8 @@ async fn exclusive_and_auto_delete_queues_are_deleted_automatically() {
 #[tokio::test]
 async fn deleting_and_purging_obey_their_conditions_and_cancel_consumers() {
     let (broker, _store) = start();
-    let (mut client, mut other) = (Client::new(&broker), Client::new(&broker));
+    let mut client = Client::new(&broker);
+    let mut other = Client::new(&broker);
     client.declare("q").await;
     for n in 0..3000 {
         client.publish("q", &n.to_string(), Answer::None).await;
@@ -268,7 +273,8 @@ struct Flusher(std::sync::Arc<std::sync::atomic::AtomicBool>);
 impl Flusher {
     fn start(store: &MemoryStore) -> Self {
         let enabled = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(true));
-        let (store, flag) = (store.clone(), std::sync::Arc::clone(&enabled));
+        let store = store.clone();
+        let flag = std::sync::Arc::clone(&enabled);
         std::thread::spawn(move || {
             while std::sync::Arc::strong_count(&flag) > 1 {
                 if flag.load(std::sync::atomic::Ordering::Acquire) && store.waiting() > 0 {

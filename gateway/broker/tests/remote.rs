@@ -213,7 +213,8 @@ async fn fetch_after_an_unconfirmed_publish_waits_for_the_message() {
     let (broker, mut publisher) = owner_with(&remote, &[]).await;
     remote.withhold_reports();
     publisher.publish("q", "a", Answer::Reply).await;
-    let (mut client, consumer) = (Client::new(&broker), ConsumerId(1));
+    let mut client = Client::new(&broker);
+    let consumer = ConsumerId(1);
     let fetch = Fetch {
         consumer,
         queue: name("q"),
@@ -269,14 +270,16 @@ async fn an_empty_read_is_not_the_end_of_the_log() {
     assert!(matches!(remote.follower().claim(), Err(StartError::Gap { expected: 1, .. })));
     assert_eq!(remote.shutdowns.load(Ordering::Relaxed), 1, "the claim is released");
 
-    let (remote, mut empty_reads) = (Remote::new(&store), 0..3);
+    let remote = Remote::new(&store);
+    let mut empty_reads = 0..3;
     remote.on_read(move |_, blocks| Ok(empty_reads.next().map_or(blocks, |_| Vec::new())));
     assert_queue(&promote(remote.follower()), &["a"]).await;
 }
 
 #[tokio::test]
 async fn takeover_reads_only_new_blocks_even_after_an_outage() {
-    let (store, large) = (MemoryStore::new(), "x".repeat(10_000));
+    let store = MemoryStore::new();
+    let large = "x".repeat(10_000);
     let (_owner, mut client) = owner_with(&Remote::new(&store), &[&large]).await;
     let remote = Remote::new(&store);
     let mut follower = remote.follower();

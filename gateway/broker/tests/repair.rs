@@ -14,7 +14,8 @@ use framegate_storage_journal::{Files as _, Journal, repair_with};
 const MESSAGES: usize = 900;
 
 fn start(store: Arc<dyn ShardStore>) -> Broker {
-    let (limits, headers) = (Limits { cache_bytes_max: 0, ..Limits::default() }, HeaderTable::default());
+    let limits = Limits { cache_bytes_max: 0, ..Limits::default() };
+    let headers = HeaderTable::default();
     Broker::start(Startup { store, limits, headers, vhosts: vec![name("/")] }).expect("start failed")
 }
 

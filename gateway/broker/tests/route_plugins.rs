@@ -58,7 +58,9 @@ async fn wait_until_blocked(routes: &Routes) -> RouteInfo {
 
 #[tokio::test]
 async fn a_stored_filter_that_no_longer_compiles_blocks_its_route_and_keeps_its_messages() {
-    let ((broker, store), vhosts, mut spec) = (start(), [name("/")], spec());
+    let (broker, store) = start();
+    let vhosts = [name("/")];
+    let mut spec = spec();
     spec.filter = Some("f()".to_owned());
     Routes::start(&broker, &vhosts, &[]).await.unwrap().add(&anyone(), spec).await.unwrap();
     broker.stop().await.unwrap();
@@ -83,10 +85,13 @@ async fn a_stored_filter_that_no_longer_compiles_blocks_its_route_and_keeps_its_
 
 #[tokio::test]
 async fn a_relay_plugin_that_panics_blocks_only_its_route() {
-    let ((broker, _store), user, vhost) = (start(), anyone(), name("/"));
+    let (broker, _store) = start();
+    let user = anyone();
+    let vhost = name("/");
     let routes = Routes::start(&broker, &[name("/")], &[]).await.unwrap();
     routes.set_dialer(Arc::new(|_| failing_task()));
-    let (mut remote, mut local) = (spec(), spec());
+    let mut remote = spec();
+    let mut local = spec();
     remote.from_url = Some(RemoteUrl::new("x://"));
     let error = routes.add(&user, remote).await.unwrap_err().to_string();
     assert!(error.ends_with("the relay plugin failed"), "{error}");

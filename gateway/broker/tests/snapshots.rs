@@ -175,7 +175,8 @@ async fn stop_on_a_full_disk_returns_an_error() {
 async fn dropping_all_handles_releases_the_store() {
     let store: Arc<dyn ShardStore> = Arc::new(MemoryStore::new());
     let weak = Arc::downgrade(&store);
-    let (limits, headers) = (Limits::default(), HeaderTable::default());
+    let limits = Limits::default();
+    let headers = HeaderTable::default();
     let broker =
         Broker::start(Startup { store, limits, headers, vhosts: vec![name("/")] }).expect("start failed");
     let mut client = Client::new(&broker);

@@ -30,7 +30,8 @@ async fn queue_counts_follow_its_messages() {
     for body in ["1", "2", "3", "4"] {
         client.put("q", body).await;
     }
-    let (id, queue) = (ConsumerId(9), name("q"));
+    let id = ConsumerId(9);
+    let queue = name("q");
     let fetch =
         Fetch { consumer: id, queue, max: 1, wait_ms: 60_000, auto_ack: true, lease_ms: None, tokens: false };
     client.call(Request::Fetch(fetch)).await.expect("fetch failed");

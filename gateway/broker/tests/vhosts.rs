@@ -27,7 +27,8 @@ fn message(queue: &str, body: &str) -> Publish {
 
 /// Waits for a message, and acknowledges it.
 async fn next_text(broker: &Broker, vhost: &str, queue: &str) -> String {
-    let (consumer, queue) = (ConsumerId(0), name(queue));
+    let consumer = ConsumerId(0);
+    let queue = name(queue);
     let fetch =
         Fetch { consumer, queue, max: 1, wait_ms: 60_000, auto_ack: true, lease_ms: None, tokens: false };
     let Reply::Fetched { messages, .. } = call(broker, vhost, Request::Fetch(fetch)).await else {
@@ -177,7 +178,8 @@ async fn removing_a_vhost_deletes_its_data_durably_and_leaves_the_others() {
 #[tokio::test]
 async fn removing_a_vhost_ends_its_connections_and_subscriptions() {
     let (broker, _store) = start();
-    let (user, shop) = (anyone(), name(SHOP));
+    let user = anyone();
+    let shop = name(SHOP);
     let subscribe =
         || broker.subscribe(&user, &shop, Subscribe { patterns: vec![name("t")], from: feed::From::Latest });
     broker.add_vhost(&shop).await.expect("add failed");
@@ -201,7 +203,8 @@ async fn removing_a_vhost_ends_its_connections_and_subscriptions() {
 #[tokio::test]
 async fn routes_of_an_added_vhost_resume_after_a_restart_and_end_with_it() {
     let (broker, store) = start();
-    let (user, shop) = (anyone(), name(SHOP));
+    let user = anyone();
+    let shop = name(SHOP);
     let serve = async |broker: &Broker| {
         let routes = Routes::start(broker, &[name("/")], &[]).await.expect("start failed");
         broker.add_vhost(&shop).await.expect("add failed");

@@ -117,7 +117,8 @@ async fn stats_track_latency_and_errors() {
 #[tokio::test(start_paused = true)]
 async fn closing_fails_the_requests_of_all_clones() {
     let (mock, client, mut peer) = Mock::bunqueue(Options::new().max_in_flight(1)).await;
-    let (sent, queued) = (push(&client, 1), push(&client, 2));
+    let sent = push(&client, 1);
+    let queued = push(&client, 2);
     peer.expect("PUSH").await;
     client.close().await;
     assert_eq!((sent.await.unwrap(), queued.await.unwrap()), (Err(Error::Closed), Err(Error::Closed)));

@@ -49,7 +49,8 @@ impl Caller {
     /// Lists the vhosts by name. A user with only [`Role::Viewer`] sees those that they may enter.
     pub fn vhosts(&self) -> Result<Vec<VhostEntry>, Error> {
         self.require(Role::Viewer)?;
-        let (directory, shards) = (self.identity()?.directory(), self.management().shards());
+        let directory = self.identity()?.directory();
+        let shards = self.management().shards();
         let sees_all = self.has_role(Role::Administrator);
         let visible = directory.vhosts().filter(|vhost| sees_all || self.principal().may_enter(&vhost.name));
         Ok(visible.map(|vhost| VhostEntry::new(vhost, shards.shard_of(&vhost.name))).collect())
@@ -109,7 +110,9 @@ impl Caller {
     /// Creates a token. Returns its entry and its secret, which cannot be read again.
     pub async fn create_token(&self, token: NewToken) -> Result<(TokenEntry, String), Error> {
         self.require(Role::Administrator)?;
-        let (caller, identity, name) = (self.clone(), self.identity()?, token.name.clone());
+        let caller = self.clone();
+        let identity = self.identity()?;
+        let name = token.name.clone();
         // The first token ends an anonymous caller's login.
         unwatch_login();
         complete(async move {

@@ -74,7 +74,8 @@ impl Caller {
         if self.has_role(role) {
             return Ok(());
         }
-        let (user, tags) = (self.principal.name(), role.tags().join(" or "));
+        let user = self.principal.name();
+        let tags = role.tags().join(" or ");
         Err(Error::forbidden(format!("user '{user}' needs the tag {tags}")))
     }
 

@@ -41,7 +41,8 @@ impl ShardCall for CloseConnection {
 
     async fn run(self, shard: Management) -> Result<(), Error> {
         let caller = shard.caller(self.principal);
-        let (vhost, id) = (Name::new(&self.vhost)?, self.id);
+        let vhost = Name::new(&self.vhost)?;
+        let id = self.id;
         caller.vhost(&vhost)?;
         let registry = shard.state().get::<Connections>();
         let is_target = |client: &ConnectionStatus| {
@@ -126,7 +127,8 @@ impl Caller {
     /// 403 without [`Role::Operator`], or without [`Role::Administrator`] for another user's connection.
     pub async fn close_connection(&self, vhost: &Name, id: u64, reason: &str) -> Result<(), Error> {
         self.require(Role::Operator)?;
-        let (principal, reason) = (self.principal().clone(), reason.to_owned());
+        let principal = self.principal().clone();
+        let reason = reason.to_owned();
         let call = CloseConnection { principal, vhost: vhost.to_string(), id, reason };
         self.management().call_vhost(vhost, call).await
     }
@@ -138,7 +140,8 @@ impl Caller {
         select: impl Fn(&str) -> bool + Sync,
     ) -> Result<Vec<Connection>, Error> {
         self.require(Role::Viewer)?;
-        let (shard, sees_all) = (self.management(), self.has_role(Role::Monitor));
+        let shard = self.management();
+        let sees_all = self.has_role(Role::Monitor);
         let is_own = |user: &Principal| self.principal().is_owner(user.name(), Some(user.account()));
         let mut infos = broker_connections(shard).await?;
         let is_selected = |client: &ConnectionStatus| {

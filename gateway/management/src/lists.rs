@@ -116,7 +116,8 @@ impl ShardCall for Summarize {
     type Output = Overview;
 
     async fn run(self, shard: Management) -> Result<Overview, Error> {
-        let (caller, mut overview) = (shard.caller(self.principal), Overview::default());
+        let caller = shard.caller(self.principal);
+        let mut overview = Overview::default();
         let selected = self.vhost.as_deref().map(Name::new).transpose()?;
         let Some(vhost) = selected.clone().or_else(|| caller.local_vhosts().pop()) else {
             return Ok(overview);
@@ -137,7 +138,8 @@ impl ShardCall for Summarize {
             let mut rates = table.get(&object);
             if matches!(object, Object::Group(..)) {
                 // The group's topic has counted these publishes.
-                (counts.published, rates.published) = (0, 0.0);
+                counts.published = 0;
+                rates.published = 0.0;
             }
             overview.messages += counts;
             overview.rates += rates;

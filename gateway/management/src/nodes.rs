@@ -87,7 +87,8 @@ impl Shards {
             let calls = (0..self.count()).map(|shard| timeout(STATUS_TIMEOUT, self.call(shard, Status)));
             let answers = join_all(calls.collect::<Vec<_>>()).await;
             let mut local = self.node_status();
-            let (mut reported, mut owners) = (Vec::new(), Vec::new());
+            let mut reported = Vec::new();
+            let mut owners = Vec::new();
             for (shard, answer) in (0..).zip(answers) {
                 let silent = |_| Error::unavailable(format!("shard {shard} does not answer"));
                 match answer.map_err(silent).flatten() {
@@ -155,7 +156,8 @@ mod tests {
 
     #[test]
     fn node_that_stops_reporting_is_no_longer_listed() {
-        let (reports, start) = (Reports::default(), Instant::now());
+        let reports = Reports::default();
+        let start = Instant::now();
         reports.insert(Node::new("a"), start);
         reports.insert(Node::new("b"), start + Shards::REPORT_INTERVAL);
         let names = |now| reports.current(now).into_iter().map(|node| node.name).collect::<Vec<_>>();

@@ -24,7 +24,8 @@ impl ShardCall for CleanUp {
     type Output = Vec<String>;
 
     async fn run(self, shard: Management) -> Result<Vec<String>, Error> {
-        let (name, mut warnings) = (self.account.name().as_str(), Vec::new());
+        let name = self.account.name().as_str();
+        let mut warnings = Vec::new();
         for (vhost, service) in shard.state().get::<OwnedServices>().list() {
             let objects = service.clean_up(&self.account, self.cleanup).await;
             for object in objects.ok_or_else(|| Error::unavailable(format!("vhost {vhost} is not ready")))? {
@@ -44,7 +45,8 @@ impl Caller {
     /// Applies `cleanup` to the objects of a deleted or new user or token, and warns of those that remain.
     #[doc(hidden)]
     pub async fn clean_up(&self, name: &str, is_token: bool, cleanup: Cleanup) -> Result<Warnings, Error> {
-        let (directory, mut warnings) = (self.directory()?, Warnings::default());
+        let directory = self.directory()?;
+        let mut warnings = Warnings::default();
         let exists = if is_token { directory.token(name).is_some() } else { directory.user(name).is_some() };
         // An account of the configuration file outlives the stored one that it overrides.
         if exists && cleanup != Cleanup::Nothing {

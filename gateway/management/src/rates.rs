@@ -117,7 +117,8 @@ impl Sample {
     /// Returns the change per second of an object's ready messages, and that of its unacknowledged ones.
     pub(crate) fn growth(&self, object: &Object) -> (f64, f64) {
         let Some((earlier, elapsed)) = &self.earlier else { return (0.0, 0.0) };
-        let (before, after) = (earlier.get(object).copied().unwrap_or_default(), self.backlog(object));
+        let before = earlier.get(object).copied().unwrap_or_default();
+        let after = self.backlog(object);
         let rate = |before: u64, after: u64| {
             round((after as f64 - before as f64) / elapsed.as_secs_f64().max(0.001))
         };

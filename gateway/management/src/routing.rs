@@ -39,7 +39,8 @@ pub struct Routing {
 impl Routing {
     /// Returns the statistics after an interval with these transfers. Deleted exchanges are forgotten.
     pub(crate) fn after(&self, broker: &Broker, transfers: &[Transfer], elapsed: Duration) -> Self {
-        let (mut exchanges, mut unroutable) = (self.exchanges.clone(), self.unroutable.unwrap_or_default());
+        let mut exchanges = self.exchanges.clone();
+        let mut unroutable = self.unroutable.unwrap_or_default();
         for counter in exchanges.values_mut().flat_map(HashMap::values_mut).flatten().chain(&mut unroutable) {
             counter.rate = 0.0;
         }

@@ -192,7 +192,8 @@ impl Sampler {
                 }
                 _ => None,
             };
-            let (protocol, rate) = (transfer.protocol, per_second(transfer.messages, elapsed));
+            let protocol = transfer.protocol;
+            let rate = per_second(transfer.messages, elapsed);
             paths.entry(transfer.vhost).or_default().push(PathRate {
                 protocol,
                 path: transfer.path,

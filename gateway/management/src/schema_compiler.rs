@@ -106,7 +106,8 @@ fn describe(error: &ValidationError<'_>) -> Violation {
 
 /// Returns the payload as a consumer of JSON sees it. Many clients send no content type, so none is required.
 fn read(frame: &Frame) -> Result<Value, String> {
-    let (media_type, data) = (frame.attr(DATACONTENTTYPE).unwrap_or_default(), frame.data());
+    let media_type = frame.attr(DATACONTENTTYPE).unwrap_or_default();
+    let data = frame.data();
     if MediaClass::of(media_type) == MediaClass::MessagePack {
         let text = Raw::parse(data).and_then(|raw| msgpack::to_json_lossy(raw, CONVERTED_BYTES_MAX));
         return parse(text.ok_or_else(not_json)?.as_bytes());

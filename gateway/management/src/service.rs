@@ -29,7 +29,8 @@ impl Management {
     /// Returns the service of the context's shard. Outside a server, that shard is the only one.
     #[must_use]
     pub fn new(context: &HttpContext) -> Self {
-        let (broker, adaptors) = (context.broker.clone(), context.adaptors.clone());
+        let broker = context.broker.clone();
+        let adaptors = context.adaptors.clone();
         match context.state().get::<OnceLock<Placement>>().get() {
             Some(placement) => Self { broker, adaptors, placement: placement.clone() },
             None => SingleShard { broker, adaptors }.into_service(),

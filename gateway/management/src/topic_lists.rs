@@ -80,11 +80,13 @@ impl ShardCall for CountTopics {
     async fn run(self, shard: Management) -> Result<Self::Output, Error> {
         let vhost = self.vhost.as_deref().map(Name::new).transpose()?;
         let statistics = shard.broker().summary(&self.principal, vhost.as_ref()).await?;
-        let (mut listed, mut counts) = (statistics.topics.iter().peekable(), Vec::new());
+        let mut listed = statistics.topics.iter().peekable();
+        let mut counts = Vec::new();
         let sample = shard.state().get::<RateTable>().latest();
         for summary in statistics.topic_summaries {
             let topics = std::iter::from_fn(|| listed.next_if(|topic| topic.vhost == summary.vhost));
-            let (mut subscribers, mut events_rate) = (0, 0.0);
+            let mut subscribers = 0;
+            let mut events_rate = 0.0;
             for topic in topics {
                 subscribers += u64::from(topic.subscribers);
                 events_rate += sample.growth(&Object::Topic(topic.vhost.clone(), topic.name.clone())).0;
@@ -121,7 +123,9 @@ impl ShardCall for SelectTopics {
     type Output = TopicList;
 
     async fn run(self, shard: Management) -> Result<TopicList, Error> {
-        let (broker, principal, vhost) = (shard.broker(), &self.principal, &Name::new(&self.vhost)?);
+        let broker = shard.broker();
+        let principal = &self.principal;
+        let vhost = &Name::new(&self.vhost)?;
         let admin = shard.caller(principal.clone()).vhost(vhost)?;
         let texts = match self.selection {
             Selection::Range(range) => {

@@ -55,7 +55,9 @@ impl Definitions {
         let invalid = |path: &Path, error: io::Error| {
             FatalError::usage(format!("cannot read the definitions in {}: {error}", path.display()))
         };
-        let (mut files, mut digest, mut bytes_left) = (Vec::new(), Sha256::new(), config.http.body_bytes_max);
+        let mut files = Vec::new();
+        let mut digest = Sha256::new();
+        let mut bytes_left = config.http.body_bytes_max;
         for file in list(path).map_err(|error| invalid(path, error))? {
             let (text, content) = read_file(&file, &mut bytes_left).map_err(|error| invalid(&file, error))?;
             digest.update(Sha256::digest(text));

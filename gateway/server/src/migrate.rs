@@ -42,7 +42,8 @@ struct Transfer<'a> {
 
 pub(crate) fn migrate(args: &MigrateArgs) -> Result<Exit, FatalError> {
     let vhost = args.vhost.as_deref();
-    let ((from, _), (target, origins)) = (load_config(&args.from)?, load_config(&args.to)?);
+    let (from, _) = load_config(&args.from)?;
+    let (target, origins) = load_config(&args.to)?;
     storage::check_presence(&from)?;
     let stored = storage::read_shard(&from, 0)?.map(|follower| storage::stored_vhosts(&follower));
     let stored = stored.transpose()?.unwrap_or_default();

@@ -162,7 +162,9 @@ fn read_report(dir: &Path) -> Result<Value, StartError> {
     let segments: Vec<Value> = journal.segment_files().into_iter().map(file).collect();
     let bodies: Vec<Value> = journal.body_files().into_iter().map(file).collect();
     let mut json = to_json(&journal, &report, &labels);
-    (json["dir"], json["segments"], json["bodies"]) = (json!(dir), segments.into(), bodies.into());
+    json["dir"] = json!(dir);
+    json["segments"] = segments.into();
+    json["bodies"] = bodies.into();
     Ok(json)
 }
 
@@ -234,18 +236,22 @@ fn format_report(report: &Value) -> Vec<String> {
         lines.push(format!("segment    {} {} bytes, {live}", display(&segment["file"]), segment["bytes"]));
     }
     for body in items("bodies") {
-        let (file, bytes, live) = (display(&body["file"]), &body["bytes"], &body["live_bytes"]);
+        let file = display(&body["file"]);
+        let bytes = &body["bytes"];
+        let live = &body["live_bytes"];
         lines.push(format!("body       {file} {bytes} bytes, {live} live"));
     }
     for queue in items("queues") {
-        let (vhost, name) = (display(&queue["vhost"]), display(queue.get("label").unwrap_or(&queue["name"])));
+        let vhost = display(&queue["vhost"]);
+        let name = display(queue.get("label").unwrap_or(&queue["name"]));
         lines.push(format!(
             "queue      {vhost} {name} {} messages, {} bytes",
             queue["messages"], queue["bytes"]
         ));
     }
     for topic in items("topics") {
-        let (vhost, name) = (display(&topic["vhost"]), display(&topic["name"]));
+        let vhost = display(&topic["vhost"]);
+        let name = display(&topic["name"]);
         lines.push(format!(
             "topic      {vhost} {name} {} events, {} bytes, offsets {} to {}",
             topic["events"], topic["bytes"], topic["first"], topic["next"]

@@ -36,7 +36,8 @@ pub(crate) fn serve(args: &ServeArgs) -> Result<Exit, FatalError> {
     }
     let (config, mut origins) = configuration(args.config.as_deref(), &args.flags())?;
     origins.check_working_directory();
-    let (level, format) = (config.log.level, config.log.format);
+    let level = config.log.level;
+    let format = config.log.format;
     let builder = Gateway::builder().default_listeners(true).loaded_config(config, origins);
     if args.check {
         return check(builder);
@@ -135,7 +136,8 @@ async fn reload_configuration(gateway: &Gateway, args: &ServeArgs, log: &LogHand
     let Some(node) = gateway.node() else { return };
     let now = NotifyState::monotonic_usec_now().ok();
     notify_service_manager(&[NotifyState::Reloading].into_iter().chain(now).collect::<Vec<_>>());
-    let (file, flags) = (args.config.clone(), args.flags());
+    let file = args.config.clone();
+    let flags = args.flags();
     let apply = move || {
         let (config, origins) = configuration(file.as_deref(), &flags)?;
         reload::reload(&node, &config, &origins).map(|pending| (config.log.level, pending))

@@ -250,7 +250,8 @@ async fn start_node(
         abort,
         grace: Duration::from_millis(node.config.shutdown.grace_ms),
     };
-    let (connections_max, subscribers_max) = (connections.inbound, shutdown.limiter.subscribers_max());
+    let connections_max = connections.inbound;
+    let subscribers_max = shutdown.limiter.subscribers_max();
     tracing::info!(connections_max, subscribers_max, "connection limits");
     let tasks = &mut shutdown.tasks;
     let started = if is_shared {

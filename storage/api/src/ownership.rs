@@ -120,7 +120,8 @@ mod tests {
 
     #[test]
     fn writes_and_failed_polls_restart_the_lease() {
-        let (mut timer, start) = (LeaseTimer::default(), Instant::now());
+        let mut timer = LeaseTimer::default();
+        let start = Instant::now();
         let silence = |timer: &mut LeaseTimer, tail, seconds| {
             timer.observe(&Owner { tail, ..Owner::default() }, start + Duration::from_secs(seconds)).as_secs()
         };

@@ -75,7 +75,8 @@ pub struct Snapshot {
 /// let (sender, reports) = std::sync::mpsc::channel();
 /// let claim = store.claim(ShardId(0), Box::new(move |report| drop(sender.send(report))))?;
 ///
-/// let (records, flags) = (vec!["record".into()], BlockFlags::default());
+/// let records = vec!["record".into()];
+/// let flags = BlockFlags::default();
 /// let block = Block { first: claim.next, count: 1, time_ms: 1, records, sync: true, flags };
 /// let pos = store.append(&claim, block)?;
 ///

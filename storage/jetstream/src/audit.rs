@@ -107,7 +107,8 @@ impl Audit {
     /// Returns whether the message is gone, and no owner can have removed it. An owner's reason to purge
     /// precedes the purge, so the reasons are read last.
     fn is_lost(&self, writer: &Writer, needed: Needed, sequence: u64) -> Result<bool> {
-        let (stream, epoch) = (writer.stream(), writer.epoch());
+        let stream = writer.stream();
+        let epoch = writer.epoch();
         if !is_gone(stream, sequence)? {
             return Ok(false);
         }

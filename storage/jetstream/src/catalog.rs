@@ -78,7 +78,8 @@ impl Catalog {
     /// `Unavailable` if NATS gives no authoritative answer, and `Misconfigured` if it refuses the request.
     pub fn content(&self, shard: u8) -> Result<StreamContent> {
         let options = Options { shard, ..self.stream.options.clone() };
-        let (name, claims) = (options.stream_name(), options.subject(subject::CLAIM));
+        let name = options.stream_name();
+        let claims = options.subject(subject::CLAIM);
         let read = |request: Value| -> Result<Option<Message>> {
             let found = self.get(&name, &request)?;
             Ok(found.and_then(|(sequence, payload)| Message::decode(sequence, &payload).ok()))
@@ -129,7 +130,8 @@ impl Catalog {
     /// # Errors
     /// As for [`content`](Self::content).
     pub fn read_record(&self) -> Result<(u64, Option<Vec<u8>>)> {
-        let (name, subject) = (self.record_name(), self.record_subject());
+        let name = self.record_name();
+        let subject = self.record_subject();
         self.stream.retry().run(|| {
             let Some(state) = self.state(&name, &subject)? else { return Ok((0, None)) };
             let found = self.get(&name, &json!({ "last_by_subj": subject }))?;
@@ -144,7 +146,8 @@ impl Catalog {
     /// # Errors
     /// As for [`content`](Self::content). `Misconfigured` also if NATS has no room for the record.
     pub fn write_record(&self, revision: u64, content: &[u8]) -> Result<bool> {
-        let (name, subject) = (self.record_name(), self.record_subject());
+        let name = self.record_name();
+        let subject = self.record_subject();
         let failed = |action: &str, error: &ApiError| {
             let detail = format!("cannot {action} stream {name}: {}", error.description);
             // A cluster reports a lack of space as a failure to place the stream.

@@ -32,11 +32,15 @@ pub(crate) fn owner(stream: &Stream) -> Result<Owner> {
     // The claim is read last, so that a release is never paired with the tail of a later owner.
     let Some((header, claim)) = newest(stream)? else {
         // Every replica has lost the claim, but its owner may be alive. The next claim repairs this.
-        (owner.epoch, owner.lease) = (stream.known_epoch(), stream.options.lease);
+        owner.epoch = stream.known_epoch();
+        owner.lease = stream.options.lease;
         return Ok(owner);
     };
-    (owner.node, owner.address, owner.epoch) = (claim.node, claim.address, header.epoch);
-    (owner.config_digest, owner.settings) = (claim.config_digest, claim.settings);
+    owner.node = claim.node;
+    owner.address = claim.address;
+    owner.epoch = header.epoch;
+    owner.config_digest = claim.config_digest;
+    owner.settings = claim.settings;
     owner.lease = Duration::from_millis(claim.lease_ms);
     owner.tail = owner.tail.max(header.sequence);
     // A release is the last message of its owner, so one that precedes the tail has been superseded.
@@ -45,7 +49,8 @@ pub(crate) fn owner(stream: &Stream) -> Result<Owner> {
         && header.sequence >= owner.tail
     {
         owner.tail = header.sequence;
-        (owner.released, owner.successor) = (heartbeat.released, heartbeat.successor);
+        owner.released = heartbeat.released;
+        owner.successor = heartbeat.successor;
     }
     Ok(owner)
 }

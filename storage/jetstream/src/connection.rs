@@ -93,7 +93,9 @@ impl Connection {
         let links: Vec<_> = options.servers.iter().map(|url| Arc::new(Link::new(url))).collect();
         let (sender, attempts) = mpsc::channel();
         for (index, link) in links.iter().enumerate() {
-            let (link, options, sender) = (Arc::clone(link), options.clone(), sender.clone());
+            let link = Arc::clone(link);
+            let options = options.clone();
+            let sender = sender.clone();
             io.handle.spawn(async move {
                 while link.client().is_none() {
                     drop(sender.send((index, link.connect(&options).await)));
@@ -171,7 +173,8 @@ impl Connection {
         (patience, wait): (Duration, Duration),
         replies: &(mpsc::Sender<Reply>, mpsc::Receiver<Reply>),
     ) -> Option<Reply> {
-        let (start, mut is_sent) = (Instant::now(), false);
+        let start = Instant::now();
+        let mut is_sent = false;
         for (index, client) in self.connected() {
             let prefer = std::mem::replace(&mut is_sent, true).then_some(index);
             self.send_with(client, prefer, subject.to_owned(), request(), wait, replies.0.clone());
@@ -195,7 +198,8 @@ impl Connection {
         wait: Duration,
         replies: mpsc::Sender<Reply>,
     ) {
-        let (client, preferred) = (client.clone(), Arc::clone(&self.preferred));
+        let client = client.clone();
+        let preferred = Arc::clone(&self.preferred);
         self.io.handle.spawn(async move {
             let outcome = timeout(wait, client.send_request(subject, request)).await;
             if let Some(index) = prefer.filter(|_| outcome.is_ok()) {
@@ -238,7 +242,8 @@ impl Connection {
             return Vec::new();
         };
         let collect = async move {
-            let (inbox, mut pause) = (client.new_inbox(), DIRECT_GET_TIMEOUT);
+            let inbox = client.new_inbox();
+            let mut pause = DIRECT_GET_TIMEOUT;
             let mut replies = timeout(pause, client.subscribe(inbox.clone())).await.ok()?.ok()?;
             timeout(pause, client.publish_with_reply(subject, inbox, payload)).await.ok()?.ok()?;
             let mut messages = Vec::new();
@@ -292,7 +297,8 @@ fn wait_for_first(
     attempts: &mpsc::Receiver<(usize, Result<Client>)>,
     options: &Options,
 ) -> Result<(usize, Client)> {
-    let (start, mut is_logged) = (Instant::now(), false);
+    let start = Instant::now();
+    let mut is_logged = false;
     let mut errors = vec![None; options.servers.len()];
     while let Ok((index, attempt)) = attempts.recv_timeout(options.timeout + CONNECT_TIMEOUT) {
         match attempt {
@@ -323,11 +329,13 @@ fn wait_for_first(
 /// Sends a request with message tracing, because the reply to a direct get does not name its server. Every
 /// server on the request's path reports an event, and the one that did not pass it on has answered it.
 async fn trace(client: Client, subject: String, payload: Bytes, wait: Duration) -> Option<TracedReply> {
-    let (mut server, mut message) = (None, None);
+    let mut server = None;
+    let mut message = None;
     let exchange = async {
         let inbox = client.new_inbox();
         let mut arrivals = client.subscribe(format!("{inbox}.*")).await.ok()?;
-        let (reply_to, mut headers) = (format!("{inbox}.reply"), HeaderMap::new());
+        let reply_to = format!("{inbox}.reply");
+        let mut headers = HeaderMap::new();
         headers.insert("Nats-Trace-Dest", format!("{inbox}.trace"));
         client.publish_with_reply_and_headers(subject, reply_to.clone(), headers, payload).await.ok()?;
         while server.is_none() || message.is_none() {

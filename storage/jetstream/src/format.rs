@@ -152,7 +152,8 @@ impl Message {
             ..Header::default()
         };
         let flags = input.get_u32_le();
-        (header.clean, header.adopting) = (flags & FLAG_CLEAN != 0, flags & FLAG_ADOPTING != 0);
+        header.clean = flags & FLAG_CLEAN != 0;
+        header.adopting = flags & FLAG_ADOPTING != 0;
         if header.sequence != sequence {
             return Err(DecodeError::Corrupt("the message was written for another sequence"));
         }

@@ -21,7 +21,8 @@ pub(crate) struct History {
 impl History {
     pub(crate) fn record(&mut self, header: &Header) {
         if header.sequence > self.sequence {
-            (self.sequence, self.epoch) = (header.sequence, header.epoch);
+            self.sequence = header.sequence;
+            self.epoch = header.epoch;
         }
     }
 
@@ -33,7 +34,8 @@ impl History {
             return false;
         }
         if header.sequence == header.epoch.0 && header.sequence > self.claim_sequence {
-            (self.claim_sequence, self.claim_body) = (header.sequence, body.clone());
+            self.claim_sequence = header.sequence;
+            self.claim_body = body.clone();
         }
         self.record(header);
         true

@@ -115,7 +115,8 @@ fn login_options(options: &Options) -> Result<ConnectOptions> {
     let Some(first) = options.password.as_ref().or(options.token.as_ref()).cloned() else {
         return Ok(ConnectOptions::new());
     };
-    let (user, current) = (options.user.clone(), options.current_password.clone());
+    let user = options.user.clone();
+    let current = options.current_password.clone();
     Ok(ConnectOptions::with_auth_callback(move |_| {
         let secret = current.as_ref().and_then(|read| read()).unwrap_or_else(|| first.clone());
         let mut auth = Auth::new();
@@ -149,7 +150,8 @@ fn key_login(
         let current = read(&path);
         let UserKey { jwt, key } = current.as_ref().unwrap_or(&first);
         let mut auth = Auth::new();
-        (auth.jwt, auth.signature) = (jwt.clone(), key.sign(&nonce).ok());
+        auth.jwt = jwt.clone();
+        auth.signature = key.sign(&nonce).ok();
         auth.nkey = jwt.is_none().then(|| key.public_key());
         ready(Ok(auth))
     }))

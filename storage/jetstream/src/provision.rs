@@ -49,7 +49,8 @@ pub(crate) fn exists(stream: &Stream) -> Result<bool> {
 
 /// The limit of an existing stream is left to the operator, because lowering it can delete data.
 fn warn_of_other_limit(options: &Options, config: &Value) {
-    let (name, actual) = (options.stream_name(), &config["max_bytes"]);
+    let name = options.stream_name();
+    let actual = &config["max_bytes"];
     if let Some(wanted) = options.max_bytes.filter(|wanted| actual.as_u64() != Some(*wanted)) {
         tracing::warn!(
             "stream {name} keeps max_bytes {actual}, because the setting applies only to new streams; if the \

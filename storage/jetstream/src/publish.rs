@@ -99,7 +99,8 @@ impl<'a> Publish<'a> {
 
     /// Finds out why an attempt was rejected. Succeeds if an earlier attempt was already stored.
     fn resolve(&mut self, error: &ApiError) -> Result<()> {
-        let (stream, sequence) = (self.stream, self.header.sequence);
+        let stream = self.stream;
+        let sequence = self.header.sequence;
         let is_full = RESOURCE_ERRORS.contains(&error.err_code)
             || (error.err_code == STORE_FAILED
                 && ["maximum", "no space"].iter().any(|text| error.description.contains(text)));

@@ -69,7 +69,8 @@ impl SendQueue {
             self.start_message(0);
         }
         if starts_extent {
-            (self.tail.extent, self.tail.extent_bytes) = (self.tail.sequence, 0);
+            self.tail.extent = self.tail.sequence;
+            self.tail.extent_bytes = 0;
         }
         let pos = position(self.tail.sequence, self.open_bytes);
         self.tail.clean = false;
@@ -85,7 +86,8 @@ impl SendQueue {
                 remaining -= len;
             }
         }
-        (self.tail.next, self.tail.clean) = (Lsn(block.last().0 + 1), block.flags.clean_shutdown);
+        self.tail.next = Lsn(block.last().0 + 1);
+        self.tail.clean = block.flags.clean_shutdown;
         self.pending.push_back((pos, block));
         pos
     }
@@ -125,13 +127,15 @@ impl SendQueue {
     /// Returns the chunks of a body whose block is not yet durable.
     pub(crate) fn pending_body(&self, at: BodyRef) -> Option<Vec<Bytes>> {
         let index = self.pending.binary_search_by_key(&at.block, |(pos, _)| *pos).ok()?;
-        let (mut start, mut end) = (at.offset as usize, at.offset as usize + at.len as usize);
+        let mut start = at.offset as usize;
+        let mut end = at.offset as usize + at.len as usize;
         let mut chunks = Vec::new();
         for chunk in &self.pending[index].1.records {
             if start < end.min(chunk.len()) {
                 chunks.push(chunk.slice(start..end.min(chunk.len())));
             }
-            (start, end) = (start.saturating_sub(chunk.len()), end.saturating_sub(chunk.len()));
+            start = start.saturating_sub(chunk.len());
+            end = end.saturating_sub(chunk.len());
         }
         (end == 0).then_some(chunks)
     }

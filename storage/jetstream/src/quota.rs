@@ -95,7 +95,8 @@ impl Quota {
 
     /// Applies the stream's information, which was requested when `written` bytes had been written.
     pub(crate) fn record_stream(&self, info: &Value, written: u64) {
-        let (config, state) = (&info["config"], &info["state"]);
+        let config = &info["config"];
+        let state = &info["state"];
         let Some(bytes) = state["bytes"].as_u64() else { return };
         let limit = |key: &str| config[key].as_u64().filter(|limit| *limit > 0);
         // Further messages are assumed to have the average size.
@@ -137,7 +138,8 @@ impl Quota {
     /// Applies the replies that have arrived, and sends the requests that are due. Does not block.
     pub(crate) fn refresh(&self, stream: &Stream) {
         let Stream { connection, options, .. } = stream;
-        let (polls, written) = (&mut *lock(&self.polls), self.written());
+        let polls = &mut *lock(&self.polls);
+        let written = self.written();
         // Without a leader, any replica answers, and its size may be stale.
         let has_leader = |info: &Value| info["cluster"].is_null() || info["cluster"]["leader"].is_string();
         if let Some(info) = polls.stream.take_reply().filter(has_leader) {
@@ -145,10 +147,12 @@ impl Quota {
         }
         if let Some(info) = polls.account.take_reply() {
             let capacity = account_capacity(&info, options.replicas as u64, self.bytes());
-            (lock(&self.figures).account_capacity, polls.is_account_denied) = (capacity, false);
+            lock(&self.figures).account_capacity = capacity;
+            polls.is_account_denied = false;
         }
         if connection.take_account_info_denial() {
-            (lock(&self.figures).account_capacity, polls.is_account_denied) = (None, true);
+            lock(&self.figures).account_capacity = None;
+            polls.is_account_denied = true;
             if !std::mem::replace(&mut polls.has_warned, true) {
                 tracing::warn!(
                     stream = options.stream_name(),

@@ -108,7 +108,8 @@ impl Reader {
             }
         }
         let mut blocks = Assembler { from: start, bytes_max, ..Assembler::default() };
-        let (mut batch, mut end) = (VecDeque::new(), None);
+        let mut batch = VecDeque::new();
+        let mut end = None;
         while !blocks.is_full() {
             if batch.is_empty() {
                 // A busy owner writes as fast as this reads, so stop where the log ended during this call.
@@ -148,7 +149,8 @@ impl Reader {
         let absent = |Absent { outage }| {
             outage.inspect(|outage| self.stream.report_outage(outage)).unwrap_or_else(not_found)
         };
-        let (offset, len) = (at.offset as usize, at.len as usize);
+        let offset = at.offset as usize;
+        let len = at.len as usize;
         let mut message =
             self.first_message(at.block, || ahead.batch(sequence_of(at.block)), retry)?.map_err(absent)?;
         message.block(at.block).filter(|block| offset + len <= block.len).ok_or_else(not_found)?;

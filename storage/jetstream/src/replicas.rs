@@ -182,9 +182,12 @@ impl Stream {
         is_wanted: &dyn Fn(&Message) -> bool,
     ) -> Result<Found> {
         let replicas = self.replicas()?;
-        let (subject, request) = (self.api_subject("DIRECT.GET"), to_json(&query.request(&self.options)));
+        let subject = self.api_subject("DIRECT.GET");
+        let request = to_json(&query.request(&self.options));
         // Leadership may have moved since the first answer, so only a traced reply counts for a replica.
-        let (mut best, mut ranks, mut untraced) = (leader, HashMap::new(), 0);
+        let mut best = leader;
+        let mut ranks = HashMap::new();
+        let mut untraced = 0;
         let is_settled = |best: &Answer| matches!(best, Answer::Intact(message) if is_wanted(message));
         let copies = replicas.len() * REQUESTS_PER_REPLICA;
         for _ in 0..if replicas.len() > 1 { ROUNDS_MAX } else { 0 } {
@@ -250,8 +253,10 @@ impl Stream {
             return;
         }
         pause(RETRY_DELAY);
-        let (subject, request) = (self.api_subject("DIRECT.GET"), to_json(&json!({ "seq": sequence })));
-        let (mut is_missing, mut is_elsewhere) = (None, false);
+        let subject = self.api_subject("DIRECT.GET");
+        let request = to_json(&json!({ "seq": sequence }));
+        let mut is_missing = None;
+        let mut is_elsewhere = false;
         for _ in 0..ROUNDS_MAX {
             let copies = self.options.replicas * REQUESTS_PER_REPLICA;
             for reply in self.connection.request_traced(&subject, &request, copies, POLL_TIMEOUT) {

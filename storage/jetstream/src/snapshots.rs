@@ -29,7 +29,8 @@ pub(crate) fn write(
     let mut send = |body: BytesMut| {
         bytes += body.len() as u64;
         writer.write(&subject::part(upto.0), body.freeze()).map(|sequence| {
-            (commit.first, commit.last) = (commit.first.min(sequence), sequence);
+            commit.first = commit.first.min(sequence);
+            commit.last = sequence;
             commit.messages += 1;
         })
     };
@@ -99,7 +100,8 @@ pub(crate) fn newest(stream: &Stream, retry: Retry<'_>) -> Result<Option<Snapsho
 /// Lists the retained snapshots, oldest first. Nothing shows that a commit is missing, so every reachable
 /// replica is asked.
 pub(crate) fn retained(stream: &Stream) -> Result<Vec<SnapshotBody>> {
-    let (mut commits, mut from) = (Vec::new(), 1);
+    let mut commits = Vec::new();
+    let mut from = 1;
     let tail = stream.tail(POLL_TIMEOUT)?;
     while from <= tail
         && let Some(message) = stream.find(Query::Next(subject::SNAPSHOT, from), &|_| false)?.message
@@ -122,7 +124,8 @@ fn read_messages(
 ) -> Result<Result<VecDeque<Bytes>>> {
     let filter = subject::part(commit.upto);
     let is_part = |message: &Message| message.header.sequence <= commit.last;
-    let (mut bodies, mut from) = (BTreeMap::new(), commit.first);
+    let mut bodies = BTreeMap::new();
+    let mut from = commit.first;
     while from <= commit.last {
         let mut batch = stream.scan(&filter, from, commit.messages.saturating_sub(bodies.len()).max(1));
         if batch.is_empty() {
@@ -133,7 +136,8 @@ fn read_messages(
         bodies.extend(batch.into_iter().filter(is_part).map(|part| (part.header.sequence, part.body)));
     }
     // Blocks lie between the parts, so only the count shows that a replica has skipped some. Search each gap.
-    let (mut from, mut error) = (commit.first, incomplete(stream, commit));
+    let mut from = commit.first;
+    let mut error = incomplete(stream, commit);
     while bodies.len() < commit.messages && from <= commit.last {
         let known = bodies.range(from..).next().map_or(commit.last + 1, |(sequence, _)| *sequence);
         if known > from {

@@ -141,7 +141,8 @@ impl JetStreamStore {
         if shard != ShardId(0) {
             return Err(StoreError::Unsupported { operation: "several shards in one store" });
         }
-        let (stream, start) = (&self.stream, Instant::now());
+        let stream = &self.stream;
+        let start = Instant::now();
         let mut last_epoch = lock(&self.last_epoch);
         let (header, claimed_at) = loop {
             let tail = claim::read_tail(stream)?;
@@ -342,7 +343,8 @@ impl ShardStore for JetStreamStore {
         let usage = self.writer().map(|writer| writer.usage()).unwrap_or_default();
         let quota = &self.stream.quota;
         quota.refresh(&self.stream);
-        let (disk_bytes, free_bytes) = (quota.bytes(), quota.free_bytes());
+        let disk_bytes = quota.bytes();
+        let free_bytes = quota.free_bytes();
         Usage { disk_bytes, free_bytes, bytes_read: self.reader.bytes_read(), ..usage }
     }
 
@@ -359,7 +361,8 @@ impl ShardStore for JetStreamStore {
     }
 
     fn adopt(&self, _shard: ShardId, generation: Generation, next: Lsn) -> Result<()> {
-        let (stream, mut last_epoch) = (&self.stream, lock(&self.last_epoch));
+        let stream = &self.stream;
+        let mut last_epoch = lock(&self.last_epoch);
         let tail = claim::read_tail(stream)?;
         if let LogStatus::Ready(_) = tail.status() {
             return Err(StoreError::NotEmpty { path: stream.path() });

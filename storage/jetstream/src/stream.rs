@@ -121,7 +121,8 @@ impl Stream {
 
     /// Calls an endpoint such as `STREAM.INFO`.
     pub(crate) fn call(&self, endpoint: &str, request: &Value, wait: Duration) -> Result<Value, ApiError> {
-        let (subject, payload) = (self.api_subject(endpoint), to_json(request));
+        let subject = self.api_subject(endpoint);
+        let payload = to_json(request);
         let reply = match endpoint {
             // A copy that arrives late could undo a later request.
             "STREAM.CREATE" | "STREAM.DELETE" => self.connection.request_once(subject, payload, wait),
@@ -171,7 +172,8 @@ impl Stream {
 
     /// Returns the leader's state of the stream, and its whole reply.
     fn state(&self, request: &Value, wait: Duration) -> Result<(StreamState, Value)> {
-        let (known_tail, written) = (self.known_tail(), self.quota.written());
+        let known_tail = self.known_tail();
+        let written = self.quota.written();
         let loss = match self.call("STREAM.INFO", request, wait) {
             Err(error) if error.err_code == STREAM_NOT_FOUND => "the stream no longer exists".to_owned(),
             Err(error) => return Err(self.unavailable(error.description)),
@@ -207,7 +209,8 @@ impl Stream {
     /// deposed leader or a recovering server can send them briefly.
     fn is_loss_persistent(&self) -> bool {
         let mut suspected = lock(&self.suspected_loss);
-        let (now, grace) = (Instant::now(), self.options.timeout / 2);
+        let now = Instant::now();
+        let grace = self.options.timeout / 2;
         let first = suspected.filter(|(_, last)| now - *last < grace).map_or(now, |(first, _)| first);
         *suspected = Some((first, now));
         now - first >= grace

@@ -117,12 +117,14 @@ impl Writer {
     }
 
     pub(crate) fn append(&self, block: Block) -> Result<Pos> {
-        let (len, max) = (block.len(), self.stream.options.block_bytes_max);
+        let len = block.len();
+        let max = self.stream.options.block_bytes_max;
         let mut state = self.lock_open()?;
         if len > max {
             return Err(StoreError::TooLarge { len, max });
         }
-        let (Block { first, count, .. }, next) = (&block, state.queue.next_lsn());
+        let Block { first, count, .. } = &block;
+        let next = state.queue.next_lsn();
         if *count == 0 || *first != next {
             return Err(
                 self.error(format!("block of {count} records starts at LSN {first}, expected {next}"))
@@ -204,7 +206,8 @@ impl Writer {
     }
 
     pub(crate) fn usage(&self) -> Usage {
-        let (state, extents) = (lock(&self.state), self.extents());
+        let state = lock(&self.state);
+        let extents = self.extents();
         Usage {
             log_bytes: extents.bytes(),
             segments: extents.count(),

@@ -18,7 +18,8 @@ const TICKS_PER_SECOND: u64 = 100;
 fn main() -> Result<(), StoreError> {
     let mut arguments = std::env::args().skip(1);
     let mut number = |default: u64| arguments.next().and_then(|text| text.parse().ok()).unwrap_or(default);
-    let (messages, group) = (number(1_000_000), number(256));
+    let messages = number(1_000_000);
+    let group = number(256);
     let directory = std::env::args().nth(3).unwrap_or_else(|| "target/journal-bench".to_owned());
     let in_flight = std::env::args().nth(4).and_then(|text| text.parse().ok()).unwrap_or(2u64);
     let _ = std::fs::remove_dir_all(&directory);
@@ -27,8 +28,10 @@ fn main() -> Result<(), StoreError> {
     let claim = store.claim(ShardId(0), Box::new(move |report| drop(sender.send(report))))?;
 
     let records = Bytes::from(vec![0xa5; MESSAGE_BYTES * group as usize]);
-    let (start, cpu_start) = (Instant::now(), cpu_ticks());
-    let (mut next, mut durable) = (1u64, 0u64);
+    let start = Instant::now();
+    let cpu_start = cpu_ticks();
+    let mut next = 1u64;
+    let mut durable = 0u64;
     let mut latencies_us = Vec::new();
     let mut sent_at = std::collections::VecDeque::new();
     while durable < messages {
@@ -52,7 +55,8 @@ fn main() -> Result<(), StoreError> {
             sent_at.pop_front();
         }
     }
-    let (seconds, ticks) = (start.elapsed().as_secs_f64(), cpu_ticks() - cpu_start);
+    let seconds = start.elapsed().as_secs_f64();
+    let ticks = cpu_ticks() - cpu_start;
     latencies_us.sort_unstable();
     let percentile =
         |percent: usize| latencies_us.get(latencies_us.len() * percent / 100).copied().unwrap_or(0);

@@ -145,7 +145,9 @@ mod tests {
             len in 0u32..1 << 30, body_crc: u32, base: u64, epoch: u64, synced: u64, time_ms: u64,
             count: u32, flags: u16, seed: u32, offset in 0u64..1 << 31, bit in 0usize..BATCH_LEN * 8,
         ) {
-            let (base, epoch, synced) = (Lsn(base), Epoch(epoch), Lsn(synced));
+            let base = Lsn(base);
+            let epoch = Epoch(epoch);
+            let synced = Lsn(synced);
             let header = BatchHeader { time_ms, count, flags, ..BatchHeader::new(len, body_crc, base, epoch, synced) };
             let mut bytes = Vec::new();
             header.encode(seed, offset, &mut bytes);

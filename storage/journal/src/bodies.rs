@@ -139,7 +139,8 @@ pub(crate) fn put(shared: &Shared, claim: &Claim, body: &Bytes) -> Result<Stored
         return Err(StoreError::Fatal { action: "write", path, detail: format!("{error}{errno}") });
     }
     JournalMetrics::add(&shared.metrics.body_bytes_written, body.len() as u64);
-    let (pin, bytes) = (Arc::new(()), HEAD_BYTES + body.len() as u64);
+    let pin = Arc::new(());
+    let bytes = HEAD_BYTES + body.len() as u64;
     let entry = Body { bytes, pin: Arc::clone(&pin), ..Body::default() };
     lock(&shared.bodies.table).insert(number | BODY_FILE_BIT, entry);
     let at = BodyRef { block: Pos(number | BODY_FILE_BIT), offset: 0, len: body.len() as u32 };
@@ -148,7 +149,8 @@ pub(crate) fn put(shared: &Shared, claim: &Claim, body: &Bytes) -> Result<Stored
 
 fn write(files: &dyn Files, path: &Path, claim: &Claim, number: u64, body: &Bytes) -> io::Result<()> {
     let salt = files.random()?;
-    let (shard, epoch) = (u32::from(claim.shard.0), claim.epoch);
+    let shard = u32::from(claim.shard.0);
+    let epoch = claim.epoch;
     let header = SegmentHeader { shard, number, base: Lsn(0), epoch, salt, created_ms: 0 };
     let crc = crc32c::crc32c_append(seed(salt), body);
     let batch = BatchHeader { count: 1, ..BatchHeader::new(body.len() as u32, crc, Lsn(0), epoch, Lsn(0)) };

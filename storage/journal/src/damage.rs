@@ -32,7 +32,8 @@ pub fn locate(file: &[u8], pos: Pos) -> Option<BlockLocation> {
 /// Sets flag bits in a block's header and updates its checksum. Returns false if there is no such block.
 pub fn set_flags(file: &mut [u8], location: BlockLocation, flags: u16) -> bool {
     let Some(header) = segment_header(file) else { return false };
-    let (seed, offset) = (seed(header.salt), location.offset as u64);
+    let seed = seed(header.salt);
+    let offset = location.offset as u64;
     let Some(mut batch) = BatchHeader::decode(&file[location.offset..], seed, offset) else { return false };
     batch.flags |= flags;
     let mut bytes = Vec::new();

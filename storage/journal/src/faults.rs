@@ -131,7 +131,8 @@ impl FaultyFiles {
         // Spares (preallocated files) count as log files, because a spare keeps its handle when it is renamed
         // to a segment.
         let is_log = name.starts_with("seg-") || name.starts_with("spare-");
-        let (faults, quota) = (Arc::clone(&self.faults), Arc::clone(&self.quota));
+        let faults = Arc::clone(&self.faults);
+        let quota = Arc::clone(&self.quota);
         Arc::new(FaultyFile { inner, faults, state, quota, is_log })
     }
 
@@ -253,7 +254,8 @@ impl FileHandle for FaultyFile {
             read = read.max(len);
         }
         for (start, bytes) in unsynced.iter() {
-            let (from, to) = (offset.max(*start), (offset + read as u64).min(start + bytes.len() as u64));
+            let from = offset.max(*start);
+            let to = (offset + read as u64).min(start + bytes.len() as u64);
             if from < to {
                 buffer[(from - offset) as usize..(to - offset) as usize]
                     .copy_from_slice(&bytes[(from - start) as usize..(to - start) as usize]);

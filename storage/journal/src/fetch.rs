@@ -50,7 +50,8 @@ fn fetch_run(shared: &Shared, run: &[BodyRef]) -> Vec<Result<Bytes, StoreError>>
         let body = bodies::read(shared, first.block);
         let part = |body_ref: &BodyRef| {
             let body = body.clone()?;
-            let (from, len) = (body_ref.offset as usize, body_ref.len as usize);
+            let from = body_ref.offset as usize;
+            let len = body_ref.len as usize;
             let end = from.checked_add(len).filter(|end| *end <= body.len());
             end.map(|end| body.slice(from..end)).ok_or_else(missing)
         };

@@ -229,7 +229,8 @@ fn create_dir_durably(dir: &Path, sync: impl FnMut(&Path) -> io::Result<()>) -> 
 mod tests {
     #[test]
     fn parent_of_each_new_directory_is_synced() {
-        let (root, mut synced) = (tempfile::tempdir().expect("directory"), Vec::new());
+        let root = tempfile::tempdir().expect("directory");
+        let mut synced = Vec::new();
         super::create_dir_durably(&root.path().join("a/b"), |parent| {
             synced.push(parent.to_owned());
             Ok(())

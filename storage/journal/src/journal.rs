@@ -172,7 +172,8 @@ impl Journal {
     /// # Errors
     /// See [`Journal::open`].
     pub fn erase(dir: impl Into<PathBuf>) -> Result<(), StoreError> {
-        let (files, dir) = (&DiskFiles, dir.into());
+        let files = &DiskFiles;
+        let dir = dir.into();
         let Some(manifest) = Manifest::load(files, &dir)? else { return Ok(()) };
         let _guard = lock_dir(files, &dir)?;
         Manifest { adopting: Some(Lsn(1)), ..manifest }.store(files, &dir)?;
@@ -204,7 +205,8 @@ impl Journal {
             1 => migration::infer_discarded(&segments, &bodies, manifest.epoch)?,
             _ => Discarded::load(&*files, &options.dir)?,
         };
-        let (generation, manifest) = (manifest.generation, Arc::new(Mutex::new(manifest)));
+        let generation = manifest.generation;
+        let manifest = Arc::new(Mutex::new(manifest));
         let metrics = Arc::new(JournalMetrics::default());
 
         let maintenance = Maintenance::start(

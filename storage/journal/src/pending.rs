@@ -40,7 +40,8 @@ impl Pending {
         let mut start = 0;
         let mut out = BytesMut::new();
         for chunk in &self.block.records {
-            let (from, to) = (offset.max(start), end.min(start + chunk.len()));
+            let from = offset.max(start);
+            let to = end.min(start + chunk.len());
             if from < to {
                 let part = from - start..to - start;
                 if to - from == len {

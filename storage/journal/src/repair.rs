@@ -208,7 +208,8 @@ impl Repairer<'_> {
             let bytes = self.files.open(&path, false).and_then(|file| bodies::read_file(&*file));
             let bytes = bytes.map_err(|error| io_error("read", &path, &error))?;
             if let Err((from, _)) = bodies::check(&bytes) {
-                let (to, first) = (bytes.len() as u64, Lsn(0));
+                let to = bytes.len() as u64;
+                let first = Lsn(0);
                 self.report.lost.push(LostRange { file: path, from, to, first, records: 0, is_body: true });
             } else {
                 self.copy(&path, &self.to.join(name), u64::MAX)?;
@@ -260,7 +261,8 @@ impl Repairer<'_> {
         let recorded = self.manifest.iter().flat_map(|manifest| manifest.segments.values());
         let mut sizes: BTreeMap<Lsn, u64> =
             recorded.map(|segment| (segment.base, segment.durable_bytes)).collect();
-        let (mut headers, mut intact) = (BTreeMap::new(), BTreeSet::new());
+        let mut headers = BTreeMap::new();
+        let mut intact = BTreeSet::new();
         for base in listed.iter().filter_map(|name| names::parse_segment(name)) {
             let path = self.from.join(names::segment(base));
             let size = self.files.open(&path, false).and_then(|file| file.size());
@@ -301,7 +303,8 @@ impl Repairer<'_> {
             seed: seed(header.salt),
             epoch: header.epoch,
         };
-        let (mut offset, mut next) = (HEADER_BYTES, header.base);
+        let mut offset = HEADER_BYTES;
+        let mut next = header.base;
         loop {
             // Skip over intact batches.
             let mut scan = Scan::new(&*source, target.seed, offset, limit, READ_BYTES);
@@ -323,7 +326,8 @@ impl Repairer<'_> {
             match find_next_batch(&*source, target.seed, offset, limit, next).map_err(to_error)? {
                 Some((to, batch)) => {
                     self.replace(&target, offset, to, next, batch.base)?;
-                    (offset, next) = (to, batch.base);
+                    offset = to;
+                    next = batch.base;
                 }
                 None => return Ok((target, offset, next)),
             }
@@ -376,7 +380,8 @@ impl Repairer<'_> {
             })?;
             write_all(&*target.file, offset, &mut [IoSlice::new(&bytes)])
                 .map_err(|error| io_error("repair", &target.path, &error))?;
-            (offset, first) = (offset + bytes.len() as u64, next);
+            offset += bytes.len() as u64;
+            first = next;
         }
         Ok(())
     }

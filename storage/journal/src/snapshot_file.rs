@@ -84,7 +84,8 @@ pub(crate) fn write(
         let len = u32::try_from(part.len()).ok().filter(|len| *len != END);
         let len = len.ok_or_else(|| io::Error::other("a snapshot part is larger than 4 GiB"))?;
         let crc = crc32c::crc32c_append(seed, &part);
-        let (len, crc) = (len.to_le_bytes(), crc.to_le_bytes());
+        let len = len.to_le_bytes();
+        let crc = crc.to_le_bytes();
         write_all(file, offset, &mut [IoSlice::new(&len), IoSlice::new(&crc), IoSlice::new(&part)])?;
         offset += 8 + part.len() as u64;
         count += 1;
@@ -160,7 +161,8 @@ impl Parts {
     fn part(&mut self) -> Result<Option<Bytes>, StoreError> {
         let mut head = [0; 8];
         self.read(self.offset, &mut head)?;
-        let (len, crc) = (u32_at(&head, 0), u32_at(&head, 4));
+        let len = u32_at(&head, 0);
+        let crc = u32_at(&head, 4);
         let body_at = self.offset + 8;
         if len == END {
             let mut count = [0; 8];

@@ -94,7 +94,8 @@ impl Spares {
     /// Records a request. `wait` blocks until `finish` is called.
     pub(crate) fn request(&self, request: SpareRequest) {
         let mut pool = lock(&self.pool);
-        (pool.preparing, pool.request) = (true, request);
+        pool.preparing = true;
+        pool.request = request;
     }
 
     /// Marks the request as handled.
@@ -159,7 +160,8 @@ impl Spares {
     pub(crate) fn free_space(&self, files: &dyn Files) {
         let dead = {
             let mut pool = lock(&self.pool);
-            (pool.created, pool.created_previously) = (0, 0);
+            pool.created = 0;
+            pool.created_previously = 0;
             std::mem::take(&mut pool.dead)
         };
         remove(files, dead);
@@ -195,7 +197,9 @@ impl Spares {
         let Some(candidate) = candidate else { return Ok(()) };
         match fill(files, &candidate, request, stop) {
             Ok(Some(file)) => {
-                let (path, capacity, recycled) = (candidate.path, request.capacity, candidate.recycled);
+                let path = candidate.path;
+                let capacity = request.capacity;
+                let recycled = candidate.recycled;
                 lock(&self.pool).put(Spare { path, file, capacity, recycled });
             }
             Ok(None) => {}

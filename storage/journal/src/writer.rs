@@ -131,7 +131,8 @@ impl Writer {
         let Some(active) = self.active.as_mut() else { return Ok(()) };
         let stats = self.commit.encode(active.segment.seed, self.epoch, self.synced, run);
         active.dirty = true;
-        let (file, segment) = (Arc::clone(&active.file), Arc::clone(&active.segment));
+        let file = Arc::clone(&active.file);
+        let segment = Arc::clone(&active.segment);
         while let Err(error) = self.commit.write(&*file, run) {
             self.wait_for_space("write to", &segment.path, &error)?;
         }

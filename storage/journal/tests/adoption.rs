@@ -15,7 +15,8 @@ fn an_adopted_journal_continues_the_log_of_another_store() {
     assert_eq!((claim.generation, claim.next), (Generation(7), Lsn(500)));
     let mut sample = Sample::new(1, claim.next);
     sample.append_many(&journal, &claim, 3, 100, true).unwrap();
-    let (next, end) = (Lsn(sample.last().0 + 1), journal.next_pos(SHARD, sample.blocks[2].0).unwrap());
+    let next = Lsn(sample.last().0 + 1);
+    let end = journal.next_pos(SHARD, sample.blocks[2].0).unwrap();
     journal.put_snapshot(&claim, next, end, &mut std::iter::empty()).unwrap();
     journal.finish_adoption(&claim).unwrap();
     drop(journal);

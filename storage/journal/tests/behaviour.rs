@@ -125,7 +125,8 @@ fn released_segment_is_deleted_between_live_segments() {
 fn zero_fill_is_skipped_for_large_groups() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut options = options(dir.path());
-    (options.first_segment_bytes, options.segment_bytes) = (1 << 20, 1 << 20);
+    options.first_segment_bytes = 1 << 20;
+    options.segment_bytes = 1 << 20;
     options.block_bytes_max = 1 << 20;
     let store = Journal::open(options).expect("open");
     let reports = Reports::new();
@@ -273,7 +274,8 @@ fn blocks_awaiting_a_sync_are_group_committed() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let blocked = dir.path().join("blocked");
     let mut options = options(dir.path().join("data"));
-    (options.first_segment_bytes, options.segment_bytes) = (1 << 20, 1 << 20);
+    options.first_segment_bytes = 1 << 20;
+    options.segment_bytes = 1 << 20;
     options.faults = Faults { block_sync_while: Some(blocked.clone()), ..Faults::default() };
     let store = Journal::open(options).expect("open");
     let reports = Reports::new();
@@ -282,7 +284,8 @@ fn blocks_awaiting_a_sync_are_group_committed() {
     sample.append_many(&store, &claim, 1, 100, true).expect("append");
     reports.wait_durable(sample.last()).expect("wait for durability");
     let metrics = store.metrics();
-    let (syncs, writes) = (metrics.syncs.load(Relaxed), metrics.writes.load(Relaxed));
+    let syncs = metrics.syncs.load(Relaxed);
+    let writes = metrics.writes.load(Relaxed);
     std::fs::write(&blocked, b"").expect("write");
     sample.append_many(&store, &claim, 1, 100, true).expect("append");
     wait_until("the first block is written", || metrics.writes.load(Relaxed) == writes + 1).expect("write");
@@ -347,7 +350,8 @@ fn readers_of_a_large_body_share_one_buffer_until_the_last_drops_it() {
     let claim = store.claim(SHARD, Box::new(drop)).expect("claim journal");
     let stored = store.put_body(&claim, &Bytes::from_static(b"body")).expect("store body");
     let fetch = || store.fetch(SHARD, &[stored.at]).remove(0).expect("fetch body");
-    let (first, second) = (fetch(), fetch());
+    let first = fetch();
+    let second = fetch();
     assert_eq!(first.as_ptr(), second.as_ptr());
     let bytes_read = store.usage(SHARD).bytes_read;
     drop((first, second));

@@ -70,7 +70,8 @@ fn random_damage_never_panics_or_returns_wrong_data() {
     let options = options();
     let (files, sample) = killed_store(&options, 40);
     let mut rng = SampleRng(5);
-    let (mut opened, mut refused) = (0, 0);
+    let mut opened = 0;
+    let mut refused = 0;
     for round in 0..3000 {
         let files = files.copy();
         let paths = files.paths();

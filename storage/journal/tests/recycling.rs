@@ -25,7 +25,8 @@ const BLOCKS_MAX: usize = 10_000;
 
 fn options(segment_bytes: u64) -> Options {
     let mut options = Options::new("/sim");
-    (options.first_segment_bytes, options.segment_bytes) = (segment_bytes, segment_bytes);
+    options.first_segment_bytes = segment_bytes;
+    options.segment_bytes = segment_bytes;
     options.idle_mark = None;
     options
 }
@@ -130,7 +131,8 @@ fn torn_tail_over_stale_batches_is_truncated() {
     let torn = fixture.append(6000);
     let new = fixture.bytes(&path);
     let location = damage::locate(&new, torn).expect("locate block");
-    let (start, end) = (location.offset, location.offset + location.len);
+    let start = location.offset;
+    let end = location.offset + location.len;
     assert!(old[end - 100..end].iter().any(|byte| *byte != 0), "expected stale data");
 
     let check = |bytes: &[u8], case: &str| {
@@ -216,8 +218,10 @@ fn bit_flip_before_stale_batches_is_detected_and_repaired() {
 
 #[test]
 fn repair_after_a_crash_does_not_report_reclaimed_segments() {
-    let (files, crashes) = (SimFiles::new(), Arc::new(Mutex::new(Vec::new())));
-    let (source, copies) = (files.clone(), Arc::clone(&crashes));
+    let files = SimFiles::new();
+    let crashes = Arc::new(Mutex::new(Vec::new()));
+    let source = files.clone();
+    let copies = Arc::clone(&crashes);
     let observed = files.observed(Arc::new(move || copies.lock().expect("lock").push(source.copy())));
     let store = Journal::open_with(Arc::new(observed), options(8 << 10)).expect("open");
     let mut fixture = Fixture::new(&files, Arc::new(store));

@@ -54,7 +54,8 @@ pub(crate) struct Reporter {
 impl Reporter {
     pub(crate) fn start(shared: &Arc<Shared>) -> std::io::Result<Self> {
         let stop = Arc::new(Mutex::new(false));
-        let (thread_shared, thread_stop) = (Arc::clone(shared), Arc::clone(&stop));
+        let thread_shared = Arc::clone(shared);
+        let thread_stop = Arc::clone(&stop);
         let thread = std::thread::Builder::new()
             .name("memory-store".to_owned())
             .spawn(move || run(&thread_shared, &thread_stop))?;

@@ -127,7 +127,9 @@ impl State {
             LogStatus::Unfinished => return Err(StoreError::Unfinished { path }),
             _ => return Err(StoreError::NotEmpty { path }),
         }
-        (self.generation, self.next_lsn, self.adopting) = (generation, next.0.max(1), true);
+        self.generation = generation;
+        self.next_lsn = next.0.max(1);
+        self.adopting = true;
         Ok(())
     }
 
@@ -282,7 +284,8 @@ impl State {
     pub(crate) fn fetch(&self, at: BodyRef) -> Result<Bytes, StoreError> {
         let missing = StoreError::NotFound { pos: at.block };
         let entry = self.entries.get(&at.block.0).ok_or(missing.clone())?;
-        let (start, end) = (at.offset as usize, at.offset as usize + at.len as usize);
+        let start = at.offset as usize;
+        let end = at.offset as usize + at.len as usize;
         if at.block.0 < self.trimmed || end > entry.records.len() {
             return Err(missing);
         }

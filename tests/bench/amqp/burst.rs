@@ -25,7 +25,8 @@ const ACK_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Publishes `load` without and with the consumer. The rate and CPU time are those with it.
 pub(super) fn measure(runtime: &Runtime, server: &Server, load: &Load) -> io::Result<Measurement> {
-    let (mut alone, mut consumed) = (Vec::new(), Vec::new());
+    let mut alone = Vec::new();
+    let mut consumed = Vec::new();
     // The order is symmetric, so that a drift of the machine's speed cancels out.
     for has_consumer in [false, true, true, false] {
         let burst = runtime.block_on(within(RUN_TIMEOUT, burst(server, load, has_consumer)))?;
@@ -57,7 +58,8 @@ async fn burst(server: &Server, load: &Load, has_consumer: bool) -> io::Result<M
         io::Result::Ok(tokio::spawn(consume(consumer, load.clone(), Arc::clone(&is_slow))))
     };
     let consumer = if has_consumer { Some(start_consumer().await?) } else { None };
-    let (cpu, started) = (server.tree().cpu_seconds(), Instant::now());
+    let cpu = server.tree().cpu_seconds();
+    let started = Instant::now();
     publish_confirmed(&mut publisher, load, WINDOW).await?;
     let measurement = server.measurement(load.count, started.elapsed().as_secs_f64(), cpu);
     is_slow.store(false, Ordering::Release);
@@ -72,7 +74,9 @@ async fn burst(server: &Server, load: &Load, has_consumer: bool) -> io::Result<M
 
 async fn consume(mut consumer: Connection, load: Load, is_slow: Arc<AtomicBool>) -> io::Result<()> {
     let padding = vec![b'x'; load.body_bytes - DIGITS];
-    let (mut received, mut acked, started) = (0, 0, Instant::now());
+    let mut received = 0;
+    let mut acked = 0;
+    let started = Instant::now();
     while acked < load.count {
         while received == acked {
             let read = consumer.read(|incoming| {

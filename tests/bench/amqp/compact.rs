@@ -28,7 +28,8 @@ pub(crate) fn run(runtime: &Runtime, options: &Options) -> io::Result<()> {
     let count = options.count.unwrap_or(if options.quick { 100_000 } else { 1_000_000 });
     let rounds = count.div_ceil(MESSAGES_PER_ROUND);
     let server = Server::framegate_with(&SETTINGS)?;
-    let (cpu, started) = (server.tree().cpu_seconds(), Instant::now());
+    let cpu = server.tree().cpu_seconds();
+    let started = Instant::now();
     runtime.block_on(within(RUN_TIMEOUT, publish_rounds(&server.amqp, rounds)))?;
     let seconds = started.elapsed().as_secs_f64();
     server.tree().wait_until_idle();

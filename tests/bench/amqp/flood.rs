@@ -31,7 +31,9 @@ pub(super) fn measure(runtime: &Runtime, server: &Server, steady: &Load) -> io::
     let progress = Arc::new(Progress::start(0));
     let mut tasks = runtime.block_on(within(RUN_TIMEOUT, start(server, &flood, &progress)))?;
     let consumed = || progress.consumed.load(Ordering::Acquire);
-    let (consumed_before, cpu, started) = (consumed(), server.tree().cpu_seconds(), Instant::now());
+    let consumed_before = consumed();
+    let cpu = server.tree().cpu_seconds();
+    let started = Instant::now();
     // A runtime of its own keeps the flood's tasks from delaying the measured client.
     let own_runtime = Builder::new_current_thread().enable_all().build()?;
     let latencies_us = own_runtime.block_on(within(RUN_TIMEOUT, flow::run(&server.amqp, steady.clone())));
@@ -60,7 +62,8 @@ async fn start(
     let mut tasks = JoinSet::new();
     let consumer = consume(consumer, load.clone(), Arc::clone(progress));
     tasks.spawn(async move { consumer.await.map(drop) });
-    let (load, progress) = (load.clone(), Arc::clone(progress));
+    let load = load.clone();
+    let progress = Arc::clone(progress);
     tasks.spawn(async move { publish_unconfirmed(&mut publisher, &load, &progress).await.map(drop) });
     tokio::time::sleep(HEAD_START).await;
     Ok(tasks)

@@ -166,7 +166,9 @@ pub(super) async fn publish_encoded(
     count: u64,
     window: u64,
 ) -> io::Result<Vec<u32>> {
-    let (mut sent, mut in_flight, mut first_tag) = (0, 0, 1);
+    let mut sent = 0;
+    let mut in_flight = 0;
+    let mut first_tag = 1;
     // Send times, starting at delivery tag `first_tag`. Confirmed entries are `None`.
     let mut pending: VecDeque<Option<Instant>> = VecDeque::new();
     let mut latencies_us = Vec::with_capacity(count as usize);
@@ -175,7 +177,8 @@ pub(super) async fn publish_encoded(
         while sent < count && in_flight < window && out.len() < WRITE_BYTES {
             encoder.write(sent, &mut out);
             pending.push_back(Some(Instant::now()));
-            (sent, in_flight) = (sent + 1, in_flight + 1);
+            sent += 1;
+            in_flight += 1;
         }
         publisher.write(&out).await?;
         out.clear();
@@ -270,7 +273,9 @@ pub(super) async fn consume(
 ) -> io::Result<(Connection, Vec<u32>)> {
     let padding = vec![b'x'; load.body_bytes - DIGITS];
     let mut body = Vec::new();
-    let (mut next, mut acked, mut newest_tag) = (0, 0, 0);
+    let mut next = 0;
+    let mut acked = 0;
+    let mut newest_tag = 0;
     let mut latencies_us = Vec::with_capacity(progress.sent_ns.len());
     while next < load.count {
         let before = next;

@@ -32,7 +32,8 @@ pub(crate) fn run(runtime: &Runtime, options: &Options) -> io::Result<()> {
     if !with_throughput && !with_catch_up {
         return Err(io::Error::other(format!("invalid workload {only:?}: expected throughput or catch-up")));
     }
-    let (repetitions, scale) = (options.runs(), if options.quick { 20 } else { 1 });
+    let repetitions = options.runs();
+    let scale = if options.quick { 20 } else { 1 };
     let kafka = Kafka::start()?;
     if with_throughput {
         throughput(runtime, &kafka, options.count.unwrap_or(500_000 / scale), repetitions)?;
@@ -44,14 +45,18 @@ pub(crate) fn run(runtime: &Runtime, options: &Options) -> io::Result<()> {
 }
 
 fn throughput(runtime: &Runtime, kafka: &Kafka, count: u64, repetitions: usize) -> io::Result<()> {
-    let (path, topic) = ("kafka throughput", "throughput");
+    let path = "kafka throughput";
+    let topic = "throughput";
     let gateway = start_gateway(kafka, topic, &[])?;
     let producer = DirectProducer::connect(kafka)?;
-    let (mut ours, mut direct, mut cpu_us) = (Vec::new(), Vec::new(), Vec::new());
+    let mut ours = Vec::new();
+    let mut direct = Vec::new();
+    let mut cpu_us = Vec::new();
     // The first round creates the topics and warms up the broker's JVM.
     for round in 0..=repetitions {
         for is_ours in [round % 2 == 0, round % 2 == 1] {
-            let (cpu, started) = (gateway.tree().cpu_seconds(), Instant::now());
+            let cpu = gateway.tree().cpu_seconds();
+            let started = Instant::now();
             if is_ours {
                 runtime.block_on(publish(&gateway, topic, count))?;
                 ours.push(count as f64 / started.elapsed().as_secs_f64());
@@ -125,7 +130,9 @@ async fn publish(gateway: &Server, topic: &str, count: u64) -> io::Result<()> {
 /// Waits until the gateway has read exactly `count` records. Returns its highest resident memory in MiB
 /// during each half of them.
 async fn sample_memory(gateway: &Server, count: u64) -> io::Result<[f64; 2]> {
-    let (mut highest_mib, mut read, mut advanced_at) = ([0.0; 2], 0, Instant::now());
+    let mut highest_mib = [0.0; 2];
+    let mut read = 0;
+    let mut advanced_at = Instant::now();
     while read < count {
         tokio::time::sleep(SAMPLE_INTERVAL).await;
         let current = poll_until(|| records_read(gateway))
@@ -133,7 +140,8 @@ async fn sample_memory(gateway: &Server, count: u64) -> io::Result<[f64; 2]> {
         let half = &mut highest_mib[usize::from(current > count / 2)];
         *half = (gateway.tree().rss_kib() as f64 / 1024.0).max(*half);
         if current > read {
-            (read, advanced_at) = (current, Instant::now());
+            read = current;
+            advanced_at = Instant::now();
         }
         if read > count || advanced_at.elapsed() > RUN_TIMEOUT {
             return Err(io::Error::other(format!("the gateway read {read} records: expected {count}")));

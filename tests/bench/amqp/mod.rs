@@ -210,11 +210,14 @@ fn beside_peer(
 /// Runs `load` on each of `queues` queues of `server`, and sums the CPU time and memory of all `nodes`.
 async fn measure(server: &Server, nodes: &[&Server], load: &Load, queues: u64) -> io::Result<Measurement> {
     let cpu_seconds = || nodes.iter().map(|node| node.tree().cpu_seconds()).sum::<f64>();
-    let (cpu, started) = (cpu_seconds(), Instant::now());
+    let cpu = cpu_seconds();
+    let started = Instant::now();
     let mut tasks = JoinSet::new();
     for number in 0..queues {
         let load = Load { queue: format!("{}-{number}", load.queue), ..load.clone() };
-        let (name, amqp, native_address) = (server.name, server.amqp.clone(), server.native_address.clone());
+        let name = server.name;
+        let amqp = server.amqp.clone();
+        let native_address = server.native_address.clone();
         tasks.spawn(within(RUN_TIMEOUT, async move {
             match name {
                 "redis" => redis::run(&native_address, load).await,

@@ -47,7 +47,8 @@ pub(super) async fn run(address: &str, load: Load) -> io::Result<Vec<u32>> {
     let message = format!("PUB {} {}\r\n{}\r\n", load.queue, load.body_bytes, "x".repeat(load.body_bytes));
     let body_offset = message.len() - 2 - load.body_bytes;
     let mut encoder = Encoder::from_template(message.into_bytes(), body_offset);
-    let (mut sent, mut out) = (0, Vec::new());
+    let mut sent = 0;
+    let mut out = Vec::new();
     while sent < load.count {
         let advanced = progress.advanced.notified();
         let limit = load.count.min(progress.consumed.load(Ordering::Acquire) + UNCONFIRMED_MAX);
@@ -95,7 +96,8 @@ async fn consume(mut socket: TcpStream, load: Load, progress: Arc<Progress>) -> 
         }
         let mut offset = 0;
         while let Some(end) = input[offset..].windows(2).position(|pair| pair == b"\r\n") {
-            let (line, body_offset) = (&input[offset..offset + end], offset + end + 2);
+            let line = &input[offset..offset + end];
+            let body_offset = offset + end + 2;
             if line == b"PING" {
                 socket.write_all(b"PONG\r\n").await?;
                 offset = body_offset;

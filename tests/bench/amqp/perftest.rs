@@ -100,8 +100,10 @@ fn measure(server: &Server, workload: &Workload, duration: Duration) -> io::Resu
 
 fn read_samples(server: &Server, output: impl Read, seconds: u64) -> io::Result<Measurement> {
     // PerfTest prints a little before or after each full second.
-    let (warm_at, ends_at) = (seconds.div_ceil(3) as f64 - 0.5, seconds as f64 - 0.5);
-    let (mut samples, mut other_lines) = (Vec::new(), Vec::new());
+    let warm_at = seconds.div_ceil(3) as f64 - 0.5;
+    let ends_at = seconds as f64 - 0.5;
+    let mut samples = Vec::new();
+    let mut other_lines = Vec::new();
     let mut cpu = None;
     for line in BufReader::new(output).split(b'\n') {
         let line = String::from_utf8_lossy(&line?).into_owned();

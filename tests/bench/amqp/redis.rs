@@ -65,7 +65,8 @@ async fn publish(publisher: &mut Connection, load: &Load, window: u64) -> io::Re
     let mut encoder = Encoder::from_template(message, body_offset);
     let mut pending: VecDeque<Instant> = VecDeque::new();
     let mut latencies_us = Vec::with_capacity(load.count as usize);
-    let (mut sent, mut out) = (0, Vec::new());
+    let mut sent = 0;
+    let mut out = Vec::new();
     while sent < load.count || !pending.is_empty() {
         while sent < load.count && (pending.len() as u64) < window && out.len() < WRITE_BYTES {
             encoder.write(sent, &mut out);
@@ -113,7 +114,8 @@ async fn consume(mut consumer: Connection, load: Load) -> io::Result<Connection>
     while next < load.count {
         consumer.socket.write_all(&out).await?;
         // The third array header has the message count. Each message is an id, a field name and a body.
-        let (mut array_headers, mut remaining) = (0, None);
+        let mut array_headers = 0;
+        let mut remaining = None;
         while remaining != Some(0) {
             consumer
                 .read(|reply| {
@@ -234,7 +236,8 @@ impl Connection {
 fn parse_reply(input: &[u8], offset: usize) -> io::Result<Option<(Reply<'_>, usize)>> {
     let rest = input.get(offset..).unwrap_or_default();
     let Some(end) = rest.windows(2).position(|pair| pair == b"\r\n") else { return Ok(None) };
-    let (line, next) = (&rest[..end], offset + end + 2);
+    let line = &rest[..end];
+    let next = offset + end + 2;
     let Some((kind, text)) = line.split_first() else { return Err(io::Error::other("empty RESP line")) };
     let number = || {
         let text = std::str::from_utf8(text).ok().and_then(|text| text.parse::<i64>().ok());

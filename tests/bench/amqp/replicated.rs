@@ -30,7 +30,8 @@ pub(crate) fn run(runtime: &Runtime, options: &Options) -> io::Result<()> {
     if !with_throughput && !with_failover {
         return Err(io::Error::other(format!("invalid workload {only:?}: expected throughput or failover")));
     }
-    let (repetitions, scale) = (options.runs(), if options.quick { 20 } else { 1 });
+    let repetitions = options.runs();
+    let scale = if options.quick { 20 } else { 1 };
     if with_throughput {
         throughput(runtime, options, 100_000 / scale)?;
     }

@@ -62,7 +62,9 @@ async fn declare_queues(server: &Server) -> io::Result<()> {
 async fn measure(server: &Server, name: &str, load: &Load, pairs: usize) -> io::Result<()> {
     // The first window only warms up the server.
     run_window(server, load).await?;
-    let (mut plain, mut scraped, mut scrape_ms) = (Vec::new(), Vec::new(), Vec::new());
+    let mut plain = Vec::new();
+    let mut scraped = Vec::new();
+    let mut scrape_ms = Vec::new();
     for window in 0..2 * pairs {
         // The order is plain, scraped, scraped, plain, and so on.
         if matches!(window % 4, 0 | 3) {
@@ -85,7 +87,8 @@ async fn measure(server: &Server, name: &str, load: &Load, pairs: usize) -> io::
 
 /// Runs the load for one interval, and returns its rate in messages per second.
 async fn run_window(server: &Server, load: &Load) -> io::Result<f64> {
-    let (started, mut messages) = (Instant::now(), 0);
+    let started = Instant::now();
+    let mut messages = 0;
     while started.elapsed() < INTERVAL {
         flow::run(&server.amqp, load.clone()).await?;
         messages += load.count;

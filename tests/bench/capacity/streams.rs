@@ -46,7 +46,8 @@ async fn measure(path: String, count: u64, deduplicates: bool) -> io::Result<()>
     let empty_kib = server.tree().rss_kib();
     let readers = stream::iter(0..count).map(|number| open(&server, number));
     let readers: Vec<_> = readers.buffer_unordered(CONNECTING_MAX).try_collect().await?;
-    let (idle_kib, started) = (server.tree().rss_kib(), Instant::now());
+    let idle_kib = server.tree().rss_kib();
+    let started = Instant::now();
 
     if deduplicates {
         let events = (0..EVENTS * count).map(|id| (topic(id % count), id));
@@ -73,7 +74,8 @@ async fn measure(path: String, count: u64, deduplicates: bool) -> io::Result<()>
 
 /// Publishes one publisher's share of the events, without deduplication.
 async fn post_batches(server: &Server, first: u64, topics: u64) -> io::Result<()> {
-    let (mut socket, mut buffer) = (TcpStream::connect(&server.http).await?, Vec::new());
+    let mut socket = TcpStream::connect(&server.http).await?;
+    let mut buffer = Vec::new();
     let data = "x".repeat(BODY_BYTES);
     let event = |id: u64| {
         format!(r#"{{"specversion":"1.0","id":"{id}","source":"/bench","type":"t","data":"{data}"}}"#)
@@ -101,7 +103,9 @@ async fn open(server: &Server, number: u64) -> io::Result<JoinHandle<io::Result<
 }
 
 async fn read_events(socket: TcpStream) -> io::Result<TcpStream> {
-    let (mut reader, mut line, mut events) = (BufReader::new(socket), Vec::new(), 0);
+    let mut reader = BufReader::new(socket);
+    let mut line = Vec::new();
+    let mut events = 0;
     while events < EVENTS {
         line.clear();
         if reader.read_until(b'\n', &mut line).await? == 0 {

@@ -23,8 +23,10 @@ fn topic(socket: u64, subscription: u64) -> String {
 /// `--subscribers` is the number of WebSockets.
 pub(crate) async fn run(options: &Options) -> io::Result<()> {
     let sockets = options.subscribers.unwrap_or(if options.quick { 200 } else { 10_000 });
-    let (server, count) = (Server::framegate()?, sockets * SUBSCRIPTIONS_PER_SOCKET);
-    let (empty_kib, started) = (server.tree().rss_kib(), Instant::now());
+    let server = Server::framegate()?;
+    let count = sockets * SUBSCRIPTIONS_PER_SOCKET;
+    let empty_kib = server.tree().rss_kib();
+    let started = Instant::now();
     let (sender, mut received) = mpsc::unbounded_channel();
     let subscribers = stream::iter(0..sockets).map(|number| subscribe(&server, number, sender.clone()));
     subscribers.buffer_unordered(CONNECTING_MAX).try_collect::<()>().await?;
@@ -32,7 +34,8 @@ pub(crate) async fn run(options: &Options) -> io::Result<()> {
     check_overview(&server, "/totals/subscriptions", count)?;
     let rss_kib = server.tree().rss_kib();
 
-    let (mut publisher, started) = (Socket::connect(&server.http).await?, Instant::now());
+    let mut publisher = Socket::connect(&server.http).await?;
+    let started = Instant::now();
     let events = (0..sockets).map(|number| (topic(number, number % SUBSCRIPTIONS_PER_SOCKET), number));
     publisher.publish(events).await?;
     for _ in 0..sockets {
@@ -76,7 +79,8 @@ async fn receive(socket: &mut Socket, number: u64) -> io::Result<()> {
     loop {
         let message: serde_json::Value = serde_json::from_str(&socket.next_text().await?)?;
         if message["op"] == "event" {
-            let (sub, id) = ((number % SUBSCRIPTIONS_PER_SOCKET).to_string(), number.to_string());
+            let sub = (number % SUBSCRIPTIONS_PER_SOCKET).to_string();
+            let id = number.to_string();
             let is_expected = message["sub"] == sub && message["event"]["id"] == id;
             return is_expected
                 .then_some(())

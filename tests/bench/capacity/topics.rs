@@ -35,15 +35,19 @@ fn topic(number: u64) -> String {
 pub(crate) async fn run(options: &Options) -> io::Result<()> {
     let count = options.count.unwrap_or(if options.quick { 20_000 } else { 1_000_000 });
     let path = format!("{count} topics");
-    let (small, mut large) = (Server::framegate()?, Server::framegate()?);
+    let small = Server::framegate()?;
+    let mut large = Server::framegate()?;
     fill(&small, BASELINE_TOPICS).await?;
 
-    let (empty_kib, started) = (large.tree().rss_kib(), Instant::now());
+    let empty_kib = large.tree().rss_kib();
+    let started = Instant::now();
     let bytes_per_topic = |kib: u64| kib.saturating_sub(empty_kib) as f64 * 1024.0 / count as f64;
     fill(&large, count).await?;
-    let (fill_seconds, tree) = (started.elapsed().as_secs_f64(), large.tree());
+    let fill_seconds = started.elapsed().as_secs_f64();
+    let tree = large.tree();
     tree.wait_until_idle();
-    let (rss_kib, peak_kib) = (tree.rss_kib(), tree.peak_kib());
+    let rss_kib = tree.rss_kib();
+    let peak_kib = tree.peak_kib();
     println!(
         "{}",
         json!({"path": path, "fill_seconds": fill_seconds, "rss_kib": rss_kib, "peak_rss_kib": peak_kib})
@@ -67,7 +71,8 @@ pub(crate) async fn run(options: &Options) -> io::Result<()> {
     let cpu_us = cpu_us.map(|rounds| median(rounds).unwrap_or_default());
     for ((server, topics), cpu_us) in servers.into_iter().zip(cpu_us) {
         let mut figures = time_monitoring(server)?;
-        (figures["path"], figures["cpu_us_per_publish"]) = (format!("{topics} topics").into(), cpu_us.into());
+        figures["path"] = format!("{topics} topics").into();
+        figures["cpu_us_per_publish"] = cpu_us.into();
         println!("{figures}");
     }
     print_target(&path, "cpu_ratio", cpu_us[1] / cpu_us[0], CPU_RATIO_MAX);
@@ -96,7 +101,8 @@ fn check_events(server: &Server, count: u64) -> io::Result<()> {
 async fn measure_publishes(server: &Server, topics: u64, first: u64, each: u64) -> io::Result<f64> {
     let body = &"x".repeat(BODY_BYTES);
     let publish = |publisher: u64| async move {
-        let (mut socket, mut buffer) = (TcpStream::connect(&server.http).await?, Vec::new());
+        let mut socket = TcpStream::connect(&server.http).await?;
+        let mut buffer = Vec::new();
         for number in (first + publisher * each..).take(each as usize) {
             let request = format!(
                 "POST /v1/topics/{}/events HTTP/1.1\r\nHost: bench\r\nContent-Type: text/plain\r\n\

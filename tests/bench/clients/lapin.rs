@@ -26,7 +26,8 @@ async fn main() -> Result<()> {
     let duration = Duration::try_from_secs_f64(seconds.parse()?)?;
     let publishing = Connection::connect(url, ConnectionProperties::default()).await?;
     let consuming = Connection::connect(url, ConnectionProperties::default()).await?;
-    let (publisher, receiver) = (publishing.create_channel().await?, consuming.create_channel().await?);
+    let publisher = publishing.create_channel().await?;
+    let receiver = consuming.create_channel().await?;
     publisher.confirm_select(Default::default()).await?;
     receiver.queue_delete(QUEUE.into(), Default::default()).await?;
     let durable = QueueDeclareOptions { durable: true, ..Default::default() };

@@ -28,7 +28,8 @@ const OWNER_RATIO: &str = "owner_cpu_ratio_to_direct";
 const OWNER_RATIO_TARGET: f64 = 0.5;
 
 pub(super) fn run(runtime: &Runtime, options: &Options, name: &str, keeps_alive: bool) -> io::Result<()> {
-    let (binaries, duration): (Vec<_>, _) = (options.binaries().collect(), options.duration(5));
+    let binaries: Vec<_> = options.binaries().collect();
+    let duration = options.duration(5);
     let (ours, _) =
         alternate(options, name, &binaries, |binary| measure(runtime, *binary, keeps_alive, duration))?;
     ours.check(OWNER_RATIO, OWNER_RATIO_TARGET);
@@ -43,10 +44,12 @@ fn measure(
 ) -> io::Result<Measurement> {
     let mut cluster = Cluster::start(binary, 1)?;
     cluster.add_edge()?;
-    let (owner, edge) = (&cluster.gateways()[0], &cluster.gateways()[1]);
+    let owner = &cluster.gateways()[0];
+    let edge = &cluster.gateways()[1];
     let phase = |entry: &Server, duration: Duration| -> io::Result<Measurement> {
         cluster.wait_until_idle()?;
-        let (cpu_before, started) = (owner.tree().cpu_seconds(), Instant::now());
+        let cpu_before = owner.tree().cpu_seconds();
+        let started = Instant::now();
         let publishers = (0..PUBLISHERS).map(|_| publish(&entry.http, keeps_alive, started + duration));
         let counts = runtime.block_on(within(PHASE_TIMEOUT, try_join_all(publishers)))?;
         Ok(owner.measurement(counts.iter().sum(), started.elapsed().as_secs_f64(), cpu_before))

@@ -79,7 +79,9 @@ pub(super) async fn measure(
 
     // The server is a child of this process.
     let own_cpu = || ProcessTree(std::process::id()).cpu_seconds() - server.tree().cpu_seconds();
-    let (client_cpu, cpu, started) = (own_cpu(), server.tree().cpu_seconds(), Instant::now());
+    let client_cpu = own_cpu();
+    let cpu = server.tree().cpu_seconds();
+    let started = Instant::now();
     let latencies_us = publish_while(&|| started.elapsed() < duration).await?;
     let measurement = server.measurement(latencies_us.len() as u64, started.elapsed().as_secs_f64(), cpu);
     let figures = vec![("client_cores", (own_cpu() - client_cpu) / measurement.seconds)];
@@ -98,8 +100,9 @@ struct Events {
 impl Events {
     /// Posts one event at a time, and returns the response times in microseconds.
     async fn post(&self, socket: &mut TcpStream, goes_on: &dyn Fn() -> bool) -> io::Result<Vec<u32>> {
-        let (mut request, mut response, mut latencies_us) =
-            (Vec::new(), Vec::with_capacity(4096), Vec::new());
+        let mut request = Vec::new();
+        let mut response = Vec::with_capacity(4096);
+        let mut latencies_us = Vec::new();
         while goes_on() {
             let number = self.next.replace(self.next.get() + 1);
             request.clear();
@@ -132,11 +135,13 @@ impl Subscriber {
     async fn read(mut self, mut socket: TcpStream, progress: &Progress) -> io::Result<()> {
         let mut input = Vec::with_capacity(if self.topics <= 100 { 64 * 1024 } else { 2048 });
         while socket.read_buf(&mut input).await? > 0 {
-            let (mut offset, mut events) = (0, 0);
+            let mut offset = 0;
+            let mut events = 0;
             while let Some(text) = input.get(offset..offset + MARKER.len() + DIGITS + self.padding.len()) {
                 if let Some(event) = text.strip_prefix(MARKER) {
                     self.verify(event)?;
-                    (offset, events) = (offset + text.len(), events + 1);
+                    offset += text.len();
+                    events += 1;
                 } else {
                     offset +=
                         text[1..].iter().position(|byte| *byte == MARKER[0]).map_or(text.len(), |n| n + 1);

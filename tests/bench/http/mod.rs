@@ -43,7 +43,8 @@ fn workloads(options: &Options) -> Vec<(String, Workload)> {
     let row = |setup: Setup, name: &str, topics: u64, transport: Option<Transport>| {
         (format!("http {}, {name}", setup.name()), Workload::Events(Audience { topics, transport }, setup))
     };
-    let (sse, websocket) = (Some(Transport::Sse), Some(Transport::WebSocket));
+    let sse = Some(Transport::Sse);
+    let websocket = Some(Transport::WebSocket);
     let topics = options.subscribers.unwrap_or(8);
     let over_sse = |setup: Setup| row(setup, &format!("{topics} topics over SSE"), topics, sse);
     let mut workloads = Vec::new();
@@ -69,7 +70,8 @@ fn workloads(options: &Options) -> Vec<(String, Workload)> {
 /// `--window` is the number of connections.
 pub(crate) fn run(options: &Options) -> io::Result<()> {
     let kinds = ServerKind::selected(options, &["nchan", "centrifugo"])?;
-    let (connections, duration) = (options.window.unwrap_or(CONNECTIONS), options.duration(5));
+    let connections = options.window.unwrap_or(CONNECTIONS);
+    let duration = options.duration(5);
     each_workload(
         options,
         &workloads(options),

@@ -30,7 +30,8 @@ pub(crate) async fn push(address: &str, count: u64) -> io::Result<f64> {
     let mut connection = Connection::open(address).await?;
     let packets: Vec<Vec<u8>> = (0..count).map(encode_push).collect();
     let started = Instant::now();
-    let (mut sent, mut replies) = (0, 0);
+    let mut sent = 0;
+    let mut replies = 0;
     while replies < count {
         let limit = (replies + WINDOW).min(count);
         if sent < limit {
@@ -118,11 +119,13 @@ async fn run_worker(address: String, done: Arc<AtomicU64>, count: u64) -> io::Re
 /// Times `PUSHB` with concurrent `PULLB` and `ACKB`.
 pub(crate) async fn batches(address: &str, count: u64) -> io::Result<f64> {
     let mut connection = Connection::open(address).await?;
-    let (packet, batch_count) = (encode_push_batch(), count as usize / BATCH_SIZE);
+    let packet = encode_push_batch();
+    let batch_count = count as usize / BATCH_SIZE;
     let started = Instant::now();
     let address = address.to_owned();
     let drain_task = tokio::spawn(async move { drain(&address, count).await });
-    let (mut sent, mut replies) = (0, 0);
+    let mut sent = 0;
+    let mut replies = 0;
     while replies < batch_count {
         let limit = (replies + CONCURRENCY).min(batch_count);
         if sent < limit {
@@ -141,7 +144,8 @@ pub(crate) async fn batches(address: &str, count: u64) -> io::Result<f64> {
 /// Pushes 500 jobs per second. Also returns each job's latency from `PUSH` to the `ACK` reply, in
 /// microseconds.
 pub(crate) async fn steady(address: &str, count: u64) -> io::Result<(f64, Vec<u32>)> {
-    let (mut producer, mut worker) = (Connection::open(address).await?, Connection::open(address).await?);
+    let mut producer = Connection::open(address).await?;
+    let mut worker = Connection::open(address).await?;
     let (sent, mut sent_at) = tokio::sync::mpsc::unbounded_channel::<Instant>();
     let worker_task = tokio::spawn(async move {
         let mut pull = Request::new("PULL", 4);

@@ -177,7 +177,8 @@ fn measure(runtime: &Runtime, workload: &Workload, kind: ServerKind, count: u64)
 fn start_bunqueue(name: &'static str) -> io::Result<Server> {
     let installed = install_dir().ok_or_else(|| io::Error::other("bunqueue is not installed"))?;
     let home = tempfile::tempdir()?;
-    let (port, http) = (free_port()?, free_port()?);
+    let port = free_port()?;
+    let http = free_port()?;
     let mut command = Command::new(installed.join("node_modules/.bin/bun"));
     command
         .arg(installed.join("node_modules/bunqueue/dist/cli/index.js"))

@@ -39,7 +39,8 @@ impl Collector {
 }
 
 async fn serve(mut socket: BufReader<TcpStream>, has_export: Arc<AtomicBool>) -> io::Result<()> {
-    let (mut line, mut body) = (String::new(), Vec::<u8>::new());
+    let mut line = String::new();
+    let mut body = Vec::<u8>::new();
     while socket.read_line(&mut line).await? > 0 {
         line.make_ascii_lowercase();
         if let Some(length) = line.strip_prefix("content-length:") {

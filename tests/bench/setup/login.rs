@@ -22,7 +22,8 @@ pub(super) fn jwt(
     start: impl Fn(&[(&str, &str)]) -> io::Result<Server>,
 ) -> io::Result<(Server, String)> {
     let keys = tempfile::tempdir()?;
-    let (private, public) = (keys.path().join("private.pem"), keys.path().join("public.pem"));
+    let private = keys.path().join("private.pem");
+    let public = keys.path().join("public.pem");
     output(Command::new("openssl").args(["genrsa", "-out"]).arg(&private).arg("2048"))?;
     let public_key = output(Command::new("openssl").args(["pkey", "-pubout", "-in"]).arg(&private))?;
     std::fs::write(&public, public_key)?;

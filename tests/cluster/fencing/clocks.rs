@@ -35,7 +35,8 @@ fn write_an_hour_behind(store: &dyn ShardStore) -> Claim {
     let claim = store.claim(SHARD, reports.sink()).expect("a claim");
     let time = (SystemTime::now() - HOUR).duration_since(UNIX_EPOCH).expect("a time after 1970");
     let time_ms = time.as_millis().try_into().expect("a time in range");
-    let (records, flags) = (vec![Bytes::from_static(&[33, 0x80, 0])], BlockFlags::default());
+    let records = vec![Bytes::from_static(&[33, 0x80, 0])];
+    let flags = BlockFlags::default();
     let block = Block { first: claim.next, count: 1, time_ms, records, sync: true, flags };
     store.append(&claim, block).expect("an append");
     reports.wait_durable(claim.next).expect("a durable block");
@@ -159,7 +160,8 @@ async fn a_mirror_follows_the_steps_of_its_owners_clock() {
             }
         }
     };
-    let (admit, (_drain, draining)) = (|_: u64| None, watch::channel(false));
+    let admit = |_: u64| None;
+    let (_drain, draining) = watch::channel(false);
     let served =
         serve_requests(owner.broker(), Arc::new(()), Box::new(|_: &str| Ok(None)), &admit, draining, far);
     tokio::select! {

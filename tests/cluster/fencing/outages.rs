@@ -61,7 +61,8 @@ fn a_lock_outlasts_a_takeover_that_is_longer() {
     // The lock starts again after the standby's claim, which is the next write. A slow test only measures more.
     let last_write =
         || nats.stream_api("INFO", &json!({}))["state"]["last_seq"].as_u64().expect("a sequence");
-    let (mut unclaimed_at, before_claim) = (Instant::now(), last_write());
+    let mut unclaimed_at = Instant::now();
+    let before_claim = last_write();
     wait_until("the claim", || {
         let now = Instant::now();
         if last_write() > before_claim {

@@ -21,7 +21,8 @@ impl Partition {
     pub(crate) fn new(nats: &Nats) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let this = Self { address: listener.local_addr().expect("an address"), trigger: Arc::default() };
-        let (target, trigger) = (nats.address(0).to_owned(), Arc::downgrade(&this.trigger));
+        let target = nats.address(0).to_owned();
+        let trigger = Arc::downgrade(&this.trigger);
         thread::spawn(move || {
             while let (Ok((client, _)), Some(trigger)) = (listener.accept(), trigger.upgrade()) {
                 let Ok(server) = TcpStream::connect(&target) else { return };

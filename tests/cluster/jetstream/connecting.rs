@@ -50,7 +50,8 @@ fn a_password_is_checked_and_minimal_permissions_suffice() {
     );
     let mut options = nats.options();
     assert_refused(&options, "rejected the credentials");
-    (options.user, options.password) = (Some("gateway".into()), Some("wrong".into()));
+    options.user = Some("gateway".into());
+    options.password = Some("wrong".into());
     assert_refused(&options, "rejected the credentials");
     options.password = Some("secret".into());
     assert_accepted(options.clone());
@@ -138,9 +139,10 @@ fn max_bytes_limits_a_new_stream_and_leaves_an_existing_one_unchanged() {
 #[test]
 fn both_sides_verify_certificates() {
     let dir = tempfile::tempdir().expect("temporary directory");
-    let (authority, stranger) =
-        (Authority::new(dir.path(), "trusted"), Authority::new(dir.path(), "stranger"));
-    let (server, client) = (authority.certify("nats"), authority.certify("gateway"));
+    let authority = Authority::new(dir.path(), "trusted");
+    let stranger = Authority::new(dir.path(), "stranger");
+    let server = authority.certify("nats");
+    let client = authority.certify("gateway");
     let nats = Nats::with_config(&format!(
         "tls {{ cert_file: {:?}, key_file: {:?}, ca_file: {:?}, verify: true, timeout: 30 }}",
         server.certificate, server.key, authority.file
@@ -150,11 +152,11 @@ fn both_sides_verify_certificates() {
     assert_refused(&options, "invalid peer certificate");
     options.authority_file = Some(authority.file);
     assert_refused(&options, "CertificateRequired");
-    (options.certificate_file, options.key_file) =
-        (Some(client.certificate.clone()), Some(client.certificate));
+    options.certificate_file = Some(client.certificate.clone());
+    options.key_file = Some(client.certificate);
     assert_refused(&options, "private key");
-    let (pem, damaged) =
-        (std::fs::read_to_string(&client.key).expect("read"), dir.path().join("damaged.key"));
+    let pem = std::fs::read_to_string(&client.key).expect("read");
+    let damaged = dir.path().join("damaged.key");
     options.key_file = Some(damaged.clone());
     for separator in [" ", "\\n"] {
         std::fs::write(&damaged, pem.replace('\n', separator)).expect("write");

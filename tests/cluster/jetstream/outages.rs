@@ -33,12 +33,15 @@ fn a_write_whose_acknowledgement_is_lost_is_stored_once() {
 #[test]
 fn a_silent_server_is_bypassed_and_its_late_copy_is_rejected() {
     let nats = Nats::single();
-    let (silent, spare) = (Proxy::start(&nats), Proxy::start(&nats));
+    let silent = Proxy::start(&nats);
+    let spare = Proxy::start(&nats);
     let mut options = nats.options();
     options.servers = [&silent, &spare].map(|proxy| proxy.route(nats.options()).servers.remove(0)).into();
     // A store starts with the server that connects first.
     spare.set(Mode::DelayRequests);
-    let (mut log, reader, standby) = (Log::open(options.clone()), open(options.clone()), open(options));
+    let mut log = Log::open(options.clone());
+    let reader = open(options.clone());
+    let standby = open(options);
     log.write(100);
     silent.set(Mode::Stall);
     log.append(100);
@@ -57,7 +60,8 @@ fn a_silent_server_is_bypassed_and_its_late_copy_is_rejected() {
 
 #[test]
 fn the_catalog_bypasses_a_server_that_is_cut_off_from_its_cluster() {
-    let (mut minority, healthy) = (Nats::cluster(), Nats::single());
+    let mut minority = Nats::cluster();
+    let healthy = Nats::single();
     (1..3).for_each(|index| minority.kill(index));
     minority.restart(0);
     let distant = Proxy::start(&healthy);
@@ -81,7 +85,8 @@ fn a_late_acknowledgement_does_not_renew_the_lease() {
     let mut options = proxy.route(nats.options());
     options.lease = Duration::from_secs(1);
     let store = std::sync::Arc::new(open(options));
-    let (weak, (sender, leases)) = (std::sync::Arc::downgrade(&store), std::sync::mpsc::channel());
+    let weak = std::sync::Arc::downgrade(&store);
+    let (sender, leases) = std::sync::mpsc::channel();
     let report = move |_| {
         let _ = sender.send(weak.upgrade().is_some_and(|store| store.holds_lease(SHARD)));
     };

@@ -57,7 +57,8 @@ fn a_replaced_owner_confirms_writes_if_fencing_is_disabled() {
     let nats = Nats::single();
     let mut options = without_heartbeats(&nats);
     options.no_fencing = true;
-    let (mut old, new) = (Log::open(options.clone()), Log::open(options));
+    let mut old = Log::open(options.clone());
+    let new = Log::open(options);
     old.write(100);
     assert_eq!(last_sequence(&nats), new.claim.epoch.0 + 1);
 }
@@ -99,9 +100,12 @@ fn an_idle_owner_renews_its_lease_until_it_releases_the_shard() {
     let nats = Nats::single();
     let mut options = nats.options();
     let lease = Duration::from_millis(100);
-    (options.node, options.address, options.lease) = ("g0".into(), Some("g0:7400".into()), lease);
+    options.node = "g0".into();
+    options.address = Some("g0:7400".into());
+    options.lease = lease;
     options.config_digest = "c0ffee".into();
-    let (log, standby) = (Log::open(options), open(nats.options()));
+    let log = Log::open(options);
+    let standby = open(nats.options());
     let seen = owner(&standby);
     assert_eq!((&*seen.node, seen.address.as_deref(), seen.lease), ("g0", Some("g0:7400"), lease));
     assert_eq!((seen.epoch, seen.released), (log.claim.epoch, false));

@@ -37,7 +37,8 @@ impl Proxy {
     pub(crate) fn start(nats: &Nats) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("free port");
         let proxy = Self { address: listener.local_addr().expect("address"), state: Arc::default() };
-        let (target, state) = (nats.address(0).to_owned(), Arc::downgrade(&proxy.state));
+        let target = nats.address(0).to_owned();
+        let state = Arc::downgrade(&proxy.state);
         thread::spawn(move || {
             while let (Ok((client, _)), Some(state)) = (listener.accept(), state.upgrade()) {
                 let Ok(server) = TcpStream::connect(&target) else { return };

@@ -94,7 +94,8 @@ fn an_owner_that_waits_for_space_is_not_replaced() {
     let snapshot = log.store.put_snapshot(&log.claim, log.claim.next, pos, &mut std::iter::empty());
     assert!(matches!(snapshot, Err(StoreError::Full { .. })));
 
-    let (seen, standby) = (owner(&log.store), open(nats.options()));
+    let seen = owner(&log.store);
+    let standby = open(nats.options());
     assert!(matches!(standby.claim_if(SHARD, &seen, Box::new(drop)), Err(StoreError::Full { .. })));
     assert!(matches!(log.store.shutdown(), Err(StoreError::Full { .. })));
     harness::wait_until("the takeover", || standby.claim_if(SHARD, &seen, Box::new(drop)).ok().flatten());

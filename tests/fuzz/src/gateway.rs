@@ -239,7 +239,8 @@ fn add_framing(mount: &str, payload: &[u8]) -> Vec<u8> {
             [&b"EventMesh0000"[..], &total, &length(header.len()), header, body].concat()
         }
         ("mqtt" | "mqtts" | "mqtt-ws", [first, body @ ..]) => {
-            let (mut header, mut remaining) = (vec![*first], body.len());
+            let mut header = vec![*first];
+            let mut remaining = body.len();
             while remaining >= 0x80 {
                 header.push(remaining as u8 | 0x80);
                 remaining >>= 7;

@@ -85,7 +85,9 @@ fn section(command: &str, client_options: &[Entry], inherited: &str, tables: &mu
     let help = Help::of(command);
     let level = if command.contains(' ') { "####" } else { "###" };
     let mut text = format!("\n{level} framegate {command}\n\n{}\n", markdown(&help.about));
-    let (mut own, mut shared, mut examples) = (Vec::new(), Vec::new(), String::new());
+    let mut own = Vec::new();
+    let mut shared = Vec::new();
+    let mut examples = String::new();
     for (title, lines) in &help.parts {
         let code = String::from_iter(lines.iter().map(|line| format!("{}\n", line.trim())));
         match title.as_str() {
@@ -124,8 +126,10 @@ fn section(command: &str, client_options: &[Entry], inherited: &str, tables: &mu
 
 #[test]
 fn the_page_matches_the_help() {
-    let (help, client_options) = (Help::of(""), Help::of("pub").entries("Client options"));
-    let (mut contents, mut sections) = ("\n## Commands\n".to_owned(), String::new());
+    let help = Help::of("");
+    let client_options = Help::of("pub").entries("Client options");
+    let mut contents = "\n## Commands\n".to_owned();
+    let mut sections = String::new();
     let mut tables = Tables::default();
     for (title, _) in help.parts.iter().filter(|(title, _)| title.ends_with(" commands")) {
         contents += &table(&[title, "Purpose"]);

@@ -18,7 +18,8 @@ use super::{assert_page_is_current, framegate, read, regex, row, table, with_con
 
 /// Returns the values that `--check` prints for an empty configuration, by the path of their key.
 fn defaults() -> BTreeMap<String, String> {
-    let (mut prefix, mut defaults) = (String::new(), BTreeMap::new());
+    let mut prefix = String::new();
+    let mut defaults = BTreeMap::new();
     for line in framegate(&["--check"]).lines() {
         if line.starts_with('[') {
             prefix = format!("{}.", line.trim_matches(['[', ']']));
@@ -85,12 +86,16 @@ fn key_row(key: &str, value: &str, comment: &str) -> String {
 
 #[test]
 fn the_page_matches_the_template() {
-    let (title, key) = (regex("^--- (.+) ---$"), regex("^([a-z_.]+) = (.+)$"));
+    let title = regex("^--- (.+) ---$");
+    let key = regex("^([a-z_.]+) = (.+)$");
     let chosen_name = regex(r"^\[(listeners|engines)\.[\w-]+");
-    let (template, defaults) = (read("deploy/framegate.toml"), defaults());
-    let (mut text, mut comment) = (String::new(), Vec::new());
+    let template = read("deploy/framegate.toml");
+    let defaults = defaults();
+    let mut text = String::new();
+    let mut comment = Vec::new();
     // The header of the template's current table, and that of the last table on the page.
-    let (mut header, mut shown) = (String::new(), None);
+    let mut header = String::new();
+    let mut shown = None;
     let mut introduction = String::new();
     for line in template.lines().map(|line| line.trim_start_matches('#').trim()) {
         if let Some(found) = title.captures(line) {

@@ -76,7 +76,8 @@ fn evaluate(expression: &Expr, file: &[ItemConst]) -> u64 {
         Expr::Lit(ExprLit { lit: Lit::Int(number), .. }) => number.base10_parse().expect("a number"),
         Expr::Paren(inner) => evaluate(&inner.expr, file),
         Expr::Binary(binary) => {
-            let (left, right) = (evaluate(&binary.left, file), evaluate(&binary.right, file));
+            let left = evaluate(&binary.left, file);
+            let right = evaluate(&binary.right, file);
             match binary.op {
                 BinOp::Add(_) => left + right,
                 BinOp::Sub(_) => left - right,

@@ -83,7 +83,8 @@ fn scrape() -> String {
 
 /// Parses a page in the OpenMetrics format. The names of counters lack `_total`.
 fn parse(page: &str) -> BTreeMap<String, Metric> {
-    let (family, label) = (regex(r"^(\w+) (.*)\n# TYPE \w+ (\w+)\n"), regex(r#"[{,](\w+)=""#));
+    let family = regex(r"^(\w+) (.*)\n# TYPE \w+ (\w+)\n");
+    let label = regex(r#"[{,](\w+)=""#);
     let metrics = page.split("# HELP ").skip(1).map(|text| {
         let found = family.captures(text).expect(text);
         // Every histogram has the label `le`.

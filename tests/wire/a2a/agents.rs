@@ -90,10 +90,8 @@ fn amqp_consumer_acts_as_an_agent() {
     let (tag, _, content) = worker.delivery();
     let rpc: Value = serde_json::from_slice(&content.body).expect("valid JSON");
     assert_eq!(rpc["params"]["message"]["parts"][0]["text"], "hi");
-    let (correlation, reply_to) = (
-        content.text(property::CORRELATION_ID).expect("a correlation id"),
-        content.text(property::REPLY_TO).expect("an address"),
-    );
+    let correlation = content.text(property::CORRELATION_ID).expect("a correlation id");
+    let reply_to = content.text(property::REPLY_TO).expect("an address");
     assert_eq!(reply_to, "framegate.reply.a2a");
     let flags = property::CONTENT_TYPE | property::DELIVERY_MODE | property::CORRELATION_ID;
     let properties = args().short(flags).text("text/plain").octet(MODE_PERSISTENT).text(&correlation).0;
@@ -260,7 +258,8 @@ fn push_notifications_are_authenticated_retried_and_durable() {
     assert!(delivery.request["params"]["configuration"].get("taskPushNotificationConfig").is_none());
     agent.reply(&delivery, &json!("one"), &json!({"datacontenttype": "text/plain"}));
     let id = delivery.event["a2ataskid"].clone();
-    let (first, repeated) = (receiver.post(), receiver.post());
+    let first = receiver.post();
+    let repeated = receiver.post();
     assert_eq!(
         (first.header("authorization"), first.header("x-a2a-notification-token")),
         ("Bearer key", "secret")

@@ -159,7 +159,8 @@ fn each_error_has_its_code_and_its_reason() {
     let _strict = Agent::attach_as(&gateway, "strict", &card);
     let mut agent = Agent::attach(&gateway, "a");
     let round_trip = |agent: &mut Agent, id: &str, result: &Value| {
-        let (client, params) = (Client::new(&gateway, "/a2a/agents/a"), text_message(id, "hi"));
+        let client = Client::new(&gateway, "/a2a/agents/a");
+        let params = text_message(id, "hi");
         let pending = std::thread::spawn(move || client.response("SendMessage", &params));
         let delivery = agent.next_request();
         agent.respond(&delivery, result);

@@ -161,7 +161,8 @@ fn limits_apply_per_user_and_agent() {
     let gateway = Gateway::start_with(Options::default().config(config));
     let _agents = [Agent::attach(&gateway, "a"), Agent::attach(&gateway, "b")];
     let client = |name: &str| Client::new(&gateway, &format!("/a2a/agents/{name}"));
-    let (a, b) = (client("a"), client("b"));
+    let a = client("a");
+    let b = client("b");
     let refused = wait_until("more than two requests within a second", || {
         let response = a.response("GetTask", &json!({"id": "none"}));
         (response["error"]["code"] != TASK_NOT_FOUND).then_some(response)
@@ -228,7 +229,8 @@ fn webhook_agent_replies_inline_or_later() {
     let client = Client::new(&gateway, "/a2a/agents/hooked");
     let response = client.call("SendMessage", &text_message("1", "hi"));
     assert_eq!(response["message"]["parts"][0]["text"], "hello");
-    let (first, repeated) = (hook.post(), hook.post());
+    let first = hook.post();
+    let repeated = hook.post();
     assert_eq!((first.json(), first.header("webhook-id")), (repeated.json(), repeated.header("webhook-id")));
     assert_eq!(
         (&first.json()["method"], first.header("ce-a2amethod")),
@@ -287,7 +289,8 @@ fn push_notifications_are_signed_with_a_secret() {
 #[test]
 fn deleted_push_configuration_stops_notifications() {
     let gateway = Gateway::start_with(Options::default().config(ALLOW_LOOPBACK));
-    let (active, deleted) = (Receiver::start(), Receiver::start());
+    let active = Receiver::start();
+    let deleted = Receiver::start();
     let mut agent = Agent::attach(&gateway, "a");
     let client = Client::new(&gateway, "/a2a/agents/a");
     let mut sse = client.stream("SendStreamingMessage", &text_message("1", "go"), &[]);

@@ -29,7 +29,8 @@ fn read_until_text(sse: &mut Sse, text: &mut String, expected: &str) -> String {
     loop {
         let event = sse.next_event();
         let result = event.json()["result"].take();
-        let (task, update) = (&result["task"]["artifacts"][0], &result["artifactUpdate"]["artifact"]);
+        let task = &result["task"]["artifacts"][0];
+        let update = &result["artifactUpdate"]["artifact"];
         let artifact = if task.is_null() { update } else { task };
         if let Some(parts) = artifact["parts"].as_array() {
             if result["artifactUpdate"]["append"] != true {
@@ -50,7 +51,8 @@ fn task_and_reply_survive_kills() {
     let mut agent = Agent::attach(&gateway, "a");
     let mut params = text_message("1", "go");
     params["configuration"] = json!({"returnImmediately": true});
-    let (client, sent) = (Client::new(&gateway, "/a2a/agents/a"), params.clone());
+    let client = Client::new(&gateway, "/a2a/agents/a");
+    let sent = params.clone();
     let pending = std::thread::spawn(move || client.call("SendMessage", &sent));
     let delivery = agent.next_request();
     agent.reply(&delivery, &status_update(&delivery, "TASK_STATE_WORKING"), &json!({}));

@@ -77,8 +77,8 @@ fn synchronous_calls_work_in_both_revisions() {
     let address = gateway.address("eventmesh-a2a");
     let mut agent = Agent::attach(&gateway, "echo");
     for (path, sync) in [("/a2a/tasks", json!(true)), ("/a2a/tasks?mode=sync", Value::Null)] {
-        let (target, submission) =
-            (address.clone(), json!({"targetAgent": "echo", "message": "hi", "sync": sync}));
+        let target = address.clone();
+        let submission = json!({"targetAgent": "echo", "message": "hi", "sync": sync});
         let pending =
             std::thread::spawn(move || http::Client::new(&target).send(&format!("POST {path}"), &submission));
         reply_with_text(&mut agent, "hello");
@@ -158,8 +158,8 @@ fn older_revision_registers_agents_by_identity() {
     );
 
     let mut agent = Agent::listen(&gateway, "a2a/agents/org.a~unit~weather/requests");
-    let (target, submission) =
-        (address.clone(), json!({"targetAgent": "weather-agent", "message": "Beijing"}));
+    let target = address.clone();
+    let submission = json!({"targetAgent": "weather-agent", "message": "Beijing"});
     let pending = std::thread::spawn(move || {
         http::Client::new(&target).send("POST /a2a/tasks?mode=sync", &submission).json()
     });

@@ -385,7 +385,8 @@ fn task_pages_are_visible_only_to_their_owner() {
         client.headers = vec![("Authorization".to_owned(), format!("Basic {user}"))];
         client
     };
-    let (ann, bob) = (client("YW5uOmE="), client("Ym9iOmI="));
+    let ann = client("YW5uOmE=");
+    let bob = client("Ym9iOmI=");
     for n in 0..5 {
         let (mut sse, delivery) = start_stream(&ann, &mut agent, &n.to_string());
         agent.respond(&delivery, &json!({
@@ -393,7 +394,8 @@ fn task_pages_are_visible_only_to_their_owner() {
         }));
         sse.next_event();
     }
-    let (mut token, mut received) = (json!(""), Vec::new());
+    let mut token = json!("");
+    let mut received = Vec::new();
     loop {
         let page = ann.call("ListTasks", &json!({"pageSize": 2, "pageToken": token}));
         assert_eq!((&page["totalSize"], page["tasks"][0].get("artifacts")), (&json!(5), None));

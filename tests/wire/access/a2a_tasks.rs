@@ -17,7 +17,8 @@ fn start() -> (Gateway, Receiver) {
     let mut count = 0;
     let agent = Receiver::with_all(move |request| {
         count += 1;
-        let (id, context) = (format!("t{count}"), format!("c{count}"));
+        let id = format!("t{count}");
+        let context = format!("c{count}");
         let text = request.json()["params"]["message"]["parts"][0]["text"].take();
         let result = if text == "chat" {
             json!({"message": {"messageId": id, "contextId": context, "role": "ROLE_AGENT", "parts": []}})

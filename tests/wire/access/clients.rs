@@ -125,7 +125,8 @@ impl<'a> Client<'a> {
     fn websocket(&self, listener: &str, path: &str, subprotocol: &str, message: &Value) -> Outcome {
         let token =
             if self.headers.is_some() { String::new() } else { format!("access_token={}", self.user) };
-        let (path, headers) = (format!("{path}{token}"), self.headers.unwrap_or_default());
+        let path = format!("{path}{token}");
+        let headers = self.headers.unwrap_or_default();
         let mut socket = Ws::try_open_with(&self.address(listener), &path, subprotocol, headers)
             .map_err(|error| error.to_string())?;
         socket.send_text(&message.to_string());
@@ -281,7 +282,8 @@ impl<'a> Client<'a> {
         outcome(opened.id == CONNECTION_OPEN_OK, opened.summary())?;
         client.open(1);
         let (class, number, parameters) = super::inventory::amqp_method(method);
-        let (mut encoded, mut bit) = (args(), 0);
+        let mut encoded = args();
+        let mut bit = 0;
         for (name, kind) in parameters {
             let value = &fields[&name];
             encoded = match kind.as_str() {

@@ -34,7 +34,8 @@ fn call_during(fixture: &Fixture, vhost: &str, change: impl FnOnce()) -> http::R
     let mut responder = MessageX::connect(&fixture.gateway.address("messagex"));
     responder.ok("AUTH", json!({"token": "root", "vhost": vhost}));
     responder.declare("q");
-    let (address, path) = (fixture.gateway.address("http"), format!("/v1/queues/q/request?vhost={vhost}"));
+    let address = fixture.gateway.address("http");
+    let path = format!("/v1/queues/q/request?vhost={vhost}");
     let headers = [("Authorization", "Basic YW5uOnNlY3JldA=="), ("Content-Type", "application/json")];
     let call = thread::spawn(move || {
         http::Client::new(&address).headers(&headers).send_bytes(&format!("POST {path}"), b"1")
@@ -118,7 +119,8 @@ fn vhost_connection_limit_refuses_every_protocol_and_is_reported() {
     Amqp::login_as(&fixture.gateway.address("amqp"), "other", b"\0root\0root")
         .expect_method(CONNECTION_OPEN_OK);
 
-    let (status, count) = (status(&fixture), attempts.len());
+    let status = status(&fixture);
+    let count = attempts.len();
     assert!(status.contains(&format!(" {count} (connections per vhost)")), "{status}");
     let metrics = fixture.gateway.http().fetch("/metrics").text();
     assert!(metrics.contains(&format!("limit_refusals_total{{limit=\"connections per vhost\"}} {count}\n")));
@@ -131,7 +133,8 @@ fn vhost_connection_limit_refuses_every_protocol_and_is_reported() {
 fn anonymous_client_is_told_of_the_connection_limit() {
     let gateway = Gateway::start();
     let limit = |max: u32| {
-        let (headers, body) = ([("Content-Type", "application/json")], json!({"connections_max": max}));
+        let headers = [("Content-Type", "application/json")];
+        let body = json!({"connections_max": max});
         let body = body.to_string();
         assert_eq!(gateway.admin().headers(&headers).send_bytes("PUT /limits", body.as_bytes()).status, 200);
     };

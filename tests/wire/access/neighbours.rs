@@ -12,7 +12,8 @@ fn id<'a>(fixture: &'a Fixture, placeholder: &str) -> &'a str {
 
 #[test]
 fn a_reader_cannot_join_the_private_group_of_a_subscription() {
-    let (fixture, reader) = (Fixture::populated(), jwt("ann", "read:topic:alice.#", 3600.0));
+    let fixture = Fixture::populated();
+    let reader = jwt("ann", "read:topic:alice.#", 3600.0);
     let webhook = format!("webhook-{}", id(&fixture, "$subscription"));
     for (topic, group) in
         [("alice.quiet", webhook.as_str()), ("alice.topic", "eventmesh.client.alice.client")]
@@ -66,7 +67,8 @@ fn a_public_topic_does_not_open_its_groups() {
     );
 
     let device = |id, token: &str| mqtt::v5(id).with_login("", token).open(&fixture.gateway);
-    let (mut member, mut visitor) = (device("member", "alice"), device("visitor", &visitor));
+    let mut member = device("member", "alice");
+    let mut visitor = device("visitor", &visitor);
     member.subscribe("$share/g/#", 1);
     visitor.subscribe("$share/g/#", 1);
     let mut publisher = device("publisher", "alice");
@@ -80,9 +82,11 @@ fn a_public_topic_does_not_open_its_groups() {
 
 #[test]
 fn a_narrower_token_cannot_use_the_tasks_and_webhooks_of_its_user() {
-    let (wide, narrow) = (jwt("ann", &scopes_of("alice"), 3600.0), jwt("ann", "read:topic:other", 3600.0));
+    let wide = jwt("ann", &scopes_of("alice"), 3600.0);
+    let narrow = jwt("ann", "read:topic:other", 3600.0);
     let fixture = Fixture::populated_by(&wide);
-    let (task, webhook) = (id(&fixture, "$task"), id(&fixture, "$subscription"));
+    let task = id(&fixture, "$task");
+    let webhook = id(&fixture, "$subscription");
     let reads = ["", "/wait?timeoutMs=1", "/stream"].map(|rest| format!("GET /a2a/tasks/{task}{rest}"));
     let changes = ["test", "pause", "enable", "replay?from=latest"]
         .map(|action| format!("POST /v1/subscriptions/{webhook}/{action}"));
@@ -107,11 +111,13 @@ fn narrow_token() -> String {
 
 #[test]
 fn a_narrower_token_neither_lists_nor_deletes_the_objects_of_its_user() {
-    let (wide, narrow) = (jwt("ann", &scopes_of("alice"), 3600.0), narrow_token());
+    let wide = jwt("ann", &scopes_of("alice"), 3600.0);
+    let narrow = narrow_token();
     let fixture = Fixture::populated_by(&wide);
     let [subscription, webhook, session] =
         ["$subscription", "$webhook", "$session"].map(|name| id(&fixture, name));
-    let (get, mut failures) = (format!("GET /v1/subscriptions/{subscription}"), Vec::new());
+    let get = format!("GET /v1/subscriptions/{subscription}");
+    let mut failures = Vec::new();
     for (listener, route, expected) in [
         ("http", "GET /v1/subscriptions", subscription),
         ("http", get.as_str(), "classified"),
@@ -157,7 +163,8 @@ fn a_token_for_another_client_id_cannot_open_or_close_a_session_of_its_user() {
     let route = format!("POST /session/close/{}", id(&fixture, "$session"));
     let statuses = ["other", "alice"].map(|client| {
         let scopes = format!("write:topic:eventmesh.agents/* read:topic:eventmesh.clients/client.{client}");
-        let (token, body) = (jwt("ann", &scopes, 3600.0), json!({"clientId": "alice"}));
+        let token = jwt("ann", &scopes, 3600.0);
+        let body = json!({"clientId": "alice"});
         ["POST /session/open", &route]
             .map(|route| fixture.gateway.http_on("eventmesh-http").token(&token).open(route, &body).status)
     });
@@ -166,7 +173,8 @@ fn a_token_for_another_client_id_cannot_open_or_close_a_session_of_its_user() {
 
 #[test]
 fn the_task_list_merges_the_agents_that_the_token_may_call() {
-    let (fixture, wide) = (Fixture::empty(), jwt("ann", "write:queue:a2a/*", 3600.0));
+    let fixture = Fixture::empty();
+    let wide = jwt("ann", "write:queue:a2a/*", 3600.0);
     for agent in ["a", "b", "c"] {
         fixture.gateway.http().token("root").put(&format!("/a2a/agents/{agent}/card"), json!({}));
     }
@@ -191,7 +199,8 @@ fn the_task_list_merges_the_agents_that_the_token_may_call() {
 
 #[test]
 fn a_narrower_token_does_not_poll_the_events_that_a_wider_one_has_fetched() {
-    let (fixture, wide) = (Fixture::empty(), jwt("ann", &all_access("topic", "*"), 3600.0));
+    let fixture = Fixture::empty();
+    let wide = jwt("ann", &all_access("topic", "*"), 3600.0);
     for topic in ["a", "b"] {
         let subscription = json!({"clientId": "c", "topic": topic, "mode": "BROADCAST"});
         fixture.gateway.http_on("eventmesh-http").token(&wide).ok("POST /events/subscribe", &subscription);
@@ -218,7 +227,8 @@ fn a_narrower_token_does_not_poll_the_events_that_a_wider_one_has_fetched() {
 
 #[test]
 fn a_narrower_token_does_not_receive_the_job_events_of_its_user() {
-    let (wide, narrow) = (jwt("ann", &scopes_of("alice"), 3600.0), jwt("ann", &scopes_of("bob"), 3600.0));
+    let wide = jwt("ann", &scopes_of("alice"), 3600.0);
+    let narrow = jwt("ann", &scopes_of("bob"), 3600.0);
     let fixture = Fixture::populated_by(&wide);
     let mut events = fixture.dashboard_events(&narrow);
     fixture.gateway.http_on("bunqueue-http").token(&wide).ok("DELETE /crons/alice.cron", &json!({}));
@@ -312,7 +322,8 @@ fn dotted_names_do_not_share_a_private_group() {
     );
     assert_eq!(statuses, [200, 409, 200, 200]);
 
-    let (reader, group) = (jwt("ann", "read:topic:t", 3600.0), "eventmesh.client.jwt:ann.lee.other");
+    let reader = jwt("ann", "read:topic:t", 3600.0);
+    let group = "eventmesh.client.jwt:ann.lee.other";
     assert_eq!(
         fixture
             .gateway

@@ -236,7 +236,8 @@ fn deliveries_of_a_removed_user_are_suspended() {
 #[test]
 fn a_token_that_cannot_list_job_webhooks_gets_no_events_about_them() {
     let fixture = Fixture::empty();
-    let (wide, narrow) = (jwt("ann", &scopes_of("alice"), 3600.0), jwt("ann", "read:queue:alice.*", 3600.0));
+    let wide = jwt("ann", &scopes_of("alice"), 3600.0);
+    let narrow = jwt("ann", "read:queue:alice.*", 3600.0);
     let streams = [&wide, &narrow].map(|token| fixture.dashboard_events(token));
     let webhook = json!({"url": fixture.receiver.url(), "events": ["job.failed"], "queue": "alice.jobs"});
     fixture.gateway.http_on(JOBS_LISTENER).token(&wide).ok("POST /webhooks", &webhook);
@@ -256,14 +257,16 @@ fn an_agent_replies_within_the_scopes_of_the_token_that_registered_it() {
     fixture.gateway.http().token(&narrow).put("/a2a/agents/g/card", json!({"url": agent.url()}));
     fixture.gateway = fixture.gateway.kill_and_restart();
 
-    let (wide, requests) = (jwt("ann", &all_access("vhost", "/"), 3600.0), "a2a%2Fagents%2Fg%2Frequests");
+    let wide = jwt("ann", &all_access("vhost", "/"), 3600.0);
+    let requests = "a2a%2Fagents%2Fg%2Frequests";
     for name in ["own", "other"] {
         fixture.gateway.admin().token("root").post("/queues", json!({"name": name}));
         let event =
             json!({"specversion": "1.0", "id": name, "source": "/", "type": "t", "replyto": name, "data": 1});
         let login = format!("Bearer {wide}");
         let headers = [("Authorization", login.as_str()), ("Content-Type", "application/cloudevents+json")];
-        let (address, path) = (fixture.gateway.address("http"), format!("/v1/queues/{requests}/events"));
+        let address = fixture.gateway.address("http");
+        let path = format!("/v1/queues/{requests}/events");
         assert_eq!(
             http::Client::new(&address)
                 .headers(&headers)

@@ -75,7 +75,8 @@ fn other_syntax_is_refused_as_input_but_keeps_its_meaning_in_stored_patterns() {
             ),
             ("/admin/v1/policies/p", json!({"pattern": pattern, "definition": {"max-length": 1}})),
         ] {
-            let (headers, body) = ([("Content-Type", "application/json")], body.to_string());
+            let headers = [("Content-Type", "application/json")];
+            let body = body.to_string();
             let text =
                 gateway.http().headers(&headers).send_bytes(&format!("PUT {path}"), body.as_bytes()).text();
             assert!(text.contains("unsupported syntax"), "{path} {pattern}: {text}");

@@ -33,8 +33,8 @@ fn rows() -> impl Iterator<Item = Row> {
 
 /// Sends a WebSocket message with valid signatures, so that only a permission can refuse it.
 fn send_message(gateway: &Gateway, row: &Row) -> Pusher {
-    let (mut client, channel) =
-        (Pusher::connect(gateway), row.fields["channel"].as_str().expect("a channel"));
+    let mut client = Pusher::connect(gateway);
+    let channel = row.fields["channel"].as_str().expect("a channel");
     // A presence channel takes its member from the sign-in.
     client.sign_in("ann");
     match row.name {

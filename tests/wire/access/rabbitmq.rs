@@ -23,7 +23,8 @@ const TAGGED_USERS: [(&str, &str); 3] =
 
 /// Returns the heading and the `METHOD /api/path` of each row.
 fn rows() -> Vec<(&'static str, String)> {
-    let (mut heading, mut rows) = ("", Vec::new());
+    let mut heading = "";
+    let mut rows = Vec::new();
     for line in TABLE.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
         match (line.strip_suffix(':'), line.split_once(' ')) {
             (Some(users), _) => heading = users,
@@ -80,7 +81,8 @@ fn tags_and_permissions_guard_every_route() {
     let snapshot =
         || ["definitions", "queues?columns=messages,consumers"].map(|path| root(&format!("GET /api/{path}")));
 
-    let (before, mut failures) = (snapshot(), Vec::new());
+    let before = snapshot();
+    let mut failures = Vec::new();
     let logins = ["bob", "manager", "maker", "watcher", "carol"].map(|user| (user, user.to_owned()));
     let own = ["queue", "topic", "exchange"].map(|kind| all_access(kind, "own*")).concat();
     let jwts = TAGGED_USERS.map(|(user, tag)| (user, jwt(user, &format!("{own}tag:{tag}"), 3600.0)));
@@ -92,7 +94,8 @@ fn tags_and_permissions_guard_every_route() {
                 .token(&token)
                 .open(&route.replace("$connection", &connection), &body());
             let response = request.finish().expect("a response");
-            let (status, text) = (response.status, response.text());
+            let status = response.status;
+            let text = response.text();
             let is_allowed = heading.split(' ').any(|allowed| allowed == user);
             let may_see = user == "watcher" || user == "carol";
             let leaks = text.contains("classified") || (status < 300 && !may_see && text.contains("alice"));
@@ -118,7 +121,8 @@ fn tags_and_permissions_guard_every_route() {
 
 #[test]
 fn the_table_lists_every_route() {
-    let (rows, parameter) = (rows(), Regex::new(r"\{\w+\}").expect("a pattern"));
+    let rows = rows();
+    let parameter = Regex::new(r"\{\w+\}").expect("a pattern");
     let declaration = Regex::new(r#"(?m)^\s+([A-Z]+) "(.+)" \w+ [\w:]+;$"#).expect("a pattern");
     let routes: Vec<_> = declaration.captures_iter(ROUTES).collect();
     assert_eq!(routes.len(), rows.len(), "rabbitmq.txt needs one row for each route");

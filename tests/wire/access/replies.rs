@@ -45,7 +45,8 @@ fn request(fixture: &Fixture, queue: &str, reply_to: &str) {
     let event = json!({"specversion": "1.0", "id": reply_to, "source": "/", "type": "t", "data": 1,
             "replyto": reply_to, "emcorrelationid": "c"});
     let headers = [("Authorization", "Bearer root"), ("Content-Type", "application/cloudevents+json")];
-    let (address, path) = (fixture.gateway.address("http"), format!("/v1/queues/{queue}/events"));
+    let address = fixture.gateway.address("http");
+    let path = format!("/v1/queues/{queue}/events");
     assert_eq!(
         http::Client::new(&address)
             .headers(&headers)
@@ -121,9 +122,11 @@ fn a_worker_replies_to_its_topics() {
 
 #[test]
 fn an_agent_replies_with_its_stored_grant_after_a_restart() {
-    let (mut fixture, agent) = (Fixture::empty(), start_agent());
+    let mut fixture = Fixture::empty();
+    let agent = start_agent();
     let scopes = all_access("queue", "a2a/agents/alice/*");
-    let (narrow, wide) = (jwt("ann", &scopes, 3600.0), jwt("ann", &format!("{scopes}write:queue:q"), 3600.0));
+    let narrow = jwt("ann", &scopes, 3600.0);
+    let wide = jwt("ann", &format!("{scopes}write:queue:q"), 3600.0);
     fixture.gateway.http().token(&wide).put("/a2a/agents/alice/card", json!({"url": agent.url()}));
     fixture.gateway = fixture.gateway.kill_and_restart();
     fixture.gateway.admin().token("root").post("/queues", json!({"name": "q"}));
@@ -142,7 +145,9 @@ fn an_agent_follows_the_current_permissions_of_its_token() {
             ))
         })
     };
-    let (agent, narrow, sibling) = (start_agent(), ("own", "alice.*"), ("other", ".*"));
+    let agent = start_agent();
+    let narrow = ("own", "alice.*");
+    let sibling = ("other", ".*");
     for (before, after) in [
         (vec![("own", "bob.*"), sibling], vec![narrow, sibling]),
         (vec![narrow], vec![narrow, sibling]),
@@ -160,7 +165,8 @@ fn an_agent_follows_the_current_permissions_of_its_token() {
 
 #[test]
 fn a_failure_is_reported_despite_narrower_logins_during_the_call() {
-    let (fixture, scopes) = (Fixture::empty(), all_access("queue", "a2a/agents/alice/*"));
+    let fixture = Fixture::empty();
+    let scopes = all_access("queue", "a2a/agents/alice/*");
     let wide = jwt("ann", &format!("{scopes}write:queue:alice.replies"), 3600.0);
     let next_call = register_slow_agent(&fixture, &wide);
     request(&fixture, REQUESTS, "alice.replies");

@@ -49,11 +49,15 @@ pub(super) fn rows() -> Vec<Row> {
 /// Parses the table. A line in square brackets selects the transport, and one that ends in a colon the
 /// columns of the rows below it. Other lines are `names = fields`, where the name `*` sets the default fields.
 pub(super) fn all_rows() -> Vec<Row> {
-    let (mut transport, mut heading, mut defaults) = ("", "", Value::Null);
+    let mut transport = "";
+    let mut heading = "";
+    let mut defaults = Value::Null;
     let mut rows = Vec::new();
     for line in TABLE.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
         if let Some(name) = line.strip_prefix('[') {
-            (transport, heading, defaults) = (name.trim_end_matches(']'), "", serde_json::json!({}));
+            transport = name.trim_end_matches(']');
+            heading = "";
+            defaults = serde_json::json!({});
         } else if let Some(name) = line.strip_suffix(':') {
             heading = name;
         } else {

@@ -104,7 +104,8 @@ fn global_prefetch_applies_to_existing_consumers() {
 #[test]
 fn two_connections_may_use_the_same_consumer_tag() {
     let gateway = Gateway::start();
-    let (mut a, mut b) = (connect(&gateway), connect(&gateway));
+    let mut a = connect(&gateway);
+    let mut b = connect(&gateway);
     a.declare("q");
     for client in [&mut a, &mut b] {
         set_prefetch(client, 2, false);
@@ -143,7 +144,8 @@ fn unroutable_message_is_returned_before_its_confirm() {
 #[test]
 fn transactions_are_atomic() {
     let gateway = Gateway::start();
-    let (mut client, mut other) = (connect(&gateway), connect(&gateway));
+    let mut client = connect(&gateway);
+    let mut other = connect(&gateway);
     client.declare("q");
     client.publish(1, "", "q", 0, NO_PROPERTIES, b"first");
     let (received, _) = wait_until("the message", || client.get("q"));
@@ -166,7 +168,8 @@ fn transactions_are_atomic() {
 #[test]
 fn direct_reply_to_reaches_the_requester() {
     let gateway = Gateway::start();
-    let (mut client, mut server) = (connect(&gateway), connect(&gateway));
+    let mut client = connect(&gateway);
+    let mut server = connect(&gateway);
     server.declare("rpc");
     client.send_method(
         1,
@@ -223,7 +226,8 @@ fn direct_reply_to_needs_no_extra_permissions() {
         client.open(1);
         client
     };
-    let (mut client, mut server) = (login(), login());
+    let mut client = login();
+    let mut server = login();
     server.declare("rpc");
     client.send_method(
         1,

@@ -197,7 +197,8 @@ impl Replays {
         socket.set_read_timeout(Some(Duration::from_secs(30))).expect("set timeout");
         socket.set_nodelay(true).expect("set TCP_NODELAY");
         let mut names = NameMap(Vec::new());
-        let (mut last_request, mut read_ahead) = (Vec::new(), None);
+        let mut last_request = Vec::new();
+        let mut read_ahead = None;
         for CapturedFrame { name, is_client, bytes } in frames {
             if *is_client {
                 if name == "dead-letter-maxlen.01.Basic.Get" {
@@ -232,7 +233,8 @@ impl Replays {
             names.learn(bytes, &received, b"amq.gen-");
             names.learn(bytes, &received, b"amq.rabbitmq.reply-to.");
             let expected = names.translate(bytes);
-            let (actual, captured) = (normalize(&received), normalize(&expected));
+            let actual = normalize(&received);
+            let captured = normalize(&expected);
             let diff = format!(
                 "{name}:\n  RabbitMQ {}\n  here     {}",
                 captured.escape_ascii(),

@@ -121,7 +121,8 @@ fn amqp_properties_reach_all_other_transports() {
     assert_eq!(poll(), json!([]));
     let mut ws = Ws::connect(&http);
     ws.subscribe("s", "out");
-    let [structured, binary] = [Receiver::start(), Receiver::start()];
+    let structured = Receiver::start();
+    let binary = Receiver::start();
     webhooks::subscribe(&gateway, &structured, "out", &json!({}));
     webhooks::subscribe(&gateway, &binary, "out", &json!({"mode": "binary"}));
     let eventmesh =

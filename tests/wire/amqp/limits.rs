@@ -59,7 +59,8 @@ fn incomplete_bodies_use_bounded_memory_and_do_not_block_others() {
 #[test]
 fn deliveries_of_a_deleted_queue_can_be_settled() {
     let gateway = Gateway::start();
-    let (mut client, mut other) = (connect(&gateway), connect(&gateway));
+    let mut client = connect(&gateway);
+    let mut other = connect(&gateway);
     for (queue, pushed) in [("pulled", false), ("pushed", true)] {
         client.declare(queue);
         for n in 0..4_u8 {

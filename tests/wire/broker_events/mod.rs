@@ -167,7 +167,8 @@ fn client_activity_and_restarts_emit_events_in_order() {
     let gateway = gateway.restart();
     let mut watcher = connect(&gateway);
     watcher.consume("events", 100);
-    let (stopped, started) = (next_event(&mut watcher), next_event(&mut watcher));
+    let stopped = next_event(&mut watcher);
+    let started = next_event(&mut watcher);
     assert_eq!((stopped.key.as_str(), started.key.as_str()), ("broker.stopped", "broker.started"));
     let http = started.body["listeners"]["http"].as_str().expect("HTTP listener address");
     assert_eq!(http, gateway.address("http"));

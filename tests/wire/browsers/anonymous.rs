@@ -37,7 +37,8 @@ fn next_data(ws: &mut Ws) -> Value {
 #[test]
 fn readers_receive_only_public_topics_and_create_none() {
     let gateway = start(&config("['public.#', 'offers@shop']"));
-    let (mut all, mut one) = (stream(&gateway, "topic=%23"), stream(&gateway, "topic=public.a"));
+    let mut all = stream(&gateway, "topic=%23");
+    let mut one = stream(&gateway, "topic=public.a");
     let mut ws = subscriber(&gateway, "#");
     let query = "?topic=public.a&from=earliest";
     let mut binding = Ws::try_connect(&gateway.address("http"), query, "cloudevents.json").expect("a socket");
@@ -219,7 +220,8 @@ fn a_reload_closes_the_streams_that_lose_a_topic() {
         std::fs::write(gateway.home().join("framegate.toml"), config(topics)).expect("a file");
         gateway.signal(Signal::SIGHUP);
     };
-    let (mut lost, mut ws) = (stream(&gateway, "topic=b"), subscriber(&gateway, "b"));
+    let mut lost = stream(&gateway, "topic=b");
+    let mut ws = subscriber(&gateway, "b");
     let mut kept = stream(&gateway, "topic=c&vhost=shop");
     let assert_revoked = |stream: &mut Sse| {
         let last = std::iter::from_fn(|| stream.try_next().expect("a clean end")).last();

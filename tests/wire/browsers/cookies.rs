@@ -38,7 +38,8 @@ fn only_scripts_of_a_listed_origin_or_of_the_server_can_use_the_cookie() {
     let cookie = format!("theme=d\u{e4}rk; not-login=x; login={token}");
     let site = |value| ("Sec-Fetch-Site", value);
     let dest = |value| ("Sec-Fetch-Dest", value);
-    let (own_page, stream) = (("Referer", "http://push.example.org/page"), ("Accept", "text/event-stream"));
+    let own_page = ("Referer", "http://push.example.org/page");
+    let stream = ("Accept", "text/event-stream");
     let trusted: [Headers<'_>; 5] = [
         &[APP, site("same-site")],
         &[("Origin", "http://push.example.org")],
@@ -107,7 +108,8 @@ fn only_scripts_of_a_listed_origin_or_of_the_server_can_use_the_cookie() {
 fn explicit_credentials_win_and_a_bad_cookie_is_refused_with_its_reason() {
     let gateway = start_with_cookie();
     let expired = format!("login={}", jwt("ann", "read:topic:t", -3600.0));
-    let (expired, valid) = (("Cookie", expired.as_str()), ("Cookie", "login=\"secret\""));
+    let expired = ("Cookie", expired.as_str());
+    let valid = ("Cookie", "login=\"secret\"");
     let refused = gateway
         .http()
         .headers(&[APP, expired])

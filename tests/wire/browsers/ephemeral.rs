@@ -81,7 +81,8 @@ fn an_ephemeral_event_causes_no_write_and_no_sync() {
             .map(|name| gateway.metric(name))
     };
     // The subscriptions cause a last write after a second. Other writes could be delayed for as long.
-    let (mut counts, mut quiet_since) = (disk(), Instant::now());
+    let mut counts = disk();
+    let mut quiet_since = Instant::now();
     wait_until("two seconds of events without a write", || {
         http::Client::new(&address)
             .post_event("/v1/events?topic=t&ephemeral=true", &events(0..1))
@@ -89,7 +90,8 @@ fn an_ephemeral_event_causes_no_write_and_no_sync() {
         assert_eq!(stream.next_event().json()["data"], 0);
         assert_eq!(device.take().payload, b"0");
         if disk() != counts {
-            (counts, quiet_since) = (disk(), Instant::now());
+            counts = disk();
+            quiet_since = Instant::now();
         }
         (quiet_since.elapsed().as_secs() >= 2).then_some(())
     });

@@ -85,12 +85,14 @@ const FORGERIES: [(&str, Forgery); 14] = [
         )
     }),
     ("WebSocket", |gateway, token| {
-        let (mut socket, event) = (websocket(gateway, token), forged_event(&format!("ws-{}", token.len())));
+        let mut socket = websocket(gateway, token);
+        let event = forged_event(&format!("ws-{}", token.len()));
         assert_eq!(socket.call(json!({"op": "publish", "topic": "t", "event": event}))["op"], "ok");
         Box::new(socket)
     }),
     ("AMQP headers", |gateway, token| {
-        let (mut client, headers) = (amqp(gateway, token), SPELLINGS.map(|name| (name, Field::Text(FORGED))));
+        let mut client = amqp(gateway, token);
+        let headers = SPELLINGS.map(|name| (name, Field::Text(FORGED)));
         client.publish(1, "amq.topic", "t", 0, &args().short(AMQP_HEADERS).table(&headers).0, b"1");
         Box::new(client)
     }),
@@ -100,7 +102,8 @@ const FORGERIES: [(&str, Forgery); 14] = [
         Box::new(client)
     }),
     ("AMQP body", |gateway, token| {
-        let (mut client, body) = (amqp(gateway, token), forged_event("amqp").to_string());
+        let mut client = amqp(gateway, token);
+        let body = forged_event("amqp").to_string();
         client.publish(
             1,
             "amq.topic",
@@ -164,7 +167,8 @@ fn no_protocol_lets_a_client_set_the_identity() {
     let gateway = Gateway::start_with(options(""));
     gateway.http().token(BACKEND).post("/v1/topics/t/events", json!("creates the topic"));
     let mut events = sse(&gateway, BACKEND, "topic=t");
-    let (mut over_amqp, mut over_messagex) = (amqp(&gateway, BACKEND), messagex(&gateway, BACKEND));
+    let mut over_amqp = amqp(&gateway, BACKEND);
+    let mut over_messagex = messagex(&gateway, BACKEND);
     for queue in ["amqp", "messagex"] {
         over_messagex.declare(queue);
         let binding = json!({"exchange": "amq.topic", "queue": queue, "key": "t"});
@@ -180,7 +184,8 @@ fn no_protocol_lets_a_client_set_the_identity() {
     for (token, user) in [(ann(), Some("jwt:ann")), (BACKEND.to_owned(), None)] {
         for (form, forge) in FORGERIES {
             let _open = forge(&gateway, &token);
-            let (event, packet) = (events.next_event().json(), over_stomp.expect("MESSAGE"));
+            let event = events.next_event().json();
+            let packet = over_stomp.expect("MESSAGE");
             let headers = over_messagex.delivery()["headers"].clone();
             let properties = String::from_utf8_lossy(&over_amqp.delivery().2.properties).into_owned();
             let message = over_mqtt.take();
@@ -212,7 +217,8 @@ fn the_identity_survives_routes_dead_letters_retries_and_a_restart() {
     client.declare("dead");
     let gateway = gateway.kill_and_restart_with(options(&format!("identify_publishers = true\n{routes}")));
 
-    let (ann, structured) = (ann(), [("Content-Type", STRUCTURED)]);
+    let ann = ann();
+    let structured = [("Content-Type", STRUCTURED)];
     let mut filtered =
         sse(&gateway, BACKEND, "topic=chat&filter=%7B%22exact%22:%7B%22framegateuser%22:%22jwt:ann%22%7D%7D");
     let mut bare = websocket(&gateway, BACKEND);
@@ -255,7 +261,8 @@ fn the_identity_survives_routes_dead_letters_retries_and_a_restart() {
 fn replies_and_jobs_name_their_real_author() {
     let gateway = Gateway::start_with(options("[protocols.bunqueue]\nattributes_key = '_event'"));
     let mut requests = sse(&gateway, BACKEND, "topic=calls");
-    let (ann, mut caller) = (ann(), websocket(&gateway, BACKEND));
+    let ann = ann();
+    let mut caller = websocket(&gateway, BACKEND);
     caller.send(json!({"op": "request", "topic": "calls", "event": forged_event("q")}));
     let request = requests.next_event().json();
     assert_eq!(request.get("framegateuser"), None);
@@ -291,7 +298,8 @@ fn a_user_and_a_token_of_one_name_do_not_share_idempotency_keys() {
         "[[auth.users]]\nname = 'ann'\npassword = 'ann'\n{rights}\n[[auth.tokens]]\nname = 'ann'\ntoken = 'secret'\n{rights}\n"
     );
     let gateway = Gateway::start_with(harness::Options::default().config(&config));
-    let (as_user, as_token) = ("Basic YW5uOmFubg==", "Bearer secret");
+    let as_user = "Basic YW5uOmFubg==";
+    let as_token = "Bearer secret";
     for (login, is_duplicate) in [(as_user, false), (as_token, false), (as_user, true), (as_token, true)] {
         let headers = [("Authorization", login), ("Idempotency-Key", "order-1")];
         let response = gateway.http().headers(&headers).publish_bytes("orders", b"cup");

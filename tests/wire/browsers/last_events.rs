@@ -55,7 +55,8 @@ fn options_of_topics_are_refused_elsewhere() {
         json!({"queue": "work", "presence": true}),
         json!({"topic": "t.*", "presence": true}),
     ] {
-        (subscribe["op"], subscribe["sub"]) = ("subscribe".into(), "s".into());
+        subscribe["op"] = "subscribe".into();
+        subscribe["sub"] = "s".into();
         assert_eq!(socket.call(subscribe.clone())["status"], 400, "{subscribe}");
     }
     assert_eq!(site.stream("queue=work&from=last_per_topic", &token).status, 200);

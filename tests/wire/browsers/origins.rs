@@ -173,8 +173,10 @@ fn a_foreign_page_changes_nothing_with_a_password_unless_it_passed_a_preflight()
         let headers = [headers, &[("Authorization", "Basic YW5uOmE=")]].concat();
         http::open(&gateway.address(listener), method, path, &headers, b"").expect(route).status
     };
-    let (foreign, own) = (("Origin", "https://other.example"), format!("http://{}", gateway.address("http")));
-    let (publish, poll) = ("POST /v1/topics/t/events", "GET /v1/queues/q/events");
+    let foreign = ("Origin", "https://other.example");
+    let own = format!("http://{}", gateway.address("http"));
+    let publish = "POST /v1/topics/t/events";
+    let poll = "GET /v1/queues/q/events";
     for (listener, route) in [
         ("http", publish),
         ("http", "POST /v1/acks"),
@@ -193,7 +195,8 @@ fn a_foreign_page_changes_nothing_with_a_password_unless_it_passed_a_preflight()
             assert_ne!(status(listener, route, headers), 403, "{route} {headers:?}");
         }
     }
-    let (browser, language) = (("User-Agent", "Mozilla/5.0 (KHTML, like Gecko)"), ("Accept-Language", "en"));
+    let browser = ("User-Agent", "Mozilla/5.0 (KHTML, like Gecko)");
+    let language = ("Accept-Language", "en");
     for (route, headers, is_refused) in [
         (publish, &[foreign, ("Content-Type", "Text/Plain; a=application/json")][..], true),
         (publish, &[foreign, ("Content-Type", "application/x-www-form-urlencoded")], true),

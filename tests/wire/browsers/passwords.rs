@@ -108,7 +108,8 @@ fn other_pages_cannot_embed_responses_of_the_admin_api() {
 #[test]
 fn only_listed_pages_can_embed_a_response_to_a_remembered_password() {
     let gateway = start_with_password();
-    let (page, policy) = ([PASSWORD, GECKO, LANGUAGE], Some("frame-ancestors 'self' https://app.example"));
+    let page = [PASSWORD, GECKO, LANGUAGE];
+    let policy = Some("frame-ancestors 'self' https://app.example");
     for (listener, path, expected) in [
         ("http", "/v1/topics/t/history", policy),
         ("amqp-http", "/api/queues/%2F/missing", policy),
@@ -122,7 +123,8 @@ fn only_listed_pages_can_embed_a_response_to_a_remembered_password() {
 #[test]
 fn other_pages_cannot_prefetch_a_response_to_a_remembered_password() {
     let gateway = start_with_password();
-    let (prefetch, script) = ([PASSWORD, GECKO, LANGUAGE], [PASSWORD, GECKO, LISTED]);
+    let prefetch = [PASSWORD, GECKO, LANGUAGE];
+    let script = [PASSWORD, GECKO, LISTED];
     for (listener, path, headers, expected) in [
         ("http", "/admin/v1/whoami", prefetch, Some("same-origin")),
         ("amqp-http", "/api/queues/%2F/missing", prefetch, Some("same-origin")),

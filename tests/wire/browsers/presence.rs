@@ -109,11 +109,14 @@ fn next_change(stream: &mut Sse) -> Value {
 #[test]
 fn presence_lists_the_subscribers_of_an_exact_name_on_every_protocol() {
     let gateway = Gateway::start_with(options(""));
-    let (ann, bob, cy) = (reader("ann", "Ann"), reader("bob", ""), reader("cy", "Cy"));
+    let ann = reader("ann", "Ann");
+    let bob = reader("bob", "");
+    let cy = reader("cy", "Cy");
     let mut cy_stomp = stomp(&gateway, &cy);
     cy_stomp.call("SUBSCRIBE", &[("id", "1"), ("destination", "/topic/rooms.a")], b"");
     let _ann_sse = sse(&gateway, &ann, "topic=rooms.a&topic=rooms.b&topic=rooms.a");
-    let (mut ann_ws, mut bob_ws) = (websocket(&gateway, &ann), websocket(&gateway, &bob));
+    let mut ann_ws = websocket(&gateway, &ann);
+    let mut bob_ws = websocket(&gateway, &bob);
     ann_ws.subscribe("s", "rooms.a");
     bob_ws.subscribe("s", "rooms.a");
     let _wildcard = sse(&gateway, &reader("di", "Di"), "topic=rooms.*");
@@ -161,7 +164,8 @@ fn presence_lists_the_subscribers_of_an_exact_name_on_every_protocol() {
 #[test]
 fn watchers_get_a_sync_then_joins_and_leaves_and_a_new_sync_after_a_restart() {
     let gateway = Gateway::start_with(options(""));
-    let (ann, bob) = (reader("ann", "Ann"), reader("bob", "Bob"));
+    let ann = reader("ann", "Ann");
+    let bob = reader("bob", "Bob");
     let only_ann = |connections: u32| json!([{"user": "jwt:ann", "name": "Ann", "connections": connections}]);
     let mut stream = sse(&gateway, &ann, "topic=rooms.a&topic=rooms.*&presence=true");
     let sync = next_change(&mut stream);
@@ -189,7 +193,8 @@ fn watchers_get_a_sync_then_joins_and_leaves_and_a_new_sync_after_a_restart() {
         let expected = json!({"op": "presence", "sub": "s", "change": change, "topic": "rooms.a", "user": user, "name": name});
         assert_eq!(socket.message(), expected);
     };
-    let (mut first, mut second) = (websocket(&gateway, &bob), websocket(&gateway, &bob));
+    let mut first = websocket(&gateway, &bob);
+    let mut second = websocket(&gateway, &bob);
     first.subscribe("other", "rooms.b");
     first.subscribe("s", "rooms.a");
     expect("join", "jwt:bob", "Bob");
@@ -215,7 +220,8 @@ fn presence_shows_the_info_of_a_token_if_it_is_a_small_object() {
     let sized = |bytes: usize| json!({"a": "x".repeat(bytes - r#"{"a":""}"#.len())});
     for (info, is_shown) in [(sized(1024), true), (sized(1025), false), (json!("text"), false)] {
         let ann = token_with_info("ann", "", "read:topic:rooms.*", &info);
-        let (stream, expected) = (sse(&gateway, &ann, "topic=rooms.a"), is_shown.then_some(&info));
+        let stream = sse(&gateway, &ann, "topic=rooms.a");
+        let expected = is_shown.then_some(&info);
         assert_eq!(next_change(&mut watcher).get("info"), expected);
         assert_eq!(presence(&gateway, &ann, "rooms.a", "")["users"][0].get("info"), expected);
         drop(stream);

@@ -36,7 +36,8 @@ fn expect(stream: &mut Sse, changes: &[&str], topic: &str) {
 #[test]
 fn subscribers_of_every_protocol_cause_presence_events() {
     let gateway = Gateway::start_with(options("anonymous_read = ['rooms.public']"));
-    let (ann, observer) = (token("ann", "Ann", ROOMS), token("observer", "", ROOMS));
+    let ann = token("ann", "Ann", ROOMS);
+    let observer = token("observer", "", ROOMS);
     let mut events = sse(&gateway, &observer, "topic=$presence.rooms.*");
     let mut over_mqtt = v5("observer").with_login("backend", &observer).open(&gateway);
     over_mqtt.subscribe("$presence/rooms/+", 0);
@@ -159,7 +160,8 @@ fn not_even_an_administrator_can_publish_a_presence_event() {
 async fn ten_thousand_users_who_leave_at_once_cause_as_many_events() {
     const USERS: usize = 10_000;
     let name = |text: &str| Name::new(text).expect("a name");
-    let (vhost, backend) = (name("/"), Principal::unrestricted(name("backend")));
+    let vhost = name("/");
+    let backend = Principal::unrestricted(name("backend"));
     let store = Arc::new(MemoryStore::new());
     let startup = Startup {
         store,
@@ -168,7 +170,8 @@ async fn ten_thousand_users_who_leave_at_once_cause_as_many_events() {
         vhosts: vec![vhost.clone()],
     };
     let broker = Broker::start(startup).expect("a broker");
-    let (largest_info, mut subscriptions) = (json!({"a": "x".repeat(1016)}), Vec::new());
+    let largest_info = json!({"a": "x".repeat(1016)});
+    let mut subscriptions = Vec::new();
     for number in 0..USERS {
         let mut user = Principal::unrestricted(name(&format!("user{number}")));
         user.set_presence_info(&largest_info).expect("a valid object");

@@ -19,7 +19,8 @@ fn refresh(site: &Site, stream: &Sse, token: &str) -> http::Response {
 }
 
 fn refresh_id(site: &Site, id: &str, token: &str) -> http::Response {
-    let (path, bearer) = (format!("/v1/sse/refresh?stream={id}"), format!("Bearer {token}"));
+    let path = format!("/v1/sse/refresh?stream={id}");
+    let bearer = format!("Bearer {token}");
     http::Client::new(&site.address).header("Authorization", &bearer).send_bytes(&format!("POST {path}"), b"")
 }
 
@@ -86,7 +87,8 @@ fn expiry_is_announced_and_closes_only_what_was_not_renewed() {
 #[test]
 fn added_rights_apply_at_once_and_lost_rights_are_refused() {
     let site = Site::start(Options::default());
-    let (narrow, wide) = (jwt("ann", "read:topic:room.a"), jwt("ann", "read:topic:room.b read:topic:room.a"));
+    let narrow = jwt("ann", "read:topic:room.a");
+    let wide = jwt("ann", "read:topic:room.b read:topic:room.a");
     let mut stream = site.stream("topic=room.*", &narrow);
     let mut socket = site.socket(&narrow);
     socket.subscribe("rooms", "room.*");
@@ -116,7 +118,8 @@ fn added_rights_apply_at_once_and_lost_rights_are_refused() {
 #[test]
 fn renewal_keeps_unacknowledged_deliveries() {
     let site = Site::start(Options::default());
-    let (token, mut publisher) = (jwt("ann", EVERYTHING), site.messagex());
+    let token = jwt("ann", EVERYTHING);
+    let mut publisher = site.messagex();
     let mut socket = site.socket(&token);
     assert_eq!(
         socket.call(json!({"op": "subscribe", "sub": "s", "queue": "work", "ack": "explicit"}))["op"],
@@ -133,8 +136,8 @@ fn renewal_keeps_unacknowledged_deliveries() {
     let second = stream.next_event();
     assert!(second.data.contains("second"), "{second:?}");
     assert_eq!(refresh(&site, &stream, &token).status, 204);
-    let (path, acks) =
-        (format!("/v1/acks?access_token={token}"), json!({"acks": [second.json()["framegateackid"]]}));
+    let path = format!("/v1/acks?access_token={token}");
+    let acks = json!({"acks": [second.json()["framegateackid"]]});
     assert_eq!(
         http::Client::new(&site.address).send_text(&format!("POST {path}"), &acks.to_string()).json()["settled"],
         1
@@ -176,7 +179,8 @@ fn publish_until_stalled(publisher: &mut MessageX) -> u64 {
 #[test]
 fn slow_consumer_with_automatic_acks_loses_nothing_when_its_rights_shrink() {
     let site = Site::start(Options::default());
-    let (mut publisher, mut socket) = (site.messagex(), site.socket(&jwt("ann", EVERYTHING)));
+    let mut publisher = site.messagex();
+    let mut socket = site.socket(&jwt("ann", EVERYTHING));
     publisher.declare("work");
     assert_eq!(socket.call(json!({"op": "subscribe", "sub": "s", "queue": "work"}))["op"], "ok");
     let mut missing: BTreeSet<_> = (0..publish_until_stalled(&mut publisher)).collect();
@@ -226,7 +230,8 @@ fn closing_a_stalled_socket_delivers_what_it_has_taken_and_requeues_the_rest() {
 fn redeclare(site: &Site, mut declaration: Value) -> MessageX {
     let mut client = site.messagex();
     client.ok("QUEUE_DELETE", json!({"name": "work"}));
-    (declaration["name"], declaration["durable"]) = ("work".into(), true.into());
+    declaration["name"] = "work".into();
+    declaration["durable"] = true.into();
     client.ok("QUEUE_DECLARE", declaration);
     client
 }

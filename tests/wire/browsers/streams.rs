@@ -474,7 +474,8 @@ fn data_encoding_sends_bodies_bare() {
         ("text/html", large.as_bytes(), &large),
     ];
     for (kind, name) in [("topic", "page"), ("queue", "work")] {
-        let (source, path) = (format!("{kind}={name}"), format!("/v1/{kind}s/{name}/events"));
+        let source = format!("{kind}={name}");
+        let path = format!("/v1/{kind}s/{name}/events");
         let mut stream = site.stream(&format!("{source}&encoding=data"), ADMIN);
         for (media_type, body, expected) in bodies {
             site.http()

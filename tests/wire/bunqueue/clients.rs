@@ -184,7 +184,8 @@ fn npm_client() {
             worker.ok("PULL", [("queue", "npm.parent".into())]);
         }
         "9.2" => {
-            let (first, second) = (format!("npm.child:{CHILD}"), format!("npm.child:{OTHER_CHILD}"));
+            let first = format!("npm.child:{CHILD}");
+            let second = format!("npm.child:{OTHER_CHILD}");
             let children = map([(first.as_str(), "child:c1".into()), (second.as_str(), "child:c2".into())]);
             clients.client(8).ok("ACK", [("id", PARENT.into()), ("result", map([("kids", children)]))]);
         }

@@ -150,7 +150,8 @@ fn changes_to_a_job_are_normalized() {
 /// Fills a new queue with three jobs in `state`. The first has the queue's name as its id, and three log lines.
 fn fill(client: &mut Bunqueue, queue: &str, state: &str) {
     for suffix in ["", "-1", "-2"] {
-        let (id, delay) = (format!("{queue}{suffix}"), if state == "delayed" { 3_600_000 } else { 0 });
+        let id = format!("{queue}{suffix}");
+        let delay = if state == "delayed" { 3_600_000 } else { 0 };
         call(client, "PUSH", &json!({"queue": queue, "jobId": id, "maxAttempts": 1, "delay": delay}));
         let commands: &[&str] = match state {
             "active" => &["PULL"],
@@ -211,7 +212,8 @@ fn counts_limits_and_route_defaults_match_bunqueue() {
         let target = json!({"queue": queue, "id": queue});
         let mut reply = match command.split_once(' ') {
             Some((method, route)) => {
-                let (address, route) = (gateway.address("bunqueue-http"), route.replace('$', &queue));
+                let address = gateway.address("bunqueue-http");
+                let route = route.replace('$', &queue);
                 value(
                     &http::Client::new(&address)
                         .send_text(&format!("{method} {route}"), &fields.to_string())

@@ -32,7 +32,8 @@ fn batch_ack_skips_finished_jobs() {
     let (_gateway, mut client) = started();
     push(&mut client, "a", []);
     push(&mut client, "b", []);
-    let (first, second) = (pull(&mut client), pull(&mut client));
+    let first = pull(&mut client);
+    let second = pull(&mut client);
     client.ok("ACK", [("id", "a".into()), ("token", first.clone())]);
     let batch = [("ids", vec!["a", "b"].into()), ("tokens", Value::List(vec![first, second]))];
     let reply = client.ok("ACKB", batch.clone());

@@ -523,7 +523,8 @@ fn respond_once(receiver: &std::net::TcpListener, status: &str) -> io::Result<()
     use io::{BufRead as _, Read as _, Write as _};
     let (socket, _) = receiver.accept()?;
     let mut reader = io::BufReader::new(socket);
-    let (mut line, mut length) = (String::new(), 0);
+    let mut line = String::new();
+    let mut length = 0;
     while reader.read_line(&mut line)? > 2 {
         if let Some(value) = line.to_ascii_lowercase().strip_prefix("content-length:") {
             length = value.trim().parse().map_err(io::Error::other)?;

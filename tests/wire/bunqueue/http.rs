@@ -86,7 +86,8 @@ fn compare(
         ));
     }
     for (name, recorded) in entry["response_headers"].as_object().expect("headers") {
-        let (actual, recorded) = (actual.header(name), recorded.as_str());
+        let actual = actual.header(name);
+        let recorded = recorded.as_str();
         if actual != recorded {
             return Err(format!("{name}: {actual:?} where {recorded:?} was recorded"));
         }
@@ -111,7 +112,8 @@ fn compare(
             _ => Err(format!("{:?} where {recorded:?} was recorded", actual.text())),
         };
     }
-    let (recorded, actual) = (value(recorded), value(&actual.json()));
+    let recorded = value(recorded);
+    let actual = value(&actual.json());
     match deviation {
         None => comparer.reply(&recorded, &actual, interval),
         Some(Deviation::Except(names)) => {

@@ -73,7 +73,8 @@ fn max_delay_applies_to_flows_schedules_and_repetitions() {
     client.ok("PUSHF", [("jobs", flow.into())]);
     fail_next(&mut client);
 
-    let (every, at_once) = (("repeatEvery", 3_600_000.into()), ("immediately", true.into()));
+    let every = ("repeatEvery", 3_600_000.into());
+    let at_once = ("immediately", true.into());
     client.ok("Cron", [("name", "c".into()), queue(), every, at_once, ("jobOptions", map([backoff()]))]);
     fail_next(&mut client);
 

@@ -194,7 +194,8 @@ impl Replay {
             Some(Deviation::Skip) => Ok(()),
             Some(Deviation::Error(text)) if *actual.get("error") == Value::from(*text) => Ok(()),
             Some(Deviation::Except(names)) => {
-                let (recorded, actual) = (without_fields(&entry.reply, names), without_fields(actual, names));
+                let recorded = without_fields(&entry.reply, names);
+                let actual = without_fields(actual, names);
                 self.comparer.reply(&recorded, &actual, interval)
             }
             Some(Deviation::Shape) => compare_shape("reply", &entry.reply, actual),

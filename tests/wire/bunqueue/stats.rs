@@ -96,7 +96,8 @@ fn stats_are_consistent_and_history_survives_a_restart() {
 #[test]
 fn trimmed_events_are_counted_once() {
     let gateway = Gateway::start();
-    let (mut watcher, mut client) = (connect(&gateway), connect(&gateway));
+    let mut watcher = connect(&gateway);
+    let mut client = connect(&gateway);
     watcher.ok("SubscribeEvents", [("queue", "q".into())]);
     ["a", "b", "c"].into_iter().for_each(|id| push(&mut client, id));
     (0..3).for_each(|_| assert_eq!(watcher.event().get("eventType").text(), "pushed"));
@@ -167,7 +168,8 @@ fn repeating_job_runs_until_its_limit() {
 #[test]
 fn slow_subscriber_receives_all_events_in_order() {
     let gateway = Gateway::start();
-    let (mut watcher, mut client) = (connect(&gateway), connect(&gateway));
+    let mut watcher = connect(&gateway);
+    let mut client = connect(&gateway);
     watcher.ok("SubscribeEvents", [("queue", "q".into())]);
     let result = "x".repeat(100_000);
     for number in 0..40 {

@@ -45,7 +45,8 @@ fn find_webhook(client: &mut Bunqueue, id: &str) -> Value {
 #[test]
 fn receiver_gets_signed_events_matching_its_filter() {
     let gateway = Gateway::start_with(Options::default().config(ALLOW_LOOPBACK));
-    let (mut client, receiver) = (connect(&gateway), Receiver::start());
+    let mut client = connect(&gateway);
+    let receiver = Receiver::start();
     let id = add_webhook(&mut client, &receiver, &["job.completed", "job.failed"]);
     complete_job(&mut client, "other", "not this one");
     complete_job(&mut client, "q", "j1");
@@ -101,7 +102,8 @@ fn non_public_addresses_are_rejected_by_default() {
 #[test]
 fn pipelined_changes_apply_in_order_and_survive_a_kill() {
     let gateway = Gateway::start_with(Options::default().config(ALLOW_LOOPBACK));
-    let (mut client, receiver) = (connect(&gateway), Receiver::start());
+    let mut client = connect(&gateway);
+    let receiver = Receiver::start();
     let removed = add_webhook(&mut client, &receiver, &["job.failed"]);
     client.send("RemoveWebhook", map([("webhookId", removed.as_str().into())]));
     let request = client
@@ -130,7 +132,8 @@ fn webhook_is_suspended_while_its_owner_cannot_read_the_queue() {
         client.ok("ListWebhooks", []);
         client
     };
-    let (gateway, receiver) = (Gateway::start_with(options(".*")), Receiver::start());
+    let gateway = Gateway::start_with(options(".*"));
+    let receiver = Receiver::start();
     let id = add_webhook(&mut log_in(&gateway), &receiver, &["job.pushed"]);
 
     let gateway = gateway.kill_and_restart_with(options("framegate/webhooks/jobs"));

@@ -77,7 +77,8 @@ fn sticky_and_filtered_groups_assign_events_consistently() {
     let (sender, received) = std::sync::mpsc::channel();
     for member in ["a", "b"] {
         let query = format!("topic=t&group=s&distribution=sticky&member={member}");
-        let (mut sse, sender) = (Sse::open(&address, &query, &[]), sender.clone());
+        let mut sse = Sse::open(&address, &query, &[]);
+        let sender = sender.clone();
         std::thread::spawn(move || {
             while let Ok(Some(event)) = sse.try_next() {
                 let key = event.json()["partitionkey"].as_str().map(str::to_owned);

@@ -32,7 +32,8 @@ fn poll_leases_events_until_they_are_acked() {
     let other = poll(&gateway, "t", "group=g");
     assert_eq!(ids(&other), ["2"]);
     assert_eq!(ids(&poll(&gateway, "t", "group=h&from=earliest")), ["1", "2"], "groups are independent");
-    let (first, second) = (&polled[0]["framegateackid"], &other[0]["framegateackid"]);
+    let first = &polled[0]["framegateackid"];
+    let second = &other[0]["framegateackid"];
     let settled = gateway.http().send("POST /v1/acks", &json!({"acks": [first], "nacks": [second]})).json();
     assert_eq!(settled, json!({"settled": 2, "unknown": []}));
     let redelivered = poll(&gateway, "t", "group=g&wait=10");
@@ -227,7 +228,8 @@ fn request_receives_a_reply_over_amqp() {
 fn request_receives_a_reply_over_http_or_times_out() {
     let gateway = Gateway::start();
     let request = |seconds: &str| {
-        let (address, wait) = (gateway.address("http"), format!("wait={seconds}"));
+        let address = gateway.address("http");
+        let wait = format!("wait={seconds}");
         thread::spawn(move || {
             let headers = [("Content-Type", "application/cloudevents+json"), ("Prefer", wait.as_str())];
             let body = event("q").to_string();

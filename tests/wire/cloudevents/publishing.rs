@@ -39,8 +39,10 @@ fn publish_response_contains_id_source_and_offset() {
 fn a_type_and_data_are_enough_to_publish_and_to_retry() {
     let gateway = Gateway::start();
     let mut sse = Sse::open(&gateway.address("http"), "topic=c", &[]);
-    let (json, short) = (("Content-Type", "application/json"), r#"{"type":"piece","data":1}"#);
-    let (key, pair) = (|key| ("Idempotency-Key", key), format!("[{short},{short}]"));
+    let json = ("Content-Type", "application/json");
+    let short = r#"{"type":"piece","data":1}"#;
+    let key = |key| ("Idempotency-Key", key);
+    let pair = format!("[{short},{short}]");
     // Each request is sent twice. The last column is the number of events that this stores.
     let cases = [
         ("", vec![json, ("ce-type", "piece")], "1", 2),
@@ -80,8 +82,10 @@ fn a_type_and_data_are_enough_to_publish_and_to_retry() {
 #[test]
 fn a_wrong_content_type_is_accepted_with_a_warning() {
     let gateway = Gateway::start();
-    let (json, complete) = ("application/json", event("1").to_string());
-    let (batch, short) = (format!("[{complete}]"), r#"{"type":"piece","data":1}"#);
+    let json = "application/json";
+    let complete = event("1").to_string();
+    let batch = format!("[{complete}]");
+    let short = r#"{"type":"piece","data":1}"#;
     for (query, content_type, body, advice) in [
         ("", "", r#"{"a":1}"#, Some("Content-Type: application/json")),
         ("?type=t", "application/x-www-form-urlencoded", "[1]", Some("Content-Type: application/json")),

@@ -231,7 +231,8 @@ fn pattern_cut_at_an_unescaped_hash_gets_a_warning() {
     let mut stream = Sse::open(&gateway.address("http"), "topic=orders.", &[]);
     let mut next = || stream.try_next().expect("a read").expect("an event");
     assert_eq!(next().json()["subscribed"], true);
-    let (event, warning) = (next(), "topic 'orders.' ends with a dot; in a URL, write the wildcard # as %23");
+    let event = next();
+    let warning = "topic 'orders.' ends with a dot; in a URL, write the wildcard # as %23";
     assert_eq!(
         (event.name.as_str(), event.json()),
         ("framegate", json!({"warning": warning, "warnings": [warning]}))

@@ -141,7 +141,8 @@ fn a_queue_is_consumed_with_credit_and_explicit_acks() {
     let mut client = connect(&gateway);
     let subscribe = json!({"op": "subscribe", "sub": "s", "queue": "q", "ack": "explicit", "credit": 2});
     assert_eq!(client.call(subscribe)["op"], "ok");
-    let (first_event, second_event) = (client.message(), client.message());
+    let first_event = client.message();
+    let second_event = client.message();
     assert_eq!(
         (&first_event["event"]["data"], &second_event["event"]["data"], &first_event["attempt"]),
         (&json!(0), &json!(1), &json!(1))
@@ -306,7 +307,8 @@ fn upgrade_errors_are_problem_documents() {
 #[test]
 fn late_ack_does_not_settle_a_message_of_a_reused_subscription_name() {
     let gateway = Gateway::start();
-    let (mut publisher, mut client) = (MessageX::connect(&gateway.address("messagex")), connect(&gateway));
+    let mut publisher = MessageX::connect(&gateway.address("messagex"));
+    let mut client = connect(&gateway);
     let mut receive_from = |queue: &str, client: &mut Ws| {
         publisher.declare(queue);
         publisher.publish(queue, &json!(queue));

@@ -14,7 +14,8 @@ const PUBLIC_KEY: &str = "-----BEGIN PUBLIC KEY-----\nMCowBQYDK2VwAyEAlRaTuWDy25
 
 /// The `key = value` lines of a TOML document, each prefixed with its section header.
 fn settings(document: &str) -> BTreeSet<String> {
-    let (mut section, mut settings) = ("", BTreeSet::new());
+    let mut section = "";
+    let mut settings = BTreeSet::new();
     for line in document.lines() {
         if line.starts_with('[') {
             section = line;

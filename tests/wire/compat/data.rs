@@ -106,7 +106,8 @@ fn assert_amqp_messages(gateway: &Gateway, prefix: &str) {
     let mut client = Amqp::login(&gateway.address("amqp"), "tenant");
     client.expect_method(CONNECTION_OPEN_OK);
     client.open(1);
-    let (queue, stream) = (format!("{prefix}.amqp"), format!("{prefix}.stream"));
+    let queue = format!("{prefix}.amqp");
+    let stream = format!("{prefix}.stream");
     // Applications declare their queues again on every start.
     client.send_declare(
         1,
@@ -149,7 +150,8 @@ fn assert_amqp_messages(gateway: &Gateway, prefix: &str) {
 
 /// Redirects the paused webhook of a topic to a new receiver, and enables it.
 fn resume_webhook(gateway: &Gateway, topic: &str) -> Receiver {
-    let (receiver, mut client) = (Receiver::start(), Client::connect(gateway));
+    let receiver = Receiver::start();
+    let mut client = Client::connect(gateway);
     let list = client.call("http", &format!("GET /v1/subscriptions?topic={topic}"), &Value::Null);
     let path =
         format!("/v1/subscriptions/{}", list["subscriptions"][0]["id"].as_str().expect("a subscription"));

@@ -22,7 +22,8 @@ fn has_metric(page: &str, kind: &str, name: &str, labels: &[&str]) -> bool {
 /// Asserts that the server exports each metric in the recording `list`.
 pub(crate) fn assert_metrics(release: Release, list: &str, gateway: &Gateway) {
     let recorded = release.recording(list);
-    let (mut pages, mut differences) = (HashMap::new(), Vec::new());
+    let mut pages = HashMap::new();
+    let mut differences = Vec::new();
     for line in recorded.lines() {
         let words: Vec<_> = line.split(' ').collect();
         let [listener, path, kind, name, ref labels @ ..] = words[..] else {

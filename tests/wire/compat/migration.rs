@@ -37,7 +37,8 @@ fn wait_for_migration(gateway: &Gateway) {
 }
 
 fn blocks_after_snapshot(data: &Path) -> Vec<StoredBlock> {
-    let (journal, shard) = (Journal::open_read_only(data).expect("open"), ShardId(0));
+    let journal = Journal::open_read_only(data).expect("open");
+    let shard = ShardId(0);
     let mut next = journal.snapshot(shard).expect("read").expect("snapshot").replay_from;
     let mut blocks = Vec::new();
     loop {

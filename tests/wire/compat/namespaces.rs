@@ -16,7 +16,8 @@ fn stored_arguments_policy_matches_and_restrictions_keep_their_meaning() {
     let gateway = data::with_directory(V0_1_1.options(), |data| data::unpack_directory(&fixture, data));
     let gateway = gateway.kill_and_restart();
 
-    let (address, login) = (gateway.address("amqp-http"), [("Authorization", "Bearer compat")]);
+    let address = gateway.address("amqp-http");
+    let login = [("Authorization", "Bearer compat")];
     let queue = http::Client::new(&address).headers(&login).fetch("/api/queues/%2F/orders.dlq").json();
     assert_eq!(queue["arguments"], json!({"x-queue-mode": "lazy", "owner": "billing"}), "{queue}");
     assert_eq!(queue["policy"], "dlq", "{queue}");

@@ -118,7 +118,8 @@ fn pusher(login: Login<'_>, name: &str, _: Source) -> Result<Receive, Refusal> {
 }
 
 fn bunqueue(login: Login<'_>, name: &str, _: Source) -> Result<Receive, Refusal> {
-    let (mut client, pull) = (login.bunqueue(), [("queue", Packed::from(name)), ("owner", "worker".into())]);
+    let mut client = login.bunqueue();
+    let pull = [("queue", Packed::from(name)), ("owner", "worker".into())];
     let reply = client.call("PULL", pull.clone());
     accepted_if(*reply.get("ok") == true.into(), &reply)?;
     let mut first = Some(reply);
@@ -172,7 +173,8 @@ fn websocket(login: Login<'_>, name: &str, source: Source) -> Result<Receive, Re
         NewEvents | Pattern => json!({"topic": name}),
         History => json!({"topic": name, "from": "earliest"}),
     };
-    (request["op"], request["sub"]) = ("subscribe".into(), "s".into());
+    request["op"] = "subscribe".into();
+    request["sub"] = "s".into();
     let mut client = login.websocket();
     let reply = client.call(request);
     accepted_if(reply["op"] == "ok", reply)?;
@@ -236,7 +238,8 @@ fn messagex_consume(mut client: MessageX, name: &str, source: Source) -> Result<
 /// Is offline while the messages are published, and resumes its session for each of them.
 fn mqtt_session(login: Login<'_>, name: &str, _: Source) -> Result<Receive, Refusal> {
     let mut connect = mqtt::v5("").expiring(60).with_login("", login.user);
-    let (mut client, address) = (connect.open(login.gateway), login.gateway.address("mqtt"));
+    let mut client = connect.open(login.gateway);
+    let address = login.gateway.address("mqtt");
     connect.client_id = client.connack.text(mqtt::ASSIGNED_CLIENT_ID).expect("a client id").to_owned();
     let reply = client.try_subscribe(&[(&mqtt::topic_of(name), 1)], &[]);
     accepted_if(reply.payload == [1], reply)?;

@@ -53,13 +53,16 @@ impl Drop for Running {
 
 #[test]
 fn every_confirmed_message_is_accounted_for() {
-    let (seed, seconds) = (number("CONSERVATION_SEED").unwrap_or(1), number("CONSERVATION_SECONDS"));
+    let seed = number("CONSERVATION_SEED").unwrap_or(1);
+    let seconds = number("CONSERVATION_SECONDS");
     println!("conservation: CONSERVATION_SEED={seed}");
     let selected = selected_steps();
     // A round is a shuffled deck, so that even a short run reaches every step.
     let mut deck: Vec<&Step> =
         selected.iter().flat_map(|&step| std::iter::repeat_n(step, step.per_round)).collect();
-    let (mut world, started, mut steps) = (World::new(seed), Instant::now(), 0);
+    let mut world = World::new(seed);
+    let started = Instant::now();
+    let mut steps = 0;
     for round in 1.. {
         deck.shuffle(&mut world.rng);
         for step in &deck {

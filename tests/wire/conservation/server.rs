@@ -188,7 +188,8 @@ impl Server {
     /// Reads the messages of a queue or topic without consuming them.
     pub(super) fn browse(&self, place: &Place) -> Vec<Id> {
         let collection = if place.kind == Kind::Topic { "topics" } else { "queues" };
-        let (mut ids, mut after) = (Vec::new(), String::new());
+        let mut ids = Vec::new();
+        let mut after = String::new();
         loop {
             let route = format!("GET /{collection}/{}/messages?max=1000&data_max=32{after}", place.name);
             let page = self.admin().ok(&route, &Value::Null);

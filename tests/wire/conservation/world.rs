@@ -74,7 +74,8 @@ pub(super) fn pool() -> Vec<Place> {
 
 impl World {
     pub(super) fn new(seed: u64) -> Self {
-        let (server, rng) = (Server::start(), StdRng::seed_from_u64(seed));
+        let server = Server::start();
+        let rng = StdRng::seed_from_u64(seed);
         let mut world =
             Self { server, ledger: Ledger::default(), rng, totals: Totals::default(), counter: 0 };
         for place in pool() {
@@ -297,7 +298,8 @@ impl World {
 
     /// Waits until a place holds exactly the ledger's messages, each as often as the ledger has it.
     pub(super) fn audit(&mut self, place: &Place) {
-        let (expected, deadline) = (self.ledger.contents(place), Instant::now() + WAIT_MAX * 2 / 3);
+        let expected = self.ledger.contents(place);
+        let deadline = Instant::now() + WAIT_MAX * 2 / 3;
         wait_until("an audit", || {
             let difference = if place.kind == Kind::Group {
                 // A group cannot be browsed. Its ids are checked when it is drained.
@@ -305,7 +307,8 @@ impl World {
                 (lag != expected.len()).then(|| format!("has a lag of {lag}, but should hold {expected:?}"))
             } else {
                 let found = self.server.browse(place);
-                let (lost, extra) = (without(&expected, &found), without(&found, &expected));
+                let lost = without(&expected, &found);
+                let extra = without(&found, &expected);
                 if lost.is_empty() && extra.is_empty() {
                     self.ledger.reorder(place, found);
                     None

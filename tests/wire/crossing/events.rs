@@ -55,7 +55,8 @@ impl Server {
 
     /// Sends a request with the data `{"a":1}` in the background.
     fn request(&self, path: &str) -> JoinHandle<Response> {
-        let (address, path) = (self.address(path), path.to_owned());
+        let address = self.address(path);
+        let path = path.to_owned();
         thread::spawn(move || {
             http::Client::new(&address)
                 .headers(&[EVENT])
@@ -146,7 +147,8 @@ impl Server {
                 self.0.http().fetch(&format!("/v1/{path}&accept={accept}")).json()[0].take()
             }));
         }
-        let (structured, batched) = (self.webhook("structured", accept), self.webhook("batched", accept));
+        let structured = self.webhook("structured", accept);
+        let batched = self.webhook("batched", accept);
         consumers.push(Box::new(move || structured.post().json()));
         consumers.push(Box::new(move || batched.post().json()[0].take()));
         consumers
@@ -215,7 +217,8 @@ fn assert_all_receive(consumers: Vec<Consumer<'_>>, expected: &Value) {
 #[test]
 fn accept_selects_the_representation_for_each_consumer() {
     let server = Server::start("");
-    let (json, original) = (server.consumers("json"), server.consumers("original"));
+    let json = server.consumers("json");
+    let original = server.consumers("original");
     server.publish(args().short(0), b"hello");
     assert_all_receive(json, &json!({"data": "hello", "datacontenttype": "text/plain"}));
     assert_all_receive(original, &json!({"data_base64": "aGVsbG8=", "datacontenttype": null}));
@@ -259,7 +262,8 @@ fn every_consumer_sees_the_topic_headers_and_trace_context() {
 fn messagepack_follows_javascript_conventions() {
     let server = Server::start("");
     let consumers = server.consumers("original");
-    let (packed, json) = (server.webhook("binary", "original"), server.webhook("binary", "json"));
+    let packed = server.webhook("binary", "original");
+    let json = server.webhook("binary", "json");
     // {u: undefined, t: 1700000000000}, as msgpackr writes it.
     let data = b"\x82\xa1u\xd4\0\0\xa1t\xcb\x42\x78\xbc\xfe\x56\x80\0\0";
     server.publish(args().short(CONTENT_TYPE).text("application/msgpack"), data);
@@ -305,7 +309,8 @@ fn large_event_reaches_every_consumer_intact() {
 #[test]
 fn compressed_data_is_decoded_over_http_and_otherwise_labelled() {
     let server = Server::start("");
-    let (mut stream, webhook) = (server.sse("/v1/sse?topic=t.eu"), server.webhook("binary", "json"));
+    let mut stream = server.sse("/v1/sse?topic=t.eu");
+    let webhook = server.webhook("binary", "json");
     server.publish(args().short(CONTENT_TYPE | CONTENT_ENCODING).text(JSON.1).text("gzip"), GZIP);
     assert_members(
         &stream.next_event().json(),
@@ -544,7 +549,8 @@ fn eventmesh_replies_reach_callers_with_equal_or_no_correlation_ids() {
 #[test]
 fn sse_subscriber_and_eventmesh_webhook_answer_an_amqp_caller() {
     let server = Server::start("");
-    let (mut stream, webhook) = (server.sse("/v1/sse?topic=t.eu"), server.mesh_webhook("json"));
+    let mut stream = server.sse("/v1/sse?topic=t.eu");
+    let webhook = server.mesh_webhook("json");
     let mut caller = server.amqp();
     // Declare an exclusive (flag 4), server-named queue, and consume it with `no-ack` (flag 2).
     caller.send_declare(1, "", 4, &[]);

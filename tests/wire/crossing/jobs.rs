@@ -226,7 +226,8 @@ fn retry_dlq_honours_offset_and_limit() {
 
 #[test]
 fn longest_queue_name_and_unusual_json_survive_a_restart() {
-    let (gateway, queue) = (Gateway::start(), "q".repeat(256));
+    let gateway = Gateway::start();
+    let queue = "q".repeat(256);
     let body = br#"{"data":["\ud83d",0.9452706955539223]}"#;
     let pushed = gateway.http_on("bunqueue-http").send_bytes(&format!("POST /queues/{queue}/jobs"), body);
     assert_eq!(pushed.status, 200, "{}", pushed.text());
@@ -360,7 +361,8 @@ fn topic_receives_parts_or_the_whole_request() {
 
 #[test]
 fn a2a_streams_escape_unicode_line_separators() {
-    let (gateway, text) = (Gateway::start(), "a\u{85}b\u{2028}c\u{2029}");
+    let gateway = Gateway::start();
+    let text = "a\u{85}b\u{2028}c\u{2029}";
     let client = Client::new(&gateway, "/a2a/topics/t");
     let mut stream = client.stream("SubscribeToTask", &json!({"id": "t"}), &[]);
     stream.next_event();
@@ -395,7 +397,8 @@ fn remote_agent_answers_an_amqp_request() {
     let mut amqp = Amqp::connect(&gateway.address("amqp"));
     amqp.declare("replies");
     amqp.consume("replies", "c", 0);
-    let (queue, properties) = ("a2a/agents/a/requests", args().short(0x0600).text("c1").text("replies").0);
+    let queue = "a2a/agents/a/requests";
+    let properties = args().short(0x0600).text("c1").text("replies").0;
 
     amqp.publish(1, "", queue, 0, &properties, br#"{"a":1}"#);
     let job = complete_next(&mut worker, queue, map([("n", 2.into())]));

@@ -194,7 +194,8 @@ fn compressed_body_keeps_its_bytes_and_label() {
     let message = messagex_get(&mut messagex, Some(JSON));
     assert_eq!([&message["encoding"], &message["properties"]["contentEncoding"]], ["base64", "gzip"]);
 
-    let (body, properties) = (&message["body"], &message["properties"]);
+    let body = &message["body"];
+    let properties = &message["properties"];
     messagex.ok(
         "PUBLISH",
         json!({"queueName": "q", "body": body, "encoding": "base64", "properties": properties}),

@@ -22,7 +22,8 @@ fn creating_a_queue_over_stomp_needs_configure() {
 
 #[test]
 fn a_reader_cannot_use_up_the_topics() {
-    let (server, receiver) = (Server::start("[limits]\ntopics_max = 4\n", &[READER]), Receiver::start());
+    let server = Server::start("[limits]\ntopics_max = 4\n", &[READER]);
+    let receiver = Receiver::start();
     let mut streams: Vec<_> = (0..6).map(|n| server.events("reader", &format!("topic=t{n}"))).collect();
     let webhook = |topic| {
         server

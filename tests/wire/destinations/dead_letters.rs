@@ -135,7 +135,8 @@ fn relays_that_keep_keys_are_followed() {
         ("%2F", json!({"to": "queue:work", "to_key": "work"}), 202),
         ("%2F", json!({"to": "exchange:amq.direct"}), 202),
     ] {
-        (relay["name"], relay["from"]) = (json!("r"), json!("queue:first"));
+        relay["name"] = json!("r");
+        relay["from"] = json!("queue:first");
         server.0.admin().token("root").ok(&format!("POST /routes?vhost={vhost}"), &relay);
         assert_eq!(publish_statuses(&server), [status, 202], "{relay}");
         server.0.admin().token("root").delete(&format!("/routes/r?vhost={vhost}"));
@@ -399,13 +400,15 @@ fn an_agents_reply_is_checked_with_the_token_that_registered_it() {
         200
     );
 
-    let (names, requests) = (["news.work", "pay.work"], "a2a%2Fagents%2Fx%2Frequests");
+    let names = ["news.work", "pay.work"];
+    let requests = "a2a%2Fagents%2Fx%2Frequests";
     for name in names {
         server.0.admin().token("root").post("/queues", json!({"name": name}));
         let event =
             json!({"specversion": "1.0", "id": name, "source": "/", "type": "t", "replyto": name, "data": 1});
         let headers = [("Authorization", "Bearer root"), ("Content-Type", "application/cloudevents+json")];
-        let (address, path) = (server.0.address("http"), format!("/v1/queues/{requests}/events"));
+        let address = server.0.address("http");
+        let path = format!("/v1/queues/{requests}/events");
         assert_eq!(
             http::Client::new(&address)
                 .headers(&headers)

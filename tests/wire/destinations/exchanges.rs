@@ -113,7 +113,8 @@ fn consistent_hash_routes_each_key_to_a_stable_queue() {
     assert!(before.values().any(|queue| *queue != before[&0]));
     let header = |n: u32| json!({"exchangeName": "by-header", "routingKey": n.to_string(), "body": n, "headers": {"customer": 7}});
     let id = |n: u32| json!({"exchangeName": "by-id", "routingKey": n.to_string(), "body": n, "properties": {"messageId": "m"}});
-    let (first, other) = (route(&mut client, header(0)), route(&mut client, id(0)));
+    let first = route(&mut client, header(0));
+    let other = route(&mut client, id(0));
     for n in 1..10 {
         assert_eq!(route(&mut client, header(n)), first);
         assert_eq!(route(&mut client, id(n)), other);

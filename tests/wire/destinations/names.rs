@@ -7,8 +7,10 @@ fn a_stomp_message_for_a_missing_queue_does_not_go_to_the_topic() {
     let server = Server::start("", &[]);
     let mut sender = server.stomp("root");
     for (name, transaction) in [("plain", &[][..]), ("atomic", &[("transaction", "t")])] {
-        let (queue, topic) = (format!("/queue/{name}"), format!("/topic/{name}"));
-        let (mut subscriber, mut consumer) = (server.stomp("root"), server.stomp("root"));
+        let queue = format!("/queue/{name}");
+        let topic = format!("/topic/{name}");
+        let mut subscriber = server.stomp("root");
+        let mut consumer = server.stomp("root");
         send(&mut sender, &topic, "first");
         subscribe(&mut subscriber, &topic);
         sender.call("BEGIN", &[("transaction", "t")], b"");

@@ -153,7 +153,8 @@ fn a_dead_letter_is_still_withheld_but_a_bound_event_is_not() {
 
 #[test]
 fn a_relay_does_not_forward_the_marker_of_a_dead_letter() {
-    let (server, remote) = (start(), Gateway::start());
+    let server = start();
+    let remote = Gateway::start();
     let mut reader = Amqp::connect(&remote.address("amqp"));
     reader.declare("to");
     let to_url = format!("amqp://{}", remote.address("amqp"));
@@ -189,7 +190,8 @@ async fn a_dead_letter_reaches_an_engine_without_its_marker() {
     let mut follower = Follower::new(std::sync::Arc::new(framegate_storage_memory::MemoryStore::new()));
     follower.set_external_topics(vec![topics]);
     let broker = follower.promote(Limits::default(), Default::default(), vec![name("/")]).expect("a broker");
-    let (bridge, vhost) = (Principal::internal(name("bridge")), name("/"));
+    let bridge = Principal::internal(name("bridge"));
+    let vhost = name("/");
 
     let properties = QueueProperties {
         message_ttl_ms: Some(0),
@@ -267,7 +269,9 @@ fn a_repeated_eventmesh_reply_does_not_reach_the_next_user_of_its_id() {
 #[test]
 fn an_eventmesh_reply_by_id_needs_the_right_to_read_the_request() {
     let user = |read: &str| format!("permissions = [{{ configure = '', write = '.*', read = '{read}' }}]");
-    let (other, reader, binder) = (user("other"), user("t"), user("amq.topic"));
+    let other = user("other");
+    let reader = user("t");
+    let binder = user("amq.topic");
     let server = Server::start("", &[("other", &other), ("reader", &reader), ("binder", &binder)]);
     for responder in [("reader", false), ("binder", false), ("other", true)] {
         let result = mesh_call(&server, "root", &[("other", false), responder]);
@@ -297,8 +301,10 @@ fn a_late_eventmesh_reply_does_not_reach_a_client_with_the_name_of_its_caller() 
     // The user `root` and the token `root`, and two tokens of one name.
     for (earlier, caller) in [("Basic cm9vdDpyb290", "root"), ("Bearer first", "second")] {
         let server = Server::start(&tokens, &[]);
-        let (address, body) = (server.0.address("eventmesh-http"), mesh_event("").to_string());
-        let (path, headers) = ("/events/request?topic=other&timeoutMs=1", [("Authorization", earlier)]);
+        let address = server.0.address("eventmesh-http");
+        let body = mesh_event("").to_string();
+        let path = "/events/request?topic=other&timeoutMs=1";
+        let headers = [("Authorization", earlier)];
         assert_eq!(
             http::Client::new(&address)
                 .headers(&headers)

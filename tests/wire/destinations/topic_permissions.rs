@@ -20,7 +20,8 @@ fn is_refused(summary: &str) -> bool {
 
 #[test]
 fn every_http_route_refuses_a_forbidden_topic() {
-    let (server, receiver) = (start(r"news\..*"), Receiver::start());
+    let server = start(r"news\..*");
+    let receiver = Receiver::start();
     server.0.admin().token("root").post("/queues", json!({"name": "q"}));
     for (topic, is_allowed) in [("pay.x", false), ("news.x", true)] {
         assert_eq!(server.0.http().token("root").publish_json(topic, &json!(topic)).status, 202);
@@ -147,7 +148,8 @@ fn a_binding_into_amq_topic_does_not_lift_the_restriction() {
 
 #[test]
 fn a_webhook_is_suspended_when_its_owner_loses_the_topic() {
-    let (server, receiver) = (Server::start("", &[]), Receiver::start());
+    let server = Server::start("", &[]);
+    let receiver = Receiver::start();
     server.0.admin().token("root").put("/users/bob", json!({"password": "bob"}));
     server
         .0
@@ -302,7 +304,8 @@ fn a_job_result_does_not_reach_a_forbidden_topic() {
         let server = start(r"news\..*");
         assert_eq!(server.0.http().token("root").publish_json(topic, &json!(topic)).status, 202);
         server.amqp("ann", |client| client.send_declare(1, "tasks", DURABLE, &[]));
-        let (address, request) = (server.0.address("http"), correlated(Some(topic)));
+        let address = server.0.address("http");
+        let request = correlated(Some(topic));
         assert_eq!(
             http::Client::new(&address)
                 .headers(&request)

@@ -24,8 +24,8 @@ fn wrong_protocol_is_named_to_the_client_and_in_the_log() {
         // Each case has a server of its own, because the log's rate is limited.
         let gateway = Gateway::start_with(with_optional_listeners(Options::default()));
         for listener in listeners {
-            let (mut socket, mut output) =
-                (TcpStream::connect(gateway.address(listener)).expect("connect"), Vec::new());
+            let mut socket = TcpStream::connect(gateway.address(listener)).expect("connect");
+            let mut output = Vec::new();
             socket.set_read_timeout(Some(Duration::from_secs(30))).expect("set timeout");
             socket.write_all(input.as_bytes()).expect("write");
             socket.read_to_end(&mut output).expect(listener);
@@ -113,7 +113,8 @@ fn unknown_member_is_named_in_the_response_to_its_own_command() {
 fn publish_in_mqtt_spelling_gets_a_warning() {
     let gateway = Gateway::start();
     let http = gateway.address("http");
-    let (mut client, mut socket) = (MessageX::connect(&gateway.address("messagex")), Ws::connect(&http));
+    let mut client = MessageX::connect(&gateway.address("messagex"));
+    let mut socket = Ws::connect(&http);
     for (topic, warning) in [
         ("cmnd/plug/POWER", Some("as in 'cmnd.plug.POWER'")),
         ("spBv1.0/plant/NCMD", Some("as in 'spBv1/0.plant.NCMD'")),

@@ -46,7 +46,8 @@ impl ShardStore for Minimal {
         self.0.claim(shard, report)
     }
     fn append(&self, claim: &Claim, block: Block) -> Result<Pos, StoreError> {
-        let (len, max) = (block.len(), self.caps().block_bytes_max);
+        let len = block.len();
+        let max = self.caps().block_bytes_max;
         if len > max { Err(StoreError::TooLarge { len, max }) } else { self.0.append(claim, block) }
     }
     fn read(&self, shard: ShardId, from: Pos, bytes_max: usize) -> Result<Vec<StoredBlock>, StoreError> {

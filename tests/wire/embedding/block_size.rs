@@ -153,7 +153,8 @@ async fn a_schedule_pushes_no_job_that_exceeds_a_block() {
     }
     let (gateway, client) = restart_with_small_blocks(gateway, &store, "").await;
     let counters = client.broker.message_counters();
-    let (before, mut failure) = (counters.added(), client.broker.failure());
+    let before = counters.added();
+    let mut failure = client.broker.failure();
     wait_until("further runs", || {
         assert!(failure.borrow_and_update().is_none(), "the store has failed");
         (counters.added() >= before + 3).then_some(())

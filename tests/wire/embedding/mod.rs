@@ -194,7 +194,8 @@ impl Authenticator for Silent {
 
 #[tokio::test]
 async fn login_fails_if_the_supplied_authenticator_does_not_answer() {
-    let (silent, deadline) = (Arc::new(Silent(Notify::new())), Duration::from_secs(10));
+    let silent = Arc::new(Silent(Notify::new()));
+    let deadline = Duration::from_secs(10);
     let builder = Gateway::builder().config(MEMORY).listen("stomp", "127.0.0.1:0");
     let gateway = builder.authenticator(silent.clone()).start().await.expect("a start");
     let address = gateway.address("stomp").expect("a listener").to_string();
@@ -213,7 +214,8 @@ async fn login_fails_if_the_supplied_authenticator_does_not_answer() {
 #[tokio::test]
 async fn a_frame_that_a_plugin_builds_cannot_describe_its_own_delivery() {
     let gateway = Gateway::builder().config(MEMORY).start().await.expect("a start");
-    let (client, topic) = (gateway.client("/").expect("a client"), Name::from_static("orders"));
+    let client = gateway.client("/").expect("a client");
+    let topic = Name::from_static("orders");
     let subscribe = Subscribe::new([topic.clone()], feed::From::Latest);
     let mut subscription = client.subscribe(subscribe).await.expect("a subscription");
     let attributes = [("framegatetopic", "other"), ("region", "eu"), ("framegatecursor", "1")];

@@ -65,7 +65,8 @@ impl Replay {
     fn run(&mut self, exchange: &Value) {
         let name = exchange["name"].as_str().expect("a name");
         self.prepare(name);
-        let (request, response) = (&exchange["request"], &exchange["response"]);
+        let request = &exchange["request"];
+        let response = &exchange["response"];
         // Some of Apache EventMesh's storage backends have no lite topics.
         let without_lite = (name == "lite_not_supported").then(|| {
             let config = "[protocols.eventmesh]\nlite_topics = false\n";
@@ -80,10 +81,8 @@ impl Replay {
             let mut socket = Ws::try_open(&address, path, "").expect("a socket");
             return assert_json_matches(name, &socket.message(), &expected);
         }
-        let (method, path) = (
-            request["method"].as_str().expect("a method"),
-            self.expand(request["path"].as_str().expect("a path")),
-        );
+        let method = request["method"].as_str().expect("a method");
+        let path = self.expand(request["path"].as_str().expect("a path"));
         let mut headers: Vec<(&str, &str)> = Vec::new();
         let mut body = request["body"].as_str().unwrap_or_default().replace("d-<opaque>", &self.delivery);
         for (header, value) in request["headers"].as_object().into_iter().flatten() {

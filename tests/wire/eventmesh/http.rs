@@ -485,7 +485,8 @@ fn callers_with_the_same_correlation_id_get_their_own_replies() {
     let gateway = Gateway::start();
     subscribe(&gateway, "w", "t", "LOAD_BALANCE");
     let [(first, first_queue), (second, _)] = ["a", "b"].map(|id| {
-        let (address, mut request) = (gateway.address("eventmesh-http"), event(id));
+        let address = gateway.address("eventmesh-http");
+        let mut request = event(id);
         request["emcorrelationid"] = json!("1");
         let caller = std::thread::spawn(move || {
             http::Client::new(&address).send_text("POST /events/request?topic=t", &request.to_string())
@@ -649,7 +650,8 @@ fn poll_without_a_subscription_waits_for_one() {
 #[test]
 fn stalled_form_callers_share_one_reply() {
     let gateway = with_admin("[[routes]]\nfrom = 'topic:t'\nto = 'queue:q'\n");
-    let (address, mut service) = (gateway.address("eventmesh-http"), Amqp::connect(&gateway.address("amqp")));
+    let address = gateway.address("eventmesh-http");
+    let mut service = Amqp::connect(&gateway.address("amqp"));
     service.consume("q", "c", 2);
     let mut event = json!({"specversion": "1.0", "id": "1", "source": "/", "type": "t", "emttl": "60000"});
     event["emcorrelationid"] = json!("c");
@@ -657,7 +659,8 @@ fn stalled_form_callers_share_one_reply() {
     let headers =
         [("code", "101"), ("protocoltype", "cloudevents"), ("idc", "i"), ("sys", "s"), ("pid", "1")];
     std::thread::scope(|scope| {
-        let (mut callers, mut addresses) = (Vec::new(), args());
+        let mut callers = Vec::new();
+        let mut addresses = args();
         for _ in 0..STALLED_READERS {
             callers.push(scope.spawn(|| open_large(&address, "POST", "/", &headers, &form)));
             // 0x0200 is the property `reply-to`.
@@ -681,7 +684,8 @@ fn stalled_dead_letter_readers_share_one_event() {
     let mut publisher = Amqp::connect(&gateway.address("amqp"));
     // The route stores a transient message inline, where the store does not share reads as it does for blobs.
     publisher.publish(1, "", "q", 0, &args().short(0).0, &vec![0xff; LARGE_BYTES]);
-    let (address, path) = (gateway.address("eventmesh-admin"), "/admin/dlq/browse?topic=t");
+    let address = gateway.address("eventmesh-admin");
+    let path = "/admin/dlq/browse?topic=t";
     let length = wait_until("the dead letter", || {
         gateway.http_on("eventmesh-admin").token("key").fetch(path).expect_status(200).json()[0]["data_base64"].as_str().map(str::len)
     });

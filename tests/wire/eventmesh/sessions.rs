@@ -41,7 +41,8 @@ fn decode_frame(frame: &[u8]) -> (Vec<(String, String)>, String) {
     let text = |offset: usize, bytes: usize| {
         String::from_utf8(frame[offset..offset + bytes].to_vec()).expect("a string")
     };
-    let (mut offset, mut attributes) = (14, Vec::new());
+    let mut offset = 14;
+    let mut attributes = Vec::new();
     for _ in 0..number(8, 2) {
         let name = number(offset, 2);
         let value = number(offset + 2 + name, 4);
@@ -133,7 +134,8 @@ fn chunks(mut stream: Sse) -> Vec<Value> {
 fn concurrent_sessions_receive_only_their_own_chunks() {
     let gateway = Gateway::start();
     let worker = Worker::start(&gateway, "raw", json!({"capabilities": ["m"]}));
-    let (first, second) = (open(&gateway, "one"), open(&gateway, "two"));
+    let first = open(&gateway, "one");
+    let second = open(&gateway, "two");
     assert!(first.starts_with("raw:") && first.len() == 36 && first != second, "{first}");
     for round in ["first", "second"] {
         let streams = [
@@ -213,7 +215,8 @@ fn stalled_client_gets_an_overflow_error() {
     let text = "x".repeat(32 * 1024);
     thread::scope(|scope| {
         for writer in 0..4 {
-            let (turn, text) = (&turn, &text);
+            let turn = &turn;
+            let text = &text;
             scope.spawn(move || (0..450).for_each(|seq| turn.send_chunk(writer * 450 + seq, text, false)));
         }
     });

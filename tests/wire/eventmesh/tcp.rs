@@ -332,7 +332,8 @@ fn adaptors_match_the_recorded_mappings() {
         let name = row["name"].as_str().expect("a name");
         let adaptor = adaptors.get(row["adaptor"].as_str().expect("an adaptor")).expect("registered");
         if row["direction"] == "to_frame" {
-            let (input, output) = (&row["input"], &row["output"]);
+            let input = &row["input"];
+            let output = &row["output"];
             let message = match (adaptor.name(), input) {
                 ("meshmessage", input) => WireMessage {
                     head: json!({"seq": input["header"]["seq"]}).to_string().into(),
@@ -389,7 +390,8 @@ fn adaptors_match_the_recorded_mappings() {
             let frame = frame_from_json(&row["input"]);
             let origin =
                 Origin { vhost: Name::from_static("/"), name: Name::from_static("t"), id: 1, seq: 1 };
-            let (envelope, headers) = (Envelope::default(), HeaderTable::default());
+            let envelope = Envelope::default();
+            let headers = HeaderTable::default();
             let message = Egress { envelope: &envelope, frame: &frame, origin: &origin, headers: &headers };
             let wire = adaptor.to_wire(message).unwrap_or_else(|error| panic!("{name}: {error}"));
             let json =

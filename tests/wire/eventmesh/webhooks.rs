@@ -397,7 +397,8 @@ fn states(gateway: &Gateway) -> Vec<Value> {
 
 #[test]
 fn subscription_to_a_disallowed_address_is_refused() {
-    let (gateway, receiver) = (Gateway::start(), Receiver::start());
+    let gateway = Gateway::start();
+    let receiver = Receiver::start();
     for url in [receiver.url(), receiver.url().replace("127.0.0.1", "localhost")] {
         let fields = [("topic", r#"[{"topic":"t"}]"#), ("consumerGroup", "C"), ("url", &url)];
         let refusal = send(&gateway, "206", "", &fields);

@@ -43,7 +43,8 @@ fn acks_cancels_and_requeues_proceed_while_the_disk_is_stalled() {
     let large_body = "x".repeat(900 * 1024);
     let publishers: Vec<_> = (0..4)
         .map(|_| {
-            let (address, large_body) = (address.clone(), large_body.clone());
+            let address = address.clone();
+            let large_body = large_body.clone();
             std::thread::spawn(move || {
                 let mut publisher = MessageX::connect(&address);
                 let ids: Vec<_> = (0..15)

@@ -53,7 +53,8 @@ fn amqp_with_confirms(gateway: &Gateway) -> Amqp {
 #[test]
 fn low_disk_space_blocks_publishers_but_not_consumers() {
     let (gateway, _dir, fault_file) = with_fault("low-when", "[limits]\nlook_every_ms = 10\n");
-    let (mut client, mut amqp) = (connect_messagex(&gateway), amqp_with_confirms(&gateway));
+    let mut client = connect_messagex(&gateway);
+    let mut amqp = amqp_with_confirms(&gateway);
     let mut ws = Ws::connect(&gateway.address("http"));
     client.declare("q");
     for n in 0..4 {
@@ -166,7 +167,8 @@ fn draining_a_full_disk_unblocks_publishers() {
     amqp.expect_method(CONNECTION_BLOCKED);
     let mut worker = connect_messagex(&gateway);
     worker.consume("q", 20);
-    let (mut next, mut has_amqp_message) = (0, false);
+    let mut next = 0;
+    let mut has_amqp_message = false;
     while next < MESSAGES || !has_amqp_message {
         let delivery = worker.delivery();
         let body = delivery["body"].as_str().expect("a string");

@@ -27,7 +27,8 @@ fn cursor_newer_than_a_restored_backup_gets_a_loss_notice() {
     let mut gateway = Gateway::start();
     let shared = gateway.http().publish("t", &text_event("shared")).cursor();
     stop(&mut gateway);
-    let (data, backup) = (gateway.home().join("data"), gateway.home().join("backup"));
+    let data = gateway.home().join("data");
+    let backup = gateway.home().join("backup");
     copy_dir(&data, &backup);
     let mut gateway = gateway.kill_and_restart();
     let abandoned = gateway.http().publish("t", &text_event("abandoned")).cursor();

@@ -64,7 +64,8 @@ fn check_every_file(options: Options, has_snapshots: bool) {
     publish(&mut publisher(&gateway, "/"), "", "q", &vec![4; 1 << 20]);
     stop(&mut gateway);
     let home = gateway.home().to_owned();
-    let (data, original) = (home.join("data"), home.join("original"));
+    let data = home.join("data");
+    let original = home.join("original");
     copy_dir(&data, &original);
     assert_eq!(files(&data, "snap-").len(), if has_snapshots { 2 } else { 0 });
     let data_files = [files(&data, "seg-"), files(&data, "body-")].concat();

@@ -168,7 +168,8 @@ fn management_request_is_refused_before_its_body_is_read() {
         ("amqp-http", "GET /api/whoami", "200"),
         ("http", "PUT /admin/v1/policies/p", "403"),
     ] {
-        let (address, authorization) = (gateway.address(listener), basic("nobody"));
+        let address = gateway.address(listener);
+        let authorization = basic("nobody");
         let mut socket = TcpStream::connect(&address).unwrap();
         socket.set_read_timeout(Some(harness::wait::WAIT_MAX)).unwrap();
         let headers =
@@ -186,7 +187,8 @@ fn wide_json_is_refused_before_it_is_parsed() {
     let wide = wide_json(20_000);
     let mut gzip = GzEncoder::new(Vec::new(), Compression::fast());
     gzip.write_all(&wide).unwrap();
-    let (gzip, authorization) = (gzip.finish().unwrap(), basic("guest"));
+    let gzip = gzip.finish().unwrap();
+    let authorization = basic("guest");
     for (listener, method, path) in [
         ("amqp-http", "PUT", "/api/queues/%2F/q"),
         ("amqp-http", "POST", "/api/definitions"),
@@ -310,7 +312,8 @@ fn large_message_waits_while_unread_deliveries_fill_the_budget() {
         client.declare(queue);
         client.publish(1, "", queue, 0, NO_PROPERTIES, &vec![7; bytes]);
     }
-    let (mut stalled, mut waiting) = (amqp(&gateway), amqp(&gateway));
+    let mut stalled = amqp(&gateway);
+    let mut waiting = amqp(&gateway);
     stalled.consume("stalled", "c", 0);
     wait_for_metric(&gateway, "framegate_unread_bytes", 16 * MIB..18 * MIB);
     assert_eq!(client.get("small").unwrap().1.body.len(), MIB);

@@ -127,7 +127,8 @@ fn http_bodies_of_tiny_values() {
 #[test]
 fn schema_refuses_tiny_values_without_parsing_them() {
     with_capped_server(|gateway| {
-        let (address, path) = (gateway.address("http"), "/v1/topics/t/events");
+        let address = gateway.address("http");
+        let path = "/v1/topics/t/events";
         let schema = br#"{"pattern":"t","schema":{"type":"array"}}"#;
         assert_eq!(http::Client::new(&address).admin().send_bytes("PUT /schemas/s", schema).status, 201);
         let before_kib = gateway.peak_rss_kib();
@@ -315,7 +316,8 @@ fn fan_out_to_stalled_eventmesh_subscribers() {
 #[test]
 fn one_reply_to_many_stalled_callers() {
     with_capped_server(|gateway| {
-        let (address, mut service) = (gateway.address("http"), amqp(gateway));
+        let address = gateway.address("http");
+        let mut service = amqp(gateway);
         service.declare("service");
         service.send(
             1,
@@ -325,7 +327,8 @@ fn one_reply_to_many_stalled_callers() {
         );
         service.expect(50, 21);
         service.consume("service", "c", 2);
-        let (mut callers, mut addresses) = (Vec::new(), args());
+        let mut callers = Vec::new();
+        let mut addresses = args();
         for index in 0..CONSUMERS {
             let headers = "Prefer: wait=300\r\nce-emcorrelationid: c\r\n";
             callers.push(send_request(&address, "POST", "/v1/topics/t/request", headers));
@@ -357,10 +360,12 @@ fn one_reply_to_many_stalled_callers() {
 #[test]
 fn idle_subscriptions_do_not_keep_their_last_large_event() {
     with_capped_server(|gateway| {
-        let (mut subscriber, mut publisher) = (harness::peers::stomp::Stomp::connect(gateway), amqp(gateway));
+        let mut subscriber = harness::peers::stomp::Stomp::connect(gateway);
+        let mut publisher = amqp(gateway);
         let body = vec![b'x'; 24 * MIB];
         for index in 0..48 {
-            let (key, destination) = (format!("k{index}"), format!("/topic/k{index}"));
+            let key = format!("k{index}");
+            let destination = format!("/topic/k{index}");
             subscriber.call("SUBSCRIBE", &[("id", &key), ("destination", &destination)], b"");
             publisher.publish(1, "amq.topic", &key, 0, NO_PROPERTIES, &body);
             assert_eq!(subscriber.expect("MESSAGE").body.len(), body.len());

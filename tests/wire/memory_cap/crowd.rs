@@ -52,7 +52,8 @@ fn amqp_socket(gateway: &Gateway) -> TcpStream {
 
 /// Declares `EACH` queues with `count` messages each, and returns their names.
 fn fill_queues(gateway: &Gateway, prefix: &str, bytes: usize, count: usize) -> Vec<String> {
-    let (mut publisher, body) = (amqp(gateway), vec![7; bytes]);
+    let mut publisher = amqp(gateway);
+    let body = vec![7; bytes];
     let queues: Vec<_> = (0..EACH).map(|index| format!("{prefix}{index}")).collect();
     for queue in &queues {
         publisher.declare(queue);
@@ -87,7 +88,8 @@ fn open_transactions(gateway: &Gateway) -> Vec<TcpStream> {
 
 /// Starts messages and requests of nearly the largest size, and never finishes them.
 fn leave_unfinished(gateway: &Gateway) -> Vec<TcpStream> {
-    let (part, address) = (&vec![b' '; 125_000], &gateway.address("http"));
+    let part = &vec![b' '; 125_000];
+    let address = &gateway.address("http");
     let request = |route| {
         let headers = format!("Host: {address}\r\nContent-Type: {JSON}\r\nContent-Length: 16000000");
         format!("{route} HTTP/1.1\r\n{headers}\r\n\r\n").into_bytes()

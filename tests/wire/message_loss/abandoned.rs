@@ -34,7 +34,8 @@ fn abandon(gateway: &Gateway, packets: &[Vec<u8>]) {
 
 #[test]
 fn an_abandoned_connection_takes_no_message_of_a_shared_subscription() {
-    let (gateway, connect) = (start(), v3("worker").stored());
+    let gateway = start();
+    let connect = v3("worker").stored();
     let mut worker = connect.open(&gateway);
     worker.subscribe("$share/g/t", 1);
     worker.disconnect();
@@ -49,7 +50,8 @@ fn an_abandoned_connection_takes_no_message_of_a_shared_subscription() {
 
 #[test]
 fn an_abandoned_connection_keeps_the_retained_message_of_its_successor() {
-    let (gateway, connect) = (start(), v3("c").stored());
+    let gateway = start();
+    let connect = v3("c").stored();
     let mut successor = connect.open(&gateway);
     successor.publish(&message("t", "new").retained());
     successor.subscribe("t", 1);
@@ -164,7 +166,8 @@ fn a_shared_subscription_that_was_abandoned_during_a_freeze_takes_no_message() {
 
 #[test]
 fn a_packet_id_that_an_earlier_connection_left_behind_hides_no_other_message() {
-    let (gateway, connect) = (start(), v3("c").stored());
+    let gateway = start();
+    let connect = v3("c").stored();
     let mut watcher = v3("watcher").open(&gateway);
     watcher.subscribe("t", 1);
     let mut delayed = connect.open(&gateway);

@@ -57,7 +57,8 @@ fn quorum_queue_stores_transient_messages_and_dead_letters() {
 fn stream_has_only_the_retention_of_its_arguments_and_survives_being_idle() {
     let limits = "[limits]\ntopic_idle_ms = 1000\ntopic_age_ms_max = 1000\n";
     let gateway = Gateway::start_with(Options::default().config(limits));
-    let (mut client, address) = (connect(&gateway), gateway.address("http"));
+    let mut client = connect(&gateway);
+    let address = gateway.address("http");
     declare(&mut client, "idle", &[STREAM]);
     declare(&mut client, "amqp", &[STREAM]);
     let stream = json!({"name": "messagex", "durable": true, "arguments": {"queueType": "stream"}});
@@ -100,7 +101,8 @@ fn conditional_delete_keeps_a_stream_that_is_in_use_or_not_empty() {
 #[test]
 fn queues_take_turns_under_a_channel_wide_prefetch() {
     let gateway = Gateway::start();
-    let (mut publisher, mut client) = (connect(&gateway), connect(&gateway));
+    let mut publisher = connect(&gateway);
+    let mut client = connect(&gateway);
     client.send_method(1, BASIC_QOS, args().long(0).short(1).octet(1));
     client.expect_method(BASIC_QOS_OK);
     for queue in ["a", "b", "c"] {

@@ -83,7 +83,8 @@ fn an_ack_behind_a_failed_publish_has_no_effect() {
     let (gateway, mut client) = start();
     for (exchange, error) in FAILURES {
         for source in ["consumer", "get"] {
-            let (queue, mut worker) = (format!("{source}-{exchange}"), connect(&gateway));
+            let queue = format!("{source}-{exchange}");
+            let mut worker = connect(&gateway);
             fill(&mut client, &queue);
             if source == "get" {
                 worker.get(&queue).expect("a message");

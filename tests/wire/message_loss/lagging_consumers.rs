@@ -173,7 +173,9 @@ fn read_messagex(client: &mut MessageX) -> u32 {
 #[test]
 fn revocation_loses_no_message_and_delivers_no_later_one() {
     let mut fixture = Fixture::start(&["amqp", "stomp", "messagex", "idle"]);
-    let (mut amqp, mut stomp, mut messagex) = (fixture.amqp("amqp"), fixture.stomp(), fixture.messagex());
+    let mut amqp = fixture.amqp("amqp");
+    let mut stomp = fixture.stomp();
+    let mut messagex = fixture.messagex();
     fixture.publish(MESSAGES);
     fixture.publisher.send_method(1, QUEUE_PURGE, args().short(0).text("idle").octet(0));
     fixture.publisher.expect_method(QUEUE_PURGE_OK);
@@ -348,7 +350,8 @@ fn messagex_framing_error_loses_no_message() {
 #[test]
 fn amqp_channel_close_loses_no_message() {
     let mut fixture = Fixture::with_small_window(&["open", "failing"]);
-    let (mut open, mut failing) = (fixture.amqp("open"), fixture.amqp("failing"));
+    let mut open = fixture.amqp("open");
+    let mut failing = fixture.amqp("failing");
     fixture.publish(MESSAGES);
     send_close(&mut open, 1, CHANNEL_CLOSE);
     failing.ack(9999, false);

@@ -28,7 +28,8 @@ fn start_with(config: &str) -> Gateway {
 #[test]
 fn consumers_with_automatic_acks_leave_refused_messages_in_the_queue() {
     let gateway = start();
-    let (mut publisher, queues) = (connect(&gateway), ["consume", "get", "stomp", "messagex"]);
+    let mut publisher = connect(&gateway);
+    let queues = ["consume", "get", "stomp", "messagex"];
     for queue in queues {
         declare(&mut publisher, queue, &[]);
         for body in BODIES {
@@ -36,7 +37,8 @@ fn consumers_with_automatic_acks_leave_refused_messages_in_the_queue() {
             publish(&mut publisher, queue, &properties, body.as_bytes());
         }
     }
-    let (mut consumer, mut getter) = (connect(&gateway), connect(&gateway));
+    let mut consumer = connect(&gateway);
+    let mut getter = connect(&gateway);
     consumer.consume("consume", "c", NO_ACK);
     let mut stomp = Stomp::connect(&gateway);
     stomp.send("SUBSCRIBE", &[("id", "s"), ("destination", "/amq/queue/stomp")], b"");
@@ -89,7 +91,8 @@ fn refused_job_reaches_no_worker_and_ends_in_the_dead_letter_queue() {
 
 #[test]
 fn webhook_continues_after_a_panic() {
-    let (gateway, receiver) = (start(), Receiver::start());
+    let gateway = start();
+    let receiver = Receiver::start();
     subscribe(&gateway, &receiver, "t", &json!({}));
     for data in ["PANIC", "last"] {
         let event = json!({"specversion": "1.0", "id": data, "source": "/t", "type": "t", "data": data});
@@ -105,7 +108,8 @@ fn bare_data_streams_withhold_refused_messages() {
     declare(&mut connect(&gateway), "work", &[]);
     for (kind, name) in [("topic", "page"), ("queue", "work")] {
         let mut stream = Sse::open(&address, &format!("{kind}={name}&encoding=data"), &[]);
-        let (path, headers) = (format!("/v1/{kind}s/{name}/events"), [("Content-Type", "text/plain")]);
+        let path = format!("/v1/{kind}s/{name}/events");
+        let headers = [("Content-Type", "text/plain")];
         for body in BODIES {
             assert_eq!(
                 http::Client::new(&address)
@@ -134,7 +138,8 @@ fn refused_unroutable_message_is_returned_empty_before_its_confirm() {
 #[test]
 fn refused_reply_of_an_agent_fails_its_task() {
     let gateway = start();
-    let (address, mut agent) = (gateway.address("http"), connect(&gateway));
+    let address = gateway.address("http");
+    let mut agent = connect(&gateway);
     let send = |method: &str, path: &str, body: serde_json::Value| {
         http::Client::new(&address).send(&format!("{method} {path}"), &body)
     };
@@ -165,7 +170,8 @@ fn refused_or_oversized_response_of_a_hook_fails_its_call() {
     let gateway = start_with(
         "limits.message_bytes_max = 8192\n[protocols.a2a]\nplain_http = true\nallow_addresses = ['127.0.0.1/32']",
     );
-    let (address, mut caller) = (gateway.address("http"), connect(&gateway));
+    let address = gateway.address("http");
+    let mut caller = connect(&gateway);
     let receiver = Receiver::start();
     let path = format!("/a2a/agents/a/card?hook={}", receiver.url());
     assert_eq!(
@@ -236,7 +242,8 @@ fn session_chunks_pass_through_layers_and_a_refused_one_ends_the_stream() {
 #[test]
 fn json_poll_of_session_chunks_passes_through_layers() {
     let gateway = start();
-    let (address, lite) = (gateway.address("eventmesh-http"), "?topic=p&lite=l&timeoutMs=10000");
+    let address = gateway.address("eventmesh-http");
+    let lite = "?topic=p&lite=l&timeoutMs=10000";
     for text in ["SECRET", "REFUSE", "last"] {
         let chunk = encode_frame(2, (0, false), &[("sid", "s")], text.as_bytes());
         let path = format!("/events/lite/publish-bytes{lite}");

@@ -100,7 +100,8 @@ fn a_freeze_keeps_the_subscription_of_a_polling_eventmesh_client() {
     let config = format!("[protocols.eventmesh]\nsubscription_idle_ms = {DEADLINE_MS}\n");
     let gateway = Gateway::start_with(Options::default().config(&config));
     let call = |method, path, body: serde_json::Value| {
-        let (address, headers) = (gateway.address("eventmesh-http"), [("Content-Type", "application/json")]);
+        let address = gateway.address("eventmesh-http");
+        let headers = [("Content-Type", "application/json")];
         let body = if body.is_null() { String::new() } else { body.to_string() };
         http::Client::new(&address)
             .headers(&headers)

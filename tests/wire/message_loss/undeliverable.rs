@@ -20,7 +20,8 @@ fn messagex_skips_a_message_that_exceeds_a_packet() {
     let gateway = Gateway::start();
     let mut amqp = connect(&gateway);
     // `large` fits a packet, but exceeds the safe delivery size.
-    let (too_large, large) = (vec![0xff; 800_000], "x".repeat(140_000));
+    let too_large = vec![0xff; 800_000];
+    let large = "x".repeat(140_000);
     for (command, auto_ack) in [("CONSUME", false), ("CONSUME", true), ("GET", false), ("GET", true)] {
         let queue = format!("{command}-{auto_ack}");
         declare(&mut amqp, &queue, &[]);
@@ -96,7 +97,8 @@ fn amqp_skips_a_message_whose_headers_exceed_the_frame_size() {
 #[test]
 fn cloudevents_consumers_skip_a_frame_that_is_not_an_event() {
     let gateway = Gateway::start();
-    let (mut amqp, address) = (connect(&gateway), gateway.address("http"));
+    let mut amqp = connect(&gateway);
+    let address = gateway.address("http");
     let queues = ["auto", "explicit", "binding", "sse"];
     for queue in queues {
         declare(&mut amqp, queue, &[]);

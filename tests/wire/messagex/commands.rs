@@ -152,7 +152,8 @@ fn priority_queue_delivers_highest_first() {
 #[test]
 fn single_active_consumer_fails_over() {
     let gateway = Gateway::start();
-    let (mut a, mut b) = (connect(&gateway), connect(&gateway));
+    let mut a = connect(&gateway);
+    let mut b = connect(&gateway);
     declare_limited_queue(&mut a, json!({"singleActiveConsumer": true}));
     a.consume("limited", 10);
     b.consume("limited", 10);
@@ -348,7 +349,8 @@ fn gets_from_different_queues_are_settled_independently() {
 #[test]
 fn an_exclusive_consumer_locks_the_queue() {
     let gateway = Gateway::start();
-    let (mut a, mut b) = (connect(&gateway), connect(&gateway));
+    let mut a = connect(&gateway);
+    let mut b = connect(&gateway);
     a.declare("q");
     a.ok("CONSUME", json!({"queueName": "q", "exclusive": true}));
     assert_eq!(b.fails("CONSUME", json!({"queueName": "q"})), "RESOURCE_LOCKED");
@@ -377,7 +379,8 @@ fn prefetch_limits_unsettled_deliveries() {
 #[test]
 fn a_deleted_queue_cancels_its_consumers() {
     let gateway = Gateway::start();
-    let (mut a, mut b) = (connect(&gateway), connect(&gateway));
+    let mut a = connect(&gateway);
+    let mut b = connect(&gateway);
     a.declare("q");
     let tag = b.consume("q", 1);
     a.ok("QUEUE_DELETE", json!({"name": "q"}));

@@ -128,8 +128,8 @@ fn messages_survive_a_kill_and_are_delivered_one_at_a_time() {
     client.ok("CONSUME", json!({"queueName": "orders"}));
     let first = client.delivery();
     assert_eq!((&first["body"], &first["deliveryCount"]), (&bodies[0], &json!(1)));
-    let (created, ms) =
-        (first["createdAt"].as_str().expect("a string"), first["timestamp"].as_u64().expect("a number"));
+    let created = first["createdAt"].as_str().expect("a string");
+    let ms = first["timestamp"].as_u64().expect("a number");
     let time_of_day = format!(
         "T{:02}:{:02}:{:02}.{:03}Z",
         ms / 3_600_000 % 24,
@@ -151,7 +151,8 @@ fn message_moves_to_the_dead_letter_queue_after_its_last_delivery() {
         let mut client = log_in(&gateway);
         client.ok("QUEUE_DECLARE", json!({"name": "dead"}));
         let mut declaration = options;
-        (declaration["name"], declaration["deadLetterQueue"]) = (json!("orders"), json!("dead"));
+        declaration["name"] = json!("orders");
+        declaration["deadLetterQueue"] = json!("dead");
         let queue = &client.ok("QUEUE_DECLARE", declaration)["queue"];
         assert_eq!(
             (&queue["maxDeliveryCount"], &queue["deadLetterQueue"]),
@@ -172,7 +173,8 @@ fn message_moves_to_the_dead_letter_queue_after_its_last_delivery() {
         let dead = client.delivery();
         assert_eq!((&dead["queueName"], &dead["body"]), (&json!("dead"), &json!("teapot")));
         assert_eq!((&dead["routingKey"], &dead["deliveryCount"]), (&json!("new"), &json!(1)));
-        let (headers, reason) = (&dead["headers"], "max-delivery-count");
+        let headers = &dead["headers"];
+        let reason = "max-delivery-count";
         assert_eq!(
             ["x-first-death-queue", "x-last-death-queue", "x-last-death-reason"].map(|name| &headers[name]),
             ["orders", "orders", reason]

@@ -74,7 +74,8 @@ fn headers_are_compared_as_json() {
 fn sdk_binding_replaces_one_with_amqp_rules_and_applies_to_every_publisher() {
     let gateway = Gateway::start();
     let mut client = with_exchange(&gateway, "headers");
-    let (own, other) = (json!({"x-tenant": "a"}), json!({"x-tenant": "b"}));
+    let own = json!({"x-tenant": "a"});
+    let other = json!({"x-tenant": "b"});
     let mut standard = MessageX::connect(&gateway.address("messagex"));
     standard.ok("BIND", binding("", &own));
     assert!(is_routed(&mut client, "", &other), "other clients keep AMQP's rules");
@@ -155,7 +156,8 @@ fn unsettled_delivery_times_out_and_counts_as_a_failure() {
 fn timed_out_delivery_goes_to_another_consumer() {
     let gateway =
         Gateway::start_with(Options::default().config("[protocols.messagex]\nack_timeout_ms = 300\n"));
-    let (mut stalled, mut other) = (log_in(&gateway), log_in(&gateway));
+    let mut stalled = log_in(&gateway);
+    let mut other = log_in(&gateway);
     stalled.ok("QUEUE_DECLARE", json!({"name": "orders", "maxDeliveryCount": 1000}));
     publish(&mut stalled, &[json!("teapot")]);
     stalled.ok("CONSUME", json!({"queueName": "orders"}));
@@ -268,7 +270,8 @@ fn repeated_and_needless_commands_succeed() {
 #[test]
 fn failures_have_the_codes_of_messagex() {
     let gateway = Gateway::start();
-    let (mut client, mut owner) = (with_exchange(&gateway, "direct"), log_in(&gateway));
+    let mut client = with_exchange(&gateway, "direct");
+    let mut owner = log_in(&gateway);
     owner.ok("QUEUE_DECLARE", json!({"name": "private", "exclusive": true}));
     let many: Value = (0..33).map(|index| (index.to_string(), index)).collect();
     let private = json!({"exchangeName": "x", "queueName": "private"});
@@ -357,7 +360,8 @@ fn an_exhausted_message_prevents_a_deletion_if_empty() {
 
 #[test]
 fn exported_definitions_keep_the_retry_rules() {
-    let (old, new) = (Gateway::start(), Gateway::start());
+    let old = Gateway::start();
+    let new = Gateway::start();
     let definitions = |gateway: &Gateway, method: &str, body: &str| {
         let response = gateway.admin().send_bytes(&format!("{method} /definitions"), body.as_bytes());
         assert_eq!(response.status, 200, "{}", response.text());

@@ -34,7 +34,8 @@ fn stream_consumers_choose_offsets_and_acks_restore_credit() {
     let consume =
         |from: Value| json!({"queueName": "log", "prefetch": 2, "arguments": {"streamOffset": from}});
     let tag = client.ok("CONSUME", consume(json!("first")))["consumerTag"].clone();
-    let (first, second) = (client.delivery(), client.delivery());
+    let first = client.delivery();
+    let second = client.delivery();
     assert_eq!(
         (&first["body"], &first["offset"], &first["queueName"]),
         (&json!(0), &json!(0), &json!("log"))

@@ -32,8 +32,9 @@ fn bodies(client: &mut MessageX, count: usize) -> Value {
 #[test]
 fn pattern_receives_new_topics_and_shares_cursors_with_sse() {
     let gateway = Gateway::start();
-    let (mut subscriber, mut publisher, web) =
-        (connect(&gateway), connect(&gateway), gateway.address("http"));
+    let mut subscriber = connect(&gateway);
+    let mut publisher = connect(&gateway);
+    let web = gateway.address("http");
     let started = subscriber.ok("TOPIC_SUBSCRIBE", json!({"topic": "orders.#"}));
     assert_eq!((&started["subscriptionId"], &started["lost"]), (&json!("mx.sub-1"), &json!(false)));
 
@@ -164,8 +165,8 @@ fn half_closed_client_gets_the_responses_to_a_subscription_and_to_later_commands
 #[test]
 fn pattern_delivers_only_readable_topics_and_reports_its_position() {
     let fixture = Fixture::empty();
-    let (mut root, mut ann) =
-        (fixture.messagex("root"), fixture.messagex(&jwt("ann", "read:topic:u.ann", 3600.0)));
+    let mut root = fixture.messagex("root");
+    let mut ann = fixture.messagex(&jwt("ann", "read:topic:u.ann", 3600.0));
     assert_eq!(ann.fails("TOPIC_SUBSCRIBE", json!({"topic": "admin.#"})), "FORBIDDEN");
     assert_eq!(ann.fails("TOPIC_PUBLISH", json!({"topic": "u.ann", "body": 1})), "FORBIDDEN");
     ann.ok("TOPIC_SUBSCRIBE", json!({"topic": "u.*"}));
@@ -197,7 +198,8 @@ fn accept_converts_an_untyped_body() {
 #[test]
 fn slow_subscriber_with_a_lossy_policy_skips_to_the_newest_event() {
     let gateway = Gateway::start();
-    let (mut subscriber, mut publisher) = (connect(&gateway), connect(&gateway));
+    let mut subscriber = connect(&gateway);
+    let mut publisher = connect(&gateway);
     subscriber.ok("TOPIC_SUBSCRIBE", json!({"topic": "t", "slow": "drop_oldest", "buffer": 1}));
     // More than the sockets and the server buffer.
     for _ in 0..48 {

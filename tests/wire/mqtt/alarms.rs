@@ -70,7 +70,8 @@ fn blocked_publisher_keeps_its_keep_alive_and_will() {
 #[test]
 fn publishes_beyond_the_limit_wait_in_the_socket() {
     let (gateway, set_alarm) = start_with_alarm("");
-    let (mut watcher, mut device) = (subscriber(&gateway, &v5(""), "t", 1), v5("").open(&gateway));
+    let mut watcher = subscriber(&gateway, &v5(""), "t", 1);
+    let mut device = v5("").open(&gateway);
     set_alarm(&gateway, true);
     for id in 1..=21 {
         device.send(&message("t", [id as u8; 50_000]).with_id(id));

@@ -28,7 +28,8 @@ fn adaptor_complies() {
 #[test]
 fn sessions_do_not_depend_on_fragmentation() {
     let inputs = [v3("c"), v5("c").stored()].map(|connect| {
-        let (is_v5, sent) = (connect.is_v5, message("a/b", "x".repeat(200)).with_pair("k", "v"));
+        let is_v5 = connect.is_v5;
+        let sent = message("a/b", "x".repeat(200)).with_pair("k", "v");
         let publishes = [0, 1, 2].map(|qos| sent.clone().with_qos(qos).encode(is_v5)).concat();
         [connect.with_will(sent).encode(), publishes, vec![0x62, 2, 0, 1, 0xc0, 0, 0xe0, 0]].concat()
     });

@@ -44,8 +44,8 @@ fn topic_is_a_key_and_a_publish_creates_no_topic() {
 #[test]
 fn key_without_a_topic_is_skipped_and_counted() {
     let gateway = start("");
-    let (mut client, mut amqp) =
-        (subscriber(&gateway, &v5(""), "#", 1), Amqp::connect(&gateway.address("amqp")));
+    let mut client = subscriber(&gateway, &v5(""), "#", 1);
+    let mut amqp = Amqp::connect(&gateway.address("amqp"));
     for key in ["", "a.*", "a#", "a\0b", "valid"] {
         amqp.publish(1, "amq.topic", key, 0, PERSISTENT, b"x");
     }
@@ -247,7 +247,8 @@ const RESPONDERS: [(&str, Responder); 6] = [
         client.consume(topic, 1);
         Box::new(move || {
             let request = client.delivery();
-            let (key, id) = (&request["properties"]["replyTo"], &request["properties"]["correlationId"]);
+            let key = &request["properties"]["replyTo"];
+            let id = &request["properties"]["correlationId"];
             client.ok(
                 "PUBLISH",
                 json!({"routingKey": key, "properties": {"correlationId": id}, "body": "pong"}),
@@ -327,7 +328,8 @@ fn requests_and_replies_cross_in_both_directions() {
     let pairs: Vec<_> = to_others.into_iter().chain(from_others).collect();
     thread::scope(|scope| {
         for (name, request, serve) in &pairs {
-            let (topic, gateway) = (format!("rpc.{name}"), &gateway);
+            let topic = format!("rpc.{name}");
+            let gateway = &gateway;
             let named = || thread::Builder::new().name(name.clone());
             named().spawn_scoped(scope, serve(gateway, &topic)).expect("a thread");
             let ask = move || assert!(request(gateway, &topic).contains("pong"));
@@ -348,7 +350,8 @@ fn correlated_event_reaches_the_target_of_a_route_only_through_the_route() {
     ] {
         gateway.admin().ok("POST /routes", &route);
     }
-    let (mut client, mut amqp) = (v5("").open(&gateway), Amqp::connect(&gateway.address("amqp")));
+    let mut client = v5("").open(&gateway);
+    let mut amqp = Amqp::connect(&gateway.address("amqp"));
     let event = |topic: &str, kind: &str, body: &str| {
         let attributes = [("specversion", "1.0"), ("id", body), ("source", "/tests"), ("type", kind)];
         let event = message(topic, body).with_text(CORRELATION_DATA, "c1");

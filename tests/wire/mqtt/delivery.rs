@@ -113,7 +113,8 @@ fn properties_keep_their_order_and_repeats() {
 fn acknowledgements_keep_the_order_of_the_publishes() {
     let gateway = start("");
     let mut stored = subscriber(&gateway, &v5("s").stored(), "stored", 1);
-    let (mut publisher, long) = (v5("p").stored().open(&gateway), "x".repeat(256));
+    let mut publisher = v5("p").stored().open(&gateway);
+    let long = "x".repeat(256);
     // Some wait for the log, some have no subscriber, and the adaptor itself refuses some.
     let messages = (1..=120_u16).map(|id| {
         let topic = ["stored", "nobody", &long][usize::from(id % 3)];
@@ -193,7 +194,8 @@ fn unacknowledged_messages_stay_within_the_lower_window() {
 #[test]
 fn message_that_the_client_refuses_is_counted() {
     let gateway = start("");
-    let (mut client, mut publisher) = (subscriber(&gateway, &v5(""), "t", 2), v5("").open(&gateway));
+    let mut client = subscriber(&gateway, &v5(""), "t", 2);
+    let mut publisher = v5("").open(&gateway);
     for (qos, kind, code) in [(1, PUBACK, 0x10), (1, PUBACK, 0x97), (2, PUBREC, 0x97)] {
         publisher.publish(&message("t", "x").with_qos(qos));
         let id = client.expect(PUBLISH).id;
@@ -207,7 +209,8 @@ fn message_that_the_client_refuses_is_counted() {
 fn message_above_the_clients_packet_size_is_skipped_once() {
     let gateway = start("");
     let connect = v5("small").stored().with_number(PACKET_SIZE_MAX, 100).with_number(RECEIVE_MAX, 1);
-    let (mut client, mut publisher) = (subscriber(&gateway, &connect, "t", 1), v5("").open(&gateway));
+    let mut client = subscriber(&gateway, &connect, "t", 1);
+    let mut publisher = v5("").open(&gateway);
     // The headers of these packets have 8 bytes.
     [93, 92, 5000].iter().for_each(|len| publisher.publish(&message("t", "x".repeat(*len))));
     assert_eq!(client.bodies(), ["x".repeat(92)]);
@@ -240,7 +243,8 @@ fn aliases_belong_to_one_connection_and_direction() {
         for (is_repeat, index) in [false, true].into_iter().flat_map(|r| (1..=used + 1).map(move |i| (r, i)))
         {
             publisher.publish(&message(&format!("u/{index}"), "x"));
-            let (received, has_alias) = (client.take(), index <= used);
+            let received = client.take();
+            let has_alias = index <= used;
             assert_eq!(received.numbers(TOPIC_ALIAS), Vec::from_iter(has_alias.then_some(index)));
             assert_eq!(received.topic.is_empty(), has_alias && is_repeat);
         }

@@ -84,7 +84,8 @@ fn backlog_of_one_member_does_not_displace_the_messages_of_another() {
 #[test]
 fn member_that_reads_everything_neither_displaces_nor_repeats_the_messages_of_another() {
     let gateway = start(&format!("protocols.mqtt.queued_messages_max = 400\n{USERS}"));
-    let (ann, all) = (v5("ann").stored().with_login("ann", "ann"), v5("all").stored().with_login("", "root"));
+    let ann = v5("ann").stored().with_login("ann", "ann");
+    let all = v5("all").stored().with_login("", "root");
     for member in [&ann, &all] {
         subscriber(&gateway, member, "$share/g/#", 1).disconnect();
     }
@@ -108,7 +109,8 @@ fn qos_0_traffic_displaces_no_confirmed_message_among_members_with_different_rig
     let names = v5("names").stored().with_login("names", "names");
     subscriber(&gateway, &names, "$share/g/#", 1).disconnect();
     let ann = v5("ann").with_login("ann", "ann").with_number(RECEIVE_MAX, 1);
-    let (mut ann, mut root) = (subscriber(&gateway, &ann, "$share/g/#", 1), root().open(&gateway));
+    let mut ann = subscriber(&gateway, &ann, "$share/g/#", 1);
+    let mut root = root().open(&gateway);
     root.publish(&message("users/ann/t", "held"));
     let held = ann.expect(PUBLISH);
     for body in numbers(0..3) {
@@ -138,7 +140,8 @@ fn own_messages_under_no_local_displace_nothing() {
 #[test]
 fn expired_messages_displace_nothing() {
     let gateway = start("protocols.mqtt.queued_messages_max = 4");
-    let (connect, mut publisher) = (v5("c").stored(), v5("").open(&gateway));
+    let connect = v5("c").stored();
+    let mut publisher = v5("").open(&gateway);
     subscriber(&gateway, &connect, "t", 1).disconnect();
     // The queue overflows before the messages expire, so they are examined twice.
     ["dropped", "0"].iter().for_each(|body| publisher.publish(&message("t", body)));
@@ -223,7 +226,8 @@ fn qos_0_traffic_never_displaces_a_confirmed_message() {
 fn topics_that_a_wildcard_hides_displace_nothing() {
     for filter in ["#", "+/b", "$share/g/#"] {
         let gateway = start("protocols.mqtt.queued_messages_max = 4");
-        let (connect, mut publisher) = (v5("c").stored(), v5("").open(&gateway));
+        let connect = v5("c").stored();
+        let mut publisher = v5("").open(&gateway);
         let mut client = subscriber(&gateway, &connect, filter, 1);
         // This one collects nothing while the client is offline.
         client.subscribe("$x/b", 0);

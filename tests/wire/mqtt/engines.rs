@@ -11,11 +11,13 @@ const CONFIG: &str = "protocols.mqtt.queued_messages_max = 4\n[engines.main]\nki
 
 #[test]
 fn qos_0_messages_of_an_engine_keep_their_qos_and_do_not_wait_for_an_absent_client() {
-    let (gateway, absent) = (start(CONFIG), v5("absent").stored());
+    let gateway = start(CONFIG);
+    let absent = v5("absent").stored();
     subscriber(&gateway, &absent, "orders/eu", 1).disconnect();
     let mut watcher = subscriber(&gateway, &v5("watcher"), "orders/eu", 1);
     let mut publisher = v5("publisher").open(&gateway);
-    let (confirmed, live) = (message("orders/eu", "confirmed"), message("orders/eu", "live").with_qos(0));
+    let confirmed = message("orders/eu", "confirmed");
+    let live = message("orders/eu", "live").with_qos(0);
     publisher.publish(&confirmed);
     let mut levels = vec![watcher.take().qos];
     for packet in [&live, &live, &live.clone().retained(), &live.clone().retained()] {

@@ -18,7 +18,8 @@ fn connack_announces_the_limits() {
 #[test]
 fn names_have_at_most_255_bytes() {
     let gateway = start("");
-    let (longest, long) = ("t".repeat(255), "t".repeat(256));
+    let longest = "t".repeat(255);
+    let long = "t".repeat(256);
     let shared = format!("$share/{long}/t");
     for (version, code, refusal) in [(v3(""), 0x80, (0, 0)), (v5(""), 0x8f, (PUBACK, 0x90))] {
         let mut client = version.open(&gateway);
@@ -213,6 +214,7 @@ fn one_vhost_cannot_use_up_the_budgets_of_another() {
         });
         (client, [subscriptions, ids, retained].map(|count| count.expect("a limit")))
     };
-    let ((_first, most), (_second, share)) = (fill("u"), fill("other:u"));
+    let (_first, most) = fill("u");
+    let (_second, share) = fill("other:u");
     assert!(share.iter().zip(most).all(|(share, most)| (1..most).contains(share)), "{share:?} of {most:?}");
 }

@@ -15,8 +15,8 @@ use crate::tls::authority::{Authority, tls_setting};
 fn http_serves_mqtt_only_while_a_tcp_listener_is_on() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let tls = tls_setting(&Authority::new(dir.path(), "ours").certify("server"), None);
-    let (secure, plain) =
-        (format!("mqtts = {{ addr = '127.0.0.1:0', tls = {tls} }}"), "mqtt.addr = '127.0.0.1:0'");
+    let secure = format!("mqtts = {{ addr = '127.0.0.1:0', tls = {tls} }}");
+    let plain = "mqtt.addr = '127.0.0.1:0'";
     let table: [(&str, &[&str], Option<&str>); 7] = [
         ("", &[], None),
         (plain, &["mqtt"], Some("http")),
@@ -57,7 +57,8 @@ fn page_of_another_origin_must_be_listed() {
 fn websocket_messages_may_split_and_join_packets() {
     let gateway = start("");
     let mut watcher = subscriber(&gateway, &v5(""), "t", 1);
-    let (subscribe, body) = (framed(0x82, &[&[0, 1, 0], &string("t"), &[0]]), "x".repeat(300));
+    let subscribe = framed(0x82, &[&[0, 1, 0], &string("t"), &[0]]);
+    let body = "x".repeat(300);
     let input = [v5("").encode(), subscribe, message("t", &body).encode(true), vec![0xc0, 0]].concat();
     for size in [1, 2, 7, 200, input.len()] {
         let mut client = Mqtt::new(websocket(&gateway.address("http"), &[]).expect("an upgrade"), true);

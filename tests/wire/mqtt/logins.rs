@@ -111,7 +111,8 @@ fn colon_is_part_of_the_user_name_unless_it_follows_a_vhost() {
 #[test]
 fn server_without_users_admits_any_login_as_anonymous() {
     for shards in ["", TWO_SHARDS] {
-        let (gateway, device) = (start(shards), v3("plug").stored());
+        let gateway = start(shards);
+        let device = v3("plug").stored();
         device.open(&gateway).disconnect();
         for (user, password) in [("DVES_USER", "DVES_PASS"), ("02:00:00:00:00:01", "x"), ("", "x")] {
             device.clone().with_login(user, password).resume(&gateway).disconnect();

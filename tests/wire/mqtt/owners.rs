@@ -160,7 +160,8 @@ fn token_with_the_name_of_a_user_is_another_owner() {
 fn narrower_login_resumes_its_session_without_what_it_may_not_read() {
     let gateway = Fixture::empty().gateway;
     let login = |scopes: &str| v5("c").stored().with_login("", &jwt("ann", scopes, 3600.0));
-    let (wide, narrow) = (login("read:topic:a.#"), login("read:topic:a.x"));
+    let wide = login("read:topic:a.#");
+    let narrow = login("read:topic:a.x");
     subscriber(&gateway, &wide, "#", 1).disconnect();
     let mut publisher = v5("").with_login("", &jwt("bob", "write:topic:#", 3600.0)).open(&gateway);
     ["a/y", "a/x"].iter().for_each(|topic| publisher.publish(&message(topic, "x")));

@@ -88,8 +88,8 @@ fn username_variable_confines_a_user() {
 
 #[test]
 fn username_with_a_dot_is_one_level() {
-    let (gateway, connect) =
-        (start(&USERS.replace("'ann'", "'ann.lee'")), v5("c").with_login("ann.lee", "ann.lee"));
+    let gateway = start(&USERS.replace("'ann'", "'ann.lee'"));
+    let connect = v5("c").with_login("ann.lee", "ann.lee");
     assert_confined(&gateway, &connect, "users/ann.lee/a", "users/ann/lee/a");
 }
 
@@ -109,7 +109,8 @@ fn similar_usernames_have_separate_topics_on_every_protocol() {
         let mut mqtt = v5("").with_login(name, "p").open(&gateway);
         // The last key is where `a.b` would be as two words.
         for (word, rest) in users.map(|(_, word)| (word, "t")).into_iter().chain([("a", "b.t")]) {
-            let (key, mut stomp) = (format!("{word}.{rest}"), Stomp::open(&gateway.address("stomp")));
+            let key = format!("{word}.{rest}");
+            let mut stomp = Stomp::open(&gateway.address("stomp"));
             stomp.send("CONNECT", &[("accept-version", "1.2"), ("login", name), ("passcode", "p")], b"");
             stomp.expect("CONNECTED");
             stomp.send("SEND", &[("destination", &format!("/topic/{key}")), ("receipt", "1")], b"");
@@ -192,7 +193,8 @@ fn put_user(gateway: &Gateway, pattern: &str) {
 
 #[test]
 fn resumed_session_has_the_current_permissions() {
-    let (gateway, connect) = (start(USERS), v5("c").stored().with_login("eve", "eve"));
+    let gateway = start(USERS);
+    let connect = v5("c").stored().with_login("eve", "eve");
     put_user(&gateway, "a|b");
     let mut client = subscriber(&gateway, &connect, "a", 1);
     client.subscribe("b", 1);
@@ -205,7 +207,8 @@ fn resumed_session_has_the_current_permissions() {
 
 #[test]
 fn narrower_login_leaves_a_shared_backlog_to_those_who_may_read_it() {
-    let (gateway, connect) = (start(USERS), v5("c").stored().with_login("eve", "eve"));
+    let gateway = start(USERS);
+    let connect = v5("c").stored().with_login("eve", "eve");
     put_user(&gateway, "a|b");
     subscriber(&gateway, &connect, "$share/g/+", 1).disconnect();
     root().open(&gateway).publish(&message("a", "first"));
@@ -228,7 +231,8 @@ fn narrower_login_leaves_a_shared_backlog_to_those_who_may_read_it() {
 fn qos_2_message_that_cannot_be_repeated_releases_its_packet_id() {
     for (pattern, packet_bytes_max) in [("b", 10_000), ("a|b", 500)] {
         let gateway = start(&format!("protocols.mqtt.queued_messages_max = 2\n{USERS}"));
-        let (connect, mut publisher) = (v5("c").stored().with_login("eve", "eve"), root().open(&gateway));
+        let connect = v5("c").stored().with_login("eve", "eve");
+        let mut publisher = root().open(&gateway);
         put_user(&gateway, "a|b");
         let mut client = subscriber(&gateway, &connect, "+", 2);
         publisher.publish(&message("b", "first").with_qos(2));

@@ -114,7 +114,8 @@ fn restart_with_limit(gateway: Gateway, max: u32) -> Gateway {
 #[test]
 fn changed_queue_limit_applies_once_the_backlog_fits() {
     for filter in ["t", "$share/g/t"] {
-        let (gateway, connect) = (start(""), v5("c").stored().with_number(RECEIVE_MAX, 1));
+        let gateway = start("");
+        let connect = v5("c").stored().with_number(RECEIVE_MAX, 1);
         let publish = |gateway: &Gateway, range| {
             let mut publisher = v5("").open(gateway);
             numbers(range).iter().for_each(|body| publisher.publish(&message("t", body)));

@@ -41,7 +41,8 @@ fn kill_at_each_step_of_an_exchange_loses_and_repeats_nothing() {
 fn streams_are_complete_through_random_kills() {
     let number =
         |name: &str, default: u64| std::env::var(name).map_or(default, |text| text.parse().expect(name));
-    let (seed, rounds): (u64, u64) = (number("MQTT_SEED", 1), number("KILL_ROUNDS", 10));
+    let seed: u64 = number("MQTT_SEED", 1);
+    let rounds: u64 = number("KILL_ROUNDS", 10);
     let mut gateway = start(COMPACTING);
     let mut streams = [1, 2].map(|qos| Stream::new(&gateway, qos, seed));
     for _ in 0..rounds {
@@ -57,7 +58,8 @@ fn streams_are_complete_through_random_kills() {
 #[test]
 fn kill_does_not_revive_the_unsent_messages_of_an_ended_subscription() {
     let gateway = start("");
-    let (connect, mut publisher) = (v5("c").stored().with_number(RECEIVE_MAX, 1), v5("").open(&gateway));
+    let connect = v5("c").stored().with_number(RECEIVE_MAX, 1);
+    let mut publisher = v5("").open(&gateway);
     let mut client = subscriber(&gateway, &connect, "t", 1);
     ["sent", "unsent"].iter().for_each(|body| publisher.publish(&message("t", body).with_qos(2)));
     client.expect(PUBLISH);
@@ -70,7 +72,8 @@ fn kill_does_not_revive_the_unsent_messages_of_an_ended_subscription() {
 fn message_that_waits_for_its_repeat_keeps_its_qos() {
     for (before, after, is_killed) in [(2, 1, false), (2, 0, true), (1, 2, true)] {
         let mut gateway = start("");
-        let (connect, mut publisher) = (v5("c").stored(), v5("").open(&gateway));
+        let connect = v5("c").stored();
+        let mut publisher = v5("").open(&gateway);
         let mut client = subscriber(&gateway, &connect, "t", before);
         ["a", "b"].iter().for_each(|body| publisher.publish(&message("t", body).with_qos(2)));
         let repeats = [(); 2].map(|()| Packet { dup: true, ..client.expect(PUBLISH) });
@@ -194,7 +197,8 @@ fn everything_survives_snapshots_and_compaction() {
     let first_segment = gateway.home().join("data/seg-00000000000000000001.log");
     assert!(first_segment.exists());
     // Each later segment keeps a little more than the first, so compaction selects that one.
-    let (mut filler, mut topics) = (v5("").open(&gateway), vec!["filler".to_owned()]);
+    let mut filler = v5("").open(&gateway);
+    let mut topics = vec!["filler".to_owned()];
     (0..8).for_each(|_| filler.publish(&message("filler", [b'x'; 10_000]).retained()));
     wait_until("the first segment to be recycled", || {
         let kept = format!("filler/{}", topics.len());
@@ -227,8 +231,8 @@ fn everything_is_in_a_backup() {
 /// directory, in which this records the current format instead.
 #[test]
 fn session_format_1_keeps_its_meaning() {
-    let (fixture, options) =
-        (V0_1_1.path("../formats/sessions"), with_optional_listeners(Options::default()));
+    let fixture = V0_1_1.path("../formats/sessions");
+    let options = with_optional_listeners(Options::default());
     if let Some(target) = std::env::var_os("MQTT_FIXTURE_WRITE") {
         let mut gateway = Gateway::start_with(options);
         let _clients = populate(&gateway);

@@ -15,8 +15,8 @@ fn flags(client: &mut Mqtt) -> Vec<(String, bool)> {
 fn new_subscription_finds_the_last_retained_message() {
     let gateway = start("");
     for version in VERSIONS {
-        let (mut live, mut publisher) =
-            (subscriber(&gateway, &version(""), "t", 1), version("").open(&gateway));
+        let mut live = subscriber(&gateway, &version(""), "t", 1);
+        let mut publisher = version("").open(&gateway);
         publisher.publish(&message("t", "old").retained());
         publisher.publish(&message("t", "new").retained().with_qos(2));
         publisher.publish(&message("t", "passing"));
@@ -53,7 +53,8 @@ fn options_decide_which_retained_messages_and_flags_are_sent() {
 
 #[test]
 fn suback_precedes_the_retained_messages_and_a_resumed_session_gets_none() {
-    let (gateway, connect) = (start(""), v3("c").stored());
+    let gateway = start("");
+    let connect = v3("c").stored();
     v5("").open(&gateway).publish(&message("t", "x").retained());
     let mut client = connect.open(&gateway);
     client.write(&framed(0x82, &[&[0, 1], &string("t"), &[1]]));
@@ -98,7 +99,8 @@ fn other_protocols_neither_set_nor_receive_retained_messages() {
 fn retained_set_is_larger_than_a_queue_and_a_slice() {
     const COUNT: usize = 4500;
     let gateway = start("protocols.mqtt.queued_messages_max = 10\nstorage.backend = 'memory'");
-    let (mut publisher, names) = (v5("").open(&gateway), numbers(10_000..10_000 + COUNT));
+    let mut publisher = v5("").open(&gateway);
+    let names = numbers(10_000..10_000 + COUNT);
     let retain = |name: &String| message(&format!("t/{name}/v"), name).retained().with_qos(0).encode(true);
     for chunk in names.chunks(100) {
         publisher.write(&chunk.iter().flat_map(retain).collect::<Vec<_>>());
@@ -146,7 +148,8 @@ fn retained_message_under_a_reply_address_is_refused() {
 #[test]
 fn replay_never_sends_an_older_value_after_a_newer_one() {
     let gateway = start("storage.backend = 'memory'");
-    let (mut publisher, names) = (v5("").open(&gateway), numbers(1000..1600));
+    let mut publisher = v5("").open(&gateway);
+    let names = numbers(1000..1600);
     let retain = |name: &String, body| message(&format!("t/{name}"), body).retained();
     publisher.write(&names.iter().flat_map(|name| retain(name, "old").encode(true)).collect::<Vec<_>>());
     names.iter().for_each(|_| drop(publisher.expect(PUBACK)));
@@ -166,8 +169,10 @@ fn replay_never_sends_an_older_value_after_a_newer_one() {
 
 #[test]
 fn replay_continues_after_a_reconnect() {
-    let (gateway, connect) = (start("protocols.mqtt.queued_messages_max = 10"), v5("c").stored());
-    let (mut publisher, names) = (v5("").open(&gateway), numbers(10..50));
+    let gateway = start("protocols.mqtt.queued_messages_max = 10");
+    let connect = v5("c").stored();
+    let mut publisher = v5("").open(&gateway);
+    let names = numbers(10..50);
     names.iter().for_each(|name| publisher.publish(&message(&format!("t/{name}"), name).retained()));
     subscriber(&gateway, &connect.clone().with_number(RECEIVE_MAX, 1), "t/+", 1).disconnect();
     let mut client = connect.resume(&gateway);
@@ -185,7 +190,8 @@ fn retain_many(gateway: &harness::Gateway) -> Vec<String> {
 #[test]
 fn retained_set_continues_after_a_restart() {
     let mut gateway = start("protocols.mqtt.queued_messages_max = 10");
-    let (topics, connect) = (retain_many(&gateway), v5("c").stored().with_number(RECEIVE_MAX, 1));
+    let topics = retain_many(&gateway);
+    let connect = v5("c").stored().with_number(RECEIVE_MAX, 1);
     subscriber(&gateway, &connect, "t/+", 1).expect(PUBLISH);
     gateway = gateway.kill_and_restart();
     let mut client = connect.resume(&gateway);
@@ -250,7 +256,8 @@ fn live_messages_do_not_displace_the_retained_set() {
     let mut client = subscriber(&gateway, &v5("").with_number(RECEIVE_MAX, 1), "t/+", 1);
     let mut publisher = v5("").open(&gateway);
     numbers(0..30).iter().for_each(|body| publisher.publish(&message("t/live", body)));
-    let (mut retained, mut last_live) = (Vec::new(), String::new());
+    let mut retained = Vec::new();
+    let mut last_live = String::new();
     while retained.last() != topics.last() {
         match client.take() {
             live if live.topic == "t/live" => last_live = live.body(),
@@ -269,7 +276,8 @@ fn retained_copies_leave_half_of_the_queue_to_live_messages() {
         more_filters.iter().for_each(|filter| client.subscribe(filter, 1));
         let mut publisher = v5("").open(&gateway);
         topics[24..].iter().for_each(|topic| publisher.publish(&message(topic, "new")));
-        let (mut missing, mut live) = (topics.len() * (more_filters.len() + 1), 0);
+        let mut missing = topics.len() * (more_filters.len() + 1);
+        let mut live = 0;
         while missing > 0 {
             match client.take().retain {
                 true => missing -= 1,
@@ -295,7 +303,8 @@ fn take_retained(client: &mut Mqtt, topics: &[String]) {
 fn unacknowledged_messages_do_not_displace_the_retained_set() {
     for is_killed in [false, true] {
         let mut gateway = start("protocols.mqtt.queued_messages_max = 10");
-        let (topics, connect) = (retain_many(&gateway), v5("c").stored().with_number(RECEIVE_MAX, 3));
+        let topics = retain_many(&gateway);
+        let connect = v5("c").stored().with_number(RECEIVE_MAX, 3);
         let mut client = subscriber(&gateway, &connect, "t/+", 1);
         (0..3).for_each(|_| drop(client.expect(PUBLISH)));
         client.disconnect();
@@ -342,7 +351,8 @@ fn retained_message_is_sent_although_its_pipelined_replacements_overflow() {
 fn queued_retained_messages_of_qos_0_survive_a_restart() {
     for restart in [harness::Gateway::restart, harness::Gateway::kill_and_restart] {
         let gateway = start("");
-        let (connect, mut publisher) = (v5("c").stored().with_number(RECEIVE_MAX, 1), v5("").open(&gateway));
+        let connect = v5("c").stored().with_number(RECEIVE_MAX, 1);
+        let mut publisher = v5("").open(&gateway);
         for body in numbers(100..400) {
             publisher.publish(&message(&format!("t/{body}"), &body).with_qos(0).retained());
         }

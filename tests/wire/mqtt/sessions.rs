@@ -33,7 +33,8 @@ fn reconnect_repeats_unfinished_messages_in_order_with_their_ids() {
     let gateway = start("");
     for (version, id) in VERSIONS.into_iter().zip(["old", "new"]) {
         let connect = version(id).stored();
-        let (mut client, mut publisher) = (subscriber(&gateway, &connect, id, 2), v5("").open(&gateway));
+        let mut client = subscriber(&gateway, &connect, id, 2);
+        let mut publisher = v5("").open(&gateway);
         [1, 2, 1, 2, 1].iter().for_each(|qos| publisher.publish(&message(id, "x").with_qos(*qos)));
         let sent: Vec<_> = (0..5).map(|_| client.expect(PUBLISH)).collect();
         assert!(sent.iter().all(|message| !message.dup));
@@ -54,7 +55,8 @@ fn reconnect_repeats_unfinished_messages_in_order_with_their_ids() {
 
 #[test]
 fn early_or_unknown_pubrec_gets_pubrel() {
-    let (gateway, connect) = (start(""), v5("c").stored());
+    let gateway = start("");
+    let connect = v5("c").stored();
     let mut client = subscriber(&gateway, &connect, "t", 2);
     let mut publisher = v5("").open(&gateway);
     ["a", "b"].iter().for_each(|body| publisher.publish(&message("t", body).with_qos(2)));
@@ -80,7 +82,8 @@ fn early_or_unknown_pubrec_gets_pubrel() {
 
 #[test]
 fn delivery_is_completed_after_its_subscription_has_ended() {
-    let (gateway, connect) = (start(""), v5("c").stored());
+    let gateway = start("");
+    let connect = v5("c").stored();
     let mut client = subscriber(&gateway, &connect, "t", 2);
     v5("").open(&gateway).publish(&message("t", "x").with_qos(2));
     let sent = client.expect(PUBLISH);
@@ -92,7 +95,8 @@ fn delivery_is_completed_after_its_subscription_has_ended() {
 
 #[test]
 fn takeover_closes_the_holder_and_passes_on_its_messages() {
-    let (gateway, connect) = (start(""), v5("c").stored());
+    let gateway = start("");
+    let connect = v5("c").stored();
     let mut holder = subscriber(&gateway, &connect, "t", 1);
     v5("").open(&gateway).publish(&message("t", "x"));
     let sent = holder.expect(PUBLISH);
@@ -115,7 +119,8 @@ fn client_ids_are_assigned_or_refused() {
     assert_eq!(VERSIONS.map(|version| version(&"i".repeat(1001)).code(&gateway)), [2, 0x85]);
 
     // The longest id, with the longest of everything that is stored under it.
-    let (topic, group) = ("t".repeat(255), "g".repeat(255));
+    let topic = "t".repeat(255);
+    let group = "g".repeat(255);
     let connect = v5(&"é".repeat(500)).stored().with_will(message(&topic, "will"));
     let mut client = subscriber(&gateway, &connect, &topic, 2);
     client.subscribe(&format!("$share/{group}/{topic}"), 1);
@@ -164,11 +169,13 @@ fn takeover_of_a_session_that_ends_with_its_connection_starts_a_new_one() {
 #[test]
 fn full_queue_drops_its_oldest_messages_and_delays_nobody() {
     let gateway = start("protocols.mqtt.queued_messages_max = 5");
-    let (absent, member) = (v5("absent").stored(), v5("member").stored());
+    let absent = v5("absent").stored();
+    let member = v5("member").stored();
     subscriber(&gateway, &absent, "t", 1).disconnect();
     subscriber(&gateway, &member, "$share/g/t", 1).disconnect();
     let mut slow = subscriber(&gateway, &v5("slow").with_number(RECEIVE_MAX, 1), "t", 1);
-    let (mut fast, mut publisher) = (subscriber(&gateway, &v5(""), "t", 1), v3("").open(&gateway));
+    let mut fast = subscriber(&gateway, &v5(""), "t", 1);
+    let mut publisher = v3("").open(&gateway);
     for body in numbers(0..20) {
         publisher.publish(&message("t", &body));
         assert_eq!(fast.take().body(), body);

@@ -37,7 +37,8 @@ fn unacknowledged_message_goes_to_another_member() {
 fn message_that_is_too_large_for_one_member_goes_to_another() {
     let gateway = start("");
     let mut small = subscriber(&gateway, &v5("").with_number(PACKET_SIZE_MAX, 100), "$share/g/t", 1);
-    let (mut publisher, large) = (v5("").open(&gateway), "x".repeat(200));
+    let mut publisher = v5("").open(&gateway);
+    let large = "x".repeat(200);
     [&large, "small"].iter().for_each(|body| publisher.publish(&message("t", body)));
     assert_eq!(small.take().body(), "small");
     assert_eq!(subscriber(&gateway, &v5(""), "$share/g/t", 1).take().body(), large);
@@ -88,7 +89,8 @@ fn own_and_shared_subscription_each_deliver_a_copy() {
 #[test]
 fn repeated_messages_keep_their_packet_ids() {
     let mut gateway = start("");
-    let (connect, mut publisher) = (v5("c").stored(), v5("").open(&gateway));
+    let connect = v5("c").stored();
+    let mut publisher = v5("").open(&gateway);
     let mut member = subscriber(&gateway, &connect, "$share/g/t", 1);
     member.subscribe("$share/h/u", 1);
     for (topic, body) in [("t", "a"), ("t", "b"), ("u", "c"), ("u", "d")] {
@@ -110,7 +112,8 @@ fn repeated_messages_keep_their_packet_ids() {
 #[test]
 fn member_with_qos_0_leaves_the_backlog_to_a_member_that_acknowledges() {
     let mut gateway = start("");
-    let (keeper, stored) = (v5("keeper").stored(), v3("stored").stored());
+    let keeper = v5("keeper").stored();
+    let stored = v3("stored").stored();
     subscriber(&gateway, &keeper, "$share/g/t", 1).disconnect();
     subscriber(&gateway, &stored, "$share/g/t", 0).disconnect();
     let mut publisher = v5("").open(&gateway);
@@ -154,7 +157,8 @@ fn member_with_qos_0_gets_the_backlog_once_it_acknowledges_or_no_other_does() {
 
 #[test]
 fn member_that_lowers_its_qos_to_0_leaves_the_backlog_to_others() {
-    let (gateway, keeper) = (start(""), v5("keeper").stored());
+    let gateway = start("");
+    let keeper = v5("keeper").stored();
     subscriber(&gateway, &keeper, "$share/g/t", 1).disconnect();
     let mut member = subscriber(&gateway, &v5("").with_number(RECEIVE_MAX, 1), "$share/g/t", 1);
     let mut publisher = v5("").open(&gateway);

@@ -28,7 +28,9 @@ pub(crate) struct Stream {
 
 impl Stream {
     pub(crate) fn new(gateway: &Gateway, qos: u8, seed: u64) -> Self {
-        let (rng, unfinished, unreleased) = (StdRng::seed_from_u64(seed), Vec::new(), BTreeSet::new());
+        let rng = StdRng::seed_from_u64(seed);
+        let unfinished = Vec::new();
+        let unreleased = BTreeSet::new();
         let stream = Self { qos, rng, sent: 0, confirmed: 0, unfinished, received: 0, unreleased };
         let [_, mut subscriber] = stream.sessions().map(|connect| connect.open(gateway));
         subscriber.subscribe(&stream.topic(), qos);

@@ -58,7 +58,8 @@ fn documented_methods_match_the_allow_header() {
 
 /// Returns whether `path` matches an OpenAPI path template.
 fn matches_template(described: &str, path: &str) -> bool {
-    let (described, path): (Vec<_>, Vec<_>) = (described.split('/').collect(), path.split('/').collect());
+    let described: Vec<_> = described.split('/').collect();
+    let path: Vec<_> = path.split('/').collect();
     described.len() == path.len()
         && described.iter().zip(path).all(|(segment, part)| segment.starts_with('{') || *segment == part)
 }

@@ -145,7 +145,8 @@ fn bunqueue_session_complies_against_a_broker() {
     ]);
     let ack = move |output: &[u8]| {
         let pulled = bunqueue::decode(output.get(4..)?).ok()?;
-        let (id, token) = (pulled.get("job").get("id").clone(), pulled.get("token").clone());
+        let id = pulled.get("job").get("id").clone();
+        let token = pulled.get("token").clone();
         Some(packet(map([("cmd", "ACK".into()), ("id", id), ("token", token)])))
     };
     assert_complies(

@@ -77,7 +77,8 @@ impl Client {
     /// Returns the next reply, and checks that it belongs to the next command.
     fn reply(&mut self) -> String {
         self.replies += 1;
-        let (line, number) = (self.line(), self.replies);
+        let line = self.line();
+        let number = self.replies;
         let reply = line.strip_prefix(&format!("{number} "));
         reply.unwrap_or_else(|| panic!("expected reply {number}, got {line:?}")).to_owned()
     }
@@ -183,7 +184,8 @@ fn commits_are_atomic_through_a_kill() {
 
     let bodies =
         |messages: &[(String, String)]| Vec::from_iter(messages.iter().map(|(_, body)| body.clone()));
-    let (waiting, moved) = (Client::ann(&gateway).consume("in"), Client::ann(&gateway).consume("out"));
+    let waiting = Client::ann(&gateway).consume("in");
+    let moved = Client::ann(&gateway).consume("out");
     assert!((50..=500).contains(&moved.len()), "{} commits survived", moved.len());
     assert_eq!([bodies(&moved), bodies(&waiting)].concat(), bodies(&messages));
     let expected = BTreeSet::from_iter(moved.iter().map(|(_, body)| format!("done/{body}")));
@@ -245,7 +247,8 @@ fn simultaneous_claims_leave_one_holder() {
 #[test]
 fn claim_of_another_user_is_refused_until_it_ends() {
     let gateway = start();
-    let (mut ann, mut bob) = (Client::ann(&gateway), Client::login(&gateway, "stateful", "bob", "/"));
+    let mut ann = Client::ann(&gateway);
+    let mut bob = Client::login(&gateway, "stateful", "bob", "/");
     bob.ok("CLAIM device");
     assert_eq!(ann.call("CLAIM device"), "ERR the name 'device' is claimed by another user");
     assert_eq!(bob.call("GET k"), "NONE");
@@ -259,7 +262,8 @@ fn claim_of_another_user_is_refused_until_it_ends() {
 #[test]
 fn refused_opening_of_an_offline_session_does_not_keep_its_owner_out() {
     let gateway = start();
-    let (mut ann, mut bob) = (Client::ann(&gateway), Client::login(&gateway, "stateful", "bob", "/"));
+    let mut ann = Client::ann(&gateway);
+    let mut bob = Client::login(&gateway, "stateful", "bob", "/");
     ann.ok("OPEN device");
     // A new login leaves the session without a connection.
     ann.ok("LOGIN ann /");

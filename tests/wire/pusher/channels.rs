@@ -10,7 +10,8 @@ use super::{assert_subscription_refused, expect_error, start};
 #[test]
 fn a_channel_is_a_topic_that_other_protocols_share() {
     let gateway = start("");
-    let (address, mut client) = (gateway.address("http"), Pusher::connect(&gateway));
+    let address = gateway.address("http");
+    let mut client = Pusher::connect(&gateway);
     assert_eq!(client.subscribe("orders.7"), json!({}));
     let history = http::Client::new(&address).fetch("/v1/topics/pusher.1.orders.7/history");
     assert_eq!(history.status, 404, "a page must not create topics");
@@ -55,7 +56,8 @@ fn a_channel_is_a_topic_that_other_protocols_share() {
 #[test]
 fn bad_input_gets_an_error_and_the_connection_stays() {
     let gateway = start("");
-    let (mut client, other) = (Pusher::connect(&gateway), Pusher::connect(&gateway));
+    let mut client = Pusher::connect(&gateway);
+    let other = Pusher::connect(&gateway);
     for (text, reason) in [
         ("{", "invalid message"),
         (r#"{"event":"pusher:subscribe","data":{}}"#, "missing field `channel`"),

@@ -34,7 +34,8 @@ fn an_import_defaults_to_durable() {
 #[test]
 fn a_quorum_queue_has_a_default_delivery_limit_if_it_dead_letters_or_comes_from_rabbitmq_4() {
     let gateway = start();
-    let (none, unlimited) = (json!({}), json!("unlimited"));
+    let none = json!({});
+    let unlimited = json!("unlimited");
     let cases = [
         ("four", "4.2.5", &none, &none, &json!(20)),
         ("three", "3.13.7", &none, &none, &unlimited),

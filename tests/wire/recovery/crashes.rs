@@ -81,8 +81,9 @@ fn kill_rounds(rounds: u32, options: &Options, fault_file: Option<&Path>) -> Res
         let stop = Arc::new(AtomicBool::new(false));
         let address = gateway.address("messagex");
         let publisher = {
-            let (progress, confirmed, stop) =
-                (Arc::clone(&progress), Arc::clone(&confirmed), Arc::clone(&stop));
+            let progress = Arc::clone(&progress);
+            let confirmed = Arc::clone(&confirmed);
+            let stop = Arc::clone(&stop);
             std::thread::spawn(move || publish_until_broken(&address, &progress, &confirmed, &stop))
         };
         wait_until("100 confirms", || (confirmed.load(Ordering::Relaxed) >= 100).then_some(()));

@@ -59,7 +59,8 @@ fn work(address: &str, until_idle: bool) -> std::io::Result<()> {
         let request =
             [("queue", QUEUE.into()), ("owner", "w".into()), ("lockTtl", 300.into()), ("timeout", 50.into())];
         let pulled = client.try_call("PULL", map(request))?;
-        let (job, token) = (pulled.get("job"), pulled.get("token").clone());
+        let job = pulled.get("job");
+        let token = pulled.get("token").clone();
         if *job == Value::Nil {
             let counts = client.try_call("GetJobCounts", map([("queue", QUEUE.into())]))?;
             let remaining = ["waiting", "active", "delayed", "waiting-children"]
@@ -90,12 +91,14 @@ fn flows_are_atomic_across_server_kills() {
     let mut gateway = Gateway::start();
     let mut client = Bunqueue::connect(&gateway.address("bunqueue"));
     client.ok("SetStallConfig", [("queue", QUEUE.into()), ("config", map([("maxStalls", 1000.into())]))]);
-    let (mut confirmed, mut unconfirmed) = (Vec::new(), Vec::new());
+    let mut confirmed = Vec::new();
+    let mut unconfirmed = Vec::new();
     for round in 0..ROUNDS {
         let address = gateway.address("bunqueue");
         let pushed = Arc::new(AtomicUsize::new(0));
         let producer = {
-            let (address, pushed) = (address.clone(), Arc::clone(&pushed));
+            let address = address.clone();
+            let pushed = Arc::clone(&pushed);
             std::thread::spawn(move || produce(&address, round, &pushed))
         };
         let worker = std::thread::spawn(move || work(&address, false));

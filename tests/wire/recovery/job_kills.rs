@@ -63,7 +63,8 @@ fn parse_attempts<'a>(logs: impl IntoIterator<Item = &'a Path>) -> BTreeMap<Stri
             let job_attempts = by_job.entry(columns[1].to_owned()).or_default();
             let token = columns[2];
             if columns[0] == "begin" {
-                let (begin, lock_requested) = (time(3), time(4));
+                let begin = time(3);
+                let lock_requested = time(4);
                 job_attempts.push(Attempt { token: token.to_owned(), begin, end: None, lock_requested });
                 continue;
             }

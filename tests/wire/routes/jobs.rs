@@ -14,7 +14,8 @@ fn jobs(gateway: &Gateway, route: &str, body: Value) -> Value {
 }
 
 fn push(gateway: &Gateway, queue: &str, id: &str, mut members: Value) {
-    (members["jobId"], members["data"]) = (json!(id), json!({"job": id}));
+    members["jobId"] = json!(id);
+    members["data"] = json!({"job": id});
     jobs(gateway, &format!("POST /queues/{queue}/jobs"), members);
 }
 

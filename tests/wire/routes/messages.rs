@@ -11,7 +11,8 @@ use crate::webhooks::subscriptions as webhooks;
 
 /// Declares a queue that dead-letters to `target`.
 fn declare(gateway: &Gateway, name: &str, target: &str, mut members: Value) {
-    (members["name"], members["dead_letter_key"]) = (json!(name), json!(target));
+    members["name"] = json!(name);
+    members["dead_letter_key"] = json!(target);
     members["dead_letter_exchange"] = json!("");
     gateway.admin().ok("POST /queues", &members);
 }
@@ -124,7 +125,8 @@ fn replay_moves_only_the_dead_letters_of_its_origin() {
 #[test]
 fn stored_routes_and_webhooks_leave_the_connections_and_pulls_to_clients() {
     const COUNT: u64 = 12;
-    let (gateway, receiver) = (webhooks::start(), Receiver::start());
+    let gateway = webhooks::start();
+    let receiver = Receiver::start();
     for number in 0..COUNT {
         add_route(&gateway, "topic:t", &format!("queue:q{number}"));
         webhooks::subscribe(&gateway, &receiver, "t", &json!({}));

@@ -19,7 +19,8 @@ impl Proxy {
         let address = listener.local_addr().expect("address").to_string();
         let (target, targets) = watch::channel(Some(target));
         let silence = watch::Sender::new(());
-        let (silences, mut task) = (silence.clone(), JoinSet::new());
+        let silences = silence.clone();
+        let mut task = JoinSet::new();
         task.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((client, _)) = listener.accept().await {

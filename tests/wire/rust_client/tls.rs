@@ -17,7 +17,8 @@ fn trusting(authority: &Authority) -> Tls {
 #[tokio::test]
 async fn tls_verifies_the_server_and_presents_a_client_certificate() {
     let dir = tempfile::tempdir().unwrap();
-    let (authority, other) = (Authority::new(dir.path(), "ours"), Authority::new(dir.path(), "others"));
+    let authority = Authority::new(dir.path(), "ours");
+    let other = Authority::new(dir.path(), "others");
     let server = authority.certify("server");
     let gateway = Gateway::start_with(Options::default().config(&format!(
         "[listeners.bunqueue]\ntls = {}\n[listeners.messagex]\ntls = {}\n",

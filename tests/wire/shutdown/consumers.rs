@@ -30,7 +30,8 @@ fn state(client: &mut Bunqueue, id: &Value) -> String {
 fn workers_settle_their_jobs_after_a_graceful_restart() {
     let gateway = Gateway::start();
     let mut client = worker(&gateway);
-    let (locked, unlocked) = (push(&mut client, 600_000), push(&mut client, 600_000));
+    let locked = push(&mut client, 600_000);
+    let unlocked = push(&mut client, 600_000);
     let pulled =
         client.ok("PULL", [("queue", "q".into()), ("owner", "w".into()), ("lockTtl", 600_000.into())]);
     assert_eq!(*pulled.get("job").get("id"), locked);

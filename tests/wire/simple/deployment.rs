@@ -45,7 +45,8 @@ fn syslog_publishes_to_its_configured_topic_on_a_secured_server() {
 
     let address = gateway.address("syslog-http");
     assert_eq!(http::Client::new(&address).send_bytes("POST /messages", b"x").status, 401);
-    let (reader, ann) = ("Basic cmVhZGVyOnI=", "Basic YW5uOmEgc2VjcmV0");
+    let reader = "Basic cmVhZGVyOnI=";
+    let ann = "Basic YW5uOmEgc2VjcmV0";
     for (login, status) in [(reader, 403), (ann, 202)] {
         let response = http::Client::new(&address)
             .header("authorization", login)

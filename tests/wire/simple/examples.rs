@@ -21,8 +21,8 @@ fn plugin(name: &str) -> [&'static ProtocolPlugin; 1] {
 #[test]
 fn the_guide_opens_with_the_whole_line_protocol_and_both_examples_are_short() {
     // rustfmt follows the `mod` lines above, so these are formatted lines.
-    let (lines, redis) =
-        (include_str!("../../../docs/examples/lines.rs"), include_str!("../../../docs/examples/redis.rs"));
+    let lines = include_str!("../../../docs/examples/lines.rs");
+    let redis = include_str!("../../../docs/examples/redis.rs");
     assert!(lines.lines().count() <= 100, "{} lines", lines.lines().count());
     assert!(redis.lines().count() <= 200, "{} lines", redis.lines().count());
     let first_block =

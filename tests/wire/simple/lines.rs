@@ -22,7 +22,8 @@ fn receive(client: &mut Lines, start: &str, body: &str) -> String {
 #[test]
 fn topics_cross_protocols_and_resume_from_a_cursor_after_a_kill() {
     let gateway = start("");
-    let (mut client, mut events) = (connect(&gateway), Sse::open(&gateway.address("http"), "topic=a.b", &[]));
+    let mut client = connect(&gateway);
+    let mut events = Sse::open(&gateway.address("http"), "topic=a.b", &[]);
     client.ok("SUB a.*");
     client.ok("SUB a.*");
     connect(&gateway).ok("PUB a.b one two");
@@ -66,7 +67,8 @@ fn queue_messages_stay_until_they_are_settled() {
 
     let gateway = gateway.restart();
     assert_starts(&client.rest(), &["BYE draining"]);
-    let (mut client, mut other) = (connect(&gateway), MessageX::connect(&gateway.address("messagex")));
+    let mut client = connect(&gateway);
+    let mut other = MessageX::connect(&gateway.address("messagex"));
     client.ok("CONSUME q");
     receive(&mut client, "JOB q", "b");
     client.ok("ACK 1");

@@ -91,7 +91,8 @@ fn a_header_reader_that_panics_refuses_a_publish_and_stops_no_route() {
         headers: HeaderTable::new([("faulty", read as HeadersFn)]),
         vhosts: vec![vhost.clone()],
     };
-    let (broker, user) = (Broker::start(startup).expect("a broker"), Principal::unrestricted(vhost.clone()));
+    let broker = Broker::start(startup).expect("a broker");
+    let user = Principal::unrestricted(vhost.clone());
     let call = |request| runtime.block_on(broker.call(&user, &vhost, request));
     let publish = |attribute| {
         let frame =
@@ -137,7 +138,8 @@ async fn a_status_provider_that_panics_hides_no_other() {
     views.show("good", || async { json!(1) });
     assert_eq!(views.read().await, json!({"good": 1}));
 
-    let (lists, vhost) = (StatusLists::default(), Name::from_static("/"));
+    let lists = StatusLists::default();
+    let vhost = Name::from_static("/");
     lists.provide(&vhost, "list", "faulty", || async { injected() });
     lists.provide(&vhost, "list", "good", || async { vec![json!(1)] });
     assert_eq!(lists.read(&vhost, "list").await, [json!(1)]);

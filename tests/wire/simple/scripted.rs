@@ -209,7 +209,8 @@ fn consuming_a_queue_again_changes_its_prefetch_limit() {
 
 #[test]
 fn a_second_login_explains_that_its_vhost_may_be_on_another_shard() {
-    let (vhost, mut logins) = (Name::from_static("other"), 0);
+    let vhost = Name::from_static("other");
+    let mut logins = 0;
     let mut script = lines(false).admitting(move |_| {
         logins += 1;
         if logins > 1 {

@@ -39,7 +39,8 @@ fn wait_for_counts(observer: &mut MessageX, queue: &str, ready: u64, unacked: u6
 fn client_mode_acknowledges_earlier_messages_and_individual_mode_does_not() {
     let (gateway, mut sender, mut observer) = start();
     for (mode, left) in [("client", 1), ("client-individual", 2)] {
-        let (destination, mut client) = (format!("/queue/{mode}"), Stomp::connect(&gateway));
+        let destination = format!("/queue/{mode}");
+        let mut client = Stomp::connect(&gateway);
         for body in ["a", "b", "c", "d"] {
             send(&mut sender, &destination, body);
         }

@@ -17,7 +17,8 @@ fn sequential_publisher_gets_one_sync_per_publish() {
     let gateway = Gateway::start();
     let mut client = MessageX::connect(&gateway.address("messagex"));
     client.declare("q");
-    let (syncs, started) = (gateway.metric(SYNCS), Instant::now());
+    let syncs = gateway.metric(SYNCS);
+    let started = Instant::now();
     for n in 0..MESSAGES {
         client.publish("q", &json!(n));
     }
@@ -39,7 +40,8 @@ fn publishes_during_a_sync_share_the_next_sync() {
     let address = gateway.address("messagex");
     let mut publishers: Vec<MessageX> = (0..PUBLISHERS).map(|_| MessageX::connect(&address)).collect();
     publishers[0].declare("q");
-    let (syncs, published) = (gateway.metric(SYNCS), gateway.metric(PUBLISHED));
+    let syncs = gateway.metric(SYNCS);
+    let published = gateway.metric(PUBLISHED);
     for round in 1..=ROUNDS {
         // Block the sync until every client has published.
         fs::write(&fault_file, "").expect("enable fault");

@@ -69,7 +69,8 @@ fn client_certificate_authenticates_its_subject() {
 fn sessions_are_resumed_only_without_client_certificates() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let authority = Authority::new(dir.path(), "ours");
-    let (server, client) = (authority.certify("server"), authority.certify("shop"));
+    let server = authority.certify("server");
+    let client = authority.certify("shop");
     for clients in [None, Some(authority.file.as_path())] {
         let tls = tls_setting(&server, clients);
         let gateway = Gateway::start_with(Options::default().config(&format!(

@@ -38,7 +38,8 @@ fn failed_batch_is_retried_unchanged() {
     for n in 0..20 {
         gateway.http().publish("t", &event_with(json!({"id": n.to_string()})));
     }
-    let (failed, retried) = (receiver.post(), receiver.post());
+    let failed = receiver.post();
+    let retried = receiver.post();
     assert_eq!(failed.header("webhook-id"), retried.header("webhook-id"));
     assert_eq!(failed.body, retried.body);
 }

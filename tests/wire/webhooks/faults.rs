@@ -38,7 +38,8 @@ fn assert_recovers(faulty: &Receiver) {
 /// Checks isolation and recovery for a receiver that handles every POST with `reaction`.
 fn assert_tolerates(reaction: Reaction) {
     let gateway = start();
-    let (healthy, faulty) = (Receiver::start(), Receiver::with(move |_| reaction.clone()));
+    let healthy = Receiver::start();
+    let faulty = Receiver::with(move |_| reaction.clone());
     subscribe(&gateway, &healthy, "good", &json!({}));
     let created = subscribe(&gateway, &faulty, "bad", &json!({"retry": fast_retries(100)}));
     assert_isolated(&gateway, &healthy);
@@ -225,7 +226,8 @@ fn dead_letters_survive_the_limit_on_topics() {
 #[test]
 fn publishers_cannot_set_the_attributes_of_a_delivery() {
     let gateway = start();
-    let (address, receivers) = (gateway.address("http"), [(); 3].map(|()| Receiver::start()));
+    let address = gateway.address("http");
+    let receivers = [(); 3].map(|()| Receiver::start());
     for (receiver, mode) in receivers.iter().zip(["structured", "binary", "batched"]) {
         subscribe(&gateway, receiver, "t", &json!({"mode": mode}));
     }

@@ -16,7 +16,8 @@ const SECRET: &str = "a-secret-that-has-at-least-32-bytes";
 
 #[test]
 fn a_pattern_takes_new_topics_and_loses_nothing_through_a_kill() {
-    let (gateway, receiver) = (start(), Receiver::start());
+    let gateway = start();
+    let receiver = Receiver::start();
     gateway.http().publish("rooms.old", &event_with(json!({"id": "earlier"})));
     let path = subscription_path(&subscribe(&gateway, &receiver, "rooms.*", &json!({"maxInflight": 1})));
     assert_eq!(gateway.http().send(&format!("POST /v1/subscriptions{path}/pause"), &Value::Null).status, 200);
@@ -66,7 +67,8 @@ fn subscribers_and_routes_do_not_see_the_backlog() {
 
 #[test]
 fn a_dead_letter_names_its_topic() {
-    let (gateway, receiver) = (start(), Receiver::with(|_| Reaction::status(400)));
+    let gateway = start();
+    let receiver = Receiver::with(|_| Reaction::status(400));
     subscribe(&gateway, &receiver, "rooms.*", &json!({"deadLetterTopic": "dead"}));
     gateway.http().publish("rooms.a", &event_with(json!({"id": "1"})));
     let mut dead = Sse::open(&gateway.address("http"), "topic=dead&from=earliest", &[]);
@@ -94,7 +96,9 @@ users = [{{ name = 'ann', password = 'pw', permissions = [{{ vhost = '/', config
             .send_text(&format!("POST {path}"), &body.to_string())
             .status
     };
-    let (ann, restricted, other) = ("Basic YW5uOnB3", Receiver::start(), Receiver::start());
+    let ann = "Basic YW5uOnB3";
+    let restricted = Receiver::start();
+    let other = Receiver::start();
     for (login, receiver, dead_letters, status) in [
         (ann.to_owned(), &restricted, None, 201),
         (ann.to_owned(), &other, Some("dead"), 403),
@@ -118,7 +122,8 @@ fn a_pattern_beyond_a_prefix_permission_gets_a_warning_and_no_dead_letter_topic(
 users = [{ name = 'ann', password = 'pw', permissions = [{ vhost = '/', configure = '.*', write = '.*', read = '^rooms\..*$' }] }]
 ";
     let gateway = Gateway::start_with(Options::default().config(ALLOW_LOOPBACK).config(users));
-    let (receiver, login) = (Receiver::start(), [("Authorization", "Basic YW5uOnB3")]);
+    let receiver = Receiver::start();
+    let login = [("Authorization", "Basic YW5uOnB3")];
     for (topic, dead_letters, status, has_warning) in [
         ("rooms.*", Some("dead"), 201, false),
         // This pattern also matches the topic `rooms`.

@@ -377,7 +377,8 @@ fn honors_retry_after() {
     });
     subscribe(&gateway, &receiver, "t", &json!({"retry": fast_retries(5)}));
     gateway.http().publish("t", &event_with(json!({"id": "x"})));
-    let (rejected, retried) = (receiver.post(), receiver.post());
+    let rejected = receiver.post();
+    let retried = receiver.post();
     assert!(retried.at - rejected.at >= Duration::from_millis(990), "{:?}", retried.at - rejected.at);
     assert!(gateway.metric("framegate_cloudevents_webhook_throttled_total") >= 1.0);
 }
@@ -587,7 +588,9 @@ fn subscriptions_are_private_and_require_permissions() {
         let path = format!("/v1/subscriptions{path}");
         gateway.http().header("Authorization", token).send_bytes(&format!("{method} {path}"), text.as_bytes())
     };
-    let (ann, bob, root) = ("Basic YW5uOmE=", "Basic Ym9iOmI=", "Basic cm9vdDpy");
+    let ann = "Basic YW5uOmE=";
+    let bob = "Basic Ym9iOmI=";
+    let root = "Basic cm9vdDpy";
     let body = |topic: &str| json!({"config": {"topic": topic}, "sink": receiver.url()});
     assert_eq!(gateway.http().fetch("/v1/subscriptions").status, 401);
     assert_eq!(as_user(ann, "POST", "", &body("secret")).status, 403);

@@ -32,7 +32,8 @@ async fn show(admin: Admin, Path(exchange): Path<String>) -> ApiResult {
 }
 
 async fn declare(admin: Admin, bytes: Bytes) -> ApiResult {
-    let (vhost, spec) = (admin.vhost()?, body::<ExchangeBody>(&bytes)?.spec()?);
+    let vhost = admin.vhost()?;
+    let spec = body::<ExchangeBody>(&bytes)?.spec()?;
     let exchange = spec.name.clone();
     vhost.define(Define::Exchange(spec)).await?;
     Ok(Json::created(vhost.exchange(&exchange).await?))
@@ -46,7 +47,8 @@ async fn remove(admin: Admin, Path(exchange): Path<String>) -> ApiResult {
 
 async fn bindings(admin: Admin) -> ApiResult {
     let parameter = |key: &str| admin.query.get(key).map(|text| name(text)).transpose();
-    let (exchange, queue) = (parameter("exchange")?, parameter("queue")?);
+    let exchange = parameter("exchange")?;
+    let queue = parameter("queue")?;
     let bindings = if admin.scope()?.is_some() {
         admin.vhost()?.bindings(exchange, queue).await?
     } else {
@@ -61,7 +63,8 @@ async fn bindings(admin: Admin) -> ApiResult {
 }
 
 async fn bind(admin: Admin, bytes: Bytes) -> ApiResult {
-    let (vhost, spec) = (admin.vhost()?, body::<BindingBody>(&bytes)?.spec()?);
+    let vhost = admin.vhost()?;
+    let spec = body::<BindingBody>(&bytes)?.spec()?;
     let mut warnings = Warnings::default();
     if spec.exchange == AMQ_TOPIC {
         warnings.check_pattern(&spec.key);

@@ -78,7 +78,8 @@ async fn remove(admin: &Admin, change: Change) -> ApiResult {
 }
 
 async fn remove_account(admin: &Admin, name: &str, change: Change) -> ApiResult {
-    let (purge, is_token) = (flag(&admin.query, "purge")?, matches!(change, Change::DeleteToken { .. }));
+    let purge = flag(&admin.query, "purge")?;
+    let is_token = matches!(change, Change::DeleteToken { .. });
     let clean_up = |cleanup| admin.caller.clean_up(name, is_token, cleanup);
     if let Err(error) = apply(admin, vec![change]).await {
         // A purge also removes what an earlier deletion has left.
@@ -189,7 +190,8 @@ fn is_selected(admin: &Admin, user: &str, vhost: &str) -> bool {
 }
 
 async fn store_permission(admin: Admin, Path(user): Path<String>, bytes: Bytes) -> ApiResult {
-    let (patterns, mut warnings) = (body::<PermissionBody>(&bytes)?, Warnings::default());
+    let patterns = body::<PermissionBody>(&bytes)?;
+    let mut warnings = Warnings::default();
     patterns.check(&user, &mut warnings);
     let permission = patterns.permission(&admin)?;
     let mut entry = json!(permission);

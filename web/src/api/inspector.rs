@@ -77,13 +77,15 @@ pub(super) fn routes() -> Router {
 }
 
 async fn inspect_queue(admin: Admin, Path((queue, seq)): Path<(String, String)>) -> ApiResult {
-    let (vhost, seq) = (admin.vhost()?, position("seq", &seq)?);
+    let vhost = admin.vhost()?;
+    let seq = position("seq", &seq)?;
     let (page, _) = vhost.peek(&queue_name(&queue)?, seq.checked_sub(1).map(Seq), 1).await?;
     inspect(&admin, page, seq, &format!("queue '{queue}'")).await
 }
 
 async fn inspect_topic(admin: Admin, Path((topic, offset)): Path<(String, String)>) -> ApiResult {
-    let (vhost, offset) = (admin.vhost()?, position("offset", &offset)?);
+    let vhost = admin.vhost()?;
+    let offset = position("offset", &offset)?;
     let (page, _) = vhost.peek_topic(&name(&topic)?, offset.checked_sub(1).map(Offset), 1).await?;
     inspect(&admin, page, offset, &format!("topic '{topic}'")).await
 }
@@ -127,7 +129,8 @@ fn delivery(adaptors: &Adaptors, adaptor: &dyn FrameAdaptor, stored: &Browsed) -
             Err(format!("no preview: the frame has {bytes} bytes, and the limit is {CONVERTED_BYTES_MAX}"))
         }
     };
-    let (preview, error) = (preview.as_ref().ok(), preview.as_ref().err().map(String::as_str));
+    let error = preview.as_ref().err().map(String::as_str);
+    let preview = preview.as_ref().ok();
     let pairs = preview.iter().flat_map(|preview| &preview.fields).map(|(name, value)| (&**name, &**value));
     let part =
         |select: fn(&Preview) -> &[u8]| preview.map(|preview| Excerpt::new(select(preview), PART_BYTES_MAX));
@@ -142,7 +145,8 @@ fn delivery(adaptors: &Adaptors, adaptor: &dyn FrameAdaptor, stored: &Browsed) -
 
 /// Renders names and values. The value that exceeds the limit ends with an ellipsis, and is the last one.
 fn fields<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<Field> {
-    let (mut fields, mut space) = (Vec::new(), PART_BYTES_MAX);
+    let mut fields = Vec::new();
+    let mut space = PART_BYTES_MAX;
     for (name, value) in pairs {
         let Some(left) = space.checked_sub(name.len() + value.len() + 1) else {
             let cut = |text: &'a str| &text[..text.floor_char_boundary(space.max(HEX_BYTES_MAX))];

@@ -162,7 +162,9 @@ struct JobLogLine<'a> {
 
 impl<'a> JobDetails<'a> {
     pub(super) fn new(info: &'a JobInfo) -> Self {
-        let (job, frame, dependencies) = (&info.job, &info.frame, info.ties.as_deref());
+        let job = &info.job;
+        let frame = &info.frame;
+        let dependencies = info.ties.as_deref();
         let media_type = frame.attr("datacontenttype").unwrap_or_default();
         let steps = job.steps.iter().map(|step| JobStep {
             state: state_name(step.state),

@@ -13,7 +13,8 @@ use super::router;
 use super::tests::{call, context};
 
 async fn job_request(context: &HttpContext, request: JobRequest) -> JobReply {
-    let (principal, vhost) = (Principal::unrestricted(Name::from_static("test")), Name::from_static("/"));
+    let principal = Principal::unrestricted(Name::from_static("test"));
+    let vhost = Name::from_static("/");
     match context.broker.call(&principal, &vhost, Request::Job(Box::new(request))).await {
         Ok(Reply::Job(reply)) => reply,
         other => panic!("{other:?}"),

@@ -62,7 +62,8 @@ async fn queues(admin: Admin) -> ApiResult {
 }
 
 async fn show_queue(admin: Admin, Path(name): Path<String>) -> ApiResult {
-    let (vhost, name) = (admin.vhost()?, queue_name(&name)?);
+    let vhost = admin.vhost()?;
+    let name = queue_name(&name)?;
     // This fails with the usual errors if the queue is missing or hidden.
     vhost.queue(&name).await?;
     let stats = read_queues(&vhost).await?.into_iter().find(|stats| stats.name == name);
@@ -73,7 +74,8 @@ async fn show_queue(admin: Admin, Path(name): Path<String>) -> ApiResult {
 
 /// Lists a queue's jobs, newest first.
 async fn list(admin: Admin, Path(queue): Path<String>) -> ApiResult {
-    let (vhost, query) = (admin.vhost()?, &admin.query);
+    let vhost = admin.vhost()?;
+    let query = &admin.query;
     let states = match query.get("state") {
         None => Vec::new(),
         Some(label) => {
@@ -84,8 +86,8 @@ async fn list(admin: Admin, Path(queue): Path<String>) -> ApiResult {
             })?]
         }
     };
-    let (offset, max) =
-        (integer(query, "offset")?.unwrap_or(0), integer(query, "max")?.unwrap_or(DEFAULT_PAGE_SIZE));
+    let offset = integer(query, "offset")?.unwrap_or(0);
+    let max = integer(query, "max")?.unwrap_or(DEFAULT_PAGE_SIZE);
     // `held_back` also lists the ready jobs of a paused queue, which operators expect to see.
     let is_ready = |state: &JobState| matches!(state, JobState::Waiting | JobState::Prioritized);
     let held_back = states.iter().any(is_ready);
@@ -154,13 +156,15 @@ async fn remove(admin: Admin, Path(id): Path<String>) -> ApiResult {
 }
 
 async fn retry(admin: Admin, Path(id): Path<String>) -> ApiResult {
-    let (vhost, id) = (admin.vhost()?, JobId::from(id));
+    let vhost = admin.vhost()?;
+    let id = JobId::from(id);
     vhost.retry_job(&id).await?;
     Ok(Json::ok(current_state(&vhost, &id).await?))
 }
 
 async fn promote(admin: Admin, Path(id): Path<String>) -> ApiResult {
-    let (vhost, id) = (admin.vhost()?, JobId::from(id));
+    let vhost = admin.vhost()?;
+    let id = JobId::from(id);
     vhost.promote_job(&id).await?;
     Ok(Json::ok(current_state(&vhost, &id).await?))
 }

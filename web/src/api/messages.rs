@@ -45,12 +45,14 @@ pub(super) fn routes() -> Router {
 
 /// Reads messages without changing their leases, attempts or order.
 async fn peek(admin: Admin, Path(queue): Path<String>) -> ApiResult {
-    let (after, max) = (integer(&admin.query, "after")?.map(Seq), page_size(&admin)?);
+    let after = integer(&admin.query, "after")?.map(Seq);
+    let max = page_size(&admin)?;
     page(&admin, admin.vhost()?.peek(&queue_name(&queue)?, after, max).await?)
 }
 
 async fn peek_topic(admin: Admin, Path(topic): Path<String>) -> ApiResult {
-    let (after, max) = (integer(&admin.query, "after")?.map(Offset), page_size(&admin)?);
+    let after = integer(&admin.query, "after")?.map(Offset);
+    let max = page_size(&admin)?;
     page(&admin, admin.vhost()?.peek_topic(&name(&topic)?, after, max).await?)
 }
 
@@ -117,8 +119,11 @@ pub(super) struct MoveBody {
 }
 
 async fn move_messages(admin: Admin, Path(source): Path<String>, bytes: Bytes) -> ApiResult {
-    let (vhost, MoveBody { target, origin, count }) = (admin.vhost()?, body(&bytes)?);
-    let (source, target, count) = (queue_name(&source)?, queue_name(&target)?, count.map(u64::from));
+    let vhost = admin.vhost()?;
+    let MoveBody { target, origin, count } = body(&bytes)?;
+    let source = queue_name(&source)?;
+    let target = queue_name(&target)?;
+    let count = count.map(u64::from);
     let moved = match origin {
         Some(origin) => vhost.move_dead_letters(&source, &target, &queue_name(&origin)?, count).await?,
         None => vhost.move_messages(&source, &target, count).await?,
@@ -185,7 +190,8 @@ pub(super) fn build_frame(attributes: &[(&str, &str)], data: &[u8]) -> Result<Fr
 }
 
 async fn publish_to_queue(admin: Admin, Path(queue): Path<String>, bytes: Bytes) -> ApiResult {
-    let (vhost, message) = (admin.vhost()?, body::<PublishBody>(&bytes)?);
+    let vhost = admin.vhost()?;
+    let message = body::<PublishBody>(&bytes)?;
     if let Some(key) = &message.key {
         return Err(Error::bad_request(format!(
             "invalid key {key:?}: only a publish to an exchange has a key"
@@ -197,7 +203,8 @@ async fn publish_to_queue(admin: Admin, Path(queue): Path<String>, bytes: Bytes)
 }
 
 async fn publish_to_exchange(admin: Admin, Path(exchange): Path<String>, bytes: Bytes) -> ApiResult {
-    let (vhost, message) = (admin.vhost()?, body::<PublishBody>(&bytes)?);
+    let vhost = admin.vhost()?;
+    let message = body::<PublishBody>(&bytes)?;
     let key = Name::new(message.key.as_deref().unwrap_or_default())?;
     send(&vhost, message.into_publish(exchange_name(&exchange)?, key)?).await
 }
@@ -249,7 +256,8 @@ struct Death<'a> {
 
 /// Renders a message with at most `data_max` bytes of its payload.
 pub(super) fn message<'a>(message: &'a Browsed, table: &HeaderTable, data_max: usize) -> Message<'a> {
-    let (envelope, frame) = (&message.envelope, &message.frame);
+    let envelope = &message.envelope;
+    let frame = &message.frame;
     let keys: Vec<&str> = envelope.keys.iter().map(|key| key.as_str()).collect();
     // Attributes that start with `~` are private to their protocol.
     let mut attributes: Map<String, Value> = frame

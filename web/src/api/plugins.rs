@@ -42,10 +42,12 @@ async fn webhooks(admin: Admin) -> ApiResult {
         let backlog = format!("{BACKLOG_TOPIC_PREFIX}{}", webhook.id);
         let find = |topic: &str| groups.get(&(topic, webhook.group.as_deref()?)).copied();
         if let Some(group) = webhook.source.as_deref().and_then(find).or_else(|| find(&backlog)) {
-            (webhook.pending, webhook.failed) = (Some(group.lag), Some(group.failed));
+            webhook.pending = Some(group.lag);
+            webhook.failed = Some(group.failed);
             webhook.delivered.get_or_insert(group.counts.acked);
         }
-        let (user, account) = (admin.caller.principal(), webhook.account.take());
+        let user = admin.caller.principal();
+        let account = webhook.account.take();
         if !user.may_manage_owned(webhook.owner.as_deref().unwrap_or_default(), account)
             || user.has_partial_rights()
         {

@@ -42,7 +42,8 @@ async fn show(admin: Admin, Path(name): Path<String>, kind: PolicyKind) -> ApiRe
 }
 
 async fn store(admin: Admin, Path(name): Path<String>, bytes: Bytes, kind: PolicyKind) -> ApiResult {
-    let (vhost, members) = (admin.vhost()?, body::<Map<String, Value>>(&bytes)?);
+    let vhost = admin.vhost()?;
+    let members = body::<Map<String, Value>>(&bytes)?;
     // The broker ignores unknown members, so a misspelt `apply_to` would widen the policy.
     if let Some(unknown) = members.keys().find(|member| !POLICY_MEMBERS.contains(&member.as_str())) {
         let expected = "pattern, definition, priority or apply_to";
@@ -79,7 +80,8 @@ pub(super) struct LimitsBody {
 }
 
 async fn set_limits(admin: Admin, bytes: Bytes) -> ApiResult {
-    let (vhost, LimitsBody { queues_max, connections_max }) = (admin.vhost()?, body(&bytes)?);
+    let vhost = admin.vhost()?;
+    let LimitsBody { queues_max, connections_max } = body(&bytes)?;
     if queues_max.is_none() && connections_max.is_none() {
         return Err(Error::bad_request("expected queues_max or connections_max"));
     }

@@ -34,7 +34,8 @@ async fn declare(admin: Admin, bytes: Bytes) -> ApiResult {
 }
 
 async fn remove(admin: Admin, Path(queue): Path<String>) -> ApiResult {
-    let (if_unused, if_empty) = (flag(&admin.query, "if_unused")?, flag(&admin.query, "if_empty")?);
+    let if_unused = flag(&admin.query, "if_unused")?;
+    let if_empty = flag(&admin.query, "if_empty")?;
     let define = Define::DeleteQueue { name: queue_name(&queue)?, if_unused, if_empty };
     Ok(Json::removed(&admin.vhost()?.define(define).await?))
 }

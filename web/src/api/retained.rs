@@ -25,7 +25,8 @@ async fn list(admin: Admin) -> ApiResult {
     let vhost = admin.vhost()?;
     let pattern = Name::new(admin.query.get("topic").map_or("#", String::as_str))?;
     let after = Name::new(admin.query.get("after").map_or("", String::as_str))?;
-    let (max, data_max) = (page_size(&admin)?, integer(&admin.query, "data_max")?.unwrap_or(usize::MAX));
+    let max = page_size(&admin)?;
+    let data_max = integer(&admin.query, "data_max")?.unwrap_or(usize::MAX);
     let (messages, more) = vhost.retained_messages(&pattern, after, max).await?;
     let messages: Vec<_> = messages.iter().map(|message| describe(message, data_max)).collect();
     let mut warnings = Warnings::default();
@@ -35,8 +36,8 @@ async fn list(admin: Admin) -> ApiResult {
 }
 
 fn describe(message: &FeedEvent, data_max: usize) -> Value {
-    let (data, expires_at_ms) =
-        (Excerpt::new(message.frame.data(), data_max), message.envelope.expires_at_ms);
+    let data = Excerpt::new(message.frame.data(), data_max);
+    let expires_at_ms = message.envelope.expires_at_ms;
     json!({
         "topic": message.topic.as_str(),
         "content_type": message.frame.attr(DATACONTENTTYPE),
@@ -49,7 +50,8 @@ fn describe(message: &FeedEvent, data_max: usize) -> Value {
 }
 
 async fn set(admin: Admin, bytes: Bytes) -> ApiResult {
-    let (vhost, message) = (admin.vhost()?, body::<PublishBody>(&bytes)?);
+    let vhost = admin.vhost()?;
+    let message = body::<PublishBody>(&bytes)?;
     let key = message.key.as_deref().ok_or_else(|| Error::bad_request("missing key: expected the topic"))?;
     let topic = Name::topic(key)?;
     let mut warnings = Warnings::default();

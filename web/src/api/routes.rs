@@ -32,7 +32,8 @@ async fn show(admin: Admin, Path(name): Path<String>) -> ApiResult {
 }
 
 async fn add(admin: Admin, bytes: Bytes) -> ApiResult {
-    let (selected, mut spec) = (admin.vhost_name()?, body::<RouteSpec>(&bytes)?);
+    let selected = admin.vhost_name()?;
+    let mut spec = body::<RouteSpec>(&bytes)?;
     // The query selects the shard that serves the request, so the body cannot name another vhost.
     let vhost = spec.vhost.get_or_insert_with(|| selected.to_string());
     if selected != vhost.as_str() {
@@ -89,7 +90,8 @@ async fn default_key_warning(admin: &Admin, spec: &RouteSpec) -> Option<String> 
 }
 
 async fn remove(admin: Admin, Path(name): Path<String>) -> ApiResult {
-    let (vhost, force) = (admin.vhost_name()?, flag(&admin.query, "force")?);
+    let vhost = admin.vhost_name()?;
+    let force = flag(&admin.query, "force")?;
     admin.context.state().get::<Routes>().delete(admin.caller.principal(), &vhost, &name, force).await?;
     admin.caller.audit("delete route", Some(&vhost), &name);
     Ok(Json::empty())

@@ -26,7 +26,8 @@ async fn show(admin: Admin, Path(name): Path<String>) -> ApiResult {
 }
 
 async fn store(admin: Admin, Path(name): Path<String>, bytes: Bytes) -> ApiResult {
-    let (vhost, members) = (admin.vhost()?, body::<Map<String, Value>>(&bytes)?);
+    let vhost = admin.vhost()?;
+    let members = body::<Map<String, Value>>(&bytes)?;
     let schema = Schema::from_json(&name, &members.into())?;
     let mut warnings = Warnings::default();
     if schema.applies_to_topics() {

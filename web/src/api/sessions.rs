@@ -27,8 +27,8 @@ async fn list(admin: Admin) -> ApiResult {
         return Err(Error::bad_request("invalid all_vhosts: sessions are listed for one vhost at a time"));
     }
     let search = query.get("search").map_or("", String::as_str);
-    let (offset, max) =
-        (integer(query, "offset")?.unwrap_or(0), integer(query, "max")?.unwrap_or(DEFAULT_PAGE));
+    let offset = integer(query, "offset")?.unwrap_or(0);
+    let max = integer(query, "max")?.unwrap_or(DEFAULT_PAGE);
     Ok(Json::ok(admin.vhost()?.sessions(search, offset, max).await?))
 }
 
@@ -41,7 +41,8 @@ async fn remove(admin: Admin) -> ApiResult {
     let required = |key: &str| {
         admin.query.get(key).ok_or_else(|| Error::bad_request(format!("missing query parameter {key}")))
     };
-    let (protocol, id) = (required("protocol")?, required("id")?);
+    let protocol = required("protocol")?;
+    let id = required("id")?;
     admin.vhost()?.delete_session(protocol, id).await?;
     Ok(Json::empty())
 }

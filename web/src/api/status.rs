@@ -46,7 +46,9 @@ pub(super) struct Overview<'a> {
 }
 
 async fn overview(admin: Admin) -> ApiResult {
-    let (scope, caller, broker) = (admin.scope()?, &admin.caller, &admin.context.broker);
+    let scope = admin.scope()?;
+    let caller = &admin.caller;
+    let broker = &admin.context.broker;
     let overview = caller.overview(scope.as_ref()).await?;
     let node = caller.local_node()?;
     // The overview of one vhost must not wait for the shards of other nodes.
@@ -99,7 +101,8 @@ async fn views(admin: Admin) -> ApiResult {
 }
 
 async fn engines(admin: Admin) -> ApiResult {
-    let (vhost, principal) = (admin.vhost()?, admin.caller.principal());
+    let vhost = admin.vhost()?;
+    let principal = admin.caller.principal();
     let mut engines = admin.context.state().get::<Bridges>().status().await;
     engines.retain(|engine| vhost.name() == engine.vhost.as_str());
     for engine in &mut engines {

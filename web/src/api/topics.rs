@@ -35,8 +35,10 @@ pub(super) fn routes() -> Router {
 }
 
 async fn list(admin: Admin) -> ApiResult {
-    let (query, listing) = (&admin.query, Listing::new("topics", &["name"]));
-    let (scope, filter) = (admin.scope()?, Filter::read(query, &["name", "nonempty", "unused"])?);
+    let query = &admin.query;
+    let listing = Listing::new("topics", &["name"]);
+    let scope = admin.scope()?;
+    let filter = Filter::read(query, &["name", "nonempty", "unused"])?;
     let parameter = |name: &str| query.get(name).map(String::as_str).filter(|value| !value.is_empty());
     let order = match parameter("sort") {
         None => Some(TopicOrder::Vhost),
@@ -82,7 +84,8 @@ pub(super) struct TopicWithGroups {
 }
 
 async fn show(admin: Admin, Path(topic): Path<String>) -> ApiResult {
-    let (vhost, topic) = (admin.vhost()?, name(&topic)?);
+    let vhost = admin.vhost()?;
+    let topic = name(&topic)?;
     Ok(Json::ok(TopicWithGroups {
         topic: vhost.topic(&topic).await?,
         groups: vhost.groups(Some(topic)).await?,
@@ -90,7 +93,8 @@ async fn show(admin: Admin, Path(topic): Path<String>) -> ApiResult {
 }
 
 async fn declare(admin: Admin, bytes: Bytes) -> ApiResult {
-    let (vhost, spec) = (admin.vhost()?, body::<TopicBody>(&bytes)?.spec()?);
+    let vhost = admin.vhost()?;
+    let spec = body::<TopicBody>(&bytes)?.spec()?;
     let topic = spec.name.clone();
     vhost.define(Define::Topic(spec)).await?;
     let mut warnings = Warnings::default();
@@ -111,7 +115,8 @@ pub(super) struct RetentionBody {
 }
 
 async fn set_retention(admin: Admin, Path(topic): Path<String>, bytes: Bytes) -> ApiResult {
-    let (vhost, topic) = (admin.vhost()?, name(&topic)?);
+    let vhost = admin.vhost()?;
+    let topic = name(&topic)?;
     let RetentionBody { age_ms_max, bytes_max } = body(&bytes)?;
     if age_ms_max.is_none() && bytes_max.is_none() {
         return Err(Error::bad_request("expected age_ms_max or bytes_max"));
@@ -135,7 +140,9 @@ async fn show_group(admin: Admin, Path((topic, group)): Path<(String, String)>) 
 }
 
 async fn remove_group(admin: Admin, Path((topic, group)): Path<(String, String)>) -> ApiResult {
-    let (vhost, topic, group) = (admin.vhost()?, name(&topic)?, name(&group)?);
+    let vhost = admin.vhost()?;
+    let topic = name(&topic)?;
+    let group = name(&group)?;
     // The broker's deletion is idempotent, which would hide a typing error.
     vhost.group(&topic, &group).await?;
     vhost.define(Define::DeleteGroup { topic, group }).await?;
@@ -169,7 +176,9 @@ impl SeekBody {
 }
 
 async fn seek(admin: Admin, Path((topic, group)): Path<(String, String)>, bytes: Bytes) -> ApiResult {
-    let (vhost, topic, group) = (admin.vhost()?, name(&topic)?, name(&group)?);
+    let vhost = admin.vhost()?;
+    let topic = name(&topic)?;
+    let group = name(&group)?;
     let to = body::<SeekBody>(&bytes)?.position()?;
     vhost.define(Define::SeekGroup { topic: topic.clone(), group: group.clone(), to }).await?;
     Ok(Json::ok(vhost.group(&topic, &group).await?))

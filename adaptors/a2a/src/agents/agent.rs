@@ -84,7 +84,8 @@ impl Agent {
     /// Creates an unregistered agent that represents a topic or the gateway itself.
     pub(crate) fn builtin(name: &str, card: &Value) -> Self {
         let card = serde_json::value::to_raw_value(card).unwrap_or_default();
-        let (name, owner) = (name.to_owned(), Owner::default());
+        let name = name.to_owned();
+        let owner = Owner::default();
         Self {
             name,
             version: 1,

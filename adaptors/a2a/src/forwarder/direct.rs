@@ -129,14 +129,15 @@ impl From<BrokerError> for Refusal {
 
 fn warn(request: &ForwardRequest, error: &str, message: &str) {
     if let Some(suppressed) = request.forwarder.warnings.acquire() {
-        let (agent, suppressed) =
-            (request.forwarder.agent.name.as_str(), (suppressed > 0).then_some(suppressed));
+        let agent = request.forwarder.agent.name.as_str();
+        let suppressed = (suppressed > 0).then_some(suppressed);
         tracing::warn!(error, agent, suppressed, "{message}");
     }
 }
 
 async fn publish(request: &ForwardRequest, address: &Name, frame: &Frame) -> Result<(), Refusal> {
-    let (http, (login, publish)) = (&request.forwarder.http, authorize(request, address, frame)?);
+    let http = &request.forwarder.http;
+    let (login, publish) = authorize(request, address, frame)?;
     http.broker.call(&login, &http.vhost, Request::Publish(publish)).await?;
     Ok(())
 }
@@ -147,7 +148,8 @@ fn authorize(
     address: &Name,
     frame: &Frame,
 ) -> Result<(Principal, Publish), Refusal> {
-    let (http, agent) = (&request.forwarder.http, &request.forwarder.agent);
+    let http = &request.forwarder.http;
+    let agent = &request.forwarder.agent;
     let logins = match agent.owner.logins(http, &|_| true) {
         Some(logins) => logins,
         // As for webhooks, an authenticator that cannot look up users does not restrict owners.

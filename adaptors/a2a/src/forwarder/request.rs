@@ -198,7 +198,8 @@ impl ForwardRequest {
         let frame = converter
             .reply_to_frame(self.call_id(), media_type, done, data)
             .map_err(|error| Failure::Permanent(format!("its reply was refused: {error}")))?;
-        let (bytes, max) = (frame.as_bytes().len(), self.forwarder.http.broker.limits().message_bytes_max);
+        let bytes = frame.as_bytes().len();
+        let max = self.forwarder.http.broker.limits().message_bytes_max;
         if bytes > max {
             return Err(Failure::Permanent(format!("its reply has {bytes} bytes, of at most {max}")));
         }
@@ -221,7 +222,9 @@ impl ForwardRequest {
             self.relay(&body, JSON, false).await?;
             return Ok(progress);
         }
-        let (mut parser, mut last, mut is_empty) = (Parser::new(REQUEST_BYTES_MAX), None, true);
+        let mut parser = Parser::new(REQUEST_BYTES_MAX);
+        let mut last = None;
+        let mut is_empty = true;
         while let Some(bytes) = response.data().await {
             // If the stream breaks, the caller resumes by watching the task.
             let Ok(bytes) = bytes else { break };

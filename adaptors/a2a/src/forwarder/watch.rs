@@ -86,7 +86,8 @@ async fn relay_stream(
 ) -> Result<Option<State>, Failure> {
     let response = request.send_jsonrpc(body, version).await.ok().filter(is_stream);
     let Some(mut response) = response else { return Ok(None) };
-    let (mut parser, mut last) = (Parser::new(REQUEST_BYTES_MAX), None);
+    let mut parser = Parser::new(REQUEST_BYTES_MAX);
+    let mut last = None;
     while let Some(Ok(bytes)) = response.data().await {
         request.touch();
         let Ok(events) = parser.push(&bytes) else { return Ok(None) };

@@ -73,7 +73,8 @@ pub(super) async fn deliver(request: &ForwardRequest, hook: &Webhook) -> Result<
 
 /// Relays each event as a reply. For plain content, the end of the stream completes the task.
 async fn relay_stream(request: &ForwardRequest, response: &mut Response) -> Result<(), Failure> {
-    let (mut parser, mut plain) = (Parser::new(REQUEST_BYTES_MAX), false);
+    let mut parser = Parser::new(REQUEST_BYTES_MAX);
+    let mut plain = false;
     while let Some(bytes) = response.data().await {
         for event in parser.push(&bytes?)? {
             let content = Bytes::from(event.data);

@@ -70,7 +70,9 @@ async fn list(gateway: &Gateway, caller: &Caller, query: Option<&str>) -> Result
     if query.get("status").is_some_and(|status| status != "live") {
         gateway.warn_ignored("status", "the only supported value is `live`");
     }
-    let (skill, tag, search) = (query.get("skill"), query.get("tag"), query.get("q").map(str::to_lowercase));
+    let skill = query.get("skill");
+    let tag = query.get("tag");
+    let search = query.get("q").map(str::to_lowercase);
     let mut agents = Vec::new();
     for agent in gateway.agents.list().into_iter().filter(|agent| caller.may_see(agent)) {
         let card = agent.card();
@@ -201,7 +203,8 @@ pub(super) async fn register(
     gateway.agents.update(name, |existing| {
         check_owner(existing, caller)?;
         let version = existing.map_or(1, |existing| existing.version + 1);
-        let (name, owner) = (name.to_owned(), Owner::new(&caller.client.principal));
+        let name = name.to_owned();
+        let owner = Owner::new(&caller.client.principal);
         // Registering again keeps the signing secret.
         let secret = existing
             .and_then(|existing| existing.hook.as_ref())

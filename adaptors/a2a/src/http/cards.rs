@@ -26,7 +26,8 @@ fn origin(gateway: &Gateway, headers: &HeaderMap) -> String {
 /// Serves the card of `agent`. Without a name, serves the only agent's card or the directory.
 pub(crate) fn card(gateway: &Gateway, agent: Option<&str>, request: &Request) -> Response<Body> {
     let headers = request.headers();
-    let (origin, requires_login) = (origin(gateway, headers), !gateway.http.allows_anonymous());
+    let origin = origin(gateway, headers);
+    let requires_login = !gateway.http.allows_anonymous();
     let card_of = |agent: &Agent| {
         published(agent, &format!("{origin}/a2a/agents/{}", agent.name), ALL_BINDINGS, requires_login)
     };

@@ -175,7 +175,9 @@ mod tests {
 
     #[test]
     fn maps_paths_to_operations() {
-        let (get, post, delete) = (HttpMethod::GET, HttpMethod::POST, HttpMethod::DELETE);
+        let get = HttpMethod::GET;
+        let post = HttpMethod::POST;
+        let delete = HttpMethod::DELETE;
         for (method, path, operation, ids) in [
             (&post, "message:send", Method::Send, json!({})),
             (&post, "message:stream", Method::Stream, json!({})),

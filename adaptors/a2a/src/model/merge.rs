@@ -188,7 +188,9 @@ mod tests {
 
     #[test]
     fn appended_metadata_is_merged_and_stored() {
-        let (mut task, mut state, mut stored) = (json!({}), MergeState::default(), Vec::new());
+        let mut task = json!({});
+        let mut state = MergeState::default();
+        let mut stored = Vec::new();
         for metadata in [json!({"x": 1, "z": 1}), json!({"y": 2, "z": 2}), Value::Null] {
             let artifact = json!({"artifactId": "a", "parts": [{"text": "t"}], "metadata": metadata});
             merge(&mut task, &json!({"artifactUpdate": {"append": true, "artifact": artifact}}), &mut state);

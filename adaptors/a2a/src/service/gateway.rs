@@ -142,7 +142,8 @@ impl Gateway {
         permissions: &'static [Access],
         is_owner: impl Fn(&Principal) -> bool + Send + Sync + 'static,
     ) -> OwnerAccess {
-        let (queue, vhost) = (request_queue(agent), self.http.vhost.clone());
+        let queue = request_queue(agent);
+        let vhost = self.http.vhost.clone();
         OwnerAccess::of(&self.http, owner, &format!("A2A delivery for agent {agent}"), move |principal| {
             let Ok(queue) = &queue else { return false };
             is_owner(principal)
@@ -158,7 +159,8 @@ impl Gateway {
         let owner =
             serde_json::from_value(push.owner.clone()).unwrap_or_else(|_| Owner::named(&record.owner, None));
         let key = record.key.clone();
-        let (account, created_ms) = (record.account, record.created_ms);
+        let account = record.account;
+        let created_ms = record.created_ms;
         self.owner_access(&owner, &record.agent, &[Access::Write], move |principal| {
             // A successor may have inherited the task in the meantime.
             let account = tasks.snapshot(&key, View::SUMMARY).map_or(account, |task| task.record.account);

@@ -62,7 +62,8 @@ pub(super) async fn execute(
     agent: &Agent,
     operation: &Operation,
 ) -> Result<Output, Fault> {
-    let (version, params) = (operation.version, &operation.params);
+    let version = operation.version;
+    let params = &operation.params;
     let is_set = operation.method == Method::PushSet;
     // In 0.3, only `set` uses `taskId`; the other methods use `id`.
     let task = if is_set || version == Version::V1 {

@@ -44,7 +44,8 @@ pub(super) async fn get(
     agent: &Agent,
     operation: &Operation,
 ) -> Result<Output, Fault> {
-    let (id, history) = (task_id(&operation.params)?, history_length(&operation.params)?);
+    let id = task_id(&operation.params)?;
+    let history = history_length(&operation.params)?;
     let mut snapshot =
         gateway.tasks.find(caller.owner(), Some(&agent.name), id, View::with_history(history))?;
     if agent.url.is_some() && !snapshot.record.has_ended() {

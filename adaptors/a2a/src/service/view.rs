@@ -23,7 +23,8 @@ pub(super) fn register(gateway: &Arc<Gateway>) {
         }
     });
 
-    let (lists, vhost) = (gateway.http.state().get::<StatusLists>(), &gateway.http.vhost);
+    let lists = gateway.http.state().get::<StatusLists>();
+    let vhost = &gateway.http.vhost;
     let weak = Arc::downgrade(gateway);
     lists.provide(vhost, "agents", NAME, move || {
         let gateway = weak.upgrade();

@@ -33,7 +33,8 @@ impl AccountIndex {
 
     /// Iterates over the other accounts of the owner's name.
     pub(super) fn with_same_name(&self, owner: Owner<'_>) -> impl Iterator<Item = u64> {
-        let (name, own) = (hash(owner.name), owner.account);
+        let name = hash(owner.name);
+        let own = owner.account;
         self.0.range((name, 0)..=(name, LEGACY - 1)).map(|((_, id), _)| *id).filter(move |id| *id != own)
     }
 

@@ -142,7 +142,8 @@ mod tests {
     #[tokio::test]
     async fn dropping_a_reader_keeps_other_wakers() {
         let log = Arc::new(EventLog::new(0));
-        let (mut active, mut dropped) = (EventReader::new(&log, 0), EventReader::new(&log, 0));
+        let mut active = EventReader::new(&log, 0);
+        let mut dropped = EventReader::new(&log, 0);
         poll_fn(|context| {
             assert!(active.poll_next(context).is_pending() && dropped.poll_next(context).is_pending());
             Poll::Ready(())

@@ -205,8 +205,10 @@ impl ListIndex {
         offset: usize,
         size: usize,
     ) -> Page<PageToken> {
-        let (mut total, mut in_range) = (0_usize, 0_usize);
-        let (mut sources, mut heads) = (Vec::new(), BinaryHeap::new());
+        let mut total = 0_usize;
+        let mut in_range = 0_usize;
+        let mut sources = Vec::new();
+        let mut heads = BinaryHeap::new();
         for account in owner.accounts() {
             let first: AccessKey = (owner.name.into(), account, "".into());
             for ((name, id, agent), scopes) in self.0.range(first..) {
@@ -296,7 +298,9 @@ mod tests {
 
     #[test]
     fn indexes_follow_state_changes_and_removal() {
-        let (mut index, mut listing, mut record) = (ListIndex::default(), None, record(0));
+        let mut index = ListIndex::default();
+        let mut listing = None;
+        let mut record = record(0);
         index.update(&mut listing, &record);
         record.task["status"]["state"] = State::Completed.v1_name().into();
         index.update(&mut listing, &record);

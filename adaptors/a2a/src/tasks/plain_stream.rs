@@ -34,7 +34,8 @@ struct Text<'a> {
 impl PlainStream {
     /// Creates a stream for `task`, whose IDs must not change while the stream exists.
     pub(super) fn new(task: &Value) -> Self {
-        let (id, context) = (&task["id"], &task["contextId"]);
+        let id = &task["id"];
+        let context = &task["contextId"];
         let prefix = format!(
             r#"{{"artifactUpdate":{{"taskId":{id},"contextId":{context},"artifact":{{"artifactId":"{ARTIFACT}","parts":["#
         );

@@ -100,7 +100,8 @@ impl AgentReply {
     pub(crate) fn parse(frame: &Frame, headers: &HeaderTable) -> Option<Self> {
         let call = frame.attr(EMCORRELATIONID).filter(|call| !call.is_empty())?.to_owned();
         // The result of a completed job is always the last reply.
-        let (mut done, mut seq) = (frame.attr(TYPE) == Some(JOB_COMPLETED_TYPE), None);
+        let mut done = frame.attr(TYPE) == Some(JOB_COMPLETED_TYPE);
+        let mut seq = None;
         headers.read(frame, &mut |name, value| match (name, value) {
             (DONE, HeaderValue::Bool(is_done)) => done = is_done,
             (DONE, HeaderValue::Text(text)) => done = text == "true",

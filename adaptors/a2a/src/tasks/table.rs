@@ -174,7 +174,8 @@ impl TaskTable {
         let key = if let Some(id) = member("taskId") {
             let task = inner.find(owner, Some(agent), id)?;
             task.check_continuation(member("contextId"), bytes)?;
-            let (key, account) = (task.record().key.clone(), task.record().account);
+            let key = task.record().key.clone();
+            let account = task.record().account;
             inner.reserve((owner.name, account), bytes, now)?;
             key
         } else {
@@ -187,7 +188,8 @@ impl TaskTable {
                 return Err(Fault::new(FaultKind::Limit, format!("The limit of {max} tasks is reached")));
             }
             inner.reserve((owner.name, Some(owner.account)), bytes, now)?;
-            let (key, id) = (Uuid::now_v7().to_string(), Uuid::new_v4().to_string());
+            let key = Uuid::now_v7().to_string();
+            let id = Uuid::new_v4().to_string();
             let context = member("contextId").map_or_else(|| Uuid::new_v4().to_string(), str::to_owned);
             let record = TaskRecord::new(key.clone(), agent, owner.name, &id, &context, now);
             inner.insert(Task::new(
@@ -372,7 +374,8 @@ impl TaskTable {
             by_id.insert(task.record().id().to_owned(), key.clone());
         }
         entry.reindex(usage, lists, contexts);
-        let (owner, account) = (&entry.task.record().owner, entry.task.record().account);
+        let owner = &entry.task.record().owner;
+        let account = entry.task.record().account;
         if outcome == ReplyOutcome::Rejected {
             inner.keep_only_context(&key, now);
         } else if usage.shortage(Budget::Output, (owner.as_str(), account), 0).is_some() {
@@ -394,7 +397,8 @@ impl TaskTable {
     /// Ends tasks that have timed out and removes old ones. Returns the keys that must be stored or deleted.
     pub(crate) fn expire(&self, now: Now) -> Vec<String> {
         let inner = &mut *self.inner.locked();
-        let (mut changed, mut expired) = (std::mem::take(&mut inner.evicted), Vec::new());
+        let mut changed = std::mem::take(&mut inner.evicted);
+        let mut expired = Vec::new();
         for (key, entry) in &mut inner.entries {
             if entry.task.has_ended() {
                 expired.extend(entry.task.is_past_retention(&self.settings, now).then(|| key.clone()));

@@ -204,7 +204,8 @@ fn accounts_of_one_name_have_separate_limits() {
     for settings in [by_count, by_size] {
         let table = new_table(settings);
         let send_as = |account, id| {
-            let (owner, message) = (Owner { account, ..user("u") }, &message(id, 100_000));
+            let owner = Owner { account, ..user("u") };
+            let message = &message(id, 100_000);
             table.submit(&NewMessage { agent: "a", owner, message, stream: false, exposed: false, now: NOW })
         };
         for account in [1, 2] {
@@ -223,7 +224,8 @@ fn timeouts_and_retention_ignore_system_clock_steps() {
         let table = new_table(settings.clone());
         let (running, call) = accepted(send(&table, "u", &message(1, 1)));
         let (queued, _) = accepted(send(&table, "u", &message(2, 1)));
-        let (running, queued) = (running.key.as_str(), queued.key.as_str());
+        let running = running.key.as_str();
+        let queued = queued.key.as_str();
         reply(&table, &call, 1, WORKING);
         assert!(matches!(send_at(&table, "u", &message(2, 1), stepped(1)), Ok(Submission::Duplicate(_))));
         assert!(table.expire(stepped(1000)).is_empty());
@@ -264,7 +266,8 @@ fn retention_ignores_a_restart_that_moves_the_steady_clock_to_system_time() {
 fn full_byte_budget_evicts_only_ended_tasks() {
     let table = new_table(global_budget(250_000));
     let send = |id, now| send_at(&table, "u", &message(id, 100_000), now);
-    let ((first, _), (second, call)) = (accepted(send(1, NOW)), accepted(send(2, NOW)));
+    let (first, _) = accepted(send(1, NOW));
+    let (second, call) = accepted(send(2, NOW));
     assert!(send(3, after(5000)).err().unwrap().text.ends_with("of 250000 bytes (tasks_bytes_max)"));
     reply(&table, &call, 1, COMPLETED);
     assert!(send(3, NOW).is_err(), "the client has not collected the result yet");
@@ -315,7 +318,8 @@ fn endless_agent_output_fails_its_task() {
 
 #[test]
 fn bytes_written_per_turn_do_not_grow_with_the_conversation() {
-    let (table, mut disk) = (new_table(Settings::default()), Disk::default());
+    let table = new_table(Settings::default());
+    let mut disk = Disk::default();
     let (task, call) = accepted(send(&table, "u", &message(0, 1000)));
     reply(&table, &call, 1, INPUT_REQUIRED);
     for turn in 1..=200 {
@@ -347,7 +351,8 @@ fn every_sequence_of_changes_is_restored_exactly() {
             .to_string(),
     ];
     for sequence in 0..replies.len().pow(3) {
-        let (mut table, mut disk) = (new_table(Settings::default()), Disk::default());
+        let mut table = new_table(Settings::default());
+        let mut disk = Disk::default();
         let (task, call) = accepted(send(&table, "u", &message(1, 1)));
         reply(&table, &call, 1, WORKING);
         // The three replies are stored one by one, and then once more as a single delta.
@@ -371,7 +376,8 @@ fn every_sequence_of_changes_is_restored_exactly() {
 
 #[test]
 fn migrated_record_keeps_its_inline_lists_when_stored_again() {
-    let (table, mut disk) = (new_table(Settings::default()), Disk::default());
+    let table = new_table(Settings::default());
+    let mut disk = Disk::default();
     let (task, _) = accepted(send(&table, "u", &message(1, 1)));
     let record = table.snapshot(&task.key, View::FULL).unwrap().record;
     disk.entries.insert(format!("task/{}", task.key), serde_json::to_vec(&record).unwrap());

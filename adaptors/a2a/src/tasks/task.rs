@@ -181,7 +181,8 @@ impl Task {
     /// Reverts [`Self::add_message`].
     pub(super) fn remove_message(&mut self, call: &str) -> Option<(Call, SentMessage)> {
         let index = self.record.calls.iter().position(|other| other.id == call)?;
-        let (call, sent) = (self.record.calls.remove(index), self.record.sent.remove(index));
+        let call = self.record.calls.remove(index);
+        let sent = self.record.sent.remove(index);
         if let Some(Value::Array(history)) = self.record.task.get_mut("history")
             && let Some(index) = history.iter().rposition(|message| message["messageId"] == sent.message_id)
         {
@@ -535,7 +536,8 @@ impl Task {
 
     /// Sets the final state and status message, and emits the last event.
     fn end(&mut self, state: State, message: Option<Value>, now: Now) {
-        let (id, context) = (self.record.id().to_owned(), self.record.context().to_owned());
+        let id = self.record.id().to_owned();
+        let context = self.record.context().to_owned();
         let mut status = json!({"state": state.v1_name(), "timestamp": format_time(now.system_ms)});
         if let Some(mut message) = message {
             message["taskId"] = id.as_str().into();

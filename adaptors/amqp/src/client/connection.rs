@@ -257,7 +257,8 @@ impl Connection {
                     } else {
                         self.output.advance(written);
                     }
-                    (has_progressed, self.needs_flush) = (true, true);
+                    has_progressed = true;
+                    self.needs_flush = true;
                 }
                 Poll::Pending => break,
             }

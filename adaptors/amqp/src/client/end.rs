@@ -25,7 +25,8 @@ pub(super) struct End {
 impl End {
     pub(super) fn connect(&mut self, open: impl FnOnce() -> Task<Result<(Connection, bool), Closed>>) {
         if self.connection.is_none() && self.connecting.is_none() {
-            let (delay, open) = (self.retry_delay, open());
+            let delay = self.retry_delay;
+            let open = open();
             self.retry_delay = (delay * 2).clamp(RETRY_DELAY_MIN, RETRY_DELAY_MAX);
             self.connecting = Some(Box::pin(async move {
                 sleep(delay).await;

@@ -96,16 +96,18 @@ pub(super) async fn open_source(relay: &Relay) -> Result<(Connection, bool), Clo
 
 pub(super) fn bind(source: &Source) -> Option<Method<'_>> {
     let (exchange, key) = source.binding.as_ref()?;
-    let [queue, exchange, routing_key] =
-        [Short::text(&source.queue), Short::text(exchange), Short::text(key)];
+    let queue = Short::text(&source.queue);
+    let exchange = Short::text(exchange);
+    let routing_key = Short::text(key);
     let arguments = Table::default();
     Some(Method::QueueBind { reserved_1: 0, queue, exchange, routing_key, nowait: false, arguments })
 }
 
 fn unbind(source: &Source) -> Option<Method<'_>> {
     let (exchange, key) = source.binding.as_ref()?;
-    let [queue, exchange, routing_key] =
-        [Short::text(&source.queue), Short::text(exchange), Short::text(key)];
+    let queue = Short::text(&source.queue);
+    let exchange = Short::text(exchange);
+    let routing_key = Short::text(key);
     Some(Method::QueueUnbind { reserved_1: 0, queue, exchange, routing_key, arguments: Table::default() })
 }
 

@@ -75,7 +75,8 @@ pub(super) fn adapt(
         }
     }
     writer.end();
-    let (headers, mut out) = (Table::parse(table.get(4..)?).ok(), BytesMut::new());
+    let headers = Table::parse(table.get(4..)?).ok();
+    let mut out = BytesMut::new();
     Properties { headers, ..properties }.put(&mut out);
     Some(out)
 }

@@ -161,7 +161,8 @@ pub(super) async fn run(relay: Relay) -> bool {
                 has_progressed = true;
             }
             if !is_stopping && stopped.as_mut().poll(cx).is_ready() {
-                (is_stopping, has_progressed) = (true, true);
+                is_stopping = true;
+                has_progressed = true;
             }
             if has_progressed { Poll::Ready(()) } else { Poll::Pending }
         })
@@ -271,7 +272,8 @@ impl Pump {
             self.queue.prefetch = self.relay.prefetch;
         }
         source.send(&Method::BasicAck { delivery_tag, multiple: true });
-        (self.source.retry_delay, self.queue.has_acknowledged) = (Duration::ZERO, true);
+        self.source.retry_delay = Duration::ZERO;
+        self.queue.has_acknowledged = true;
     }
 
     fn poll_source(&mut self, cx: &mut Context<'_>) -> bool {
@@ -331,10 +333,13 @@ impl Pump {
                     Input::Method(Method::BasicDeliver { delivery_tag: tag, exchange, routing_key, .. }),
                     None,
                 ) => {
-                    let (exchange, key) = (exchange.0.to_vec(), routing_key.0.to_vec());
+                    let exchange = exchange.0.to_vec();
+                    let key = routing_key.0.to_vec();
                     queue.partial = Some((Message { tag, exchange, key, ..Message::default() }, None));
-                    (queue.ready, queue.empty_since) = (queue.ready.saturating_sub(1), None);
-                    (queue.withheld_since, self.source.error) = (None, None);
+                    queue.ready = queue.ready.saturating_sub(1);
+                    queue.empty_since = None;
+                    queue.withheld_since = None;
+                    self.source.error = None;
                 }
                 (Input::Header(header), Some(_)) if header.body_bytes > BODY_BYTES_MAX => {
                     let bytes = header.body_bytes;
@@ -342,7 +347,8 @@ impl Pump {
                     queue.is_stalled = true;
                 }
                 (Input::Header(header), Some((message, size @ None))) => {
-                    (message.properties, *size) = (header.properties.to_vec(), Some(header.body_bytes));
+                    message.properties = header.properties.to_vec();
+                    *size = Some(header.body_bytes);
                 }
                 (Input::Body(bytes), Some((message, Some(size))))
                     if (message.body.len() + bytes.len()) as u64 <= *size =>
@@ -350,7 +356,8 @@ impl Pump {
                     message.body.extend_from_slice(bytes);
                 }
                 (Input::Method(Method::QueueDeclareOk { message_count, consumer_count, .. }), None) => {
-                    (queue.is_inspecting, queue.ready) = (false, message_count.into());
+                    queue.is_inspecting = false;
+                    queue.ready = message_count.into();
                     if self.relay.only_existing && queue.remaining.is_none() {
                         queue.remaining = Some(queue.remaining_before.max(message_count as usize));
                     }
@@ -358,7 +365,8 @@ impl Pump {
                         continue;
                     }
                     if message_count == 0 {
-                        (queue.withheld_since, self.source.error) = (None, None);
+                        queue.withheld_since = None;
+                        self.source.error = None;
                         self.single_prefetch_remaining = self.single_prefetch_remaining.min(1);
                     } else if self.relay.until_empty
                         && self.window.is_empty()
@@ -380,7 +388,8 @@ impl Pump {
                     }
                 }
                 (Input::Method(Method::BasicConsumeOk { .. }), None) => {
-                    (queue.is_consuming, self.source.error) = (true, None);
+                    queue.is_consuming = true;
+                    self.source.error = None;
                 }
                 (
                     Input::Method(
@@ -419,7 +428,8 @@ impl Pump {
             }
             let keeps_address = immediate && !target.has_own_key;
             // Dead letters are routed by the key, so it must still match the wildcards that it did.
-            let (new_exchange, new_key) = (repair_name(&message.exchange), repair_name(&message.key));
+            let new_exchange = repair_name(&message.exchange);
+            let new_key = repair_name(&message.key);
             let replaced_key = (keeps_address && new_key.is_some()).then_some(&message.key[..]);
             let from_topic = target.is_topic().then_some(&message.key[..]);
             let adapted = adapt(&message.properties, connection.user.as_deref(), replaced_key, from_topic);
@@ -569,8 +579,10 @@ impl Pump {
             && queue.may_inspect
             && !queue.is_inspecting
         {
-            let (source, now) = (&self.relay.source, Instant::now());
-            (queue.is_inspecting, queue.inspected) = (true, Some(now));
+            let source = &self.relay.source;
+            let now = Instant::now();
+            queue.is_inspecting = true;
+            queue.inspected = Some(now);
             connection.send(&declare(&source.queue, true));
             // The exchange may have been deleted and declared anew.
             if queue.bound.get_or_insert(now).elapsed() >= INSPECT_INTERVAL
@@ -597,7 +609,8 @@ impl Pump {
         let unrouted =
             (skipped > 0).then_some("target: no binding of the exchange matches, so it is discarded");
         if let Some(reason) = text.as_deref().or(unrouted).filter(|_| self.warnings.acquire().is_some()) {
-            let (vhost, route) = (self.relay.vhost.as_str(), self.relay.name.as_str());
+            let vhost = self.relay.vhost.as_str();
+            let route = self.relay.name.as_str();
             tracing::warn!(vhost, route, reason, "cannot forward a message");
         }
         self.relay.progress.send_modify(|progress| {

@@ -81,7 +81,8 @@ async fn last_copied_offset(relay: &Relay, stream: &Name) -> Result<Option<i64>,
     let mut connection = connect(relay, &relay.target.location).await?;
     // Reading a queue would remove its messages.
     refuse_queue(&mut connection, stream).await?;
-    let (mut reader, mut last) = (Reader::start(connection, stream, relay.prefetch), None);
+    let mut reader = Reader::start(connection, stream, relay.prefetch);
+    let mut last = None;
     while let Some(messages) = reader.read().await? {
         last = messages.iter().filter_map(|message| offset(message, ORIGINAL_OFFSET)).chain(last).max();
     }
@@ -109,7 +110,8 @@ fn keep_offset(encoded: &[u8]) -> Option<BytesMut> {
         }
     }
     writer.end();
-    let (headers, mut out) = (Table::parse(table.get(4..)?).ok(), BytesMut::new());
+    let headers = Table::parse(table.get(4..)?).ok();
+    let mut out = BytesMut::new();
     Properties { headers, ..properties }.put(&mut out);
     Some(out)
 }
@@ -139,11 +141,14 @@ impl Reader {
 
     /// Returns the next messages, or `None` at the end.
     async fn read(&mut self) -> Result<Option<Vec<Message>>, Closed> {
-        let (mut messages, mut pauses, mut is_asking) = (Vec::new(), 0, false);
+        let mut messages = Vec::new();
+        let mut pauses = 0;
+        let mut is_asking = false;
         loop {
             if !transfer(&mut self.connection).await? && !is_asking {
                 self.connection.send(&declare(&self.stream, true));
-                (pauses, is_asking) = (pauses + 1, true);
+                pauses += 1;
+                is_asking = true;
             }
             let length = self.parse(&mut messages)?;
             if let Some(last) = messages.last() {
@@ -169,13 +174,15 @@ impl Reader {
                     Input::Method(Method::BasicDeliver { delivery_tag: tag, exchange, routing_key, .. }),
                     None,
                 ) => {
-                    let (exchange, key) = (exchange.0.to_vec(), routing_key.0.to_vec());
+                    let exchange = exchange.0.to_vec();
+                    let key = routing_key.0.to_vec();
                     self.partial = Some((Message { tag, exchange, key, ..Message::default() }, None));
                 }
                 (Input::Header(header), Some((message, size @ None)))
                     if header.body_bytes <= BODY_BYTES_MAX =>
                 {
-                    (message.properties, *size) = (header.properties.to_vec(), Some(header.body_bytes));
+                    message.properties = header.properties.to_vec();
+                    *size = Some(header.body_bytes);
                 }
                 (Input::Body(bytes), Some((message, Some(size))))
                     if (message.body.len() + bytes.len()) as u64 <= *size =>
@@ -220,7 +227,8 @@ impl Writer {
         for message in messages {
             let properties =
                 keep_offset(&message.properties).ok_or_else(|| "invalid properties".to_owned())?;
-            let (exchange, key) = (repair_name(&message.exchange), repair_name(&message.key));
+            let exchange = repair_name(&message.exchange);
+            let key = repair_name(&message.key);
             let adapted = adapt(&properties, None, key.is_some().then_some(&message.key[..]), None);
             // With `immediate`, this server puts the message into the declared stream, and keeps its address.
             connection.send(&Method::BasicPublish {

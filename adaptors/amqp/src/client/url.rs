@@ -36,7 +36,8 @@ pub(super) struct Login {
 impl Login {
     /// The login of a URL without credentials.
     pub(super) fn guest(vhost: &str) -> Self {
-        let (user, password) = ("guest".to_owned(), "guest".to_owned());
+        let user = "guest".to_owned();
+        let password = "guest".to_owned();
         Self { user, password, is_external: false, vhost: vhost.to_owned(), heartbeat_s: HEARTBEAT_S }
     }
 }

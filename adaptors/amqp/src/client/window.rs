@@ -129,7 +129,8 @@ impl Window {
     /// Retries unroutable messages for a while, because bindings are declared after their exchange. No publish
     /// may be unanswered.
     pub(super) fn expect_bindings(&mut self) {
-        (self.binding_wait, self.allowance) = (BINDING_WAIT, 0);
+        self.binding_wait = BINDING_WAIT;
+        self.allowance = 0;
     }
 
     pub(super) fn expects_bindings(&self) -> bool {
@@ -173,12 +174,16 @@ impl Window {
             }
         }
         if !is_confirmed {
-            (self.cursor, self.allowance, self.is_paused) = (0, 0, true);
+            self.cursor = 0;
+            self.allowance = 0;
+            self.is_paused = true;
         } else if !self.is_paused {
             if self.binding_wait.is_zero() {
                 self.allowance = (self.allowance + end - start).min(u16::MAX.into());
             }
-            (self.paused_for, self.retry_at, self.was_refused) = (Duration::ZERO, Duration::ZERO, false);
+            self.paused_for = Duration::ZERO;
+            self.retry_at = Duration::ZERO;
+            self.was_refused = false;
         }
         if is_confirmed { (end - start) as u64 } else { 0 }
     }
@@ -216,7 +221,8 @@ impl Window {
     /// Forgets the publishes of a lost connection to the target, so that they are sent again.
     pub(super) fn lose_target(&mut self) {
         self.answer(0, true, false);
-        (self.published, self.is_paused) = (0, false);
+        self.published = 0;
+        self.is_paused = false;
     }
 
     /// Forgets the messages of a lost connection to the source, which will deliver them again. With
@@ -228,7 +234,8 @@ impl Window {
         self.removed += self.messages.len() as u64;
         let first = self.messages.pop_front().filter(|_| keeps_refused_message);
         self.messages.clear();
-        (self.bytes, self.cursor) = (0, 0);
+        self.bytes = 0;
+        self.cursor = 0;
         if let Some((message, _)) = first {
             self.push(Message { tag: 0, ..message });
         }

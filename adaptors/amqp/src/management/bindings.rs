@@ -32,7 +32,8 @@ pub(super) async fn list(call: Call) -> ApiResult {
     let scope = call.scope()?;
     let source = call.parameter("source").map(|_| call.exchange("source")).transpose()?;
     let target = target(&call)?;
-    let (mut rows, mut is_partial) = (Vec::new(), false);
+    let mut rows = Vec::new();
+    let mut is_partial = false;
     if source.as_ref().is_none_or(|source| source.is_empty()) {
         for (vhost, queue) in
             default_destinations(&call, scope.as_ref(), target.as_ref(), &mut is_partial).await?

@@ -68,8 +68,8 @@ impl Client {
 
     fn row(&self) -> Value {
         let Self { name, connection, session } = self;
-        let ((peer_host, peer_port), (host, port)) =
-            (split(connection.peer.as_ref()), split(connection.local.as_ref()));
+        let (peer_host, peer_port) = split(connection.peer.as_ref());
+        let (host, port) = split(connection.local.as_ref());
         let protocol =
             connection.protocol.as_deref().map(|name| if name == ADAPTOR { "AMQP 0-9-1" } else { name });
         json!({
@@ -205,9 +205,11 @@ pub(super) async fn consumer_rows(call: &Call, vhost: Option<&Name>) -> ApiResul
             );
             if let Some((stream, prefetch)) = &consumer.stream {
                 let mut entry = Consumer::default();
-                (entry.vhost, entry.queue) = (connection.vhost.clone(), Some(stream.clone()));
-                (entry.tag, entry.prefetch, entry.active) =
-                    (Some(consumer.tag.clone()), Some(*prefetch), true);
+                entry.vhost = connection.vhost.clone();
+                entry.queue = Some(stream.clone());
+                entry.tag = Some(consumer.tag.clone());
+                entry.prefetch = Some(*prefetch);
+                entry.active = true;
                 rows.push(consumer_row(&entry, client.channel_details(channel.number), consumer.timeout_ms));
             }
         }

@@ -16,8 +16,8 @@ const EXCHANGE_DELETE: MethodId = MethodId::new(40, 20);
 
 pub(super) async fn list(call: Call) -> ApiResult {
     let scope = call.scope()?;
-    let (exchanges, routing) =
-        (call.caller.exchanges(scope.as_ref()).await?, call.routing(scope.as_ref()).await);
+    let exchanges = call.caller.exchanges(scope.as_ref()).await?;
+    let routing = call.routing(scope.as_ref()).await;
     call.list(exchanges.into_iter().map(|exchange| row(exchange, &routing)))
 }
 
@@ -29,7 +29,8 @@ pub(super) async fn get(call: Call) -> ApiResult {
 }
 
 pub(super) async fn put(call: Call) -> ApiResult {
-    let (admin, name) = (call.admin()?, call.exchange("exchange")?);
+    let admin = call.admin()?;
+    let name = call.exchange("exchange")?;
     if name.is_empty() {
         return Err(ApiError::unauthorized("operation not permitted on the default exchange"));
     }
@@ -88,7 +89,8 @@ fn row(mut exchange: Exchange, routing: &[Routing]) -> Value {
         "policy": exchange.policy,
     });
     // As in RabbitMQ, an unused exchange has no statistics.
-    let (vhost, name) = (&exchange.vhost, &exchange.name);
+    let vhost = &exchange.vhost;
+    let name = &exchange.name;
     if let Some([received, routed]) = routing.iter().find_map(|shard| shard.exchanges.get(vhost)?.get(name)) {
         write_count(&mut row["message_stats"], "publish_in", received.count, received.rate);
         write_count(&mut row["message_stats"], "publish_out", routed.count, routed.rate);

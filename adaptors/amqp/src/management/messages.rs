@@ -100,7 +100,8 @@ impl GetOptions {
 }
 
 pub(super) async fn get(call: Call) -> ApiResult {
-    let (vhost, name) = (call.vhost()?, call.name("queue")?);
+    let vhost = call.vhost()?;
+    let name = call.name("queue")?;
     let options = GetOptions::parse(Fields(&call.json()?))?;
     let admin = call.admin()?;
     let is_quorum = match find(&admin, &name).await?.ok_or_else(ApiError::not_found)? {

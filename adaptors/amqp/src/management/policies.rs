@@ -125,19 +125,22 @@ fn target(call: &Call) -> ApiResult<(PolicyKind, &str)> {
 }
 
 pub(super) async fn get(call: Call) -> ApiResult {
-    let (vhost, (kind, name)) = (call.vhost()?, target(&call)?);
+    let vhost = call.vhost()?;
+    let (kind, name) = target(&call)?;
     let policy = call.context.broker.policies(&vhost).get(kind, name).ok_or_else(ApiError::not_found)?;
     call.object(row(&vhost, &policy))
 }
 
 pub(super) async fn put(call: Call) -> ApiResult {
-    let (admin, (kind, name)) = (call.admin()?, target(&call)?);
+    let admin = call.admin()?;
+    let (kind, name) = target(&call)?;
     let policy = Policy::from_json(kind, name, &call.json()?).map_err(Error::from)?;
     changed(admin.put_policy(policy.strict()).await?)
 }
 
 pub(super) async fn delete(call: Call) -> ApiResult {
-    let (admin, (kind, name)) = (call.admin()?, target(&call)?);
+    let admin = call.admin()?;
+    let (kind, name) = target(&call)?;
     admin.delete_policy(kind, name).await?;
     no_content()
 }

@@ -70,7 +70,8 @@ pub(super) async fn list(call: Call) -> ApiResult {
     let mut rows: Vec<_> =
         rows.into_iter().skip(page.rows().start - unread).take(page.rows().len()).collect();
     rows.dedup_by_key(|row| row.key(order));
-    let (items, total) = (rows.iter().map(|row| row.to_json(&call)).collect(), queues.len() + topics);
+    let items = rows.iter().map(|row| row.to_json(&call)).collect();
+    let total = queues.len() + topics;
     call.page(page, items, total)
 }
 
@@ -97,7 +98,8 @@ impl<'a> Row<'a> {
 }
 
 pub(super) async fn get(call: Call) -> ApiResult {
-    let (admin, name) = (call.admin()?, call.name("queue")?);
+    let admin = call.admin()?;
+    let name = call.name("queue")?;
     let mut row = match find(&admin, &name).await?.ok_or_else(ApiError::not_found)? {
         QueueOrStream::Queue(_) => queue_row(&call, &admin.queue(&name).await?),
         QueueOrStream::Stream(_) => stream_row(&call, &admin.topic(&name).await?),
@@ -113,7 +115,8 @@ pub(super) async fn get(call: Call) -> ApiResult {
 }
 
 pub(super) async fn put(call: Call) -> ApiResult {
-    let (admin, name) = (call.admin()?, Name::declared(call.required("queue")?)?);
+    let admin = call.admin()?;
+    let name = Name::declared(call.required("queue")?)?;
     let state = call.context.state();
     let default_type = state.default_queue_type(admin.name());
     let define =
@@ -124,8 +127,10 @@ pub(super) async fn put(call: Call) -> ApiResult {
 }
 
 pub(super) async fn delete(call: Call) -> ApiResult {
-    let (admin, name) = (call.admin()?, call.name("queue")?);
-    let (if_unused, if_empty) = (call.flag("if-unused")?, call.flag("if-empty")?);
+    let admin = call.admin()?;
+    let name = call.name("queue")?;
+    let if_unused = call.flag("if-unused")?;
+    let if_empty = call.flag("if-empty")?;
     let refuse = |error| Err(Failure::from_broker(error, MethodId::NONE, admin.name()).into());
     let define = match find(&admin, &name).await?.ok_or_else(ApiError::not_found)? {
         QueueOrStream::Queue(_) => Define::DeleteQueue { name, if_unused, if_empty },
@@ -142,7 +147,8 @@ pub(super) async fn delete(call: Call) -> ApiResult {
 }
 
 pub(super) async fn purge(call: Call) -> ApiResult {
-    let (admin, name) = (call.admin()?, call.name("queue")?);
+    let admin = call.admin()?;
+    let name = call.name("queue")?;
     if let Some(QueueOrStream::Stream(_)) = find(&admin, &name).await? {
         return Err(ApiError::bad_request("queue.purge not supported by stream queues"));
     }
@@ -254,7 +260,9 @@ fn stream_row(call: &Call, topic: &Topic) -> Value {
 
 /// Describes the replicas of a quorum queue or a stream. Its shard's owner is the only one that serves it.
 fn write_members(row: &mut Value, node: &str) {
-    (row["leader"], row["members"], row["online"]) = (json!(node), json!([node]), json!([node]));
+    row["leader"] = json!(node);
+    row["members"] = json!([node]);
+    row["online"] = json!([node]);
 }
 
 /// Returns the current time if the client asks for the history of depths.

@@ -54,7 +54,8 @@ impl Call {
         let caller = Management::new(&context).caller(client.principal);
         caller.require(role)?;
         let query = Query::parse(head.uri.query());
-        let (headers, extensions) = (head.headers, head.extensions);
+        let headers = head.headers;
+        let extensions = head.extensions;
         let mut call = Self { context, caller, query, headers, extensions, body: None, parameters };
         // Definitions, which only administrators may read, still need a permission on their vhost.
         if head.method.is_safe() && role != Role::Administrator {
@@ -90,7 +91,8 @@ impl Call {
         if role == Role::Administrator {
             return Ok(());
         }
-        let (vhost, principal) = (self.vhost()?, self.caller.principal());
+        let vhost = self.vhost()?;
+        let principal = self.caller.principal();
         let check = |access, kind, name: &Name| principal.check(access, kind, name, &vhost);
         let allowed = if self.parameter("source").is_some() {
             check(Access::Read, Kind::Exchange, &self.exchange("source")?)
@@ -98,7 +100,8 @@ impl Call {
             let access = if is_put { Access::Configure } else { Access::Write };
             check(access, Kind::Exchange, &self.exchange("exchange")?)
         } else if self.parameter("queue").is_some() {
-            let (access, name) = (if is_put { Access::Configure } else { Access::Read }, self.name("queue")?);
+            let access = if is_put { Access::Configure } else { Access::Read };
+            let name = self.name("queue")?;
             // A stream is a topic.
             check(access, Kind::Queue, &name)
                 .or_else(|error| check(access, Kind::Topic, &name).or(Err(error)))

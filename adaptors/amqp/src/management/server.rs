@@ -28,8 +28,10 @@ const EXCHANGE_TYPES: [&str; 6] =
 pub(super) async fn overview(mut call: Call) -> ApiResult {
     call.show_all_vhosts_to(Role::Monitor);
     let caller = &call.caller;
-    let (queues, topics) = (caller.queues(None).await?, caller.count_topics(None).await?);
-    let (exchanges, clients) = (caller.exchanges(None).await?, Client::gather(&call, None).await?);
+    let queues = caller.queues(None).await?;
+    let topics = caller.count_topics(None).await?;
+    let exchanges = caller.exchanges(None).await?;
+    let clients = Client::gather(&call, None).await?;
     let traffic = caller.overview(None).await?;
     let mut depth = Depth::default();
     queues

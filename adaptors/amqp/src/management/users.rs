@@ -55,7 +55,8 @@ pub(super) async fn without_permissions(call: Call) -> ApiResult {
 
 /// Deletes all the users or none. Names that do not exist are skipped.
 pub(super) async fn delete_many(call: Call) -> ApiResult {
-    let (body, directory) = (call.json()?, call.directory()?);
+    let body = call.json()?;
+    let directory = call.directory()?;
     let names = body["users"]
         .as_array()
         .and_then(|names| names.iter().map(Value::as_str).collect::<Option<Vec<_>>>());
@@ -216,7 +217,8 @@ pub(super) async fn put_topic_permission(call: Call) -> ApiResult {
 pub(super) type ParseGrant = fn(&str, &str, Fields<'_>) -> Result<Change, String>;
 
 async fn grant(call: Call, parse: ParseGrant) -> ApiResult {
-    let (user, vhost) = (call.required("user")?, call.required("vhost")?);
+    let user = call.required("user")?;
+    let vhost = call.required("vhost")?;
     let directory = call.directory()?;
     // The built-in `guest` is stored by its own first change.
     let is_known = directory.user(user).is_some() || call.caller.principal().name() == user;
@@ -245,14 +247,16 @@ fn exact_vhost(vhost: &str) -> Result<&str, String> {
 }
 
 pub(super) async fn delete_permission(call: Call) -> ApiResult {
-    let (user, vhost) = (call.required("user")?, call.required("vhost")?.to_owned());
+    let user = call.required("user")?;
+    let vhost = call.required("vhost")?.to_owned();
     let change = Change::DeletePermission { user: user.to_owned(), vhost };
     call.change(vec![change]).await?;
     no_content()
 }
 
 pub(super) async fn delete_topic_permissions(call: Call) -> ApiResult {
-    let (user, vhost) = (call.required("user")?, call.required("vhost")?.to_owned());
+    let user = call.required("user")?;
+    let vhost = call.required("vhost")?.to_owned();
     let exchange = call.parameter("exchange").map(str::to_owned);
     let change = Change::DeleteTopicPermissions { user: user.to_owned(), vhost, exchange };
     call.change(vec![change]).await?;

@@ -14,7 +14,8 @@ use super::statistics::Depth;
 
 pub(super) async fn list(mut call: Call) -> ApiResult {
     call.show_all_vhosts_to(Role::Monitor);
-    let (directory, depths) = (call.directory()?, depths(&call, None).await?);
+    let directory = call.directory()?;
+    let depths = depths(&call, None).await?;
     let vhosts = directory.vhosts().filter(|vhost| call.caller.principal().may_enter(&vhost.name));
     call.list(vhosts.map(|vhost| row(&call, vhost, &depths)))
 }
@@ -28,7 +29,8 @@ pub(super) async fn get(mut call: Call) -> ApiResult {
 }
 
 pub(super) async fn put(call: Call) -> ApiResult {
-    let (name, body) = (call.required("vhost")?, call.json()?);
+    let name = call.required("vhost")?;
+    let body = call.json()?;
     if Fields(&body).flag("tracing")? == Some(true) {
         return Err(ApiError::bad_request("invalid tracing true: message tracing is not supported"));
     }

@@ -83,7 +83,8 @@ mod tests {
     #[test]
     fn each_delivery_times_out_by_its_own_age_and_its_consumers_timeout() {
         let at = Duration::from_secs;
-        let (mut timeouts, mut unacked) = (AckTimeouts::default(), Unacked::new());
+        let mut timeouts = AckTimeouts::default();
+        let mut unacked = Unacked::new();
         timeouts.set(A, at(100));
         assert_eq!(timeouts.interval(), at(10));
         let mut check =

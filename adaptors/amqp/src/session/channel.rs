@@ -239,7 +239,8 @@ impl Channel {
     /// Releases the channel's resources, and holds back the error until the last no-ack delivery.
     fn begin_failing(&mut self, connection: &mut ConnectionState, out: &mut Outbound) {
         let last = self.release(connection, out).filter(|_| !self.consumers.is_empty());
-        let (method, continuation) = (MethodId::NONE, Continuation::Flushed);
+        let method = MethodId::NONE;
+        let continuation = Continuation::Flushed;
         self.pending.extend(last.map(|id| Pending::Broker { id, method, continuation }));
         self.phase = Phase::Failing;
     }
@@ -271,7 +272,8 @@ impl Channel {
         self.phase = Phase::ClientClosing;
         match self.release(connection, out) {
             Some(id) => {
-                let (method, continuation) = (MethodId::NONE, Continuation::Closed);
+                let method = MethodId::NONE;
+                let continuation = Continuation::Closed;
                 self.pending.push_back(Pending::Broker { id, method, continuation });
             }
             None => self.reply(LocalReply::CloseOk, out),

@@ -132,7 +132,9 @@ impl Channel {
             return Err(Failure::precondition(method, "reply consumer already set"));
         }
         let consumer = connection.next_consumer();
-        let (channel, no_ack, nowait) = (self.number, args.no_ack, args.nowait);
+        let channel = self.number;
+        let no_ack = args.no_ack;
+        let nowait = args.nowait;
         connection.consumers.insert(
             consumer,
             Box::new(Consumer {
@@ -380,7 +382,8 @@ impl Channel {
             Some(getter) if getter.queue == queue => getter.consumer,
             _ => {
                 let consumer = connection.next_consumer();
-                let (queue, reports_delivery_count) = (queue.clone(), false);
+                let queue = queue.clone();
+                let reports_delivery_count = false;
                 self.getter = Some(Getter { queue: queue.clone(), consumer, reports_delivery_count });
                 let lookup = Request::Define(Define::QueuePassive(queue));
                 self.request(connection, method, Continuation::GetLookup, lookup, out);

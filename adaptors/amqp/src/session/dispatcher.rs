@@ -392,7 +392,8 @@ fn method(
             true
         }
         Method::ChannelFlow { active: true } => {
-            let (channel_number, active) = (channel.number, true);
+            let channel_number = channel.number;
+            let active = true;
             connection.report(
                 channel_number,
                 ConnectionEvent::ChannelFlow { channel: channel_number.into(), active },

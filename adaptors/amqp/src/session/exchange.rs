@@ -70,7 +70,8 @@ impl Channel {
                 if exchange.is_empty() || destination.is_empty() {
                     return Err(default_exchange(id));
                 }
-                let (target, key) = (BindTarget::Exchange(destination), name(routing_key, id)?);
+                let target = BindTarget::Exchange(destination);
+                let key = name(routing_key, id)?;
                 let binding =
                     BindingSpec { exchange, target, key, arguments: headers::arguments(&arguments) };
                 (Define::Unbind(binding), nowait, Method::ExchangeUnbindOk {}, true)

@@ -122,7 +122,9 @@ pub(super) fn credentials(
 
 fn plain(response: &[u8]) -> Option<(&[u8], &[u8])> {
     let mut parts = response.splitn(3, |byte| *byte == 0);
-    let (_, user, password) = (parts.next()?, parts.next()?, parts.next()?);
+    let _authorization_id = parts.next()?;
+    let user = parts.next()?;
+    let password = parts.next()?;
     Some((user, password))
 }
 

@@ -294,7 +294,8 @@ impl AmqpSession {
         if self.state == State::Open {
             self.dispatcher.abandon(out);
         }
-        (self.state, self.ending) = (State::Closing { until: None }, None);
+        self.state = State::Closing { until: None };
+        self.ending = None;
     }
 
     fn notify_blocked(&mut self, out: &mut Outbound) {

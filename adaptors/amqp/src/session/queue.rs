@@ -97,7 +97,8 @@ impl Channel {
                 if exchange.is_empty() {
                     return Err(default_exchange(id));
                 }
-                let (target, key) = (BindTarget::Queue(target), name(routing_key, id)?);
+                let target = BindTarget::Queue(target);
+                let key = name(routing_key, id)?;
                 let binding =
                     BindingSpec { exchange, target, key, arguments: headers::arguments(&arguments) };
                 let ok = Some(Method::QueueUnbindOk {});

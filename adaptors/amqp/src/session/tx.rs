@@ -203,7 +203,8 @@ impl Channel {
         parts: Vec<Part>,
         out: &mut Outbound,
     ) -> (Vec<Request>, Vec<ConsumerId>) {
-        let (mut requests, mut holders) = (Vec::with_capacity(parts.len()), Vec::new());
+        let mut requests = Vec::with_capacity(parts.len());
+        let mut holders = Vec::new();
         for part in parts {
             let (tag, multiple, outcome) = match part {
                 Part::Publish(routed) => {

@@ -108,7 +108,8 @@ fn script_answering(
 }
 
 fn queue_not_found(name: &Name) -> BrokerError {
-    let (kind, vhost) = (framegate_broker::Kind::Queue, Name::from_static("/"));
+    let kind = framegate_broker::Kind::Queue;
+    let vhost = Name::from_static("/");
     BrokerError::NotFound { kind, name: name.clone(), vhost }
 }
 

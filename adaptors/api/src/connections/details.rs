@@ -54,7 +54,8 @@ impl ConnectionDetails {
 
 /// Removes the members that do not fit in `bytes_max` bytes of JSON. Returns whether there were any.
 fn retain_within(members: &mut Map<String, Value>, bytes_max: usize) -> bool {
-    let (count, mut space) = (members.len(), bytes_max);
+    let count = members.len();
+    let mut space = bytes_max;
     members.retain(|key, value| {
         // A pair in brackets is slightly longer than the member with its separator.
         let bytes = serde_json::to_vec(&(key, &*value)).map_or(usize::MAX, |json| json.len());

@@ -208,7 +208,8 @@ impl Tracked {
     /// If the connection is closed first, `work` is dropped, which must release its leases. It is not dropped
     /// after [`begin_removal`](crate::http::begin_removal).
     pub async fn run<T>(&self, work: impl Future<Output = T>) -> Result<T, Disconnect> {
-        let (handle, mut work) = (self.0.handle(), pin!(work));
+        let handle = self.0.handle();
+        let mut work = pin!(work);
         poll_fn(|cx| match handle.poll_disconnect(cx) {
             Poll::Ready(disconnect) if !is_removing() => Poll::Ready(Err(disconnect)),
             _ => work.as_mut().poll(cx).map(Ok),

@@ -140,7 +140,8 @@ impl RemoteCredentials {
 
 /// Sends values in order. Returns `None` if the channel has ended.
 pub(super) async fn send<T: Serialize>(outgoing: &mpsc::Sender<Bytes>, values: Vec<T>) -> Option<()> {
-    let (mut batch, mut values) = (Vec::new(), values.into_iter());
+    let mut batch = Vec::new();
+    let mut values = values.into_iter();
     while let Some(value) = values.next() {
         serde_json::to_writer(&mut batch, &value).ok()?;
         if batch.len() >= BATCH_BYTES || values.len() == 0 {

@@ -98,7 +98,8 @@ impl Unreported {
             Some(Admission::Refused(_)) => return None,
             None => None,
         };
-        let (state, endpoint) = (entry.state(), entry.endpoint);
+        let state = entry.state();
+        let endpoint = entry.endpoint;
         let (principal, vhost) = state.login.as_ref()?;
         Some(RemoteClient {
             id: entry.id,
@@ -179,7 +180,8 @@ impl Connections {
     /// Takes the oldest connections first, which keep or free their places before new ones ask for one.
     fn take_changes(&self) -> Option<Vec<Report>> {
         let Table { entries, unreported, .. } = &mut *self.table();
-        let (unreported, mut reports) = (unreported.as_mut()?, Vec::new());
+        let unreported = unreported.as_mut()?;
+        let mut reports = Vec::new();
         while reports.len() < CHANGES_MAX
             && let Some(id) = unreported.changed.pop_first()
         {
@@ -275,6 +277,7 @@ fn delivered(transfer: Transfer) -> Option<Report> {
         TransferPath::FromOther => Vec::new(),
         _ => return None,
     };
-    let (vhost, protocol) = (transfer.vhost.to_string(), transfer.protocol.to_owned());
+    let vhost = transfer.vhost.to_string();
+    let protocol = transfer.protocol.to_owned();
     Some(Report::Delivered { vhost, protocol, patterns, events: transfer.messages })
 }

@@ -299,7 +299,8 @@ impl Table {
         vhost_max: Option<u32>,
     ) -> Result<Option<BrokerError>, BrokerError> {
         let mut state = entry.state();
-        let (previous, mut room) = (state.login.as_ref(), Ok(()));
+        let previous = state.login.as_ref();
+        let mut room = Ok(());
         let is_new_user = previous.is_none_or(|(user, _)| user.name() != principal.name());
         let is_new_vhost =
             !state.is_counted_in_vhost || previous.is_none_or(|(_, previous)| previous != vhost);

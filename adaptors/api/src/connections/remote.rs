@@ -168,7 +168,8 @@ impl Connections {
 
     /// Asks every gateway, and waits for those that have clients.
     async fn ask_all(&self, question: Question) {
-        let (gateways, deadline) = (self.table().gateways.clone(), Instant::now() + SILENCE_MAX);
+        let gateways = self.table().gateways.clone();
+        let deadline = Instant::now() + SILENCE_MAX;
         let answers: Vec<_> = gateways.iter().map(|gateway| gateway.ask(question.clone())).collect();
         for (gateway, answer) in gateways.iter().zip(answers) {
             if gateway.clients.load(Ordering::Relaxed) > 0 {
@@ -212,7 +213,8 @@ impl Link<'_> {
             }
             Report::Described(description) => self.describe(&description),
             Report::Delivered { vhost, protocol, patterns, events } => {
-                let (vhost, patterns) = (Name::new(&vhost)?, names(&patterns)?);
+                let vhost = Name::new(&vhost)?;
+                let patterns = names(&patterns)?;
                 self.broker.count_remote_deliveries(vhost, protocol_name(&protocol), patterns, events);
             }
             Report::Answered(number, outcome) => {
@@ -280,7 +282,8 @@ impl Link<'_> {
         let endpoint = Endpoint::new(protocol_name(&client.protocol), listener, client.peer);
         let mut entry =
             Entry::new(client.id, endpoint.with_local(client.local).with_tls(client.tls), client.transport);
-        (entry.connected_at_ms, entry.gateway) = (client.connected_at_ms, Some(Arc::clone(&self.gateway)));
+        entry.connected_at_ms = client.connected_at_ms;
+        entry.gateway = Some(Arc::clone(&self.gateway));
         entry
     }
 
@@ -314,7 +317,8 @@ fn remove(table: &mut Table, id: ClientId) {
         gateway.clients.fetch_sub(1, Ordering::Relaxed);
     }
     let mut state = entry.state();
-    (state.has_ended, state.inquiries) = (true, Vec::new());
+    state.has_ended = true;
+    state.inquiries = Vec::new();
 }
 
 fn protocol_name(name: &str) -> &'static str {

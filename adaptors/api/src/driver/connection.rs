@@ -297,7 +297,9 @@ where
     fn deadline(&self) -> Option<Instant> {
         let blocked = self.write_deadline();
         let phase = self.phase_deadline();
-        let (mut tick, mut unfinished, mut transport) = (None, None, None);
+        let mut tick = None;
+        let mut unfinished = None;
+        let mut transport = None;
         if self.is_live() {
             tick = self.tick_at;
             transport = self.transport.deadline();
@@ -406,7 +408,8 @@ where
         if !self.is_live() || !self.may_start_feeds() {
             return false;
         }
-        let (mut busy, is_blocked) = (false, self.transport.unwritten() > 0);
+        let mut busy = false;
+        let is_blocked = self.transport.unwritten() > 0;
         while let Poll::Ready((consumer, result)) = self.feeds.poll_started(cx) {
             let result = self.session.subscribed(consumer, result, &mut self.out);
             self.retry_input = true;

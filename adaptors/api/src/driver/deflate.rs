@@ -101,7 +101,8 @@ fn invalid() -> Error {
 
 /// Decompresses a message into at most `bytes_max` bytes.
 pub(super) fn decompress(mut message: &[u8], bytes_max: usize) -> Result<Vec<u8>, Error> {
-    let (mut output, wire_bytes) = (Vec::new(), message.len());
+    let mut output = Vec::new();
+    let wire_bytes = message.len();
     // Further blocks may follow a final one (section 7.2.1). A single zero starts the trailer's empty block.
     for _ in 0..FINAL_BLOCKS_MAX {
         message = inflate(message, wire_bytes, &mut output, bytes_max)?;
@@ -131,7 +132,8 @@ fn inflate<'a>(
             let status = decompressor.decompress_vec(step, output, FlushDecompress::None);
             input = &input[(decompressor.total_in() - before.0) as usize..];
             if output.len() > bytes_max {
-                let (size, max_size) = (output.len(), bytes_max);
+                let size = output.len();
+                let max_size = bytes_max;
                 return Err(Error::Capacity(CapacityError::MessageTooLong { size, max_size }));
             }
             // While the buffer is full, the decompressor may hold more output.

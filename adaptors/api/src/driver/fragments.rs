@@ -57,7 +57,8 @@ impl Fragmenter {
                 self.start_fragment(header, len, output);
             } else {
                 let mut cursor = Cursor::new(&input[..]);
-                let (parsed, header_bytes) = (FrameHeader::parse(&mut cursor), cursor.position());
+                let parsed = FrameHeader::parse(&mut cursor);
+                let header_bytes = cursor.position();
                 match parsed {
                     Ok(None) => return,
                     Ok(Some((mut header, len))) => {

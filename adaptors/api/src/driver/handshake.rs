@@ -306,7 +306,8 @@ impl Port for LoginPort {
     }
 
     fn authenticate(&self, credentials: Credentials) -> BoxFuture<'static, Result<Principal, LoginError>> {
-        let (authenticator, anonymous) = (Arc::clone(&self.authenticator), self.anonymous);
+        let authenticator = Arc::clone(&self.authenticator);
+        let anonymous = self.anonymous;
         Box::pin(async move { authenticator.authenticate(&credentials, anonymous).await })
     }
 

@@ -41,7 +41,8 @@ pub(super) fn linger_deadline(sending_since: Instant, now: Instant) -> Instant {
 
 /// Ends the output once it is sent, and discards input until the peer closes its side or its time is up.
 pub async fn linger(input: &mut (impl AsyncRead + Unpin), output: &mut (impl AsyncWrite + Unpin)) {
-    let (since, mut discarded) = (Instant::now(), sink());
+    let since = Instant::now();
+    let mut discarded = sink();
     tokio::select! {
         biased;
         _ = timeout(LAST_OUTPUT_TIMEOUT, poll_fn(|cx| poll_sent(output, cx))) => {}

@@ -53,7 +53,8 @@ fn run<W: Transport>(
 ) -> impl Future<Output = ()> + Send {
     let DriverDeps { broker, authenticator, context, stop, metrics } = deps;
     let inner = BrokerPort::new(broker, authenticator, context.anonymous);
-    let (port, registration) = (LossyPort { inner, loses_events }, register(&context, kind));
+    let port = LossyPort { inner, loses_events };
+    let registration = register(&context, kind);
     let connection =
         Box::new(Connection::new(session, transport, port, &context, stop, metrics.clone(), registration));
     async move { drive(connection, &metrics).await }

@@ -102,7 +102,8 @@ impl Outgoing for tungstenite::Message {
             MessageFormat::Binary => Data::Binary,
         };
         SegmentedBody::new(segments).map(move |chunk| {
-            let (len, opcode) = (chunk.len(), OpCode::Data(std::mem::replace(&mut kind, Data::Continue)));
+            let len = chunk.len();
+            let opcode = OpCode::Data(std::mem::replace(&mut kind, Data::Continue));
             remaining -= len;
             (Self::Frame(Frame::message(chunk, opcode, remaining == 0)), len)
         })

@@ -164,7 +164,8 @@ impl Port for BrokerPort {
     }
 
     fn authenticate(&self, credentials: Credentials) -> BoxFuture<'static, Result<Principal, LoginError>> {
-        let (authenticator, anonymous) = (Arc::clone(&self.authenticator), self.anonymous);
+        let authenticator = Arc::clone(&self.authenticator);
+        let anonymous = self.anonymous;
         let fence = self.broker.fence().clone();
         Box::pin(async move {
             // A replaced owner has outdated users, so it must neither refuse nor accept a login.

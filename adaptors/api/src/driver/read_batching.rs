@@ -101,7 +101,8 @@ impl ReadBatching {
 
     fn on_prefetch(&mut self, limit: Option<u32>) {
         self.prefetch_min = self.prefetch_min.min(limit.unwrap_or(u32::MAX));
-        (self.tally.is_urgent, self.is_active) = (true, false);
+        self.tally.is_urgent = true;
+        self.is_active = false;
     }
 
     pub(super) fn on_effect(&mut self, effect: &Effect) {
@@ -258,7 +259,8 @@ mod tests {
 
     #[test]
     fn publishes_without_confirms_are_not_delayed() {
-        let (mut client, request) = (Client::new(), publish(Answer::None));
+        let mut client = Client::new();
+        let request = publish(Answer::None);
         assert!(!(0..1000).any(|_| client.send(&request)));
     }
 

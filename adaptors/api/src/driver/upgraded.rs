@@ -100,7 +100,8 @@ impl<I: AsyncRead + AsyncWrite + Unpin> UpgradedSocket<I> {
         let Some(kind) = is_data.then(|| io.fragmenter.take_compressed()).flatten() else {
             return Ok(message);
         };
-        let (compressed, quota) = (message.into_data(), io.login_quota());
+        let compressed = message.into_data();
+        let quota = io.login_quota();
         let bytes_max = quota.map_or(bytes_max, |quota| bytes_max.min(quota + compressed.len()));
         let data = decompress(&compressed, bytes_max)?;
         if quota.is_some() {
@@ -183,7 +184,8 @@ impl<I: AsyncRead + AsyncWrite + Unpin> DirectWrite for UpgradedSocket<I> {
 
     /// tungstenite has only queued its reply, which it writes at its next read or flush.
     fn hold_close_reply(&mut self) -> bool {
-        (self.is_closing, self.socket.get_mut().holds_close_reply) = (false, true);
+        self.is_closing = false;
+        self.socket.get_mut().holds_close_reply = true;
         true
     }
 
@@ -230,7 +232,8 @@ impl<I: AsyncRead + AsyncWrite + Unpin> Sink<Message> for UpgradedSocket<I> {
             // tungstenite refuses control frames after the peer's close. Its reply takes the place of ours.
             control if self.socket.get_ref().holds_close_reply => {
                 if control.is_close() {
-                    (self.is_closing, self.socket.get_mut().holds_close_reply) = (true, false);
+                    self.is_closing = true;
+                    self.socket.get_mut().holds_close_reply = false;
                 }
                 return Ok(());
             }

@@ -166,7 +166,8 @@ impl<P: Port> Uplink<P> {
                 auto_ack.held_acks.push(requests.remove(index));
             }
         }
-        let (mut bytes, had_auto_ack) = (self.waiting_bytes(), self.auto_ack.is_some());
+        let mut bytes = self.waiting_bytes();
+        let had_auto_ack = self.auto_ack.is_some();
         let batching = self.batching.get_or_insert_with(|| Box::new(ReadBatching::new(Instant::now())));
         for (id, request) in &requests {
             bytes += message_bytes(request);
@@ -353,7 +354,8 @@ impl<P: Port> Uplink<P> {
         let replaces =
             self.kind == LoginKind::New && self.current.is_some() && result.is_ok() && attempt.vhost.is_ok();
         if replaces && self.auto_ack.is_some() && !attempt.is_announced {
-            (attempt.principal, attempt.is_announced) = (std::future::ready(result).boxed(), true);
+            attempt.principal = std::future::ready(result).boxed();
+            attempt.is_announced = true;
             return Poll::Ready(Event::Replacing);
         }
         let Some(attempt) = self.attempt.take() else { return Poll::Pending };
@@ -381,7 +383,9 @@ impl<P: Port> Uplink<P> {
             Poll::Ready(Ok(())) => Poll::Ready(event),
             Poll::Ready(Err(error)) => {
                 self.disconnect();
-                let (vhost, user, error) = (welcome.vhost.clone(), user.clone(), LoginError::from(error));
+                let vhost = welcome.vhost.clone();
+                let user = user.clone();
+                let error = LoginError::from(error);
                 self.failed_login =
                     Some(Box::new(FailedLogin { vhost, user: user.clone(), error: error.clone() }));
                 Poll::Ready(Event::LoggedIn { result: Err(error), user, keeps_access: false })
@@ -489,7 +493,8 @@ impl<P: Port> Uplink<P> {
     /// Drops the requests that have not reached the broker.
     pub(super) fn drop_requests(&mut self) {
         self.submitting = None;
-        (self.queued, self.has_unchecked) = (Vec::new(), false);
+        self.queued = Vec::new();
+        self.has_unchecked = false;
         self.store = StoreQueue::default();
     }
 
@@ -525,7 +530,8 @@ impl<P: Port> Uplink<P> {
         let stage = if may_take_over { LoginStage::Takeover } else { self.stage };
         let requested = vhost.as_ref().unwrap_or(&self.vhost).clone();
         let connected = result.and_then(|principal| {
-            let (principal, vhost) = (principal.with_protocol(self.registration.protocol()), vhost?);
+            let principal = principal.with_protocol(self.registration.protocol());
+            let vhost = vhost?;
             let keeps_access = self.keeps_access(&principal, &vhost);
             // Disconnect first, so that the old leases are released before the new connection's requests.
             self.disconnect();

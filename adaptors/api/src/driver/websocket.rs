@@ -259,7 +259,8 @@ where
         if let Some(end) = self.end.take() {
             return Poll::Ready(end);
         }
-        let (mut total, mut is_pending) = (None, false);
+        let mut total = None;
+        let mut is_pending = false;
         for _ in 0..MESSAGES_MAX {
             let message = match self.readiness.poll(cx, |cx| Pin::new(&mut self.socket).poll_next(cx)) {
                 // The reply to the close frame waits behind other output. Lingering sends it, so the consumer can end now.
@@ -365,7 +366,9 @@ where
 
     fn discard_output(&mut self) {
         self.outgoing.clear();
-        (self.bytes, self.unflushed, self.appended) = (0, 0, 0);
+        self.bytes = 0;
+        self.unflushed = 0;
+        self.appended = 0;
     }
 
     fn enqueue(&mut self, mut list: Vec<Chunk>, formats: PacketFormats) {
@@ -403,7 +406,8 @@ where
     }
 
     fn set_auto_ack(&mut self, delays_close_reply: bool) {
-        (self.has_auto_ack, self.delays_close_reply) = (true, delays_close_reply);
+        self.has_auto_ack = true;
+        self.delays_close_reply = delays_close_reply;
     }
 
     fn poll_write(&mut self, cx: &mut Context<'_>) -> Written {

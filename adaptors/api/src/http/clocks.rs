@@ -178,7 +178,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn wakes_the_most_recent_poller() {
         let (mut clocks, _stop) = clocks(Some(20), None);
-        let (first, second) = (Arc::new(WakeCounter::default()), Arc::new(WakeCounter::default()));
+        let first = Arc::new(WakeCounter::default());
+        let second = Arc::new(WakeCounter::default());
         for task in [&first, &second, &second] {
             let waker = Waker::from(Arc::clone(task));
             assert!(clocks.poll(&mut Context::from_waker(&waker)).is_pending());

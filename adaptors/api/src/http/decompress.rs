@@ -109,7 +109,8 @@ impl Decoder {
                 // Some clients, such as .NET's `DeflateStream`, omit the zlib header.
                 let has_header = input.first().is_some_and(|method| method & 0x0F == 8);
                 let stream = stream.get_or_insert_with(|| Decompress::new(has_header));
-                let (before, mut output) = (stream.total_in(), Vec::with_capacity(CHUNK_BYTES));
+                let before = stream.total_in();
+                let mut output = Vec::with_capacity(CHUNK_BYTES);
                 *ended =
                     stream.decompress_vec(input, &mut output, FlushDecompress::None)? == Status::StreamEnd;
                 if input.is_empty() && output.is_empty() && !*ended {

@@ -32,7 +32,9 @@ impl JsonBody {
     /// of `budget`, 408 if the body stalls and 400 if it is aborted or unsafe to parse.
     pub fn read(body: Body, budget: &UnfinishedBudget) -> BoxFuture<'_, Result<Self, Refusal>> {
         Box::pin(async move {
-            let (mut chunks, mut text, mut hold) = (body.into_data_stream(), Vec::new(), budget.hold());
+            let mut chunks = body.into_data_stream();
+            let mut text = Vec::new();
+            let mut hold = budget.hold();
             let stalled = |_| (StatusCode::REQUEST_TIMEOUT, BodyError::Stalled.to_string());
             while let Some(chunk) =
                 tokio::time::timeout(IDLE_TIMEOUT, chunks.next()).await.map_err(stalled)?

@@ -68,7 +68,8 @@ pub(super) fn is_valid(entry: &str) -> bool {
 
 /// Returns whether `entry` names `origin`, ignoring case and a trailing slash. The entry `*` names none.
 pub(super) fn matches(entry: &str, origin: &str) -> bool {
-    let (entry, origin) = (entry.trim_end_matches('/'), origin.trim_end_matches('/'));
+    let entry = entry.trim_end_matches('/');
+    let origin = origin.trim_end_matches('/');
     if origin.is_empty() || origin.contains('*') {
         return false;
     }

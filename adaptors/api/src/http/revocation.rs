@@ -196,7 +196,8 @@ pub(crate) fn is_removing() -> bool {
 pub(super) fn watch_vhost(vhost: &Name) {
     update(|login| {
         if let Some(login) = login.as_mut().filter(|login| login.vhost != *vhost) {
-            (login.vhost, login.revoked) = (vhost.clone(), None);
+            login.vhost = vhost.clone();
+            login.revoked = None;
         }
     });
 }

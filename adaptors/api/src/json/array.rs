@@ -28,7 +28,8 @@ impl<'de> Visitor<'de> for ArrayVisitor {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut source: A) -> Result<Self::Value, A::Error> {
-        let (mut elements, mut count) = (Vec::new(), 0);
+        let mut elements = Vec::new();
+        let mut count = 0;
         while let Some(element) = source.next_element::<&'de RawValue>()? {
             if count < self.elements_max {
                 elements.push(element);

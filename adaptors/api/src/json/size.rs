@@ -13,7 +13,10 @@ const CONTAINER_BYTES: usize = 4 * size_of::<Value>() + 64;
 /// It allocates nothing, and does not validate the text.
 #[must_use]
 pub fn json_tree_bytes(text: &[u8]) -> usize {
-    let (mut total, mut in_string, mut is_escaped, mut has_opened) = (text.len(), false, false, false);
+    let mut total = text.len();
+    let mut in_string = false;
+    let mut is_escaped = false;
+    let mut has_opened = false;
     for &byte in text {
         if in_string {
             in_string = is_escaped || byte != b'"';

@@ -50,7 +50,8 @@ pub fn visit_unmapped_headers(
     headers: &HeaderTable,
     visit: &mut dyn FnMut(&str, HeaderValue<'_>),
 ) {
-    let (mut aliases, mut user) = (BTreeSet::new(), frame.attr(FRAMEGATEUSER));
+    let mut aliases = BTreeSet::new();
+    let mut user = frame.attr(FRAMEGATEUSER);
     headers.read(frame, &mut |name, value| {
         user.take_if(|_| name == FRAMEGATEUSER);
         aliases.extend(strip_event_prefix(name).map(str::to_owned));

@@ -68,7 +68,9 @@ pub fn visit_extensions(
     headers: &HeaderTable,
     visit: &mut dyn FnMut(&str, HeaderValue<'_>),
 ) -> u64 {
-    let (mut dropped, mut seen, mut deferred) = (0, BTreeSet::new(), Vec::new());
+    let mut dropped = 0;
+    let mut seen = BTreeSet::new();
+    let mut deferred = Vec::new();
     let mut claim = |name: &str| frame.attr(name).is_none() && seen.insert(name.to_owned());
     visit_headers(frame, headers, &mut |header, value| match attribute_name(header) {
         _ if matches!(value, HeaderValue::Null) => {}

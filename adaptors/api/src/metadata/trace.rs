@@ -39,7 +39,9 @@ impl<'a> TraceContext<'a> {
     /// Reads the context from the attributes or headers of a message.
     #[must_use]
     pub fn from_frame(frame: &Frame, headers: &HeaderTable) -> Option<Self> {
-        let (mut parent, mut state, mut baggage) = (None, None, None);
+        let mut parent = None;
+        let mut state = None;
+        let mut baggage = None;
         visit_headers(frame, headers, &mut |name, value| {
             for (field, slot) in
                 [(TRACEPARENT, &mut parent), (TRACESTATE, &mut state), (BAGGAGE, &mut baggage)]

@@ -247,7 +247,8 @@ impl<'b> MapWriter<'b> {
 
 /// Replaces a placeholder with a header that is at least as long, moving what follows if necessary.
 pub(super) fn replace_header(buffer: &mut BytesMut, placeholder: Range<usize>, header: &[u8]) {
-    let (len, end) = (buffer.len(), placeholder.start + header.len());
+    let len = buffer.len();
+    let end = placeholder.start + header.len();
     if end > placeholder.end {
         buffer.resize(len + end - placeholder.end, 0);
         buffer.copy_within(placeholder.end..len, end);

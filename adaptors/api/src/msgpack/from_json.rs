@@ -51,7 +51,8 @@ pub fn replace_lone_surrogates(json: &[u8]) -> Cow<'_, [u8]> {
         let digits = json.get(at..at + 6)?.strip_prefix(b"\\u")?;
         u16::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok()
     };
-    let (mut replaced, mut at) = (Cow::Borrowed(json), 0);
+    let mut replaced = Cow::Borrowed(json);
+    let mut at = 0;
     while let Some(skipped) = json.get(at..).and_then(|rest| rest.iter().position(|byte| *byte == b'\\')) {
         at += skipped;
         // Skip a surrogate pair (12 bytes), a lone surrogate (6) or the start of any other escape (2).
@@ -122,7 +123,8 @@ impl<'de, const EXACT: bool> Visitor<'de> for Packer<'_, EXACT> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<(), A::Error> {
-        let (start, mut count) = (self.0.len(), 0);
+        let start = self.0.len();
+        let mut count = 0;
         self.0.put_u8(0);
         while elements.next_element_seed(Packer::<EXACT>(self.0))?.is_some() {
             count += 1;
@@ -134,7 +136,8 @@ impl<'de, const EXACT: bool> Visitor<'de> for Packer<'_, EXACT> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut object: A) -> Result<(), A::Error> {
-        let (start, mut members) = (self.0.len(), Vec::new());
+        let start = self.0.len();
+        let mut members = Vec::new();
         let mut map = MapWriter::begin(self.0);
         loop {
             let buffer = map.buffer();

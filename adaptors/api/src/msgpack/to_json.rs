@@ -193,7 +193,8 @@ impl Transcoder {
 
     /// Writes a key of any type. Keys within a key are not quoted, as each level would double the escapes.
     fn write_key(&mut self, key: Token<'_>, tokens: &mut Tokens<'_>, depth: usize) -> io::Result<()> {
-        let (start, in_key) = (self.text.len(), std::mem::replace(&mut self.in_key, true));
+        let start = self.text.len();
+        let in_key = std::mem::replace(&mut self.in_key, true);
         self.write_value(key, tokens, depth + 1)?;
         self.in_key = in_key;
         if !in_key && self.text.get(start) != Some(&b'"') {

@@ -135,7 +135,8 @@ impl Converter {
     pub fn to_msgpack(&self, frame: &Frame, accept: Accept, header: &mut BytesMut) -> Bytes {
         let wants_json = self.wants_json(accept);
         let frame = if wants_json { self.unwrap_event(frame) } else { Cow::Borrowed(frame) };
-        let (class, data) = (msgpack_source_class(&frame, wants_json), frame.data());
+        let class = msgpack_source_class(&frame, wants_json);
+        let data = frame.data();
         let is_absent = || {
             wants_json && class != MediaClass::Text || frame.attr(DATACONTENTTYPE).is_none_or(str::is_empty)
         };

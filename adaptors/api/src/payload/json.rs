@@ -38,7 +38,8 @@ pub(super) fn strip_byte_order_mark(data: &[u8]) -> &[u8] {
 
 /// Returns the new media type and data, if either changes.
 fn preferred_data(frame: &Frame) -> Option<(&str, Cow<'_, [u8]>)> {
-    let (media_type, data) = (frame.attr(DATACONTENTTYPE).unwrap_or_default(), frame.data());
+    let media_type = frame.attr(DATACONTENTTYPE).unwrap_or_default();
+    let data = frame.data();
     if data.is_empty() || compression(frame).is_some() {
         return None;
     }

@@ -35,7 +35,8 @@ pub struct OwnedServices(Mutex<Vec<(Name, Weak<dyn OwnedObjects>)>>);
 impl OwnedServices {
     /// Lists `service` until it is dropped.
     pub fn register<T: OwnedObjects>(context: &HttpContext, service: &Arc<T>) {
-        let (services, service) = (context.state().get::<Self>(), Arc::downgrade(service));
+        let services = context.state().get::<Self>();
+        let service = Arc::downgrade(service);
         let mut services = services.0.locked();
         services.retain(|(_, service)| service.strong_count() > 0);
         services.push((context.vhost.clone(), service as Weak<dyn OwnedObjects>));

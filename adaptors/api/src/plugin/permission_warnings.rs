@@ -108,7 +108,9 @@ mod tests {
 
     #[test]
     fn a_misleading_permission_gets_a_replacement_that_has_no_warning() {
-        let (both, stored, configured) = (&[true, false][..], &[true][..], &[false][..]);
+        let both = &[true, false][..];
+        let stored = &[true][..];
+        let configured = &[false][..];
         for (pattern, places, intended) in [
             ("^orders", both, r"^orders\..*$"),
             ("orders.#", both, r"^orders\..*$"),

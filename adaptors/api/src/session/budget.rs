@@ -57,7 +57,8 @@ impl UnfinishedBudget {
     /// Creates a budget of `max` bytes.
     #[must_use]
     pub fn new(max: usize) -> Self {
-        let (released, refusals) = (Notify::new(), LimitRefusals::default());
+        let released = Notify::new();
+        let refusals = LimitRefusals::default();
         Self {
             inner: Arc::new(Inner {
                 used: 0.into(),
@@ -156,7 +157,8 @@ pub struct Reservation {
 impl Reservation {
     /// Resizes the reservation. This never fails, so usage can exceed the limit by one read per connection.
     pub fn set(&mut self, bytes: usize) {
-        let (before, after) = (self.bytes.max(FIRST_READS_BYTES), bytes.max(FIRST_READS_BYTES));
+        let before = self.bytes.max(FIRST_READS_BYTES);
+        let after = bytes.max(FIRST_READS_BYTES);
         if after != before {
             let change = after.wrapping_sub(before);
             self.budget.inner.used_beyond_first_reads.fetch_add(change, Ordering::Relaxed);
@@ -185,7 +187,8 @@ impl Reservation {
     ) -> Poll<()> {
         while !self.budget.has_room() && !self.take_overdraft() {
             let future = wait.get_or_insert_with(|| {
-                let (budget, max) = (self.budget.clone(), self.budget.max() as u64);
+                let budget = self.budget.clone();
+                let max = self.budget.max() as u64;
                 budget.refusals().record("bytes of unfinished messages", max);
                 let may_continue: fn(&UnfinishedBudget) -> bool = if self.shares_overdraft() {
                     UnfinishedBudget::allows_overdraft
@@ -263,7 +266,9 @@ impl Hold {
     /// Grows the hold to `bytes`. All holds share half of the budget, but one may fill it while the others
     /// are small.
     pub(crate) fn grow_to(&mut self, bytes: usize) -> Result<(), BrokerError> {
-        let (own, wanted, max) = (charge(self.bytes), charge(bytes), self.budget.max());
+        let own = charge(self.bytes);
+        let wanted = charge(bytes);
+        let max = self.budget.max();
         let grow = |held: usize| {
             let others = held - own;
             (others + wanted <= if others <= max / 8 { max } else { max / 2 }).then_some(others + wanted)
@@ -308,7 +313,8 @@ mod tests {
     #[test]
     fn overdraft_lasts_until_its_message_is_finished() {
         let budget = UnfinishedBudget::new(MIB);
-        let (mut first, mut second) = (budget.reservation(), budget.reservation());
+        let mut first = budget.reservation();
+        let mut second = budget.reservation();
         second.set(MIB);
         assert!(first.take_overdraft());
         first.set(400_000);

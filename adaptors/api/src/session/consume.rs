@@ -13,7 +13,8 @@ use super::outbound::Outbound;
 /// use framegate_adaptor_api::broker::{Consume, ConsumerId, Effect, Name, QueueSpec, Reply, RequestId};
 /// use framegate_adaptor_api::{ConsumeOrDeclare, Outbound};
 ///
-/// let (mut consumers, mut out) = (ConsumeOrDeclare::default(), Outbound::default());
+/// let mut consumers = ConsumeOrDeclare::default();
+/// let mut out = Outbound::default();
 /// let consume = Consume::new(ConsumerId(1), Name::from_static("orders"));
 /// consumers.start(RequestId(1), consume, QueueSpec { durable: true, ..QueueSpec::default() }, &mut out);
 ///

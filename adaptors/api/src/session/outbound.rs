@@ -344,7 +344,8 @@ impl Outbound {
     /// Removes the output in order, keeping the buffer's spare capacity.
     pub fn take_chunks(&mut self) -> Vec<Chunk> {
         self.flush_current();
-        (self.chunk_bytes, self.complete_bytes) = (0, 0);
+        self.chunk_bytes = 0;
+        self.complete_bytes = 0;
         std::mem::take(&mut self.chunks)
     }
 
@@ -356,7 +357,8 @@ impl Outbound {
     /// Discards the output after the last [`mark_complete`](Self::mark_complete), which may be part of a packet.
     pub(crate) fn discard_incomplete(&mut self) {
         self.flush_current();
-        let (mut bytes_left, mut count) = (self.complete_bytes as usize, 0);
+        let mut bytes_left = self.complete_bytes as usize;
+        let mut count = 0;
         self.chunk_bytes = self.chunk_bytes.min(bytes_left);
         for chunk in &mut self.chunks {
             match chunk {

@@ -50,7 +50,8 @@ impl Outbound {
     ///
     /// A page ends after `limit` entries (1 to 1,024) or 64 KiB of values. Only an empty page marks the end.
     pub fn scan(&mut self, id: RequestId, prefix: &str, after: Option<&str>, limit: usize) {
-        let (prefix, after) = (prefix.to_owned(), after.map(str::to_owned));
+        let prefix = prefix.to_owned();
+        let after = after.map(str::to_owned);
         self.push_store(id, StoreRequest::Scan { prefix, after, limit });
     }
 

@@ -386,7 +386,8 @@ mod tests {
 
     #[test]
     fn uuid_tags_are_valid_only_in_their_session() {
-        let (mut tags, mut other) = (UnackedUuids::with_random(7), UnackedUuids::with_random(8));
+        let mut tags = UnackedUuids::with_random(7);
+        let mut other = UnackedUuids::with_random(8);
         let tag = tags.push(A, Seq(5)).to_string();
         let foreign = other.push(A, Seq(5)).to_string();
         assert_eq!(tags.get(&tag), Ok((A, Seq(5))));

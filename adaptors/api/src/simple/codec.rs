@@ -87,7 +87,8 @@ impl Codec {
 
     /// Returns the actions with which a connection starts.
     pub(super) fn open(&mut self, opening: &Opening) -> VecDeque<Action> {
-        let (mut actions, mut pushed) = (VecDeque::new(), Pushed::default());
+        let mut actions = VecDeque::new();
+        let mut pushed = Pushed::default();
         let packet = Packet { adaptor: &*self.adaptor, actions: &mut actions, pushed: &mut pushed };
         let reason = match self.protocol.open(opening, packet) {
             Ok(()) if pushed.commands <= COMMANDS_MAX => return actions,
@@ -99,7 +100,8 @@ impl Codec {
 
     /// Parses one packet. Its commands are added to `actions` only if it is valid.
     pub(super) fn parse(&mut self, mut input: Input<'_>, actions: &mut VecDeque<Action>) -> Parsed {
-        let (mut pushed, earlier) = (Pushed::default(), actions.len());
+        let mut pushed = Pushed::default();
+        let earlier = actions.len();
         let packet = Packet { adaptor: &*self.adaptor, actions, pushed: &mut pushed };
         let result = self.protocol.parse(&mut input, packet);
         let too_large =

@@ -24,7 +24,8 @@ impl Join {
     }
 
     pub(super) fn request(&self) -> Request {
-        let (topic, group) = (self.topic.clone(), self.group.clone());
+        let topic = self.topic.clone();
+        let group = self.group.clone();
         if matches!(self.stage, Stage::Creating) {
             return Request::Define(Define::Group(GroupSpec::new(topic, group)));
         }

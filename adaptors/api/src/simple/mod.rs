@@ -189,7 +189,8 @@ pub fn open_websocket<P: SimpleProtocol>(
     context: &SessionContext,
     request: &WebSocketRequest,
 ) -> Box<dyn Session> {
-    let (credentials, query) = (request.credentials.clone(), request.query.clone());
+    let credentials = request.credentials.clone();
+    let query = request.query.clone();
     SimpleSession::boxed(name, Box::new(Typed::<P>::default()), context, credentials, query)
 }
 

@@ -440,7 +440,8 @@ impl Session for SimpleSession {
         let Some(pattern) = self.topics.get(&consumer).filter(|_| !self.is_closed) else { return Ok(true) };
         let (cursor, cause) = match item {
             FeedItem::Event(event) => {
-                let (stored, cursor) = (Egress::from_event(event, &self.headers), event.cursor);
+                let stored = Egress::from_event(event, &self.headers);
+                let cursor = event.cursor;
                 if self.codec.write_message(
                     stored,
                     pattern,

@@ -35,7 +35,8 @@ pub async fn migrate_queue(
     mut convert: impl FnMut(&Delivery, &mut WriteBatch),
 ) -> Result<(), BrokerError> {
     let name = Name::from_static(queue);
-    let (owner, vhost) = (Principal::internal(name.clone()), store.vhost());
+    let owner = Principal::internal(name.clone());
+    let vhost = store.vhost();
     let mut remaining = match broker.call(&owner, vhost, Request::Query(Query::Queue(name.clone()))).await {
         Ok(Reply::Queue(info)) => info.ready,
         Ok(_) | Err(BrokerError::NotFound { .. }) => return Ok(()),
@@ -56,7 +57,8 @@ pub async fn migrate_queue(
         connection.submit(vec![(RequestId(1), Request::Fetch(fetch))]).await?;
         let Reply::Fetched { messages, remaining: ready } = next_reply(&mut outbox).await? else { break };
         remaining = ready;
-        let (mut batch, mut seqs) = (store.batch(), Vec::new());
+        let mut batch = store.batch();
+        let mut seqs = Vec::new();
         for message in &messages {
             connection.written(message.window_bytes());
             let Position::Queue(seq) = message.position else { continue };

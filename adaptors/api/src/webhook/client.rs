@@ -243,7 +243,8 @@ mod tests {
                 }
             }
         });
-        let (permissive, pool) = (client(&["127.0.0.1"]), ConnectionPool::default());
+        let permissive = client(&["127.0.0.1"]);
+        let pool = ConnectionPool::default();
         for _ in 0..3 {
             assert_eq!(get(&permissive, &url, &pool).await, Ok(204));
         }

@@ -143,7 +143,8 @@ impl Endpoint {
         policy: &RetryPolicy,
     ) -> Attempt {
         let started = Instant::now();
-        let (mut verdict, mut retry_after) = (Verdict::Retry, None);
+        let mut verdict = Verdict::Retry;
+        let mut retry_after = None;
         let status = async {
             let mut response = self.post(payload, signature).await?;
             let status = response.status;

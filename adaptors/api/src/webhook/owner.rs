@@ -62,7 +62,8 @@ impl OwnerAccess {
         label: &str,
         is_allowed: impl Fn(&Principal) -> bool + Send + Sync + 'static,
     ) -> Self {
-        let (context, owner) = (Arc::new(context.clone()), Arc::new(owner.clone()));
+        let context = Arc::new(context.clone());
+        let owner = Arc::new(owner.clone());
         Self { context, owner, label: label.into(), is_allowed: Arc::new(is_allowed) }
     }
 
@@ -75,7 +76,8 @@ impl OwnerAccess {
     /// Waits until the owner has access, logging the suspension if there is one.
     pub async fn granted(&self) {
         if !self.is_granted() {
-            let (owner, label) = (self.owner.name(), &*self.label);
+            let owner = self.owner.name();
+            let label = &*self.label;
             let reason = if self.owner.grant_expires_at_ms().is_some_and(|at_ms| at_ms <= now_ms()) {
                 "its owner's JWT has expired; use a newer token to POST to its /enable, or to register it again"
             } else {

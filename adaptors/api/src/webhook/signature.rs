@@ -257,7 +257,8 @@ mod tests {
 
     #[test]
     fn signs_with_every_secret_and_redacts_debug_output() {
-        let (old, new) = (Secret::parse(SECRET).unwrap(), Secret::generate().unwrap());
+        let old = Secret::parse(SECRET).unwrap();
+        let new = Secret::generate().unwrap();
         assert_eq!(signatures([&new, &old], "m", 1, b"x").split(' ').count(), 2);
         assert_ne!(Secret::generate(), Secret::generate());
         assert_eq!(format!("{old:?}"), "(secret)");

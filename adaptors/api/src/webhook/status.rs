@@ -38,7 +38,9 @@ impl WebhookStatus {
     /// Creates a row, removing the credentials and the query from `url`.
     #[must_use]
     pub fn new(protocol: &str, id: &str, url: &str, state: &str) -> Self {
-        let (protocol, id, state) = (protocol.to_owned(), id.to_owned(), state.to_owned());
+        let protocol = protocol.to_owned();
+        let id = id.to_owned();
+        let state = state.to_owned();
         Self { protocol, id, url: redact(url, true).unwrap_or_default(), state, ..Self::default() }
     }
 

@@ -98,7 +98,8 @@ impl<'a> Fields<'a> {
     /// Like `new`, but reuses the memory of the previous map.
     pub(crate) fn replace(&mut self, map: Map<'a>) {
         self.entries.clear();
-        (self.count, self.names) = (map.count(), 0);
+        self.count = map.count();
+        self.names = 0;
         self.entries.reserve(self.count.min(64));
         // If the map has too many fields, keep the first and last ones, because clients put `cmd` and `reqId`
         // there.

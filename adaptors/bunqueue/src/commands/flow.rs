@@ -51,7 +51,8 @@ pub(crate) fn flow<'a>(fields: &Fields<'a>) -> Result<Vec<FlowJob<'a>>, CommandE
     }
     let mut jobs = Vec::with_capacity(list.count());
     let mut ids = HashSet::new();
-    let (mut data_units, mut links) = (0, 0);
+    let mut data_units = 0;
+    let mut links = 0;
     for (index, raw) in list.enumerate() {
         let Item::Map(map) = raw.item() else {
             return Err(format!("flow jobs[{index}] must be an object").into());
@@ -159,7 +160,8 @@ fn check_topology(jobs: &[FlowJob<'_>]) -> Result<(), CommandError> {
 }
 
 fn check_links(job: &FlowJob<'_>, by_id: &HashMap<&str, &FlowJob<'_>>) -> Result<(), CommandError> {
-    let (id, input) = (job.id, &job.input);
+    let id = job.id;
+    let input = &job.input;
     for dependency in &input.depends_on {
         if !by_id.contains_key(dependency) {
             return Err(format!("flow dependency not found: {dependency}").into());

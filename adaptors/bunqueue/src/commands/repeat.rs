@@ -46,8 +46,10 @@ pub(crate) fn repeat(
         Some(Item::Float(ms)) if ms.is_finite() => Ok(Some(ms.max(0.0) as u64)),
         Some(_) => Err(CommandError::from(format!("repeat.{name} must be a finite timestamp"))),
     };
-    let [from_ms, until_ms] = [time("startDate")?, time("endDate")?];
-    let [last_ms, offset_ms] = [time("prevMillis")?, time("offset")?];
+    let from_ms = time("startDate")?;
+    let until_ms = time("endDate")?;
+    let last_ms = time("prevMillis")?;
+    let offset_ms = time("offset")?;
     if job.custom_id.is_some() {
         return Err("repeat jobs cannot use JobOptions.jobId; use repeat.jobId instead".into());
     }

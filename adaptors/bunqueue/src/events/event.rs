@@ -34,7 +34,8 @@ pub(crate) struct DashboardEvent {
 
 impl DashboardEvent {
     pub(crate) fn new(name: &'static str, at_ms: u64, queue: Option<Name>, data: Value) -> Self {
-        let (event, message) = (OnceLock::new(), OnceLock::new());
+        let event = OnceLock::new();
+        let message = OnceLock::new();
         Self {
             number: 0,
             name,

@@ -173,7 +173,8 @@ impl Hub {
     /// Sets the queues and schedules that already exist.
     pub(super) fn set_known(&self, queues: HashSet<Name>, schedules: HashSet<Arc<str>>) {
         let mut state = self.state.locked();
-        (state.queues, state.schedules) = (queues, schedules);
+        state.queues = queues;
+        state.schedules = schedules;
     }
 
     /// Records a queue and returns whether it is new.

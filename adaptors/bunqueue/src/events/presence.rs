@@ -19,7 +19,8 @@ pub(crate) struct Presence {
 
 impl Presence {
     pub(crate) fn new(transport: Transport, services: &Services) -> Self {
-        let (id, hub) = (Uuid::now_v7(), Arc::clone(&services.hub));
+        let id = Uuid::now_v7();
+        let hub = Arc::clone(&services.hub);
         let presence = Self { hub, id, transport, _connected: Connected::new(&services.metrics, transport) };
         presence.emit("client:connected");
         presence

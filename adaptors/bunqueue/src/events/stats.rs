@@ -11,7 +11,9 @@ use crate::metrics::Process;
 
 /// `stats:snapshot`.
 pub(super) fn snapshot(stats: &JobStats, now_ms: u64) -> Value {
-    let (sums, totals, rates) = (JobSums::new(stats), stats.totals, stats.per_second);
+    let sums = JobSums::new(stats);
+    let totals = stats.totals;
+    let rates = stats.per_second;
     let by_queue = stats.queues.iter().map(|queue| {
         let counts = queue.counts;
         let entry = json!({

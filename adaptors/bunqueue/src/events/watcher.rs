@@ -51,7 +51,9 @@ pub(super) async fn run(hub: Arc<Hub>, context: HttpContext) {
             principal: Principal::unrestricted(Name::from_static(NAME)),
             vhost: hub.vhost().clone(),
         };
-        let (changed, empty_pulls, idle) = (HashSet::new(), HashSet::new(), IdleTracker::default());
+        let changed = HashSet::new();
+        let empty_pulls = HashSet::new();
+        let idle = IdleTracker::default();
         let mut watcher = Watcher {
             hub: &hub,
             client,

@@ -66,7 +66,8 @@ pub(super) fn queue_page(call: &mut Call<'_, '_>) -> Result<(), CommandError> {
     let queue = lenient_queue(fields)?.unwrap_or_else(|| Name::from_static("amq.no.such.queue"));
     let max = fields.lenient_int("jobsLimit").map_or(10, |max| u32::try_from(max.max(0)).unwrap_or(u32::MAX));
     let jobs_max = fields.is_truthy("includeJobs").then_some(max.min(DASHBOARD_JOBS_MAX));
-    let (priorities, lists) = (Vec::new(), Vec::new());
+    let priorities = Vec::new();
+    let lists = Vec::new();
     let page = Page { name, queue, jobs_max, queue_stats: None, priorities, dead: None, lists };
     call.submit_with(ReplyContext::Page(Box::new(page)), JobRequest::stats());
     Ok(())
@@ -90,7 +91,8 @@ pub(super) fn continue_page(
         }
         JobReply::Priorities(counts) => {
             page.priorities = counts;
-            let (filter, offset) = (DlqFilter::default(), 0);
+            let filter = DlqFilter::default();
+            let offset = 0;
             Some(JobRequest::list_dlq(DlqList { queue, filter, offset, max: DASHBOARD_DLQ_MAX }))
         }
         JobReply::Jobs(jobs) if page.dead.is_none() => {

@@ -30,7 +30,8 @@ pub(super) fn push(call: &mut Call<'_, '_>) -> Result<(), CommandError> {
         jobs.push(new_job(call.codec, &queue, &job, call.fields)?);
     } else {
         let list = call.fields.required_list("jobs")?;
-        let (mut links, mut fields) = (0, Fields::default());
+        let mut links = 0;
+        let mut fields = Fields::default();
         jobs.reserve(list.count().min(PREALLOCATED_ITEMS_MAX));
         for (index, raw) in list.enumerate() {
             let with_index = |CommandError(text)| CommandError::from(format!("jobs[{index}]: {text}"));
@@ -113,7 +114,9 @@ pub(crate) fn new_job(
         repeat: repeat.map(Box::new),
     };
     let id = custom_id.map(Arc::from);
-    let (queue, delay_ms, created_ms) = (queue.clone(), job.delay_ms, job.timestamp_ms);
+    let queue = queue.clone();
+    let delay_ms = job.delay_ms;
+    let created_ms = job.timestamp_ms;
     Ok(NewJob { queue, id, frame, delay_ms, created_ms, terms: options, ties: dependencies, group })
 }
 

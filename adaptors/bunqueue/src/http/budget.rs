@@ -70,7 +70,8 @@ mod tests {
     fn equal_bodies_are_shared_and_distinct_ones_are_limited() {
         let budget = ResponseBudget { bytes_max: LARGE_RESPONSE_BYTES, ..ResponseBudget::default() };
         let share = |text: &str| budget.share(text.repeat(LARGE_RESPONSE_BYTES));
-        let (first, second) = (share("a").unwrap(), share("a").unwrap());
+        let first = share("a").unwrap();
+        let second = share("a").unwrap();
         assert_eq!(first.as_ptr(), second.as_ptr());
         drop(first);
         assert_eq!(share("b"), None);

@@ -60,7 +60,9 @@ fn put_storage_error(page: &mut Value, stats: &JobStats) {
 
 /// `GET /stats`.
 pub(crate) fn stats(stats: &JobStats) -> Value {
-    let (sums, totals, rates) = (JobSums::new(stats), stats.totals, stats.per_second);
+    let sums = JobSums::new(stats);
+    let totals = stats.totals;
+    let rates = stats.per_second;
     let due = stats.schedules.iter().filter(|schedule| schedule.next_ms <= now_ms()).count();
     json!({
         "ok": true,

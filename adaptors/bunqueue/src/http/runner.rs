@@ -223,7 +223,8 @@ impl CommandRunner {
     fn record_on_link(&self, jobs: &[JobInfo]) {
         let Some(link) = &self.link else { return };
         link.add(jobs.iter().filter_map(|info| {
-            let (vhost, id) = (self.client.vhost.clone(), JobId::clone(&info.job.id));
+            let vhost = self.client.vhost.clone();
+            let id = JobId::clone(&info.job.id);
             Some(SentLease::Job { vhost, id, started_ms: info.active_ms? })
         }));
     }

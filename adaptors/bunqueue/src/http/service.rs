@@ -262,7 +262,8 @@ impl HttpService {
         fields: BytesMut,
         error_status: u16,
     ) -> Response {
-        let (tracked, stopping) = (Arc::new(tracked), self.context.stopping.clone());
+        let tracked = Arc::new(tracked);
+        let stopping = self.context.stopping.clone();
         runner.track(Arc::clone(&tracked));
         // The command has a timeout of its own, which is at most this long.
         extend_timeout(Duration::from_millis(JOB_WAIT_MS_MAX.unsigned_abs()));

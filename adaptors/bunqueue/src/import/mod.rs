@@ -104,7 +104,8 @@ fn import_jobs(
     broker: &mut AskBroker<'_>,
     report: &mut Report,
 ) -> Result<(), String> {
-    let (state, mut map) = (batch.state, BytesMut::new());
+    let state = batch.state;
+    let mut map = BytesMut::new();
     database.for_each_row(sql, parameters, |row| {
         map.clear();
         let stored_state = match state {

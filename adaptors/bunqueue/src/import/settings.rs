@@ -159,7 +159,8 @@ fn missing_settings(
         missing.extend(changes.map(|change| JobRequest::set_queue_policy(queue.clone(), change)));
     }
     if let Some(max) = positive_u32("limit").filter(|_| limits.rate.is_none()) {
-        let (per_ms, until_ms) = (positive(fields, "duration").unwrap_or(1000), positive(fields, "until"));
+        let per_ms = positive(fields, "duration").unwrap_or(1000);
+        let until_ms = positive(fields, "until");
         missing.push(JobRequest::SetRate(queue.clone(), Some(JobRate { max, per_ms, until_ms })));
     }
     if let Some(max) = positive_u32("concurrency").filter(|_| limits.concurrency.is_none()) {

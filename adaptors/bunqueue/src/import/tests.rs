@@ -78,7 +78,8 @@ fn rejected_job_does_not_block_its_batch() {
 
 #[test]
 fn job_waits_only_for_unfinished_dependencies() {
-    let (done, open) = (&b"\x91\xA4done"[..], &b"\x92\xA4done\xA4open"[..]);
+    let done = &b"\x91\xA4done"[..];
+    let open = &b"\x92\xA4done\xA4open"[..];
     let database = TempDatabase::with(&[
         ("done", "q", "completed", None),
         ("open", "q", "waiting", None),

@@ -63,7 +63,8 @@ fn parse_webhook(fields: &Fields<'_>) -> Result<Webhook, CommandError> {
     }
     let invalid: Vec<&str> = events.iter().copied().filter(|event| !EVENTS.contains(event)).collect();
     if !invalid.is_empty() {
-        let (invalid, valid) = (invalid.join(", "), EVENTS.join(", "));
+        let invalid = invalid.join(", ");
+        let valid = EVENTS.join(", ");
         return Err(format!("Invalid webhook event(s): {invalid}. Valid: {valid}").into());
     }
     let text = |name| fields.text(name).filter(|text| !text.is_empty()).map(str::to_owned);

@@ -182,7 +182,8 @@ mod tests {
     use super::*;
 
     fn event(kind: JobEventKind) -> JobEvent {
-        let (queue, id) = (Name::from_static("mails"), Some(Arc::from("j1")));
+        let queue = Name::from_static("mails");
+        let id = Some(Arc::from("j1"));
         JobEvent { number: 1, kind, queue, id, at_ms: 1_700_000_000_000, frame: None }
     }
 

@@ -57,7 +57,8 @@ impl Webhooks {
         self.0.get_or_init(|| {
             let (sender, calls) = mpsc::channel(CALLS_QUEUED_MAX);
             task::spawn(Service::new(context.clone(), Arc::clone(hub), Arc::clone(metrics)).run(calls));
-            let (lists, weak) = (context.state().get::<StatusLists>(), sender.downgrade());
+            let lists = context.state().get::<StatusLists>();
+            let weak = sender.downgrade();
             lists
                 .provide(&context.vhost, StatusLists::WEBHOOKS, ADAPTOR, move || status_rows(weak.upgrade()));
             OwnedServices::register(context, self);
@@ -119,10 +120,12 @@ async fn status_rows(sender: Option<mpsc::Sender<Call>>) -> Vec<Value> {
         let state = if webhook.enabled { "active" } else { "paused" };
         let mut status = WebhookStatus::new(ADAPTOR, &webhook.id, &webhook.url, state);
         if let Some(Creator { owner, .. }) = &webhook.creator {
-            (status.owner, status.account) = (Some(owner.name().to_owned()), owner.account());
+            status.owner = Some(owner.name().to_owned());
+            status.account = owner.account();
         }
         status.source = webhook.queue;
-        (status.delivered, status.failed) = (Some(stats.successes), Some(stats.failures));
+        status.delivered = Some(stats.successes);
+        status.failed = Some(stats.failures);
         status.error = stats.last_error;
         json!(status)
     });

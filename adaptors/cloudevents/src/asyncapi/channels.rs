@@ -59,7 +59,8 @@ impl Channels {
 
     fn add(&mut self, client: &Client, schemas: &[Schema], kind: Kind, name: &Name, groups: &ServerGroups) {
         let noun = if kind == Kind::Topic { "topic" } else { "queue" };
-        let (id, actions) = (format!("{noun}.{}", key(name)), permitted_actions(client, kind, name));
+        let id = format!("{noun}.{}", key(name));
+        let actions = permitted_actions(client, kind, name);
         if actions.is_empty() || self.channels.contains_key(&id) {
             return;
         }
@@ -131,7 +132,8 @@ fn applies(schema: &Schema, kind: Kind, name: &str) -> bool {
 
 /// Returns a channel whose address has a parameter for each wildcard.
 fn addressed_channel(pattern: &str, protocol: Option<&str>) -> Value {
-    let (mut channel, mut words) = (json!({"address": null}), Vec::new());
+    let mut channel = json!({"address": null});
+    let mut words = Vec::new();
     for (index, word) in pattern.split('.').enumerate() {
         if matches!(word, "*" | "#") {
             let parameter = format!("word{}", index + 1);

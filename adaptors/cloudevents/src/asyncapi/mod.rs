@@ -57,7 +57,8 @@ pub(crate) async fn describe(http: &HttpContext, client: &Client, url: &str) -> 
     });
     Channels::collect(client, &client.broker.schemas(&client.vhost).list(), &topics, &groups)
         .write(&mut document);
-    let (text, mut reservation) = (document.to_string(), http.budget.reservation());
+    let text = document.to_string();
+    let mut reservation = http.budget.reservation();
     reservation.set(text.capacity());
     Ok(Bytes::from_owner(ChargedDocument { text, _reservation: reservation }))
 }

@@ -118,7 +118,8 @@ mod tests {
 
         #[test]
         fn behaves_like_a_vector_of_pairs(steps in vec((0..4_u8, "[aé]{0,2}", ".{0,40}"), 0..24)) {
-            let (mut list, mut pairs) = (AttributeList::new(), Vec::<(&str, &str)>::new());
+            let mut list = AttributeList::new();
+            let mut pairs = Vec::<(&str, &str)>::new();
             for (step, name, value) in &steps {
                 match step {
                     0 => {

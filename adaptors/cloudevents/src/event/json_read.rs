@@ -157,7 +157,8 @@ fn from_members(text: &Bytes, members: Members<'_>, form: Form, prefix: &str) ->
         violations.add(location(name), "appears twice");
     }
     let mut attributes = AttributeList::new();
-    let (mut data, mut base64) = (None, None);
+    let mut data = None;
+    let mut base64 = None;
     for (name, value) in members.0 {
         match &*name {
             "data" => data = Some(value.get()),

@@ -342,7 +342,8 @@ fn foreign_data_becomes_json_only_if_lossless() {
 #[test]
 fn stream_chunks_are_undeliverable() {
     let frame = Frame::build(FrameKind::StreamChunk, [("sid", "x")], b"text", &Limits::GATEWAY).unwrap();
-    let (envelope, headers) = (Envelope::default(), HeaderTable::default());
+    let envelope = Envelope::default();
+    let headers = HeaderTable::default();
     let message = Egress { envelope: &envelope, frame: &frame, origin: &origin(), headers: &headers };
     assert!(JsonFormat::default().encode(message).is_err());
 }
@@ -362,7 +363,8 @@ fn mistyped_required_attribute_is_reported_once() {
 #[test]
 fn chunked_encoding_equals_buffered_encoding() {
     let data = format!(" \"{}\"\n", "€a€".repeat(chunks::BUFFERED_BYTES_MAX / 7 + 1));
-    let (envelope, headers) = (Envelope::default(), HeaderTable::default());
+    let envelope = Envelope::default();
+    let headers = HeaderTable::default();
     for media_type in ["application/json", "text/plain", "image/png"] {
         let frame = build_frame(&[("datacontenttype", media_type)], data.as_bytes());
         let message = Egress { envelope: &envelope, frame: &frame, origin: &origin(), headers: &headers };

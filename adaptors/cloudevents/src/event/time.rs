@@ -56,8 +56,12 @@ fn parse(text: &str) -> Option<Parts> {
             .try_fold(0, |sum, byte| byte.is_ascii_digit().then(|| sum * 10 + i64::from(byte - b'0')))
     };
     let expect = |at: usize, allowed: &[u8]| bytes.get(at).filter(|byte| allowed.contains(byte)).map(|_| ());
-    let (year, month, day) = (number(0, 4)?, number(5, 7)?, number(8, 10)?);
-    let (hour, minute, second) = (number(11, 13)?, number(14, 16)?, number(17, 19)?);
+    let year = number(0, 4)?;
+    let month = number(5, 7)?;
+    let day = number(8, 10)?;
+    let hour = number(11, 13)?;
+    let minute = number(14, 16)?;
+    let second = number(17, 19)?;
     expect(4, b"-")
         .and(expect(7, b"-"))
         .and(expect(10, b"Tt"))
@@ -77,7 +81,8 @@ fn parse(text: &str) -> Option<Parts> {
     let offset_s = match bytes.get(at..)? {
         b"Z" | b"z" => 0,
         [sign @ (b'+' | b'-'), _, _, b':', _, _] => {
-            let (hours, minutes) = (number(at + 1, at + 3)?, number(at + 4, at + 6)?);
+            let hours = number(at + 1, at + 3)?;
+            let minutes = number(at + 4, at + 6)?;
             if hours > 23 || minutes > 59 {
                 return None;
             }

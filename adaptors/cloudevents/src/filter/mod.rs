@@ -75,7 +75,8 @@ impl Filters {
         if self.is_empty() || !matches!(from, Start::Last(_)) {
             return None;
         }
-        let (filters, codec) = (self.clone(), Arc::clone(codec));
+        let filters = self.clone();
+        let codec = Arc::clone(codec);
         Some(StartFilter(Box::new(move |event| filters.matches_message(&codec, codec.feed_event(event)))))
     }
 

@@ -51,7 +51,8 @@ fn string_dialects_require_every_listed_attribute() {
 #[test]
 fn filters_combine() {
     let frame = event(&json!({}));
-    let (yes, no) = (json!({"exact": {"id": "1"}}), json!({"exact": {"id": "2"}}));
+    let yes = json!({"exact": {"id": "1"}});
+    let no = json!({"exact": {"id": "2"}});
     for (filter, passes) in [
         (json!({"all": [yes, yes]}), true),
         (json!({"all": [yes, no]}), false),

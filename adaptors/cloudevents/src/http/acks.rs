@@ -110,7 +110,8 @@ pub(crate) async fn settle_all(client: &Client, codec: &Codec, body: &[u8]) -> R
         Some(token) => settle(client, token, settlement.outcome).await,
         None => Err(BrokerError::UnknownDelivery),
     }));
-    let (mut settled, mut unknown) = (0, Vec::new());
+    let mut settled = 0;
+    let mut unknown = Vec::new();
     for (settlement, result) in settlements.iter().zip(results.await) {
         match result {
             Ok(()) => settled += 1,

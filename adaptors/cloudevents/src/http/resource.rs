@@ -68,7 +68,8 @@ fn allow(methods: &str, mut response: Response<Body>) -> Response<Body> {
 /// Matches `path` against `pattern`. On success, passes the path parameters to `found`, from last to first.
 fn match_path<'p>(pattern: &str, path: &'p str, found: &mut impl FnMut(&'p str)) -> Option<()> {
     let Some((prefix, rest)) = pattern.split_once('{') else { return (pattern == path).then_some(()) };
-    let (path, (name, suffix)) = (path.strip_prefix(prefix)?, rest.split_once('}')?);
+    let path = path.strip_prefix(prefix)?;
+    let (name, suffix) = rest.split_once('}')?;
     let end = if name.starts_with('*') {
         path.strip_suffix(suffix)?.len()
     } else {

@@ -29,7 +29,8 @@ pub(crate) fn json_response(status: StatusCode, body: &Value) -> Response<Body> 
 pub(crate) fn accepted_response(mut headers: HeaderMap, json: Bytes) -> Response<Body> {
     headers.insert(header::CONTENT_TYPE, const { HeaderValue::from_static("application/json") });
     let mut response = Response::new(json.into());
-    (*response.status_mut(), *response.headers_mut()) = (StatusCode::ACCEPTED, headers);
+    *response.status_mut() = StatusCode::ACCEPTED;
+    *response.headers_mut() = headers;
     response
 }
 

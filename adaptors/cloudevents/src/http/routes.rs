@@ -192,8 +192,8 @@ async fn dispatch(
                 PollRequest::read_queue(name, query)?
             };
             query.warn_unused(codec, |parameter| poll.uses(parameter));
-            let (codec, stopping) =
-                (codec.with_accept(query.accept()?), client_stopping(&context.http.stopping));
+            let codec = codec.with_accept(query.accept()?);
+            let stopping = client_stopping(&context.http.stopping);
             if !poll.wait().is_zero() {
                 let checked = LongPoll::cancel_if_ended(request.extensions(), context.http.state());
                 checked.await;

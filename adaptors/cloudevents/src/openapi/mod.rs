@@ -337,7 +337,8 @@ fn settled() -> Value {
 }
 
 fn presence() -> Value {
-    let (text, count) = (json!({"type": "string"}), json!({"type": "integer", "minimum": 0}));
+    let text = json!({"type": "string"});
+    let count = json!({"type": "integer", "minimum": 0});
     let members = json!({
         "group": text, "name": {"type": ["string", "null"]}, "connection": count, "client": text, "user": text, "since": count,
         "unacked": count, "assigned": count, "state": one_of(&["healthy", "slow"]),

@@ -252,7 +252,8 @@ mod tests {
         let pattern = |schema: Value| {
             Regex::new(schema["anyOf"][0]["pattern"].as_str().expect("text")).expect("a pattern")
         };
-        let (any, topic) = (pattern(subject()), pattern(topic_subject()));
+        let any = pattern(subject());
+        let topic = pattern(topic_subject());
         let ends_of_planes = (1..=0x10).flat_map(|plane| (plane << 16 | 0xfffd)..=(plane << 16 | 0xffff));
         for character in ('\0'..='\u{10001}').chain(ends_of_planes.filter_map(char::from_u32)) {
             let text = character.to_string();

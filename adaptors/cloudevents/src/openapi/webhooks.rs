@@ -97,7 +97,8 @@ fn list_of(name: &str, schema: Value) -> Value {
 }
 
 fn attempt() -> Value {
-    let (text, count) = (json!({"type": "string"}), json!({"type": "integer", "minimum": 0}));
+    let text = json!({"type": "string"});
+    let count = json!({"type": "integer", "minimum": 0});
     let members = json!({
         "id": text, "events": count, "attempt": count, "time": {"type": "string", "format": "date-time"}, "durationMs": count,
         "outcome": text, "status": count, "error": text,

@@ -72,7 +72,8 @@ impl Membership {
             return invalid("filter", "cannot use the sql dialect in a consumer group");
         }
         let member = query.get("member").map(Name::declared).transpose()?;
-        let (topic, group) = (Name::topic(topic)?, Name::declared(group)?);
+        let topic = Name::topic(topic)?;
+        let group = Name::declared(group)?;
         Ok(Self { topic, group, member, start, distribution, filters })
     }
 
@@ -156,7 +157,8 @@ struct MemberFilter {
 
 impl Filter for MemberFilter {
     fn matches(&self, envelope: &Envelope, frame: &Frame) -> bool {
-        let (origin, headers) = (&self.origin, &self.codec.headers);
+        let origin = &self.origin;
+        let headers = &self.codec.headers;
         self.filters.matches_message(&self.codec, Egress { envelope, frame, origin, headers })
     }
 

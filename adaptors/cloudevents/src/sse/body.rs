@@ -83,7 +83,9 @@ pub(super) struct StreamBody<S> {
 impl<S: EventSource> StreamBody<S> {
     pub(super) fn new(source: S, principal: &Principal, options: StreamOptions) -> Self {
         let StreamOptions { opening, clocks, id, broker } = options;
-        let (source, opening, expiry) = (Some(source), Some(opening), warning_timer(principal));
+        let source = Some(source);
+        let opening = Some(opening);
+        let expiry = warning_timer(principal);
         Self { source, opening, output: Output::default(), clocks, expiry, id, broker }
     }
 
@@ -159,7 +161,8 @@ impl<S: EventSource> StreamBody<S> {
 
     fn close(&mut self, notice: &CloseNotice) {
         self.push_position();
-        (self.source, self.expiry) = (None, None);
+        self.source = None;
+        self.expiry = None;
         self.output
             .push(control(None, &json!({"closing": true, "code": notice.code, "detail": notice.detail})));
     }

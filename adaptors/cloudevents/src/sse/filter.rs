@@ -94,7 +94,8 @@ mod tests {
     }
 
     fn poll_ids(filtered: &mut Filtered<Script>) -> (Poll<bool>, Vec<String>) {
-        let (mut context, mut items) = (Context::from_waker(Waker::noop()), Vec::new());
+        let mut context = Context::from_waker(Waker::noop());
+        let mut items = Vec::new();
         let poll = filtered.poll_next(&mut context, &mut items, 64);
         let ids = items.iter().map(|item| match item {
             FeedItem::Event(event) => event.frame.attr("id").unwrap_or_default().to_owned(),

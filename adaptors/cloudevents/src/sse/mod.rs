@@ -47,7 +47,8 @@ pub(crate) async fn open(
             || (name == "lease" && request.credit.is_some())
             || applies_to_source(&request.source, name)
     });
-    let (settings, id) = (&context.settings, tracked.stream_id());
+    let settings = &context.settings;
+    let id = tracked.stream_id();
     let codec = context.codec.with_accept(request.accept);
     let lifetime = lifetime(settings, Uuid::new_v4());
     let options = |start| StreamOptions {
@@ -67,8 +68,8 @@ pub(crate) async fn open(
             request.warnings().log(context.http.state());
             subscription.set_slow_consumer_policy(*slow);
             let resumed = resume::header_value(from, subscription.resumed_exactly());
-            let (start, presence) =
-                (subscription.cursor(), request.has_presence.then(|| subscription.watch_presence()));
+            let start = subscription.cursor();
+            let presence = request.has_presence.then(|| subscription.watch_presence());
             let feed = Filtered::new(subscription, request.filters.clone(), Arc::clone(&codec));
             let source = TopicSource::new(feed, start, request.format, codec)
                 .with_presence(presence)

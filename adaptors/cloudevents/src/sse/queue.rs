@@ -158,7 +158,8 @@ impl QueueSource {
         let Position::Queue(seq) = delivery.position else { return };
         // The id is stable but is not a cursor: a reconnecting client receives whatever is unsettled.
         let id = format!("{}-{}", delivery.origin.id, delivery.origin.seq);
-        let (codec, receipt) = (&self.codec, Receipt::for_delivery(delivery));
+        let codec = &self.codec;
+        let receipt = Receipt::for_delivery(delivery);
         let json_format = JsonFormat::for_delivery(receipt);
         if self.format.push(output, &id, codec.delivery(delivery), json_format, codec).is_err() {
             codec.counters.undeliverable.add(1);

@@ -70,7 +70,8 @@ impl StreamRequest {
             return Err(query.invalid("errors", "inband"));
         }
         let pad = query.number("pad", 0, PAD_BYTES_MAX as u64)?.unwrap_or(0) as usize;
-        let (source, filters) = (source(Some(headers), query)?, filters(query)?);
+        let source = source(Some(headers), query)?;
+        let filters = filters(query)?;
         if matches!(source, Source::Leased(Leased::Queue(_))) && !filters.is_empty() {
             return Err(Problem::at(Location::Query("filter"), "applies to topics, not to queues"));
         }
@@ -98,14 +99,16 @@ impl StreamRequest {
             let detail = "cannot be data with ack=explicit, because the ack id is an attribute of the event";
             return Err(Problem::at(Location::Query("encoding"), detail));
         }
-        let (has_presence, announces_live) = (query.flag("presence")?, query.flag("live")?);
+        let has_presence = query.flag("presence")?;
+        let announces_live = query.flag("live")?;
         if has_presence {
             source.check_presence()?;
         }
         if announces_live && matches!(source, Source::Leased(_)) {
             return Err(Problem::at(Location::Query("live"), "applies to topics, not to queues or groups"));
         }
-        let (format, accept) = (Format { is_typed, is_bare }, query.accept()?);
+        let format = Format { is_typed, is_bare };
+        let accept = query.accept()?;
         Ok(Self { source, filters, credit, lease, format, has_presence, announces_live, pad, accept })
     }
 

@@ -76,7 +76,8 @@ impl Dispatcher {
         let callback = (!base.is_empty()).then(|| format!("{base}/v1/subscriptions/{id}/consent/{token}"));
         let mut headers = handshake::request_headers(&settings.origin, spec.rate, callback.as_deref());
         headers.extend(spec.authorization()?.map(|value| (header::AUTHORIZATION, value)));
-        let (sink, pool) = (spec.sink(settings)?, ConnectionPool::default());
+        let sink = spec.sink(settings)?;
+        let pool = ConnectionPool::default();
         let request = self.client.send(&sink, Method::OPTIONS, &headers, Bytes::new(), &pool);
         let reason = match timeout(WEBHOOK_HANDSHAKE_TIMEOUT, request).await {
             Ok(Ok(response)) => match handshake::consent(&response.headers, &settings.origin, spec.rate) {
@@ -95,7 +96,8 @@ impl Dispatcher {
 
     /// Sends a generated event directly to the receiver and returns the result as JSON.
     pub(super) async fn send_test(&self, record: &Record) -> Result<Value, Problem> {
-        let (spec, codec) = (&record.spec, &self.context.codec);
+        let spec = &record.spec;
+        let codec = &self.context.codec;
         let id = Uuid::now_v7().to_string();
         let attributes = [
             (names::SPECVERSION, "1.0"),
@@ -128,7 +130,8 @@ impl Dispatcher {
         history: Arc<History>,
         disable: Disable,
     ) -> Result<watch::Sender<bool>, Problem> {
-        let (spec, http) = (&record.spec, &self.context.http);
+        let spec = &record.spec;
+        let http = &self.context.http;
         let handler = SubscriptionHandler {
             context: Arc::clone(&self.context),
             codec: self.context.codec.with_accept(spec.accept()?),
@@ -137,8 +140,9 @@ impl Dispatcher {
             history,
             disable,
         };
-        let (label, owned, vhost) =
-            (format!("webhook {}", record.id), Arc::clone(&record), http.vhost.clone());
+        let label = format!("webhook {}", record.id);
+        let owned = Arc::clone(&record);
+        let vhost = http.vhost.clone();
         let access = OwnerAccess::of(http, &record.owner, &label, move |login| {
             owned.spec.check_permissions(login, &vhost).is_ok()
         });
@@ -206,7 +210,8 @@ struct SubscriptionHandler {
 impl SubscriptionHandler {
     /// Returns whether the owner may read a topic by which an event matches the pattern. It has several with AMQP's `CC`.
     fn may_read(&self, delivery: &Delivery) -> bool {
-        let (http, pattern) = (&self.context.http, &self.record.spec.config.topic);
+        let http = &self.context.http;
+        let pattern = &self.record.spec.config.topic;
         delivery.envelope.keys.iter().filter(|topic| patterns_overlap(pattern, topic)).any(|topic| {
             self.record.owner.is_authorized(http, &|login| login.may(Action::KeepWebhook(topic), &http.vhost))
         })
@@ -233,7 +238,8 @@ impl SubscriptionHandler {
 
 impl Handler for SubscriptionHandler {
     fn encode(&self, delivery: &Delivery) -> Option<Payload> {
-        let (spec, codec) = (&self.record.spec, &self.codec);
+        let spec = &self.record.spec;
+        let codec = &self.codec;
         payload::encode(codec, codec.delivery(delivery), spec.mode, spec.protocol_settings.header_encoding)
             .ok()
     }
@@ -251,7 +257,8 @@ impl Handler for SubscriptionHandler {
     }
 
     fn filter(&self) -> Option<Arc<dyn Filter>> {
-        let (vhost, topic) = (self.context.http.vhost.clone(), self.record.topic().ok()?);
+        let vhost = self.context.http.vhost.clone();
+        let topic = self.record.topic().ok()?;
         Some(member_filter(vhost, topic, self.filters.clone(), Arc::clone(&self.codec)))
     }
 

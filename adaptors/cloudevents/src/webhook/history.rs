@@ -83,7 +83,8 @@ mod tests {
         let history = History::default();
         for number in 1..=WEBHOOK_HISTORY_MAX as u32 + 5 {
             let response = if number % 2 == 0 { Ok(500) } else { Err("timed out".to_owned()) };
-            let (id, outcome) = ("m".to_owned(), "retry");
+            let id = "m".to_owned();
+            let outcome = "retry";
             history.push(Attempt { id, events: 1, number, at_ms: 0, duration_ms: 3, response, outcome });
         }
         let rendered = history.json();

@@ -121,7 +121,8 @@ mod tests {
     use crate::event::{EVENT_LIMITS, read_event, to_frame};
 
     fn with_egress<T>(frame: &Frame, seq: u64, visit: impl FnOnce(Egress<'_>) -> T) -> T {
-        let (envelope, headers) = (Envelope::default(), HeaderTable::default());
+        let envelope = Envelope::default();
+        let headers = HeaderTable::default();
         let origin = Origin { vhost: Name::from_static("/"), name: Name::from_static("t"), id: 7, seq };
         visit(Egress { envelope: &envelope, frame, origin: &origin, headers: &headers })
     }

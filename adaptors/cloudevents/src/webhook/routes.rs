@@ -132,7 +132,8 @@ impl Routes {
         }
         // The status cannot tell the owner of the expiry, because the login that asks also resumes the webhook.
         if let Some(at_ms) = record.owner.grant_expires_at_ms() {
-            let (verb, time) = (if at_ms <= now_ms() { "expired" } else { "expires" }, format_time(at_ms));
+            let verb = if at_ms <= now_ms() { "expired" } else { "expires" };
+            let time = format_time(at_ms);
             let warning = format!(
                 "this webhook's JWT {verb} at {time}, after which it pauses unless its owner keeps logging in; \
                  POST to /v1/subscriptions/{}/enable with a newer token, or create it with a long-lived token",
@@ -219,7 +220,8 @@ impl Routes {
     }
 
     async fn replace(&self, client: &Client, record: &Record, json: Value) -> Result<Value, Problem> {
-        let (old, new) = (&record.spec, self.read_spec(json)?);
+        let old = &record.spec;
+        let new = self.read_spec(json)?;
         for (pointer, is_changed) in [
             ("/config", new.config != old.config),
             ("/deadLetterTopic", new.dead_letter_topic != old.dead_letter_topic),

@@ -60,7 +60,8 @@ impl Webhooks {
             is_loaded: watch::Sender::new(false),
         });
         task::spawn(Arc::clone(&service).load());
-        let (weak, http) = (Arc::downgrade(&service), &service.context.http);
+        let weak = Arc::downgrade(&service);
+        let http = &service.context.http;
         http.state().get::<StatusLists>().provide(&http.vhost, StatusLists::WEBHOOKS, NAME, move || {
             let describe =
                 |service: Arc<Self>| service.list().iter().map(|record| service.status(record)).collect();
@@ -75,11 +76,13 @@ impl Webhooks {
         let is_suspended = record.status == Status::Active && !self.is_authorized(record);
         let state = if is_suspended { "suspended" } else { record.status.name() };
         let mut status = WebhookStatus::new(NAME, &record.id, &record.spec.sink, state);
-        (status.owner, status.account) = (Some(record.owner.name().to_owned()), record.owner.account());
+        status.owner = Some(record.owner.name().to_owned());
+        status.account = record.owner.account();
         status.source = Some(record.spec.config.topic.clone());
         status.group = record.group(GroupStart::Earliest).ok().map(|group| group.name.to_string());
         let history = self.history(&record.id);
-        (status.delivered, status.error) = (Some(history.delivered()), history.last_error());
+        status.delivered = Some(history.delivered());
+        status.error = history.last_error();
         json!(status)
     }
 

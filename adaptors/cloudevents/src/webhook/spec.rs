@@ -287,7 +287,8 @@ impl Spec {
     /// Requires read permission on the topic, or on some topic of the pattern, and write permission on the
     /// dead-letter topic.
     pub(crate) fn check_permissions(&self, user: &Principal, vhost: &Name) -> Result<(), BrokerError> {
-        let (has_partial_rights, user) = (user.has_partial_rights(), user.service_rights());
+        let has_partial_rights = user.has_partial_rights();
+        let user = user.service_rights();
         let source = Name::declared(&self.config.topic)?;
         if source.contains(['*', '#']) {
             user.check_patterns(std::slice::from_ref(&source), vhost)?;

@@ -222,7 +222,9 @@ fn is_id(json: &str) -> bool {
 }
 
 fn read(op: &str, mut members: Members<'_>) -> Result<Op, Problem> {
-    let (sub, ack_ids, token) = (members.sub.take(), members.ack_ids.take(), members.token.take());
+    let sub = members.sub.take();
+    let ack_ids = members.ack_ids.take();
+    let token = members.token.take();
     let sub_name = || match sub.as_deref() {
         Some(sub) if !sub.is_empty() && sub.len() <= SUB_NAME_BYTES_MAX => Ok(sub.to_owned()),
         Some(_) => Err(bad_request(format!("invalid sub: expected 1 to {SUB_NAME_BYTES_MAX} bytes"))),

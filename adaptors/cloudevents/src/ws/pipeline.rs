@@ -212,7 +212,8 @@ mod tests {
 
     #[test]
     fn responses_are_written_in_operation_order() {
-        let (mut pipeline, mut out) = (Pipeline::default(), Outbound::default());
+        let mut pipeline = Pipeline::default();
+        let mut out = Outbound::default();
         let [first, second, third] = [(); 3].map(|()| pipeline.reserve(None));
         let second_slot = second.slot;
         pipeline.complete(second, b"b".into());

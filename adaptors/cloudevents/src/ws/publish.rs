@@ -62,7 +62,8 @@ impl Publisher {
         vhost: &str,
         user: &str,
     ) -> Result<Vec<PreparedEvent>, Problem> {
-        let (settings, headers) = (&self.settings, &self.headers);
+        let settings = &self.settings;
+        let headers = &self.headers;
         let target = topic.map(Name::topic).transpose()?.map(Target::Topic);
         let context = PublishContext {
             codec: &self.codec,

@@ -240,7 +240,8 @@ impl JsonSession {
     }
 
     fn on_reply(&mut self, pending: Pending, result: Result<Reply, BrokerError>, out: &mut Outbound) {
-        let (pipeline, codec) = (&mut self.pipeline, &self.codec);
+        let pipeline = &mut self.pipeline;
+        let codec = &self.codec;
         match (pending, result) {
             (Pending::Publish { ticket, batch_len: None }, Ok(Reply::Published(published))) => {
                 let offset = published.offset.map(|offset| offset.0.to_string());

@@ -182,7 +182,8 @@ impl Subscriptions {
             .iter_mut()
             .find(|entry| *entry.name == *name)
             .ok_or_else(|| Problem::new(404, "not_found", "subscription not found"))?;
-        let (consumer, is_leased) = (entry.consumer, entry.kind != Kind::Topic);
+        let consumer = entry.consumer;
+        let is_leased = entry.kind != Kind::Topic;
         if !self.changed.contains(&consumer) {
             self.changed.push(consumer);
         }

@@ -212,7 +212,9 @@ mod tests {
             let packages: Vec<_> =
                 vectors("packages").into_iter().filter(|v| generation(&v.2) == expected).collect();
             let stream: Vec<u8> = packages.iter().flat_map(|(_, bytes, _)| bytes.clone()).collect();
-            let (mut offset, mut detected, mut count) = (0, None, 0);
+            let mut offset = 0;
+            let mut detected = None;
+            let mut count = 0;
             while offset < stream.len() {
                 let Ok(Decoded::Complete { generation, consumed, .. }) =
                     next_package(&stream[offset..], detected)

@@ -111,7 +111,10 @@ async fn handle(state: &HttpState, request: Request) -> HttpResult {
 }
 
 fn subscription_view(row: &Subscription) -> Value {
-    let (id, client, topic, mode) = (&row.id, &row.client_key.client, &row.topic, row.mode);
+    let id = &row.id;
+    let client = &row.client_key.client;
+    let topic = &row.topic;
+    let mode = row.mode;
     json!({"subscriptionId": id, "clientId": client, "topic": topic, "mode": mode})
 }
 
@@ -153,7 +156,8 @@ fn dead_letters(params: &QueryParams) -> Result<Name, HttpError> {
 async fn browse(state: &HttpState, admin: &Client, params: &QueryParams) -> HttpResult {
     let max = params.number("max", POLL_EVENTS_DEFAULT, POLL_EVENTS_MAX)?;
     let converter = state.converter.with_accept(params.accept()?);
-    let (topic, from) = (dead_letters(params)?, GroupStart::Latest);
+    let topic = dead_letters(params)?;
+    let from = GroupStart::Latest;
     let query = HistoryQuery { topic, from, before: None, until_ms: None, max };
     let history = match admin.call(BrokerRequest::Query(Query::History(query))).await {
         Ok(Reply::History(history)) => history,

@@ -82,7 +82,8 @@ pub(crate) async fn handle(state: &HttpState, action: &str, request: RequestCont
             let max = request.query.number("max", POLL_EVENTS_DEFAULT, POLL_EVENTS_MAX)?;
             let wait = request.query.timeout(POLL_WAIT_DEFAULT, POLL_WAIT_MAX)?;
             let converter = converter.with_accept(request.query.accept()?);
-            let (replies, is_json) = (Arc::clone(&state.replies), action == "poll");
+            let replies = Arc::clone(&state.replies);
+            let is_json = action == "poll";
             let encode = move |delivery: &Delivery| {
                 let frame = &delivery.frame;
                 if !is_json {
@@ -114,7 +115,8 @@ async fn take(
         return Ok(Vec::new());
     }
     hold_for_response(&client.broker, &deliveries);
-    let (mut events, mut leases) = (Vec::new(), Vec::new());
+    let mut events = Vec::new();
+    let mut leases = Vec::new();
     for delivery in deliveries {
         let event = encode(&delivery);
         let outcome = if event.is_some() { Outcome::Ack } else { Outcome::Undeliverable };

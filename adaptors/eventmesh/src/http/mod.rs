@@ -40,7 +40,8 @@ async fn serve(State(state): State<Arc<HttpState>>, request: Request) -> Respons
     // The legacy routes are not meant for pages, which cannot read their responses.
     let is_legacy = request.uri().path() == "/" || request.uri().path().starts_with("/eventmesh/");
     if !is_legacy {
-        let (headers, extensions) = (request.headers(), request.extensions());
+        let headers = request.headers();
+        let extensions = request.extensions();
         let access = origin::check(headers, extensions, &state.context.settings);
         if access == OriginAccess::Refused {
             return HttpError::new(StatusCode::FORBIDDEN, "origin not allowed").response();

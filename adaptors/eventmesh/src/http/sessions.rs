@@ -140,7 +140,8 @@ pub(crate) async fn session(state: Arc<HttpState>, path: &[&str], request: Reque
             // A session whose replies the caller cannot read would only occupy the agent.
             check_client_topic(&client, &client_id)?;
             let may_use = |agent: &str| check_agent_topic(&client, Access::Write, agent).is_ok();
-            let (key, account) = (client_key(&client, &client_id), client.principal.account());
+            let key = client_key(&client, &client_id);
+            let account = client.principal.account();
             let opened = state.sessions.agents.locked().open(key, account, model, may_use);
             let no_agent =
                 || HttpError::new(StatusCode::TOO_MANY_REQUESTS, "no READY agent fits this session");
@@ -149,7 +150,8 @@ pub(crate) async fn session(state: Arc<HttpState>, path: &[&str], request: Reque
             Ok(ok(&json!({"sessionId": id, "agentId": agent, "instanceUrl": instance})))
         }
         ["close", id] => {
-            let (client, mut agents) = (&request.client, state.sessions.agents.locked());
+            let client = &request.client;
+            let mut agents = state.sessions.agents.locked();
             let Some(session) = agents.session(id, &client.principal) else {
                 return Ok(status_response(false));
             };

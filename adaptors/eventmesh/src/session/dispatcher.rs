@@ -209,7 +209,8 @@ impl Dispatcher {
             // The client unsubscribed while the delivery was in flight.
             return self.settle(consumer, position, REQUEUE, out);
         };
-        let (format, seq) = (self.format(&delivery.frame), self.pushes.next_seq());
+        let format = self.format(&delivery.frame);
+        let seq = self.pushes.next_seq();
         let body = self.converter.encode_delivery(format, delivery);
         if !body.is_ok_and(|body| self.link.send_message(command, &seq, format, &body, out).is_ok()) {
             return self.settle(consumer, position, Outcome::Undeliverable, out);
@@ -226,7 +227,8 @@ impl Dispatcher {
     pub(super) fn feed(&mut self, consumer: ConsumerId, item: &FeedItem, out: &mut Outbound) -> bool {
         let Some(command) = self.subscriptions.push_command(consumer) else { return false };
         let FeedItem::Event(event) = item else { return true };
-        let (format, seq) = (self.format(&event.frame), self.pushes.next_seq());
+        let format = self.format(&event.frame);
+        let seq = self.pushes.next_seq();
         let body = event.encoded(format.cache_key(self.converter.wants_json()), |event| {
             self.converter.encode(format, &event.envelope, &event.frame, &event.origin).unwrap_or_default()
         });

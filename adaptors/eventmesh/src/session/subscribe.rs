@@ -113,7 +113,8 @@ impl Subscriptions {
 
     fn start(&mut self, item: TopicItem, group: GroupSpec, link: &mut Link, out: &mut Outbound) {
         self.last_consumer += 1;
-        let (consumer, topic) = (ConsumerId(self.last_consumer), item.topic.clone());
+        let consumer = ConsumerId(self.last_consumer);
+        let topic = item.topic.clone();
         let outstanding = if item.mode == Mode::Broadcasting {
             out.subscribe.push((consumer, Subscribe { patterns: vec![topic], from: feed::From::Latest }));
             1

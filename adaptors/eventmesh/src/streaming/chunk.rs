@@ -22,7 +22,8 @@ pub(crate) struct Chunk {
 impl Chunk {
     /// The final chunk of a stream that the gateway aborts.
     pub(crate) fn failed(session: &str, error: &str) -> Self {
-        let (session_id, error) = (session.to_owned(), Some(error.to_owned()));
+        let session_id = session.to_owned();
+        let error = Some(error.to_owned());
         Self { session_id, seq: -1, done: true, error, ..Self::default() }
     }
 

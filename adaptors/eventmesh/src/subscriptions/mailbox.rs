@@ -71,7 +71,8 @@ impl Mailbox {
     /// Buffers the result of a fetch for the next poll.
     pub(crate) fn end_pull(&self, subscription: &Subscription, deliveries: Vec<Delivery>) {
         // The name was validated at the subscription.
-        let (now, topic) = (Instant::now(), Name::topic(&subscription.topic).unwrap_or_default());
+        let now = Instant::now();
+        let topic = Name::topic(&subscription.topic).unwrap_or_default();
         self.buffered.locked().extend(deliveries.into_iter().map(|delivery| (now, topic.clone(), delivery)));
         self.pulling.locked().remove(&subscription.id);
         self.arrived.notify_waiters();
@@ -99,7 +100,8 @@ impl Mailbox {
 
     /// Requeues the deliveries that no poll has taken for `BUFFERED_TIME_MAX`.
     fn return_stale(&self, broker: &Broker) {
-        let (mut buffered, mut tokens) = (self.buffered.locked(), Vec::new());
+        let mut buffered = self.buffered.locked();
+        let mut tokens = Vec::new();
         while let Some((.., delivery)) =
             buffered.pop_front_if(|(since, ..)| since.elapsed() >= BUFFERED_TIME_MAX)
         {
@@ -180,7 +182,8 @@ impl Mailboxes {
                 list.push(Arc::new(subscription));
             });
         };
-        let (broker, vhost) = (context.broker.clone(), context.vhost.clone());
+        let broker = context.broker.clone();
+        let vhost = context.vhost.clone();
         let shared = Arc::clone(&table);
         let deactivate = move |subscription: &Subscription| {
             if let Some(mailbox) = shared.locked().by_client.get(&subscription.client_key) {
@@ -198,8 +201,8 @@ impl Mailboxes {
     /// Returns whether another user has the private group that `new` needs. Its name joins the user and the client
     /// ID with a dot, which both may contain.
     pub(crate) fn is_group_taken(&self, new: &Subscription) -> bool {
-        let (name, table) =
-            (format!("{}.{}", new.client_key.user, new.client_key.client), self.table.locked());
+        let name = format!("{}.{}", new.client_key.user, new.client_key.client);
+        let table = self.table.locked();
         let has_group = |at: usize| {
             let key = ClientKey { user: name[..at].to_owned(), client: name[at + 1..].to_owned() };
             table.by_client.get(&key).is_some_and(|mailbox| {
@@ -369,7 +372,8 @@ impl Mailboxes {
                 _ = stopping.wait_for(|stopping| *stopping) => return,
             }
             let earlier = std::mem::replace(&mut outage_time, self.broker.outage_time());
-            let (unserved, now) = (outage_time.saturating_sub(earlier), Instant::now());
+            let unserved = outage_time.saturating_sub(earlier);
+            let now = Instant::now();
             for mailbox in self.table.locked().by_client.values() {
                 mailbox.return_stale(&self.broker);
                 let mut last_seen = mailbox.last_seen.locked();

@@ -26,7 +26,9 @@ pub(crate) async fn poll(
     deadline: Instant,
 ) -> Result<Vec<Delivery>, BrokerError> {
     let fetch = |subscription: Arc<Subscription>| {
-        let (client, mailbox, converter) = (client.clone(), Arc::clone(mailbox), converter.clone());
+        let client = client.clone();
+        let mailbox = Arc::clone(mailbox);
+        let converter = converter.clone();
         // The fetch is spawned so that its result is buffered even if the client disconnects.
         task::run(async move {
             let started = Instant::now();
@@ -41,7 +43,9 @@ pub(crate) async fn poll(
             failure
         })
     };
-    let (mut subscriptions, mut pulls, mut is_first) = (mailbox.watch(), FuturesUnordered::new(), true);
+    let mut subscriptions = mailbox.watch();
+    let mut pulls = FuturesUnordered::new();
+    let mut is_first = true;
     loop {
         let arrived = mailbox.arrived.notified();
         let deliveries = mailbox.take(client, max as usize);

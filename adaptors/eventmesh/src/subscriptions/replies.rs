@@ -232,7 +232,8 @@ mod tests {
 
     #[test]
     fn stale_and_redelivered_requests_are_not_ambiguous() {
-        let (replies, start) = (ReplyRoutes::default(), Instant::now());
+        let replies = ReplyRoutes::default();
+        let start = Instant::now();
         replies.put("1", Name::from_static("old"), &topic(), ANN, start);
         replies.put("1", Name::from_static("new"), &topic(), ANN, start);
         assert_eq!(replies.get("1", None, &|_| true), Err(AmbiguousReply));
@@ -244,7 +245,8 @@ mod tests {
 
     #[test]
     fn a_finished_request_makes_the_id_ambiguous_for_other_callers_until_it_is_stale() {
-        let (old, new) = (Name::from_static("old"), Name::from_static("new"));
+        let old = Name::from_static("old");
+        let new = Name::from_static("new");
         for (caller, delay, is_ambiguous) in [
             (ANN, Duration::ZERO, false),
             (Caller::Account("ann", 1), Duration::ZERO, true),
@@ -252,7 +254,8 @@ mod tests {
             (Caller::Topic("ann", None), Duration::ZERO, true),
             (Caller::Account("bob", 0), REPLY_ROUTE_STALE, false),
         ] {
-            let (replies, start) = (ReplyRoutes::default(), Instant::now());
+            let replies = ReplyRoutes::default();
+            let start = Instant::now();
             replies.put("1", old.clone(), &topic(), ANN, start);
             let end = start + REPLY_ROUTE_STALE;
             replies.remove("1", &old, end);
@@ -266,9 +269,11 @@ mod tests {
 
     #[test]
     fn requests_that_a_responder_cannot_read_do_not_affect_its_replies() {
-        let (own, other) = (Name::from_static("own"), Name::from_static("other"));
+        let own = Name::from_static("own");
+        let other = Name::from_static("other");
         for delay in [Duration::ZERO, REPLY_ROUTE_STALE] {
-            let (replies, start) = (ReplyRoutes::default(), Instant::now());
+            let replies = ReplyRoutes::default();
+            let start = Instant::now();
             replies.put("1", own.clone(), &own, ANN, start);
             replies.put("1", other.clone(), &other, Caller::Account("bob", 0), start + delay);
             assert_eq!(replies.get("1", None, &|topic| *topic == own), Ok(Some(own.clone())));
@@ -280,7 +285,8 @@ mod tests {
 
     #[test]
     fn a_reader_of_any_topic_with_the_request_may_reply_by_id() {
-        let (replies, queue) = (ReplyRoutes::default(), Name::from_static("q"));
+        let replies = ReplyRoutes::default();
+        let queue = Name::from_static("q");
         for topic in ["first", "copy"] {
             replies.put("1", queue.clone(), &Name::from_static(topic), ANN, Instant::now());
         }

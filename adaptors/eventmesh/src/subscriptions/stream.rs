@@ -169,7 +169,8 @@ impl Stream {
                     match self.encoder.write(&self.mailbox, token, &delivery) {
                         Some(encoded) => pushed.push(encoded),
                         None => {
-                            let (lease, outcome) = (Lease::Token(token), Outcome::Undeliverable);
+                            let lease = Lease::Token(token);
+                            let outcome = Outcome::Undeliverable;
                             self.submit(Request::Settle(Settle { lease, outcome, answer: false })).await?;
                         }
                     }

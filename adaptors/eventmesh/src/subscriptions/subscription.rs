@@ -145,7 +145,9 @@ impl SubscribeRequest {
             return Err("filter requires mode MULTICAST".to_owned());
         }
         let client_key = ClientKey { user: user.to_owned(), client: self.client };
-        let (topic, group, filter) = (self.topic, self.group, self.filter);
+        let topic = self.topic;
+        let group = self.group;
+        let filter = self.filter;
         let subscription = Subscription { id, client_key, account: None, topic, mode, group, filter };
         // Check that the topic and group names are valid.
         subscription.group(start).map_err(|error| error.to_string())?;

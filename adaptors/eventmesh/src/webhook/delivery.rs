@@ -49,7 +49,8 @@ pub(super) fn spawn(
     last_error: LastError,
 ) -> Result<(AbortHandle, OwnerAccess), Box<dyn Error>> {
     let group = hook.group()?;
-    let (topic, vhost) = (group.topic.clone(), context.vhost.clone());
+    let topic = group.topic.clone();
+    let vhost = context.vhost.clone();
     let may_read = move |login: &Principal| login.may(Action::KeepWebhook(&topic), &vhost);
     let access = OwnerAccess::of(context, &hook.owner, &format!("EventMesh webhook {}", hook.id), may_read);
     let endpoint = Endpoint::new(http.clone(), Sink::parse(&hook.target.url, true)?);

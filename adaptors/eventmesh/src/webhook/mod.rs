@@ -123,9 +123,11 @@ impl Running {
     /// Returns the subscription's row for the admin API.
     fn status(&self) -> Value {
         let is_active = self.worker.as_ref().is_some_and(|(_, access)| access.is_granted());
-        let (hook, state) = (&self.hook, if is_active { "active" } else { "suspended" });
+        let hook = &self.hook;
+        let state = if is_active { "active" } else { "suspended" };
         let mut status = WebhookStatus::new("eventmesh", &hook.id, &hook.target.url, state);
-        (status.owner, status.account) = (Some(hook.owner.name().to_owned()), hook.owner.account());
+        status.owner = Some(hook.owner.name().to_owned());
+        status.account = hook.owner.account();
         status.source = Some(hook.topic.clone());
         status.group = hook.group().ok().map(|group| group.name.to_string());
         status.error.clone_from(&self.last_error.locked());
@@ -158,11 +160,14 @@ impl Webhooks {
     /// Loads the stored subscriptions and starts their workers.
     pub(crate) fn start(context: &HttpContext, settings: &Settings, replies: Arc<ReplyRoutes>) -> Arc<Self> {
         let running = Arc::<Mutex<HashMap<String, Running>>>::default();
-        let (broker, vhost) = (context.broker.clone(), context.vhost.clone());
+        let broker = context.broker.clone();
+        let vhost = context.vhost.clone();
         let filter = AddressFilter::new(settings.hook_addresses.clone());
         let http = HttpClient::for_server(context, filter, HOOK_TIMEOUT);
         let activate = {
-            let (running, context, http) = (Arc::clone(&running), context.clone(), http.clone());
+            let running = Arc::clone(&running);
+            let context = context.clone();
+            let http = http.clone();
             move |hook: Webhook| {
                 let hook = Arc::new(hook);
                 // Restarting the worker at the first heartbeat would repeat its requests.
@@ -192,7 +197,8 @@ impl Webhooks {
         let shared = Arc::clone(&running);
         let deactivate = move |hook: &Webhook| drop(shared.locked().remove(&hook.id));
         let store = Writer::start(context, activate, deactivate);
-        let (changes, server) = (RwLock::default(), context.state().clone());
+        let changes = RwLock::default();
+        let server = context.state().clone();
         let webhooks = Arc::new(Self { running, store, changes, http, server, broker, vhost });
         task::spawn(Arc::clone(&webhooks).sweep(settings.subscription_idle, context.stopping.clone()));
         OwnedServices::register(context, &webhooks);
@@ -248,7 +254,8 @@ impl Webhooks {
             if hook.is_broadcast != previous.is_broadcast {
                 // Changing the mode would change the consumer group and abandon the undelivered events.
                 self.server.warn_ignored("eventmesh", "mode", "unsubscribe to change the mode of a webhook");
-                (hook.is_broadcast, hook.is_call) = (previous.is_broadcast, previous.is_call);
+                hook.is_broadcast = previous.is_broadcast;
+                hook.is_call = previous.is_call;
             }
             if hook == **previous {
                 return Ok(());
@@ -364,7 +371,8 @@ impl Webhooks {
             }
             let _changing = self.changes.write().await;
             let earlier = std::mem::replace(&mut outage_time, self.broker.outage_time());
-            let (unserved, now) = (outage_time.saturating_sub(earlier), Instant::now());
+            let unserved = outage_time.saturating_sub(earlier);
+            let now = Instant::now();
             for running in self.running.locked().values_mut() {
                 running.last_seen = now.min(running.last_seen + unserved);
             }

@@ -39,7 +39,8 @@ pub(crate) fn packages(generation: Generation, mut bytes: &[u8]) -> Vec<(Value, 
         let number = |at: usize| u32::from_be_bytes(bytes[at..at + 4].try_into().unwrap()) as usize;
         let overhead = if generation == Generation::A { 8 } else { 13 };
         // The 21-byte prefix has the package length at offset 13 and the header length at offset 17.
-        let (header, end) = (21 + number(17), 21 + number(13) - overhead);
+        let header = 21 + number(17);
+        let end = 21 + number(13) - overhead;
         let body = &bytes[header..end];
         let body = if body.is_empty() { Value::Null } else { serde_json::from_slice(body).unwrap() };
         decoded.push((serde_json::from_slice(&bytes[21..header]).unwrap(), body));

@@ -86,8 +86,8 @@ impl Handler {
     /// Converts a command's message, and returns it with its id.
     fn decode(&self, payload: &Payload<'_>, exchange: Name, key: Name) -> Result<(Publish, String), Failure> {
         let body = payload.raw(Key::Body).unwrap_or("null");
-        let (properties, headers) =
-            (payload.raw(Key::Properties).unwrap_or("{}"), payload.raw(Key::Headers).unwrap_or("{}"));
+        let properties = payload.raw(Key::Properties).unwrap_or("{}");
+        let headers = payload.raw(Key::Headers).unwrap_or("{}");
         let bytes = body.len() + properties.len() + headers.len();
         if bytes > PAYLOAD_BYTES_MAX - DELIVERY_RESERVE_BYTES {
             let max = PAYLOAD_BYTES_MAX - DELIVERY_RESERVE_BYTES;

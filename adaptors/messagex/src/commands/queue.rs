@@ -69,7 +69,8 @@ impl Handler {
 
     pub(super) fn queue_delete(&mut self, call: &mut Call<'_, '_>) -> Result<(), Failure> {
         let name = Name::new(call.payload.text_or_empty(Key::Name))?;
-        let (if_unused, if_empty) = (call.payload.flag(Key::IfUnused), call.payload.flag(Key::IfEmpty));
+        let if_unused = call.payload.flag(Key::IfUnused);
+        let if_empty = call.payload.flag(Key::IfEmpty);
         let define = Define::DeleteQueue { name: name.clone(), if_unused, if_empty };
         self.request(call, Request::Define(define), Continuation::Deleted { name, if_unused, if_empty });
         Ok(())

@@ -55,7 +55,8 @@ pub(super) fn declare(
     server: &ServerState,
 ) -> Result<Define, Failure> {
     // `spellings` has the name that the client used for each argument.
-    let (mut arguments, mut spellings) = (Map::new(), Map::new());
+    let mut arguments = Map::new();
+    let mut spellings = Map::new();
     for_each_member(object, |name, raw| {
         let native = || QueueArgument::all().iter().find(|argument| native_name(argument) == name);
         let argument = QueueArgument::find(name).or_else(native).ok_or_else(|| Failure::argument(name))?;
@@ -231,7 +232,8 @@ mod tests {
         ];
         for (name, value) in cases {
             let argument = QueueArgument::all().iter().find(|a| native_name(a) == name).expect(name);
-            let (native, amqp) = (name, argument.name());
+            let native = name;
+            let amqp = argument.name();
             let properties = read(&format!("{{\"{native}\":{value}}}")).expect(name);
             assert_eq!(properties, read(&format!("{{\"{amqp}\":{value}}}")).expect(name));
             assert_ne!(properties, QueueProperties::default(), "{name}");

@@ -142,7 +142,8 @@ impl Dialect {
 /// # Errors
 /// `VALIDATION_ERROR` if the name is invalid.
 pub(crate) fn parse_greeting(auth: &Command, payload: &str) -> Result<Option<String>, Failure> {
-    let (mut has_name, mut is_login) = (false, false);
+    let mut has_name = false;
+    let mut is_login = false;
     // If the payload is unreadable, the login reports it.
     let _ = json::members(payload, |name, _| {
         has_name |= name == "clientName";

@@ -34,7 +34,9 @@ use crate::streams::{Filter, StreamOptions};
 /// # Errors
 /// `VALIDATION_ERROR` naming the argument.
 pub(super) fn stream_options(object: Option<&str>, prefetch: u32) -> Result<StreamOptions, Failure> {
-    let (mut from, mut values, mut unfiltered) = (feed::From::Latest, None, false);
+    let mut from = feed::From::Latest;
+    let mut values = None;
+    let mut unfiltered = false;
     for_each_member(object, |name, raw| {
         match name {
             "streamOffset" | "x-stream-offset" => from = parse_start(name, raw)?,
@@ -193,7 +195,9 @@ impl Handler {
         out: &mut Output<'_>,
     ) -> bool {
         let Some(entry) = self.consumers.get(consumer) else { return false };
-        let (envelope, frame, origin) = (&event.envelope, &event.frame, &event.origin);
+        let envelope = &event.envelope;
+        let frame = &event.frame;
+        let origin = &event.origin;
         // An ephemeral event has no offset, so it is not part of the stream.
         if event.is_ephemeral()
             || !self.streams.matches(consumer, &Egress { envelope, frame, origin, headers: &self.headers })

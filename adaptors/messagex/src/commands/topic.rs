@@ -29,7 +29,8 @@ impl Handler {
         let payload = call.payload;
         let patterns = parse_patterns(payload)?;
         let from = parse_start(payload, &patterns)?;
-        let (accept, slow) = (parse_accept(payload)?, parse_slow_consumer_policy(payload)?);
+        let accept = parse_accept(payload)?;
+        let slow = parse_slow_consumer_policy(payload)?;
         let id = match payload.text(Key::SubscriptionId) {
             Some(id) if self.topics.find(id).is_some() => {
                 let message = format!("Subscription '{id}' exists on this connection");
@@ -53,7 +54,8 @@ impl Handler {
     }
 
     fn charge_patterns(&self, count: usize, out: &Output<'_>) -> Result<Held, BrokerError> {
-        let (total, mut memory) = (self.topics.patterns() + count, Held::default());
+        let total = self.topics.patterns() + count;
+        let mut memory = Held::default();
         if total > PATTERNS_MAX {
             return Err(BrokerError::Limit {
                 what: "topic patterns per connection",
@@ -115,7 +117,9 @@ impl Handler {
                 return true;
             }
         };
-        let (envelope, frame, origin) = (&event.envelope, &event.frame, &event.origin);
+        let envelope = &event.envelope;
+        let frame = &event.frame;
+        let origin = &event.origin;
         let message = Egress { envelope, frame, origin, headers: &self.headers };
         let conversion =
             Conversion { adaptor: &*self.adaptor, converter: &self.converter, accept: subscription.accept };

@@ -130,7 +130,8 @@ impl Peer {
             |request: &Request| matches!(request, Request::Query(Query::Topics | Query::Topic(_)));
         while let Some(index) = self.out.requests.iter().position(|(_, request)| is_topic_lookup(request)) {
             let (id, request) = self.out.requests.remove(index);
-            let (kind, vhost) = (Kind::Topic, Name::from_static("/"));
+            let kind = Kind::Topic;
+            let vhost = Name::from_static("/");
             let reply = match request {
                 Request::Query(Query::Topic(name)) => Err(BrokerError::NotFound { kind, name, vhost }),
                 _ => Ok(Reply::Topics(Vec::new())),

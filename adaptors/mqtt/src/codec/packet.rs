@@ -204,12 +204,14 @@ impl<'a> Connect<'a> {
         if has(0x01) || qos == 3 || (!has(0x04) && has(0x38)) || lacks_user {
             return Err(Fault::malformed(format_args!("{flags:#04x} are not valid flags of CONNECT")));
         }
-        let (keep_alive, properties) = (body.short()?, version.properties(&mut body, OF_CONNECT)?);
+        let keep_alive = body.short()?;
+        let properties = version.properties(&mut body, OF_CONNECT)?;
         let client_id = body.text()?;
         let mut will = None;
         if has(0x04) {
             let properties = version.properties(&mut body, OF_MESSAGE | set(&[property::WILL_DELAY]))?;
-            let (topic, payload) = (body.text()?, body.binary()?);
+            let topic = body.text()?;
+            let payload = body.binary()?;
             will = Some(LastWill { qos, retain: has(0x20), topic, id: 0, properties, payload });
         }
         let user = has(0x80).then(|| body.text()).transpose()?;
@@ -228,8 +230,8 @@ impl<'a> Packet<'a> {
             kind @ 4..=7 => {
                 let kind =
                     [Ack::Acknowledged, Ack::Received, Ack::Released, Ack::Completed][usize::from(kind - 4)];
-                let (id, (code, _)) =
-                    (body.packet_id()?, version.outcome(&mut body, set(&[property::REASON_STRING]))?);
+                let id = body.packet_id()?;
+                let (code, _) = version.outcome(&mut body, set(&[property::REASON_STRING]))?;
                 let is_known = match kind {
                     Ack::Acknowledged | Ack::Received => {
                         matches!(code, 0 | 0x10 | 0x80 | 0x83 | 0x87 | 0x90 | 0x91 | 0x97 | 0x99)
@@ -240,13 +242,14 @@ impl<'a> Packet<'a> {
                 Self::Ack { kind, id, code }
             }
             8 => {
-                let (id, properties) =
-                    (body.packet_id()?, version.properties(&mut body, set(&[property::SUBSCRIPTION_ID]))?);
+                let id = body.packet_id()?;
+                let properties = version.properties(&mut body, set(&[property::SUBSCRIPTION_ID]))?;
                 let filters = read_list(&mut body, |body| Ok((body.text()?, read_options(body, version)?)))?;
                 Self::Subscribe { id, subscription_id: properties.number(property::SUBSCRIPTION_ID), filters }
             }
             10 => {
-                let (id, _) = (body.packet_id()?, version.properties(&mut body, set(&[]))?);
+                let id = body.packet_id()?;
+                version.properties(&mut body, set(&[]))?;
                 Self::Unsubscribe { id, filters: read_list(&mut body, Reader::text)? }
             }
             12 => Self::Ping,
@@ -264,7 +267,8 @@ impl<'a> Packet<'a> {
 
 impl<'a> PublishPacket<'a> {
     fn parse(first: u8, mut body: Reader<'a>, version: Version) -> Result<Self, Fault> {
-        let (qos, topic) = ((first >> 1) & 3, body.text()?);
+        let qos = (first >> 1) & 3;
+        let topic = body.text()?;
         let id = if qos > 0 { body.packet_id()? } else { 0 };
         let allowed = OF_MESSAGE | set(&[property::TOPIC_ALIAS, property::SUBSCRIPTION_ID]);
         let properties = version.properties(&mut body, allowed)?;

@@ -59,7 +59,8 @@ pub(crate) struct Properties<'a>(&'a [u8]);
 impl<'a> Properties<'a> {
     /// Validates properties that have no length before them. `allowed` is a [`set`].
     pub(crate) fn parse(bytes: &'a [u8], allowed: u64) -> Result<Self, Fault> {
-        let (mut reader, mut seen) = (Reader(bytes), 0);
+        let mut reader = Reader(bytes);
+        let mut seen = 0;
         while !reader.is_empty() {
             let Property { id, value, .. } = read(&mut reader)?;
             let bit = 1_u64 << id;
@@ -122,7 +123,8 @@ impl<'a> Properties<'a> {
 
 /// Reads one of the properties that a client can send.
 fn read<'a>(reader: &mut Reader<'a>) -> Result<Property<'a>, Fault> {
-    let (start, id) = (reader.0, reader.byte()?);
+    let start = reader.0;
+    let id = reader.byte()?;
     let value = match id {
         PAYLOAD_FORMAT | REQUEST_PROBLEM | REQUEST_RESPONSE => Value::Number(reader.byte()?.into()),
         RECEIVE_MAX | TOPIC_ALIAS_MAX | TOPIC_ALIAS => Value::Number(reader.short()?.into()),

@@ -60,7 +60,8 @@ impl Conf {
         }
 
         // Options before the first `listener` belong to the default listener.
-        let (mut global, mut default) = (Options::default(), Options::default());
+        let mut global = Options::default();
+        let mut default = Options::default();
         let mut listeners: Vec<Options> = Vec::new();
         let mut is_configuration = false;
         for line in lines {

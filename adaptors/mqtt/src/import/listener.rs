@@ -122,7 +122,8 @@ fn tls(options: &Options, files: &Files) -> Result<Option<Value>, String> {
         Some(line) => Ok(files.locate(line).display().to_string()),
         None => Err(format!("its TLS options need a {key}")),
     };
-    let (certificate, key) = (file("certfile")?, file("keyfile")?);
+    let certificate = file("certfile")?;
+    let key = file("keyfile")?;
     let mut tls = json!({ "certificate_file": certificate, "key_file": key });
     if verifies_clients {
         tls["client_authority_file"] = file("cafile")?.into();

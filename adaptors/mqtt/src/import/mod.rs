@@ -24,10 +24,11 @@ pub(crate) fn convert(path: &Path, read_text: ReadText, warnings: &mut Vec<Strin
     let conf = Conf::read(path, &files, warnings)?;
     let listeners = select_listeners(&conf, &files, warnings)?;
 
-    let (mut config, mut anonymous_users) = (json!({ "listeners": {} }), Vec::<Value>::new());
+    let mut config = json!({ "listeners": {} });
+    let mut anonymous_users = Vec::<Value>::new();
     for (index, listener) in listeners.iter().enumerate() {
-        let (mut name, mut section) =
-            (listener.kind.to_owned(), json!({ "addr": listener.address.to_string() }));
+        let mut name = listener.kind.to_owned();
+        let mut section = json!({ "addr": listener.address.to_string() });
         if config["listeners"].get(listener.kind).is_some() {
             name = format!("{name}-{}", index + 1);
             section["kind"] = listener.kind.into();

@@ -61,7 +61,8 @@ fn read_hashes(
     let mut hashes = BTreeMap::new();
     for line in files.lines(path)? {
         let (name, hash) = line.text.split_once(':').unwrap_or_default();
-        let (name, hash) = (name.trim_ascii(), hash.trim_ascii());
+        let name = name.trim_ascii();
+        let hash = hash.trim_ascii();
         if !["$6$", "$7$", "$argon2id$"].into_iter().any(|prefix| hash.starts_with(prefix)) {
             warnings.push(
                 line.message("the line is not imported; expected USER:HASH, as mosquitto_passwd writes it"),

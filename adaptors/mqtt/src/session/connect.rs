@@ -108,10 +108,13 @@ impl MqttSession {
         self.aliases = OutboundAliases::new(number(property::TOPIC_ALIAS_MAX).unwrap_or(0));
 
         let properties = self.negotiate(&connect)?;
-        let (messages_max, sessions_max) = (self.settings.queued_messages_max, self.settings.sessions_max);
+        let messages_max = self.settings.queued_messages_max;
+        let sessions_max = self.settings.sessions_max;
         let mut spec = SessionSpec::new(&*self.client_id, messages_max.into(), sessions_max.into());
-        (spec.is_fresh, spec.expiry_ms) = (connect.clean_start, expiry_ms(self.expiry_seconds));
-        (spec.window, spec.arrival) = (window as u16, Some(self.arrival));
+        spec.is_fresh = connect.clean_start;
+        spec.expiry_ms = expiry_ms(self.expiry_seconds);
+        spec.window = window as u16;
+        spec.arrival = Some(self.arrival);
         // `deliver` counts forbidden messages, and must release the packet id of one that was sent with QoS 2.
         spec.checks_read_permission = true;
         spec.will = connect.will.as_ref().map(|will| self.convert_will(will)).transpose()?;
@@ -126,7 +129,8 @@ impl MqttSession {
 
     /// Settles the client id, the expiry and the Keep Alive, and returns the properties of `CONNACK`.
     fn negotiate(&mut self, connect: &Connect<'_>) -> Result<BytesMut, Fault> {
-        let (is_v5, mut properties) = (self.writer.is_v5(), BytesMut::new());
+        let is_v5 = self.writer.is_v5();
+        let mut properties = BytesMut::new();
         let invalid_id =
             |problem| Fault::invalid(reason::CLIENT_ID_INVALID, "client id", connect.client_id, problem);
         self.client_id = match connect.client_id {
@@ -208,8 +212,11 @@ impl MqttSession {
         // A client that is still reading would take the replies for those of its stored session.
         self.writer.is_muted = !spec.is_fresh || spec.expiry_ms > 0;
         spec.abandoned_id = Some(std::mem::replace(&mut spec.id, generate_client_id()));
-        (spec.is_fresh, spec.expiry_ms, spec.will) = (true, 0, None);
-        (self.client_id, self.expiry_seconds) = (spec.id.as_str().into(), 0);
+        spec.is_fresh = true;
+        spec.expiry_ms = 0;
+        spec.will = None;
+        self.client_id = spec.id.as_str().into();
+        self.expiry_seconds = 0;
     }
 
     pub(super) fn open_session(&mut self, out: &mut Outbound) {
@@ -265,7 +272,8 @@ impl MqttSession {
     fn accept(&mut self, Handshake { properties, resumed, mut released, .. }: Handshake, out: &mut Outbound) {
         self.writer.accept(out, resumed.is_some(), &properties);
         self.is_stored = resumed.is_some() || self.expiry_seconds > 0;
-        (self.state, out.tick) = (State::Connected, true);
+        self.state = State::Connected;
+        out.tick = true;
         Inflight::sort_by_age(&mut released);
         for id in released {
             self.inflight.restore(id);

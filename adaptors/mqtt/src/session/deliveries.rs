@@ -56,7 +56,8 @@ enum Omission {
 
 impl MqttSession {
     pub(super) fn deliver(&mut self, delivery: &Delivery, out: &mut Outbound) {
-        let (consumer, seq) = (delivery.consumer, Seq(delivery.origin.seq));
+        let consumer = delivery.consumer;
+        let seq = Seq(delivery.origin.seq);
         if self.is_received(consumer, seq)
             && self.plan(delivery).is_ok_and(|plan| plan.qos == 2)
             && let Some(id) = self.inflight.start(2, delivery)
@@ -161,7 +162,8 @@ impl MqttSession {
     ) -> Result<u8, Omission> {
         let frame = adaptor::convert_foreign(&self.services.converter, &delivery.frame);
         let message = Egress { frame: &frame, ..Egress::from_delivery(delivery, &self.services.headers) };
-        let (mut version, mut properties) = (self.writer.version, BytesMut::new());
+        let mut version = self.writer.version;
+        let mut properties = BytesMut::new();
         let body = self.adaptor.encode(message, &mut version, &mut properties).map_err(|error| {
             out.log_error(error);
             Omission::Skipped(Skipped::TooLarge, plan.qos)

@@ -88,7 +88,8 @@ impl Inflight {
 
     /// Assigns an id to a message. Returns `None` if it must wait, because its id is in use.
     pub(super) fn start(&mut self, qos: u8, delivery: &Delivery) -> Option<u16> {
-        let (consumer, seq) = (delivery.consumer, Seq(delivery.origin.seq));
+        let consumer = delivery.consumer;
+        let seq = Seq(delivery.origin.seq);
         let own = if consumer == MANUAL_ACK {
             position_id(seq.0)
         } else {

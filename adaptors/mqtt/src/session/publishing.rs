@@ -93,8 +93,8 @@ impl Publishing {
 
 /// Returns the FNV-1a hash of a message. It is stored, so it must not change between releases.
 fn fingerprint(key: &Name, payload: &[u8]) -> [u8; 8] {
-    let (len, start) =
-        ((payload.len() as u64).to_le_bytes(), &payload[..payload.len().min(FINGERPRINT_BYTES_MAX)]);
+    let len = (payload.len() as u64).to_le_bytes();
+    let start = &payload[..payload.len().min(FINGERPRINT_BYTES_MAX)];
     let bytes = key.bytes().chain(len).chain(start.iter().copied());
     let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
     bytes.fold(0xcbf2_9ce4_8422_2325, step).to_le_bytes()
@@ -205,7 +205,8 @@ impl MqttSession {
         if key.is_empty() {
             return false;
         }
-        let (topic, properties) = (topic::swapped(&key), Properties::default());
+        let topic = topic::swapped(&key);
+        let properties = Properties::default();
         let packet = PublishPacket { qos: 0, retain: false, topic: &topic, id: 0, properties, payload: &[] };
         let result = self.convert(key, &packet).and_then(|publish| check_publish(&publish, out));
         result.is_err_and(|fault| fault.code == reason::NOT_AUTHORIZED)

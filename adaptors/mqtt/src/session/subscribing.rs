@@ -58,7 +58,8 @@ impl MqttSession {
     ) -> Result<(), Fault> {
         filters.iter().try_for_each(|(text, _)| self.check_syntax(text))?;
         let mut change = Change { packet_id, is_subscribe: true, ..Change::default() };
-        let (mut requests, mut consumers) = (Vec::new(), Vec::new());
+        let mut requests = Vec::new();
+        let mut consumers = Vec::new();
         let mut wildcards = self.subscriptions.wildcard_count();
         for (text, byte) in filters {
             let filter = match Filter::parse(text).and_then(|filter| self.authorize(filter, text)) {
@@ -68,7 +69,8 @@ impl MqttSession {
                     continue;
                 }
             };
-            let (is_shared, earlier) = (!filter.group.is_empty(), change.filters.get(&filter).copied());
+            let is_shared = !filter.group.is_empty();
+            let earlier = change.filters.get(&filter).copied();
             let qos = if is_shared { SHARED_QOS_MAX.min(byte & 3) } else { byte & 3 };
             let implied = if self.is_bridge && !is_shared { BRIDGE_OPTIONS } else { 0 };
             let options = Options::new((byte & !3) | implied | qos, subscription_id);
@@ -208,7 +210,8 @@ impl MqttSession {
                     .iter_mut()
                     .filter(|code| **code < reason::UNSPECIFIED)
                     .for_each(|code| *code = fault.code);
-                (change.is_accepted, change.problem) = (Some(false), Some(fault.message));
+                change.is_accepted = Some(false);
+                change.problem = Some(fault.message);
             }
             (None | Some(true), Err(error)) => return Err(error.into()),
             (Some(_), _) => {}
@@ -247,7 +250,8 @@ impl MqttSession {
 
     /// Starts the consumer of the session's queue, or replaces one that cannot acknowledge.
     fn consume_own(&mut self, needs_acks: bool, out: &mut Outbound) {
-        let (current, wanted) = (self.subscriptions.consumer, if needs_acks { MANUAL_ACK } else { AUTO_ACK });
+        let current = self.subscriptions.consumer;
+        let wanted = if needs_acks { MANUAL_ACK } else { AUTO_ACK };
         if current != Some(wanted) && current != Some(MANUAL_ACK) {
             if let Some(current) = current {
                 out.request(request::IGNORED, Request::Cancel(current));

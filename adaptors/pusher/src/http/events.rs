@@ -65,7 +65,8 @@ pub(super) async fn trigger_batch(caller: &Caller, body: &[u8]) -> Result<Value,
 
 /// Validates and converts events. Returns a target and a publish for each distinct channel of each event.
 fn prepare(caller: &Caller, events: &[Event<'_>]) -> Result<(Vec<Target>, Vec<Publish>), ApiError> {
-    let (mut targets, mut publishes) = (Vec::<Target>::new(), Vec::new());
+    let mut targets = Vec::<Target>::new();
+    let mut publishes = Vec::new();
     for event in events {
         let data = unquote(event.data);
         caller.app.check_data_size(&data).map_err(ApiError::too_large)?;

@@ -109,7 +109,8 @@ impl Api {
     }
 
     async fn log_in(&self, app: &App) -> Result<Client, LoginError> {
-        let (broker, vhost) = (self.context.broker.clone(), app.vhost(&self.context.vhost));
+        let broker = self.context.broker.clone();
+        let vhost = app.vhost(&self.context.vhost);
         // Queries do not reach the broker, and would report an app without subscribers.
         if !broker.has_vhost(&vhost) {
             return Err(BrokerError::NotFound { kind: Kind::Vhost, name: vhost.clone(), vhost }.into());

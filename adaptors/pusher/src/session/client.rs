@@ -269,8 +269,8 @@ impl Client {
         if !self.client_event_rate.try_acquire(1, Duration::from_millis(self.state.clock().now_ms())) {
             return Err(format!("the app's client_events_per_second is {}", self.client_event_rate.rate()));
         }
-        let (socket_id, user_id) =
-            (Some(self.socket.id.as_str()), member.as_ref().map(|user| user.id.as_str()));
+        let socket_id = Some(self.socket.id.as_str());
+        let user_id = member.as_ref().map(|user| user.id.as_str());
         let head = Head::new(event, socket_id, user_id).encode();
         let inbound =
             self.adaptor.decode(WireRef::new(&head, data.as_bytes())).map_err(|error| error.to_string())?;

@@ -56,8 +56,8 @@ fn close_with_error(code: u16, reason: &str, out: &mut Outbound) {
 
 impl Session for PusherSession {
     fn upgraded(&mut self, path: &str) {
-        let (apps, key) =
-            (Apps::get(self.context.state(), &self.context.settings), path.strip_prefix(WEBSOCKET_PREFIX));
+        let apps = Apps::get(self.context.state(), &self.context.settings);
+        let key = path.strip_prefix(WEBSOCKET_PREFIX);
         self.app = apps.iter().find(|app| key == Some(app.settings.key.as_str())).cloned();
     }
 

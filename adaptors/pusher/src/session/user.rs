@@ -54,12 +54,15 @@ fn read_id(field: &str, id: Value) -> Result<String, String> {
 
 /// Returns the data of a presence channel's `subscription_succeeded`. Each `user_info` is copied without parsing it.
 pub(super) fn member_list(users: &[Arc<User>]) -> String {
-    let (mut ids, mut entries) = (Vec::new(), Vec::new());
+    let mut ids = Vec::new();
+    let mut entries = Vec::new();
     for user in users {
         let id = json!(user.id).to_string();
         entries.push(format!("{id}:{}", user.info.as_deref().map_or("null", RawValue::get)));
         ids.push(id);
     }
-    let (count, ids, entries) = (users.len(), ids.join(","), entries.join(","));
+    let count = users.len();
+    let ids = ids.join(",");
+    let entries = entries.join(",");
     format!(r#"{{"presence":{{"count":{count},"ids":[{ids}],"hash":{{{entries}}}}}}}"#)
 }

@@ -51,7 +51,8 @@ impl Declarations<'_> {
         let rules = DeclarationRules::standard(self.state.default_queue_type(self.vhost));
         rules.parse(spec, arguments.collect(), &mut warn).map_err(|error| match error {
             ArgumentError::Value(argument) => {
-                let (name, expected) = (argument.name(), argument.kind().expected());
+                let name = argument.name();
+                let expected = argument.kind().expected();
                 invalid(name, headers.get(name).unwrap_or_default(), format_args!("expected {expected}"))
             }
             other => other.to_string(),

@@ -27,7 +27,8 @@ impl BoundQueue {
     ) -> Result<Self, String> {
         let destination = headers.require("destination")?;
         let is_durable = durable(headers)?.unwrap_or(false);
-        let (auto_delete, exclusive) = (headers.flag("auto-delete")?, headers.flag("exclusive")?);
+        let auto_delete = headers.flag("auto-delete")?;
+        let exclusive = headers.flag("exclusive")?;
         let literal = queue_names::literal(id, destination);
         let (name, earlier_name) = match headers.get("x-queue-name") {
             Some(name) => (Some(name.to_owned()), None),
@@ -52,7 +53,8 @@ impl BoundQueue {
         };
         queue.name = Name::declared(&name).map_err(|error| error.to_string())?;
         let declare = |auto_delete| {
-            let (name, exclusive) = (queue.name.clone(), exclusive.unwrap_or(false));
+            let name = queue.name.clone();
+            let exclusive = exclusive.unwrap_or(false);
             let spec =
                 QueueSpec { name, durable: is_durable, auto_delete, exclusive, ..QueueSpec::default() };
             declarations.declare(spec, headers)
@@ -65,7 +67,8 @@ impl BoundQueue {
     }
 
     pub(super) fn binding(&self, queue: &Name) -> BindingSpec {
-        let (exchange, key) = (self.exchange.clone(), self.key.clone());
+        let exchange = self.exchange.clone();
+        let key = self.key.clone();
         BindingSpec { exchange, target: BindTarget::Queue(queue.clone()), key, arguments: Vec::new() }
     }
 }

@@ -42,7 +42,8 @@ impl StompSession {
     }
 
     pub(super) fn execute(&mut self, head: &Head, body: &[u8], out: &mut Outbound) -> Result<Status, String> {
-        let (headers, id) = (&head.headers, self.receipts.next_id());
+        let headers = &head.headers;
+        let id = self.receipts.next_id();
         match head.command {
             Command::Connect => self.connect(headers, out).map(|()| Status::Done),
             Command::Send => {

@@ -52,7 +52,8 @@ impl Deliveries {
     }
 
     pub(super) fn start(&mut self, session: &str, version: Version) {
-        (self.id_prefix, self.version) = (format!("{session}-"), version);
+        self.id_prefix = format!("{session}-");
+        self.version = version;
     }
 
     /// Writes a queue's message. Settles its lease if it cannot be converted, or if the client will not.
@@ -124,7 +125,9 @@ impl Deliveries {
         out: &mut Outbound,
     ) -> Result<(), AdaptError> {
         let frame = self.context.adaptors.converter().convert(message.frame, subscription.accept);
-        let (buffer, mut version, id) = (out.buffer(), self.version, format!("{}{tag}", self.id_prefix));
+        let buffer = out.buffer();
+        let mut version = self.version;
+        let id = format!("{}{tag}", self.id_prefix);
         let start = buffer.len();
         buffer.extend_from_slice(b"MESSAGE\n");
         put_header(buffer, version, "subscription", &subscription.id);

@@ -122,7 +122,8 @@ impl Subscriptions {
         state: &ServerState,
         out: &mut Outbound,
     ) -> Result<Status, String> {
-        let (id, text) = (subscription_id(headers, version)?, headers.require("destination")?);
+        let id = subscription_id(headers, version)?;
+        let text = headers.require("destination")?;
         // Ignoring it would deliver other messages than the client asks for.
         if headers.get("selector").is_some() {
             return Err(invalid("header", "selector", "selectors are not supported"));
@@ -151,7 +152,8 @@ impl Subscriptions {
         };
         let needs_stream = subscription.stream.needs_stream.clone();
         let refuse_stream_headers = || needs_stream.clone().map_or(Ok(()), Err);
-        let (consumer, declarations) = (self.allocate(id)?, Declarations { state, vhost: &access.vhost });
+        let consumer = self.allocate(id)?;
+        let declarations = Declarations { state, vhost: &access.vhost };
         self.active.insert(consumer, subscription);
         let (exchange, key, is_topic) = match Destination::parse(text)? {
             Destination::Queue(queue) => {
@@ -226,7 +228,8 @@ impl Subscriptions {
         version: Version,
         out: &mut Outbound,
     ) -> Result<Status, String> {
-        let (id, deletes) = (subscription_id(headers, version)?, durable(headers)? == Some(true));
+        let id = subscription_id(headers, version)?;
+        let deletes = durable(headers)? == Some(true);
         let consumers = self.iter().filter(|(_, subscription)| subscription.id == id);
         let consumers: Vec<_> = consumers.map(|(consumer, found)| (consumer, found.source.clone())).collect();
         if consumers.is_empty() {
@@ -299,7 +302,8 @@ impl Subscriptions {
             }
             (Step::FindCurrent(consumer, queue, earlier), _) => self.bind(consumer, &queue, earlier),
             (Step::Declare(consumer, queue), Ok(Reply::Queue(found))) => {
-                let (is_private, auto_delete) = (queue.name.is_empty(), found.auto_delete);
+                let is_private = queue.name.is_empty();
+                let auto_delete = found.auto_delete;
                 self.bind(consumer, &queue, Source::BoundQueue { name: found.name, is_private, auto_delete });
             }
             (Step::Declare(consumer, queue), Ok(_)) => {
@@ -410,7 +414,8 @@ impl Subscriptions {
         self.last_consumer += 1;
         let sibling = ConsumerId(self.last_consumer);
         first.sibling = Some(sibling);
-        let (id, stream) = (first.id.clone(), StreamOptions::default());
+        let id = first.id.clone();
+        let stream = StreamOptions::default();
         let second = Subscription { id, source, stream, sibling: Some(consumer), ..*first };
         self.active.insert(sibling, second);
         self.define(Define::Unbind(queue.binding(&name)), Step::Other);

@@ -66,7 +66,8 @@ impl<R: Read> SectionReader<R> {
     /// # Errors
     /// See [`BackupError`].
     pub fn skip(mut self, progress: &mut dyn FnMut(Progress)) -> Result<(), BackupError> {
-        let (mut bytes, total_bytes) = (0, self.header.body_bytes);
+        let mut bytes = 0;
+        let total_bytes = self.header.body_bytes;
         loop {
             match self.decoder.next()? {
                 (Kind::End, _) => return Ok(()),
@@ -83,7 +84,8 @@ impl<R: Read> SectionReader<R> {
     /// See [`BackupError`].
     pub fn verify(mut self, progress: &mut dyn FnMut(Progress)) -> Result<Summary, BackupError> {
         let (state, summary) = self.read_state()?;
-        let (mut bytes, total_bytes) = (0, self.header.body_bytes);
+        let mut bytes = 0;
+        let total_bytes = self.header.body_bytes;
         for owners in live_bodies(&state).chunk_by(|a, b| a.body == b.body) {
             parse_body(self.read_body(owners[0].body)?)?;
             bytes += u64::from(owners[0].body.len);

@@ -317,7 +317,8 @@ impl Forwarding<'_> {
     /// Follows `keys` from `exchanges` through bindings, alternate exchanges, routes and queues that forward them.
     /// Of a vhost on another shard, only the exchange that a relay names is known.
     fn follow(&self, keys: KeySet<'_>, mut exchanges: Vec<Exchange>) -> Result<(), BrokerError> {
-        let (topology, mut next) = (self.topology, 0);
+        let topology = self.topology;
+        let mut next = 0;
         if !self.principal.has_key_rules(self.vhost) {
             return Ok(());
         }

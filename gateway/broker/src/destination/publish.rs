@@ -118,7 +118,8 @@ pub(crate) fn resolve_publish(
     }
     internal::check_publisher(principal, publish.publisher.as_ref())?;
     identify(&shared.headers, &mut publish.frame, principal.publisher_identity().map(Name::as_str))?;
-    let (topology, address) = (shared.topology.load(), Address::of(principal, &publish));
+    let topology = shared.topology.load();
+    let address = Address::of(principal, &publish);
     let resolver = Resolver { shared, topology: &topology, principal, vhost, address, from_engine: false };
     if publish.delay_by_exchange && publish.delay_ms > 0 {
         let exchange = topology.exchange(vhost, &publish.exchange);
@@ -159,7 +160,8 @@ pub(crate) fn check_kept_route(
     vhost: &Name,
     RoutedPublish { publish, targets, address, .. }: &RoutedPublish,
 ) -> Result<(), BrokerError> {
-    let (topology, address) = (shared.topology.load(), *address);
+    let topology = shared.topology.load();
+    let address = *address;
     let resolver = Resolver { shared, topology: &topology, principal, vhost, address, from_engine: false };
     resolver.check_targets(publish, targets)
 }
@@ -179,7 +181,8 @@ pub(crate) fn resolve_external(
     let mut publish = Publish { priority, ttl_ms, dedup, ..Publish::to_topic(topic, frame) };
     let mut targets = Targets::default();
     deaths.truncate(DEATHS_MAX);
-    let (topology, address) = (shared.topology.load(), Address::Topic { create: true });
+    let topology = shared.topology.load();
+    let address = Address::Topic { create: true };
     let resolver = Resolver { shared, topology: &topology, principal, vhost, address, from_engine: true };
     let creation = resolver.resolve(&mut publish, &mut targets)?;
     targets.is_transient_in_sessions = source == MessageSource::BestEffort;
@@ -208,7 +211,8 @@ impl Resolver<'_> {
         if shared.stopping.load(Ordering::Acquire) && !principal.is_leaving {
             return Err(BrokerError::Stopping);
         }
-        let (bytes, max) = (publish.frame.as_bytes().len() as u64, shared.limits.message_bytes_max as u64);
+        let bytes = publish.frame.as_bytes().len() as u64;
+        let max = shared.limits.message_bytes_max as u64;
         if bytes > max {
             return Err(BrokerError::TooLarge { bytes, max });
         }
@@ -277,7 +281,9 @@ impl Resolver<'_> {
     ) -> Result<Creation, BrokerError> {
         publish.exchange = Name::from_static(AMQ_TOPIC);
         publish.keys.truncate(1);
-        (publish.persistent, publish.delay_ms, publish.dedup) = (false, 0, None);
+        publish.persistent = false;
+        publish.delay_ms = 0;
+        publish.dedup = None;
         Name::topic(&publish.keys[0])?;
         self.check_names(Kind::Topic, AMQ_TOPIC, publish)?;
         // Like a message from an engine, the event goes straight to the local subscribers.

@@ -32,7 +32,8 @@ impl RepeatedRoute {
         let is_fixed = !targets.depends_on_content && !targets.via_amq_topic && publish.exchange != AMQ_TOPIC;
         let queue = targets.only_queue().filter(|_| is_fixed && targets.external.is_empty())?;
         let key = plain_key(publish).filter(|key| plain_key(next) == Some(key))?.clone();
-        let (exchange, refuse_held) = (publish.exchange.clone(), publish.refuse_held);
+        let exchange = publish.exchange.clone();
+        let refuse_held = publish.refuse_held;
         Some(Self { exchange, key, refuse_held, queue, version: targets.version })
     }
 

@@ -278,8 +278,8 @@ mod tests {
         let define = DeclarationRules::standard(QueueType::Stream).parse(spec, arguments, &mut |_, _| {});
         assert!(matches!(define, Ok(Define::Queue(_))), "{define:?}");
         let request = Request::Define(define.expect("valid arguments"));
-        let (all, none) =
-            (|| AccessRules::new(NamePattern::new(".*").ok(), None, None), AccessRules::default);
+        let all = || AccessRules::new(NamePattern::new(".*").ok(), None, None);
+        let none = AccessRules::default;
         for (queues, topics, is_allowed) in [(all(), none(), false), (none(), all(), true)] {
             let grant = VhostGrant::by_kind(vhost.clone(), queues, topics, none());
             let user = Principal::with_grants(Name::from_static("ann"), Vec::new(), vec![grant]);

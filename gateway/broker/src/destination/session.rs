@@ -120,7 +120,8 @@ fn resolve_will(
         RoutedPublish { retain: will.retain, ..resolve_publish(shared, principal, vhost, will.publish)? };
     check_topic_key(&routed, "will's key")?;
     check_text("client id", will.client_id.as_deref().unwrap_or_default())?;
-    let (bytes, max) = (routed.publish.frame.as_bytes().len() as u64, SESSION_VALUE_BYTES_MAX as u64);
+    let bytes = routed.publish.frame.as_bytes().len() as u64;
+    let max = SESSION_VALUE_BYTES_MAX as u64;
     if bytes > max {
         return Err(BrokerError::TooLarge { bytes, max });
     }

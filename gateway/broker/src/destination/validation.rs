@@ -53,9 +53,11 @@ impl Validation<'_> {
         if *retain == Retain::Clear && publish.frame.data().is_empty() {
             return Ok(());
         }
-        let (topology, vhost) = (self.shared.topology.load(), self.vhost);
+        let topology = self.shared.topology.load();
+        let vhost = self.vhost;
         let later = self.route_later(&topology, publish, targets);
-        let (mut topics, mut queues) = (Names::new(), Names::new());
+        let mut topics = Names::new();
+        let mut queues = Names::new();
         for targets in [targets, &later].into_iter().chain(fallback) {
             // Subscribers receive a message by its key, even if no topic stores it.
             if targets.via_amq_topic || !targets.sessions.is_empty() || publish.exchange == AMQ_TOPIC {

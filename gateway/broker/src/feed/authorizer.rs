@@ -26,7 +26,8 @@ impl TopicAuthorizer {
     }
 
     pub(super) fn set_principal(&mut self, principal: &Principal) {
-        (self.principal, self.last) = (principal.clone(), None);
+        self.principal = principal.clone();
+        self.last = None;
     }
 
     /// Whether the user may read the topic.

@@ -178,7 +178,8 @@ mod tests {
         let polls = Arc::new(Mutex::new(Vec::new()));
         let [first, second] = [0, 1].map(|number| {
             let waker = Arc::new(AtomicWaker::new());
-            let (polls, registered) = (Arc::clone(&polls), Arc::clone(&waker));
+            let polls = Arc::clone(&polls);
+            let registered = Arc::clone(&waker);
             tokio::spawn(run(Box::pin(poll_fn(move |context| {
                 registered.register(context.waker());
                 polls.locked().push((number, stage()));

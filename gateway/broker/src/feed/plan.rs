@@ -35,7 +35,8 @@ pub(crate) struct Plan {
 impl Plan {
     /// Creates an empty plan for the events between `after` and `horizon`.
     pub(crate) fn new(after: Lsn, horizon: Lsn, reported_to: Lsn, pool: &Arc<Pool>) -> Self {
-        let (heads, memory) = (BTreeSet::new(), Reservation::new(pool));
+        let heads = BTreeSet::new();
+        let memory = Reservation::new(pool);
         Self { heads, heads_max: HEADS_MIN, after, horizon, reported_to, lost_after: None, memory }
     }
 

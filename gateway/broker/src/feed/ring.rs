@@ -130,7 +130,8 @@ impl Ring {
         self.head = self.head.max(event.cursor.position);
         let live_only_before = self.live_only_count;
         self.live_only_count += u64::from(event.is_live_only());
-        let (number, readers) = (self.budget.add(&event), std::mem::take(&mut self.readers_at_end));
+        let number = self.budget.add(&event);
+        let readers = std::mem::take(&mut self.readers_at_end);
         self.entries.push_back(Entry { event, live_only_before, number, readers });
         while self.entries.len() > 1 && (self.entries.len() > RING_FRAMES_MAX || self.bytes > RING_BYTES_MAX)
         {

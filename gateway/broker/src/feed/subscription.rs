@@ -115,7 +115,9 @@ impl Subscription {
         } = parts;
         let (slot, reader, live_from, live_only_seen, head) = {
             let mut state = watch.state();
-            let (slot, reader, end) = (state.waiters.join(), state.ring.add_reader(), state.ring.end());
+            let slot = state.waiters.join();
+            let reader = state.ring.add_reader();
+            let end = state.ring.end();
             (slot, reader, end, state.ring.live_only_before(end), state.ring.head())
         };
         let (position, phase) = match start {
@@ -126,7 +128,8 @@ impl Subscription {
         let resumed_exactly = lost.is_none();
         let notice = lost.map(|(requested, resumed_from)| FeedItem::Lost { requested, resumed_from });
         let cursor = Cursor { generation, position };
-        let (ready, on_drop) = (notice.into_iter().collect(), Some(on_drop));
+        let ready = notice.into_iter().collect();
+        let on_drop = Some(on_drop);
         Self {
             watch,
             replay,
@@ -213,7 +216,8 @@ impl Subscription {
             }
         }
         let max = max.max(1);
-        let (before, mut filtered_batches) = (items.len(), 0);
+        let before = items.len();
+        let mut filtered_batches = 0;
         loop {
             if !self.ready.is_empty() {
                 self.drain_ready(items, max);

@@ -228,7 +228,8 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Self {
-        let (store, watch) = (Store::default(), Watch::new(WatchId(1), Lsn(0), &Arc::default()));
+        let store = Store::default();
+        let watch = Watch::new(WatchId(1), Lsn(0), &Arc::default());
         Self { store, watch, seq: 0, position: 0, published: Vec::new(), ended: Arc::default() }
     }
 
@@ -279,7 +280,9 @@ impl Fixture {
         };
         assert_eq!(subscription.cursor(), Cursor { generation: GENERATION, position: Lsn(start) });
         let woken = Arc::new(Flag(AtomicBool::new(true)));
-        let (seqs, positions, lost) = (Vec::new(), Vec::new(), Vec::new());
+        let seqs = Vec::new();
+        let positions = Vec::new();
+        let lost = Vec::new();
         Subscriber { subscription, woken, start, seqs, positions, lost, joined_at: self.seq, finished: false }
     }
 
@@ -317,7 +320,8 @@ fn random_interleavings_never_drop_duplicate_or_reorder_events() {
     for seed in 1..=3000_u64 {
         let mut rng = TestRng::new(seed);
         let mut feed = Fixture::new();
-        let (live_only, trims) = (rng.below(2) == 0, rng.below(3) == 0);
+        let live_only = rng.below(2) == 0;
+        let trims = rng.below(3) == 0;
         feed.store.with(|store| store.page = 1 + rng.below(6) as usize);
         let mut readers: Vec<Subscriber> = Vec::new();
         for _ in 0..120 {
@@ -549,7 +553,8 @@ fn many_tasks_on_threads_read_every_event() {
         .map(|(i, mut subscription)| {
             let read = Arc::clone(&read);
             runtime.spawn(async move {
-                let (mut items, mut seqs) = (Vec::new(), Vec::new());
+                let mut items = Vec::new();
+                let mut seqs = Vec::new();
                 while subscription.next(&mut items, 1 + i % 7).await {
                     read.fetch_add(items.len() as u64, Ordering::Relaxed);
                     for item in items.drain(..) {

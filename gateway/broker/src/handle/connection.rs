@@ -91,7 +91,8 @@ impl Connection {
         let window =
             Arc::new(Window::within(executor.shared().limits.window_bytes, &executor.shared().unread));
         let outbox_principal = Arc::new(ArcSwap::from_pointee(principal.clone()));
-        let (user, label) = (principal.name().clone(), label.to_owned());
+        let user = principal.name().clone();
+        let label = label.to_owned();
         let remote = executor.shared().remote.get().cloned();
         if let Some(remote) = &remote {
             let peer = RemotePeer { vhost: vhost.clone(), user, label };
@@ -121,7 +122,8 @@ impl Connection {
             remote,
         };
         let slots = Arc::new(Semaphore::new(PENDING_BATCHES_MAX));
-        let (vhost, principal) = (vhost.clone(), principal.clone());
+        let vhost = vhost.clone();
+        let principal = principal.clone();
         let submitter = Submitter { id, vhost, principal, executor, slots, ignores_alarms: false };
         let fenced_requests = AtomicUsize::new(0);
         let connection = Self {
@@ -275,7 +277,8 @@ impl Connection {
         if self.shared().remote.get().is_some() {
             return None;
         }
-        let (executor, id) = (Arc::clone(&self.submitter.executor), self.id());
+        let executor = Arc::clone(&self.submitter.executor);
+        let id = self.id();
         Some(Box::new(move || _ = executor.send(Command::StopDeliveries(id))))
     }
 
@@ -342,7 +345,8 @@ impl Submitter {
         let mut requests = requests.into_iter();
         while requests.len() > 0 {
             let mut tasks = Vec::with_capacity(requests.len());
-            let (mut bytes, mut fanout_bytes) = (0, 0);
+            let mut bytes = 0;
+            let mut fanout_bytes = 0;
             // A definition ends the batch, because later requests must be routed with the new topology.
             let mut has_definition = false;
             while !has_definition && let Some((_, next)) = requests.as_slice().first() {

@@ -184,7 +184,8 @@ impl Follower {
         for record in &removals {
             encoder.put(record, None, 0, "");
         }
-        let ((records, count), flags) = (encoder.take(), BlockFlags::default());
+        let (records, count) = encoder.take();
+        let flags = BlockFlags::default();
         let block =
             Block { first: claim.next, count, time_ms: recovered.time_ms, records, sync: true, flags };
         let plan = plan_parts(block.len(), self.store.caps().block_bytes_max, &[]);

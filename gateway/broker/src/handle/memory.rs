@@ -103,7 +103,8 @@ impl PublishCheck {
     /// As for `check`.
     #[doc(hidden)]
     pub fn route(&self, publish: &Publish) -> Result<Option<ConnectionEvent>, BrokerError> {
-        let (shared, principal) = (self.executor.shared(), self.principal.load());
+        let shared = self.executor.shared();
+        let principal = self.principal.load();
         let error = match resolve_publish(shared, &principal, &self.vhost, publish.clone()) {
             Ok(routed) if keeps_route(&routed) => {
                 let kept = KeptRoute { delay_ms: routed.publish.delay_ms, targets: Box::new(routed.targets) };

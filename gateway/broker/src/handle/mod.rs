@@ -495,7 +495,9 @@ impl Broker {
         if let Some(remote) = self.shared().remote.get() {
             return remote.report_failed_login(vhost, label, user, reason);
         }
-        let (label, user, reason) = (label.into(), user.into(), reason.into());
+        let label = label.into();
+        let user = user.into();
+        let reason = reason.into();
         self.executor.send(Command::LoginFailed { vhost: vhost.clone(), label, user, reason });
     }
 

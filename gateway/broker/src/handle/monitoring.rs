@@ -139,7 +139,8 @@ impl Broker {
         if !principal.may_see(Kind::Queue, queue, vhost) {
             return Err(principal.forbidden(Access::Read, Kind::Queue, queue, vhost));
         }
-        let (vhost, name) = (vhost.clone(), queue.clone());
+        let vhost = vhost.clone();
+        let name = queue.clone();
         self.ask(|reply| Command::Monitor(MonitorRequest::Queue { vhost, name, reply })).await
     }
 

@@ -99,7 +99,8 @@ pub(super) fn resolve(shared: &Shared, principal: &Principal, vhost: &Name, mut 
             }
         }
         Request::Atomic(requests) => {
-            let (mut tasks, mut kept) = (Vec::with_capacity(requests.len()), None);
+            let mut tasks = Vec::with_capacity(requests.len());
+            let mut kept = None;
             for request in requests {
                 if let Request::Report(ConnectionEvent::Routed(earlier)) = request {
                     kept = Some(earlier);
@@ -170,7 +171,9 @@ fn route_traced(
     publish: Publish,
     share: Share,
 ) -> Task {
-    let (answer, frame, target) = (publish.answer, publish.frame.clone(), Destination::of_publish(&publish));
+    let answer = publish.answer;
+    let frame = publish.frame.clone();
+    let target = Destination::of_publish(&publish);
     match destination::resolve_publish(shared, principal, vhost, publish) {
         Ok(routed) => Task::Publish(RoutedPublish { trace: Some(share), ..routed }),
         Err(error) => {
@@ -213,8 +216,10 @@ pub(super) fn route_repeats(
         return 0;
     }
     let Some(route) = RepeatedRoute::of(last, next) else { return 0 };
-    let (shared, blob_bytes_min) = (executor.shared(), executor.blob_bytes_min());
-    let (mut count, mut bytes) = (0, 0);
+    let shared = executor.shared();
+    let blob_bytes_min = executor.blob_bytes_min();
+    let mut count = 0;
+    let mut bytes = 0;
     for (_, request) in requests.as_mut_slice() {
         let Request::Publish(publish) = request else { break };
         if publish.frame.as_bytes().len() >= blob_bytes_min

@@ -36,7 +36,8 @@ impl Broker {
         range: Range<usize>,
     ) -> Result<SessionPage, BrokerError> {
         self.check_vhost(principal, vhost)?;
-        let (vhost, search) = (vhost.clone(), search.to_owned());
+        let vhost = vhost.clone();
+        let search = search.to_owned();
         let user = (!principal.may_monitor()).then(|| Box::new(principal.clone()));
         let range = range.start..range.end.min(range.start.saturating_add(SESSION_PAGE_MAX));
         self.ask(|reply| Command::Monitor(MonitorRequest::Sessions { vhost, user, search, range, reply }))

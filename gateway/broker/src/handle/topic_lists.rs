@@ -53,7 +53,8 @@ impl Broker {
         max: usize,
     ) -> Result<Vec<Name>, BrokerError> {
         self.check_vhost(principal, vhost)?;
-        let (mut found, mut after) = (Vec::new(), None);
+        let mut found = Vec::new();
+        let mut after = None;
         while found.len() < max {
             let request = |reply| MonitorRequest::TopicNames {
                 vhost: vhost.clone(),
@@ -85,7 +86,8 @@ impl Broker {
         vhost: &Name,
         range: Range<usize>,
     ) -> Result<Vec<TopicStats>, BrokerError> {
-        let (mut topics, mut remaining) = (Vec::new(), range.len());
+        let mut topics = Vec::new();
+        let mut remaining = range.len();
         let mut slice = TopicSlice::Skip(range.start, remaining.min(TOPIC_SLICE_MAX));
         loop {
             let read = self.read_topics(vhost, slice).await?;

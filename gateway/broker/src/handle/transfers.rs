@@ -86,7 +86,8 @@ impl Metered<'_> {
         let (Task::Request(request) | Task::RestrictedRead(request, _)) = task else { return None };
         let (Request::Fetch(fetch) | Request::FetchGroup(fetch, _)) = &**request else { return None };
         let protocol = self.principal.protocol().filter(|_| fetch.wait_ms > 0)?;
-        let (source, connection) = (fetch.queue.clone(), self.connection);
+        let source = fetch.queue.clone();
+        let connection = self.connection;
         let path = TransferPath::ToConsumer { source, connection, consumer: fetch.consumer };
         Some(self.meter.counter((self.vhost.clone(), protocol), path))
     }
@@ -130,7 +131,8 @@ impl Metered<'_> {
             while let Some(Delivery { consumer, origin, .. }) = deliveries.next() {
                 let is_same = |next: &&Delivery| next.consumer == *consumer && next.origin.id == origin.id;
                 let messages = 1 + std::iter::from_fn(|| deliveries.next_if(is_same)).count();
-                let (source, connection) = (&origin.name, self.connection);
+                let source = &origin.name;
+                let connection = self.connection;
                 // One path for each session would fill the meter.
                 let path = match *source == SESSION_QUEUE {
                     true => TransferPath::FromSessions,

@@ -66,7 +66,10 @@ pub(crate) fn next_batch<T>(
     items: &mut impl Iterator<Item = T>,
     location: impl Fn(&T) -> BodyRef,
 ) -> Option<Vec<T>> {
-    let (mut batch, mut bytes, mut blocks, mut last_block) = (Vec::new(), 0, 0, None);
+    let mut batch = Vec::new();
+    let mut bytes = 0;
+    let mut blocks = 0;
+    let mut last_block = None;
     while bytes < BATCH_BYTES && blocks < BATCH_BLOCKS_MAX {
         let Some(item) = items.next() else { break };
         let body = location(&item);

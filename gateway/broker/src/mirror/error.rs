@@ -155,7 +155,8 @@ mod tests {
 
     #[test]
     fn errors_keep_their_variant_and_fields() {
-        let (name, text) = (Name::from_static, str::to_owned);
+        let name = Name::from_static;
+        let text = str::to_owned;
         for error in [
             BrokerError::NotFound { kind: Kind::Group, name: name("g"), vhost: name("/") },
             BrokerError::Inequivalent {

@@ -91,7 +91,8 @@ impl Users {
     /// Returns at most `limit` users that sort after `after`. A limit of 0 returns only their number.
     pub(super) fn page(&self, after: Option<&str>, limit: usize) -> UserPage {
         let page = |rest: &mut dyn Iterator<Item = &PresentUser>| {
-            let (mut users, mut info_bytes) = (Vec::new(), 0);
+            let mut users = Vec::new();
+            let mut info_bytes = 0;
             while users.len() < limit
                 && info_bytes < PRESENCE_PAGE_INFO_BYTES_MAX
                 && let Some(user) = rest.next()

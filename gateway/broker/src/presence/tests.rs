@@ -52,7 +52,8 @@ fn a_user_joins_with_the_first_subscription_and_leaves_with_the_last() {
     let ann = join_topics(&registry, &user("ann"), &["room", "room.b", "room"]);
     let mut watcher = ann.watch();
     assert_eq!(drain(&mut watcher), ["room sync 1/1", "room.b sync 1/1"]);
-    let (first, second) = (join(&registry, "bob"), join(&registry, "bob"));
+    let first = join(&registry, "bob");
+    let second = join(&registry, "bob");
     let counts: Vec<_> = page(&registry, None, 10).users.iter().map(|user| user.connections).collect();
     assert_eq!(counts, [1, 2]);
     drop(first);
@@ -68,9 +69,11 @@ fn a_user_joins_with_the_first_subscription_and_leaves_with_the_last() {
 
 #[test]
 fn an_owner_that_gives_up_its_shard_reports_no_leaves() {
-    let (registry, fence) = (Registry::default(), Fence::conditional(Box::new(|| true)));
+    let registry = Registry::default();
+    let fence = Fence::conditional(Box::new(|| true));
     let ann = registry.join(&user("ann"), &name("/"), vec![name("room")], &fence, 7);
-    let (bob, mut watcher) = (join(&registry, "bob"), ann.watch());
+    let bob = join(&registry, "bob");
+    let mut watcher = ann.watch();
     assert_eq!(drain(&mut watcher), ["room sync 2/2"]);
     fence.drain();
     drop(bob);
@@ -83,7 +86,8 @@ fn pages_list_every_user_once_and_in_order() {
         let registry = Registry::default();
         let logins: Vec<_> = (0..count).map(|number| format!("u{number:05}")).collect();
         let present: Vec<_> = logins.iter().rev().map(|login| join(&registry, login)).collect();
-        let (mut listed, mut after) = (Vec::new(), None);
+        let mut listed = Vec::new();
+        let mut after = None;
         loop {
             let page = page(&registry, after.as_deref(), 1 + count / 5);
             assert!(page.total == count && !page.users.is_empty());
@@ -104,7 +108,8 @@ fn pages_list_every_user_once_and_in_order() {
 fn a_slow_watcher_gets_a_sync_and_holds_a_bounded_buffer() {
     let registry = Registry::default();
     let ann = join(&registry, "ann");
-    let (mut slow, mut fast) = (ann.watch(), ann.watch());
+    let mut slow = ann.watch();
+    let mut fast = ann.watch();
     assert_eq!((drain(&mut slow).len(), drain(&mut fast).len()), (1, 1));
     for _ in 0..PRESENCE_CHANGES_MAX {
         drop(join(&registry, "bob"));
@@ -137,14 +142,16 @@ fn a_room_keeps_only_its_newest_change_while_the_shared_budget_is_used_up() {
 fn anonymous_clients_are_not_listed_and_anonymous_readers_see_no_names() {
     let registry = Registry::default();
     let visitor = user("visitor").anonymous_reader();
-    let (reader, _open) = (join_topics(&registry, &visitor, &["room"]), join(&registry, "anonymous"));
+    let reader = join_topics(&registry, &visitor, &["room"]);
+    let _open = join(&registry, "anonymous");
     let mut watcher = reader.watch();
     assert_eq!(drain(&mut watcher), ["room sync 0/0"]);
     let _ann = join_topics(&registry, &user("ann"), &["room", "secret"]);
     assert_eq!(drain(&mut watcher), ["room sync 0/1"]);
     let users = |principal, vhost, topic| registry.users(principal, &name(vhost), &name(topic), None, 10);
     assert_eq!(users(&visitor, "/", "room"), UserPage { total: 1, ..UserPage::default() });
-    let (bob, admin) = (user("bob"), Principal::unrestricted(name("admin")));
+    let bob = user("bob");
+    let admin = Principal::unrestricted(name("admin"));
     assert_eq!(users(&bob, "/", "secret"), UserPage::default());
     assert_eq!(users(&admin, "other", "room"), UserPage::default());
 }
@@ -157,7 +164,8 @@ fn a_change_wakes_a_waiting_watcher_once() {
             self.0.fetch_add(1, Ordering::Relaxed);
         }
     }
-    let (registry, counter) = (Registry::default(), Arc::new(Counter(AtomicUsize::new(0))));
+    let registry = Registry::default();
+    let counter = Arc::new(Counter(AtomicUsize::new(0)));
     let ann = join(&registry, "ann");
     let mut watcher = ann.watch();
     drain(&mut watcher);
@@ -179,7 +187,8 @@ fn the_backlog_holds_only_events_that_have_a_receiver_and_fit_its_budget() {
             self.0.fetch_add(1, Ordering::Relaxed);
         }
     }
-    let (registry, dropped) = (Registry::default(), Arc::new(AtomicUsize::new(0)));
+    let registry = Registry::default();
+    let dropped = Arc::new(AtomicUsize::new(0));
     registry.backlog.set_publisher(Box::new(Stalled(Arc::clone(&dropped))));
     let mut ann = user("ann");
     ann.set_presence_info(&serde_json::json!({"a": "x".repeat(1016)})).unwrap();

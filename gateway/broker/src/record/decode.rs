@@ -48,7 +48,8 @@ impl<'a> Reader<'a> {
             return Ok(None);
         }
         let mut fields = Fields { rest: self.rest };
-        let (code, flags) = (fields.byte("kind")?, fields.byte("flags")?);
+        let code = fields.byte("kind")?;
+        let flags = fields.byte("flags")?;
         let len = fields.varint("length")?;
         let len = usize::try_from(len).ok().filter(|l| *l <= fields.rest.len());
         let len = len.ok_or_else(|| DecodeError("record is longer than its block".to_owned()))?;
@@ -138,12 +139,14 @@ fn decode_content(
         RecordKind::Start => Record::Start { clean: f.byte("clean shutdown flag")? != 0 },
         RecordKind::Tick | RecordKind::Spill | RecordKind::RepairGap => Record::Tick,
         RecordKind::Move | RecordKind::MoveRef => {
-            let (queue, seq) = (QueueId(f.varint32("queue")?), Seq(f.varint("sequence number")?));
+            let queue = QueueId(f.varint32("queue")?);
+            let seq = Seq(f.varint("sequence number")?);
             let body = if kind == RecordKind::Move { inline_body(f)? } else { f.body()? };
             return Ok(Record::Move { queue, seq, body });
         }
         RecordKind::MoveEvent | RecordKind::MoveEventRef => {
-            let (topic, offset) = (TopicId(f.varint32("topic")?), Offset(f.varint("offset")?));
+            let topic = TopicId(f.varint32("topic")?);
+            let offset = Offset(f.varint("offset")?);
             let body = if kind == RecordKind::MoveEvent { inline_body(f)? } else { f.body()? };
             return Ok(Record::MoveEvent { topic, offset, body });
         }
@@ -224,7 +227,8 @@ impl<'a> Fields<'a> {
         let mut set = SeqSet::default();
         let mut end = 0_u64;
         while !self.rest.is_empty() {
-            let (gap, len) = (self.varint("gap before a range")?, self.varint("range length")?);
+            let gap = self.varint("gap before a range")?;
+            let len = self.varint("range length")?;
             let first = end
                 .checked_add(gap)
                 .ok_or_else(|| DecodeError("sequence number range overflows".to_owned()))?;
@@ -239,7 +243,8 @@ impl<'a> Fields<'a> {
     /// Reads a body location. The block position is stored plus one, with 0 for the record's own block.
     fn body(&mut self) -> Result<Body, DecodeError> {
         let block = self.varint("block")?;
-        let (offset, len) = (self.varint32("offset")?, self.varint32("length")?);
+        let offset = self.varint32("offset")?;
+        let len = self.varint32("length")?;
         Ok(match block.checked_sub(1) {
             None => Body::InBlock { offset, len },
             Some(block) => Body::At(BodyRef { block: Pos(block), offset, len }),

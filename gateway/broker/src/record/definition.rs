@@ -91,7 +91,8 @@ fn encode_topic(out: &mut Vec<u8>, spec: &TopicSpec) {
 fn encode_queue(out: &mut Vec<u8>, spec: &QueueSpec) {
     let properties = &spec.properties;
     encode_text(out, &spec.name);
-    let (exchange, key) = (&properties.dead_letter_exchange, &properties.dead_letter_key);
+    let exchange = &properties.dead_letter_exchange;
+    let key = &properties.dead_letter_key;
     let (mask, limits) = encode_limits(properties);
     let bits = [
         spec.durable,
@@ -118,7 +119,8 @@ fn encode_queue(out: &mut Vec<u8>, spec: &QueueSpec) {
 
 /// Encodes a queue's ordering and limits. Returns the mask and the fields that follow it.
 fn encode_limits(properties: &QueueProperties) -> (u64, Vec<u8>) {
-    let (mut mask, mut out) = (0, Vec::new());
+    let mut mask = 0;
+    let mut out = Vec::new();
     match properties.priority {
         PriorityMode::None => {}
         PriorityMode::Max(max) => {
@@ -280,7 +282,8 @@ fn decode_queue(f: &mut Fields<'_>) -> Result<QueueSpec, DecodeError> {
     let bits = f.byte("flags")?;
     let mut optional =
         |bit: u8| if bits & bit != 0 { f.name("dead-letter exchange or key").map(Some) } else { Ok(None) };
-    let (dead_letter_exchange, dead_letter_key) = (optional(8)?, optional(16)?);
+    let dead_letter_exchange = optional(8)?;
+    let dead_letter_key = optional(16)?;
     let mut properties = QueueProperties {
         deliver_durable: bits & 4 != 0,
         dead_letter_exchange,

@@ -43,7 +43,8 @@ impl FeedRecord {
     }
 
     pub(super) fn decode(f: &mut Fields<'_>) -> Result<Self, DecodeError> {
-        let (tag, lsn) = (f.byte("feed record type")?, Lsn(f.varint("LSN")?));
+        let tag = f.byte("feed record type")?;
+        let lsn = Lsn(f.varint("LSN")?);
         match tag {
             RUN => {
                 let mut id = [0; 8];

@@ -151,7 +151,8 @@ pub(super) fn decode(kind: RecordKind, f: &mut Fields<'_>) -> Result<Record, Dec
             Record::SettleGroup { id, outcome, offsets: f.seqs()? }
         }
         RecordKind::FailGroup => {
-            let (mut failed, mut end) = (Vec::new(), 0_u64);
+            let mut failed = Vec::new();
+            let mut end = 0_u64;
             while !f.rest.is_empty() {
                 let offset = decode_offset(f, &mut end)?;
                 failed.push((offset, f.varint("retry time")?));
@@ -170,7 +171,8 @@ pub(super) fn decode(kind: RecordKind, f: &mut Fields<'_>) -> Result<Record, Dec
                 dropped_nested: count()?,
                 damaged: count()?,
             };
-            let (mut failed, mut end) = (Vec::new(), 0);
+            let mut failed = Vec::new();
+            let mut end = 0;
             for _ in 0..f.varint("failed event count")? {
                 failed.push((
                     decode_offset(f, &mut end)?,
@@ -192,7 +194,8 @@ fn decode_offset(f: &mut Fields<'_>, end: &mut u64) -> Result<u64, DecodeError> 
 }
 
 fn decode_spec(f: &mut Fields<'_>) -> Result<(GroupSpec, u64), DecodeError> {
-    let (topic, name) = (f.name("topic")?, f.name("name")?);
+    let topic = f.name("topic")?;
+    let name = f.name("name")?;
     let floor = f.varint("lowest unsettled offset")?;
     let bits = f.byte("flags")?;
     let dead_letter_topic = if bits & 1 != 0 { Some(f.name("dead-letter topic")?) } else { None };

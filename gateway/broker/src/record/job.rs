@@ -103,8 +103,9 @@ pub(super) fn encode_optional(out: &mut Vec<u8>, number: Option<u64>) {
 /// Decodes a job record.
 pub(super) fn decode(kind: RecordKind, f: &mut Fields<'_>) -> Result<Record, DecodeError> {
     if kind == RecordKind::JobLog {
-        let (queue, seq, keep) =
-            (QueueId(f.varint32("queue")?), Seq(f.varint("sequence number")?), f.varint32("lines to keep")?);
+        let queue = QueueId(f.varint32("queue")?);
+        let seq = Seq(f.varint("sequence number")?);
+        let keep = f.varint32("lines to keep")?;
         let line = match f.rest.is_empty() {
             true => None,
             false => Some(JobLogLine {
@@ -151,7 +152,8 @@ pub(super) fn decode(kind: RecordKind, f: &mut Fields<'_>) -> Result<Record, Dec
         return Ok(Record::JobQueuePolicy { queue, policy });
     }
     if kind == RecordKind::JobLock {
-        let (queue, seq) = (QueueId(f.varint32("queue")?), Seq(f.varint("sequence number")?));
+        let queue = QueueId(f.varint32("queue")?);
+        let seq = Seq(f.varint("sequence number")?);
         let lock = match f.byte("lock flag")? {
             0 => None,
             _ => Some(JobLock {

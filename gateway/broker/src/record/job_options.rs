@@ -139,11 +139,9 @@ pub(super) fn decode_options(f: &mut Fields<'_>) -> Result<JobOptions, DecodeErr
     let has = |bit: u64| mask & bit != 0;
     let unique = match has(KEY) {
         true => {
-            let (key, until_ms, ttl_ms) = (
-                text(f, "deduplication key")?,
-                decode_optional(f, "deduplication expiry")?,
-                decode_optional(f, "deduplication TTL")?,
-            );
+            let key = text(f, "deduplication key")?;
+            let until_ms = decode_optional(f, "deduplication expiry")?;
+            let ttl_ms = decode_optional(f, "deduplication TTL")?;
             let bits = f.byte("deduplication flags")?;
             Some(JobUnique { key, until_ms, ttl_ms, extend: bits & 1 != 0, replace: bits & 2 != 0 })
         }

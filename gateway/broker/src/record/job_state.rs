@@ -144,7 +144,8 @@ pub(super) fn encode_job_state(out: &mut Vec<u8>, job: &Job, max_backoff_ms: Opt
     if mask & STEPS != 0 {
         put_varint(out, job.steps.len() as u64);
         for step in &job.steps {
-            let (has_error, has_attempt) = (u8::from(step.error.is_some()), u8::from(step.attempt.is_some()));
+            let has_error = u8::from(step.error.is_some());
+            let has_attempt = u8::from(step.attempt.is_some());
             out.push(code(&STATES, &step.state) | has_error << 3 | has_attempt << 4);
             time(out, step.at_ms);
             step.error.iter().for_each(|error| encode_text(out, error));
@@ -186,7 +187,8 @@ fn decode_time(f: &mut Fields<'_>, created_ms: u64, field: &str) -> Result<u64, 
 
 fn decode_header(f: &mut Fields<'_>) -> Result<Header, DecodeError> {
     let flags = f.byte("job flags")?;
-    let (mask, created_ms) = (f.varint("presence mask")?, f.varint("creation time")?);
+    let mask = f.varint("presence mask")?;
+    let created_ms = f.varint("creation time")?;
     let phase = from_code(&PHASES, flags & 3, "phase")?;
     let finished_ms =
         if mask & FINISHED != 0 { Some(decode_time(f, created_ms, "finish time")?) } else { None };
@@ -296,7 +298,8 @@ fn decode_float(f: &mut Fields<'_>, field: &str) -> Result<f64, DecodeError> {
 
 fn decode_step(f: &mut Fields<'_>, created_ms: u64) -> Result<JobStep, DecodeError> {
     let flags = f.byte("state")?;
-    let (state, at_ms) = (from_code(&STATES, flags & 7, "state")?, decode_time(f, created_ms, "timestamp")?);
+    let state = from_code(&STATES, flags & 7, "state")?;
+    let at_ms = decode_time(f, created_ms, "timestamp")?;
     let error = if flags & 1 << 3 != 0 { Some(text(f, "error")?) } else { None };
     let attempt = if flags & 1 << 4 != 0 { Some(f.varint32("attempt")?) } else { None };
     Ok(JobStep { state, at_ms, error, attempt })

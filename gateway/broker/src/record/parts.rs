@@ -28,7 +28,8 @@ pub(crate) fn body_bytes_max(block_bytes_max: usize) -> usize {
 /// `bodies`, because a body is read back from a single block.
 pub(crate) fn plan_parts(len: usize, block_bytes_max: usize, bodies: &[Range<usize>]) -> Vec<Range<usize>> {
     let capacity = body_bytes_max(block_bytes_max);
-    let (mut parts, mut start) = (Vec::new(), 0);
+    let mut parts = Vec::new();
+    let mut start = 0;
     while start < len {
         let mut end = len.min(start + capacity);
         if let Some(body) = bodies.get(bodies.partition_point(|body| body.end <= end))
@@ -51,7 +52,8 @@ pub(crate) fn split_block(block: Block, plan: &[Range<usize>]) -> Vec<Block> {
         put_varint(&mut header, 8 + range.len() as u64);
         header.extend(index.to_le_bytes());
         header.extend(total.to_le_bytes());
-        let (mut records, mut missing) = (vec![Bytes::from(header)], range.len());
+        let mut records = vec![Bytes::from(header)];
+        let mut missing = range.len();
         while missing > 0
             && let Some(mut chunk) = chunks.pop_front()
         {
@@ -163,6 +165,7 @@ fn parse_part(records: &[u8]) -> Option<(u32, u32, &[u8])> {
     }
     let (index, rest) = rest.split_first_chunk()?;
     let (total, rest) = rest.split_first_chunk()?;
-    let (index, total) = (u32::from_le_bytes(*index), u32::from_le_bytes(*total));
+    let index = u32::from_le_bytes(*index);
+    let total = u32::from_le_bytes(*total);
     (index < total).then_some((index, total, rest))
 }

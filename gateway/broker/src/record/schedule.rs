@@ -112,8 +112,9 @@ pub(super) fn decode(kind: RecordKind, f: &mut Fields<'_>) -> Result<Record, Dec
         RecordKind::DeleteSchedule => Ok(Record::DeleteSchedule { key }),
         _ => {
             let (vhost, name) = key;
-            let (number, next_ms, runs) =
-                (f.varint("schedule number")?, f.varint("next run time")?, f.varint("run count")?);
+            let number = f.varint("schedule number")?;
+            let next_ms = f.varint("next run time")?;
+            let runs = f.varint("run count")?;
             let template = decode_template(f)?;
             let schedule = Box::new(Schedule { name, what: template, number, next_ms, runs });
             Ok(Record::Schedule { vhost, schedule })
@@ -132,7 +133,8 @@ fn decode_template(f: &mut Fields<'_>) -> Result<NewSchedule, DecodeError> {
     let bytes = Bytes::copy_from_slice(f.bytes(length, "frame")?);
     let frame =
         Frame::parse(bytes, &Limits::GATEWAY).map_err(|error| DecodeError(format!("frame: {error}")))?;
-    let (skips_missed, needs_worker) = (bits & 1 != 0, bits & 2 != 0);
+    let skips_missed = bits & 1 != 0;
+    let needs_worker = bits & 2 != 0;
     Ok(NewSchedule { queue, frame, delay_ms, terms: options, timing, runs_max, skips_missed, needs_worker })
 }
 

@@ -106,7 +106,8 @@ pub(super) fn decode(kind: RecordKind, f: &mut Fields<'_>) -> Result<Option<Reco
             trimmed_to: Lsn(f.varint("trimmed LSN")?),
         },
         RecordKind::Dedup => {
-            let (time_ms, lsn) = (f.varint("time")?, Lsn(f.varint("LSN")?));
+            let time_ms = f.varint("time")?;
+            let lsn = Lsn(f.varint("LSN")?);
             let offset = f.varint("offset")?.checked_sub(1).map(Offset);
             let mut dedup = Dedup { key: [0; 16], content: 0 };
             dedup.key.copy_from_slice(f.bytes(16, "deduplication key")?);

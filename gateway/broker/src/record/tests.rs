@@ -75,7 +75,10 @@ fn in_memory() -> Body {
 fn samples() -> Vec<(&'static str, Record)> {
     let vhost = name("/");
     let at = |block| Body::At(BodyRef { block: Pos(block), offset: 40, len: 30 });
-    let (queue, topic, seq, offset) = (QueueId(3), TopicId(4), Seq(NEXT), Offset(NEXT));
+    let queue = QueueId(3);
+    let topic = TopicId(4);
+    let seq = Seq(NEXT);
+    let offset = Offset(NEXT);
     let mut seqs = SeqSet::one(Seq(5));
     assert!(seqs.push_run(8, 300));
     let spec = QueueSpec {
@@ -196,7 +199,9 @@ fn samples() -> Vec<(&'static str, Record)> {
 }
 
 fn group_samples() -> Vec<(&'static str, Record)> {
-    let (id, topic, vhost) = (QueueId(0x40_0002), TopicId(3), name("/"));
+    let id = QueueId(0x40_0002);
+    let topic = TopicId(3);
+    let vhost = name("/");
     let plain = GroupSpec { start: GroupStart::Offset(Offset(9)), ..GroupSpec::new(name("t"), name("g")) };
     let sticky = GroupSpec {
         distribution: Distribution::Sticky(KeySource::Attribute(name("partitionkey"))),

@@ -88,7 +88,8 @@ impl<'a> Graph<'a> {
             // A message that is sent to an engine comes back, so a cycle can pass through one.
             from_engine: true,
         };
-        let (vhost, mut targets) = (route.vhost(), Targets::default());
+        let vhost = route.vhost();
+        let mut targets = Targets::default();
         if self.topology.route_message(vhost, AMQ_TOPIC, &input, &mut targets).is_ok() {
             let others = targets.topics.iter().filter(|id| Some(**id) != self.topology.topic(vhost, topic));
             destinations.topics.extend(others.filter_map(|id| self.topology.topic_name(vhost, *id)));
@@ -128,7 +129,8 @@ pub(super) fn check_relays_with(
     is_alias: &dyn Fn(&End<'_>, &End<'_>) -> bool,
 ) -> Result<(), RouteError> {
     let feeds = |route: &RouteSpec, next: &RouteSpec| {
-        let (target, source) = (route.target(), next.source());
+        let target = route.target();
+        let source = next.source();
         target.feeds(&source) && (target.is_at(&source) || is_alias(&target, &source))
     };
     let mut unvisited = routes;

@@ -197,7 +197,8 @@ impl Forwarder {
         // A binding may have closed a cycle since the route was added. A draining route receives no new
         // messages, so it cannot be part of one.
         if !self.route.draining {
-            let (topology, routes) = (shared.topology.load(), Arc::clone(&self.active.borrow()));
+            let topology = shared.topology.load();
+            let routes = Arc::clone(&self.active.borrow());
             Graph::new(&topology, &routes)
                 .check(&self.route.spec, Some((&message.frame, &shared.headers)))?;
         }

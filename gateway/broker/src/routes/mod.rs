@@ -147,9 +147,11 @@ impl Routes {
         startup: Startup,
         filter_context: Arc<dyn Any + Send + Sync>,
     ) -> Result<Self, RouteError> {
-        let (mut supervisors, dialer) = (BTreeMap::new(), DialerSlot::default());
+        let mut supervisors = BTreeMap::new();
+        let dialer = DialerSlot::default();
         for vhost in vhosts {
-            let (specs, context) = (specs_of(vhost, configured), Arc::clone(&filter_context));
+            let specs = specs_of(vhost, configured);
+            let context = Arc::clone(&filter_context);
             let supervisor = Supervisor::recover(broker, vhost, specs, startup, context, &dialer).await?;
             supervisors.insert(vhost.clone(), supervisor.spawn());
         }

@@ -56,9 +56,11 @@ pub(super) fn spawn(
     successors: Vec<watch::Receiver<Progress>>,
 ) -> Result<ForwarderHandle, RouteError> {
     let plugin = RelayPlugin::find_for("route", &route.spec.name())?;
-    let (source, target) = (source_of(&route)?, target_of(&route)?);
+    let source = source_of(&route)?;
+    let target = target_of(&route)?;
     let vhost = Name::new(route.spec.vhost())?;
-    let (forwarded, is_finished) = (route.finished.unwrap_or(0), route.finished.is_some());
+    let forwarded = route.finished.unwrap_or(0);
+    let is_finished = route.finished.is_some();
     let is_unbound = route.bound_queue.is_some() && !route.draining;
     let (progress, reported) =
         watch::channel(Progress { forwarded, is_unbound, is_finished, ..Progress::default() });
@@ -69,7 +71,8 @@ pub(super) fn spawn(
     let (refused_message, changes) = watch::channel(None);
     let save_refused_messages = Box::pin(save_refused_messages(route.clone(), store.clone(), changes));
     let ack_holds = session.shared().ack_holds.clone();
-    let (id, locate) = (route.id, vhost_tokens.locator(&route));
+    let id = route.id;
+    let locate = vhost_tokens.locator(&route);
     let run = async move {
         let mut stop = stopping.clone();
         for mut successor in successors {
@@ -234,7 +237,8 @@ pub(super) fn release_all(mut routes: Vec<StoredRoute>, dialer: DialerSlot) {
 }
 
 pub(super) fn warn_of_remaining_queue(route: &StoredRoute, reason: &str) {
-    let (route, queue) = (route.spec.name(), route.bound_queue.as_deref());
+    let queue = route.bound_queue.as_deref();
+    let route = route.spec.name();
     tracing::warn!(route, queue, reason, "the queue of a deleted route may remain");
 }
 
@@ -272,6 +276,7 @@ fn target_of(route: &StoredRoute) -> Result<Target, RouteError> {
         Endpoint::Topic(name) => (Name::from_static(AMQ_TOPIC), Some(name.clone())),
         Endpoint::Queue(name) | Endpoint::Jobs(name) => (Name::default(), Some(name.clone())),
     };
-    let (has_own_key, is_predeclared) = (end.key.is_some(), route.spec.to_predeclared);
+    let has_own_key = end.key.is_some();
+    let is_predeclared = route.spec.to_predeclared;
     Ok(Target { location: location(&end)?, exchange, key, has_own_key, is_predeclared })
 }

@@ -136,7 +136,8 @@ impl End<'_> {
     }
 
     fn authorize(&self, principal: &Principal, access: Access) -> Result<(), BrokerError> {
-        let (vhost, name) = (Name::declared(self.vhost)?, self.endpoint.name());
+        let vhost = Name::declared(self.vhost)?;
+        let name = self.endpoint.name();
         if self.url.is_some() {
             let is_allowed = principal.has_tag("administrator");
             let forbidden = || principal.forbidden(access, self.endpoint.kind(), name, &vhost);
@@ -263,7 +264,8 @@ impl RouteSpec {
     /// Fills in the defaults, so that equivalent definitions are equal.
     pub(super) fn normalized(&self) -> Self {
         let other = |vhost: &Option<String>| vhost.clone().filter(|vhost| vhost != self.vhost());
-        let (from_vhost, to_vhost) = (other(&self.from_vhost), other(&self.to_vhost));
+        let from_vhost = other(&self.from_vhost);
+        let to_vhost = other(&self.to_vhost);
         Self {
             name: Some(self.name()),
             vhost: Some(self.vhost().to_owned()),
@@ -347,11 +349,13 @@ impl RouteSpec {
         shared: &Shared,
         principal: &Principal,
     ) -> Result<(), BrokerError> {
-        let (source, target) = (self.source(), self.target());
+        let source = self.source();
+        let target = self.target();
         if target.url.is_some() {
             return Ok(());
         }
-        let (vhost, key) = (&Name::new(target.vhost)?, target.key.map(Name::new).transpose()?);
+        let vhost = &Name::new(target.vhost)?;
+        let key = target.key.map(Name::new).transpose()?;
         let exchange = source.exchange().filter(|_| source.is_own && target.is_own).map(|(name, _)| name);
         destination::Forwarding { shared, topology: &shared.topology.load(), principal, vhost }.check_route(
             exchange,

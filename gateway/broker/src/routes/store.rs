@@ -84,7 +84,8 @@ impl StoredRoute {
 
     /// Returns whether the route has a queue outside its vhost that collects exactly what `spec` would.
     pub(super) fn collects_for(&self, spec: &RouteSpec) -> bool {
-        let (ours, theirs) = (self.spec.source(), spec.source());
+        let ours = self.spec.source();
+        let theirs = spec.source();
         self.bound_queue.is_some()
             && spec.copies()
             && ours.url.map(RemoteUrl::address) == theirs.url.map(RemoteUrl::address)

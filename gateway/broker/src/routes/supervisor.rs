@@ -115,7 +115,8 @@ impl Supervisor {
             active,
             vhost_tokens: VhostTokens::new(routes),
         };
-        let (mut removed, mut kept) = (Vec::new(), Vec::new());
+        let mut removed = Vec::new();
+        let mut kept = Vec::new();
         for mut route in supervisor.store.load().await? {
             supervisor.last_ids[usize::from(route.spec.is_relay())] = route.id;
             match configured.iter().position(|spec| spec.name == route.spec.name) {
@@ -315,7 +316,8 @@ impl Supervisor {
             && let Endpoint::Exchange(name) = &spec.from
             && session.shared().topology.load().exchange(&self.vhost, name).is_none()
         {
-            let (name, vhost) = (name.clone(), self.vhost.clone());
+            let name = name.clone();
+            let vhost = self.vhost.clone();
             return Err(BrokerError::NotFound { kind: Kind::Exchange, name, vhost }.into());
         }
         self.create_endpoints(&mut session, &spec).await?;
@@ -356,7 +358,8 @@ impl Supervisor {
     /// Deletes the route with this name. `force` discards its backlog, and those of draining routes of that
     /// name.
     async fn delete(&mut self, principal: &Principal, name: String, force: bool) -> Result<(), RouteError> {
-        let (mut ids, mut is_configured) = (Vec::new(), false);
+        let mut ids = Vec::new();
+        let mut is_configured = false;
         for RunningRoute { stored, .. } in
             self.routes.values().filter(|route| route.stored.spec.name() == name)
         {
@@ -427,7 +430,8 @@ impl Supervisor {
 
     /// A route that this build cannot run, for example without its plugin, is blocked and keeps its messages.
     fn start(&mut self, stored: StoredRoute, session: Session) {
-        let (route, store) = (stored.clone(), self.store.clone());
+        let route = stored.clone();
+        let store = self.store.clone();
         let forwarder = if self.is_held {
             Ok(ForwarderHandle::idle(None))
         } else if stored.spec.is_relay() {
@@ -474,9 +478,11 @@ impl Supervisor {
     }
 
     async fn describe(&self, route: &RunningRoute) -> Result<RouteInfo, RouteError> {
-        let (RunningRoute { stored, forwarder }, is_finished) = (route, route.is_finished());
+        let RunningRoute { stored, forwarder } = route;
+        let is_finished = route.is_finished();
         let progress = forwarder.progress();
-        let (error, Progress { forwarded, skipped, mut pending, .. }) = (progress.blocker(), progress);
+        let error = progress.blocker();
+        let Progress { forwarded, skipped, mut pending, .. } = progress;
         if stored.spec.source().is_own {
             pending = self.store.queue_info(stored).await?.map_or(0, |queue| queue.ready + queue.unacked);
         }
@@ -533,7 +539,8 @@ fn target_queue_of(route: &StoredRoute) -> Option<(Name, Name)> {
 
 /// Returns what a route connects, unless it has finished or one of its ends is in another broker.
 fn link_of(route: &StoredRoute) -> Option<RouteLink> {
-    let (source, target) = (route.spec.source(), route.spec.target());
+    let source = route.spec.source();
+    let target = route.spec.target();
     if source.url.is_some() || target.url.is_some() || route.finished.is_some() {
         return None;
     }

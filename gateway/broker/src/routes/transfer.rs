@@ -179,7 +179,8 @@ impl Transfer {
         let (messages, remaining) =
             self.session.pull_within(self.source.clone(), max as u32, PULL_WAIT_MS).await?;
         self.moved.remaining = remaining + messages.len() as u64;
-        let (mut batch, mut moves) = (Vec::with_capacity(messages.len()), Vec::new());
+        let mut batch = Vec::with_capacity(messages.len());
+        let mut moves = Vec::new();
         for message in messages {
             if moves.len() as u64 == wanted {
                 break;

@@ -31,7 +31,8 @@ impl VhostTokens {
 
     /// Returns the function to which a relay reports its tokens. Call [`Self::forget`] when it has ended.
     pub(super) fn locator(&self, route: &StoredRoute) -> Locator {
-        let (this, route) = (self.clone(), route.clone());
+        let this = self.clone();
+        let route = route.clone();
         Arc::new(move |tokens| {
             // A draining route receives no new messages, so it cannot be part of a cycle.
             if route.draining {
@@ -48,7 +49,8 @@ impl VhostTokens {
 
     /// Fails if `spec` forms a cycle with the ordinary routes and the relays that have connected.
     pub(super) fn check(&self, spec: &RouteSpec) -> Result<(), RouteError> {
-        let (active, located) = (Arc::clone(&self.active.borrow()), self.located.locked());
+        let active = Arc::clone(&self.active.borrow());
+        let located = self.located.locked();
         let mut ends = Vec::new();
         for (route, [from, to]) in located.values() {
             ends.extend(from.as_ref().map(|token| (route.source(), token)));

@@ -21,7 +21,10 @@ fn binding(queue: u32, weight: &str) -> BindingSpec {
 
 fn exchange(kind: ExchangeKind) -> TopologyEditor {
     let mut editor = TopologyEditor::new(&[name(VHOST)]);
-    let (durable, auto_delete, internal, alternate) = (true, false, false, None);
+    let durable = true;
+    let auto_delete = false;
+    let internal = false;
+    let alternate = None;
     editor.declare_exchange(
         VHOST,
         ExchangeSpec { name: name("x"), kind, durable, auto_delete, internal, alternate },

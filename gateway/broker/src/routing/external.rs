@@ -17,7 +17,8 @@ impl ExternalTopics {
 /// Returns whether some topic matches both patterns.
 #[must_use]
 pub fn patterns_overlap(first: &str, second: &str) -> bool {
-    let (first, second): (Vec<_>, Vec<_>) = (words(first).collect(), words(second).collect());
+    let first: Vec<_> = words(first).collect();
+    let second: Vec<_> = words(second).collect();
     // `overlaps[i][j]` is the answer for `first[i..]` and `second[j..]`.
     let mut overlaps = vec![vec![false; second.len() + 1]; first.len() + 1];
     for i in (0..=first.len()).rev() {
@@ -52,7 +53,8 @@ mod tests {
 
     #[test]
     fn patterns_overlap_exactly_when_a_topic_matches_both() {
-        let (patterns, topics) = (strings(&["a", "b", "*", "#"], 3), strings(&["a", "b"], 4));
+        let patterns = strings(&["a", "b", "*", "#"], 3);
+        let topics = strings(&["a", "b"], 4);
         for first in &patterns {
             let matching: Vec<_> = topics.iter().filter(|topic| pattern_matches(first, topic)).collect();
             for second in &patterns {

@@ -35,7 +35,9 @@ fn assert_linear(change: impl Fn(&mut TopologyEditor, u32)) {
 
 fn bind(editor: &mut TopologyEditor, exchange: &str, queue: u32, key: u32, header: u32) {
     editor.add_queue("/", name(queue), QueueId(queue));
-    let (exchange, target, key) = (name(exchange), BindTarget::Queue(name(queue)), name(key));
+    let exchange = name(exchange);
+    let target = BindTarget::Queue(name(queue));
+    let key = name(key);
     let arguments = vec![(name("header"), HeaderValue::Int(header.into()))];
     assert!(editor.bind("/", &BindingSpec { exchange, target, key, arguments }));
 }

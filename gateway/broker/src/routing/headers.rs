@@ -41,7 +41,8 @@ impl Criteria {
     /// Parses binding arguments. If a name is repeated, the first occurrence wins.
     fn parse(arguments: &Arguments) -> Result<Self, BrokerError> {
         let members = literal::criteria(arguments)?;
-        let (is_literal, arguments) = (members.is_some(), members.as_ref().unwrap_or(arguments));
+        let is_literal = members.is_some();
+        let arguments = members.as_ref().unwrap_or(arguments);
         let (mode, with_x) = match arguments.iter().find(|(name, _)| name == X_MATCH).map(|(_, value)| value)
         {
             None => (Mode::All, false),

@@ -44,7 +44,8 @@ pub(super) fn criteria(arguments: &Arguments) -> Result<Option<Arguments>, Broke
     let Some((_, value)) = arguments.iter().find(|(name, _)| name == ARGUMENT) else { return Ok(None) };
     let text = if let HeaderValue::Text(text) = value { &**text } else { "" };
     let Some(Value::Object(members)) = parse(text) else {
-        let (value, reason) = (text.chars().take(40).collect(), "must be the text of a JSON object");
+        let value = text.chars().take(40).collect();
+        let reason = "must be the text of a JSON object";
         return Err(BrokerError::Invalid { what: ARGUMENT, value, reason });
     };
     let criterion = |(name, value): (&String, &Value)| Ok((Name::new(name)?, comparable(value)));

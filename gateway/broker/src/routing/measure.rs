@@ -34,8 +34,12 @@ fn name(text: &str) -> Name {
 pub fn row(kind: ExchangeKind, bindings: u32, rounds: u32) -> Row {
     let vhost = name("/");
     let mut editor = TopologyEditor::new(std::slice::from_ref(&vhost));
-    let (kind_name, is_topic) = (kind.as_str(), kind == ExchangeKind::Topic);
-    let (durable, auto_delete, internal, alternate) = (true, false, false, None);
+    let kind_name = kind.as_str();
+    let is_topic = kind == ExchangeKind::Topic;
+    let durable = true;
+    let auto_delete = false;
+    let internal = false;
+    let alternate = None;
     editor.declare_exchange(
         "/",
         ExchangeSpec { name: name("x"), kind, durable, auto_delete, internal, alternate },

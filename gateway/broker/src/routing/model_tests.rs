@@ -84,7 +84,8 @@ struct Model {
 impl Model {
     fn route(&self, editor: &TopologyEditor, exchange: &str, key: &str) -> Targets {
         let mut out = Targets::default();
-        let (mut visit, mut at) = (vec![exchange.to_owned()], 0);
+        let mut visit = vec![exchange.to_owned()];
+        let mut at = 0;
         while let Some(exchange) = visit.get(at).cloned() {
             at += 1;
             let follow = |name: &str, visit: &mut Vec<String>| {
@@ -94,7 +95,8 @@ impl Model {
                 }
             };
             let kind = &EXCHANGES.iter().find(|(name, _)| *name == exchange).unwrap().1;
-            let (mut matched, before) = (false, out.topics.len());
+            let mut matched = false;
+            let before = out.topics.len();
             for info in editor.bindings(VHOST, Some(&exchange), None) {
                 let is_match = match kind {
                     ExchangeKind::Direct => *info.key == *key,
@@ -141,7 +143,8 @@ proptest! {
                 Step::Declare { exchange, alternate, auto_delete } => {
                     let (text, kind) = EXCHANGES[exchange].clone();
                     let alternate = alternate.map(|i| name(EXCHANGES[i].0));
-                    let (durable, internal) = (true, false);
+                    let durable = true;
+                    let internal = false;
                     let spec = ExchangeSpec { name: name(text), kind, durable, auto_delete, internal, alternate };
                     let new = !model.exchanges.contains_key(text);
                     prop_assert_eq!(editor.declare_exchange(VHOST, spec.clone()), new);
@@ -211,7 +214,8 @@ proptest! {
             for key in KEYS {
                 let mut out = Targets::default();
                 topology.route(VHOST, exchange, &[name(key)], &|_| {}, &mut out).unwrap();
-                (out.comparisons, out.version) = (0, 0);
+                out.comparisons = 0;
+                out.version = 0;
                 prop_assert_eq!(out, model.route(&editor, exchange, key), "{} {}", exchange, key);
             }
         }

@@ -16,7 +16,8 @@ pub(crate) fn pattern_matches(pattern: &str, key: &str) -> bool {
     if is_backlog(key) {
         return false;
     }
-    let (mut pattern, mut key) = (words(pattern), words(key));
+    let mut pattern = words(pattern);
+    let mut key = words(key);
     // On a mismatch, resume after the last `#` and one word further into the key.
     let mut retry = None;
     loop {

@@ -78,7 +78,8 @@ impl Topology {
         exchange: &str,
         keys: Option<&[Name]>,
     ) -> (Targets, Vec<Name>) {
-        let (mut targets, mut alternates) = (Targets::default(), Vec::new());
+        let mut targets = Targets::default();
+        let mut alternates = Vec::new();
         if let Ok(EntryExchange { vhost, first, .. }) = self.entry_exchange(vhost, exchange) {
             let input = &RoutingInput {
                 keys: keys.unwrap_or_default(),
@@ -87,7 +88,8 @@ impl Topology {
                 delayed: false,
                 from_engine: false,
             };
-            let (pending, visited) = (SmallVec::new(), VisitedSet::default());
+            let pending = SmallVec::new();
+            let visited = VisitedSet::default();
             let mut traversal = Traversal { vhost, input, out: &mut targets, pending, visited };
             traversal.run(first, |traversal, exchange| traversal.visit_possible(exchange, keys.is_some()));
             for exchange in &traversal.pending {
@@ -116,7 +118,8 @@ impl Topology {
         let keys = std::slice::from_ref(&key);
         let input =
             &RoutingInput { keys, headers: &|_| {}, property: &|_| None, delayed: false, from_engine: false };
-        let (pending, visited) = (SmallVec::new(), VisitedSet::default());
+        let pending = SmallVec::new();
+        let visited = VisitedSet::default();
         Traversal { vhost, input, out: &mut targets, pending, visited }
             .run(first, Traversal::visit_for_presence);
         targets.dedup();

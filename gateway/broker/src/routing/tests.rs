@@ -154,7 +154,8 @@ fn overlapping_patterns_of_one_queue_give_one_copy() {
 #[test]
 fn pathological_patterns_have_bounded_cost() {
     let mut editor = editor();
-    let (dots, words) = (".".repeat(255), ["a"; 128].join("."));
+    let dots = ".".repeat(255);
+    let words = ["a"; 128].join(".");
     for pattern in [["#.a"; 64].join("."), ["*"; 128].join("."), ["#.*"; 64].join("."), dots.clone()] {
         editor.bind(VHOST, &to_queue("amq.topic", "q1", &pattern));
     }
@@ -356,7 +357,8 @@ fn check_bind_validates_source_target_and_arguments() {
 fn binding_identity_ignores_argument_order() {
     let mut editor = editor();
     let with = |arguments: Arguments| BindingSpec { arguments, ..to_queue("amq.headers", "q1", "") };
-    let (a, b) = ((name("a"), HeaderValue::Int(1)), (name("b"), HeaderValue::Float(1.0)));
+    let a = (name("a"), HeaderValue::Int(1));
+    let b = (name("b"), HeaderValue::Float(1.0));
     assert!(editor.bind(VHOST, &with(vec![a.clone(), b.clone()])));
     assert!(!editor.bind(VHOST, &with(vec![b.clone(), a.clone()])));
     assert!(editor.bind(VHOST, &with(vec![a.clone()])));

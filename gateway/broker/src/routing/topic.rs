@@ -90,7 +90,8 @@ impl Trie {
     }
 
     fn find_below<'t, 'k>(root: &'t Node, words: impl Iterator<Item = &'k str>, matches: &mut Matches<'t>) {
-        let (mut active, mut next) = (Nodes::new(), Nodes::new());
+        let mut active = Nodes::new();
+        let mut next = Nodes::new();
         let mut hash_nodes = HashNodes::default();
         active.push(root);
         hash_nodes.enter(root);

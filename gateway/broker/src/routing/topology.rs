@@ -168,7 +168,8 @@ impl Vhost {
     pub(super) fn new() -> Self {
         let mut vhost = Self::default();
         for (name, kind, internal) in PREDECLARED {
-            let (name, durable) = (Name::from_static(name), true);
+            let name = Name::from_static(name);
+            let durable = true;
             let spec = ExchangeSpec {
                 name: name.clone(),
                 kind,

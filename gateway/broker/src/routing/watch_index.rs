@@ -41,7 +41,8 @@ impl WatchIndex {
 
     /// Returns the id of each watch that has a matching pattern.
     pub(crate) fn find(&self, vhost: &Name, topic: &str) -> SmallVec<[u32; 2]> {
-        let (mut matches, mut ids) = (Matches::default(), SmallVec::<[u32; 2]>::new());
+        let mut matches = Matches::default();
+        let mut ids = SmallVec::<[u32; 2]>::new();
         if let Some(trie) = self.vhosts.get(vhost) {
             trie.find(topic, &mut matches);
         }

@@ -34,7 +34,9 @@ impl Urgency {
             Task::Atomic(tasks) => tasks,
             task => std::slice::from_ref(task),
         };
-        let (mut bytes, mut copies, mut urgency) = (0, 0, Self::NextSync);
+        let mut bytes = 0;
+        let mut copies = 0;
+        let mut urgency = Self::NextSync;
         for task in tasks {
             let Task::Publish(RoutedPublish { publish, targets, creation, .. }) = task else { return None };
             bytes += publish.frame.as_bytes().len();
@@ -180,7 +182,8 @@ impl Turns<'_> {
 impl Drop for Turns<'_> {
     fn drop(&mut self) {
         let mut state = self.0.state();
-        (state.has_task, state.waker) = (false, None);
+        state.has_task = false;
+        state.waker = None;
         drop(state);
         self.0.commands.wake();
     }

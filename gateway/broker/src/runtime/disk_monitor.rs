@@ -28,7 +28,8 @@ pub(super) struct DiskMonitor {
 
 impl DiskMonitor {
     pub(super) fn start(log: &ShardLog, executor: Arc<Executor>) -> io::Result<Self> {
-        let (store, shard) = (Arc::clone(log.store()), log.claim().shard);
+        let store = Arc::clone(log.store());
+        let shard = log.claim().shard;
         let (stop, stopped) = channel();
         let thread = std::thread::Builder::new()
             .name("disk-monitor".to_owned())
@@ -48,12 +49,14 @@ impl Drop for DiskMonitor {
 
 fn run(store: &dyn ShardStore, shard: ShardId, executor: &Executor, stopped: &Receiver<()>) {
     let shared = executor.shared();
-    let (mut last_records, mut last_usage) = (None, None::<Usage>);
+    let mut last_records = None;
+    let mut last_usage = None::<Usage>;
     loop {
         let mut free = None;
         shared.space.measure(&shared.limits, &shared.admission, &mut || {
             // The quota comes first, so that the free space is never from before it was set.
-            let (capacity, usage) = (store.capacity_bytes(shard), store.usage(shard));
+            let capacity = store.capacity_bytes(shard);
+            let usage = store.usage(shard);
             let last = last_usage.replace(usage).unwrap_or(usage);
             let measured = shared.space.free_bytes(capacity, &usage);
             // A quota that was removed must not leave publishers blocked.

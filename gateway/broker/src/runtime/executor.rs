@@ -95,7 +95,8 @@ impl ShardDriver {
             return true;
         }
         let now = self.read_clock();
-        let (mut requests, mut is_full) = (0, false);
+        let mut requests = 0;
+        let mut is_full = false;
         while !is_full && let Some(command) = self.inbox.pop_if(batcher::accepts) {
             self.shard.handle(command, now);
             requests += 1;
@@ -167,7 +168,8 @@ pub(crate) struct Executor {
 
 impl Executor {
     pub(crate) fn new(shared: Arc<Shared>, commands: CommandSender, blob_bytes_min: usize) -> Self {
-        let (batcher, wakes_at_ms) = (Batcher::new(commands.clone()), AtomicU64::new(0));
+        let batcher = Batcher::new(commands.clone());
+        let wakes_at_ms = AtomicU64::new(0);
         let outages = Arc::new(Outages::start());
         Self { shared, commands, batcher, outages, driver: Mutex::new(None), wakes_at_ms, blob_bytes_min }
     }

@@ -43,8 +43,8 @@ fn run(executor: &Executor) -> Option<oneshot::Sender<()>> {
                 std::thread::park_timeout(timeout.unwrap_or(Duration::MAX).min(OBSERVATION_INTERVAL));
             }
             (PassOutcome::Stop(done), driver) => {
-                let (driver, timeout) =
-                    (driver?, Duration::from_millis(executor.shared().limits.stop_full_ms));
+                let driver = driver?;
+                let timeout = Duration::from_millis(executor.shared().limits.stop_full_ms);
                 if catch_unwind(AssertUnwindSafe(|| shut_down(driver, timeout))).is_err() {
                     executor.fail_after_panic(None);
                 }

@@ -203,7 +203,8 @@ impl Fields {
 
     /// The first matching local time after `after`.
     pub(super) fn next(&self, after: DateTime) -> Option<DateTime> {
-        let (mut date, mut after_time) = (after.date(), Some(after.time()));
+        let mut date = after.date();
+        let mut after_time = Some(after.time());
         while date.year() <= after.year() + SEARCH_YEARS {
             if !self.months.contains(date.month()) {
                 date = date.last_of_month();
@@ -212,7 +213,8 @@ impl Fields {
             {
                 return Some(date.to_datetime(time));
             }
-            (date, after_time) = (date.tomorrow().ok()?, None);
+            date = date.tomorrow().ok()?;
+            after_time = None;
         }
         None
     }

@@ -57,7 +57,8 @@ impl Claims {
             if let Some(close) = claimants.back_mut().and_then(|previous| previous.on_takeover.take()) {
                 contain("takeover callback", || close(Eviction::TakenOver));
             }
-            let (on_takeover, reply) = (Some(on_takeover), Some(reply));
+            let on_takeover = Some(on_takeover);
+            let reply = Some(reply);
             let is_anonymous = peer.is_anonymous();
             claimants.push_back(Claimant { connection, user, is_anonymous, on_takeover, reply });
             self.by_connection.entry(connection).or_insert_with(|| Vec::with_capacity(1)).push(name.clone());

@@ -123,10 +123,12 @@ impl IdGenerator {
         } else if self.counter + 1 < 1 << COUNTER_BITS {
             self.counter += 1;
         } else {
-            (self.last_ms, self.counter) = (self.last_ms + 1, 0);
+            self.last_ms += 1;
+            self.counter = 0;
         }
         // Split the counter around the UUID's variant bits. The last 48 bits are random.
-        let (high, low) = (self.counter >> 14, u64::from(self.counter) & 0x3FFF);
+        let high = self.counter >> 14;
+        let low = u64::from(self.counter) & 0x3FFF;
         let mut bytes = [0; 10];
         bytes[..2].copy_from_slice(&(high as u16).to_be_bytes());
         bytes[2..].copy_from_slice(&(low << 48 | self.next_u64() >> 16).to_be_bytes());

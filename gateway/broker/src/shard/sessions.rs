@@ -131,7 +131,10 @@ impl Subscription {
 
 impl Session {
     pub(crate) fn new(key: ScopedKey, user: Name, expiry_ms: u64, offline_since_ms: u64) -> Self {
-        let (connection, will, subscriptions, due_ms) = (None, None, Vec::new(), None);
+        let connection = None;
+        let will = None;
+        let subscriptions = Vec::new();
+        let due_ms = None;
         Self {
             key,
             user,
@@ -166,7 +169,8 @@ impl Session {
 
     /// Records that the owner was deleted, so that the session ends with its connection.
     pub(crate) fn disown(&mut self) {
-        (self.account, self.expiry_ms) = (DELETED_ACCOUNT, 0);
+        self.account = DELETED_ACCOUNT;
+        self.expiry_ms = 0;
     }
 
     pub(crate) fn is_disowned(&self) -> bool {
@@ -377,7 +381,8 @@ impl Sessions {
     pub(crate) fn detach(&mut self, connection: ConnectionId, ctx: &Context) -> Option<QueueId> {
         let queue = self.by_connection.remove(&connection)?;
         let session = self.get_mut(queue)?;
-        (session.connection, session.offline_since_ms) = (None, ctx.now.wall_ms);
+        session.connection = None;
+        session.offline_since_ms = ctx.now.wall_ms;
         session.absent_since_ms = ctx.served().wall_ms;
         Some(queue)
     }

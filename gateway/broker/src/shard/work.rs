@@ -33,7 +33,8 @@ impl Purge {
 
     /// Returns the next batch of purged messages that have not been deleted yet.
     pub(crate) fn next_batch(&mut self, state: &QueueState) -> SeqSet {
-        let (mut batch, mut count) = (SeqSet::default(), 0);
+        let mut batch = SeqSet::default();
+        let mut count = 0;
         let Some(start) = self.next.take() else { return batch };
         for (first, len) in self.seqs.runs() {
             let mut cursor = start.max(*first);

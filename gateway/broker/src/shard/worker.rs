@@ -35,7 +35,8 @@ impl<T: Send + 'static> WorkerPool<T> {
         let receiver = Arc::new(Mutex::new(receiver));
         let mut threads = Vec::new();
         for &name in names {
-            let (receiver, mut handler) = (Arc::clone(&receiver), handler.clone());
+            let receiver = Arc::clone(&receiver);
+            let mut handler = handler.clone();
             threads.push(std::thread::Builder::new().name(name.to_owned()).spawn(move || {
                 // The closure releases the lock before the task runs.
                 let next = || receiver.locked().recv();

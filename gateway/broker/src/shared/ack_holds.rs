@@ -13,7 +13,8 @@ pub struct AckHolds(Arc<Mutex<BTreeMap<u64, Instant>>>);
 impl AckHolds {
     /// Adds a hold, which ends by itself after `duration`.
     pub fn hold(&self, id: u64, duration: Duration) {
-        let (mut holds, now) = (self.0.locked(), Instant::now());
+        let mut holds = self.0.locked();
+        let now = Instant::now();
         holds.retain(|_, deadline| now < *deadline);
         holds.insert(id, now + duration);
     }

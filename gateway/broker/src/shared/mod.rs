@@ -223,8 +223,8 @@ impl Shared {
 
     /// Refuses a frame that the store cannot hold. Publishes have their own, lower limit.
     pub(crate) fn check_body(&self, frame: &Frame) -> Result<(), BrokerError> {
-        let (bytes, max) =
-            (frame.as_bytes().len() as u64, self.body_bytes_max.load(Ordering::Relaxed) as u64);
+        let bytes = frame.as_bytes().len() as u64;
+        let max = self.body_bytes_max.load(Ordering::Relaxed) as u64;
         if bytes > max { Err(BrokerError::TooLarge { bytes, max }) } else { Ok(()) }
     }
 

@@ -90,7 +90,8 @@ impl RouteLinks {
         if hops.is_empty() || self.leaving(vhost).is_none() {
             return found;
         }
-        let (mut entered, mut unused) = (Vec::new(), Vec::new());
+        let mut entered = Vec::new();
+        let mut unused = Vec::new();
         let mut pending: Vec<_> = hops.iter().map(|hop| (vhost.clone(), hop.clone())).collect();
         while let Some((vhost, hop)) = pending.pop() {
             if !entered.contains(&vhost) {

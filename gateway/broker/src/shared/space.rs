@@ -118,10 +118,12 @@ impl Space {
         read: &mut dyn FnMut() -> Measurement,
     ) {
         // In this order, every charged publish is counted: it is either still in flight or already stored.
-        let (charged, in_flight) = (self.charged.load(Acquire), admission.reserved_bytes());
+        let charged = self.charged.load(Acquire);
+        let in_flight = admission.reserved_bytes();
         let Measurement { capacity, free, grown } = read();
         let mut free_min = self.reserve_bytes(limits, capacity);
-        let (mut credit, wanted) = (UNLIMITED, self.wanted.swap(0, Relaxed));
+        let mut credit = UNLIMITED;
+        let wanted = self.wanted.swap(0, Relaxed);
         let free = free.filter(|_| capacity.is_some() && free_min > 0);
         self.is_reserve_low.store(free.is_some_and(|free| free < free_min / 2), Relaxed);
         self.state_credit.store(free.map_or(UNLIMITED, |free| free.saturating_sub(free_min / 2)), Relaxed);
@@ -157,8 +159,8 @@ impl Space {
     /// Charges for data that the shard adds to the state, and for bodies that it adds only to the log, unless they
     /// could use the second half of the reserve.
     pub(crate) fn try_grow(&self, state_bytes: u64, body_bytes: u64) -> bool {
-        let (credit, charge) =
-            (self.state_credit.load(Relaxed), state_bytes * STATE_CHARGE_FACTOR + body_bytes);
+        let credit = self.state_credit.load(Relaxed);
+        let charge = state_bytes * STATE_CHARGE_FACTOR + body_bytes;
         if credit == UNLIMITED {
             return true;
         }

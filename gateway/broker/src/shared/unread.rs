@@ -72,7 +72,8 @@ impl UnreadBudget {
     /// Checks that a large frame of `len` bytes, stored at `body`, may be delivered now. One frame may exceed
     /// its share, and one that is already in memory for another consumer is free.
     pub(crate) fn check(&self, len: usize, body: Option<BodyRef>) -> Result<(), BrokerError> {
-        let (frames, share) = (self.frames(), [self.max() / 4, self.max() / 2][class(len)]);
+        let frames = self.frames();
+        let share = [self.max() / 4, self.max() / 2][class(len)];
         let is_shared = || body.is_some() && frames.buffers.values().any(|buffer| buffer.body == body);
         if frames.bytes[class(len)] <= share || is_shared() {
             return Ok(());
@@ -82,7 +83,8 @@ impl UnreadBudget {
 
     /// Returns the same large frame, charged for as long as any part of it is referenced.
     pub(crate) fn charge(self: &Arc<Self>, frame: Frame, body: Option<BodyRef>) -> Frame {
-        let (key, mut frames) = (key(&frame), self.frames());
+        let key = key(&frame);
+        let mut frames = self.frames();
         let buffer = frames.buffers.entry(key).or_insert(Buffer { deliveries: 0, body });
         buffer.deliveries += 1;
         if buffer.deliveries == 1 {
@@ -123,7 +125,8 @@ impl AsRef<[u8]> for Charged {
 
 impl Drop for Charged {
     fn drop(&mut self) {
-        let (key, mut frames) = (key(&self.frame), self.budget.frames());
+        let key = key(&self.frame);
+        let mut frames = self.budget.frames();
         let Some(buffer) = frames.buffers.get_mut(&key) else { return };
         buffer.deliveries -= 1;
         if buffer.deliveries == 0 {

@@ -171,7 +171,8 @@ impl State {
                 // After a repair the id may belong to a recovered topic with another name.
                 if self.topic(id).is_some_and(|topic| topic.spec.name == spec.name) {
                     self.topics.update(id, |topic| {
-                        (topic.spec.age_ms_max, topic.spec.bytes_max) = (spec.age_ms_max, spec.bytes_max);
+                        topic.spec.age_ms_max = spec.age_ms_max;
+                        topic.spec.bytes_max = spec.bytes_max;
                         topic.declared = true;
                     });
                 }
@@ -184,7 +185,8 @@ impl State {
             }
             Record::DeleteTopic { id } => {
                 if let Some(topic) = self.topic(id) {
-                    let (vhost, target) = (topic.vhost.clone(), BindTarget::Topic(topic.spec.name.clone()));
+                    let vhost = topic.vhost.clone();
+                    let target = BindTarget::Topic(topic.spec.name.clone());
                     self.bindings.remove_by_target(&vhost, &target);
                 }
                 if let Some(topic) = self.topics.remove(id) {
@@ -260,7 +262,8 @@ impl State {
                 if let Some(entry) = self.topics.entry_mut(topic, offset)
                     && let Some((block, start)) = body_location(body, at)
                 {
-                    (entry.block, entry.offset) = (block, start);
+                    entry.block = block;
+                    entry.offset = start;
                 }
             }
             Record::SnapshotStart { queues, topics, .. } => {
@@ -269,7 +272,8 @@ impl State {
             }
             Record::QueueCounters { queue, next, delivered } => {
                 if let Some(queue) = self.queue_mut(queue) {
-                    (queue.next_logged, queue.delivered) = (next.0, delivered.0);
+                    queue.next_logged = next.0;
+                    queue.delivered = delivered.0;
                     queue.slots.skip_to(next.0);
                 }
             }

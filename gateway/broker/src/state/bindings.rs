@@ -141,7 +141,8 @@ mod tests {
             let mut bindings = Bindings::default();
             let mut model: Vec<(Name, BindingSpec)> = Vec::new();
             for (op, vhost, exchange, target, key) in steps {
-                let (vhost, spec) = (name(&format!("v{vhost}")), binding(exchange, target, key));
+                let vhost = name(&format!("v{vhost}"));
+                let spec = binding(exchange, target, key);
                 match op {
                     0..=6 => {
                         if !model.iter().any(|(v, b)| *v == vhost && *b == spec) {

@@ -155,7 +155,8 @@ impl Export {
         let encoder = &mut self.encoder;
         match self.stage {
             Stage::SnapshotStart => {
-                let (queues, topics) = (self.state.queues.allocated(), self.state.topics.allocated());
+                let queues = self.state.queues.allocated();
+                let topics = self.state.topics.allocated();
                 Self::put(encoder, &Record::SnapshotStart { queues, topics, time_ms: self.time_ms });
                 if self.state.clock_lag_ms > 0 {
                     Self::put(encoder, &Record::Clock { shift_ms: 0, lag_ms: self.state.clock_lag_ms });
@@ -164,7 +165,8 @@ impl Export {
             }
             Stage::Definitions => {
                 for ((vhost, _), spec) in &self.state.exchanges {
-                    let (vhost, spec) = (vhost.clone(), spec.clone());
+                    let vhost = vhost.clone();
+                    let spec = spec.clone();
                     Self::put(encoder, &Record::DefineExchange { vhost, spec });
                 }
                 self.state.feeds.records().for_each(|record| Self::put(encoder, &Record::Feed(record)));
@@ -201,7 +203,8 @@ impl Export {
                 Stage::Dedups(0)
             }
             Stage::Dedups(from) => {
-                let (mut owner, mut next) = (Owner::Unknown, Stage::Jobs(QueueId(0), 0));
+                let mut owner = Owner::Unknown;
+                let mut next = Stage::Jobs(QueueId(0), 0);
                 for (number, entry) in self.state.dedups.iter_from(from) {
                     if encoder.len() >= PAGE_BYTES {
                         next = Stage::Dedups(number);
@@ -212,7 +215,8 @@ impl Export {
                         Self::put(encoder, &owner.to_record());
                     }
                     let dedup = Dedup { key, content: original.content };
-                    let (lsn, offset) = (original.lsn, original.offset);
+                    let lsn = original.lsn;
+                    let offset = original.offset;
                     Self::put(encoder, &Record::Dedup { dedup, lsn, offset, time_ms });
                 }
                 // Each page starts without an owner, and so do the entries that 0.1.1 appends.
@@ -230,7 +234,9 @@ impl Export {
                         Self::put(encoder, &Record::JobQueuePolicy { queue: *queue, policy: *policy });
                     }
                     for ((queue, seq), lock) in &self.state.jobs.locks {
-                        let (queue, seq, lock) = (*queue, Seq(*seq), Some(*lock));
+                        let queue = *queue;
+                        let seq = Seq(*seq);
+                        let lock = Some(*lock);
                         Self::put(encoder, &Record::JobLock { queue, seq, lock });
                     }
                     // An empty `JobMinutes` record marks a queue as obliterated.
@@ -241,14 +247,17 @@ impl Export {
                         );
                     }
                     for (queue, history) in &self.state.jobs.minutes {
-                        let (queue, (earlier, minutes)) = (*queue, history.content());
+                        let queue = *queue;
+                        let (earlier, minutes) = history.content();
                         Self::put(encoder, &Record::JobMinutes { queue, earlier, minutes });
                     }
                     for queue in &self.state.jobs.paused {
                         Self::put(encoder, &Record::PauseJobs { queue: *queue, paused: true });
                     }
                     for ((queue, group), rules) in &self.state.jobs.groups {
-                        let (queue, group, rules) = (*queue, *group, *rules);
+                        let queue = *queue;
+                        let group = *group;
+                        let rules = *rules;
                         Self::put(encoder, &Record::JobGroup { queue, group, rules });
                     }
                     Stage::Flows(0)
@@ -359,7 +368,8 @@ fn queue_page(encoder: &mut Encoder, state: &QueueState, from: u64, next: &mut u
             Export::put(encoder, &Record::Park { queue, seq, reason });
         }
     }
-    let (next, delivered) = (Seq(*next_logged), Seq(*delivered));
+    let next = Seq(*next_logged);
+    let delivered = Seq(*delivered);
     Export::put(encoder, &Record::QueueCounters { queue, next, delivered });
     None
 }

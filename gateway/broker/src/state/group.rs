@@ -42,7 +42,8 @@ pub(crate) struct GroupState {
 impl GroupState {
     /// Creates a group that starts at `floor`.
     pub(crate) fn new(id: QueueId, topic: TopicId, vhost: Name, spec: GroupSpec, floor: u64) -> Self {
-        let (settled, failed) = (RangeSet::default(), BTreeMap::new());
+        let settled = RangeSet::default();
+        let failed = BTreeMap::new();
         Self {
             id,
             topic,
@@ -90,7 +91,8 @@ impl GroupState {
     pub(super) fn settle(&mut self, runs: &[(u64, u64)], outcome: Settled) {
         let mut added = 0;
         for (first, len) in runs {
-            let (first, end) = ((*first).max(self.floor), first.saturating_add(*len));
+            let end = first.saturating_add(*len);
+            let first = (*first).max(self.floor);
             added += self.settled.insert(first, end);
             let cleared: Vec<u64> = self.failed.range(first.min(end)..end).map(|f| *f.0).collect();
             for offset in cleared {
@@ -135,7 +137,10 @@ impl GroupState {
             runs.push_run(first, end - first);
         }
         let failed = failed.iter().map(|(offset, f)| (*offset, f.attempts, f.due_ms)).collect();
-        let (id, topic, vhost, floor) = (*id, *topic, vhost.clone(), *floor);
+        let id = *id;
+        let topic = *topic;
+        let vhost = vhost.clone();
+        let floor = *floor;
         [
             Record::DefineGroup { id, topic, vhost, spec: Box::new(spec.clone()), floor },
             Record::GroupState {
@@ -157,7 +162,8 @@ impl GroupState {
         failed: &[(u64, u32, u64)],
     ) {
         self.settle(settled, Settled::Acked);
-        (self.delivered_below, self.counts) = (delivered_below, counts);
+        self.delivered_below = delivered_below;
+        self.counts = counts;
         let failed = failed.iter().filter(|f| self.is_unsettled(f.0));
         self.failed = failed
             .map(|(o, attempts, due_ms)| (*o, RetryState { attempts: *attempts, due_ms: *due_ms }))
@@ -199,7 +205,8 @@ mod tests {
     }
 
     fn group() -> (State, QueueId) {
-        let (mut state, id) = (State::default(), QueueId(GROUP_BIT | 3));
+        let mut state = State::default();
+        let id = QueueId(GROUP_BIT | 3);
         let name = Name::from_static;
         let spec = Box::new(GroupSpec::new(name("t"), name("g")));
         apply(&mut state, Record::DefineGroup { id, topic: TopicId(0), vhost: name("/"), spec, floor: 10 });

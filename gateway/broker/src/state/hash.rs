@@ -96,7 +96,8 @@ mod tests {
 
     fn queue_with(messages: &[(u64, bool)]) -> State {
         let mut state = State::default();
-        let (id, vhost) = (QueueId(0), Name::from_static("/"));
+        let id = QueueId(0);
+        let vhost = Name::from_static("/");
         let spec = QueueSpec { name: Name::from_static("q"), durable: true, ..QueueSpec::default() };
         let at = |lsn, logged| RecordLocation { lsn: Lsn(lsn), block: 7, logged };
         state.apply(Record::DefineQueue { id, vhost, spec: Box::new(spec) }, at(1, true));

@@ -185,7 +185,8 @@ impl State {
         // A later record of the same block may have replaced the body with one stored elsewhere.
         if let Some((block, offset)) = body.filter(|(block, _)| **block == OPEN_BLOCK) {
             let (pos, stored_offset) = locate(*offset);
-            (*block, *offset) = (pos.0, stored_offset);
+            *block = pos.0;
+            *offset = stored_offset;
         }
     }
 }

@@ -87,7 +87,8 @@ mod tests {
     #[test]
     fn behaves_like_a_sorted_set() {
         let entry = |n: u32| (Name::new(&(n * 7919 % 3001).to_string()).unwrap(), TopicId(n));
-        let (mut index, mut model) = (NameIndex::default(), BTreeSet::new());
+        let mut index = NameIndex::default();
+        let mut model = BTreeSet::new();
         let check = |index: &NameIndex, model: &BTreeSet<Entry>| {
             assert!(index.range(Bound::Unbounded).eq(model.iter().map(|(_, id)| *id)));
             for (rank, (name, id)) in model.iter().enumerate() {

@@ -57,8 +57,11 @@ impl Page {
             self.bytes.drain(..usize::from(start));
             self.ends.iter_mut().for_each(|end| *end -= start);
         }
-        let (begin, end) = (self.begin(at), usize::from(self.ends[at]));
-        let (old_len, new_len, len) = (end - begin, short.len(), self.bytes.len());
+        let begin = self.begin(at);
+        let end = usize::from(self.ends[at]);
+        let old_len = end - begin;
+        let new_len = short.len();
+        let len = self.bytes.len();
         if self.bytes.capacity() < len - old_len + new_len {
             self.bytes.reserve_exact((new_len - old_len).max(len.min(STEP)));
         }

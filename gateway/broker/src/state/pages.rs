@@ -119,7 +119,8 @@ impl<T: Vacant> Pages<T> {
             page.entries.clear();
             page.base = number;
         }
-        let (at, capacity) = (page.index(number), page.entries.capacity());
+        let at = page.index(number);
+        let capacity = page.entries.capacity();
         if at >= capacity {
             let grown = next_capacity(capacity).max(at + 1).max(reserved).min(page.index(page.start + SIZE));
             page.entries.reserve_exact(grown - page.entries.len());
@@ -151,7 +152,8 @@ impl<T: Vacant> Pages<T> {
         } else if let Some(page) = self.pages.front_mut() {
             let removed = (self.first.saturating_sub(page.base) as usize).min(page.entries.len());
             if removed > 0 && 2 * removed >= page.entries.len() {
-                let (base, entries) = (page.base + removed as u64, page.entries[removed..].to_vec());
+                let base = page.base + removed as u64;
+                let entries = page.entries[removed..].to_vec();
                 self.capacity -= page.entries.capacity() - entries.capacity();
                 *page = Arc::new(Page { start: page.start, base, entries, live: page.live });
             }

@@ -247,7 +247,8 @@ impl QueueState {
             flags |= TRANSIENT;
         }
         let attempts = u16::try_from(envelope.attempts).unwrap_or(u16::MAX);
-        let (time_ms, len) = (envelope.time_ms, body.len());
+        let time_ms = envelope.time_ms;
+        let len = body.len();
         let route = self.store_envelope(envelope, seq, &mut flags);
         let mut slot = Slot { block, time_ms, offset, len, route, payload: [0; 3], attempts, flags };
         if let Some(bytes) = payload_bytes {
@@ -417,7 +418,9 @@ impl QueueState {
         if let Some(slot) = self.slots.get_mut(seq.0) {
             self.bytes = self.bytes - u64::from(slot.len) + u64::from(len);
             self.attribute_bytes -= slot.attribute_bytes();
-            (slot.block, slot.offset, slot.len) = (block, offset, len);
+            slot.block = block;
+            slot.offset = offset;
+            slot.len = len;
             self.attribute_bytes += slot.attribute_bytes();
         }
     }

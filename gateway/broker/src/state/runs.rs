@@ -16,13 +16,16 @@ impl RangeSet {
         if first >= end {
             return 0;
         }
-        let (mut low, mut high, mut overlap) = (first, end, 0);
+        let mut low = first;
+        let mut high = end;
+        let mut overlap = 0;
         let before = self.runs.range(..=first).next_back().filter(|r| *r.1 >= first).map(|r| *r.0);
         let start = before.unwrap_or(first);
         let touched: Vec<(u64, u64)> = self.runs.range(start..=end).map(|r| (*r.0, *r.1)).collect();
         for (from, to) in touched {
             overlap += to.min(end).saturating_sub(from.max(first));
-            (low, high) = (low.min(from), high.max(to));
+            low = low.min(from);
+            high = high.max(to);
             self.runs.remove(&from);
         }
         self.runs.insert(low, high);
@@ -35,7 +38,8 @@ impl RangeSet {
     pub(crate) fn remove_below(&mut self, number: u64) -> u64 {
         let mut removed = 0;
         while let Some(mut run) = self.runs.first_entry().filter(|r| *r.key() < number) {
-            let (from, to) = (*run.key(), *run.get());
+            let from = *run.key();
+            let to = *run.get();
             removed += to.min(number) - from;
             if to > number {
                 *run.get_mut() = number;
@@ -90,7 +94,8 @@ mod tests {
     proptest::proptest! {
         #[test]
         fn behaves_like_a_set(steps in proptest::collection::vec((0_u8..8, 0_u64..60, 0_u64..9), 1..200)) {
-            let (mut runs, mut model) = (RangeSet::default(), BTreeSet::new());
+            let mut runs = RangeSet::default();
+            let mut model = BTreeSet::new();
             for (op, number, len) in steps {
                 match op {
                     0..=5 => {

@@ -55,7 +55,8 @@ impl Schedules {
     pub(super) fn advance(&mut self, key: &ScheduleKey, next_ms: u64, runs: u64) {
         if let Some(schedule) = self.by_key.get_mut(key) {
             let schedule = Arc::make_mut(schedule);
-            (schedule.next_ms, schedule.runs) = (next_ms, runs);
+            schedule.next_ms = next_ms;
+            schedule.runs = runs;
         }
     }
 

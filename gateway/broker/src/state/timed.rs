@@ -158,7 +158,9 @@ mod tests {
         fn behaves_like_a_sorted_set(
             steps in proptest::collection::vec((0_u8..8, 0_u64..3000), 1..3000)
         ) {
-            let (mut timed, mut model, mut now) = (TimeIndex::default(), BTreeSet::new(), 0);
+            let mut timed = TimeIndex::default();
+            let mut model = BTreeSet::new();
+            let mut now = 0;
             for (op, number) in steps {
                 let entry = (number / 7, number % 7);
                 match op {

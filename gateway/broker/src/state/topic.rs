@@ -148,7 +148,8 @@ impl TopicState {
         while let Some((number, entry)) = self.entries.at_or_after(0).filter(|(n, _)| *n < first.0) {
             self.count -= 1;
             self.bytes -= u64::from(entry.len);
-            (self.trimmed_to, self.trimmed_at) = (Lsn(entry.lsn), at);
+            self.trimmed_to = Lsn(entry.lsn);
+            self.trimmed_at = at;
             self.entries.take(number);
         }
         self.entries.shrink();
@@ -186,7 +187,8 @@ impl TopicState {
 
     /// Binary-searches for the first event that satisfies the monotonic predicate.
     fn search(&self, predicate: impl Fn(&TopicEntry) -> bool) -> u64 {
-        let (mut low, mut high) = (self.entries.first(), self.entries.next());
+        let mut low = self.entries.first();
+        let mut high = self.entries.next();
         while low < high {
             let middle = low + (high - low) / 2;
             if self.entries.get(middle).is_some_and(&predicate) {

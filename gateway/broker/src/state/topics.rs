@@ -31,8 +31,11 @@ pub(crate) struct TopicTotals {
 
 impl TopicTotals {
     fn of(topic: &TopicState) -> Self {
-        let (memory_bytes, blank) = (topic.memory_bytes(), u64::from(topic.is_blank()));
-        let (events, bytes, appended) = (topic.count, topic.bytes, topic.appended());
+        let memory_bytes = topic.memory_bytes();
+        let blank = u64::from(topic.is_blank());
+        let events = topic.count;
+        let bytes = topic.bytes;
+        let appended = topic.appended();
         Self { topics: 1, events, bytes, appended, memory_bytes, blank, blank_bytes: blank * memory_bytes }
     }
 
@@ -85,7 +88,8 @@ impl Topics {
         // Replay decodes a separate copy of the vhost's name for each topic.
         let entry = self.vhosts.entry(topic.vhost);
         topic.vhost = entry.key().clone();
-        let (vhost, share) = (entry.or_default(), TopicTotals::of(&topic));
+        let vhost = entry.or_default();
+        let share = TopicTotals::of(&topic);
         vhost.by_name.insert((topic.spec.name.clone(), topic.id));
         if !topic.is_implicit() {
             vhost.declared.insert(topic.id);
@@ -113,7 +117,8 @@ impl Topics {
     /// Changes a topic, if it exists. Its vhost and name must stay the same.
     pub(super) fn update(&mut self, id: TopicId, change: impl FnOnce(&mut TopicState)) {
         let Some(topic) = Arc::make_mut(&mut self.table).get_mut(index(id.0)) else { return };
-        let (old, was_implicit) = (TopicTotals::of(topic), topic.is_implicit());
+        let old = TopicTotals::of(topic);
+        let was_implicit = topic.is_implicit();
         change(topic);
         let new = TopicTotals::of(topic);
         self.totals.replace(old, new);

@@ -36,7 +36,10 @@ impl TraceParent {
     fn parse(text: &str) -> Option<Self> {
         let mut fields = text.split('-');
         let mut next = |digits: usize| parse_hex(fields.next()?, digits);
-        let (version, trace_id, span_id, flags) = (next(2)?, next(32)?, next(16)?, next(2)?);
+        let version = next(2)?;
+        let trace_id = next(32)?;
+        let span_id = next(16)?;
+        let flags = next(2)?;
         // Later versions may append fields.
         let is_supported = version != 0xff && (version != 0 || fields.next().is_none());
         (is_supported && trace_id != 0 && span_id != 0 && flags & SAMPLED_FLAG != 0)
@@ -57,7 +60,8 @@ mod tests {
 
     #[test]
     fn only_a_valid_and_sampled_traceparent_is_accepted() {
-        let (trace, span) = (format!("{:032x}", 10), format!("{:016x}", 11));
+        let trace = format!("{:032x}", 10);
+        let span = format!("{:016x}", 11);
         for (text, is_accepted) in [
             (format!("00-{trace}-{span}-01"), true),
             (format!("01-{trace}-{span}-03-more"), true),

@@ -166,7 +166,8 @@ impl ExchangeKind {
 
     /// Returns the first argument that differs between the two types, with both values.
     pub(crate) fn first_difference(&self, other: &Self) -> Option<(Name, Option<String>, Option<String>)> {
-        let (ours, theirs) = (self.arguments(), other.arguments());
+        let ours = self.arguments();
+        let theirs = other.arguments();
         let value = |list: &Arguments, name: &Name| {
             list.iter().find(|(candidate, _)| candidate == name).map(|(_, value)| match value {
                 HeaderValue::Text(text) => text.to_string(),

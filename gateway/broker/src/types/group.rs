@@ -107,7 +107,8 @@ impl GroupSpec {
         };
         for ((argument, current), (_, given)) in text(self).into_iter().zip(text(requested)) {
             if current != given {
-                let (name, argument) = (self.name.clone(), argument.to_owned());
+                let name = self.name.clone();
+                let argument = argument.to_owned();
                 return Err(BrokerError::Inequivalent { kind: Kind::Group, name, argument, current, given });
             }
         }

@@ -258,7 +258,8 @@ impl<'a> Translator<'a> {
 
     /// Translates what follows the `(?` of `(?i-s)`, `(?i-s:` or `(?:`.
     fn change_flags(&mut self) -> Option<()> {
-        let (outer, mut is_negated) = (self.flags, false);
+        let outer = self.flags;
+        let mut is_negated = false;
         loop {
             match self.next()? {
                 ')' => return Some(()),
@@ -353,7 +354,8 @@ impl<'a> Translator<'a> {
         if self.has(IGNORE_CASE) {
             // RabbitMQ compares bytes, so only ASCII letters have another case.
             for (a, z) in [('a', 'z'), ('A', 'Z')] {
-                let (first, last) = (u32::from(first.max(a)), u32::from(last.min(z)));
+                let first = u32::from(first.max(a));
+                let last = u32::from(last.min(z));
                 if first <= last {
                     self.push_range(first ^ 0x20, last ^ 0x20);
                 }

@@ -262,7 +262,8 @@ pub(crate) fn compare_specs(current: &QueueSpec, requested: &QueueSpec) -> Resul
     compare("durable", Some(current.durable), Some(requested.durable))?;
     compare("exclusive", Some(current.exclusive), Some(requested.exclusive))?;
     compare("auto_delete", Some(current.auto_delete), Some(requested.auto_delete))?;
-    let (current, requested) = (&current.properties, &requested.properties);
+    let current = &current.properties;
+    let requested = &requested.properties;
     // Defaults and extensions differ between protocols, so the same arguments can give different properties.
     // The queue then keeps those of its first declaration.
     let unless_sent_alike = |name: &str, result: Result<(), Difference>| match result {
@@ -289,7 +290,8 @@ pub(crate) fn compare_specs(current: &QueueSpec, requested: &QueueSpec) -> Resul
     compare(OVERFLOW, Some(current.overflow.as_str()), Some(requested.overflow.as_str()))?;
     compare(SINGLE_ACTIVE, Some(current.single_active), Some(requested.single_active))?;
     if current.delivery_limit_or_default() != requested.delivery_limit_or_default() {
-        let (current, requested) = (current.sent_arguments(), requested.sent_arguments());
+        let current = current.sent_arguments();
+        let requested = requested.sent_arguments();
         compare(DELIVERY_LIMIT, current.get(DELIVERY_LIMIT), requested.get(DELIVERY_LIMIT))?;
     }
     unless_sent_alike(
@@ -334,7 +336,8 @@ mod tests {
     fn job_queue_matches_a_declaration_without_arguments() {
         let plain = QueueSpec { durable: true, ..QueueSpec::default() };
         let mut jobs = plain.clone();
-        (jobs.properties.priority, jobs.properties.deliver_durable) = (PriorityMode::Full, true);
+        jobs.properties.priority = PriorityMode::Full;
+        jobs.properties.deliver_durable = true;
         assert_eq!(compare_specs(&jobs, &plain), Ok(()));
         jobs.properties.length_max = Some(5);
         assert!(compare_specs(&jobs, &plain).is_err());

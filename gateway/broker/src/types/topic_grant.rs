@@ -167,7 +167,8 @@ mod tests {
     use super::*;
 
     fn allows(pattern: &str, user: &str, vhost: &str, key: &str) -> bool {
-        let (any, exchange) = (Name::from_static("*"), Name::from_static("logs"));
+        let any = Name::from_static("*");
+        let exchange = Name::from_static("logs");
         let grant = TopicGrant::with_patterns(any, exchange, NamePattern::new(pattern).ok(), None);
         // Another user's expansion must not be reused.
         grant.allows_user("other", "other", Access::Write, Some(key));

@@ -74,7 +74,8 @@ impl History {
             hashes.insert(Lsn(1), fingerprints.hash());
         }
         for block in new {
-            let (pos, end) = (block.pos, Lsn(block.first.0 + u64::from(block.count)));
+            let pos = block.pos;
+            let end = Lsn(block.first.0 + u64::from(block.count));
             fingerprints.advance(&BlockList(vec![block]), pos).expect("replay failed");
             hashes.insert(end, fingerprints.hash());
             *blocks += 1;
@@ -98,7 +99,9 @@ pub struct CrashInjector {
 
 impl CrashInjector {
     pub fn new(files: SimFiles, stride: u64) -> Self {
-        let (changes, crashes, mid_write_crashes) = (AtomicU64::new(0), AtomicU64::new(0), AtomicU64::new(0));
+        let changes = AtomicU64::new(0);
+        let crashes = AtomicU64::new(0);
+        let mid_write_crashes = AtomicU64::new(0);
         Self {
             files,
             stride,
@@ -170,7 +173,8 @@ impl CrashInjector {
         let offset_of = |pos: Pos| damage::locate(&bytes, pos).map(|location| location.offset);
         let segment = |pos: Pos| pos.0 >> 32;
         for pair in new.windows(2) {
-            let ((current, next_lsn), (following, _)) = (pair[0], pair[1]);
+            let (current, next_lsn) = pair[0];
+            let (following, _) = pair[1];
             let (Some(_), Some(end_offset)) = (offset_of(current), offset_of(following)) else {
                 // The last block of a segment ends with its file.
                 if segment(following) == segment(current) && offset_of(current).is_some() {
@@ -263,7 +267,8 @@ impl StoreProxy for Mirror {
             flags: block.flags,
             records: Bytes::from(block.records.concat()),
         };
-        let (sync, last) = (block.sync, block.last());
+        let sync = block.sync;
+        let last = block.last();
         stored.pos = self.journal.append(claim, block)?;
         if sync {
             self.history.sync_requests.lock().unwrap_or_else(PoisonError::into_inner).push(last.0);

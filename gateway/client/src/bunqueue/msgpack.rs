@@ -70,7 +70,8 @@ fn next_token<'a>(input: &mut &'a [u8]) -> Result<Token<'a>, &'static str> {
 }
 
 fn next_value<'a>(input: &mut &'a [u8]) -> Result<&'a [u8]> {
-    let (start, mut remaining) = (*input, 1_u64);
+    let start = *input;
+    let mut remaining = 1_u64;
     while remaining > 0 {
         remaining = (remaining - 1).saturating_add(next_token(input).map_err(Error::protocol)?.children);
     }

@@ -191,7 +191,8 @@ impl Delivery {
 impl Drop for Delivery {
     fn drop(&mut self) {
         if !self.is_settled {
-            let (session, payload) = (self.session.clone(), self.nack_payload(true));
+            let session = self.session.clone();
+            let payload = self.nack_payload(true);
             self.session.clean_up(async move { session.release("NACK", &payload).await });
         }
     }

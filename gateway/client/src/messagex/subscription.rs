@@ -286,7 +286,9 @@ impl Consumer {
     }
 
     fn cancel(&mut self) -> impl Future<Output = Result<()>> + Send + use<> {
-        let (session, tag, events) = (self.session.clone(), self.tag.clone(), self.events.take());
+        let session = self.session.clone();
+        let tag = self.tag.clone();
+        let events = self.events.take();
         async move {
             let Some(mut events) = events else { return Ok(()) };
             let cancelled = session.release("CANCEL", &json!({ "consumerTag": tag })).await;

@@ -165,7 +165,8 @@ impl<'a> Connection<'a> {
     }
 
     fn start_request(&mut self, request: &[u8], wait: Duration, caller: Option<Caller>) {
-        let (id, now) = (self.write(request), Instant::now());
+        let id = self.write(request);
+        let now = Instant::now();
         let deadline = now + self.options.command_timeout + wait;
         self.deadlines.insert((deadline, id));
         self.pending.insert(id, Pending { caller, sent_at: wait.is_zero().then_some(now), deadline });

@@ -44,7 +44,8 @@ impl PacketReader {
     /// Returns the next packet if it has already arrived.
     pub(super) fn buffered(&mut self) -> Result<Option<Bytes>> {
         let Some(prefix) = self.buffer.first_chunk::<PREFIX_BYTES>() else { return Ok(None) };
-        let (len, max) = (u32::from_be_bytes(*prefix) as usize, self.packet_bytes_max);
+        let len = u32::from_be_bytes(*prefix) as usize;
+        let max = self.packet_bytes_max;
         if len == 0 || len > max {
             return Err(Error::Protocol(format!("invalid packet length {len}: expected 1 to {max}")));
         }

@@ -112,7 +112,8 @@ impl Pool {
     }
 
     async fn execute(&self, link: Option<&Link>, request: Request, wait: Duration) -> Result<Bytes> {
-        let (len, max) = (request.len(), self.shared.protocol.packet_bytes_max - ID_BYTES_MAX);
+        let len = request.len();
+        let max = self.shared.protocol.packet_bytes_max - ID_BYTES_MAX;
         if len > max {
             return Err(Error::InvalidInput(format!("request too large: {len} bytes, maximum is {max}")));
         }

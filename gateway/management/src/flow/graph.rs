@@ -145,7 +145,8 @@ impl Graph {
     /// exchange. This compares all pairs, so it runs only on the reduced graph.
     fn link_topics(&mut self) {
         let of_kind = |kind| self.nodes.keys().filter(|key| key.kind == kind).cloned().collect::<Vec<_>>();
-        let (topics, subscriptions) = (of_kind(FlowKind::Topic), of_kind(FlowKind::Subscription));
+        let topics = of_kind(FlowKind::Topic);
+        let subscriptions = of_kind(FlowKind::Subscription);
         let mut budget = MATCH_COST_MAX;
         let mut matches = |pattern: &str, topic: &str| {
             budget = budget.saturating_sub((pattern.len() + 16) * (topic.len() + 16));
@@ -176,7 +177,8 @@ mod tests {
 
     #[test]
     fn busiest_and_then_deepest_nodes_are_kept_with_their_edges() {
-        let (mut graph, publisher) = (Graph::default(), Key::new(FlowKind::Publisher, "p"));
+        let mut graph = Graph::default();
+        let publisher = Key::new(FlowKind::Publisher, "p");
         graph.node(&publisher);
         for index in 0..1000 {
             let queue = Key::new(FlowKind::Queue, &index.to_string());

@@ -26,7 +26,9 @@ impl VhostAdmin {
         if !(1..=NODES_MAX).contains(&max) {
             return Err(Error::invalid(format!("invalid max {max}: expected 1 to {NODES_MAX}")));
         }
-        let (shard, principal, vhost) = (self.caller().management(), self.caller().principal(), self.name());
+        let shard = self.caller().management();
+        let principal = self.caller().principal();
+        let vhost = self.name();
         let sample = shard.state().get::<RateTable>().latest();
         let mut statistics = self.summary().await?;
         let large = statistics.topic_summaries.pop().filter(|summary| summary.is_large);
@@ -81,8 +83,8 @@ impl<'a> Builder<'a> {
             self.add_object(&Key::new(FlowKind::Topic, &topic.name), &object, events);
         }
         for group in &statistics.groups {
-            let (key, topic) =
-                (Key::group(&group.topic, &group.name), Key::new(FlowKind::Topic, &group.topic));
+            let key = Key::group(&group.topic, &group.name);
+            let topic = Key::new(FlowKind::Topic, &group.topic);
             let object = Object::Group(vhost.clone(), group.topic.clone(), group.name.clone());
             self.add_object(&key, &object, group.lag);
             self.add_read(&topic, &key, self.sample.rates(&object).published);
@@ -91,7 +93,8 @@ impl<'a> Builder<'a> {
     }
 
     fn add_object(&mut self, key: &Key, object: &Object, messages: u64) {
-        let (node, rates) = (self.graph.node(key), self.sample.rates(object));
+        let node = self.graph.node(key);
+        let rates = self.sample.rates(object);
         node.rate_in = rates.published;
         node.rate_out = rates.delivered + rates.fetched;
         node.messages = Some(messages);
@@ -106,7 +109,8 @@ impl<'a> Builder<'a> {
     }
 
     fn add_path(&mut self, PathRate { protocol, path, group, rate }: &PathRate) {
-        let (publisher, rate) = (Key::new(FlowKind::Publisher, protocol), *rate);
+        let publisher = Key::new(FlowKind::Publisher, protocol);
+        let rate = *rate;
         let (exchange, target) = match path {
             TransferPath::Published(exchange) => {
                 self.graph.node(&publisher).rate_out += rate;
@@ -203,7 +207,8 @@ impl<'a> Builder<'a> {
 
     fn add_route(&mut self, route: &RouteInfo) {
         let name = route.spec.name();
-        let (key, object) = (Key::new(FlowKind::Route, &name), Object::Route(self.vhost.clone(), name));
+        let key = Key::new(FlowKind::Route, &name);
+        let object = Object::Route(self.vhost.clone(), name);
         self.add_object(&key, &object, route.pending);
         let rates = self.sample.rates(&object);
         let [has_source, has_target] = route.spec.own_endpoints();

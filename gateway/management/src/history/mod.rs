@@ -85,14 +85,16 @@ struct Table {
 impl HistoryTable {
     /// Appends a sample, and forgets the vhosts that are not in `vhosts`.
     pub(crate) fn record(&self, sample: &Sample, vhosts: &[Name], elapsed: Duration, time_ms: u64) {
-        let (mut totals, leaders) = (totals(sample), leaders(sample));
+        let mut totals = totals(sample);
+        let leaders = leaders(sample);
         let table = &mut *self.0.locked();
         let number = table.push_time(elapsed, time_ms);
         let served: HashSet<_> = vhosts.iter().collect();
         table.vhosts.retain(|vhost, _| served.contains(vhost));
         table.objects.retain(|object, _| served.contains(object.vhost()));
         for vhost in vhosts {
-            let (mut total, mut protocols) = (totals.remove(vhost).unwrap_or_default(), BTreeMap::new());
+            let mut total = totals.remove(vhost).unwrap_or_default();
+            let mut protocols = BTreeMap::new();
             add_paths(sample, vhost, &mut total, &mut protocols);
             let series = table.vhosts.entry(vhost.clone()).or_default();
             series.totals.push(number, total, table.oldest);
@@ -171,7 +173,8 @@ impl Table {
 
     /// Returns the points after `since_ms`, and the numbers of their samples.
     fn read(&self, series: &Series<Point>, since_ms: u64) -> (History, Vec<u64>) {
-        let (mut history, mut numbers) = (History::default(), Vec::new());
+        let mut history = History::default();
+        let mut numbers = Vec::new();
         for (number, &time_ms) in (self.oldest..).zip(&self.times) {
             let Some(point) = series.get(number).filter(|_| time_ms > since_ms) else { continue };
             numbers.push(number);

@@ -51,7 +51,8 @@ impl Hasher {
         current: Option<PasswordHash>,
     ) -> Result<PasswordHash, IdentityError> {
         if let Some(current) = current {
-            let (hash, password) = (current.clone(), password.clone());
+            let hash = current.clone();
+            let password = password.clone();
             let is_same = match current.is_slow() {
                 true => self.run(self.permit().await?, move || hash.verify(&password)).await?,
                 false => hash.verify(&password),
@@ -75,7 +76,8 @@ impl Hasher {
         pad: bool,
     ) -> Result<bool, LoginError> {
         let hash = account.and_then(|account| account.user.password.as_ref());
-        let (slow, fast) = (hash.filter(|hash| hash.is_slow()), hash.filter(|hash| !hash.is_slow()));
+        let slow = hash.filter(|hash| hash.is_slow());
+        let fast = hash.filter(|hash| !hash.is_slow());
         let tag = hmac::sign(&self.cache_key, password.as_bytes());
         let is_cached = || account.is_some_and(|account| account.has_verified(&tag));
         if (fast.unwrap_or(&self.decoy).verify(password) && fast.is_some()) || is_cached() {
@@ -98,7 +100,8 @@ impl Hasher {
             return Ok(false);
         }
         let permit = timeout(HASHING_WAIT_MAX, self.permit()).await.map_err(busy)??;
-        let (password, target) = (password.to_owned(), slow.cloned().zip(account.cloned()));
+        let password = password.to_owned();
+        let target = slow.cloned().zip(account.cloned());
         let verify = move || {
             let Some((hash, account)) = target else {
                 drop(std::hint::black_box(PasswordHash::argon2(&password)));
@@ -124,7 +127,8 @@ impl Hasher {
         hash: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, BrokerError> {
         let timed = move || {
-            let (_permit, started) = (permit, Instant::now());
+            let _permit = permit;
+            let started = Instant::now();
             (hash(), started.elapsed())
         };
         let (output, elapsed) = task::run_blocking(timed).await.map_err(|_| BrokerError::Stopping)?;
@@ -147,7 +151,8 @@ struct QueuedLogin<'a> {
 
 impl NameQueues {
     fn join(&self, name: &str) -> QueuedLogin<'_> {
-        let (key, mut queues) = (digest(name), self.0.locked());
+        let key = digest(name);
+        let mut queues = self.0.locked();
         let (turn, logins) = queues.entry(key.clone()).or_default();
         *logins += 1;
         QueuedLogin { queues: self, key, turn: Arc::clone(turn) }

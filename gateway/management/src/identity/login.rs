@@ -112,7 +112,8 @@ impl LoginValidator for Validator {
     }
 
     fn replaces_account(&self, principal: &Principal, id: u64) -> bool {
-        let (name, current) = (principal.name(), principal.account());
+        let name = principal.name();
+        let current = principal.account();
         self.directory_of_account().is_some_and(|directory| directory.replaces_account(name, current, id))
     }
 
@@ -308,7 +309,8 @@ impl Authenticator for Identity {
     }
 
     fn principals(&self, name: &str, anonymous: bool) -> Option<Vec<Principal>> {
-        let (directory, now_ms) = (self.directory(), now_ms());
+        let directory = self.directory();
+        let now_ms = now_ms();
         // Only a login, which has a validator, knows which earlier accounts of its name it continues.
         let user = directory.account(name).map(|account| self.user_login(account));
         let tokens = directory.tokens_named(name).iter().filter(|account| !account.is_expired(now_ms));

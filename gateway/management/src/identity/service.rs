@@ -43,7 +43,8 @@ pub trait Cluster: Send + Sync {
 /// # async fn example(broker: &Broker, actor: &Principal) -> Result<(), IdentityError> {
 /// let identity = Identity::new(Configured::new(["/"]));
 /// identity.attach(broker).await?;
-/// let (password, tags) = (Password::Plain("secret".into()), Some(vec!["administrator".into()]));
+/// let password = Password::Plain("secret".into());
+/// let tags = Some(vec!["administrator".into()]);
 /// identity.apply(actor, vec![Change::PutUser { name: "ann".into(), password, tags }]).await?;
 /// assert!(identity.directory().user("ann").is_some());
 /// # Ok(())
@@ -238,7 +239,8 @@ impl Identity {
         // A separate task, so that a caller who goes away cannot leave the directory behind the store.
         let task = task::run(async move {
             let _turn = this.write_turn.lock().await;
-            let (broker, before) = (this.broker()?, this.directory());
+            let broker = this.broker()?;
+            let before = this.directory();
             let (_, records, outcomes) = dry_run(Arc::clone(&before), batch).await?;
             let revision = records.settings.revision;
             if revision != before.revision() {

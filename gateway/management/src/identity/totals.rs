@@ -61,7 +61,8 @@ impl Totals {
     }
 
     fn replace(self, old: Option<Self>, new: Option<Self>) -> Self {
-        let (old, new) = (old.unwrap_or_default(), new.unwrap_or_default());
+        let old = old.unwrap_or_default();
+        let new = new.unwrap_or_default();
         Self {
             permissions: self.permissions + new.permissions - old.permissions,
             administrators: self.administrators + new.administrators - old.administrators,

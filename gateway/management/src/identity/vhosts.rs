@@ -153,7 +153,8 @@ impl ServedVhosts {
             self.recorded.remove(name);
         }
 
-        let (mut present, mut writes) = (Vec::new(), self.store.batch());
+        let mut present = Vec::new();
+        let mut writes = self.store.batch();
         for name in names.into_iter().filter(|name| is_placed_here(name)) {
             let Some(created) = Creation::of(&name, directory) else { continue };
             // An outdated directory must not date the data back to before a deletion.

@@ -86,7 +86,8 @@ impl Connection {
 
     /// Combines a client with its broker connection. Returns `None` before the client has logged in.
     pub(crate) fn of_client(status: ConnectionStatus, info: Option<ConnectionInfo>) -> Option<Self> {
-        let (id, endpoint) = (Self::id_of(&status), status.endpoint);
+        let id = Self::id_of(&status);
+        let endpoint = status.endpoint;
         let (principal, vhost) = status.principal.zip(status.vhost)?;
         let unknown =
             || Self { label: format!("{} {}", endpoint.protocol, endpoint.peer), ..Self::default() };

@@ -136,7 +136,8 @@ pub struct Overview {
 
 impl AddAssign for Overview {
     fn add_assign(&mut self, other: Self) {
-        let (sum, totals) = (&mut self.totals, other.totals);
+        let sum = &mut self.totals;
+        let totals = other.totals;
         sum.connections += totals.connections;
         sum.consumers += totals.consumers;
         sum.queues += totals.queues;

@@ -34,8 +34,10 @@ struct Shard {
 
 impl Shard {
     async fn start() -> Self {
-        let (adaptors, vhosts) = (Adaptors::collect().unwrap(), vec![name("/")]);
-        let (store, headers) = (Arc::new(MemoryStore::new()), adaptors.headers().clone());
+        let adaptors = Adaptors::collect().unwrap();
+        let vhosts = vec![name("/")];
+        let store = Arc::new(MemoryStore::new());
+        let headers = adaptors.headers().clone();
         let broker =
             Broker::start(Startup { store, limits: Limits::default(), headers, vhosts: vhosts.clone() })
                 .unwrap();
@@ -94,7 +96,8 @@ async fn publish(client: &Client, publish: Publish, count: usize) {
 /// Pulls and acknowledges messages, waiting for each.
 async fn pull(client: &Client, queue: &str, count: usize) {
     for _ in 0..count {
-        let (consumer, queue) = (ConsumerId(0), name(queue));
+        let consumer = ConsumerId(0);
+        let queue = name(queue);
         let fetch =
             Fetch { consumer, queue, max: 1, wait_ms: 60_000, auto_ack: true, lease_ms: None, tokens: true };
         let reply = client.call(Request::Fetch(fetch)).await.unwrap();
@@ -144,7 +147,8 @@ async fn flow_follows_messages_through_exchanges_and_queues() {
     let mut shard = Shard::start().await;
     for (queue, key) in [("a", "hot"), ("b", "hot"), ("c", "cold")] {
         shard.declare(queue).await;
-        let (exchange, target) = (name("amq.direct"), BindTarget::Queue(name(queue)));
+        let exchange = name("amq.direct");
+        let target = BindTarget::Queue(name(queue));
         shard
             .define(Define::Bind(BindingSpec { exchange, target, key: name(key), arguments: Vec::new() }))
             .await;
@@ -179,7 +183,8 @@ async fn flow_follows_events_to_subscriptions_and_groups() {
     connection.submit(vec![(RequestId(1), join)]).await.unwrap();
 
     publish(&shard.client("alpha"), Publish::to_topic(name("t.a"), frame()), 4).await;
-    let (mut events, mut deliveries) = (Vec::new(), 0);
+    let mut events = Vec::new();
+    let mut deliveries = 0;
     while events.len() < 4 {
         assert!(subscription.next(&mut events, 4).await);
     }
@@ -204,7 +209,8 @@ async fn flow_follows_events_to_subscriptions_and_groups() {
 #[tokio::test]
 async fn flow_shows_a_route_but_not_its_internal_queue() {
     let mut shard = Shard::start().await;
-    let (routes, root) = (Arc::clone(&shard.sampler.routes), shard.admin.caller().principal().clone());
+    let routes = Arc::clone(&shard.sampler.routes);
+    let root = shard.admin.caller().principal().clone();
     let mut spec = RouteSpec::new("topic:t".parse().unwrap(), "queue:q".parse().unwrap());
     spec.name = Some("r".to_owned());
     routes.add(&root, spec).await.unwrap();

@@ -10,7 +10,8 @@ impl VhostAdmin {
     /// Declares, deletes, binds, unbinds, purges or repositions an object.
     pub async fn define(&self, define: Define) -> Result<Reply, Error> {
         self.caller.require(Role::Operator)?;
-        let (client, entry) = (self.client.clone(), describe(&define));
+        let client = self.client.clone();
+        let entry = describe(&define);
         let change = Box::pin(async move { client.call(Request::Define(define)).await });
         match entry {
             Some((action, object)) => self.logged(action, &object, change).await,
@@ -35,7 +36,8 @@ impl VhostAdmin {
     ) -> Result<(), Error> {
         self.caller.require(Role::Operator)?;
         self.client.principal.check(Access::Configure, Kind::Topic, topic, self.name())?;
-        let (store, name) = (self.policy_store(), topic.clone());
+        let store = self.policy_store();
+        let name = topic.clone();
         let change = async move { store.set_topic_retention(&name, age_ms_max, bytes_max).await };
         self.logged("change retention", topic, change).await
     }
@@ -49,7 +51,8 @@ impl VhostAdmin {
             _ => (Role::Administrator, "set operator policy"),
         };
         self.caller.require(role)?;
-        let (store, name) = (self.policy_store(), policy.name().clone());
+        let store = self.policy_store();
+        let name = policy.name().clone();
         store.authorize(self.caller.principal(), Some(&policy))?;
         self.logged(action, &name, async move { store.put(policy).await }).await
     }
@@ -61,7 +64,9 @@ impl VhostAdmin {
             _ => (Role::Administrator, "delete operator policy"),
         };
         self.caller.require(role)?;
-        let (store, policy, unknown) = (self.policy_store(), name.to_owned(), self.unknown_policy(name));
+        let store = self.policy_store();
+        let policy = name.to_owned();
+        let unknown = self.unknown_policy(name);
         store.authorize(self.caller.principal(), None)?;
         let change = async move { store.delete(kind, &policy).await?.then_some(()).ok_or(unknown) };
         self.logged(action, name, change).await
@@ -70,8 +75,8 @@ impl VhostAdmin {
     /// Sets or lifts the limit on the number of queues. This needs [`Role::Administrator`].
     pub async fn set_queues_max(&self, max: Option<u64>) -> Result<(), Error> {
         self.caller.require(Role::Administrator)?;
-        let (store, limit) =
-            (self.policy_store(), max.map_or_else(|| "none".to_owned(), |max| max.to_string()));
+        let store = self.policy_store();
+        let limit = max.map_or_else(|| "none".to_owned(), |max| max.to_string());
         self.logged("set queue limit", &limit, async move { store.set_max_queues(max).await }).await
     }
 }

@@ -66,7 +66,8 @@ impl VhostAdmin {
     /// Deletes a schedule. The jobs that it has created remain.
     pub async fn delete_schedule(&self, name: &str) -> Result<(), Error> {
         self.caller.require(Role::Operator)?;
-        let (admin, schedule) = (self.clone(), Arc::<str>::from(name));
+        let admin = self.clone();
+        let schedule = Arc::<str>::from(name);
         let delete = async move {
             match admin.call_jobs(JobRequest::delete_schedule(Arc::clone(&schedule))).await? {
                 JobReply::Count(0) => Err(Error::not_found(format!(

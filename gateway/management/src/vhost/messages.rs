@@ -66,14 +66,16 @@ impl VhostAdmin {
             Reply::History(history) => history,
             other => return Err(Error::unexpected(&other)),
         };
-        let (mut events, mut bytes) = (Vec::new(), 0);
+        let mut events = Vec::new();
+        let mut bytes = 0;
         for event in &history.events {
             bytes += event.frame.as_bytes().len() as u64;
             if bytes > PEEK_BYTES_MAX && !events.is_empty() {
                 return Ok((events, true));
             }
-            let (envelope, frame, origin) =
-                (event.envelope.clone(), event.frame.clone(), event.origin.clone());
+            let envelope = event.envelope.clone();
+            let frame = event.frame.clone();
+            let origin = event.origin.clone();
             events.push(Browsed {
                 seq: Seq(origin.seq),
                 held: false,
@@ -116,7 +118,9 @@ impl VhostAdmin {
                 "invalid count {count}: expected 1 to {BROWSE_MESSAGES_MAX}"
             )));
         }
-        let (mut messages, mut bytes, mut remaining) = (Vec::new(), 0, 0);
+        let mut messages = Vec::new();
+        let mut bytes = 0;
+        let mut remaining = 0;
         let if_refused =
             if matches!(outcome, Outcome::Requeue { .. }) { outcome } else { Outcome::Undeliverable };
         let mut leases = Vec::new();
@@ -192,7 +196,9 @@ impl VhostAdmin {
         count: Option<u64>,
     ) -> Result<Moved, Error> {
         self.caller.require(Role::Operator)?;
-        let (admin, source, target) = (self.clone(), source.clone(), target.clone());
+        let admin = self.clone();
+        let source = source.clone();
+        let target = target.clone();
         complete(async move {
             let Client { broker, principal, vhost } = &admin.client;
             let count = count.unwrap_or(u64::MAX);

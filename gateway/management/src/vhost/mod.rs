@@ -80,7 +80,8 @@ impl VhostAdmin {
         object: &str,
         change: impl Future<Output = Result<T, E>> + Send + 'static,
     ) -> Result<T, Error> {
-        let (vhost, object) = (self.clone(), object.to_owned());
+        let vhost = self.clone();
+        let object = object.to_owned();
         complete(async move { change.await.map_err(Into::into).inspect(|_| vhost.audit(action, &object)) })
             .await
     }

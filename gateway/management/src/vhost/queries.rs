@@ -151,7 +151,8 @@ impl VhostAdmin {
     fn describe_queue(&self, info: QueueInfo, stats: Option<&QueueStats>) -> Queue {
         let sample = self.caller.management().state().get::<RateTable>().latest();
         let object = Object::Queue(self.name().clone(), info.name.clone());
-        let (rates, (ready_rate, unacked_rate)) = (sample.rates(&object), sample.growth(&object));
+        let rates = sample.rates(&object);
+        let (ready_rate, unacked_rate) = sample.growth(&object);
         let applied = self.policy_store().applied_to_queue(&info.name);
         Queue {
             node: self.node(),
@@ -163,11 +164,12 @@ impl VhostAdmin {
     }
 
     pub(crate) fn describe_topics(&self, topics: &[TopicStats]) -> Vec<Topic> {
-        let (policies, sample) =
-            (self.policy_store(), self.caller.management().state().get::<RateTable>().latest());
+        let policies = self.policy_store();
+        let sample = self.caller.management().state().get::<RateTable>().latest();
         let describe = |stats: &TopicStats| {
             let object = Object::Topic(self.name().clone(), stats.name.clone());
-            let (rates, (events_rate, _)) = (sample.rates(&object), sample.growth(&object));
+            let rates = sample.rates(&object);
+            let (events_rate, _) = sample.growth(&object);
             Topic {
                 node: self.node(),
                 rates,
@@ -186,7 +188,8 @@ impl VhostAdmin {
         let by_name: HashMap<_, _> =
             statistics.groups.iter().map(|stats| ((&stats.topic, &stats.name), stats)).collect();
         let describe = |info: GroupInfo| {
-            let (topic, name) = (info.spec.topic.clone(), info.spec.name.clone());
+            let topic = info.spec.topic.clone();
+            let name = info.spec.name.clone();
             let group = Group::new(self.name(), info, by_name.get(&(&topic, &name)).copied());
             Group { rates: self.rates(&Object::Group(self.name().clone(), topic, name)), ..group }
         };

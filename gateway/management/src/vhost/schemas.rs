@@ -15,14 +15,17 @@ impl VhostAdmin {
     /// Creates or replaces a schema, and returns whether it is new. This needs [`Role::PolicyMaker`].
     pub async fn put_schema(&self, schema: Schema) -> Result<bool, Error> {
         self.caller.require(Role::PolicyMaker)?;
-        let (store, name) = (self.schema_store(), schema.name().clone());
+        let store = self.schema_store();
+        let name = schema.name().clone();
         self.logged("set schema", &name, async move { store.put(schema).await }).await
     }
 
     /// Deletes a schema. This needs [`Role::PolicyMaker`].
     pub async fn delete_schema(&self, name: &str) -> Result<(), Error> {
         self.caller.require(Role::PolicyMaker)?;
-        let (store, schema, unknown) = (self.schema_store(), name.to_owned(), self.unknown_schema(name));
+        let store = self.schema_store();
+        let schema = name.to_owned();
+        let unknown = self.unknown_schema(name);
         let change = async move { store.delete(&schema).await?.then_some(()).ok_or(unknown) };
         self.logged("delete schema", name, change).await
     }

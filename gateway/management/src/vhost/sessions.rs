@@ -43,9 +43,12 @@ impl VhostAdmin {
     pub async fn delete_session(&self, protocol: &str, id: &str) -> Result<(), Error> {
         self.caller.require(Role::Operator)?;
         let object = format!("{protocol} {id}");
-        let (client, protocol, id) = (self.client.clone(), protocol.to_owned(), id.to_owned());
+        let client = self.client.clone();
+        let protocol = protocol.to_owned();
+        let id = id.to_owned();
         let delete = async move {
-            let (principal, vhost) = (&client.principal, &client.vhost);
+            let principal = &client.principal;
+            let vhost = &client.vhost;
             let result = client.broker.delete_session(principal, vhost, &protocol, &id).await;
             let session = format!("session {id:?} of protocol {protocol:?}");
             // The broker's errors call the session a queue.

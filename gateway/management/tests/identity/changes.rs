@@ -65,7 +65,8 @@ async fn entries_survive_a_restart_and_reach_a_follower() {
     let before = server.identity.directory();
 
     let server = server.restart(with_root("secret")).await;
-    let (standby, mut replica) = (Identity::new(with_root("secret")), Identity::replica());
+    let standby = Identity::new(with_root("secret"));
+    let mut replica = Identity::replica();
     let mut follower = Follower::new(server.store.clone());
     follower.catch_up().unwrap();
     assert_eq!([(); 2].map(|()| follower.update_replica(&mut replica).unwrap()), [true, false]);

@@ -141,7 +141,8 @@ async fn only_a_loss_of_access_revokes_a_login() {
         (Change::DeleteUser { name: "ann".into() }, Some(Revocation::Deleted), Some(Revocation::Deleted)),
     ] {
         let delete = || Change::DeleteUser { name: "ann".into() };
-        let (shop, default) = (allow_reading("ann", "shop", "^orders"), allow_reading("ann", "/", "^news"));
+        let shop = allow_reading("ann", "shop", "^orders");
+        let default = allow_reading("ann", "/", "^news");
         let user = || put_user("ann", &["monitoring"]);
         server.apply(vec![put_vhost("shop"), user(), delete(), user(), shop, default]).await;
         let ann = server.login("ann", "example").await.unwrap();
@@ -172,7 +173,8 @@ async fn permission_for_a_vhost_overrides_the_one_for_all() {
 
 #[tokio::test]
 async fn token_carries_its_expiry_until_it_is_deleted() {
-    let (server, root) = (Server::secured().await, admin("root"));
+    let server = Server::secured().await;
+    let root = admin("root");
     let expiring = |at| {
         let mut token = NewToken::new("ci");
         token.expires_at_ms = Some(at);

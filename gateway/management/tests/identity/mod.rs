@@ -38,7 +38,8 @@ impl Server {
     async fn start(store: Arc<MemoryStore>, configured: Configured) -> Self {
         let (limits, headers) = Default::default();
         let startup = Startup { store: store.clone(), limits, headers, vhosts: vec![name("/")] };
-        let (broker, identity) = (Broker::start(startup).expect("a broker"), Identity::new(configured));
+        let broker = Broker::start(startup).expect("a broker");
+        let identity = Identity::new(configured);
         identity.attach(&broker).await.expect("stored entries");
         Self { store, broker, identity }
     }

@@ -38,7 +38,8 @@ async fn vhost_keeps_its_data_until_it_is_deleted() {
 
 #[tokio::test]
 async fn shard_completes_a_missed_deletion_but_ignores_an_outdated_directory() {
-    let (primary, other) = (Server::secured().await, Server::secured().await.broker);
+    let primary = Server::secured().await;
+    let other = Server::secured().await.broker;
     let outdated = primary.identity.directory();
     primary.apply(vec![put_vhost("shop")]).await;
     // Each call stands for a new owner of the other shard.
@@ -64,10 +65,12 @@ async fn take_over(shard: &Broker, primary: &Server) {
 
 #[tokio::test]
 async fn shard_keeps_its_data_under_another_history_of_shard_0() {
-    let (older, lost) = (Server::secured().await, Server::secured().await);
+    let older = Server::secured().await;
+    let lost = Server::secured().await;
     older.apply(vec![put_vhost("shop")]).await;
     older.apply(vec![Change::DeleteVhost { name: "shop".into() }]).await;
-    let (shard, deleted_at_ms) = (Server::secured().await.broker, framegate_adaptor_api::now_ms());
+    let shard = Server::secured().await.broker;
+    let deleted_at_ms = framegate_adaptor_api::now_ms();
     while framegate_adaptor_api::now_ms() <= deleted_at_ms + 1 {
         tokio::task::yield_now().await;
     }
@@ -90,7 +93,8 @@ async fn shard_keeps_its_data_under_another_history_of_shard_0() {
 
 #[tokio::test]
 async fn outdated_directory_does_not_expose_a_new_vhost_to_an_earlier_deletion() {
-    let (primary, shard) = (Server::secured().await, Server::secured().await.broker);
+    let primary = Server::secured().await;
+    let shard = Server::secured().await.broker;
     primary.apply(vec![put_vhost("shop")]).await;
     let created = primary.identity.directory();
     primary.apply(vec![Change::DeleteVhost { name: "shop".into() }]).await;
@@ -108,7 +112,8 @@ async fn outdated_directory_does_not_expose_a_new_vhost_to_an_earlier_deletion()
 
 #[tokio::test]
 async fn shard_deletes_a_vhost_that_came_and_went_between_two_directories() {
-    let (primary, other) = (Server::secured().await, Server::secured().await.broker);
+    let primary = Server::secured().await;
+    let other = Server::secured().await.broker;
     let outdated = primary.identity.directory();
     primary.apply(vec![put_vhost("shop")]).await;
     let mut earlier_owner = ServedVhosts::load(other.clone(), None).await.unwrap();

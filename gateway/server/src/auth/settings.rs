@@ -77,7 +77,8 @@ impl AuthSettings {
                 users.push(json!([user.name, rules, auth.topic_rules]));
                 let key = format!("{}.topic_rules", entry.path);
                 let own = parse_rules(rules, &key, origins)?;
-                let (name, tags) = (principal.name().clone(), principal.tags().to_vec());
+                let name = principal.name().clone();
+                let tags = principal.tags().to_vec();
                 principal = topic_rules::principal(name, tags, &own, &shared_rules)
                     .map_err(|detail| origins.error(&key, "[..]", detail))?;
             }

@@ -197,8 +197,9 @@ mod tests {
 
     #[test]
     fn rules_grant_only_reading_and_writing_topics() {
-        let (ann, name, vhost) =
-            (user("ann", "readwrite"), Name::from_static(AMQ_TOPIC), Name::from_static("/"));
+        let ann = user("ann", "readwrite");
+        let name = Name::from_static(AMQ_TOPIC);
+        let vhost = Name::from_static("/");
         for kind in [Kind::Topic, Kind::Queue, Kind::Exchange] {
             for access in [Access::Read, Access::Write, Access::Configure] {
                 let expected = kind == Kind::Topic && access != Access::Configure;

@@ -79,7 +79,8 @@ impl ShardReport {
     /// Returns a line such as `shard 0: saved and verified 3 messages (1.2 KiB) in vhosts ["/"]`.
     pub(super) fn describe(&self, verb: &str) -> String {
         let Summary { messages, discarded, .. } = self.summary;
-        let (shard, bytes) = (self.header.shard, HumanBytes(self.header.body_bytes));
+        let shard = self.header.shard;
+        let bytes = HumanBytes(self.header.body_bytes);
         let mut line = format!("shard {shard}: {verb} and verified {messages} messages ({bytes})");
         if !self.summary.vhosts.is_empty() {
             line += &format!(" in vhosts {:?}", self.vhosts());

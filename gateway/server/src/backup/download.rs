@@ -151,7 +151,8 @@ fn open_section(response: impl Read + 'static, file: &File) -> Result<Download<'
 }
 
 fn verify(path: &Path) -> Result<Vec<ShardReport>, BackupError> {
-    let (mut archive, mut reports) = (Archive::open(path)?, Vec::new());
+    let mut archive = Archive::open(path)?;
+    let mut reports = Vec::new();
     while let Some(section) = archive.next_section()? {
         reports.push(verify_section(section)?);
     }

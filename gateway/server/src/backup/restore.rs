@@ -63,7 +63,9 @@ pub(crate) fn restore(args: &RestoreArgs) -> Result<Exit, FatalError> {
 }
 
 fn restore_shards(file: &Path, target: &mut TargetDirectory<'_>) -> Result<Vec<ShardReport>, BackupError> {
-    let (mut archive, mut reports, mut copies) = (Archive::open(file)?, Vec::new(), Vec::new());
+    let mut archive = Archive::open(file)?;
+    let mut reports = Vec::new();
+    let mut copies = Vec::new();
     while let Some(section) = archive.next_section()? {
         let header = section.header();
         let mut bar = CopyProgress::new(header.shard);

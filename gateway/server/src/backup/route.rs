@@ -64,7 +64,8 @@ async fn serve(
 ) -> Result<Response, Error> {
     caller.require(Role::Administrator)?;
     let management = caller.management();
-    let (shard, shards) = (management.index(), management.shards().count());
+    let shard = management.index();
+    let shards = management.shards().count();
     // A request for an existing shard has been passed to that shard.
     if requested.parse() != Ok(shard) {
         let last = shards - 1;

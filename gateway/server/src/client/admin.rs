@@ -51,7 +51,8 @@ impl Admin {
     }
 
     pub(super) fn for_vhost(target: &VhostTarget) -> Result<Self, FatalError> {
-        let (json, has_vhost_flag) = (target.server.json, target.vhost.is_some());
+        let json = target.server.json;
+        let has_vhost_flag = target.vhost.is_some();
         Ok(Self { api: Api::for_vhost(target)?, json, has_vhost_flag })
     }
 

@@ -150,9 +150,13 @@ fn read_data(argument: Option<&str>, args: &PubArgs) -> Result<Option<Vec<u8>>, 
 
 /// Publishes each line as it arrives, and stops at the first failure. Returns the last response.
 fn publish_lines(api: &Api, path: &str, args: &PubArgs, id: &str) -> Result<String, FatalError> {
-    let (mut receipt, mut line, mut number) = (String::new(), Vec::new(), 0_u64);
+    let mut receipt = String::new();
+    let mut line = Vec::new();
+    let mut number = 0_u64;
     let mut input = decode_lines(std::io::stdin().lock()).map_err(unreadable_input)?;
-    let (mut warnings, mut events, mut is_one_array) = (Warnings::default(), 0_u64, false);
+    let mut warnings = Warnings::default();
+    let mut events = 0_u64;
+    let mut is_one_array = false;
     let mut checks_csv = args.may_be_csv();
     while (&mut input).take(INPUT_BYTES_MAX + 1).read_until(b'\n', &mut line).map_err(unreadable_input)? > 0 {
         number += 1;
@@ -219,7 +223,8 @@ fn unreadable_input(error: impl std::fmt::Display) -> FatalError {
 
 /// Returns the request path and the data argument. With `--queue`, the data is the only positional argument.
 fn path_and_data(args: &PubArgs) -> Result<(String, Option<&str>), FatalError> {
-    let (first, second) = (args.topic.as_deref(), args.data.as_deref());
+    let first = args.topic.as_deref();
+    let second = args.data.as_deref();
     let name = segment(first.unwrap_or_default());
     match (args.queue.as_deref(), args.exchange.as_deref(), second) {
         (Some(_), _, Some(extra)) => Err(FatalError::usage(format!(

@@ -25,7 +25,8 @@ pub(super) fn consume(api: &Api, queue: &str, count: Option<u64>) -> Result<Exit
     let mut connected = false;
     while remaining > 0 {
         // The first poll does not wait, so that a wrong address fails immediately instead of being retried.
-        let (max, wait) = (remaining.min(BATCH_MAX), if connected { WAIT_SECONDS } else { 0 });
+        let max = remaining.min(BATCH_MAX);
+        let wait = if connected { WAIT_SECONDS } else { 0 };
         let result = api.get(&format!("/v1/queues/{}/events?max={max}&wait={wait}", segment(queue))).call();
         let refused = result.as_ref().is_ok_and(|response| response.status().is_client_error());
         let events: Vec<Box<RawValue>> = match api.read_json(result) {
@@ -48,7 +49,8 @@ pub(super) fn consume(api: &Api, queue: &str, count: Option<u64>) -> Result<Exit
 
 /// Acknowledges the events that could be printed and requeues the rest. Returns whether output is still open.
 fn print_and_settle(api: &Api, events: &[Box<RawValue>]) -> Result<bool, FatalError> {
-    let (mut acks, mut nacks) = (Vec::new(), Vec::new());
+    let mut acks = Vec::new();
+    let mut nacks = Vec::new();
     let mut output = Ok(true);
     for event in events {
         let (line, ack_id) = split_ack_id(event.get()).ok_or_else(|| {

@@ -253,7 +253,8 @@ impl Queue {
     }
 
     fn skip(&mut self, reason: &str) {
-        (self.is_skipped, self.result) = (true, Some(Ok(format!("skipped: {reason}"))));
+        self.is_skipped = true;
+        self.result = Some(Ok(format!("skipped: {reason}")));
     }
 
     /// Returns the path of framegate's queue or stream in the admin API.
@@ -267,7 +268,8 @@ impl Queue {
             && self.messages.is_some()
             && matches!(admin.in_vhost(&self.vhost).find(&self.target_path()), Ok(None))
         {
-            (self.messages, self.result) = (None, Some(Err(format!("after its move, {TARGET_IS_GONE}"))));
+            self.messages = None;
+            self.result = Some(Err(format!("after its move, {TARGET_IS_GONE}")));
         }
         if self.is_count_late {
             self.found = self.found.max(self.moved + self.left.unwrap_or(0));

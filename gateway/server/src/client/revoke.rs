@@ -22,7 +22,8 @@ pub(crate) struct RevokeArgs {
 
 impl RevokeArgs {
     pub(crate) fn run(&self) -> Result<Exit, FatalError> {
-        let (api, name) = (Api::for_vhost(&self.target)?, &self.name);
+        let api = Api::for_vhost(&self.target)?;
+        let name = &self.name;
         let ttl_s = self.ttl.map(|ttl_ms| ttl_ms.div_ceil(1000).to_string());
         let path = with_query(&format!("/v1/users/{}/revoke", segment(name)), &[("ttl", ttl_s.as_deref())]);
         api.read_body(api.post(&path).send_empty())?;

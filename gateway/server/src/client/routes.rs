@@ -145,10 +145,14 @@ pub(super) fn routes(args: &RoutesArgs) -> Result<Exit, FatalError> {
         Some(Action::Show { name }) => admin.describe(&["routes", name], &[COLUMNS, DETAILS]),
         Some(Action::Add { from, to, name, filter, relay }) => {
             let mut spec = RouteSpec::new(from.clone(), to.clone());
-            (spec.name, spec.filter) = (name.clone(), filter.clone());
-            (spec.from_vhost, spec.to_vhost) = (relay.from_vhost.clone(), relay.to_vhost.clone());
-            (spec.from_key, spec.to_key) = (relay.from_key.clone(), relay.to_key.clone());
-            (spec.prefetch, spec.until_empty) = (relay.prefetch, relay.until_empty);
+            spec.name = name.clone();
+            spec.filter = filter.clone();
+            spec.from_vhost = relay.from_vhost.clone();
+            spec.to_vhost = relay.to_vhost.clone();
+            spec.from_key = relay.from_key.clone();
+            spec.to_key = relay.to_key.clone();
+            spec.prefetch = relay.prefetch;
+            spec.until_empty = relay.until_empty;
             // A serialized route has no passwords, so the URLs are added afterwards.
             let mut body = json!(spec);
             for (key, url) in [("from_url", &relay.from_url), ("to_url", &relay.to_url)] {

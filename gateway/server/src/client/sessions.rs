@@ -90,7 +90,8 @@ pub(super) fn sessions(args: &SessionsArgs) -> Result<Exit, FatalError> {
 }
 
 fn list(admin: &Admin, page: &Page) -> Result<Exit, FatalError> {
-    let (offset, max) = (page.offset.map(|n| n.to_string()), page.max.map(|n| n.to_string()));
+    let offset = page.offset.map(|n| n.to_string());
+    let max = page.max.map(|n| n.to_string());
     let query = [("search", page.search.as_deref()), ("offset", offset.as_deref()), ("max", max.as_deref())];
     let response = admin.get(&with_query("sessions", &query))?;
     admin.print(&response, || {
@@ -104,7 +105,8 @@ fn list(admin: &Admin, page: &Page) -> Result<Exit, FatalError> {
 
 fn show(admin: &Admin, Session { protocol, id }: &Session) -> Result<Exit, FatalError> {
     // The search also finds longer ids, so the session may be on a later page.
-    let (search, mut offset) = (with_query("sessions", &[("search", Some(id))]), 0);
+    let search = with_query("sessions", &[("search", Some(id))]);
+    let mut offset = 0;
     loop {
         let page = admin.get(&format!("{search}&offset={offset}"))?;
         let sessions = rows(&page);

@@ -84,7 +84,8 @@ pub(super) fn tokens(args: &TokensArgs) -> Result<Exit, FatalError> {
                 ));
             }
             let mut body = access.to_json();
-            (body["name"], body["expires_in_ms"]) = (json!(name), json!(expires));
+            body["name"] = json!(name);
+            body["expires_in_ms"] = json!(expires);
             let response = admin.post("tokens", &without_nulls(body))?;
             admin.show(&response, format_secret)
         }

@@ -147,7 +147,9 @@ impl<E: Into<LinkError>> From<E> for Interruption {
 
 /// Keeps the directory current while the owner of shard 0 is reachable.
 async fn follow_directory(node: &Node) -> Result<Infallible, FatalError> {
-    let (mut locations, mut known, mut logged) = (node.shards.watch(0), None, None);
+    let mut locations = node.shards.watch(0);
+    let mut known = None;
+    let mut logged = None;
     loop {
         let location = locations.borrow_and_update().clone();
         let read = async {

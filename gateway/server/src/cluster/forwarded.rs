@@ -81,7 +81,8 @@ pub(super) struct ClientLinks {
 impl ClientLinks {
     /// Registers a heartbeat link until the receiver is dropped. Each echo is a beat of the returned stalls.
     pub(super) fn receive_pings(&self, standby: String) -> (mpsc::Receiver<Ping>, Arc<Stalls>) {
-        let ((pings, receiver), stalls) = (mpsc::channel(PINGS_MAX), Arc::new(Stalls::default()));
+        let (pings, receiver) = mpsc::channel(PINGS_MAX);
+        let stalls = Arc::new(Stalls::default());
         // These clients have outlived the standby's previous heartbeat link.
         if self.open.locked().values().any(|link| link.standby == standby) {
             stalls.record();
@@ -107,7 +108,8 @@ impl ClientLinks {
 
     /// Returns the way to ping the standby of a link, and when the link was opened.
     fn pings_of(&self, link: NonZeroU64) -> Option<(mpsc::Sender<Ping>, Instant)> {
-        let (open, heartbeats) = (self.open.locked(), self.heartbeats.locked());
+        let open = self.open.locked();
+        let heartbeats = self.heartbeats.locked();
         let link = open.get(&link)?;
         newest(&heartbeats, &link.standby).map(|heartbeat| (heartbeat.pings.clone(), link.opened_at))
     }
@@ -116,7 +118,8 @@ impl ClientLinks {
 impl Standbys {
     /// Returns whether the standby that forwards `link` has recently stalled, or has no heartbeat link.
     pub(crate) fn has_stalled(&self, link: NonZeroU64) -> bool {
-        let (open, heartbeats) = (self.client_links.open.locked(), self.client_links.heartbeats.locked());
+        let open = self.client_links.open.locked();
+        let heartbeats = self.client_links.heartbeats.locked();
         let heartbeat = open.get(&link).and_then(|link| newest(&heartbeats, &link.standby));
         heartbeat.is_none_or(|heartbeat| heartbeat.stalls.is_recent())
     }
@@ -233,18 +236,21 @@ pub(super) fn watch_standby(
         abandoned: abandoned.subscribe(),
         leases: leases.clone(),
     };
-    let (mut draining, absence_max) = (shard.draining(), node.lease().max(ABSENCE_MIN));
-    let (departed, absent) =
-        (shard.standbys().departed(&standby), shard.standbys().absent(standby.clone(), absence_max));
+    let mut draining = shard.draining();
+    let absence_max = node.lease().max(ABSENCE_MIN);
+    let departed = shard.standbys().departed(&standby);
+    let absent = shard.standbys().absent(standby.clone(), absence_max);
     let flush_timeout = FLUSH_TIMEOUT.max(Duration::from_millis(node.config.shutdown.grace_ms));
     let entry = ClientLink { standby, opened_at: Instant::now(), client_left: None };
     shard.standbys().client_links.open.locked().insert(link, entry);
-    let (checked, connections) = (Arc::downgrade(shard), shard.state().get::<Connections>());
+    let checked = Arc::downgrade(shard);
+    let connections = shard.state().get::<Connections>();
     connections.set_timeout_check(move |link, id| Box::pin(check_timeout(checked.clone(), link, id)));
     let asked = Arc::downgrade(shard);
     connections.set_gateway_query(move |link| Box::pin(wait_for_answer(asked.clone(), link)));
     let shard = Arc::downgrade(shard);
-    let ((end, ended), (release, released)) = (oneshot::channel(), oneshot::channel());
+    let (end, ended) = oneshot::channel();
+    let (release, released) = oneshot::channel();
     stream.tcp().supervise(link, abandoned.subscribe(), async move {
         let _ending = connections.mark_link_ending(link);
         let _ = end.send(());

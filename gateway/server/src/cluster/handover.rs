@@ -67,7 +67,8 @@ impl Standbys {
 
     /// Completes when a standby next announces that it is stopping, or the shard is dropped.
     pub(super) fn departed(&self, name: &str) -> impl Future<Output = ()> + use<> {
-        let (mut departures, name) = (self.departures.subscribe(), name.to_owned());
+        let mut departures = self.departures.subscribe();
+        let name = name.to_owned();
         let before = departures.borrow().get(&name).copied();
         async move { drop(departures.wait_for(|departures| departures.get(&name).copied() != before).await) }
     }

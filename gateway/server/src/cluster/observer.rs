@@ -67,7 +67,8 @@ impl<'a> Observer<'a> {
 
     /// Keeps the shard's location and `vacancy` up to date, until the store fails permanently.
     pub(super) async fn run(mut self) -> Result<Infallible, StoreError> {
-        let (node, index) = (self.node, self.index);
+        let node = self.node;
+        let index = self.index;
         let mut owner = self.poll().await?;
         loop {
             let is_own_claim = owner.node == node.name && owner.address.as_deref() == self.address;
@@ -167,13 +168,16 @@ impl<'a> Observer<'a> {
 
 /// Makes one attempt to read a shard's newest claim.
 pub(super) async fn read_owner(store: &Arc<dyn ShardStore>) -> Result<Owner, StoreError> {
-    let (store, unsupported) = (Arc::clone(store), StoreError::Unsupported { operation: "ownership" });
+    let store = Arc::clone(store);
+    let unsupported = StoreError::Unsupported { operation: "ownership" };
     blocking(move || store.ownership().ok_or(unsupported)?.owner(ShardId(0))).await
 }
 
 /// Keeps a heartbeat link to the owner, and records its status.
 async fn monitor(node: &Node, remote: &RemoteShard) -> Infallible {
-    let (shard, owner, address) = (remote.index, &remote.owner.node, remote.owner.address.as_deref());
+    let shard = remote.index;
+    let owner = &remote.owner.node;
+    let address = remote.owner.address.as_deref();
     let mut first_failure = Some(Instant::now());
     loop {
         let Err(error) = receive_heartbeats(node, remote).await;
@@ -202,8 +206,8 @@ async fn monitor(node: &Node, remote: &RemoteShard) -> Infallible {
 async fn receive_heartbeats(node: &Node, remote: &RemoteShard) -> Result<Infallible, LinkError> {
     let links =
         node.links.as_ref().ok_or_else(|| LinkError::Refused("listeners.cluster is off".to_owned()))?;
-    let (lease, purpose) =
-        (remote.owner.lease, Purpose::Heartbeat { standby: node.name.clone(), is_stopping: false });
+    let lease = remote.owner.lease;
+    let purpose = Purpose::Heartbeat { standby: node.name.clone(), is_stopping: false };
     let open = links.open(remote.index, &remote.owner, &purpose);
     let mut link = timeout(lease.max(CONNECT_TIMEOUT_MIN), open).await??;
     loop {

@@ -75,7 +75,8 @@ pub(crate) async fn start(
     };
     let is_recorded = Arc::new(AtomicBool::new(loaded.is_recorded));
     for (standby, follower) in loaded.shards {
-        let (address, is_recorded) = (address.clone(), Arc::clone(&is_recorded));
+        let address = address.clone();
+        let is_recorded = Arc::clone(&is_recorded);
         tasks.spawn(async move {
             let result = run(&standby, follower, address.as_deref(), &is_recorded).await;
             let Standby { node, index, store, .. } = standby;
@@ -108,7 +109,8 @@ async fn load(node: &Arc<Node>, address: &str) -> Result<Loaded, FatalError> {
     .await?;
     let mut stores = Vec::new();
     for index in 0..node.config.shards {
-        let (node, address) = (Arc::clone(node), address.to_owned());
+        let node = Arc::clone(node);
+        let address = address.to_owned();
         stores.push(blocking(move || storage::open_shard(&node.config, index, &address)).await?);
     }
     let initial = initial_owner(node, &stores[0]).await?;
@@ -116,7 +118,9 @@ async fn load(node: &Arc<Node>, address: &str) -> Result<Loaded, FatalError> {
     let owned = OwnedShards::default();
     let mut loaded = Vec::new();
     for (index, store) in (0..).zip(stores) {
-        let (node, owned, placement) = (Arc::clone(node), owned.clone(), Arc::clone(&placement));
+        let node = Arc::clone(node);
+        let owned = owned.clone();
+        let placement = Arc::clone(&placement);
         let identity = (index == 0).then(|| Arc::new(Identity::replica().into()));
         let standby = Standby { node, index, store, owned, placement, identity };
         let load = move || {
@@ -213,7 +217,8 @@ async fn run(
 
 /// Serves a shard until it is lost, handed over, or released because the node stops.
 async fn serve(node: &Node, shard: Arc<LocalShard>) -> Result<(), StoreError> {
-    let (index, epoch) = (shard.index(), shard.broker().epoch());
+    let index = shard.index();
+    let epoch = shard.broker().epoch();
     tracing::info!(shard = index, epoch = epoch.0, "serving the shard");
     node.shards.set(index, Location::Local(Arc::clone(&shard)));
     tokio::select! {

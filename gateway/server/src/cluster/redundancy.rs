@@ -33,7 +33,8 @@ pub(crate) fn read(node: &Node, shard: &LocalShard) -> Option<Redundancy> {
 
 /// Logs each lasting loss of redundancy, and the recovery.
 pub(super) async fn log_changes(node: &Node, shard: &LocalShard) -> Infallible {
-    let (mut logged, mut unchanged_at) = (None, Instant::now());
+    let mut logged = None;
+    let mut unchanged_at = Instant::now();
     loop {
         sleep(CHECK_INTERVAL).await;
         let loss = read(node, shard).filter(|redundancy| redundancy.degraded);
@@ -46,6 +47,7 @@ pub(super) async fn log_changes(node: &Node, shard: &LocalShard) -> Infallible {
                 None => tracing::info!(shard = shard.index(), "redundancy is restored"),
             }
         }
-        (logged, unchanged_at) = (loss, Instant::now());
+        logged = loss;
+        unchanged_at = Instant::now();
     }
 }

@@ -241,8 +241,8 @@ mod tests {
 
     #[test]
     fn a_node_asks_once_it_is_stable_and_again_after_an_outage_a_loss_or_a_refusal() {
-        let (mut schedule, start) =
-            (Schedule::new(Duration::from_secs(30), Duration::from_secs(2)), Instant::now());
+        let mut schedule = Schedule::new(Duration::from_secs(30), Duration::from_secs(2));
+        let start = Instant::now();
         let at = |second| start + Duration::from_secs(second);
         // Reports a ready node every second from `from` on, and returns the first second at which it is due.
         let first_due = |schedule: &mut Schedule, from: u64, epoch, owned| {

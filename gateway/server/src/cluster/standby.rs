@@ -118,7 +118,8 @@ impl Standby {
                 () = sleep(interval) => None,
             };
             if let Some((previous, guard)) = claimable {
-                let (standby, seen) = (self.clone(), previous.clone());
+                let standby = self.clone();
+                let seen = previous.clone();
                 match blocking(move || standby.claim(follower, &seen)).await? {
                     Attempt::Won(broker) => return Ok((broker, previous, guard)),
                     Attempt::Lost(returned) => follower = returned,

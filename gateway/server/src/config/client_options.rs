@@ -58,7 +58,8 @@ impl ClientOptions {
         let resolve = |(name, value): (&String, &Value)| {
             let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
             let Some(secret) = secret_in_file(name) else { return Ok((name.clone(), text)) };
-            let (file, key) = (Path::new(&text), format!("{path}.{name}"));
+            let file = Path::new(&text);
+            let key = format!("{path}.{name}");
             let content = if secret.ends_with(".pem") {
                 read_pem(file).map_err(|detail| origins.error(&key, format!("{file:?}"), detail))?
             } else {

@@ -95,7 +95,8 @@ fn the_example_shows_defaults_and_every_key() {
         assert!(planned.is_ok(), "{}", planned.err().map(|e| e.to_string()).unwrap_or_default());
     }
     // Keys without a default are shown with an example.
-    let (nats, cluster) = (&mut config.storage.jetstream, &mut config.cluster);
+    let nats = &mut config.storage.jetstream;
+    let cluster = &mut config.cluster;
     assert!(nats.max_bytes.take().is_some());
     for text in [&mut nats.user, &mut cluster.node, &mut cluster.advertise] {
         assert!(text.take().is_some());
@@ -117,7 +118,8 @@ fn the_example_shows_defaults_and_every_key() {
     }
     let engine = config.engines.remove("main").expect("the example engine");
     let EngineSection { kind, servers, topics, client, .. } = engine.clone();
-    let (group, wire_codec) = (Some("framegate".to_owned()), Some(config.storage.wire_codec.clone()));
+    let group = Some("framegate".to_owned());
+    let wire_codec = Some(config.storage.wire_codec.clone());
     let defaults = EngineSection::default();
     assert_eq!(engine, EngineSection { kind, servers, topics, group, wire_codec, client, ..defaults });
     assert!(config.tracing.endpoint.take().is_some());

@@ -24,7 +24,8 @@ pub(super) fn deserialize(table: &Table, origins: &Origins) -> Result<Config, Co
     normalize(&mut normalized, origins)?;
     let root = Value::Table(table.clone());
     serde_path_to_error::deserialize(AnyCase(Value::Table(normalized))).map_err(|error| {
-        let (mut key, mut value) = (String::new(), &root);
+        let mut key = String::new();
+        let mut value = &root;
         for segment in error.path() {
             let (separator, child) = match segment {
                 Segment::Seq { index } => ("", value.get(*index)),
@@ -32,12 +33,14 @@ pub(super) fn deserialize(table: &Table, origins: &Origins) -> Result<Config, Co
                 Segment::Enum { .. } | Segment::Unknown => break,
             };
             let Some(child) = child else { break };
-            (key, value) = (format!("{key}{separator}{segment}"), child);
+            key = format!("{key}{separator}{segment}");
+            value = child;
         }
         let detail = replace_type_names(&one_line(error.inner().message()));
         // Report the first key of an unknown section, because origins are tracked only for keys.
         while let Some((name, child)) = value.as_table().and_then(|table| table.iter().next()) {
-            (key, value) = (format!("{key}.{name}"), child);
+            key = format!("{key}.{name}");
+            value = child;
         }
         describe(&key, value, detail, origins)
     })

@@ -137,7 +137,8 @@ impl EngineSection {
 
     /// Returns the plugin that `kind` selects.
     pub(crate) fn plugin(&self, name: &str, origins: &Origins) -> Result<&'static EnginePlugin, ConfigError> {
-        let (key, kind) = (format!("engines.{name}.kind"), self.kind.as_str());
+        let key = format!("engines.{name}.kind");
+        let kind = self.kind.as_str();
         EnginePlugin::find(kind).ok_or_else(|| {
             if OPTIONAL_KINDS.contains(&kind) {
                 let detail = format!(

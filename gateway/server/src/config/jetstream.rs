@@ -104,10 +104,12 @@ impl JetStreamSection {
             return invalid("max_bytes", &bytes.to_string(), &format!("must be at least {STREAM_BYTES_MIN}"));
         }
         if self.has_token() {
-            let (is_empty, has_file) = (self.token.is_empty(), self.token_file.is_some());
+            let is_empty = self.token.is_empty();
+            let has_file = self.token_file.is_some();
             check_secret_source(origins, "storage.jetstream", "token", is_empty, has_file)?;
         }
-        let (is_empty, has_file) = (self.password.is_empty(), self.password_file.is_some());
+        let is_empty = self.password.is_empty();
+        let has_file = self.password_file.is_some();
         match &self.user {
             Some(user) if self.credentials_file.is_some() => {
                 return invalid("user", &format!("{user:?}"), "set either user or credentials_file");

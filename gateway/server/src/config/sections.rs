@@ -119,7 +119,8 @@ impl Config {
 
     /// Estimates how many streams a listener can hold, before the listeners are bound.
     pub(crate) fn subscribers_max(&self) -> usize {
-        let (files, forwards) = (OpenFileLimit::current(), self.storage.backend == Backend::JetStream);
+        let files = OpenFileLimit::current();
+        let forwards = self.storage.backend == Backend::JetStream;
         let inbound = files.divide_quietly(self.limits.connections_max, 0, self.shards, forwards).inbound;
         subscriber_share(inbound).min(self.http.streams_max.unwrap_or(usize::MAX))
     }

@@ -165,7 +165,8 @@ impl<'a> Variables<'a> {
         let Some((variable, text)) = variable else { return Vec::new() };
         let parse = |pair: &str| {
             let (name, value) = pair.split_once('=')?;
-            let (name, value) = (name.trim(), percent_decode_str(value.trim()).decode_utf8().ok()?);
+            let name = name.trim();
+            let value = percent_decode_str(value.trim()).decode_utf8().ok()?;
             is_valid(name, &value).then(|| (name.to_owned(), value.into_owned()))
         };
         let pairs: Option<Vec<_>> =

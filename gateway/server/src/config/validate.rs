@@ -192,10 +192,8 @@ fn check_shared_rules(config: &Config, origins: &Origins) -> Result<(), ConfigEr
             && auth.any_certificate
             && !auth.users.iter().any(|user| user.name == *named)
         {
-            let (key, detail) = (
-                format!("listeners.{name}.anonymous_user"),
-                "must be in auth.users if auth.any_certificate is set",
-            );
+            let key = format!("listeners.{name}.anonymous_user");
+            let detail = "must be in auth.users if auth.any_certificate is set";
             return Err(origins.error(&key, format!("{named:?}"), detail));
         }
     }

@@ -126,7 +126,8 @@ fn find_array_sections(key: &str, written: &Value, effective: Option<&Value>, ke
 
 /// Returns the warnings about permissions and topic patterns that match other names than they seem to.
 pub(super) fn misleading_patterns(config: &Config) -> Vec<String> {
-    let (auth, mut warnings) = (&config.auth, Warnings::default());
+    let auth = &config.auth;
+    let mut warnings = Warnings::default();
     let users = auth.users.iter().map(|user| (&user.name, &user.permissions, &user.topic_permissions));
     let tokens = auth.tokens.iter().map(|token| (&token.name, &token.permissions, &token.topic_permissions));
     for (name, permissions, topic_permissions) in users.chain(tokens) {

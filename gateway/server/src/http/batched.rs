@@ -37,7 +37,8 @@ pub(super) async fn try_publish(
     let Some((middleware, route)) = direct else { return ControlFlow::Continue(request) };
     let (head, body) = request.into_parts();
     let peer = head.extensions.get::<ConnectInfo<SocketAddr>>().map(|peer| peer.0);
-    let (body, timer) = (RecordedBody::new(body), SpareTimer::default());
+    let body = RecordedBody::new(body);
+    let timer = SpareTimer::default();
     let request = Request::from_parts(head.clone(), Body::new(body.clone()));
     let served = pin!(middleware.run(request, peer, Handler::Direct(route, &timer)));
     let (response, attempt) = attempt_publish(node.users_version(), served).await;

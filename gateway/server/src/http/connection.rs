@@ -159,7 +159,9 @@ impl Shared {
         slot: Arc<ConnectionSlot>,
         endpoint: Endpoint,
     ) -> Result<Option<EventStream<AcceptedStream>>, BoxError> {
-        let (output, half_close, wait) = (stream.output(), stream.half_close(), HeadWait::default());
+        let output = stream.output();
+        let half_close = stream.half_close();
+        let wait = HeadWait::default();
         let limiter = slot.limiter().clone();
         let mut idle =
             IdleTimer::new(self.idle_timeout, self.head_timeout, wait.clone(), output.clone(), limiter);
@@ -175,7 +177,8 @@ impl Shared {
         });
         let mut connection = builder.serve_connection(TokioIo::new(stream), service).with_upgrades();
         let mut stopping = self.stopping.clone();
-        let (mut is_draining, mut self_wake) = (false, SelfWake::default());
+        let mut is_draining = false;
+        let mut self_wake = SelfWake::default();
         let result = loop {
             let step = pin!(poll_fn(|context| {
                 let served = self_wake.poll(context, |context| Pin::new(&mut connection).poll(context));
@@ -228,15 +231,19 @@ impl Shared {
         slot: Arc<ConnectionSlot>,
         endpoint: Endpoint,
     ) -> Result<(), BoxError> {
-        let (output, work) = (stream.output(), PendingWork::default());
-        let (responder, service_work) = (Arc::new(self.service(endpoint, slot, None)), work.clone());
+        let output = stream.output();
+        let work = PendingWork::default();
+        let responder = Arc::new(self.service(endpoint, slot, None));
+        let service_work = work.clone();
         let refused = Arc::new(Notify::new());
         let service_refused = Arc::clone(&refused);
         let service_output = output.clone();
         let service = service_fn(move |request: hyper::Request<Incoming>| {
             let responder = Arc::clone(&responder);
-            let (guard, work) = (service_work.begin(), service_work.clone());
-            let (refused, output) = (Arc::clone(&service_refused), service_output.clone());
+            let guard = service_work.begin();
+            let work = service_work.clone();
+            let refused = Arc::clone(&service_refused);
+            let output = service_output.clone();
             async move {
                 let request = request.map(|body| Body::new(Http2Body(body)));
                 let mut response = responder.respond(request).await;
@@ -254,7 +261,8 @@ impl Shared {
         let mut connection = Box::pin(self.http2.serve_connection(TokioIo::new(&mut stream), service));
         let mut stopping = self.stopping.clone();
         let may_cut = || work.is_done() && !(output.has_consumer() && *self.stopping.borrow());
-        let (mut silent, mut is_draining) = (pin!(peer_silent(&output)), false);
+        let mut silent = pin!(peer_silent(&output));
+        let mut is_draining = false;
         let served = loop {
             tokio::select! {
                 served = connection.as_mut() => break served,

@@ -229,7 +229,8 @@ async fn upload_completes(fields: &[u8], ending: &[u8]) -> bool {
 
 #[tokio::test]
 async fn http2_body_is_complete_only_after_end_stream() {
-    let (no_length, length_10) = (b"".as_slice(), b"\x0f\x0d\x0210".as_slice());
+    let no_length = b"".as_slice();
+    let length_10 = b"\x0f\x0d\x0210".as_slice();
     let reset_without_error = http2_frame(3, 0, &[0; 4]);
     let last_data = http2_frame(0, 1, b"56789");
     let data_and_trailers = [http2_frame(0, 0, b"56789"), http2_frame(1, 5, b"\0\x01x\x01y")].concat();

@@ -57,7 +57,8 @@ fn dispatching_router(node: &Arc<Node>, listener: &Arc<Listener>) -> Router {
     let own_routes = node_middleware(node, listener).apply(own_routes);
     let refuse = |Extension(Unavailable(reason))| async move { shard_unavailable(&reason) };
     let refusals = node_middleware(node, listener).apply(Router::new().fallback(refuse));
-    let (node, listener) = (Arc::clone(node), Arc::clone(listener));
+    let node = Arc::clone(node);
+    let listener = Arc::clone(listener);
     own_routes.fallback(move |request: Request| async move {
         // A page can read the refusal only if the policy adds its CORS headers.
         let head = request.headers().contains_key(header::ORIGIN).then(|| copy_head(&request));
@@ -99,7 +100,8 @@ async fn update_users(State(node): State<Arc<Node>>, request: Request, next: Nex
 
 async fn dispatch(node: &Arc<Node>, listener: &Listener, mut request: Request) -> Result<Response, String> {
     node.wait_for_directory().await?;
-    let (index, name) = (select_shard(node, listener, request.uri()), listener.plan.name);
+    let index = select_shard(node, listener, request.uri());
+    let name = listener.plan.name;
     let forwarder = request.extensions_mut().remove::<Arc<Forwarder>>();
     let slot = request.extensions().get::<Arc<ConnectionSlot>>().cloned();
     if asks_for_websocket(request.headers())
@@ -112,7 +114,8 @@ async fn dispatch(node: &Arc<Node>, listener: &Listener, mut request: Request) -
             ControlFlow::Break(result) => return result,
             ControlFlow::Continue(request) => request,
         };
-        let (method, uri) = (request.method().clone(), request.uri().clone());
+        let method = request.method().clone();
+        let uri = request.uri().clone();
         let mirror = Box::pin(mirror::select(node, listener, index, (&method, &uri))).await?;
         if let Some(router) = mirror.and_then(|mirror| Some(mirror.routes(name)?.router().clone())) {
             let Ok(response) = router.oneshot(request).await;
@@ -148,7 +151,8 @@ pub(super) fn shard_moved(index: u16) -> String {
 /// Returns the shard that the request's path or `vhost` parameter selects, or else that of the listener's
 /// vhost.
 fn select_shard(node: &Node, listener: &Listener, uri: &Uri) -> u16 {
-    let (config, path) = (&node.config, uri.path());
+    let config = &node.config;
+    let path = uri.path();
     if config.shards == 1 {
         return 0;
     }

@@ -158,7 +158,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> EventStream<S> {
                     gathered.extend_from_slice(b"0\r\n\r\n");
                 }
                 Poll::Ready(Some(Err(error))) => {
-                    (self.body, self.failure) = (None, Some(io::Error::other(error)));
+                    self.body = None;
+                    self.failure = Some(io::Error::other(error));
                 }
                 Poll::Ready(Some(Ok(frame))) => {
                     let Ok(data) = frame.into_data() else { continue };

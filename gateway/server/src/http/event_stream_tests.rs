@@ -140,7 +140,8 @@ async fn batch_writes_an_event_and_leaves_a_full_socket_to_the_task() {
     let mut fixture = start(256);
     fixture.read_until("\r\n\r\n").await;
     for len in [10, 1000, DEFERRED_BYTES_MAX + 1, 10] {
-        let (text, before) = ("x".repeat(len), fixture.writes.load(Ordering::Relaxed));
+        let text = "x".repeat(len);
+        let before = fixture.writes.load(Ordering::Relaxed);
         batch::deliver(|| fixture.send(&text));
         assert_eq!(fixture.writes.load(Ordering::Relaxed), before + 1);
         assert_eq!(fixture.read_until("x\r\n").await, format!("{len:x}\r\n{text}\r\n"));

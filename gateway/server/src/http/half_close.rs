@@ -59,7 +59,9 @@ impl HalfClose {
     /// Starts hiding end of input for a new request, and wraps its body.
     pub(super) fn begin_request(&self, body: Incoming) -> RequestBody {
         let mut state = self.state();
-        (state.phase, state.at_eof, state.is_body_abandoned) = (Phase::Handling, false, false);
+        state.phase = Phase::Handling;
+        state.at_eof = false;
+        state.is_body_abandoned = false;
         RequestBody { body, half_close: self.clone(), has_ended: false }
     }
 

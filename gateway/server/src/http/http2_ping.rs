@@ -20,7 +20,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 pub(super) async fn peer_silent(output: &Output) {
     let mut alive_at = Instant::now();
     while alive_at.elapsed() < if output.has_consumer() { LAST_OUTPUT_TIMEOUT } else { SILENCE_MAX } {
-        let (was_blocked, written) = (output.is_unflushed(), output.written());
+        let was_blocked = output.is_unflushed();
+        let written = output.written();
         sleep(CHECK_INTERVAL).await;
         // Only a full socket needs the peer to read before it accepts more.
         if output.take_has_input() || (was_blocked && output.written() > written) {

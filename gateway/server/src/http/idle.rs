@@ -102,7 +102,8 @@ impl IdleTimer {
             NEW_WAIT => {
                 self.wait.0.store(TIMED_WAIT, Ordering::Relaxed);
                 let now = Instant::now();
-                (self.idle_deadline, self.room_wanted) = (Some(now + self.idle_timeout), None);
+                self.idle_deadline = Some(now + self.idle_timeout);
+                self.room_wanted = None;
                 self.sleep.as_mut().reset(now + self.idle_timeout.min(EVICTABLE_AFTER));
             }
             _ => {}

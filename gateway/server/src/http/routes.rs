@@ -47,7 +47,9 @@ pub(crate) fn build_routes(
         authenticator: audited_authenticator(node, listener, protocol),
         ..context.clone()
     };
-    let (mut router, mut direct, mut paths) = (Router::new(), Vec::new(), MountedPaths::default());
+    let mut router = Router::new();
+    let mut direct = Vec::new();
+    let mut paths = MountedPaths::default();
     for HttpMount { protocol, mount } in plan.mounts() {
         let context = HttpContext { settings: node.settings(protocol), ..context_of(protocol) };
         direct.extend(VhostRoutes::find(mount.name).and_then(|routes| routes.build_direct(&context)));
@@ -115,7 +117,9 @@ pub(crate) fn build_mirror_routes(
     context: &HttpContext,
     fence: ShardFence,
 ) -> Result<Routes, FatalError> {
-    let (Listener { plan, stats }, mut router, mut direct) = (listener, Router::new(), Vec::new());
+    let Listener { plan, stats } = listener;
+    let mut router = Router::new();
+    let mut direct = Vec::new();
     for HttpMount { protocol, mount } in plan.mounts() {
         let context = HttpContext { settings: node.settings(protocol), ..context.clone() };
         let routes = if matches!(mount.serve, Serve::WebSocket { .. }) {

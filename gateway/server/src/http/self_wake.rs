@@ -74,7 +74,9 @@ mod tests {
     fn only_later_or_repeated_wake_ups_reach_the_task() {
         for (self_wakes, expected_polls, expected_wakes) in [(0, 1, 0), (1, 2, 0), (9, 2, 1)] {
             let task = Arc::new(Task::default());
-            let (waker, mut polls, mut kept) = (Waker::from(Arc::clone(&task)), 0, None);
+            let waker = Waker::from(Arc::clone(&task));
+            let mut polls = 0;
+            let mut kept = None;
             let polled = SelfWake::default().poll(&Context::from_waker(&waker), |context| {
                 polls += 1;
                 if polls <= self_wakes {

@@ -14,7 +14,8 @@ const BUFFER_BYTES: usize = 32 * 1024;
 
 /// Passes messages both ways until the link or the channel has ended.
 pub(crate) async fn carry(io: impl Io, channel: Channel) {
-    let (Channel { mut incoming, outgoing, .. }, (reader, writer)) = (channel, split(io));
+    let Channel { mut incoming, outgoing, .. } = channel;
+    let (reader, writer) = split(io);
     let mut reader = BufReader::with_capacity(BUFFER_BYTES, reader);
     let mut writer = BufWriter::with_capacity(BUFFER_BYTES, writer);
     let receive = async {
@@ -62,7 +63,8 @@ mod tests {
 
     #[tokio::test]
     async fn the_last_messages_of_a_closed_link_arrive_although_a_write_fails() {
-        let ((link, mut peer), (mut near, far)) = (duplex(1024), Channel::pair());
+        let (link, mut peer) = duplex(1024);
+        let (mut near, far) = Channel::pair();
         // More messages than the channel holds.
         let sent: Vec<u8> = (0..20).collect();
         for &byte in &sent {

@@ -38,7 +38,8 @@ impl EndedLinks {
 
     /// Removes the links of a shard, and encodes them for its heartbeat link.
     pub(crate) fn take_report(&self, shard: u16) -> Vec<u8> {
-        let (ids, mut report) = (self.0.locked().remove(&shard), Vec::new());
+        let ids = self.0.locked().remove(&shard);
+        let mut report = Vec::new();
         for id in ids.unwrap_or_default() {
             report.push(LINK_ENDED);
             report.extend_from_slice(&id.get().to_be_bytes());

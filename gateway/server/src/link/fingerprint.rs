@@ -152,7 +152,8 @@ impl Fingerprint {
         if other.is_edge() {
             keys.retain(|key| key != "routes");
         } else {
-            let (ours, theirs) = (&self.details, &other.details);
+            let ours = &self.details;
+            let theirs = &other.details;
             keys.extend(ours.retention.differences(&theirs.retention).map(|(key, ..)| key.to_owned()));
         }
         keys
@@ -170,7 +171,8 @@ impl Fingerprint {
     pub(super) fn admit(&self, standby: &Self) -> Result<(), String> {
         let differ_in = |keys: &[&str]| format!("the nodes' configurations differ in {}", keys.join(", "));
         let keys: Vec<&str> = self.differing_digests(standby).collect();
-        let (ours, theirs) = (&self.details, &standby.details);
+        let ours = &self.details;
+        let theirs = &standby.details;
         let mut fixed: Vec<String> =
             FIXED.into_iter().filter(|key| keys.contains(key)).map(str::to_owned).collect();
         // The owner would serve a forwarded client with another protocol, vhost or proof of identity.

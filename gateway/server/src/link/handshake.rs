@@ -45,7 +45,8 @@ struct Signer {
 
 impl Signer {
     async fn exchange_nonces(io: &mut impl Io, key: &hmac::Key, role: Role) -> Result<Self, LinkError> {
-        let (mut ours, mut theirs) = (Nonce::default(), Nonce::default());
+        let mut ours = Nonce::default();
+        let mut theirs = Nonce::default();
         rand::fill(&mut ours).map_err(|_| LinkError::Failed("cannot generate a nonce".to_owned()))?;
         io.write_all(&[&MAGIC[..], &[VERSION], &ours].concat()).await?;
         io.flush().await?;

@@ -205,7 +205,8 @@ impl Links {
         let call_permits = Arc::new(Semaphore::new(CALLS_MAX));
         let peers = Peers::new(credentials.fingerprint.clone());
         let credentials = ArcSwap::from_pointee(credentials);
-        let (ended, refused) = (EndedLinks::default(), AtomicU64::new(0));
+        let ended = EndedLinks::default();
+        let refused = AtomicU64::new(0);
         Self { credentials, peers, ended, client_links_max, permits, call_permits, refused }
     }
 

@@ -71,7 +71,9 @@ impl Peers {
 
     /// Adds the standby that has opened a heartbeat link with `preamble`.
     pub(crate) fn register(&self, name: &str, preamble: &Preamble) -> PeerRegistration<'_> {
-        let (name, shard, fingerprint) = (name.to_owned(), preamble.shard, preamble.fingerprint.clone());
+        let name = name.to_owned();
+        let shard = preamble.shard;
+        let fingerprint = preamble.fingerprint.clone();
         let mut state = self.0.locked();
         state.last_id += 1;
         let id = state.last_id;
@@ -82,7 +84,8 @@ impl Peers {
 
     /// Returns the number of settings in which any standby differs from this node.
     pub(crate) fn differing_settings(&self) -> usize {
-        let (state, mut keys) = (self.0.locked(), BTreeSet::new());
+        let state = self.0.locked();
+        let mut keys = BTreeSet::new();
         keys.extend(state.standbys.values().flat_map(|standby| &standby.differences));
         keys.len()
     }

@@ -44,7 +44,8 @@ impl AsyncRead for Drained {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         if let Poll::Ready(result) = Pin::new(&mut self.io).poll_read(context, buffer) {
-            (self.silent_since, self.timer) = (None, None);
+            self.silent_since = None;
+            self.timer = None;
             return Poll::Ready(result);
         }
         let deadline = *self.silent_since.get_or_insert_with(Instant::now) + SILENCE_MAX;

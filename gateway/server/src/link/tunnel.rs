@@ -36,7 +36,8 @@ pub(crate) async fn tunnel(
     end: LinkEnd,
     mut stopping: watch::Receiver<bool>,
 ) {
-    let ((mut from_client, mut to_client), (mut from_owner, mut to_owner)) = (split(client), split(link));
+    let (mut from_client, mut to_client) = split(client);
+    let (mut from_owner, mut to_owner) = split(link);
     let input = async {
         // No write timeout: under flow control, the owner may stop reading from a publisher indefinitely.
         until_signalled(
@@ -110,7 +111,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn client_that_stops_reading_is_disconnected() {
-        let ((_client, client_side), (mut owner, link)) = (duplex(8), duplex(64));
+        let (_client, client_side) = duplex(8);
+        let (mut owner, link) = duplex(64);
         let (_stop, stopping) = watch::channel(false);
         owner.write_all(&[0; 64]).await.unwrap();
         let start = Instant::now();
@@ -120,7 +122,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn input_is_forwarded_after_a_write_to_the_client_fails() {
-        let ((mut client, client_side), (mut owner, link)) = (duplex(1024), duplex(8));
+        let (mut client, client_side) = duplex(1024);
+        let (mut owner, link) = duplex(8);
         let (_stop, stopping) = watch::channel(false);
         client.write_all(&[1; 1024]).await.unwrap();
         drop(client);
@@ -133,7 +136,8 @@ mod tests {
 
     #[tokio::test]
     async fn outstanding_replies_arrive_after_shutdown_begins() {
-        let ((mut client, client_side), (mut owner, link)) = (duplex(64), duplex(64));
+        let (mut client, client_side) = duplex(64);
+        let (mut owner, link) = duplex(64);
         tokio::spawn(tunnel(client_side, link, LinkEnd::default(), watch::channel(true).1));
         assert_eq!(owner.read(&mut [0]).await.unwrap(), 0);
         owner.write_all(b"reply").await.unwrap();

@@ -123,7 +123,8 @@ async fn accept_loop(socket: TcpListener, acceptor: Arc<Acceptor>, serve: Serve)
                     };
                     connection
                 } else {
-                    let (acceptor, serve) = (Arc::clone(&acceptor), Arc::clone(&serve));
+                    let acceptor = Arc::clone(&acceptor);
+                    let serve = Arc::clone(&serve);
                     Box::pin(async move {
                         let connection = Box::pin(acceptor.handshake(stream, peer, guard)).await;
                         if let Some(connection) =

@@ -68,7 +68,8 @@ impl StreamDispatcher {
 
     /// Serves a connection until it closes or its shard moves.
     pub(crate) async fn serve(self: Arc<Self>, mut stream: AcceptedStream, peer: SocketAddr) {
-        let (node, listener) = (&self.node, self.context.listener);
+        let node = &self.node;
+        let listener = self.context.listener;
         if let Err(reason) = node.wait_for_directory().await {
             return tracing::debug!(listener, %peer, "connection closed: {reason}");
         }
@@ -124,7 +125,8 @@ impl StreamDispatcher {
         if let Some(name) = stream.certificate_name() {
             session.certified(&name);
         }
-        let (users, stopping) = (Arc::new(CurrentLogins(Arc::clone(&self.node))), self.node.stopping.clone());
+        let users = Arc::new(CurrentLogins(Arc::clone(&self.node)));
+        let stopping = self.node.stopping.clone();
         let users = anonymous_user::authenticator(users, &self.listener.plan);
         let metrics = self.listener.stats.driver();
         let endpoint = Endpoint::new(self.protocol, context.listener, peer);
@@ -132,8 +134,8 @@ impl StreamDispatcher {
             select_vhost_at(endpoint, stream, session, &context, users, Arc::new([]), stopping, metrics)
                 .await;
         if let Err(Some(login)) = &selected {
-            let (index, purpose) =
-                (self.node.config.shard_of(&login.vhost), Purpose::FailedLogin(login.clone()));
+            let index = self.node.config.shard_of(&login.vhost);
+            let purpose = Purpose::FailedLogin(login.clone());
             if let Ok(Upstream::Local(shard)) = connect(&self.node, index, &purpose).await {
                 shard.report_failed_login(login);
             }

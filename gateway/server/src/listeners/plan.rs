@@ -181,8 +181,8 @@ fn trusted_proxies(name: &str, config: &Config, origins: &Origins) -> Result<Opt
     let Some(section) = config.listeners.get(name).and_then(|l| l.proxy_protocol.as_ref()) else {
         return Ok(None);
     };
-    let (key, entries) =
-        (format!("listeners.{name}.proxy_protocol.trusted_proxies"), &section.trusted_proxies);
+    let key = format!("listeners.{name}.proxy_protocol.trusted_proxies");
+    let entries = &section.trusted_proxies;
     if name == CLUSTER {
         return Err(origins.error(
             &key,
@@ -242,7 +242,8 @@ pub(crate) fn effective(
     let mut all = BTreeMap::<String, ListenerSection>::new();
     all.extend(names.map(|name| (name.to_owned(), off())));
     for listener in planned {
-        let (addr, vhost) = (Some(listener.addr.to_string()), Some(listener.vhost.to_string()));
+        let addr = Some(listener.addr.to_string());
+        let vhost = Some(listener.vhost.to_string());
         let vhost = vhost.filter(|_| listener.name != CLUSTER);
         let kind = listener.is_additional().then(|| listener.kind_name.to_owned());
         let proxy_protocol = listener
@@ -533,7 +534,8 @@ mod tests {
             ("http", "toy", addr, "'http' is a built-in listener"),
             ("a b", "toy", addr, "name must be 1 to 64 letters"),
         ] {
-            let (kind, addr) = (Some(kind.to_owned()), addr.map(str::to_owned));
+            let kind = Some(kind.to_owned());
+            let addr = addr.map(str::to_owned);
             let section = ListenerSection { kind, addr, ..ListenerSection::default() };
             let config =
                 Config { listeners: BTreeMap::from([(name.to_owned(), section)]), ..Config::default() };

@@ -33,7 +33,8 @@ impl StreamServer {
     ) -> Self {
         context.anonymous |= listener.plan.anonymous_user.is_some();
         context.authenticator = anonymous_user::authenticator(context.authenticator, &listener.plan);
-        let (stats, is_tls) = (Arc::clone(&listener.stats), listener.plan.tls.is_some());
+        let stats = Arc::clone(&listener.stats);
+        let is_tls = listener.plan.tls.is_some();
         Self { open, context: Arc::new(context), stats, protocol, is_tls }
     }
 

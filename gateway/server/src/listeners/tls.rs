@@ -120,7 +120,8 @@ impl Tls {
                 Some(TlsSocket { stream, certificate_name })
             }
             Err(error) => {
-                let (listener, error) = (shared.listener, explain_handshake_error(error));
+                let listener = shared.listener;
+                let error = explain_handshake_error(error);
                 shared.failures.report(format_args!("{listener}: TLS handshake with {peer} failed"), &error);
                 None
             }

@@ -27,7 +27,8 @@ pub(crate) fn warnings(config: &Config, planned: &[ListenerPlan]) -> Vec<String>
 fn port_conflict(listener: &ListenerPlan, earlier: &[ListenerPlan]) -> Option<String> {
     // `[::]` usually takes the port for IPv4 too.
     let covers = |a: IpAddr, b: IpAddr| a == b || (a.is_unspecified() && (a.is_ipv6() || b.is_ipv4()));
-    let (ip, port) = (listener.addr.ip(), listener.addr.port());
+    let ip = listener.addr.ip();
+    let port = listener.addr.port();
     let other = earlier.iter().find(|other| {
         port != 0 && other.addr.port() == port && (covers(ip, other.addr.ip()) || covers(other.addr.ip(), ip))
     })?;

@@ -38,7 +38,8 @@ pub(crate) fn report_status(node: &Arc<Node>) {
     if node.links.is_none() {
         return;
     }
-    let (shards, mut stopping) = (shards(node), node.stopping.clone());
+    let shards = shards(node);
+    let mut stopping = node.stopping.clone();
     let report = async move {
         loop {
             if let Err(error) = shards.report_node().await {
@@ -57,7 +58,8 @@ pub(crate) async fn serve_call(
     request: Vec<u8>,
 ) -> Result<Vec<u8>, Error> {
     let fenced = async {
-        let (fence, moved) = (shard.broker().fence(), |_| interrupted(shard.index(), "moved"));
+        let fence = shard.broker().fence();
+        let moved = |_| interrupted(shard.index(), "moved");
         fence.opened().await.map_err(moved)?;
         let result = shard.management().serve(service, request).await;
         // "Unavailable" says nothing about the shard's state, so it need not wait.

@@ -60,7 +60,8 @@ pub(crate) fn routes(node: &Arc<Node>, authenticator: Arc<dyn Authenticator>) ->
             .route("/metrics/per-object", get(scrape).layer(Extension(Endpoint::PerObject)))
             .route("/metrics/detailed", get(scrape).layer(Extension(Endpoint::Detailed)));
     }
-    let (node, encoders) = (Arc::clone(node), Arc::new(Semaphore::new(ENCODERS_MAX)));
+    let node = Arc::clone(node);
+    let encoders = Arc::new(Semaphore::new(ENCODERS_MAX));
     router.with_state(Arc::new(Exporter { node, authenticator, sampler: Sampler::default(), encoders }))
 }
 

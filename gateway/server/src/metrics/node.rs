@@ -95,7 +95,8 @@ fn collect_schemas(samples: &mut Samples, broker: &Broker) {
     let help = "Checks of a payload against a JSON Schema";
     samples.counter("schema_checks", help, counters.checked.load(Relaxed));
     for (mode, counter) in [("enforce", &counters.refused), ("warn", &counters.warned)] {
-        let (help, count) = ("Payloads that did not match a JSON Schema", counter.load(Relaxed));
+        let help = "Payloads that did not match a JSON Schema";
+        let count = counter.load(Relaxed);
         samples.with_label("mode", mode, |samples| samples.counter("schema_violations", help, count));
     }
 }

@@ -219,7 +219,8 @@ impl<'a, T> Selected<'a, T> {
                 if matches!(kind, Type::Counter) { MetricType::Counter } else { MetricType::Gauge };
             let mut family = encoder.encode_descriptor(name, help, None, metric_type)?;
             for (object, labels) in &self.objects {
-                let (value, series) = (read(object), family.encode_family(labels)?);
+                let value = read(object);
+                let series = family.encode_family(labels)?;
                 match kind {
                     Type::Gauge => ConstGauge::new(value).encode(series)?,
                     Type::Counter => ConstCounter::new(value).encode(series)?,

@@ -112,7 +112,8 @@ pub(super) struct RabbitScrape(pub(super) Scrape, pub(super) Endpoint);
 
 impl Collector for RabbitScrape {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let (Self(scrape, endpoint), mut samples) = (self, Samples::default());
+        let Self(scrape, endpoint) = self;
+        let mut samples = Samples::default();
         collect_identity(&mut samples, scrape, *endpoint);
         if *endpoint != Endpoint::Detailed {
             collect_resources(&mut samples, scrape);

@@ -52,7 +52,9 @@ impl Sampler {
         }
         let started_at = Instant::now();
         let principal = Principal::unrestricted(Name::from_static("metrics"));
-        let (mut shards, mut sessions, mut objects) = (Vec::new(), Vec::new(), 0);
+        let mut shards = Vec::new();
+        let mut sessions = Vec::new();
+        let mut objects = 0;
         let brokers: Vec<_> =
             node.shards.local().map(|shard| (shard.index(), shard.broker().clone())).collect();
         for (index, broker) in brokers {

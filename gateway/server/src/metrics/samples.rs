@@ -54,7 +54,9 @@ impl Samples {
     }
 
     pub(super) fn add(&mut self, name: &str, help: &str, metric: impl EncodeMetric + 'static) {
-        let (name, help, labels) = (name.to_owned(), help.to_owned(), self.labels.clone());
+        let name = name.to_owned();
+        let help = help.to_owned();
+        let labels = self.labels.clone();
         self.samples.push(Sample { name, help, labels, metric: Box::new(metric) });
     }
 

@@ -62,14 +62,16 @@ pub(super) async fn serve(kind: Kind, node: &Node, shard: &LocalShard, gateway: 
             Kind::Feeds => serve_feeds(shard.broker(), channel).await,
             Kind::Clients => clients::serve(node, shard, gateway, channel).await,
             Kind::Requests => {
-                let (users, adaptors) = (Arc::clone(&node.users), Arc::new(shard.context().adaptors.clone()));
+                let users = Arc::clone(&node.users);
+                let adaptors = Arc::new(shard.context().adaptors.clone());
                 let find_login = Box::new(move |reference: &str| users.find_login(reference));
                 let admit = |version: u64| (version == node.users_version()).then(|| shard.work_guard());
                 serve_requests(shard.broker(), adaptors, find_login, &admit, shard.draining(), channel).await;
             }
         }
     };
-    let (mut draining, mut stopped) = (shard.draining(), shard.stopped());
+    let mut draining = shard.draining();
+    let mut stopped = shard.stopped();
     let released = async {
         signalled(&mut draining).await;
         let _ = timeout(DRAIN_TIMEOUT, signalled(&mut stopped)).await;

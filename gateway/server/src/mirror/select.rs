@@ -49,7 +49,8 @@ pub(crate) fn select_for_publish(node: &Arc<Node>, index: u16) -> Option<Arc<Mir
 }
 
 async fn wait_for_mirror(node: &Arc<Node>, index: u16) -> Result<Option<Arc<MirrorShard>>, String> {
-    let (mut locations, mut states) = (node.shards.watch(index), node.mirrors.slot(index).state.subscribe());
+    let mut locations = node.shards.watch(index);
+    let mut states = node.mirrors.slot(index).state.subscribe();
     loop {
         let location = locations.borrow_and_update().clone();
         let State { mirror, is_linked } = states.borrow_and_update().clone();

@@ -49,10 +49,13 @@ impl MirrorShard {
             vhosts: config.vhosts_of(index),
         };
         // This node authorizes the clients, so a revocation that it has missed must stop their deliveries.
-        let (polls, age_max) = (Arc::clone(&node.poll_identity), node.lease().min(DIRECTORY_AGE_MAX));
+        let polls = Arc::clone(&node.poll_identity);
+        let age_max = node.lease().min(DIRECTORY_AGE_MAX);
         let is_current = Box::new(move || polls.is_younger_than(age_max));
         let mirror = blocking(move || Mirror::start(startup, is_current)).await?;
-        let (broker, state, identity) = (mirror.broker(), adaptors.state().clone(), node.users.identity());
+        let broker = mirror.broker();
+        let state = adaptors.state().clone();
+        let identity = node.users.identity();
         state.align_broker_clock(broker);
         broker.set_unread_bytes_max(node.budget.max() / usize::from(config.shards));
         state.get_or_init(|| {
@@ -67,8 +70,8 @@ impl MirrorShard {
         state.get_or_init(|| broker.limit_refusals().clone());
         identity.install(&state);
         let draining = watch::Sender::new(false);
-        let (waker, mut on_drain) =
-            (Box::pin(broker.wake_subscribers_with(fan_out::spawn_deliveries)), draining.subscribe());
+        let waker = Box::pin(broker.wake_subscribers_with(fan_out::spawn_deliveries));
+        let mut on_drain = draining.subscribe();
         task::spawn(async move { until_signalled(&mut on_drain, waker).await });
         let context = node.http_context(broker, adaptors, draining.subscribe());
         let mut routes = BTreeMap::new();
@@ -77,8 +80,10 @@ impl MirrorShard {
             let fence = ShardFence { index, fence: broker.fence().clone(), wait_max: node.owner_timeout() };
             routes.insert(listener.plan.name, build_mirror_routes(node, listener, &context, fence)?);
         }
-        let (identity, placement) = (Arc::clone(identity), config.placement.clone());
-        let (vhosts_revision, checked) = (Mutex::default(), identity.directory().into());
+        let identity = Arc::clone(identity);
+        let placement = config.placement.clone();
+        let vhosts_revision = Mutex::default();
+        let checked = identity.directory().into();
         Ok(Arc::new(Self {
             index,
             mirror,
@@ -124,7 +129,8 @@ impl MirrorShard {
     /// Closes the revoked connections, and those of a vhost whose deletion this node has missed because it was
     /// created again.
     pub(crate) fn revalidate(&self) {
-        let (connections, mut checked) = (self.state.get::<Connections>(), self.checked.locked());
+        let connections = self.state.get::<Connections>();
+        let mut checked = self.checked.locked();
         let directory = self.identity.directory();
         for name in directory.recreated_vhosts(&checked) {
             let disconnect = Disconnect::new(DisconnectCause::Revoked, &Revocation::VhostDeleted.to_string());

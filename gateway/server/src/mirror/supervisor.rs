@@ -25,7 +25,8 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs until the mirror has ended.
 pub(super) async fn run(node: Arc<Node>, mirror: Arc<MirrorShard>) {
-    let (index, mut stopping) = (mirror.index(), node.stopping.clone());
+    let index = mirror.index();
+    let mut stopping = node.stopping.clone();
     let mut linked = Box::pin(stay_linked(&node, &mirror));
     tokio::select! {
         never = &mut linked => match never {},

@@ -30,7 +30,8 @@ impl ExclusiveShards {
     ) -> Result<(), FatalError> {
         let mut loaded = Vec::new();
         for index in 0..config.shards {
-            let (config, supplied) = (with_stored_vhosts(config, identity), supplied.take());
+            let config = with_stored_vhosts(config, identity);
+            let supplied = supplied.take();
             let identity = Arc::clone(identity);
             let load = move || {
                 let store = supplied.map_or_else(|| open(&config, index), Ok)?;
@@ -45,8 +46,10 @@ impl ExclusiveShards {
             loaded.push(blocking(load).await?);
         }
         for (index, (follower, store)) in (0..).zip(loaded) {
-            let (extended, headers) = (with_stored_vhosts(config, identity), adaptors.headers().clone());
-            let (backend, is_durable) = (store.name(), store.caps().durable);
+            let extended = with_stored_vhosts(config, identity);
+            let headers = adaptors.headers().clone();
+            let backend = store.name();
+            let is_durable = store.caps().durable;
             let broker =
                 blocking(move || storage::start_broker(&extended, index, backend, follower, headers)).await?;
             self.0.push((broker.clone(), store));
@@ -62,7 +65,8 @@ impl ExclusiveShards {
         for (index, (broker, store)) in (0..).zip(&self.0) {
             let shard = LocalShard::start(node, index, broker.clone(), Arc::clone(store)).await?;
             node.shards.set(index, Location::Local(Arc::clone(&shard)));
-            let (mut abort, backend) = (node.abort.clone(), store.name());
+            let mut abort = node.abort.clone();
+            let backend = store.name();
             tasks.spawn(async move {
                 let result = tokio::select! {
                     error = shard.failed() => Err(error),

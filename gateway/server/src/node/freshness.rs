@@ -69,7 +69,8 @@ impl Node {
 
     /// Records that the directory contains every change that was stored before `as_of`.
     pub(crate) fn confirm_directory(&self, as_of: Instant) {
-        let (latest, revision) = (&self.poll_identity.latest, self.users.identity().directory().revision());
+        let latest = &self.poll_identity.latest;
+        let revision = self.users.identity().directory().revision();
         if latest.borrow().is_none_or(|latest| latest.revision != revision) {
             // The confirmation releases held output, so revoked connections must be closed first.
             self.shards.local().for_each(|shard| _ = shard.state().get::<Connections>().revalidate());
@@ -109,7 +110,8 @@ impl Node {
         }
         Box::pin(async {
             let since = tokio::time::Instant::now();
-            let (mut latest, mut stopping) = (self.poll_identity.latest.subscribe(), self.stopping.clone());
+            let mut latest = self.poll_identity.latest.subscribe();
+            let mut stopping = self.stopping.clone();
             let fresh = async { while self.check_directory().is_err() && latest.changed().await.is_ok() {} };
             tokio::select! {
                 _ = timeout(self.owner_timeout(), fresh) => {}
@@ -127,7 +129,8 @@ impl Node {
         if !self.is_clustered() || self.owns_directory() {
             return true;
         }
-        let (now, mut latest) = (Instant::now(), self.poll_identity.latest.subscribe());
+        let now = Instant::now();
+        let mut latest = self.poll_identity.latest.subscribe();
         self.poll_identity.request();
         let updated = latest.wait_for(|latest| latest.is_some_and(|latest| latest.as_of >= now));
         timeout(limit, updated).await.is_ok()

@@ -114,7 +114,8 @@ impl ShardIdentity {
             owners.upgrade().is_some_and(|identity| identity.directory().is_ownerless(name, account))
         }));
         let vhosts = ServedVhosts::load(broker.clone(), Some(routes)).await.map_err(FatalError::storage)?;
-        let (connections, users) = (state.get::<Connections>(), Arc::downgrade(&identity));
+        let connections = state.get::<Connections>();
+        let users = Arc::downgrade(&identity);
         // Protocols with limits of their own find the shard's counts in the state.
         let refusals = state.get_or_init(|| broker.limit_refusals().clone());
         connections.set_limits(
@@ -149,7 +150,8 @@ impl ShardIdentity {
         if self.index == 0 || !node.is_clustered() {
             return;
         }
-        let (polls, claimed_at) = (Arc::clone(&node.poll_identity), Instant::now());
+        let polls = Arc::clone(&node.poll_identity);
+        let claimed_at = Instant::now();
         broker.fence().require(Box::new(move || polls.is_fresh_since(claimed_at)));
         let now = Instant::now();
         if node.owns_directory() {
@@ -202,7 +204,8 @@ impl ShardIdentity {
 
 /// Logs settings that have no effect because of what is stored, or is not.
 pub(crate) fn warn_of_mismatches(node: &Node) {
-    let (directory, auth) = (node.users.identity().directory(), &node.config.auth);
+    let directory = node.users.identity().directory();
+    let auth = &node.config.auth;
     for user in directory.hidden_users() {
         tracing::warn!(user, "the configuration file defines a user who is also stored; the file applies");
     }
@@ -297,7 +300,8 @@ impl Cluster for NodeCluster {
             let committed = shards(&node).call(0, Commit(batch)).await;
             let committed = committed.map_err(|error| IdentityError::Unavailable(error.to_string()))??;
 
-            let (revision, stored_at) = (committed.revision, Instant::now());
+            let revision = committed.revision;
+            let stored_at = Instant::now();
             let calls: Vec<_> =
                 (0..node.config.shards).map(|index| apply_on(&node, index, revision, stored_at)).collect();
             let here = wait_for_revision(node.users.identity(), &node.poll_identity, revision);

@@ -73,7 +73,8 @@ pub(crate) async fn serve(node: &Node, shard: &LocalShard, stream: Box<dyn Io>) 
     if !shard.admits_clients(node.owner_timeout()).await {
         return;
     }
-    let (shared, peer) = (shard.context().clone(), SocketAddr::from((Ipv4Addr::LOCALHOST, 0)));
+    let shared = shard.context().clone();
+    let peer = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     let context = SessionContext {
         peer,
         listener: LISTENER,

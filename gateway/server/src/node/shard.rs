@@ -79,11 +79,11 @@ impl LocalShard {
         webhook::set_connection_limit(&state, node.outbound_max / usize::from(config.shards));
         broker.set_unread_bytes_max(node.budget.max() / usize::from(config.shards));
         let [draining, stopped, abort] = [false; 3].map(watch::Sender::new);
-        let (waker, mut on_stop) =
-            (Box::pin(broker.wake_subscribers_with(fan_out::spawn_deliveries)), stopped.subscribe());
+        let waker = Box::pin(broker.wake_subscribers_with(fan_out::spawn_deliveries));
+        let mut on_stop = stopped.subscribe();
         task::spawn(async move { until_signalled(&mut on_stop, waker).await });
-        let (batches, mut on_stop) =
-            (Box::pin(pipe_waker::run(Box::pin(broker.batch_calls()))), stopped.subscribe());
+        let batches = Box::pin(pipe_waker::run(Box::pin(broker.batch_calls())));
+        let mut on_stop = stopped.subscribe();
         task::spawn(async move { until_signalled(&mut on_stop, batches).await });
         // Announce before serving, so that `broker.started` is the first event.
         broker.announce(node.addresses.clone());
@@ -96,7 +96,9 @@ impl LocalShard {
         Arc::clone(&identity).follow(stopped.subscribe());
         // Start the bridges after the routes, whose bindings must exist before the first record is read.
         let start_bridges = {
-            let (node, broker, adaptors) = (Arc::clone(node), broker.clone(), adaptors.clone());
+            let node = Arc::clone(node);
+            let broker = broker.clone();
+            let adaptors = adaptors.clone();
             move || engines::start(&node.engines, index, &broker, &adaptors)
         };
         let bridges = blocking(start_bridges).await?;
@@ -131,7 +133,8 @@ impl LocalShard {
             stopped,
             abort,
         });
-        let (stalls, checked) = (Arc::clone(&node.stalls), Arc::downgrade(&shard));
+        let stalls = Arc::clone(&node.stalls);
+        let checked = Arc::downgrade(&shard);
         shard.state.get::<Connections>().set_stall_check(move |link| {
             stalls.is_recent()
                 || link.is_some_and(|link| {
@@ -271,7 +274,9 @@ impl LocalShard {
     pub(crate) async fn stop(&self) -> Result<(), StoreError> {
         self.identity.stop();
         self.bridges.stop().await;
-        let (broker, store, runtime) = (self.broker.clone(), Arc::clone(&self.store), Handle::current());
+        let broker = self.broker.clone();
+        let store = Arc::clone(&self.store);
+        let runtime = Handle::current();
         // Closing a store blocks, for as long as its timeout if the engine is unreachable.
         let result = blocking(move || runtime.block_on(broker.stop()).inspect(|()| store.close())).await;
         self.stopped.send_replace(true);

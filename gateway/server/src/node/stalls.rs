@@ -37,7 +37,8 @@ struct State {
 impl Stalls {
     /// Records that the node is serving clients, and that the next beat follows after `interval`.
     pub(crate) fn beat(&self, interval: Duration) {
-        let (now, mut state) = (Instant::now(), self.0.locked());
+        let now = Instant::now();
+        let mut state = self.0.locked();
         let overdue_at = now + STALL_MIN.max(interval + STALL_MIN / 2);
         if state.overdue_at.replace(overdue_at).is_some_and(|at| at <= now) {
             state.ended_at = Some(now);
@@ -58,7 +59,8 @@ impl Stalls {
 
     /// Includes a stall that no beat has ended yet, because after a freeze the caller may run first.
     pub(crate) fn is_recent(&self) -> bool {
-        let (now, state) = (Instant::now(), self.0.locked());
+        let now = Instant::now();
+        let state = self.0.locked();
         state.overdue_at.is_some_and(|at| at <= now)
             || state.ended_at.is_some_and(|at| now < at + BACKLOG_TIME)
     }

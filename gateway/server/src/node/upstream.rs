@@ -36,7 +36,8 @@ pub(crate) async fn connect(node: &Node, index: u16, purpose: &Purpose) -> Resul
 
 async fn wait_for_owner(node: &Node, index: u16, purpose: &Purpose) -> Result<Upstream, String> {
     let mut locations = node.shards.watch(index);
-    let (since, mut purpose) = (Instant::now(), purpose.clone());
+    let since = Instant::now();
+    let mut purpose = purpose.clone();
     loop {
         if let Purpose::Client(client) = &mut purpose {
             node.stalls.record_wait(since);

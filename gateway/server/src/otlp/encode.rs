@@ -12,7 +12,8 @@ const STATUS_CODE_ERROR: u8 = 2;
 
 /// Describes this server. Later entries override earlier ones.
 pub(super) fn resource(config: &Config) -> Value {
-    let (section, node) = (&config.tracing, config.cluster.node_name());
+    let section = &config.tracing;
+    let node = config.cluster.node_name();
     let mut attributes = BTreeMap::<&str, &str>::new();
     attributes.extend([
         ("service.name", "framegate"),

@@ -133,8 +133,8 @@ impl SpanExporter {
             let request = self.client.send(&self.sink, Method::POST, &self.headers, body.clone(), &self.pool);
             let (reason, requested_delay) = match request.await {
                 Ok(response) => {
-                    let (status, delay) =
-                        (response.status, retry_after(&response.headers, SystemTime::now()));
+                    let status = response.status;
+                    let delay = retry_after(&response.headers, SystemTime::now());
                     response.drain().await;
                     let reason = format!("the collector answered {status}");
                     match status {

@@ -31,7 +31,8 @@ pub(crate) async fn start_routes(
     filter_context: Arc<dyn Any + Send + Sync>,
     mut draining: watch::Receiver<bool>,
 ) -> Result<Arc<Routes>, FatalError> {
-    let (vhosts, configured) = (node.config.vhosts_of(index), &node.config.routes);
+    let vhosts = node.config.vhosts_of(index);
+    let configured = &node.config.routes;
     let failed = |error: RouteError| FatalError::usage(format!("cannot start routes: {error}"));
     let keeps = node.links.is_some() && !node.shards.succession(index).is_cold_start();
     // The identity service holds the broker of shard 0.
@@ -63,7 +64,8 @@ pub(crate) async fn start_routes(
     if !keeps {
         return Ok(routes);
     }
-    let (node, kept) = (Arc::clone(node), Arc::clone(&routes));
+    let node = Arc::clone(node);
+    let kept = Arc::clone(&routes);
     let reconcile = async move {
         wait_for_agreement(&node, index).await;
         if let Err(error) = kept.reconcile(&node.config.routes).await {

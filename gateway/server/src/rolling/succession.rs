@@ -131,7 +131,8 @@ mod tests {
 
     #[test]
     fn takeover_needs_the_engines_of_that_shard_unless_the_claim_has_no_settings() {
-        let (without, mut with) = (Config::default(), Config::default());
+        let without = Config::default();
+        let mut with = Config::default();
         with.engines.insert("main".to_owned(), EngineSection::default());
         let claim = |config, shard| {
             let mut owner = Owner::default();

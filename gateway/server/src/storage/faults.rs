@@ -19,7 +19,8 @@ pub(super) fn from_environment() -> Result<Faults, FatalError> {
 }
 
 fn parse(list: &str) -> Result<Faults, FatalError> {
-    let (mut faults, mut no_fencing) = (framegate_storage_journal::Faults::default(), false);
+    let mut faults = framegate_storage_journal::Faults::default();
+    let mut no_fencing = false;
     for entry in list.split(',').map(str::trim).filter(|entry| !entry.is_empty()) {
         match entry.split_once('=') {
             None if entry == "confirm-before-sync" => faults.confirm_before_sync = true,

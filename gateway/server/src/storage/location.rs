@@ -148,7 +148,8 @@ impl Location {
         use framegate_storage::Ownership as _;
         const POLLS_PER_LEASE: u32 = 8;
 
-        let (first, since) = (store.owner(ShardId(0))?, std::time::Instant::now());
+        let first = store.owner(ShardId(0))?;
+        let since = std::time::Instant::now();
         while !first.released && since.elapsed() < first.lease {
             std::thread::sleep(first.lease / POLLS_PER_LEASE);
             let owner = store.owner(ShardId(0))?;

@@ -69,7 +69,8 @@ pub(crate) fn load_shard(
     shard: u16,
     store: Arc<dyn ShardStore>,
 ) -> Result<Follower, FatalError> {
-    let (backend, block_bytes) = (store.name(), store.caps().block_bytes_max);
+    let backend = store.name();
+    let block_bytes = store.caps().block_bytes_max;
     if block_bytes < BLOCK_BYTES_MIN {
         return Err(FatalError::usage(format!(
             "the storage backend \"{backend}\" has block_bytes_max = {block_bytes}; expected at least {BLOCK_BYTES_MIN}"

@@ -83,7 +83,8 @@ pub(crate) fn vhosts_with_data(follower: &Follower, shard: u16) -> Vec<Name> {
 
 /// Returns the vhosts that were added at run time, from a follower of shard 0.
 pub(crate) fn stored_vhosts(follower: &Follower) -> Result<Vec<String>, FatalError> {
-    let (identity, mut replica) = (Identity::new(Configured::default()), Identity::replica());
+    let identity = Identity::new(Configured::default());
+    let mut replica = Identity::replica();
     follower.update_replica(&mut replica)?;
     identity.follow(&replica).map_err(FatalError::usage)?;
     Ok(identity.directory().vhosts().map(|vhost| vhost.name.clone()).collect())

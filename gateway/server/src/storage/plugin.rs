@@ -60,7 +60,8 @@ fn check_shard_count(plugin: &StoragePlugin, config: &Config) -> Result<(), Fata
         let store = open(plugin, config, shard)?;
         // A backend may load its log only when it is claimed.
         let mut follower = Follower::new(Arc::clone(&store));
-        let (claimed, stopped) = (follower.claim(), store.shutdown());
+        let claimed = follower.claim();
+        let stopped = store.shutdown();
         store.close();
         let claim = claimed.map_err(|error| backend_error(store.name(), error))?;
         stopped.map_err(|error| backend_error(store.name(), error.into()))?;

@@ -30,8 +30,10 @@ pub(crate) fn recreate_shard(args: &RecreateShardArgs) -> Result<Exit, FatalErro
     let flags = Flags { data_dir: args.data_dir.clone(), ..Flags::default() };
     let (config, origins) = configuration(args.config.as_deref(), &flags)?;
     check(&config, &origins).map_err(FatalError::usage)?;
-    let (shard, deployment) = (args.shard, Deployment::open(&config)?);
-    let (survey, location) = (Survey::take(&config, &deployment)?, Location::new(&config, shard)?);
+    let shard = args.shard;
+    let deployment = Deployment::open(&config)?;
+    let survey = Survey::take(&config, &deployment)?;
+    let location = Location::new(&config, shard)?;
     let refuse = |reason: String| Err(FatalError::usage(format!("cannot recreate shard {shard}: {reason}")));
     match (survey.loss(&config, shard)?, args.keep_replacement) {
         (None, _) if matches!(survey.contents.get(usize::from(shard)), Some(Content::Log(..))) => {

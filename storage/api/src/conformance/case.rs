@@ -45,7 +45,8 @@ pub(crate) use ensure;
 
 /// Polls `condition` every 2 ms until it holds. Use it for state changes that produce no report.
 pub fn wait_until(description: &str, mut condition: impl FnMut() -> bool) -> Result<(), Stop> {
-    let (mutex, timer) = (Mutex::new(()), Condvar::new());
+    let mutex = Mutex::new(());
+    let timer = Condvar::new();
     let start = Instant::now();
     while !condition() {
         ensure!(start.elapsed() < DEADLINE, "timed out waiting until {description}");

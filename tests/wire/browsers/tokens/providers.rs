@@ -68,7 +68,8 @@ const DISCOVERY_PATH: &str = "/realms/shop/.well-known/openid-configuration";
 
 /// Serves a discovery document that names `jwks_uri`, and the key set. As a proxy, it answers for every host.
 fn publish_discovery(server: &Receiver, jwks_uri: &str) {
-    let (discovery, keys) = (json!({"jwks_uri": jwks_uri}), json!({"keys": [jwk(&json!({}))]}));
+    let discovery = json!({"jwks_uri": jwks_uri});
+    let keys = json!({"keys": [jwk(&json!({}))]});
     server.react(move |request| {
         let document = match request.path.as_str() {
             DISCOVERY_PATH => &discovery,
@@ -134,7 +135,8 @@ fn respond(stream: &mut (impl Read + Write), response: &str) -> io::Result<()> {
 fn https_through_a_proxy_checks_the_certificate_of_the_issuer() {
     let dir = tempfile::tempdir().unwrap();
     let [ours, others] = ["ours", "others"].map(|name| Authority::new(dir.path(), name));
-    let (certificate, keys) = (ours.certify("issuer"), json!({"keys": [jwk(&json!({}))]}).to_string());
+    let certificate = ours.certify("issuer");
+    let keys = json!({"keys": [jwk(&json!({}))]}).to_string();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     // The proxy is also the issuer, but starts TLS only after it has answered CONNECT.
@@ -200,7 +202,8 @@ fn auth0_permissions_and_namespaced_claims_are_read() {
     assert_eq!(provider.login(&json!({})), "jwt:auth0|64f1");
     assert_eq!(provider.publish(&json!({}), ["a", "b", "c", "d"]), [202, 202, 202, 403]);
 
-    let (gateway, token) = (&provider.gateway, provider.token(&json!({})));
+    let gateway = &provider.gateway;
+    let token = provider.token(&json!({}));
     let stream = Sse::open(&gateway.address("http"), &format!("topic=orders&access_token={token}"), &[]);
     assert_eq!(stream.status, 200);
     let name = harness::wait_until("the subscriber", || {
@@ -303,7 +306,8 @@ fn invalid_claim_settings_and_aliases_are_named() {
 fn a_key_whose_operations_exclude_signatures_verifies_nothing() {
     let operations = [json!(["verify"]), json!([]), json!(["encrypt", "wrapKey"])];
     let keys = [0, 1, 2].map(|index| jwk(&json!({"kid": format!("k{index}"), "key_ops": operations[index]})));
-    let (settings, claims) = ("issuer = 'i'\naudience = 'a'", json!({"iss": "i", "aud": "a", "sub": "ann"}));
+    let settings = "issuer = 'i'\naudience = 'a'";
+    let claims = json!({"iss": "i", "aud": "a", "sub": "ann"});
     let mut provider = Provider::start(settings, &keys, &json!({}), &claims);
     let statuses = ["k0", "k1", "k2"].map(|id| {
         provider.header["kid"] = id.into();
@@ -314,7 +318,8 @@ fn a_key_whose_operations_exclude_signatures_verifies_nothing() {
 
 #[test]
 fn ed25519_is_another_name_for_eddsa() {
-    let (pair, issuer) = (Ed25519KeyPair::generate().unwrap(), Receiver::start());
+    let pair = Ed25519KeyPair::generate().unwrap();
+    let issuer = Receiver::start();
     let x = URL_SAFE_NO_PAD.encode(pair.public_key());
     publish_keys(&issuer, &[json!({"kty": "OKP", "crv": "Ed25519", "alg": "Ed25519", "x": x})]);
     let gateway = start(&format!("{ISSUER}jwks_url = '{}'", issuer.url()));

@@ -68,7 +68,8 @@ fn websocket_error(gateway: &Gateway, token: &str) -> (Value, u16) {
 #[test]
 fn refusal_names_its_cause() {
     let gateway = start(&hmac_config(""));
-    let (now, hs256) = (now_ms() / 1000, json!({"alg": "HS256"}));
+    let now = now_ms() / 1000;
+    let hs256 = json!({"alg": "HS256"});
     let forged = |changes: &Value| hmac_token(&hs256, changes, "another-secret-of-at-least-32-bytes");
     let with_header = |header: &Value| hmac_token(header, &json!({}), SECRET);
     let seconds = regex_lite::Regex::new(r"\d+ s\b").unwrap();
@@ -109,7 +110,8 @@ fn refusal_names_its_cause() {
             );
         }
         let response = gateway.http().token(&token).send("POST /v1/topics/t/events", &json!(1));
-        let (problem, challenge) = (response.json(), response.header("www-authenticate").unwrap());
+        let problem = response.json();
+        let challenge = response.header("www-authenticate").unwrap();
         assert!(
             problem["code"] == "unauthenticated" && problem["detail"].as_str().unwrap().contains(detail),
             "{problem}"
@@ -159,7 +161,8 @@ fn key_set_that_is_unavailable_gives_a_retryable_error_and_an_empty_one_withdraw
             Algorithm::EdDSA,
         )
     };
-    let (valid, issuer) = (issued("k"), Receiver::with(|_| Reaction::status(503)));
+    let valid = issued("k");
+    let issuer = Receiver::with(|_| Reaction::status(503));
     let fixture =
         all_listeners(&hmac_config(&format!("jwks_url = '{}'\njwks_refresh_ms = 1000", issuer.url())));
     let gateway = &fixture.gateway;
@@ -205,7 +208,8 @@ fn key_set_that_is_unavailable_gives_a_retryable_error_and_an_empty_one_withdraw
 #[test]
 fn failed_logins_of_all_listeners_share_one_log_limit() {
     let gateway = start(&hmac_config(""));
-    let (expired, started) = (token(&json!({"exp": 1})), Instant::now());
+    let expired = token(&json!({"exp": 1}));
+    let started = Instant::now();
     for _ in 0..100 {
         assert_eq!(whoami(&gateway, &expired).status, 401);
         assert_eq!(gateway.http_on("bunqueue-http").token("wrong").fetch("/queues/summary").status, 401);

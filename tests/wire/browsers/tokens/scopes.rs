@@ -41,7 +41,8 @@ fn open_stream(gateway: &Gateway, token: &str, topics: &str) -> Sse {
 #[test]
 fn scope_with_a_hash_delivers_on_every_protocol() {
     let gateway = start(&(hmac_config("") + "[listeners]\nstomp.addr = '127.0.0.1:0'\n"));
-    let (reader, writer) = (scoped("read:topic:users.ann.#"), scoped("write:topic:users.*"));
+    let reader = scoped("read:topic:users.ann.#");
+    let writer = scoped("write:topic:users.*");
     let mut messagex = log_in(&gateway, &reader, "/").unwrap();
     assert_eq!(messagex.fails("CONSUME", json!({"queueName": "users.ann"})), "QUEUE_NOT_FOUND");
     assert_eq!(messagex.fails("CONSUME", json!({"queueName": "users.bob"})), "FORBIDDEN");

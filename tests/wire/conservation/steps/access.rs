@@ -77,7 +77,8 @@ fn read_everything(world: &mut World, consumer: &Consumer, user: &'static str) {
 /// Creating a queue by publishing to it needs `configure`. A job queue needs only `write`.
 pub(super) fn create(world: &mut World) {
     for (publisher, kind) in queue_creators().filter(|&(_, kind)| kind == Kind::Queue) {
-        let (queue, id) = (world.unused(kind, "shop"), world.next_id());
+        let queue = world.unused(kind, "shop");
+        let id = world.next_id();
         let outcome = (publisher.send)(world.server.login(NO_CONFIGURE_USER), &queue, id);
         let created = world.server.admin().try_ok(&format!("GET /queues/{}", queue.name), &Value::Null);
         assert!(outcome.is_err() && created.is_err(), "{} created {queue} without configure", publisher.name);

@@ -38,7 +38,8 @@ pub(super) fn follow(world: &mut World) {
         stream
     };
     let publish_to_both = |world: &mut World| topics.each_ref().map(|topic| world.publish(topic));
-    let (token, mut cursor) = (jwt("ann", "subscribe:topic:page.*", 3600.0), String::new());
+    let token = jwt("ann", "subscribe:topic:page.*", 3600.0);
+    let mut cursor = String::new();
 
     let mut stream = open(world, "&presence=true", &[("Authorization", &format!("Bearer {token}"))]);
     topics.iter().for_each(|topic| world.create_by_publishing(topic));
@@ -58,7 +59,8 @@ pub(super) fn follow(world: &mut World) {
     restarts::kill(world);
     let last = publish_to_both(world);
     unread.extend(last);
-    let (cookie, last_event_id) = (format!("login={token}"), cursor.clone());
+    let cookie = format!("login={token}");
+    let last_event_id = cursor.clone();
     let headers =
         [("Cookie", &*cookie), ("Origin", "https://app.example.org"), ("Last-Event-ID", &*last_event_id)];
     assert_eq!(read(&mut open(world, "", &headers), unread.len(), &mut cursor), unread);
@@ -76,7 +78,8 @@ pub(super) fn keep_retained(world: &mut World) {
     world.server.admin().post("/retained", json!({"key": format!("{prefix}.plug"), "data": "ON"}));
     world.server.admin().delete(&format!("/topics/{prefix}.plug"));
     restarts::kill(world);
-    let (query, bearer) = (format!("topic={prefix}.*&from=last_per_topic"), format!("Bearer {ROOT}"));
+    let query = format!("topic={prefix}.*&from=last_per_topic");
+    let bearer = format!("Bearer {ROOT}");
     let mut page = Sse::open(&world.server.gateway().address("http"), &query, &[("Authorization", &bearer)]);
     assert_eq!(page.next_event().json()["data"], "ON");
     world.server.admin().delete(&format!("/retained?topic={prefix}.plug"));
@@ -84,7 +87,8 @@ pub(super) fn keep_retained(world: &mut World) {
 
 /// A queue receives each presence event of a visit once and in order, through a kill. The topic receives none.
 pub(super) fn report_presence(world: &mut World) {
-    let (topic, queue) = (world.unused(Kind::Topic, "page"), format!("visits.{}", world.next_id().0));
+    let topic = world.unused(Kind::Topic, "page");
+    let queue = format!("visits.{}", world.next_id().0);
     world.create_by_publishing(&topic);
     let key = format!("$presence.{}", topic.name);
     world.server.admin().post("/queues", json!({"name": queue}));
@@ -107,7 +111,8 @@ pub(super) fn report_presence(world: &mut World) {
     world.publish(&topic);
     restarts::kill(world);
 
-    let (route, mut stored) = (format!("GET /v1/queues/{queue}/events?ack=auto&max=10"), Vec::new());
+    let route = format!("GET /v1/queues/{queue}/events?ack=auto&max=10");
+    let mut stored = Vec::new();
     harness::wait_until("the stored events", || {
         let events = world.server.login(ROOT).http("http").ok(&route, &Value::Null);
         stored.extend(events.as_array()?.iter().map(|event| event["id"].clone()));
@@ -132,7 +137,8 @@ pub(super) fn revoke(world: &mut World) {
     let mut stream = open(world);
     assert_eq!(read(&mut stream, 1, &mut String::new()), [id]);
 
-    let (path, root) = (format!("/v1/users/jwt:{}/revoke", queue.name), format!("Bearer {ROOT}"));
+    let path = format!("/v1/users/jwt:{}/revoke", queue.name);
+    let root = format!("Bearer {ROOT}");
     let address = world.server.gateway().address("http");
     assert_eq!(
         http::Client::new(&address)
@@ -151,7 +157,8 @@ pub(super) fn revoke(world: &mut World) {
 
 /// A webhook for a pattern receives the events of a new topic once and in order, through a kill.
 pub(super) fn archive_by_webhook(world: &mut World) {
-    let (topic, receiver) = (world.unused(Kind::Topic, "archived"), Receiver::start());
+    let topic = world.unused(Kind::Topic, "archived");
+    let receiver = Receiver::start();
     let call =
         |world: &World, route: &str, body: Value| world.server.login(ROOT).http("http").ok(route, &body);
     let webhook = json!({"config": {"topic": "archived.*"}, "sink": receiver.url(), "maxInflight": 1});

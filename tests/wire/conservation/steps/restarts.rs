@@ -108,7 +108,9 @@ impl Load {
         consumer: &Consumer,
         queue: &Place,
     ) -> Result<(Vec<Id>, usize), String> {
-        let (mut received, mut acknowledged, started) = (Vec::new(), 0, Instant::now());
+        let mut received = Vec::new();
+        let mut acknowledged = 0;
+        let started = Instant::now();
         self.attempt(|| {
             let mut receive = (consumer.open)(login, &queue.name, Source::Queue).expect(consumer.name);
             while !self.is_ending() && started.elapsed() < WAIT_MAX {
@@ -167,7 +169,8 @@ fn interrupt(world: &mut World, signal: Signal) {
     let confirms = world.rng.random_range(1..MESSAGES_PER_THREAD);
     world.server.assert_no_broken_invariant();
 
-    let (load, login) = (&Load::default(), world.server.login(ROOT));
+    let load = &Load::default();
+    let login = world.server.login(ROOT);
     let (confirmed, (received, acknowledged)) = thread::scope(|scope| {
         let worker = spawn_client(scope, || load.consume(login, consumer, &worked));
         let publishers: Vec<_> =

@@ -16,7 +16,8 @@ const LINKS_MAX: usize = 5;
 pub(super) fn change_link(world: &mut World) {
     let existing: Vec<Link> =
         world.ledger.links().iter().filter(|link| link.via != Via::Group).cloned().collect();
-    let (pool, mut possible) = (pool(), Vec::new());
+    let pool = pool();
+    let mut possible = Vec::new();
     for (index, from) in pool.iter().enumerate() {
         // The last job queue keeps its jobs, so that workers always have a queue.
         if from.kind != Kind::Jobs || pool[index + 1..].iter().any(|later| later.kind == Kind::Jobs) {
@@ -104,7 +105,8 @@ fn dead_lettering_to(target: &Place, mut settings: Value) -> Value {
 
 /// A routed message does not keep the TTL of the queue that it has left.
 pub(super) fn route_from_ttl_queue(world: &mut World) {
-    let (from, to) = (world.unused(Kind::Queue, "expiring"), world.unused(Kind::Queue, "lasting"));
+    let from = world.unused(Kind::Queue, "expiring");
+    let to = world.unused(Kind::Queue, "lasting");
     world.declare(&to, json!({}));
     // Dead letters go to the route's target, so the outcome is the same if the route is slower than the TTL.
     world.declare(&from, dead_lettering_to(&to, json!({"message_ttl_ms": 200})));

@@ -86,7 +86,8 @@ pub(super) fn move_messages(world: &mut World) {
     if targets.is_empty() {
         return;
     }
-    let (to, count) = (world.pick(targets), world.rng.random_range(1..20));
+    let to = world.pick(targets);
+    let count = world.rng.random_range(1..20);
     world.publish(&from);
     // The target may dead-letter into the source, so the move must not ask for more than is there now.
     let count = count.min(world.ledger.contents(&from).len());
@@ -117,13 +118,15 @@ pub(super) fn repeat_event(world: &mut World) {
 
 /// An event that a full queue refuses is stored nowhere, and its retry is stored once when there is room.
 pub(super) fn repeat_refused_event(world: &mut World) {
-    let (topic, full) = (world.unused(Kind::Topic, "refusing"), world.unused(Kind::Queue, "full"));
+    let topic = world.unused(Kind::Topic, "refusing");
+    let full = world.unused(Kind::Queue, "full");
     world.declare(&topic, json!({}));
     world.declare(&full, json!({"length_max": 1, "overflow": "reject-publish"}));
     world.link(&topic, &full, Via::Binding);
     world.publish(&topic);
 
-    let (publisher, id) = (deduplicating(world), world.next_id());
+    let publisher = deduplicating(world);
+    let id = world.next_id();
     for _ in 0..3 {
         let outcome = (publisher.send)(world.server.login(ROOT), &topic, id);
         assert!(outcome.is_err(), "{} confirmed {id:?}, although {full} is full", publisher.name);
@@ -142,7 +145,8 @@ pub(super) fn repeat_refused_event(world: &mut World) {
 
 /// A vhost does not remember the events of a deleted vhost of the same name.
 pub(super) fn repeat_in_new_vhost(world: &mut World) {
-    let (id, client) = (world.next_id(), world.server.login(ROOT).http("http"));
+    let id = world.next_id();
+    let client = world.server.login(ROOT).http("http");
     for _ in 0..2 {
         world.server.admin().put("/vhosts/staging", json!({}));
         client.ok("POST /v1/topics/t/events?vhost=staging", &event(id));

@@ -41,7 +41,8 @@ allow_addresses = ["127.0.0.0/8"]
 
 pub(super) fn start_secured() -> (Gateway, Client, Client) {
     let gateway = Gateway::start_with(Options::default().config(CONFIG));
-    let (admin, monitor) = (gateway.admin().token(TOKEN), gateway.admin().token("mona"));
+    let admin = gateway.admin().token(TOKEN);
+    let monitor = gateway.admin().token("mona");
     (gateway, admin, monitor)
 }
 
@@ -73,7 +74,8 @@ fn browser_logs_in_without_a_native_prompt_and_opens_a_websocket() {
 #[test]
 fn traffic_is_attributed_to_the_protocols_of_publishers_and_consumers() {
     let gateway = Gateway::start();
-    let (admin, address) = (gateway.admin(), gateway.address("http"));
+    let admin = gateway.admin();
+    let address = gateway.address("http");
     admin.post("/routes", json!({"name": "r", "from": "topic:orders", "to": "jobs:mail"}));
     let mut events = Sse::open(&address, "topic=orders", &[]);
     let mut publisher = Amqp::connect(&gateway.address("amqp"));
@@ -146,7 +148,8 @@ fn flow_shows_long_polls_while_they_wait() {
 #[test]
 fn a_routes_job_queue_is_always_listed_and_counts_acknowledged_messages() {
     let gateway = Gateway::start();
-    let (admin, address) = (gateway.admin(), gateway.address("http"));
+    let admin = gateway.admin();
+    let address = gateway.address("http");
     admin.post("/routes", json!({"name": "r", "from": "topic:orders", "to": "jobs:mail"}));
     let totals = || column(&admin.get("/job-queues")["queues"], "completed_total");
     wait_until("the empty queue to be listed", || (totals() == json!([0])).then_some(()));
@@ -176,7 +179,8 @@ fn a_routes_job_queue_is_always_listed_and_counts_acknowledged_messages() {
 
 #[test]
 fn webhooks_of_all_protocols_are_listed_without_their_secrets() {
-    let ((gateway, admin, monitor), receiver) = (start_secured(), Receiver::start());
+    let (gateway, admin, monitor) = start_secured();
+    let receiver = Receiver::start();
     let url = format!("{}&key=classified", receiver.url());
     gateway.http().token(TOKEN).post("/v1/subscriptions", json!({"config": {"topic": "a"}, "sink": url}));
     let webhook = json!({"url": url, "events": ["job.failed"], "secret": "classified"});
@@ -197,7 +201,8 @@ fn webhooks_of_all_protocols_are_listed_without_their_secrets() {
 
 #[test]
 fn webhooks_of_all_protocols_report_their_failures_until_they_recover() {
-    let ((gateway, admin, _), receiver) = (start_secured(), Receiver::with(|_| Reaction::status(415)));
+    let (gateway, admin, _) = start_secured();
+    let receiver = Receiver::with(|_| Reaction::status(415));
     let url = receiver.url();
     let subscription = json!({"config": {"topic": "a"}, "sink": url, "types": ["framegate.plain"]});
     gateway.http().token(TOKEN).post("/v1/subscriptions", subscription);
@@ -243,7 +248,8 @@ fn schedules_and_agents_are_listed_without_their_content() {
     admin.post("/job-queues/mail/jobs", json!({"data": 1, "delay_ms": 3_600_000}));
 
     assert_eq!(admin.get("/job-queues/mail")["delayed"], 1);
-    let (schedules, tasks) = (admin.get("/schedules?queue=mail"), monitor.get("/agent-tasks?agent=editor"));
+    let schedules = admin.get("/schedules?queue=mail");
+    let tasks = monitor.get("/agent-tasks?agent=editor");
     assert_eq!(column(&schedules["schedules"], "every_ms"), json!([86_400_000]));
     assert_eq!(column(&tasks["tasks"], "agent"), json!(["editor"]));
     assert!(!format!("{schedules} {tasks}").contains("classified"));

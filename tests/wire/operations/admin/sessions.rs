@@ -201,7 +201,8 @@ fn only_monitoring_users_of_the_vhost_see_sessions_and_their_metrics() {
     assert!(series("root").iter().any(|line| line == r#"sessions{vhost="billing"} 1"#));
     assert_eq!([series("bob"), series("wrong")].concat(), [""; 0]);
 
-    let (monitor, user) = (gateway.admin().token("mona"), gateway.admin().token("bob"));
+    let monitor = gateway.admin().token("mona");
+    let user = gateway.admin().token("bob");
     monitor.fails("DELETE /sessions?protocol=mqtt&id=panel", Value::Null, 403, "needs the tag administrator");
     for path in ["/sessions", "/sessions/totals", "/flow"] {
         user.fails(&format!("GET {path}"), Value::Null, 403, "needs the tag");

@@ -109,7 +109,8 @@ impl Drop for StopOnDrop<'_> {
 /// the configuration `layout`.
 pub(crate) fn check_backups_under_load(source: &Gateway, vhost: &str, layout: &str, rounds: u64) {
     let mut restored = Gateway::start_with(Options::default().config(layout));
-    let (load, client) = (Load::default(), connect(source, vhost));
+    let load = Load::default();
+    let client = connect(source, vhost);
     load.allowed.store(BACKLOG, Ordering::SeqCst);
     std::thread::scope(|scope| {
         let worker = StopOnDrop(&load, scope.spawn(|| load.run(client)).thread().clone());

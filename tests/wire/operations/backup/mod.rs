@@ -107,7 +107,8 @@ fn a_damaged_backup_or_a_used_directory_is_refused_and_nothing_is_left() {
 #[test]
 fn a_backup_to_standard_output_is_restored_from_standard_input() {
     let mut gateway = two_shards();
-    let (home, url) = (gateway.home().to_owned(), gateway.address("http"));
+    let home = gateway.home().to_owned();
+    let url = gateway.address("http");
     let backup = Command::new(binary())
         .args(["backup", "-", "--url", &url])
         .current_dir(&home)
@@ -172,7 +173,8 @@ fn a_failed_backup_keeps_the_previous_file() {
     };
     let gateway =
         Gateway::start_with(Options::default().config(&(token("administrator") + &token("monitoring"))));
-    let (home, url) = (gateway.home(), gateway.address("http"));
+    let home = gateway.home();
+    let url = gateway.address("http");
     fs::create_dir(home.join("out")).expect("a directory");
     let command = |file, token| ["backup", file, "--url", &url, "--token", token, "--json"];
     let (code, output, error) = run(&command("out/b", "administrator"), &[], home);

@@ -21,7 +21,8 @@ fn a_stuck_consumer_is_found_and_closed() {
 
     let consumers = &cli.json("consumers list q --sort -unacked")["consumers"];
     assert_eq!(column(consumers, "tag"), ["stuck", "idle"]);
-    let (stuck_id, idle_id) = (&consumers[0]["connection"], &consumers[1]["connection"]);
+    let stuck_id = &consumers[0]["connection"];
+    let idle_id = &consumers[1]["connection"];
     cli.prints("consumers", &format!("q - - stuck {stuck_id}"));
     cli.prints("connections", &format!("{stuck_id} amqp"));
     cli.prints(&format!("connections show {stuck_id}"), "unacked 1");
@@ -51,7 +52,8 @@ fn the_id_in_the_log_shows_and_closes_a_connection() {
             line.split(' ').find_map(|word| word.strip_prefix("connection=")?.parse::<u64>().ok())
         })
     };
-    let (amqp, stream) = (logged_id("amqp"), logged_id("http"));
+    let amqp = logged_id("amqp");
+    let stream = logged_id("http");
     cli.prints("connections", &format!("{stream} cloudevents"));
     assert!(!cli.ok("connections").contains("log id"));
     cli.prints("status", "connections 2");

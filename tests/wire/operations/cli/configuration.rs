@@ -200,7 +200,8 @@ fn errors_name_the_key_of_a_misplaced_secret_without_its_value() {
 fn likely_mistakes_are_accepted_with_one_warning() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let authority = Authority::new(dir.path(), "ours");
-    let (valid, expired) = (authority.certify("valid"), authority.certify("expired"));
+    let valid = authority.certify("valid");
+    let expired = authority.certify("expired");
     expired.expire();
     let tls = |listener: &str, files| format!("listeners.{listener}.tls = {}", tls_setting(files, None));
     let user =

@@ -47,7 +47,8 @@ fn a_secret_file_with_stray_text_gets_a_warning() {
     for (text, warning) in [(" \n", "white space"), ("\nsecond\n", "several lines"), ("\r\n\r\n", "")] {
         std::fs::write(file.path(), format!("{SECRET}{text}")).expect("the secret");
         let gateway = Gateway::start_with(Options::default().config(&config));
-        let (cli, log) = (Cli::new(&gateway), gateway.log());
+        let cli = Cli::new(&gateway);
+        let log = gateway.log();
         for key in ["users[0].password_file", "tokens[0].token_file", "keys[0].secret_file"] {
             let is_warned = log.lines().any(|line| line.contains(key) && line.contains(warning));
             assert_eq!(is_warned, !warning.is_empty(), "{key}: {log}");

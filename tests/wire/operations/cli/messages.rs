@@ -144,7 +144,8 @@ fn json_bodies_may_start_with_a_byte_order_mark() {
         ("bunqueue-http", "/queues/mail/jobs", r#"{"data":{}}"#),
         ("http", "/admin/v1/queues", r#"{"name":"q"}"#),
     ] {
-        let (headers, body) = ([("Content-Type", "application/json")], format!("\u{feff}{body}\r\n"));
+        let headers = [("Content-Type", "application/json")];
+        let body = format!("\u{feff}{body}\r\n");
         let response =
             gateway.http_on(listener).headers(&headers).send_bytes(&format!("POST {path}"), body.as_bytes());
         assert!((200..300).contains(&response.status), "{path}: {}", response.text());

@@ -63,7 +63,8 @@ fn collect_keys(path: &str, template: &str, plain: &Names, keys: &mut Names) {
 
 /// Returns the keys that have a scalar default.
 fn scalar_keys() -> Names {
-    let (mut section, mut keys) = (String::new(), Names::new());
+    let mut section = String::new();
+    let mut keys = Names::new();
     for line in check("", &[], &[]).expect("the defaults").lines() {
         match line.split_once(" = ") {
             Some((key, value)) if !value.starts_with('[') => drop(keys.insert(format!("{section}{key}"))),
@@ -100,7 +101,8 @@ fn the_configuration_reference_matches_the_accepted_keys() {
     let names = protocols.iter().map(|plugin| plugin.name);
     let names = names.filter(|name| !harness::lines::EXAMPLES.contains(name));
     sections.extend(names.map(|name| format!("protocols.{name}")));
-    let (mut accepted, plain) = (Names::new(), scalar_keys());
+    let mut accepted = Names::new();
+    let plain = scalar_keys();
     for section in sections {
         collect_keys(&section, &format!("{section} = @"), &plain, &mut accepted);
         // The server accepts this key for every WebSocket protocol, so the protocol's own error may omit it.

@@ -16,7 +16,8 @@ fn start(files: &CertificateFiles) -> Gateway {
 fn a_wrong_scheme_or_authority_file_is_explained() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let gateway = start(&Authority::new(dir.path(), "ours").certify("server"));
-    let (secure, plain) = (gateway.address("cloudevents"), gateway.address("http"));
+    let secure = gateway.address("cloudevents");
+    let plain = gateway.address("http");
     let missing = dir.path().join("missing.pem");
     let cli = Cli::new(&gateway).env("SSL_CERT_FILE", missing.to_str().expect("a path"));
 

@@ -81,8 +81,10 @@ fn the_vhost_option_applies_to_every_request() {
 
 #[test]
 fn exported_definitions_import_into_another_server() {
-    let (source, target) = (Gateway::start(), Gateway::start());
-    let (from, to) = (Cli::new(&source), Cli::new(&target));
+    let source = Gateway::start();
+    let target = Gateway::start();
+    let from = Cli::new(&source);
+    let to = Cli::new(&target);
     from.ok("declare queue q --max-length 3");
     from.ok("bind amq.topic q orders.#");
     let file = source.home().join("definitions.json").display().to_string();

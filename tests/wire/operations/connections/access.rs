@@ -46,7 +46,8 @@ fn revoking_a_jwt_user_closes_every_kind_of_client() {
     let clients = connect_all(&gateway, &jwt("configure:vhost:/ write:vhost:/ read:vhost:/", 0));
     wait_for_connections(&gateway, "jwt:app", clients.len());
     // The caller revokes itself too.
-    let (url, token) = (gateway.address("http"), jwt("tag:revoker write:topic:t", 0));
+    let url = gateway.address("http");
+    let token = jwt("tag:revoker write:topic:t", 0);
     let args = ["jwt", "revoke", "jwt:app", "--ttl", "1h", "--url", &url, "--token", &token];
     let (code, _, error) = harness::gateway::run(&args, &[], gateway.home());
     assert_eq!(code, Some(0), "{error}");

@@ -116,7 +116,8 @@ pub(super) fn connect_all(gateway: &Gateway, token: &str) -> Vec<Client> {
 
     let bearer = format!("Bearer {token}");
     let request = |listener: &str, method: &'static str, path: &'static str, body: &'static str| {
-        let (address, bearer) = (gateway.address(listener), bearer.clone());
+        let address = gateway.address(listener);
+        let bearer = bearer.clone();
         move || {
             http::open(&address, method, path, &[("Authorization", &bearer)], body.as_bytes())
                 .expect("a response")

@@ -54,13 +54,14 @@ fn job_poll_ends_with_401_when_its_token_is_deleted() {
 #[test]
 fn task_stream_and_long_poll_of_an_agent_are_listed_and_closed() {
     let gateway = harness::Gateway::start();
-    let (address, _agent) = (gateway.address("http"), Agent::attach(&gateway, "echo"));
-    let (headers, task) =
-        ([("Content-Type", "application/json")], br#"{"targetAgent":"echo","message":"hi"}"#);
+    let address = gateway.address("http");
+    let _agent = Agent::attach(&gateway, "echo");
+    let headers = [("Content-Type", "application/json")];
+    let task = br#"{"targetAgent":"echo","message":"hi"}"#;
     let task = http::Client::new(&address).headers(&headers).send_bytes("POST /a2a/tasks", task).json();
     let get = |action: &str| {
-        let (address, path) =
-            (address.clone(), format!("/a2a/tasks/{}/{action}", task["taskId"].as_str().unwrap()));
+        let address = address.clone();
+        let path = format!("/a2a/tasks/{}/{action}", task["taskId"].as_str().unwrap());
         std::thread::spawn(move || http::Client::new(&address).fetch(&path).text())
     };
     let requests = [get("stream"), get("wait?timeout=60000")];

@@ -62,7 +62,8 @@ async fn details_are_cut_to_their_limits() {
 #[tokio::test]
 async fn peer_that_does_not_read_is_listed_and_closed() {
     let server = Server::start(administrator);
-    let (mut stuck, mut publisher) = (server.log_in("ann").await, server.log_in("bob").await);
+    let mut stuck = server.log_in("ann").await;
+    let mut publisher = server.log_in("bob").await;
     assert_eq!(stuck.call("CONSUME jobs").await, "OK");
     assert_eq!(publisher.call(&format!("SEND jobs {}", "x".repeat(100_000))).await, "OK");
     stuck.wait_for_output().await;
@@ -91,7 +92,8 @@ async fn reason_reaches_the_client_as_one_bounded_line() {
 
 #[tokio::test]
 async fn revocation_between_authentication_and_registration_refuses_the_login() {
-    let (validator, registry) = (Arc::<Revocable>::default(), Arc::<OnceLock<Arc<Connections>>>::default());
+    let validator = Arc::<Revocable>::default();
+    let registry = Arc::<OnceLock<Arc<Connections>>>::default();
     let connections = Arc::clone(&registry);
     let server = Server::start(move |name| {
         let principal = administrator(name).with_validator(validator.clone());
@@ -112,7 +114,8 @@ async fn revoked_user_is_closed_without_its_last_will() {
         "ann" => administrator(name).with_validator(of_ann.clone()),
         _ => administrator(name),
     });
-    let (mut ann, mut bob) = (server.log_in("ann").await, server.log_in("bob").await);
+    let mut ann = server.log_in("ann").await;
+    let mut bob = server.log_in("bob").await;
     assert_eq!(ann.call("WILL wills\nSUB t").await, "OK");
     validator.0.store(true, Ordering::SeqCst);
     assert_eq!(server.connections.revalidate(), 1);
@@ -178,7 +181,8 @@ async fn stored_session_keeps_the_rights_of_its_widest_renewal() {
 #[tokio::test]
 async fn connection_limit_counts_each_connection_of_a_user_once() {
     let server = Server::start(|name| administrator(name).with_connections_max(2));
-    let (mut first, _second) = (server.log_in("ann").await, server.log_in("ann").await);
+    let mut first = server.log_in("ann").await;
+    let _second = server.log_in("ann").await;
     assert_eq!(first.call("LOGIN ann").await, "OK");
     let mut third = server.connect();
     assert_eq!(third.call("LOGIN ann").await, "ERR limit reached: at most 2 connections per user");

@@ -75,10 +75,12 @@ fn reply(out: &mut Outbound, text: impl std::fmt::Display) {
 impl Lines {
     fn command(&mut self, line: &str, out: &mut Outbound) -> Option<()> {
         let mut words = line.splitn(3, ' ');
-        let (command, argument) = (words.next()?, words.next()?);
+        let command = words.next()?;
+        let argument = words.next()?;
         let name = Name::new(argument).ok();
         self.last_id += 1;
-        let (id, consumer) = (RequestId(self.last_id.into()), ConsumerId(self.last_id));
+        let id = RequestId(self.last_id.into());
+        let consumer = ConsumerId(self.last_id);
         match command {
             "LOGIN" => out.login = Some(Login::new(Credentials::token(argument))),
             "VHOST" => out.login = Some(Login::new(Credentials::token("ann")).with_vhost(argument)),
@@ -322,8 +324,10 @@ impl Server {
             headers: Default::default(),
             vhosts: vec![context.vhost.clone()],
         };
-        let (broker, (_stop, stop)) = (Broker::start(startup).expect("broker"), watch::channel(false));
-        let (connections, shared) = (context.state().get(), context.state().get());
+        let broker = Broker::start(startup).expect("broker");
+        let (_stop, stop) = watch::channel(false);
+        let connections = context.state().get();
+        let shared = context.state().get();
         let authenticator = Arc::new(Users(users));
         let deps = DriverDeps { broker, authenticator, context, stop, metrics: Arc::default() };
         Self { deps, connections, shared, _stop }

@@ -84,7 +84,8 @@ async fn consumer_declares_a_missing_queue_and_accepts_an_existing_one() {
     let spec = QueueSpec { name: Name::from_static("ttl"), properties, ..QueueSpec::default() };
     server.call(Request::Define(Define::Queue(spec))).await.unwrap();
 
-    let (mut ann, mut reader) = (server.log_in("ann").await, server.log_in("reader").await);
+    let mut ann = server.log_in("ann").await;
+    let mut reader = server.log_in("reader").await;
     assert_eq!(ann.call("CONSUME new").await, "OK");
     assert!(server.queue("new").await.unwrap().durable);
     assert_eq!(ann.call("CONSUME ttl").await, "OK");
@@ -97,7 +98,8 @@ async fn consumer_declares_a_missing_queue_and_accepts_an_existing_one() {
 #[tokio::test]
 async fn cumulative_ack_covers_only_its_consumer() {
     let server = Server::start(administrator);
-    let (mut consumer, mut publisher) = (server.log_in("ann").await, server.log_in("bob").await);
+    let mut consumer = server.log_in("ann").await;
+    let mut publisher = server.log_in("bob").await;
     assert_eq!([consumer.call("CONSUME a").await, consumer.call("CONSUME b").await], ["OK", "OK"]);
     for (tag, queue) in (1..).zip(["a", "b", "a", "a"]) {
         assert_eq!(publisher.call(&format!("SEND {queue} x")).await, "OK");
@@ -195,7 +197,8 @@ async fn stored_session_receives_only_the_topics_that_its_user_may_read() {
         "bob" => Principal::reader(Name::from_static("bob"), Name::from_static("/"), r"^(?:bob\..*|#)$"),
         _ => administrator(user),
     });
-    let (mut publisher, mut reader) = (server.log_in("ann").await, server.log_in("bob").await);
+    let mut publisher = server.log_in("ann").await;
+    let mut reader = server.log_in("bob").await;
     for command in ["RETAIN ann.old secret", "RETAIN bob.old retained"] {
         assert_eq!(publisher.call(command).await, "OK");
     }
@@ -243,7 +246,8 @@ async fn stored_session_with_automatic_acks_loses_no_message_when_the_server_clo
 async fn session_that_ends_without_a_flush_loses_no_message_with_automatic_acks() {
     for last_words in ["NONSENSE x", "QUIT x"] {
         let server = Server::start(administrator);
-        let (mut consumer, mut publisher) = (server.log_in("ann").await, server.log_in("bob").await);
+        let mut consumer = server.log_in("ann").await;
+        let mut publisher = server.log_in("bob").await;
         let spec = QueueSpec { name: Name::from_static("q"), ..QueueSpec::default() };
         server.call(Request::Define(Define::Queue(spec))).await.unwrap();
         assert_eq!(consumer.call("TAKE q").await, "OK");
@@ -277,7 +281,8 @@ fn counter(server: &Server, name: &str) -> u64 {
 
 /// Returns a consumer of the queue `q` that has not read its backlog, and the publisher.
 async fn lagging_consumer(server: &Server) -> (Client, Client) {
-    let (mut consumer, mut publisher) = (server.log_in("ann").await, server.log_in("bob").await);
+    let mut consumer = server.log_in("ann").await;
+    let mut publisher = server.log_in("bob").await;
     // The broker delivers nothing before its first write is durable, and only a durable declaration waits for that.
     let spec = QueueSpec { name: Name::from_static("q"), durable: true, ..QueueSpec::default() };
     server.call(Request::Define(Define::Queue(spec))).await.expect("a queue");

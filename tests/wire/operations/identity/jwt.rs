@@ -118,7 +118,8 @@ fn invalid_tokens_are_refused() {
 fn browser_token_reaches_only_its_topic() {
     let gateway = start(&hmac_config());
     let token = token(json!({"scope": "openid read:topic:orders.eu"}));
-    let (address, credential) = (gateway.address("http"), format!("access_token={token}"));
+    let address = gateway.address("http");
+    let credential = format!("access_token={token}");
     let open = |query: &str| {
         Sse::open(&address, &format!("{query}&{credential}"), &[("Origin", "https://a.example")])
     };
@@ -331,7 +332,8 @@ fn a_secret_that_is_shorter_than_its_hash_causes_one_warning() {
 fn a_public_key_on_the_wrong_curve_causes_one_warning() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("public.pem");
-    let (p256, p384) = (&ECDSA_P256_SHA256_FIXED_SIGNING, &ECDSA_P384_SHA384_FIXED_SIGNING);
+    let p256 = &ECDSA_P256_SHA256_FIXED_SIGNING;
+    let p384 = &ECDSA_P384_SHA384_FIXED_SIGNING;
     for (curve, algorithm, warnings) in
         [(p256, "ES256", 0), (p256, "es384", 1), (p384, "ES256", 1), (p384, "ES384", 0)]
     {

@@ -92,7 +92,8 @@ fn first_configured_user_ends_anonymous_access() {
 fn renewed_certificate_is_served_to_new_connections() {
     let dir = tempfile::tempdir().unwrap();
     let [old, new] = ["old", "new"].map(|name| Authority::new(dir.path(), name));
-    let (files, renewed) = (old.certify("server"), new.certify("server"));
+    let files = old.certify("server");
+    let renewed = new.certify("server");
     let config = format!("[listeners.amqps]\naddr = '127.0.0.1:0'\ntls = {}\n", tls_setting(&files, None));
     let gateway = Gateway::start_with(Options::default().config(&config));
     let is_signed_by = |authority| {

@@ -62,7 +62,8 @@ fn with_broker(mut gateway: Gateway, work: impl AsyncFnOnce(&Broker)) -> Gateway
     assert!(gateway.wait().success(), "{}", gateway.log());
     let journal = Journal::open(framegate_storage_journal::Options::new(gateway.home().join("data")));
     tokio::runtime::Runtime::new().expect("a runtime").block_on(async {
-        let (store, (limits, headers)) = (Arc::new(journal.expect("the journal")), Default::default());
+        let store = Arc::new(journal.expect("the journal"));
+        let (limits, headers) = Default::default();
         let vhosts = vec![Name::from_static("/")];
         let broker = Broker::start(Startup { store, limits, headers, vhosts }).expect("a broker");
         work(&broker).await;
@@ -139,7 +140,8 @@ fn a_configured_user_inherits_no_tasks_from_the_override_of_a_deleted_user() {
 fn a_new_user_does_not_resume_the_push_notifications_of_a_deleted_one() {
     let receiver = Receiver::start();
     let settings = "[protocols.a2a]\nplain_http = true\nallow_addresses = ['127.0.0.0/8']";
-    let (gateway, login) = (Gateway::start_with(options(settings)), basic("ann", "pw"));
+    let gateway = Gateway::start_with(options(settings));
+    let login = basic("ann", "pw");
     put_user(&gateway, "ann");
     gateway.http().authorization(ROOT).put("/a2a/agents/private/card?via=queue", json!({"name": "private"}));
     let task = json!({"targetAgent": "private", "message": "text"});
@@ -167,7 +169,8 @@ fn a_stored_user_does_not_resume_the_push_notifications_of_a_removed_configured_
     let receiver = Receiver::start();
     let settings = "[protocols.a2a]\nplain_http = true\nallow_addresses = ['127.0.0.0/8']";
     let configured = format!("[[auth.users]]\nname = 'ann'\npassword = 'pw'\n{ALL}{settings}");
-    let (gateway, login) = (Gateway::start_with(options(&configured)), basic("ann", "pw"));
+    let gateway = Gateway::start_with(options(&configured));
+    let login = basic("ann", "pw");
     gateway.http().authorization(ROOT).put("/a2a/agents/private/card?via=queue", json!({"name": "private"}));
     let task = json!({"targetAgent": "private", "message": "text"});
     let task = gateway.http().authorization(&login).send("POST /a2a/tasks", &task).json();

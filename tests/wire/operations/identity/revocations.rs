@@ -18,7 +18,8 @@ fn only_earlier_tokens_are_refused_also_after_a_kill() {
     );
     let backend = token("backend", "tag:revoker write:topic:t");
     assert_eq!(gateway.http().token(&backend).send("POST /v1/users/jwt:ann/revoke", &json!(1)).status, 204);
-    let (later, undated) = (token("ann", "publish:topic:t"), jwt::token(json!({"scope": "publish:topic:t"})));
+    let later = token("ann", "publish:topic:t");
+    let undated = jwt::token(json!({"scope": "publish:topic:t"}));
     let check = |gateway: &Gateway| {
         let statuses = [&earlier, &undated, &later, &bob].map(|token| {
             gateway.http().token(token).send("POST /v1/topics/t/events?vhost=/", &json!(1)).status

@@ -51,7 +51,8 @@ fn token_sees_neither_the_consumers_nor_the_webhook_paths_of_a_user() {
     client.ok("CONSUME", json!({"queueName": "q"}));
     assert_eq!(logins.map(|login| count(&gateway, &login, "consumers")), [1, 0]);
 
-    let (gateway, receiver) = (start(LOOPBACK_RECEIVERS), Receiver::start());
+    let gateway = start(LOOPBACK_RECEIVERS);
+    let receiver = Receiver::start();
     let logins = create_user_and_token(&gateway, &["monitoring"]);
     let url = format!("http://{}/classified", receiver.address());
     for (listener, route, body) in [

@@ -57,7 +57,8 @@ fn bearer(scope: &str, lifetime_s: u64) -> String {
 #[test]
 fn grant_of_a_jwt_survives_narrower_tokens_and_a_restart() {
     let gateway = start(&(LOOPBACK_RECEIVERS.to_owned() + &jwt::hmac_config()));
-    let (login, notified) = (bearer(ALL_SCOPES, 3600), Receiver::start());
+    let login = bearer(ALL_SCOPES, 3600);
+    let notified = Receiver::start();
     let receivers = register_receivers(&gateway, &login);
     gateway.http().authorization(&login).put("/a2a/agents/idle/card?via=queue", json!({"name": "idle"}));
     let message = json!({"kind": "message", "messageId": "m", "role": "user", "parts": [{"kind": "text", "text": "a"}]});
@@ -156,7 +157,9 @@ fn webhooks_of_every_protocol_pause_while_their_owner_is_gone() {
 
 #[test]
 fn owner_without_read_permission_gets_no_requests_but_can_delete_its_webhook() {
-    let (gateway, receiver, ann) = (start(LOOPBACK_RECEIVERS), Receiver::start(), basic("ann", "secret"));
+    let gateway = start(LOOPBACK_RECEIVERS);
+    let receiver = Receiver::start();
+    let ann = basic("ann", "secret");
     gateway
         .admin()
         .authorization(ROOT)
@@ -194,10 +197,12 @@ fn webhook_of_a_jwt_user_runs_until_the_key_is_withdrawn() {
 
 #[test]
 fn token_is_another_owner_than_the_user_of_its_name_and_a_later_user_inherits_no_tasks() {
-    let (gateway, receiver) = (start(LOOPBACK_RECEIVERS), Receiver::start());
+    let gateway = start(LOOPBACK_RECEIVERS);
+    let receiver = Receiver::start();
     let user = json!({"password": "secret", "permissions": full_access("/")});
     gateway.admin().authorization(ROOT).ok("PUT /users/ann", &user);
-    let (ann, url) = (basic("ann", "secret"), receiver.url());
+    let ann = basic("ann", "secret");
+    let url = receiver.url();
     for (listener, route, body) in [
         ("http", "POST /v1/subscriptions", json!({"config": {"topic": "private"}, "sink": url})),
         (
@@ -261,7 +266,8 @@ fn token_is_another_owner_than_the_user_of_its_name_and_a_later_user_inherits_no
 
 #[test]
 fn webhook_resumes_when_its_token_is_replaced() {
-    let (gateway, receiver) = (start(LOOPBACK_RECEIVERS), Receiver::start());
+    let gateway = start(LOOPBACK_RECEIVERS);
+    let receiver = Receiver::start();
     let create_token = || {
         let token = json!({"name": "app", "permissions": full_access("/")});
         let token = gateway.admin().authorization(ROOT).send("POST /tokens", &token).json();

@@ -43,7 +43,8 @@ fn copy_files(from: &Path, to: &Path) {
 #[test]
 fn a_missing_or_emptied_shard_is_refused_until_it_is_back() {
     let gateway = stopped_shop(config(SHOP));
-    let (shard, saved) = (gateway.home().join("data/shard-1"), gateway.home().join("saved"));
+    let shard = gateway.home().join("data/shard-1");
+    let saved = gateway.home().join("saved");
     fs::rename(&shard, &saved).expect("a rename");
     assert_lost(&gateway, 1, MISSING);
     assert!(!shard.exists());
@@ -89,7 +90,8 @@ fn an_older_copy_of_shard_0_leaves_the_other_shards_intact() {
 
 #[test]
 fn a_replaced_shard_is_refused_until_it_is_accepted() {
-    let (gateway, other) = (stopped_shop(config(SHOP)), stopped_shop(config(SHOP)));
+    let gateway = stopped_shop(config(SHOP));
+    let other = stopped_shop(config(SHOP));
     let shard = gateway.home().join("data/shard-1");
     remove_journal(&shard);
     copy_files(&other.home().join("data/shard-1"), &shard);

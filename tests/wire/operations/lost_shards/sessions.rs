@@ -65,7 +65,8 @@ fn a_restored_user_neither_gets_nor_discards_the_sessions_of_its_successor() {
     let mut gateway = Gateway::start_with(with_optional_listeners(config(CONFIG)));
     let login = add_user(&gateway, "ann", "a");
     stop(&mut gateway);
-    let (data, older) = (gateway.home().join("data"), gateway.home().join("older"));
+    let data = gateway.home().join("data");
+    let older = gateway.home().join("older");
     copy_files(&data, &older);
     let mut gateway = gateway.kill_and_restart();
     delete_user(&gateway, "ann");

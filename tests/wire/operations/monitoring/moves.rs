@@ -45,7 +45,8 @@ fn move_loses_and_duplicates_nothing_when_the_server_is_killed() {
     while client.expect_method(BASIC_ACK).longlong_at(0) < MESSAGES {}
 
     for round in 0..KILLS {
-        let (address, stop) = (gateway.address("http"), Arc::new(AtomicBool::new(false)));
+        let address = gateway.address("http");
+        let stop = Arc::new(AtomicBool::new(false));
         let mover = thread::spawn({
             let stop = Arc::clone(&stop);
             move || shuttle(&address, &stop)
@@ -64,7 +65,8 @@ fn move_loses_and_duplicates_nothing_when_the_server_is_killed() {
 
     let mut bodies = Vec::new();
     for queue in QUEUES {
-        let (count, mut client) = (ready(&gateway, queue), Amqp::connect(&gateway.address("amqp")));
+        let count = ready(&gateway, queue);
+        let mut client = Amqp::connect(&gateway.address("amqp"));
         client.consume(queue, "c", NO_ACK);
         bodies.extend((0..count).map(|_| client.delivery().2.body));
     }

@@ -137,8 +137,8 @@ fn argument_named_like_a_private_key_of_the_json_parser_is_exported_with_a_prefi
     client.send_method(1, QUEUE_BIND, binding);
     client.expect_method(QUEUE_BIND_OK);
 
-    let (export, renamed) =
-        (server.0.rabbitmq().expect(200, "GET /definitions", &Value::Null), format!("_{KEY}"));
+    let export = server.0.rabbitmq().expect(200, "GET /definitions", &Value::Null);
+    let renamed = format!("_{KEY}");
     assert_eq!(export["queues"][0]["arguments"]["note"][&renamed], "[");
     assert_eq!(export["bindings"][0]["arguments"][&renamed], "[");
 }

@@ -52,7 +52,8 @@ fn sample_imports_repeatably_and_survives_a_restart_and_a_round_trip() {
         "exchanges",
         "bindings",
     ] {
-        let (exported, expected) = (export[section].as_array().expect(section), &imported[section]);
+        let exported = export[section].as_array().expect(section);
+        let expected = &imported[section];
         let expected = expected.as_array().expect(section);
         assert!(
             exported.len() == expected.len() && expected.iter().all(|entry| exported.contains(entry)),

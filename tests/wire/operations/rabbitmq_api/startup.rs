@@ -101,7 +101,8 @@ fn unchanged_files_can_be_skipped() {
 fn a_bad_file_stops_the_start_names_the_entry_and_changes_nothing() {
     let mut gateway = Server::start().0;
     gateway.kill();
-    let (home, files) = (gateway.home(), gateway.home().join("definitions"));
+    let home = gateway.home();
+    let files = gateway.home().join("definitions");
     fs::create_dir(&files).expect("a directory");
     write(&files, "a.json", &administrator());
     write(&files, "b.json", &json!({"queues": [{"vhost": "billing", "name": "good"}]}));

@@ -16,7 +16,8 @@ fn the_password_survives_a_restart_and_appears_in_no_output() {
         "protocols.amqp.login_refusal_delay_ms = 0\n[[auth.users]]\nname = 'ann'\npassword = '{SECRET}'\n\
          permissions = [{{ vhost = '/', configure = 'ann.*', write = 'ann.*|amq.default', read = 'ann.*' }}]\n"
     )));
-    let (gateway, address) = (Gateway::start(), remote.address("amqp"));
+    let gateway = Gateway::start();
+    let address = remote.address("amqp");
     let mut shown = String::new();
     let mut cli = |gateway: &Gateway, line: &str, password: &str| {
         let env = [("FRAMEGATE_URL", &*gateway.address("http")), ("FRAMEGATE_REMOTE_PASSWORD", password)];

@@ -51,7 +51,8 @@ fn a_relay_is_running_only_once_its_queue_is_bound() {
 
 #[test]
 fn a_relay_binds_again_to_an_exchange_that_was_replaced() {
-    let (gateway, remote) = (Gateway::start(), Gateway::start());
+    let gateway = Gateway::start();
+    let remote = Gateway::start();
     let exchanges = json!({"exchanges": [{"vhost": "/", "name": "orders", "type": "fanout"}]});
     remote.admin().ok("POST /definitions", &exchanges);
     add(&gateway, json!({"from": "exchange:orders", "from_url": url(&remote), "to": "queue:to"}));
@@ -64,7 +65,8 @@ fn a_relay_binds_again_to_an_exchange_that_was_replaced() {
 #[test]
 fn a_relay_whose_key_or_url_is_reconfigured_forwards_its_old_backlog() {
     for changes_url in [false, true] {
-        let (old, new) = (Gateway::start(), Gateway::start());
+        let old = Gateway::start();
+        let new = Gateway::start();
         let options = |source: &Gateway, key: &str| {
             let source =
                 format!("from = 'exchange:amq.topic'\nfrom_url = '{}'\nfrom_key = '{key}'", url(source));
@@ -89,7 +91,8 @@ fn a_relay_whose_key_or_url_is_reconfigured_forwards_its_old_backlog() {
 
 #[test]
 fn a_deleted_relay_forwards_its_backlog_once_its_source_is_back() {
-    let (gateway, (mut remote, _port)) = (Gateway::start(), start_on_reserved_port());
+    let gateway = Gateway::start();
+    let (mut remote, _port) = start_on_reserved_port();
     let address = remote.address("fixed");
     add(&gateway, blocked_route("from_url", &format!("amqp://{address}")));
     wait_for_binding(&remote, "%2F", "amq.topic");
@@ -133,7 +136,8 @@ fn the_queue_limit_spares_the_obliterated_target_of_a_remote_or_draining_relay()
 
 #[test]
 fn a_relay_that_is_added_again_with_another_login_continues_its_queue() {
-    let (gateway, remote) = (Gateway::start(), Gateway::start());
+    let gateway = Gateway::start();
+    let remote = Gateway::start();
     add(&gateway, blocked_route("from_url", &url(&remote)));
     wait_for_binding(&remote, "%2F", "amq.topic");
     publish(connect(&remote, "/"), "amq.topic", "a", &numbered(5));
@@ -145,7 +149,8 @@ fn a_relay_that_is_added_again_with_another_login_continues_its_queue() {
 
 #[test]
 fn a_relay_whose_source_has_no_queue_is_deleted_at_once() {
-    let (gateway, remote) = (Gateway::start(), Gateway::start());
+    let gateway = Gateway::start();
+    let remote = Gateway::start();
     add(&gateway, blocked_route("from_url", &format!("{}/misspelt", url(&remote))));
     gateway.admin().delete("/routes/r");
     assert_eq!(gateway.admin().get("/routes")["routes"], json!([]));
@@ -160,7 +165,8 @@ fn a_relay_whose_source_has_no_queue_is_deleted_at_once() {
 
 #[test]
 fn deleting_the_vhost_of_a_relay_deletes_its_queue_in_the_source() {
-    let (gateway, remote) = (Gateway::start(), Gateway::start());
+    let gateway = Gateway::start();
+    let remote = Gateway::start();
     gateway.admin().put("/vhosts/shop", json!({}));
     for (server, member, source) in
         [(&gateway, "from_vhost", "/"), (&remote, "from_url", url(&remote).as_str())]

@@ -9,7 +9,8 @@ use super::{connect, contents, fill, numbered, publish};
 #[test]
 fn a_backup_has_the_messages_that_are_relayed_between_its_sections() {
     let mut gateway = Gateway::start_with(Options::default().config(TWO_SHARDS));
-    let (vhosts, messages) = (["/", "billing"], numbered(20));
+    let vhosts = ["/", "billing"];
+    let messages = numbered(20);
     for vhost in vhosts {
         fill(connect(&gateway, vhost), "q", &messages);
     }

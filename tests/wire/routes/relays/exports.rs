@@ -74,7 +74,8 @@ fn values_that_rabbitmq_accepts_do_not_fail_an_import() {
 
 #[test]
 fn an_export_keeps_what_policies_match_and_does_not_declare_their_limits() {
-    let (gateway, copy) = (Gateway::start(), Gateway::start());
+    let gateway = Gateway::start();
+    let copy = Gateway::start();
     connect(&gateway, "/").declare("q");
     gateway.admin().post("/topics", json!({"name": "t"}));
     let default_age = gateway.admin().get("/topics/t")["age_ms_max"].as_u64().expect("an age");
@@ -94,7 +95,8 @@ fn an_export_keeps_what_policies_match_and_does_not_declare_their_limits() {
 
 #[test]
 fn a_policy_for_topics_is_exported_for_streams_and_imported_as_it_was() {
-    let (gateway, copy) = (Gateway::start(), Gateway::start());
+    let gateway = Gateway::start();
+    let copy = Gateway::start();
     let policy = json!({"pattern": "^t", "apply_to": "topics", "definition": {"max-length-bytes": 4096}});
     for kind in ["policies", "operator-policies"] {
         gateway.admin().ok(&format!("PUT /{kind}/p"), &policy);

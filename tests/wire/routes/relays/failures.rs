@@ -25,7 +25,8 @@ fn kills_of_either_server_lose_nothing_keep_the_order_and_repeat_at_most_the_win
     const COUNT: usize = 200;
     const PREFETCH: usize = 4;
     for (is_pull, kills_remote) in [(true, true), (true, false), (false, true), (false, false)] {
-        let (mut gateway, (mut remote, _port)) = (Gateway::start(), start_on_reserved_port());
+        let mut gateway = Gateway::start();
+        let (mut remote, _port) = start_on_reserved_port();
         let address = remote.address("fixed");
         fill(connect(if is_pull { &remote } else { &gateway }, "/"), "from", &numbered(COUNT));
         let mut route =
@@ -49,14 +50,16 @@ fn kills_of_either_server_lose_nothing_keep_the_order_and_repeat_at_most_the_win
         }
         assert_eq!(first_arrivals, numbered(COUNT));
         // A killed source also forgets the acknowledgements that it has not written yet.
-        let (duplicates, kills_source) = (arrived.len() - COUNT, is_pull == kills_remote);
+        let duplicates = arrived.len() - COUNT;
+        let kills_source = is_pull == kills_remote;
         assert!(kills_source || duplicates <= PREFETCH, "{duplicates} duplicates");
     }
 }
 
 #[test]
 fn a_full_target_blocks_the_route_without_using_up_the_delivery_limit() {
-    let (gateway, remote) = (Gateway::start(), Gateway::start());
+    let gateway = Gateway::start();
+    let remote = Gateway::start();
     gateway.admin().post("/queues", json!({"name": "from", "delivery_limit": 1}));
     remote.admin().post("/queues", json!({"name": "to"}));
     let limit = json!({"pattern": "^to$", "definition": {"max-length": 2, "overflow": "reject-publish"}});
@@ -73,7 +76,8 @@ fn a_full_target_blocks_the_route_without_using_up_the_delivery_limit() {
 
 #[test]
 fn a_deleted_target_queue_is_declared_again_and_a_missing_exchange_or_source_blocks() {
-    let (gateway, remote) = (Gateway::start(), Gateway::start());
+    let gateway = Gateway::start();
+    let remote = Gateway::start();
     add(&gateway, json!({"from": "queue:q", "to": "queue:to", "to_url": url(&remote)}));
     publish(connect(&gateway, "/"), "", "q", &numbered(1));
     wait_for(&gateway, "forwarded", 1);
@@ -95,7 +99,8 @@ fn a_deleted_target_queue_is_declared_again_and_a_missing_exchange_or_source_blo
 
 #[test]
 fn a_deleted_route_from_an_exchange_first_forwards_its_backlog() {
-    let (gateway, (mut remote, _port)) = (Gateway::start(), start_on_reserved_port());
+    let gateway = Gateway::start();
+    let (mut remote, _port) = start_on_reserved_port();
     let address = remote.address("fixed");
     remote.kill();
     add(
@@ -114,7 +119,8 @@ fn a_deleted_route_from_an_exchange_first_forwards_its_backlog() {
 #[test]
 fn an_implicit_topic_does_not_replace_the_target_queue_but_a_stream_does() {
     for is_pull in [true, false] {
-        let (gateway, remote) = (Gateway::start(), Gateway::start());
+        let gateway = Gateway::start();
+        let remote = Gateway::start();
         let (source, target) = if is_pull { (&remote, &gateway) } else { (&gateway, &remote) };
         let relay = |from: &str, to: &str| {
             fill(connect(source, "/"), from, &numbered(2));
@@ -149,7 +155,8 @@ fn an_implicit_topic_does_not_replace_the_target_queue_but_a_stream_does() {
 
 #[test]
 fn deleting_a_relay_keeps_the_backlog_of_an_auto_delete_source() {
-    let (gateway, remote) = (Gateway::start(), Gateway::start());
+    let gateway = Gateway::start();
+    let remote = Gateway::start();
     let mut client = connect(&gateway, "/");
     client.send_declare(1, "from", DURABLE | AUTO_DELETE, &[]);
     client.expect_method(QUEUE_DECLARE_OK);

@@ -32,7 +32,8 @@ fn copy_frames(mut from: TcpStream, mut to: TcpStream, seen: &mpsc::Sender<Vec<u
 
 #[test]
 fn a_relay_publishes_nothing_while_its_target_has_stopped_the_flow() {
-    let (gateway, remote) = (Gateway::start(), Gateway::start());
+    let gateway = Gateway::start();
+    let remote = Gateway::start();
     let proxy = TcpListener::bind("127.0.0.1:0").expect("bind failed");
     proxy.set_nonblocking(true).expect("a listener");
     let to_url = format!("amqp://{}", proxy.local_addr().expect("an address"));
@@ -44,7 +45,8 @@ fn a_relay_publishes_nothing_while_its_target_has_stopped_the_flow() {
     relay.read_exact(&mut header).and_then(|()| target.write_all(&header)).expect("the protocol header");
     let (seen, frames) = mpsc::channel();
     for ends in [[&relay, &target], [&target, &relay]] {
-        let ([from, to], seen) = (ends.map(|end| end.try_clone().expect("a stream")), seen.clone());
+        let [from, to] = ends.map(|end| end.try_clone().expect("a stream"));
+        let seen = seen.clone();
         thread::spawn(move || copy_frames(from, to, &seen));
     }
     let expect = |frame: &[u8]| {

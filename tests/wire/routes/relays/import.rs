@@ -12,7 +12,8 @@ use super::{connect, contents, fill, numbered, publish, url};
 
 #[test]
 fn shovels_become_routes_and_the_others_are_reported() {
-    let (gateway, remote) = (Gateway::start(), Gateway::start());
+    let gateway = Gateway::start();
+    let remote = Gateway::start();
     fill(connect(&remote, "/"), "far", &numbered(3));
     let shovel = |name, value| json!({"component": "shovel", "vhost": "shop", "name": name, "value": value});
     let definitions = json!({
@@ -83,7 +84,8 @@ fn import_from_a_server_moves_every_queue_and_can_be_repeated() {
     publish(connect(&old, "/"), "", "log", &numbered(20));
     fill(connect(&old, "/"), "orders", &numbered(30));
     fill(connect(&old, "a/b"), "q 1", &numbered(2));
-    let (from, to) = (format!("http://guest@{}", old.address("amqp-http")), gateway.address("http"));
+    let from = format!("http://guest@{}", old.address("amqp-http"));
+    let to = gateway.address("http");
     let import = |flags: &[&str]| {
         let args =
             [&["import", "rabbitmq", "--from", &from, "--url", &to, "--move-messages", "--json"], flags];
@@ -131,7 +133,8 @@ fn messages_are_not_moved_into_a_queue_that_would_lose_them() {
         client.send_declare(1, queue, flags, &[]);
         client.expect_method(QUEUE_DECLARE_OK);
     }
-    let (from, to) = (format!("http://guest:guest@{}", old.address("amqp-http")), gateway.address("http"));
+    let from = format!("http://guest:guest@{}", old.address("amqp-http"));
+    let to = gateway.address("http");
     let args = ["import", "rabbitmq", "--from", &from, "--url", &to, "--vhost", "/", "--move-messages"];
     let (code, out, error) = run(&args, &[], gateway.home());
     assert_eq!(code, Some(1), "{out} {error}");
@@ -154,7 +157,8 @@ fn messages_are_not_moved_into_a_queue_that_expires_them_sooner() {
         fill(connect(&old, "/"), key, &numbered(2));
         gateway.admin().post("/definitions", json!({"queues": [queue(key, key)]}));
     }
-    let (from, to) = (format!("http://guest:guest@{}", old.address("amqp-http")), gateway.address("http"));
+    let from = format!("http://guest:guest@{}", old.address("amqp-http"));
+    let to = gateway.address("http");
     let args = ["import", "rabbitmq", "--from", &from, "--url", &to, "--vhost", "/", "--move-messages"];
     let (code, out, error) = run(&args, &[], gateway.home());
     assert_eq!(code, Some(1), "{out} {error}");
@@ -183,7 +187,8 @@ fn messages_are_not_moved_under_a_shorter_policy_or_without_their_dead_letter_ex
     old.admin().post("/definitions", json!({"queues": [retry]}));
     publish(connect(&old, "/"), "", "retry", &numbered(2));
     gateway.admin().post("/queues", json!({"name": "retry"}));
-    let (from, to) = (format!("http://guest:guest@{}", old.address("amqp-http")), gateway.address("http"));
+    let from = format!("http://guest:guest@{}", old.address("amqp-http"));
+    let to = gateway.address("http");
     let args = ["import", "rabbitmq", "--from", &from, "--url", &to, "--vhost", "/", "--move-messages"];
     let (code, out, error) = run(&args, &[], gateway.home());
     assert_eq!(code, Some(1), "{out} {error}");
@@ -244,7 +249,8 @@ fn messages_are_not_moved_into_a_queue_that_dead_letters_elsewhere() {
     let queue =
         json!({"vhost": "/", "name": "other-exchange", "arguments": {"x-dead-letter-exchange": "gone"}});
     gateway.admin().post("/definitions", json!({"queues": [queue]}));
-    let (from, to) = (format!("http://guest:guest@{}", old.address("amqp-http")), gateway.address("http"));
+    let from = format!("http://guest:guest@{}", old.address("amqp-http"));
+    let to = gateway.address("http");
     let args = ["import", "rabbitmq", "--from", &from, "--url", &to, "--vhost", "/", "--move-messages"];
     let (code, out, error) = run(&args, &[], gateway.home());
     assert_eq!(code, Some(1), "{out} {error}");
@@ -281,7 +287,8 @@ fn policies_are_compared_although_the_list_of_queues_omits_them() {
         };
         Reaction::Respond(200, String::new(), body.to_string().into_bytes())
     });
-    let (from, to) = (format!("http://guest:guest@{}", rabbit.address()), gateway.address("http"));
+    let from = format!("http://guest:guest@{}", rabbit.address());
+    let to = gateway.address("http");
     let args =
         ["import", "rabbitmq", "--from", &from, "--url", &to, "--move-messages", "--dry-run", "--json"];
     let unused = format!("amqp://guest:guest@{}", rabbit.address());
@@ -296,7 +303,8 @@ fn policies_are_compared_although_the_list_of_queues_omits_them() {
 
 #[test]
 fn messages_that_are_neither_moved_nor_left_are_reported() {
-    let (source, gateway) = (Gateway::start(), Gateway::start());
+    let source = Gateway::start();
+    let gateway = Gateway::start();
     fill(connect(&source, "/"), "q", &numbered(2));
     let is_first = AtomicBool::new(true);
     let rabbit = Receiver::with(move |request| {
@@ -307,8 +315,9 @@ fn messages_that_are_neither_moved_nor_left_are_reported() {
         };
         Reaction::Respond(200, String::new(), body.to_string().into_bytes())
     });
-    let (from, to, broker) =
-        (format!("http://guest:guest@{}", rabbit.address()), gateway.address("http"), url(&source));
+    let from = format!("http://guest:guest@{}", rabbit.address());
+    let to = gateway.address("http");
+    let broker = url(&source);
     let args =
         ["import", "rabbitmq", "--from", &from, "--url", &to, "--move-messages", "--broker-url", &broker];
     let (_, _, error) = run(&args, &[], gateway.home());
@@ -327,7 +336,8 @@ fn a_quorum_queue_keeps_the_default_delivery_limit_of_rabbitmq_4() {
         let file = json!({"rabbit_version": version, "queues": [queue]});
         let rabbit =
             Receiver::with(move |_| Reaction::Respond(200, String::new(), file.to_string().into_bytes()));
-        let (from, to) = (format!("http://guest:guest@{}", rabbit.address()), gateway.address("http"));
+        let from = format!("http://guest:guest@{}", rabbit.address());
+        let to = gateway.address("http");
         let args = ["import", "rabbitmq", "--from", &from, "--url", &to];
         let (code, out, error) = run(&[&args[..], flags].concat(), &[], gateway.home());
         assert_eq!(code, Some(0), "{out} {error}");
@@ -345,7 +355,8 @@ fn a_dry_run_predicts_refused_moves() {
     old.admin().post("/definitions", json!({"queues": queues}));
     let short = json!({"vhost": "/", "name": "short", "arguments": {"x-message-ttl": 1}});
     gateway.admin().post("/definitions", json!({"queues": [classic, quorum("equal"), short]}));
-    let (from, to) = (format!("http://guest:guest@{}", old.address("amqp-http")), gateway.address("http"));
+    let from = format!("http://guest:guest@{}", old.address("amqp-http"));
+    let to = gateway.address("http");
     let args =
         ["import", "rabbitmq", "--from", &from, "--url", &to, "--move-messages", "--dry-run", "--json"];
     let (code, out, error) = run(&args, &[], gateway.home());
@@ -386,7 +397,8 @@ fn a_dry_run_applies_the_policies_of_both_servers_to_new_and_existing_queues() {
 
 /// Moves the messages of `old`, and returns the sorted names of the queues that were not or would not be drained.
 fn refused_queues(old: &Gateway, gateway: &Gateway, flags: &[&str]) -> Vec<String> {
-    let (from, to) = (format!("http://guest:guest@{}", old.address("amqp-http")), gateway.address("http"));
+    let from = format!("http://guest:guest@{}", old.address("amqp-http"));
+    let to = gateway.address("http");
     let args = ["import", "rabbitmq", "--from", &from, "--url", &to, "--move-messages", "--json"];
     let (code, out, error) = run(&[&args[..], flags].concat(), &[], gateway.home());
     let report: Value = serde_json::from_str(&out).expect(&error);
@@ -456,7 +468,8 @@ fn queues_of_mqtt_sessions_stay_in_the_old_server() {
     for queue in queues {
         fill(connect(&old, "/"), queue, &numbered(2));
     }
-    let (from, to) = (format!("http://guest:guest@{}", old.address("amqp-http")), gateway.address("http"));
+    let from = format!("http://guest:guest@{}", old.address("amqp-http"));
+    let to = gateway.address("http");
     let args = ["import", "rabbitmq", "--from", &from, "--url", &to, "--vhost", "/", "--move-messages"];
     let (code, out, error) = run(&args, &[], gateway.home());
     assert_eq!(code, Some(1), "{out} {error}");

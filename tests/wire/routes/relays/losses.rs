@@ -20,7 +20,8 @@ fn start_old() -> Gateway {
 
 /// Prepares `framegate import rabbitmq --from`, which returns its exit code and output.
 fn importer(gateway: &Gateway, old: &Gateway) -> impl Fn(&[&str]) -> (Option<i32>, String) + Sync + use<> {
-    let (from, to) = (format!("http://guest:guest@{}", old.address("amqp-http")), gateway.address("http"));
+    let from = format!("http://guest:guest@{}", old.address("amqp-http"));
+    let to = gateway.address("http");
     let home = gateway.home().to_owned();
     move |flags: &[&str]| {
         let words = [&["import", "rabbitmq", "--from", &from, "--url", &to], flags];
@@ -31,7 +32,8 @@ fn importer(gateway: &Gateway, old: &Gateway) -> impl Fn(&[&str]) -> (Option<i32
 
 #[test]
 fn a_moved_message_is_dead_lettered_by_its_original_key() {
-    let (gateway, old) = (Gateway::start(), start_old());
+    let gateway = Gateway::start();
+    let old = start_old();
     let bind = |exchange, queue| {
         json!({
             "vhost": "/", "source": exchange, "destination": queue, "destination_type": "queue",
@@ -63,12 +65,14 @@ fn a_moved_message_is_dead_lettered_by_its_original_key() {
 
 #[test]
 fn a_full_drop_head_queue_stops_a_move_and_the_next_run_takes_the_relay_over() {
-    let (gateway, old) = (Gateway::start(), start_old());
+    let gateway = Gateway::start();
+    let old = start_old();
     let arguments = json!({"x-queue-type": "quorum", "x-delivery-limit": 0});
     old.admin()
         .post("/definitions", json!({"queues": [{"vhost": "/", "name": "a", "arguments": arguments}]}));
     fill(connect(&old, "/"), "z", &numbered(1));
-    let (import, messages) = (importer(&gateway, &old), numbered(10));
+    let import = importer(&gateway, &old);
+    let messages = numbered(10);
     assert_eq!(import(&[]).0, Some(0));
     gateway.admin().put("/policies/full", json!({"pattern": "^a$", "definition": {"max-length": 4}}));
     publish(connect(&gateway, "/"), "", "a", &messages[..3]);
@@ -98,7 +102,8 @@ fn a_full_drop_head_queue_stops_a_move_and_the_next_run_takes_the_relay_over() {
 
 #[test]
 fn a_queue_whose_messages_do_not_all_arrive_is_not_reported_as_drained() {
-    let (gateway, old) = (Gateway::start(), start_old());
+    let gateway = Gateway::start();
+    let old = start_old();
     fill(connect(&old, "/"), "q", &numbered(3));
     let mut holder = connect(&old, "/");
     assert!(holder.get("q").is_some());
@@ -112,13 +117,15 @@ fn a_queue_whose_messages_do_not_all_arrive_is_not_reported_as_drained() {
 }
 
 fn declare(server: &Gateway, name: &str, mut queue: Value) {
-    (queue["vhost"], queue["name"]) = (json!("/"), json!(name));
+    queue["vhost"] = json!("/");
+    queue["name"] = json!(name);
     server.admin().post("/definitions", json!({"queues": [queue]}));
 }
 
 #[test]
 fn a_move_that_skips_messages_names_their_queues_and_fails() {
-    let (gateway, old) = (Gateway::start(), start_old());
+    let gateway = Gateway::start();
+    let old = start_old();
     declare(&old, "log", json!({"arguments": {"x-queue-type": "stream"}}));
     fill(connect(&gateway, "/"), "log", &numbered(1));
     declare(&old, "temporary", json!({"auto_delete": true}));
@@ -134,7 +141,8 @@ fn a_move_that_skips_messages_names_their_queues_and_fails() {
 
 #[test]
 fn queues_with_risks_are_moved_and_each_risk_is_one_line() {
-    let (gateway, old) = (Gateway::start(), start_old());
+    let gateway = Gateway::start();
+    let old = start_old();
     let delay = json!({"x-message-ttl": 600_000, "x-dead-letter-exchange": "amq.direct"});
     for queue in ["delay.1", "delay.2", "delay.empty"] {
         declare(&old, queue, json!({"arguments": delay}));
@@ -176,7 +184,8 @@ fn queues_with_risks_are_moved_and_each_risk_is_one_line() {
 
 #[test]
 fn a_dry_run_and_a_move_both_skip_a_vhost_without_a_permission() {
-    let (gateway, old) = (Gateway::start(), start_old());
+    let gateway = Gateway::start();
+    let old = start_old();
     old.admin().put("/vhosts/shop", json!({}));
     old.admin().post("/queues?vhost=shop", json!({"name": "q"}));
     old.admin().post("/queues/q/publish?vhost=shop", json!({"data": "x"}));
@@ -193,7 +202,8 @@ fn a_dry_run_and_a_move_both_skip_a_vhost_without_a_permission() {
 
 #[test]
 fn a_move_gives_up_on_a_queue_whose_active_consumer_is_another() {
-    let (gateway, old) = (Gateway::start(), start_old());
+    let gateway = Gateway::start();
+    let old = start_old();
     declare(&old, "q", json!({"arguments": {"x-single-active-consumer": true}}));
     let mut active = connect(&old, "/");
     active.send_method(1, BASIC_QOS, args().short(0).short(0).short(1).octet(0));
@@ -214,7 +224,8 @@ fn a_move_gives_up_on_a_queue_whose_active_consumer_is_another() {
 
 #[test]
 fn a_relay_fills_a_quorum_queue_to_one_message_over_its_limit_as_rabbitmq_does() {
-    let (gateway, remote) = (Gateway::start(), Gateway::start());
+    let gateway = Gateway::start();
+    let remote = Gateway::start();
     let arguments = json!({"x-queue-type": "quorum", "x-max-length": 2, "x-overflow": "reject-publish"});
     declare(&gateway, "q", json!({"arguments": arguments}));
     fill(connect(&remote, "/"), "q", &numbered(5));
@@ -225,7 +236,8 @@ fn a_relay_fills_a_quorum_queue_to_one_message_over_its_limit_as_rabbitmq_does()
 
 #[test]
 fn the_death_counts_of_a_moved_message_go_on() {
-    let (gateway, old) = (Gateway::start(), start_old());
+    let gateway = Gateway::start();
+    let old = start_old();
     declare(&old, "q", json!({"arguments": {"x-dead-letter-exchange": ""}}));
     publish(connect(&old, "/"), "", "q", &numbered(1));
     let reject = |server: &Gateway| {
@@ -249,7 +261,8 @@ fn the_death_counts_of_a_moved_message_go_on() {
 
 #[test]
 fn a_moved_message_may_return_to_a_queue_in_which_it_expired() {
-    let (gateway, old) = (Gateway::start(), start_old());
+    let gateway = Gateway::start();
+    let old = start_old();
     let to = |queue| json!({"arguments": {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": queue}});
     declare(&old, "retry", to("work"));
     declare(&old, "work", to("retry"));
@@ -267,7 +280,8 @@ fn a_moved_message_may_return_to_a_queue_in_which_it_expired() {
 
 #[test]
 fn an_import_names_the_exchanges_that_hash_differently() {
-    let (gateway, old) = (Gateway::start(), start_old());
+    let gateway = Gateway::start();
+    let old = start_old();
     let exchange = json!({"vhost": "/", "name": "x", "type": "x-consistent-hash"});
     old.admin().post("/definitions", json!({"exchanges": [exchange]}));
     let (_, output) = importer(&gateway, &old)(&["--dry-run"]);
@@ -285,7 +299,8 @@ fn an_import_warns_of_queues_that_expire_and_of_streams() {
         (json!({"parameters": [cap]}), r#"operator policy "n" in vhost "/": unused queues expire"#),
         (queue(json!({"x-queue-type": "stream"})), r#"queue "n" in vhost "/": streams are topics here"#),
     ] {
-        let (gateway, old) = (Gateway::start(), start_old());
+        let gateway = Gateway::start();
+        let old = start_old();
         old.admin().ok("POST /definitions", &definitions);
         let (_, output) = importer(&gateway, &old)(&[]);
         assert!(output.contains(warning) && output.matches("warning").count() == 1, "{output}");
@@ -294,7 +309,8 @@ fn an_import_warns_of_queues_that_expire_and_of_streams() {
 
 #[test]
 fn a_relay_keeps_a_ttl_that_is_not_an_attribute() {
-    let (gateway, remote) = (Gateway::start(), Gateway::start());
+    let gateway = Gateway::start();
+    let remote = Gateway::start();
     connect(&gateway, "/").declare("q");
     gateway.admin().post("/queues/q/publish", json!({"data": "x", "ttl_ms": 600_000}));
     add(&gateway, json!({"from": "queue:q", "to": "queue:q", "to_url": url(&remote)}));
@@ -304,7 +320,8 @@ fn a_relay_keeps_a_ttl_that_is_not_an_attribute() {
 
 #[test]
 fn an_import_of_one_vhost_creates_it_except_in_a_dry_run() {
-    let (gateway, old) = (Gateway::start(), start_old());
+    let gateway = Gateway::start();
+    let old = start_old();
     old.admin().put("/vhosts/shop", json!({}));
     fill(connect(&old, "shop"), "q", &numbered(2));
     let import = importer(&gateway, &old);
@@ -318,7 +335,8 @@ fn an_import_of_one_vhost_creates_it_except_in_a_dry_run() {
 
 #[test]
 fn a_stream_is_refused_as_a_source() {
-    let (gateway, remote) = (Gateway::start(), Gateway::start());
+    let gateway = Gateway::start();
+    let remote = Gateway::start();
     let mut client = connect(&remote, "/");
     client.send_declare(1, "log", DURABLE, &[("x-queue-type", Field::Text("stream"))]);
     client.expect_method(QUEUE_DECLARE_OK);
@@ -338,7 +356,8 @@ fn a_stream_is_refused_as_a_source() {
 #[test]
 fn values_that_a_target_would_refuse_arrive_as_other_headers() {
     let config = format!("{TWO_SHARDS}\n{STOMP}");
-    let (gateway, remote) = (Gateway::start_with(Options::default().config(&config)), Gateway::start());
+    let gateway = Gateway::start_with(Options::default().config(&config));
+    let remote = Gateway::start();
     let cases = [("CC", "x"), ("BCC", "y"), ("reply-to", "amq.rabbitmq.reply-to")];
     let mut sender = Stomp::connect(&gateway);
     for (member, value, server, vhost) in
@@ -363,7 +382,8 @@ fn values_that_a_target_would_refuse_arrive_as_other_headers() {
 
 #[test]
 fn a_move_fails_if_its_address_leads_to_the_target() {
-    let (gateway, old) = (Gateway::start(), start_old());
+    let gateway = Gateway::start();
+    let old = start_old();
     for queue in ["empty", "used"] {
         fill(connect(&old, "/"), queue, &numbered(3));
     }
@@ -399,7 +419,8 @@ fn a_topic_that_was_created_on_first_use_does_not_replace_an_imported_queue() {
 #[test]
 fn a_deleted_relay_leaves_a_queue_that_has_delayed_messages_or_a_consumer() {
     for is_delayed in [true, false] {
-        let (gateway, remote) = (Gateway::start(), Gateway::start());
+        let gateway = Gateway::start();
+        let remote = Gateway::start();
         add(&gateway, json!({"from": "topic:orders", "from_url": url(&remote), "to": "queue:here"}));
         let queue = wait_until("the relay's consumer", || {
             let queue = remote.admin().get("/queues")["queues"][0].clone();
@@ -418,7 +439,8 @@ fn a_deleted_relay_leaves_a_queue_that_has_delayed_messages_or_a_consumer() {
 
 #[test]
 fn an_import_leaves_the_queue_of_a_relay_in_its_source() {
-    let (gateway, old) = (Gateway::start(), start_old());
+    let gateway = Gateway::start();
+    let old = start_old();
     let queue = format!("framegate.route.{:032x}", 1);
     fill(connect(&old, "/"), &queue, &numbered(3));
     old.admin().post("/bindings", json!({"exchange": "amq.topic", "queue": queue, "key": "#"}));
@@ -430,7 +452,8 @@ fn an_import_leaves_the_queue_of_a_relay_in_its_source() {
 
 #[test]
 fn an_import_moves_a_queue_that_only_has_the_prefix_of_a_relay() {
-    let (gateway, old) = (Gateway::start(), start_old());
+    let gateway = Gateway::start();
+    let old = start_old();
     fill(connect(&old, "/"), "framegate.route.mine", &numbered(3));
     let (code, output) = importer(&gateway, &old)(&["--move-messages"]);
     assert_eq!(code, Some(0), "{output}");

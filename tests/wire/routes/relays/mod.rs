@@ -91,7 +91,8 @@ fn properties(headers: &[(&str, Field)], user: Option<&str>) -> Vec<u8> {
 
 #[test]
 fn a_queue_is_pulled_and_pushed_back_unchanged_and_a_finished_route_stays_finished() {
-    let (gateway, remote) = (Gateway::start(), Gateway::start());
+    let gateway = Gateway::start();
+    let remote = Gateway::start();
     let headers =
         [("tiny", Field::Tiny(-1)), ("table", Field::Table(vec![("list", Field::List(&["a", "b"]))]))];
     let mut messages = numbered(50);
@@ -137,7 +138,8 @@ fn vhosts_on_different_shards_exchange_messages_without_a_listener_or_a_login() 
 
 #[test]
 fn a_remote_exchange_is_collected_while_the_server_is_down_and_released_with_the_route() {
-    let (mut gateway, remote) = (Gateway::start(), Gateway::start());
+    let mut gateway = Gateway::start();
+    let remote = Gateway::start();
     let queues = || remote.admin().get("/queues")["queues"].as_array().map_or(0, Vec::len);
     gateway.admin().post("/queues", json!({"name": "eu"}));
     gateway.admin().post("/bindings", json!({"exchange": "amq.direct", "queue": "eu", "key": "order.eu"}));
@@ -174,7 +176,8 @@ fn user_ids_and_copies_are_kept_without_being_acted_on() {
         client.open(1);
         client
     };
-    let (ann, bob) = (|| log_in(&remote, b"\0ann\0p"), || log_in(&gateway, b"\0bob\0p"));
+    let ann = || log_in(&remote, b"\0ann\0p");
+    let bob = || log_in(&gateway, b"\0bob\0p");
     let copy = Field::List(&["copy"]);
     let original = [Content { properties: properties(&[("CC", copy.clone())], Some("ann")), body: vec![1] }];
     fill(ann(), "q", &original);
@@ -202,11 +205,13 @@ fn tls_verifies_the_broker_and_can_present_a_client_certificate() {
          [listeners.amqps]\naddr = '127.0.0.1:0'\ntls = {}\n",
         tls_setting(&ours.certify("server"), Some(&ours.file))
     )));
-    let (gateway, shop) = (Gateway::start(), ours.certify("shop"));
+    let gateway = Gateway::start();
+    let shop = ours.certify("shop");
     fill(connect(&gateway, "/"), "q", &numbered(3));
     let route = |authority: &Authority| {
-        let (certificate, key, authority) =
-            (shop.certificate.display(), shop.key.display(), authority.file.display());
+        let certificate = shop.certificate.display();
+        let key = shop.key.display();
+        let authority = authority.file.display();
         let query =
             format!("cacertfile={authority}&certfile={certificate}&keyfile={key}&auth_mechanism=external");
         let to_url = format!("amqps://{}?{query}", remote.address("amqps"));

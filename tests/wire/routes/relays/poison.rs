@@ -48,7 +48,8 @@ fn relay(gateway: &Gateway, position: usize, replace: fn() -> Option<Vec<u8>>) -
     let mut messages = numbered(10);
     messages[position].body = POISON.to_vec();
     publish(connect(&source, "/"), "", "from", &messages);
-    let (proxy, address) = (TcpListener::bind("127.0.0.1:0").expect("bind failed"), source.address("amqp"));
+    let proxy = TcpListener::bind("127.0.0.1:0").expect("bind failed");
+    let address = source.address("amqp");
     let from_url = format!("amqp://{}", proxy.local_addr().expect("an address"));
     thread::spawn(move || {
         while let Ok((relay, _)) = proxy.accept()

@@ -11,7 +11,8 @@ fn old_server() -> Gateway {
 }
 
 fn import(old: &Gateway, gateway: &Gateway, flags: &[&str]) -> (Option<i32>, String, String) {
-    let (from, to) = (format!("http://guest:guest@{}", old.address("amqp-http")), gateway.address("http"));
+    let from = format!("http://guest:guest@{}", old.address("amqp-http"));
+    let to = gateway.address("http");
     run(&[&["import", "rabbitmq", "--from", &from, "--url", &to], flags].concat(), &[], gateway.home())
 }
 
@@ -40,10 +41,11 @@ fn a_user_without_a_password_is_told_where_to_put_it() {
 
 #[test]
 fn a_url_from_the_browser_is_accepted_and_the_amqp_port_gets_a_hint() {
-    let (old, gateway) = (old_server(), Gateway::start());
+    let old = old_server();
+    let gateway = Gateway::start();
     for (listener, expected) in [("amqp-http", 0), ("amqp", 1)] {
-        let (from, to) =
-            (format!("http://guest:guest@{}/#/queues", old.address(listener)), gateway.address("http"));
+        let from = format!("http://guest:guest@{}/#/queues", old.address(listener));
+        let to = gateway.address("http");
         let (code, _, error) =
             run(&["import", "rabbitmq", "--from", &from, "--url", &to], &[], gateway.home());
         assert_eq!((code, error.contains("HOST:15672")), (Some(expected), expected == 1), "{error}");
@@ -52,8 +54,8 @@ fn a_url_from_the_browser_is_accepted_and_the_amqp_port_gets_a_hint() {
 
 #[test]
 fn a_user_that_was_deleted_in_the_old_server_is_reported() {
-    let (old, gateway) =
-        (old_server(), Gateway::start_with(Options::default().config("auth.allow_anonymous = true")));
+    let old = old_server();
+    let gateway = Gateway::start_with(Options::default().config("auth.allow_anonymous = true"));
     gateway.admin().put("/users/bill", json!({"password": "secret"}));
     let (code, _, error) = import(&old, &gateway, &[]);
     assert!(code == Some(0) && error.contains(r#"user "bill": not in RabbitMQ"#), "{error}");
@@ -61,7 +63,8 @@ fn a_user_that_was_deleted_in_the_old_server_is_reported() {
 
 #[test]
 fn a_move_waits_for_free_connections() {
-    let (old, gateway) = (old_server(), Gateway::start());
+    let old = old_server();
+    let gateway = Gateway::start();
     for queue in ["a", "b", "c", "d"] {
         fill(connect(&old, "/"), queue, &numbered(2));
     }
@@ -79,7 +82,8 @@ fn a_move_waits_for_free_connections() {
 #[test]
 fn existing_policies_are_kept_with_a_warning_if_they_differ() {
     for kind in ["policies", "operator-policies"] {
-        let (old, gateway) = (old_server(), Gateway::start());
+        let old = old_server();
+        let gateway = Gateway::start();
         fill(connect(&gateway, "/"), "q", &numbered(5));
         limit(&old, kind, 2);
         limit(&gateway, kind, 5);
@@ -139,7 +143,8 @@ fn policies_that_tie_are_refused_by_a_move_and_named_by_an_import() {
         (vec![policy("b", "^x$", "exchanges", 0, length(9))], None),
         (vec![policy("b", "^q$", "all", 0, length(9)), policy("c", "^q$", "all", 1, length(7))], None),
     ] {
-        let (old, gateway) = (old_server(), Gateway::start());
+        let old = old_server();
+        let gateway = Gateway::start();
         let definitions = json!({
             "policies": ([vec![policy("a", "", "all", 0, length(5))], others].concat()),
             "exchanges": [{"vhost": "/", "name": "x", "type": "fanout"}],
@@ -165,7 +170,8 @@ fn policies_that_tie_are_refused_by_a_move_and_named_by_an_import() {
 
 #[test]
 fn a_policy_that_only_framegate_has_is_named() {
-    let (old, gateway) = (old_server(), Gateway::start());
+    let old = old_server();
+    let gateway = Gateway::start();
     connect(&old, "/").declare("q");
     limit(&gateway, "policies", 9);
     let (code, _, error) = import(&old, &gateway, &["--move-messages"]);
@@ -174,7 +180,8 @@ fn a_policy_that_only_framegate_has_is_named() {
 
 #[test]
 fn a_queue_is_not_moved_into_one_with_a_lower_delivery_limit() {
-    let (old, gateway) = (old_server(), Gateway::start());
+    let old = old_server();
+    let gateway = Gateway::start();
     let queue = |name: &str, limit: Option<i64>| {
         let mut queue = json!({"vhost": "/", "name": name, "arguments": {"x-queue-type": "quorum"}});
         if let Some(limit) = limit {
@@ -206,7 +213,8 @@ fn a_queue_that_a_lost_connection_would_harm_is_moved_one_message_at_a_time() {
         (limit_key, 5, None),
         ("x-expires", 600_000, Some(1)),
     ] {
-        let (old, gateway) = (old_server(), Gateway::start());
+        let old = old_server();
+        let gateway = Gateway::start();
         let arguments = json!({"x-queue-type": "quorum", argument: value});
         old.admin()
             .post("/definitions", json!({"queues": [{"vhost": "/", "name": "q", "arguments": arguments}]}));
@@ -229,7 +237,8 @@ fn a_queue_that_a_lost_connection_would_harm_is_moved_one_message_at_a_time() {
 
 #[test]
 fn a_running_move_stops_when_its_target_becomes_unfit() {
-    let (old, gateway) = (old_server(), Gateway::start());
+    let old = old_server();
+    let gateway = Gateway::start();
     fill(connect(&old, "/"), "q", &numbered(5));
     limit(&gateway, "policies", 0);
     let (code, out, error) = interrupt_move(&old, &gateway, || {
@@ -243,7 +252,8 @@ fn a_running_move_stops_when_its_target_becomes_unfit() {
 
 #[test]
 fn a_move_names_the_delayed_exchanges() {
-    let (old, gateway) = (old_server(), Gateway::start());
+    let old = old_server();
+    let gateway = Gateway::start();
     let arguments = json!({"x-delayed-type": "direct"});
     let exchange =
         json!({"vhost": "/", "name": "later", "type": "x-delayed-message", "arguments": arguments});
@@ -256,7 +266,8 @@ fn a_move_names_the_delayed_exchanges() {
 
 #[test]
 fn a_move_fails_if_its_target_is_deleted_and_a_repeat_restores_the_definition() {
-    let (old, gateway) = (old_server(), Gateway::start());
+    let old = old_server();
+    let gateway = Gateway::start();
     let queue = json!({"vhost": "/", "name": "q", "arguments": {"x-max-priority": 3}});
     old.admin().post("/definitions", json!({"queues": [queue]}));
     publish(connect(&old, "/"), "", "q", &numbered(5));
@@ -276,7 +287,8 @@ fn a_move_fails_if_its_target_is_deleted_and_a_repeat_restores_the_definition() 
 
 #[test]
 fn a_relay_waits_for_a_predeclared_queue_also_after_a_restart() {
-    let (remote, gateway) = (Gateway::start(), Gateway::start());
+    let remote = Gateway::start();
+    let gateway = Gateway::start();
     fill(connect(&remote, "/"), "q", &numbered(3));
     add(
         &gateway,

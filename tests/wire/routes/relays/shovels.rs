@@ -135,7 +135,8 @@ fn a_local_shovel_keeps_the_routing_key() {
 
 #[test]
 fn a_shovel_does_not_gain_the_permissions_of_the_importer() {
-    let (gateway, mut confined) = (Gateway::start(), shovel("r", "secret", "mine", "never"));
+    let gateway = Gateway::start();
+    let mut confined = shovel("r", "secret", "mine", "never");
     confined["value"]["src-uri"] = "amqp://app:password@/%2F".into();
     let warnings = import(&gateway, &[confined]).to_string();
     assert!(
@@ -218,7 +219,8 @@ fn relay_connections_have_distinct_names() {
     let gateway =
         Gateway::start_with(Options::default().config("[listeners.amqp-http]\naddr = '127.0.0.1:0'\n"));
     import(&gateway, &[shovel("r", "a", "b", "never"), shovel("other", "c", "d", "never")]);
-    let (address, login) = (gateway.address("amqp-http"), [("Authorization", "Basic Z3Vlc3Q6Z3Vlc3Q=")]);
+    let address = gateway.address("amqp-http");
+    let login = [("Authorization", "Basic Z3Vlc3Q6Z3Vlc3Q=")];
     let rows = wait_until("two relay connections", || {
         let reply = harness::http::Client::new(&address).headers(&login).fetch("/api/connections").json();
         reply.as_array().filter(|rows| rows.len() >= 2).cloned()
@@ -230,7 +232,8 @@ fn relay_connections_have_distinct_names() {
 
 #[test]
 fn a_shovel_that_reads_from_a_host_is_copied_only_at_the_cutover() {
-    let (upstream, gateway) = (Gateway::start(), Gateway::start());
+    let upstream = Gateway::start();
+    let gateway = Gateway::start();
     let mut shovels = ["local", "pull", "listed", "push"].map(|name| shovel(name, name, "q", "never"));
     shovels[0]["value"]["src-uri"] = "amqp://?heartbeat=5".into();
     shovels[1]["value"]["src-uri"] = url(&upstream).into();
@@ -241,7 +244,8 @@ fn a_shovel_that_reads_from_a_host_is_copied_only_at_the_cutover() {
             if request.path == "/api/definitions" { json!({"parameters": shovels}) } else { json!([]) };
         Reaction::Respond(200, String::new(), body.to_string().into_bytes())
     });
-    let (from, to) = (format!("http://guest:guest@{}", rabbit.address()), gateway.address("http"));
+    let from = format!("http://guest:guest@{}", rabbit.address());
+    let to = gateway.address("http");
     for (flags, expected, advice) in [
         (&[][..], &["local", "push"][..], "imported only after"),
         (
@@ -269,7 +273,8 @@ fn a_shovel_that_reads_from_a_host_is_copied_only_at_the_cutover() {
 
 #[test]
 fn a_shovel_from_a_host_does_not_start_while_the_move_refuses_a_queue() {
-    let (upstream, gateway) = (Gateway::start(), Gateway::start());
+    let upstream = Gateway::start();
+    let gateway = Gateway::start();
     let short = json!({"vhost": "a/b", "name": "out", "arguments": {"x-message-ttl": 1}});
     gateway.admin().post("/definitions", json!({"vhosts": [{"name": "a/b"}], "queues": [short]}));
     let mut shovels = [("due", "out"), ("refused", "out")].map(|(from, to)| shovel(from, from, to, "never"));
@@ -287,8 +292,9 @@ fn a_shovel_from_a_host_does_not_start_while_the_move_refuses_a_queue() {
         };
         Reaction::Respond(200, String::new(), body.to_string().into_bytes())
     });
-    let (from, to, broker) =
-        (format!("http://guest:guest@{}", rabbit.address()), gateway.address("http"), url(&upstream));
+    let from = format!("http://guest:guest@{}", rabbit.address());
+    let to = gateway.address("http");
+    let broker = url(&upstream);
     let args =
         ["import", "rabbitmq", "--from", &from, "--url", &to, "--move-messages", "--broker-url", &broker];
     let (code, out, error) = run(&args, &[], gateway.home());

@@ -42,7 +42,8 @@ fn a_waiting_relay_resumes_only_after_an_import() {
 
 #[test]
 fn a_relay_that_waited_for_an_exchange_also_waits_for_its_binding() {
-    let (gateway, remote) = (Gateway::start(), Gateway::start());
+    let gateway = Gateway::start();
+    let remote = Gateway::start();
     fill(connect(&gateway, "/"), "from", &numbered(3));
     add(&gateway, json!({"from": "queue:from", "to": "exchange:x", "to_url": url(&remote)}));
     wait_for_error(&gateway, "target: NOT_FOUND");
@@ -57,7 +58,8 @@ fn a_relay_that_waited_for_an_exchange_also_waits_for_its_binding() {
 
 #[test]
 fn a_relay_that_waited_for_a_vhost_also_waits_for_a_binding() {
-    let (gateway, remote) = (Gateway::start(), Gateway::start());
+    let gateway = Gateway::start();
+    let remote = Gateway::start();
     fill(connect(&gateway, "/"), "from", &numbered(3));
     let to_url = format!("{}/shop", url(&remote));
     add(&gateway, json!({"from": "queue:from", "to": "exchange:amq.fanout", "to_url": to_url}));
@@ -86,7 +88,8 @@ fn replacing_the_full_queue_that_blocks_a_relay_keeps_its_backlog() {
 #[test]
 fn a_restart_does_not_end_the_wait_for_a_binding() {
     for has_consumed in [false, true] {
-        let (mut gateway, remote) = (Gateway::start(), Gateway::start());
+        let mut gateway = Gateway::start();
+        let remote = Gateway::start();
         fill(connect(&gateway, "/"), "from", &numbered(3));
         add(&gateway, json!({"from": "queue:from", "to": "exchange:x", "to_url": url(&remote)}));
         wait_for_error(&gateway, "target: NOT_FOUND");

@@ -39,7 +39,8 @@ pub(super) fn bodies(server: &Gateway) -> Vec<String> {
 }
 
 fn push_job(gateway: &Gateway, queue: &str, mut job: Value) {
-    (job["jobId"], job["data"]) = (json!(queue), json!(1));
+    job["jobId"] = json!(queue);
+    job["data"] = json!(1);
     assert_eq!(
         gateway.http_on("bunqueue-http").call(&format!("POST /queues/{queue}/jobs"), &job).1["ok"],
         true
@@ -49,7 +50,8 @@ fn push_job(gateway: &Gateway, queue: &str, mut job: Value) {
 #[test]
 fn restarts_of_a_blocked_relay_do_not_use_up_the_delivery_limit() {
     for is_target_remote in [false, true] {
-        let (mut gateway, remote) = (Gateway::start(), Gateway::start());
+        let mut gateway = Gateway::start();
+        let remote = Gateway::start();
         fill_limited(&remote, 10);
         declare_full(if is_target_remote { &remote } else { &gateway });
         let mut route = json!({
@@ -79,7 +81,8 @@ fn restarts_of_a_blocked_relay_do_not_use_up_the_delivery_limit() {
 
 #[test]
 fn a_blocked_relay_that_loses_its_source_consumes_again_only_when_the_target_has_space() {
-    let (gateway, (remote, _port)) = (Gateway::start(), start_on_reserved_port());
+    let gateway = Gateway::start();
+    let (remote, _port) = start_on_reserved_port();
     let address = remote.address("fixed");
     fill_limited(&remote, 3);
     declare_full(&gateway);
@@ -97,7 +100,8 @@ fn a_blocked_relay_that_loses_its_source_consumes_again_only_when_the_target_has
 
 #[test]
 fn a_job_does_not_time_out_while_its_relay_waits() {
-    let (gateway, remote) = (Gateway::start(), Gateway::start());
+    let gateway = Gateway::start();
+    let remote = Gateway::start();
     let wait_for_job = |id: &str, state: &str| {
         wait_until(state, || (gateway.admin().get(&format!("/jobs/{id}"))["state"] == state).then_some(()));
     };
@@ -117,7 +121,8 @@ fn a_job_does_not_time_out_while_its_relay_waits() {
 
 #[test]
 fn a_source_with_a_delayed_message_is_not_empty() {
-    let (gateway, remote) = (Gateway::start(), Gateway::start());
+    let gateway = Gateway::start();
+    let remote = Gateway::start();
     push_job(&gateway, "later", json!({"delay": 1500}));
     add(
         &gateway,
@@ -128,7 +133,8 @@ fn a_source_with_a_delayed_message_is_not_empty() {
 
 #[test]
 fn retries_slow_down_because_each_leaves_a_copy_in_the_other_queues_of_an_exchange() {
-    let (gateway, remote) = (Gateway::start(), Gateway::start());
+    let gateway = Gateway::start();
+    let remote = Gateway::start();
     declare_full(&remote);
     remote.admin().post("/queues", json!({"name": "other"}));
     for queue in ["to", "other"] {
@@ -149,7 +155,8 @@ fn retries_slow_down_because_each_leaves_a_copy_in_the_other_queues_of_an_exchan
 
 #[test]
 fn a_source_does_not_expire_while_its_relay_waits_for_the_target() {
-    let (gateway, (mut remote, _port)) = (Gateway::start(), start_on_reserved_port());
+    let gateway = Gateway::start();
+    let (mut remote, _port) = start_on_reserved_port();
     let to_url = format!("amqp://{}", remote.address("fixed"));
     remote.kill();
     super::fill(connect(&gateway, "/"), "from", &numbered(3));
@@ -165,7 +172,8 @@ fn a_source_does_not_expire_while_its_relay_waits_for_the_target() {
 
 #[test]
 fn a_full_target_does_not_expire_while_a_source_is_drained_into_it() {
-    let (gateway, remote) = (Gateway::start(), Gateway::start());
+    let gateway = Gateway::start();
+    let remote = Gateway::start();
     super::fill(connect(&remote, "/"), "q", &numbered(3));
     let policy = |definition| json!({"pattern": ".*", "definition": definition});
     gateway.admin().put("/policies/p", policy(json!({"max-length": 2})));

@@ -41,7 +41,8 @@ fn name_of(identity: &[&str]) -> Result<String, Fault> {
 }
 
 async fn view(gateway: &Gateway, agent: &Agent) -> Value {
-    let ([org, unit, id], card) = (identity(&agent.name), agent.card());
+    let [org, unit, id] = identity(&agent.name);
+    let card = agent.card();
     let status = if is_live(gateway, &agent.name).await { "online" } else { "offline" };
     json!({
         "identity": {"orgId": org, "unitId": unit, "agentId": id, "namespace": "global"},
@@ -102,7 +103,8 @@ pub(super) async fn heartbeat(
     let (parts, body) = request.into_parts();
     let body = super::read(gateway, &parts.headers, body).await?;
     let part = |name: &str| body[name].as_str();
-    let (org, unit) = (part("orgId").unwrap_or(DEFAULT), part("unitId").unwrap_or(DEFAULT));
+    let org = part("orgId").unwrap_or(DEFAULT);
+    let unit = part("unitId").unwrap_or(DEFAULT);
     let name = name_of(&[org, unit, part("agentId").unwrap_or_default()])?;
     let response = match agents::heartbeat(gateway, caller, &name) {
         Ok(_) => json!({"ok": true}),

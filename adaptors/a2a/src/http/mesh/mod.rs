@@ -42,7 +42,8 @@ pub(crate) async fn handle(
         }
         (&Method::POST, ["tasks"]) => tasks::submit(gateway, caller, text("mode"), request).await,
         (&Method::GET, ["tasks"]) => {
-            let (offset, limit) = (number("offset", 0), number("limit", 100).clamp(1, 1000));
+            let offset = number("offset", 0);
+            let limit = number("limit", 100).clamp(1, 1000);
             Ok(tasks::list(gateway, caller, text("state"), offset, limit))
         }
         (&Method::GET, ["tasks", id]) => tasks::get(gateway, caller, id),

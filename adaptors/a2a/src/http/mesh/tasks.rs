@@ -57,7 +57,8 @@ fn view(record: &TaskRecord) -> Value {
 
 /// Renders a task with its output or error, under the member names of both revisions.
 fn view_with_output(record: &TaskRecord, output_names: [&str; 2], error_names: [&str; 2]) -> Value {
-    let (mut view, output) = (view(record), output(record));
+    let mut view = view(record);
+    let output = output(record);
     let is_failed = record.has_ended() && record.state() != State::Completed;
     if is_failed || !output.is_empty() {
         for name in if is_failed { error_names } else { output_names } {
@@ -110,7 +111,8 @@ pub(super) async fn submit(
         message["metadata"] = json!({"parentTaskId": parent});
     }
     let params = json!({"message": message});
-    let (version, method) = (Version::V1, Method::Send);
+    let version = Version::V1;
+    let method = Method::Send;
     let outgoing =
         OutgoingMessage { params: &params, body: None, version, method, exposed: true, extensions: None };
     let mut snapshot = service::submit(gateway, caller, &agent, outgoing).await?;
@@ -169,8 +171,8 @@ pub(super) async fn wait(
     if let Some(record) = tracked.run(wait_for_end(gateway, &mut snapshot, limit)).await? {
         return Ok(json_response(200, document::to_string(&detail(&record))));
     }
-    let (state, hint) =
-        (find(gateway, caller, id)?.record.state().eventmesh_name(), "still running; ask again");
+    let state = find(gateway, caller, id)?.record.state().eventmesh_name();
+    let hint = "still running; ask again";
     let body = json!({"taskId": id, "state": state, "hint": hint, "error": hint});
     Ok(json_response(if timeout_ms.is_some() { 200 } else { 303 }, document::to_string(&body)))
 }
@@ -184,7 +186,8 @@ pub(super) fn list(
 ) -> Response<Body> {
     let may_call = |agent: &str| caller.check(Access::Write, agent).is_ok();
     let page = gateway.tasks.newest(caller.owner(), &may_call, state, offset, limit, view);
-    let (tasks, total) = (page.items, page.total);
+    let tasks = page.items;
+    let total = page.total;
     let count = tasks.len();
     let body = json!({
         "tasks": tasks, "totalListed": count, "total": total, "count": count, "limit": limit,

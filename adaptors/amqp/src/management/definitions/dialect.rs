@@ -68,7 +68,9 @@ pub(super) fn export_policy(mut entry: Value) -> Value {
 
 /// Replaces PCRE's `\Q...\E` with escaped characters.
 fn expand_quotes(pattern: &str) -> String {
-    let (mut expanded, mut chars, mut is_quoted) = (String::new(), pattern.chars().peekable(), false);
+    let mut expanded = String::new();
+    let mut chars = pattern.chars().peekable();
+    let mut is_quoted = false;
     while let Some(c) = chars.next() {
         if c == '\\' && chars.next_if_eq(&'E').is_some() {
             is_quoted = false;

@@ -275,7 +275,8 @@ impl<'a> Document<'a> {
     }
 
     fn read_grant(&mut self, entry: Fields<'_>, parse: ParseGrant) -> Result<(), String> {
-        let (user, (vhost, _)) = (entry.required_text("user")?, self.vhost_of(entry)?);
+        let user = entry.required_text("user")?;
+        let (vhost, _) = self.vhost_of(entry)?;
         let change = parse(user, &vhost, entry)?;
         if self.is_configured(user) {
             let reason = "because the configuration file defines the user";
@@ -302,7 +303,8 @@ impl<'a> Document<'a> {
     }
 
     fn read_parameter(&mut self, entry: Fields<'_>) -> Result<(), String> {
-        let (component, name) = (entry.required_text("component")?, entry.required_text("name")?);
+        let component = entry.required_text("component")?;
+        let name = entry.required_text("name")?;
         let (vhost, entries) = self.vhost_of(entry)?;
         match component {
             OPERATOR_POLICY => {

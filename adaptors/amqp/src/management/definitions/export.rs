@@ -34,7 +34,8 @@ pub(super) const DEFAULT_BYTES: &str = "framegate_default_bytes";
 /// Exports `vhost`, which must be on the caller's shard, or else the whole server.
 pub(super) async fn export(caller: &Caller, vhost: Option<&Name>) -> Result<Value, Error> {
     caller.require(Role::Administrator)?;
-    let (management, directory) = (caller.management(), identity(caller.management())?.directory());
+    let management = caller.management();
+    let directory = identity(caller.management())?.directory();
     let mut definitions = json!({
         "rabbit_version": VERSION,
         "rabbitmq_version": VERSION,
@@ -139,9 +140,11 @@ impl VhostExport {
     /// Omits what an import could not declare: exclusive and server-named queues, built-in exchanges, and
     /// their bindings. Topics that a publish created are omitted too.
     async fn read(shard: &Management, vhost: &Name) -> Result<Self, Error> {
-        let (objects, policies) = (Objects::read(shard, vhost).await?, VhostPolicies::read(shard, vhost)?);
+        let objects = Objects::read(shard, vhost).await?;
+        let policies = VhostPolicies::read(shard, vhost)?;
         let is_declarable = |name: &str| !name.is_empty() && !name.starts_with(RESERVED_PREFIX);
-        let (mut queues, mut names) = (Vec::new(), HashSet::new());
+        let mut queues = Vec::new();
+        let mut names = HashSet::new();
         for queue in objects.queues.iter().filter(|queue| !queue.exclusive && is_declarable(&queue.name)) {
             names.insert(queue.name.as_str());
             let arguments = queue.properties.declared_arguments();
@@ -154,8 +157,8 @@ impl VhostExport {
             if let Some(spec) = store.declared_retention(&topic.name)
                 && names.insert(topic.name.as_str())
             {
-                let (age, bytes) =
-                    (spec.age_ms_max.or(Some(topic.age_ms_max)), spec.bytes_max.or(Some(topic.bytes_max)));
+                let age = spec.age_ms_max.or(Some(topic.age_ms_max));
+                let bytes = spec.bytes_max.or(Some(topic.bytes_max));
                 let arguments =
                     shard.broker().stream_arguments(vhost, &TopicSpec::stream(spec.name, age, bytes));
                 let mut entry = queue_entry(&topic.name, true, false, arguments);

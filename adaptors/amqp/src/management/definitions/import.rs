@@ -55,7 +55,8 @@ pub(super) async fn import(
     caller.require(Role::Administrator)?;
     vhost.map(|vhost| caller.vhost(vhost)).transpose()?;
     extend_timeout(IMPORT_TIMEOUT);
-    let (identity, shards) = (identity(caller.management())?, caller.management().shards());
+    let identity = identity(caller.management())?;
+    let shards = caller.management().shards();
     let directory = identity.directory();
     let Document { changes, vhosts, counts, mut findings, .. } =
         Document::parse(file, vhost.map(Name::as_str), &directory);

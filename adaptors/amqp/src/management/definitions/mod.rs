@@ -62,7 +62,8 @@ struct Objects {
 
 impl Objects {
     async fn read(shard: &Management, vhost: &Name) -> Result<Self, Error> {
-        let (mut objects, principal) = (Self::default(), unrestricted());
+        let mut objects = Self::default();
+        let principal = unrestricted();
         let bindings = Query::Bindings { exchange: None, queue: None };
         for query in [Query::Exchanges, Query::Queues, Query::Topics, bindings] {
             match shard.broker().call(&principal, vhost, Request::Query(query)).await? {

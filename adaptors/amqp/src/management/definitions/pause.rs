@@ -32,7 +32,9 @@ impl RelayPause {
 
 impl Drop for RelayPause {
     fn drop(&mut self) {
-        let (id, shards, paused) = (self.id, self.shards.clone(), std::mem::take(&mut self.paused));
+        let id = self.id;
+        let shards = self.shards.clone();
+        let paused = std::mem::take(&mut self.paused);
         task::spawn(async move {
             for shard in paused {
                 // If the shard cannot be reached, its hold expires.

@@ -76,13 +76,15 @@ pub(super) async fn import(
     if shovels.is_empty() {
         return Ok(());
     }
-    let (routes, principal) = (shard.state().get::<Routes>(), unrestricted());
+    let routes = shard.state().get::<Routes>();
+    let principal = unrestricted();
     if apply {
         // The import may have created the vhost a moment ago.
         routes.add_vhost(vhost).await?;
     }
     // RabbitMQ deletes a shovel that has finished, so its route is in the way of no other.
-    let (mut existing, mut finished) = (Vec::new(), HashSet::new());
+    let mut existing = Vec::new();
+    let mut finished = HashSet::new();
     for route in routes.list(&principal, vhost).await.unwrap_or_default() {
         match route.state {
             RouteState::Draining => {}
@@ -173,8 +175,10 @@ fn convert(
         _ => return Err("a route needs dest-queue or a named dest-exchange".to_owned()),
     };
     let mut spec = RouteSpec::new(from, to);
-    (spec.name, spec.vhost) = (Some(name.to_owned()), Some(vhost.to_string()));
-    (spec.from_key, spec.to_key) = (from_key.map(str::to_owned), to_key.map(str::to_owned));
+    spec.name = Some(name.to_owned());
+    spec.vhost = Some(vhost.to_string());
+    spec.from_key = from_key.map(str::to_owned);
+    spec.to_key = to_key.map(str::to_owned);
     (spec.from_url, spec.from_vhost) = locate(shovel, "src", vhost, notes)?;
     (spec.to_url, spec.to_vhost) = locate(shovel, "dest", vhost, notes)?;
     // RabbitMQ still accepts these two settings without their prefix.

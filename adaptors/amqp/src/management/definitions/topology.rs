@@ -115,7 +115,8 @@ impl Plan {
     }
 
     pub(super) async fn apply(self, shard: &Management) -> Result<(), Error> {
-        let (broker, vhost) = (shard.broker(), &self.vhost);
+        let broker = shard.broker();
+        let vhost = &self.vhost;
         let mut changes = broker.watch_vhosts();
         let is_served = async { changes.wait_for(|()| broker.has_vhost(vhost)).await.is_ok() };
         if tokio::time::timeout(VHOST_TIMEOUT, is_served).await != Ok(true) {
@@ -223,7 +224,9 @@ impl<'a> Planner<'a> {
             )
         });
         let queues = current.queues.iter().map(|queue| {
-            let (durable, auto_delete, exclusive) = (queue.durable, queue.auto_delete, queue.exclusive);
+            let durable = queue.durable;
+            let auto_delete = queue.auto_delete;
+            let exclusive = queue.exclusive;
             let properties = queue.properties.clone();
             let spec = QueueSpec { durable, auto_delete, exclusive, properties, ..QueueSpec::default() };
             (queue.name.clone(), Declared::Queue(spec))
@@ -327,7 +330,8 @@ impl<'a> Planner<'a> {
                 PolicyKind::Regular => ("policy", &entries.policies),
                 _ => ("operator policy", &entries.operator_policies),
             };
-            let (name, vhost) = (policy.name(), &self.plan.vhost);
+            let name = policy.name();
+            let vhost = &self.plan.vhost;
             if !imported.iter().any(|entry| entry["name"] == name.as_str()) {
                 self.findings.warnings.push(format_args!(
                     "{noun} '{name}' in vhost '{vhost}': only framegate has it, and it may take the place of others"
@@ -417,7 +421,8 @@ impl<'a> Planner<'a> {
                 if let Define::Queue(spec) = &define {
                     spec.properties.check_arguments_size().map_err(|error| error.to_string())?;
                 }
-                let (default_age, default_bytes) = (entry.flag(DEFAULT_AGE)?, entry.flag(DEFAULT_BYTES)?);
+                let default_age = entry.flag(DEFAULT_AGE)?;
+                let default_bytes = entry.flag(DEFAULT_BYTES)?;
                 if let Some(mut topic) = define.declared_topic()
                     && [default_age, default_bytes].contains(&Some(true))
                 {
@@ -435,7 +440,8 @@ impl<'a> Planner<'a> {
     fn add_binding(&mut self, entry: Fields<'_>) -> Result<(), String> {
         entry.required_text("source")?;
         entry.required_text("destination")?;
-        let (source, name) = (entry.name("source")?, entry.name("destination")?);
+        let source = entry.name("source")?;
+        let name = entry.name("destination")?;
         let (target, has_target) = match entry.required_text("destination_type")? {
             "queue" if matches!(self.queues.get(&name), Some(Declared::Queue(queue)) if queue.exclusive) => {
                 return Err("the queue is exclusive to a connection".to_owned());
@@ -503,7 +509,8 @@ impl<'a> Planner<'a> {
     }
 
     fn check_limits(&mut self, shard: &Management, current: &Objects) {
-        let (limits, plan) = (shard.broker().limits(), &mut self.plan);
+        let limits = shard.broker().limits();
+        let plan = &mut self.plan;
         let own_max = plan.max_queues.unwrap_or_else(|| shard.broker().policies(&plan.vhost).max_queues());
         let mut queues_max = own_max.and_then(|max| usize::try_from(max).ok()).unwrap_or(usize::MAX);
         let streams = plan.objects.iter().filter_map(Define::declared_topic).count();
@@ -517,7 +524,8 @@ impl<'a> Planner<'a> {
                 "vhost '{}': {total} queues exceed the limit of {queues_max}, so no other can be declared",
                 plan.vhost
             ));
-            (plan.interim_max_queues, queues_max) = (Some(total as u64), total);
+            plan.interim_max_queues = Some(total as u64);
+            queues_max = total;
         }
         let schemas = shard.broker().schemas(&plan.vhost).list();
         let kept_schemas = schemas.iter().filter(|schema| !plan.schemas.contains_key(schema.name())).count();
@@ -528,7 +536,8 @@ impl<'a> Planner<'a> {
             ("schemas", kept_schemas, plan.schemas.len(), SCHEMAS_MAX),
         ] {
             if added > 0 && existing + added > max {
-                let (vhost, total) = (&plan.vhost, existing + added);
+                let vhost = &plan.vhost;
+                let total = existing + added;
                 self.findings
                     .errors
                     .push(format_args!("vhost '{vhost}': {total} {what} exceed the limit of {max}"));

@@ -48,7 +48,8 @@ where
         let deadline = now + HALF_CLOSED_TIMEOUT;
         match &mut self.phase {
             Phase::SocketLost { until, has_unread_input, .. } => {
-                (*until, *has_unread_input) = (deadline, false);
+                *until = deadline;
+                *has_unread_input = false;
             }
             phase => *phase = Phase::HalfClosed { until: deadline },
         }
@@ -216,7 +217,8 @@ where
             return false;
         }
         self.phase = Phase::Sending { close: Close::normal(), since: now };
-        (self.blocked_since, self.budget_wait) = (None, None);
+        self.blocked_since = None;
+        self.budget_wait = None;
         self.uplink.disconnect();
         self.transport.discard();
         self.transport.discard_output();
@@ -265,7 +267,8 @@ where
 
     /// Tells the session that the server or its broker is stopping.
     pub(super) fn drain(&mut self, now: Instant) {
-        (self.stop, self.tick_at) = (None, Some(now));
+        self.stop = None;
+        self.tick_at = Some(now);
         self.set_flushed();
         // A stop waits for the output, so requeueing its messages would only repeat them. After the peer's close
         // frame, that output can no longer be sent.

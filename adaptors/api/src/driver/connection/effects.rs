@@ -63,7 +63,8 @@ where
         if !self.is_live() || !(self.accepts_replies() || self.uplink.is_flushing()) {
             return false;
         }
-        let (mut busy, mut is_flushed) = (false, false);
+        let mut busy = false;
+        let mut is_flushed = false;
         while self.out.len() < OUTPUT_BYTES_MAX
             && self.uplink.accepts_effects(self.out.request_count())
             && self.out.close.is_none()
@@ -89,8 +90,8 @@ where
                             continue;
                         }
                         let reply_start = is_reply(&effect).then_some(self.out.len());
-                        let (session, registration) =
-                            (&mut *self.session, self.uplink.auto_ack_registration());
+                        let session = &mut *self.session;
+                        let registration = self.uplink.auto_ack_registration();
                         if let Err(error) =
                             pass_effect(session, &mut self.out, effect, &mut effects, registration)
                         {

@@ -106,7 +106,8 @@ where
 
     /// Records that the session need not wait for further deliveries.
     pub(super) fn set_flushed(&mut self) {
-        (self.out.has_acked_deliveries, self.out.wants_delivery_flush) = (false, false);
+        self.out.has_acked_deliveries = false;
+        self.out.wants_delivery_flush = false;
         if let Some(auto_ack) = &mut self.uplink.auto_ack {
             auto_ack.stage = Stage::Flushed;
         }
@@ -118,11 +119,13 @@ where
     /// A session that has closed gets them only if there is a message. After a close or an error, only its output
     /// is used.
     fn pass_backlog(&mut self) -> Result<(), SessionError> {
-        let (backlog, is_closed) = (self.uplink.take_backlog(), !self.is_live());
+        let backlog = self.uplink.take_backlog();
+        let is_closed = !self.is_live();
         if is_closed && !backlog.iter().any(|effects| effects.iter().any(has_acked_message)) {
             return Ok(());
         }
-        let (mut result, mut effects) = (Ok(()), backlog.into_iter().flatten());
+        let mut result = Ok(());
+        let mut effects = backlog.into_iter().flatten();
         while let Some(effect) = effects.next() {
             self.uplink.on_effect(&effect);
             let is_skipped = match &effect {
@@ -130,7 +133,8 @@ where
                 other => matches!(other, Effect::Reply(ConnectionEvent::DRAINED, _)),
             };
             if !is_skipped {
-                let (session, registration) = (&mut *self.session, self.uplink.auto_ack_registration());
+                let session = &mut *self.session;
+                let registration = self.uplink.auto_ack_registration();
                 result = result.and(pass_effect(session, &mut self.out, effect, &mut effects, registration));
             }
         }

@@ -88,7 +88,8 @@ where
         self.feeds.end_all();
         self.uplink.cancel_login();
         self.uplink.store.cancel_reads();
-        (self.phase, self.ending) = (Phase::Ending, Some(Ending::new(Cause::Panic)));
+        self.phase = Phase::Ending;
+        self.ending = Some(Ending::new(Cause::Panic));
         true
     }
 }

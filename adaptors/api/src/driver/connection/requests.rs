@@ -19,11 +19,13 @@ where
                 self.uplink.push_wait(self.feeds.until_started());
             }
         }
-        let (requests, store_requests) = (mem::take(&mut self.out.requests), self.out.take_store_requests());
+        let requests = mem::take(&mut self.out.requests);
+        let store_requests = self.out.take_store_requests();
         if store_requests.is_empty() {
             return self.uplink.push(requests);
         }
-        let (mut requests, mut taken) = (requests.into_iter(), 0);
+        let mut requests = requests.into_iter();
+        let mut taken = 0;
         for (position, id, request) in store_requests {
             if position > taken {
                 self.uplink.push(requests.by_ref().take(position - taken).collect());

@@ -44,7 +44,8 @@ struct State {
 
 impl Default for FakeBroker {
     fn default() -> Self {
-        let (blocked, batches) = (watch::channel(false).0, watch::channel(0).0);
+        let blocked = watch::channel(false).0;
+        let batches = watch::channel(0).0;
         Self { state: Arc::default(), blocked: Arc::new(blocked), batches: Arc::new(batches) }
     }
 }

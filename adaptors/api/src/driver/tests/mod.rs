@@ -75,7 +75,9 @@ impl Fixture {
         let (stop, stopped) = watch::channel(false);
         let metrics = Arc::<DriverMetrics>::default();
         let transport = StreamTransport::new(server);
-        let (port, context, task_metrics) = (broker.clone(), context(&budget), Arc::clone(&metrics));
+        let port = broker.clone();
+        let context = context(&budget);
+        let task_metrics = Arc::clone(&metrics);
         let mut endpoint = super::endpoint_of(&context);
         endpoint.link = link;
         let registration = Registration::new(context.state(), endpoint, Transport::Tcp);

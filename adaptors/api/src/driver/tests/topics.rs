@@ -35,7 +35,8 @@ async fn batch_writes_an_event_and_leaves_a_full_socket_to_the_task() {
     fixture.expect("subscribed 1\n").await;
     for len in [10, 10, 1000, batch::DEFERRED_BYTES_MAX + 1, 10] {
         assert_no_output(&mut fixture).await;
-        let (text, before) = ("x".repeat(len), fixture.metrics.bytes_out_total.load(Ordering::Relaxed));
+        let text = "x".repeat(len);
+        let before = fixture.metrics.bytes_out_total.load(Ordering::Relaxed);
         batch::deliver(|| fixture.broker.publish(0, &text));
         assert!(fixture.metrics.bytes_out_total.load(Ordering::Relaxed) > before, "{len}");
         fixture.expect(&format!("1: {text}\n")).await;
@@ -236,7 +237,8 @@ async fn subscriber_that_does_not_read_is_closed() {
 #[tokio::test(start_paused = true)]
 async fn later_request_waits_for_a_subscription_even_behind_unread_output() {
     for output in ["", "flood 100\n"] {
-        let (mut fixture, started) = (Fixture::start(), Instant::now());
+        let mut fixture = Fixture::start();
+        let started = Instant::now();
         fixture.send(&format!("{output}ask\nsub slow\nawait\nask\n")).await;
         assert_eq!((fixture.broker.batch().await, started.elapsed()), (vec![1], Duration::ZERO));
         assert_eq!((fixture.broker.batch().await, started.elapsed()), (vec![3], SLOW_START));
@@ -247,7 +249,8 @@ async fn later_request_waits_for_a_subscription_even_behind_unread_output() {
 #[tokio::test(start_paused = true)]
 async fn waiting_request_is_submitted_if_the_subscription_never_starts() {
     for (topic, end) in [("secret", ""), ("slow", "unsub 1\n"), ("slow", "quit\n")] {
-        let (mut fixture, started) = (Fixture::start(), Instant::now());
+        let mut fixture = Fixture::start();
+        let started = Instant::now();
         fixture.send(&format!("sub {topic}\nawait\nask\n{end}")).await;
         assert_eq!((fixture.broker.batch().await, started.elapsed()), (vec![2], Duration::ZERO), "{end}");
     }

@@ -65,7 +65,8 @@ async fn connection_that_uses_up_the_overdraft_closes_before_those_that_wait_for
     let mut other = fixture.budget.reservation();
     other.set(129 << 20);
     fixture.send("big 2000000\n").await;
-    let (started, body) = (Instant::now(), vec![b'b'; 2_000_000]);
+    let started = Instant::now();
+    let body = vec![b'b'; 2_000_000];
     assert!(timeout(Duration::from_secs(1), fixture.client.write_all(&body)).await.is_err());
     assert_eq!(fixture.client.read(&mut [0]).await.unwrap(), 0);
     assert_eq!((started.elapsed().as_secs(), fixture.budget.used()), (5, other.bytes()));

@@ -179,7 +179,8 @@ async fn messages_after_a_ping_are_read_although_the_pong_cannot_be_written() {
 #[tokio::test(start_paused = true)]
 async fn reader_of_one_large_message_is_closed_only_when_it_stops() {
     let (server, mut client) = connect(64, 0, true).await;
-    let (broker, context) = (FakeBroker::default(), context(&crate::UnfinishedBudget::default()));
+    let broker = FakeBroker::default();
+    let context = context(&crate::UnfinishedBudget::default());
     let (_stop, stopped) = watch::channel(false);
     let connection = Connection::new(
         Box::<FakeSession>::default(),

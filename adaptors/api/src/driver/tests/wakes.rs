@@ -215,7 +215,8 @@ async fn concurrent_traffic_in_both_directions_is_complete() {
         let stream = std::net::TcpStream::connect(address).unwrap();
         stream.set_read_timeout(Some(std::time::Duration::from_secs(20))).unwrap();
         let (mut socket, _) = tungstenite::client(url.as_str(), stream).unwrap();
-        let (mut replies, mut deliveries) = (0, 0);
+        let mut replies = 0;
+        let mut deliveries = 0;
         socket.send(tungstenite::Message::text("ask\n")).unwrap();
         socket.send(tungstenite::Message::text("echo 0\n")).unwrap();
         while replies < MESSAGES || deliveries < MESSAGES {

@@ -49,7 +49,8 @@ fn step_consumes(step: &Step) -> bool {
 fn remove_credit(request: &mut Request) {
     match request {
         Request::Consume(consume) | Request::ConsumeGroup(consume, _) => {
-            (consume.auto_ack, consume.prefetch) = (false, Some(0));
+            consume.auto_ack = false;
+            consume.prefetch = Some(0);
         }
         Request::Fetch(fetch) | Request::FetchGroup(fetch, _) => fetch.auto_ack = false,
         Request::Credit(Credit::Consumer(_, limit)) => *limit = Some(0),
@@ -61,7 +62,8 @@ fn remove_step_credit(step: &mut Step) {
     match step {
         Step::Requests(requests) => requests.iter_mut().for_each(|(_, request)| remove_credit(request)),
         Step::Store(_, StoreRequest::Session(SessionRequest::Consume(consume, _))) => {
-            (consume.auto_ack, consume.prefetch) = (false, Some(0));
+            consume.auto_ack = false;
+            consume.prefetch = Some(0);
         }
         _ => {}
     }
@@ -80,11 +82,13 @@ impl<P: Port> Uplink<P> {
             return false;
         }
         if let Some(opened) = self.port.closed_fence() {
-            (self.check, self.submitting) = (PeerCheck::None, Some(opened));
+            self.check = PeerCheck::None;
+            self.submitting = Some(opened);
         } else if self.check != PeerCheck::Asked
             && let Some(answered) = self.registration.ask_gateway()
         {
-            (self.check, self.submitting) = (PeerCheck::Asked, Some(answered.map(Ok).boxed()));
+            self.check = PeerCheck::Asked;
+            self.submitting = Some(answered.map(Ok).boxed());
         }
         self.submitting.is_some()
     }

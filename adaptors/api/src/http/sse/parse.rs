@@ -100,7 +100,8 @@ impl Parser {
             return self.end_event();
         }
         let mut parts = line.splitn(2, |byte| *byte == b':');
-        let (field, value) = (parts.next()?, parts.next().unwrap_or_default());
+        let field = parts.next()?;
+        let value = parts.next().unwrap_or_default();
         let value = value.strip_prefix(b" ").unwrap_or(value);
         let text = || String::from_utf8_lossy(value).into_owned();
         match field {
@@ -117,7 +118,8 @@ impl Parser {
     }
 
     fn end_event(&mut self) -> Option<ParsedEvent> {
-        let (id, name) = (self.id.take(), mem::take(&mut self.name));
+        let id = self.id.take();
+        let name = mem::take(&mut self.name);
         if id.is_some() {
             self.last_event_id.clone_from(&id);
         }

@@ -84,7 +84,8 @@ impl SimpleSession {
             Position::Queue(seq) => self.unacked.push(delivery.consumer, seq),
             Position::Topic(..) => self.unacked.skip(),
         };
-        let (stored, redelivered) = (Egress::from_delivery(delivery, &self.headers), delivery.redelivered);
+        let stored = Egress::from_delivery(delivery, &self.headers);
+        let redelivered = delivery.redelivered;
         if !self.codec.write_message(
             stored,
             &source.name,

@@ -111,7 +111,8 @@ fn ingress(
     message: WireMessage,
     label: &str,
 ) -> Option<Inbound> {
-    let (head, body) = (message.head.clone(), message.body.clone());
+    let head = message.head.clone();
+    let body = message.body.clone();
     let context = || format!("{label}: to_frame of head {} body {}", preview(&head), preview(&body));
     let inbound = report.catch_panic(|| adaptor.to_frame(message), context)?.ok()?;
     let bytes = inbound.frame.as_bytes().clone();
@@ -171,8 +172,8 @@ impl Suite<'_> {
         let second = wire.clone().and_then(|wire| self.adaptor.to_frame(wire)).map(|inbound| inbound.frame);
         let same = second.as_ref().is_ok_and(|frame| frame.as_bytes() == first.frame.as_bytes());
         report.check(same, || {
-            let (original, restored) =
-                (preview(first.frame.as_bytes()), second.map(|f| preview(f.as_bytes())));
+            let original = preview(first.frame.as_bytes());
+            let restored = second.map(|f| preview(f.as_bytes()));
             format!("{label}: does not round-trip: {original} became {wire:?} became {restored:?}")
         });
     }

@@ -39,8 +39,8 @@ pub(super) fn with_reserved_names(sample: &[u8]) -> Vec<Vec<u8>> {
         names.extend(RESERVED.iter().map(|name| name.as_bytes().to_vec()));
         names.push(b"~other".to_vec());
         for name in names {
-            let (before, after) =
-                (sample.get(..start).unwrap_or_default(), sample.get(end..).unwrap_or_default());
+            let before = sample.get(..start).unwrap_or_default();
+            let after = sample.get(end..).unwrap_or_default();
             copies.push([before, &name, after].concat());
         }
     }

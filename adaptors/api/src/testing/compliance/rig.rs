@@ -77,7 +77,8 @@ impl<'a> Rig<'a> {
             vhosts: vec![context.vhost.clone()],
         };
         let broker = Broker::start(startup).map_err(|error| error.to_string())?;
-        let (metrics, stop) = (Arc::default(), watch::Sender::new(false));
+        let metrics = Arc::default();
+        let stop = watch::Sender::new(false);
         let rig = Self { scenario, serve, broker, context, metrics, stop };
         let queue = Name::from_static(Scenario::QUEUE);
         let spec = QueueSpec { name: queue.clone(), durable: true, ..QueueSpec::default() };

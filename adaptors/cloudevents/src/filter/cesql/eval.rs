@@ -26,7 +26,8 @@ pub(super) fn evaluate<'a>(node: &'a Node, event: &'a dyn Attributes) -> Outcome
         }
         Node::In(operand, set) => is_in(operand, set, event),
         Node::Math(operator, left, right) => {
-            let (left, right) = (operand_as_int(left, event)?, operand_as_int(right, event)?);
+            let left = operand_as_int(left, event)?;
+            let right = operand_as_int(right, event)?;
             math(*operator, left, right).map(Value::Int).ok_or_else(|| failure(Type::Int, EvalError::Math))
         }
         Node::Compare(operator, left, right) => {

@@ -68,7 +68,8 @@ impl Function {
             Some(Value::Int(number)) => Some(*number),
             _ => None,
         };
-        let (second, third) = (number(1), number(2));
+        let second = number(1);
+        let third = number(2);
         let argument_count = arguments.len();
         if matches!(self, Self::Concat | Self::ConcatWs) {
             let strings = arguments.drain(..).map(Value::into_text).collect();

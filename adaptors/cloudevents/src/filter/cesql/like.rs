@@ -31,7 +31,8 @@ impl Pattern {
     /// Matches the whole string. Backtracks only to the last `%`, so the cost is O(text * pattern).
     pub(super) fn matches(&self, text: &str) -> bool {
         let parts = &self.0;
-        let (mut part, mut rest) = (0, text.chars());
+        let mut part = 0;
+        let mut rest = text.chars();
         // The pattern index after the last `%`, and the input that it has not consumed.
         let mut backtrack: Option<(usize, std::str::Chars<'_>)> = None;
         loop {
@@ -91,7 +92,8 @@ mod tests {
 
     #[test]
     fn backtracking_is_not_exponential() {
-        let (pattern, text) = (Pattern::new(&"%a_b".repeat(200)), "a".repeat(20_000));
+        let pattern = Pattern::new(&"%a_b".repeat(200));
+        let text = "a".repeat(20_000);
         assert!(!pattern.matches(&text));
     }
 

@@ -21,7 +21,8 @@ const PER_ATTEMPT: [&str; 2] = ["traceparent", "tracestate"];
 
 /// Identifies an event within a target by its `source` and `id`.
 pub(crate) fn for_event(vhost: &str, target: &Target, event: &Event) -> Dedup {
-    let (source, id) = (event.get(SOURCE).unwrap_or_default(), event.get(ID).unwrap_or_default());
+    let source = event.get(SOURCE).unwrap_or_default();
+    let id = event.get(ID).unwrap_or_default();
     Dedup { key: key(&[vhost], target, &[source, id]), content: content(event) }
 }
 

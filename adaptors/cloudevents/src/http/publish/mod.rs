@@ -221,7 +221,8 @@ fn prepare_at(
     let baggage = metadata::apply(headers, &mut event)?;
     validate_data(context, &mut event)?;
     let target = select_target(context, &event, location)?;
-    let (key, deduplicates) = (headers.get(IDEMPOTENCY_KEY), !prefers(headers, "dedupe", "none"));
+    let key = headers.get(IDEMPOTENCY_KEY);
+    let deduplicates = !prefers(headers, "dedupe", "none");
     let dedup = if event.get(ID).is_some() {
         if key.is_some() {
             context.codec.warn_ignored("Idempotency-Key", "events are deduplicated by their source and id");

@@ -144,7 +144,8 @@ async fn publish_valid(
     target: Option<&Target>,
     events: Vec<Result<PreparedEvent, Problem>>,
 ) -> Result<(StatusCode, Value), Problem> {
-    let (mut valid, mut rejected) = (Vec::new(), Vec::new());
+    let mut valid = Vec::new();
+    let mut rejected = Vec::new();
     for (index, event) in events.into_iter().enumerate() {
         match event {
             Ok(prepared) => valid.push((index, prepared.publish)),

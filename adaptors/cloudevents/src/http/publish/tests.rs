@@ -24,7 +24,8 @@ fn parse(
     fallback: Option<&str>,
     body: &str,
 ) -> Result<Submission, Problem> {
-    let (settings, codec) = (Settings::default(), Codec::for_tests());
+    let settings = Settings::default();
+    let codec = Codec::for_tests();
     let headers = map(headers);
     let target = topic.map(Name::topic).transpose()?.map(Target::Topic);
     let context = PublishContext {
@@ -142,9 +143,12 @@ fn plain_body_gets_generated_attributes() {
 #[test]
 fn an_idempotency_key_identifies_a_plain_body() {
     let send = |body: &str| parse_single(&[("idempotency-key", "k")], body);
-    let (a, b, other) = (send("x"), send("x"), send("y"));
+    let a = send("x");
+    let b = send("x");
+    let other = send("y");
     assert_eq!((a.publish.dedup, a.attributes.get(ID)), (b.publish.dedup, b.attributes.get(ID)));
-    let (a, other) = (a.publish.dedup.unwrap(), other.publish.dedup.unwrap());
+    let a = a.publish.dedup.unwrap();
+    let other = other.publish.dedup.unwrap();
     assert_eq!(a.key, other.key);
     assert_ne!(a.content, other.content);
 }
@@ -242,7 +246,8 @@ fn responses_contain_the_positions_in_an_engine() {
 fn engine_failures_map_to_statuses() {
     use framegate_broker::external::EngineFailure::{Invalid, TooLarge, Unavailable, UnknownTopic};
     for (failure, status) in [(Unavailable, 503), (UnknownTopic, 404), (TooLarge, 413), (Invalid, 400)] {
-        let (engine, cause) = (Name::from_static("main"), "refused".to_owned());
+        let engine = Name::from_static("main");
+        let cause = "refused".to_owned();
         let response =
             Problem::from(framegate_broker::BrokerError::Engine { engine, failure, cause }).response();
         assert_eq!(response.status(), status);

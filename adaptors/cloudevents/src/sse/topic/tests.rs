@@ -88,13 +88,15 @@ fn event(n: u64, data: &[u8]) -> Arc<FeedEvent> {
 
 #[tokio::test]
 async fn single_events_are_shared_and_bursts_are_coalesced() {
-    let (mut a, mut b) = (open(None, None), open(None, None));
+    let mut a = open(None, None);
+    let mut b = open(None, None);
     assert_eq!(a.text().await, "retry: 3000\n:\n");
     b.next().await;
     let first = event(1, b"1");
     a.send(FeedItem::Event(Arc::clone(&first)));
     b.send(FeedItem::Event(Arc::clone(&first)));
-    let (bytes_a, bytes_b) = (a.next().await.unwrap(), b.next().await.unwrap());
+    let bytes_a = a.next().await.unwrap();
+    let bytes_b = b.next().await.unwrap();
     assert_eq!(bytes_a.as_ptr(), bytes_b.as_ptr(), "encoded once, written twice");
     for n in 2..=4 {
         a.send(FeedItem::Event(event(n, b"{\r\n\"a\":\r1}")));

@@ -118,7 +118,8 @@ impl JsonSession {
             out.renew_login(Credentials::Token(token.clone()));
             Stage::Renewing
         };
-        let (deferred, deferred_bytes) = (Vec::new(), 0);
+        let deferred = Vec::new();
+        let deferred_bytes = 0;
         self.refresh = Some(Box::new(Refresh {
             ticket,
             token,
@@ -142,7 +143,8 @@ impl JsonSession {
             }
             // The token may be valid, with fewer rights or of another user. A login tells which.
             Err(LoginError::Refused) => {
-                (refresh.stage, refresh.deferred) = (Stage::AwaitingReplies, deferred);
+                refresh.stage = Stage::AwaitingReplies;
+                refresh.deferred = deferred;
                 self.refresh = Some(refresh);
                 return self.flush(out);
             }

@@ -222,7 +222,8 @@ fn lost_events_produce_a_notice() {
 fn one_event_is_encoded_once_for_all_subscriptions() {
     let mut client = Harness::ready();
     let mut other = Harness::ready();
-    let (consumer, other_consumer) = (client.subscribe_topic(&json!({})), other.subscribe_topic(&json!({})));
+    let consumer = client.subscribe_topic(&json!({}));
+    let other_consumer = other.subscribe_topic(&json!({}));
     let event = Arc::new(feed_event(1));
     let item = FeedItem::Event(Arc::clone(&event));
     client.session.feed(consumer, &item, &mut client.out).unwrap();

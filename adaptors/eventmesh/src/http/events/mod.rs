@@ -184,7 +184,8 @@ fn offers_websocket(headers: &HeaderMap) -> bool {
 }
 
 async fn open(state: Arc<HttpState>, request: RequestContext) -> HttpResult {
-    let (id, accept) = (client_id(&request)?, request.query.accept()?);
+    let id = client_id(&request)?;
+    let accept = request.query.accept()?;
     let is_websocket = offers_websocket(&request.head.headers);
     LongPoll::cancel_if_ended(&request.head.extensions, state.context.state()).await;
     let tracked = request.track(if is_websocket { Transport::WebSocket } else { Transport::EventStream })?;

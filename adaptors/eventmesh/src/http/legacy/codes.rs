@@ -84,7 +84,8 @@ fn text<'h>(headers: &'h HeaderMap, name: &str) -> &'h str {
 /// Authenticates a client. The SDKs always send a name and a password, so invalid ones fall back to anonymous
 /// access where that is allowed.
 pub(crate) async fn login(state: &HttpState, headers: &HeaderMap) -> Result<Client, Failure> {
-    let (user, password) = (text(headers, "username").to_owned(), text(headers, "passwd").to_owned());
+    let user = text(headers, "username").to_owned();
+    let password = text(headers, "passwd").to_owned();
     let credentials = match user.is_empty() {
         true => framegate_adaptor_api::credentials_of(headers, None),
         false => Credentials::Password { user, password: Secret(password) },
@@ -243,7 +244,8 @@ impl FormRequest<'_> {
     }
 
     fn target(&self) -> Result<Target, Failure> {
-        let (url, group) = (self.require("url")?.to_owned(), self.require("consumerGroup")?.to_owned());
+        let url = self.require("url")?.to_owned();
+        let group = self.require("consumerGroup")?.to_owned();
         Ok(Target { url, group })
     }
 

@@ -133,7 +133,8 @@ impl Subscription {
         filter: &StartFilter,
     ) -> Result<bool, BrokerError> {
         let Phase::Replaying(replaying) = &mut self.phase else { return Ok(true) };
-        let (mut searched_to, mut remaining) = (self.position, window);
+        let mut searched_to = self.position;
+        let mut remaining = window;
         // The position before each of the last matches.
         let mut starts = VecDeque::new();
         while remaining > 0 {
@@ -178,13 +179,15 @@ impl Subscription {
         }
         replaying.last_events_at.take_if(|at| *at <= self.position);
         let mut state = self.watch.state();
-        let (first, floor) = (state.ring.first(), state.ring.floor());
+        let first = state.ring.first();
+        let floor = state.ring.floor();
         let mut lost = false;
         if first > self.live_from {
             let live_only_before = state.ring.live_only_before(first);
             lost = live_only_before > self.live_only_seen
                 && !std::mem::replace(&mut replaying.loss_reported, true);
-            (self.live_from, self.live_only_seen) = (first, live_only_before);
+            self.live_from = first;
+            self.live_only_seen = live_only_before;
         }
         let may_skip = self.policy.is_lossy() && self.position >= self.joined_at.0;
         if replaying.last_events_at.is_none() && (self.position >= floor || may_skip) {

@@ -7,11 +7,14 @@ use super::*;
 #[test]
 fn concurrent_callers_encode_each_format_once() {
     let shared = Arc::new(event(7, true));
-    let (encoded, start) = (AtomicU32::new(0), std::sync::Barrier::new(16));
+    let encoded = AtomicU32::new(0);
+    let start = std::sync::Barrier::new(16);
     std::thread::scope(|scope| {
         for thread in 0..16 {
             let format = if thread % 2 == 0 { "sse" } else { "ws" };
-            let (shared, encoded, start) = (&shared, &encoded, &start);
+            let shared = &shared;
+            let encoded = &encoded;
+            let start = &start;
             scope.spawn(move || {
                 start.wait();
                 for _ in 0..100 {

@@ -59,7 +59,8 @@ fn lossy_policy_does_not_apply_to_the_initial_replay() {
 #[test]
 fn unauthorized_topics_are_filtered_live_and_in_replay() {
     let authorizer = |pattern: &str| {
-        let (vhost, read) = (Name::from_static("/"), regex_lite::Regex::new(pattern).ok());
+        let vhost = Name::from_static("/");
+        let read = regex_lite::Regex::new(pattern).ok();
         let grant = Grant { vhost: vhost.clone(), configure: None, write: None, read };
         Some(TopicAuthorizer::new(Principal::new(Name::from_static("ann"), Vec::new(), vec![grant]), vhost))
     };

@@ -49,7 +49,8 @@ impl Connection {
         request: StoreRequest,
         on_takeover: Box<dyn FnOnce(Eviction) + Send>,
     ) -> Pin<Box<dyn Future<Output = Result<(), BrokerError>> + Send>> {
-        let (submitter, is_fenced) = (self.submitter.clone(), self.must_wait_for_fence(1));
+        let submitter = self.submitter.clone();
+        let is_fenced = self.must_wait_for_fence(1);
         if matches!(&request, StoreRequest::Session(SessionRequest::Consume(consume, _)) if !consume.auto_ack)
         {
             self.engine_wait.on_consumer();
@@ -82,7 +83,8 @@ impl Connection {
         protocol: &'static str,
         commits: Vec<(RequestId, StoreBatch)>,
     ) -> Pin<Box<dyn Future<Output = Result<(), BrokerError>> + Send>> {
-        let (submitter, is_fenced) = (self.submitter.clone(), self.must_wait_for_fence(commits.len()));
+        let submitter = self.submitter.clone();
+        let is_fenced = self.must_wait_for_fence(commits.len());
         let is_supported = self.require_local_shard();
         Box::pin(async move {
             is_supported?;
@@ -134,10 +136,12 @@ impl Store<'_> {
             }
             StoreRequest::Scan { prefix, after, limit } => {
                 if !(1..=KV_PAGE_ENTRIES_MAX).contains(&limit) {
-                    let (value, reason) = (limit.to_string(), "must be between 1 and 1024");
+                    let value = limit.to_string();
+                    let reason = "must be between 1 and 1024";
                     return Err(BrokerError::Invalid { what: "scan limit", value, reason });
                 }
-                let (prefix, after) = (self.scoped("prefix", &prefix)?, after.map(Arc::from));
+                let prefix = self.scoped("prefix", &prefix)?;
+                let after = after.map(Arc::from);
                 Reply::Entries(self.read(KeyRange::Page { prefix, after, limit }).await?)
             }
             StoreRequest::Claim(name) => self.claim(&name, None, on_takeover).await.map(|()| Reply::Done)?,
@@ -165,7 +169,8 @@ impl Store<'_> {
         session: Option<Box<SessionSpec>>,
         on_takeover: Takeover,
     ) -> Result<(), BrokerError> {
-        let (name, (reply, granted)) = (self.scoped("claim", name)?, oneshot::channel());
+        let name = self.scoped("claim", name)?;
+        let (reply, granted) = oneshot::channel();
         let opening = session.map(|spec| (self.submitter.principal.clone(), spec));
         self.submitter.send_step(StoreStep::Claim(ClaimRequest { name, on_takeover, reply }, opening));
         granted.await.map_err(|_| self.submitter.executor.shared().closed_error())?
@@ -174,7 +179,8 @@ impl Store<'_> {
     /// Sends commits to the shard, in as few batches as possible.
     async fn commit(&self, commits: Vec<(RequestId, StoreBatch)>) {
         let shared = self.submitter.executor.shared();
-        let (mut tasks, mut bytes) = (Vec::with_capacity(commits.len()), 0);
+        let mut tasks = Vec::with_capacity(commits.len());
+        let mut bytes = 0;
         for (id, batch) in commits {
             // Earlier commits must not wait for an alarm or an engine with this one.
             let may_wait = self.submitter.blocked_reason().is_some()
@@ -203,7 +209,8 @@ impl Store<'_> {
 
     async fn prepare(&self, batch: StoreBatch) -> Result<Task, BrokerError> {
         let Submitter { executor, principal, vhost, .. } = self.submitter;
-        let (shared, writes) = (executor.shared(), self.write_tasks(&batch)?);
+        let shared = executor.shared();
+        let writes = self.write_tasks(&batch)?;
         let publishes = batch.requests.iter().any(|request| matches!(request, Request::Publish(_)));
         for (index, retain) in &batch.retained {
             if let Some(Request::Publish(publish)) = batch.requests.get(*index)
@@ -260,7 +267,8 @@ impl Store<'_> {
                 None => writes.delete(key),
             }
         }
-        let (shared, writes) = (self.submitter.executor.shared(), writes.into_parts().0);
+        let shared = self.submitter.executor.shared();
+        let writes = writes.into_parts().0;
         writes.into_iter().map(|write| Ok(Task::KvWrite(shared.check_write(write)?, None))).collect()
     }
 

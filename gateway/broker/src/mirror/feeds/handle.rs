@@ -33,7 +33,8 @@ impl Replay for RemoteSubscriptionHandle {
     fn page(&self, query: PageQuery) -> PageFuture {
         let (reply, page) = oneshot::channel();
         let principal = query.authorizer.as_ref().map(|authorizer| encode_principal(authorizer.principal()));
-        let (plan, mut table) = (Arc::downgrade(&query.plan), self.feeds.table());
+        let plan = Arc::downgrade(&query.plan);
+        let mut table = self.feeds.table();
         if let Some(remote) = table.subscriptions.get_mut(&self.id) {
             let order = PageOrder {
                 id: self.id,
@@ -46,7 +47,8 @@ impl Replay for RemoteSubscriptionHandle {
                 is_new: !remote.plan.ptr_eq(&plan),
                 retained_after: query.retained.as_ref().map(|retained| retained.after.to_string()),
             };
-            (remote.page, remote.plan) = (Some(Box::new((order.clone(), reply))), plan);
+            remote.page = Some(Box::new((order.clone(), reply)));
+            remote.plan = plan;
             if remote.is_joined {
                 self.feeds.send(&mut table, Order::Page(order));
             }

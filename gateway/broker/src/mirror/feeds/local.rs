@@ -108,7 +108,8 @@ impl FeedSource for Arc<MirroredFeeds> {
         }
         if table.orders.as_ref().map_or(0, VecDeque::len) >= UNSENT_ORDERS_MAX + 2 * table.subscriptions.len()
         {
-            let (what, max) = ("unsent requests to the shard's owner", UNSENT_ORDERS_MAX as u64);
+            let what = "unsent requests to the shard's owner";
+            let max = UNSENT_ORDERS_MAX as u64;
             return Box::pin(std::future::ready(Err(BrokerError::Limit { what, max })));
         }
         let (watch, renewed_to) = table.add_to_feed((vhost.clone(), patterns));
@@ -136,7 +137,8 @@ impl FeedSource for Arc<MirroredFeeds> {
 
 impl MirroredFeeds {
     pub(crate) fn new(hub: Hub, fence: Fence) -> Arc<Self> {
-        let (table, has_orders) = (Mutex::default(), Notify::new());
+        let table = Mutex::default();
+        let has_orders = Notify::new();
         Arc::new(Self { table, has_orders, budget: Arc::default(), hub, fence })
     }
 
@@ -275,7 +277,8 @@ impl MirroredFeeds {
                 table.runs = Some(Runs::new(first.id, restarts));
             }
             Notice::Opened { watch, cursor } => {
-                let (id, cursor) = (WatchId(watch), cursor.parse::<Cursor>().ok()?);
+                let id = WatchId(watch);
+                let cursor = cursor.parse::<Cursor>().ok()?;
                 let Table { feeds, opened, .. } = &mut *table;
                 if let Some(feed) = feeds.get_mut(&id) {
                     opened.insert(id, &feed.patterns.0, &feed.patterns.1);
@@ -357,7 +360,8 @@ impl MirroredFeeds {
             return Some(());
         };
         let watch = remote.watch;
-        let (watch, runs) = (Arc::clone(&table.ring(watch)?.0), table.runs.clone()?);
+        let watch = Arc::clone(&table.ring(watch)?.0);
+        let runs = table.runs.clone()?;
         // Dropping the handle takes the lock.
         drop(table);
         let Starting { authorizer, handle, reply, .. } = *starting;
@@ -419,7 +423,8 @@ impl Table {
                 break WatchId(self.last_watch);
             }
         };
-        let (patterns, renewed_to) = (Arc::new(patterns), Arc::<AtomicU64>::default());
+        let patterns = Arc::new(patterns);
+        let renewed_to = Arc::<AtomicU64>::default();
         self.by_patterns.insert(Arc::clone(&patterns), id);
         let feed = Feed { patterns, subscriptions: 1, ring: None, renewed_to: Arc::clone(&renewed_to) };
         self.order(feed.watch(id));

@@ -255,9 +255,14 @@ impl Item {
 }
 
 fn read_event(reader: &mut Reader<'_>) -> Option<FeedEvent> {
-    let (topic, vhost, cursor) = (reader.name()?, reader.name()?, reader.cursor()?);
-    let (kind, id, seq) = (reader.number::<u8>()?, reader.number()?, reader.number()?);
-    let (envelope, frame) = (reader.envelope(&topic)?, reader.frame()?);
+    let topic = reader.name()?;
+    let vhost = reader.name()?;
+    let cursor = reader.cursor()?;
+    let kind = reader.number::<u8>()?;
+    let id = reader.number()?;
+    let seq = reader.number()?;
+    let envelope = reader.envelope(&topic)?;
+    let frame = reader.frame()?;
     let origin = Origin { vhost, name: topic.clone(), id, seq };
     let kept = (kind == RETAINED).then_some((TopicId(id), Offset(seq)));
     let event = FeedEvent::new(topic, kept, cursor, envelope, frame, origin);

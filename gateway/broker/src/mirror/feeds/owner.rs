@@ -439,7 +439,8 @@ impl Server {
             match item {
                 FeedItem::Event(event) => {
                     self.output.event(&event);
-                    (*sent_to, has_events) = (event.cursor.position, true);
+                    *sent_to = event.cursor.position;
+                    has_events = true;
                 }
                 FeedItem::Lost { resumed_from, .. } => {
                     if std::mem::take(&mut has_events) {
@@ -461,7 +462,8 @@ impl Server {
     fn read_presence(&mut self, id: u64) {
         let presence = self.subscriptions.get_mut(&id).and_then(|remote| remote.presence.as_deref_mut());
         let Some(Presence { watcher, waker, is_requested: is_requested @ true }) = presence else { return };
-        let (mut events, mut context) = (Vec::new(), Context::from_waker(waker));
+        let mut events = Vec::new();
+        let mut context = Context::from_waker(waker);
         let mut infos = Vec::new();
         while events.len() < BATCH_MAX
             && let Poll::Ready(event) = watcher.poll_next(&mut context)
@@ -499,8 +501,9 @@ fn subscribe(
     vhost: &Name,
     request: Subscribe,
 ) -> impl Future<Output = Started> + use<> {
-    let (broker, vhost, request) =
-        (broker.clone(), vhost.clone(), AuthorizedSubscribe::new(principal, vhost, request));
+    let request = AuthorizedSubscribe::new(principal, vhost, request);
+    let broker = broker.clone();
+    let vhost = vhost.clone();
     async move {
         let request = request?;
         let mut parts = broker.ask(|reply| Command::Subscribe { vhost, request, reply }).await?;

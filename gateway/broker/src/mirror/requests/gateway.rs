@@ -195,7 +195,8 @@ impl Client {
         let current = self.principal.load_full();
         if !self.session.as_ref().is_some_and(|session| Arc::ptr_eq(&session.principal, &current)) {
             let principal = serde_json::to_string(&*current).unwrap_or_default();
-            let (protocol, reference) = (current.protocol(), current.login_reference());
+            let protocol = current.protocol();
+            let reference = current.login_reference();
             link.send(id, &ToOwner::Login { peer: self.peer.clone(), principal, protocol, reference });
             self.send_lease_modes(id, link);
         }
@@ -350,7 +351,8 @@ impl Requests {
         loop {
             let reserved = self.state.locked().link.reserve(message.clone());
             let batch = reserved.await;
-            let (changed, (defer, deferred)) = (self.changed.notified(), oneshot::channel());
+            let changed = self.changed.notified();
+            let (defer, deferred) = oneshot::channel();
             let is_sent = {
                 let State { link, channels, clients, is_stopping } = &mut *self.state.locked();
                 // The end of the outbox reports an ended connection, after the effects that are still in it.
@@ -412,7 +414,8 @@ impl RemoteShard for Requests {
         requests: Vec<(RequestId, Request)>,
     ) -> Pin<Box<dyn Future<Output = Result<(), BrokerError>> + Send + '_>> {
         Box::pin(async move {
-            let (mut calls, mut bytes) = (Vec::new(), 0);
+            let mut calls = Vec::new();
+            let mut bytes = 0;
             for (request_id, request) in requests {
                 let Some(call) = self.prepare(id, request_id, request) else { continue };
                 bytes += call.frame_bytes();

@@ -41,7 +41,8 @@ impl Link {
     /// Starts the queue of a new channel.
     pub(super) fn open(&mut self) -> mailbox::Receiver<Unsent> {
         let (sender, receiver) = mailbox::channel();
-        (self.queue, self.has_warned) = (Some(sender), Cell::new(false));
+        self.queue = Some(sender);
+        self.has_warned = Cell::new(false);
         receiver
     }
 

@@ -63,7 +63,8 @@ pub fn serve_requests<'a>(
     channel: Channel,
 ) -> Pin<Box<dyn Future<Output = ()> + Send + 'a>> {
     let host = Host { filter_context: context, find_login, fence: broker.fence().clone() };
-    let ((publishes, batches), outgoing) = (mailbox::channel(), channel.outgoing.clone());
+    let (publishes, batches) = mailbox::channel();
+    let outgoing = channel.outgoing.clone();
     Box::pin(async move {
         tokio::select! {
             () = dispatch(broker, Arc::new(host), publishes, channel) => {}
@@ -318,7 +319,9 @@ impl Client {
     }
 
     fn take_effects(&mut self) -> ToGateway {
-        let (mut effects, mut pages, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut effects = Vec::new();
+        let mut pages = Vec::new();
+        let mut bytes = 0;
         while bytes < MESSAGE_BYTES
             && let Some(effect) = self.effects.pop_front()
         {

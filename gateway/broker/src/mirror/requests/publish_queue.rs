@@ -180,7 +180,8 @@ impl State {
     }
 
     fn take_batch(&mut self) -> PublishBatch {
-        let (mut batch, mut bytes) = (HashMap::<PublisherLogin, Vec<_>>::default(), 0);
+        let mut batch = HashMap::<PublisherLogin, Vec<_>>::default();
+        let mut bytes = 0;
         while bytes < MESSAGE_BYTES
             && let Some((id, login, call)) = self.unsent.pop_front()
         {

@@ -63,10 +63,12 @@ async fn run_batches(
     outgoing: &mpsc::Sender<Bytes>,
 ) -> Option<()> {
     let mut draining = pin!(async move { drop(draining.wait_for(|is_draining| *is_draining).await) });
-    let (mut principals, mut running, mut results) =
-        (Principals::default(), FuturesUnordered::new(), Vec::new());
+    let mut principals = Principals::default();
+    let mut running = FuturesUnordered::new();
+    let mut results = Vec::new();
     let mut deadline = pin!(sleep(RESPONSE_DELAY_MAX));
-    let (mut owes_response, mut must_respond) = (false, false);
+    let mut owes_response = false;
+    let mut must_respond = false;
     loop {
         tokio::select! {
             biased;
@@ -87,7 +89,8 @@ async fn run_batches(
             () = &mut deadline, if owes_response && !must_respond => must_respond = true,
             Ok(permit) = outgoing.reserve(), if must_respond => {
                 permit.send(encode(ConnectionId(0), &ToGateway::Results(mem::take(&mut results))));
-                (owes_response, must_respond) = (false, false);
+                owes_response = false;
+                must_respond = false;
             }
             () = &mut draining, if running.is_empty() && results.is_empty() => return Some(()),
         }

@@ -18,7 +18,8 @@ pub(crate) struct BlobWriter {
 
 impl BlobWriter {
     pub(crate) fn start(log: &ShardLog, commands: CommandSender) -> io::Result<Self> {
-        let (store, claim) = (Arc::clone(log.store()), log.claim());
+        let store = Arc::clone(log.store());
+        let claim = log.claim();
         if store.caps().body_bytes_min == usize::MAX {
             return Ok(Self { worker: None });
         }

@@ -359,7 +359,8 @@ impl BodyCache {
         let (Some(bodies), Some((vhost, name))) = (self.queues.get_mut(queue), log.source_name(queue)) else {
             return outcome;
         };
-        let (alarm, source) = (&self.shared.read_alarm, BodySource::Queue(queue));
+        let alarm = &self.shared.read_alarm;
+        let source = BodySource::Queue(queue);
         let replaced = mem::take(&mut bodies.replaced);
         for (seq, result) in results {
             let Some(location) = log.body_location(queue, seq.0) else { continue };

@@ -91,7 +91,9 @@ mod tests {
     proptest::proptest! {
         #[test]
         fn behaves_like_a_map(steps in proptest::collection::vec((0_u8..8, 0_u64..60), 1..600)) {
-            let (mut frames, mut model, mut next) = (Frames::default(), BTreeMap::new(), 60);
+            let mut frames = Frames::default();
+            let mut model = BTreeMap::new();
+            let mut next = 60;
             for (op, back) in steps {
                 next += u64::from(op < 3);
                 let seq = if op < 3 { next } else { next - back };

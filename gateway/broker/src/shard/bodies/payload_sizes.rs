@@ -68,8 +68,9 @@ impl PayloadSizes {
 
     fn worker(&mut self, log: &ShardLog) -> Option<&WorkerPool<Batch>> {
         if self.worker.is_none() {
-            let (store, shard, commands) =
-                (Arc::clone(log.store()), log.claim().shard, self.commands.clone());
+            let store = Arc::clone(log.store());
+            let shard = log.claim().shard;
+            let commands = self.commands.clone();
             let spawned = WorkerPool::spawn(&["payload-sizes"], move |batch: Batch| {
                 commands.send(Command::PayloadsMeasured(batch.queue, measure(batch, &*store, shard)));
             });
@@ -84,7 +85,8 @@ impl PayloadSizes {
 fn next_batch(queue: QueueId, seqs: &mut Range<u64>, log: &ShardLog, cache: &BodyCache) -> Option<Batch> {
     let state = log.queue(queue).filter(|state| state.properties().bytes_max.is_some())?;
     let mut batch = Batch { queue, known: Vec::new(), to_read: Vec::new() };
-    let (end, mut bytes) = (seqs.end, 0);
+    let end = seqs.end;
+    let mut bytes = 0;
     let slots = state.slots.iter_from(seqs.start).take_while(|(seq, _)| *seq < end);
     seqs.start = end;
     for (count, (number, slot)) in slots.enumerate() {

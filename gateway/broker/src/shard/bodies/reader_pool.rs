@@ -271,7 +271,8 @@ impl Reader {
         let locations: Vec<_> = items.iter().filter_map(|item| item.frame.as_ref().err().copied()).collect();
         let results = self.fetch(&locations).into_iter().zip(locations);
         for (item, (result, location)) in items.iter_mut().filter(|item| item.frame.is_err()).zip(results) {
-            let (alarm, origin) = (&self.shared.read_alarm, &item.origin);
+            let alarm = &self.shared.read_alarm;
+            let origin = &item.origin;
             let source = BodySource::Browse(QueueId(origin.id));
             match BodyRead::new(result, location, &*self.store, self.shard) {
                 BodyRead::Frame(frame) => {
@@ -341,7 +342,8 @@ impl Reader {
         let mut read = ReadEvents::default();
         for (event, result) in events.into_iter().zip(self.fetch(&locations)) {
             let StoredEvent { body, cursor, envelope, origin, key } = event;
-            let (topic, offset) = (TopicId(origin.id), Offset(origin.seq));
+            let topic = TopicId(origin.id);
+            let offset = Offset(origin.seq);
             match BodyRead::new(result, body, &*self.store, self.shard) {
                 BodyRead::Frame(frame) => {
                     match &key {

@@ -79,8 +79,10 @@ pub(crate) struct Compactor {
 
 impl Compactor {
     pub(crate) fn start(log: &ShardLog, commands: CommandSender) -> io::Result<Self> {
-        let (store, claim) = (Arc::clone(log.store()), log.claim());
-        let (mut previous, mut trimmer) = (None, Trimmer::default());
+        let store = Arc::clone(log.store());
+        let claim = log.claim();
+        let mut previous = None;
+        let mut trimmer = Trimmer::default();
         let worker = WorkerPool::spawn(&["compactor"], move |task| {
             commands.send(match task {
                 Task::Snapshot(snapshot) => Command::SnapshotWritten(call_store(|| {
@@ -111,7 +113,8 @@ impl Compactor {
     }
 
     pub(crate) fn on_block_closed(&mut self, block: &ClosedBlock, time_ms: u64) {
-        (self.last_block, self.last_block_ms) = (Some(block.pos), time_ms);
+        self.last_block = Some(block.pos);
+        self.last_block_ms = time_ms;
         self.bytes_since_snapshot += block.bytes as u64;
     }
 
@@ -161,7 +164,8 @@ impl Compactor {
         let time_ms = if log.store().caps().shared { self.last_block_ms } else { ctx.now.wall_ms };
         let is_urgent =
             ctx.shared.space.has_quota() && ctx.shared.gate.blocked_reason() == Some(BlockedReason::DiskLow);
-        let (pinned, new_bytes) = (self.pins.states(), self.bytes_since_snapshot);
+        let pinned = self.pins.states();
+        let new_bytes = self.bytes_since_snapshot;
         let snapshot = Snapshot::freeze(log, pinned, last_block, new_bytes, time_ms, is_urgent);
         let micros = u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX);
         ctx.shared.metrics.snapshot_freeze_us.store(micros, Ordering::Relaxed);
@@ -276,7 +280,8 @@ impl Compactor {
     /// Replaces the list of bodies to relocate.
     pub(crate) fn relocate(&mut self, mut bodies: Vec<LiveBody>, ctx: &mut Context) {
         // The block size may have been lowered since a body was stored.
-        let (selected, bytes_max) = (bodies.len(), ctx.shared.body_bytes_max.load(Ordering::Relaxed));
+        let selected = bodies.len();
+        let bytes_max = ctx.shared.body_bytes_max.load(Ordering::Relaxed);
         bodies.retain(|live| live.body.len as usize <= bytes_max);
         if bodies.len() < selected && ctx.should_warn("relocation") {
             let count = selected - bodies.len();

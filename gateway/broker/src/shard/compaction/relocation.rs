@@ -19,7 +19,8 @@ const BATCH_BODIES_MAX: usize = 1024;
 
 /// Takes the next batch from `pending`, skipping bodies that are no longer needed.
 pub(super) fn next_batch(pending: &mut VecDeque<LiveBody>, log: &ShardLog) -> Vec<LiveBody> {
-    let (mut batch, mut bytes) = (Vec::new(), 0);
+    let mut batch = Vec::new();
+    let mut bytes = 0;
     while bytes < BATCH_BYTES && batch.len() < BATCH_BODIES_MAX {
         let Some(live) = pending.pop_front() else { break };
         if current_location(live.owner, log) == Some(live.body) {

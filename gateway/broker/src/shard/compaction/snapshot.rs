@@ -60,7 +60,8 @@ impl Snapshot {
     /// Returns the room that the snapshot needs, if the store's quota has less. It would fill the store, and then not
     /// even the removal that makes it smaller could be logged.
     fn needs_more_room(&self, store: &dyn ShardStore, claim: &Claim) -> Option<u64> {
-        let (capacity, used) = (store.capacity_bytes(claim.shard)?, store.usage(claim.shard).disk_bytes);
+        let capacity = store.capacity_bytes(claim.shard)?;
+        let used = store.usage(claim.shard).disk_bytes;
         if used < capacity / SIZING_DIVISOR {
             return None;
         }

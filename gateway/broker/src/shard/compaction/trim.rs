@@ -51,12 +51,14 @@ impl Trimmer {
         let logged_bytes = self.logged_bytes.get_or_insert(0);
         *logged_bytes += new_bytes;
         if log_bytes.min(*logged_bytes) >= 2 * report.live_bytes + WASTE_BYTES_MIN {
-            (self.sweep_end, *logged_bytes) = (interval.end.0, 0);
+            self.sweep_end = interval.end.0;
+            *logged_bytes = 0;
         }
         if oldest.0 >= self.sweep_end {
             return;
         }
-        let (bodies, blob_bytes_min) = (&mut report.to_relocate, store.caps().body_bytes_min);
+        let bodies = &mut report.to_relocate;
+        let blob_bytes_min = store.caps().body_bytes_min;
         for state in states {
             state.bodies(&mut |owner, body| {
                 let is_selected = body.block.0 < self.sweep_end && (body.len as usize) < blob_bytes_min;

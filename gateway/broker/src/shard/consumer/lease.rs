@@ -82,7 +82,8 @@ impl LeaseSet {
         for seq in seqs {
             if let Some(lease) = self.leases.get_mut(&seq.0) {
                 // A client that extends a lease has received it.
-                (lease.deadline_ms, lease.is_uncounted) = (deadline_ms, false);
+                lease.deadline_ms = deadline_ms;
+                lease.is_uncounted = false;
             }
         }
         self.arm(key, deadline_ms, ctx);
@@ -94,7 +95,8 @@ impl LeaseSet {
         if !self.deadline.take_due(now_ms) {
             return Vec::new();
         }
-        let (mut expired, mut next_ms) = (Vec::new(), u64::MAX);
+        let mut expired = Vec::new();
+        let mut next_ms = u64::MAX;
         for (seq, lease) in self.leases.iter().filter(|(_, lease)| lease.deadline_ms != 0) {
             if lease.deadline_ms <= now_ms && expired.len() < WORK_BATCH_MAX {
                 expired.push(Seq(*seq));

@@ -569,7 +569,9 @@ impl Consumers {
         for &key in self.wait_lists.get(queue).into_iter().flat_map(|list| &list.consumers) {
             let Some(connection) = self.connections.get_mut(&key.0) else { continue };
             let Some(consumer) = connection.consumers.get_mut(&key.1) else { continue };
-            let (was_active, pool, leases) = (consumer.is_active, consumer.pool, consumer.leases.take_all());
+            let was_active = consumer.is_active;
+            let pool = consumer.pool;
+            let leases = consumer.leases.take_all();
             connection.refund(pool, leases.len());
             revoked.push(Revoked { key, was_active, pool, leases });
         }

@@ -244,7 +244,8 @@ impl<'a> Emitter<'a> {
     }
 
     pub(crate) fn message_delivered(&mut self, connection: ConnectionId, delivery: &Delivery) {
-        let (kind, origin) = (EventKind::MessageDelivered, &delivery.origin);
+        let kind = EventKind::MessageDelivered;
+        let origin = &delivery.origin;
         if self.topology.has_event_binding(kind) && !is_event(&delivery.envelope) {
             self.emit_for_message(&origin.vhost, kind, Some(&delivery.frame), |body| {
                 body.field("queue", &*origin.name)

@@ -192,7 +192,8 @@ impl Group {
     ) -> Assignment {
         let refused_by = self.refusals.recipients(offset);
         let is_eligible = |key| refused_by.is_none_or(|set| !set.contains(&consumers.recipient(key)));
-        let (distribution, envelope) = (&view.group.spec.distribution, view.topic.envelope(Offset(offset)));
+        let distribution = &view.group.spec.distribution;
+        let envelope = view.topic.envelope(Offset(offset));
         if let Some(key) =
             self.members.select(distribution, &envelope, frame, &ctx.shared.headers, consumers, is_eligible)
         {

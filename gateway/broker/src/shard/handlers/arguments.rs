@@ -22,7 +22,8 @@ fn key_prefix(kind: ObjectKind) -> &'static str {
 
 /// Reads the stored records. Blocks. A record that cannot be read is skipped, because no message depends on it.
 pub(super) fn recover(shard: &Shard) {
-    let (store, number) = (shard.log.store(), shard.log.claim().shard);
+    let store = shard.log.store();
+    let number = shard.log.claim().shard;
     let values = shard.log.logged().kv.iter().filter(|value| value.key.namespace == NAMESPACE);
     for StoredValue { key, body } in values {
         let object = [ObjectKind::Queue, ObjectKind::Topic].into_iter().find_map(|kind| {
@@ -80,7 +81,8 @@ pub(super) fn remove(shard: &mut Shard, vhost: &Name, kind: ObjectKind, name: &N
 
 /// Warns once if an accepted redeclaration asks for something that the queue's first protocol has ignored.
 pub(super) fn report_ineffective(shard: &Shard, state: &QueueState, requested: &QueueSpec) {
-    let (current, requested) = (&state.spec.properties, &requested.properties);
+    let current = &state.spec.properties;
+    let requested = &requested.properties;
     let is_unlimited =
         || current.delivery_limit.is_none() && !restrictions::applies(shard, state.id, RETAINS_EXHAUSTED);
     let argument = if requested.delivery_limit.is_some() && is_unlimited() {
@@ -90,7 +92,8 @@ pub(super) fn report_ineffective(shard: &Shard, state: &QueueState, requested: &
     } else {
         return;
     };
-    let (vhost, queue) = (&state.vhost, &state.spec.name);
+    let vhost = &state.vhost;
+    let queue = &state.spec.name;
     if shard.ctx.shared.arguments.should_report(&(vhost.clone(), ObjectKind::Queue, queue.clone())) {
         tracing::warn!(?vhost, ?queue, argument, "the queue keeps the behaviour of its first declaration");
     }

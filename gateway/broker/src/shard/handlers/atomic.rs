@@ -47,7 +47,8 @@ pub(super) fn handle(
         return failure::refuse(shard, to, Answer::Reply, error);
     }
     let mut gate = Lsn(0);
-    let (mut published, mut is_superseded) = (Vec::new(), false);
+    let mut published = Vec::new();
+    let mut is_superseded = false;
     for task in tasks {
         match task {
             Task::Publish(mut routed) => {
@@ -155,7 +156,8 @@ fn validate(
     let mut settled = BTreeSet::new();
     let mut content_by_key = HashMap::new();
     let mut reservations = IdMap::default();
-    let (mut growth, mut retained_growth) = (0, 0);
+    let mut growth = 0;
+    let mut retained_growth = 0;
     // A writer may rely on its lease to prove that it still owns the keys, for example after a session takeover.
     let has_writes = tasks.iter().any(|task| matches!(task, Task::KvWrite(..)));
     for task in tasks {

@@ -58,7 +58,8 @@ fn select_page(shard: &Shard, to: AnswerTo, id: QueueId, request: &Browse) -> (V
 
 /// Replies with up to `max` of a queue's parked messages, from `first` onwards.
 pub(super) fn read_parked(shard: &mut Shard, to: AnswerTo, id: QueueId, first: Seq, max: usize) {
-    let (mut items, mut bytes) = (Vec::new(), 0);
+    let mut items = Vec::new();
+    let mut bytes = 0;
     if let (Some(state), Some(queue)) = (shard.log.queue(id), shard.queues.get(id)) {
         for seq in queue.parked(first).take(max) {
             bytes += state.slots.get(seq.0).map_or(0, |slot| u64::from(slot.len));

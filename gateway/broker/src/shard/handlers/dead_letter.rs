@@ -75,8 +75,8 @@ pub(super) fn handle(shard: &mut Shard, id: QueueId, seqs: &SeqSet, reason: Deat
 }
 
 fn send_all(shard: &mut Shard, id: QueueId, seqs: &SeqSet, reason: DeathReason, mode: Mode) {
-    let (is_retained, is_undeliverable) =
-        (matches!(mode, Mode::Retained), reason == DeathReason::Undeliverable);
+    let is_retained = matches!(mode, Mode::Retained);
+    let is_undeliverable = reason == DeathReason::Undeliverable;
     let (at_least_once, mut route) = match mode {
         Mode::AtMostOnce(route) => (false, route),
         Mode::AtLeastOnce | Mode::Retained => (true, None),
@@ -148,7 +148,8 @@ fn build(
 fn save_route(shard: &mut Shard, id: QueueId) -> Option<Arc<SavedRoute>> {
     define::publish_topology(shard);
     let properties = shard.log.properties(id)?;
-    let (exchange, key) = (properties.dead_letter_exchange.clone()?, properties.dead_letter_key.clone());
+    let exchange = properties.dead_letter_exchange.clone()?;
+    let key = properties.dead_letter_key.clone();
     Some(Arc::new(SavedRoute { topology: shard.topology.snapshot(), exchange, key }))
 }
 
@@ -232,9 +233,11 @@ pub(super) fn hand_over(shard: &mut Shard, id: QueueId) {
     if pending.is_empty() {
         return;
     }
-    let (current, mut kept) = (save_route(shard, id), SeqSet::default());
+    let current = save_route(shard, id);
+    let mut kept = SeqSet::default();
     for (seq, reason) in pending {
-        let (seq, was_logged) = (Seq(seq), is_logged(shard, id, Seq(seq)));
+        let seq = Seq(seq);
+        let was_logged = is_logged(shard, id, seq);
         let route = shard.queues.get(id).and_then(|queue| queue.saved_route(seq)).or_else(|| current.clone());
         if let Some(dead_letter) = build(shard, id, seq, reason, route)
             && !is_barred(shard, &dead_letter)
@@ -417,7 +420,8 @@ fn store_in_remaining(
             store(shard, dead_letter, &targets);
         }
         // A topic that is declared or bound later needs its own copy.
-        (accepted.implicit_topics, accepted.topics) = (true, false);
+        accepted.implicit_topics = true;
+        accepted.topics = false;
         return false;
     }
     targets.queues.retain(|queue| !accepted.queues.contains(queue));

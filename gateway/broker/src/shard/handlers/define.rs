@@ -246,7 +246,8 @@ pub(super) fn install_queue(
     mut spec: QueueSpec,
 ) -> Result<QueueId, BrokerError> {
     let declared = spec.properties.take_record()?;
-    let (name, owner) = (spec.name.clone(), spec.exclusive.then_some(connection));
+    let name = spec.name.clone();
+    let owner = spec.exclusive.then_some(connection);
     let is_durable = spec.durable && !spec.exclusive;
     let marks = if is_durable { restrictions::take(&mut spec.properties) } else { Vec::new() };
     let (id, definition_lsn) = log_definition(shard, vhost, spec)?;
@@ -320,7 +321,9 @@ pub(super) fn remove_queue(shard: &mut Shard, queue: QueueId, reason: RemovalRea
 /// Like `remove_queue`, but also discards the dead letters that are on their way out.
 pub(super) fn discard_queue(shard: &mut Shard, queue: QueueId, reason: RemovalReason) {
     let Some(state) = shard.log.queue(queue) else { return };
-    let (vhost, name, messages) = (state.vhost.clone(), state.spec.name.clone(), state.count);
+    let vhost = state.vhost.clone();
+    let name = state.spec.name.clone();
+    let messages = state.count;
     job::remove_archived(shard, queue, reason);
     unregister(shard, queue);
     shard.log.delete_queue(queue, reason);

@@ -110,7 +110,8 @@ pub(super) fn route_due(shard: &mut Shard, queue: QueueId) {
 fn route_message(shard: &mut Shard, queue: QueueId, seq: Seq, frame: &Frame) -> Result<(), BrokerError> {
     let Some(state) = shard.log.queue(queue).invariant("the delay queue exists") else { return Ok(()) };
     let Some(envelope) = state.envelope(seq) else { return Ok(()) };
-    let (vhost, body) = (state.vhost.clone(), shard.log.body_reference(queue, seq));
+    let vhost = state.vhost.clone();
+    let body = shard.log.body_reference(queue, seq);
     let was_delayed = envelope.deliver_at_ms > envelope.time_ms;
     let is_queue_only = envelope.deliver_at_ms < envelope.time_ms;
     // The deduplication key was recorded when the message was stored.
@@ -119,7 +120,8 @@ fn route_message(shard: &mut Shard, queue: QueueId, seq: Seq, frame: &Frame) -> 
     let is_will = !was_delayed && envelope.exchange == crate::AMQ_TOPIC;
     let mut reason = if is_will { RemovalReason::Moved } else { RemovalReason::NoRoute };
     if !was_delayed && !envelope.deaths.is_empty() {
-        let (len, frame) = (frame_len(frame), Some(frame.clone()));
+        let len = frame_len(frame);
+        let frame = Some(frame.clone());
         let route = shard.queues.get(queue).and_then(|queue| queue.saved_route(seq));
         let dead_letter = DeadLetter { vhost, envelope, frame, body, len, source: queue, route };
         reason = dead_letter::send_kept(shard, dead_letter, is_queue_only)?;

@@ -112,7 +112,8 @@ fn deliver_selectively(shard: &mut Shard, id: QueueId, kind: QueueKind) {
         return;
     }
     let mut unserved = Vec::new();
-    let (mut served, mut passed) = (0, 0);
+    let mut served = 0;
+    let mut passed = 0;
     while served < WORK_BATCH_MAX
         && let Some(entry) = shard.consumers.pop_waiter(id)
     {
@@ -215,7 +216,8 @@ pub(super) fn deliver(
 ) -> Option<Delivery> {
     let (state, queue) = shard.log.queue(id).zip(shard.queues.get(id)).invariant("the queue exists")?;
     let frame = memory::charge_delivery(&shard.ctx.shared, &shard.log, id, seq.0, frame);
-    let (origin, seen_before) = (origin(state, seq.0), queue.was_delivered(seq.0));
+    let origin = origin(state, seq.0);
+    let seen_before = queue.was_delivered(seq.0);
     let envelope = state.envelope(seq).invariant("a ready message is stored")?;
     let mut delivery = new_delivery(key.1, envelope, frame, origin, seen_before);
     lease(shard, id, kind, key, mode, &mut delivery)?;
@@ -232,7 +234,8 @@ fn lease(
     delivery: &mut Delivery,
 ) -> Option<()> {
     let (state, queue) = shard.log.queue(id).zip(shard.queues.get_mut(id))?;
-    let (seq, envelope) = (Seq(delivery.origin.seq), &mut delivery.envelope);
+    let seq = Seq(delivery.origin.seq);
+    let envelope = &mut delivery.envelope;
     // Routes and the readers of private queues pass the message on, so they need its moves. Only a route
     // can keep the reply marker: an engine or a relay would send it as a death.
     if (!envelope.deaths.is_empty() || envelope.is_from_gateway()) && !shard.route_pulls.contains(key.0) {

@@ -70,7 +70,8 @@ pub(super) fn enqueue_as(
     let Some(state) = shard.log.queue(queue).invariant("the target queue exists") else {
         return (Seq(0), Lsn(0), body);
     };
-    let (seq, properties) = (Seq(state.slots.next()), state.properties());
+    let seq = Seq(state.slots.next());
+    let properties = state.properties();
     if let Some(ttl_ms) = properties.message_ttl_ms {
         let deadline_ms = shard.ctx.now.wall_ms.max(envelope.deliver_at_ms).saturating_add(ttl_ms).max(1);
         if envelope.expires_at_ms == 0 || deadline_ms < envelope.expires_at_ms {
@@ -142,7 +143,8 @@ fn deliver_directly(
         return;
     };
     let seq = state.slots.next();
-    let (frame, origin) = (frame.clone(), dispatch::origin(state, seq));
+    let frame = frame.clone();
+    let origin = dispatch::origin(state, seq);
     let mut delivery = new_delivery(key.1, std::mem::take(envelope), frame, origin, false);
     queue.take(seq, DeliveryAttrs::default());
     shard.log.skip_to(id, seq + 1);

@@ -20,7 +20,8 @@ pub(super) fn publish(
     publish: &Publish,
     targets: &mut Targets,
 ) -> PublishOutcome {
-    let (envelope, frame) = (build_envelope(publish, shard.ctx.now.wall_ms), &publish.frame);
+    let envelope = build_envelope(publish, shard.ctx.now.wall_ms);
+    let frame = &publish.frame;
     add_in_pass(&shard.ctx.shared.metrics.published, 1);
     add_in_pass(&shard.ctx.shared.metrics.published_bytes, frame.as_bytes().len() as u64);
 

@@ -51,7 +51,8 @@ fn check_equivalent(current: &ExchangeSpec, requested: &ExchangeSpec) -> Result<
         })
     };
     if current.kind != requested.kind {
-        let (old_type, new_type) = (current.kind.as_str(), requested.kind.as_str());
+        let old_type = current.kind.as_str();
+        let new_type = requested.kind.as_str();
         return match current.kind.first_difference(&requested.kind) {
             Some((argument, old, new)) if old_type == new_type => {
                 mismatch(&argument, old.as_deref(), new.as_deref())

@@ -25,7 +25,8 @@ pub(super) fn register_engines(shard: &mut Shard) {
     for (index, topics) in engines().enumerate() {
         shard.topology.add_engine(index, topics.clone());
         if shard.topology.current().queue(&topics.vhost, &topics.outbound_queue).is_none() {
-            let (name, properties) = (topics.outbound_queue.clone(), QueueProperties::always_durable());
+            let name = topics.outbound_queue.clone();
+            let properties = QueueProperties::always_durable();
             let spec = QueueSpec { name, durable: true, properties, ..QueueSpec::default() };
             if let Err(error) = define::install_queue(shard, DETACHED, &topics.vhost, spec) {
                 tracing::error!(engine = %topics.engine, %error, "cannot create the outbound queue");
@@ -80,7 +81,8 @@ pub(super) fn check_groups(shard: &mut Shard, targets: &Targets) -> Result<(), B
         let excess = excess_offsets(topic, &shard.ctx.shared.limits, shard.ctx.now.wall_ms);
         let Some(last) = excess.take(WORK_BATCH_MAX).last() else { continue };
         if last >= slowest.floor() {
-            let (topic, group) = (topic.spec.name.clone(), slowest.spec.name.clone());
+            let topic = topic.spec.name.clone();
+            let group = slowest.spec.name.clone();
             return Err(BrokerError::GroupBehind { topic, group });
         }
         // Removing the settled excess now saves the next check from visiting it again.

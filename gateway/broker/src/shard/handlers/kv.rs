@@ -35,7 +35,9 @@ pub(super) fn read(shard: &mut Shard, request: KvRead) {
         let _ = request.reply.send(Err(shard.ctx.shared.closed_error()));
         return;
     }
-    let (mut page, mut discarded, mut bytes) = (Vec::new(), Vec::new(), 0);
+    let mut page = Vec::new();
+    let mut discarded = Vec::new();
+    let mut bytes = 0;
     for value in log.logged().kv.range(&request.range) {
         if request.range.is_page_full(page.len(), bytes) {
             break;

@@ -39,7 +39,8 @@ pub(super) fn admit_subscriptions(
     may_use_reserve: bool,
 ) -> Result<(), BrokerError> {
     let max = shard.ctx.shared.limits.definition_bytes_max() / 4 * if may_use_reserve { 3 } else { 2 };
-    let (total, own) = (definition_bytes(shard) + bytes, shard.sessions.vhost_bytes(vhost) + bytes);
+    let total = definition_bytes(shard) + bytes;
+    let own = shard.sessions.vhost_bytes(vhost) + bytes;
     if bytes > 0 && !fits_shared_budget(shard, total, own, max) {
         return Err(BrokerError::Limit { what: "bytes of session subscriptions and other definitions", max });
     }

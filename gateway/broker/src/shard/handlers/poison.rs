@@ -59,7 +59,8 @@ pub(super) fn move_to_back<'a>(shard: &mut Shard, id: QueueId, seqs: &'a SeqSet)
 /// expiry time, its measured size and its count of failures.
 fn copy_if_poison(shard: &mut Shard, id: QueueId, seq: Seq) -> Option<Seq> {
     let state = shard.log.queue(id).filter(|state| is_poison(state, seq))?;
-    let (mut envelope, copy) = (state.envelope(seq)?, Seq(state.slots.next()));
+    let mut envelope = state.envelope(seq)?;
+    let copy = Seq(state.slots.next());
     envelope.data_bytes = state.delivery_attrs(seq).bytes;
     let body = shard.log.body_reference(id, seq)?;
     let frame = shard.bodies.frame(id, seq.0).cloned();

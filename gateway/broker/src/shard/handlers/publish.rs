@@ -321,7 +321,8 @@ pub(super) fn distribute(
     {
         // The most common case needs no copy of the envelope.
         (outcome.gate, _) = enqueue::deliver_or_enqueue(shard, queue, &mut envelope, frame, body);
-        (outcome.published.queues, outcome.published.routed) = (1, true);
+        outcome.published.queues = 1;
+        outcome.published.routed = true;
         return outcome;
     }
 
@@ -335,7 +336,8 @@ pub(super) fn distribute(
             let mut copy = reply_copy::envelope_for(shard, queue, &envelope, targets)
                 .unwrap_or_else(|| envelope.clone());
             let (lsn, stored) = enqueue::deliver_or_enqueue(shard, queue, &mut copy, frame, body);
-            (outcome.gate, body) = (outcome.gate.max(lsn), stored);
+            outcome.gate = outcome.gate.max(lsn);
+            body = stored;
             outcome.published.queues += 1;
         }
     }
@@ -352,11 +354,13 @@ pub(super) fn distribute(
     }
     for exchange in &targets.delayed_exchanges[..] {
         if let Some((lsn, stored)) = delayed_exchange::store(shard, vhost, exchange, &envelope, frame, body) {
-            (outcome.gate, body) = (outcome.gate.max(lsn), stored);
+            outcome.gate = outcome.gate.max(lsn);
+            body = stored;
         }
     }
     if let Some(lsn) = job::accept_reply(shard, vhost, envelope.key(), frame) {
-        (outcome.gate, outcome.published.routed) = (outcome.gate.max(lsn), true);
+        outcome.gate = outcome.gate.max(lsn);
+        outcome.published.routed = true;
     }
     hide_moves(&mut envelope);
     trace::on_broadcast(shard, &envelope, targets);

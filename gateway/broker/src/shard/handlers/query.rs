@@ -59,7 +59,8 @@ pub(super) fn handle(shard: &Shard, vhost: &Name, query: Query) -> Result<Reply,
 
 /// Lists the topics by name. Of a large vhost, it lists the first ones and all that are declared.
 fn topics(shard: &Shard, vhost: &Name) -> Vec<TopicInfo> {
-    let (state, is_large) = (shard.log.logged(), statistics::is_large(shard, vhost));
+    let state = shard.log.logged();
+    let is_large = statistics::is_large(shard, vhost);
     let max = if is_large { TOPICS_LISTED_MAX } else { usize::MAX };
     let mut topics: Vec<_> = state.topics_by_name(vhost, Bound::Unbounded).take(max).collect();
     if is_large {

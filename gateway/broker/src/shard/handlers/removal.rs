@@ -19,7 +19,8 @@ pub(super) fn remove(shard: &mut Shard, queue: QueueId, seqs: &SeqSet, reason: R
         && shard.ctx.should_warn(reason.as_str())
         && let Some((vhost, queue)) = shard.log.source_name(queue)
     {
-        let (reason, count) = (reason.as_str(), seqs.len());
+        let reason = reason.as_str();
+        let count = seqs.len();
         tracing::warn!(?vhost, ?queue, reason, count, "discarding messages that no target accepted");
     }
 }

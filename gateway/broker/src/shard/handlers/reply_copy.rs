@@ -101,7 +101,8 @@ pub(super) fn skip_for(shard: &mut Shard, waiter: Waiter, id: QueueId, seq: Seq)
         .filter(|reader| !reader.may(Action::ReadTopicThroughQueue(&topic), &state.vhost));
     let (Some(reader), Some(queue)) = (reader, shard.queues.get_mut(id)) else { return false };
     if shard.ctx.should_warn("reply_copy") {
-        let (queue, user) = (&state.spec.name, reader.name());
+        let queue = &state.spec.name;
+        let user = reader.name();
         tracing::warn!(
             ?queue,
             ?topic,

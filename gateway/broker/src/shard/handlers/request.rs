@@ -100,7 +100,8 @@ pub(super) fn run_command(shard: &mut Shard, command: Command) {
 
 fn handle_batch(shard: &mut Shard, batch: Batch) {
     let Batch { connection, mut tasks, permit, slot, applied } = batch;
-    let (mut publishes, mut last_publish) = (0, None);
+    let mut publishes = 0;
+    let mut last_publish = None;
     let before = shard.log.last_lsn();
     if let Some(vhost) = shard.outboxes.peer(connection).map(|peer| peer.vhost.clone()) {
         for index in 0..tasks.len() {

@@ -48,6 +48,7 @@ pub(super) fn store(shard: &mut Shard, vhost: &Name, queue: &Name, marks: &[&str
 }
 
 fn is_stored(shard: &Shard, vhost: &Name, queue: &Name, mark: &str) -> bool {
-    let (namespace, key) = (Name::from_static(NAMESPACE), format!("{mark}/{queue}").into());
+    let namespace = Name::from_static(NAMESPACE);
+    let key = format!("{mark}/{queue}").into();
     shard.log.logged().kv.id(&ScopedKey { vhost: vhost.clone(), namespace, key }).is_some()
 }

@@ -135,8 +135,10 @@ fn apply_actions(
     messages: Vec<(RouteAction, Delivery)>,
 ) -> Result<(u64, Lsn), BrokerError> {
     let leased = shard.consumers.leased_seqs(key);
-    let (mut acked, mut skipped) = (Vec::new(), Vec::new());
-    let (mut count, mut gate) = (0, Lsn(0));
+    let mut acked = Vec::new();
+    let mut skipped = Vec::new();
+    let mut count = 0;
+    let mut gate = Lsn(0);
     let is_move = messages.iter().any(|(action, _)| *action == RouteAction::Move);
     for (action, message) in messages {
         let seq = Seq(message.origin.seq);
@@ -229,7 +231,10 @@ fn forward(
     (mut envelope, mut frame, origin): (Envelope, Frame, Origin),
     acked: &mut Vec<Seq>,
 ) -> Result<Lsn, BrokerError> {
-    let (connection, source, seq, vhost) = (key.0, QueueId(origin.id), Seq(origin.seq), &origin.vhost);
+    let connection = key.0;
+    let source = QueueId(origin.id);
+    let seq = Seq(origin.seq);
+    let vhost = &origin.vhost;
     if action == RouteAction::Move {
         record_move(&mut envelope, shard.ctx.now.wall_ms);
     }
@@ -265,7 +270,8 @@ fn forward(
         if QueueRole::of(&origin.name) == QueueRole::RouteBacklog
             && let Some(named) = with_source_topic(&frame, envelope.key())
         {
-            (frame, is_rewritten) = (named, true);
+            frame = named;
+            is_rewritten = true;
         }
         let exchange = std::mem::replace(&mut envelope.exchange, Name::from_static(AMQ_TOPIC));
         envelope.keys = smallvec![target.name().clone()];

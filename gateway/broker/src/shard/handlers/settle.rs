@@ -184,7 +184,8 @@ pub(super) fn mark_uncounted_if_ended_by_server(
 
 /// Requeues the messages of leases that ended unsettled. A provisional or uncounted lease counts no failed delivery.
 pub(super) fn requeue_abandoned(shard: &mut Shard, queue: QueueId, leases: &Leases) {
-    let (mut unsent, mut failed) = (SeqSet::default(), SeqSet::default());
+    let mut unsent = SeqSet::default();
+    let mut failed = SeqSet::default();
     for (seq, lease) in leases {
         let seqs = if lease.is_provisional || lease.is_uncounted { &mut unsent } else { &mut failed };
         seqs.push(Seq(*seq));
@@ -223,7 +224,8 @@ fn count_failure<'a>(shard: &mut Shard, queue: QueueId, seqs: &'a SeqSet) -> Cow
     let limit = state.properties().delivery_limit.or_else(|| dead_letter::default_limit(shard, state, seqs));
     let limit = limit.or_else(|| poison::default_limit(shard, state, seqs));
     let Some(limit) = limit else { return Cow::Borrowed(seqs) };
-    let (mut remaining, mut exhausted) = (SeqSet::default(), SeqSet::default());
+    let mut remaining = SeqSet::default();
+    let mut exhausted = SeqSet::default();
     for seq in seqs.iter() {
         if state.slots.get(seq.0).is_some_and(|slot| u32::from(slot.attempts) > limit) {
             exhausted.push(seq);

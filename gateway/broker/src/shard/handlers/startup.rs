@@ -88,7 +88,8 @@ pub(super) fn recover(
 /// Also logs the lag with which this run starts: behind its own system clock, or by `store_lag_ms` behind a shared
 /// store. Only the owner can measure the latter, because in the log a slow clock looks like a stalled write.
 fn remove_clock_lag(log: &mut ShardLog, elapsed_ms: u64, store_lag_ms: u64, ctx: &Context) -> u64 {
-    let (lag_ms, new_lag_ms) = (log.logged().clock_lag_ms, ctx.clock_offset().lag_ms().max(store_lag_ms));
+    let lag_ms = log.logged().clock_lag_ms;
+    let new_lag_ms = ctx.clock_offset().lag_ms().max(store_lag_ms);
     // Broker time has not made up the part of the lag by which this run trails the store too.
     let made_up = ClockOffset::significant(store_lag_ms.cast_signed() - lag_ms.cast_signed());
     // The step may have been undone while the broker was stopped.

@@ -67,7 +67,8 @@ fn statistics(shard: &Shard, vhosts: &BTreeSet<Name>) -> (Statistics, Vec<Name>)
     };
     let mut remaining = Vec::new();
     for vhost in state.topic_vhosts().filter(|vhost| vhosts.contains(*vhost)) {
-        let (totals, is_large) = (state.topic_totals(vhost), is_large(shard, vhost));
+        let totals = state.topic_totals(vhost);
+        let is_large = is_large(shard, vhost);
         if is_large {
             statistics.topics.extend(prominent_topics(shard, vhost).map(|topic| topic_stats(shard, topic)));
         } else if statistics.topics.len() as u64 + totals.topics <= TOPIC_SLICE_MAX as u64 {
@@ -96,7 +97,8 @@ pub(super) fn is_large(shard: &Shard, vhost: &Name) -> bool {
 /// Selects the topics that an operator has declared, and then those with groups. The selection is stable, so it
 /// does not create ever new metric series.
 fn prominent_topics<'a>(shard: &'a Shard, vhost: &'a Name) -> impl Iterator<Item = &'a TopicState> {
-    let (state, mut seen) = (shard.log.logged(), BTreeSet::new());
+    let state = shard.log.logged();
+    let mut seen = BTreeSet::new();
     let with_groups = state
         .groups()
         .filter(move |group| group.vhost == *vhost)
@@ -132,7 +134,8 @@ pub(super) fn count_inspected(shard: &Shard, topics: usize) {
 
 fn queue_stats(shard: &Shard, state: &QueueState) -> Option<QueueStats> {
     let queue = shard.queues.get(state.id)?;
-    let (ready, unacked) = (state.count.saturating_sub(queue.unavailable()), queue.leased());
+    let ready = state.count.saturating_sub(queue.unavailable());
+    let unacked = queue.leased();
     let oldest_ms = if ready + unacked > 0 { oldest_due_ms(state, queue) } else { None };
     Some(QueueStats {
         vhost: state.vhost.clone(),
@@ -164,7 +167,9 @@ fn oldest_due_ms(state: &QueueState, queue: &Queue) -> Option<u64> {
 
 fn topic_stats(shard: &Shard, topic: &TopicState) -> TopicStats {
     count_inspected(shard, 1);
-    let (first, next, limits) = (topic.entries.first(), topic.entries.next(), &shard.ctx.shared.limits);
+    let first = topic.entries.first();
+    let next = topic.entries.next();
+    let limits = &shard.ctx.shared.limits;
     TopicStats {
         vhost: topic.vhost.clone(),
         name: topic.spec.name.clone(),
@@ -181,7 +186,8 @@ fn topic_stats(shard: &Shard, topic: &TopicState) -> TopicStats {
 }
 
 fn group_stats(shard: &Shard, group: &GroupState) -> Option<GroupStats> {
-    let (queue, topic) = (shard.queues.get(group.id)?, shard.log.logged().topic(group.topic)?);
+    let queue = shard.queues.get(group.id)?;
+    let topic = shard.log.logged().topic(group.topic)?;
     Some(GroupStats {
         vhost: group.vhost.clone(),
         topic: group.spec.topic.clone(),

@@ -140,7 +140,8 @@ pub(super) fn check_resources(shard: &mut Shard, free_bytes: Option<u64>) {
     shard.queues.retry_due();
     let change = free_bytes.and_then(|bytes| shard.flow_control.check_disk(bytes, &shard.ctx.shared));
     announce(shard, change);
-    let (shared, definitions) = (&shard.ctx.shared, memory::definition_bytes(shard));
+    let shared = &shard.ctx.shared;
+    let definitions = memory::definition_bytes(shard);
     shared.definition_bytes.store(definitions, Ordering::Relaxed);
     // Stored definitions can exceed their limit, and must not block publishers for good.
     let other_bytes = definitions.min(shared.limits.definition_bytes_max()) + shard.queues.skipped_bytes();

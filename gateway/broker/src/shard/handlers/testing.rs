@@ -191,7 +191,8 @@ impl Shard {
             } else if !self.queues.is_delayed_exchange(id) {
                 let state = self.log.queue(id).expect("every queue has stored state");
                 queue.check_invariants(state, &leases);
-                let (mut count, mut bytes) = (0, 0);
+                let mut count = 0;
+                let mut bytes = 0;
                 for (seq, slot) in state.slots.iter() {
                     count += 1;
                     bytes += u64::from(slot.len);

@@ -154,7 +154,8 @@ fn check_equivalent(current: &TopicSpec, requested: &TopicSpec) -> Result<(), Br
 /// Deletes a topic with its events, bindings and consumer groups.
 pub(super) fn remove(shard: &mut Shard, id: TopicId) {
     let Some(topic) = shard.log.logged().topic(id) else { return };
-    let (vhost, name) = (topic.vhost.clone(), topic.spec.name.clone());
+    let vhost = topic.vhost.clone();
+    let name = topic.spec.name.clone();
     shard.topics.on_topic_deleted(topic, &shard.log);
     group::on_topic_deleted(shard, id);
     shard.log.delete_topic(id);

@@ -35,7 +35,8 @@ pub(super) fn make_room(shard: &mut Shard, vhost: &Name) -> Result<(), BrokerErr
 }
 
 fn check(shard: &Shard, vhost: &Name) -> Result<(), BrokerError> {
-    let (state, limits) = (shard.log.logged(), &shard.ctx.shared.limits);
+    let state = shard.log.logged();
+    let limits = &shard.ctx.shared.limits;
     let max = limits.topics_max as u64;
     if state.topic_totals(vhost).topics >= max {
         return Err(BrokerError::Limit { what: "topics per vhost", max });
@@ -51,7 +52,8 @@ fn check(shard: &Shard, vhost: &Name) -> Result<(), BrokerError> {
 /// Returns whether a dead-letter topic may exceed the limits. The reserve has a topic for each possible group, but
 /// at most doubles `topics_max`, and takes at most half of the index that is left to messages.
 pub(super) fn has_dead_letter_reserve(shard: &Shard, vhost: &Name) -> bool {
-    let (state, limits) = (shard.log.logged(), &shard.ctx.shared.limits);
+    let state = shard.log.logged();
+    let limits = &shard.ctx.shared.limits;
     let topics_max = limits.topics_max.saturating_add(limits.topics_max.min(GROUPS_MAX)) as u64;
     let bytes_max = limits.index_bytes_max as u64 - limits.index_bytes_max as u64 / (2 * INDEX_DIVISOR);
     state.topic_totals(vhost).topics < topics_max && state.all_topic_totals().memory_bytes < bytes_max
@@ -73,8 +75,10 @@ pub(super) fn create_for_subscriber(
         }
         return Ok(());
     }
-    let (state, limits) = (shard.log.logged(), &shard.ctx.shared.limits);
-    let (TopicTotals { topics, blank, .. }, max) = (state.topic_totals(vhost), limits.topics_max as u64);
+    let state = shard.log.logged();
+    let limits = &shard.ctx.shared.limits;
+    let TopicTotals { topics, blank, .. } = state.topic_totals(vhost);
+    let max = limits.topics_max as u64;
     let has_share = blank < max.div_ceil(2)
         && state.all_topic_totals().blank_bytes < limits.index_bytes_max as u64 / INDEX_DIVISOR;
     let has_room = quota::check_reserve(shard).is_ok();

@@ -43,7 +43,8 @@ pub(super) fn handle(shard: &mut Shard, key: ConsumerKey, id: QueueId, seqs: &Se
     // Before a message is dead-lettered, retries give other consumers a chance.
     let dead_letters =
         is_group(id) || shard.log.properties(id).is_some_and(|p| p.dead_letter_exchange.is_some());
-    let (mut retried, mut refused) = (SeqSet::default(), SeqSet::default());
+    let mut retried = SeqSet::default();
+    let mut refused = SeqSet::default();
     for seq in seqs.iter() {
         let mut is_last_attempt = false;
         if let Some(state) = state

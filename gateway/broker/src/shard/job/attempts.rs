@@ -54,7 +54,8 @@ impl Attempt {
         lock_ms: Option<u64>,
         ctx: &Context,
     ) -> Self {
-        let (now, served) = (ctx.now, ctx.served());
+        let now = ctx.now;
+        let served = ctx.served();
         Self {
             holder: (connection, delivery.consumer),
             token: delivery.token,
@@ -106,7 +107,8 @@ impl Attempt {
 
     /// Returns the lock that carries a resumable attempt across a graceful stop.
     pub(crate) fn lock_for_restart(&self, stall_ms: u64) -> Option<JobLock> {
-        let (started_ms, renewed_ms) = (self.started_ms, self.heartbeat_ms);
+        let started_ms = self.started_ms;
+        let renewed_ms = self.heartbeat_ms;
         let placeholder = JobLock { token: NO_TOKEN, started_ms, renewed_ms, lock_ms: stall_ms };
         self.lock().or(self.may_stall.then_some(placeholder))
     }
@@ -132,7 +134,8 @@ impl Attempt {
     }
 
     fn record_heartbeat(&mut self, ctx: &Context) {
-        (self.heartbeat_ms, self.silent_from_ms) = (ctx.now.wall_ms, ctx.served().wall_ms);
+        self.heartbeat_ms = ctx.now.wall_ms;
+        self.silent_from_ms = ctx.served().wall_ms;
     }
 
     /// Checks a client's token. An attempt without a token accepts any.

@@ -182,7 +182,8 @@ impl BulkOperation {
 
     /// Returns whether the action applies to a job, and counts the job if it does.
     pub(crate) fn select(&mut self, state: &State, entry: &JobEntry, job_state: JobState, now: Now) -> bool {
-        let (spec, (queue, seq)) = (&self.spec, entry.location);
+        let spec = &self.spec;
+        let (queue, seq) = entry.location;
         let is_new = queue == self.queue && seq.0 >= self.end_seq;
         let is_too_recent = !spec.orders_by_finish_time() && spec.is_after_cutoff(entry.job.created_ms);
         let is_selected = match spec.action {
@@ -211,7 +212,8 @@ impl BulkOperation {
             (BulkAction::Obliterate, JobPhase::Queued) => JobPhase::Completed,
             (BulkAction::Obliterate, JobPhase::Completed) => JobPhase::Failed,
             (BulkAction::Obliterate, _) | (_, JobPhase::Queued) if messages::exist_in(state, self.queue) => {
-                (self.visits_messages, self.cursor) = (true, None);
+                self.visits_messages = true;
+                self.cursor = None;
                 JobPhase::Queued
             }
             _ => return false,

@@ -73,7 +73,8 @@ pub(crate) fn matching(
     list: &DlqList,
     now: Now,
 ) -> impl Iterator<Item = JobEntry> {
-    let (filter, offset) = (list.filter, list.offset as usize);
+    let filter = list.filter;
+    let offset = list.offset as usize;
     let (start, skipped) = if filter == DlqFilter::default() { (offset, 0) } else { (0, offset) };
     let keys = state.jobs.list_finished_from(queue, JobPhase::Failed, start);
     let entries = keys.filter_map(move |key| state.jobs.get_by_list_key(queue, key));

@@ -134,7 +134,8 @@ pub(crate) fn record_step(job: &mut Job, step: JobStep) {
 pub(crate) fn record_attempt(job: &mut Job, attempt: Option<Attempt>) {
     if let Some(attempt) = attempt {
         record_step(job, step(JobState::Active, attempt.started_ms));
-        (job.started_ms, job.heartbeat_ms) = (None, attempt.heartbeat_ms);
+        job.started_ms = None;
+        job.heartbeat_ms = attempt.heartbeat_ms;
     }
 }
 
@@ -164,7 +165,8 @@ pub(crate) fn record_stall(
 
 /// Adds a failure to the job's timeline and failure history.
 pub(crate) fn record_failure(job: &mut Job, failure: &Failure, started_ms: Option<u64>, now_ms: u64) {
-    let (attempt, error) = (job.attempts, failure.error.clone());
+    let attempt = job.attempts;
+    let error = failure.error.clone();
     job.result = None;
     record_step(
         job,
@@ -187,13 +189,18 @@ pub(crate) fn last_error(job: &Job) -> Option<Arc<str>> {
 
 /// Resets a finished job to run again. `auto_retries` counts automatic retries since the last manual one.
 pub(crate) fn reset(job: &mut Job, auto_retries: u32, now_ms: u64) {
-    (job.revivals, job.revived_ms) = (auto_retries, (auto_retries > 0).then_some(now_ms));
-    (job.attempts, job.stalls) = (0, 0);
+    job.revivals = auto_retries;
+    job.revived_ms = (auto_retries > 0).then_some(now_ms);
+    job.attempts = 0;
+    job.stalls = 0;
     if job.phase == JobPhase::Completed {
-        (job.progress, job.progress_message) = (0.0, None);
+        job.progress = 0.0;
+        job.progress_message = None;
     }
     job.failures.clear();
-    (job.started_ms, job.finished_ms, job.result) = (None, None, None);
+    job.started_ms = None;
+    job.finished_ms = None;
+    job.result = None;
     job.heartbeat_ms = now_ms;
     record_step(job, step(ready_state(job.terms.priority), now_ms));
 }

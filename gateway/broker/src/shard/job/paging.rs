@@ -112,7 +112,8 @@ impl PageCursors {
         counts: JobCounts,
     ) -> Vec<JobEntry> {
         let jobs = &source.state.jobs;
-        let (states, version) = (StateSet::new(list, counts.is_paused), jobs.version(queue));
+        let states = StateSet::new(list, counts.is_paused);
+        let version = jobs.version(queue);
         let next_seq = source.state.queue(queue).map_or(0, |queue| queue.slots.next());
         let listing = Listing { queue, states, descending: list.descending, version, counts, next_seq };
         let offset = list.offset as usize;
@@ -168,7 +169,8 @@ impl PageCursors {
 pub(crate) fn take_page(state: &State, entries: impl Iterator<Item = JobEntry>, max: u32) -> Vec<JobEntry> {
     let mut bytes = 0;
     let fits = |entry: &JobEntry| {
-        let (is_first, (queue, seq)) = (bytes == 0, entry.location);
+        let is_first = bytes == 0;
+        let (queue, seq) = entry.location;
         let slot = state.queue(queue).and_then(|queue| queue.slots.get(seq.0));
         bytes += slot.map_or(0, |slot| slot.len as usize) + state.jobs.record_bytes(entry.location);
         is_first || bytes <= JOB_LIST_BYTES_MAX
@@ -235,7 +237,8 @@ impl<'a> PageSource<'a> {
         let listed = |counts: &[(JobState, u64)]| -> u64 {
             counts.iter().filter(|(state, _)| states.contains(*state)).map(|(_, count)| count).sum()
         };
-        let (stored, queue) = (self.state.queue(id)?.count, self.queues.get(id)?);
+        let stored = self.state.queue(id)?.count;
+        let queue = self.queues.get(id)?;
         // A message that is being purged or dead-lettered, or a job that is leased without an attempt, is
         // counted in another state than it is listed in.
         let has_exact_counts = || {
@@ -290,7 +293,8 @@ impl Walk<'_> {
     /// Returns whether the walk is among jobs of one timestamp that come from several sources. Their merged
     /// order depends on the direction.
     fn is_within_tie(&mut self) -> bool {
-        let (heads, last) = (self.heads(), self.cursor.last);
+        let heads = self.heads();
+        let last = self.cursor.last;
         let is_at = |key: Option<JobListKey>, time_ms: u64| key.is_some_and(|key| key.1 == time_ms);
         heads.into_iter().flatten().any(|(_, time_ms, _)| {
             let has_tie = |slot: &usize| is_at(heads[*slot], time_ms) || is_at(last[*slot], time_ms);

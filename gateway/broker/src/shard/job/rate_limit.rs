@@ -35,7 +35,8 @@ impl QueueRateLimits {
         let limiter = RateLimiter::new(rate.max.into(), Duration::from_millis(rate.per_ms), rate.max.into());
         let limit = self.limits.entry(queue).or_insert(QueueLimit { rate, limiter, timer_ms: 0 });
         if limit.rate != rate {
-            (limit.rate, limit.limiter) = (rate, limiter);
+            limit.rate = rate;
+            limit.limiter = limiter;
         }
         let token_ms =
             u64::try_from(limit.limiter.next_available().as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX);

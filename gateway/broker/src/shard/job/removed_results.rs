@@ -119,13 +119,16 @@ mod tests {
     }
 
     fn insert(results: &mut RemovedResults, id: usize, bytes: usize, now_ms: u64, timers: &mut Timers) {
-        let (home, queue, result) = (QueueId(1), Name::from_static("q"), Some(vec![0; bytes].into()));
+        let home = QueueId(1);
+        let queue = Name::from_static("q");
+        let result = Some(vec![0; bytes].into());
         results.insert(key(id), RemovedResult { home, queue, result }, now_ms, timers);
     }
 
     #[test]
     fn oldest_results_are_evicted_by_count_and_by_size() {
-        let (mut results, mut timers) = (RemovedResults::default(), Timers::default());
+        let mut results = RemovedResults::default();
+        let mut timers = Timers::default();
         (0..=JOB_REMOVED_RESULTS_MAX).for_each(|id| insert(&mut results, id, 1, 0, &mut timers));
         assert_eq!([0, 1].map(|id| results.get(&key(id), 0).is_some()), [false, true]);
         (1..=2).for_each(|id| insert(&mut results, id, JOB_REMOVED_RESULT_BYTES_MAX / 2, 0, &mut timers));
@@ -135,7 +138,8 @@ mod tests {
 
     #[test]
     fn timer_frees_expired_results() {
-        let (mut results, mut timers) = (RemovedResults::default(), Timers::default());
+        let mut results = RemovedResults::default();
+        let mut timers = Timers::default();
         insert(&mut results, 1, 100, 0, &mut timers);
         insert(&mut results, 2, 100, 5000, &mut timers);
         for (now_ms, bytes) in [(60_000, 101), (65_000, 0)] {

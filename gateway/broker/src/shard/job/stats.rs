@@ -150,7 +150,8 @@ impl Stats {
         if !std::mem::replace(&mut self.has_timer, true) {
             arm_timer(ctx);
         }
-        let (open, index) = (self.open_minutes.entry(queue).or_default(), finish as usize);
+        let open = self.open_minutes.entry(queue).or_default();
+        let index = finish as usize;
         open.counts.minute = minute;
         open.counts.finished[index] = open.counts.finished[index].saturating_add(1);
         open.last_ms[index] = ctx.now.wall_ms;

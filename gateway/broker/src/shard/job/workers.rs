@@ -59,7 +59,8 @@ impl WorkerRegistry {
         };
         let mut queues = entry.worker.queues.iter().filter_map(|queue| Name::stored(queue).ok());
         queues.try_for_each(|queue| principal.authorize(Action::UseUnnamedQueue(access, &queue), vhost))?;
-        let (name, user) = (vhost.clone(), principal.name().clone());
+        let name = vhost.clone();
+        let user = principal.name().clone();
         Err(BrokerError::Forbidden { kind: Kind::Vhost, name, vhost: vhost.clone(), user, access })
     }
 
@@ -91,7 +92,8 @@ impl WorkerRegistry {
             let max = JOB_WORKERS_BYTES_MAX as u64;
             return Err(BrokerError::Limit { what: "bytes of worker registrations", max });
         }
-        let (owner, account) = (principal.name().clone(), principal.account());
+        let owner = principal.name().clone();
+        let account = principal.account();
         self.entries.insert(key, Registration { connection, owner, account, bytes, worker: worker.clone() });
         Ok(worker)
     }

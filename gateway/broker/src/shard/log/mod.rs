@@ -341,7 +341,8 @@ impl ShardLog {
 
     /// Splits messages into those that have log records and those that do not. Omits removed messages.
     fn partition_logged(&self, queue: QueueId, seqs: &SeqSet) -> (SeqSet, SeqSet) {
-        let (mut logged, mut unlogged) = (SeqSet::default(), SeqSet::default());
+        let mut logged = SeqSet::default();
+        let mut unlogged = SeqSet::default();
         let state = self.queue(queue);
         for seq in seqs.iter() {
             let Some(slot) = state.and_then(|state| state.slots.get(seq.0)) else { continue };
@@ -424,7 +425,9 @@ impl ShardLog {
         let plan = (self.open_bytes() > bytes_max).then(|| self.plan_split(bytes_max));
         let flags = BlockFlags { clean_shutdown: self.closing };
         let block = self.block.seal(self.open_lsn, ctx.now.wall_ms, flags);
-        let (first, last, bytes) = (block.first, block.last(), block.len());
+        let first = block.first;
+        let last = block.last();
+        let bytes = block.len();
         let sync_started_at = block.sync.then(Instant::now);
         let mut parts = PartMap::default();
         let pos = match plan {
@@ -518,7 +521,8 @@ impl ShardLog {
         while let Some(block) = self.in_flight.pop_front_if(|block| block.last <= lsn) {
             self.in_flight_bytes -= block.bytes;
             if let Some(started_at) = block.sync_started_at {
-                let (now, latencies) = (Instant::now(), &self.shared.latencies);
+                let now = Instant::now();
+                let latencies = &self.shared.latencies;
                 latencies.sync.observe(now - started_at);
                 for permit in &block.permits {
                     latencies.confirm.observe(now - permit.requested_at);

@@ -229,7 +229,8 @@ pub(crate) fn apply_page(page: &[u8], recovered: &mut Recovered) -> Result<(), S
             Some(Record::OriginalLsn { lsn }) => position = RecordLocation::of_snapshot(lsn),
             Some(record) => {
                 if let Record::SnapshotStart { time_ms, .. } = &record {
-                    (recovered.time_ms, recovered.snapshot_time_ms) = (*time_ms, *time_ms);
+                    recovered.time_ms = *time_ms;
+                    recovered.snapshot_time_ms = *time_ms;
                 }
                 recovered.state.apply(record, position);
             }

@@ -97,7 +97,8 @@ impl SegmentUsage {
             return Vec::new();
         }
 
-        let (mut bodies, mut hint) = (Vec::new(), 0);
+        let mut bodies = Vec::new();
+        let mut hint = 0;
         for state in states {
             state.bodies(&mut |owner, body| {
                 let Some(index) = find_segment(extents, body.block, hint) else { return };

@@ -99,7 +99,8 @@ impl Controller {
                 published: rate(load.published, self.period_start.published),
                 consumed: rate(load.consumed, self.period_start.consumed),
             };
-            (self.period_start_ms, self.period_start) = (now_ms, load);
+            self.period_start_ms = now_ms;
+            self.period_start = load;
             self.consumed_per_second = rates.consumed;
             self.mode = self.next_mode(rates, load.ready, self.ready_max(load, latency_ms));
         }

@@ -40,7 +40,8 @@ impl Pacing {
         slot: OwnedSemaphorePermit,
         ctx: &mut Context,
     ) -> Option<OwnedSemaphorePermit> {
-        let (now_ms, latency_ms) = (ctx.now.mono_ms, ctx.shared.pacing_latency_ms.load(Ordering::Relaxed));
+        let now_ms = ctx.now.mono_ms;
+        let latency_ms = ctx.shared.pacing_latency_ms.load(Ordering::Relaxed);
         if load.ready <= BACKLOG_MIN || latency_ms == 0 {
             return Some(slot);
         }

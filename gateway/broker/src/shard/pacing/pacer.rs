@@ -98,7 +98,8 @@ impl Pacer {
         let goal = self.controller.update(load, now_ms, latency_ms);
         // The larger of two rates needs an interval, so credit is granted at most once per millisecond.
         if now_ms > self.credited_ms {
-            (self.credited_ms, self.credited_consumed) = (now_ms, load.consumed);
+            self.credited_ms = now_ms;
+            self.credited_consumed = load.consumed;
             self.credit = match goal {
                 None => 0,
                 Some(Goal::Latency) => self.credit + earned,

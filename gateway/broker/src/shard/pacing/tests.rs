@@ -74,7 +74,8 @@ impl Simulation {
 
     fn step(&mut self, consumer_rate: &impl Fn(&Self) -> u64) -> u64 {
         self.now_ms += 1;
-        let (published_before, consumed) = (self.load.published, consumer_rate(self).min(self.load.ready));
+        let published_before = self.load.published;
+        let consumed = consumer_rate(self).min(self.load.ready);
         let load = &mut self.load;
         load.consumed += consumed;
         load.published += self.unpaced_rate;
@@ -257,7 +258,9 @@ fn a_slot_is_kept_for_at_most_six_seconds() {
     let mut simulation = Simulation::new(&[100]);
     simulation.run(3000, 70);
     simulation.load.ready += 1_000_000;
-    let (slots, load, now_ms) = (Arc::new(Semaphore::new(1)), simulation.load, simulation.now_ms);
+    let slots = Arc::new(Semaphore::new(1));
+    let load = simulation.load;
+    let now_ms = simulation.now_ms;
     let slot = Arc::clone(&slots).try_acquire_owned().expect("a slot");
     assert!(simulation.pacer.on_batch(load, now_ms, PACING_LATENCY_MS, 1_000_000, slot).is_none());
     simulation.run(5999, 70);

@@ -19,7 +19,8 @@ fn locate(number: u64) -> (u64, u64) {
 
 /// Returns the members in one word, in ascending order.
 fn members((index, word): (&u64, &u64)) -> impl DoubleEndedIterator<Item = u64> + use<> {
-    let (first, word) = (index * BITS, *word);
+    let first = index * BITS;
+    let word = *word;
     (0..BITS).filter(move |bit| word >> bit & 1 != 0).map(move |bit| first + bit)
 }
 
@@ -88,7 +89,8 @@ mod tests {
     proptest::proptest! {
         #[test]
         fn behaves_like_a_btree_set(steps in proptest::collection::vec((0_u8..3, 0_u64..400), 1..600)) {
-            let (mut bits, mut model) = (BitSet::default(), BTreeSet::new());
+            let mut bits = BitSet::default();
+            let mut model = BTreeSet::new();
             for (operation, number) in steps {
                 match operation {
                     0 | 1 => assert_eq!(bits.insert(number), model.insert(number)),

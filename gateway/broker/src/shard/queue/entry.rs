@@ -84,7 +84,8 @@ pub(crate) struct Queue {
 impl Queue {
     /// Creates the delivery state for a queue or consumer group that is defined in `log`.
     pub(crate) fn new(id: QueueId, definition_lsn: Lsn, log: &ShardLog) -> Self {
-        let (state, properties) = (log.queue(id), log.properties(id));
+        let state = log.queue(id);
+        let properties = log.properties(id);
         let first = state.map_or(0, |state| state.slots.first());
         Self {
             id,
@@ -123,7 +124,8 @@ impl Queue {
         version: u64,
         log: &ShardLog,
     ) -> Self {
-        (self.owner, self.first_topology_version) = (owner, version);
+        self.owner = owner;
+        self.first_topology_version = version;
         if let Some(state) = log.queue(self.id) {
             self.start(state);
         }
@@ -216,7 +218,8 @@ impl Queue {
     /// Resets the counts of a consumer group that moves to another offset.
     pub(crate) fn reset(&mut self) {
         self.undeliverable.clear();
-        (self.leased, self.withheld) = (0, 0);
+        self.leased = 0;
+        self.withheld = 0;
     }
 
     pub(super) fn add_ready(&mut self, seq: u64, attrs: DeliveryAttrs) {
@@ -312,7 +315,8 @@ impl Queue {
     /// Changes the period after which an unused queue is deleted. A new period starts now.
     pub(crate) fn set_unused_limit(&mut self, unused_ms_max: Option<u64>, ctx: &mut Context) {
         if self.unused_ms_max != unused_ms_max {
-            (self.unused_ms_max, self.unused_deadline) = (unused_ms_max, Deadline::default());
+            self.unused_ms_max = unused_ms_max;
+            self.unused_deadline = Deadline::default();
             self.touch(ctx);
         }
     }
@@ -563,7 +567,8 @@ impl Queue {
     /// Panics unless every message is in exactly one state and the counters agree.
     pub(crate) fn check_invariants(&self, state: &QueueState, leases: &std::collections::BTreeSet<u64>) {
         let id = self.id;
-        let (mut not_ready, mut ready_bytes) = (0, 0);
+        let mut not_ready = 0;
+        let mut ready_bytes = 0;
         for (seq, _) in state.slots.iter() {
             let attrs = state.delivery_attrs(Seq(seq));
             let is_ready = self.ready.is_ready(seq, attrs);

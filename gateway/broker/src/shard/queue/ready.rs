@@ -76,7 +76,8 @@ impl Ready {
             let attrs = queue.delivery_attrs(Seq(seq));
             lanes.entry(Reverse(attrs.priority)).or_default().insert(seq, attrs);
         }
-        (self.lanes, self.requeued) = (Some(lanes), BitSet::default());
+        self.lanes = Some(lanes);
+        self.requeued = BitSet::default();
     }
 
     /// Returns one past the highest sequence number that may have been delivered.

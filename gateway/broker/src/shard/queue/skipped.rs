@@ -214,7 +214,8 @@ mod tests {
     fn estimate_covers_the_memory_of_skipped_messages_as_they_come_and_go() {
         const COUNT: u64 = 8000;
         for removed in [0, COUNT - 1000] {
-            let (mut skipped, mut ready) = (Skipped::default(), Ready::new(COUNT, PriorityMode::None));
+            let mut skipped = Skipped::default();
+            let mut ready = Ready::new(COUNT, PriorityMode::None);
             let allocations = allocation_counter::measure(|| {
                 for seq in 0..COUNT {
                     skipped.refuse(seq, (ConnectionId(1), None), DeliveryAttrs::default(), 0);
@@ -225,7 +226,8 @@ mod tests {
                     ready.remove(seq, DeliveryAttrs::default());
                 }
             });
-            let (held, counted) = (allocations.bytes_current, skipped.memory_bytes().cast_signed());
+            let held = allocations.bytes_current;
+            let counted = skipped.memory_bytes().cast_signed();
             assert!((held..held * 5 / 4).contains(&counted), "{counted} of {held} bytes are counted");
         }
     }

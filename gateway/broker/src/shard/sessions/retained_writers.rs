@@ -78,7 +78,8 @@ mod tests {
 
     #[test]
     fn the_latest_changes_are_remembered_up_to_the_limit() {
-        let (mut writers, time) = (RetainedWriters::default(), Instant::now());
+        let mut writers = RetainedWriters::default();
+        let time = Instant::now();
         let writer = |position| Writer {
             client: 1,
             arrival: Arrival::new(time, Some((1, position))),

@@ -21,7 +21,8 @@ pub(super) struct Deletions {
 impl Deletions {
     /// Dates all earlier deletions to now, because a mirror's subscriptions outlive the shard's owner.
     pub(super) fn new(log: &ShardLog) -> Self {
-        let (mut removed_at, latest) = (LossTable::default(), log.last_lsn());
+        let mut removed_at = LossTable::default();
+        let latest = log.last_lsn();
         removed_at.raise(None, latest);
         Self { removed_at, latest }
     }

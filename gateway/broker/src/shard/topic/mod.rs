@@ -133,7 +133,8 @@ impl Topics {
         envelope: Envelope,
         frame: Frame,
     ) {
-        let (vhost, name) = (topic.vhost.clone(), topic.spec.name.clone());
+        let vhost = topic.vhost.clone();
+        let name = topic.spec.name.clone();
         let retained = Some((topic.id, offset));
         self.gated.push_back(GatedEvent { gate: lsn, vhost, name, retained, envelope, frame });
     }

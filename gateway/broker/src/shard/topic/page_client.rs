@@ -39,7 +39,8 @@ impl PageClient {
 
 impl Replay for PageClient {
     fn page(&self, query: PageQuery) -> PageFuture {
-        let (shared, commands) = (Arc::clone(&self.shared), self.commands.clone());
+        let shared = Arc::clone(&self.shared);
+        let commands = self.commands.clone();
         Box::pin(async move {
             let (reply, response) = oneshot::channel();
             commands.send(Command::Page(PageRequest { query, reply }));

@@ -81,7 +81,8 @@ fn has_new_loss(topic: &TopicState, query: &PageQuery) -> bool {
 fn newest_page_start(topic: &TopicState, end: u64, events_max: u64) -> u64 {
     let lowest = end.saturating_sub(events_max).max(topic.entries.first());
     // A page's last event may exceed the byte limit, so it is not counted.
-    let (mut start, mut bytes) = (end.saturating_sub(1).max(lowest), 0);
+    let mut start = end.saturating_sub(1).max(lowest);
+    let mut bytes = 0;
     while start > lowest {
         let Some(entry) = topic.entries.get(start - 1) else { break };
         bytes += entry.len as usize;
@@ -127,7 +128,9 @@ impl<'a> ReplayPlanner<'a> {
         // Last events report no losses, so those of later events must stay unreported.
         let reported_to = query.last_events_at.map_or(self.log.last_lsn(), |_| query.reported_to);
         let matching = || MatchingTopics::new(vhost, patterns, query.authorizer.as_deref().cloned());
-        let (mut heads, mut removed_to, mut has_loss) = (Vec::new(), query.after, false);
+        let mut heads = Vec::new();
+        let mut removed_to = query.after;
+        let mut has_loss = false;
         let is_complete = matching().visit(self.log.logged(), &mut |topic| {
             removed_to = removed_to.max(topic.trimmed_to);
             has_loss |= has_new_loss(topic, query);
@@ -180,7 +183,9 @@ impl<'a> ReplayPlanner<'a> {
         query: &PageQuery,
         mut page: Page,
     ) -> Option<PageRead> {
-        let (mut heads, mut events, mut bytes) = (BinaryHeap::from(heads), Vec::new(), 0);
+        let mut heads = BinaryHeap::from(heads);
+        let mut events = Vec::new();
+        let mut bytes = 0;
         page.complete_to = end.max(query.after);
         while let Some(Reverse((lsn, id, offset))) = heads.pop()
             && lsn <= end
@@ -213,7 +218,8 @@ impl<'a> ReplayPlanner<'a> {
             GroupStart::Latest => newest_page_start(topic, end, max),
             start => offset_at(topic, start),
         };
-        let (mut events, mut bytes) = (Vec::new(), 0);
+        let mut events = Vec::new();
+        let mut bytes = 0;
         while offset < end && (events.len() as u64) < max && bytes < HISTORY_BYTES_MAX {
             let Some(entry) = topic.entries.get(offset) else { break };
             if entry.block == OPEN_BLOCK {
@@ -230,7 +236,8 @@ impl<'a> ReplayPlanner<'a> {
     }
 
     fn stored_event(&self, topic: &TopicState, offset: u64, entry: &TopicEntry) -> StoredEvent {
-        let (vhost, name) = (topic.vhost.clone(), topic.spec.name.clone());
+        let vhost = topic.vhost.clone();
+        let name = topic.spec.name.clone();
         StoredEvent {
             body: entry.body(),
             cursor: self.cursors.at(Lsn(entry.lsn)),
@@ -243,7 +250,8 @@ impl<'a> ReplayPlanner<'a> {
 
 /// Resolves a start position to an offset within the topic's retained range.
 pub(crate) fn offset_at(topic: &TopicState, start: GroupStart) -> u64 {
-    let (first, next) = (topic.entries.first(), topic.entries.next());
+    let first = topic.entries.first();
+    let next = topic.entries.next();
     match start {
         GroupStart::Earliest => first,
         GroupStart::Latest => next,

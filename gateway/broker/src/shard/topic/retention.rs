@@ -75,7 +75,8 @@ impl Retention {
         keep_from: impl Fn(&ShardLog, &TopicState) -> u64,
         ctx: &mut Context,
     ) -> RetentionPlan {
-        let (limits, now) = (&ctx.shared.limits, ctx.now);
+        let limits = &ctx.shared.limits;
+        let now = ctx.now;
         let (mut ids, mut has_more) = self.select(log, now.wall_ms);
         let mut plan = RetentionPlan::default();
         let mut events = 0;
@@ -206,7 +207,8 @@ pub(crate) fn excess_offsets(topic: &TopicState, limits: &Limits, now_ms: u64) -
     let oldest_ms = now_ms.saturating_sub(topic.age_ms_max(limits));
     let bytes_max = topic.bytes_max(limits);
     let count_max = topic.policy.count_max.unwrap_or(u64::MAX);
-    let (mut bytes, mut count) = (topic.bytes, topic.count);
+    let mut bytes = topic.bytes;
+    let mut count = topic.count;
     let excess = topic.entries.iter().take_while(move |(_, entry)| {
         let is_excess = entry.time_ms < oldest_ms || bytes > bytes_max || count > count_max;
         bytes -= u64::from(entry.len);

@@ -119,7 +119,9 @@ mod tests {
         let frame =
             Frame::build(FrameKind::Event, [("traceparent", text.as_str())], b"", &Limits::GATEWAY).unwrap();
         let parent = TraceParent::of(&frame, &HeaderTable::default()).unwrap();
-        let (tracer, mut table, queue) = (Tracer::new(1), CopyTable::default(), QueueId(1));
+        let tracer = Tracer::new(1);
+        let mut table = CopyTable::default();
+        let queue = QueueId(1);
         for seq in 0..=TRACED_MESSAGES_MAX as u64 {
             let trace =
                 MessageTrace::new(&tracer, Share(u8::from(seq > 0)), parent, &Name::default(), &frame);

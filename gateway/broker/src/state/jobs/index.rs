@@ -104,7 +104,8 @@ impl Index {
         let entries = std::mem::take(&mut self.buckets[old]);
         let (to_new, to_old): (Vec<Entry>, Vec<Entry>) =
             entries.into_iter().partition(|entry| self.bucket(entry.hash()) == new);
-        (self.buckets[new], self.buckets[old]) = (to_new, to_old);
+        self.buckets[new] = to_new;
+        self.buckets[old] = to_old;
         self.buckets[new].shrink_to_fit();
         self.buckets[old].shrink_to_fit();
     }
@@ -163,7 +164,8 @@ mod tests {
     proptest::proptest! {
         #[test]
         fn behaves_like_a_set(steps in proptest::collection::vec((0_u8..5, 0_u64..3000), 1..4000)) {
-            let (mut index, mut model) = (Index::default(), BTreeSet::new());
+            let mut index = Index::default();
+            let mut model = BTreeSet::new();
             // Mostly insert in the first half and mostly remove in the second.
             let half = steps.len() / 2;
             for (at, (op, number)) in steps.into_iter().enumerate() {

@@ -45,7 +45,8 @@ impl Model {
     pub(super) fn expect_event(&mut self, kind: EventKind, subject: &str, fields: &[String]) {
         let is_bound = |b: &BindingSpec| b.exchange == AMQ_EVENT && matches(&b.key, kind.name());
         if self.state.routing.bindings.iter().any(is_bound) {
-            let (subject, fields) = (subject.to_owned(), fields.to_vec());
+            let subject = subject.to_owned();
+            let fields = fields.to_vec();
             self.expected_events.push(ExpectedEvent { kind, subject, fields });
         }
     }

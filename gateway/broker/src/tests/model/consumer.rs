@@ -247,8 +247,9 @@ impl Model {
             Ok(queue) => queue,
             Err(error) => return ExpectedReply::Error(error),
         };
-        let (instance_id, count, has_exclusive) =
-            (queue.instance_id, self.consumer_count(queue), queue.exclusive_consumer.is_some());
+        let instance_id = queue.instance_id;
+        let count = self.consumer_count(queue);
+        let has_exclusive = queue.exclusive_consumer.is_some();
         let single_active = queue.spec.properties.single_active;
         if self.connections.get(&id).is_some_and(|c| c.consumers.contains_key(&consume.consumer)) {
             return ExpectedReply::Error("consumer exists");
@@ -283,7 +284,9 @@ impl Model {
         if let Some(pool) = consume.pool {
             connection.pools.entry(pool).or_default();
         }
-        let (auto_ack, lease_ms, tokens) = (consume.auto_ack, consume.lease_ms, consume.tokens);
+        let auto_ack = consume.auto_ack;
+        let lease_ms = consume.lease_ms;
+        let tokens = consume.tokens;
         connection.consumers.insert(
             consume.consumer,
             Consumer {
@@ -331,7 +334,8 @@ impl Model {
         let entry = self.connections.get_mut(&id).and_then(|c| c.consumers.get_mut(&consumer));
         let Some(entry) = entry.filter(|c| c.active) else { return };
         entry.active = false;
-        let (name, instance_id) = (entry.queue.clone(), entry.instance_id);
+        let name = entry.queue.clone();
+        let instance_id = entry.instance_id;
         self.forget_recipient((id, Some(consumer)));
         let Some(queue) = self.queue_mut(&name).filter(|q| q.instance_id == instance_id) else { return };
         if queue.exclusive_consumer == Some((id, consumer)) {

@@ -16,7 +16,8 @@ use crate::types::request::Define;
 impl Model {
     /// Applies a topology change and returns its reply, with the durability that the reply must wait for.
     pub(super) fn define(&mut self, id: ConnectionId, define: &Define) -> (Gate, ExpectedReply) {
-        let (logged, unlogged) = (Gate::Logged(self.pass()), Gate::Unlogged(self.pass()));
+        let logged = Gate::Logged(self.pass());
+        let unlogged = Gate::Unlogged(self.pass());
         if let Define::Purge(name) | Define::DeleteQueue { name, .. } = define
             && let Ok(queue) = self.accessible_queue(id, name)
             && !(matches!(define, Define::DeleteQueue { if_unused: true, .. })
@@ -48,7 +49,8 @@ impl Model {
                     (unlogged, ExpectedReply::Error("not empty"))
                 }
                 Ok(queue) => {
-                    let (messages, stored) = (queue.ready(), queue.is_stored());
+                    let messages = queue.ready();
+                    let stored = queue.is_stored();
                     self.drop_queue(name, RemovalReason::QueueDeleted);
                     self.remove_idle_consumers();
                     (if stored { logged } else { unlogged }, ExpectedReply::Removed(messages))
@@ -235,7 +237,8 @@ impl Model {
         if !routing.is_bound(binding) {
             return (Gate::Immediate, ExpectedReply::Done);
         }
-        let (gate, before) = (self.binding_gate(binding), Rc::clone(routing));
+        let gate = self.binding_gate(binding);
+        let before = Rc::clone(routing);
         Rc::make_mut(&mut self.state.routing).unbind(|b| is_same_binding(b, binding));
         self.expect_removal_events(&before);
         (gate, ExpectedReply::Done)

@@ -43,7 +43,9 @@ impl Model {
         if !self.has_credit(id, delivery.consumer, consumer) {
             return Err("delivery without credit".to_owned());
         }
-        let (name, options, priority) = (consumer.queue.clone(), consumer.options, consumer.priority);
+        let name = consumer.queue.clone();
+        let options = consumer.options;
+        let priority = consumer.priority;
         if let Some(key) = self.group_of(consumer.instance_id) {
             self.accept_group_delivery(&key, (id, delivery.consumer), options, delivery)?;
             return Ok(());
@@ -169,7 +171,9 @@ impl Model {
         if previous.is_some_and(|uid| *uid != message.uid) {
             return Err(format!("message id {}-{seq} was reused", delivery.origin.id));
         }
-        let (uid, wall_ms, mono_ms) = (message.uid, self.now.wall_ms, self.now.mono_ms);
+        let uid = message.uid;
+        let wall_ms = self.now.wall_ms;
+        let mono_ms = self.now.mono_ms;
         let redelivered = delivery.redelivered;
         let mut updated = (**queue).clone();
         updated.record_seq(index, seq)?;
@@ -241,7 +245,8 @@ impl Model {
             if let Some(key) = self.group_of(waiter.instance_id) {
                 self.accept_events(&key, id, &waiter, messages, remaining, is_uncached)?;
             } else {
-                let (savepoint, last_uid) = (self.savepoint(), self.next_uid);
+                let savepoint = self.savepoint();
+                let last_uid = self.next_uid;
                 let entry = savepoint.state.queues.get(&fetch.queue);
                 let (ready, delivered) = entry.map_or((0, 0), |q| (q.ready(), q.delivered_in(self.pass())));
                 let options = DeliveryOptions {

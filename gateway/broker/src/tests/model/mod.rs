@@ -345,7 +345,8 @@ impl Model {
     }
 
     fn create_queue(&mut self, spec: QueueSpec, owner: ConnectionId) {
-        let (name, owner) = (spec.name.clone(), spec.exclusive.then_some(owner));
+        let name = spec.name.clone();
+        let owner = spec.exclusive.then_some(owner);
         let mut queue = Queue::new(spec, self.allocate_uid(), owner, self.pass(), self.now.mono_ms);
         if self.orphaned_names.contains(&name) {
             queue.forget_first_seq();
@@ -373,7 +374,8 @@ impl Model {
         let messages = self.state.queues.remove(name).map_or(0, |queue| queue.messages.len());
         self.count_removed(reason, messages);
         self.on_job_queue_deleted(name);
-        let (target, before) = (BindTarget::Queue(name.clone()), Rc::clone(&self.state.routing));
+        let target = BindTarget::Queue(name.clone());
+        let before = Rc::clone(&self.state.routing);
         Rc::make_mut(&mut self.state.routing).unbind(|b| b.target == target);
         self.expect_removal_events(&before);
         let fields = [field("queue", name.as_str()), field("messages", messages)];

@@ -20,7 +20,9 @@ impl Model {
     /// Begins a pass.
     pub(crate) fn begin(&mut self, last_lsn: u64, durable: u64, synced: u64, now: Now) {
         self.passes.push(PassLsns { before: last_lsn, after: u64::MAX });
-        (self.durable, self.synced, self.now) = (durable, synced, now);
+        self.durable = durable;
+        self.synced = synced;
+        self.now = now;
     }
 
     /// Ends a pass and saves a checkpoint, dropping those that no crash can return to.
@@ -61,7 +63,8 @@ impl Model {
         self.subscribers.clear();
         self.gaps.iter_mut().for_each(|gap| gap.before = None);
         self.now = now;
-        (self.durable, self.synced) = (last_lsn, last_lsn);
+        self.durable = last_lsn;
+        self.synced = last_lsn;
         self.next_retention_ms = 1000;
         self.state.queues.retain(|_, q| q.is_stored());
         for queue in self.state.queues.values_mut() {
@@ -79,7 +82,8 @@ impl Model {
         if let Some(delayed) = &mut self.state.delayed {
             Rc::make_mut(delayed).restart();
         }
-        (self.last_detached_consumer, self.shard_reply) = (0, None);
+        self.last_detached_consumer = 0;
+        self.shard_reply = None;
         self.job_waits.clear();
         self.completed.clear();
         self.expected_events.clear();

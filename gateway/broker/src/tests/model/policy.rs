@@ -78,7 +78,8 @@ impl PolicyKeys {
 impl Model {
     /// Sets or deletes a policy. Returns whether it existed, and the gate of the reply.
     pub(crate) fn change_policy(&mut self, id: PolicyId, policy: Option<Policy>) -> (bool, Gate) {
-        let (policies, is_deletion) = (Rc::make_mut(&mut self.state.policies), policy.is_none());
+        let policies = Rc::make_mut(&mut self.state.policies);
+        let is_deletion = policy.is_none();
         let existed = match policy {
             Some(policy) => policies.insert(id, policy),
             None => policies.remove(&id),
@@ -100,7 +101,8 @@ impl Model {
     /// Derives a queue's properties from its declaration and the policies. Returns whether they changed.
     pub(super) fn apply_policies(&mut self, name: &Name) -> bool {
         let queue = &self.state.queues[name];
-        let (declared, old) = (&queue.declared, &queue.spec.properties);
+        let declared = &queue.declared;
+        let old = &queue.spec.properties;
         let mut new = QueueProperties { priority: old.priority, ..declared.clone() };
         let matching = || self.state.policies.iter().filter(|(_, policy)| policy.applies_to(queue));
         // The operator policy comes last, because its overflow behaviour wins.

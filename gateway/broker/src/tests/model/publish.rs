@@ -128,9 +128,11 @@ impl Model {
 
     /// Applies every part, rolling back if one fails.
     fn atomic(&mut self, id: ConnectionId, request: RequestId, parts: &[Request]) {
-        let (savepoint, coverage) = (self.savepoint(), self.coverage.clone());
-        let (events, dedups, expected_events) =
-            (self.events.len(), self.dedups.len(), self.expected_events.len());
+        let savepoint = self.savepoint();
+        let coverage = self.coverage.clone();
+        let events = self.events.len();
+        let dedups = self.dedups.len();
+        let expected_events = self.expected_events.len();
         let mut accepted = Vec::new();
         let mut refused = false;
         for part in parts {
@@ -295,12 +297,15 @@ impl Model {
             self.append_live(envelope, frame, &retaining);
         }
         if let Some(dedup) = envelope.dedup.filter(|_| stored) {
-            let (event, gate, time_ms) = (result.event, logged, self.now.wall_ms);
+            let event = result.event;
+            let gate = logged;
+            let time_ms = self.now.wall_ms;
             let topic = retaining.first().map(|name| self.state.topics[name].instance_id);
             let durable =
                 queues.iter().map(|name| &self.state.queues[name]).filter(|queue| queue.is_stored());
             let queue = durable.map(|queue| queue.instance_id).min();
-            let (key, content) = (dedup.key, dedup.content);
+            let key = dedup.key;
+            let content = dedup.content;
             self.dedups.push(DedupEntry { key, content, time_ms, event, gate, topic, queue });
         }
         (result, if stored { logged } else { Gate::Immediate }, queue_full)
@@ -308,7 +313,10 @@ impl Model {
 
     /// Adds a copy of a message to a queue and returns its uid, or `None` if the queue does not exist.
     pub(super) fn enqueue(&mut self, name: &Name, envelope: Envelope, frame: &Frame) -> Option<u64> {
-        let (uid, pass, now, from_broker) = (self.allocate_uid(), self.pass(), self.now, self.from_broker);
+        let uid = self.allocate_uid();
+        let pass = self.pass();
+        let now = self.now;
+        let from_broker = self.from_broker;
         let queue = self.queue_mut(name)?;
         let gate = match queue.is_gated() {
             false => Gate::Immediate,
@@ -317,14 +325,16 @@ impl Model {
         };
         queue.put(uid, envelope, frame.clone(), gate, now.mono_ms, now.wall_ms);
         if let Some(message) = queue.messages.last_mut() {
-            (message.arrival_pass, message.from_broker) = (pass, from_broker);
+            message.arrival_pass = pass;
+            message.from_broker = from_broker;
         }
         Some(uid)
     }
 
     /// Routes a message through the exchanges, without storing it.
     pub(super) fn routes_of(&self, envelope: &Envelope, frame: &Frame) -> super::routing::Routes {
-        let (queues, topics) = (&self.state.queues, &self.state.topics);
+        let queues = &self.state.queues;
+        let topics = &self.state.topics;
         let has_implicit_target = |by_name: bool| {
             envelope.keys.iter().any(|key| {
                 let has_subscriber = !by_name && self.is_watched(key);
@@ -351,7 +361,8 @@ impl Model {
     /// Returns whether a publish targets a queue whose overflow behaviour depends on consumer timing.
     pub(crate) fn is_limited(&self, request: &Request) -> bool {
         let Request::Publish(publish) = request else { return false };
-        let (exchange, keys) = (publish.exchange.clone(), publish.keys.clone());
+        let exchange = publish.exchange.clone();
+        let keys = publish.keys.clone();
         let envelope = Envelope { exchange, keys, ..Envelope::default() };
         let limited = |n: &Name| {
             self.state.queues[n].spec.properties.overflow != Overflow::DropHead

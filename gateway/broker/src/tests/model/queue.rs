@@ -239,7 +239,8 @@ impl Queue {
 
     /// Appends a message that was taken out of this queue, under a new sequence number.
     pub(super) fn push_again(&mut self, message: Message) {
-        let (run, ordinal) = (self.first_seq_by_run.len() - 1, self.next);
+        let run = self.first_seq_by_run.len() - 1;
+        let ordinal = self.next;
         self.next += 1;
         self.messages.push(Message { run, ordinal, undeliverable: 0, refused_by: Vec::new(), ..message });
     }
@@ -354,7 +355,8 @@ impl Queue {
     /// Records an observed sequence number, which determines all others from the same run.
     pub(super) fn record_seq(&mut self, index: usize, seq: Seq) -> Result<(), String> {
         let message = &self.messages[index];
-        let (run, ordinal) = (message.run, message.ordinal);
+        let run = message.run;
+        let ordinal = message.ordinal;
         match self.seq_of(message) {
             Some(expected) if expected == seq.0 => return Ok(()),
             Some(expected) => return Err(format!("sequence number {seq}, expected {expected}")),
@@ -414,7 +416,9 @@ impl Queue {
         self.first_seq_by_run.push(None);
         self.next = 0;
         self.exclusive_consumer = None;
-        (self.active, self.used_ms, self.bucket) = (None, mono_ms, None);
+        self.active = None;
+        self.used_ms = mono_ms;
+        self.bucket = None;
         self.kept_until_ms = self.spec.properties.expires_ms.map_or(0, |_| mono_ms + 180_000);
         self.group_usage = GroupUsage::default();
         self.standbys.clear();
@@ -432,7 +436,8 @@ impl Queue {
                 }
                 _ => message.prior_delivery,
             };
-            (message.undeliverable, message.skipped) = (0, false);
+            message.undeliverable = 0;
+            message.skipped = false;
             message.refused_by.clear();
             message.gate = Gate::Immediate;
             let delay = message.envelope.deliver_at_ms.saturating_sub(wall_ms);

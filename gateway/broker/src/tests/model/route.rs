@@ -33,7 +33,8 @@ pub(crate) fn without_moves(envelope: &Envelope) -> Envelope {
 
 /// Addresses an envelope to a topic.
 fn to_topic(envelope: Envelope, topic: &Name) -> Envelope {
-    let (exchange, keys) = (Name::from_static(crate::AMQ_TOPIC), smallvec::smallvec![topic.clone()]);
+    let exchange = Name::from_static(crate::AMQ_TOPIC);
+    let keys = smallvec::smallvec![topic.clone()];
     Envelope { exchange, keys, ..envelope }
 }
 
@@ -107,7 +108,8 @@ impl Model {
         messages: &[(RouteAction, Delivery)],
     ) -> (Gate, ExpectedReply) {
         let is_move = messages.iter().any(|(action, _)| *action == RouteAction::Move);
-        let (mut count, mut gate) = (0, if is_move { Gate::Unlogged(self.pass()) } else { Gate::Immediate });
+        let mut count = 0;
+        let mut gate = if is_move { Gate::Unlogged(self.pass()) } else { Gate::Immediate };
         for (action, delivery) in messages {
             let source = &delivery.origin.name;
             let Some(message) = self.leased_message(id, delivery).cloned() else {

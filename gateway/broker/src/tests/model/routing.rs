@@ -49,7 +49,9 @@ pub(super) fn is_predeclared(name: &Name) -> bool {
 impl Routing {
     pub(super) fn new() -> Self {
         let spec = |(name, kind): (&'static str, ExchangeKind)| {
-            let (name, durable, auto_delete) = (Name::from_static(name), true, false);
+            let name = Name::from_static(name);
+            let durable = true;
+            let auto_delete = false;
             let internal = name == AMQ_EVENT;
             ExchangeSpec { name, kind, durable, auto_delete, internal, alternate: None }
         };
@@ -71,7 +73,8 @@ impl Routing {
         has_target: impl Fn(bool) -> bool,
     ) -> Routes {
         let mut routes = Routes::default();
-        let (mut worklist, mut index) = (vec![exchange.clone()], 0);
+        let mut worklist = vec![exchange.clone()];
+        let mut index = 0;
         while let Some(name) = worklist.get(index).cloned() {
             index += 1;
             let Some(spec) = self.exchanges.get(&name) else { continue };
@@ -198,7 +201,8 @@ pub(super) fn matches(pattern: &str, key: &str) -> bool {
         }
     }
     let split = |text: &'_ str| text.split('.').map(str::to_owned).collect::<Vec<_>>();
-    let (pattern, key) = (split(pattern), split(key));
+    let pattern = split(pattern);
+    let key = split(key);
     let pattern: Vec<&str> = pattern.iter().map(String::as_str).collect();
     let key: Vec<&str> = key.iter().map(String::as_str).collect();
     words_match(&pattern, &key)

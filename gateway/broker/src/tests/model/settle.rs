@@ -69,8 +69,8 @@ impl Model {
         let Some(name) = queue_name else { return Ok(0) };
         let count = uids.len() as u64;
         let queue = &self.state.queues[&name];
-        let (event_count, lease) =
-            (Self::count_non_events(queue, &uids), queue.messages.iter().find(|m| m.uid == uids[0]));
+        let event_count = Self::count_non_events(queue, &uids);
+        let lease = queue.messages.iter().find(|m| m.uid == uids[0]);
         let kind = match settle.outcome {
             Outcome::Ack => Some(EventKind::MessageAcked),
             Outcome::Requeue { .. } | Outcome::Undeliverable => Some(EventKind::MessageNacked),
@@ -109,7 +109,9 @@ impl Model {
     /// Applies a settlement's outcome to leased messages of the queue `name`.
     fn apply_outcome(&mut self, name: &Name, uids: &[u64], outcome: Outcome) {
         let mono_ms = self.now.mono_ms;
-        let (mut dead, mut failed, mut delay) = (Vec::new(), Vec::new(), 0);
+        let mut dead = Vec::new();
+        let mut failed = Vec::new();
+        let mut delay = 0;
         let Some(queue) = self.queue_mut(name) else { return };
         let has_dead_letter_exchange = queue.spec.properties.dead_letter_exchange.is_some();
         let limit = queue.spec.properties.delivery_limit.unwrap_or(u32::MAX);
@@ -187,7 +189,9 @@ impl Model {
 
     /// Routes a dead letter, skipping queues that would form a cycle. Returns why it leaves its queue.
     pub(super) fn route_dead_letter(&mut self, envelope: &Envelope, frame: &Frame) -> RemovalReason {
-        let (mut is_accepted, mut is_refused, mut is_cycle) = (false, false, false);
+        let mut is_accepted = false;
+        let mut is_refused = false;
+        let mut is_cycle = false;
         for target in self.queues_of(envelope, frame) {
             if can_dead_letter_to(envelope, &target) {
                 self.record_coverage("dead-lettered");
@@ -202,8 +206,8 @@ impl Model {
                 self.record_coverage("dead-letter cycle");
             }
         }
-        let (topics, has_subscriber) =
-            (self.topics_of(envelope, frame), self.has_live_subscriber(envelope, frame));
+        let topics = self.topics_of(envelope, frame);
+        let has_subscriber = self.has_live_subscriber(envelope, frame);
         self.record_unretained_gap(envelope, frame, &topics);
         for topic in &topics {
             self.record_coverage("dead letter appended to a topic");

@@ -68,7 +68,8 @@ impl Model {
         let recipient = self.recipient(lease.connection, lease.consumer);
         let message = &mut self.queue_mut(name).expect("queue not found").messages[index];
         message.refused_by.push(recipient);
-        (message.status, message.skipped) = (MessageStatus::Ready, true);
+        message.status = MessageStatus::Ready;
+        message.skipped = true;
     }
 
     fn has_dead_letter_target(&self, queue: &Queue, message: &Message) -> bool {

@@ -220,7 +220,8 @@ impl Model {
 
     /// Deletes a topic with its events and bindings. Returns whether it existed.
     pub(super) fn drop_topic(&mut self, name: &Name) -> bool {
-        let (target, before) = (BindTarget::Topic(name.clone()), std::rc::Rc::clone(&self.state.routing));
+        let target = BindTarget::Topic(name.clone());
+        let before = std::rc::Rc::clone(&self.state.routing);
         std::rc::Rc::make_mut(&mut self.state.routing).unbind(|b| b.target == target);
         self.expect_removal_events(&before);
         self.record_deletion_gap(name);
@@ -245,7 +246,8 @@ impl Model {
         let event = match item {
             FeedItem::Lost { .. } if subscriber.expects_loss || subscriber.allows_loss => {
                 let subscriber = self.subscribers.get_mut(&id).ok_or("unknown subscription")?;
-                (subscriber.expects_loss, subscriber.allows_loss) = (false, false);
+                subscriber.expects_loss = false;
+                subscriber.allows_loss = false;
                 self.record_coverage("loss notice received");
                 return Ok(());
             }
@@ -323,7 +325,8 @@ impl Model {
                     return Err(format!("id of topic {} changed from {before} to {id}", expected.key));
                 }
                 let position = (id.0, offset);
-                let (key, uid) = (expected.key.clone(), (instance_id, offset));
+                let key = expected.key.clone();
+                let uid = (instance_id, offset);
                 if self.offsets.insert(position, uid).is_some_and(|before| before != uid) {
                     return Err(format!("offset {offset} of {key} was reused"));
                 }
@@ -381,7 +384,8 @@ impl Model {
         frame: Frame,
         gate: Gate,
     ) -> Option<u64> {
-        let (index, envelope) = (self.events.len(), without_moves(&envelope));
+        let index = self.events.len();
+        let envelope = without_moves(&envelope);
         let key = topic.clone().or(envelope.keys.first().cloned()).unwrap_or_default();
         let retained = topic.and_then(|name| {
             let topic = std::rc::Rc::make_mut(self.state.topics.get_mut(&name)?);
@@ -423,8 +427,8 @@ impl Model {
                 updated.trimmed = Some(index);
                 *self.coverage.entry("event removed by retention").or_default() += 1;
             }
-            let (first, has_groups) =
-                (updated.first(), self.state.groups.keys().any(|key| key.topic == name));
+            let first = updated.first();
+            let has_groups = self.state.groups.keys().any(|key| key.topic == name);
             let was_empty = topic.events.is_empty() && !has_groups;
             updated.idle_ms = (was_empty && !topic.declared && !has_subscriber && !is_bound)
                 .then_some(topic.idle_ms.unwrap_or(self.now.mono_ms));

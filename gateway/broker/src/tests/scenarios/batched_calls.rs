@@ -112,7 +112,8 @@ impl Fixture {
     }
 
     fn call(&self, request: Request) -> Call<'_> {
-        let (vhost, principal) = (name("/"), Principal::unrestricted(name("test")));
+        let vhost = name("/");
+        let principal = Principal::unrestricted(name("test"));
         let task = Box::new(route_request(self.executor.shared(), &principal, &vhost, request));
         let (reply, response) = oneshot::channel();
         let call = Command::Call { vhost, task, caller: None, permit: None, reply };

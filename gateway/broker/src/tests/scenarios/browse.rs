@@ -95,7 +95,8 @@ fn browse_reads_uncached_bodies() {
 #[test]
 fn browse_rejects_missing_and_inaccessible_queues() {
     let mut rig = Rig::new();
-    let (mut peer, mut other) = (rig.connect(), rig.connect());
+    let mut peer = rig.connect();
+    let mut other = rig.connect();
     let browse = |queue| Request::Browse(Browse { queue: name(queue), after: None, max: 1, bytes_max: 1 });
     assert!(matches!(rig.call(&mut peer, browse("q")), Err(BrokerError::NotFound { .. })));
     let spec = QueueSpec { name: name("q"), exclusive: true, ..Default::default() };
@@ -111,7 +112,8 @@ fn browsing_an_unreadable_body_raises_the_read_alarm_until_it_is_read() {
     rig.call(&mut peer, queue("q", QueueProperties::default())).expect("declare failed");
     rig.put(&mut peer, message("q", "a"));
     rig.put(&mut peer, message("q", "b"));
-    let (id, seq) = (rig.shard.topology().queue("/", "q").unwrap(), Seq(2));
+    let id = rig.shard.topology().queue("/", "q").unwrap();
+    let seq = Seq(2);
     let intact = rig.shard.log().body_location(id, seq.0).unwrap();
     let truncated = BodyRef { len: 3, ..intact };
     rig.shard.bodies_mut().remove(id, seq);

@@ -69,7 +69,8 @@ fn cancelled_pull_leaves_the_group() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     declare(&mut rig, &mut peer, group("g"));
-    let (cancelled, mut waiting) = (pull(&mut rig), pull(&mut rig));
+    let cancelled = pull(&mut rig);
+    let mut waiting = pull(&mut rig);
     assert_eq!(member_count(&mut rig, &mut peer), 2);
     drop(cancelled);
     cancel_call(&mut rig, Vec::new());

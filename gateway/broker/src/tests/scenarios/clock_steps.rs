@@ -142,7 +142,8 @@ fn job_timestamp_ignores_the_lead_at_a_takeover_but_follows_later_steps() {
 #[test]
 fn lead_at_a_takeover_does_not_end_a_repeating_job_early() {
     let mut rig = fast_rig();
-    let (mut peer, mut job) = (rig.connect(), jobs::new_job("a"));
+    let mut peer = rig.connect();
+    let mut job = jobs::new_job("a");
     job.terms.repeat = Some(Box::new(JobRepeat {
         timing: Timing::Every(1000),
         count: 0,
@@ -161,7 +162,8 @@ fn lead_at_a_takeover_does_not_end_a_repeating_job_early() {
 
 #[test]
 fn lead_at_a_takeover_does_not_expire_the_record_of_an_engine() {
-    let (rig, mut record) = (fast_rig(), ExternalMessage::new(name("topic"), frame("event")));
+    let rig = fast_rig();
+    let mut record = ExternalMessage::new(name("topic"), frame("event"));
     record.expires_at_ms = Some(system_time_ms() - STEP_MS + TTL_MS);
     let reader = Principal::unrestricted(name("reader"));
     let routed = resolve_external(rig.shared(), &reader, &name("/"), record).expect("routing failed");

@@ -58,7 +58,8 @@ fn exceeding_the_delivery_limit_dead_letters_the_message() {
 fn leases_returned_together_are_dead_lettered_in_queue_order() {
     for disconnect in [true, false] {
         let mut rig = Rig::new();
-        let (mut peer, mut other) = (rig.connect(), rig.connect());
+        let mut peer = rig.connect();
+        let mut other = rig.connect();
         rig.call(&mut other, queue("dead", QueueProperties::default())).expect("declare failed");
         let properties = QueueProperties { delivery_limit: Some(0), ..dead_letter_to("dead") };
         rig.call(&mut other, queue("q", properties)).expect("declare failed");

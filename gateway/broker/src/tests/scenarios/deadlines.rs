@@ -39,7 +39,8 @@ fn take_due_deliveries(peer: &mut Peer, due: &mut [Option<u64>], before: u64, no
 
 #[test]
 fn publish_and_requeue_delays_are_exact() {
-    let (mut rig, mut rng) = (Rig::new(), TestRng::new(0x9e37_79b9));
+    let mut rig = Rig::new();
+    let mut rng = TestRng::new(0x9e37_79b9);
     let mut peer = rig.connect();
     rig.call(&mut peer, queue("q", QueueProperties::default())).expect("declare failed");
     rig.call(&mut peer, Request::Consume(consumer(1, "q", None))).expect("consume failed");
@@ -51,7 +52,8 @@ fn publish_and_requeue_delays_are_exact() {
         rig.send(&mut peer, vec![Request::Publish(publish)]);
     }
     rig.run_until_idle();
-    let (mut requeued, mut done) = (vec![false; MESSAGES], 0);
+    let mut requeued = vec![false; MESSAGES];
+    let mut done = 0;
     while done < MESSAGES {
         let before = advance_randomly(&mut rig, &mut rng);
         let now = rig.now.wall_ms;
@@ -75,16 +77,19 @@ fn publish_and_requeue_delays_are_exact() {
 
 #[test]
 fn delayed_jobs_and_schedules_fire_once_across_kills() {
-    let (mut rig, mut rng) = (Rig::new(), TestRng::new(0x5eed_0007));
+    let mut rig = Rig::new();
+    let mut rng = TestRng::new(0x5eed_0007);
     let mut peer = rig.connect();
     let mut due: Vec<Option<u64>> = Vec::new();
     let job_options = || JobOptions { remove_on_complete: true, ..super::jobs::options() };
     for number in 0..MESSAGES {
         let due_in_ms = 2000 + rng.below(1000);
         due.push(Some(rig.now.wall_ms + due_in_ms));
-        let (queue, frame) = (name("q"), frame(&number.to_string()));
+        let queue = name("q");
+        let frame = frame(&number.to_string());
         let request = if number % 10 == 0 {
-            let (timing, runs_max) = (Timing::Every(due_in_ms), Some(1));
+            let timing = Timing::Every(due_in_ms);
+            let runs_max = Some(1);
             let what = NewSchedule {
                 queue,
                 frame,
@@ -113,7 +118,8 @@ fn delayed_jobs_and_schedules_fire_once_across_kills() {
     let mut remaining = MESSAGES;
     while remaining > 0 {
         if rng.below(8) == 0 {
-            let (store, mut now) = (rig.store.clone(), rig.now);
+            let store = rig.store.clone();
+            let mut now = rig.now;
             drop(rig);
             now.mono_ms = 10;
             rig = Rig::on(&store, now);
@@ -129,7 +135,8 @@ fn delayed_jobs_and_schedules_fire_once_across_kills() {
 
 #[test]
 fn messages_expire_at_the_queue_ttl() {
-    let (mut rig, mut rng) = (Rig::new(), TestRng::new(0x1234_5677));
+    let mut rig = Rig::new();
+    let mut rng = TestRng::new(0x1234_5677);
     let mut peer = rig.connect();
     rig.call(&mut peer, queue("dead", QueueProperties::default())).expect("declare failed");
     let properties = QueueProperties { message_ttl_ms: Some(700), ..dead_letter_to("dead") };

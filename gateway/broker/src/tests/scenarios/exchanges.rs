@@ -8,7 +8,10 @@ use crate::types::error::{BrokerError, Kind};
 use crate::types::request::{Answer, Define, Effect, Publish, Query, Reply, Request};
 
 fn spec(exchange: &str, kind: ExchangeKind) -> ExchangeSpec {
-    let (durable, auto_delete, internal, alternate) = (true, false, false, None);
+    let durable = true;
+    let auto_delete = false;
+    let internal = false;
+    let alternate = None;
     ExchangeSpec { name: name(exchange), kind, durable, auto_delete, internal, alternate }
 }
 
@@ -157,7 +160,8 @@ fn auto_delete_exchange_is_deleted_with_its_last_binding() {
 #[test]
 fn auto_delete_exchange_is_deleted_with_its_exclusive_queue() {
     let mut rig = Rig::new();
-    let (mut owner, mut other) = (rig.connect(), rig.connect());
+    let mut owner = rig.connect();
+    let mut other = rig.connect();
     let exclusive = QueueSpec { name: name("mine"), exclusive: true, ..QueueSpec::default() };
     rig.call(&mut owner, Request::Define(Define::Queue(exclusive))).expect("declare failed");
     declare(&mut rig, &mut owner, ExchangeSpec { auto_delete: true, ..spec("x", ExchangeKind::Topic) })

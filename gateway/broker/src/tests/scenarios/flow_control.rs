@@ -137,7 +137,8 @@ fn write_backlog_blocks_publishers_until_it_halves() {
 #[test]
 fn only_publishers_are_notified_and_only_once() {
     let (mut rig, mut peer) = setup(Limits { disk_free_min_bytes: 1000, ..Limits::default() });
-    let (mut second, mut third) = (rig.connect(), rig.connect());
+    let mut second = rig.connect();
+    let mut third = rig.connect();
     report_free_space(&mut rig, Some(0));
     for _ in 0..2 {
         rig.shard.handle(Command::PublisherBlocked(second.id), rig.now);

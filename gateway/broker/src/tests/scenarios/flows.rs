@@ -75,7 +75,8 @@ fn outcomes(rig: &mut Rig, peer: &mut Peer, id: &str) -> Vec<(String, ChildOutco
 }
 
 fn restart(rig: Rig) -> (Rig, Peer) {
-    let (store, now) = (rig.store.clone(), rig.now);
+    let store = rig.store.clone();
+    let now = rig.now;
     drop(rig);
     let mut rig = Rig::on(&store, now);
     let peer = rig.connect();
@@ -167,7 +168,8 @@ fn failure_propagates_up_a_deep_flow() {
     };
     let mut flow = vec![parent("0", &["1"])];
     flow.extend((1..500).map(|n| {
-        let (parent_id, next) = ((n - 1).to_string(), (n + 1).to_string());
+        let parent_id = (n - 1).to_string();
+        let next = (n + 1).to_string();
         NewJob { ties: dependencies(&parent_id, &[&next]), ..new_job(&n.to_string()) }
     }));
     flow.push(child("500", "499", ChildFailurePolicy::FailsParent));

@@ -163,7 +163,8 @@ async fn golden_journals_recover_the_expected_state() {
             "{journal} has no record of {missing:?}: add them to golden_script.rs and regenerate it (see golden.rs)"
         );
 
-        let (limits, headers) = (Limits::default(), HeaderTable::default());
+        let limits = Limits::default();
+        let headers = HeaderTable::default();
         let broker =
             Broker::start(Startup { store, limits, headers, vhosts: vec![name("/")] }).expect("start failed");
         let query = Request::Query(Query::Queue(name("work")));

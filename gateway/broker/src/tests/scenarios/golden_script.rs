@@ -272,7 +272,9 @@ pub(super) fn format_1(script: &mut Script) {
         .map(|label| script.queue(label, QueueProperties::default()));
     for label in ["events", "old"] {
         let kind = ExchangeKind::Headers;
-        let (durable, auto_delete, internal) = (true, false, false);
+        let durable = true;
+        let auto_delete = false;
+        let internal = false;
         let spec = ExchangeSpec {
             name: name(label),
             kind,
@@ -285,7 +287,8 @@ pub(super) fn format_1(script: &mut Script) {
     }
     script.log(Record::DeleteExchange { vhost: vhost.clone(), name: name("old") });
     for key in ["kept", "unbound"] {
-        let (exchange, target) = (name("events"), BindTarget::Queue(name("work")));
+        let exchange = name("events");
+        let target = BindTarget::Queue(name("work"));
         let arguments =
             vec![(name("kind"), HeaderValue::Text("invoice".into())), (name("n"), HeaderValue::Int(-1))];
         let binding = BindingSpec { exchange, target, key: name(key), arguments };
@@ -326,7 +329,8 @@ pub(super) fn format_1(script: &mut Script) {
     let (third, _) = script.message(work, plain_envelope("work"), "third");
     script.message(work, plain_envelope("work"), "fourth");
 
-    let (news, old_news) = (script.topic("news"), script.topic("old-news"));
+    let news = script.topic("news");
+    let old_news = script.topic("old-news");
     let in_topic = |key| Envelope { exchange: name(crate::AMQ_TOPIC), ..plain_envelope(key) };
     let body = script.event(news, in_topic("news"), None, "event 0");
     script.event(news, in_topic("news"), body.map(|body| shared_body(Some(body))), "event 0");
@@ -425,7 +429,8 @@ pub(super) fn format_2(script: &mut Script) {
     dependencies.authorized_queue = Some(name("jobs"));
     script.log(Record::JobLinks { key: (name("/"), "job-3".into()), links: Box::new(dependencies) });
     let topic = script.rig.shard.logged().topics().next().expect("a topic exists");
-    let (id, spec) = (topic.id, topic.spec.clone());
+    let id = topic.id;
+    let spec = topic.spec.clone();
     script.log(Record::DeclareTopic { id, spec });
     let mut spec =
         Box::new(script.rig.shard.logged().queue(entry.home).expect("the queue exists").spec.clone());

@@ -178,7 +178,8 @@ fn event_matching_several_filters_goes_to_the_least_loaded_member() {
 #[test]
 fn filtered_group_keeps_the_events_of_a_member_that_reconnects() {
     let mut rig = Rig::new();
-    let (mut a, mut b) = (rig.connect(), rig.connect());
+    let mut a = rig.connect();
+    let mut b = rig.connect();
     declare(&mut rig, &mut a, GroupSpec { distribution: Distribution::Filtered, ..group("g") });
     join_with_prefix(&mut rig, &mut a, 1, "a");
     join_with_prefix(&mut rig, &mut b, 1, "b");
@@ -196,7 +197,8 @@ fn filtered_group_keeps_the_events_of_a_member_that_reconnects() {
     rig.assert_log_matches_state();
     rig = Rig::on(&rig.store, rig.now);
     rig.wait(60_000);
-    let (mut a, mut b) = (rig.connect(), rig.connect());
+    let mut a = rig.connect();
+    let mut b = rig.connect();
     join_with_prefix(&mut rig, &mut a, 1, "a");
     assert_eq!(texts(&take(&mut rig, &mut a, 1)), ["a1"]);
     for _ in 0..5 {
@@ -218,7 +220,8 @@ fn filtered_group_keeps_the_events_of_a_member_that_reconnects() {
 #[test]
 fn filtered_group_waits_for_a_member_that_still_holds_a_lease() {
     let mut rig = Rig::new();
-    let (mut a, mut b) = (rig.connect(), rig.connect());
+    let mut a = rig.connect();
+    let mut b = rig.connect();
     declare(&mut rig, &mut a, GroupSpec { distribution: Distribution::Filtered, ..group("g") });
     join_with_prefix(&mut rig, &mut a, 1, "a");
     join_with_prefix(&mut rig, &mut b, 1, "b");
@@ -240,7 +243,9 @@ fn filtered_group_waits_three_minutes_for_a_member_that_may_still_be_reading() {
     let reports = [ConnectionEvent::Draining, ConnectionEvent::GatewayLost, ConnectionEvent::AcksOnWrite];
     for report in reports.map(Some).into_iter().chain([None]) {
         let mut rig = Rig::new();
-        let (mut a, mut b, mut visitor) = (rig.connect(), rig.connect(), rig.connect());
+        let mut a = rig.connect();
+        let mut b = rig.connect();
+        let mut visitor = rig.connect();
         declare(&mut rig, &mut a, GroupSpec { distribution: Distribution::Filtered, ..group("g") });
         join_with_prefix(&mut rig, &mut a, 1, "a");
         let consume = Consume { auto_ack: report.is_none(), ..member(1, None) };

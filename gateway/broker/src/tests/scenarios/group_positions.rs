@@ -111,7 +111,8 @@ fn unsettled_events_that_reach_the_age_limit_are_dead_lettered() {
         assert_eq!(texts(&take(&mut rig, &mut peer, 1)), ["leased"]);
         rig.run_until_idle();
         if !is_cached {
-            let (store, now) = (rig.store.clone(), rig.now);
+            let store = rig.store.clone();
+            let now = rig.now;
             drop(rig);
             rig = Rig::on(&store, now);
             peer = rig.connect();
@@ -161,7 +162,8 @@ fn history_returns_a_range_and_the_next_offset() {
 #[test]
 fn seek_revokes_leases_that_are_still_being_returned() {
     let mut rig = Rig::new();
-    let (mut peer, mut dropped) = (rig.connect(), rig.connect());
+    let mut peer = rig.connect();
+    let mut dropped = rig.connect();
     declare(&mut rig, &mut peer, group("g"));
     join(&mut rig, &mut dropped, "g", member(1, None));
     for _ in 0..15 {

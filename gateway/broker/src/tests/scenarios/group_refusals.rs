@@ -85,7 +85,8 @@ fn refusal_by_a_pull_applies_to_later_pulls_of_its_connection() {
     };
     for distribution in DISTRIBUTIONS {
         let mut rig = Rig::new();
-        let (mut first, mut second) = (rig.connect(), rig.connect());
+        let mut first = rig.connect();
+        let mut second = rig.connect();
         declare(&mut rig, &mut first, GroupSpec { distribution, ..group("g") });
         publish(&mut rig, &mut first, &["refused", "next"]);
         assert_eq!(pull(&mut rig, &mut first, 1), ["refused"]);

@@ -174,7 +174,8 @@ fn job_of_a_transient_message_is_lost_on_restart() {
     let transient = Publish { persistent: false, ..Publish::new(name(""), name("q"), frame("passing")) };
     rig.put(&mut peer, transient);
     assert_eq!(pull(&mut rig, &mut peer).len(), 2, "the message became a job");
-    let (store, now) = (rig.store.clone(), rig.now);
+    let store = rig.store.clone();
+    let now = rig.now;
     drop(rig);
     let mut rig = Rig::on(store, now);
     let mut peer = rig.connect();

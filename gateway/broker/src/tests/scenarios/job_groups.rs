@@ -20,7 +20,8 @@ fn push_jobs(rig: &mut Rig, peer: &mut Peer, ids: &[&str]) {
 }
 
 fn pull_request(max: u32, wait_ms: u64, choice: JobSelector) -> Request {
-    let (consumer, queue) = (ConsumerId(7), name("q"));
+    let consumer = ConsumerId(7);
+    let queue = name("q");
     let pull = JobPull { consumer, queue, max, wait_ms, lock_ms: Some(30_000), detach: false, choice };
     Request::Job(Box::new(JobRequest::Pull(pull)))
 }
@@ -75,7 +76,8 @@ fn paused_group_does_not_block_others() {
     push_jobs(&mut rig, &mut peer, &["a1", "a2", "b1"]);
     assert_eq!(change_group(&mut rig, &mut peer, "a", JobGroupChange::Pause(true)), 1);
     assert_eq!(change_group(&mut rig, &mut peer, "a", JobGroupChange::Pause(true)), 0);
-    let (store, now) = (rig.store.clone(), rig.now);
+    let store = rig.store.clone();
+    let now = rig.now;
     drop(rig);
     let mut rig = Rig::on(&store, now);
     let mut peer = rig.connect();

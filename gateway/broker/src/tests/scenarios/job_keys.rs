@@ -35,7 +35,8 @@ fn released_key_can_be_taken_by_another_job() {
     };
     assert_eq!(holder.as_deref(), Some("c"));
     assert_replay_matches(&mut rig);
-    let (store, now) = (rig.store.clone(), rig.now);
+    let store = rig.store.clone();
+    let now = rig.now;
     drop(rig);
     let mut rig = Rig::on(store, now);
     let mut peer = rig.connect();

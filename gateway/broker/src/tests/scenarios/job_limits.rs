@@ -77,7 +77,8 @@ fn concurrency_limit_counts_jobs_that_were_already_active() {
     call(&mut rig, &mut peer, JobRequest::Ack(vec![ack("a", first[0].token)])).expect("ack failed");
     assert!(!limits(&mut rig, &mut peer).is_maxed);
     assert_eq!(ids(&pull(&mut rig, &mut peer)), ["d"]);
-    let (store, now) = (rig.store.clone(), rig.now);
+    let store = rig.store.clone();
+    let now = rig.now;
     drop(rig);
     let mut rig = Rig::on(store, now);
     let mut peer = rig.connect();
@@ -135,7 +136,8 @@ fn job_that_a_route_is_examining_takes_no_slot_or_token() {
     call(&mut rig, &mut peer, JobRequest::SetConcurrency(name("q"), Some(1))).expect("update failed");
     call(&mut rig, &mut peer, set_rate(1, 60_000, None)).expect("update failed");
     let mut route = rig.connect();
-    let (consumer, queue) = (ROUTE_CONSUMER, name("q"));
+    let consumer = ROUTE_CONSUMER;
+    let queue = name("q");
     let fetch = Fetch { consumer, queue, max: 2, wait_ms: 0, auto_ack: false, lease_ms: None, tokens: false };
     rig.send_route_task(&mut route, RouteTask::Pull(fetch));
     assert_eq!(rig.wait_for_fetch(&mut route).len(), 2);

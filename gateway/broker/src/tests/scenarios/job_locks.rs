@@ -17,9 +17,11 @@ use crate::types::request::{
 
 /// Kills the broker and restarts it `after_ms` later.
 fn kill_and_restart(rig: Rig, after_ms: u64) -> (Rig, Peer) {
-    let (store, mut now) = (rig.store.clone(), rig.now);
+    let store = rig.store.clone();
+    let mut now = rig.now;
     drop(rig);
-    (now.wall_ms, now.mono_ms) = (now.wall_ms + after_ms, 10);
+    now.wall_ms += after_ms;
+    now.mono_ms = 10;
     let mut rig = Rig::on(&store, now);
     let peer = rig.connect();
     (rig, peer)
@@ -41,7 +43,9 @@ fn abandoned_pull_returns_its_job_without_using_an_attempt() {
         let job = NewJob { terms: JobOptions { max_attempts: 1, ..options() }, ..new_job("a") };
         push(&mut rig, &mut peer, vec![job]);
         let mut worker = rig.connect();
-        let (consumer, queue, choice) = (ConsumerId(1), name("q"), JobSelector::default());
+        let consumer = ConsumerId(1);
+        let queue = name("q");
+        let choice = JobSelector::default();
         let request = JobPull { consumer, queue, max: 1, wait_ms: 0, lock_ms, detach: true, choice };
         call(&mut rig, &mut worker, JobRequest::Pull(request)).expect("pull failed");
         assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Active));
@@ -64,7 +68,9 @@ fn unanswered_pull_returns_its_job_while_an_answered_one_stays_active() {
     push(&mut rig, &mut peer, vec![new_job("a"), new_job("b")]);
     let mut worker = rig.connect();
     for consumer in [ConsumerId(1), ConsumerId(2)] {
-        let (queue, choice, lock_ms) = (name("q"), JobSelector::default(), Some(30_000));
+        let queue = name("q");
+        let choice = JobSelector::default();
+        let lock_ms = Some(30_000);
         let request = JobPull { consumer, queue, max: 1, wait_ms: 0, lock_ms, detach: true, choice };
         call(&mut rig, &mut worker, JobRequest::Pull(request)).expect("pull failed");
     }
@@ -117,7 +123,9 @@ fn detached_job_of_a_lost_gateway_uses_no_attempt() {
     let job = NewJob { terms: JobOptions { max_attempts: 1, ..options() }, ..new_job("a") };
     push(&mut rig, &mut peer, vec![job]);
     let mut worker = rig.connect();
-    let (consumer, queue, choice) = (ConsumerId(1), name("q"), JobSelector::default());
+    let consumer = ConsumerId(1);
+    let queue = name("q");
+    let choice = JobSelector::default();
     let request =
         JobPull { consumer, queue, max: 1, wait_ms: 0, lock_ms: Some(30_000), detach: true, choice };
     call(&mut rig, &mut worker, JobRequest::Pull(request)).expect("pull failed");

@@ -109,7 +109,8 @@ fn result_answers_a_request_that_was_pulled_before_a_restart() {
     let (mut rig, mut peer) = with_queues();
     rig.put(&mut peer, request());
     let job = pull(&mut rig, &mut peer).remove(0);
-    let (store, now) = (rig.store.clone(), rig.now);
+    let store = rig.store.clone();
+    let now = rig.now;
     drop(rig);
     let mut rig = Rig::on(store, now);
     let mut peer = rig.connect();

@@ -9,7 +9,8 @@ use crate::types::request::{JobChange, JobReply, JobRequest, NewJob, Outcome, Re
 
 fn lifo(id: &str, priority: i32) -> NewJob {
     let mut job = new_job(id);
-    (job.terms.newest_first, job.terms.priority) = (true, priority);
+    job.terms.newest_first = true;
+    job.terms.priority = priority;
     job
 }
 
@@ -29,7 +30,8 @@ fn lifo_jobs_precede_others_of_the_same_priority() {
 fn order_is_the_same_after_a_restart() {
     let (mut rig, mut peer) = setup();
     push(&mut rig, &mut peer, vec![new_job("a"), lifo("b", 0), lifo("c", 0), new_job("d")]);
-    let (store, now) = (rig.store.clone(), rig.now);
+    let store = rig.store.clone();
+    let now = rig.now;
     drop(rig);
     let mut rig = Rig::on(store, now);
     let mut peer = rig.connect();
@@ -129,7 +131,8 @@ fn jobs_run_by_due_time_also_after_a_restart() {
         rig.wait(600);
         rig.run_until_idle();
         if restart {
-            let (store, now) = (rig.store.clone(), rig.now);
+            let store = rig.store.clone();
+            let now = rig.now;
             drop(rig);
             rig = Rig::on(store, now);
             peer = rig.connect();

@@ -19,7 +19,9 @@ fn ids(rig: &mut Rig, peer: &mut Peer, request: JobRequest) -> Vec<String> {
 }
 
 fn list(states: &[JobState], descending: bool, offset: usize, max: u32) -> JobRequest {
-    let (queue, states, offset) = (name("q"), states.to_vec(), offset as u32);
+    let queue = name("q");
+    let states = states.to_vec();
+    let offset = offset as u32;
     JobRequest::List(JobList { queue, states, held_back: false, offset, max, descending })
 }
 
@@ -36,7 +38,8 @@ fn last_page_walks_at_most_twice_as_many_jobs_as_the_first() {
             if descending {
                 expected.reverse();
             }
-            let (offset, before) = (expected.len() - 50, rig.shard.jobs_walked());
+            let offset = expected.len() - 50;
+            let before = rig.shard.jobs_walked();
             assert_eq!(ids(&mut rig, &mut peer, list(states, descending, offset, 50)), expected[offset..]);
             assert_eq!(rig.shard.jobs_walked() - before, 100);
         }
@@ -50,14 +53,16 @@ fn every_page_is_a_slice_of_the_whole_list() {
         // The jobs of a round share a timestamp, and the order of their ids is not that of their arrival.
         let job = |i: u64| {
             let mut job = new_job(&format!("{}-{round}", i * 7 % 16));
-            (job.terms.priority, job.terms.max_attempts) = (i32::from(i.is_multiple_of(5)), 1);
+            job.terms.priority = i32::from(i.is_multiple_of(5));
+            job.terms.max_attempts = 1;
             job.delay_ms = if i.is_multiple_of(6) { 60_000 } else { 0 };
             job
         };
         push(&mut rig, &mut peer, (0..16).map(job).collect());
         rig.put(&mut peer, message("q", "plain"));
         for (i, info) in pull(&mut rig, &mut peer).into_iter().enumerate().skip(2) {
-            let (id, token) = (&*info.job.id, info.token);
+            let id = &*info.job.id;
+            let token = info.token;
             let request =
                 if i.is_multiple_of(2) { JobRequest::Ack(vec![ack(id, token)]) } else { fail(id, token) };
             call(&mut rig, &mut peer, request).expect("an outcome");

@@ -24,7 +24,8 @@ fn policy(rig: &mut Rig, peer: &mut Peer) -> JobQueuePolicy {
 }
 
 fn stall_policy(silence_ms: u64, stalls_max: u32) -> JobQueuePolicyChange {
-    let (silence_ms, stalls_max) = (Some(silence_ms), Some(stalls_max));
+    let silence_ms = Some(silence_ms);
+    let stalls_max = Some(stalls_max);
     JobQueuePolicyChange { silence_ms, stalls_max, grace_ms: Some(0), ..JobQueuePolicyChange::default() }
 }
 
@@ -137,7 +138,8 @@ fn dlq_jobs_expire_across_a_restart() {
     fill_dlq(&mut rig, &mut peer, &["b"]);
     advance(&mut rig, 470);
     assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Failed));
-    let (store, mut now) = (rig.store.clone(), rig.now);
+    let store = rig.store.clone();
+    let mut now = rig.now;
     drop(rig);
     now.wall_ms += 20;
     let mut rig = Rig::on(store, now);

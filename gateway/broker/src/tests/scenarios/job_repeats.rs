@@ -28,7 +28,8 @@ fn successor_is_stored_atomically_with_the_completion() {
     let jobs = pull(&mut rig, &mut peer);
     call(&mut rig, &mut peer, JobRequest::Ack(vec![ack("a", jobs[0].token)])).expect("ack failed");
     assert_replay_matches(&mut rig);
-    let (store, mut now) = (rig.store.clone(), rig.now);
+    let store = rig.store.clone();
+    let mut now = rig.now;
     drop(rig);
     now.wall_ms += 999;
     let mut rig = Rig::on(&store, now);

@@ -55,7 +55,8 @@ fn imported(id: &str, phase: JobPhase) -> RestoredJob {
         failures: vec![failure],
         logs: vec![JobLogLine { at_ms: 700_001, level: 1, text: "hm".into() }],
     };
-    let (group, parent) = (None, None);
+    let group = None;
+    let parent = None;
     RestoredJob {
         job,
         frame: frame(id),
@@ -79,7 +80,8 @@ fn restore(rig: &mut Rig, peer: &mut Peer, jobs: Vec<RestoredJob>) -> Vec<usize>
 }
 
 fn restart(rig: Rig) -> (Rig, Peer) {
-    let (store, now) = (rig.store.clone(), rig.now);
+    let store = rig.store.clone();
+    let now = rig.now;
     drop(rig);
     let mut rig = Rig::on(&store, now);
     let peer = rig.connect();

@@ -54,7 +54,8 @@ fn maximum_backoff_changes_only_the_unused_bits_of_the_presence_mask() {
         let packed = [&b"\x02\x01a\x00"[..], mask, &b"\x05\x00"[..]].concat();
         unpack_job(&packed, (QueueId(1), Seq(0)), |_| Some(&home)).expect("a job")
     };
-    let (old, new) = (decode(b"\x00"), decode(b"\x80\x80\x80\x80\xD0\x3E"));
+    let old = decode(b"\x00");
+    let new = decode(b"\x80\x80\x80\x80\xD0\x3E");
     assert_eq!((old.max_backoff, new.max_backoff), (None, Some(MaxBackoff::new(500))));
     assert_eq!(old.job, new.job);
 }

@@ -41,7 +41,9 @@ fn an_oversize_format_1_log_survives_a_lock_expiry_without_being_rewritten() {
     rig.shard.log_mut().write(Record::Job(PackedJob::from(&entry)), None, true);
     pull(&mut rig, &mut peer);
     rig.wait(60_000);
-    let (store, now, before) = (rig.store.clone(), rig.now, bytes_written(&rig));
+    let store = rig.store.clone();
+    let now = rig.now;
+    let before = bytes_written(&rig);
     drop(rig);
     let mut rig = Rig::on(&store, now);
     let mut peer = rig.connect();

@@ -19,7 +19,8 @@ fn disconnect_and_cancellation_release_a_wait_slot() {
     let limits = Limits { waiters_max: 1, ..Limits::default() };
     let mut rig = Rig::start(&MemoryStore::paused(), Now { wall_ms: 1_000_000, mono_ms: 10 }, limits);
     let wait = || Request::Job(Box::new(JobRequest::Wait("job".into(), 60_000)));
-    let (mut peer, mut other) = (rig.connect(), rig.connect());
+    let mut peer = rig.connect();
+    let mut other = rig.connect();
     push(&mut rig, &mut peer, vec![new_job("job")]);
     rig.send(&mut peer, vec![wait()]);
     assert!(matches!(rig.call(&mut other, wait()), Err(BrokerError::Limit { .. })));

@@ -62,7 +62,8 @@ fn reconnecting_watcher_receives_missed_events() {
 #[test]
 fn only_vhost_watchers_receive_notifications() {
     let (mut rig, mut worker) = setup();
-    let (mut queue_watcher, mut vhost_watcher) = (rig.connect(), rig.connect());
+    let mut queue_watcher = rig.connect();
+    let mut vhost_watcher = rig.connect();
     watch(&mut rig, &mut queue_watcher, None);
     call(&mut rig, &mut vhost_watcher, JobRequest::Watch(Some(JobWatch::default()))).expect("watch failed");
     push(&mut rig, &mut worker, vec![new_job("a")]);
@@ -144,7 +145,8 @@ fn history_of_past_minutes_survives_a_kill() {
     assert_replay_matches(&mut rig);
     complete(&mut rig, &mut peer, "c");
     assert_eq!(history(&mut rig, &mut peer).minutes, [1, 0, 2]);
-    let (store, now) = (rig.store.clone(), rig.now);
+    let store = rig.store.clone();
+    let now = rig.now;
     drop(rig);
     let mut rig = Rig::on(&store, now);
     let mut peer = rig.connect();

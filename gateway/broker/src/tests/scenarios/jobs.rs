@@ -52,7 +52,8 @@ pub(super) fn push(rig: &mut Rig, peer: &mut Peer, jobs: Vec<NewJob>) {
 
 /// Pulls up to ten jobs from `q` without waiting. `holder` is the consumer id that leases them.
 pub(super) fn pull_with(rig: &mut Rig, peer: &mut Peer, holder: u32, lock_ms: Option<u64>) -> Vec<JobInfo> {
-    let (consumer, queue) = (ConsumerId(holder), name("q"));
+    let consumer = ConsumerId(holder);
+    let queue = name("q");
     let pull =
         JobPull { consumer, queue, max: 10, wait_ms: 0, lock_ms, detach: false, choice: Default::default() };
     match call(rig, peer, JobRequest::Pull(pull)) {
@@ -236,7 +237,8 @@ fn data_update_keeps_the_position_and_the_lock() {
     let acks = vec![ack("b", jobs[1].token)];
     assert!(call(&mut rig, &mut peer, JobRequest::Ack(acks)).is_ok(), "the lock is still valid");
     assert_replay_matches(&mut rig);
-    let (store, now) = (rig.store.clone(), rig.now);
+    let store = rig.store.clone();
+    let now = rig.now;
     drop(rig);
     let mut rig = Rig::on(&store, now);
     let mut peer = rig.connect();
@@ -251,7 +253,8 @@ fn confirmed_removal_survives_a_power_cut() {
     push(&mut rig, &mut peer, vec![NewJob { terms: options, ..new_job("a") }, new_job("b")]);
     let jobs = pull(&mut rig, &mut peer);
     call(&mut rig, &mut peer, JobRequest::Ack(vec![ack("a", jobs[0].token)])).expect("ack failed");
-    let (store, now) = (rig.store.clone(), rig.now);
+    let store = rig.store.clone();
+    let now = rig.now;
     store.cut_unsynced();
     drop(rig);
     let mut rig = Rig::on(store, now);
@@ -361,7 +364,8 @@ fn restart_keeps_jobs_their_attempts_and_their_messages() {
     call(&mut rig, &mut peer, JobRequest::Ack(vec![ack("done", jobs[0].token)])).expect("ack failed");
     call(&mut rig, &mut peer, fail("failed", jobs[1].token)).expect("failure report refused");
     call(&mut rig, &mut peer, JobRequest::Pause(name("q"), true)).expect("pause failed");
-    let (store, now) = (rig.store.clone(), rig.now);
+    let store = rig.store.clone();
+    let now = rig.now;
     drop(rig);
     let mut rig = Rig::on(&store, now);
     let mut peer = rig.connect();
@@ -534,7 +538,8 @@ fn obliterate_of_several_batches_survives_a_power_cut() {
     let all: Vec<NewJob> = (0..2 * WORK_BATCH_MAX).map(|n| new_job(&n.to_string())).collect();
     push(&mut rig, &mut peer, all);
     call(&mut rig, &mut peer, JobRequest::Obliterate(name("q"))).expect("removal failed");
-    let (store, now) = (rig.store.clone(), rig.now);
+    let store = rig.store.clone();
+    let now = rig.now;
     drop(rig);
     store.cut_unsynced();
     let mut rig = Rig::on(&store, now);

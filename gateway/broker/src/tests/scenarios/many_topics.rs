@@ -84,7 +84,8 @@ fn topic_with_one_event_takes_under_800_bytes_and_is_charged_for_them() {
         let allocated = allocation_counter::measure(|| _ = sweep(restarted.insert(restart(&rig)), 1000));
         (allocated.bytes_current, restarted.expect("a shard").shard.logged().index_bytes().cast_signed())
     });
-    let (allocated, charged) = ((large.0 - small.0) / 4000, (large.1 - small.1) / 4000);
+    let allocated = (large.0 - small.0) / 4000;
+    let charged = (large.1 - small.1) / 4000;
     assert!(allocated < 800, "{allocated} bytes per topic");
     // The deduplication window has its own limit, and takes about 110 bytes per key.
     assert!((allocated - 150..=allocated).contains(&charged), "{charged} of {allocated} bytes are charged");

@@ -33,7 +33,8 @@ struct Flood {
 impl Flood {
     fn new() -> Self {
         let mut rig = Rig::new();
-        let (mut publisher, consumer) = (rig.connect(), rig.connect());
+        let mut publisher = rig.connect();
+        let consumer = rig.connect();
         rig.call(&mut publisher, queue("archive", QueueProperties::default())).expect("declare");
         rig.call(&mut publisher, queue("q", QueueProperties::default())).expect("declare");
         rig.send(&mut publisher, publishes(1500));
@@ -75,7 +76,8 @@ fn a_lasting_overload_slows_publishers_to_three_quarters_of_the_consumers_rate()
 fn any_queue_of_a_fanout_can_slow_the_publisher() {
     let mut flood = Flood::new();
     for target in ["archive", "q"] {
-        let (exchange, target) = (name("amq.fanout"), BindTarget::Queue(name(target)));
+        let exchange = name("amq.fanout");
+        let target = BindTarget::Queue(name(target));
         let binding = BindingSpec { exchange, target, key: name(""), arguments: Vec::new() };
         flood.rig.call(&mut flood.publisher, Request::Define(Define::Bind(binding))).expect("bind");
     }

@@ -107,7 +107,8 @@ fn finish_in_bounded_passes(rig: &mut Rig) {
 }
 
 fn restart(rig: Rig) -> Rig {
-    let (store, now) = (rig.store.clone(), rig.now);
+    let store = rig.store.clone();
+    let now = rig.now;
     drop(rig);
     Rig::on(store, now)
 }

@@ -266,7 +266,8 @@ fn auto_delete_queue_is_deleted_with_its_last_consumer() {
     rig.call(&mut peer, pull(7, "q", 1, 0, true)).expect("pull failed");
     // Neither the pull nor a restart triggers auto-deletion.
     rig = Rig::on(&rig.store, rig.now);
-    let (mut peer, mut other) = (rig.connect(), rig.connect());
+    let mut peer = rig.connect();
+    let mut other = rig.connect();
     assert!(exists(&mut rig, &mut peer));
     for client in [&mut peer, &mut other] {
         rig.call(client, Request::Consume(consumer(1, "q", None))).expect("consume failed");
@@ -282,7 +283,8 @@ fn auto_delete_queue_is_deleted_with_its_last_consumer() {
 fn auto_deletion_on_disconnect_discards_leases_without_dead_lettering() {
     for holder in 1..=6 {
         let mut rig = Rig::new();
-        let (mut peer, mut other) = (rig.connect(), rig.connect());
+        let mut peer = rig.connect();
+        let mut other = rig.connect();
         rig.call(&mut other, queue("dead", QueueProperties::default())).expect("declare failed");
         // With this limit, any requeue would dead-letter the message.
         let properties = QueueProperties { delivery_limit: Some(0), ..dead_letter_to("dead") };
@@ -309,7 +311,8 @@ fn auto_deletion_on_disconnect_discards_leases_without_dead_lettering() {
 #[test]
 fn durable_exclusive_queue_survives_neither_disconnect_nor_restart() {
     let mut rig = Rig::new();
-    let (mut peer, mut other) = (rig.connect(), rig.connect());
+    let mut peer = rig.connect();
+    let mut other = rig.connect();
     rig.call(&mut peer, declare(true, true, false)).expect("declare failed");
     rig.put(&mut other, message("q", "publishing is open to all"));
     let before = rig.hashes();
@@ -325,7 +328,8 @@ fn durable_exclusive_queue_survives_neither_disconnect_nor_restart() {
 #[test]
 fn exclusive_queue_is_locked_for_other_connections() {
     let mut rig = Rig::new();
-    let (mut peer, mut other) = (rig.connect(), rig.connect());
+    let mut peer = rig.connect();
+    let mut other = rig.connect();
     rig.call(&mut peer, declare(false, true, false)).expect("declare failed");
     let binding = || BindingSpec {
         exchange: name("amq.direct"),

@@ -122,7 +122,8 @@ fn priorities_above_four_are_delivered_first() {
 #[test]
 fn a_consumer_of_higher_priority_takes_over_once_the_active_one_has_settled() {
     let (mut rig, mut publisher) = setup(declaration(&json!({"x-single-active-consumer": true})));
-    let (mut low, mut high) = (rig.connect(), rig.connect());
+    let mut low = rig.connect();
+    let mut high = rig.connect();
     let consume = |id, priority| Request::Consume(Consume { priority, ..consumer(id, "q", None) });
     let ack = |seqs: &[Seq]| Request::Settle(settlement(1, seqs, Outcome::Ack));
     let cancel = |id| Request::Cancel(ConsumerId(id));

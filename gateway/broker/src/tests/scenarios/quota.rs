@@ -31,13 +31,15 @@ fn start() -> (Rig, Peer) {
 
 /// Reports a quota in which `room` bytes are free beyond half of the reserve.
 pub(super) fn set_room(rig: &Rig, room: i64) {
-    let (shared, capacity) = (rig.shared(), Some(QUOTA));
+    let shared = rig.shared();
+    let capacity = Some(QUOTA);
     let free = (shared.limits.disk_free_min_bytes_within(capacity) / 2).checked_add_signed(room);
     shared.space.measure(&shared.limits, &shared.admission, &mut || Measurement { capacity, free, grown: 0 });
 }
 
 fn exchange(exchange: &str, kind: ExchangeKind) -> Request {
-    let (name, alternate) = (name(exchange), None);
+    let name = name(exchange);
+    let alternate = None;
     let spec = ExchangeSpec { name, kind, durable: true, auto_delete: false, internal: false, alternate };
     Request::Define(Define::Exchange(spec))
 }
@@ -70,7 +72,8 @@ fn copies(rig: &mut Rig, peer: &mut Peer) -> [u64; 2] {
 #[test]
 fn dead_letter_waits_until_its_copies_fit() {
     let (mut rig, mut peer) = start_with_targets(ExchangeKind::Fanout);
-    let (dead_letter_exchange, expires_ms) = (Some(name("x")), Some(1500));
+    let dead_letter_exchange = Some(name("x"));
+    let expires_ms = Some(1500);
     let properties = QueueProperties { dead_letter_exchange, expires_ms, ..Default::default() };
     rig.call(&mut peer, queue("q", properties)).expect("declare failed");
     rig.put(&mut peer, message("q", "body"));
@@ -106,7 +109,8 @@ fn dead_letter_that_was_never_stored_is_charged_for_its_body() {
 fn dead_letter_that_waits_for_space_outlives_its_queue() {
     for (durable, restarts) in [(false, false), (true, false), (true, true)] {
         let (mut rig, mut peer) = start_with_targets(ExchangeKind::Fanout);
-        let (dead_letter_exchange, message_ttl_ms) = (Some(name("x")), Some(500));
+        let dead_letter_exchange = Some(name("x"));
+        let message_ttl_ms = Some(500);
         let properties = QueueProperties { dead_letter_exchange, message_ttl_ms, ..Default::default() };
         let spec = QueueSpec { name: name("q"), durable, properties, ..QueueSpec::default() };
         rig.call(&mut peer, Request::Define(Define::Queue(spec.clone()))).expect("declare failed");
@@ -185,7 +189,8 @@ fn restricted_dead_letter_that_outlives_its_queue_reaches_no_topic() {
         rig.call(&mut peer, queue(&target, QueueProperties::default())).expect("declare failed");
         let topic = TopicSpec { name: name(&target), age_ms_max: None, bytes_max: None };
         rig.call(&mut peer, Request::Define(Define::Topic(topic))).expect("declare failed");
-        let (dead_letter_exchange, dead_letter_key) = (Some(name("")), Some(name(&target)));
+        let dead_letter_exchange = Some(name(""));
+        let dead_letter_key = Some(name(&target));
         let mut properties = QueueProperties { dead_letter_exchange, dead_letter_key, ..Default::default() };
         properties.message_ttl_ms = Some(500);
         if is_restricted {
@@ -222,7 +227,8 @@ fn dead_letter_is_charged_for_a_long_history() {
     // Each step alone is covered by the reserve.
     let steps = ["1", "2"].map(|step| step.repeat(40));
     for (step, next) in [(&steps[0], &*steps[1]), (&steps[1], "a")] {
-        let (dead_letter_exchange, dead_letter_key) = (Some(name("")), Some(name(next)));
+        let dead_letter_exchange = Some(name(""));
+        let dead_letter_key = Some(name(next));
         let properties = QueueProperties { dead_letter_exchange, dead_letter_key, ..Default::default() };
         let properties = QueueProperties { message_ttl_ms: Some(500), ..properties };
         rig.call(&mut peer, queue(step, properties)).expect("declare failed");
@@ -257,7 +263,8 @@ fn retry_ladder_reaches_its_consumer_without_room() {
     let (mut rig, mut peer) = start_with_targets(ExchangeKind::Fanout);
     let steps = ["1", "2", "3"].map(|step| step.repeat(100));
     for (step, next) in [(&steps[0], &*steps[1]), (&steps[1], &*steps[2]), (&steps[2], "a")] {
-        let (dead_letter_exchange, dead_letter_key) = (Some(name("")), Some(name(next)));
+        let dead_letter_exchange = Some(name(""));
+        let dead_letter_key = Some(name(next));
         let properties = QueueProperties { dead_letter_exchange, dead_letter_key, ..Default::default() };
         let properties = QueueProperties { message_ttl_ms: Some(500), ..properties };
         rig.call(&mut peer, queue(step, properties)).expect("declare failed");

@@ -79,7 +79,8 @@ fn power_failure_after_a_clean_restart_does_not_reuse_sequence_numbers() {
     rig.pass();
     let mut delivered = Vec::new();
     for _ in 0..2 {
-        let (store, now) = (rig.store.clone(), rig.now);
+        let store = rig.store.clone();
+        let now = rig.now;
         rig = Rig::start(&store, now, Limits::default());
         let mut peer = rig.connect();
         rig.send(&mut peer, vec![Request::Consume(consumer(1, "q", None))]);

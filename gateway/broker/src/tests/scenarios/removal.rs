@@ -230,7 +230,8 @@ fn at_least_once_retries_only_the_targets_that_refused() {
     scenario.put("q", &["refused, because the dead letter fills the queue"]);
     for (target, length) in [("free", 9), ("full", 1)] {
         scenario.call(queue(target, bounded(length)));
-        let (exchange, target) = (name("amq.fanout"), crate::BindTarget::Queue(name(target)));
+        let exchange = name("amq.fanout");
+        let target = crate::BindTarget::Queue(name(target));
         let binding = crate::BindingSpec { exchange, target, key: name(""), arguments: Vec::new() };
         scenario.call(Request::Define(Define::Bind(binding)));
     }
@@ -247,7 +248,8 @@ fn at_least_once_retries_only_the_targets_that_refused() {
 #[test]
 fn at_least_once_dead_letter_waits_for_a_full_target_that_dead_letters_what_it_rejects() {
     let mut scenario = Scenario::new(at_least_once(dead_letter_to("target")));
-    let (length_max, overflow) = (Some(1), Overflow::RejectPublishDeadLetter);
+    let length_max = Some(1);
+    let overflow = Overflow::RejectPublishDeadLetter;
     scenario.call(queue("target", QueueProperties { length_max, overflow, ..dead_letter_to("missing") }));
     scenario.put("target", &["filler"]);
     scenario.put("q", &["a"]);

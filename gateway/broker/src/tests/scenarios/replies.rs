@@ -213,7 +213,8 @@ fn purge_is_ordered_and_keeps_leased_messages() {
 #[test]
 fn thousands_of_leases_of_a_lost_connection_return_in_order() {
     let mut rig = Rig::new();
-    let (mut survivor, mut dropped) = (rig.connect(), rig.connect());
+    let mut survivor = rig.connect();
+    let mut dropped = rig.connect();
     declare_queues(&mut rig, &mut survivor, &["q"]);
     rig.send(&mut survivor, (0..3000).map(|n| Request::Publish(message("q", &n.to_string()))).collect());
     rig.send(&mut dropped, vec![Request::Consume(consumer(1, "q", None))]);

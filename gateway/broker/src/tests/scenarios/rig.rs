@@ -106,7 +106,8 @@ pub(crate) fn consumer(id: u32, queue: &str, prefetch: Option<u32>) -> Consume {
 
 /// Builds a pull whose leases belong to the consumer id `holder`.
 pub(crate) fn pull(holder: u32, queue: &str, max: u32, wait_ms: u64, auto_ack: bool) -> Request {
-    let (consumer, queue) = (ConsumerId(holder), name(queue));
+    let consumer = ConsumerId(holder);
+    let queue = name(queue);
     Request::Fetch(Fetch { consumer, queue, max, wait_ms, auto_ack, lease_ms: None, tokens: false })
 }
 
@@ -188,7 +189,8 @@ impl Rig {
         let vhosts = vec![name("/")];
         let generation = claim.generation;
         durable_lsn.store(claim.next.0 - 1, Ordering::SeqCst);
-        let (headers, fence) = (HeaderTable::default(), crate::Fence::default());
+        let headers = HeaderTable::default();
+        let fence = crate::Fence::default();
         let shared = Shared::new(limits, headers, vhosts, Vec::new(), Vec::new(), generation, fence);
         let shard = Shard::new(recovered, claim, store.shared(), Arc::clone(&shared), &sender, now)
             .expect("failed to start");
@@ -341,7 +343,8 @@ impl Rig {
         requests: Vec<Request>,
         slot: OwnedSemaphorePermit,
     ) -> Vec<RequestId> {
-        let (user, vhost) = (Principal::unrestricted(name("test")), name("/"));
+        let user = Principal::unrestricted(name("test"));
+        let vhost = name("/");
         let mut ids = Vec::new();
         let mut tasks = Vec::new();
         for request in requests {

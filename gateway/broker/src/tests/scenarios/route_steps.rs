@@ -10,7 +10,8 @@ use crate::types::route::{Endpoint, ROUTE_CONSUMER, RouteAction, RouteTask};
 /// Connects a route that pulls one message from `q`.
 fn start_route(rig: &mut Rig) -> Peer {
     let mut route = rig.connect();
-    let (consumer, queue) = (ROUTE_CONSUMER, name("q"));
+    let consumer = ROUTE_CONSUMER;
+    let queue = name("q");
     let fetch =
         Fetch { consumer, queue, max: 1, wait_ms: 5000, auto_ack: false, lease_ms: None, tokens: false };
     rig.send_route_task(&mut route, RouteTask::Pull(fetch));
@@ -33,7 +34,8 @@ fn setup(properties: QueueProperties) -> (Rig, Peer, Delivery) {
 #[test]
 fn deleting_a_queue_ends_the_pull_of_a_route_that_waits_for_another() {
     let (mut rig, _holder, _) = setup(QueueProperties::default());
-    let (mut waiting, mut client) = (start_route(&mut rig), rig.connect());
+    let mut waiting = start_route(&mut rig);
+    let mut client = rig.connect();
     assert!(waiting.effects().is_empty());
     let delete = Define::DeleteQueue { name: name("q"), if_unused: false, if_empty: false };
     rig.call(&mut client, Request::Define(delete)).expect("delete failed");
@@ -48,7 +50,8 @@ fn deleting_a_queue_ends_the_pull_of_a_route_that_waits_for_another() {
 fn route_that_waits_for_another_keeps_its_source_from_expiring() {
     let (mut rig, _holder, _) =
         setup(QueueProperties { expires_ms: Some(1000), ..QueueProperties::default() });
-    let (_waiting, mut client) = (start_route(&mut rig), rig.connect());
+    let _waiting = start_route(&mut rig);
+    let mut client = rig.connect();
     rig.wait(1500);
     rig.run_until_idle();
     let reply = rig.call(&mut client, Request::Query(Query::Queue(name("q"))));
@@ -62,7 +65,8 @@ fn routed_event_does_not_keep_the_payload_size_of_its_source() {
     assert_eq!(held.envelope.data_bytes, 5);
     let request = Subscribe { patterns: vec![name("t")], from: From::Latest };
     let mut subscription = rig.subscribe(request).expect("subscribe failed");
-    let (target, messages) = (Endpoint::Topic(name("t")), vec![(RouteAction::Forward, held)]);
+    let target = Endpoint::Topic(name("t"));
+    let messages = vec![(RouteAction::Forward, held)];
     rig.send_route_task(&mut route, RouteTask::Settle { target, messages });
     rig.run_until_idle();
     let items = rig.read(&mut subscription);

@@ -54,9 +54,11 @@ fn find_schedule(rig: &mut Rig, peer: &mut Peer, id: &str) -> Option<Schedule> {
 
 /// Kills the broker and restarts it `after_ms` later.
 fn kill_and_restart(rig: Rig, after_ms: u64) -> (Rig, Peer) {
-    let (store, mut now) = (rig.store.clone(), rig.now);
+    let store = rig.store.clone();
+    let mut now = rig.now;
     drop(rig);
-    (now.wall_ms, now.mono_ms) = (now.wall_ms + after_ms, 10);
+    now.wall_ms += after_ms;
+    now.mono_ms = 10;
     let mut rig = Rig::on(&store, now);
     let peer = rig.connect();
     (rig, peer)

@@ -21,7 +21,8 @@ const DOWNTIME_MS: u64 = 5000;
 const STEP_MS: u64 = 365 * 86_400_000;
 
 fn send(rig: &mut Rig, peer: &Peer, request: SessionRequest) {
-    let (namespace, user) = (name(&format!("{NAMESPACE_PREFIX}test")), Principal::unrestricted(name("test")));
+    let namespace = name(&format!("{NAMESPACE_PREFIX}test"));
+    let user = Principal::unrestricted(name("test"));
     let step = StoreStep::Session(RequestId(1), namespace, user, Authorized::unchecked(request));
     rig.shard.handle(Command::Store(Box::new(StoreCommand { connection: peer.id, step })), rig.now);
     rig.run_until_idle();
@@ -29,7 +30,8 @@ fn send(rig: &mut Rig, peer: &Peer, request: SessionRequest) {
 
 /// Opens a session, and returns whether it was resumed.
 fn open(rig: &mut Rig, id: &str, expiry_ms: u64, will: Option<Will>) -> (Peer, bool) {
-    let (mut peer, spec) = (rig.connect(), SessionSpec { expiry_ms, will, ..SessionSpec::new(id, 100, 100) });
+    let mut peer = rig.connect();
+    let spec = SessionSpec { expiry_ms, will, ..SessionSpec::new(id, 100, 100) };
     send(rig, &peer, SessionRequest::Open(Box::new(spec)));
     let effects = peer.effects();
     let [Effect::Reply(_, Ok(Reply::Session(resumed)))] = &effects[..] else { panic!("{effects:?}") };
@@ -118,7 +120,8 @@ fn session_resumes_with_a_low_reserve_and_its_will_waits_for_room() {
     let mut rig = Rig::new();
     let mut reader = rig.connect();
     rig.call(&mut reader, queue("q", QueueProperties::default())).expect("declare failed");
-    let (exchange, target) = (name(crate::AMQ_TOPIC), BindTarget::Queue(name("q")));
+    let exchange = name(crate::AMQ_TOPIC);
+    let target = BindTarget::Queue(name("q"));
     let binding = BindingSpec { exchange, target, key: name("wills"), arguments: Vec::new() };
     rig.call(&mut reader, Request::Define(Define::Bind(binding))).expect("bind failed");
     leave(&mut rig, SessionSpec::NEVER, None);

@@ -91,7 +91,8 @@ fn stored(rig: &Rig) -> u64 {
 
 /// Runs `start`, and passes until the shard is idle. Returns the most filter evaluations of one pass.
 fn peak_work(rig: &mut Rig, start: &mut dyn FnMut(&mut Rig)) -> u64 {
-    let (mut before, mut peak) = (rig.shard.read_filters_evaluated(), 0);
+    let mut before = rig.shard.read_filters_evaluated();
+    let mut peak = 0;
     start(rig);
     loop {
         rig.pass();

@@ -22,7 +22,8 @@ fn start() -> (Rig, Peer) {
 
 /// Kills the shard, dropping unwritten blocks, and restarts it.
 fn crash(rig: Rig) -> (Rig, Peer) {
-    let (store, now) = (rig.store.clone(), rig.now);
+    let store = rig.store.clone();
+    let now = rig.now;
     drop(rig);
     store.cut_unwritten();
     let mut rig = Rig::on(&store, now);
@@ -39,7 +40,8 @@ fn split_block_is_confirmed_and_recovered_atomically() {
         rig.pass();
         let parts = rig.store.waiting();
         assert!(parts > 3, "{parts} parts");
-        let (is_complete, durable_before) = (written == parts, rig.shard.log().durable_lsn());
+        let is_complete = written == parts;
+        let durable_before = rig.shard.log().durable_lsn();
         rig.store.release(written);
         rig.pass();
         assert_eq!(rig.shard.log().durable_lsn() > durable_before, is_complete);

@@ -262,7 +262,8 @@ impl StoreProxy for FileStore {
         let journal = self.open()?;
         let crashes = lock(&self.pending).crashes;
         *lock(&self.pending) = PendingReports { report: Some(report), crashes, ..PendingReports::default() };
-        let (pending, durable_changed) = (Arc::clone(&self.pending), Arc::clone(&self.durable_changed));
+        let pending = Arc::clone(&self.pending);
+        let durable_changed = Arc::clone(&self.durable_changed);
         let claim = journal.claim(
             shard,
             Box::new(move |report| {

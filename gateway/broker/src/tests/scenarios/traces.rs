@@ -26,7 +26,8 @@ fn sampled(queue: &str) -> Publish {
 
 /// Starts a traced shard with the queues `q` and `other`.
 fn setup(properties: QueueProperties) -> (Rig, Peer, Tracer) {
-    let (mut rig, tracer) = (Rig::new(), Tracer::new(1_000_000));
+    let mut rig = Rig::new();
+    let tracer = Tracer::new(1_000_000);
     rig.shared().tracer.set(tracer.clone()).unwrap();
     let mut peer = rig.connect();
     rig.call(&mut peer, queue("q", properties)).unwrap();
@@ -53,10 +54,12 @@ fn assert_trace(tracer: &Tracer, expected: &[&str]) {
     }
     assert!(!format!("{spans:?}").contains("payload"));
     let describe = |span: &Span| {
-        let (start, end) = (span.start_ms - START_MS, span.end_ms - START_MS);
+        let start = span.start_ms - START_MS;
+        let end = span.end_ms - START_MS;
         format!("{} {start}..{end} {}", span.name, span.error.unwrap_or("ok"))
     };
-    let (mut found, mut expected) = (spans.iter().map(describe).collect::<Vec<_>>(), expected.to_vec());
+    let mut found = spans.iter().map(describe).collect::<Vec<_>>();
+    let mut expected = expected.to_vec();
     found.sort_unstable();
     expected.sort_unstable();
     assert_eq!(found, expected);
@@ -184,7 +187,8 @@ fn moved_message_keeps_its_trace() {
     let (mut rig, mut peer, tracer) = setup(QueueProperties::default());
     rig.put(&mut peer, sampled("q"));
     let mut route = rig.connect();
-    let (consumer, queue) = (ROUTE_CONSUMER, name("q"));
+    let consumer = ROUTE_CONSUMER;
+    let queue = name("q");
     let fetch =
         Fetch { consumer, queue, max: 1, wait_ms: 5000, auto_ack: false, lease_ms: None, tokens: false };
     rig.send_route_task(&mut route, RouteTask::Pull(fetch));
@@ -229,7 +233,8 @@ fn spans_above_the_limits_are_counted() {
 
 #[test]
 fn message_above_the_rate_is_delivered_without_spans() {
-    let (mut rig, tracer) = (Rig::new(), Tracer::new(0));
+    let mut rig = Rig::new();
+    let tracer = Tracer::new(0);
     rig.shared().tracer.set(tracer.clone()).unwrap();
     let mut peer = rig.connect();
     rig.call(&mut peer, queue("q", QueueProperties::default())).unwrap();

@@ -47,7 +47,8 @@ fn stale_route_does_not_reach_a_queue_that_reuses_the_id() {
     let mut peer = rig.connect();
     rig.shard.limit_volatile_ids(1);
     declare(&mut rig, &mut peer, "old").expect("declare failed");
-    let (user, vhost) = (Principal::unrestricted(name("test")), name("/"));
+    let user = Principal::unrestricted(name("test"));
+    let vhost = name("/");
     let publish = Publish { answer: Answer::Reply, ..message("old", "for the old one") };
     let stale = route_request(rig.shared(), &user, &vhost, Request::Publish(publish));
     delete(&mut rig, &mut peer, "old");

@@ -104,7 +104,8 @@ impl Policy {
     ) -> Option<[&'a Self; 2]> {
         let class = ObjectClass::of(queue_type);
         for kind in [PolicyKind::Regular, PolicyKind::Operator] {
-            let (mut best, mut rival) = (None::<&Self>, None);
+            let mut best = None::<&Self>;
+            let mut rival = None;
             for policy in policies {
                 let is_outranked = best.is_some_and(|best| best.priority() > policy.priority());
                 if policy.kind() != kind || is_outranked || !policy.matches(name, queue_type) {

@@ -210,7 +210,8 @@ impl<'de> Deserialize<'de> for Principal {
             });
         }
         for (vhost, exchange, keys) in encoded.topic_grants {
-            let (vhost, exchange) = (name(&vhost)?, name(&exchange)?);
+            let vhost = name(&vhost)?;
+            let exchange = name(&exchange)?;
             inner.rights.topic_grants.push(TopicGrant::with_rules(vhost, exchange, &decode(keys)));
         }
         Ok(Self::from_inner(inner))

@@ -42,7 +42,8 @@ use crate::types::name_pattern::NamePattern;
 /// ```
 /// use framegate_broker::{Access, Kind, Name, Principal};
 ///
-/// let (vhost, queue) = (Name::new("/")?, Name::new("orders")?);
+/// let vhost = Name::new("/")?;
+/// let queue = Name::new("orders")?;
 /// let user = Principal::reader(Name::new("ann")?, vhost.clone(), "^orders$");
 /// assert!(user.check(Access::Read, Kind::Queue, &queue, &vhost).is_ok());
 /// assert!(user.check(Access::Write, Kind::Queue, &queue, &vhost).is_err());

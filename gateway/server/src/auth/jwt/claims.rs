@@ -130,7 +130,8 @@ fn collect<'a>(object: &'a Map<String, Value>, path: &str, found: &mut Vec<&'a V
         return found.extend(Some(value).filter(|value| !value.is_null()));
     }
     for (at, _) in path.match_indices('.') {
-        let (name, rest) = (&path[..at], &path[at + 1..]);
+        let name = &path[..at];
+        let rest = &path[at + 1..];
         for child in object.get(name).into_iter().flat_map(items).filter_map(Value::as_object) {
             collect(child, rest, found);
         }

@@ -147,7 +147,9 @@ impl Rights {
 fn grant(vhost: Name, scopes: &[Scope], size: &mut LoginSize) -> Result<VhostGrant, String> {
     let [configure, write, read] =
         [Access::Configure, Access::Write, Access::Read].map(|access| Rights::of(scopes, access, &vhost));
-    let (configure, write, read) = (configure?, write?, read?);
+    let configure = configure?;
+    let write = write?;
+    let read = read?;
     let mut rules = |names: fn(&Rights) -> &[Glob]| -> Result<AccessRules, String> {
         let mut pattern = |rights| match names(rights) {
             [] => Ok(None),

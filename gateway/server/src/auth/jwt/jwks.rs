@@ -117,12 +117,14 @@ impl Jwks {
         if fetches.last_attempt.is_some_and(|at| at.elapsed() < pause) {
             return fetches.is_current && is_checked;
         }
-        let (this, identity) = (Arc::clone(self), Arc::clone(identity));
+        let this = Arc::clone(self);
+        let identity = Arc::clone(identity);
         // The thread finishes the update even if the client that caused it disconnects.
         blocking(move || {
             let result = this.source.fetch().and_then(|set| this.replace_keys(&set, &mut fetches, &identity));
             // Counted from the end, so that the logins that waited do not each fetch again.
-            (fetches.last_attempt, fetches.is_current) = (Some(Instant::now()), result.is_ok());
+            fetches.last_attempt = Some(Instant::now());
+            fetches.is_current = result.is_ok();
             if let Err(error) = result
                 && fetches.last_warning.is_none_or(|at| at.elapsed() >= this.retry_interval())
             {
@@ -142,7 +144,8 @@ impl Jwks {
         fetches: &mut Fetches,
         identity: &Identity,
     ) -> Result<(), Box<dyn Error>> {
-        let (mut keys, mut unsupported) = (Vec::new(), Vec::new());
+        let mut keys = Vec::new();
+        let mut unsupported = Vec::new();
         for jwk in set {
             match Key::from_jwk(jwk) {
                 Some(key) => keys.push(Arc::new(key)),

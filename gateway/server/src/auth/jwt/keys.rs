@@ -61,7 +61,8 @@ impl Key {
         }
         let (mut algorithms, (decoding, material)) = match (text("kty")?, text("crv")) {
             ("RSA", _) => {
-                let (n, e) = (integer("n").filter(|n| RSA_BYTES.contains(&n.len()))?, integer("e")?);
+                let n = integer("n").filter(|n| RSA_BYTES.contains(&n.len()))?;
+                let e = integer("e")?;
                 let decoding = DecodingKey::from_rsa_raw_components(&n, &e);
                 (AlgorithmFamily::Rsa.algorithms().to_vec(), (decoding, [n, e].concat()))
             }

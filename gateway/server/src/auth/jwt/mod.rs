@@ -59,7 +59,8 @@ impl JwtLogins {
     pub(super) fn new(settings: Option<JwtSettings>, identity: Arc<Identity>) -> Arc<Self> {
         let settings = ArcSwapOption::new(settings.map(Arc::new));
         let scope_warnings = LogLimit::new(SCOPE_WARNING_INTERVAL, SCOPE_WARNING_BURST);
-        let (verified, reconfigured) = (VerifiedTokens::default(), Notify::new());
+        let verified = VerifiedTokens::default();
+        let reconfigured = Notify::new();
         Arc::new(Self { settings, identity, verified, scope_warnings, reconfigured })
     }
 
@@ -128,7 +129,8 @@ impl JwtLogins {
     ) -> Result<Principal, LoginError> {
         let token = Token::parse(text.trim_ascii())?;
         let key = settings.signer(&token, &self.identity).await?;
-        let (claims, section) = (token.claims()?, &settings.section);
+        let claims = token.claims()?;
+        let section = &settings.section;
         let expires_at_ms = claims.check(section, now_ms())?;
         let user = claims.user(&section.user_claim)?;
         let mut scopes = Scopes::of(&claims, section).map_err(|detail| malformed(&detail))?;
@@ -140,7 +142,8 @@ impl JwtLogins {
         if let Some((scope, problem)) = &scopes.ignored
             && let Some(suppressed) = self.scope_warnings.acquire()
         {
-            let (scope, suppressed) = (scope.as_str(), (suppressed > 0).then_some(suppressed));
+            let scope = scope.as_str();
+            let suppressed = (suppressed > 0).then_some(suppressed);
             tracing::warn!(user = user.as_str(), scope, suppressed, "JWT scope ignored: {problem}");
         }
         let with_claims = |principal: Principal| {
@@ -228,7 +231,9 @@ impl JwtLogins {
     pub(super) fn restore_login(&self, reference: &str) -> Option<Principal> {
         let (rules_id, key) = reference.strip_prefix(REFERENCE_PREFIX)?.split_once(' ')?;
         let decode = |text: &str| Digest::try_from(URL_SAFE_NO_PAD.decode(text).ok()?).ok();
-        let (rules_id, key, settings) = (decode(rules_id)?, decode(key)?, self.settings.load_full()?);
+        let rules_id = decode(rules_id)?;
+        let key = decode(key)?;
+        let settings = self.settings.load_full()?;
         // Just after a start, the key set may not have been fetched yet.
         let is_unknown = settings.jwks.as_ref().is_some_and(|jwks| !jwks.has_fetched());
         (settings.rules_id == rules_id && (is_unknown || settings.has_key(&key)))
@@ -274,7 +279,8 @@ impl LoginValidator for Validator {
             .load_full()
             .filter(|settings| settings.rules_id == self.rules_id && settings.has_key(&self.key));
         let Some(settings) = trusted else { return Some(Revocation::CredentialsChanged) };
-        let (now, then) = (&settings.public_topics, &self.public_topics);
+        let now = &settings.public_topics;
+        let then = &self.public_topics;
         if !Arc::ptr_eq(now, then) && then.iter().any(|topic| !now.contains(topic)) {
             return Some(Revocation::PermissionsReduced);
         }

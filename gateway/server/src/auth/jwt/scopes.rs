@@ -28,7 +28,8 @@ pub(super) struct Scopes {
 
 impl Scopes {
     pub(super) fn of(claims: &Claims, section: &JwtSection) -> Result<Self, String> {
-        let (mut scopes, prefix) = (Self::default(), section.scope_prefix.as_str());
+        let mut scopes = Self::default();
+        let prefix = section.scope_prefix.as_str();
         let mut configured = vec![&section.default_scopes];
         for entry in claims.entries(&section.scope_claim) {
             match (section.scope_aliases.get(entry), entry.strip_prefix(prefix)) {
@@ -91,7 +92,8 @@ impl Scopes {
         claim: &dyn Fn(&str) -> Option<&'a str>,
     ) -> Result<(), &'static str> {
         let is_rabbitmq = Scope::parse(template).is_some_and(|scope| scope.is_rabbitmq());
-        let (mut text, mut rest) = (String::new(), template);
+        let mut text = String::new();
+        let mut rest = template;
         while let Some((before, (name, after))) =
             rest.split_once('{').and_then(|(before, rest)| Some((before, rest.split_once('}')?)))
         {

@@ -7,7 +7,8 @@ use framegate_broker::{Principal, UserLimits};
 use crate::config::JwtSection;
 
 pub(super) fn apply(principal: Principal, section: &JwtSection, is_browser: bool) -> Principal {
-    let (browser, service) = (&section.browser_limits, &section.service_limits);
+    let browser = &section.browser_limits;
+    let service = &section.service_limits;
     let select = |browser: u32, service: u32| NonZeroU32::new(if is_browser { browser } else { service });
     let principal = principal.with_limits(UserLimits {
         publishes_per_second: select(browser.publishes_per_second, service.publishes_per_second),

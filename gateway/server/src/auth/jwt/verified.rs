@@ -150,7 +150,8 @@ impl VerifiedTokens {
 
     /// Returns the unexpired logins of a user. This visits every set.
     pub(super) fn logins_of(&self, user: &str, now_ms: u64) -> Vec<Principal> {
-        let (user_hash, mut logins) = (self.hasher.hash_one(user), Vec::new());
+        let user_hash = self.hasher.hash_one(user);
+        let mut logins = Vec::new();
         for set in self.sets.get().into_iter().flatten() {
             for Entry { verified, .. } in set.locked().iter().filter(|entry| entry.user_hash == user_hash) {
                 if verified.principal.name().as_str() == user && verified.is_unexpired(now_ms) {

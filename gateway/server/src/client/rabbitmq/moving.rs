@@ -22,7 +22,9 @@ const PATIENCE: Duration = Duration::from_secs(120);
 
 pub(super) fn move_queues(admin: &Admin, url: &str, queues: &mut [Queue]) {
     let progress = ProgressBar::new(0).with_finish(ProgressFinish::AndClear);
-    let (mut parallel, mut last_progress, mut has_reported_limit) = (PARALLEL_MAX, Instant::now(), false);
+    let mut parallel = PARALLEL_MAX;
+    let mut last_progress = Instant::now();
+    let mut has_reported_limit = false;
     while queues.iter().any(|queue| queue.result.is_none()) {
         let mut is_hopeless = false;
         let mut unfinished = Vec::from_iter(queues.iter_mut().filter(|queue| queue.result.is_none()));
@@ -38,7 +40,8 @@ pub(super) fn move_queues(admin: &Admin, url: &str, queues: &mut [Queue]) {
             // A repeated copy of a stream first reads what it has already copied.
             let is_reading = queue.is_stream() && error.is_none();
             if queue.moved > moved || queue.result.is_some() || is_reading {
-                (queue.stalled_since, queue.has_warned) = (None, false);
+                queue.stalled_since = None;
+                queue.has_warned = false;
                 last_progress = Instant::now();
                 continue;
             }
@@ -99,7 +102,8 @@ impl Queue {
     /// returning them would count against the delivery limit of the source.
     fn start(&mut self, admin: &Admin, url: &str, earlier: Option<&Value>) -> Result<Value, FatalError> {
         let (base, query) = url.split_at(url.find('?').unwrap_or(url.len()));
-        let (name, endpoint) = (self.route_name(), format!("queue:{}", self.name));
+        let name = self.route_name();
+        let endpoint = format!("queue:{}", self.name);
         let mut route = json!({
             "name": name,
             "from": endpoint,
@@ -123,7 +127,8 @@ impl Queue {
                 // Adding an equal route has no effect. One that differs may have an outdated password.
                 match admin.post("routes", &route) {
                     Ok(route) => {
-                        (self.is_started, self.counted) = (true, forwarded);
+                        self.is_started = true;
+                        self.counted = forwarded;
                         return Ok(route);
                     }
                     Err(error) if !matches!(error.exit, Exit::Refused { status: 409 }) => return Err(error),
@@ -137,7 +142,8 @@ impl Queue {
             admin.delete(&path(&["routes", &name]))?;
         }
         let route = admin.post("routes", &route)?;
-        (self.is_started, self.counted) = (true, 0);
+        self.is_started = true;
+        self.counted = 0;
         Ok(route)
     }
 

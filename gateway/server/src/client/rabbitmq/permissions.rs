@@ -22,7 +22,8 @@ pub(super) fn check_source(rabbit: &Api, url: &str, queues: &mut [Queue]) {
 
 /// Checks the command's login to framegate, with the permissions that the import of `file` adds.
 pub(super) fn check_target(server: &Admin, file: &Value, queues: &mut [Queue]) -> Result<(), FatalError> {
-    let (login, stored) = (server.get("whoami")?, server.get("permissions")?);
+    let login = server.get("whoami")?;
+    let stored = server.get("permissions")?;
     let all = items(&stored["permissions"]).iter().chain(items(&file["permissions"]));
     let own = all.filter(|permission| permission["user"] == login["name"]);
     let mut vhosts = Vec::from_iter(own.map(|permission| &permission["vhost"]));

@@ -20,7 +20,9 @@ pub(super) fn hold_back(file: &mut Value) -> Vec<Value> {
 
 /// Names the shovels that reach beyond `file`, which belongs to `vhost` or else to the whole server.
 pub(super) fn warn(file: &Value, vhost: Option<&str>) {
-    let (mut pulling, mut remote, mut leaving) = (Vec::new(), Vec::new(), Vec::new());
+    let mut pulling = Vec::new();
+    let mut remote = Vec::new();
+    let mut leaving = Vec::new();
     for entry in items(&file["parameters"]).iter().filter(|entry| entry["component"] == "shovel") {
         let [source, target] = ["src-uri", "dest-uri"].map(|key| local_vhost(&entry["value"][key]));
         if source.is_none() {

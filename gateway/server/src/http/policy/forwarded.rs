@@ -40,7 +40,9 @@ impl TrustedProxies {
         if let Some(host) = request.uri().authority().and_then(|authority| authority.as_str().parse().ok()) {
             request.headers_mut().insert(header::HOST, host);
         }
-        let (mut scheme, mut host, mut prefix) = (None, None, None);
+        let mut scheme = None;
+        let mut host = None;
+        let mut prefix = None;
         if peer.is_some_and(|peer| self.0.contains(peer)) {
             let headers = request.headers();
             scheme = last_value(headers, &FORWARDED_PROTO, "http or https", parse_scheme)?;

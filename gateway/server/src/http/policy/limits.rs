@@ -189,7 +189,8 @@ async fn count_subscriber(
     request: Request,
     next: Next,
 ) -> Response {
-    let (slot, stage) = (request.extensions().get().cloned(), Mutex::new(Stage::Request { _permit: permit }));
+    let slot = request.extensions().get().cloned();
+    let stage = Mutex::new(Stage::Request { _permit: permit });
     let admission = Arc::new(Admission { limits: Arc::clone(limits), slot, stage });
     let slot = admission.slot.as_deref();
     let websocket = match asks_for_websocket(request.headers()).then(|| limits.streams.admit(slot)) {
@@ -323,10 +324,13 @@ mod tests {
 
     #[tokio::test]
     async fn more_requests_than_allowed_are_shed() {
-        let (entered, leave) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
-        let (handler_entered, handler_leave) = (Arc::clone(&entered), Arc::clone(&leave));
+        let entered = Arc::new(Notify::new());
+        let leave = Arc::new(Notify::new());
+        let handler_entered = Arc::clone(&entered);
+        let handler_leave = Arc::clone(&leave);
         let slow = move || {
-            let (entered, leave) = (Arc::clone(&handler_entered), Arc::clone(&handler_leave));
+            let entered = Arc::clone(&handler_entered);
+            let leave = Arc::clone(&handler_leave);
             async move {
                 entered.notify_one();
                 leave.notified().await;

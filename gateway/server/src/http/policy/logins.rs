@@ -80,13 +80,15 @@ impl Failure {
 
     fn report(self, stats: &ListenerStats, peer: Option<SocketAddr>) {
         stats.login_refused();
-        let (listener, peer) = (stats.name(), peer.map(tracing::field::display));
+        let listener = stats.name();
+        let peer = peer.map(tracing::field::display);
         match self.error {
             // Many clients send credentials only after a challenge.
             LoginError::Required => tracing::debug!(listener, peer, "login needs credentials"),
             error => {
                 let Some(suppressed) = self.log.acquire() else { return };
-                let (user, suppressed) = (self.user.as_deref(), (suppressed > 0).then_some(suppressed));
+                let user = self.user.as_deref();
+                let suppressed = (suppressed > 0).then_some(suppressed);
                 tracing::warn!(listener, peer, user, %error, suppressed, "login failed");
             }
         }

@@ -74,7 +74,8 @@ mod tests {
 
     #[test]
     fn a_message_is_repeated_only_after_the_interval() {
-        let (log, start) = (OriginLog::new(&Arc::new(ListenerStats::new("http"))), Instant::now());
+        let log = OriginLog::new(&Arc::new(ListenerStats::new("http")));
+        let start = Instant::now();
         assert!(log.is_due("a", start) && log.is_due("b", start));
         assert!(!log.is_due("a", start + INTERVAL / 2));
         assert!(log.is_due("a", start + INTERVAL));

@@ -105,7 +105,9 @@ impl Pages {
 
     /// Returns whether a [prepared](Self::prepare) request is a `POST` that another site may have forged.
     pub(super) fn is_forged_post(&self, request: &Request) -> bool {
-        let (method, headers, extensions) = (request.method(), request.headers(), request.extensions());
+        let method = request.method();
+        let headers = request.headers();
+        let extensions = request.extensions();
         if method != Method::POST || !headers.contains_key(header::ORIGIN) {
             return false;
         }

@@ -162,7 +162,9 @@ mod tests {
 
         /// Returns an address, and its IP and port in network byte order.
         fn address(&mut self, is_v4: bool) -> (SocketAddr, Vec<u8>, [u8; 2]) {
-            let (v4, v6, port) = (self.bytes::<4>(), self.bytes::<16>(), self.bytes());
+            let v4 = self.bytes::<4>();
+            let v6 = self.bytes::<16>();
+            let port = self.bytes();
             let (ip, octets) = if is_v4 { (v4.into(), v4.to_vec()) } else { (v6.into(), v6.to_vec()) };
             (SocketAddr::new(ip, u16::from_be_bytes(port)), octets, port)
         }

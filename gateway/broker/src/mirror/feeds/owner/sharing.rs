@@ -67,7 +67,8 @@ impl Server {
         matching: &[u32],
         items: &mut Vec<FeedItem>,
     ) -> Option<()> {
-        let (mut except, mut is_oldest) = (Vec::new(), true);
+        let mut except = Vec::new();
+        let mut is_oldest = true;
         for &watch in matching {
             match self.peek(watch) {
                 Poll::Ready(Some((_, next))) if Arc::ptr_eq(&next, event) => {}

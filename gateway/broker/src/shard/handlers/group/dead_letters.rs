@@ -41,7 +41,9 @@ pub(super) fn flush_dead_letters(shard: &mut Shard, id: QueueId) {
     if pending.is_empty() {
         return;
     }
-    let (mut moved, mut nested, mut dropped) = (SeqSet::default(), SeqSet::default(), SeqSet::default());
+    let mut moved = SeqSet::default();
+    let mut nested = SeqSet::default();
+    let mut dropped = SeqSet::default();
     let mut needs_bodies = false;
     for (offset, reason) in pending {
         let Some(view) = GroupView::new(shard.log.logged(), id) else { return };
@@ -137,7 +139,8 @@ fn publish_copy(
 ) -> Option<Result<(), BrokerError>> {
     let GroupView { group, topic: source } = GroupView::new(shard.log.logged(), id)?;
     let target_name = group.spec.dead_letter_topic.clone()?;
-    let (vhost, group_name) = (group.vhost.clone(), group.spec.name.clone());
+    let vhost = group.vhost.clone();
+    let group_name = group.spec.name.clone();
     let mut body = Some(Body::At(source.entries.get(offset)?.body()));
     let mut frame = shard.bodies.frame(id, offset)?.clone();
 
@@ -146,7 +149,8 @@ fn publish_copy(
         && let Some(named) = with_source_topic(&frame, envelope.key())
         && shard.ctx.shared.check_body(&named).is_ok()
     {
-        (frame, body) = (named, None);
+        frame = named;
+        body = None;
     }
     record_death(&mut envelope, &group_name, reason, shard.ctx.now.wall_ms);
     envelope.exchange = Name::from_static(crate::AMQ_TOPIC);

@@ -30,12 +30,14 @@ pub(crate) fn dispatch(shard: &mut Shard, id: QueueId) {
         return;
     };
     group.advance_past_refusals(stored);
-    let (is_load_balanced, share_next) = (group.is_load_balanced(), group.members_share_next());
+    let is_load_balanced = group.is_load_balanced();
+    let share_next = group.members_share_next();
     if !is_load_balanced {
         assign_events(shard, id);
     }
 
-    let (mut unserved, mut expired) = (Vec::new(), Vec::new());
+    let mut unserved = Vec::new();
+    let mut expired = Vec::new();
     let mut is_drained = false;
     for _ in 0..WORK_BATCH_MAX {
         // If all members would receive the same event next, and one cannot be served, none can.
@@ -85,7 +87,8 @@ pub(crate) fn dispatch(shard: &mut Shard, id: QueueId) {
 fn assign_events(shard: &mut Shard, id: QueueId) {
     let state = shard.log.logged();
     let (Some(view), Some(group)) = (GroupView::new(state, id), shard.groups.get_mut(id)) else { return };
-    let (mut unmatched, mut expired) = (Vec::new(), Vec::new());
+    let mut unmatched = Vec::new();
+    let mut expired = Vec::new();
     for _ in 0..WORK_BATCH_MAX {
         if !group.members().can_assign() {
             break;
@@ -141,7 +144,8 @@ fn serve_pull(shard: &mut Shard, id: QueueId, pull_id: PullId) {
     else {
         return;
     };
-    let (mut messages, mut expired) = (Vec::new(), Vec::new());
+    let mut messages = Vec::new();
+    let mut expired = Vec::new();
     while messages.len() < max
         && let Some(offset) = next_offset(shard, id, key)
     {

@@ -43,7 +43,8 @@ pub(super) fn info_reply(shard: &Shard, id: QueueId) -> Reply {
 }
 
 fn group_info(shard: &Shard, id: QueueId) -> Option<GroupInfo> {
-    let (stored, group) = (shard.log.logged().group(id)?, shard.groups.get(id)?);
+    let stored = shard.log.logged().group(id)?;
+    let group = shard.groups.get(id)?;
     Some(GroupInfo {
         spec: stored.spec.clone(),
         floor: Offset(stored.floor()),

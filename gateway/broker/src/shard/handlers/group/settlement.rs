@@ -48,7 +48,8 @@ pub(crate) fn retry(shard: &mut Shard, id: QueueId, seqs: &SeqSet, delay: RetryD
     else {
         return;
     };
-    let (mut failed, mut exhausted) = (Vec::new(), SeqSet::default());
+    let mut failed = Vec::new();
+    let mut exhausted = SeqSet::default();
     for Seq(offset) in seqs.iter().filter(|seq| stored.is_unsettled(seq.0)) {
         let Some(due_ms) = delay.next_attempt_ms(stored, offset, shard.ctx.now) else {
             exhausted.push(Seq(offset));

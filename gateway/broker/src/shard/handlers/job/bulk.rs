@@ -57,7 +57,8 @@ pub(crate) fn continue_bulk(shard: &mut Shard, mut operation: BulkOperation) {
 
 /// Applies the action to the next batch of jobs. Returns whether the current phase is finished.
 fn run_batch(shard: &mut Shard, operation: &mut BulkOperation) -> bool {
-    let (action, now) = (operation.action(), shard.ctx.now);
+    let action = operation.action();
+    let now = shard.ctx.now;
     let keys = operation.next_batch(shard.log.logged());
     for (index, &key) in keys.iter().enumerate() {
         // Stop early if the block is full. Only requeueing can fill it, because it rewrites job records.

@@ -55,7 +55,8 @@ pub(super) fn ack_jobs(
 
     release_attempts(shard, attempts.iter().flatten());
     let mut replies = Vec::new();
-    let (mut ignored, mut vacated) = (Vec::new(), Vec::with_capacity(attempts.len()));
+    let mut ignored = Vec::new();
+    let mut vacated = Vec::with_capacity(attempts.len());
     for (index, (ack, attempt)) in acks.into_iter().zip(attempts).enumerate() {
         let Some(((queue, seq), attempt)) = attempt else {
             ignored.push(index);
@@ -160,7 +161,8 @@ fn push_successor(shard: &mut Shard, previous: &JobEntry, mut job: Job, mut mess
     let queue = previous.home;
     expire_key_if_held(shard.log.logged(), queue, &mut job);
     let location = message.enqueue(shard, queue);
-    let (vhost, max_backoff) = (previous.vhost.clone(), previous.max_backoff);
+    let vhost = previous.vhost.clone();
+    let max_backoff = previous.max_backoff;
     let entry = JobEntry { vhost, home: queue, location, job, reply_to: None, max_backoff };
     insert_job(&mut shard.log, &entry);
     emit_pushed(shard, &entry);

@@ -49,7 +49,8 @@ pub(super) fn deduplicate(
         let until_ms = shard.ctx.now.wall_ms.saturating_add(ttl_ms);
         update_job(&mut shard.log, &holder, |job| {
             if let Some(unique) = &mut job.terms.unique {
-                (unique.until_ms, unique.ttl_ms) = (Some(until_ms), Some(ttl_ms));
+                unique.until_ms = Some(until_ms);
+                unique.ttl_ms = Some(ttl_ms);
             }
         });
     }

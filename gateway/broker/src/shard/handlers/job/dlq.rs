@@ -59,7 +59,8 @@ pub(crate) fn start_retention(shard: &mut Shard) {
 /// Scans one batch of a DLQ, removing excess and expired jobs and retrying those that are due.
 pub(crate) fn on_dlq_timer(shard: &mut Shard, queue: QueueId) {
     let Some(scan) = shard.jobs.dlq.due(queue, shard.ctx.now) else { return };
-    let (jobs, now_ms) = (&shard.log.logged().jobs, shard.ctx.now.wall_ms);
+    let jobs = &shard.log.logged().jobs;
+    let now_ms = shard.ctx.now.wall_ms;
     let policy = jobs.policy(queue);
     let mut excess = jobs.count(queue, JobPhase::Failed).saturating_sub(policy.dead_max.into());
     let batch: Vec<_> =

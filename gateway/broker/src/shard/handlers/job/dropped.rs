@@ -60,7 +60,8 @@ fn apply_failure_policy(shard: &mut Shard, child: &JobEntry, mut links: JobLinks
 
 /// Fails the jobs that still wait for a dropped one, unless a new job has taken its id.
 fn fail_dependents(shard: &mut Shard, dropped: &JobEntry, reason: DeathReason) {
-    let (jobs, vhost) = (&shard.log.logged().jobs, &dropped.vhost);
+    let jobs = &shard.log.logged().jobs;
+    let vhost = &dropped.vhost;
     if jobs.find(vhost, &dropped.job.id).is_some() {
         return;
     }

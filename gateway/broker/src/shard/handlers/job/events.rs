@@ -119,7 +119,8 @@ pub(super) fn notify_schedule_run(
 
 /// Emits `ChildrenDone` for a parent if all of its children are resolved.
 pub(super) fn notify_if_children_done(shard: &mut Shard, parent: &JobKey) {
-    let (jobs, (vhost, id)) = (&shard.log.logged().jobs, parent);
+    let jobs = &shard.log.logged().jobs;
+    let (vhost, id) = parent;
     if !shard.jobs.events.is_vhost_watched(vhost, shard.ctx.now) {
         return;
     }

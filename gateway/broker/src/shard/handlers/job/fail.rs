@@ -182,7 +182,8 @@ fn finish_failed(shard: &mut Shard, entry: &JobEntry, mut job: Job, remove: bool
         move_to_dlq(shard, entry, &job);
         notify(shard, entry, JobNotification::Dead(dlq::failure_reason(&job)));
     }
-    let (links, error) = (links?, lifecycle::last_error(&job));
+    let links = links?;
+    let error = lifecycle::last_error(&job);
     if let Some((parent, _)) = &links.parent {
         notify(shard, entry, JobNotification::ChildDied(JobId::clone(parent), error.clone()));
     }

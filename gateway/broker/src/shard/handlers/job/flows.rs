@@ -46,7 +46,8 @@ pub(super) fn write_link(log: &mut ShardLog, from: JobKey, to: &JobId, link: Opt
 }
 
 fn update_link(shard: &mut Shard, from: &JobKey, to: &JobId, update: impl FnOnce(&mut Dependency)) {
-    let (state, (vhost, id)) = (shard.log.logged(), from);
+    let state = shard.log.logged();
+    let (vhost, id) = from;
     let existing = flows::find_link(state, vhost, id, to).cloned();
     let mut link = existing.unwrap_or_else(|| shard.jobs.dependencies.resolve(state, vhost, to));
     update(&mut link);
@@ -126,7 +127,8 @@ pub(super) fn suspend_job(shard: &mut Shard, entry: &JobEntry, mut job: Job) {
 
 /// Queues a suspended job if it has no outstanding dependencies.
 pub(super) fn resume_if_ready(shard: &mut Shard, key: &JobKey) {
-    let (jobs, (vhost, id)) = (&shard.log.logged().jobs, key);
+    let jobs = &shard.log.logged().jobs;
+    let (vhost, id) = key;
     if jobs.flows.get(key).is_some_and(|links| links.awaited() > 0) {
         return;
     }
@@ -134,7 +136,8 @@ pub(super) fn resume_if_ready(shard: &mut Shard, key: &JobKey) {
         return;
     };
     let mut job = entry.job.clone();
-    let (now_ms, run_ms) = (shard.ctx.now.wall_ms, job.run_ms);
+    let now_ms = shard.ctx.now.wall_ms;
+    let run_ms = job.run_ms;
     let state = if run_ms > now_ms { JobState::Delayed } else { lifecycle::ready_state(job.terms.priority) };
     lifecycle::record_step(&mut job, lifecycle::step(state, now_ms));
     requeue_job(shard, &entry, job, run_ms);
@@ -167,7 +170,8 @@ pub(super) fn on_child_failed(
     error: Option<&str>,
 ) -> Option<ParentFailure> {
     let parent = pending_parent(shard, child, links)?;
-    let (key, id) = (job_key(&parent), &child.job.id);
+    let key = job_key(&parent);
+    let id = &child.job.id;
     let error = error.unwrap_or("unknown error");
     match links.failure_policy {
         // The parent keeps waiting.

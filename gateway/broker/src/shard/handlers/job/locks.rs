@@ -71,7 +71,8 @@ pub(crate) fn clear_locks(shard: &mut Shard, queue: QueueId, seqs: &SeqSet) {
 
 /// Records heartbeats and renews locks. The reply is the number of accepted requests.
 pub(super) fn renew_locks(shard: &mut Shard, vhost: &Name, requests: &[JobExtend]) -> Response {
-    let (mut gate, mut count) = (Lsn(0), 0);
+    let mut gate = Lsn(0);
+    let mut count = 0;
     for request in requests {
         let Some((location, _)) = shard.log.logged().jobs.find(vhost, &request.id) else { continue };
         let Some(renewal) = shard.jobs.attempts.renew(location, request, &shard.ctx) else { continue };

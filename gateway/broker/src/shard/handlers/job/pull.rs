@@ -119,7 +119,8 @@ fn start_attempt(
     delivery: &Delivery,
     lock_ms: Option<u64>,
 ) {
-    let (jobs, now) = (&shard.log.logged().jobs, shard.ctx.now);
+    let jobs = &shard.log.logged().jobs;
+    let now = shard.ctx.now;
     let Some(has_timeout) = jobs.has_timeout(queue, seq.0) else { return };
     shard.jobs.start_attempt((queue, seq), Attempt::new(connection, delivery, lock_ms, &shard.ctx), now);
     let Origin { vhost, name, .. } = &delivery.origin;

@@ -206,7 +206,8 @@ fn store_new(
         return Err(BrokerError::QueueFull { name });
     }
     let (phase, state) = if is_dependent {
-        (envelope.deliver_at_ms, envelope.expires_at_ms) = (0, 0);
+        envelope.deliver_at_ms = 0;
+        envelope.expires_at_ms = 0;
         (JobPhase::Dependent, JobState::Dependent)
     } else if run_ms > now_ms {
         (JobPhase::Queued, JobState::Delayed)
@@ -217,7 +218,9 @@ fn store_new(
     let is_named = new.id.is_some() && mode == PushMode::Single;
     let id = new.id.unwrap_or_else(|| new_job_id(&mut shard.ctx));
     let mut job = lifecycle::new_job(id, new.queue, new.terms, created_ms, lifecycle::step(state, now_ms));
-    (job.phase, job.is_named, job.run_ms) = (phase, is_named, run_ms);
+    job.phase = phase;
+    job.is_named = is_named;
+    job.run_ms = run_ms;
     let max_backoff = lifecycle::max_backoff(&new.frame);
     let location = JobMessage::new(envelope, new.frame, body).enqueue(shard, target);
     let entry = JobEntry { vhost: vhost.clone(), home: queue, location, job, reply_to: None, max_backoff };

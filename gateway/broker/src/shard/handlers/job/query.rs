@@ -31,7 +31,8 @@ fn view_job(shard: &Shard, vhost: &Name, id: &JobId) -> Result<JobEntry, JobErro
 
 /// Returns a job's state as clients see it.
 pub(super) fn job_state(shard: &Shard, entry: &JobEntry) -> JobState {
-    let (state, (queue, seq)) = (shard.log.logged(), entry.location);
+    let state = shard.log.logged();
+    let (queue, seq) = entry.location;
     if entry.job.is_passing && !state.jobs.is_job(queue, seq.0) {
         return messages::job_state(state, &shard.queues, entry.location);
     }
@@ -105,7 +106,8 @@ pub(super) fn list_jobs(shard: &mut Shard, to: AnswerTo, vhost: &Name, list: &Jo
 
 /// Replies with one page of a dead-letter queue, oldest failure first.
 pub(super) fn list_dlq(shard: &mut Shard, to: AnswerTo, vhost: &Name, list: &DlqList) {
-    let (state, now) = (shard.log.logged(), shard.ctx.now);
+    let state = shard.log.logged();
+    let now = shard.ctx.now;
     let page = find_queue(shard, vhost, &list.queue)
         .map(|queue| paging::take_page(state, dlq::matching(state, queue, list, now), list.max));
     send_jobs(shard, to, page.unwrap_or_default());

@@ -148,7 +148,8 @@ pub(crate) fn reclaim_obliterated_queue(shard: &mut Shard, connection: Connectio
             && !targets.get_or_insert_with(|| targeted_queues(shard, vhost)).contains(&queue.id)
     });
     let Some(queue) = unused else { return false };
-    let (id, name) = (queue.id, &queue.spec.name);
+    let id = queue.id;
+    let name = &queue.spec.name;
     tracing::info!(%vhost, queue = %name, user = %user.name(), "obliterated queue reclaimed");
     define::remove_queue(shard, id, RemovalReason::QueueDeleted);
     true

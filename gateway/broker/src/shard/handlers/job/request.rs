@@ -51,7 +51,8 @@ pub(crate) fn handle_request(
     principal: &Principal,
     blobs: &[Option<StoredBody>],
 ) {
-    let (state, now) = (shard.log.logged(), shard.ctx.now);
+    let state = shard.log.logged();
+    let now = shard.ctx.now;
     let owner = |name: &Name| shard.queues.get(find_queue(shard, vhost, name)?)?.owner();
     let is_locked = |name: &Name| owner(name).is_some_and(|owner| owner != connection);
     let authorized = authorize(state, &shard.jobs.workers, vhost, &request, principal, is_locked)
@@ -216,7 +217,8 @@ fn authorize_new_data(
     request: &JobRequest,
     principal: &Principal,
 ) -> Result<(), BrokerError> {
-    let (state, topology) = (shard.log.logged(), shard.topology.current());
+    let state = shard.log.logged();
+    let topology = shard.topology.current();
     if let JobRequest::Change(id, _, JobChange::Message(_)) = request
         && let Some(((queue, seq), home)) =
             state.jobs.find(vhost, id).or_else(|| messages::find(state, vhost, id))

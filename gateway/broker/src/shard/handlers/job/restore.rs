@@ -51,7 +51,8 @@ pub(super) fn restore_jobs(
 fn restore_job(shard: &mut Shard, vhost: &Name, queue: QueueId, archive: QueueId, restored: RestoredJob) {
     let RestoredJob { mut job, frame, group, parent, on_death: failure_policy, needs: dependencies } =
         restored;
-    let (phase, now_ms) = (job.phase, shard.ctx.now.wall_ms);
+    let phase = job.phase;
+    let now_ms = shard.ctx.now.wall_ms;
     lifecycle::trim_history(&mut job);
     if phase.is_unfinished() {
         expire_key_if_held(shard.log.logged(), queue, &mut job);
@@ -60,7 +61,9 @@ fn restore_job(shard: &mut Shard, vhost: &Name, queue: QueueId, archive: QueueId
     let mut envelope = lifecycle::envelope(&job.queue, &job.terms, group, job.created_ms, job.run_ms, now_ms);
     let target = if phase == JobPhase::Queued { queue } else { archive };
     if target == archive {
-        (envelope.deliver_at_ms, envelope.expires_at_ms, envelope.ttl_ms) = (0, 0, None);
+        envelope.deliver_at_ms = 0;
+        envelope.expires_at_ms = 0;
+        envelope.ttl_ms = None;
     }
     let max_backoff = lifecycle::max_backoff(&frame);
     let location = JobMessage::new(envelope, frame, None).enqueue(shard, target);

@@ -121,7 +121,8 @@ pub(crate) fn frame_for_consumer(shard: &Shard, queue: QueueId, seq: Seq, frame:
     let Some(entry) = shard.log.logged().jobs.at(queue, seq.0).filter(|entry| !entry.job.is_passing) else {
         return frame;
     };
-    let (id, address) = (Some(&*entry.job.id), shard.jobs.reply_addresses.of(&entry));
+    let id = Some(&*entry.job.id);
+    let address = shard.jobs.reply_addresses.of(&entry);
     let attributes = [(names::JOBID, id), (names::EMCORRELATIONID, id), (names::REPLYTO, Some(&*address))];
     let is_request = frame.attr(names::REPLYTO).or(frame.attr(names::EMCORRELATIONID)).is_some();
     // A frame that is already a request keeps its reply address and correlation id, and gets only the job id.

@@ -151,7 +151,8 @@ pub(crate) fn on_schedule_timer(shard: &mut Shard) {
 
 /// Pushes a schedule's job. Returns the time of the next run, if any, and the new run count.
 fn run_schedule(shard: &mut Shard, vhost: &Name, schedule: &Schedule) -> (Option<u64>, u64) {
-    let (spec, now) = (&schedule.what, shard.ctx.now);
+    let spec = &schedule.what;
+    let now = shard.ctx.now;
     let mut runs = schedule.runs;
     let next_ms = match spec.timing.parse_with_offset(shard.ctx.clock_offset()) {
         Ok(timing) => timing.next(schedule.next_ms, now.wall_ms),

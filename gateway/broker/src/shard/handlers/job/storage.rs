@@ -40,7 +40,8 @@ impl JobMessage {
     #[inline]
     pub(super) fn existing(shard: &Shard, (queue, seq): Location, phase: JobPhase) -> Option<Self> {
         let state = shard.log.logged().queue(queue)?;
-        let (envelope, frame_len) = (state.envelope(seq)?, state.slots.get(seq.0)?.len);
+        let envelope = state.envelope(seq)?;
+        let frame_len = state.slots.get(seq.0)?.len;
         let body = shard.log.body_reference(queue, seq);
         // An archived job is rarely read, so its frame is not cached if the log has it.
         let needs_frame = phase == JobPhase::Queued || !envelope.persistent || body.is_none();
@@ -131,7 +132,8 @@ pub(super) fn relocate(shard: &mut Shard, entry: &JobEntry, job: &Job, target: Q
     envelope.deliver_at_ms = if is_queued { job.run_ms.max(shard.ctx.now.wall_ms) } else { 0 };
     envelope.attempts = 0;
     if !is_queued {
-        (envelope.expires_at_ms, envelope.ttl_ms) = (0, None);
+        envelope.expires_at_ms = 0;
+        envelope.ttl_ms = None;
     } else if entry.job.phase == JobPhase::Dependent {
         envelope.expires_at_ms = lifecycle::expires_at_ms(&job.terms, job.created_ms);
         envelope.ttl_ms = job.terms.ttl_ms;

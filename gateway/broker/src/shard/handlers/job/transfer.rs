@@ -41,7 +41,8 @@ pub(crate) fn transfer(
     };
     expire_key_if_held(shard.log.logged(), target, &mut entry.job);
     shard.queues.withdraw(source.0, source.1, &shard.log);
-    (entry.home, entry.location) = (target, message.enqueue(shard, target));
+    entry.home = target;
+    entry.location = message.enqueue(shard, target);
     update_job(&mut shard.log, &entry, |job| job.queue = name.clone());
     remove_vacated(shard, &[source]);
 }

@@ -85,7 +85,8 @@ fn start(
         PolicyChange::TopicRetention { topic, age_ms_max, bytes_max } => {
             let current = topic::resolve(shard, vhost, &topic)?;
             let age_ms_max = age_ms_max.unwrap_or(current.spec.age_ms_max);
-            let (id, bytes_max) = (current.id, bytes_max.unwrap_or(current.spec.bytes_max));
+            let id = current.id;
+            let bytes_max = bytes_max.unwrap_or(current.spec.bytes_max);
             shard
                 .log
                 .append(Record::DeclareTopic { id, spec: TopicSpec { name: topic, age_ms_max, bytes_max } });
@@ -189,10 +190,12 @@ fn list_topics(shard: &Shard, sweep: &mut Sweep) {
 
 /// Applies the changed policies to one object, which may have been deleted or replaced since the sweep began.
 fn reselect(shard: &mut Shard, sweep: &Sweep, target: &Target) -> Result<(), Deferred> {
-    let (vhost, table) = (&sweep.vhost, &shard.ctx.shared.policies);
+    let vhost = &sweep.vhost;
+    let table = &shard.ctx.shared.policies;
     let Some(subject) = describe(shard, vhost, target) else { return Ok(()) };
     let Some(matcher) = shard.policies.matcher(vhost) else { return Ok(()) };
-    let (object, class) = (&subject.object, subject.class);
+    let object = &subject.object;
+    let class = subject.class;
     let current = table.selection(vhost, object.0, &object.1);
     let current = current.iter().flat_map(|selection| selection.policies());
     let selection = if current.clone().any(|policy| sweep.changed.contains(&id(policy))) {

@@ -115,7 +115,8 @@ pub(super) fn read_all(
         let frame = Frame::parse(stored, &Limits::GATEWAY)?;
         visit(key, frame.data())
     };
-    let (store, shard) = (log.store(), log.claim().shard);
+    let store = log.store();
+    let shard = log.claim().shard;
     let mut vhosts = BTreeSet::new();
     let values = log.logged().kv.iter().filter(|value| value.key.namespace == namespace);
     for StoredValue { key, body } in values {
@@ -207,7 +208,8 @@ pub(super) fn replace_outcomes(
 pub(super) fn load_outcomes(shard: &mut Shard) {
     let values = shard.log.logged().kv.iter().filter(|value| value.key.namespace == OUTCOMES_NAMESPACE);
     for key in values.map(|value| value.key.clone()).collect::<Vec<_>>() {
-        let (vhost, topology) = (&key.vhost, shard.topology.current());
+        let vhost = &key.vhost;
+        let topology = shard.topology.current();
         let parsed = parse_outcomes_key(&key.key).filter(|((kind, name), _)| match kind {
             ObjectKind::Queue => topology.queue(vhost, name).is_some(),
             ObjectKind::Exchange => topology.exchange(vhost, name).is_some(),

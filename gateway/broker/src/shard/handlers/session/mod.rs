@@ -65,7 +65,8 @@ pub(super) fn handle(
     principal: &Principal,
     request: SessionRequest,
 ) {
-    let (to, before) = (AnswerTo::Request(connection, id), shard.log.last_lsn());
+    let to = AnswerTo::Request(connection, id);
+    let before = shard.log.last_lsn();
     let invalid = |reason| BrokerError::Invalid { what: "connection", value: connection.to_string(), reason };
     let result = match (request, shard.sessions.of_connection(connection)) {
         (SessionRequest::Open(spec), None) => {
@@ -138,7 +139,8 @@ fn open(
             // A connection whose session was deleted may have written keys until it closed.
             stored::delete_keys(shard, &key);
             let mut session = Session::new(key, principal.name().clone(), spec.expiry_ms, 0);
-            (session.account, session.window) = (principal.session_account(), spec.window);
+            session.account = principal.session_account();
+            session.window = spec.window;
             session.trust = principal.trust();
             create(shard, session, filter, spec.messages_max)?
         }
@@ -149,9 +151,11 @@ fn open(
     if let Some(session) = shard.sessions.get_mut(queue) {
         session.user = principal.name().clone();
         session.trust = principal.trust();
-        (session.account, session.expiry_ms, session.window) =
-            (principal.session_account(), spec.expiry_ms, spec.window);
-        (session.messages_max, session.writer) = (Some(spec.messages_max), writer);
+        session.account = principal.session_account();
+        session.expiry_ms = spec.expiry_ms;
+        session.window = spec.window;
+        session.messages_max = Some(spec.messages_max);
+        session.writer = writer;
         session.checks_read_permission = spec.checks_read_permission;
     }
     if resumed.is_some() {
@@ -303,7 +307,8 @@ fn run_due(shard: &mut Shard, queue: QueueId) {
 /// Deletes a session with its subscriptions, messages and keys, and publishes its will.
 fn end(shard: &mut Shard, queue: QueueId, reason: RemovalReason) {
     while let Some(last) = shard.sessions.get(queue).and_then(|session| session.subscriptions().last()) {
-        let (group, pattern) = (last.group.clone(), last.pattern.clone());
+        let group = last.group.clone();
+        let pattern = last.pattern.clone();
         subscriptions::remove(shard, queue, &group, &pattern);
     }
     will::publish(shard, queue);
@@ -320,7 +325,8 @@ pub(super) fn delete(shard: &mut Shard, key: &ScopedKey, principal: &Principal, 
     let to = shard.outboxes.register_call(reply);
     let found = shard.sessions.find(key).and_then(|queue| Some((queue, shard.sessions.get(queue)?)));
     let name = Name::new(&key.key[..key.key.floor_char_boundary(200)]).unwrap_or_default();
-    let (kind, vhost) = (Kind::Queue, &key.vhost);
+    let kind = Kind::Queue;
+    let vhost = &key.vhost;
     let error = match found {
         _ if !shard.log.is_writable() => BrokerError::Stopping,
         Some((queue, session)) if session.belongs_to(principal) || principal.has_tag("administrator") => {
@@ -344,7 +350,8 @@ pub(super) fn disown(shard: &mut Shard, is_deleted: &DeletedAccounts, reply: Rep
         .sessions
         .iter()
         .filter(|(_, session)| session.is_disowned() || is_deleted(&session.user, session.account));
-    let (queues, before) = (owned.map(|(queue, _)| queue).collect::<Vec<_>>(), shard.log.last_lsn());
+    let queues = owned.map(|(queue, _)| queue).collect::<Vec<_>>();
+    let before = shard.log.last_lsn();
     for queue in queues {
         will::cancel(shard, queue);
         // A connection closes because its login is revoked, which tells the client the reason.
@@ -419,7 +426,8 @@ pub(super) fn distribute(
                 let (lsn, stored) = enqueue::deliver_or_enqueue(shard, queue, &mut envelope, frame, body);
                 shard.sessions.on_queued(queue, lsn);
                 replay::hold_live(shard, queue);
-                (outcome.gate, body) = (outcome.gate.max(lsn), stored);
+                outcome.gate = outcome.gate.max(lsn);
+                body = stored;
                 outcome.published.queues += 1;
             }
         }
@@ -457,7 +465,8 @@ pub(super) fn count_dropped(shard: &mut Shard, queue: QueueId, count: u64) {
     let Some(state) = shard.log.queue(queue).filter(|state| state.role == QueueRole::Session) else { return };
     shard.sessions.count_dropped(queue, &state.vhost, count);
     if shard.ctx.should_warn("session_full") {
-        let (vhost, max) = (&state.vhost, state.spec.properties.length_max);
+        let vhost = &state.vhost;
+        let max = state.spec.properties.length_max;
         let session = shard.sessions.get(queue).map_or("(shared)", |session| &*session.key.key);
         if shard.sessions.crowded_length.is_some() && max.is_none_or(|max| state.count < max) {
             tracing::warn!(
@@ -486,9 +495,13 @@ pub(super) fn check_share(shard: &mut Shard) {
 fn measure_share(shard: &mut Shard) {
     shard.sessions.unchecked_messages = 0;
     let max = shard.ctx.shared.limits.index_bytes_max as u64 / 2;
-    let (mut bytes, mut messages, mut queues) = (0, 0, 0);
+    let mut bytes = 0;
+    let mut messages = 0;
+    let mut queues = 0;
     for state in shard.log.queues().filter(|state| state.count > 0 && state.role == QueueRole::Session) {
-        (bytes, messages, queues) = (bytes + state.index_bytes(), messages + state.count, queues + 1);
+        bytes += state.index_bytes();
+        messages += state.count;
+        queues += 1;
     }
     // The length does not rise with the average, which would let the total grow.
     let earlier = shard.sessions.crowded_length.unwrap_or(u64::MAX);

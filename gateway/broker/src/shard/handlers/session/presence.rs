@@ -8,7 +8,8 @@ use crate::types::principal::Principal;
 /// Joins the topic of a subscription that is not shared, unless the pattern has a wildcard.
 pub(super) fn join(shard: &mut Shard, queue: QueueId, pattern: &Name, principal: &Principal) {
     let Some(session) = shard.sessions.get(queue) else { return };
-    let (vhost, shared) = (&session.key.vhost, &shard.ctx.shared);
+    let vhost = &session.key.vhost;
+    let shared = &shard.ctx.shared;
     // A resumed session may have subscriptions that its new login cannot read.
     if !pattern.contains(['*', '#']) && principal.may_receive(pattern, vhost) {
         let now_ms = shared.calendar.now_ms();

@@ -29,7 +29,8 @@ const AUDIENCES_MAX: usize = 1024;
 
 /// Returns the readers among the members whose subscription has none of the options `excluded`.
 pub(super) fn of_group(shard: &Shard, id: QueueId, excluded: u64) -> Vec<ReadFilter> {
-    let (sessions, mut readers) = (&shard.sessions, Vec::new());
+    let sessions = &shard.sessions;
+    let mut readers = Vec::new();
     let Some(QueueOwner::Group(key)) = shard.log.queue(id).and_then(stored::parse_queue) else {
         return readers;
     };
@@ -75,7 +76,8 @@ pub(super) fn trim(shard: &mut Shard, id: QueueId, max: u64) -> bool {
     let mut scan = unwanted::take_scan(shard, id);
     let has_several = scan.filters.len() > 1;
     if has_several {
-        let (readers, sweep) = (&scan.filters, &mut scan.sweep);
+        let readers = &scan.filters;
+        let sweep = &mut scan.sweep;
         let grown = |length: u64| length.saturating_add(length / GROWTH_DIVISOR);
         let length = shard.queues.ready_count(id, &shard.log);
         // A change of members restarts the sweep. The second bound holds however often that happens.
@@ -110,15 +112,18 @@ fn continue_sweep(
     let Some((state, queue)) = shard.log.queue(id).zip(shard.queues.get(id)) else { return true };
     if sweep.kept.is_empty() {
         let end = state.slots.next();
-        (sweep.kept, sweep.below) = (vec![0; readers.len()], [end; 2]);
+        sweep.kept = vec![0; readers.len()];
+        sweep.below = [end; 2];
     }
-    let (mut expired, mut dropped) = (Vec::new(), Vec::new());
+    let mut expired = Vec::new();
+    let mut dropped = Vec::new();
     for (below, persistent) in sweep.below.iter_mut().zip([true, false]) {
         for (number, _) in state.slots.iter_below(*below) {
             if budget == 0 {
                 break;
             }
-            (*below, budget) = (number, budget - 1);
+            *below = number;
+            budget -= 1;
             let seq = Seq(number);
             let Some(envelope) = state.envelope(seq) else { continue };
             if envelope.persistent != persistent || !queue.ready().is_ready(number, state.delivery_attrs(seq))
@@ -150,7 +155,8 @@ fn continue_sweep(
             let mut is_kept = false;
             for (index, kept) in sweep.kept.iter_mut().enumerate() {
                 if audience & (1 << index) != 0 && *kept < max {
-                    (*kept, is_kept) = (*kept + 1, true);
+                    *kept += 1;
+                    is_kept = true;
                 }
             }
             if !is_kept {
@@ -159,7 +165,8 @@ fn continue_sweep(
         }
     }
     if budget > 0 {
-        (sweep.kept, sweep.audiences) = (Vec::new(), HashMap::new());
+        sweep.kept = Vec::new();
+        sweep.audiences = HashMap::new();
     }
     unwanted::remove(shard, id, expired, dropped);
     budget > 0

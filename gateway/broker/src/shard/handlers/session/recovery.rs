@@ -21,11 +21,13 @@ pub(crate) fn recover(shard: &mut Shard, shift_ms: u64, last_write_ms: u64) {
         match owner {
             Some(QueueOwner::Group(key)) => subscriptions::add_group(shard, key, queue),
             Some(QueueOwner::Session(mut session, filter)) => {
-                let (stored_ms, window) = (session.offline_since_ms, session.window);
+                let stored_ms = session.offline_since_ms;
+                let window = session.window;
                 let total_ms = outages::total_ms(shard, &session.key.vhost);
                 if stored_ms == 0 {
                     // A connection that the last run did not close has ended now.
-                    (session.offline_since_ms, session.earlier_outages_ms) = (now_ms, total_ms);
+                    session.offline_since_ms = now_ms;
+                    session.earlier_outages_ms = total_ms;
                 } else {
                     session.offline_since_ms += shift_ms;
                 }

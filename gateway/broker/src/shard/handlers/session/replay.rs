@@ -95,7 +95,8 @@ pub(super) fn store_position(shard: &mut Shard, queue: QueueId, pattern: &str, a
 pub(super) fn overtake(shard: &mut Shard, queue: QueueId, key: &Name) {
     let length_max = shard.log.queue(queue).and_then(|state| state.spec.properties.length_max);
     let Some(vhost) = shard.sessions.get(queue).map(|session| session.key.vhost.clone()) else { return };
-    let (prefix, now_ms) = (scoped(&vhost, format!("{key}\0")), shard.ctx.now.wall_ms);
+    let prefix = scoped(&vhost, format!("{key}\0"));
+    let now_ms = shard.ctx.now.wall_ms;
     let is_ahead = |replay: &&Replay| session_matches(&replay.pattern, key) && replay.is_before(key);
     let patterns: Vec<_> =
         shard.sessions.replays(queue).filter(is_ahead).map(|replay| replay.pattern.clone()).collect();
@@ -154,13 +155,16 @@ fn ready_max(shard: &Shard, queue: QueueId, length_max: Option<u64>) -> u64 {
 /// Runs a session's replays until the budget is spent. Returns `true` if they must wait for its queue.
 fn replay(shard: &mut Shard, queue: QueueId, replays: &mut VecDeque<Replay>, budget: &mut usize) -> bool {
     let Some(state) = shard.log.queue(queue) else { return true };
-    let (vhost, now_ms) = (state.vhost.clone(), shard.ctx.now.wall_ms);
+    let vhost = state.vhost.clone();
+    let now_ms = shard.ctx.now.wall_ms;
     let ready_max = ready_max(shard, queue, state.spec.properties.length_max);
     let mut room = ready_max.saturating_sub(shard.queues.ready_count(queue, &shard.log));
     while let Some(Replay { pattern, after, started_at }) = replays.front_mut().filter(|_| *budget > 0) {
         *budget -= 1;
         let range = KeyRange::Prefix { prefix: scoped(&vhost, key_prefix(pattern)), after: after.clone() };
-        let (mut found, mut is_blocked, mut is_done) = (Vec::new(), false, true);
+        let mut found = Vec::new();
+        let mut is_blocked = false;
+        let mut is_done = true;
         for value in shard.log.logged().kv.range(&range) {
             // A body has no location until its block is handed to the store. If that block is newer than the
             // subscription, the session has received the message live.
@@ -191,7 +195,8 @@ fn replay(shard: &mut Shard, queue: QueueId, replays: &mut VecDeque<Replay>, bud
                 break;
             }
         }
-        let (has_found, is_done) = (!found.is_empty(), is_done && !is_blocked);
+        let has_found = !found.is_empty();
+        let is_done = is_done && !is_blocked;
         super::count_queued(shard, found.len());
         for (envelope, body) in found {
             add(shard, queue, envelope, body);

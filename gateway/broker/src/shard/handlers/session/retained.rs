@@ -54,7 +54,8 @@ pub(crate) fn admit(
     len: u32,
     growth: &mut u64,
 ) -> Result<(), BrokerError> {
-    let (index, max) = (&shard.log.logged().kv, shard.ctx.shared.limits.retained_bytes_max());
+    let index = &shard.log.logged().kv;
+    let max = shard.ctx.shared.limits.retained_bytes_max();
     let owner = scoped(vhost, key);
     // A replacement that is no larger is always admitted.
     *growth += index.growth(stored::keys_of(shard, &owner).first().unwrap_or(&owner), len);
@@ -141,11 +142,13 @@ pub(super) fn change(
 
 /// Deletes the expired messages among the next keys. Replays skip the others until their turn comes.
 pub(crate) fn remove_expired(shard: &mut Shard) {
-    let (index, after) = (&shard.log.logged().kv, shard.sessions.sweep_after.take());
+    let index = &shard.log.logged().kv;
+    let after = shard.sessions.sweep_after.take();
     if !shard.log.is_writable() {
         return;
     }
-    let (mut expired, mut budget) = (Vec::new(), KEYS_PER_PASS);
+    let mut expired = Vec::new();
+    let mut budget = KEYS_PER_PASS;
     for vhost in
         index.retained_counts().keys().filter(|vhost| after.as_ref().is_none_or(|key| key.vhost <= **vhost))
     {

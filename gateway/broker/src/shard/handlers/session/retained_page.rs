@@ -22,7 +22,8 @@ use crate::types::name::Name;
 
 /// Selects the next messages. It examines a bounded number of names, so an empty page need not be the last.
 pub(crate) fn select(shard: &Shard, query: &PageQuery, retained: &RetainedQuery) -> PageSelection {
-    let (no_vhost, now_ms) = (Name::default(), shard.ctx.now.wall_ms);
+    let no_vhost = Name::default();
+    let now_ms = shard.ctx.now.wall_ms;
     let (vhost, patterns) = match &retained.listing {
         Some((vhost, pattern)) => (vhost, std::slice::from_ref(pattern)),
         None => shard.topology.watch(query.watch).unwrap_or((&no_vhost, &[])),
@@ -38,7 +39,9 @@ pub(crate) fn select(shard: &Shard, query: &PageQuery, retained: &RetainedQuery)
     prefixes.sort();
 
     let mut read = PageRead { events: Vec::new(), page: Page::default() };
-    let (mut after, mut bytes, mut comparisons) = (retained.after.clone(), 0, 0);
+    let mut after = retained.after.clone();
+    let mut bytes = 0;
+    let mut comparisons = 0;
     for prefix in prefixes {
         // A stored key continues with NUL after its name, so this bound follows every key of that name.
         let bound = Arc::from(format!("{after}\u{1}"));

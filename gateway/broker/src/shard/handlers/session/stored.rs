@@ -165,10 +165,12 @@ pub(super) fn replay_owner(session: &ScopedKey, pattern: &str) -> ScopedKey {
 
 pub(super) fn will_key(session: &ScopedKey, will: &PendingWill) -> ScopedKey {
     let PendingWill { key, delay_ms, .. } = will;
-    let (ttl, persistent) = (format_ttl(will.ttl_ms), u8::from(will.persistent));
+    let ttl = format_ttl(will.ttl_ms);
+    let persistent = u8::from(will.persistent);
     let retain = RETAIN.iter().find(|(_, retain)| *retain == will.retain).map_or("0", |(text, _)| text);
     let login = will.login.as_ref().map(|login| format!("\0{}\0{}", login.reference, login.client_id));
-    let (id, login) = (&session.key, login.unwrap_or_default());
+    let id = &session.key;
+    let login = login.unwrap_or_default();
     session.sibling(format!("{id}\0w1\0{key}\0{delay_ms}\0{ttl}\0{persistent}\0{retain}{login}"))
 }
 
@@ -176,14 +178,16 @@ pub(super) fn will_key(session: &ScopedKey, will: &PendingWill) -> ScopedKey {
 pub(super) fn parse_session_key(text: &str) -> Option<(&str, SessionKey)> {
     match text.split('\0').collect::<Vec<_>>()[..] {
         [id, "s1", group, pattern, options] => {
-            let (pattern, group) = (Name::new(pattern).ok()?, Name::new(group).ok()?);
+            let pattern = Name::new(pattern).ok()?;
+            let group = Name::new(group).ok()?;
             Some((
                 id,
                 SessionKey::Subscription(SessionSubscription::new(pattern, group, options.parse().ok()?)),
             ))
         }
         [id, "r1", pattern, ref after @ ..] => {
-            let (pattern, after) = (Name::new(pattern).ok()?, after.join("\0"));
+            let pattern = Name::new(pattern).ok()?;
+            let after = after.join("\0");
             let after = (!after.is_empty()).then(|| after.into());
             Some((id, SessionKey::Replay(Replay { pattern, after, started_at: Lsn(0) })))
         }
@@ -213,8 +217,10 @@ pub(super) fn parse_session_key(text: &str) -> Option<(&str, SessionKey)> {
 impl<'a> RetainedKey<'a> {
     pub(super) fn parse(text: &'a str) -> Option<Self> {
         let mut parts = text.split('\0');
-        let (key, format) = (parts.next()?, parts.next()?);
-        let (persistent, ttl_ms) = (parts.next()? == "1", parts.next()?.parse().ok());
+        let key = parts.next()?;
+        let format = parts.next()?;
+        let persistent = parts.next()? == "1";
+        let ttl_ms = parts.next()?.parse().ok();
         let expires_at_ms = parts.next()?.parse().ok()?;
         (format == "1").then_some(Self { key, persistent, ttl_ms, expires_at_ms })
     }

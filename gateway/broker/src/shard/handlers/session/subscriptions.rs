@@ -28,8 +28,8 @@ pub(super) fn add_all(
     admit(shard, queue, &subscriptions, principal)?;
     for SessionSubscription { pattern, group, options, wants_retained } in subscriptions {
         let Some(session) = shard.sessions.get(queue) else { break };
-        let (owner, earlier) =
-            (session.key.clone(), session.subscription(&group, &pattern).map(|s| s.options));
+        let owner = session.key.clone();
+        let earlier = session.subscription(&group, &pattern).map(|s| s.options);
         add(shard, queue, &group, &pattern, options)?;
         if group.is_empty() {
             presence::join(shard, queue, &pattern, principal);
@@ -64,7 +64,9 @@ fn admit(
     principal: &Principal,
 ) -> Result<(), BrokerError> {
     let Some(session) = shard.sessions.get(queue) else { return Ok(()) };
-    let (mut count, mut bytes, mut growth) = (session.subscriptions().len(), 0, 0);
+    let mut count = session.subscriptions().len();
+    let mut bytes = 0;
+    let mut growth = 0;
     for new in subscriptions.iter().filter(|new| session.subscription(&new.group, &new.pattern).is_none()) {
         count += 1;
         if count > SESSION_SUBSCRIPTIONS_MAX {
@@ -96,7 +98,8 @@ pub(super) fn add(
     options: u64,
 ) -> Result<(), BrokerError> {
     let Some(session) = shard.sessions.get(queue) else { return Ok(()) };
-    let (owner, messages_max) = (session.key.clone(), session.messages_max);
+    let owner = session.key.clone();
+    let messages_max = session.messages_max;
     let order = match session.subscription(group, pattern).map(|earlier| (earlier.order, earlier.options)) {
         Some((order, earlier)) if group.is_empty() && order_flags(earlier) != order_flags(options) => {
             shard.topology.remove_session_pattern(&owner.vhost, pattern, order);
@@ -120,7 +123,8 @@ pub(super) fn add(
             0
         }
     };
-    let (group, pattern) = (group.clone(), pattern.clone());
+    let group = group.clone();
+    let pattern = pattern.clone();
     shard.sessions.put_subscription(queue, Subscription { group, pattern, options, order });
     Ok(())
 }
@@ -140,7 +144,8 @@ fn update_shared_limit(shard: &mut Shard, key: &ScopedKey, messages_max: Option<
     let Some(state) = shard.sessions.groups.get(key).and_then(|group| shard.log.queue(group.queue)) else {
         return;
     };
-    let (id, length_max) = (state.id, length_limit(state, messages_max));
+    let id = state.id;
+    let length_max = length_limit(state, messages_max);
     if length_max != state.spec.properties.length_max {
         let mut spec = stored::group_spec(key, length_max);
         stored::share_names(shard, &mut spec);

@@ -109,9 +109,12 @@ pub(super) fn discard(shard: &mut Shard, id: QueueId, excess: u64) -> bool {
     }
     let now_ms = shard.ctx.now.wall_ms;
     if scan.restart_at_ms < now_ms {
-        (scan.next, scan.latest_expiry_ms, scan.restart_at_ms) = (0, 0, u64::MAX);
+        scan.next = 0;
+        scan.latest_expiry_ms = 0;
+        scan.restart_at_ms = u64::MAX;
     }
-    let (mut expired, mut unwanted) = (Vec::new(), Vec::new());
+    let mut expired = Vec::new();
+    let mut unwanted = Vec::new();
     let mut budget = excess.saturating_mul(EXAMINED_PER_EXCESS);
     for (number, _) in state.slots.iter_from(scan.next) {
         if budget == 0 {

@@ -86,7 +86,8 @@ pub(super) fn cancel(shard: &mut Shard, queue: QueueId) {
 /// Publishes a session's will, in the block that deletes it.
 pub(super) fn publish(shard: &mut Shard, queue: QueueId) {
     let Some((will, key)) = take(shard, queue) else { return };
-    let (vhost, index) = (&key.vhost, &shard.log.logged().kv);
+    let vhost = &key.vhost;
+    let index = &shard.log.logged().kv;
     let stored = index.id(&key).and_then(|id| index.get(id)).map(|value| value.body);
     let content = match &will.source {
         Some((_, principal)) if is_revoked(shard, &key, &will, principal) => None,
@@ -148,7 +149,9 @@ fn send(
         time_ms: now_ms,
         ..Envelope::default()
     };
-    let (mut retain, mut targets, mut room) = (will.retain, Targets::default(), Ok(()));
+    let mut retain = will.retain;
+    let mut targets = Targets::default();
+    let mut room = Ok(());
     if let Content::Frame(frame, _) = content {
         targets = publish::route(shard, vhost, &envelope, frame).unwrap_or_default();
         room = quota::admit_copies(shard, &targets, &envelope, Some(frame_len(frame)), 0);

@@ -41,7 +41,8 @@ impl Queue {
 
     /// Hides the next message in the delivery order from the readers who are barred from `topic`.
     pub(crate) fn skip_reply_copy(&mut self, state: &QueueState, seq: Seq, topic: Name) {
-        let (attrs, expires_at_ms) = (state.delivery_attrs(seq), state.times(seq).expires_at_ms);
+        let attrs = state.delivery_attrs(seq);
+        let expires_at_ms = state.times(seq).expires_at_ms;
         self.ready.take(seq.0, attrs);
         let skipped = self.skipped.get_or_insert_default();
         skipped.restrict(seq.0, topic, attrs, expires_at_ms);

@@ -380,18 +380,21 @@ impl Generator {
         if self.jobs && self.one_in(2) {
             return ModelCommand::Job(peer, JobCommand::generate(self));
         }
-        let (consumer, queue) = (self.below(4), self.queue());
+        let consumer = self.below(4);
+        let queue = self.queue();
         // The width of each range is the command's weight. A higher bound adds weight to group commands.
         match self.below(if self.groups { 320 } else { 238 }) {
             207 => {
                 ModelCommand::DeclareServerNamed(peer, (0..self.below(3)).map(|_| self.message()).collect())
             }
             208..=211 => {
-                let (max, after) = (1 + self.below(9), self.maybe(2, |rng| rng.below(9)).unwrap_or(0));
+                let max = 1 + self.below(9);
+                let after = self.maybe(2, |rng| rng.below(9)).unwrap_or(0);
                 ModelCommand::Browse { peer, queue, max, after }
             }
             212..=214 => {
-                let (topic, max) = (self.selector_value(), 1 + self.below(9));
+                let topic = self.selector_value();
+                let max = 1 + self.below(9);
                 ModelCommand::History { topic, max, from: self.selector_value(), at: self.selector_value() }
             }
             215.. => ModelCommand::Group(peer, GroupCommand::generate(self)),
@@ -440,7 +443,8 @@ impl Generator {
             122..=130 => ModelCommand::DeclareQueue { peer, queue, mismatch: self.one_in(8) },
             131 => ModelCommand::PassiveQueue { peer, queue },
             132..=134 => {
-                let (if_unused, if_empty) = (self.one_in(3), self.one_in(3));
+                let if_unused = self.one_in(3);
+                let if_empty = self.one_in(3);
                 ModelCommand::DeleteQueue { peer, queue, if_unused, if_empty }
             }
             135..=137 => ModelCommand::Purge { peer, queue },

@@ -37,7 +37,8 @@ impl Simulation {
         let mut needs_pass = false;
         let mut streams = Streams::new();
         for index in 0..self.peers.len() {
-            let (id, effects) = (self.peers[index].id, self.peers[index].effects());
+            let id = self.peers[index].id;
+            let effects = self.peers[index].effects();
             let stream = streams.entry((id, None)).or_default();
             for effect in effects {
                 let bytes = window_bytes(&effect);
@@ -115,7 +116,8 @@ impl Simulation {
             _ => None,
         };
         let Some((queue, false)) = next_use(&self.model, key.0, &streams[&key]) else { return false };
-        let (auto_ack, mut progressed) = (Some((queue, true)), false);
+        let auto_ack = Some((queue, true));
+        let mut progressed = false;
         for (&(id, _), stream) in streams {
             while next_use(&self.model, id, stream) == auto_ack
                 && accept(&mut self.model, id, &stream[0]).is_ok()
@@ -175,7 +177,8 @@ impl Simulation {
     /// Copies into the model the LSN that the shard waits for before it delivers each transient message in a
     /// `deliver_durable` queue.
     pub(super) fn resolve_gates(&mut self) {
-        let (shard, pass) = (&self.rig.shard, self.model.pass());
+        let shard = &self.rig.shard;
+        let pass = self.model.pass();
         self.model.adopt_pending_events(shard.topics().gated_count());
         for (name, queue) in &mut self.model.state.queues {
             if !queue.messages.iter().any(|m| m.gate == Gate::AfterEarlier(pass)) {
@@ -394,7 +397,10 @@ pub(crate) fn text(frame: &Frame) -> String {
 
 fn describe(observed: &Observed) -> String {
     let delivery = |d: &Delivery| {
-        let (text, queue, seq, consumer) = (text(&d.frame), &d.origin.name, d.origin.seq, d.consumer);
+        let text = text(&d.frame);
+        let queue = &d.origin.name;
+        let seq = d.origin.seq;
+        let consumer = d.consumer;
         format!("'{text}' {queue} {seq} to {consumer} attempt {} redelivered {}", d.attempt, d.redelivered)
     };
     let list = |messages: &[Delivery]| messages.iter().map(delivery).collect::<Vec<_>>().join(", ");

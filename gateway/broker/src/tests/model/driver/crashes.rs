@@ -23,7 +23,9 @@ const SNAPSHOT_BYTES: u64 = 1000;
 #[test]
 fn shard_matches_the_model_after_journal_crashes() {
     let first_seed = std::env::var("CRASH_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(300);
-    let (mut snapshots, mut released, mut relocated) = (0, 0, 0);
+    let mut snapshots = 0;
+    let mut released = 0;
+    let mut relocated = 0;
     let mut coverage = super::Coverage::new();
     for seed in first_seed..first_seed + RUNS + ROUTE_RUNS {
         let mut generator =

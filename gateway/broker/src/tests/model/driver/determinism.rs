@@ -14,7 +14,8 @@ const COMMANDS_PER_RUN: usize = 1500;
 
 /// Replays the log one block at a time and returns the state hash.
 fn block_by_block_hash(simulation: &Simulation) -> u64 {
-    let (store, shard) = (&simulation.rig.store, simulation.rig.claim.shard);
+    let store = &simulation.rig.store;
+    let shard = simulation.rig.claim.shard;
     let mut state = State::default();
     let mut from = Pos(0);
     while let Some(block) = store.read(shard, from, 1).expect("read failed").into_iter().next() {

@@ -34,7 +34,8 @@ impl Simulation {
         self.model.delayed_message_ids = self.rig.shard.delayed_message_ids(&queue).unwrap_or_default();
         let request = Request::Job(Box::new(command.request(&self.model, self.messages)));
         let peer = &mut self.peers[peer as usize];
-        let (id, request_id) = (peer.id, self.rig.send(peer, vec![request.clone()])[0]);
+        let id = peer.id;
+        let request_id = self.rig.send(peer, vec![request.clone()])[0];
         self.model.shard_reply = self.pending_reply(id, request_id);
         self.model.request(id, request_id, &request);
         self.model.shard_reply = None;
@@ -147,7 +148,8 @@ impl Simulation {
 
     /// Compares the metadata of every job.
     pub(super) fn compare_jobs(&self) -> Result<(), String> {
-        let (shard, expected) = (&self.rig.shard, &self.model.state.jobs);
+        let shard = &self.rig.shard;
+        let expected = &self.model.state.jobs;
         for (id, modelled) in &expected.all {
             let entry = shard.logged().jobs.get(&name("/"), id).ok_or(format!("job {id} not found"))?;
             if entry.job != modelled.job {

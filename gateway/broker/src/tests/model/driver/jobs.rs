@@ -235,7 +235,8 @@ impl JobCommand {
     /// Generates an optional recurrence.
     fn repeat(&self, model: &Model, index: u64) -> Option<Box<JobRepeat>> {
         let n = self.flags / 17 + index;
-        let (now_ms, every_ms) = (model.now.wall_ms, [1, 70, 400][(n / 5 % 3) as usize]);
+        let now_ms = model.now.wall_ms;
+        let every_ms = [1, 70, 400][(n / 5 % 3) as usize];
         let cron = Timing::Pattern { text: Arc::from("*/2 * * * * *"), zone: None };
         let repeat = JobRepeat {
             timing: if (n / 15).is_multiple_of(4) { cron } else { Timing::Every(every_ms) },
@@ -253,7 +254,8 @@ impl JobCommand {
     /// Generates a job. `message` makes its body unique.
     pub(super) fn new_job(&self, model: &Model, message: u64, index: u64) -> NewJob {
         let n = self.number / (index + 2);
-        let (dependencies, group) = (self.dependencies(model, index), self.group(index));
+        let dependencies = self.dependencies(model, index);
+        let group = self.group(index);
         let has_relations = dependencies != NewDependencies::default();
         let id = (n % 5 < 2).then(|| Arc::from(format!("job {}", n / 5 % 30)));
         let mut options = self.options(index);
@@ -278,7 +280,8 @@ impl JobCommand {
 
     /// Builds the request. `message` makes its bodies unique.
     pub(super) fn request(&self, model: &Model, message: u64) -> JobRequest {
-        let (queue, n) = (self.queue(), self.number);
+        let queue = self.queue();
+        let n = self.number;
         let (job_id, job_token) = self.pick(model, 0, |entry| entry.job.queue == queue || self.one_in(9, 2));
         let remove = [None, None, None, Some(true), Some(false)][(n / 3 % 5) as usize];
         let change = |change| {

@@ -77,7 +77,8 @@ fn shrink(budget: Budget, commands: Vec<ModelCommand>) -> (Vec<ModelCommand>, St
             match run(budget, &shorter) {
                 Err((last, reason)) => {
                     shorter.truncate(last + 1);
-                    (shortest, error) = (shorter, reason);
+                    shortest = shorter;
+                    error = reason;
                 }
                 Ok(_) => index += chunk,
             }

@@ -85,7 +85,8 @@ impl PolicyCommand {
         }
         let narrow = [ApplyTo::All, ApplyTo::ClassicQueues, ApplyTo::QuorumQueues, ApplyTo::Exchanges];
         let apply_to = rng.maybe(3, |rng| rng.choose(&narrow)).unwrap_or(ApplyTo::Queues);
-        let (priority, is_strict) = (rng.below(3) as i64 - 1, rng.one_in(3));
+        let priority = rng.below(3) as i64 - 1;
+        let is_strict = rng.one_in(3);
         Self { id, policy: Some((pattern, Policy { queues, apply_to, priority, is_strict, keys })) }
     }
 
@@ -127,7 +128,8 @@ impl Simulation {
     /// Checks that each change is answered once it is durable, and no earlier.
     pub(super) fn validate_policy_replies(&mut self) -> Result<(), String> {
         for mut change in std::mem::take(&mut self.policy_changes) {
-            let (existed, gate) = (change.existed, change.gate);
+            let existed = change.existed;
+            let gate = change.gate;
             match change.reply.try_recv() {
                 Err(_) if self.model.latest_lsn(gate) > self.model.durable => {
                     self.policy_changes.push(change);

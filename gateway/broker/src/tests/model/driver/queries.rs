@@ -70,7 +70,8 @@ impl Simulation {
         if modelled.is_gated() {
             // A `deliver_durable` queue hides messages that are not durable yet.
             let min_len = remaining.iter().take_while(|m| self.model.must_be_visible(m)).count();
-            let (min_len, max_len) = (min_len.min(max as usize), expected.len());
+            let min_len = min_len.min(max as usize);
+            let max_len = expected.len();
             if !(min_len..=max_len).contains(&actual.len()) {
                 return Err(format!(
                     "{queue} shows {actual:?}, expected {min_len} to {max_len} of {expected:?}"

@@ -215,7 +215,8 @@ fn arguments(number: u64) -> Arguments {
 /// Builds a binding. One in 13 subscribes the queue `events` to broker events.
 pub(super) fn binding(params: &Binding) -> BindingSpec {
     if params.arguments.is_multiple_of(13) {
-        let (exchange, target) = (name(AMQ_EVENT), BindTarget::Queue(name("events")));
+        let exchange = name(AMQ_EVENT);
+        let target = BindTarget::Queue(name("events"));
         return BindingSpec {
             exchange,
             target,

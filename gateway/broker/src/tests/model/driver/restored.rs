@@ -19,7 +19,8 @@ impl JobCommand {
         // Derive a different number for each job of the request.
         let random = self.number / (remaining + 3);
         let NewJob { queue, frame, terms: mut options, group, .. } = self.new_job(model, message, remaining);
-        let (now_ms, age_ms) = (model.now.wall_ms, random % 5000);
+        let now_ms = model.now.wall_ms;
+        let age_ms = random % 5000;
         // The job must not have expired before it is imported.
         options.ttl_ms = options.ttl_ms.map(|ttl_ms| ttl_ms + age_ms);
         let id: JobId = Arc::from(format!("job {}", random % 30));

@@ -113,7 +113,8 @@ pub(super) fn restrict_binding(binding: Binding) -> Binding {
 
 impl Simulation {
     pub(super) fn perform_route(&mut self, command: &RouteCommand) -> Result<(), String> {
-        let (peer, rng) = ((PEERS + command.route) as usize, &mut TestRng::new(command.seed));
+        let peer = (PEERS + command.route) as usize;
+        let rng = &mut TestRng::new(command.seed);
         let id = self.peers[peer].id;
         if matches!(command.step, RouteStep::Release | RouteStep::Reconnect) {
             self.route_batches.remove(&id);
@@ -178,7 +179,8 @@ impl Simulation {
 
     /// Chooses a target and an action for each message. The messages without an action return to the source.
     fn route_settlement(&self, rng: &mut TestRng, mut batch: Vec<Delivery>) -> RouteTask {
-        let (model, source) = (&self.model, batch[0].origin.name.clone());
+        let model = &self.model;
+        let source = batch[0].origin.name.clone();
         let is_move = rng.below(3) == 0 || (source == "d.busy" && rng.below(2) == 0);
         let target = self.choose_target(rng, &source, is_move);
         let reached = model.queues_behind(&target, &batch[0].frame);

@@ -89,7 +89,8 @@ impl Simulation {
         let limits = limits(budget, snapshot_bytes);
         let rig = start_rig(&store, now, limits.clone(), 0);
         let model = Model::new(limits, now);
-        let (peers, subscriptions) = (Vec::new(), BTreeMap::new());
+        let peers = Vec::new();
+        let subscriptions = BTreeMap::new();
         let mut simulation = Self {
             rig,
             model,
@@ -263,7 +264,8 @@ impl Simulation {
     fn restart(&mut self, last_lsn: u64, clean: bool) -> Result<(), String> {
         self.subscriptions.clear();
         self.peers.clear();
-        let (store, now) = (self.rig.store.clone(), self.rig.now);
+        let store = self.rig.store.clone();
+        let now = self.rig.now;
         self.rig = start_rig(&store, now, limits(self.budget, self.snapshot_bytes), self.steps);
         let next = self.rig.claim.next.0;
         // Files may retain more than was reported as durable.
@@ -431,8 +433,10 @@ impl Simulation {
         for message in messages {
             self.messages += 1;
             let publish = requests::publish(&self.model, message, self.messages);
-            let (exchange, keys) = (Name::default(), smallvec::smallvec![generated.clone()]);
-            let (create_queue, create_topic) = (false, false);
+            let exchange = Name::default();
+            let keys = smallvec::smallvec![generated.clone()];
+            let create_queue = false;
+            let create_topic = false;
             requests.push(Request::Publish(Publish {
                 exchange,
                 keys,
@@ -441,8 +445,13 @@ impl Simulation {
                 ..publish
             }));
         }
-        let (consumer, queue) = (ConsumerId(90), generated);
-        let (max, wait_ms, auto_ack, lease_ms, tokens) = (1, 0, false, None, false);
+        let consumer = ConsumerId(90);
+        let queue = generated;
+        let max = 1;
+        let wait_ms = 0;
+        let auto_ack = false;
+        let lease_ms = None;
+        let tokens = false;
         requests.push(Request::Fetch(Fetch { consumer, queue, max, wait_ms, auto_ack, lease_ms, tokens }));
         self.submit(peer_index, requests);
         self.model.record_coverage("queue name generated");
@@ -522,7 +531,9 @@ fn definition(command: &ModelCommand, is_uncached: bool) -> Option<(u64, Define)
             (*peer, Define::QueuePassive(requests::queue_name(*queue)))
         }
         ModelCommand::DeleteQueue { peer, queue, if_unused, if_empty } => {
-            let (name, if_unused, if_empty) = (requests::queue_name(*queue), *if_unused, *if_empty);
+            let name = requests::queue_name(*queue);
+            let if_unused = *if_unused;
+            let if_empty = *if_empty;
             (*peer, Define::DeleteQueue { name, if_unused, if_empty })
         }
         ModelCommand::Purge { peer, queue } => (*peer, Define::Purge(requests::queue_name(*queue))),

@@ -39,7 +39,8 @@ fn relocate_some(simulation: &mut Simulation, skip: usize) {
 
 #[test]
 fn snapshots_match_the_state_and_relocation_preserves_bodies() {
-    let (mut compared, mut relocated) = (0, 0);
+    let mut compared = 0;
+    let mut relocated = 0;
     for seed in 700..704 {
         let mut generator = Generator::new(seed);
         let mut simulation = Simulation::new(BUDGETS[(seed % 4) as usize]).expect("start failed");

@@ -26,7 +26,8 @@ impl Model {
     /// Whether an event has outlived its own TTL or the group's.
     pub(super) fn is_event_expired(&self, group: &Group, offset: u64) -> bool {
         let Some(index) = self.event_index(&group.spec.topic, offset) else { return false };
-        let (event, now) = (&self.events[index].envelope, self.now.wall_ms);
+        let event = &self.events[index].envelope;
+        let now = self.now.wall_ms;
         let group_ttl_elapsed = group.spec.ttl_ms.is_some_and(|ttl| event.time_ms + ttl <= now);
         group_ttl_elapsed || (event.expires_at_ms != 0 && event.expires_at_ms <= now)
     }
@@ -120,7 +121,8 @@ impl Model {
             return Err(format!("event {offset} was delivered to a member that refused it"));
         }
         self.check_distribution(&group, member_key, offset)?;
-        let (sticky_key, pass) = (self.sticky_key_of(&group, offset), self.pass());
+        let sticky_key = self.sticky_key_of(&group, offset);
+        let pass = self.pass();
         let deadline_ms = options.lease_ms.map(|lease| now.mono_ms + lease);
         let (connection, consumer) = member_key;
         let lease = Lease { connection, consumer, deadline_ms, token: delivery.token };
@@ -153,7 +155,8 @@ impl Model {
         is_uncached: bool,
     ) -> Result<(), String> {
         let fetch = &waiter.fetch;
-        let (before, options) = (self.state.clone(), options_of(fetch));
+        let before = self.state.clone();
+        let options = options_of(fetch);
         for delivery in messages {
             if let Err(error) = self.accept_group_delivery(key, (id, fetch.consumer), options, delivery) {
                 self.state = before;

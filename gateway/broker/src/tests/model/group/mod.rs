@@ -215,7 +215,8 @@ impl Group {
 
 /// Resolves a start position to an offset.
 pub(super) fn start_offset(topic: &Topic, model: &Model, start: GroupStart) -> u64 {
-    let (first, next) = (topic.first(), topic.next);
+    let first = topic.first();
+    let next = topic.next;
     match start {
         GroupStart::Earliest => first,
         GroupStart::Latest => next,
@@ -333,7 +334,8 @@ impl Model {
     ) -> ExpectedReply {
         let key = GroupKey { topic: consume.queue.clone(), group: member.group.clone() };
         let Some(group) = self.state.groups.get(&key) else { return ExpectedReply::Error("not found") };
-        let (instance_id, lease_ms) = (group.instance_id, group.spec.lease_ms);
+        let instance_id = group.instance_id;
+        let lease_ms = group.spec.lease_ms;
         let consume = Consume { lease_ms: consume.lease_ms.or(lease_ms), ..consume.clone() };
         let reply = self.start_consumer(id, &consume, instance_id);
         if reply == ExpectedReply::Done {
@@ -365,7 +367,8 @@ impl Model {
             let reply = super::ExpectedEffect::Reply(request, ExpectedReply::Error("not found"), None);
             return self.expect(id, Gate::Immediate, reply);
         };
-        let (instance_id, lease_ms) = (group.instance_id, group.spec.lease_ms);
+        let instance_id = group.instance_id;
+        let lease_ms = group.spec.lease_ms;
         let fetch = Fetch { lease_ms: fetch.lease_ms.or(lease_ms), ..fetch.clone() };
         if self.start_pull(id, request, &fetch, instance_id) {
             self.join_group(&key, (id, fetch.consumer), member);

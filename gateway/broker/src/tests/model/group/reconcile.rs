@@ -91,7 +91,8 @@ impl Model {
     fn dead_letter_of(&self, key: &GroupKey, offset: u64) -> Option<(Envelope, Frame)> {
         let group = &self.state.groups[key];
         let event = &self.events[self.event_index(&key.topic, offset)?];
-        let (reason, target) = (*group.dead_letters.get(&offset)?, group.spec.dead_letter_topic.clone()?);
+        let reason = *group.dead_letters.get(&offset)?;
+        let target = group.spec.dead_letter_topic.clone()?;
         let mut envelope = event.envelope.clone();
         let is_same_cause = |death: &Death| death.queue == key.group && death.reason == reason;
         let mut death = envelope.deaths.iter().find(|death| is_same_cause(death)).cloned().unwrap_or(Death {
@@ -107,8 +108,10 @@ impl Model {
         envelope.deaths.retain(|death| !is_same_cause(death));
         envelope.deaths.insert(0, death);
         envelope.deaths.truncate(DEATHS_MAX);
-        (envelope.expires_at_ms, envelope.ttl_ms, envelope.deliver_at_ms, envelope.dedup) =
-            (0, None, 0, None);
+        envelope.expires_at_ms = 0;
+        envelope.ttl_ms = None;
+        envelope.deliver_at_ms = 0;
+        envelope.dedup = None;
         envelope.exchange = Name::from_static(crate::AMQ_TOPIC);
         envelope.keys = smallvec::smallvec![target];
         envelope.attempts = group.attempts(offset) + 1;
@@ -120,7 +123,8 @@ impl Model {
         let mismatch = |reason: String| Err(format!("group {key:?}: {reason}, {actual:?}"));
         let Some(group) = self.state.groups.get(key) else { return mismatch("not in the model".to_owned()) };
         let topic = self.state.topics.get(&key.topic).ok_or("the group's topic does not exist")?;
-        let (mut expired, mut skipped) = (Vec::new(), Vec::new());
+        let mut expired = Vec::new();
+        let mut skipped = Vec::new();
         for offset in group.floor..topic.next.max(actual.floor) {
             match (group.is_unsettled(offset), actual.is_settled(offset)) {
                 (true, true) => {
@@ -173,7 +177,8 @@ impl Model {
             if retry.attempts != *attempts || !in_range {
                 return mismatch(format!("expected {retry:?} for offset {offset}"));
             }
-            (retry.earliest_ms, retry.latest_ms) = (*due_ms, *due_ms);
+            retry.earliest_ms = *due_ms;
+            retry.latest_ms = *due_ms;
         }
         if group.floor != actual.floor || group.counts != actual.counts {
             return mismatch(format!("expected floor {} and {:?}", group.floor, group.counts));

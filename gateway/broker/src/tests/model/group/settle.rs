@@ -81,7 +81,8 @@ impl Model {
                 offsets.iter().for_each(|offset| self.refuse_event(key, *offset));
             }
             Outcome::Undeliverable => {
-                let (mut retried, mut exhausted) = (Vec::new(), Vec::new());
+                let mut retried = Vec::new();
+                let mut exhausted = Vec::new();
                 for offset in offsets {
                     let refusals = group.undeliverable.entry(*offset).or_default();
                     *refusals += 1;

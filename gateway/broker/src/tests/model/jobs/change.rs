@@ -24,7 +24,8 @@ impl Model {
             self.recent.results.remove(id);
         }
         let job = Rc::clone(self.state.jobs.all.get(id).ok_or("unknown job")?);
-        let (state, now_ms) = (self.job_state(&job), self.now.wall_ms);
+        let state = self.job_state(&job);
+        let now_ms = self.now.wall_ms;
         let lock_token = job.attempt.as_ref().and_then(|attempt| attempt.token);
         let needs_token = matches!(
             change,

@@ -18,7 +18,8 @@ impl Model {
 
     /// Whether `child` was pushed after `parent`, to another queue, and does not name it.
     fn only_shares_id(&self, parent: &JobId, child: &JobId) -> bool {
-        let (parent, child) = (&self.state.jobs.all[parent].job, &self.state.jobs.all[child].job);
+        let parent = &self.state.jobs.all[parent].job;
+        let child = &self.state.jobs.all[child].job;
         let [parent_ms, child_ms] = [parent, child].map(|job| job.steps.first().map(|step| step.at_ms));
         let child_ms = if child.steps.len() == JOB_STEPS_MAX { Some(child.created_ms) } else { child_ms };
         child.queue != parent.queue
@@ -69,7 +70,8 @@ impl Model {
             self.linkable_parent(parent)?;
         }
         let links = self.links_mut(child);
-        (links.parent, links.is_changed) = (Some((JobId::clone(parent), Some(queue))), true);
+        links.parent = Some((JobId::clone(parent), Some(queue)));
+        links.is_changed = true;
         let links = links.clone();
         if child_link.is_none() {
             self.link(parent, child);
@@ -96,7 +98,8 @@ impl Model {
             return Ok(JobReply::Count(0));
         }
         let links = self.links_mut(child);
-        (links.parent, links.is_changed) = (None, true);
+        links.parent = None;
+        links.is_changed = true;
         let links = self.links_mut(&parent);
         links.dependencies.retain(|(target, _)| target != child);
         links.is_changed = true;

@@ -13,7 +13,8 @@ fn reason(job: &Job) -> JobReason {
 
 impl Model {
     pub(super) fn matches_filter(&self, entry: &ModelJob, filter: &DlqFilter) -> bool {
-        let (policy, wall_ms) = (self.settings_of(&entry.job.queue).policy, self.now.wall_ms);
+        let policy = self.settings_of(&entry.job.queue).policy;
+        let wall_ms = self.now.wall_ms;
         let has_passed = |at_ms: Option<u64>| at_ms.is_some_and(|at_ms| at_ms <= wall_ms);
         filter.reason.is_none_or(|expected| expected == reason(&entry.job))
             && filter.from_ms.is_none_or(|from| entry.job.finished_ms >= Some(from))

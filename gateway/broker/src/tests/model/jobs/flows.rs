@@ -178,7 +178,8 @@ impl Model {
         }
         let others = new.needs.iter().filter(|id| !new.children.contains(id));
         let link = |id: &JobId| {
-            let (is_child, is_awaited) = (new.children.contains(id), new.needs.contains(id));
+            let is_child = new.children.contains(id);
+            let is_awaited = new.needs.contains(id);
             (JobId::clone(id), Link { is_child, is_awaited, ..self.resolve_link(id) })
         };
         let placeholder = new.parent.as_ref().filter(|_| new.parent_queue.is_none());
@@ -233,13 +234,15 @@ impl Model {
 
     /// Archives an unleased job until its dependencies complete.
     pub(super) fn suspend_job(&mut self, id: &JobId) {
-        let (now_ms, number) = (self.now.wall_ms, self.allocate_uid());
+        let now_ms = self.now.wall_ms;
+        let number = self.allocate_uid();
         let Some((mut envelope, frame)) = self.take_body(id) else { return };
         let Some(entry) = self.job_mut(id) else { return };
         entry.job.phase = JobPhase::Dependent;
         record_state(&mut entry.job, JobState::Dependent, now_ms);
         update_envelope(&mut envelope, &entry.job, 0);
-        (envelope.expires_at_ms, envelope.ttl_ms) = (0, None);
+        envelope.expires_at_ms = 0;
+        envelope.ttl_ms = None;
         entry.body = Body::Archived(Rc::new(envelope), frame, number);
         self.record_job_write();
     }
@@ -293,7 +296,8 @@ impl Model {
     /// Fails a job permanently, and its ancestors if their children's policies require it.
     pub(super) fn fail_permanently(&mut self, id: &JobId, started_ms: Option<u64>, remove: bool) {
         let Some(entry) = self.state.jobs.all.get(id) else { return };
-        let (queue, links) = (entry.job.queue.clone(), self.links_of(id));
+        let queue = entry.job.queue.clone();
+        let links = self.links_of(id);
         let error = entry.job.failures.last().and_then(|failure| failure.error.clone());
         self.finish_failed(id, started_ms, remove);
         self.on_child_failed(id, &queue, &links, error);
@@ -331,14 +335,16 @@ impl Model {
 
     /// Fails the suspended jobs that wait for a dropped one, and returns whether there were any.
     fn fail_dependents(&mut self, dropped: &JobId, reason: DeathReason) -> bool {
-        let (mut changed, now_ms) = (false, self.now.wall_ms);
+        let mut changed = false;
+        let now_ms = self.now.wall_ms;
         let ids: std::collections::BTreeSet<_> = self.state.jobs.all.keys().cloned().collect();
         for id in ids {
             let Some(entry) = self.state.jobs.all.get(&id) else { continue };
             if entry.job.phase != JobPhase::Dependent || !self.waits_for(&id, dropped) {
                 continue;
             }
-            let (remove, queue) = (entry.job.terms.remove_on_fail, entry.job.queue.clone());
+            let remove = entry.job.terms.remove_on_fail;
+            let queue = entry.job.queue.clone();
             let error = format!("Dependency {dropped} failed: {}", reason.as_str());
             let failure = Failure::new(JobReason::Discarded, &error);
             if let Some(entry) = self.job_mut(&id) {
@@ -364,7 +370,8 @@ impl Model {
         let Some(entry) = self.state.jobs.all.get(parent).filter(|parent| parent.is_pending()) else {
             return;
         };
-        let (remove, parent_queue) = (entry.job.terms.remove_on_fail, entry.job.queue.clone());
+        let remove = entry.job.terms.remove_on_fail;
+        let parent_queue = entry.job.queue.clone();
         let authorized = [Some(queue), named_queue.as_ref(), links.authorized_queue.as_ref()];
         if self.links_of(parent).link_to(id).is_none() && !authorized.contains(&Some(&parent_queue)) {
             return;
@@ -393,7 +400,9 @@ impl Model {
                 let keeps_error = links.failure_policy == ChildFailurePolicy::Excused;
                 let outcome = keeps_error.then(|| (queue.clone(), ChildOutcome::Excused(error)));
                 self.update_link(parent, id, |link| {
-                    (link.is_resolved, link.is_awaited, link.outcome) = (true, false, outcome);
+                    link.is_resolved = true;
+                    link.is_awaited = false;
+                    link.outcome = outcome;
                 });
                 self.record_coverage(if keeps_error {
                     "child failure ignored"

@@ -122,7 +122,8 @@ impl Model {
         index: usize,
         selector: &JobSelector,
     ) -> Result<GroupUsage, String> {
-        let (pass, mono_ms) = (self.pass(), self.now.mono_ms);
+        let pass = self.pass();
+        let mono_ms = self.now.mono_ms;
         let mut usage = queue.group_usage.clone();
         let Some(group) = queue.group_of(&queue.messages[index]) else { return Ok(usage) };
         if selector.from == JobSource::Any {
@@ -195,7 +196,8 @@ impl Model {
 
     pub(super) fn group_info(&self, name: &Name, group: JobGroup) -> JobGroupInfo {
         let Some(queue) = self.state.queues.get(name) else { return JobGroupInfo::default() };
-        let (rules, now) = (self.group_rules(name, group), self.now);
+        let rules = self.group_rules(name, group);
+        let now = self.now;
         let window = queue.group_usage.windows.get(&group).filter(|window| window.end_ms > now.mono_ms);
         JobGroupInfo {
             queued: queue.queued_in_group(group),

@@ -302,7 +302,8 @@ impl Model {
             return Err(format!("job {id} runs at {run_ms}, expected between {min} and {max}"));
         }
         job.job.run_ms = run_ms;
-        let (queue, body) = (job.job.queue.clone(), job.body.clone());
+        let queue = job.job.queue.clone();
+        let body = job.body.clone();
         let Body::Queued(uid) = body else { return Ok(()) };
         let message = self
             .queue_mut(&queue)

@@ -54,7 +54,8 @@ impl Model {
     }
 
     pub(super) fn ack_jobs(&mut self, acks: &[JobAck]) -> JobResult {
-        let (mut ignored, mut is_unknown) = (Vec::new(), false);
+        let mut ignored = Vec::new();
+        let mut is_unknown = false;
         for (index, ack) in acks.iter().enumerate() {
             match self.validate_lock(&ack.id, ack.token) {
                 Ok(true) => continue,
@@ -111,22 +112,27 @@ impl Model {
         let started_ms = self.release_job(id);
         let Some(entry) = self.job_mut(id) else { return };
         entry.job.phase = JobPhase::Completed;
-        (entry.job.started_ms, entry.job.finished_ms) = (started_ms, Some(now_ms));
+        entry.job.started_ms = started_ms;
+        entry.job.finished_ms = Some(now_ms);
         entry.job.result = result.clone();
         if let Some(started_ms) = started_ms {
             record_state(&mut entry.job, JobState::Active, started_ms);
         }
         record_state(&mut entry.job, JobState::Completed, now_ms);
         let remove = remove.unwrap_or(entry.job.terms.remove_on_complete || entry.job.is_passing);
-        let (queue, is_pushed) = (entry.job.queue.clone(), !entry.job.is_passing);
-        let (remove, writes) = (remove && !self.awaits_parent(id), self.writes);
+        let queue = entry.job.queue.clone();
+        let is_pushed = !entry.job.is_passing;
+        let remove = remove && !self.awaits_parent(id);
+        let writes = self.writes;
         let successor = self.successor_of(id);
         self.archive_or_remove(id, remove);
         if remove {
             self.recent.removed.insert(JobId::clone(id));
         }
         if remove && is_pushed {
-            let (queue, result, expires_ms) = (queue.clone(), result.clone(), self.now.mono_ms + 60_000);
+            let queue = queue.clone();
+            let result = result.clone();
+            let expires_ms = self.now.mono_ms + 60_000;
             self.recent.results.insert(JobId::clone(id), RemovedResult { queue, result, expires_ms });
         }
         if let Some(successor) = successor {
@@ -146,7 +152,8 @@ impl Model {
             self.job_waits = others;
             for JobWait { connection, request, .. } in resolved {
                 let reply = ExpectedReply::Job(format!("{:?}", JobReply::Waited(Some(result.clone()))));
-                let (pass, group) = (self.pass(), self.allocate_uid());
+                let pass = self.pass();
+                let group = self.allocate_uid();
                 let gate = if is_logged { Gate::Logged(pass) } else { Gate::Unlogged(pass) };
                 self.expect_in(connection, gate, group, ExpectedEffect::Reply(request, reply, None));
                 self.record_coverage("job wait resolved");
@@ -162,7 +169,8 @@ impl Model {
     /// Ends a job's attempt without adding it to the timeline.
     pub(crate) fn forget_attempt(&mut self, id: &JobId) {
         if let Some(entry) = self.job_mut(id) {
-            (entry.attempt, entry.lock) = (None, None);
+            entry.attempt = None;
+            entry.lock = None;
         }
     }
 
@@ -178,7 +186,8 @@ impl Model {
         record_failure(&mut entry.job, &failure, started_ms, will_retry, now_ms);
         if will_retry {
             entry.job.started_ms = None;
-            let (state, attempt) = (JobState::Waiting, Some(entry.job.attempts + 1));
+            let state = JobState::Waiting;
+            let attempt = Some(entry.job.attempts + 1);
             record_step(&mut entry.job, JobStep { state, at_ms: now_ms, error: None, attempt });
             let (min, max) = self.backoff(id);
             self.queue_job(id, now_ms);
@@ -222,7 +231,8 @@ impl Model {
         let now_ms = self.now.wall_ms;
         let Some(entry) = self.job_mut(id) else { return };
         if let (true, false, Body::Queued(uid)) = (entry.job.is_passing, remove, &entry.body) {
-            let (queue, uid) = (entry.job.queue.clone(), *uid);
+            let queue = entry.job.queue.clone();
+            let uid = *uid;
             let spec = self.state.queues.get(&queue).map(|queue| &queue.spec);
             if spec.is_some_and(|spec| spec.properties.dead_letter_exchange.is_some()) {
                 self.record_coverage("converted job dead-lettered");
@@ -231,7 +241,8 @@ impl Model {
         }
         let Some(entry) = self.job_mut(id) else { return };
         entry.job.phase = JobPhase::Failed;
-        (entry.job.started_ms, entry.job.finished_ms) = (started_ms, Some(now_ms));
+        entry.job.started_ms = started_ms;
+        entry.job.finished_ms = Some(now_ms);
         self.archive_or_remove(id, remove);
         self.record_coverage("job failed permanently");
     }
@@ -239,7 +250,8 @@ impl Model {
     /// Takes a job's message out of its queue or the archive.
     pub(super) fn take_body(&mut self, id: &JobId) -> Option<(Envelope, framegate_frame::Frame)> {
         let entry = self.state.jobs.all.get(id)?;
-        let (queue, body) = (entry.job.queue.clone(), entry.body.clone());
+        let queue = entry.job.queue.clone();
+        let body = entry.body.clone();
         let uid = match body {
             Body::Archived(envelope, frame, _) => return Some(((*envelope).clone(), frame)),
             Body::Queued(uid) => uid,
@@ -265,9 +277,11 @@ impl Model {
         let number = self.allocate_uid();
         let Some(entry) = self.job_mut(id) else { return };
         update_envelope(&mut envelope, &entry.job, 0);
-        (envelope.expires_at_ms, envelope.ttl_ms) = (0, None);
+        envelope.expires_at_ms = 0;
+        envelope.ttl_ms = None;
         entry.body = Body::Archived(Rc::new(envelope), frame, number);
-        let (queue, has_failed) = (entry.job.queue.clone(), entry.job.phase == JobPhase::Failed);
+        let queue = entry.job.queue.clone();
+        let has_failed = entry.job.phase == JobPhase::Failed;
         self.clear_child_outcomes(id);
         if has_failed {
             self.enforce_dlq_limit(&queue);
@@ -286,7 +300,8 @@ impl Model {
             envelope.expires_at_ms = ttl_ms.map_or(0, |ttl| entry.job.created_ms + ttl);
             envelope.ttl_ms = ttl_ms;
         }
-        (entry.job.phase, entry.job.run_ms) = (JobPhase::Queued, run_ms);
+        entry.job.phase = JobPhase::Queued;
+        entry.job.run_ms = run_ms;
         update_envelope(&mut envelope, &entry.job, run_ms.max(now_ms));
         let queue = entry.job.queue.clone();
         let uid = self.enqueue(&queue, envelope, &frame);
@@ -357,7 +372,9 @@ impl Model {
                 ExpectedReply::Job(format!("{:?}", JobReply::Waited(Some(job.result.clone()))))
             }
             Some(_) => {
-                let (connection, id, deadline_ms) = (id, JobId::clone(job), self.now.mono_ms + ms);
+                let connection = id;
+                let id = JobId::clone(job);
+                let deadline_ms = self.now.mono_ms + ms;
                 return self.job_waits.push(JobWait { connection, request, id, deadline_ms });
             }
         };
@@ -384,7 +401,8 @@ pub(super) fn record_failure(
     if let Some(started_ms) = started_ms {
         record_state(job, JobState::Active, started_ms);
     }
-    let (error, attempt) = (failure.error.clone(), job.attempts);
+    let error = failure.error.clone();
+    let attempt = job.attempts;
     record_step(
         job,
         JobStep { state: JobState::Failed, at_ms: now_ms, error: error.clone(), attempt: Some(attempt) },
@@ -432,7 +450,8 @@ impl ModelJob {
 
     /// Applies a restart. Returns whether the job survives it.
     pub(super) fn restart(&mut self) -> bool {
-        (self.attempt, self.retry_range) = (None, None);
+        self.attempt = None;
+        self.retry_range = None;
         match &self.body {
             Body::Archived(envelope, ..) => envelope.persistent,
             Body::Queued(_) => true,

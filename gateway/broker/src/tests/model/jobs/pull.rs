@@ -50,10 +50,13 @@ impl Model {
     /// Starts an attempt if a delivered message is a job.
     pub(crate) fn start_attempt(&mut self, uid: u64, lease: &Lease, lock_ms: Option<u64>) {
         let Some(id) = self.job_of(uid) else { return };
-        let (token, now_ms) = (lease.token, self.now.wall_ms);
+        let token = lease.token;
+        let now_ms = self.now.wall_ms;
         if let Some(entry) = self.job_mut(&id) {
-            let (started_ms, heartbeat_ms) = (now_ms, now_ms);
-            let (outlives_connection, may_stall) = (false, false);
+            let started_ms = now_ms;
+            let heartbeat_ms = now_ms;
+            let outlives_connection = false;
+            let may_stall = false;
             entry.attempt = Some(Attempt {
                 token,
                 lock_ms,
@@ -243,7 +246,8 @@ impl Model {
             attempt.lock_ms = extend.lock_ms.or(attempt.lock_ms);
             let lock_ms = attempt.lock_ms;
             job.write_lock();
-            let (queue, body) = (job.job.queue.clone(), job.body.clone());
+            let queue = job.job.queue.clone();
+            let body = job.body.clone();
             let Body::Queued(uid) = body else { continue };
             let message = self
                 .queue_mut(&queue)
@@ -269,7 +273,8 @@ impl Model {
                 entry.abandon_attempt(now_ms);
                 continue;
             }
-            let (queue, body) = (entry.job.queue.clone(), entry.body.clone());
+            let queue = entry.job.queue.clone();
+            let body = entry.body.clone();
             if holder.as_ref() != Some(&(queue.clone(), consumer)) {
                 holder = Some((queue.clone(), consumer));
                 self.last_detached_consumer += 1;
@@ -282,7 +287,8 @@ impl Model {
                     .find(|message| matches!(body, Body::Queued(uid) if uid == message.uid))
             });
             if let Some(MessageStatus::Leased(lease)) = message.map(|message| &mut message.status) {
-                (lease.connection, lease.consumer) = (DETACHED, detached_consumer);
+                lease.connection = DETACHED;
+                lease.consumer = detached_consumer;
             }
             self.record_coverage("job lease detached");
         }

@@ -54,7 +54,8 @@ pub(crate) fn initial_job(id: &JobId, queue: &Name, options: &JobOptions, create
 
 /// Builds the envelope of a new job.
 pub(super) fn envelope_of(job: &Job, job_group: Option<JobGroup>, now_ms: u64) -> Envelope {
-    let (is_queued, ttl_ms) = (job.phase == JobPhase::Queued, job.terms.ttl_ms);
+    let is_queued = job.phase == JobPhase::Queued;
+    let ttl_ms = job.terms.ttl_ms;
     Envelope {
         keys: smallvec::smallvec![job.queue.clone()],
         persistent: true,
@@ -238,7 +239,8 @@ impl Model {
             }
             self.record_job_write();
             if let Some(unique) = self.job_mut(&id).and_then(|entry| entry.job.terms.unique.as_mut()) {
-                (unique.until_ms, unique.ttl_ms) = (Some(now_ms + ttl_ms), Some(ttl_ms));
+                unique.until_ms = Some(now_ms + ttl_ms);
+                unique.ttl_ms = Some(ttl_ms);
             }
         }
         self.expect_job_event(queue, Some(&id), &JobEventKind::Duplicated);

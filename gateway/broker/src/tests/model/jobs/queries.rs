@@ -60,7 +60,8 @@ impl Model {
             }
             JobRequest::Obliterate(queue) => {
                 if let Some(rules) = self.jobs_mut().queues.get_mut(queue) {
-                    (rules.paused, rules.policy) = (false, JobQueuePolicy::default());
+                    rules.paused = false;
+                    rules.policy = JobQueuePolicy::default();
                     rules.rules = JobRules::default();
                     rules.groups.clear();
                 }

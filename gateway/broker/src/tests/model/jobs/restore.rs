@@ -30,8 +30,10 @@ impl Model {
     }
 
     fn restore_job(&mut self, restored: &RestoredJob) {
-        let (mut job, id) = (restored.job.clone(), &restored.job.id);
-        let (queue, phase) = (job.queue.clone(), job.phase);
+        let mut job = restored.job.clone();
+        let id = &restored.job.id;
+        let queue = job.queue.clone();
+        let phase = job.phase;
         if let Some(unique) = job.terms.unique.as_mut().filter(|_| phase.is_unfinished())
             && self.last_key_holder(&queue, &unique.key).is_some()
         {
@@ -47,12 +49,14 @@ impl Model {
                 let local = self.resolve_link(&link.id);
                 completed_locally |= local.is_resolved && !link.is_over;
                 let outcome = link.end.clone().or(local.outcome).filter(|_| phase.is_unfinished());
-                let (is_child, is_awaited) = (link.is_child, link.is_awaited);
+                let is_child = link.is_child;
+                let is_awaited = link.is_awaited;
                 let is_resolved = link.is_over || local.is_resolved;
                 (JobId::clone(&link.id), Link { is_child, is_awaited, is_resolved, outcome })
             });
-            let (parent, failure_policy, dependencies) =
-                (restored.parent.clone(), restored.on_death, dependencies.collect());
+            let parent = restored.parent.clone();
+            let failure_policy = restored.on_death;
+            let dependencies = dependencies.collect();
             *self.links_mut(id) =
                 Links { parent, authorized_queue: None, failure_policy, is_changed: false, dependencies };
         }

@@ -56,7 +56,8 @@ impl Model {
             let Ok(timing) = schedule.what.timing.parse() else { continue };
             let next_ms = timing.next(schedule.next_ms, now_ms);
             let is_missed = after_start && schedule.next_ms < now_ms && schedule.what.skips_missed;
-            let (mut runs, mut is_last) = (schedule.runs, false);
+            let mut runs = schedule.runs;
+            let mut is_last = false;
             let spec = &schedule.what;
             if is_missed && timing.is_missed(schedule.next_ms, now_ms) {
                 self.record_coverage("missed run skipped");
@@ -82,7 +83,8 @@ impl Model {
             match next_ms.filter(|_| !is_last) {
                 Some(next_ms) => {
                     if let Some(schedule) = jobs.schedules.get_mut(&schedule.name) {
-                        (schedule.next_ms, schedule.runs) = (next_ms, runs);
+                        schedule.next_ms = next_ms;
+                        schedule.runs = runs;
                     }
                 }
                 None => drop(jobs.schedules.remove(&schedule.name)),

@@ -61,7 +61,8 @@ impl Model {
                 }
                 Body::Queued(uid) => {
                     let Some(MessageStatus::Leased(lease)) = self.job_message_state(job) else { continue };
-                    let (holder, no_holder) = ((lease.connection, lease.consumer), (DETACHED, ConsumerId(0)));
+                    let holder = (lease.connection, lease.consumer);
+                    let no_holder = (DETACHED, ConsumerId(0));
                     let order = (None, *uid);
                     let lock =
                         lease.deadline_ms.map(|at_ms| (at_ms + now.wall_ms).saturating_sub(now.mono_ms));
@@ -135,7 +136,9 @@ impl Model {
         }
         entry.job.heartbeat_ms = now_ms;
         let is_last_attempt = entry.job.attempts >= entry.job.terms.max_attempts;
-        let (queue, count, attempts) = (entry.job.queue.clone(), entry.job.stalls, entry.job.attempts);
+        let queue = entry.job.queue.clone();
+        let count = entry.job.stalls;
+        let attempts = entry.job.attempts;
         let will_retry = !is_last_attempt && count < stalls_max;
         self.expect_job_event(&queue, Some(id), &JobEventKind::Stalled { count, goes_on: will_retry });
         if will_retry {
@@ -170,7 +173,8 @@ impl Model {
         entry.job.attempts += 1;
         entry.job.stalls += 1;
         entry.job.heartbeat_ms = now_ms;
-        let (queue, count) = (entry.job.queue.clone(), entry.job.stalls);
+        let queue = entry.job.queue.clone();
+        let count = entry.job.stalls;
         let will_retry = entry.job.attempts < entry.job.terms.max_attempts && count < stalls_max;
         self.expect_job_event(&queue, Some(id), &JobEventKind::Stalled { count, goes_on: will_retry });
         self.record_coverage("heartbeat missed");
@@ -200,7 +204,8 @@ impl Model {
 
     /// Removes or retries a failed job whose timer has fired.
     fn on_dlq_timer(&mut self, id: &JobId) {
-        let (policy, now_ms) = (self.policy_of(id), self.now.wall_ms);
+        let policy = self.policy_of(id);
+        let now_ms = self.now.wall_ms;
         let job = Rc::clone(&self.state.jobs.all[id]);
         if dlq_expiry_ms(&policy, &job).is_some_and(|at_ms| at_ms <= now_ms) {
             self.remove_job(id);
@@ -224,13 +229,18 @@ impl Model {
         }
         let Some(entry) = self.job_mut(id) else { return };
         let job = &mut entry.job;
-        (job.revivals, job.revived_ms) = (revivals, (revivals > 0).then_some(now_ms));
-        (job.attempts, job.stalls) = (0, 0);
+        job.revivals = revivals;
+        job.revived_ms = (revivals > 0).then_some(now_ms);
+        job.attempts = 0;
+        job.stalls = 0;
         if job.phase == JobPhase::Completed {
-            (job.progress, job.progress_message) = (0.0, None);
+            job.progress = 0.0;
+            job.progress_message = None;
         }
         job.failures.clear();
-        (job.started_ms, job.finished_ms, job.result) = (None, None, None);
+        job.started_ms = None;
+        job.finished_ms = None;
+        job.result = None;
         job.heartbeat_ms = now_ms;
         let state = ready_state(job);
         record_state(job, state, now_ms);
