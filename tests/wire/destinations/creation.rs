@@ -100,7 +100,7 @@ fn the_queue_limit_spares_obliterated_queues_that_a_definition_names() {
         assert!(succeeds(&format!("POST /queues/{queue}/obliterate"), json!({})));
     }
     for (_, listener, route, body) in &definitions {
-        let response = server.0.http_on(listener).token("root").send(route, &body);
+        let response = server.0.http_on(listener).token("root").send(route, body);
         assert!(response.status < 300, "{route}: {}", response.text());
     }
 

@@ -31,8 +31,8 @@ fn each_failed_login_is_logged_and_counted_once() {
         let listener = route.split(' ').next().expect("a listener");
         let count = || gateway.metric(&format!("{LOGINS_REFUSED_METRIC}{{listener=\"{listener}\"}}"));
         let before = count();
-        gateway.http().token("secret").open_bytes(route, b"").status;
-        gateway.http().token("wr0ng").open_bytes(route, b"").status;
+        gateway.http().token("secret").open_bytes(route, b"");
+        gateway.http().token("wr0ng").open_bytes(route, b"");
         assert_eq!(count(), before + 1.0, "{route}");
     }
     let mut events =
@@ -43,7 +43,7 @@ fn each_failed_login_is_logged_and_counted_once() {
     jobs.send_text(r#"{"cmd":"Auth","token":"wr0ng"}"#);
     assert_eq!(jobs.message()["ok"], false);
     // The credentials are "a\nFORGED:wr0ng" in base64.
-    gateway.http().header("Authorization", "Basic YQpGT1JHRUQ6d3Iwbmc=").open_bytes(routes[0], b"").status;
+    gateway.http().header("Authorization", "Basic YQpGT1JHRUQ6d3Iwbmc=").open_bytes(routes[0], b"");
 
     let failures = routes.len() + 3;
     wait_until("the log lines", || (gateway.log().matches("login failed").count() == failures).then_some(()));

@@ -208,7 +208,7 @@ fn scopes_that_grant_nothing_are_reported_at_a_limited_rate() {
         assert_eq!(gateway.http().token(&scoped(scope)).publish_json("t", &json!(1)).status, 403, "{scope}");
     }
     for n in 0..50 {
-        gateway.http().token(&scoped(&format!("read:topics:{n}"))).publish_json("t", &json!(1)).status;
+        gateway.http().token(&scoped(&format!("read:topics:{n}"))).publish_json("t", &json!(1));
     }
     let log = wait_until("the warnings", || Some(gateway.log()).filter(|log| log.contains("read:topics:0")));
     let warnings: Vec<_> = log.lines().filter(|line| line.contains("JWT scope ignored")).collect();

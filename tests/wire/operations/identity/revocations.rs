@@ -123,7 +123,7 @@ fn administrator_revokes_the_whole_token_unless_it_names_a_vhost() {
     let check = |gateway: &Gateway, round: &str| {
         for ((user, .., expected), token) in cases.iter().zip(&tokens) {
             let new_token = json!({"name": format!("{user}-{round}"), "tags": ["administrator"]});
-            let created = gateway.admin().token(&token).send("POST /tokens", &new_token);
+            let created = gateway.admin().token(token).send("POST /tokens", &new_token);
             let [default, other] = ["/", "other"].map(|vhost| {
                 gateway
                     .http()
