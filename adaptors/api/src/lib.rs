@@ -45,7 +45,7 @@
 //! For timers, transactions or exchanges, a plugin has these parts, none of which performs I/O:
 //!
 //! 1. A [`Session`] is the state machine of a connection. It writes output and broker requests to an
-//!    [`Outbound`](session::Outbound). The server handles sockets, batching, backpressure and timeouts.
+//!    [`Outbound`]. The server handles sockets, batching, backpressure and timeouts.
 //! 2. A [`FrameAdaptor`] converts the protocol's messages to the internal frame and back.
 //! 3. A [`Mount`] for each listener creates the sessions. HTTP routes use [`http`] instead of a session.
 //! 4. One [`Protocol`] registers all of them, and any further hooks.

@@ -467,7 +467,7 @@ pub trait Session: Send {
     }
 
     /// Returns how many topic subscriptions the connection may have. A session that allows more than
-    /// [`SUBSCRIPTIONS_MAX`](crate::SUBSCRIPTIONS_MAX) must [budget](crate::SubscriptionBudget) their memory.
+    /// [`SUBSCRIPTIONS_MAX`] must [budget](crate::SubscriptionBudget) their memory.
     fn subscriptions_max(&self) -> usize {
         crate::SUBSCRIPTIONS_MAX
     }
