@@ -32,7 +32,7 @@ const SHARD: Layers<'_> = &[
 const PLUGIN_API: Layers<'_> = &[
     "close_code", "counter", "task", "time", "json", "msgpack", "store",
     "codec connections driver http metadata payload plugin session sharding",
-    "owner", "webhook", "adaptor", "state", "util", "compat", "simple", "host", "internal", "prelude", "testing",
+    "owner", "adaptor", "state", "util", "webhook", "compat", "simple", "host", "internal", "prelude", "testing",
 ];
 
 #[rustfmt::skip]
@@ -150,6 +150,15 @@ impl Visit<'_> for Imports {
     fn visit_visibility(&mut self, _: &syn::Visibility) {}
 }
 
+/// Follows re-exports to the module that defines an item.
+fn definition<'a>(modules: &'a Modules, path: &'a ItemPath) -> &'a ItemPath {
+    let source = || {
+        let (name, module) = path.split_last()?;
+        modules.get(module)?.names.get(name)
+    };
+    source().filter(|source| *source != path).map_or(path, |source| definition(modules, source))
+}
+
 /// Checks the children of `parent` against `layers`.
 fn violations(modules: &Modules, parent: &[&str], layers: Layers<'_>) -> Vec<String> {
     let parent: ItemPath = parent.iter().map(ToString::to_string).collect();
@@ -171,7 +180,7 @@ fn violations(modules: &Modules, parent: &[&str], layers: Layers<'_>) -> Vec<Str
                 // Unit tests in any layer may use the shared fixtures, which exist only under `cfg(test)`.
                 Some(target) if target == "tests" => true,
                 Some(target) => {
-                    let source = || layer(&child(aliases.get(&target)?)?);
+                    let source = || layer(&child(definition(modules, aliases.get(&target)?))?);
                     layer(&target).or_else(source).is_none_or(|layer| layer <= own_layer)
                 }
             };
@@ -231,8 +240,8 @@ fn assert_layered(directory: &str, layers: Layers<'_>, known: &[(&str, &str)]) {
 
 #[test]
 fn plugin_api_modules_import_only_lower_layers() {
-    // The released items must see every server and every descriptor.
-    let known = [("plugin::registry", "compat"), ("plugin::table", "compat")];
+    // The released items must see every server and every descriptor, and a macro can name only public paths.
+    let known = [("plugin::registry", "compat"), ("plugin::table", "compat"), ("compat::registries", "host")];
     assert_layered("adaptors/api/src", PLUGIN_API, &known);
 }
 
