@@ -4,10 +4,10 @@ mod gateway;
 mod kafka;
 mod kafka_broker;
 mod kafka_configuration;
-#[path = "../wire/engines.rs"]
+#[path = "../wire/engines/mod.rs"]
 mod kafka_down;
 mod kafka_gateway;
 mod rocketmq;
 #[allow(dead_code, reason = "the wire tests use the rest")]
-#[path = "../wire/tls_authority.rs"]
+#[path = "../wire/tls/authority.rs"]
 mod tls_authority;
