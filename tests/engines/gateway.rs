@@ -2,7 +2,6 @@
 
 use std::path::PathBuf;
 
-use harness::http::{self, Response};
 use harness::wait::WAIT_MAX;
 use harness::{Options, wait_until};
 use serde_json::{Value, json};
@@ -26,6 +25,13 @@ pub(crate) fn names(prefix: &str, count: usize) -> Vec<String> {
     (0..count).map(|number| format!("{prefix}-{number}")).collect()
 }
 
+/// Returns an event with these attributes, in addition to the required ones.
+pub(crate) fn event_with(attributes: &Value) -> Value {
+    let mut event = json!({"specversion": "1.0", "id": "1", "source": "/test", "type": "test"});
+    event.as_object_mut().expect("object").extend(attributes.as_object().expect("object").clone());
+    event
+}
+
 impl Gateway {
     pub(crate) fn start(options: &Options) -> Self {
         Self(harness::Gateway::start_with(options.clone()))
@@ -38,26 +44,13 @@ impl Gateway {
         Self(self.0.kill_and_restart_with(options.clone()))
     }
 
-    pub(crate) fn request(&self, method: &str, path: &str, body: &str) -> Response {
-        let response = http::request(&self.0.address("http"), method, path, &[], body.as_bytes());
-        assert!(response.status < 300, "{method} {path}: {}", response.text());
-        response
-    }
-
-    /// Publishes an event with these attributes, in addition to the required ones.
-    pub(crate) fn publish(&self, topic: &str, attributes: &Value) -> Response {
-        let mut event = json!({"specversion": "1.0", "id": "1", "source": "/test", "type": "test"});
-        event.as_object_mut().expect("object").extend(attributes.as_object().expect("object").clone());
-        http::publish(&self.0.address("http"), topic, &event)
-    }
-
     /// Takes `count` events by polling `path`, which ends with `?` or `&`.
     #[track_caller]
     pub(crate) fn poll(&self, path: &str, count: usize) -> Vec<Value> {
         let mut events = Vec::new();
         while events.len() < count {
             let (max, wait) = (count - events.len(), WAIT_MAX.as_secs() - 5);
-            let batch = self.request("GET", &format!("{path}ack=auto&max={max}&wait={wait}"), "").json();
+            let batch = self.0.http().get(&format!("{path}ack=auto&max={max}&wait={wait}"));
             let batch = batch.as_array().expect("batch");
             let ids = || events.iter().map(|event: &Value| event["id"].to_string()).collect::<Vec<_>>();
             assert!(!batch.is_empty(), "only {:?}\n{}\n{}", ids(), self.status(), self.0.log());
@@ -76,11 +69,11 @@ impl Gateway {
     pub(crate) fn expect(&self, ids: &[String]) {
         let taken: Vec<_> = self.take(ids.len()).iter().map(|event| event["id"].clone()).collect();
         assert_eq!(taken, ids, "{}\n{}", self.status(), self.0.log());
-        assert_eq!(self.publish("local", &json!({"id": ids[0]})).status, 202);
+        self.0.http().publish("local", &event_with(&json!({"id": ids[0]})));
     }
 
     pub(crate) fn status(&self) -> Value {
-        self.request("GET", "/admin/v1/engines", "").json()["engines"][0].take()
+        self.0.admin().get("/engines")["engines"][0].take()
     }
 
     /// Waits until the only partition of a topic satisfies a condition, and returns its status.

@@ -12,7 +12,7 @@ use harness::wait::WAIT_MAX;
 use harness::{Options, wait_until};
 use serde_json::{Value, json};
 
-use crate::gateway::{self, Gateway, names};
+use crate::gateway::{self, Gateway, event_with, names};
 use crate::kafka::{BROKER, admin, block_on, create_topic};
 use crate::kafka_broker::Broker;
 
@@ -148,7 +148,9 @@ fn recreated_topic_is_read_from_its_start_in_both_modes() {
     wait_until("the deletion is noticed", || (shared.status()["partitions"] == json!([])).then_some(()));
     let published = names("published", 14);
     for id in &published {
-        wait_until("a confirm", || (shared.publish(topic, &json!({"id": id})).status == 202).then_some(()));
+        let path = format!("/v1/topics/{topic}/events");
+        let event = event_with(&json!({"id": id}));
+        wait_until("a confirm", || (shared.0.http().post_event(&path, &event).status == 202).then_some(()));
     }
     for gateway in [&all, &shared] {
         gateway.expect(&published);
@@ -161,7 +163,7 @@ fn reader_waits_for_consumer_groups_instead_of_losing_their_records() {
     let path = |topic: &str| format!("/v1/topics/{topic}/events?group=billing&from=earliest&");
     for (name, definition) in [("count", json!({"max-length": 10})), ("age", json!({"max-age": "1s"}))] {
         let policy = json!({"pattern": name, "apply_to": "topics", "definition": definition});
-        gateway.request("PUT", &format!("/admin/v1/policies/{name}"), &policy.to_string());
+        gateway.0.admin().put(&format!("/policies/{name}"), policy);
     }
     let is_paused = |partition: &Value| {
         partition["paused"]
@@ -171,7 +173,7 @@ fn reader_waits_for_consumer_groups_instead_of_losing_their_records() {
     let mut written = Vec::new();
     for (topic, count, bytes) in [("slow.bytes", 200, 10_000), ("slow.count", 20, 1), ("slow.age", 1, 1)] {
         create_topic(&BROKER, topic, &[]);
-        gateway.request("GET", &path(topic), "");
+        gateway.0.http().get(&path(topic));
         let mut ids = names("first", count);
         write(&BROKER, topic, &ids, &vec![b'x'; bytes]);
         wait_until("a paused partition", || {
@@ -181,7 +183,7 @@ fn reader_waits_for_consumer_groups_instead_of_losing_their_records() {
         });
         written.push((topic, ids));
     }
-    assert_eq!(gateway.publish("slow.in", &json!({"id": "other"})).status, 202);
+    gateway.0.http().publish("slow.in", &event_with(&json!({"id": "other"})));
     gateway.expect(&["other".to_owned()]);
 
     // The age limit has passed, so retention has run since the other topics reached their limits.
@@ -198,7 +200,7 @@ fn reader_waits_for_consumer_groups_instead_of_losing_their_records() {
     });
     write(&BROKER, "slow.count", &names("last", 1), b"x");
     gateway.wait_for("slow.count", "a pause", is_paused);
-    gateway.request("DELETE", "/admin/v1/topics/slow.count/groups/billing", "");
+    gateway.0.admin().delete("/topics/slow.count/groups/billing");
     gateway.wait_for("slow.count", "the end", |it| {
         it["next_offset"] == written[1].1.len() + 21 && it["paused"].is_null()
     });
@@ -226,8 +228,8 @@ fn null_value_is_an_event_if_it_has_cloudevents_headers_and_is_otherwise_counted
         assert!(event.get("data").is_none() && event.get("data_base64").is_none(), "{event}");
         gateway.wait_for(topic, "the count", |partition| partition["skipped"] == 1);
 
-        assert_eq!(gateway.publish(topic, &event).status, 202);
-        assert_eq!(gateway.publish(topic, &json!({"id": "unmarked"})).status, 202);
+        gateway.0.http().publish(topic, &event_with(&event));
+        gateway.0.http().publish(topic, &event_with(&json!({"id": "unmarked"})));
         let records = consume(topic, 4);
         assert_eq!((records[2].key(), records[2].payload()), (Some(&LONG_42[..]), None), "{codec}");
         assert_eq!(header(&records[2], "ce_type"), Some(&b"gone"[..]));
@@ -256,7 +258,7 @@ fn timestamps_binary_parts_and_tombstones_survive_routes_and_consumers() {
     for event in gateway.take(2) {
         assert_eq!(event["framegatetimestamp"], TIMESTAMP_MS.to_string());
         assert_eq!([&event["partitionkey"], &event["traceid"]], ["AAAAAAAAACo=", "/wA="], "{event}");
-        assert_eq!(gateway.publish("parts.http", &event).status, 202);
+        gateway.0.http().publish("parts.http", &event_with(&event));
         let (_, content) = wait_until("a message", || amqp.get("amqp"));
         amqp.publish(1, "amq.topic", "parts.amqp", 0, &content.properties, &content.body);
     }
@@ -275,7 +277,8 @@ fn timestamps_binary_parts_and_tombstones_survive_routes_and_consumers() {
         consume("parts.recent", 2).iter().all(|record| record.timestamp().to_millis() > Some(TIMESTAMP_MS))
     );
 
-    let refused = gateway.publish("parts.http", &json!({"framegatetimestamp": "yesterday"}));
+    let invalid = event_with(&json!({"framegatetimestamp": "yesterday"}));
+    let refused = gateway.0.http().post_event("/v1/topics/parts.http/events", &invalid);
     assert!(refused.status == 400 && refused.text().contains("yesterday"), "{}", refused.text());
 }
 
@@ -301,7 +304,7 @@ fn partial_batch_writes_each_valid_event_once() {
         "{answer}"
     );
 
-    assert_eq!(gateway.publish(topic, &json!({"id": "5"})).status, 202);
+    gateway.0.http().publish(topic, &event_with(&json!({"id": "5"})));
     let records = consume(topic, 4);
     let keys: Vec<_> = records.iter().map(|record| str::from_utf8(record.key().unwrap()).unwrap()).collect();
     assert_eq!(keys, ["0", "2", "4", "5"]);

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::broker::{Broker, NAME_SERVER};
 use super::{Reader, send};
-use crate::gateway::{self, Gateway, names};
+use crate::gateway::{self, Gateway, event_with, names};
 
 const TOPIC: &str = "gateway.in";
 
@@ -29,8 +29,8 @@ pub(super) fn check_all(engine: &dyn TopicEngine, broker: &mut Broker) {
         "partitionkey": "AAAAAAAAACo=", "framegatebase64": "partitionkey", "framegatetombstone": "true",
         "framegatetimestamp": "1700000000123",
     });
-    assert_eq!(gateways[0].publish(TOPIC, &parts).status, 202);
-    assert_eq!(gateways[0].publish(TOPIC, &json!({"id": "now"})).status, 202);
+    gateways[0].0.http().publish(TOPIC, &event_with(&parts));
+    gateways[0].0.http().publish(TOPIC, &event_with(&json!({"id": "now"})));
     let records = Reader::new(engine, TOPIC).read(2);
     assert!(records[1].timestamp_ms > records[0].timestamp_ms);
     for gateway in &gateways {
