@@ -15,7 +15,7 @@ type Layers<'a> = &'a [&'a str];
 
 #[rustfmt::skip]
 const BROKER: Layers<'_> = &[
-    "sort", "json", "lock", "shared_map", "invariant", "limits", "metrics", "histogram", "clock", "rate_limit",
+    "json", "lock", "shared_map", "invariant", "limits", "metrics", "histogram", "clock", "rate_limit",
     "types", "schedule", "routing", "presence", "feed", "trace", "record", "state", "shared", "destination",
     "shard", "runtime", "handle", "mirror", "external", "policy", "schema", "routes", "inspect", "migrate",
     "backup", "compat", "tests",

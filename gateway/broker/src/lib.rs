@@ -55,8 +55,6 @@ mod shard;
 mod shared;
 #[doc(hidden)]
 pub mod shared_map;
-#[doc(hidden)]
-pub mod sort;
 mod state;
 #[cfg(test)]
 mod tests;

@@ -10,7 +10,6 @@ use aws_lc_rs::{constant_time, hmac, rand};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use framegate_broker::sort::SharedSort as _;
 use framegate_broker::{Broker, Name};
 use framegate_engine::Record;
 
@@ -62,7 +61,7 @@ impl Signer {
         // An engine may reorder headers.
         let mut headers: Vec<&(String, Bytes)> =
             record.headers.iter().filter(|(name, _)| name != SIGNATURE).collect();
-        headers.shared_sort();
+        headers.sort();
         let mut context = hmac::Context::with_key(&self.0);
         let mut add = |part: &[u8]| {
             context.update(&(part.len() as u64).to_be_bytes());
