@@ -49,7 +49,8 @@ impl Gateway {
     pub(crate) fn poll(&self, path: &str, count: usize) -> Vec<Value> {
         let mut events = Vec::new();
         while events.len() < count {
-            let (max, wait) = (count - events.len(), WAIT_MAX.as_secs() - 5);
+            let max = count - events.len();
+            let wait = WAIT_MAX.as_secs() - 5;
             let batch = self.0.http().get(&format!("{path}ack=auto&max={max}&wait={wait}"));
             let batch = batch.as_array().expect("batch");
             let ids = || events.iter().map(|event: &Value| event["id"].to_string()).collect::<Vec<_>>();

@@ -95,7 +95,8 @@ fn send_together(engine: &dyn TopicEngine, topic: &str, records: &[Record]) -> V
         receiver
     };
     let receivers: Vec<mpsc::Receiver<SendResult>> = records.iter().map(start).collect();
-    let (mut offsets, mut errors) = (Vec::new(), Vec::new());
+    let mut offsets = Vec::new();
+    let mut errors = Vec::new();
     for (index, receiver) in receivers.iter().enumerate() {
         match receiver.recv_timeout(2 * WAIT_MAX).expect("the send is answered") {
             Ok(position) => offsets.push((&records[index].key, position.offset)),
@@ -180,7 +181,8 @@ fn passes_the_conformance_suite() {
 
 #[test]
 fn only_committed_transactions_are_read() {
-    let (engine, topic) = (open(BROKER.settings(), &[]), "transactions");
+    let engine = open(BROKER.settings(), &[]);
+    let topic = "transactions";
     engine.create(topic, 1).unwrap();
     let producer: BaseProducer = BROKER.client_config().set("transactional.id", topic).create().unwrap();
     producer.init_transactions(WAIT_MAX).unwrap();
@@ -216,7 +218,8 @@ fn only_committed_transactions_are_read() {
 
 #[test]
 fn compressed_batches_round_trip() {
-    let (engine, topic) = (open(BROKER.settings(), &[]), "compressed");
+    let engine = open(BROKER.settings(), &[]);
+    let topic = "compressed";
     engine.create(topic, 1).unwrap();
     let codecs = ["gzip", "snappy", "lz4", "zstd"];
     // Each value exceeds the broker's limit of 1 MiB unless it is compressed.
@@ -233,7 +236,8 @@ fn compressed_batches_round_trip() {
 
 #[test]
 fn limit_of_the_topic_refuses_a_record() {
-    let (engine, topic) = (open(BROKER.settings(), &[]), "small-records");
+    let engine = open(BROKER.settings(), &[]);
+    let topic = "small-records";
     let new_topic = NewTopic::new(topic, 1, TopicReplication::Fixed(1)).set("max.message.bytes", "1000");
     block_on(admin().create_topics([&new_topic], &AdminOptions::new())).unwrap().remove(0).unwrap();
     wait_until("the topic accepts a record", || send(&*engine, topic, "before").ok());
@@ -247,9 +251,11 @@ fn limit_of_the_topic_refuses_a_record() {
 
 #[test]
 fn record_without_a_key_fails_alone_in_a_compacted_topic() {
-    let (engine, topic) = (open(BROKER.settings(), &[("linger.ms", "5")]), "compacted");
+    let engine = open(BROKER.settings(), &[("linger.ms", "5")]);
+    let topic = "compacted";
     create_topic(&BROKER, topic, &[("cleanup.policy", "compact")]);
-    let (mut records, keyless) = (keyed_records(), [3, 100, 101, 250]);
+    let mut records = keyed_records();
+    let keyless = [3, 100, 101, 250];
     for index in keyless {
         records[index].key = None;
     }
@@ -260,7 +266,8 @@ fn record_without_a_key_fails_alone_in_a_compacted_topic() {
 
 #[test]
 fn batches_adapt_to_the_limit_of_the_topic() {
-    let (engine, topic) = (open(BROKER.settings(), &[("linger.ms", "5")]), "small-batches");
+    let engine = open(BROKER.settings(), &[("linger.ms", "5")]);
+    let topic = "small-batches";
     create_topic(&BROKER, topic, &[("max.message.bytes", "3000")]);
     let mut records = keyed_records();
     for index in [2, 200] {
@@ -272,7 +279,8 @@ fn batches_adapt_to_the_limit_of_the_topic() {
 
 #[test]
 fn deleted_topic_is_unknown_until_it_is_created_again() {
-    let (engine, topic) = (open(BROKER.settings(), &[]), "recreated");
+    let engine = open(BROKER.settings(), &[]);
+    let topic = "recreated";
     engine.create(topic, 1).unwrap();
     send(&*engine, topic, "old").unwrap();
     block_on(admin().delete_topics(&[topic], &AdminOptions::new())).unwrap().remove(0).unwrap();
@@ -299,7 +307,8 @@ fn more_replicas_than_brokers_are_refused() {
 
 #[test]
 fn null_header_of_another_client_is_read_as_empty() {
-    let (engine, topic) = (open(BROKER.settings(), &[]), "null-header");
+    let engine = open(BROKER.settings(), &[]);
+    let topic = "null-header";
     engine.create(topic, 1).unwrap();
     let producer: BaseProducer = BROKER.client_config().create().unwrap();
     let headers = OwnedHeaders::new().insert(Header::<&str> { key: "null", value: None });
@@ -314,7 +323,9 @@ fn null_header_of_another_client_is_read_as_empty() {
 
 #[test]
 fn deleted_records_put_only_their_partition_out_of_range() {
-    let (engine, deleted, intact) = (open(BROKER.settings(), &[]), "retention-deleted", "retention-intact");
+    let engine = open(BROKER.settings(), &[]);
+    let deleted = "retention-deleted";
+    let intact = "retention-intact";
     for topic in [deleted, intact] {
         engine.create(topic, 1).unwrap();
     }
@@ -338,7 +349,8 @@ fn deleted_records_put_only_their_partition_out_of_range() {
 
 #[test]
 fn readers_receive_a_partition_that_is_added_later() {
-    let (engine, topic) = (open(BROKER.settings(), &[]), "growing");
+    let engine = open(BROKER.settings(), &[]);
+    let topic = "growing";
     engine.create(topic, 1).unwrap();
     send(&*engine, topic, "old").unwrap();
     let mut readers = [None, Some(topic)].map(|group| Reader::new(&*engine, group, topic));
@@ -401,7 +413,8 @@ fn sasl_over_tls_accepts_only_the_right_password_and_authority() {
 
 #[test]
 fn an_outage_refuses_sends_and_reading_resumes_by_itself() {
-    let (mut broker, topic) = (Broker::start(), "outage");
+    let mut broker = Broker::start();
+    let topic = "outage";
     let engine = open(broker.settings(), &[]);
     engine.create(topic, 1).unwrap();
     send(&*engine, topic, "before").unwrap();

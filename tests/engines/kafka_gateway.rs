@@ -80,7 +80,8 @@ fn start_reading(options: &Options, topic: &str) -> Gateway {
 
 #[test]
 fn shortened_log_is_neither_read_again_nor_skipped() {
-    let (mut broker, topic) = (Broker::start(), "cut.in");
+    let mut broker = Broker::start();
+    let topic = "cut.in";
     create_topic(&broker, topic, &[]);
     let modes = both_modes(&broker, "cut");
     let running = modes.each_ref().map(|options| start_reading(options, topic));
@@ -209,7 +210,8 @@ fn reader_waits_for_consumer_groups_instead_of_losing_their_records() {
 #[test]
 fn null_value_is_an_event_if_it_has_cloudevents_headers_and_is_otherwise_counted() {
     for codec in ["raw", "frame"] {
-        let (prefix, topic) = (format!("null-{codec}"), &format!("null-{codec}.in"));
+        let prefix = format!("null-{codec}");
+        let topic = &format!("null-{codec}.in");
         create_topic(&BROKER, topic, &[]);
         let mut options = config(&BROKER, &prefix, "");
         options.config = options.config.replace("'raw'", &format!("'{codec}'"));
@@ -294,7 +296,8 @@ fn partial_batch_writes_each_valid_event_once() {
     events[3]["data"] = json!("x".repeat(3000));
     let headers =
         [("Content-Type", "application/cloudevents-batch+json"), ("Prefer", "return=representation")];
-    let (address, body) = (gateway.0.address("http"), json!(events).to_string());
+    let address = gateway.0.address("http");
+    let body = json!(events).to_string();
     let path = "/v1/topics/partial.in/events";
     let answer = harness::http::request(&address, "POST", path, &headers, body.as_bytes()).json();
     let rejected = |at: usize| json!([answer["rejected"][at]["index"], answer["rejected"][at]["status"]]);

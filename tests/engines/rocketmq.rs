@@ -190,8 +190,8 @@ fn sending_and_reading_resume_after_an_outage(broker: &mut Broker) {
     let impatient = open(&[NAME_SERVER], SHORT_TIMEOUT, Some(SECRET_KEY));
     engine.create("outage", 1).expect("create");
     assert_eq!(send(&*engine, "outage", &[record("before")]), [Ok(0)]);
-    let (mut reader, mut impatient_reader) =
-        (Reader::new(&*engine, "outage"), Reader::new(&*impatient, "outage"));
+    let mut reader = Reader::new(&*engine, "outage");
+    let mut impatient_reader = Reader::new(&*impatient, "outage");
     assert_eq!(reader.read(1), [record("before")]);
     // This caches the route, so that the send below tries the broker.
     assert_eq!(impatient_reader.read(1), [record("before")]);

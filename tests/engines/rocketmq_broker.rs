@@ -46,7 +46,8 @@ pub(crate) fn with_broker(version: &'static str, test: impl FnOnce(&mut Broker))
         .env(ISOLATED_VARIABLE, "1")
         .output()
         .expect("unshare");
-    let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success() && stdout.contains(" 1 passed"), "{stdout}{stderr}");
 }
 

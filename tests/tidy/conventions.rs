@@ -64,9 +64,7 @@ fn each_let_binds_one_value() {
         let has_candidate =
             source.match_indices("let (").any(|(at, _)| candidate.is_match(&source[at + 4..]));
         // The recordings of releases never change.
-        let is_engine = name.contains("engine") || name.contains("kafka") || name.contains("rocketmq");
-        let is_pending = is_engine || name.starts_with("gateway/bridge/src/");
-        if has_candidate && !is_pending && !name.starts_with("tests/compat/") {
+        if has_candidate && !name.starts_with("tests/compat/") {
             let patterns = tuple_bindings(source.parse().expect("Rust tokens"));
             found.extend(patterns.into_iter().map(|pattern| format!("{name}: let {pattern}")));
         }

@@ -114,7 +114,8 @@ impl Bridge {
         bridge.spawn(sender.clone().follow_discovery());
         bridge.spawn(Forwarder::new(Arc::clone(&bridge.context), sender).run());
         bridge.spawn(sample(Arc::clone(&bridge.context)));
-        let (runtime, running) = (Handle::current(), bridge.stopping.subscribe());
+        let runtime = Handle::current();
+        let running = bridge.stopping.subscribe();
         std::thread::Builder::new().name("framegate-engine".to_owned()).spawn(move || {
             reader.run(&runtime);
             drop(running);

@@ -70,7 +70,8 @@ impl Copier {
         let offset_at = |entries: &[Entry], index| {
             entries.get(index).map_or(batch.next, |entry: &Entry| entry.position.offset)
         };
-        let (mut start, mut len) = (0, entries.len());
+        let mut start = 0;
+        let mut len = entries.len();
         loop {
             let end = entries.len().min(start + len);
             let next = offset_at(&entries, end);

@@ -59,7 +59,8 @@ impl Discovery {
     pub(crate) fn new(context: Arc<Context>) -> (Self, DiscoveryHandle) {
         let (sender, catalog) = watch::channel(Catalog::default());
         let handle = DiscoveryHandle { catalog, refresh: Arc::default() };
-        let (offsets, refresh) = (OffsetStore::new(&context), Arc::clone(&handle.refresh));
+        let offsets = OffsetStore::new(&context);
+        let refresh = Arc::clone(&handle.refresh);
         (Self { context, offsets, starts: None, catalog: sender, refresh }, handle)
     }
 

@@ -109,8 +109,10 @@ impl History {
 
     pub(crate) fn decode(mut bytes: &[u8]) -> Option<Self> {
         bytes.try_get_u8().ok().filter(|version| *version == FORMAT_VERSION)?;
-        let (was_trimmed, next) = (bytes.try_get_u8().ok()? != 0, bytes.try_get_u64().ok()?);
-        let (mut marks, mut offset) = (Vec::new(), 0_u64);
+        let was_trimmed = bytes.try_get_u8().ok()? != 0;
+        let next = bytes.try_get_u64().ok()?;
+        let mut marks = Vec::new();
+        let mut offset = 0_u64;
         while !bytes.is_empty() {
             for shift in (0..64).step_by(7) {
                 let byte = bytes.try_get_u8().ok()?;
@@ -153,7 +155,8 @@ mod tests {
         let stored = History::decode(&bytes).unwrap();
         assert_eq!((stored.next(), stored.marks()[0].offset), (100_000, 0));
         for pair in stored.marks().windows(2) {
-            let (gap, lost) = (pair[1].offset - pair[0].offset, 100_000 - pair[1].offset);
+            let gap = pair[1].offset - pair[0].offset;
+            let lost = 100_000 - pair[1].offset;
             assert!(gap == 1 || (lost >= 64 && gap <= lost / 2), "{pair:?}");
         }
         assert_eq!(History::decode(&bytes[..bytes.len() - 1]), None);

@@ -69,7 +69,8 @@ impl OffsetStore {
 
     /// Returns a batch that sets the next offset and the history of a partition.
     pub(crate) fn batch(&self, partition: &Partition, history: &History) -> WriteBatch {
-        let (mut batch, key) = (self.store.batch(), self.key(partition));
+        let mut batch = self.store.batch();
+        let key = self.key(partition);
         batch.put(&key, history.next().to_string().as_bytes());
         batch.put(&format!("{HISTORY_PREFIX}{key}"), &history.encode());
         batch

@@ -88,7 +88,8 @@ impl Position {
             self.history = History::starting_at(next);
         }
         self.rewind_to = (next < self.history.next()).then_some(next);
-        (self.state, self.step) = (State::Reading, None);
+        self.state = State::Reading;
+        self.step = None;
         if self.rewind_to.is_some() {
             self.search();
         } else {
@@ -97,7 +98,9 @@ impl Position {
     }
 
     pub(crate) fn revoke(&mut self) {
-        (self.state, self.step, self.conclusion) = (State::Unassigned, None, None);
+        self.state = State::Unassigned;
+        self.step = None;
+        self.conclusion = None;
     }
 
     /// Moves to the start of a topic that was just created.
@@ -163,7 +166,8 @@ impl Position {
     /// Starts a search, because the engine lacks the offset or has another record there.
     pub(crate) fn search(&mut self) {
         if self.is_assigned() {
-            (self.state, self.step) = (State::Listing(Instant::now()), Some(Step::List));
+            self.state = State::Listing(Instant::now());
+            self.step = Some(Step::List);
         }
     }
 
@@ -172,7 +176,8 @@ impl Position {
         if matches!(self.state, State::Listing(since) if since <= listed_at) {
             let has_restarted = self.history.set_start(offsets.start);
             let changed = (self.history.next() > offsets.end).then_some(offsets.end);
-            let (offsets, deadline) = (offsets.clone(), listed_at);
+            let offsets = offsets.clone();
+            let deadline = listed_at;
             self.probe(Search { offsets, has_restarted, same: None, changed, probe: None, deadline });
         }
     }
@@ -233,8 +238,10 @@ impl Position {
         let marks = &marks[..marks.partition_point(|mark| search.changed.is_none_or(|at| mark.offset < at))];
         let chosen = if search.probe.is_none() { marks.last() } else { marks.get(marks.len() / 2) };
         let Some(&mark) = chosen else { return self.conclude(&search) };
-        (search.probe, search.deadline) = (Some(mark), Instant::now() + PROBE_TIMEOUT);
-        (self.state, self.step) = (State::Probing(search), Some(Step::Seek(mark.offset)));
+        search.probe = Some(mark);
+        search.deadline = Instant::now() + PROBE_TIMEOUT;
+        self.state = State::Probing(search);
+        self.step = Some(Step::Seek(mark.offset));
     }
 
     fn conclude(&mut self, search: &Search) {
@@ -251,7 +258,7 @@ impl Position {
         self.history.move_to(next);
         let was_out_of_range = !(start..=end).contains(&wanted);
         self.conclusion = Some(Conclusion { finding, previous, was_out_of_range });
-        (self.state, self.step) =
-            (State::Reading, Some(Step::Seek(next.saturating_sub(LEARNED_OFFSETS).max(start))));
+        self.state = State::Reading;
+        self.step = Some(Step::Seek(next.saturating_sub(LEARNED_OFFSETS).max(start)));
     }
 }

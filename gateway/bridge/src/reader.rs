@@ -302,7 +302,8 @@ impl Reader {
     }
 
     async fn copy(&mut self, batches: BTreeMap<Partition, PartitionBatch>) -> Vec<(Partition, CopyOutcome)> {
-        let (copier, positions) = (&self.copier, &mut self.positions);
+        let copier = &self.copier;
+        let positions = &mut self.positions;
         let copies = batches.into_iter().map(|(partition, batch)| {
             let history = std::mem::take(&mut positions.entry(partition.clone()).or_default().history);
             async move {

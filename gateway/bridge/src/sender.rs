@@ -119,8 +119,9 @@ impl Sender {
     fn send_record(&self, topic: &str, record: Record, done: SendCallback) {
         // The callback runs on the engine's thread, so it must not hold the last reference to the engine.
         let context = &self.0.context;
-        let (stats, engine, bytes) =
-            (Arc::clone(&context.stats), context.name().clone(), record.size() as u64);
+        let stats = Arc::clone(&context.stats);
+        let engine = context.name().clone();
+        let bytes = record.size() as u64;
         let on_sent = move |result: Result<RecordPosition, EngineError>| match result {
             Ok(RecordPosition { partition, offset, .. }) => {
                 stats.update_partition(&partition, |status| {
@@ -188,7 +189,9 @@ impl Sender {
         let permit = Arc::clone(lookups).acquire_owned().await;
         let ready = self.new_topics().values().filter(|state| matches!(state, TopicState::Ready(_))).count();
         let has_space = discovery.catalog.borrow().topics.len() + ready < settings.topics_max;
-        let (name, create, partitions) = (topic.to_owned(), settings.create, settings.partitions);
+        let name = topic.to_owned();
+        let create = settings.create;
+        let partitions = settings.partitions;
         let created = context.with_engine(move |engine| {
             let _permit = permit;
             let list = || engine.topics(&|listed| listed == name);

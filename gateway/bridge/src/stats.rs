@@ -68,7 +68,8 @@ impl State {
 
     /// Returns the engine's status, with the read failures that have lasted.
     fn engine_status(&self) -> EngineStatus {
-        let (mut status, now) = (self.engine.clone(), Instant::now());
+        let mut status = self.engine.clone();
+        let now = Instant::now();
         let failures = self.failures.iter();
         let lasting: Vec<_> =
             failures.filter(|(at, failure)| failure.is_lasting(self.has_lag(at.as_ref()), now)).collect();
@@ -137,7 +138,8 @@ impl Stats {
 
     /// Counts and logs a failed read of a partition, or of the whole engine.
     pub(crate) fn on_read_error(&self, partition: Option<&Partition>, error: &EngineError) {
-        let (mut state, now) = (self.0.locked(), Instant::now());
+        let mut state = self.0.locked();
+        let now = Instant::now();
         state.engine.read_errors += 1;
         if let Some(partition) = partition {
             state.partition(partition).errors += 1;
@@ -180,7 +182,8 @@ impl Stats {
 
     /// Computes the rates since the last call, and ends the read failures that have passed.
     pub(crate) fn sample_rates(&self) {
-        let (mut state, now) = (self.0.locked(), Instant::now());
+        let mut state = self.0.locked();
+        let now = Instant::now();
         let mut failures = std::mem::take(&mut state.failures);
         failures
             .retain(|at, failure| now - failure.last_at < FAILURE_QUIET_TIME || state.has_lag(at.as_ref()));

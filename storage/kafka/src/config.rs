@@ -201,7 +201,8 @@ mod tests {
         let settings =
             settings(&[("queue.buffering.max.ms", "7"), ("fetch.min.bytes", "9"), ("client.id", "a")]);
         check(&settings).unwrap();
-        let (producer, consumer) = (producer_config(&settings).unwrap(), consumer_config(&settings).unwrap());
+        let producer = producer_config(&settings).unwrap();
+        let consumer = consumer_config(&settings).unwrap();
         let names = ["linger.ms", "fetch.min.bytes", "client.id", "acks"];
         assert_eq!(names.map(|name| producer.get(name)), [Some("7"), None, Some("a"), Some("all")]);
         assert_eq!(names.map(|name| consumer.get(name)), [None, Some("9"), Some("a"), None]);
@@ -238,7 +239,8 @@ mod tests {
 
     #[test]
     fn incomplete_security_options_are_refused() {
-        let (sasl, ssl) = (("security.protocol", "SASL_SSL"), ("security.protocol", "ssl"));
+        let sasl = ("security.protocol", "SASL_SSL");
+        let ssl = ("security.protocol", "ssl");
         assert_refused(&settings(&[("sasl.password", "hunter2")]), "requires \"security.protocol\"");
         assert_refused(&settings(&[("ssl.ca.location", "ca.pem")]), "requires \"security.protocol\"");
         assert_refused(&settings(&[sasl]), "missing client option \"sasl.mechanism\"");

@@ -185,7 +185,8 @@ impl TopicReader for Fetcher {
     fn poll(&mut self, records_max: usize, bytes_max: usize, wait: Duration) -> Vec<ReadEvent> {
         let started = Instant::now();
         let mut events = Vec::new();
-        let (mut records, mut bytes) = (0, 0);
+        let mut records = 0;
+        let mut bytes = 0;
         while records < records_max && bytes < bytes_max {
             if records == 0 && Instant::now() >= self.next_check {
                 self.check(&mut events);

@@ -132,8 +132,11 @@ impl Lane {
         let mut hasher = DefaultHasher::new();
         record.key.hash(&mut hasher);
         let bytes = record.size() + RECORD_OVERHEAD_BYTES + record.headers.len() * HEADER_OVERHEAD_BYTES;
-        (self.last_number, self.used_at) = (self.last_number + 1, now);
-        let (number, key_hash, deadline) = (self.last_number, hasher.finish(), now + timeout);
+        self.last_number += 1;
+        self.used_at = now;
+        let number = self.last_number;
+        let key_hash = hasher.finish();
+        let deadline = now + timeout;
         self.waiting.push_back(PendingSend { record, number, key_hash, bytes, deadline, done });
     }
 

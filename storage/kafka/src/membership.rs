@@ -227,7 +227,8 @@ impl Member {
 
     /// Returns the given or else the earliest offset of each partition, leaving out those it cannot find.
     fn first_offsets(&self, partitions: impl Iterator<Item = Partition>) -> BTreeMap<Partition, u64> {
-        let (mut first, mut unlisted) = (BTreeMap::new(), BTreeSet::new());
+        let mut first = BTreeMap::new();
+        let mut unlisted = BTreeSet::new();
         for partition in partitions {
             match lock(&self.state).starts.get(&partition).copied().flatten() {
                 Some(start) => _ = first.insert(partition, start),

@@ -43,8 +43,10 @@ struct Dispatcher {
 impl Dispatcher {
     /// Changes a topic's lane, sends what it then allows, and calls the callbacks of the finished sends.
     fn update(&self, topic: &str, change: impl FnOnce(&mut Lane, Instant, &mut Answers)) {
-        let (client, mut answers) = (lock(&self.client).upgrade(), Answers::new());
-        let (mut lanes, now) = (lock(&self.lanes), Instant::now());
+        let client = lock(&self.client).upgrade();
+        let mut answers = Answers::new();
+        let mut lanes = lock(&self.lanes);
+        let now = Instant::now();
         let lane = match lanes.get_mut(topic) {
             Some(lane) => lane,
             None => lanes.entry(topic.to_owned()).or_insert_with(|| Lane::new(now)),
@@ -91,7 +93,8 @@ fn into_send(opaque: Mutex<PendingSend>) -> PendingSend {
 
 fn produce(client: &Client, topic: &str, send: PendingSend) -> Result<(), (KafkaError, Opaque)> {
     let record = &send.record;
-    let (key, value) = (record.key.clone(), record.value.clone());
+    let key = record.key.clone();
+    let value = record.value.clone();
     let timestamp = record.timestamp_ms.and_then(|ms| i64::try_from(ms).ok());
     let headers = (!record.headers.is_empty()).then(|| {
         let empty = OwnedHeaders::new_with_capacity(record.headers.len());
@@ -101,8 +104,10 @@ fn produce(client: &Client, topic: &str, send: PendingSend) -> Result<(), (Kafka
             .fold(empty, |all, (key, value)| all.insert(Header { key, value: Some(&value[..]) }))
     });
     let mut message = BaseRecord::<[u8], [u8], _>::with_opaque_to(topic, Box::new(Mutex::new(send)));
-    (message.key, message.payload) = (key.as_deref(), value.as_deref());
-    (message.timestamp, message.headers) = (timestamp, headers);
+    message.key = key.as_deref();
+    message.payload = value.as_deref();
+    message.timestamp = timestamp;
+    message.headers = headers;
     client.send(message).map_err(|(error, message)| (error, message.delivery_opaque))
 }
 
@@ -176,7 +181,8 @@ impl ProducerContext for DeliveryContext {
                 (message.topic(), offset.map(|offset| RecordPosition::new(partition, offset)), None)
             }
             Err((error, message)) => {
-                let (topic, refusal) = (message.topic(), refusal(error));
+                let topic = message.topic();
+                let refusal = refusal(error);
                 if refusal == Some(Refusal::Timestamp) && self.diagnostics.should_warn("timestamp") {
                     tracing::warn!(
                         topic,
@@ -218,14 +224,16 @@ impl Producer {
         let client = create_client(&config, &dispatcher)?;
 
         // This thread only reads, so it is not joined.
-        let (weak, limits) = (Arc::downgrade(&dispatcher), Arc::downgrade(catalog));
+        let weak = Arc::downgrade(&dispatcher);
+        let limits = Arc::downgrade(catalog);
         let look_up =
             move || look_up_limits(&weak, &requests, &limits, batch_bytes.unwrap_or(BATCH_BYTES_DEFAULT));
         std::thread::Builder::new().name("kafka-limits".to_owned()).spawn(look_up).map_err(|error| {
             EngineError::Unavailable(format!("cannot start thread kafka-limits: {error}"))
         })?;
 
-        let (current, timeout) = (Arc::new(Mutex::new(Arc::clone(&client))), settings.timeout);
+        let current = Arc::new(Mutex::new(Arc::clone(&client)));
+        let timeout = settings.timeout;
         let delivery = DeliveryLoop { current: Arc::downgrade(&current), config, timeout };
         let catalog = Arc::clone(catalog);
         let worker = Worker::spawn("kafka-delivery", move || delivery.run(client, &catalog))?;

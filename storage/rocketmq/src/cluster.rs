@@ -138,7 +138,8 @@ impl Cluster {
         let cached = routes.get_mut(topic)?;
         if cached.requested_at.elapsed() > age_max {
             cached.requested_at = Instant::now();
-            let (cluster, topic) = (self.clone(), topic.to_owned());
+            let cluster = self.clone();
+            let topic = topic.to_owned();
             tokio::spawn(async move { cluster.fetch_route(&topic, cluster.deadline()).await });
         }
         Some(cached.route.clone())

@@ -181,7 +181,8 @@ impl Response {
         let text = |bytes: Bytes| String::from_utf8_lossy(&bytes).into_owned();
         let code = input.try_get_i16()?.into();
         let _language_and_version = take(&mut input, 3)?;
-        let (id, flag) = (input.try_get_i32()?, input.try_get_i32()?);
+        let id = input.try_get_i32()?;
+        let flag = input.try_get_i32()?;
         let remark = text(take_prefixed(&mut input, 4)?);
         let mut encoded = take_prefixed(&mut input, 4)?;
         let mut fields = BTreeMap::new();

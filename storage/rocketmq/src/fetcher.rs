@@ -144,13 +144,15 @@ impl Fetcher {
         {
             let identity = self.identify(anchor.offset).await?;
             if identity != anchor.identity {
-                let (queue, event) = (self.queue.clone(), Some(ReadEvent::Interrupted(self.queue.clone())));
+                let queue = self.queue.clone();
+                let event = Some(ReadEvent::Interrupted(self.queue.clone()));
                 if let Some(_permit) = self.reserve(0).await {
                     let messages = VecDeque::new();
                     let _ = self.output.send(Chunk { queue, fetcher_id: self.id, messages, event, _permit });
                 }
             }
-            (anchor.identity, anchor.is_small) = (identity, false);
+            anchor.identity = identity;
+            anchor.is_small = false;
         }
         Ok(response)
     }
@@ -196,7 +198,8 @@ impl Fetcher {
         was_past_end: bool,
         chunk: &mut Chunk,
     ) -> Result<Step, Malformed> {
-        let (start, end) = (response.offset("minOffset")?, response.offset("maxOffset")?);
+        let start = response.offset("minOffset")?;
+        let end = response.offset("maxOffset")?;
         if response.code == status::PULL_OFFSET_MOVED {
             // A broker indexes a record shortly after acknowledging it, so check again before starting over.
             if self.offset >= start && !(self.offset > end && was_past_end) {

@@ -94,7 +94,8 @@ impl Message {
             let _address_and_port = take(&mut input, if flags & flag == 0 { 4 } else { 16 } + 4)?;
             Ok(time_ms)
         };
-        let (born_ms, stored_ms) = (take_time(FLAG_BORN_HOST_V6)?, take_time(FLAG_STORE_HOST_V6)?);
+        let born_ms = take_time(FLAG_BORN_HOST_V6)?;
+        let stored_ms = take_time(FLAG_STORE_HOST_V6)?;
         let _retries_and_transaction_offset = take(&mut input, 12)?;
         let body = take_prefixed(&mut input, 4)?;
         let _topic = take_prefixed(&mut input, topic_len_width)?;
@@ -107,7 +108,8 @@ impl Message {
         let mut entries = Vec::new();
         while !input.is_empty() {
             let _size_magic_crc_and_flag = take(&mut input, 16)?;
-            let (body, properties) = (take_prefixed(&mut input, 4)?, take_prefixed(&mut input, 2)?);
+            let body = take_prefixed(&mut input, 4)?;
+            let properties = take_prefixed(&mut input, 2)?;
             entries.push(Self {
                 offset: self.offset + entries.len() as u64,
                 flags: 0,

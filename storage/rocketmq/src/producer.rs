@@ -234,7 +234,8 @@ struct QueueSender {
 impl QueueSender {
     async fn run(mut self) {
         let timed_out = EngineError::Unavailable(format!("timed out waiting to send to {}", self.queue));
-        let (mut bytes_max, mut records_max) = (BATCH_BYTES_MAX, BATCH_RECORDS_MAX);
+        let mut bytes_max = BATCH_BYTES_MAX;
+        let mut records_max = BATCH_RECORDS_MAX;
         while let Some(deadline) = self.backlog.fill().await {
             if deadline <= Instant::now() {
                 self.backlog.fail_expired(&timed_out);
@@ -270,7 +271,8 @@ impl QueueSender {
 
     /// Returns the number of records in the next batch, which is at least one, and its body.
     fn next_batch(&self, records_max: usize, bytes_max: usize) -> (usize, Vec<u8>) {
-        let (mut count, mut batch) = (0, Vec::new());
+        let mut count = 0;
+        let mut batch = Vec::new();
         for send in self.backlog.sends.iter().take(records_max) {
             if count > 0 && batch.len() + send.entry.len() > bytes_max {
                 break;

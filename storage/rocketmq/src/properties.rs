@@ -87,7 +87,8 @@ pub(crate) fn decode(properties: &Bytes) -> Record {
     let mut record = Record::default();
     for property in properties.split(|byte| *byte == VALUE_END) {
         let Some(end) = property.iter().position(|byte| *byte == NAME_END) else { continue };
-        let (name, value) = (String::from_utf8_lossy(&property[..end]), &property[end + 1..]);
+        let name = String::from_utf8_lossy(&property[..end]);
+        let value = &property[end + 1..];
         if name == KEYS {
             record.key = Some(properties.slice_ref(value));
         } else if name == TIMESTAMP {

@@ -89,7 +89,9 @@ impl TopicReader for Reader {
 
     fn poll(&mut self, records_max: usize, bytes_max: usize, wait: Duration) -> Vec<ReadEvent> {
         let started = Instant::now();
-        let (mut events, mut records, mut bytes) = (Vec::new(), 0, 0);
+        let mut events = Vec::new();
+        let mut records = 0;
+        let mut bytes = 0;
         loop {
             let wait =
                 if events.is_empty() { wait.saturating_sub(started.elapsed()) } else { Duration::ZERO };

@@ -76,7 +76,8 @@ impl Route {
             .filter_map(|broker| Some((broker.broker_name.clone(), broker.master()?.clone())))
             .collect();
         let name: Arc<str> = topic.into();
-        let (mut readable, mut writable) = (Vec::new(), Vec::new());
+        let mut readable = Vec::new();
+        let mut writable = Vec::new();
         for data in &queues {
             let broker: Arc<str> = data.broker_name.as_str().into();
             let partition = |index| Partition::on_broker(name.clone(), broker.clone(), index);

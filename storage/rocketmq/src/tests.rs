@@ -339,7 +339,8 @@ fn serve_recreated_queue(
         let mut request = vec![0; u32::from_be_bytes(len) as usize];
         socket.read_exact(&mut request).ok()?;
         let request: Value = serde_json::from_slice(&request[4..]).unwrap();
-        let (mut fields, mut body) = (json!({}), Vec::new());
+        let mut fields = json!({});
+        let mut body = Vec::new();
         if request["code"] == RequestCode::Pull as i32 {
             let number = |name: &str| request["extFields"][name].as_str().unwrap().parse::<u64>().unwrap();
             let is_old = pulls.fetch_add(1, Ordering::Relaxed) < old_pulls;

@@ -34,7 +34,8 @@ impl<'a> Attributes<'a> {
 
     /// Adds an attribute, or replaces its value.
     pub(super) fn set(&mut self, name: impl Into<Cow<'a, str>>, value: impl Into<Cow<'a, str>>) {
-        let (name, value) = (name.into(), value.into());
+        let name = name.into();
+        let value = value.into();
         match self.pairs.iter_mut().find(|(existing, _)| *existing == name) {
             Some((_, existing)) => *existing = value,
             None => self.pairs.push((name, value)),

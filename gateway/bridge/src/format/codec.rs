@@ -35,7 +35,8 @@ impl Codecs {
 
     /// Describes why each codec rejected the value. Separate from `decode`, so that only failures allocate.
     pub(super) fn error(&self, value: &Bytes, expected: FrameKind, last_reason: &str) -> FormatError {
-        let (mut message, mut is_too_large) = (String::new(), false);
+        let mut message = String::new();
+        let mut is_too_large = false;
         for (plugin, codec) in &self.0 {
             if let Err(error) = decode(&**codec, expected, value) {
                 is_too_large |= error.is_limit();

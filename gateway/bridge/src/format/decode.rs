@@ -50,8 +50,8 @@ impl RecordFormat {
     fn to_message(&self, position: &RecordPosition, record: &Record) -> Result<ExternalMessage, FormatError> {
         let topic = self.topic(position, record)?;
         let envelope = record.header(headers::ENVELOPE).map(|text| Envelope::parse(text)).unwrap_or_default();
-        let (value, kind) =
-            (record.value.clone().unwrap_or_default(), envelope.kind.unwrap_or(FrameKind::Event));
+        let value = record.value.clone().unwrap_or_default();
+        let kind = envelope.kind.unwrap_or(FrameKind::Event);
         let codecs = self.codecs.as_ref().filter(|_| !Self::is_bare_tombstone(record));
         let decoded = codecs
             .filter(|_| record.value.is_some() && !headers::is_binary_mode(record))

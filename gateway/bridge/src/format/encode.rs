@@ -181,7 +181,8 @@ impl RecordFormat {
 
     /// Returns the headers in the private attribute as attributes, which the engine's own clients can read.
     fn copy_headers(&self, frame: &Frame) -> Vec<(String, String)> {
-        let (table, mut copies) = (&self.headers, Vec::new());
+        let table = &self.headers;
+        let mut copies = Vec::new();
         let mut has_headers = false;
         if frame.private().is_some() {
             table.read(frame, &mut |name, _| has_headers = has_headers || frame.attr(name).is_none());

@@ -72,9 +72,10 @@ impl<'a> Envelope<'a> {
             Some(FrameKind::StreamChunk) => Some("chunk"),
             Some(FrameKind::Event) | None => None,
         };
-        let (priority, expires) =
-            (self.priority.map(|n| n.to_string()), self.expires_at_ms.map(|n| n.to_string()));
-        let (dedup, seq) = (self.dedup.map(dedup), (self.seq != 0).then(|| self.seq.to_string()));
+        let priority = self.priority.map(|n| n.to_string());
+        let expires = self.expires_at_ms.map(|n| n.to_string());
+        let dedup = self.dedup.map(dedup);
+        let seq = (self.seq != 0).then(|| self.seq.to_string());
         let via = match self.source {
             MessageSource::DeadLetter => Some("dead-letter"),
             MessageSource::BrokerEvent => Some("broker-event"),

@@ -78,7 +78,8 @@ pub(super) fn write_escaped(attributes: &[(&str, &str)], headers: &mut Headers) 
 }
 
 fn check_limits(attributes: &[(&str, &str)]) -> Result<(), FormatError> {
-    let (count, bytes) = (attributes.len(), attributes.iter().map(|(n, v)| n.len() + v.len()).sum::<usize>());
+    let count = attributes.len();
+    let bytes = attributes.iter().map(|(n, v)| n.len() + v.len()).sum::<usize>();
     if count > ATTRIBUTES_MAX || bytes > ATTRIBUTE_BYTES_MAX {
         let limit = format!("{ATTRIBUTES_MAX} attributes and {ATTRIBUTE_BYTES_MAX} bytes");
         return Err(FormatError::new(format!("{count} attributes of {bytes} bytes exceed {limit}"), true));
@@ -105,7 +106,8 @@ impl<'a, 'b> Reader<'a, 'b> {
             && self.count < ATTRIBUTES_MAX
             && bytes <= ATTRIBUTE_BYTES_MAX
         {
-            (self.count, self.bytes) = (self.count + 1, bytes);
+            self.count += 1;
+            self.bytes = bytes;
             self.attributes.binary.set(&name, is_binary);
             self.attributes.set(name, value);
         }

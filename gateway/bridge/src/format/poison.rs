@@ -23,8 +23,9 @@ pub(super) fn event(position: &RecordPosition, record: &Record, reason: &str) ->
         ),
         _ => (value, reason.to_owned()),
     };
-    let (id, partition, offset) =
-        (position_id(position), position.partition.index.to_string(), position.offset.to_string());
+    let id = position_id(position);
+    let partition = position.partition.index.to_string();
+    let offset = position.offset.to_string();
     let key = record.key.as_deref().map(to_text);
     let headers = (!record.headers.is_empty()).then(|| headers_as_query(record));
     let attributes = [

@@ -24,7 +24,8 @@ macro_rules! ensure {
 /// Fails the case unless the two values are equal.
 macro_rules! ensure_eq {
     ($actual:expr, $expected:expr, $what:expr) => {
-        let (actual, expected) = (&$actual, &$expected);
+        let actual = &$actual;
+        let expected = &$expected;
         ensure!(actual == expected, "{}: expected {expected:?}, got {actual:?}", $what);
     };
 }

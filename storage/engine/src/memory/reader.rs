@@ -59,7 +59,8 @@ impl MemoryReader {
     }
 
     fn read(&mut self, state: &State, records_max: usize, bytes_max: usize, events: &mut Vec<ReadEvent>) {
-        let (mut records, mut bytes) = (0, 0);
+        let mut records = 0;
+        let mut bytes = 0;
         // One record per partition in each round, so that a long partition does not starve the others.
         loop {
             let before = records;

@@ -76,7 +76,8 @@ fn arbitrary_records_give_a_valid_frame_or_an_error() {
             let index = rng.random_range(0..value.len());
             value[index] = rng.random();
         }
-        (record.key, record.value) = (Some(bytes(rng).into()), Some(value.into()));
+        record.key = Some(bytes(rng).into());
+        record.value = Some(value.into());
         record.headers.push((names.choose(rng).unwrap().to_string(), bytes(rng).into()));
         for (codec, format) in FORMATS.iter().zip(&formats) {
             match format.decode(&position(), &record) {

@@ -17,7 +17,8 @@ fn assert_reads(record: &Record, expected: &str, data: &[u8]) {
 
 #[test]
 fn binary_mode_keeps_its_envelope_when_the_data_is_an_event() {
-    let (outer, frame) = ("specversion=1.0 id=b source=/s type=t", event(&[("id", "f")], b"x"));
+    let outer = "specversion=1.0 id=b source=/s type=t";
+    let frame = event(&[("id", "f")], b"x");
     assert_reads(&record(&KAFKA, EVENT), outer, EVENT);
     assert_reads(&record(&KAFKA, frame.as_bytes()), outer, frame.as_bytes());
     assert_reads(&record(&KAFKA[..3], frame.as_bytes()), "id=f", b"x");

@@ -60,7 +60,8 @@ fn key_is_the_lite_name_then_the_partition_key_then_the_id() {
 #[test]
 fn envelope_round_trips() {
     let mut sent = message(event(&[("emorigin", "listed")], b""));
-    (sent.priority, sent.expires_at_ms) = (Some(-3), Some(1_800_000_000_000));
+    sent.priority = Some(-3);
+    sent.expires_at_ms = Some(1_800_000_000_000);
     sent.dedup = Some(Dedup { key: [1; 16], content: 2 });
     sent.deaths = vec![Death {
         queue: Name::from_static("a&b=c"),
@@ -91,7 +92,8 @@ fn copies_of_private_headers_remain_only_without_the_private_attribute() {
 
 #[test]
 fn only_the_message_itself_can_be_too_large_for_a_frame() {
-    let (long, format) = ("v".repeat(4097), format("frame"));
+    let long = "v".repeat(4097);
+    let format = format("frame");
     for frame in [event(&[("k", &long)], b""), event(&[], &vec![0; (8 << 20) + 1])] {
         assert!(format.encode(&message(frame)).unwrap_err().is_too_large());
     }
@@ -128,7 +130,8 @@ fn fields(frame: &Frame) -> (FrameKind, u8, i32, BTreeMap<&str, &str>, &[u8]) {
 
 #[test]
 fn stream_frames_round_trip_with_all_fields() {
-    let (limits, text) = (&Limits::EVENTMESH, "line\n\u{1}é");
+    let limits = &Limits::EVENTMESH;
+    let text = "line\n\u{1}é";
     let request = StreamRequest {
         sid: "s",
         reply_to: Some("a#b"),
