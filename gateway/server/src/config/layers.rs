@@ -104,6 +104,19 @@ impl Origins {
             detail: detail.into(),
         }
     }
+
+    /// Builds an error for a section that a plugin has checked. A plugin's message starts with the invalid key, which
+    /// may have another origin than the rest of the section.
+    pub(crate) fn section_error(
+        &self,
+        section: &str,
+        value: impl std::fmt::Display,
+        detail: String,
+    ) -> ConfigError {
+        let invalid_key = detail.split([' ', ':']).next().unwrap_or_default();
+        let origin = self.of(&format!("{section}.{invalid_key}"));
+        ConfigError::Value { origin, key: section.to_owned(), value: value.to_string(), detail }
+    }
 }
 
 /// Loads and validates the configuration. `env` is the process environment.

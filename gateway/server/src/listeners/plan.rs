@@ -382,9 +382,9 @@ fn check_names(
             let detail = format!("unknown protocol; expected one of {}", names.join(", "));
             return Err(origins.error(&key, masked_section(&key, settings, &detail), detail));
         };
-        plugin
-            .validate(settings)
-            .map_err(|message| origins.error(&key, masked_section(&key, settings, &message), message))?;
+        plugin.validate(settings).map_err(|message| {
+            origins.section_error(&key, masked_section(&key, settings, &message), message)
+        })?;
     }
     Ok(())
 }
@@ -554,7 +554,10 @@ mod tests {
         };
         assert_eq!(error_for("2", "TOY"), None);
         let message = error_for("3", "TOY").expect("refused");
-        assert!(message.contains("protocols.toy = {\"size\":3}: size must be even"), "{message}");
+        assert_eq!(
+            message,
+            "environment FRAMEGATE_PROTOCOLS__TOY__SIZE: protocols.toy = {\"size\":3}: size must be even"
+        );
         let message = error_for("3", "TOYS").expect("refused");
         assert!(message.contains("unknown protocol; expected one of toy"), "{message}");
     }
