@@ -309,7 +309,10 @@ fn partial_batch_writes_each_valid_event_once() {
 
     gateway.0.http().publish(topic, &event_with(&json!({"id": "5"})));
     let records = consume(topic, 4);
-    let keys: Vec<_> = records.iter().map(|record| str::from_utf8(record.key().unwrap()).unwrap()).collect();
+    let mut keys: Vec<_> =
+        records.iter().map(|record| str::from_utf8(record.key().unwrap()).unwrap()).collect();
+    // Only the records of one key are ordered. Those that share a batch with the oversized one are sent again.
+    keys[..3].sort_unstable();
     assert_eq!(keys, ["0", "2", "4", "5"]);
 }
 
