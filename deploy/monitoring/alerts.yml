@@ -108,6 +108,38 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} discarded messages that no target accepted ({{ $labels.reason }})."
 
+      # Remove any of the next three rules if your applications rely on what it reports.
+      - alert: FramegateMessagesExpired
+        expr: increase(framegate_problems_total{reason="expired"}[10m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "Messages expired on {{ $labels.instance }}. framegate problems names their queues."
+
+      - alert: FramegateQueueAtLimit
+        expr: increase(framegate_problems_total{reason=~"max_length|queue_full"}[10m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: >-
+            A full queue on {{ $labels.instance }} discarded or refused messages ({{ $labels.reason }}).
+            framegate problems names it.
+
+      - alert: FramegateMessagesUnroutable
+        expr: increase(framegate_problems_total{reason=~"unroutable|not_found"}[10m]) > 0
+        labels: { severity: info }
+        annotations:
+          summary: >-
+            Messages on {{ $labels.instance }} found no queue or subscriber ({{ $labels.reason }}).
+            framegate problems names their keys.
+
+      - alert: FramegateCertificateExpiring
+        expr: framegate_listener_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: >-
+            The certificate of the listener {{ $labels.listener }} on {{ $labels.instance }}
+            expires in {{ $value | humanizeDuration }}.
+
       - alert: FramegateSessionMessagesDropped
         expr: increase(framegate_session_messages_dropped_total[10m]) > 0
         labels: { severity: warning }

@@ -70,7 +70,8 @@ fn typescript(schema: &Value) -> String {
 
 fn object(schema: &Value) -> String {
     let Some(members) = schema["properties"].as_object().filter(|members| !members.is_empty()) else {
-        return "Record<string, unknown>".to_owned();
+        let is_counters = schema["additionalProperties"]["type"] == "integer";
+        return format!("Record<string, {}>", if is_counters { "number" } else { "unknown" });
     };
     let mut text = "{\n".to_owned();
     for (name, member) in members {

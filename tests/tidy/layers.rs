@@ -24,8 +24,8 @@ const BROKER: Layers<'_> = &[
 #[rustfmt::skip]
 const SHARD: Layers<'_> = &[
     "ids", "timers", "context", "log", "command", "worker", "compaction", "flow_control", "pacing",
-    "bodies", "queue", "consumer", "route_pulls", "claims", "sessions", "failed_channels", "outbox", "events",
-    "topic", "group", "job", "policy", "traces", "work", "handlers",
+    "bodies", "queue", "consumer", "route_pulls", "claims", "sessions", "failed_channels", "outbox", "topic",
+    "group", "events", "job", "policy", "traces", "work", "handlers",
 ];
 
 #[rustfmt::skip]
@@ -236,6 +236,21 @@ fn assert_layered(directory: &str, layers: Layers<'_>, known: &[(&str, &str)]) {
         }
     }
     assert!(violations.is_empty(), "{violations:#?}");
+}
+
+#[test]
+fn general_handlers_reach_jobs_groups_and_sessions_only_through_the_life_cycle() {
+    let modules = read_modules("gateway/broker/src", UnitTests::Skipped);
+    for name in ["dispatch", "pull", "settle", "dead_letter", "expiry", "undeliverable"] {
+        for path in &modules[&["shard", "handlers", name].map(str::to_owned)[..]].paths {
+            let is_feature = |feature| path.starts_with(&["shard", "handlers", feature].map(str::to_owned));
+            assert!(
+                !["job", "group", "session"].into_iter().any(is_feature),
+                "{name} uses {}",
+                path.join("::")
+            );
+        }
+    }
 }
 
 #[test]

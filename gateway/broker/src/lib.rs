@@ -31,7 +31,9 @@ mod inspect;
 /// Items that only framegate's own crates use. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::types::explanation::{Explanation, Step, StepKind, StepOutcome, Verdict};
     pub use crate::types::principal::{Action, Trust};
+    pub use crate::types::problem::{Losses, Place, Problem, Reason};
 }
 mod invariant;
 #[doc(hidden)]

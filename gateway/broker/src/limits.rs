@@ -352,6 +352,19 @@ pub const SCHEMA_DEPTH_MAX: usize = 64;
 /// Maximum number of backtracking steps to match one string against a pattern of a JSON Schema.
 pub const SCHEMA_BACKTRACKS_MAX: usize = 10_000;
 
+/// Maximum number of recent problems that a shard lists.
+pub(crate) const PROBLEMS_MAX: usize = 512;
+/// Maximum number of recent problems with one reason in one vhost.
+pub(crate) const PROBLEMS_PER_REASON_MAX: usize = 32;
+/// Maximum length of each text in a recent problem. A longer one is cut.
+pub(crate) const PROBLEM_TEXT_BYTES_MAX: usize = 256;
+/// Maximum number of steps in the explanation of a publish.
+pub(crate) const EXPLANATION_STEPS_MAX: usize = 500;
+/// Number of routes in a row that the explanation of a publish follows at least.
+pub(crate) const EXPLANATION_ROUTES_MAX: usize = 8;
+/// Internal: the number of names of each kind among which an explanation looks for a similar one.
+pub(crate) const EXPLANATION_NAMES_MAX: usize = 10_000;
+
 /// Maximum number of routes per vhost.
 pub(crate) const ROUTES_MAX: usize = 256;
 /// Times that a message may expire or overflow in one queue before routes stop forwarding it.

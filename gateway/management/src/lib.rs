@@ -21,6 +21,9 @@ pub mod identity;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::identity::revocations::JwtRevocation;
+    pub use crate::model::explanation::{Explanation, ExplanationStep};
+    pub use crate::model::problem::RecentProblem;
+    pub use crate::vhost::search::{Found, MessageSource};
 }
 mod lists;
 mod model;

@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::model::problem::RecentProblem;
 use crate::rates::{Object, RateTable, counts};
 use crate::{
     Binding, Caller, Consumer, Error, Exchange, Group, Management, Overview, PolicyEntry, Queue, Role,
@@ -101,6 +102,7 @@ listed! {
     PolicyEntry, "list.policies", |vhost| Ok(vhost.policies(PolicyKind::Regular));
     OperatorPolicy, "list.operator_policies",
         |vhost| Ok(vhost.policies(PolicyKind::Operator).into_iter().map(OperatorPolicy).collect());
+    RecentProblem, "list.problems", |vhost| vhost.problems().await;
     SchemaEntry, "list.schemas", |vhost| Ok(vhost.schemas().into_iter().map(SchemaEntry).collect());
 }
 
@@ -213,6 +215,14 @@ impl Caller {
     /// Lists the payload schemas, in the form of [`VhostAdmin::schema`].
     pub async fn schemas(&self, vhost: Option<&Name>) -> Result<Vec<Value>, Error> {
         Ok(SchemaEntry::list(self, vhost).await?.into_iter().map(|SchemaEntry(entry)| entry).collect())
+    }
+
+    /// Lists the recent problems, newest first. This needs [`Role::Monitor`].
+    #[doc(hidden)]
+    pub async fn problems(&self, vhost: Option<&Name>) -> Result<Vec<RecentProblem>, Error> {
+        let mut problems = RecentProblem::list(self, vhost).await?;
+        problems.sort_by_key(|problem| std::cmp::Reverse(problem.last_ms));
+        Ok(problems)
     }
 
     async fn gather_rows<T: Listed>(&self, vhost: Option<&Name>) -> Result<Vec<T>, Error> {

@@ -5,14 +5,15 @@ use clap::{Command, CommandFactory as _};
 use crate::cli::Cli;
 
 /// The heading and the commands of each group. All other commands follow under "Other commands".
-const GROUPS: [(&str, &str); 6] = [
+const GROUPS: [(&str, &str); 7] = [
     ("Server", "serve status health nodes handover"),
-    ("Message", "pub sub peek retained move purge jobs schemas"),
+    ("Message", "pub sub request peek retained move purge jobs schedules schemas"),
+    ("Troubleshooting", "problems explain"),
     (
         "Topology",
         "queues topics exchanges bindings declare delete bind unbind retention routes policies definitions",
     ),
-    ("Client", "connections consumers sessions groups"),
+    ("Client", "connections consumers sessions groups webhooks"),
     ("Access", "users tokens permissions topic-permissions vhosts limits whoami hash-password jwt"),
     ("Data", "backup restore inspect repair recreate-shard migrate import"),
 ];
@@ -26,7 +27,7 @@ const OVERVIEW_EXAMPLES: &str = r#"Examples:
 `framegate COMMAND --help` describes a command."#;
 
 /// The examples of single commands. A test runs them, so each may need only what `declare` and `pub` create.
-const EXAMPLES: [(&str, &[&str]); 11] = [
+const EXAMPLES: [(&str, &[&str]); 14] = [
     (
         "declare",
         &["queue shipping --max-bytes 1GB --message-ttl 7d", "queue failed", "topic audit --max-age 30d"],
@@ -41,6 +42,9 @@ const EXAMPLES: [(&str, &[&str]); 11] = [
     ),
     ("sub", &["'orders.#' --from earliest --count 1", "--queue shipping --count 1"]),
     ("bind", &["amq.topic shipping 'orders.#'"]),
+    ("peek", &["shipping --search cup", "--topic orders.eu --count 3"]),
+    ("problems", &["--since 1h", "orders --reason unroutable"]),
+    ("explain", &[r#"orders.eu '{"item":"cup"}' --type order.paid"#, "--queue shipping 'one cup'"]),
     ("move", &["failed shipping --origin shipping"]),
     ("queues", &["list 'ship*' --sort -ready --max 10"]),
     ("jobs", &[r#"add emails '{"to":"ann"}' --delay 10m"#, "list emails --state failed"]),

@@ -24,6 +24,12 @@ const ATTEMPTS_MAX: usize = 5;
 /// Prints a summary of every shard. In JSON, the report of the first shard contains the others.
 pub(crate) fn inspect(args: &InspectArgs) -> Result<Exit, FatalError> {
     let config = match &args.dir {
+        Some(file) if file.is_file() => {
+            return Err(FatalError::usage(format!(
+                "{file:?} is a file, but a data directory is expected; to inspect a backup, first restore it into an \
+                 empty directory with `framegate restore`"
+            )));
+        }
         Some(dir) => Config { data_dir: dir.clone(), shards: SHARDS_MAX, ..Config::default() },
         None => configuration(args.config.as_deref(), &Flags::default())?.0,
     };

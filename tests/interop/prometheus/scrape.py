@@ -22,8 +22,8 @@ TIMEOUT_S = 120
 AWKWARD_QUEUE = 'a "quoted" \\ café {x=1}'
 # These released names break the naming conventions, and have replacements in seconds.
 RELEASED_NAMES = {"framegate_snapshot_time_ms", "framegate_snapshot_freeze_us"}
-# Only a cluster or a server with an engine exports these.
-OPTIONAL_PREFIXES = ("framegate_cluster_", "framegate_engine_")
+# Only a cluster, or a server with an engine or with TLS, exports these.
+OPTIONAL_PREFIXES = ("framegate_cluster_", "framegate_engine_", "framegate_listener_certificate_")
 # For each alert, input series that make it fire within half an hour. There is one sample a minute.
 ALERT_INPUTS = {
     "FramegateDown": {'up{job="framegate"}': "0+0x30"},
@@ -63,6 +63,13 @@ ALERT_INPUTS = {
     "FramegateGroupLostEvents": {"framegate_group_lost_total": "0+1x30"},
     "FramegateRouteBlocked": {"framegate_route_blocked": "1+0x30"},
     "FramegateMessagesDiscarded": {'framegate_messages_removed_total{reason="no_route"}': "0+1x30"},
+    "FramegateMessagesExpired": {'framegate_problems_total{reason="expired"}': "0+0x25 1+0x5"},
+    "FramegateQueueAtLimit": {'framegate_problems_total{reason="max_length"}': "0+0x25 1+0x5"},
+    "FramegateMessagesUnroutable": {'framegate_problems_total{reason="unroutable"}': "0+0x25 1+0x5"},
+    "FramegateCertificateExpiring": {
+        'framegate_listener_certificate_expiry_timestamp_seconds{listener="https"}': "86400+0x30",
+        'framegate_listener_certificate_expiry_timestamp_seconds{listener="amqps"}': "8640000+0x30",
+    },
     "FramegateSessionMessagesDropped": {"framegate_session_messages_dropped_total": "0+0x25 30+0x5"},
     "FramegateLoginsRefused": {"framegate_listener_logins_refused_total": "0+600x30"},
     "FramegateSeriesMissing": {"framegate_scrape_authenticated": "0+0x30"},

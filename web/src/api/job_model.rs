@@ -234,3 +234,14 @@ impl<'a> JobData<'a> {
         }
     }
 }
+
+/// Returns whether a job's id, name, last error or data contains a text, in any case. MessagePack is searched as JSON.
+pub(super) fn contains(info: &JobInfo, lowercase: &str) -> bool {
+    let matches = |text: &str| text.to_lowercase().contains(lowercase);
+    let JobSummary { id, kind, error, .. } = JobSummary::new(info);
+    let data = info.frame.data();
+    let media_type = info.frame.attr("datacontenttype").unwrap_or_default();
+    [Some(id), kind, error].into_iter().flatten().any(matches)
+        || matches(&String::from_utf8_lossy(data))
+        || JobData::new(media_type, data).json.is_some_and(|json| matches(json.get()))
+}

@@ -7,8 +7,8 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use framegate_broker::{
-    JobId, JobList, JobOptions, JobQueueStats, JobReply, JobRequest, JobState, NewDependencies, NewJob,
-    Reply, Request,
+    JobId, JobInfo, JobList, JobOptions, JobQueueStats, JobReply, JobRequest, JobState, NewDependencies,
+    NewJob, Reply, Request,
 };
 use framegate_frame::names::{DATACONTENTTYPE, TYPE};
 use framegate_management::{Error, VhostAdmin};
@@ -17,12 +17,17 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use super::input::{body, integer};
-use super::job_model::{JobDetails, JobQueue, JobSummary, STATES, state_name};
-use super::messages::build_frame;
+use super::job_model::{JobDetails, JobQueue, JobSummary, STATES, contains, state_name};
+use super::messages::{build_frame, search_text};
 use super::paging::Listing;
 use super::{Admin, ApiResult, Json, queue_name};
 
 const DEFAULT_PAGE_SIZE: u32 = 50;
+/// A search reads this many jobs at a time, between which the shard serves other clients.
+const SEARCH_STEP_JOBS: u32 = 100;
+/// One request of a search ends once it has examined this many jobs, or this many bytes.
+const SEARCHED_JOBS_MAX: u32 = 10_000;
+const SEARCHED_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 pub(super) fn routes() -> Router {
     Router::new()
@@ -31,6 +36,7 @@ pub(super) fn routes() -> Router {
         .route("/job-queues/{name}/jobs", get(list).post(add))
         .route("/job-queues/{name}/pause", post(|admin, name| set_paused(admin, name, true)))
         .route("/job-queues/{name}/resume", post(|admin, name| set_paused(admin, name, false)))
+        .route("/job-queues/{name}/retry", post(retry_failed))
         .route("/jobs/{id}", get(get_job).delete(remove))
         .route("/jobs/{id}/retry", post(retry))
         .route("/jobs/{id}/promote", post(promote))
@@ -92,12 +98,49 @@ async fn list(admin: Admin, Path(queue): Path<String>) -> ApiResult {
     let is_ready = |state: &JobState| matches!(state, JobState::Waiting | JobState::Prioritized);
     let held_back = states.iter().any(is_ready);
     let list = JobList { queue: queue_name(&queue)?, states, held_back, offset, max, descending: true };
-    match job_request(&vhost, JobRequest::List(list)).await? {
-        JobReply::Jobs(jobs) => {
-            Ok(Json::ok(json!({ "jobs": jobs.iter().map(JobSummary::new).collect::<Vec<_>>() })))
-        }
+    if let Some(text) = search_text(&admin) {
+        return search(&vhost, list, text).await;
+    }
+    let jobs = read_jobs(&vhost, list).await?;
+    Ok(Json::ok(json!({ "jobs": jobs.iter().map(JobSummary::new).collect::<Vec<_>>() })))
+}
+
+async fn read_jobs(vhost: &VhostAdmin, list: JobList) -> Result<Vec<JobInfo>, Error> {
+    match job_request(vhost, JobRequest::List(list)).await? {
+        JobReply::Jobs(jobs) => Ok(jobs),
         other => Err(unexpected_job_reply(other)),
     }
+}
+
+/// Lists the jobs that contain `text`, and the offset at which the search continues unless it has reached the end.
+async fn search(vhost: &VhostAdmin, list: JobList, text: &str) -> ApiResult {
+    let end = list.offset.saturating_add(SEARCHED_JOBS_MAX);
+    let max = list.max.max(1) as usize;
+    let lowercase = text.to_lowercase();
+    let mut offset = list.offset;
+    let mut found = Vec::new();
+    let mut bytes = 0;
+    while offset < end && bytes < SEARCHED_BYTES_MAX && found.len() < max {
+        let jobs = read_jobs(vhost, JobList { offset, max: SEARCH_STEP_JOBS, ..list.clone() }).await?;
+        if jobs.is_empty() {
+            return Ok(Json::ok(json!({ "jobs": found })));
+        }
+        for job in &jobs {
+            if found.len() == max {
+                break;
+            }
+            offset = offset.saturating_add(1);
+            bytes += job.frame.as_bytes().len();
+            if contains(job, &lowercase) {
+                found.push(json!(JobSummary::new(job)));
+            }
+        }
+    }
+    Ok(Json::ok(json!({ "jobs": found, "next_offset": offset })))
+}
+
+async fn retry_failed(admin: Admin, Path(queue): Path<String>) -> ApiResult {
+    Ok(Json::ok(json!({ "retried": admin.vhost()?.retry_failed_jobs(&queue_name(&queue)?).await? })))
 }
 
 /// A job to add.

@@ -3,6 +3,8 @@
 //! A page of messages has 20 by default and at most 1,000, and ends after 1 MiB. `get` takes at most 1,000 messages
 //! or 8 MiB, and settles them before it responds. A stop or takeover may leave them queued.
 //!
+//! With `search`, a request examines at most 10,000 messages or 32 MiB, so a page can be empty although more follow.
+//!
 //! `move` takes parked and ready messages. With `origin`, it takes only those that this queue was the last to
 //! dead-letter. A move outlasts the request's timeout, and `stopped_by` says why it ended early. It restarts the
 //! publisher's TTL and ends a dead-letter cycle. Jobs keep their identity.
@@ -14,13 +16,14 @@ use axum::body::Bytes;
 use axum::extract::Path;
 use axum::http::Extensions;
 use axum::response::{IntoResponse as _, Response};
-use axum::routing::{get, post};
+use axum::routing::{delete, get, post};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use framegate_adaptor_api::http::LongPoll;
-use framegate_broker::{Browsed, Delivery, HeaderTable, Name, Offset, Outcome, Publish, Seq};
+use framegate_broker::{Browsed, Delivery, HeaderTable, Name, Outcome, Publish, Seq};
 use framegate_frame::names::DATACONTENTTYPE;
 use framegate_frame::{Frame, FrameKind, Limits, is_reserved_from_clients};
+use framegate_management::internal::{Found, MessageSource};
 use framegate_management::{Error, VhostAdmin, header_json};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -37,6 +40,8 @@ pub(super) fn routes() -> Router {
     Router::new()
         .route("/queues/{name}/messages", get(peek))
         .route("/topics/{name}/messages", get(peek_topic))
+        .route("/queues/{name}/messages/{seq}", delete(remove_one))
+        .route("/queues/{name}/messages/{seq}/move", post(move_one))
         .route("/queues/{name}/get", post(take))
         .route("/queues/{name}/move", post(move_messages))
         .route("/queues/{name}/publish", post(publish_to_queue))
@@ -45,26 +50,58 @@ pub(super) fn routes() -> Router {
 
 /// Reads messages without changing their leases, attempts or order.
 async fn peek(admin: Admin, Path(queue): Path<String>) -> ApiResult {
-    let after = integer(&admin.query, "after")?.map(Seq);
-    let max = page_size(&admin)?;
-    page(&admin, admin.vhost()?.peek(&queue_name(&queue)?, after, max).await?)
+    page(&admin, &MessageSource::Queue(queue_name(&queue)?)).await
 }
 
 async fn peek_topic(admin: Admin, Path(topic): Path<String>) -> ApiResult {
-    let after = integer(&admin.query, "after")?.map(Offset);
-    let max = page_size(&admin)?;
-    page(&admin, admin.vhost()?.peek_topic(&name(&topic)?, after, max).await?)
+    page(&admin, &MessageSource::Topic(name(&topic)?)).await
 }
 
 pub(super) fn page_size(admin: &Admin) -> Result<u32, Error> {
     Ok(u32::try_from(integer(&admin.query, "max")?.unwrap_or(DEFAULT_PAGE_SIZE)).unwrap_or(u32::MAX))
 }
 
-fn page(admin: &Admin, (messages, more): (Vec<Browsed>, bool)) -> ApiResult {
+/// Returns the parameter `search`, unless it is empty.
+pub(super) fn search_text(admin: &Admin) -> Option<&str> {
+    admin.query.get("search").map(String::as_str).filter(|text| !text.is_empty())
+}
+
+async fn page(admin: &Admin, source: &MessageSource) -> ApiResult {
+    let after = integer(&admin.query, "after")?;
+    let max = page_size(admin)?;
+    let Found { messages, next, .. } =
+        admin.vhost()?.find_messages(source, search_text(admin), after, max).await?;
     let data_max = integer(&admin.query, "data_max")?.unwrap_or(usize::MAX);
     let headers = admin.context.adaptors.headers();
     let messages: Vec<_> = messages.iter().map(|browsed| message(browsed, headers, data_max)).collect();
-    Ok(Json::ok(json!({ "messages": messages, "more": more })))
+    Ok(Json::ok(json!({ "messages": messages, "more": next.is_some(), "next": next })))
+}
+
+fn position(text: &str) -> Result<Seq, Error> {
+    let invalid = |_| Error::bad_request(format!("invalid seq {text:?}: expected a non-negative integer"));
+    text.parse().map(Seq).map_err(invalid)
+}
+
+async fn remove_one(admin: Admin, Path((queue, seq)): Path<(String, String)>) -> ApiResult {
+    admin.vhost()?.delete_message(&queue_name(&queue)?, position(&seq)?).await?;
+    Ok(Json::empty())
+}
+
+/// Where to move one message.
+#[derive(Default, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "MoveOne"))]
+#[serde(deny_unknown_fields)]
+pub(super) struct MoveOneBody {
+    /// The target queue. The default is the queue that was the last to dead-letter the message.
+    target: Option<String>,
+}
+
+async fn move_one(admin: Admin, Path((queue, seq)): Path<(String, String)>, bytes: Bytes) -> ApiResult {
+    let vhost = admin.vhost()?;
+    let MoveOneBody { target } = if bytes.is_empty() { MoveOneBody::default() } else { body(&bytes)? };
+    let target = target.as_deref().map(queue_name).transpose()?;
+    let target = vhost.move_message(&queue_name(&queue)?, position(&seq)?, target).await?;
+    Ok(Json::ok(json!({ "target": target.as_str() })))
 }
 
 #[derive(Default, Deserialize)]
@@ -150,6 +187,16 @@ pub(super) struct PublishBody {
 }
 
 impl PublishBody {
+    /// Refuses a key, for a destination that the path names.
+    pub(super) fn without_key(self) -> Result<Self, Error> {
+        match &self.key {
+            Some(key) => Err(Error::bad_request(format!(
+                "invalid key {key:?}: only a publish to an exchange has a key"
+            ))),
+            None => Ok(self),
+        }
+    }
+
     pub(super) fn into_publish(self, exchange: Name, key: Name) -> Result<Publish, Error> {
         let (data, default_type) = match (self.data, self.data_base64) {
             (Some(text), None) => (text.into_bytes(), Some("text/plain")),
@@ -191,12 +238,7 @@ pub(super) fn build_frame(attributes: &[(&str, &str)], data: &[u8]) -> Result<Fr
 
 async fn publish_to_queue(admin: Admin, Path(queue): Path<String>, bytes: Bytes) -> ApiResult {
     let vhost = admin.vhost()?;
-    let message = body::<PublishBody>(&bytes)?;
-    if let Some(key) = &message.key {
-        return Err(Error::bad_request(format!(
-            "invalid key {key:?}: only a publish to an exchange has a key"
-        )));
-    }
+    let message = body::<PublishBody>(&bytes)?.without_key()?;
     let publish = message.into_publish(Name::default(), queue_name(&queue)?)?;
     // With `mandatory`, a stream of that name also counts as a destination.
     send(&vhost, Publish { needs_queue: true, mandatory: true, ..publish }).await

@@ -19,6 +19,7 @@ mod paging;
 mod payload;
 mod plugins;
 mod policies;
+mod problems;
 mod queues;
 mod retained;
 mod routes;
@@ -65,6 +66,7 @@ pub fn router(context: &HttpContext) -> Router {
     let shared = Arc::new(context.clone());
     let api = Router::new()
         .merge(status::routes())
+        .merge(problems::routes())
         .merge(queues::routes())
         .merge(messages::routes())
         .merge(inspector::routes())

@@ -59,11 +59,13 @@ pub(crate) async fn open(
     };
     let (body, resumed): (Box<dyn ControlledBody>, _) = match &request.source {
         Source::Topics(patterns, from, slow) => {
-            client.principal.check_patterns(patterns, &client.vhost)?;
+            let Client { broker, principal, vhost } = &client;
+            principal
+                .check_patterns(patterns, vhost)
+                .inspect_err(|error| broker.report_refusal(principal, vhost, error))?;
             let subscribe = Subscribe { patterns: patterns.clone(), from: from.clone().with_loss_notice() };
             let filter = request.filters.for_start(from, &codec);
-            let mut subscription =
-                client.broker.subscribe_filtered(&client.principal, &client.vhost, subscribe, filter).await?;
+            let mut subscription = broker.subscribe_filtered(principal, vhost, subscribe, filter).await?;
             tracked.set_subscriptions(patterns);
             request.warnings().log(context.http.state());
             subscription.set_slow_consumer_policy(*slow);

@@ -91,7 +91,16 @@ impl Dispatcher {
             return Ok((Status::Pending { token }, None));
         }
         self.context.codec.counters.webhook_refused_handshakes.add(1);
-        Err(Problem::new(422, "handshake_refused", format!("webhook handshake failed: {reason}")))
+        let setting = if settings.handshake_required {
+            "set protocols.cloudevents.webhooks.handshake_required = false, restart the server, and "
+        } else {
+            ""
+        };
+        let detail = format!(
+            "webhook handshake failed: {reason}; if the receiver cannot answer OPTIONS, {setting}create the webhook \
+             with \"handshake\": false"
+        );
+        Err(Problem::new(422, "handshake_refused", detail))
     }
 
     /// Sends a generated event directly to the receiver and returns the result as JSON.

@@ -272,7 +272,10 @@ impl Spec {
             Secret::parse(secret).map_err(|detail| invalid_member("secret", detail))?;
         }
         if !self.handshake && settings.handshake_required {
-            return Err(invalid_member("handshake", "is required by webhooks.handshake_required"));
+            return Err(invalid_member(
+                "handshake",
+                "is required by protocols.cloudevents.webhooks.handshake_required",
+            ));
         }
         self.check_numbers()
     }
@@ -343,7 +346,10 @@ impl Spec {
     }
 
     pub(crate) fn sink(&self, settings: &WebhookSettings) -> Result<Sink, Problem> {
-        Sink::parse(&self.sink, settings.plain_http).map_err(|detail| invalid_member("sink", detail))
+        Sink::parse(&self.sink, settings.plain_http).map_err(|detail| {
+            // Several protocols share the parser, which therefore cannot name their whole key.
+            invalid_member("sink", &detail.replace("webhooks.", "protocols.cloudevents.webhooks."))
+        })
     }
 
     pub(crate) fn accept(&self) -> Result<Accept, Problem> {

@@ -29,6 +29,7 @@ use crate::types::job_message::JOB_REPLY_PREFIX;
 use crate::types::message::{Death, Keys};
 use crate::types::name::Name;
 use crate::types::principal::{Action, Principal};
+use crate::types::problem::Refusal;
 use crate::types::request::Publish;
 use crate::types::session::Retain;
 use crate::types::{internal, reply_address};
@@ -112,12 +113,15 @@ pub(crate) fn resolve_publish(
     principal: &Principal,
     vhost: &Name,
     mut publish: Publish,
-) -> Result<RoutedPublish, BrokerError> {
+) -> Result<RoutedPublish, Box<Refusal>> {
     if publish.is_retained() {
         return super::session::resolve_retained(shared, principal, vhost, publish);
     }
-    internal::check_publisher(principal, publish.publisher.as_ref())?;
-    identify(&shared.headers, &mut publish.frame, principal.publisher_identity().map(Name::as_str))?;
+    internal::check_publisher(principal, publish.publisher.as_ref())
+        .and_then(|()| {
+            identify(&shared.headers, &mut publish.frame, principal.publisher_identity().map(Name::as_str))
+        })
+        .map_err(|error| Refusal::of_publish(error, &publish))?;
     let topology = shared.topology.load();
     let address = Address::of(principal, &publish);
     let resolver = Resolver { shared, topology: &topology, principal, vhost, address, from_engine: false };
@@ -142,10 +146,11 @@ pub(crate) fn resolve_publish(
         deaths = DeathHeaderPlugin::read(&publish.frame)
             .filter(|read| read.len() <= DEATHS_MAX)
             .unwrap_or_default();
-        resolver.resolve_relayed(&mut publish, &mut targets)?
+        resolver.resolve_relayed(&mut publish, &mut targets)
     } else {
-        resolver.resolve(&mut publish, &mut targets)?
+        resolver.resolve(&mut publish, &mut targets)
     };
+    let creation = creation.map_err(|error| Refusal::of_publish(error, &publish))?;
     Metrics::add(&shared.metrics.binding_comparisons, targets.comparisons.into());
     let is_best_effort = !targets.external.is_empty() && !publish.persistent && principal.has_client_id();
     let source = if is_best_effort { MessageSource::BestEffort } else { MessageSource::Publish };

@@ -36,16 +36,22 @@ pub(crate) fn authorize_route_task(
 ) -> Result<Authorized<RouteTask>, BrokerError> {
     let require =
         |access, endpoint: &Endpoint| principal.check(access, endpoint.kind(), endpoint.name(), vhost);
+    let check_target = |target: &Endpoint| {
+        require(Access::Write, target)?;
+        if target.kind() != Kind::Queue {
+            return Ok(());
+        }
+        Forwarding { shared, topology: &shared.topology.load(), principal, vhost }
+            .check_entry(target.name(), None)
+    };
     match &task {
         RouteTask::Create(endpoint) => require(Access::Configure, endpoint)?,
         RouteTask::Pull(fetch) => principal.check(Access::Read, Kind::Queue, &fetch.queue, vhost)?,
         RouteTask::ReadParked { queue, .. } => principal.check(Access::Read, Kind::Queue, queue, vhost)?,
-        RouteTask::Settle { target, .. } | RouteTask::MoveParked { target, .. } => {
-            require(Access::Write, target)?;
-            if target.kind() == Kind::Queue {
-                Forwarding { shared, topology: &shared.topology.load(), principal, vhost }
-                    .check_entry(target.name(), None)?;
-            }
+        RouteTask::Settle { target, .. } | RouteTask::MoveParked { target, .. } => check_target(target)?,
+        RouteTask::Take { queue, destination, .. } => {
+            principal.check(Access::Read, Kind::Queue, queue, vhost)?;
+            destination.as_deref().map_or(Ok(()), |(target, _)| check_target(target))?;
         }
         RouteTask::Release => {}
     }

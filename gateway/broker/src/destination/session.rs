@@ -10,6 +10,7 @@ use crate::shared::Shared;
 use crate::types::error::BrokerError;
 use crate::types::name::Name;
 use crate::types::principal::{Action, Principal};
+use crate::types::problem::Refusal;
 use crate::types::reply_address::has_reply_prefix;
 use crate::types::request::Publish;
 use crate::types::session::{Retain, SessionRequest, Will};
@@ -67,8 +68,8 @@ pub(super) fn resolve_retained(
     principal: &Principal,
     vhost: &Name,
     mut publish: Publish,
-) -> Result<RoutedPublish, BrokerError> {
-    check_retained(principal, vhost, &publish)?;
+) -> Result<RoutedPublish, Box<Refusal>> {
+    check_retained(principal, vhost, &publish).map_err(|error| Refusal::of_publish(error, &publish))?;
     publish.exchange = Name::from_static(AMQ_TOPIC);
     let mut routed = resolve_publish(shared, principal, vhost, publish)?;
     if routed.publish.frame.data().is_empty() {

@@ -17,12 +17,16 @@ use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::internal::{OUTBOUND_QUEUE_PREFIX, QueueRole};
 use crate::types::name::Name;
 use crate::types::principal::{Action, Principal};
+use crate::types::problem::{Refusal, Subject};
 use crate::types::request::{JobChange, JobRequest, Publish};
 use crate::types::schema::{Payload, Schema, Violation};
 use crate::types::session::Retain;
 
 /// The outcome of each queue schema for a job's new data. Only the shard knows which queue the job is in.
 pub(crate) type Verdicts = Vec<(Schema, Result<(), Violation>)>;
+
+/// Decides what follows from a schema's outcome for a destination.
+type Judge<'a> = dyn FnMut(&Name, &Schema, Result<(), Violation>) -> Result<(), BrokerError> + 'a;
 
 type Names<'a> = SmallVec<[&'a Name; 4]>;
 
@@ -48,6 +52,16 @@ impl Validation<'_> {
         &self,
         routed: &RoutedPublish,
         fallback: Option<&Targets>,
+    ) -> Result<(), BrokerError> {
+        self.judge_publish(routed, fallback, &mut self.enforce())
+    }
+
+    /// Like `check_publish`, but passes the outcome of each schema to `judge`, and counts nothing.
+    pub(crate) fn judge_publish(
+        &self,
+        routed: &RoutedPublish,
+        fallback: Option<&Targets>,
+        judge: &mut Judge<'_>,
     ) -> Result<(), BrokerError> {
         let RoutedPublish { publish, targets, creation, retain, .. } = routed;
         if *retain == Retain::Clear && publish.frame.data().is_empty() {
@@ -76,19 +90,22 @@ impl Validation<'_> {
                 queues.push(key);
             }
         }
-        self.check(&publish.frame, &topics, &queues)
+        self.check(&publish.frame, &topics, &queues, judge)
     }
 
     /// Checks the jobs that a request adds. If it replaces a job's data, returns the input of `check_verdicts`.
-    pub(crate) fn check_jobs(&self, request: &JobRequest) -> Result<Verdicts, BrokerError> {
+    pub(crate) fn check_jobs(&self, request: &JobRequest) -> Result<Verdicts, Box<Refusal>> {
         let check = |queue: &Name, frame: &Frame| {
             // The shard checks this too, but a user who may not write must learn nothing about the schema.
             self.principal.check(Access::Write, Kind::Queue, queue, self.vhost)?;
-            self.check(frame, &[], &[queue])
+            self.check(frame, &[], &[queue], &mut self.enforce())
         };
         match request {
             JobRequest::Push(jobs) | JobRequest::PushFlow(jobs) => {
-                jobs.iter().try_for_each(|job| check(&job.queue, &job.frame))?;
+                for job in jobs {
+                    check(&job.queue, &job.frame)
+                        .map_err(|error| Refusal { error, subject: Some(Subject::of_job(job)) })?;
+                }
             }
             JobRequest::Schedule { what, .. } => check(&what.queue, &what.frame)?,
             JobRequest::Change(_, _, JobChange::Message(frame)) => {
@@ -112,9 +129,21 @@ impl Validation<'_> {
         Ok(())
     }
 
-    fn check(&self, frame: &Frame, topics: &[&Name], queues: &[&Name]) -> Result<(), BrokerError> {
+    fn enforce(&self) -> impl Fn(&Name, &Schema, Result<(), Violation>) -> Result<(), BrokerError> {
         let Self { shared, principal, vhost } = *self;
-        let Some(set) = shared.schemas.of(vhost) else { return Ok(()) };
+        move |destination, schema, outcome| {
+            shared.schemas.enforce(principal, vhost, destination, schema, outcome)
+        }
+    }
+
+    fn check(
+        &self,
+        frame: &Frame,
+        topics: &[&Name],
+        queues: &[&Name],
+        judge: &mut Judge<'_>,
+    ) -> Result<(), BrokerError> {
+        let Some(set) = self.shared.schemas.of(self.vhost) else { return Ok(()) };
         let mut payload = Payload::new(frame);
         for schema in set.values() {
             let topic = topics.iter().find(|name| schema.applies_to_topics() && schema.matches(name));
@@ -122,13 +151,7 @@ impl Validation<'_> {
                 schema.applies_to_queues() && schema.matches(name) && QueueRole::of(name) == QueueRole::Client
             });
             if let Some(destination) = topic.or(queue) {
-                shared.schemas.enforce(
-                    principal,
-                    vhost,
-                    destination,
-                    schema,
-                    schema.validate(&mut payload),
-                )?;
+                judge(destination, schema, schema.validate(&mut payload))?;
             }
         }
         Ok(())

@@ -12,6 +12,7 @@ use crate::types::error::BrokerError;
 use crate::types::event::ConnectionEvent;
 use crate::types::external::{ExternalMessage, ExternalPosition, Receipt};
 use crate::types::ids::RequestId;
+use crate::types::problem::{Refusal, Subject};
 use crate::types::request::{Answer, Request};
 
 /// Decides whether a connection's batches wait for the engines. They do if an engine's refusal closes the
@@ -97,7 +98,9 @@ pub(super) async fn send_batch(
 
 fn refuse(task: &mut Task, error: BrokerError) {
     let answer = if let Task::Publish(routed) = task { routed.publish.answer } else { Answer::Reply };
-    *task = Task::RefusedPublish(error, answer);
+    let subject =
+        if let Task::Publish(routed) = task { Some(Subject::of_publish(&routed.publish)) } else { None };
+    *task = Task::RefusedPublish(Box::new(Refusal { error, subject }), answer);
 }
 
 /// Sends a publish with one external target. The engine's answer fills `routed.receipt`, drops `guard` and wakes the
@@ -160,7 +163,8 @@ fn collect_publishes<'t>(
     match task {
         Task::Publish(routed) => publishes.push(routed),
         Task::Atomic(tasks) => tasks.iter_mut().try_for_each(|task| collect_publishes(task, publishes))?,
-        Task::Refused(error) | Task::RefusedPublish(error, _) => return Err(error.clone()),
+        Task::Refused(error) => return Err(error.clone()),
+        Task::RefusedPublish(refusal, _) => return Err(refusal.error.clone()),
         _ => {}
     }
     Ok(())

@@ -105,20 +105,24 @@ impl PublishCheck {
     pub fn route(&self, publish: &Publish) -> Result<Option<ConnectionEvent>, BrokerError> {
         let shared = self.executor.shared();
         let principal = self.principal.load();
-        let error = match resolve_publish(shared, &principal, &self.vhost, publish.clone()) {
+        let refusal = match resolve_publish(shared, &principal, &self.vhost, publish.clone()) {
             Ok(routed) if keeps_route(&routed) => {
                 let kept = KeptRoute { delay_ms: routed.publish.delay_ms, targets: Box::new(routed.targets) };
                 return Ok(Some(ConnectionEvent::Routed(kept)));
             }
-            Err(error) => error,
+            Err(refusal) => refusal,
             Ok(_) => return Ok(None),
         };
-        match error {
+        match refusal.error {
             // The last three are found before the permissions are checked.
             BrokerError::Forbidden { .. }
             | BrokerError::Invalid { .. }
             | BrokerError::TooLarge { .. }
-            | BrokerError::Reserved { kind: Kind::Queue, .. } => Err(error),
+            | BrokerError::Reserved { kind: Kind::Queue, .. } => {
+                // The session will not submit the publish.
+                shared.report_refusal(&principal, &self.vhost, &refusal.error, refusal.subject.as_ref());
+                Err(refusal.error)
+            }
             _ => Ok(None),
         }
     }

@@ -15,6 +15,7 @@ mod monitoring;
 mod pending_call;
 mod policy;
 mod presence;
+mod problems;
 mod retained;
 mod route;
 mod schema;
@@ -272,7 +273,7 @@ impl Broker {
         metered.count_tasks(std::iter::once(&*task));
         let _poll = metered.track_poll(&task);
         let (reply, response) = oneshot::channel();
-        let caller = route::may_create_queue(&task).then(|| Box::new(principal.clone()));
+        let caller = route::needs_caller(&task).then(|| Box::new(principal.clone()));
         let call = Command::Call { vhost: vhost.clone(), task, caller, permit, reply };
         let _ticket = self.executor.submit_call(call, bytes)?;
         let mut reply = PendingCall::new(&self.executor, response).wait().await.map_err(|mut error| {
@@ -301,7 +302,8 @@ impl Broker {
         if let Some(cursor) = request.from.last_values_cursor() {
             return self.resume_last_values(principal, vhost, request.patterns, cursor).await;
         }
-        let request = AuthorizedSubscribe::new(principal, vhost, request)?;
+        let request = AuthorizedSubscribe::new(principal, vhost, request)
+            .inspect_err(|error| self.report_refusal(principal, vhost, error))?;
         let patterns = &request.request().patterns;
         let count = |protocol| self.shared().meter.subscription((vhost.clone(), protocol), patterns);
         let counter = principal.protocol().map(count);

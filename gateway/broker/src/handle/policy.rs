@@ -70,7 +70,7 @@ impl Broker {
         vhost: &Name,
         publish: Publish,
     ) -> Result<(), BrokerError> {
-        resolve_publish(self.shared(), principal, vhost, publish).map(drop)
+        resolve_publish(self.shared(), principal, vhost, publish).map(drop).map_err(BrokerError::from)
     }
 }
 

@@ -24,6 +24,7 @@ use crate::types::internal;
 use crate::types::kv::WriteBatch;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
+use crate::types::problem::Refusal;
 use crate::types::request::{Answer, Define, JobRequest, Lease, NewJob, Publish, Request, Settle};
 
 /// Turns a request into a task. Rejections become tasks too, so that replies stay in order.
@@ -50,7 +51,10 @@ pub(super) fn validate(shared: &Shared, principal: &Principal, vhost: &Name, mut
                     let target = Destination::of_publish(&routed.publish);
                     trace_refusal(shared, vhost, share, &routed.publish.frame, &target, &error);
                 }
-                return Task::RefusedPublish(error, routed.publish.answer);
+                return Task::RefusedPublish(
+                    Refusal::of_publish(error, &routed.publish),
+                    routed.publish.answer,
+                );
             }
         }
         Task::Atomic(tasks) => {
@@ -59,13 +63,13 @@ pub(super) fn validate(shared: &Shared, principal: &Principal, vhost: &Name, mut
                     && let Err(error) =
                         validation.check_publish(routed, tasks.get(index + 1).and_then(fallback))
                 {
-                    return Task::RefusedPublish(error, Answer::Reply);
+                    return Task::RefusedPublish(Refusal::of_publish(error, &routed.publish), Answer::Reply);
                 }
             }
         }
         Task::Job(request, _, _, verdicts) => match validation.check_jobs(request) {
             Ok(found) => *verdicts = found,
-            Err(error) => return Task::Refused(error),
+            Err(refusal) => return Task::RefusedPublish(refusal, Answer::Reply),
         },
         _ => {}
     }
@@ -88,14 +92,14 @@ pub(super) fn resolve(shared: &Shared, principal: &Principal, vhost: &Name, mut 
         Request::Publish(publish) => {
             let answer = publish.answer;
             if let Err(error) = shared.user_rates.admit_publish(principal) {
-                return Task::RefusedPublish(error, answer);
+                return Task::RefusedPublish(Refusal::of_publish(error, &publish), answer);
             }
             if let Some(share) = shared.admit_trace(principal, &publish.frame) {
                 return route_traced(shared, principal, vhost, publish, share);
             }
             match destination::resolve_publish(shared, principal, vhost, publish) {
                 Ok(routed) => Task::Publish(routed),
-                Err(error) => Task::RefusedPublish(error, answer),
+                Err(refusal) => Task::RefusedPublish(refusal, answer),
             }
         }
         Request::Atomic(requests) => {
@@ -120,7 +124,10 @@ pub(super) fn resolve(shared: &Shared, principal: &Principal, vhost: &Name, mut 
                         other.targets.queues.retain(|queue| Some(*queue) != target.outbound_queue);
                     }
                     if let Err(error) = destination::check_kept_route(shared, principal, vhost, routed) {
-                        tasks.push(Task::RefusedPublish(error, Answer::Reply));
+                        tasks.push(Task::RefusedPublish(
+                            Refusal::of_publish(error, &routed.publish),
+                            Answer::Reply,
+                        ));
                         continue;
                     }
                 }
@@ -176,9 +183,9 @@ fn route_traced(
     let target = Destination::of_publish(&publish);
     match destination::resolve_publish(shared, principal, vhost, publish) {
         Ok(routed) => Task::Publish(RoutedPublish { trace: Some(share), ..routed }),
-        Err(error) => {
-            trace_refusal(shared, vhost, share, &frame, &target, &error);
-            Task::RefusedPublish(error, answer)
+        Err(refusal) => {
+            trace_refusal(shared, vhost, share, &frame, &target, &refusal.error);
+            Task::RefusedPublish(refusal, answer)
         }
     }
 }
@@ -243,7 +250,11 @@ pub(super) fn route_repeats(
 fn check_atomic_size(shared: &Shared, task: Task) -> Task {
     let max = shared.limits.message_bytes_max.max(shared.limits.admission_bytes_max) as u64;
     let bytes = admission_bytes(&task) as u64;
-    if bytes > max { Task::RefusedPublish(BrokerError::TooLarge { bytes, max }, Answer::Reply) } else { task }
+    if bytes > max {
+        Task::RefusedPublish(BrokerError::TooLarge { bytes, max }.into(), Answer::Reply)
+    } else {
+        task
+    }
 }
 
 /// Returns whether a request waits, rather than fails or proceeds, while publishers are blocked.
@@ -283,10 +294,11 @@ pub(super) fn fanout_bytes(task: &Task) -> usize {
     }
 }
 
-/// Returns false for the frequent tasks that never create a queue.
-pub(super) fn may_create_queue(task: &Task) -> bool {
+/// Returns whether the shard needs the user of a call, to create a queue or to describe a problem. The most frequent
+/// tasks do without, because they create no queue and always have a destination.
+pub(super) fn needs_caller(task: &Task) -> bool {
     match task {
-        Task::Publish(routed) => routed.creation.is_queue(),
+        Task::Publish(routed) => !routed.creation.is_topic(),
         Task::KvWrite(..) | Task::SettleToken(..) => false,
         _ => true,
     }

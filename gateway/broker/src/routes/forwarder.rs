@@ -11,6 +11,7 @@ use std::any::Any;
 use std::sync::Arc;
 use std::time::Duration;
 
+use framegate_frame::Frame;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 
@@ -25,6 +26,7 @@ use crate::rate_limit::LogLimit;
 use crate::types::callback::contain;
 use crate::types::error::BrokerError;
 use crate::types::message::Delivery;
+use crate::types::problem::{Incident, Place, Reason};
 use crate::types::request::JobError;
 use crate::types::route::RouteAction;
 
@@ -147,10 +149,21 @@ impl Forwarder {
         };
         let mut batch = Vec::with_capacity(messages.len());
         let mut result = Ok(());
+        let mut filtered = Vec::new();
         for message in messages {
             let action = contain("route filter or header reader", || self.choose_action(&message));
-            match action.unwrap_or(Ok(RouteAction::Skip)) {
-                Ok(action) => batch.push((action, message)),
+            match action.unwrap_or(Ok(Some(RouteAction::Skip))) {
+                Ok(Some(action)) => batch.push((action, message)),
+                Ok(None) => {
+                    filtered.push((
+                        batch.len(),
+                        message.envelope.keys.first().cloned(),
+                        message.frame.clone(),
+                    ));
+                    let action =
+                        if self.route.has_backlog() { RouteAction::Discard } else { RouteAction::Skip };
+                    batch.push((action, message));
+                }
                 Err(cycle) => {
                     result = Err(cycle);
                     break;
@@ -172,6 +185,10 @@ impl Forwarder {
             }
             result => result?,
         };
+        // The others are examined again.
+        for (_, key, frame) in filtered.iter().filter(|(index, ..)| *index < applied) {
+            self.report_filtered(key.as_deref().unwrap_or_default(), frame);
+        }
         self.batch_size = if applied < actions.len() { 1 } else { (self.batch_size * 2).min(BATCH_MAX) };
         let forwarded =
             actions.iter().take(applied).filter(|action| **action == RouteAction::Forward).count();
@@ -183,16 +200,23 @@ impl Forwarder {
         result
     }
 
-    /// Decides whether a message is forwarded, discarded or left in the source. Fails if it would form a
-    /// cycle.
-    fn choose_action(&mut self, message: &Delivery) -> Result<RouteAction, RouteError> {
+    fn report_filtered(&self, key: &str, frame: &Frame) {
+        let name = self.route.spec.name();
+        let incident = Incident::new(self.session.vhost(), Reason::Filtered, Place::Route, &name);
+        let detail = self.route.spec.filter.as_deref().unwrap_or_default();
+        self.session.shared().report(&Incident { detail, ..incident.of_message(key, Some(frame)) });
+    }
+
+    /// Decides whether a message is forwarded or left in the source. Returns `None` if the filter does not match
+    /// it, and fails if it would form a cycle.
+    fn choose_action(&mut self, message: &Delivery) -> Result<Option<RouteAction>, RouteError> {
         let shared = self.session.shared();
         if self.filter.as_ref().is_some_and(|matches| !matches(message, &shared.headers)) {
-            return Ok(if self.route.has_backlog() { RouteAction::Discard } else { RouteAction::Skip });
+            return Ok(None);
         }
         if is_dead_letter_loop(&message.envelope.deaths) {
             self.warn("the message is in a dead-letter loop, and stays in the source");
-            return Ok(RouteAction::Skip);
+            return Ok(Some(RouteAction::Skip));
         }
         // A binding may have closed a cycle since the route was added. A draining route receives no new
         // messages, so it cannot be part of one.
@@ -202,7 +226,7 @@ impl Forwarder {
             Graph::new(&topology, &routes)
                 .check(&self.route.spec, Some((&message.frame, &shared.headers)))?;
         }
-        Ok(RouteAction::Forward)
+        Ok(Some(RouteAction::Forward))
     }
 
     fn warn(&self, reason: &str) {

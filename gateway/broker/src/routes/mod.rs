@@ -9,6 +9,7 @@
 
 mod cycle;
 mod error;
+mod explain;
 mod filter;
 mod forwarder;
 #[doc(hidden)]
@@ -16,6 +17,7 @@ mod forwarder;
 pub mod relay;
 mod relay_task;
 mod session;
+mod similar;
 mod spec;
 mod status;
 mod store;

@@ -45,6 +45,10 @@ impl Session {
         self.connection.shared()
     }
 
+    pub(super) fn vhost(&self) -> &Name {
+        self.connection.vhost()
+    }
+
     pub(super) async fn create_endpoints(&mut self, spec: &RouteSpec) -> Result<(), BrokerError> {
         let target = (!spec.to_predeclared).then(|| spec.target());
         for End { endpoint, is_own, .. } in [Some(spec.source()), target].into_iter().flatten() {
@@ -119,6 +123,19 @@ impl Session {
             Reply::Settled { count } => Ok(count),
             _ => Ok(0),
         }
+    }
+
+    /// Deletes or moves one message that is not leased. Returns `false` if the queue does not have it.
+    pub(super) async fn take(
+        &mut self,
+        queue: Name,
+        seq: Seq,
+        destination: Option<Box<(Endpoint, Browsed)>>,
+    ) -> Result<bool, BrokerError> {
+        Ok(matches!(
+            self.call(RouteTask::Take { queue, seq, destination }).await?,
+            Reply::Settled { count: 1 }
+        ))
     }
 
     /// Closes the session. Leased messages are requeued first, because a disconnect would count against their

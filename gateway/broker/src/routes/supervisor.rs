@@ -41,6 +41,8 @@ pub(super) enum Command {
         reply: Responder<()>,
     },
     List(Responder<Vec<RouteInfo>>),
+    /// Lists the routes that take new messages from this vhost.
+    Readers(Responder<Vec<QueueReader>>),
     /// Makes the configured routes equal to these, which have been normalized.
     Reconcile(Vec<RouteSpec>, Responder<()>),
     /// Starts the routes that [`Startup::is_held`] has held back.
@@ -64,6 +66,14 @@ pub(super) struct Startup {
     pub(super) obsolete: Obsolete,
     /// Whether routes only collect their backlogs until [`Command::Release`], and create no endpoints.
     pub(super) is_held: bool,
+}
+
+/// A route, and the queue or backlog that it reads.
+pub(super) struct QueueReader {
+    pub(super) queue: Name,
+    pub(super) spec: RouteSpec,
+    /// Why the route cannot forward its next message.
+    pub(super) blocker: Option<String>,
 }
 
 struct RunningRoute {
@@ -181,6 +191,7 @@ impl Supervisor {
                         drop(reply.send(self.delete(&principal, name, force).await));
                     }
                     Command::List(reply) => drop(reply.send(self.list().await)),
+                    Command::Readers(reply) => drop(reply.send(Ok(self.readers()))),
                     Command::Reconcile(specs, reply) => drop(reply.send(self.reconcile(specs).await)),
                     Command::Release(reply) => drop(reply.send(self.release().await)),
                     Command::Stop(_stopped) => {
@@ -467,6 +478,16 @@ impl Supervisor {
     fn publish_targets(&self) {
         let targets = self.routes.values().filter_map(|route| target_queue_of(&route.stored)).collect();
         self.broker.shared().route_targets.set(&self.vhost, targets);
+    }
+
+    fn readers(&self) -> Vec<QueueReader> {
+        let reads = |route: &&RunningRoute| route.stored.spec.source().is_own && !route.is_finished();
+        let describe = |RunningRoute { stored, forwarder }: &RunningRoute| QueueReader {
+            queue: stored.queue(),
+            spec: stored.spec.clone(),
+            blocker: forwarder.progress().blocker(),
+        };
+        self.routes.values().filter(reads).map(describe).collect()
     }
 
     async fn list(&self) -> Result<Vec<RouteInfo>, RouteError> {

@@ -6,9 +6,10 @@ use super::session::Session;
 use crate::handle::Broker;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::ids::Seq;
-use crate::types::message::Envelope;
+use crate::types::message::{Envelope, Origin};
 use crate::types::name::Name;
 use crate::types::principal::Principal;
+use crate::types::request::Browsed;
 use crate::types::route::{Endpoint, RouteAction};
 
 /// The number of messages that one block moves.
@@ -76,6 +77,41 @@ impl Broker {
         self.transfer(principal, vhost, source, target, Some(origin), count).await
     }
 
+    /// Deletes one message that no consumer holds, and returns once that is durable. Returns `false` if the queue
+    /// does not have it.
+    ///
+    /// # Errors
+    /// `Locked` if the message is leased or is a job, and `Forbidden` without the permission to read the queue.
+    #[doc(hidden)]
+    pub async fn delete_message(
+        &self,
+        principal: &Principal,
+        vhost: &Name,
+        queue: &Name,
+        seq: Seq,
+    ) -> Result<bool, BrokerError> {
+        let mut session = Session::connect(self, principal, vhost, &format!("delete from {queue}"))?;
+        session.take(queue.clone(), seq, None).await
+    }
+
+    /// Like [`delete_message`](Self::delete_message), and adds the message to `target` as
+    /// [`move_messages`](Self::move_messages) does. `message` must be the result of a browse.
+    ///
+    /// # Errors
+    /// As for both of them.
+    #[doc(hidden)]
+    pub async fn move_message(
+        &self,
+        principal: &Principal,
+        message: Browsed,
+        target: &Name,
+    ) -> Result<bool, BrokerError> {
+        let Origin { vhost, name: source, .. } = message.origin.clone();
+        check_distinct(&source, target)?;
+        let mut session = Session::connect(self, principal, &vhost, &format!("move {source} to {target}"))?;
+        session.take(source, message.seq, Some(Box::new((Endpoint::Queue(target.clone()), message)))).await
+    }
+
     async fn transfer(
         &self,
         principal: &Principal,
@@ -87,10 +123,7 @@ impl Broker {
     ) -> Result<Moved, BrokerError> {
         principal.check(Access::Read, Kind::Queue, source, vhost)?;
         principal.check(Access::Write, Kind::Queue, target, vhost)?;
-        if source == target {
-            let reason = "is also the source";
-            return Err(BrokerError::Invalid { what: "target queue", value: target.to_string(), reason });
-        }
+        check_distinct(source, target)?;
         let stats = self.queue_statistics(principal, vhost, source).await?;
         self.queue_statistics(principal, vhost, target).await?;
         let transfer = Transfer {
@@ -111,6 +144,14 @@ impl Broker {
             moved => Ok(moved),
         }
     }
+}
+
+fn check_distinct(source: &Name, target: &Name) -> Result<(), BrokerError> {
+    if source == target {
+        let reason = "is also the source";
+        return Err(BrokerError::Invalid { what: "target queue", value: target.to_string(), reason });
+    }
+    Ok(())
 }
 
 struct Transfer {

@@ -4,6 +4,7 @@
 //! Each binding has an *order number*, which identifies it and increases in creation order.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeFrom;
 use std::sync::Arc;
 
 use foldhash::HashMap;
@@ -78,6 +79,16 @@ impl BindingIndex {
     /// Returns the order number of a binding.
     pub(super) fn order_of(&self, binding: &BindingSpec) -> Option<u64> {
         self.exchanges.get(&binding.exchange)?.by_identity.get(&Identity::of(binding)).copied()
+    }
+
+    /// Iterates over the bindings of an exchange that have an order number in `orders`.
+    pub(super) fn of_exchange(
+        &self,
+        exchange: &str,
+        orders: RangeFrom<u64>,
+    ) -> impl Iterator<Item = &BindingSpec> {
+        let bindings = self.exchanges.get(exchange).map(|bindings| bindings.by_order.range(orders));
+        bindings.into_iter().flatten().map(|(_, binding)| &**binding)
     }
 
     pub(super) fn remove(&mut self, exchange: &str, order: u64) -> Option<Arc<BindingSpec>> {

@@ -37,7 +37,7 @@ mod watches;
 pub(crate) use editor::{Removed, TopologyEditor};
 pub use external::patterns_overlap;
 pub(crate) use pattern::pattern_matches;
-pub(crate) use route::RoutingInput;
+pub(crate) use route::{RoutingInput, Visit};
 pub(crate) use sessions::{ORDER_STEP, order_flags, session_matches};
 pub(crate) use targets::Targets;
 pub(crate) use topology::{Topology, is_predeclared};

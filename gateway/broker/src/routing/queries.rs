@@ -87,6 +87,20 @@ impl TopologyEditor {
         index.list(exchange, queue).into_iter().map(info).collect()
     }
 
+    /// Iterates over the bindings of an exchange, from the one with the order number `first`.
+    pub(crate) fn bindings_from(
+        &self,
+        vhost: &str,
+        exchange: &str,
+        first: u64,
+    ) -> impl Iterator<Item = &BindingSpec> {
+        self.binding_indexes
+            .get(vhost)
+            .map(|index| index.of_exchange(exchange, first..))
+            .into_iter()
+            .flatten()
+    }
+
     pub(crate) fn counts(&self, vhost: &str) -> Counts {
         let (Some(tables), Some(index)) = (self.current.vhosts.get(vhost), self.binding_indexes.get(vhost))
         else {

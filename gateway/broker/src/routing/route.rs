@@ -2,6 +2,8 @@
 //!
 //! A target is usually a queue, a topic or a *watch*: a set of topic patterns that has active subscribers.
 
+use std::cell::RefCell;
+
 use smallvec::SmallVec;
 
 use super::entries::{Destination, Entry};
@@ -37,7 +39,43 @@ pub(crate) struct RoutingInput<'m> {
     pub(crate) from_engine: bool,
 }
 
+/// An exchange that a message passes.
+pub(crate) struct Visit {
+    pub(crate) exchange: Name,
+    /// The order numbers of the bindings that match.
+    pub(crate) bindings: Vec<u64>,
+    pub(crate) has_match: bool,
+    pub(crate) alternate: Option<Name>,
+}
+
 impl Topology {
+    /// Routes a message, and returns the exchanges that it passes instead of its targets.
+    pub(crate) fn visits(&self, vhost: &str, exchange: &str, input: &RoutingInput<'_>) -> Vec<Visit> {
+        let Ok(EntryExchange { vhost, first, .. }) = self.entry_exchange(vhost, exchange) else {
+            return Vec::new();
+        };
+        let visits = RefCell::new(Vec::new());
+        let out = &mut Targets::default();
+        let mut traversal =
+            Traversal { vhost, input, out, pending: SmallVec::new(), visited: VisitedSet::default() };
+        traversal.run(first, |traversal, exchange| {
+            let mut bindings = Vec::new();
+            let observe =
+                |matches: &Matches<'_>| bindings.extend(matches.entries.iter().map(|entry| entry.order));
+            let has_match = traversal.visit_observed(exchange, observe);
+            bindings.dedup();
+            let alternate = exchange.alternate().cloned();
+            visits.borrow_mut().push(Visit {
+                exchange: exchange.spec.name.clone(),
+                bindings,
+                has_match,
+                alternate,
+            });
+            has_match
+        });
+        visits.into_inner()
+    }
+
     /// Like `route_message`, for a message without properties or a delay.
     pub(crate) fn route(
         &self,
@@ -223,6 +261,12 @@ impl<'t> Traversal<'t, '_> {
 
     /// Collects the targets of one exchange and returns whether there were any.
     fn visit(&mut self, exchange: &'t Exchange) -> bool {
+        self.visit_observed(exchange, |_| {})
+    }
+
+    /// Like `visit`, and shows `observe` the bindings that match.
+    #[inline]
+    fn visit_observed(&mut self, exchange: &'t Exchange, observe: impl FnOnce(&Matches<'t>)) -> bool {
         if self.input.delayed && matches!(exchange.spec.kind, ExchangeKind::Delayed(_)) {
             self.out.delayed_exchanges.push(exchange.spec.name.clone());
             return true;
@@ -268,6 +312,7 @@ impl<'t> Traversal<'t, '_> {
         if !matches.entries.is_sorted_by_key(|entry| entry.order) {
             matches.entries.sort_unstable_by_key(|entry| entry.order);
         }
+        observe(&matches);
         self.collect(&matches);
         reached || !matches.entries.is_empty()
     }

@@ -157,7 +157,6 @@ impl Topology {
         self.vhosts.get(vhost)?.exchanges.get(name).map(|exchange| &exchange.spec)
     }
 
-    #[cfg(test)]
     pub(crate) fn has_vhost(&self, name: &str) -> bool {
         self.vhosts.contains_key(name)
     }

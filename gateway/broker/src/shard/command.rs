@@ -19,8 +19,9 @@ use crate::destination::{Authorized, AuthorizedSubscribe, Verdicts};
 use crate::feed::{Page, PageQuery};
 use crate::shared::{Permit, Window, mailbox};
 use crate::state::JobEntry;
-use crate::types::error::BrokerError;
+use crate::types::error::{BrokerError, Kind};
 use crate::types::event::ConnectionEvent;
+use crate::types::explanation::Survey;
 use crate::types::group::History;
 use crate::types::ids::{ConnectionId, QueueId, RequestId, Seq, Token, WatchId};
 use crate::types::job::JobState;
@@ -29,6 +30,7 @@ use crate::types::message::SentLease;
 use crate::types::name::Name;
 use crate::types::policy::PolicyChange;
 use crate::types::principal::Principal;
+use crate::types::problem::Refusal;
 use crate::types::request::{Answer, Browsed, Effect, JobRequest, Reply, Request};
 use crate::types::route::RouteTask;
 use crate::types::session::{SessionPage, SessionRequest, SessionSpec, SessionTotals};
@@ -48,7 +50,7 @@ pub(crate) enum Command {
     Call {
         vhost: Name,
         task: Box<Task>,
-        /// The user, if the task may create a queue.
+        /// The user, if the task may create a queue or be refused.
         caller: Option<Box<Principal>>,
         permit: Option<Permit>,
         reply: ReplyTo,
@@ -191,6 +193,12 @@ pub(crate) enum MonitorRequest {
         reply: ReplyTo<SessionPage>,
     },
     SessionTotals(ReplyTo<Vec<SessionTotals>>),
+    /// Describes what a publish would meet. For the kind of a missing object, only lists the existing names.
+    Survey {
+        vhost: Name,
+        publish: Result<Box<RoutedPublish>, Kind>,
+        reply: ReplyTo<Survey>,
+    },
     /// Counts the messages, events and schedules of each vhost, whether it is served or not.
     StoredItems(ReplyTo<BTreeMap<Name, u64>>),
     StoredVhosts(ReplyTo<Vec<Name>>),
@@ -228,7 +236,7 @@ pub(crate) enum Task {
     /// A rejected request. It passes through the shard so that replies stay in order.
     Refused(BrokerError),
     /// Like `Refused`, for a publish or an atomic request, with the confirm that it expects.
-    RefusedPublish(BrokerError, Answer),
+    RefusedPublish(Box<Refusal>, Answer),
     /// A job request with its principal and, for each of its jobs, the blob that holds the body.
     Job(Box<JobRequest>, Box<Principal>, Vec<Option<StoredBody>>, Verdicts),
     Route(Authorized<RouteTask>),

@@ -4,10 +4,12 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::ids::IdGenerator;
+use super::ids::{DETACHED, IdGenerator};
 use super::timers::{Timer, Timers};
 use crate::clock::{ClockOffset, Now};
 use crate::shared::Shared;
+use crate::types::ids::ConnectionId;
+use crate::types::principal::Principal;
 
 const WARNING_INTERVAL_MS: u64 = 1000;
 
@@ -17,6 +19,10 @@ pub(crate) struct Context {
     pub(crate) timers: Timers,
     pub(crate) ids: IdGenerator,
     pub(crate) shared: Arc<Shared>,
+    /// The connection of the request in progress, or `DETACHED`.
+    pub(crate) connection: ConnectionId,
+    /// The user of the request in progress, if it has no connection and could create a definition or be refused.
+    pub(crate) caller: Option<Box<Principal>>,
     next_warning_ms: HashMap<&'static str, u64>,
 }
 
@@ -27,6 +33,8 @@ impl Context {
             timers: Timers::default(),
             ids: IdGenerator::default(),
             shared,
+            connection: DETACHED,
+            caller: None,
             next_warning_ms: HashMap::new(),
         }
     }

@@ -6,6 +6,7 @@ mod arguments;
 pub(crate) mod mailbox;
 mod meter;
 mod policies;
+mod problems;
 mod read_alarm;
 mod remote;
 mod route_links;
@@ -28,6 +29,7 @@ use framegate_frame::Frame;
 use framegate_storage::{Generation, StoreError};
 use tokio::sync::watch;
 
+use self::problems::ProblemLog;
 pub(crate) use self::route_links::{Hop, RouteLink};
 use self::route_links::{RouteLinks, RouteTargets};
 use self::schemas::SchemaTable;
@@ -99,6 +101,7 @@ pub(crate) struct Shared {
     /// Counts added messages, and removed messages by reason.
     pub(crate) messages: MessageCounters,
     pub(crate) refusals: LimitRefusals,
+    pub(crate) problems: ProblemLog,
     pub(crate) user_rates: UserRates,
     /// Limits the warnings about a browser's lifetime or delay.
     pub(crate) timing_log_limit: LogLimit,
@@ -187,6 +190,7 @@ impl Shared {
             tracer: OnceLock::new(),
             messages: MessageCounters::default(),
             refusals: LimitRefusals::default(),
+            problems: ProblemLog::default(),
             user_rates: UserRates::new(),
             timing_log_limit: LogLimit::new(std::time::Duration::from_secs(3600), 1),
             churn: ChurnCounter::default(),

@@ -2,6 +2,8 @@
 //!
 //! A span has no payload, header or error text, because these may hold users' data.
 
+use std::sync::OnceLock;
+
 use framegate_frame::{Frame, names};
 
 use super::budget::Share;
@@ -10,9 +12,8 @@ use super::tracer::Tracer;
 use crate::AMQ_TOPIC;
 use crate::limits::SPAN_TEXT_BYTES_MAX;
 use crate::types::error::BrokerError;
-use crate::types::job_message::JOB_REPLY_PREFIX;
 use crate::types::name::Name;
-use crate::types::reply_address::has_reply_prefix;
+use crate::types::reply_address::{ANONYMOUS_ADDRESS, is_secret_address};
 use crate::types::request::Publish;
 
 /// A finished span.
@@ -90,13 +91,13 @@ impl Operation<'_> {
 pub(crate) struct Destination {
     name: String,
     group: Option<Name>,
+    /// The key of a publish to an exchange.
+    routing_key: Option<String>,
 }
 
 impl Destination {
     pub(crate) fn new(name: &str) -> Self {
-        // Anyone who knows a generated reply address can answer its request.
-        let is_secret = has_reply_prefix(name) || name.starts_with(JOB_REPLY_PREFIX);
-        Self { name: if is_secret { "(anonymous)".to_owned() } else { truncate(name) }, group: None }
+        Self { name: public_name(name), group: None, routing_key: None }
     }
 
     pub(crate) fn of_group(topic: &str, group: &Name) -> Self {
@@ -108,7 +109,10 @@ impl Destination {
             || publish.exchange == AMQ_TOPIC
             || publish.is_retained()
             || publish.is_ephemeral();
-        Self::new(publish.keys.first().filter(|_| is_named_by_key).unwrap_or(&publish.exchange).as_str())
+        match publish.keys.first() {
+            Some(key) if is_named_by_key => Self::new(key),
+            key => Self { routing_key: key.map(|key| public_name(key)), ..Self::new(&publish.exchange) },
+        }
     }
 }
 
@@ -120,6 +124,8 @@ pub(crate) struct MessageTrace {
     publish_span_id: u64,
     vhost: Name,
     message_id: Option<String>,
+    /// A generated id is known only once the job is stored.
+    job_id: OnceLock<String>,
     body_bytes: u64,
 }
 
@@ -139,8 +145,13 @@ impl MessageTrace {
             publish_span_id: new_span_id(),
             vhost: vhost.clone(),
             message_id: frame.attr(names::ID).map(truncate),
+            job_id: OnceLock::new(),
             body_bytes: frame.data().len() as u64,
         }
+    }
+
+    pub(crate) fn set_job_id(&self, id: &str) {
+        self.job_id.get_or_init(|| truncate(id));
     }
 
     pub(crate) fn share(&self) -> Share {
@@ -175,8 +186,10 @@ impl MessageTrace {
             ("messaging.operation.name", Some(operation.name())),
             ("messaging.operation.type", operation_type),
             ("messaging.destination.name", Some(destination.name.as_str())),
+            ("messaging.rabbitmq.destination.routing_key", destination.routing_key.as_deref()),
             ("messaging.consumer.group.name", destination.group.as_deref()),
             ("messaging.message.id", self.message_id.as_deref()),
+            ("framegate.job.id", self.job_id.get().map(String::as_str)),
             ("framegate.vhost", Some(self.vhost.as_str())),
             ("error.type", error),
         ];
@@ -221,6 +234,10 @@ pub(crate) fn error_type(error: &BrokerError) -> &'static str {
 
 fn new_span_id() -> u64 {
     rand::random::<u64>().max(1)
+}
+
+fn public_name(name: &str) -> String {
+    if is_secret_address(name) { ANONYMOUS_ADDRESS.to_owned() } else { truncate(name) }
 }
 
 fn truncate(text: &str) -> String {

@@ -6,6 +6,7 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use crate::metrics::add_in_pass;
+use crate::types::problem::Reason;
 
 macro_rules! reasons {
     ($($(#[$doc:meta])* $name:ident = $label:literal,)*) => {
@@ -57,12 +58,38 @@ reasons! {
     JobRetention = "job_retention",
     /// `framegate repair` discarded the damaged body.
     Repaired = "repaired",
+    /// An operator deleted this one message.
+    Deleted = "deleted",
 }
 
 impl RemovalReason {
     /// The value of the `reason` label in metrics and logs.
     pub(crate) fn as_str(self) -> &'static str {
         LABELS[self as usize]
+    }
+
+    /// Returns the reason under which the message's queue counts it as discarded, if it does.
+    #[inline]
+    pub(crate) fn as_discard(self) -> Option<Reason> {
+        Some(match self {
+            Self::Acked | Self::Moved | Self::DeadLettered => return None,
+            // A finished job has been processed, and a replaced one has a successor.
+            Self::JobRetention | Self::JobReplaced => return None,
+            // The counters end with their object.
+            Self::QueueDeleted | Self::TopicDeleted => return None,
+            Self::Rejected => Reason::Rejected,
+            Self::Expired => Reason::Expired,
+            Self::MaxLength => Reason::MaxLength,
+            Self::DeliveryLimit => Reason::DeliveryLimit,
+            Self::NoRoute => Reason::NoRoute,
+            Self::TargetFull => Reason::TargetFull,
+            Self::DeadLetterCycle => Reason::DeadLetterCycle,
+            Self::QueueAutoDeleted => Reason::QueueAutoDeleted,
+            Self::Retention => Reason::Retention,
+            Self::Repaired => Reason::Repaired,
+            Self::Purged => Reason::Purged,
+            Self::Deleted | Self::JobDeleted => Reason::Deleted,
+        })
     }
 }
 

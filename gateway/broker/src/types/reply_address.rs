@@ -53,3 +53,11 @@ pub(crate) fn has_reply_prefix(name: &str) -> bool {
 pub(crate) fn is_reply(frame: &Frame, address: &str) -> bool {
     frame.attr(EMCORRELATIONID).is_some() && frame.attr(REPLYTO).is_none_or(|reply_to| reply_to == address)
 }
+
+/// Stands for a secret address in spans and problems.
+pub(crate) const ANONYMOUS_ADDRESS: &str = "(anonymous)";
+
+/// Returns whether `name` is a generated reply address. Anyone who knows one can answer its request.
+pub(crate) fn is_secret_address(name: &str) -> bool {
+    has_reply_prefix(name) || name.starts_with(super::job_message::JOB_REPLY_PREFIX)
+}

@@ -158,6 +158,9 @@ pub(crate) enum RouteTask {
     /// Moves those of the messages that are still parked, until one fails. The reply is `Settled` with the number
     /// moved, or the error if none was.
     MoveParked { target: Endpoint, messages: Vec<Browsed> },
+    /// Removes one message that is not leased. With a `destination`, which has the message as it was read, this is a
+    /// move. The reply is `Settled` with 1, or with 0 if the queue does not have the message.
+    Take { queue: Name, seq: Seq, destination: Option<Box<(Endpoint, Browsed)>> },
     /// Ends the pending pull, and requeues the leased messages without counting a delivery attempt.
     Release,
 }

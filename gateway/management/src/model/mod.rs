@@ -2,9 +2,11 @@
 
 mod access;
 mod client;
+pub(crate) mod explanation;
 mod flow;
 mod history;
 mod node;
+pub(crate) mod problem;
 mod session;
 mod topology;
 mod traffic;

@@ -1,5 +1,8 @@
 //! Queues, exchanges, bindings, topics, groups and policies.
 
+use std::collections::BTreeMap;
+
+use framegate_broker::internal::{Losses, Reason};
 use framegate_broker::policy::{Applied, Policy};
 use framegate_broker::{
     BindTarget, BindingInfo, ExchangeInfo, GroupCounts, GroupInfo, GroupStats, HeaderValue, Name, Overflow,
@@ -94,10 +97,22 @@ pub struct Queue {
     pub counts: Counts,
     /// Message rates.
     pub rates: Rates,
+    /// The messages that the queue has discarded since its declaration or the shard's start, by reason.
+    #[serde(default)]
+    pub discarded: BTreeMap<String, u64>,
+    /// The publishes and other requests that it has refused in that time, by reason.
+    #[serde(default)]
+    pub refused: BTreeMap<String, u64>,
 }
 
 impl Queue {
-    pub(crate) fn new(vhost: &str, info: QueueInfo, stats: Option<&QueueStats>, applied: Applied) -> Self {
+    pub(crate) fn new(
+        vhost: &str,
+        info: QueueInfo,
+        stats: Option<&QueueStats>,
+        applied: Applied,
+        losses: Losses,
+    ) -> Self {
         let properties = info.properties;
         let parked = stats.map_or(0, |stats| stats.parked);
         let default_limit = properties.quorum_default_limit(&applied.definition);
@@ -142,6 +157,8 @@ impl Queue {
             idle_ms: stats.map_or(0, |stats| stats.idle_ms),
             counts: stats.map(|stats| stats.traffic.into()).unwrap_or_default(),
             rates: Rates::default(),
+            discarded: losses.discarded,
+            refused: losses.refused,
         }
     }
 
@@ -199,10 +216,16 @@ pub struct Exchange {
     pub operator_policy: Option<String>,
     /// The merged definition of both policies.
     pub effective_policy: Map<String, Value>,
+    /// The messages that the exchange has discarded since its declaration or the shard's start, by reason.
+    #[serde(default)]
+    pub discarded: BTreeMap<String, u64>,
+    /// The publishes and other requests that it has refused in that time, by reason.
+    #[serde(default)]
+    pub refused: BTreeMap<String, u64>,
 }
 
 impl Exchange {
-    pub(crate) fn new(vhost: &str, info: ExchangeInfo, applied: Applied) -> Self {
+    pub(crate) fn new(vhost: &str, info: ExchangeInfo, applied: Applied, losses: Losses) -> Self {
         Self {
             vhost: vhost.to_owned(),
             name: info.name.to_string(),
@@ -215,6 +238,8 @@ impl Exchange {
             policy: text(applied.policy),
             operator_policy: text(applied.operator_policy),
             effective_policy: applied.definition,
+            discarded: losses.discarded,
+            refused: losses.refused,
         }
     }
 }
@@ -296,17 +321,28 @@ pub struct Topic {
     pub counts: Counts,
     /// Event rates.
     pub rates: Rates,
+    /// The messages that the topic has discarded since its creation, by reason.
+    #[serde(default)]
+    pub discarded: BTreeMap<String, u64>,
+    /// The publishes and other requests that it has refused since the shard's start, by reason.
+    #[serde(default)]
+    pub refused: BTreeMap<String, u64>,
 }
 
 impl Topic {
-    pub(crate) fn new(stats: &TopicStats, applied: Applied) -> Self {
+    pub(crate) fn new(stats: &TopicStats, applied: Applied, mut losses: Losses) -> Self {
+        let events = stats.next.0.saturating_sub(stats.first.0);
+        // Only retention removes the events of a topic.
+        if stats.published > events {
+            losses.discarded.insert(Reason::Retention.as_str().to_owned(), stats.published - events);
+        }
         Self {
             vhost: stats.vhost.to_string(),
             name: stats.name.to_string(),
             node: String::new(),
             first_offset: stats.first.0,
             next_offset: stats.next.0,
-            events: stats.next.0.saturating_sub(stats.first.0),
+            events,
             events_rate: 0.0,
             bytes: stats.bytes,
             subscribers: stats.subscribers,
@@ -317,6 +353,8 @@ impl Topic {
             effective_policy: applied.definition,
             oldest_age_ms: stats.oldest_age_ms,
             counts: Counts::published(stats.published),
+            discarded: losses.discarded,
+            refused: losses.refused,
             rates: Rates::default(),
         }
     }

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use framegate_broker::{
-    BrokerError, JobChange, JobError, JobId, JobReply, JobRequest, JobState, Name, NewJob, Reply, Request,
+    BrokerError, DlqFilter, JobChange, JobError, JobId, JobReply, JobRequest, JobState, Name, NewJob, Reply,
+    Request,
 };
 
 use super::VhostAdmin;
@@ -36,6 +37,24 @@ impl VhostAdmin {
             state => return Err(BrokerError::Job(JobError::WrongState { id: id.clone(), state }).into()),
         };
         self.change_jobs("retry job", id, request).await
+    }
+
+    /// Runs all failed jobs of a queue again, and returns their number.
+    #[doc(hidden)]
+    pub async fn retry_failed_jobs(&self, queue: &Name) -> Result<u64, Error> {
+        self.caller.require(Role::Operator)?;
+        self.queue(queue).await?;
+        let request = JobRequest::RetryDead {
+            queue: queue.clone(),
+            id: None,
+            filter: DlqFilter::default(),
+            max: u32::MAX,
+        };
+        let admin = self.clone();
+        match self.logged("retry failed jobs", queue, async move { admin.call_jobs(request).await }).await? {
+            JobReply::Count(count) => Ok(count),
+            other => Err(Error::unexpected(&Reply::Job(other))),
+        }
     }
 
     /// Makes a delayed job ready.

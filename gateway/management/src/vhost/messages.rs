@@ -188,6 +188,45 @@ impl VhostAdmin {
         self.transfer(source, target, Some(origin.clone()), count).await
     }
 
+    /// Deletes one message that no consumer holds.
+    #[doc(hidden)]
+    pub async fn delete_message(&self, queue: &Name, seq: Seq) -> Result<(), Error> {
+        self.caller.require(Role::Operator)?;
+        let Client { broker, principal, vhost } = self.client.clone();
+        let object = format!("{} of {queue}", seq.0);
+        let queue = queue.clone();
+        let delete = async move {
+            let is_deleted = broker.delete_message(&principal, &vhost, &queue, seq).await?;
+            is_deleted.then_some(()).ok_or_else(|| unknown_message(&queue, seq))
+        };
+        self.logged("delete message", &object, delete).await
+    }
+
+    /// Moves one message that no consumer holds, by default to the queue that was the last to dead-letter it. Returns
+    /// the target.
+    #[doc(hidden)]
+    pub async fn move_message(&self, queue: &Name, seq: Seq, target: Option<Name>) -> Result<Name, Error> {
+        self.caller.require(Role::Operator)?;
+        let (mut page, _) = self.peek(queue, seq.0.checked_sub(1).map(Seq), 1).await?;
+        let message =
+            page.pop().filter(|message| message.seq == seq).ok_or_else(|| unknown_message(queue, seq))?;
+        let origin = message.envelope.deaths.first().map(|death| death.queue.clone());
+        let target = target.or(origin).ok_or_else(|| {
+            Error::invalid(format!(
+                "message {} of queue '{queue}' is no dead letter; name a target queue",
+                seq.0
+            ))
+        })?;
+        let Client { broker, principal, .. } = self.client.clone();
+        let object = format!("{} of {queue} to {target}", seq.0);
+        let queue = queue.clone();
+        let transfer = async move {
+            let is_moved = broker.move_message(&principal, message, &target).await?;
+            is_moved.then_some(target).ok_or_else(|| unknown_message(&queue, seq))
+        };
+        self.logged("move message", &object, transfer).await
+    }
+
     async fn transfer(
         &self,
         source: &Name,
@@ -229,4 +268,8 @@ impl VhostAdmin {
             other => Err(Error::unexpected(&other)),
         }
     }
+}
+
+fn unknown_message(queue: &Name, seq: Seq) -> Error {
+    Error::not_found(format!("queue '{queue}' has no message {}", seq.0))
 }

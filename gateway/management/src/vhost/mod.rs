@@ -4,9 +4,11 @@ mod changes;
 mod history;
 mod jobs;
 mod messages;
+mod problems;
 mod queries;
 mod retained;
 mod schemas;
+pub(crate) mod search;
 mod sessions;
 
 use framegate_adaptor_api::Client;

@@ -2,9 +2,11 @@
 
 use std::collections::HashMap;
 
+use framegate_broker::internal::{Losses, Place};
 use framegate_broker::policy::{Policies, PolicyKind};
 use framegate_broker::{
-    Define, GroupInfo, Name, Query, QueueInfo, QueueStats, Reply, Request, Statistics, TopicStats,
+    Define, ExchangeInfo, GroupInfo, Name, Query, QueueInfo, QueueStats, Reply, Request, Statistics,
+    TopicStats,
 };
 
 use super::VhostAdmin;
@@ -23,9 +25,7 @@ impl VhostAdmin {
     /// Returns an exchange.
     pub async fn exchange(&self, name: &Name) -> Result<Exchange, Error> {
         match self.client.call(Request::Define(Define::ExchangePassive(name.clone()))).await? {
-            Reply::Exchange(info) => {
-                Ok(Exchange::new(self.name(), info, self.policy_store().applied_to_exchange(name)))
-            }
+            Reply::Exchange(info) => Ok(self.describe_exchange(info, &self.policy_store())),
             other => Err(Error::unexpected(&other)),
         }
     }
@@ -98,8 +98,7 @@ impl VhostAdmin {
             other => return Err(Error::unexpected(&other)),
         };
         let policies = self.policy_store();
-        let with_policy = infos.into_iter().map(|info| (policies.applied_to_exchange(&info.name), info));
-        Ok(with_policy.map(|(applied, info)| Exchange::new(self.name(), info, applied)).collect())
+        Ok(infos.into_iter().map(|info| self.describe_exchange(info, &policies)).collect())
     }
 
     pub(crate) async fn topics(&self) -> Result<Vec<Topic>, Error> {
@@ -148,18 +147,29 @@ impl VhostAdmin {
         self.caller.management().shards().node_name().to_owned()
     }
 
+    fn losses(&self, place: Place, name: &str) -> Losses {
+        self.client.broker.losses(self.name(), place, name)
+    }
+
+    fn describe_exchange(&self, info: ExchangeInfo, policies: &Policies) -> Exchange {
+        let applied = policies.applied_to_exchange(&info.name);
+        let losses = self.losses(Place::Exchange, &info.name);
+        Exchange::new(self.name(), info, applied, losses)
+    }
+
     fn describe_queue(&self, info: QueueInfo, stats: Option<&QueueStats>) -> Queue {
         let sample = self.caller.management().state().get::<RateTable>().latest();
         let object = Object::Queue(self.name().clone(), info.name.clone());
         let rates = sample.rates(&object);
         let (ready_rate, unacked_rate) = sample.growth(&object);
         let applied = self.policy_store().applied_to_queue(&info.name);
+        let losses = self.losses(Place::Queue, &info.name);
         Queue {
             node: self.node(),
             rates,
             ready_rate,
             unacked_rate,
-            ..Queue::new(self.name(), info, stats, applied)
+            ..Queue::new(self.name(), info, stats, applied, losses)
         }
     }
 
@@ -174,7 +184,11 @@ impl VhostAdmin {
                 node: self.node(),
                 rates,
                 events_rate,
-                ..Topic::new(stats, policies.applied_to_topic(&stats.name))
+                ..Topic::new(
+                    stats,
+                    policies.applied_to_topic(&stats.name),
+                    self.losses(Place::Topic, &stats.name),
+                )
             }
         };
         topics.iter().map(describe).collect()

@@ -65,6 +65,11 @@ impl Admin {
         Self { api: self.api.in_vhost(vhost), json: self.json, has_vhost_flag: true }
     }
 
+    /// Returns the client for the routes outside the admin API.
+    pub(super) fn api(&self) -> &Api {
+        &self.api
+    }
+
     pub(super) fn get(&self, path: &str) -> Result<Value, FatalError> {
         self.api.get_json(&full(path))
     }

@@ -13,6 +13,7 @@ use super::output::Format::{Elapsed, Left, Size};
 use super::output::{Columns, counted, details};
 use super::reply::decode;
 use crate::exit::{Exit, FatalError};
+use crate::terminal;
 
 const RETENTION: &Columns<TopicEntry> = &[
     ("topic", |topic| json!(topic.name), Left),
@@ -60,6 +61,10 @@ pub(crate) struct Queue {
     /// Deliver a message only after it is on disk.
     #[arg(long)]
     deliver_durable: bool,
+    /// Queue that receives rejected and expired messages.
+    #[arg(long, value_name = "QUEUE", conflicts_with_all = ["dead_letter_exchange", "dead_letter_key"])]
+    #[serde(skip)]
+    dead_letter_queue: Option<String>,
     /// Exchange that receives rejected and expired messages; "" is the default exchange.
     #[arg(long, value_name = "EXCHANGE")]
     dead_letter_exchange: Option<String>,
@@ -171,6 +176,13 @@ pub(super) enum Deleted {
         /// Name of the topic.
         name: String,
     },
+    /// Delete one message of a queue.
+    Message {
+        /// Name of the queue.
+        queue: String,
+        /// Number of the message, which `framegate peek` shows.
+        number: u64,
+    },
 }
 
 #[derive(Debug, Clone, Args)]
@@ -202,7 +214,15 @@ struct Removed {
 
 pub(super) fn declare(target: &VhostTarget, object: &Declared) -> Result<Exit, FatalError> {
     let (kind, name, mut body) = match object {
-        Declared::Queue(queue) => ("queue", &queue.name, without_nulls(json!(queue))),
+        Declared::Queue(queue) => {
+            let mut body = without_nulls(json!(queue));
+            if let Some(name) = &queue.dead_letter_queue {
+                // The default exchange routes by the name of the queue.
+                body["dead_letter_exchange"] = json!("");
+                body["dead_letter_key"] = json!(name);
+            }
+            ("queue", &queue.name, body)
+        }
         Declared::Exchange(exchange) => {
             let mut body = without_nulls(json!(exchange));
             let pairs = exchange.pairs.iter().map(|(name, value)| (name.clone(), json!(value)));
@@ -213,7 +233,15 @@ pub(super) fn declare(target: &VhostTarget, object: &Declared) -> Result<Exit, F
     };
     body["name"] = json!(name);
     let admin = Admin::for_vhost(target)?;
-    admin.report(&admin.post(&format!("{kind}s"), &body)?, format!("declared {kind} {name:?}"))
+    let response = admin.post(&format!("{kind}s"), &body)?;
+    if let Declared::Queue(Queue { dead_letter_queue: Some(target), .. }) = object
+        && admin.find(&path(&["queues", target])).is_ok_and(|queue| queue.is_none())
+    {
+        terminal::warn(format_args!(
+            "the queue {target:?} does not exist; dead letters are discarded until you declare it"
+        ));
+    }
+    admin.report(&response, format!("declared {kind} {name:?}"))
 }
 
 pub(super) fn retention(args: &RetentionArgs) -> Result<Exit, FatalError> {
@@ -230,12 +258,16 @@ pub(super) fn purge(args: &PurgeArgs) -> Result<Exit, FatalError> {
 }
 
 pub(super) fn delete(target: &VhostTarget, object: &Deleted) -> Result<Exit, FatalError> {
+    let admin = Admin::for_vhost(target)?;
     let (kind, name, if_empty, if_unused) = match object {
         Deleted::Queue(DeletedQueue { name, if_empty, if_unused }) => ("queue", name, *if_empty, *if_unused),
         Deleted::Exchange(DeletedExchange { name, if_unused }) => ("exchange", name, false, *if_unused),
         Deleted::Topic { name } => ("topic", name, false, false),
+        Deleted::Message { queue, number } => {
+            let response = admin.delete(&path(&["queues", queue, "messages", &number.to_string()]))?;
+            return admin.report(&response, format!("deleted message {number} of queue {queue:?}"));
+        }
     };
-    let admin = Admin::for_vhost(target)?;
     let object = path(&[&format!("{kind}s"), name]);
     // The API also succeeds for a missing object, which would hide a misspelt name.
     admin.get(&object)?;

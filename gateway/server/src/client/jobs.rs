@@ -12,7 +12,8 @@ use super::admin::{Admin, path, without_nulls};
 use super::api::with_query;
 use super::input::{parse_keyword, parse_ms, read_json};
 use super::output::Format::{Left, Right, Time};
-use super::output::{Columns, details, escape, field, text};
+use super::output::{Columns, counted, details, escape, field, table, text};
+use super::reply::{decode, decode_all};
 use crate::exit::{Exit, FatalError};
 
 const QUEUES: &Columns<JobQueue> = &[
@@ -73,13 +74,23 @@ enum Action {
         /// Skip the N newest jobs.
         #[arg(long, value_name = "N", default_value_t = 0, requires = "queue")]
         offset: u32,
+        /// List only the jobs whose id, name, error or data contain this text.
+        #[arg(long, value_name = "TEXT", requires = "queue", allow_hyphen_values = true)]
+        search: Option<String>,
     },
     /// Show a job with its data, result, failures and log.
     Show(Job),
     /// Add a job and print its id.
     Add(NewJob),
-    /// Run a failed or completed job again.
-    Retry(Job),
+    /// Run a failed or completed job again, or all failed jobs of a queue.
+    Retry {
+        /// Id of the job.
+        #[arg(required_unless_present = "queue", conflicts_with = "queue")]
+        id: Option<String>,
+        /// Retry all failed jobs of this queue instead.
+        #[arg(long)]
+        queue: Option<String>,
+    },
     /// Make a delayed job ready now.
     Promote(Job),
     /// Remove a job.
@@ -166,9 +177,9 @@ pub(super) fn jobs(args: &JobsArgs) -> Result<Exit, FatalError> {
     };
     match &args.action {
         None | Some(Action::Queues | Action::List { queue: None, .. }) => admin.list("job-queues", QUEUES),
-        Some(Action::List { queue: Some(queue), state, max, offset }) => {
-            let page = format!("{}?max={max}&offset={offset}", path(&["job-queues", queue, "jobs"]));
-            admin.list(&with_query(&page, &[("state", state.as_deref())]), JOBS)
+        Some(Action::List { queue: Some(queue), state, max, offset, search }) => {
+            let query = [("state", state.as_deref()), ("search", search.as_deref())];
+            list(&admin, &with_query(&path(&["job-queues", queue, "jobs"]), &query), *offset, *max)
         }
         Some(Action::Show(Job { id })) => admin.show(&admin.get(&path(&["jobs", id]))?, format_job),
         Some(Action::Add(job)) => {
@@ -181,7 +192,13 @@ pub(super) fn jobs(args: &JobsArgs) -> Result<Exit, FatalError> {
             let response = admin.post(&path(&["job-queues", &job.queue, "jobs"]), &job.to_body()?)?;
             admin.show(&response, |job: &JobEntry| vec![escape(&job.id)])
         }
-        Some(Action::Retry(Job { id })) => change_job(id, "retry"),
+        Some(Action::Retry { queue: Some(queue), .. }) => {
+            let response = admin.trigger(&path(&["job-queues", queue, "retry"]))?;
+            admin.show(&response, |Retried { retried }| {
+                vec![format!("retried {} of queue {queue:?}", counted(*retried, "job"))]
+            })
+        }
+        Some(Action::Retry { id, .. }) => change_job(id.as_deref().unwrap_or_default(), "retry"),
         Some(Action::Promote(Job { id })) => change_job(id, "promote"),
         Some(Action::Remove(Job { id })) => {
             admin.report(&admin.delete(&path(&["jobs", id]))?, format!("removed job {id:?}"))
@@ -189,6 +206,31 @@ pub(super) fn jobs(args: &JobsArgs) -> Result<Exit, FatalError> {
         Some(Action::Pause(Queue { queue })) => change_queue(queue, "pause"),
         Some(Action::Resume(Queue { queue })) => change_queue(queue, "resume"),
     }
+}
+
+/// Prints up to `max` jobs. A search takes as many requests as it needs.
+fn list(admin: &Admin, route: &str, offset: u32, max: u32) -> Result<Exit, FatalError> {
+    let mut jobs = Vec::new();
+    let mut next_offset = Some(offset);
+    while let Some(offset) = next_offset.filter(|_| jobs.len() < max as usize) {
+        let wanted = (max as usize - jobs.len()).to_string();
+        let query = [("max", Some(wanted.as_str())), ("offset", Some(&offset.to_string()))];
+        let page: JobPage = decode(&admin.get(&with_query(route, &query))?)?;
+        jobs.extend(page.jobs);
+        next_offset = page.next_offset;
+    }
+    admin.print(&json!({ "jobs": jobs }), || Ok(table(&decode_all::<JobEntry>(&jobs)?, JOBS)))
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct JobPage {
+    jobs: Vec<Value>,
+    next_offset: Option<u32>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Retried {
+    retried: u64,
 }
 
 /// The number of jobs in each state.

@@ -1,5 +1,7 @@
 //! `framegate queues`, `topics` and `exchanges`.
 
+use std::collections::BTreeMap;
+
 use clap::{Args, Subcommand};
 use framegate_management::{Exchange, Queue, Topic};
 use serde_json::{Value, json};
@@ -56,6 +58,8 @@ const QUEUE_SETTINGS: &Columns<Queue> = &[
     ("policy", |queue| json!(queue.policy), Left),
     ("operator policy", |queue| json!(queue.operator_policy), Left),
     ("policy settings", |queue| json!(queue.effective_policy), Left),
+    ("discarded", |queue| by_reason(&queue.discarded), Left),
+    ("refused", |queue| by_reason(&queue.refused), Left),
 ];
 const TOPIC_SETTINGS: &Columns<Topic> = &[
     ("maximum age", |topic| json!(topic.age_ms_max), Interval),
@@ -63,12 +67,16 @@ const TOPIC_SETTINGS: &Columns<Topic> = &[
     ("policy", |topic| json!(topic.policy), Left),
     ("operator policy", |topic| json!(topic.operator_policy), Left),
     ("policy settings", |topic| json!(topic.effective_policy), Left),
+    ("discarded", |topic| by_reason(&topic.discarded), Left),
+    ("refused", |topic| by_reason(&topic.refused), Left),
 ];
 const EXCHANGE_SETTINGS: &Columns<Exchange> = &[
     ("arguments", |exchange| json!(exchange.arguments), Left),
     ("policy", |exchange| json!(exchange.policy), Left),
     ("operator policy", |exchange| json!(exchange.operator_policy), Left),
     ("policy settings", |exchange| json!(exchange.effective_policy), Left),
+    ("discarded", |exchange| by_reason(&exchange.discarded), Left),
+    ("refused", |exchange| by_reason(&exchange.refused), Left),
 ];
 
 /// Words that are subcommands of other nouns or tools, and are therefore unlikely to be meant as a name.
@@ -260,4 +268,9 @@ fn warn_of_verb(name: &str) {
             "{name:?} is taken as a name; the actions are list, show, add and delete"
         ));
     }
+}
+
+/// Formats counters such as `3 expired, 1 max_length`.
+fn by_reason(counts: &BTreeMap<String, u64>) -> Value {
+    Vec::from_iter(counts.iter().map(|(reason, count)| format!("{count} {reason}"))).join(", ").into()
 }

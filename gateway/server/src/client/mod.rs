@@ -7,6 +7,7 @@ mod connections;
 mod declare;
 mod definitions;
 mod event_data;
+mod explain;
 mod groups;
 mod handover;
 mod input;
@@ -17,13 +18,16 @@ mod password;
 mod peek;
 mod permissions;
 mod policies;
+mod problems;
 mod publish;
 mod queue;
 mod rabbitmq;
 mod reply;
+mod request;
 mod retained;
 mod revoke;
 mod routes;
+mod schedules;
 mod schemas;
 mod sessions;
 mod status;
@@ -34,6 +38,7 @@ mod tokens;
 mod transfer;
 mod users;
 mod vhosts;
+mod webhooks;
 
 use clap::Subcommand;
 
@@ -54,13 +59,19 @@ pub(crate) enum ClientCommand {
     Pub(publish::PubArgs),
     /// Print events from topics or a queue, one JSON event per line.
     Sub(subscribe::SubArgs),
-    /// Show the messages of a queue, with their headers, without consuming them.
+    /// Send a request to a topic or queue, and print its reply.
+    Request(request::RequestArgs),
+    /// Show or search the messages of a queue or topic, without consuming them.
     Peek(peek::PeekArgs),
+    /// Show why messages were refused or discarded, and what is stuck.
+    Problems(problems::ProblemsArgs),
+    /// Show where a message would go, without publishing it; exit with code 1 if it would be refused or dropped.
+    Explain(explain::ExplainArgs),
     /// List, show, add or delete retained messages.
     Retained(retained::RetainedArgs),
     /// Move messages from one queue to another.
     Move(transfer::MoveArgs),
-    /// Show listeners, totals, resources and alarms; exit with code 1 during an alarm.
+    /// Show listeners, totals, resources, problems and alarms; exit with code 1 during an alarm.
     Status(VhostTarget),
     /// Check that the server is ready; needs no credentials.
     Health(status::HealthArgs),
@@ -84,7 +95,7 @@ pub(crate) enum ClientCommand {
     Unbind(bindings::BindArgs),
     /// Discard the ready messages of a queue.
     Purge(declare::PurgeArgs),
-    /// Delete a queue, exchange or topic.
+    /// Delete a queue, exchange or topic, or one message.
     Delete(declare::DeleteArgs),
     /// List, show or close client connections.
     Connections(connections::ConnectionsArgs),
@@ -96,6 +107,10 @@ pub(crate) enum ClientCommand {
     Groups(groups::GroupsArgs),
     /// List, show, add, retry or remove jobs.
     Jobs(jobs::JobsArgs),
+    /// List, show or delete the schedules that create jobs.
+    Schedules(schedules::SchedulesArgs),
+    /// List, show, add, test or delete webhooks.
+    Webhooks(webhooks::WebhooksArgs),
     /// List, show, add or delete routes.
     Routes(routes::RoutesArgs),
     /// List, show, set or delete policies.
@@ -128,6 +143,11 @@ impl ClientCommand {
             Self::Pub(args) => publish::publish(args),
             Self::Sub(args) => subscribe::subscribe(args),
             Self::Peek(args) => peek::peek(args),
+            Self::Request(args) => request::request(args),
+            Self::Problems(args) => problems::problems(args),
+            Self::Explain(args) => explain::explain(args),
+            Self::Schedules(args) => schedules::schedules(args),
+            Self::Webhooks(args) => webhooks::webhooks(args),
             Self::Retained(args) => retained::retained(args),
             Self::Move(args) => transfer::move_messages(args),
             Self::Status(target) => status::status(target),
@@ -178,13 +198,14 @@ mod tests {
             ("groups", "add"),
             ("limits", "add delete"),
             ("nodes", "add delete"),
+            ("schedules", "add"),
             ("sessions", "add"),
         ];
         let tree = ClientCommand::augment_subcommands(clap::Command::new("framegate"));
         for command in tree.get_subcommands() {
             let name = command.get_name();
             let is_noun = name.ends_with('s') || command.has_subcommands();
-            if !is_noun || ["status", "declare", "delete", "definitions"].contains(&name) {
+            if !is_noun || ["status", "problems", "declare", "delete", "definitions"].contains(&name) {
                 continue;
             }
             for action in ["list", "show", "add", "delete"] {

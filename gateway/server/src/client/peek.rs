@@ -1,10 +1,10 @@
-//! `framegate peek` and `sub --peek`: read the messages of a queue without leasing them.
+//! `framegate peek` and `sub --peek`: read the messages of a queue or topic without leasing them.
 
 use clap::Args;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::api::segment;
+use super::api::{segment, with_query};
 use super::output::Format::{Left, Size, Time};
 use super::output::{Columns, counted, details, escape, field, print_lines, text};
 use super::reply::{MessagePage, decode};
@@ -47,6 +47,11 @@ struct Message {
     data_base64: Option<String>,
 }
 
+#[derive(Default, Serialize, Deserialize)]
+struct Continuation {
+    next: Option<u64>,
+}
+
 /// Where and why a message was dead-lettered.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -59,7 +64,14 @@ struct Death {
 #[derive(Debug, Args)]
 pub(crate) struct PeekArgs {
     /// Name of the queue.
-    queue: String,
+    #[arg(required_unless_present = "topic", conflicts_with = "topic")]
+    queue: Option<String>,
+    /// Show the stored events of a topic instead.
+    #[arg(long)]
+    topic: Option<String>,
+    /// Show only the messages whose payload, id, routing key or headers contain this text.
+    #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
+    search: Option<String>,
     /// Show at most N messages.
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..))]
     count: u64,
@@ -69,16 +81,21 @@ pub(crate) struct PeekArgs {
 
 pub(super) fn peek(args: &PeekArgs) -> Result<Exit, FatalError> {
     let api = Api::for_vhost(&args.target)?;
+    let list = match &args.topic {
+        Some(topic) => list_path("topics", topic),
+        None => list_path("queues", args.queue.as_deref().unwrap_or_default()),
+    };
+    let list = with_query(&list, &[("search", args.search.as_deref())]);
     if args.target.server.json {
         let mut messages = Vec::new();
-        let more = browse(&api, &args.queue, args.count, |message| {
+        let more = browse(&api, &list, args.count, |message| {
             messages.push(message.clone());
             Ok(true)
         })?;
         return print_lines([json!({ "messages": messages, "more": more }).to_string()]);
     }
     let mut count = 0;
-    let more = browse(&api, &args.queue, args.count, |message| {
+    let more = browse(&api, &list, args.count, |message| {
         count += 1;
         print_line(&(format_message(&decode(message)?).join("\n") + "\n"))
     })?;
@@ -87,29 +104,40 @@ pub(super) fn peek(args: &PeekArgs) -> Result<Exit, FatalError> {
 
 /// Prints up to `count` messages as the admin API returns them, one per line.
 pub(super) fn print_json_lines(api: &Api, queue: &str, count: Option<u64>) -> Result<Exit, FatalError> {
-    browse(api, queue, count.unwrap_or(u64::MAX), |message| print_line(&message.to_string()))?;
+    browse(api, &list_path("queues", queue), count.unwrap_or(u64::MAX), |message| {
+        print_line(&message.to_string())
+    })?;
     Ok(Exit::Success)
 }
 
-/// Visits up to `remaining` messages, until `visit` returns false. Returns whether the queue has more.
+fn list_path(kind: &str, name: &str) -> String {
+    format!("/admin/v1/{kind}/{}/messages", segment(name))
+}
+
+/// Visits up to `remaining` messages of a list, until `visit` returns false. Returns whether it may have more.
 fn browse(
     api: &Api,
-    queue: &str,
+    list: &str,
     mut remaining: u64,
     mut visit: impl FnMut(&Value) -> Result<bool, FatalError>,
 ) -> Result<bool, FatalError> {
-    let mut after = String::new();
+    let mut after = None;
     while remaining > 0 {
-        let max = remaining.min(PAGE_MESSAGES_MAX);
-        let path = format!("/admin/v1/queues/{}/messages?max={max}{after}", segment(queue));
-        let MessagePage { messages, more } = decode(&api.get_json(&path)?)?;
+        let max = remaining.min(PAGE_MESSAGES_MAX).to_string();
+        let path = with_query(list, &[("max", Some(&max)), ("after", after.as_deref())]);
+        let response = api.get_json(&path)?;
+        let MessagePage { messages, more } = decode(&response)?;
         for message in &messages {
             if !visit(message)? {
                 return Ok(true);
             }
         }
-        let Some(last) = messages.last().filter(|_| more) else { return Ok(false) };
-        after = format!("&after={}", decode::<Message>(last)?.seq);
+        // An older server does not say where the next page starts.
+        let last = messages.last().map(decode::<Message>).transpose()?.map(|message| message.seq);
+        let Some(next) = decode::<Continuation>(&response)?.next.or(last).filter(|_| more) else {
+            return Ok(false);
+        };
+        after = Some(next.to_string());
         remaining = remaining.saturating_sub(messages.len() as u64);
     }
     Ok(true)

@@ -9,6 +9,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use clap::Args;
 use framegate_adaptor_api::Warnings;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use ureq::RequestBuilder;
+use ureq::typestate::WithBody;
 
 use super::api::segment;
 use super::event_data::{decode_lines, is_json, line_data, looks_like_csv, mistake};
@@ -52,9 +54,18 @@ pub(crate) struct PubArgs {
     /// Also keep the event as the topic's retained message. An event without data clears that message.
     #[arg(long, conflicts_with_all = ["queue", "exchange", "ephemeral"])]
     retain: bool,
+    #[command(flatten)]
+    message: Message,
+    #[command(flatten)]
+    target: VhostTarget,
+}
+
+// The options that describe an event, which `explain` and `request` share.
+#[derive(Debug, Args)]
+pub(super) struct Message {
     /// Header of the message. May be repeated.
     #[arg(long, value_name = "NAME=VALUE", value_parser = parse_pair)]
-    header: Vec<(String, String)>,
+    pub(super) header: Vec<(String, String)>,
     /// CloudEvents `type` [default: framegate.cli].
     #[arg(long = "type", value_name = "TYPE")]
     event_type: Option<String>,
@@ -68,11 +79,108 @@ pub(crate) struct PubArgs {
     /// application/octet-stream].
     #[arg(long, value_name = "TYPE")]
     content_type: Option<String>,
-    #[command(flatten)]
-    target: VhostTarget,
 }
 
-impl PubArgs {
+/// Where an event goes.
+pub(super) enum Destination<'a> {
+    Topic(&'a str),
+    Queue(&'a str),
+    Exchange { name: &'a str, key: &'a str },
+}
+
+impl<'a> Destination<'a> {
+    /// Also returns the data argument. With `--queue`, the data is the only positional argument.
+    pub(super) fn parse(
+        queue: Option<&'a str>,
+        exchange: Option<&'a str>,
+        [first, second]: [Option<&'a str>; 2],
+    ) -> Result<(Self, Option<&'a str>), FatalError> {
+        match (queue, exchange, second) {
+            (Some(_), _, Some(extra)) => Err(FatalError::usage(format!(
+                "unexpected argument {extra:?}: --queue takes the place of the topic"
+            ))),
+            (Some(queue), ..) => Ok((Self::Queue(queue), first)),
+            (_, Some(name), _) => Ok((Self::Exchange { name, key: first.unwrap_or_default() }, second)),
+            (None, None, _) => Ok((Self::Topic(first.unwrap_or_default()), second)),
+        }
+    }
+}
+
+impl Message {
+    /// Returns the given id, or a new one.
+    pub(super) fn id(&self) -> String {
+        self.id.clone().unwrap_or_else(new_id)
+    }
+
+    /// Returns the required attributes of a CloudEvent.
+    pub(super) fn attributes<'a>(&'a self, id: &'a str) -> [(&'static str, &'a str); 4] {
+        [
+            ("specversion", "1.0"),
+            ("id", id),
+            ("source", self.source.as_deref().unwrap_or(DEFAULT_SOURCE)),
+            ("type", self.event_type.as_deref().unwrap_or(DEFAULT_TYPE)),
+        ]
+    }
+
+    pub(super) fn content_type_of(&self, data: Option<&[u8]>) -> Option<&str> {
+        self.content_type.as_deref().or_else(|| data.map(media_type))
+    }
+
+    /// Adds the headers of an event in binary mode.
+    pub(super) fn describe(
+        &self,
+        mut request: RequestBuilder<WithBody>,
+        id: &str,
+        data: Option<&[u8]>,
+    ) -> RequestBuilder<WithBody> {
+        for (name, value) in self.attributes(id) {
+            request = request.header(format!("ce-{name}"), utf8_percent_encode(value, HEADER).to_string());
+        }
+        for (name, value) in &self.header {
+            request = request.header("framegate-header", format!("{}={}", segment(name), segment(value)));
+        }
+        match self.content_type_of(data) {
+            Some(content_type) => request.header("content-type", content_type),
+            None => request,
+        }
+    }
+
+    /// Reads the data argument, which may stand for standard input.
+    pub(super) fn read_data(&self, argument: Option<&str>) -> Result<Option<Vec<u8>>, FatalError> {
+        match argument {
+            None => {
+                if stdin_is_redirected() {
+                    terminal::warn(
+                        "standard input is not read; pass `-` as the data to publish it, or --lines",
+                    );
+                }
+                Ok(None)
+            }
+            Some("-") => {
+                let mut bytes = Vec::new();
+                std::io::stdin().lock().read_to_end(&mut bytes).map_err(unreadable_input)?;
+                if self.may_be_json()
+                    && let Ok(text) = decode_text(&bytes)
+                {
+                    bytes = text.into_bytes();
+                }
+                if bytes.is_empty() {
+                    terminal::warn(EMPTY_INPUT);
+                }
+                Ok(Some(bytes))
+            }
+            Some(text) => {
+                // curl reads a file from `@FILE`.
+                if self.may_be_json() && Path::new(text.trim_start_matches('@')).is_file() {
+                    terminal::warn(format_args!(
+                        "the name {text:?} is published, not the file; use `- < FILE` or `--lines < FILE`"
+                    ));
+                }
+                Ok(Some(text.as_bytes().to_vec()))
+            }
+        }
+    }
+
     /// Returns whether the data may be JSON. Data of any other stated type is not checked, and `-` keeps its bytes.
     fn may_be_json(&self) -> bool {
         self.content_type.as_deref().is_none_or(|text| text.contains("/json") || text.contains("+json"))
@@ -95,12 +203,12 @@ pub(super) fn publish(args: &PubArgs) -> Result<Exit, FatalError> {
     }
     // The password precedes the data on standard input.
     let api = Api::for_vhost(&args.target)?;
-    let id = args.id.clone().unwrap_or_else(new_id);
+    let id = args.message.id();
     let receipt = if args.lines {
         publish_lines(&api, &path, args, &id)?
     } else {
-        let data = read_data(data, args)?;
-        if let Some(mistake) = data.as_deref().and_then(|data| args.mistake_in(data)) {
+        let data = args.message.read_data(data)?;
+        if let Some(mistake) = data.as_deref().and_then(|data| args.message.mistake_in(data)) {
             terminal::warn(format_args!("the data {mistake}"));
         }
         send(&api, &path, args, &id, data.as_deref())?
@@ -115,39 +223,6 @@ pub(super) fn publish(args: &PubArgs) -> Result<Exit, FatalError> {
     Ok(Exit::Success)
 }
 
-fn read_data(argument: Option<&str>, args: &PubArgs) -> Result<Option<Vec<u8>>, FatalError> {
-    match argument {
-        None => {
-            if stdin_is_redirected() {
-                terminal::warn("standard input is not read; pass `-` as the data to publish it, or --lines");
-            }
-            Ok(None)
-        }
-        Some("-") => {
-            let mut bytes = Vec::new();
-            std::io::stdin().lock().read_to_end(&mut bytes).map_err(unreadable_input)?;
-            if args.may_be_json()
-                && let Ok(text) = decode_text(&bytes)
-            {
-                bytes = text.into_bytes();
-            }
-            if bytes.is_empty() {
-                terminal::warn(EMPTY_INPUT);
-            }
-            Ok(Some(bytes))
-        }
-        Some(text) => {
-            // curl reads a file from `@FILE`.
-            if args.may_be_json() && Path::new(text.trim_start_matches('@')).is_file() {
-                terminal::warn(format_args!(
-                    "the name {text:?} is published, not the file; use `- < FILE` or `--lines < FILE`"
-                ));
-            }
-            Ok(Some(text.as_bytes().to_vec()))
-        }
-    }
-}
-
 /// Publishes each line as it arrives, and stops at the first failure. Returns the last response.
 fn publish_lines(api: &Api, path: &str, args: &PubArgs, id: &str) -> Result<String, FatalError> {
     let mut receipt = String::new();
@@ -157,7 +232,7 @@ fn publish_lines(api: &Api, path: &str, args: &PubArgs, id: &str) -> Result<Stri
     let mut warnings = Warnings::default();
     let mut events = 0_u64;
     let mut is_one_array = false;
-    let mut checks_csv = args.may_be_csv();
+    let mut checks_csv = args.message.may_be_csv();
     while (&mut input).take(INPUT_BYTES_MAX + 1).read_until(b'\n', &mut line).map_err(unreadable_input)? > 0 {
         number += 1;
         let stopped = |reason: &str| FatalError::failed(format!("stopped at line {number}: {reason}"));
@@ -168,7 +243,7 @@ fn publish_lines(api: &Api, path: &str, args: &PubArgs, id: &str) -> Result<Stri
         if !data.trim_ascii().is_empty() {
             events += 1;
             is_one_array = events == 1 && data.starts_with(b"[") && is_json(data);
-            if let Some(mistake) = args.mistake_in(data) {
+            if let Some(mistake) = args.message.mistake_in(data) {
                 // The input may never end, so each warning is printed at once, until the list is full.
                 let printed = warnings.as_slice().len();
                 warnings.push(format_args!("line {number} {mistake}"));
@@ -196,19 +271,7 @@ fn publish_lines(api: &Api, path: &str, args: &PubArgs, id: &str) -> Result<Stri
 
 /// Publishes one event in binary mode, and prints and returns the response.
 fn send(api: &Api, path: &str, args: &PubArgs, id: &str, data: Option<&[u8]>) -> Result<String, FatalError> {
-    let header = |text: &str| utf8_percent_encode(text, HEADER).to_string();
-    let mut request = api
-        .post(path)
-        .header("ce-specversion", "1.0")
-        .header("ce-id", header(id))
-        .header("ce-source", header(args.source.as_deref().unwrap_or(DEFAULT_SOURCE)))
-        .header("ce-type", header(args.event_type.as_deref().unwrap_or(DEFAULT_TYPE)));
-    for (name, value) in &args.header {
-        request = request.header("framegate-header", format!("{}={}", segment(name), segment(value)));
-    }
-    if let Some(content_type) = args.content_type.as_deref().or_else(|| data.map(media_type)) {
-        request = request.header("content-type", content_type);
-    }
+    let request = args.message.describe(api.post(path), id, data);
     let receipt = api.read_body(request.send(data.unwrap_or_default()))?;
     if !receipt.is_empty() {
         // The event is already published, so a failed write is not an error.
@@ -221,26 +284,28 @@ fn unreadable_input(error: impl std::fmt::Display) -> FatalError {
     FatalError::failed(format!("standard input cannot be read: {error}"))
 }
 
-/// Returns the request path and the data argument. With `--queue`, the data is the only positional argument.
+/// Returns the request path and the data argument.
 fn path_and_data(args: &PubArgs) -> Result<(String, Option<&str>), FatalError> {
-    let first = args.topic.as_deref();
-    let second = args.data.as_deref();
-    let name = segment(first.unwrap_or_default());
-    match (args.queue.as_deref(), args.exchange.as_deref(), second) {
-        (Some(_), _, Some(extra)) => Err(FatalError::usage(format!(
-            "unexpected argument {extra:?}: --queue takes the place of the topic"
-        ))),
-        (Some(queue), ..) => Ok((format!("/v1/queues/{}/events", segment(queue)), first)),
-        (_, Some(""), _) => {
-            Err(FatalError::usage("invalid --exchange \"\": use --queue for the default exchange"))
+    let positional = [args.topic.as_deref(), args.data.as_deref()];
+    let (destination, data) =
+        Destination::parse(args.queue.as_deref(), args.exchange.as_deref(), positional)?;
+    let path = match destination {
+        Destination::Queue(queue) => format!("/v1/queues/{}/events", segment(queue)),
+        Destination::Exchange { name: "", .. } => {
+            return Err(FatalError::usage("invalid --exchange \"\": use --queue for the default exchange"));
         }
-        (_, Some(exchange), _) => {
-            Ok((format!("/v1/exchanges/{}/events?key={name}", segment(exchange)), second))
+        Destination::Exchange { name, key } => {
+            format!("/v1/exchanges/{}/events?key={}", segment(name), segment(key))
         }
-        (None, None, _) if args.ephemeral => Ok((format!("/v1/topics/{name}/events?ephemeral=true"), second)),
-        (None, None, _) if args.retain => Ok((format!("/v1/topics/{name}/events?retain=true"), second)),
-        (None, None, _) => Ok((format!("/v1/topics/{name}/events"), second)),
-    }
+        Destination::Topic(topic) if args.ephemeral => {
+            format!("/v1/topics/{}/events?ephemeral=true", segment(topic))
+        }
+        Destination::Topic(topic) if args.retain => {
+            format!("/v1/topics/{}/events?retain=true", segment(topic))
+        }
+        Destination::Topic(topic) => format!("/v1/topics/{}/events", segment(topic)),
+    };
+    Ok((path, data))
 }
 
 /// Returns whether a topic retained the event although a queue has the same name. The lookup is refused for

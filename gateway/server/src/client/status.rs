@@ -1,6 +1,7 @@
 //! `framegate status`, `nodes` and `health`.
 
 use clap::{Args, Subcommand};
+use framegate_management::internal::RecentProblem;
 use framegate_management::{Alarm, Listener, Node, Redundancy};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -11,7 +12,7 @@ use super::output::{Columns, counted, details, escape, field, print_lines, table
 use super::reply::{Paging, decode, decode_all, rows};
 use super::sessions::{SessionTotals, format_totals};
 use super::target::base_url;
-use super::{Api, Target, VhostTarget};
+use super::{Api, Target, VhostTarget, problems};
 use crate::exit::{Exit, FatalError};
 
 const NODES: &Columns<Node> = &[
@@ -41,6 +42,7 @@ struct Status {
     totals: Map<String, Value>,
     sessions: SessionTotals,
     nodes: Vec<Node>,
+    problems: Option<Vec<RecentProblem>>,
     alarms: Option<Vec<Alarm>>,
 }
 
@@ -79,7 +81,7 @@ pub(crate) struct HealthArgs {
     json: bool,
 }
 
-/// Prints the listeners, totals, resources, refusals and alarms. Fails after printing if an alarm is raised.
+/// Prints the listeners, totals, resources, refusals, problems and alarms. Fails after printing if an alarm is raised.
 pub(super) fn status(target: &VhostTarget) -> Result<Exit, FatalError> {
     let admin = Admin::for_vhost(target)?;
     let mut overview = admin.get("overview")?;
@@ -91,6 +93,9 @@ pub(super) fn status(target: &VhostTarget) -> Result<Exit, FatalError> {
     }
     if let (Some(overview), Some(totals)) = (overview.as_object_mut(), admin.find("sessions/totals")?) {
         overview.insert("sessions".to_owned(), totals);
+    }
+    if let (Some(overview), Some(recent)) = (overview.as_object_mut(), problems::read_recent(&admin)) {
+        overview.insert("problems".to_owned(), recent);
     }
     // The overview counts neither event streams nor the subscribers of other nodes.
     if let Some(count) = overview.pointer_mut("/totals/connections")
@@ -121,6 +126,7 @@ fn format_status(status: &Status) -> Vec<String> {
             lines.push(field("refused by a limit", &format!("{count} ({})", escape(limit))));
         }
     }
+    lines.extend(status.problems.as_deref().into_iter().flat_map(problems::format_summary));
     if let Some(alarms) = &status.alarms {
         lines.push(field("alarms", &alarms.len().to_string()));
         lines.extend(alarms.iter().map(format_alarm));

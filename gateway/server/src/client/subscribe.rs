@@ -1,6 +1,6 @@
 //! `framegate sub`: follows topics over Server-Sent Events and resumes at its cursor after a lost connection.
 
-use std::io::Read;
+use std::io::{IsTerminal as _, Read};
 use std::time::Duration;
 
 use clap::Args;
@@ -9,6 +9,7 @@ use framegate_adaptor_api::payload::has_media_prefix;
 use serde_json::Value;
 use ureq::http::header::CONTENT_TYPE;
 
+use super::input::parse_ms;
 use super::output::print_warnings;
 use super::{Api, VhostTarget, peek, print_line, queue};
 use crate::exit::{Exit, FatalError};
@@ -33,9 +34,12 @@ pub(crate) struct SubArgs {
     /// Print the queue's messages without consuming them; needs the tag administrator or monitoring.
     #[arg(long, requires = "queue", conflicts_with = "topics")]
     peek: bool,
-    /// Where to start: latest, earliest, a cursor, offset:N, or an RFC 3339 time.
+    /// Where to start: latest, earliest, a cursor, offset:N, an RFC 3339 time, or a time ago such as 5m.
     #[arg(long, value_name = "POSITION", value_parser = start_position)]
     from: Option<String>,
+    /// Exit at the end of the stored events, instead of waiting for new ones.
+    #[arg(long, requires = "from")]
+    no_follow: bool,
     /// Add the member `framegatecursor` to each event; pass its value to --from to resume after that event.
     #[arg(long, conflicts_with = "queue")]
     print_cursor: bool,
@@ -59,7 +63,14 @@ fn start_position(text: &str) -> Result<String, &'static str> {
     }
     let valid =
         text.parse::<framegate_broker::feed::Cursor>().is_ok() || text.parse::<jiff::Timestamp>().is_ok();
-    valid.then(|| text.to_owned()).ok_or("expected latest, earliest, a cursor, offset:N or an RFC 3339 time")
+    let ago = || {
+        let age = Duration::from_millis(parse_ms(text).ok()?);
+        Some(jiff::Timestamp::now().checked_sub(age).ok()?.to_string())
+    };
+    valid
+        .then(|| text.to_owned())
+        .or_else(ago)
+        .ok_or("expected latest, earliest, a cursor, offset:N, an RFC 3339 time or a time ago such as 5m")
 }
 
 enum StreamEnd {
@@ -118,6 +129,9 @@ impl Subscriber<'_> {
         } else if let Some(from) = &self.args.from {
             request = request.query("from", from);
         }
+        if self.args.no_follow {
+            request = request.query("live", "true");
+        }
         let response = match request.header("accept", "text/event-stream").call() {
             Ok(response) => response,
             Err(error) if self.has_connected => return Ok(StreamEnd::Disconnected(error.to_string())),
@@ -126,7 +140,16 @@ impl Subscriber<'_> {
         let content_type = response.headers().get(CONTENT_TYPE);
         let is_stream = content_type.is_some_and(|value| has_media_prefix(value, "text/event-stream"));
         match response.status().as_u16() {
-            200 if is_stream => self.has_connected = true,
+            200 if is_stream => {
+                // Otherwise, someone at a terminal could not tell a quiet topic from a command that hangs.
+                if !self.has_connected && !self.args.no_follow && std::io::stderr().is_terminal() {
+                    terminal::report(format_args!(
+                        "subscribed to {}; press Ctrl+C to stop",
+                        self.args.topics.join(", ")
+                    ));
+                }
+                self.has_connected = true;
+            }
             204 => return Ok(StreamEnd::Finished),
             status @ 500.. if self.has_connected => {
                 return Ok(StreamEnd::Disconnected(format!("status {status}")));
@@ -153,7 +176,11 @@ impl Subscriber<'_> {
             for event in parser.push(&buffer[..len]).map_err(FatalError::failed)? {
                 let data = String::from_utf8_lossy(&event.data);
                 if event.name == CONTROL_EVENT {
-                    report_control_event(&data)?;
+                    let control: Value = serde_json::from_str(&data).unwrap_or_default();
+                    if control["live"] == true {
+                        return Ok(StreamEnd::Finished);
+                    }
+                    report_control_event(&control)?;
                     continue;
                 }
                 self.remaining -= 1;
@@ -174,11 +201,10 @@ impl Subscriber<'_> {
 }
 
 /// Prints warnings, loss notices and errors to standard error. Fails if the error is not retryable.
-fn report_control_event(data: &str) -> Result<(), FatalError> {
-    let event: Value = serde_json::from_str(data).unwrap_or_default();
-    print_warnings(&event);
+fn report_control_event(event: &Value) -> Result<(), FatalError> {
+    print_warnings(event);
     if event["lost"] == true {
-        terminal::report(format_args!("events were lost: {data}"));
+        terminal::report(format_args!("events were lost: {event}"));
     }
     let Some(error) = event.get("detail").or_else(|| event.get("error")) else { return Ok(()) };
     let message = error.as_str().map_or_else(|| error.to_string(), str::to_owned);

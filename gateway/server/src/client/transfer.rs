@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::VhostTarget;
-use super::admin::{Admin, path};
+use super::admin::{Admin, path, without_nulls};
 use super::output::{counted, escape};
 use super::reply::decode;
 use crate::exit::{Exit, FatalError};
@@ -19,9 +19,12 @@ const BATCH_MAX: u64 = 1000;
 pub(crate) struct MoveArgs {
     /// Queue to take the messages from.
     source: String,
-    /// Queue that receives them.
-    #[arg(value_name = "TARGET")]
-    destination: String,
+    /// Queue that receives them [default with --message: the queue that dead-lettered the message].
+    #[arg(value_name = "TARGET", required_unless_present = "message")]
+    destination: Option<String>,
+    /// Move only this message, by the number that `framegate peek` shows.
+    #[arg(long, value_name = "NUMBER", conflicts_with_all = ["count", "origin"])]
+    message: Option<u64>,
     /// Move at most N messages [default: those that are ready or parked now].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
@@ -40,8 +43,12 @@ struct Batch {
 }
 
 pub(super) fn move_messages(args: &MoveArgs) -> Result<Exit, FatalError> {
-    let MoveArgs { source, destination, count, origin, target } = args;
+    let MoveArgs { source, destination, message, count, origin, target } = args;
     let admin = Admin::for_vhost(target)?;
+    if let Some(seq) = message {
+        return move_one(&admin, source, *seq, destination.as_deref());
+    }
+    let destination = destination.as_deref().unwrap_or_default();
     // A fixed total ends the loop even if the messages return to the source as dead letters.
     let queue: Queue = decode(&admin.get(&path(&["queues", source]))?)?;
     let movable = queue.ready + queue.parked;
@@ -77,4 +84,18 @@ pub(super) fn move_messages(args: &MoveArgs) -> Result<Exit, FatalError> {
     drop(progress);
     let summary = format!("moved {} from {source:?} to {destination:?}", counted(moved, "message"));
     admin.report(&json!({ "moved": moved }), summary)
+}
+
+/// The queue to which one message was moved.
+#[derive(Default, Serialize, Deserialize)]
+struct MovedOne {
+    target: String,
+}
+
+fn move_one(admin: &Admin, source: &str, seq: u64, target: Option<&str>) -> Result<Exit, FatalError> {
+    let route = path(&["queues", source, "messages", &seq.to_string(), "move"]);
+    let response = admin.post(&route, &without_nulls(json!({ "target": target })))?;
+    admin.show(&response, |MovedOne { target }| {
+        vec![format!("moved message {seq} from {source:?} to {target:?}")]
+    })
 }

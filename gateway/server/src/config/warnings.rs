@@ -7,7 +7,7 @@ use framegate_broker::routes::Endpoint;
 use jsonwebtoken::DecodingKey;
 use toml::{Table, Value};
 
-use super::secrets::{is_secret, secret_file_warning};
+use super::secrets::{MASK, is_secret, secret_file_warning};
 use super::sections::Config;
 use super::text::read_text;
 
@@ -54,9 +54,15 @@ pub(super) fn secret_files(config: &Config) -> Vec<String> {
     })
 }
 
-/// Warns of each `${NAME}`, `$NAME` and `~` that only a shell would expand. A value may be a secret, so none is quoted.
+/// Warns of each `${NAME}`, `$NAME` and `~` that only a shell would expand, and of the mask that stands for a secret in
+/// the output of `--check`. A value may be a secret, so none is quoted.
 pub(super) fn unexpanded_values(settings: &Table) -> Vec<String> {
     check_strings("", settings, |key, text| {
+        if text == MASK {
+            return Some(format!(
+                "{MASK} is how --check hides a secret, but is used as written; write the secret itself"
+            ));
+        }
         let is_path = key.ends_with("_dir") || key.ends_with("_file") || key.ends_with(".path");
         let start = text.split_once('/').filter(|_| is_path).map_or(text, |(start, _)| start);
         let is_name = |name: &str| {

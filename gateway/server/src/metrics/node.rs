@@ -16,6 +16,7 @@ use super::process::Process;
 use super::samples::Samples;
 use crate::cluster::redundancy;
 use crate::config::Backend;
+use crate::listeners::Tls;
 use crate::mirror::MirrorShard;
 use crate::node::{LocalShard, Location, Node};
 
@@ -61,6 +62,7 @@ fn collect_shard(samples: &mut Samples, shard: &LocalShard) {
         let help = "Messages removed from queues and topics";
         samples.with_label("reason", reason, |samples| samples.counter("messages_removed", help, count));
     }
+    collect_problems(samples, broker);
     collect_refusals(samples, broker.limit_refusals());
     collect_schemas(samples, broker);
     samples.counter("topics_inspected", "Topics read for statistics and lists", broker.topics_inspected());
@@ -87,6 +89,14 @@ fn collect_protocols(samples: &mut Samples, counters: &[(&str, &str, u64)]) {
         let help = ServerCounterPlugin::help(protocol, name)
             .map_or_else(|| format!("Protocol {protocol}: {}", name.replace('_', " ")), str::to_owned);
         samples.counter(&format!("{protocol}_{name}"), &help, value);
+    }
+}
+
+fn collect_problems(samples: &mut Samples, broker: &Broker) {
+    for (reason, count) in broker.problem_totals() {
+        let help =
+            "Messages and requests that were refused, discarded or filtered; framegate problems lists them";
+        samples.with_label("reason", reason.as_str(), |samples| samples.counter("problems", help, count));
     }
 }
 
@@ -239,6 +249,10 @@ fn collect_node(samples: &mut Samples, node: &Node) {
             for (name, help, value) in listener.stats.snapshot() {
                 let add = if name.ends_with("_open") { Samples::gauge } else { Samples::counter };
                 add(samples, &format!("listener_{name}"), help, value);
+            }
+            if let Some(expiry_ms) = node.tls.get(listener.plan.name).and_then(Tls::expiry_ms) {
+                let help = "Unix time at which the listener's certificate expires";
+                samples.gauge("listener_certificate_expiry_timestamp_seconds", help, expiry_ms / 1000);
             }
         });
     }

@@ -29,6 +29,8 @@ const OPERATIONS: &[Row] = {
     ("GET /overview", "getOverview", "Show totals and rates", "vhost all_vhosts", "", Ok("Overview")),
     ("GET /nodes", "listNodes", "List the nodes", "", "", Page("nodes", "Node")),
     ("GET /alarms", "listAlarms", "List the active alarms", "", "", Page("alarms", "Alarm")),
+    ("GET /problems", "listProblems", "List the recent refusals and losses, and what is stuck, newest first",
+        "vhost all_vhosts since_ms reason kind destination", "", Page("problems", "RecentProblem")),
     ("GET /listeners", "listListeners", "List the listeners", "", "", Ok("Listeners")),
     ("GET /engines", "listEngines", "List the topic engines", "vhost", "", Ok("Engines")),
     ("GET /events", "listEvents", "Read broker events", "vhost after max", "", Ok("Events")),
@@ -43,15 +45,20 @@ const OPERATIONS: &[Row] = {
     ("DELETE /queues/{name}", "deleteQueue", "Delete a queue", "vhost if_unused if_empty", "", Ok("Removed")),
     ("POST /queues/{name}/purge", "purgeQueue", "Delete the ready messages", "vhost", "", Ok("Removed")),
     ("GET /queues/{name}/messages", "peekMessages", "Read messages without changing them",
-        "vhost after max data_max", "", Ok("Peeked")),
+        "vhost after max data_max search", "", Ok("Peeked")),
     ("GET /queues/{name}/messages/{seq}", "inspectMessage", "Show a message as each adaptor would deliver it",
         "vhost", "", Ok("Inspection")),
+    ("DELETE /queues/{name}/messages/{seq}", "deleteMessage", "Delete one message", "vhost", "", Ok("Empty")),
+    ("POST /queues/{name}/messages/{seq}/move", "moveMessage", "Move one message, or send a dead letter back",
+        "vhost", "MoveOne", Ok("MovedOne")),
     ("GET /queues/{name}/history", "getQueueHistory", "Show the last hour of a queue",
         "vhost since_ms", "", Ok("History")),
     ("POST /queues/{name}/get", "getMessages", "Take and settle messages", "vhost", "Take", Ok("Taken")),
     ("POST /queues/{name}/move", "moveMessages", "Move messages to a queue", "vhost", "Move", Ok("Moved")),
     ("POST /queues/{name}/publish", "publishToQueue", "Publish to a queue",
         "vhost", "NewMessage", Ok("Published")),
+    ("POST /queues/{name}/explain", "explainQueuePublish", "Show what a publish to a queue would meet",
+        "vhost user", "NewMessage", Ok("Explanation")),
 
     ("GET /exchanges", "listExchanges", "List the exchanges",
         "vhost all_vhosts name kind", "", Page("exchanges", "Exchange")),
@@ -62,6 +69,8 @@ const OPERATIONS: &[Row] = {
         "vhost if_unused", "", Ok("Removed")),
     ("POST /exchanges/{name}/publish", "publishToExchange", "Publish to an exchange",
         "vhost", "NewMessage", Ok("Published")),
+    ("POST /exchanges/{name}/explain", "explainExchangePublish", "Show what a publish to an exchange would meet",
+        "vhost user", "NewMessage", Ok("Explanation")),
     ("GET /bindings", "listBindings", "List the bindings",
         "vhost all_vhosts exchange queue", "", Page("bindings", "Binding")),
     ("POST /bindings", "addBinding", "Add a binding", "vhost", "NewBinding", Created("Empty")),
@@ -74,11 +83,13 @@ const OPERATIONS: &[Row] = {
     ("PATCH /topics/{name}", "setRetention", "Change the retention", "vhost", "Retention", Ok("Topic")),
     ("DELETE /topics/{name}", "deleteTopic", "Delete a topic", "vhost", "", Ok("Removed")),
     ("GET /topics/{name}/messages", "peekEvents", "Read retained events",
-        "vhost after max data_max", "", Ok("Peeked")),
+        "vhost after max data_max search", "", Ok("Peeked")),
     ("GET /topics/{name}/messages/{offset}", "inspectEvent", "Show an event as each adaptor would deliver it",
         "vhost", "", Ok("Inspection")),
     ("GET /topics/{name}/history", "getTopicHistory", "Show the last hour of a topic",
         "vhost since_ms", "", Ok("History")),
+    ("POST /topics/{name}/explain", "explainTopicPublish", "Show what a publish to a topic would meet",
+        "vhost user", "NewMessage", Ok("Explanation")),
     ("GET /retained", "listRetained", "List the retained messages by topic",
         "vhost topic after max data_max", "", Ok("RetainedPage")),
     ("POST /retained", "setRetained", "Publish a retained message to the topic in `key`",
@@ -101,10 +112,11 @@ const OPERATIONS: &[Row] = {
     ("GET /job-queues", "listJobQueues", "List the job queues", "vhost", "", Page("queues", "JobQueue")),
     ("GET /job-queues/{name}", "getJobQueue", "Show a job queue", "vhost", "", Ok("JobQueue")),
     ("GET /job-queues/{name}/jobs", "listJobs", "List a queue's jobs, newest first",
-        "vhost state offset max", "", Ok("Jobs")),
+        "vhost state offset max search", "", Ok("Jobs")),
     ("POST /job-queues/{name}/jobs", "addJob", "Add a job", "vhost", "NewJob", Created("JobState")),
     ("POST /job-queues/{name}/pause", "pauseJobQueue", "Pause a job queue", "vhost", "", Ok("Paused")),
     ("POST /job-queues/{name}/resume", "resumeJobQueue", "Resume a job queue", "vhost", "", Ok("Paused")),
+    ("POST /job-queues/{name}/retry", "retryFailedJobs", "Run all failed jobs again", "vhost", "", Ok("Retried")),
     ("GET /jobs/{id}", "getJob", "Show a job", "vhost", "", Ok("Job")),
     ("DELETE /jobs/{id}", "deleteJob", "Delete a queued or failed job", "vhost", "", Ok("JobId")),
     ("POST /jobs/{id}/retry", "retryJob", "Run a finished job again", "vhost", "", Ok("JobState")),
@@ -192,6 +204,18 @@ fn parameter(path: &str, name: &str) -> (&'static str, Value) {
         "topic" if path == "/connections" => ("Only the subscribers of this topic.", text()),
         "topic" if path == "/retained" => ("The topic. A list also takes a pattern.", text()),
         "after" if path == "/retained" => ("The last topic of the previous page.", text()),
+        "search" if path.ends_with("/messages") => {
+            ("Only messages whose payload, key, attributes or headers contain this text.", text())
+        }
+        "search" if path.ends_with("/jobs") => {
+            ("Only jobs whose id, name, error or data contain this text.", text())
+        }
+        "user" if path.ends_with("/explain") => {
+            ("The user or token that publishes. The default is the caller.", text())
+        }
+        "since_ms" if path == "/problems" => {
+            ("Only problems that have occurred since this Unix time.", count())
+        }
         "clients_only" => ("Leave out the server's own connections, such as those of routes.", boolean()),
         "vhost" => ("The vhost. The default is that of the listener.", text()),
         "all_vhosts" => ("Cover every vhost that the user may enter.", boolean()),
@@ -240,8 +264,8 @@ fn operation(path: &str, (_, id, summary, parameters, body, returns): Row) -> Op
         operation = add(operation, name, description, schema);
     }
     if !body.is_empty() {
-        operation =
-            operation.body(!matches!(body, "Take" | "NewVhost" | "TokenRotation"), [(JSON, schema(body))]);
+        operation = operation
+            .body(!matches!(body, "Take" | "MoveOne" | "NewVhost" | "TokenRotation"), [(JSON, schema(body))]);
     }
     let (statuses, schema): (&[u16], _) = match returns {
         Returns::Ok(name) => (&[200], schema(name)),

@@ -21,6 +21,8 @@ macro_rules! types {
 
 const RESPONSES: &[AddType] = types![
     model::Node,
+    model::internal::Explanation,
+    model::internal::RecentProblem,
     model::History,
     model::Flow,
     model::Queue,
@@ -62,6 +64,7 @@ const REQUESTS: &[AddType] = types![
     jobs::JobBody,
     messages::GetBody,
     messages::MoveBody,
+    messages::MoveOneBody,
     messages::PublishBody,
     policies::LimitsBody,
     topics::RetentionBody,
@@ -126,6 +129,9 @@ fn simplify(schema: &mut Schema) {
 
 /// The small responses that handlers build without a type.
 fn envelopes() -> Vec<(&'static str, Value)> {
+    let mut jobs = record(&[(list(schema("JobSummary")), "jobs")]);
+    // Only a search that has not reached the end has this member.
+    jobs["properties"]["next_offset"] = count();
     vec![
         ("Empty", record(&[])),
         ("Object", object()),
@@ -134,7 +140,10 @@ fn envelopes() -> Vec<(&'static str, Value)> {
         ("Engines", record(&[(list(object()), "engines")])),
         ("Limits", record(&[(or_null(count()), "queues_max connections_max")])),
         ("Removed", json!({"type": "object", "properties": {"messages": count()}})),
-        ("Peeked", record(&[(list(schema("Message")), "messages"), (boolean(), "more")])),
+        (
+            "Peeked",
+            record(&[(list(schema("Message")), "messages"), (boolean(), "more"), (or_null(count()), "next")]),
+        ),
         ("RetainedPage", record(&[(list(schema("RetainedMessage")), "messages"), (boolean(), "more")])),
         (
             "RetainedMessage",
@@ -148,8 +157,10 @@ fn envelopes() -> Vec<(&'static str, Value)> {
         ),
         ("Taken", record(&[(list(schema("Message")), "messages"), (count(), "remaining")])),
         ("Moved", record(&[(count(), "moved remaining"), (or_null(text()), "stopped_by")])),
+        ("MovedOne", record(&[(text(), "target")])),
+        ("Retried", record(&[(count(), "retried")])),
         ("Published", record(&[(boolean(), "routed"), (count(), "queues")])),
-        ("Jobs", record(&[(list(schema("JobSummary")), "jobs")])),
+        ("Jobs", jobs),
         ("JobState", record(&[(text(), "id"), (or_null(text()), "state")])),
         ("JobId", record(&[(text(), "id")])),
         ("Paused", record(&[(text(), "name"), (boolean(), "paused")])),

@@ -42,20 +42,24 @@ impl Target {
         principal.check_vhost(vhost)?;
         let empty = Frame::build(FrameKind::Event, std::iter::empty(), b"", &EVENT_LIMITS)?;
         match broker.check_publish(principal, vhost, self.clone().publish(Inbound::new(empty))) {
-            Err(error @ BrokerError::Forbidden { .. }) => Err(error.into()),
+            Err(error @ BrokerError::Forbidden { .. }) => {
+                broker.report_refusal(principal, vhost, &error);
+                Err(error.into())
+            }
             _ => Ok(()),
         }
     }
 
     /// Refuses a client that may publish nowhere, for a request whose events name their own topics.
     pub(super) fn authorize_any(client: &Client, fallback: Option<&str>) -> Result<(), Problem> {
-        let Client { principal, vhost, .. } = client;
+        let Client { broker, principal, vhost } = client;
         if principal.may_write(vhost) {
             return Ok(());
         }
         principal.check_vhost(vhost)?;
         let topic = fallback.map(Name::topic).transpose()?.unwrap_or_else(|| Name::from_static("#"));
-        Ok(principal.check(Access::Write, Kind::Topic, &topic, vhost)?)
+        let permission = principal.check(Access::Write, Kind::Topic, &topic, vhost);
+        Ok(permission.inspect_err(|error| broker.report_refusal(principal, vhost, error))?)
     }
 
     pub(super) fn publish(self, message: Inbound) -> Publish {

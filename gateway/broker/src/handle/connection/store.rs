@@ -188,8 +188,10 @@ impl Store<'_> {
             if may_wait || bytes >= BATCH_FANOUT_BYTES_MAX {
                 self.send(mem::take(&mut tasks), mem::take(&mut bytes)).await;
             }
-            let task =
-                self.prepare(batch).await.unwrap_or_else(|error| Task::RefusedPublish(error, Answer::Reply));
+            let task = self
+                .prepare(batch)
+                .await
+                .unwrap_or_else(|error| Task::RefusedPublish(error.into(), Answer::Reply));
             bytes += route::admission_bytes(&task) + route::fanout_bytes(&task);
             tasks.push((id, task));
         }

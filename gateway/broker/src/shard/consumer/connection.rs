@@ -240,7 +240,7 @@ impl ConnectionConsumers {
         let token = mode.tokens.then(|| match kind {
             // Job clients see their lock tokens as version 7 UUIDs.
             QueueKind::Job => Token(ctx.ids.uuid_v7(ctx.now.wall_ms).as_u128()),
-            QueueKind::Plain | QueueKind::Group => Token(ctx.ids.uuid_v4().as_u128()),
+            QueueKind::Plain | QueueKind::Session | QueueKind::Group => Token(ctx.ids.uuid_v4().as_u128()),
         });
         let deadline_ms = mode.lease_ms.map_or(0, |lease_ms| lease_deadline(lease_ms, ctx));
         let lease =

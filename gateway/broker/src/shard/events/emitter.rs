@@ -8,6 +8,7 @@ use crate::record::SeqSet;
 use crate::routing::{Targets, TopologyEditor};
 use crate::shard::bodies::BodyCache;
 use crate::shard::context::Context;
+use crate::shard::group::Groups;
 use crate::shard::ids::{ConsumerKey, DETACHED};
 use crate::shard::log::ShardLog;
 use crate::shard::outbox::Outboxes;
@@ -18,6 +19,7 @@ use crate::types::event::{AMQ_EVENT, EventKind, SettleDetails, SettleVerb};
 use crate::types::ids::{ConnectionId, QueueId, Seq};
 use crate::types::message::{Delivery, Envelope, Keys};
 use crate::types::name::Name;
+use crate::types::principal::Principal;
 use crate::types::request::{Outcome, Publish};
 
 /// Borrows what is needed to describe and route events. Each method is cheap if no binding can match.
@@ -27,6 +29,7 @@ pub(crate) struct Emitter<'a> {
     pub(crate) log: &'a ShardLog,
     pub(crate) bodies: &'a BodyCache,
     pub(crate) outboxes: &'a Outboxes,
+    pub(crate) groups: &'a Groups,
     pub(crate) ctx: &'a Context,
 }
 
@@ -53,9 +56,13 @@ impl<'a> Emitter<'a> {
         let keys: Keys = smallvec::smallvec![Name::from_static(kind.name())];
         let mut targets = Targets::default();
         self.topology.current().route(vhost, AMQ_EVENT, &keys, &|_| {}, &mut targets).ok()?;
-        // Subscribers receive events live, but topics do not retain them.
-        targets.topics.clear();
-        (!targets.queues.is_empty() || !targets.watches.is_empty()).then_some(targets)
+        // Subscribers receive events live. A topic retains them only for its consumer groups, such as a webhook's.
+        targets.topics.retain(|topic| self.groups.has_topic(*topic));
+        let has_receiver = !targets.queues.is_empty()
+            || !targets.watches.is_empty()
+            || !targets.sessions.is_empty()
+            || !targets.topics.is_empty();
+        has_receiver.then_some(targets)
     }
 
     fn emit_in_all_vhosts(&mut self, kind: EventKind, fill: impl Fn(&mut EventBody) -> &mut EventBody) {
@@ -105,8 +112,13 @@ impl<'a> Emitter<'a> {
             && id != DETACHED
             && let Some(peer) = self.outboxes.peer(id)
         {
+            let login = self.outboxes.connection_reader(id);
             self.emit(&peer.vhost, kind, &id.to_string(), |body| {
-                fill(body.field("connection", id.0).field("label", &peer.label).field("user", &*peer.user))
+                body.field("connection", id.0).field("label", &peer.label).field("user", &*peer.user);
+                if let Some(client_id) = login.as_deref().and_then(Principal::client_id) {
+                    body.field("client_id", client_id);
+                }
+                fill(body)
             });
         }
     }

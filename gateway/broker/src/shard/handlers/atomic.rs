@@ -19,6 +19,7 @@ use crate::types::error::BrokerError;
 use crate::types::event::ConnectionEvent;
 use crate::types::ids::ConnectionId;
 use crate::types::name::Name;
+use crate::types::problem::Refusal;
 use crate::types::request::{Answer, Outcome, Publish, Reply, Request};
 use crate::types::session::Retain;
 use crate::types::targets::{KeptRoute, Targets};
@@ -34,17 +35,17 @@ pub(super) fn handle(
     mut tasks: Vec<Task>,
 ) {
     if let Err(error) = replace_deleted_targets(shard, &mut tasks) {
-        return failure::refuse(shard, to, Answer::Reply, error);
+        return failure::refuse(shard, to, vhost, Answer::Reply, Refusal { error, subject: None });
     }
     for task in &mut tasks {
         if let Task::Publish(routed) = task {
             reply_copy::resolve_candidate(shard, routed);
         }
     }
-    if let Err(error) = validate(shard, connection, vhost, &tasks)
+    if let Err(refusal) = validate(shard, connection, vhost, &tasks)
         .and_then(|()| create_targets(shard, connection, vhost, &mut tasks))
     {
-        return failure::refuse(shard, to, Answer::Reply, error);
+        return failure::refuse(shard, to, vhost, Answer::Reply, *refusal);
     }
     let mut gate = Lsn(0);
     let mut published = Vec::new();
@@ -152,7 +153,7 @@ fn validate(
     connection: ConnectionId,
     vhost: &Name,
     tasks: &[Task],
-) -> Result<(), BrokerError> {
+) -> Result<(), Box<Refusal>> {
     let mut settled = BTreeSet::new();
     let mut content_by_key = HashMap::new();
     let mut reservations = IdMap::default();
@@ -162,7 +163,8 @@ fn validate(
     let has_writes = tasks.iter().any(|task| matches!(task, Task::KvWrite(..)));
     for task in tasks {
         match task {
-            Task::Refused(error) | Task::RefusedPublish(error, _) => return Err(error.clone()),
+            Task::Refused(error) => return Err(error.clone().into()),
+            Task::RefusedPublish(refusal, _) => return Err(refusal.clone()),
             // A full queue only misses an ephemeral event.
             Task::Publish(RoutedPublish { address: Address::Ephemeral, .. }) => {}
             Task::Publish(RoutedPublish { publish, targets, retain, .. }) => {
@@ -178,12 +180,13 @@ fn validate(
                 let original = original_content(shard, publish);
                 if original.is_none() {
                     external::check_groups(shard, targets)?;
-                    overflow::reserve(shard, targets, &publish.frame, &mut reservations)?;
+                    overflow::reserve(shard, targets, &publish.frame, &mut reservations)
+                        .map_err(|error| Refusal::of_publish(error, publish))?;
                 }
                 let Some(dedup) = &publish.dedup else { continue };
                 let earlier = content_by_key.insert(dedup.key, dedup.content).or(original);
                 if earlier.is_some_and(|content| content != dedup.content) {
-                    return Err(BrokerError::Conflict);
+                    return Err(Refusal::of_publish(BrokerError::Conflict, publish));
                 }
             }
             Task::Request(request) | Task::SettleToken(_, request, _) => {
@@ -191,7 +194,7 @@ fn validate(
                     request::authorize_token(shard, connection, *token, principal)?;
                 }
                 let (Request::Settle(settle) | Request::SettleAs(settle, _)) = &**request else {
-                    return Err(UNSUPPORTED);
+                    return Err(UNSUPPORTED.into());
                 };
                 let (key, seqs) = match shard.consumers.resolve_orphans(connection, &settle.lease) {
                     // The queue was deleted during the lease, so settling an orphan has no effect.
@@ -208,12 +211,12 @@ fn validate(
                     _ => settled.insert((key, seq)),
                 };
                 if !seqs.into_iter().all(is_unsettled) {
-                    return Err(BrokerError::UnknownDelivery);
+                    return Err(BrokerError::UnknownDelivery.into());
                 }
             }
             Task::KvWrite(write, _) => session_store::admit_write(shard, write, &mut growth)?,
             Task::Atomic(_) | Task::Job(..) | Task::Route(_) | Task::RestrictedRead(..) => {
-                return Err(UNSUPPORTED);
+                return Err(UNSUPPORTED.into());
             }
         }
     }
@@ -226,12 +229,13 @@ fn create_targets(
     connection: ConnectionId,
     vhost: &Name,
     tasks: &mut [Task],
-) -> Result<(), BrokerError> {
+) -> Result<(), Box<Refusal>> {
     for task in tasks {
         if let Task::Publish(RoutedPublish { publish, targets, creation, .. }) = task
             && original_content(shard, publish).is_none()
         {
-            publish::create_targets(shard, connection, vhost, publish, creation, targets)?;
+            publish::create_targets(shard, connection, vhost, publish, creation, targets)
+                .map_err(|error| Refusal::of_publish(error, publish))?;
         }
     }
     Ok(())

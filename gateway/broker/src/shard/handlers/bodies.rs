@@ -1,6 +1,6 @@
 //! Starts body reads, and resumes the work that was waiting for them.
 
-use super::{Shard, dead_letter, group, kv, removal, topic};
+use super::{Shard, dead_letter, group, kv, lifecycle, topic};
 use crate::record::SeqSet;
 use crate::shard::bodies::DeferredRead;
 use crate::shard::command::FetchedBody;
@@ -28,7 +28,7 @@ pub(super) fn on_read(
     } else {
         for seq in outcome.discarded {
             shard.queues.withdraw(queue, seq, &shard.log);
-            removal::remove(shard, queue, &SeqSet::one(seq), RemovalReason::Repaired);
+            lifecycle::remove(shard, queue, &SeqSet::one(seq), RemovalReason::Repaired);
         }
         dead_letter::on_bodies_read(shard, queue);
     }

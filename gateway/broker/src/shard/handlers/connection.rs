@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use framegate_storage::Lsn;
 
-use super::{Shard, consume, define, expiry, job, pull, session, settle, undeliverable};
+use super::{Shard, consume, define, expiry, job, lifecycle, pull, session, settle, undeliverable};
 use crate::limits::WORK_BATCH_MAX;
 use crate::shard::command::{NewConnection, Peer};
 use crate::shard::consumer::{Leases, SafeSize};
@@ -163,7 +163,7 @@ pub(super) fn close(shard: &mut Shard, id: ConnectionId) {
     // This concerns pulls, which a session does not make.
     if shard.consumers.has_refused(id) && shard.sessions.of_connection(id).is_none() {
         for queue in shard.queues.ids() {
-            undeliverable::forget_recipient(shard, queue, (id, None));
+            lifecycle::forget_recipient(shard, queue, (id, None));
         }
     }
     session::detach(shard, id);

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use framegate_storage::Lsn;
 
-use super::{Shard, define, group, job, pull, query, reply, undeliverable};
+use super::{Shard, define, group, job, lifecycle, pull, query, reply};
 use crate::shard::consumer::{Cancelled, Revoked};
 use crate::shard::ids::{AnswerTo, ConsumerKey};
 use crate::state::is_group;
@@ -109,7 +109,7 @@ pub(super) fn wake_pools(shard: &mut Shard, revoked: &[Revoked]) {
 /// Stops deliveries to a consumer. Its unsettled messages stay leased.
 pub(super) fn cancel(shard: &mut Shard, key: ConsumerKey) {
     let Some(Cancelled { queue, has_pending_pulls, successor }) = shard.consumers.cancel(key) else { return };
-    undeliverable::forget_recipient(shard, queue, (key.0, Some(key.1)));
+    lifecycle::forget_recipient(shard, queue, (key.0, Some(key.1)));
     shard.emit().consumer(EventKind::ConsumerCancelled, key, queue);
     if !has_pending_pulls {
         group::leave(shard, queue, key.0, key.1);

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use super::{
-    Shard, bodies, define, delayed_exchange, enqueue, group, job, overflow, publish, quota, removal,
-    restrictions, undeliverable,
+    Shard, bodies, define, delayed_exchange, enqueue, lifecycle, overflow, publish, quota, restrictions,
+    undeliverable,
 };
 use crate::metrics::Metrics;
 use crate::record::{Record, SeqSet};
@@ -18,7 +18,7 @@ use crate::routing::{RoutingInput, Targets, Topology};
 use crate::shard::ids::is_volatile;
 use crate::shard::queue::death_history::{is_cycle, is_death_header, visit_death_headers};
 use crate::shard::queue::{AcceptedTargets, DeadLetter, SavedRoute};
-use crate::state::{QueueState, TopicState, is_group};
+use crate::state::{QueueState, TopicState};
 use crate::types::arguments::{DEAD_LETTERS_TO_QUEUE, RETAINS_EXHAUSTED};
 use crate::types::definition::{HeaderValue, QueueProperties};
 use crate::types::error::BrokerError;
@@ -45,14 +45,11 @@ enum Mode {
     Retained,
 }
 
-/// Dead-letters messages that are no longer in the delivery order, or discards them if there is no target.
+/// Dead-letters a queue's messages, or discards them if there is no target.
 ///
 /// A message leaves its queue in the same block that stores its copies. If its body must be read first,
 /// both happen later.
 pub(super) fn handle(shard: &mut Shard, id: QueueId, seqs: &SeqSet, reason: DeathReason) {
-    if is_group(id) {
-        return group::dead_letter(shard, id, seqs, reason);
-    }
     let Some(properties) = shard.log.properties(id) else { return };
     let retains = || restrictions::applies(shard, id, RETAINS_EXHAUSTED);
     let is_retained = reason == DeathReason::DeliveryLimit && retains();
@@ -129,8 +126,8 @@ fn send_all(shard: &mut Shard, id: QueueId, seqs: &SeqSet, reason: DeathReason, 
     Metrics::add(&shard.ctx.shared.metrics.dead_lettered, finished.len() as u64);
     for run in finished.chunk_by(|a, b| a.0 == b.0) {
         let seqs = SeqSet::from_unsorted(run.iter().map(|(_, seq)| *seq).collect());
-        job::note_dropped(shard, id, &seqs, reason);
-        removal::remove(shard, id, &seqs, run[0].0);
+        lifecycle::note_deaths(shard, id, &seqs, reason);
+        lifecycle::remove(shard, id, &seqs, run[0].0);
     }
 }
 
@@ -180,7 +177,7 @@ fn park(shard: &mut Shard, id: QueueId, seq: Seq, reason: DeathReason, accepted:
         shard.log.append(Record::Park { queue: id, seq, reason });
     }
     // A stored lock would make the job active after a restart.
-    job::clear_locks(shard, id, &SeqSet::one(seq));
+    lifecycle::unlock(shard, id, &SeqSet::one(seq));
 }
 
 /// Removes messages that have no dead-letter target. Undeliverable ones are requeued instead.
@@ -192,8 +189,8 @@ fn discard(shard: &mut Shard, queue: QueueId, seqs: &SeqSet, reason: DeathReason
         DeathReason::DeliveryLimit => RemovalReason::DeliveryLimit,
         DeathReason::Undeliverable => return undeliverable::requeue_for_others(shard, queue, seqs),
     };
-    job::note_dropped(shard, queue, seqs, reason);
-    removal::remove(shard, queue, seqs, counted_as);
+    lifecycle::note_deaths(shard, queue, seqs, reason);
+    lifecycle::remove(shard, queue, seqs, counted_as);
 }
 
 /// Continues with the dead letters that were waiting for their bodies.
@@ -244,12 +241,12 @@ pub(super) fn hand_over(shard: &mut Shard, id: QueueId) {
             && !is_addressed_to_source(shard, &dead_letter)
             && delayed_exchange::keep_dead_letter(shard, dead_letter, was_logged, is_queue_only)
         {
-            job::note_dropped(shard, id, &SeqSet::one(seq), reason);
+            lifecycle::note_deaths(shard, id, &SeqSet::one(seq), reason);
             kept.push(seq);
         }
     }
     Metrics::add(&shard.ctx.shared.metrics.dead_lettered, kept.len());
-    removal::remove(shard, id, &kept, RemovalReason::DeadLettered);
+    lifecycle::remove(shard, id, &kept, RemovalReason::DeadLettered);
 }
 
 fn is_logged(shard: &Shard, id: QueueId, seq: Seq) -> bool {

@@ -3,8 +3,8 @@
 use framegate_storage::Lsn;
 
 use super::{
-    Shard, arguments, consume, dead_letter, exchange, expiry, group, job, memory, not_found, policy, query,
-    quota, removal, reply, restrictions, topic,
+    Shard, arguments, consume, dead_letter, exchange, expiry, group, job, memory, not_found, policy,
+    problems, query, quota, removal, reply, restrictions, topic,
 };
 use crate::record::Record;
 use crate::shard::ids::{AnswerTo, is_volatile};
@@ -18,6 +18,7 @@ use crate::types::footprint;
 use crate::types::ids::{ConnectionId, QueueId, Seq};
 use crate::types::internal::{RESERVED_PREFIX, is_relay_queue};
 use crate::types::name::Name;
+use crate::types::problem::Place;
 use crate::types::properties::compare_specs;
 use crate::types::removal::RemovalReason;
 use crate::types::request::{Define, Reply};
@@ -324,6 +325,9 @@ pub(super) fn discard_queue(shard: &mut Shard, queue: QueueId, reason: RemovalRe
     let vhost = state.vhost.clone();
     let name = state.spec.name.clone();
     let messages = state.count;
+    if reason == RemovalReason::QueueAutoDeleted {
+        problems::on_auto_deleted(shard, state);
+    }
     job::remove_archived(shard, queue, reason);
     unregister(shard, queue);
     shard.log.delete_queue(queue, reason);
@@ -331,6 +335,7 @@ pub(super) fn discard_queue(shard: &mut Shard, queue: QueueId, reason: RemovalRe
     restrictions::store(shard, &vhost, &name, &[]);
     policy::remove_object(shard, &vhost, ObjectKind::Queue, &name);
     shard.topology.set_dead_lettering(&vhost, queue, None);
+    shard.ctx.shared.problems.remove_object(&vhost, Place::Queue, &name);
     let removed = shard.topology.remove_queue(&vhost, &name);
     shard.emit().bindings_deleted(&vhost, &removed.bindings);
     shard.ctx.shared.churn.count(|churn| &mut churn.queues_deleted);

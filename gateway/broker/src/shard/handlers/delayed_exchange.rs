@@ -6,7 +6,7 @@
 use framegate_frame::Frame;
 use framegate_storage::{BodyRef, Lsn};
 
-use super::{Shard, bodies, dead_letter, define, enqueue, publish, quota, removal};
+use super::{Shard, bodies, dead_letter, define, enqueue, lifecycle, publish, quota};
 use crate::invariant::Invariant as _;
 use crate::limits::WORK_BATCH_MAX;
 use crate::record::{Body, SeqSet};
@@ -136,6 +136,6 @@ fn route_message(shard: &mut Shard, queue: QueueId, seq: Seq, frame: &Frame) -> 
             reason = RemovalReason::TargetFull;
         }
     }
-    removal::remove(shard, queue, &SeqSet::one(seq), reason);
+    lifecycle::remove(shard, queue, &SeqSet::one(seq), reason);
     Ok(())
 }

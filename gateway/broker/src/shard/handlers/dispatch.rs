@@ -7,8 +7,7 @@ use framegate_frame::Frame;
 use framegate_storage::Lsn;
 
 use super::{
-    Shard, bodies, dead_letter, delayed_exchange, expiry, group, job, memory, pull, reply_copy, session,
-    settle, trace, undeliverable,
+    Shard, bodies, dead_letter, delayed_exchange, expiry, lifecycle, memory, pull, reply_copy, undeliverable,
 };
 use crate::invariant::Invariant as _;
 use crate::limits::WORK_BATCH_MAX;
@@ -45,13 +44,10 @@ pub(super) fn run(shard: &mut Shard, queue: QueueId) {
     if shard.queues.is_delayed_exchange(queue) {
         return delayed_exchange::route_due(shard, queue);
     }
-    match shard.log.kind(queue) {
-        QueueKind::Group => group::dispatch(shard, queue),
-        kind => run_queue(shard, queue, kind),
-    }
+    lifecycle::dispatch(shard, queue);
 }
 
-fn run_queue(shard: &mut Shard, id: QueueId, kind: QueueKind) {
+pub(super) fn run_queue(shard: &mut Shard, id: QueueId, kind: QueueKind) {
     expiry::expire_skipped_messages(shard, id);
     dead_letter::retry_deferred(shard, id);
     if !shard.log.logged().jobs.is_paused(id) {
@@ -61,7 +57,7 @@ fn run_queue(shard: &mut Shard, id: QueueId, kind: QueueKind) {
             deliver_in_order(shard, id, kind);
         }
     }
-    session::replay::on_dispatched(shard, id);
+    lifecycle::end_dispatch(shard, id, kind);
     let Some(queue) = shard.queues.get_mut(id) else { return };
     queue.end_dispatch();
     let may_expire = queue.may_expire();
@@ -76,14 +72,14 @@ fn run_queue(shard: &mut Shard, id: QueueId, kind: QueueKind) {
 fn deliver_in_order(shard: &mut Shard, queue: QueueId, kind: QueueKind) {
     for _ in 0..WORK_BATCH_MAX {
         let Some(seq) = expiry::next_unexpired(shard, queue) else { return };
-        if !job::may_deliver(shard, queue) {
+        if !lifecycle::may_deliver(shard, queue, kind) {
             return;
         }
         let Some(entry) = shard.consumers.pop_waiter(queue) else { return };
         if !can_receive(shard, entry.waiter) {
             continue;
         }
-        if session::audience::hide_if_forbidden(shard, queue, Seq(seq), entry.waiter) {
+        if lifecycle::withhold(shard, queue, kind, Seq(seq), entry.waiter) {
             shard.consumers.push_front(queue, entry);
             return deliver_selectively(shard, queue, kind);
         }
@@ -125,14 +121,14 @@ fn deliver_selectively(shard: &mut Shard, id: QueueId, kind: QueueKind) {
             Waiter::Pull(pull) => shard.jobs.pulls.selector(pull),
             Waiter::Consumer(_) => JobSelector::default(),
         };
-        let head = job::next_message(shard, id, &selector);
-        let Some(seq) = head.and_then(|head| session::audience::next_for(shard, id, entry.waiter, head))
+        let head = lifecycle::select(shard, id, kind, &selector);
+        let Some(seq) = head.and_then(|head| lifecycle::select_for(shard, id, kind, entry.waiter, head))
         else {
             unserved.push(entry);
             continue;
         };
         if (head != Some(seq) && expiry::expire_if_due(shard, id, Seq(seq)))
-            || session::audience::hide_if_forbidden(shard, id, Seq(seq), entry.waiter)
+            || lifecycle::withhold(shard, id, kind, Seq(seq), entry.waiter)
         {
             // A long search continues in the next pass, and the other waiters are served meanwhile.
             passed += 1;
@@ -148,7 +144,7 @@ fn deliver_selectively(shard: &mut Shard, id: QueueId, kind: QueueKind) {
             served += 1;
             continue;
         }
-        if !job::may_deliver(shard, id) || !memory::admit_delivery(shard, id, seq) {
+        if !lifecycle::may_deliver(shard, id, kind) || !memory::admit_delivery(shard, id, seq) {
             unserved.push(entry);
             break;
         }
@@ -187,11 +183,7 @@ fn serve(shard: &mut Shard, queue: QueueId, kind: QueueKind, seq: Seq, frame: Fr
             let queued = queued.filter(|lsn| *lsn > shard.log.durable_lsn());
             let gate = queued.unwrap_or(Lsn(0)).max(shard.log.delivery_gate(queue, seq));
             shard.outboxes.delay_deliveries(key.0, gate);
-            let frame = if kind == QueueKind::Job {
-                job::frame_for_consumer(shard, queue, seq, frame)
-            } else {
-                frame
-            };
+            let frame = lifecycle::frame_for(shard, queue, kind, seq, frame, entry.waiter);
             if let Some(delivery) = deliver(shard, queue, kind, seq, frame, key, None) {
                 shard.outboxes.push_delivery(key.0, delivery);
             }
@@ -258,15 +250,9 @@ fn lease(
         shard.bodies.mark_delivered(id, seq.0);
     }
     shard.queues.note_delivery(id);
-    shard.emit().message_delivered(key.0, delivery);
-    trace::on_delivered(shard, id, seq, key.0);
-    if kind == QueueKind::Job {
-        job::on_delivered(shard, id, seq, key.0, delivery, mode.lease_ms);
-    }
+    lifecycle::deliver(shard, id, kind, key.0, delivery, mode.lease_ms);
     if mode.auto_ack {
-        let seqs = SeqSet::one(seq);
-        job::count_acked_messages(shard, id, &seqs);
-        settle::acknowledge(shard, id, kind, seqs);
+        lifecycle::acknowledge(shard, id, kind, SeqSet::one(seq));
     }
     Some(())
 }

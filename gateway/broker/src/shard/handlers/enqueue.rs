@@ -122,7 +122,7 @@ fn direct_consumer(
         || envelope.is_from_gateway()
         || shard.topology.has_event_binding(EventKind::MessageDelivered)
         || shard.traces.is_active()
-        || shard.log.kind(queue) != QueueKind::Plain
+        || !matches!(shard.log.kind(queue), QueueKind::Plain | QueueKind::Session)
         || !shard.queues.get_mut(queue)?.allows_direct_delivery(shard.log.queue(queue)?, &shard.log)
     {
         return None;

@@ -11,6 +11,7 @@ use crate::types::footprint;
 use crate::types::ids::ConnectionId;
 use crate::types::internal::{QueueRole, RESERVED_PREFIX};
 use crate::types::name::Name;
+use crate::types::problem::Place;
 use crate::types::request::Reply;
 
 pub(super) fn declare(
@@ -105,6 +106,7 @@ fn remove(shard: &mut Shard, vhost: &Name, name: &Name) {
         shard.log.append_synced(Record::DeleteExchange { vhost: vhost.clone(), name: name.clone() });
     }
     policy::remove_object(shard, vhost, ObjectKind::Exchange, name);
+    shard.ctx.shared.problems.remove_object(vhost, Place::Exchange, name);
     let removed = shard.topology.delete_exchange(vhost, name);
     shard.emit().bindings_deleted(vhost, &removed.bindings);
     shard.emit().exchange_deleted(vhost, name);

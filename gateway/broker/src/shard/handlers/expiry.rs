@@ -1,11 +1,9 @@
 //! Expires messages at the head of a queue, and queues that are no longer used.
 
-use super::{Shard, dead_letter, define, job};
+use super::{Shard, define, lifecycle};
 use crate::limits::WORK_BATCH_MAX;
-use crate::record::SeqSet;
 use crate::types::definition::QueueProperties;
 use crate::types::ids::{QueueId, Seq};
-use crate::types::message::DeathReason;
 use crate::types::removal::RemovalReason;
 
 /// Returns the next message to deliver, after dead-lettering the expired ones before it.
@@ -25,7 +23,7 @@ fn expire_head(shard: &mut Shard, queue: QueueId, max: usize) -> Option<u64> {
     let mut expired = Vec::new();
     let next = shard.queues.next_unexpired(shard.log.queue(queue)?, shard.ctx.now.wall_ms, &mut expired, max);
     if !expired.is_empty() {
-        expire(shard, queue, expired);
+        lifecycle::expire(shard, queue, expired);
     }
     next
 }
@@ -35,16 +33,9 @@ pub(super) fn expire_if_due(shard: &mut Shard, id: QueueId, seq: Seq) -> bool {
     let Some((state, queue)) = shard.log.queue(id).zip(shard.queues.get_mut(id)) else { return false };
     let has_expired = queue.take_if_expired(state, seq, shard.ctx.now.wall_ms);
     if has_expired {
-        expire(shard, id, vec![seq]);
+        lifecycle::expire(shard, id, vec![seq]);
     }
     has_expired
-}
-
-/// Reports and dead-letters expired messages that have been taken out of the delivery order.
-pub(super) fn expire(shard: &mut Shard, queue: QueueId, seqs: Vec<Seq>) {
-    job::on_expired(shard, queue, &seqs);
-    shard.emit().messages_expired(queue, &seqs);
-    dead_letter::handle(shard, queue, &SeqSet::from_unsorted(seqs), DeathReason::Expired);
 }
 
 /// Expires the messages that were skipped because a consumer's protocol cannot carry them. They never reach
@@ -53,7 +44,7 @@ pub(super) fn expire_skipped_messages(shard: &mut Shard, id: QueueId) {
     let Some(queue) = shard.queues.get_mut(id) else { return };
     let expired = queue.take_expired_skipped(&mut shard.ctx);
     if !expired.is_empty() {
-        expire(shard, id, expired);
+        lifecycle::expire(shard, id, expired);
     }
 }
 

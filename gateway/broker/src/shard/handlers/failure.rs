@@ -5,16 +5,24 @@
 
 use framegate_storage::Lsn;
 
-use super::{Shard, reply, settle};
+use super::{Shard, problems, reply, settle};
 use crate::shard::command::Task;
 use crate::shard::ids::AnswerTo;
 use crate::types::error::BrokerError;
 use crate::types::ids::{ConnectionId, RequestId};
+use crate::types::name::Name;
+use crate::types::problem::Refusal;
 use crate::types::request::{Answer, Effect, Lease, Request, Settle};
 
 /// Reports the failure of a publish or an atomic request.
 #[cold]
-pub(super) fn refuse(shard: &mut Shard, to: AnswerTo, answer: Answer, error: BrokerError) {
+pub(super) fn refuse(shard: &mut Shard, to: AnswerTo, vhost: &Name, answer: Answer, refusal: Refusal) {
+    problems::on_refused(shard, vhost, &refusal.error, refusal.subject.as_ref());
+    tell_client(shard, to, answer, refusal.error);
+}
+
+/// The part of [`refuse`] that records no problem.
+pub(super) fn tell_client(shard: &mut Shard, to: AnswerTo, answer: Answer, error: BrokerError) {
     let AnswerTo::Request(connection, id) = to else { return reply::ungated(shard, to, Err(error)) };
     shard.failed_channels.on_failure(connection, id, answer, &error);
     shard.ctx.shared.refusals.observe(&error);

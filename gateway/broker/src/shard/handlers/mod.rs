@@ -3,7 +3,8 @@
 //! The struct is defined here so that only handlers can access its fields. Handlers keep no state, and act
 //! on a component's result immediately, so that all records of one operation are in the same block.
 //!
-//! A queued message passes through `request`, `publish`, `enqueue`, `dispatch`, `settle` and `removal`.
+//! A queued message passes through `request`, `publish`, `enqueue`, `dispatch` and `settle`. `lifecycle` lists
+//! each of its transitions.
 
 mod arguments;
 mod atomic;
@@ -24,12 +25,14 @@ mod failure;
 mod group;
 mod job;
 mod kv;
+mod lifecycle;
 mod memory;
 mod overflow;
 mod pass;
 mod poison;
 mod policy;
 mod presence;
+mod problems;
 mod publish;
 mod pull;
 mod query;
@@ -46,6 +49,7 @@ mod settle;
 mod startup;
 mod statistics;
 mod storage;
+mod survey;
 #[cfg(test)]
 mod testing;
 mod topic;
@@ -248,8 +252,8 @@ impl Shard {
 
     /// Returns the emitter for broker events.
     fn emit(&mut self) -> Emitter<'_> {
-        let Self { events, topology, log, bodies, outboxes, ctx, .. } = self;
-        Emitter { events, topology, log, bodies, outboxes, ctx }
+        let Self { events, topology, log, bodies, outboxes, groups, ctx, .. } = self;
+        Emitter { events, topology, log, bodies, outboxes, groups, ctx }
     }
 }
 

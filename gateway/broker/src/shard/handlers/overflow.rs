@@ -5,7 +5,7 @@
 
 use framegate_frame::Frame;
 
-use super::{Shard, dead_letter, dispatch, session};
+use super::{Shard, dead_letter, dispatch, lifecycle, session};
 use crate::limits::WORK_BATCH_MAX;
 use crate::record::{Body, SeqSet};
 use crate::routing::Targets;
@@ -40,7 +40,7 @@ fn is_full(shard: &mut Shard, queue: QueueId, messages: u64, bytes: u64) -> bool
     shard.queues.exceeds_limit(queue, messages, bytes, &shard.log)
 }
 
-fn rejects_when_full(shard: &Shard, queue: QueueId) -> bool {
+pub(super) fn rejects_when_full(shard: &Shard, queue: QueueId) -> bool {
     shard
         .log
         .queue(queue)
@@ -171,7 +171,7 @@ fn drop_head(shard: &mut Shard, id: QueueId) {
             for &seq in ascending {
                 seqs.push(seq);
             }
-            dead_letter::handle(shard, id, &seqs, DeathReason::MaxLen);
+            lifecycle::dead_letter(shard, id, &seqs, DeathReason::MaxLen);
         }
         shard.queues.check_overflow(id, &shard.log);
         // The new head may have expired, or need an expiry timer.

@@ -112,7 +112,7 @@ pub(super) fn end(shard: &mut Shard) {
     // After the final block, the only remaining work is to flush effects.
     if !shard.log.is_closing() {
         policy::continue_work(shard);
-        pull::end_abandoned(shard);
+        end_cancelled_calls(shard);
         continue_work(shard);
         session::replay::continue_replays(shard);
         presence::publish_due(shard);
@@ -149,5 +149,15 @@ fn continue_work(shard: &mut Shard) {
 fn poll_delivery_marks(shard: &mut Shard) {
     if !shard.log.has_failed() && shard.queues.poll_delivery_marks(&mut shard.ctx) {
         storage::write_delivery_marks(shard);
+    }
+}
+
+/// Ends the job waits and pulls of all calls that were cancelled in this pass, with one scan each.
+fn end_cancelled_calls(shard: &mut Shard) {
+    if shard.outboxes.take_cancelled_flag() {
+        for id in shard.jobs.waits.find(|to| !shard.outboxes.is_caller_waiting(to)) {
+            job::on_wait_timeout(shard, id);
+        }
+        pull::end_abandoned(shard);
     }
 }

@@ -4,7 +4,7 @@
 
 use std::borrow::Cow;
 
-use super::{Shard, arguments, removal};
+use super::{Shard, arguments, lifecycle};
 use crate::limits::QUORUM_FAILURES_MAX;
 use crate::record::SeqSet;
 use crate::shard::ids::is_volatile;
@@ -42,13 +42,14 @@ pub(super) fn move_to_back<'a>(shard: &mut Shard, id: QueueId, seqs: &'a SeqSet)
             && default_limit(shard, state, seqs).is_none()
     });
     // A job is stored with the position of its message.
-    if !is_blocked || is_volatile(id) || shard.log.kind(id) != QueueKind::Plain {
+    if !is_blocked || is_volatile(id) || !matches!(shard.log.kind(id), QueueKind::Plain | QueueKind::Session)
+    {
         return Cow::Borrowed(seqs);
     }
     let mut others = SeqSet::default();
     for seq in seqs.iter() {
         match copy_if_poison(shard, id, seq) {
-            Some(_) => removal::remove(shard, id, &SeqSet::one(seq), RemovalReason::Moved),
+            Some(_) => lifecycle::remove(shard, id, &SeqSet::one(seq), RemovalReason::Moved),
             None => _ = others.push(seq),
         }
     }

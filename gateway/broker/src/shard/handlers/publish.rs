@@ -8,8 +8,8 @@ use framegate_storage::{Lsn, StoredBody};
 use smallvec::SmallVec;
 
 use super::{
-    Shard, define, delayed_exchange, enqueue, ephemeral, failure, group, job, overflow, reply, reply_copy,
-    route, session, storage, topic, trace,
+    Shard, define, delayed_exchange, enqueue, ephemeral, failure, group, job, overflow, problems, reply,
+    reply_copy, route, session, storage, topic, trace,
 };
 use crate::destination::{Address, Creation, new_queue};
 use crate::metrics::{Metrics, add_in_pass};
@@ -25,6 +25,7 @@ use crate::types::headers;
 use crate::types::ids::{ConnectionId, Offset, QueueId};
 use crate::types::message::{Envelope, clone_keys};
 use crate::types::name::Name;
+use crate::types::problem::{Refusal, Subject};
 use crate::types::request::{Answer, Effect, Publish, Published, Reply};
 use crate::types::session::Retain;
 
@@ -36,6 +37,8 @@ pub(super) struct PublishOutcome {
     pub(super) gate: Lsn,
     /// The queues that rejected the message because they are full.
     pub(super) rejected_by: SmallVec<[QueueId; 2]>,
+    /// Whether the message has reached nothing, and is not retained either.
+    pub(super) is_unroutable: bool,
 }
 
 impl PublishOutcome {
@@ -72,8 +75,15 @@ pub(super) fn handle(
     trace::end_publish(shard, routed, &result);
     let outcome = match result {
         Ok(outcome) => outcome,
-        Err(error) => return failure::refuse(shard, to, answer, error),
+        Err(error) => {
+            return failure::refuse(shard, to, vhost, answer, *Refusal::of_publish(error, &routed.publish));
+        }
     };
+    // A publisher that asked for no confirm does not learn of these refusals.
+    for &queue in &outcome.rejected_by {
+        let subject = Subject::of_publish(&routed.publish);
+        problems::on_refused(shard, vhost, &overflow::full_error(shard, queue), Some(&subject));
+    }
     if let (Some(receipt), AnswerTo::Request(_, id)) = (routed.receipt.take(), to)
         && outcome.rejected_by.is_empty()
     {
@@ -97,7 +107,7 @@ pub(super) fn handle(
             }
         }
         (Answer::Reply | Answer::Watermark, Some(&queue)) => {
-            failure::refuse(shard, to, answer, overflow::full_error(shard, queue));
+            failure::tell_client(shard, to, answer, overflow::full_error(shard, queue));
         }
         _ => {}
     }
@@ -155,7 +165,8 @@ pub(super) fn apply(
         return Ok(ephemeral::publish(shard, vhost, &routed.publish, &mut routed.targets));
     }
     let is_mandatory = routed.publish.mandatory && routed.address != Address::Reply;
-    let RoutedPublish { publish, targets, creation, blob, receipt, deaths, source, relayed, .. } = routed;
+    let RoutedPublish { publish, targets, creation, blob, receipt, deaths, source, relayed, retain, .. } =
+        routed;
     if receipt.is_some() && targets.is_empty() {
         // The message is counted and announced when it is read back from the engine.
         let mut outcome = PublishOutcome::default();
@@ -172,7 +183,7 @@ pub(super) fn apply(
         let cursor = original.offset.map(|_| shard.topics.cursor(original.lsn));
         let published =
             Published { queues: 0, offset: original.offset, cursor, duplicate: true, routed: true };
-        return Ok(PublishOutcome { published, gate: original.lsn, rejected_by: SmallVec::new() });
+        return Ok(PublishOutcome { published, gate: original.lsn, ..PublishOutcome::default() });
     }
     create_targets(shard, connection, vhost, publish, creation, targets)?;
     add_in_pass(&shard.ctx.shared.metrics.published, 1);
@@ -207,6 +218,10 @@ pub(super) fn apply(
     }
     if !outcome.published.routed {
         add_in_pass(&shard.ctx.shared.meter.unroutable[usize::from(is_mandatory)], 1);
+        outcome.is_unroutable = *retain == Retain::Unchanged;
+    }
+    if outcome.is_unroutable {
+        problems::on_unroutable(shard, vhost, publish, is_mandatory);
     }
     if is_mandatory
         && !outcome.published.routed

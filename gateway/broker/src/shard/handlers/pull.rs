@@ -2,9 +2,9 @@
 
 use framegate_storage::Lsn;
 
-use super::{Shard, dispatch, group, job, memory, reply, reply_copy, settle};
+use super::{Shard, dispatch, lifecycle, memory, reply, reply_copy, settle};
 use crate::invariant::Invariant as _;
-use crate::shard::consumer::Pull;
+use crate::shard::consumer::{Pull, Waiter};
 use crate::shard::ids::{AnswerTo, ConsumerKey, DETACHED, PullId};
 use crate::shard::log::QueueKind;
 use crate::shard::timers::Timer;
@@ -34,10 +34,8 @@ pub(super) fn start(
     };
     let first = shard.log.queue(queue).map_or(0, |state| state.slots.first());
     shard.consumers.forget_orphans_from((connection, fetch.consumer), Seq(first));
-    if let Some(member) = member
-        && let Some(pull) = shard.consumers.pull(id)
-    {
-        group::join(shard, queue, pull.key, member);
+    if let Some(pull) = shard.consumers.pull(id) {
+        lifecycle::begin_pull(shard, queue, pull.key, member);
     }
     dispatch::run(shard, queue);
     if fetch.wait_ms == 0 {
@@ -58,29 +56,23 @@ pub(super) fn serve(shard: &mut Shard, id: PullId, kind: QueueKind) {
     let mut gate = Lsn(0);
     let ready = usize::try_from(shard.queues.ready_count(queue, &shard.log)).unwrap_or(max);
     let mut messages = Vec::with_capacity(max.min(ready));
-    let annotate =
-        if shard.jobs.pulls.contains(id) { job::frame_for_worker } else { job::frame_for_consumer };
     while messages.len() < max
-        && let Some(seq) = job::next_message(shard, queue, &selector)
+        && let Some(seq) = lifecycle::select(shard, queue, kind, &selector)
         && !shard.log.queue(queue).is_some_and(|state| reply_copy::is_hidden(shard, to, state, Seq(seq)))
         && let message_gate = shard.log.delivery_gate(queue, Seq(seq))
-        && job::may_deliver(shard, queue)
+        && lifecycle::may_deliver(shard, queue, kind)
         && (messages.is_empty() || memory::admit_delivery(shard, queue, seq))
         && let Some(frame) = shard.bodies.frame(queue, seq).cloned()
-        && let frame = annotate(shard, queue, Seq(seq), frame)
+        && let frame = lifecycle::frame_for(shard, queue, kind, Seq(seq), frame, Waiter::Pull(id))
         && let Some(delivery) = dispatch::deliver(shard, queue, kind, Seq(seq), frame, key, Some(mode))
     {
-        job::count_group_delivery(shard, queue, &delivery, &selector);
+        lifecycle::count_pulled(shard, queue, kind, &delivery, &selector);
         messages.push(delivery);
         gate = gate.max(message_gate);
     }
-    let remaining = shard.queues.ready_count(queue, &shard.log);
     shard.queues.touch(queue, &mut shard.ctx);
     finish(shard, key);
-    match shard.jobs.pulls.remove(id) {
-        Some(pull) => job::reply_to_pull(shard, to, key.0, queue, &pull, messages, gate),
-        None => reply::send(shard, to, gate, Ok(Reply::Fetched { messages, remaining })),
-    }
+    lifecycle::answer_pull(shard, id, (to, key.0), queue, messages, gate);
 }
 
 /// Ends a pull that has timed out, unless a ready message is about to become deliverable.
@@ -120,7 +112,7 @@ pub(super) fn reply_empty(shard: &mut Shard, id: PullId) {
 /// Updates the consumer of an answered pull. It leaves its group unless it still expects messages.
 pub(super) fn finish(shard: &mut Shard, key: ConsumerKey) {
     if let Some(queue) = shard.consumers.finish_pull(key) {
-        group::leave(shard, queue, key.0, key.1);
+        lifecycle::end_pull(shard, queue, key);
     }
 }
 
@@ -159,19 +151,14 @@ pub(super) fn on_pulls_unanswered(shard: &mut Shard, connection: ConnectionId, c
 
 fn requeue_unread(shard: &mut Shard, key: ConsumerKey, seqs: Vec<Seq>) {
     if let Some((queue, seqs)) = settle::release(shard, key, seqs) {
-        settle::undo_delivery(shard, queue, &seqs);
+        lifecycle::undo_delivery(shard, queue, &seqs);
         shard.consumers.remove_if_idle(key);
     }
 }
 
-/// Ends the pulls and job waits of all calls that were cancelled in this pass, with one scan each.
+/// Ends the pulls whose callers have stopped waiting.
 pub(super) fn end_abandoned(shard: &mut Shard) {
-    if shard.outboxes.take_cancelled_flag() {
-        for id in shard.jobs.waits.find(|to| !shard.outboxes.is_caller_waiting(to)) {
-            job::on_wait_timeout(shard, id);
-        }
-        for id in shard.consumers.find_pulls(|pull| !shard.outboxes.is_caller_waiting(pull.to)) {
-            reply_empty(shard, id);
-        }
+    for id in shard.consumers.find_pulls(|pull| !shard.outboxes.is_caller_waiting(pull.to)) {
+        reply_empty(shard, id);
     }
 }

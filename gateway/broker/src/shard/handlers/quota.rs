@@ -29,7 +29,7 @@ const DRAINED_MESSAGES_MAX: u64 = 64;
 /// The gateway's own calls may use the reserve, because it needs its configured definitions to start.
 pub(super) fn admit_definition(shard: &Shard, connection: ConnectionId) -> Result<(), BrokerError> {
     let is_client = |caller: &Principal| caller.protocol().is_some() && !caller.is_internal();
-    if connection != DETACHED || shard.jobs.caller.as_deref().is_some_and(is_client) {
+    if connection != DETACHED || shard.ctx.caller.as_deref().is_some_and(is_client) {
         check_reserve(shard)?;
     }
     Ok(())
@@ -37,7 +37,7 @@ pub(super) fn admit_definition(shard: &Shard, connection: ConnectionId) -> Resul
 
 /// Like [`admit_definition`], but also for the groups that a protocol defines on a client's behalf.
 pub(super) fn admit_group(shard: &Shard, connection: ConnectionId) -> Result<(), BrokerError> {
-    match shard.jobs.caller.as_deref().and_then(Principal::protocol) {
+    match shard.ctx.caller.as_deref().and_then(Principal::protocol) {
         Some(_) => check_reserve(shard),
         None => admit_definition(shard, connection),
     }

@@ -4,7 +4,8 @@ use std::mem;
 
 use super::{
     Shard, atomic, bodies, browse, connection, consume, define, external, failure, group, job, kv, not_found,
-    overflow, policy, publish, pull, query, reply, route, session, settle, statistics, storage, topic, vhost,
+    overflow, policy, problems, publish, pull, query, reply, route, session, settle, statistics, storage,
+    topic, vhost,
 };
 use crate::destination::Authorized;
 use crate::shard::command::{Batch, Command, Task};
@@ -15,6 +16,7 @@ use crate::types::error::{BrokerError, Kind};
 use crate::types::ids::{ConnectionId, QueueId, Token};
 use crate::types::name::Name;
 use crate::types::principal::{Action, Principal};
+use crate::types::problem::Subject;
 use crate::types::request::{Query, Reply, Request};
 
 pub(super) fn handle_command(shard: &mut Shard, command: Command) {
@@ -27,7 +29,11 @@ pub(super) fn run_command(shard: &mut Shard, command: Command) {
     match command {
         // After a storage failure, sessions end because their outboxes are closed.
         Command::Batch(_) if shard.log.has_failed() => {}
-        Command::Batch(batch) => handle_batch(shard, batch),
+        Command::Batch(batch) => {
+            shard.ctx.connection = batch.connection;
+            handle_batch(shard, batch);
+            shard.ctx.connection = DETACHED;
+        }
         Command::Call { reply, .. }
         | Command::ChangeVhost { reply, .. }
         | Command::DeleteSession(_, reply)
@@ -43,14 +49,14 @@ pub(super) fn run_command(shard: &mut Shard, command: Command) {
             }
             let before = shard.log.last_lsn();
             let to = shard.outboxes.register_call(reply);
-            shard.jobs.caller = caller;
+            shard.ctx.caller = caller;
             if let Task::Publish(routed) = &mut *task {
                 publish::handle(shard, to, DETACHED, &vhost, routed);
                 overflow::enforce_limits(shard);
             } else {
                 handle_task(shard, to, DETACHED, &vhost, *task);
             }
-            shard.jobs.caller = None;
+            shard.ctx.caller = None;
             shard.log.hold_permit(permit, before);
         }
         Command::CallCancelled { unread } => pull::on_call_cancelled(shard, unread),
@@ -168,13 +174,13 @@ pub(super) fn handle_task(
         Task::Publish(mut routed) => publish::handle(shard, to, connection, vhost, &mut routed),
         Task::Atomic(tasks) => atomic::handle(shard, to, connection, vhost, tasks),
         Task::KvWrite(..) => atomic::handle(shard, to, connection, vhost, vec![task]),
-        Task::Refused(error) => reply::ungated(shard, to, Err(error)),
-        Task::RefusedPublish(error, answer) => failure::refuse(shard, to, answer, error),
+        Task::Refused(error) => refuse(shard, to, vhost, error, None),
+        Task::RefusedPublish(refusal, answer) => failure::refuse(shard, to, vhost, answer, *refusal),
         Task::Job(request, principal, blobs, verdicts) => {
             shard.outboxes.set_reader(to, &principal, vhost);
             match job::check_verdicts(shard, vhost, &request, &principal, verdicts) {
                 Ok(()) => job::handle_request(shard, to, connection, vhost, *request, &principal, &blobs),
-                Err(error) => reply::ungated(shard, to, Err(error)),
+                Err(error) => refuse(shard, to, vhost, error, None),
             }
         }
         Task::Route(task) => route::handle(shard, to, connection, vhost, task.into_inner()),
@@ -191,6 +197,12 @@ pub(super) fn handle_task(
         Task::Request(request) => handle(shard, to, connection, vhost, request),
     }
     overflow::enforce_limits(shard);
+}
+
+#[cold]
+fn refuse(shard: &mut Shard, to: AnswerTo, vhost: &Name, error: BrokerError, subject: Option<&Subject>) {
+    problems::on_refused(shard, vhost, &error, subject);
+    reply::ungated(shard, to, Err(error));
 }
 
 /// Checks that a token is the connection's own, or that the user may consume from its queue or group. A refusal
@@ -222,7 +234,9 @@ pub(super) fn handle(
     match request.into_inner() {
         Request::Consume(request) => {
             let key = (connection, request.consumer);
+            let subject = || Subject::of_queue(&request.queue);
             let result = define::resolve_queue(shard, connection, vhost, &request.queue)
+                .inspect_err(|error| problems::on_refused(shard, vhost, error, Some(&subject())))
                 .and_then(|queue| consume::start(shard, connection, queue, &request));
             consume::reply_to_start(shard, to, key, result);
         }
@@ -237,7 +251,7 @@ pub(super) fn handle(
         }
         Request::Fetch(fetch) => match define::resolve_queue(shard, connection, vhost, &fetch.queue) {
             Ok(queue) => pull::start(shard, to, connection, queue, fetch, None),
-            Err(error) => reply::ungated(shard, to, Err(error)),
+            Err(error) => refuse(shard, to, vhost, error, Some(&Subject::of_queue(&fetch.queue))),
         },
         Request::FetchGroup(fetch, member) => group::fetch(shard, to, connection, vhost, fetch, member),
         Request::Credit(credit) => {

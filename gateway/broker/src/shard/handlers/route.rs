@@ -9,7 +9,7 @@ use framegate_storage::Lsn;
 use smallvec::{SmallVec, smallvec};
 
 use super::{
-    Shard, browse, define, job, overflow, publish, pull, quota, removal, reply, settle, topic, trace,
+    Shard, browse, define, job, lifecycle, overflow, publish, pull, quota, reply, settle, topic, trace,
     undeliverable,
 };
 use crate::AMQ_TOPIC;
@@ -68,14 +68,15 @@ pub(super) fn handle(
                 Err(error) => reply::ungated(shard, to, Err(error)),
             }
         }
-        RouteTask::MoveParked { target, messages } => match move_parked(shard, key, &target, messages) {
-            Ok(count) => {
-                shard.log.request_sync();
-                let gate = shard.log.last_lsn();
-                reply::send(shard, to, gate, Ok(Reply::Settled { count }));
-            }
-            Err(error) => reply::ungated(shard, to, Err(error)),
-        },
+        RouteTask::MoveParked { target, messages } => {
+            let result = move_parked(shard, key, &target, messages);
+            reply_once_durable(shard, to, result);
+        }
+        RouteTask::Take { queue, seq, destination } => {
+            let result = define::resolve_queue(shard, connection, vhost, &queue)
+                .and_then(|queue| take(shard, key, queue, seq, destination));
+            reply_once_durable(shard, to, result);
+        }
         RouteTask::Release => {
             shard.route_pulls.unregister(connection);
             for id in shard.consumers.find_pulls(|pull| pull.key == key) {
@@ -84,6 +85,17 @@ pub(super) fn handle(
             requeue_leased(shard, key);
             reply::ungated(shard, to, Ok(Reply::Done));
         }
+    }
+}
+
+fn reply_once_durable(shard: &mut Shard, to: AnswerTo, result: Result<u64, BrokerError>) {
+    match result {
+        Ok(count) => {
+            shard.log.request_sync();
+            let gate = shard.log.last_lsn();
+            reply::send(shard, to, gate, Ok(Reply::Settled { count }));
+        }
+        Err(error) => reply::ungated(shard, to, Err(error)),
     }
 }
 
@@ -148,7 +160,10 @@ fn apply_actions(
         }
         match action {
             RouteAction::Skip => skipped.push(seq),
-            RouteAction::Discard => acked.push(seq),
+            RouteAction::Discard => {
+                trace::on_filtered(shard, QueueId(message.origin.id), seq);
+                acked.push(seq);
+            }
             RouteAction::Forward | RouteAction::Move => {
                 let source = QueueId(message.origin.id);
                 // Publishing a job completes it, which must not release the jobs that wait for it.
@@ -214,10 +229,47 @@ fn move_parked(
             Err(_) => break,
         }
         if !copied.is_empty() {
-            removal::remove(shard, source, &SeqSet::one(seq), RemovalReason::Moved);
+            lifecycle::remove(shard, source, &SeqSet::one(seq), RemovalReason::Moved);
         }
     }
     Ok(count)
+}
+
+/// Deletes or moves one ready, delayed or parked message. Returns 0 if the queue does not have it.
+fn take(
+    shard: &mut Shard,
+    key: ConsumerKey,
+    id: QueueId,
+    seq: Seq,
+    destination: Option<Box<(Endpoint, Browsed)>>,
+) -> Result<u64, BrokerError> {
+    let (Some(state), Some(queue)) = (shard.log.queue(id), shard.queues.get(id)) else { return Ok(0) };
+    if !shard.log.contains(id, seq.0) || shard.work.is_purged(id, seq) {
+        return Ok(0);
+    }
+    let locked = |reason| BrokerError::Locked { kind: Kind::Queue, name: state.spec.name.clone(), reason };
+    if shard.log.logged().jobs.is_job(id, seq.0) {
+        return Err(locked("the message is a job; retry or remove it by its job id"));
+    }
+    let is_parked = queue.parked(seq).next() == Some(seq);
+    let ready = queue.ready();
+    if !is_parked && !ready.is_delayed(seq.0) && !ready.is_ready(seq.0, state.delivery_attrs(seq)) {
+        return Err(locked("a consumer holds the message; wait for it, or close its connection"));
+    }
+    let mut reason = RemovalReason::Deleted;
+    if let Some((target, Browsed { envelope, frame, origin, .. })) = destination.map(|boxed| *boxed) {
+        // The queue may have been replaced since the message was read.
+        if origin.id != id.0 {
+            return Ok(0);
+        }
+        forward(shard, key, &target, RouteAction::Move, (envelope, frame, origin), &mut Vec::new())?;
+        reason = RemovalReason::Moved;
+    }
+    if !is_parked {
+        shard.queues.withdraw(id, seq, &shard.log);
+    }
+    lifecycle::remove(shard, id, &SeqSet::one(seq), reason);
+    Ok(1)
 }
 
 /// Adds a message to the target, unless a queue that it would reach is full.
@@ -320,7 +372,7 @@ fn acknowledge(shard: &mut Shard, key: ConsumerKey, seqs: Vec<Seq>) {
         && let Some((queue, seqs)) = settle::release(shard, key, seqs)
     {
         Metrics::add(&shard.ctx.shared.metrics.acked, seqs.len());
-        settle::acknowledge(shard, queue, shard.log.kind(queue), seqs);
+        lifecycle::hand_on(shard, queue, shard.log.kind(queue), seqs);
     }
 }
 

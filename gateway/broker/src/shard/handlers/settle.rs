@@ -5,18 +5,14 @@ use std::collections::BTreeMap;
 
 use framegate_storage::Lsn;
 
-use super::{Shard, consume, dead_letter, expiry, group, job, poison, removal, reply, trace, undeliverable};
+use super::{Shard, consume, dead_letter, expiry, lifecycle, poison, reply, undeliverable};
 use crate::metrics::Metrics;
-use crate::record::{SeqSet, Settled};
+use crate::record::SeqSet;
 use crate::shard::consumer::{Leases, Released};
-use crate::shard::group::RetryDelay;
 use crate::shard::ids::{AnswerTo, ConsumerKey, DETACHED};
-use crate::shard::log::QueueKind;
-use crate::state::is_group;
 use crate::types::event::SettleDetails;
 use crate::types::ids::{ConnectionId, ConsumerId, QueueId, Seq};
 use crate::types::message::{DeathReason, SentLease};
-use crate::types::removal::RemovalReason;
 use crate::types::request::{Lease, Outcome, Reply, Settle};
 
 /// Settles all the deliveries that a request names, or none if any of them is unknown.
@@ -37,7 +33,6 @@ pub(super) fn handle(
         shard.consumers.extend_leases(key, &seqs, lease_ms, &mut shard.ctx);
     } else if let Some((queue, seqs)) = release(shard, key, seqs) {
         shard.emit().messages_settled(key, queue, &seqs, request.outcome, details);
-        trace::on_settled(shard, queue, &seqs, request.outcome);
         apply_outcome(shard, key, queue, seqs, request.outcome);
         wake_or_remove(shard, key);
     }
@@ -50,38 +45,15 @@ pub(super) fn handle(
 }
 
 fn apply_outcome(shard: &mut Shard, key: ConsumerKey, queue: QueueId, seqs: SeqSet, outcome: Outcome) {
-    let kind = shard.log.kind(queue);
     match outcome {
         Outcome::Ack => {
             Metrics::add(&shard.ctx.shared.metrics.acked, seqs.len());
-            job::count_acked_messages(shard, queue, &seqs);
-            acknowledge(shard, queue, kind, seqs);
+            lifecycle::acknowledge(shard, queue, shard.log.kind(queue), seqs);
         }
-        Outcome::Reject => {
-            Metrics::add(&shard.ctx.shared.metrics.rejected, seqs.len());
-            let seqs = job::on_rejected(shard, queue, seqs);
-            dead_letter::handle(shard, queue, &seqs, DeathReason::Rejected);
-        }
-        Outcome::Requeue { delay_ms } => match (kind, delay_ms) {
-            (QueueKind::Group, 0) => group::retry(shard, queue, &seqs, RetryDelay::Backoff),
-            (QueueKind::Group, _) => group::retry(shard, queue, &seqs, RetryDelay::Fixed(delay_ms)),
-            (_, 0) => requeue(shard, queue, &seqs),
-            _ => requeue_after(shard, queue, &seqs, delay_ms),
-        },
+        Outcome::Reject => lifecycle::reject(shard, queue, seqs),
+        Outcome::Requeue { delay_ms } => lifecycle::requeue(shard, queue, &seqs, delay_ms),
         Outcome::Undeliverable => undeliverable::handle(shard, key, queue, &seqs),
         Outcome::Extend { .. } => {}
-    }
-}
-
-pub(super) fn acknowledge(shard: &mut Shard, queue: QueueId, kind: QueueKind, seqs: SeqSet) {
-    shard.queues.count_acked(queue, seqs.len(), &shard.ctx);
-    match kind {
-        QueueKind::Plain => removal::remove(shard, queue, &seqs, RemovalReason::Acked),
-        QueueKind::Job => {
-            let plain_messages = job::on_acked(shard, queue, seqs);
-            removal::remove(shard, queue, &plain_messages, RemovalReason::Acked);
-        }
-        QueueKind::Group => group::settle(shard, queue, &seqs, Settled::Acked),
     }
 }
 
@@ -94,11 +66,7 @@ pub(super) fn release(shard: &mut Shard, key: ConsumerKey, seqs: Vec<Seq>) -> Op
             expiry::on_leases_ended(shard, id, key.0 == DETACHED);
         }
     }
-    if is_group(id) {
-        shard.groups.mark_unblocked(id, key);
-    } else {
-        job::on_leases_released(shard, id, &seqs);
-    }
+    lifecycle::end_leases(shard, id, key, &seqs);
     if let Some(pool) = pool {
         consume::wake_pool(shard, key.0, pool);
     }
@@ -120,9 +88,7 @@ pub(super) fn on_lease_timer(shard: &mut Shard, key: ConsumerKey) {
     if !expired.is_empty()
         && let Some((queue, seqs)) = release(shard, key, expired)
     {
-        trace::on_failed(shard, queue, &seqs, "timeout");
-        let plain_messages = job::on_leases_expired(shard, queue, seqs);
-        requeue(shard, queue, &plain_messages);
+        lifecycle::time_out(shard, queue, seqs);
         wake_or_remove(shard, key);
     }
 }
@@ -151,18 +117,13 @@ pub(super) fn mark_uncounted(shard: &mut Shard, leases: Vec<SentLease>) {
 /// Ends uncounted leases whose time is up, and requeues their messages without counting an attempt.
 pub(super) fn requeue_uncounted(shard: &mut Shard, key: ConsumerKey, seqs: Vec<Seq>) {
     if let Some((queue, seqs)) = release(shard, key, seqs) {
-        job::retire_tokens(shard, queue, seqs.clone());
-        undo_delivery(shard, queue, &seqs);
+        lifecycle::take_back(shard, queue, &seqs);
         wake_or_remove(shard, key);
     }
 }
 
 /// Counts a failed delivery, and makes the messages ready again, usually at their original positions.
-pub(super) fn requeue(shard: &mut Shard, queue: QueueId, seqs: &SeqSet) {
-    trace::on_failed(shard, queue, seqs, "abandoned");
-    if is_group(queue) {
-        return group::retry(shard, queue, seqs, RetryDelay::None);
-    }
+pub(super) fn retry(shard: &mut Shard, queue: QueueId, seqs: &SeqSet) {
     let seqs = count_failure(shard, queue, seqs);
     let seqs = poison::move_to_back(shard, queue, &seqs);
     shard.queues.requeue(queue, &seqs, &shard.log);
@@ -191,12 +152,13 @@ pub(super) fn requeue_abandoned(shard: &mut Shard, queue: QueueId, leases: &Leas
         seqs.push(Seq(*seq));
     }
     if !unsent.is_empty() {
-        undo_delivery(shard, queue, &unsent);
+        lifecycle::undo_delivery(shard, queue, &unsent);
     }
-    requeue(shard, queue, &failed);
+    lifecycle::abandon(shard, queue, &failed);
 }
 
-fn requeue_after(shard: &mut Shard, id: QueueId, seqs: &SeqSet, delay_ms: u64) {
+/// Like [`retry`], after a delay.
+pub(super) fn retry_after(shard: &mut Shard, id: QueueId, seqs: &SeqSet, delay_ms: u64) {
     let seqs = count_failure(shard, id, seqs);
     let Some(queue) = shard.queues.get_mut(id) else { return };
     let due_ms = shard.ctx.now.mono_ms.saturating_add(delay_ms);
@@ -205,19 +167,9 @@ fn requeue_after(shard: &mut Shard, id: QueueId, seqs: &SeqSet, delay_ms: u64) {
     }
 }
 
-/// Requeues messages that never reached a client, without counting a failed delivery.
-pub(super) fn undo_delivery(shard: &mut Shard, queue: QueueId, seqs: &SeqSet) {
-    trace::on_failed(shard, queue, seqs, "abandoned");
-    if is_group(queue) {
-        return group::undo_delivery(shard, queue, seqs);
-    }
-    job::clear_locks(shard, queue, seqs);
-    shard.queues.requeue(queue, seqs, &shard.log);
-}
-
 /// Counts a failed delivery, dead-letters the messages that exceed the delivery limit and returns the rest.
 fn count_failure<'a>(shard: &mut Shard, queue: QueueId, seqs: &'a SeqSet) -> Cow<'a, SeqSet> {
-    job::clear_locks(shard, queue, seqs);
+    lifecycle::unlock(shard, queue, seqs);
     shard.log.record_failed_deliveries(queue, seqs);
     Metrics::add(&shard.ctx.shared.metrics.requeued, seqs.len());
     let Some(state) = shard.log.queue(queue) else { return Cow::Borrowed(seqs) };
@@ -234,7 +186,7 @@ fn count_failure<'a>(shard: &mut Shard, queue: QueueId, seqs: &'a SeqSet) -> Cow
         }
     }
     if !exhausted.is_empty() {
-        dead_letter::handle(shard, queue, &exhausted, DeathReason::DeliveryLimit);
+        lifecycle::dead_letter(shard, queue, &exhausted, DeathReason::DeliveryLimit);
     }
     Cow::Owned(remaining)
 }

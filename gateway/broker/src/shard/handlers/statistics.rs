@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::atomic::Ordering;
 
-use super::{Shard, not_found, session};
+use super::{Shard, not_found, session, survey};
 use crate::limits::{TOPIC_SLICE_MAX, TOPICS_LISTED_MAX};
 use crate::shard::command::{MonitorRequest, TopicSlice};
 use crate::shard::queue::Queue;
@@ -49,6 +49,13 @@ pub(super) fn handle(shard: &Shard, request: MonitorRequest) {
         }
         MonitorRequest::Sessions { vhost, user, search, range, reply } => {
             let _ = reply.send(Ok(session::status::list(shard, &vhost, user.as_deref(), &search, range)));
+        }
+        MonitorRequest::Survey { vhost, publish, reply } => {
+            let survey = match publish {
+                Ok(routed) => survey::of_publish(shard, &vhost, &routed),
+                Err(missing) => survey::of_names(shard, &vhost, missing),
+            };
+            let _ = reply.send(Ok(survey));
         }
         MonitorRequest::SessionTotals(reply) => drop(reply.send(Ok(session::status::totals(shard)))),
         MonitorRequest::StoredVhosts(reply) => drop(reply.send(Ok(shard.log.logged().stored_vhosts()))),

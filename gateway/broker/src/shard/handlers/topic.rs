@@ -23,6 +23,7 @@ use crate::types::group::HistoryQuery;
 use crate::types::ids::{ConnectionId, TopicId};
 use crate::types::name::Name;
 use crate::types::presence_key;
+use crate::types::problem::Place;
 use crate::types::request::{Query, Reply};
 
 pub(super) fn find<'a>(shard: &'a Shard, vhost: &Name, name: &Name) -> Option<&'a TopicState> {
@@ -161,6 +162,7 @@ pub(super) fn remove(shard: &mut Shard, id: TopicId) {
     shard.log.delete_topic(id);
     arguments::remove(shard, &vhost, ObjectKind::Topic, &name);
     policy::remove_object(shard, &vhost, ObjectKind::Topic, &name);
+    shard.ctx.shared.problems.remove_object(&vhost, Place::Topic, &name);
     let removed = shard.topology.remove_topic(&vhost, &name);
     shard.emit().bindings_deleted(&vhost, &removed.bindings);
     exchange::remove_unused(shard, &vhost, removed);

@@ -13,11 +13,13 @@ use crate::types::backlog::is_backlog;
 use crate::types::error::BrokerError;
 use crate::types::ids::{ConnectionId, Offset, QueueId, Seq, TopicId};
 use crate::types::internal::QueueRole;
+use crate::types::job::JobId;
 use crate::types::message::Envelope;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
+use crate::types::problem::Reason;
 use crate::types::removal::RemovalReason;
-use crate::types::request::{NewJob, Outcome};
+use crate::types::request::NewJob;
 use crate::types::route::ROUTE_LABEL_PREFIX;
 
 #[inline]
@@ -35,6 +37,7 @@ pub(super) fn end_publish(
 ) {
     if shard.traces.is_active() {
         let gate = match result {
+            Ok(outcome) if outcome.is_unroutable => Err(Reason::Unroutable.as_str()),
             Ok(outcome) if outcome.rejected_by.is_empty() => Ok(outcome.gate),
             Ok(_) => Err("queue_full"),
             Err(error) => Err(error_type(error)),
@@ -57,9 +60,12 @@ pub(super) fn begin_push(
 }
 
 #[inline]
-pub(super) fn end_push(shard: &mut Shard, traced: Option<Destination>, error: Option<&BrokerError>) {
+pub(super) fn end_push(shard: &mut Shard, traced: Option<Destination>, result: &Result<JobId, BrokerError>) {
     if let Some(queue) = traced {
-        let gate = error.map_or(Ok(shard.log.last_lsn()), |error| Err(error_type(error)));
+        if let Ok(id) = result {
+            shard.traces.set_job_id(id);
+        }
+        let gate = result.as_ref().map(|_| shard.log.last_lsn()).map_err(error_type);
         end(shard, queue, gate);
     }
 }
@@ -143,17 +149,7 @@ pub(super) fn on_forwarded(shard: &Shard, connection: ConnectionId, target: &Nam
     }
 }
 
-/// Ends the deliveries that a consumer has refused. An acknowledged one ends when its message is removed.
-#[inline]
-pub(super) fn on_settled(shard: &mut Shard, queue: QueueId, seqs: &SeqSet, outcome: Outcome) {
-    match outcome {
-        Outcome::Ack | Outcome::Extend { .. } => {}
-        Outcome::Reject => on_failed(shard, queue, seqs, "rejected"),
-        Outcome::Requeue { .. } => on_failed(shard, queue, seqs, "requeued"),
-        Outcome::Undeliverable => on_failed(shard, queue, seqs, "undeliverable"),
-    }
-}
-
+/// Ends the deliveries that have failed. An acknowledged one ends when its message is removed.
 #[inline]
 pub(super) fn on_failed(shard: &mut Shard, queue: QueueId, seqs: &SeqSet, error: &'static str) {
     if shard.traces.has_copies() {
@@ -167,6 +163,14 @@ pub(super) fn on_removed(shard: &mut Shard, queue: QueueId, seqs: &SeqSet, reaso
         let is_discarded =
             !matches!(reason, RemovalReason::Acked | RemovalReason::Moved | RemovalReason::DeadLettered);
         shard.traces.remove(queue, seqs, is_discarded.then(|| reason.as_str()), &shard.ctx);
+    }
+}
+
+/// Ends the spans of a route's copy of an event that its filter does not match.
+#[inline]
+pub(super) fn on_filtered(shard: &mut Shard, queue: QueueId, seq: Seq) {
+    if shard.traces.has_copies() {
+        shard.traces.remove(queue, &SeqSet::one(seq), Some(Reason::Filtered.as_str()), &shard.ctx);
     }
 }
 

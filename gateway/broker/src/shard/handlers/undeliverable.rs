@@ -9,11 +9,11 @@
 //! delivery limit only if it has a dead-letter exchange, and end early instead of exceeding that limit. In a group, a
 //! skipped event counts as lag, and later events are delivered until 65,536 skipped ones have accumulated.
 
-use super::{Shard, dead_letter, group, job, poison, reply_copy, settle};
+use super::{Shard, lifecycle, poison, problems, reply_copy, trace};
 use crate::record::SeqSet;
 use crate::shard::consumer::Waiter;
 use crate::shard::ids::ConsumerKey;
-use crate::shard::queue::{Queue, Recipient};
+use crate::shard::queue::Queue;
 use crate::state::is_group;
 use crate::types::ids::{ConnectionId, QueueId};
 use crate::types::internal::SESSION_QUEUE;
@@ -23,16 +23,14 @@ use crate::types::principal::Action;
 
 /// Handles messages that a consumer settled as undeliverable.
 pub(super) fn handle(shard: &mut Shard, key: ConsumerKey, id: QueueId, seqs: &SeqSet) {
+    trace::on_failed(shard, id, seqs, "undeliverable");
     let Some(name) = shard.log.source_name(id).map(|(_, name)| name.clone()) else { return };
     // The protocol of a session counts what it skips, and knows the reason.
     if name != SESSION_QUEUE {
         report(shard, key.0, &name, seqs.len());
     }
-    if is_group(id)
-        && shard.log.logged().group(id).is_some_and(|group| group.spec.dead_letter_topic.is_none())
-    {
-        shard.consumers.note_refusal(key.0);
-        return group::refuse(shard, id, seqs, shard.consumers.recipient(key));
+    if lifecycle::pass_to_members(shard, id, key, seqs) {
+        return;
     }
     // A retry must not exceed the delivery limit, because that discards a message which no target accepts.
     let state = shard.log.queue(id).filter(|_| !is_group(id));
@@ -63,16 +61,17 @@ pub(super) fn handle(shard: &mut Shard, key: ConsumerKey, id: QueueId, seqs: &Se
             queue.refuse(state, &refused, shard.consumers.recipient(key));
             shard.consumers.note_refusal(key.0);
         }
-        dead_letter::handle(shard, id, &refused, DeathReason::Undeliverable);
+        lifecycle::dead_letter(shard, id, &refused, DeathReason::Undeliverable);
     }
     if !retried.is_empty() {
-        settle::requeue(shard, id, &retried);
+        lifecycle::abandon(shard, id, &retried);
     }
 }
 
 /// Counts and logs failed deliveries from the queue or topic `source`.
 pub(super) fn report(shard: &mut Shard, id: ConnectionId, source: &Name, count: u64) {
     shard.ctx.shared.messages.count_undeliverable(count);
+    problems::on_undeliverable(shard, id, source, count);
     if shard.ctx.should_warn("undeliverable") {
         let connection = shard.outboxes.peer(id).map(|peer| peer.label.as_str());
         tracing::warn!(?source, connection, count, "the consumer's protocol cannot carry a message");
@@ -82,14 +81,8 @@ pub(super) fn report(shard: &mut Shard, id: ConnectionId, source: &Name, count: 
 /// Requeues messages for the consumers that have not refused them. This does not count against the
 /// delivery limit, because no client saw them.
 pub(super) fn requeue_for_others(shard: &mut Shard, queue: QueueId, seqs: &SeqSet) {
-    job::clear_locks(shard, queue, seqs);
+    lifecycle::unlock(shard, queue, seqs);
     shard.queues.requeue_skipped(queue, seqs, &shard.log);
-}
-
-/// Drops the refusals of a cancelled consumer, or of the pulls of a closed connection.
-pub(super) fn forget_recipient(shard: &mut Shard, id: QueueId, recipient: Recipient) {
-    shard.queues.forget_recipient(id, recipient);
-    group::forget_recipient(shard, id, recipient);
 }
 
 /// Puts the skipped messages that `waiter` may receive next into the delivery order.

@@ -63,6 +63,7 @@ fn remove(shard: &mut Shard, vhost: &Name) -> Result<Reply, BrokerError> {
     }
     shard.jobs.remove_vhost(vhost);
     shard.events.remove_vhost(vhost);
+    shard.ctx.shared.problems.remove_vhost(vhost);
     policy::remove_vhost(shard, vhost);
     Ok(Reply::Done)
 }

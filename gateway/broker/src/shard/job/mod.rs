@@ -41,7 +41,6 @@ use crate::state::{JobEntry, JobLinks};
 use crate::types::ids::{ConnectionId, QueueId, Seq};
 use crate::types::message::DeathReason;
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 
 /// The queue and sequence number of a job's message.
 pub(crate) type Location = (QueueId, Seq);
@@ -51,8 +50,6 @@ pub(crate) type Location = (QueueId, Seq);
 pub(crate) struct Jobs {
     pub(crate) archive: archive::Archive,
     pub(super) attempts: attempts::Attempts,
-    /// The user of the request in progress, if it has no connection and could create a definition.
-    pub(super) caller: Option<Box<Principal>>,
     pub(super) dependencies: flows::DependencyResolver,
     pub(super) dlq: dlq::DlqScanner,
     /// The linked jobs that queues have dropped in this pass, until their parents are updated.

@@ -34,6 +34,7 @@ use crate::state::{
     BodyOwner, DeliveryAttrs, GroupState, NO_BLOCK, OPEN_BLOCK, QueueState, State, TopicState, is_group,
 };
 use crate::types::ids::{Offset, QueueId, Seq, TopicId};
+use crate::types::internal::QueueRole;
 use crate::types::name::Name;
 use crate::types::policy::{Selection, TopicLimits};
 use crate::types::properties::QueueProperties;
@@ -50,6 +51,8 @@ pub(crate) enum QueueKind {
     Plain,
     /// A queue in which some messages may be jobs.
     Job,
+    /// The queue of a stored session, or of a shared subscription.
+    Session,
     /// A consumer group, whose messages are the offsets of a topic.
     Group,
 }
@@ -161,6 +164,8 @@ impl ShardLog {
             QueueKind::Group
         } else if self.logged.jobs.has_queue(queue) {
             QueueKind::Job
+        } else if self.queue(queue).is_some_and(|state| state.role == QueueRole::Session) {
+            QueueKind::Session
         } else {
             QueueKind::Plain
         }

@@ -68,6 +68,13 @@ impl Traces {
         self.active = outer;
     }
 
+    /// Names the active message in its spans, which is a job.
+    pub(crate) fn set_job_id(&self, id: &str) {
+        if let Some(active) = &self.active {
+            active.trace.set_job_id(id);
+        }
+    }
+
     /// Records a span without a duration for the active message.
     pub(crate) fn record(
         &self,

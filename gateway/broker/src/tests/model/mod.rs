@@ -142,6 +142,10 @@ pub(crate) struct Model {
     next_uid: u64,
     /// The monotonic time of the next retention sweep, which runs once per second.
     next_retention_ms: u64,
+    /// The first offset of each topic in the shard, after the current pass.
+    pub(crate) observed_topic_starts: BTreeMap<Name, u64>,
+    /// The events that the sweep of the current pass has taken from groups with a dead-letter topic.
+    aged_out: Vec<group::AgedOut>,
     /// The message behind each observed queue id and sequence number. Kept across restarts to detect reuse.
     uids_by_seq: HashMap<(u32, u64), u64>,
     /// The topic instance and offset behind each observed topic id and offset. Kept across restarts to detect
@@ -222,6 +226,8 @@ impl Model {
             checkpoints: Vec::new(),
             next_uid: 0,
             next_retention_ms: 1000,
+            observed_topic_starts: BTreeMap::new(),
+            aged_out: Vec::new(),
             uids_by_seq: HashMap::new(),
             offsets: HashMap::new(),
             coverage: BTreeMap::new(),

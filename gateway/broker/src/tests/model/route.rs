@@ -56,7 +56,7 @@ impl Model {
                 self.return_leases(id);
                 result
             }
-            RouteTask::ReadParked { .. } | RouteTask::MoveParked { .. } => {
+            RouteTask::ReadParked { .. } | RouteTask::MoveParked { .. } | RouteTask::Take { .. } => {
                 unreachable!("the driver sends no task for parked messages")
             }
             RouteTask::Release => {

@@ -411,6 +411,7 @@ impl Model {
             let has_subscriber = self.subscribers.values().any(|r| r.patterns.contains(&name));
             let target = BindTarget::Topic(name.clone());
             let is_bound = self.state.routing.bindings.iter().any(|b| b.target == target);
+            let kept_from = self.age_out_events(&name, limits);
             let Some(topic) = self.state.topics.get_mut(&name) else { continue };
             let age = topic.spec.age_ms_max.unwrap_or(limits.topic_age_ms_max);
             let bytes_max = topic.spec.bytes_max.unwrap_or(limits.topic_bytes_max);
@@ -419,7 +420,7 @@ impl Model {
             let mut updated = (**topic).clone();
             while let Some(index) = updated.events.front().copied() {
                 let is_expired = self.events[index].envelope.time_ms < self.now.wall_ms.saturating_sub(age);
-                if !is_expired && bytes <= bytes_max {
+                if (!is_expired || updated.first() >= kept_from) && bytes <= bytes_max {
                     break;
                 }
                 bytes -= size(&index);

@@ -92,7 +92,7 @@ impl Principal {
                     }
                     key => key,
                 };
-                let has_topic_permission = match self.client_keys.as_ref().filter(|_| exchange == AMQ_TOPIC) {
+                let has_topic_permission = match self.client_keys().filter(|_| exchange == AMQ_TOPIC) {
                     Some(keys) => topic_grant::allows(keys, access, key),
                     None => rights
                         .topic_grant(vhost, exchange)
@@ -110,7 +110,8 @@ impl Principal {
                 require(UseKey(access, exchange, key))
             }
             UseTopicAsKey(access, exchange, key) => {
-                let topics_are_keys = (rights.has_topic_keys || self.has_client_id) && exchange == AMQ_TOPIC;
+                let topics_are_keys =
+                    (rights.has_topic_keys || self.has_client_id()) && exchange == AMQ_TOPIC;
                 allow_if(topics_are_keys, access, Kind::Exchange, exchange)?;
                 require(Use(access, Kind::Topic, key))?;
                 // A binding key may have wildcards.

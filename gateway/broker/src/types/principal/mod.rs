@@ -29,11 +29,13 @@ use self::identity::Identity;
 use self::limits::Limits;
 pub use self::limits::UserLimits;
 use self::rights::Rights;
+use self::session::SessionClient;
 pub use self::trust::Trust;
 pub use self::validator::{LoginValidator, Revocation};
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::name::Name;
 use crate::types::name_pattern::NamePattern;
+use crate::types::problem::Culprit;
 
 /// An authenticated user.
 ///
@@ -55,13 +57,12 @@ pub struct Principal {
     /// Whether internal queues are reachable. No login sets this.
     is_internal: bool,
     protocol: Option<&'static str>,
-    has_client_id: bool,
     joins_private_groups: bool,
     /// Whether the client has disconnected. A stopping broker still accepts its publishes, such as a last will,
     /// because the client cannot retry them.
     pub(crate) is_leaving: bool,
-    /// The topic permission on `amq.topic` for this client, if it differs from the user's.
-    client_keys: Option<Arc<AccessRules>>,
+    /// Set if the client has a stored session.
+    client: Option<Arc<SessionClient>>,
 }
 
 /// What all connections of a login share. The other fields of [`Principal`] can be set without copying this.
@@ -97,10 +98,9 @@ impl Principal {
             inner: Arc::new(inner),
             is_internal: false,
             protocol: None,
-            has_client_id: false,
             joins_private_groups: false,
             is_leaving: false,
-            client_keys: None,
+            client: None,
         }
     }
 
@@ -140,6 +140,12 @@ impl Principal {
 
     pub(crate) fn protocol(&self) -> Option<&'static str> {
         self.protocol
+    }
+
+    /// Describes the login in a problem.
+    pub(crate) fn culprit(&self) -> Culprit<'_> {
+        let client_id = self.client_id().unwrap_or_default();
+        Culprit { user: self.name(), label: self.protocol.unwrap_or_default(), client_id }
     }
 
     /// Returns the error for a missing permission.

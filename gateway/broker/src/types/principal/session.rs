@@ -2,10 +2,17 @@
 
 use std::sync::Arc;
 
-use super::{Action, Principal};
+use super::{AccessRules, Action, Principal};
 use crate::AMQ_TOPIC;
 use crate::types::error::{Access, Kind};
 use crate::types::read_filter::ReadFilter;
+
+#[derive(Debug)]
+pub(super) struct SessionClient {
+    id: Box<str>,
+    /// The topic permission on `amq.topic` for this client, if it differs from the user's.
+    keys: Option<Box<AccessRules>>,
+}
 
 impl Principal {
     /// Marks the login of a client that has a stored session in `vhost`, and uses no other vhost.
@@ -15,9 +22,8 @@ impl Principal {
     #[must_use]
     pub fn with_client_id(mut self, client_id: &str, vhost: &str) -> Self {
         let grant = self.rights().topic_grant(vhost, AMQ_TOPIC);
-        self.client_keys =
-            grant.and_then(|grant| grant.for_client(self.name(), vhost, client_id)).map(Arc::new);
-        self.has_client_id = true;
+        let keys = grant.and_then(|grant| grant.for_client(self.name(), vhost, client_id)).map(Box::new);
+        self.client = Some(Arc::new(SessionClient { id: client_id.into(), keys }));
         self
     }
 
@@ -25,11 +31,19 @@ impl Principal {
     #[doc(hidden)]
     #[must_use]
     pub fn depends_on_client_id(&self) -> bool {
-        self.client_keys.is_some()
+        self.client_keys().is_some()
     }
 
     pub(crate) fn has_client_id(&self) -> bool {
-        self.has_client_id
+        self.client.is_some()
+    }
+
+    pub(crate) fn client_id(&self) -> Option<&str> {
+        self.client.as_ref().map(|client| &*client.id)
+    }
+
+    pub(super) fn client_keys(&self) -> Option<&AccessRules> {
+        self.client.as_ref()?.keys.as_deref()
     }
 
     /// Returns the equivalent of [`may_receive`](Self::may_receive), unless that holds for every key, even
@@ -54,7 +68,7 @@ impl Principal {
             let names = grant.and_then(|grant| grant.pattern(Access::Read, Kind::Topic));
             lists.push(names.iter().map(ToString::to_string).collect());
         }
-        let keys = match &self.client_keys {
+        let keys = match self.client_keys() {
             Some(keys) => Some(keys.pattern(Access::Read).map(ToString::to_string)),
             None => self
                 .rights()

@@ -5,7 +5,7 @@ use crate::invariant::Invariant as _;
 use crate::metrics::Metrics;
 use crate::record::{Record, SeqSet, Settled};
 use crate::shard::group::RetryDelay;
-use crate::shard::handlers::{Shard, trace};
+use crate::shard::handlers::{Shard, problems, trace};
 use crate::shard::queue::Recipient;
 use crate::types::ids::{QueueId, Seq};
 use crate::types::message::DeathReason;
@@ -35,6 +35,7 @@ pub(crate) fn settle(shard: &mut Shard, id: QueueId, seqs: &SeqSet, outcome: Set
         Metrics::add(&shard.ctx.shared.metrics.dead_letters_dropped, offsets.len());
     }
     trace::on_group_settled(shard, id, &offsets, outcome);
+    problems::on_group_settled(shard, id, &offsets, outcome);
     shard.log.append(Record::SettleGroup { id, outcome, offsets });
     // Settling the oldest event may resume a group that was paused at `GROUP_GAP_MAX`.
     shard.queues.mark_dirty(id);

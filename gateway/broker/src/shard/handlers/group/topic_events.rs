@@ -4,8 +4,9 @@ use framegate_frame::Frame;
 use framegate_storage::Lsn;
 
 use crate::metrics::Metrics;
-use crate::shard::handlers::Shard;
+use crate::shard::handlers::{Shard, problems};
 use crate::types::ids::{Offset, Seq, TopicId};
+use crate::types::problem::Reason;
 
 /// Caches a new event for the groups that will deliver it soon. The others read it back from the log.
 pub(crate) fn on_append(shard: &mut Shard, topic: TopicId, offset: Offset, lsn: Lsn, frame: &Frame) {
@@ -48,6 +49,7 @@ pub(crate) fn on_retention(shard: &mut Shard, topic: TopicId) {
         let lost = group.take_unreported_losses(stored);
         if lost > 0 {
             Metrics::add(&shard.ctx.shared.metrics.group_lost, lost);
+            problems::on_group_loss(shard, stored, Reason::Retention, None, lost);
             tracing::warn!(group = %stored.spec.name, events = lost, "retention removed unsettled events");
         }
         shard.queues.mark_dirty(id);

@@ -13,7 +13,7 @@ use super::settings::reset_settings;
 use super::storage::{remove_job, requeue_job};
 use crate::limits::WORK_BATCH_MAX;
 use crate::record::SeqSet;
-use crate::shard::handlers::{Shard, removal};
+use crate::shard::handlers::{Shard, lifecycle};
 use crate::shard::ids::{AnswerTo, is_volatile};
 use crate::shard::job::BulkOperation;
 use crate::shard::job::bulk::{BulkAction, BulkSpec};
@@ -105,6 +105,6 @@ fn purge_volatile(shard: &mut Shard, id: QueueId, end_seq: u64) -> u64 {
         seqs.push(seq);
     }
     shard.queues.mark_dirty(id);
-    removal::remove(shard, id, &seqs, RemovalReason::Purged);
+    lifecycle::remove(shard, id, &seqs, RemovalReason::Purged);
     seqs.len()
 }

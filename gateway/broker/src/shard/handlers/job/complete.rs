@@ -13,7 +13,7 @@ use super::response::{JobResult, Response, send_error};
 use super::results::send_reply;
 use super::storage::{JobMessage, archive_job, insert_job, new_job_id, remove_job, remove_vacated};
 use crate::record::SeqSet;
-use crate::shard::handlers::{Shard, removal, reply};
+use crate::shard::handlers::{self, Shard, reply};
 use crate::shard::ids::AnswerTo;
 use crate::shard::job::flows::job_key;
 use crate::shard::job::{Attempt, CompletionWait, Location, RemovedResult, flows, lifecycle, repeat};
@@ -171,7 +171,7 @@ fn push_successor(shard: &mut Shard, previous: &JobEntry, mut job: Job, mut mess
 /// Removes the oldest completed jobs of a vhost that has too many.
 pub(super) fn evict_excess_completed(shard: &mut Shard, vhost: &Name) {
     if let Some((archive, seqs)) = shard.jobs.archive.excess(shard.log.logged(), vhost) {
-        removal::remove(shard, archive, &seqs, RemovalReason::JobRetention);
+        handlers::lifecycle::remove(shard, archive, &seqs, RemovalReason::JobRetention);
     }
 }
 
@@ -180,7 +180,7 @@ pub(super) fn trim_completed(shard: &mut Shard, vhost: &Name) {
     evict_excess_completed(shard, vhost);
     let index_bytes_max = shard.ctx.shared.limits.index_bytes_max;
     while let Some((archive, seq)) = shard.jobs.archive.next_eviction(shard.log.logged(), index_bytes_max) {
-        removal::remove(shard, archive, &SeqSet::one(seq), RemovalReason::JobRetention);
+        handlers::lifecycle::remove(shard, archive, &SeqSet::one(seq), RemovalReason::JobRetention);
     }
 }
 

@@ -8,7 +8,7 @@ use super::events::notify;
 use super::storage::{archive_job, remove_job, remove_vacated, requeue_job};
 use crate::limits::{JOB_DLQ_CHECK_MS, WORK_BATCH_MAX};
 use crate::record::SeqSet;
-use crate::shard::handlers::{Shard, dead_letter};
+use crate::shard::handlers::{self, Shard};
 use crate::shard::job::{dlq, lifecycle};
 use crate::state::{JobEntry, QueueState};
 use crate::types::ids::QueueId;
@@ -24,7 +24,7 @@ pub(super) fn move_to_dlq(shard: &mut Shard, entry: &JobEntry, job: &Job) {
     let has_exchange = |state: &QueueState| state.properties().dead_letter_exchange.is_some();
     if job.is_passing && shard.log.queue(queue).is_some_and(has_exchange) {
         shard.queues.withdraw(queue, seq, &shard.log);
-        dead_letter::handle(shard, queue, &SeqSet::one(seq), DeathReason::Rejected);
+        handlers::lifecycle::dead_letter(shard, queue, &SeqSet::one(seq), DeathReason::Rejected);
     } else if let Some(vacated) = archive_job(shard, entry, job) {
         shard.traces.on_dead_lettered(vacated, Some("failed"), &shard.ctx);
         on_dlq_insert(shard, entry.home);

@@ -18,7 +18,7 @@ use super::storage::{JobMessage, insert_new_job, new_job_id, remove_job};
 use super::throttle::job_groups;
 use crate::limits::{JOB_BATCH_RECORD_BYTES_MAX, JOB_DEPENDENCIES_MAX};
 use crate::record::Body;
-use crate::shard::handlers::{Shard, overflow, publish, trace};
+use crate::shard::handlers::{Shard, overflow, problems, publish, trace};
 use crate::shard::job::{flows, lifecycle, validate};
 use crate::state::JobEntry;
 use crate::types::error::BrokerError;
@@ -28,6 +28,7 @@ use crate::types::job::{Job, JobId, JobPhase, JobState};
 use crate::types::job_group::{JobGroup, NewGroup};
 use crate::types::name::Name;
 use crate::types::principal::Principal;
+use crate::types::problem::Subject;
 use crate::types::removal::RemovalReason;
 use crate::types::request::{JobError, JobReply, NewJob};
 
@@ -144,7 +145,7 @@ fn push_for_client(
 ) -> Result<JobId, BrokerError> {
     let traced = trace::begin_push(shard, principal, vhost, &new);
     let result = push_job(shard, connection, vhost, new, body, mode);
-    trace::end_push(shard, traced, result.as_ref().err());
+    trace::end_push(shard, traced, &result);
     result
 }
 
@@ -203,7 +204,9 @@ fn store_new(
         envelope.deliver_at_ms = run_ms.max(1);
     }
     if let Some(name) = overflow::rejects(shard, queue, &envelope, &new.frame, body) {
-        return Err(BrokerError::QueueFull { name });
+        let error = BrokerError::QueueFull { name };
+        problems::on_refused(shard, vhost, &error, Some(&Subject::of_job(&new)));
+        return Err(error);
     }
     let (phase, state) = if is_dependent {
         envelope.deliver_at_ms = 0;

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use super::response::Response;
 use crate::record::{Record, SeqSet};
-use crate::shard::handlers::{Shard, define, quota, removal};
+use crate::shard::handlers::{Shard, define, lifecycle, quota};
 use crate::shard::ids::IdSet;
 use crate::shard::queue::{DELAYED_QUEUE, JOB_ARCHIVE_QUEUE};
 use crate::state::{QueueState, VOLATILE_BIT};
@@ -105,7 +105,7 @@ pub(crate) fn remove_archived(shard: &mut Shard, queue: QueueId, reason: Removal
         by_archive.entry(archive).or_default().push(seq);
     }
     for (archive, seqs) in by_archive {
-        removal::remove(shard, archive, &SeqSet::from_unsorted(seqs), reason);
+        lifecycle::remove(shard, archive, &SeqSet::from_unsorted(seqs), reason);
     }
 }
 
@@ -137,7 +137,7 @@ pub(crate) fn keep_declared_queue(shard: &mut Shard, vhost: &Name, name: &Name) 
 /// identities act for any user, and therefore reclaim nothing.
 pub(crate) fn reclaim_obliterated_queue(shard: &mut Shard, connection: ConnectionId, vhost: &Name) -> bool {
     let login = shard.outboxes.connection_reader(connection);
-    let user = login.as_deref().or(shard.jobs.caller.as_deref());
+    let user = login.as_deref().or(shard.ctx.caller.as_deref());
     let Some(user) = user.filter(|user| !user.is_internal()) else { return false };
     // Collect the targets at most once, and only if there is a candidate.
     let mut targets = None;

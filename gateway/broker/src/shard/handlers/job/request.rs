@@ -29,7 +29,7 @@ use super::settings::{set_paused, set_rate, update_group, update_limits, update_
 use super::stats::{count_by_priority, count_grouped, count_jobs, list_queues, list_workers, vhost_stats};
 use super::throttle::{describe_group, describe_limits};
 use crate::destination::{Forwarding, Validation, Verdicts};
-use crate::shard::handlers::Shard;
+use crate::shard::handlers::{Shard, problems};
 use crate::shard::ids::AnswerTo;
 use crate::shard::job::bulk::BulkSpec;
 use crate::shard::job::{Finish, authorize, dlq, flows, messages, validate};
@@ -58,10 +58,12 @@ pub(crate) fn handle_request(
     let authorized = authorize(state, &shard.jobs.workers, vhost, &request, principal, is_locked)
         .and_then(|()| authorize_new_data(shard, vhost, &request, principal));
     if let Err(error) = authorized.and_then(|()| validate::check_request(state, vhost, &request)) {
+        problems::on_refused(shard, vhost, &error, None);
         return send_error(shard, to, error);
     }
     convert_referenced(shard, vhost, &request);
     if let Err(error) = admit_request(shard, vhost, &request) {
+        problems::on_refused(shard, vhost, &error, None);
         return send_error(shard, to, error);
     }
     end_foreign_links(shard, vhost, &request, principal);

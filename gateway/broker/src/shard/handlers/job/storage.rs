@@ -12,7 +12,7 @@ use super::queues::ensure_archive;
 use crate::invariant::Invariant as _;
 use crate::record::{Body, PackedJob, Record, SeqSet};
 use crate::shard::context::Context;
-use crate::shard::handlers::{Shard, enqueue, removal};
+use crate::shard::handlers::{self, Shard, enqueue};
 use crate::shard::job::flows::job_key;
 use crate::shard::job::{Location, lifecycle};
 use crate::shard::log::{ShardLog, frame_len};
@@ -94,7 +94,7 @@ pub(super) fn replace_data(shard: &mut Shard, (queue, seq): Location, frame: Fra
 pub(super) fn remove_job(shard: &mut Shard, entry: &JobEntry, reason: RemovalReason) {
     let (queue, seq) = entry.location;
     shard.queues.withdraw(queue, seq, &shard.log);
-    removal::remove(shard, queue, &SeqSet::one(seq), reason);
+    handlers::lifecycle::remove(shard, queue, &SeqSet::one(seq), reason);
 }
 
 /// Stores `job` at the tail of its queue, ready at `run_ms`.
@@ -152,7 +152,7 @@ pub(super) fn remove_vacated(shard: &mut Shard, locations: &[Location]) {
     for run in locations.chunk_by(|a, b| a.0 == b.0) {
         let (queue, _) = run[0];
         let seqs = SeqSet::from_unsorted(run.iter().map(|(_, seq)| *seq).collect());
-        removal::remove(shard, queue, &seqs, RemovalReason::Moved);
+        handlers::lifecycle::remove(shard, queue, &seqs, RemovalReason::Moved);
     }
 }
 

@@ -1,7 +1,7 @@
 //! Applies the rate and concurrency limits of job queues and job groups during dispatch.
 
 use crate::limits::WORK_BATCH_MAX;
-use crate::shard::handlers::{Shard, expiry};
+use crate::shard::handlers::{Shard, expiry, lifecycle};
 use crate::shard::job::effective_rate;
 use crate::shard::log::QueueKind;
 use crate::shard::queue::{Queue, RoundRobin};
@@ -54,7 +54,7 @@ pub(crate) fn next_message(shard: &mut Shard, queue: QueueId, selector: &JobSele
             return Some(seq);
         }
         shard.queues.get_mut(queue)?.remove_ready(seq, state.delivery_attrs(Seq(seq)));
-        expiry::expire(shard, queue, vec![Seq(seq)]);
+        lifecycle::expire(shard, queue, vec![Seq(seq)]);
     }
     shard.queues.mark_dirty(queue);
     None

@@ -3,7 +3,7 @@
 //! They do not count as its route, so it goes to the alternate exchange or is reported to its publisher as
 //! unroutable. In a shared subscription, it goes to another member.
 
-use super::super::{Shard, settle};
+use super::super::{Shard, lifecycle};
 use super::backlog;
 use crate::record::SeqSet;
 use crate::routing::Targets;
@@ -76,7 +76,7 @@ fn discard_if_forbidden(shard: &mut Shard, id: QueueId, seq: Seq, key: ConsumerK
         if !envelope.keys.iter().take(key_count).any(|topic| login.may_receive(topic, &state.vhost)) {
             queue.take(seq.0, state.delivery_attrs(seq));
             shard.sessions.count_dropped(id, &state.vhost, 1);
-            settle::acknowledge(shard, id, QueueKind::Plain, SeqSet::one(seq));
+            lifecycle::hand_on(shard, id, QueueKind::Session, SeqSet::one(seq));
             return true;
         }
     }

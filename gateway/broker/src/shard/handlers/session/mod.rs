@@ -25,7 +25,7 @@ use framegate_frame::Frame;
 
 pub(super) use self::recovery::recover;
 use super::publish::PublishOutcome;
-use super::{Shard, consume, define, enqueue, reply};
+use super::{Shard, consume, define, enqueue, problems, reply};
 use crate::record::{Body, Record};
 use crate::routing::Targets;
 use crate::shard::command::{DeletedAccounts, ReplyTo};
@@ -409,7 +409,10 @@ pub(super) fn distribute(
                 has_room = unwanted::drop_best_effort(shard, queue, 1) > 0;
             }
             if !has_room && is_crowded(shard, queue) {
-                count_dropped(shard, queue, u64::from(is_present || envelope.persistent));
+                if is_present || envelope.persistent {
+                    count_dropped(shard, queue, 1);
+                    problems::on_session_full(shard, queue, envelope.key());
+                }
             } else if is_present || (envelope.persistent && shard.queues.contains(queue)) {
                 if shard.sessions.has_replays(queue) {
                     envelope.keys.iter().for_each(|key| replay::overtake(shard, queue, key));

@@ -5,7 +5,7 @@
 //! Best-effort messages go next: transient ones, and those that only live-only subscriptions match.
 //! Permissions are checked only once a queue is full, so they usually cost the shard nothing.
 
-use super::super::{Shard, dead_letter, expiry};
+use super::super::{Shard, lifecycle};
 use super::readers;
 use crate::record::SeqSet;
 use crate::routing::Targets;
@@ -169,11 +169,11 @@ pub(super) fn remove(shard: &mut Shard, id: QueueId, expired: Vec<Seq>, dropped:
         shard.queues.withdraw(id, *seq, &shard.log);
     }
     if !expired.is_empty() {
-        expiry::expire(shard, id, expired);
+        lifecycle::expire(shard, id, expired);
     }
     if !dropped.is_empty() {
         super::count_dropped(shard, id, dropped.len() as u64);
-        dead_letter::handle(shard, id, &SeqSet::from_unsorted(dropped), DeathReason::MaxLen);
+        lifecycle::dead_letter(shard, id, &SeqSet::from_unsorted(dropped), DeathReason::MaxLen);
     }
 }
 

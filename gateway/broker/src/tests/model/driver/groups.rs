@@ -207,6 +207,7 @@ fn spec(number: u64, start: GroupStart, mismatch: bool) -> GroupSpec {
             dead_letter_topic: dead_letter_topic("dead.t"),
             ..spec
         },
+        "aged" => GroupSpec { dead_letter_topic: dead_letter_topic("dead.t"), ..spec },
         "strict" => GroupSpec { retry: retry(2, 300, 300, 0), ttl_ms: Some(900), ..spec },
         "again" => {
             GroupSpec { retry: retry(2, 0, 0, 0), dead_letter_topic: dead_letter_topic("deader"), ..spec }
@@ -246,6 +247,12 @@ impl Simulation {
             (key, StoredGroup { floor: group.floor(), settled, failed, counts: group.counts })
         };
         self.rig.shard.logged().groups().map(observe).collect()
+    }
+
+    /// Tells the model where each topic starts after a pass, because the cache decides how far a sweep gets.
+    pub(super) fn observe_topic_starts(&mut self) {
+        let start = |topic: &crate::state::TopicState| (topic.spec.name.clone(), topic.entries.first());
+        self.model.observed_topic_starts = self.rig.shard.logged().topics().map(start).collect();
     }
 
     /// Checks the dead letters that groups wrote in this pass, and copies them into the model.

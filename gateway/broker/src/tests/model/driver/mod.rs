@@ -183,6 +183,7 @@ const REQUIRED_COVERAGE: &[&str] = &[
     "empty group pull",
     "empty pull",
     "event dead-lettered",
+    "event dead-lettered at the age limit",
     "event dropped without a dead-letter topic",
     "event removed by retention",
     "event replayed",

@@ -207,8 +207,9 @@ impl Simulation {
     /// Runs passes until the shard is idle.
     fn run_passes(&mut self) -> Result<(), String> {
         for _ in 0..PASSES_MAX {
-            self.model.tick();
             self.rig.pass();
+            self.observe_topic_starts();
+            self.model.tick();
             // Validation may handle the results of background reads. Their records belong to the next block.
             let last_lsn = self.rig.shard.log().last_lsn().0;
             self.reconcile_dead_letters()?;
@@ -576,8 +577,7 @@ fn limits(budget: Budget, snapshot_log_bytes: u64) -> Limits {
         snapshot_log_bytes,
         cache_bytes_max: budget.cache_bytes,
         topic_idle_ms: 60_000,
-        // Only the topic `short` reaches its age limit. With a dead-letter topic, the time of the removal depends on
-        // the cache, which the model does not predict.
+        // Only the topic `short` reaches its age limit.
         topic_age_ms_max: 100 * 365 * 86_400_000,
         ..Limits::default()
     }

@@ -2,6 +2,7 @@
 //! The `reconcile` module checks what the broker is free to choose, such as retry jitter and when to drop an
 //! expired event.
 
+mod age_limit;
 mod delivery;
 mod reconcile;
 mod settle;
@@ -9,6 +10,7 @@ mod settle;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+pub(super) use age_limit::AgedOut;
 pub(crate) use reconcile::StoredGroup;
 
 use super::topic::Topic;

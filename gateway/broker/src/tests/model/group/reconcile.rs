@@ -11,7 +11,7 @@ use crate::limits::DEATHS_MAX;
 use crate::tests::model::{Gate, Model};
 use crate::types::definition::TopicSpec;
 use crate::types::group::{Distribution, GroupCounts};
-use crate::types::message::{Death, Envelope};
+use crate::types::message::{Death, DeathReason, Envelope};
 use crate::types::name::Name;
 
 /// A group's durable state in the broker.
@@ -56,14 +56,23 @@ impl Model {
                     if bodies.get(&(key.clone(), *offset)).is_some_and(|expected| *expected != body) {
                         return None;
                     }
-                    let (expected, frame) = self.dead_letter_of(&key, *offset)?;
+                    let (expected, frame) = self.dead_letter_of(&key, *offset, group.dead_letters[offset])?;
                     // The timestamp is the time of arrival in the dead-letter topic.
                     let stored = Envelope { time_ms: self.now.wall_ms, ..expected.clone() };
                     (stored == envelope).then(|| (key.clone(), *offset, expected, frame))
                 })
             });
-            let Some((key, offset, envelope, frame)) = matching else {
-                return Err(format!("unexpected dead letter in '{topic}': {envelope:?}"));
+            let (envelope, frame) = match matching {
+                Some((key, offset, envelope, frame)) => {
+                    if let Some(group) = self.group_mut(&key) {
+                        group.dead_letters.remove(&offset);
+                        group.counts.dead_lettered += group.settle(&[offset]);
+                    }
+                    (envelope, frame)
+                }
+                None => self
+                    .take_aged_out(&envelope)
+                    .ok_or_else(|| format!("unexpected dead letter in '{topic}': {envelope:?}"))?,
             };
             if !self.state.topics.contains_key(&topic) {
                 self.create_topic(TopicSpec { name: topic.clone(), age_ms_max: None, bytes_max: None });
@@ -78,20 +87,20 @@ impl Model {
             for topic in topics {
                 self.append(Some(topic), envelope.clone(), frame.clone(), Gate::Logged(self.pass()));
             }
-            if let Some(group) = self.group_mut(&key) {
-                group.dead_letters.remove(&offset);
-                group.counts.dead_lettered += group.settle(&[offset]);
-            }
             self.record_coverage("event dead-lettered");
         }
-        Ok(())
+        self.check_aged_out(actual)
     }
 
     /// Returns the envelope and frame of the dead letter for an event.
-    fn dead_letter_of(&self, key: &GroupKey, offset: u64) -> Option<(Envelope, Frame)> {
+    pub(super) fn dead_letter_of(
+        &self,
+        key: &GroupKey,
+        offset: u64,
+        reason: DeathReason,
+    ) -> Option<(Envelope, Frame)> {
         let group = &self.state.groups[key];
         let event = &self.events[self.event_index(&key.topic, offset)?];
-        let reason = *group.dead_letters.get(&offset)?;
         let target = group.spec.dead_letter_topic.clone()?;
         let mut envelope = event.envelope.clone();
         let is_same_cause = |death: &Death| death.queue == key.group && death.reason == reason;

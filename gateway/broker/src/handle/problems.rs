@@ -1,0 +1,42 @@
+//! Reads the recent problems and the counters of losses, and takes the refusals that protocols make.
+
+use std::collections::BTreeMap;
+
+use super::Broker;
+use crate::types::error::{Access, BrokerError, Kind};
+use crate::types::name::Name;
+use crate::types::principal::Principal;
+use crate::types::problem::{Losses, Place, Problem, Reason};
+
+#[doc(hidden)]
+impl Broker {
+    /// Records that a protocol has refused a request without asking the broker. Never blocks.
+    pub fn report_refusal(&self, principal: &Principal, vhost: &Name, error: &BrokerError) {
+        self.shared().report_refusal(principal, vhost, error, None);
+    }
+
+    /// Returns the recent problems of a vhost, in no particular order. They name other users and any object, so
+    /// only a user who may monitor the broker gets them.
+    ///
+    /// # Errors
+    /// `NotFound` if the vhost does not exist, and `Forbidden` if the principal may not enter or monitor it.
+    pub fn problems(&self, principal: &Principal, vhost: &Name) -> Result<Vec<Problem>, BrokerError> {
+        self.check_vhost(principal, vhost)?;
+        if !principal.may_monitor() {
+            return Err(principal.forbidden(Access::Read, Kind::Vhost, vhost, vhost));
+        }
+        Ok(self.shared().problems.recent(|other| other == vhost))
+    }
+
+    /// Returns the number of messages and requests that have had each problem since startup.
+    #[must_use]
+    pub fn problem_totals(&self) -> BTreeMap<Reason, u64> {
+        self.shared().problems.totals()
+    }
+
+    /// Returns what a queue, topic or exchange has discarded and refused. Permissions are not checked.
+    #[must_use]
+    pub fn losses(&self, vhost: &str, place: Place, name: &str) -> Losses {
+        self.shared().problems.losses(vhost, place, name)
+    }
+}

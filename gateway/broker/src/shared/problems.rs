@@ -1,0 +1,350 @@
+//! The recent problems of a shard, and what each of its objects has discarded and refused.
+//!
+//! Each reason has a list of its own in each vhost. In a full list, a new problem replaces one of the same user and
+//! destination if there is one, so a flood of distinct keys displaces only itself.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+
+use foldhash::HashMap;
+
+use super::Shared;
+use crate::clock::system_time_ms;
+use crate::limits::{PROBLEM_TEXT_BYTES_MAX, PROBLEMS_MAX, PROBLEMS_PER_REASON_MAX};
+use crate::lock::LockExt as _;
+use crate::routing::Topology;
+use crate::types::error::BrokerError;
+use crate::types::name::Name;
+use crate::types::principal::Principal;
+use crate::types::problem::{Culprit, Fate, Incident, Losses, Place, Problem, Reason, Subject, classify};
+use crate::types::reply_address::{ANONYMOUS_ADDRESS, is_secret_address};
+
+#[derive(Default)]
+pub(crate) struct ProblemLog(Mutex<Tables>);
+
+#[derive(Default)]
+struct Tables {
+    vhosts: BTreeMap<Name, VhostProblems>,
+    /// The number of problems in all lists.
+    len: usize,
+    /// The incidents of each reason since startup.
+    totals: BTreeMap<Reason, u64>,
+}
+
+#[derive(Default)]
+struct VhostProblems {
+    /// The least recently seen problem of each list comes first.
+    recent: BTreeMap<Reason, Vec<Problem>>,
+    /// Only objects that exist are counted, which bounds this table.
+    counts: HashMap<Place, HashMap<Box<str>, BTreeMap<Reason, u64>>>,
+}
+
+impl ProblemLog {
+    /// Lists an incident, and counts it on its destination if `topology` has that.
+    pub(crate) fn record(&self, incident: &Incident<'_>, topology: &Topology, now_ms: u64) {
+        let &Incident { vhost, reason, place, destination, count, .. } = incident;
+        if count == 0 || !topology.has_vhost(vhost) {
+            return;
+        }
+        let exists = match place {
+            Place::Queue => topology.queue(vhost, destination).is_some(),
+            Place::Topic => topology.topic(vhost, destination).is_some(),
+            Place::Exchange => topology.exchange(vhost, destination).is_some(),
+            _ => false,
+        };
+        let mut tables = self.0.locked();
+        if exists && reason.fate() != Fate::Hindered {
+            let objects = tables.vhost(vhost).counts.entry(place).or_default();
+            match objects.get_mut(destination) {
+                Some(counts) => *counts.entry(reason).or_default() += count,
+                None => _ = objects.insert(destination.into(), BTreeMap::from([(reason, count)])),
+            }
+        }
+        if reason.is_recorded() {
+            *tables.totals.entry(reason).or_default() += count;
+            tables.list(&redact(incident), now_ms);
+        }
+    }
+
+    /// Records the refusal of a request, if that is a problem.
+    pub(crate) fn record_refusal(
+        &self,
+        vhost: &Name,
+        (error, subject): (&BrokerError, Option<&Subject>),
+        client: Culprit<'_>,
+        topology: &Topology,
+        now_ms: u64,
+    ) {
+        let Some((reason, place, destination)) = classify(error, subject) else { return };
+        let detail = match error {
+            _ if reason == Reason::Unroutable => "the publisher was told".to_owned(),
+            // The value may be a part of the message.
+            BrokerError::Invalid { what, reason, .. } => format!("the {what} {reason}"),
+            error => error.to_string(),
+        };
+        let mut incident =
+            Incident { client, detail: &detail, ..Incident::new(vhost, reason, place, destination) };
+        if let Some(subject) = subject {
+            incident.key = &subject.key;
+            incident.message_id = &subject.message_id;
+        }
+        if let BrokerError::Forbidden { user, .. } = error {
+            incident.client.user = user;
+        }
+        self.record(&incident, topology, now_ms);
+    }
+
+    /// Returns the problems of the selected vhosts, in no particular order.
+    pub(crate) fn recent(&self, is_selected: impl Fn(&Name) -> bool) -> Vec<Problem> {
+        let tables = self.0.locked();
+        let selected = tables.vhosts.iter().filter(|(vhost, _)| is_selected(vhost));
+        selected.flat_map(|(_, problems)| problems.recent.values().flatten().cloned()).collect()
+    }
+
+    pub(crate) fn totals(&self) -> BTreeMap<Reason, u64> {
+        // An alert on a counter's increase would miss the first incident of a series that starts with it.
+        let mut totals: BTreeMap<_, _> =
+            Reason::ALL.iter().filter(|reason| reason.is_recorded()).map(|reason| (*reason, 0)).collect();
+        totals.extend(&self.0.locked().totals);
+        totals
+    }
+
+    pub(crate) fn losses(&self, vhost: &str, place: Place, name: &str) -> Losses {
+        let tables = self.0.locked();
+        let counts = tables.vhosts.get(vhost).and_then(|problems| problems.counts.get(&place)?.get(name));
+        let mut losses = Losses::default();
+        for (reason, count) in counts.into_iter().flatten() {
+            let side =
+                if reason.fate() == Fate::Refused { &mut losses.refused } else { &mut losses.discarded };
+            side.insert(reason.as_str().to_owned(), *count);
+        }
+        losses
+    }
+
+    /// Drops the counters of a deleted object. Its problems stay listed.
+    pub(crate) fn remove_object(&self, vhost: &str, place: Place, name: &str) {
+        let mut tables = self.0.locked();
+        if let Some(objects) =
+            tables.vhosts.get_mut(vhost).and_then(|problems| problems.counts.get_mut(&place))
+        {
+            objects.remove(name);
+        }
+    }
+
+    pub(crate) fn remove_vhost(&self, vhost: &str) {
+        let mut tables = self.0.locked();
+        if let Some(removed) = tables.vhosts.remove(vhost) {
+            tables.len -= removed.recent.values().map(Vec::len).sum::<usize>();
+        }
+    }
+}
+
+impl Tables {
+    fn vhost(&mut self, vhost: &Name) -> &mut VhostProblems {
+        self.vhosts.entry(vhost.clone()).or_default()
+    }
+
+    fn list(&mut self, incident: &Incident<'_>, now_ms: u64) {
+        let list = self.vhost(incident.vhost).recent.entry(incident.reason).or_default();
+        let is_same_user = |problem: &Problem| problem.user == cut(incident.client.user);
+        let is_same_source = |problem: &Problem| {
+            problem.place == incident.place
+                && problem.destination == cut(incident.destination)
+                && is_same_user(problem)
+        };
+        let equal =
+            list.iter().rposition(|problem| problem.key == cut(incident.key) && is_same_source(problem));
+        let displaced =
+            || list.iter().position(is_same_source).or_else(|| list.iter().position(is_same_user));
+        let is_full = list.len() == PROBLEMS_PER_REASON_MAX;
+        let reused = equal.or_else(|| is_full.then(|| displaced().unwrap_or(0)));
+        // Reusing a problem's buffers keeps a flood free of allocations.
+        let mut problem = reused.map_or_else(|| blank(incident), |index| list.remove(index));
+        if equal.is_none() {
+            problem.count = 0;
+            problem.first_ms = now_ms;
+        }
+        update(&mut problem, incident, now_ms);
+        list.push(problem);
+        self.len += usize::from(reused.is_none());
+        if self.len > PROBLEMS_MAX {
+            self.shorten_longest_list();
+        }
+    }
+
+    /// Drops the oldest problem of the longest list. Of equally long lists, the stalest one loses it.
+    fn shorten_longest_list(&mut self) {
+        let lists = self.vhosts.values_mut().flat_map(|problems| problems.recent.values_mut());
+        let age = |list: &Vec<Problem>| std::cmp::Reverse(list.first().map(|problem| problem.last_ms));
+        if let Some(list) = lists.max_by_key(|list| (list.len(), age(list))) {
+            list.remove(0);
+            list.shrink_to_fit();
+            self.len -= 1;
+        }
+    }
+}
+
+fn blank(incident: &Incident<'_>) -> Problem {
+    Problem {
+        vhost: incident.vhost.to_string(),
+        reason: incident.reason,
+        place: incident.place,
+        destination: String::new(),
+        key: String::new(),
+        message_id: String::new(),
+        user: String::new(),
+        label: String::new(),
+        client_id: String::new(),
+        detail: String::new(),
+        count: 0,
+        first_ms: 0,
+        last_ms: 0,
+    }
+}
+
+fn update(problem: &mut Problem, incident: &Incident<'_>, now_ms: u64) {
+    problem.place = incident.place;
+    problem.count += incident.count;
+    problem.last_ms = now_ms;
+    for (buffer, text) in [
+        (&mut problem.destination, incident.destination),
+        (&mut problem.key, incident.key),
+        (&mut problem.message_id, incident.message_id),
+        (&mut problem.user, incident.client.user),
+        (&mut problem.label, incident.client.label),
+        (&mut problem.client_id, incident.client.client_id),
+        (&mut problem.detail, incident.detail),
+    ] {
+        let text = cut(text);
+        buffer.clear();
+        buffer.reserve_exact(text.len());
+        buffer.push_str(text);
+    }
+}
+
+fn cut(text: &str) -> &str {
+    &text[..text.floor_char_boundary(PROBLEM_TEXT_BYTES_MAX)]
+}
+
+/// Hides generated reply addresses, with which anyone could answer a request.
+fn redact<'a>(incident: &Incident<'a>) -> Incident<'a> {
+    let mut redacted = *incident;
+    for name in [&mut redacted.destination, &mut redacted.key] {
+        if is_secret_address(name) {
+            *name = ANONYMOUS_ADDRESS;
+            redacted.detail = "";
+        }
+    }
+    redacted
+}
+
+/// The problems that arise on a client's task. The shard reports its own through `handlers::problems`.
+impl Shared {
+    pub(crate) fn report(&self, incident: &Incident<'_>) {
+        self.problems.record(incident, &self.topology.load(), system_time_ms());
+    }
+
+    pub(crate) fn report_refusal(
+        &self,
+        principal: &Principal,
+        vhost: &Name,
+        error: &BrokerError,
+        subject: Option<&Subject>,
+    ) {
+        let topology = self.topology.load();
+        self.problems.record_refusal(
+            vhost,
+            (error, subject),
+            principal.culprit(),
+            &topology,
+            system_time_ms(),
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::routing::TopologyEditor;
+
+    struct Log {
+        log: ProblemLog,
+        topology: std::sync::Arc<Topology>,
+        vhosts: Vec<Name>,
+    }
+
+    impl Log {
+        fn with_vhosts(count: usize) -> Self {
+            let vhosts: Vec<_> = (0..count).map(|index| Name::new(&format!("v{index}")).unwrap()).collect();
+            Self {
+                log: ProblemLog::default(),
+                topology: TopologyEditor::new(&vhosts).publish().unwrap(),
+                vhosts,
+            }
+        }
+
+        fn record(&self, vhost: usize, user: &str, exchange: &str, key: &str, now_ms: u64) {
+            let incident = Incident::new(&self.vhosts[vhost], Reason::Unroutable, Place::Exchange, exchange);
+            let client = Culprit { user, label: key, client_id: key };
+            let incident = Incident { key, message_id: key, detail: key, client, ..incident };
+            self.log.record(&incident, &self.topology, now_ms);
+        }
+
+        fn find(&self, key: &str) -> Option<Problem> {
+            self.log.recent(|_| true).into_iter().find(|problem| problem.key == key)
+        }
+    }
+
+    #[test]
+    fn equal_problems_are_merged() {
+        let log = Log::with_vhosts(1);
+        [5, 6, 9].into_iter().for_each(|now_ms| log.record(0, "ann", "amq.direct", "a", now_ms));
+        let problem = log.find("a").unwrap();
+        assert_eq!([problem.count, problem.first_ms, problem.last_ms], [3, 5, 9]);
+        assert_eq!(log.log.recent(|_| true).len(), 1);
+    }
+
+    #[test]
+    fn flood_displaces_only_its_own_problems() {
+        let log = Log::with_vhosts(1);
+        log.record(0, "ann", "amq.fanout", "before", 1);
+        for index in 0..1000 {
+            log.record(0, "ann", "amq.direct", &index.to_string(), 2);
+            if index == 500 {
+                log.record(0, "ann", "amq.topic", "during", 2);
+            }
+        }
+        for index in 0..1000 {
+            log.record(0, "bob", &format!("missing.{index}"), "", 3);
+        }
+        assert!(["before", "during", "999"].iter().all(|key| log.find(key).is_some()));
+        assert_eq!(log.log.losses("v0", Place::Exchange, "amq.direct").discarded["unroutable"], 1000);
+        assert_eq!(log.log.losses("v0", Place::Exchange, "missing.1"), Losses::default());
+    }
+
+    #[test]
+    fn all_lists_together_stay_within_their_budget() {
+        let log = Log::with_vhosts(40);
+        log.record(0, "ann", "amq.direct", "rare", 1);
+        let long = "é".repeat(2000);
+        for vhost in 1..40 {
+            (0..100).for_each(|index| log.record(vhost, &long, &long, &format!("{index}{long}"), 2));
+        }
+        let problems = log.log.recent(|_| true);
+        assert_eq!(problems.len(), PROBLEMS_MAX);
+        assert!(format!("{problems:?}").len() < 3 * 512 * 1024);
+        assert!(log.find("rare").is_some());
+        (1..40).for_each(|vhost| log.log.remove_vhost(&log.vhosts[vhost]));
+        assert_eq!(log.log.0.locked().len, 1);
+    }
+
+    #[test]
+    fn reply_address_is_not_listed() {
+        let log = Log::with_vhosts(1);
+        let address = format!("{}secret", crate::types::job_message::JOB_REPLY_PREFIX);
+        let incident = Incident::new(&log.vhosts[0], Reason::NotFound, Place::Queue, &address);
+        log.log.record(&Incident { key: &address, detail: &address, ..incident }, &log.topology, 1);
+        let listed = format!("{:?}", log.log.recent(|_| true));
+        assert!(listed.contains("NotFound") && !listed.contains("secret"), "{listed}");
+    }
+}

@@ -1,0 +1,87 @@
+//! The result of a dry run of a publish.
+
+use std::collections::HashMap;
+
+use framegate_broker::internal::{self, StepKind, StepOutcome, Verdict};
+use serde::{Deserialize, Serialize};
+
+/// What would happen to a message if it were published now.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct Explanation {
+    /// `delivered` if the message reaches a queue, a group or a subscriber, and `stored` if only a topic keeps it.
+    /// `dropped` if it reaches nothing, and `refused` if the publish fails.
+    #[cfg_attr(feature = "schema", schemars(extend("enum" = ["delivered", "stored", "dropped", "refused"])))]
+    pub outcome: String,
+    /// Why the message is dropped or refused, as in the list of problems.
+    pub reason: Option<String>,
+    /// What to do about that.
+    pub remedy: Option<String>,
+    /// A similar key or name with which the message would get further.
+    pub suggestion: Option<String>,
+    /// What the message meets. Each step follows the one that leads to it.
+    pub steps: Vec<ExplanationStep>,
+    /// Whether steps are left out.
+    pub truncated: bool,
+}
+
+/// One thing that a message meets.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct ExplanationStep {
+    /// The number of routes, and of the queues that they read, which lead here.
+    pub depth: usize,
+    /// `permission`, `message`, `schema`, `exchange`, `binding`, `queue`, `topic`, `engine`, `group`, `webhook`,
+    /// `subscribers`, `session` or `route`.
+    pub kind: String,
+    /// The name of the object, the key of a binding, or the user of a permission.
+    pub name: String,
+    /// Whether the step lets the message through, gets a copy, or ends this way.
+    #[cfg_attr(feature = "schema", schemars(extend("enum" = ["passes", "receives", "stops"])))]
+    pub outcome: String,
+    /// Why, or what else to know.
+    pub detail: String,
+}
+
+impl Explanation {
+    /// `webhooks` has the id of each webhook by the name of its consumer group.
+    pub(crate) fn new(explanation: internal::Explanation, webhooks: &HashMap<String, String>) -> Self {
+        let outcome = match explanation.verdict {
+            Verdict::Delivered => "delivered",
+            Verdict::Stored => "stored",
+            Verdict::Dropped => "dropped",
+            _ => "refused",
+        };
+        Self {
+            outcome: outcome.to_owned(),
+            reason: explanation.reason.map(|reason| reason.as_str().to_owned()),
+            remedy: explanation.reason.map(|reason| reason.remedy().to_owned()),
+            suggestion: explanation.suggestion,
+            steps: explanation.steps.into_iter().map(|step| ExplanationStep::new(step, webhooks)).collect(),
+            truncated: explanation.is_truncated,
+        }
+    }
+}
+
+impl ExplanationStep {
+    fn new(step: internal::Step, webhooks: &HashMap<String, String>) -> Self {
+        let (kind, name) = match webhooks.get(&step.name).filter(|_| step.kind == StepKind::Group) {
+            Some(id) => ("webhook", id.clone()),
+            None => (step.kind.as_str(), step.name),
+        };
+        let outcome = match step.outcome {
+            StepOutcome::Passes => "passes",
+            StepOutcome::Receives => "receives",
+            _ => "stops",
+        };
+        Self {
+            depth: step.depth,
+            kind: kind.to_owned(),
+            name,
+            outcome: outcome.to_owned(),
+            detail: step.detail,
+        }
+    }
+}

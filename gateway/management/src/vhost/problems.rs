@@ -1,0 +1,130 @@
+//! Explains why messages do not arrive: the recent problems of a vhost, and the dry run of a publish.
+
+use std::collections::HashMap;
+
+use framegate_adaptor_api::webhook::WebhookStatus;
+use framegate_adaptor_api::{StatusLists, now_ms};
+use framegate_broker::internal::{Place, Reason};
+use framegate_broker::routes::{RouteState, Routes};
+use framegate_broker::{Principal, Publish};
+
+use super::VhostAdmin;
+use crate::model::explanation::Explanation;
+use crate::model::problem::RecentProblem;
+use crate::{Consumer, Error, Role};
+
+/// A consumer counts as stuck once it has held a message for this long.
+const STUCK_MS: u64 = 5 * 60 * 1000;
+/// The maximum number of stuck consumers, and of failing webhooks, that are listed.
+const STUCK_LISTED_MAX: usize = 32;
+
+impl VhostAdmin {
+    /// Returns what would happen if `user` published a message, and changes nothing.
+    ///
+    /// # Errors
+    /// 403 without [`Role::Administrator`].
+    #[doc(hidden)]
+    pub async fn explain(&self, user: &Principal, publish: Publish) -> Result<Explanation, Error> {
+        self.caller.require(Role::Administrator)?;
+        let routes = self.caller.management().state().get::<Routes>();
+        let explanation = routes.explain(user, self.name(), publish).await?;
+        Ok(Explanation::new(explanation, &by_group(&self.webhooks().await)))
+    }
+
+    /// Returns the broker's recent problems, and the routes, webhooks and consumers that are stuck now.
+    pub(crate) async fn problems(&self) -> Result<Vec<RecentProblem>, Error> {
+        self.caller.require(Role::Monitor)?;
+        let principal = &self.client.principal;
+        let vhost = self.name();
+        let recorded = self.client.broker.problems(principal, vhost)?;
+        let mut problems: Vec<_> = recorded.into_iter().map(RecentProblem::new).collect();
+
+        let webhooks = self.webhooks().await;
+        let ids = by_group(&webhooks);
+        for problem in problems.iter_mut().filter(|problem| problem.kind == Place::Group.as_str()) {
+            if let Some(id) = ids.get(&problem.destination) {
+                problem.kind = Place::Webhook.as_str().to_owned();
+                problem.destination.clone_from(id);
+            }
+        }
+        let now_ms = now_ms();
+        let failing = webhooks.into_iter().filter_map(|webhook| failing_webhook(vhost, webhook, now_ms));
+        problems.extend(failing.take(STUCK_LISTED_MAX));
+
+        // A broker outside a server has no routes.
+        let routes = self.caller.management().state().get::<Routes>().list(principal, vhost).await;
+        for route in routes.into_iter().flatten().filter(|route| route.state == RouteState::Blocked) {
+            let problem =
+                RecentProblem::current(vhost, Reason::RouteBlocked, Place::Route, &route.spec.name(), now_ms);
+            problems.push(RecentProblem { detail: route.error, count: route.pending.max(1), ..problem });
+        }
+
+        let mut consumers = self.consumers().await?;
+        consumers.sort_by_key(|consumer| std::cmp::Reverse(consumer.oldest_unacked_ms));
+        let stuck = consumers.into_iter().filter_map(|consumer| stuck_consumer(consumer, now_ms));
+        problems.extend(stuck.take(STUCK_LISTED_MAX));
+        Ok(problems)
+    }
+
+    async fn webhooks(&self) -> Vec<WebhookStatus> {
+        let lists = self.caller.management().state().get::<StatusLists>();
+        let rows = lists.read(self.name(), StatusLists::WEBHOOKS).await;
+        rows.into_iter().filter_map(|row| serde_json::from_value(row).ok()).collect()
+    }
+}
+
+/// Returns the id of each webhook by the name of its consumer group.
+fn by_group(webhooks: &[WebhookStatus]) -> HashMap<String, String> {
+    webhooks.iter().filter_map(|webhook| Some((webhook.group.clone()?, webhook.id.clone()))).collect()
+}
+
+/// The URL is left out, because its path may be secret.
+fn failing_webhook(vhost: &str, webhook: WebhookStatus, now_ms: u64) -> Option<RecentProblem> {
+    let detail = format!(
+        "the {} webhook is {}, and its last request failed: {}",
+        webhook.protocol, webhook.state, webhook.error?
+    );
+    let problem = RecentProblem::current(vhost, Reason::WebhookFailed, Place::Webhook, &webhook.id, now_ms);
+    Some(RecentProblem { key: webhook.source, user: webhook.owner, detail: Some(detail), ..problem })
+}
+
+fn stuck_consumer(consumer: Consumer, now_ms: u64) -> Option<RecentProblem> {
+    let held_ms = consumer.oldest_unacked_ms.filter(|held_ms| *held_ms >= STUCK_MS)?;
+    let (place, destination) = match consumer.queue {
+        Some(queue) => (Place::Queue, queue),
+        None => (Place::Group, consumer.group?),
+    };
+    let minutes = held_ms / 60_000;
+    Some(RecentProblem {
+        key: consumer.topic,
+        user: Some(consumer.user).filter(|user| !user.is_empty()),
+        client: Some(consumer.label),
+        detail: Some(format!("connection {} has held a message for {minutes} minutes", consumer.connection)),
+        count: consumer.unacked,
+        first_ms: now_ms.saturating_sub(held_ms),
+        ..RecentProblem::current(&consumer.vhost, Reason::StuckConsumer, place, &destination, now_ms)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn consumer_is_stuck_once_it_has_held_a_message_for_five_minutes() {
+        let holding_for = |oldest_unacked_ms| {
+            let queue = Some("orders".to_owned());
+            let consumer =
+                Consumer { queue, connection: 7, unacked: 3, oldest_unacked_ms, ..Consumer::default() };
+            stuck_consumer(consumer, 1_000_000)
+        };
+        assert_eq!([holding_for(None), holding_for(Some(299_999))], [None, None]);
+        let problem = holding_for(Some(300_000)).expect("stuck");
+        assert_eq!(
+            [problem.reason, problem.kind, problem.destination],
+            ["stuck_consumer", "queue", "orders"]
+        );
+        assert_eq!([problem.count, problem.first_ms], [3, 700_000]);
+        assert_eq!(problem.detail.as_deref(), Some("connection 7 has held a message for 5 minutes"));
+    }
+}

@@ -1,0 +1,105 @@
+//! Searches the messages of a queue or topic.
+//!
+//! The shard only hands out small pages, and the caller's task examines them. One call stops after a fixed amount of
+//! work, and says where the next one continues.
+
+use framegate_broker::limits::BROWSE_MESSAGES_MAX;
+use framegate_broker::{Browsed, HeaderTable, HeaderValue, Name, Offset, Seq};
+
+use super::VhostAdmin;
+use crate::{Error, header_json};
+
+/// The messages that the shard selects at a time, between which it serves other clients.
+const STEP_MESSAGES: u32 = 100;
+/// One call ends once it has examined this many messages, or this many bytes.
+const EXAMINED_MESSAGES_MAX: u64 = 10_000;
+const EXAMINED_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// One call ends once its matches reach this size.
+const FOUND_BYTES_MAX: usize = 1024 * 1024;
+
+/// Where messages are stored.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub enum MessageSource {
+    /// A queue.
+    Queue(Name),
+    /// A topic.
+    Topic(Name),
+}
+
+/// One page of messages.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Found {
+    /// The messages, oldest first.
+    pub messages: Vec<Browsed>,
+    /// The position after which the next page starts, unless this is the last.
+    pub next: Option<u64>,
+}
+
+impl VhostAdmin {
+    /// Reads up to `max` messages after a position. With a `text`, reads only those whose payload, key, attributes or
+    /// headers contain it, in any case. Such a page may be empty although more follow.
+    #[doc(hidden)]
+    pub async fn find_messages(
+        &self,
+        source: &MessageSource,
+        text: Option<&str>,
+        mut after: Option<u64>,
+        max: u32,
+    ) -> Result<Found, Error> {
+        let Some(text) = text else { return self.read_page(source, after, max).await };
+        let lowercase = text.to_lowercase();
+        let max = max.clamp(1, BROWSE_MESSAGES_MAX) as usize;
+        let mut found = Found::default();
+        let mut found_bytes = 0;
+        let mut examined_bytes = 0;
+        for _ in 0..EXAMINED_MESSAGES_MAX / u64::from(STEP_MESSAGES) {
+            let page = self.read_page(source, after, STEP_MESSAGES).await?;
+            for message in page.messages {
+                if found.messages.len() == max || found_bytes >= FOUND_BYTES_MAX {
+                    return Ok(Found { next: after, ..found });
+                }
+                let bytes = message.frame.as_bytes().len();
+                after = Some(message.seq.0);
+                examined_bytes += bytes;
+                if contains(&message, &lowercase, self.client.broker.headers()) {
+                    found_bytes += bytes;
+                    found.messages.push(message);
+                }
+            }
+            found.next = page.next;
+            if found.next.is_none() || examined_bytes >= EXAMINED_BYTES_MAX {
+                break;
+            }
+        }
+        Ok(found)
+    }
+
+    async fn read_page(&self, source: &MessageSource, after: Option<u64>, max: u32) -> Result<Found, Error> {
+        let (messages, more) = match source {
+            MessageSource::Queue(queue) => self.peek(queue, after.map(Seq), max).await?,
+            MessageSource::Topic(topic) => self.peek_topic(topic, after.map(Offset), max).await?,
+        };
+        let next = messages.last().map(|message| message.seq.0).filter(|_| more);
+        Ok(Found { messages, next })
+    }
+}
+
+fn contains(message: &Browsed, lowercase: &str, headers: &HeaderTable) -> bool {
+    let matches = |text: &str| text.to_lowercase().contains(lowercase);
+    let frame = &message.frame;
+    // Attributes that start with `~` are a protocol's encoding of its headers.
+    let mut is_match = matches(&String::from_utf8_lossy(frame.data()))
+        || message.envelope.keys.iter().any(|key| matches(key))
+        || frame.attrs().any(|(name, value)| !name.starts_with('~') && matches(value));
+    if !is_match {
+        headers.read(frame, &mut |_, value| {
+            is_match |= match &value {
+                HeaderValue::Text(value) => matches(value),
+                other => matches(&header_json(other).to_string()),
+            };
+        });
+    }
+    is_match
+}

@@ -1,0 +1,141 @@
+//! `framegate webhooks`: lists the webhooks of all protocols, and manages those that post CloudEvents.
+
+use clap::{Args, Subcommand};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::admin::{Admin, without_nulls};
+use super::api::{segment, with_query};
+use super::output::Format::{Left, Right};
+use super::output::{Columns, details, escape, field};
+use super::reply::{decode, rows};
+use super::{Api, VhostTarget};
+use crate::exit::{Exit, FatalError};
+
+const WEBHOOKS: &Columns<Webhook> = &[
+    ("id", |webhook| json!(webhook.id), Left),
+    ("source", |webhook| json!(webhook.source), Left),
+    ("url", |webhook| json!(webhook.url), Left),
+    ("state", |webhook| json!(webhook.state), Left),
+    ("pending", |webhook| json!(webhook.pending), Right),
+    ("delivered", |webhook| json!(webhook.delivered), Right),
+    ("failed", |webhook| json!(webhook.failed), Right),
+    ("error", |webhook| json!(webhook.error), Left),
+];
+const DETAILS: &Columns<Webhook> =
+    &[("protocol", |webhook| json!(webhook.protocol), Left), ("owner", |webhook| json!(webhook.owner), Left)];
+
+#[derive(Debug, Args)]
+pub(crate) struct WebhooksArgs {
+    #[command(subcommand)]
+    action: Option<Action>,
+    #[command(flatten)]
+    target: VhostTarget,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// List the webhooks with their backlogs and errors (the default).
+    List,
+    /// Show a webhook.
+    Show(Id),
+    /// Post the events of a topic to a URL, and print the signing secret.
+    Add {
+        /// Topic or pattern.
+        topic: String,
+        /// URL of the receiver.
+        #[arg(value_name = "URL")]
+        sink: String,
+        /// Topic for the events that cannot be delivered.
+        #[arg(long, value_name = "TOPIC")]
+        dead_letter_topic: Option<String>,
+        /// Do not ask the receiver for its consent with OPTIONS; the server must allow that.
+        #[arg(long)]
+        no_handshake: bool,
+    },
+    /// Post a test event to the receiver, and print its answer.
+    Test(Id),
+    /// Delete a webhook with its backlog.
+    Delete(Id),
+}
+
+#[derive(Debug, Args)]
+struct Id {
+    /// Id of the webhook.
+    id: String,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Webhook {
+    id: String,
+    protocol: String,
+    owner: Option<String>,
+    source: Option<String>,
+    url: String,
+    state: String,
+    pending: Option<u64>,
+    delivered: Option<u64>,
+    failed: Option<u64>,
+    error: Option<String>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Created {
+    id: String,
+    secret: String,
+}
+
+/// The receiver's status, or why it gave none.
+#[derive(Default, Serialize, Deserialize)]
+struct TestResult {
+    status: Option<u16>,
+    error: Option<String>,
+}
+
+pub(super) fn webhooks(args: &WebhooksArgs) -> Result<Exit, FatalError> {
+    let admin = Admin::for_vhost(&args.target)?;
+    let api = admin.api();
+    match &args.action {
+        None | Some(Action::List) => admin.list("webhooks", WEBHOOKS),
+        Some(Action::Show(Id { id })) => {
+            let list = admin.get(&with_query("webhooks", &[("id", Some(id))]))?;
+            let row = rows(&list)
+                .first()
+                .ok_or_else(|| FatalError::failed(format!("webhook {id:?} does not exist")))?;
+            admin.show(row, |webhook: &Webhook| details(webhook, &[WEBHOOKS, DETAILS].concat()))
+        }
+        Some(Action::Add { topic, sink, dead_letter_topic, no_handshake }) => {
+            let body = without_nulls(json!({
+                "config": {"topic": topic},
+                "sink": sink,
+                "deadLetterTopic": dead_letter_topic,
+                "handshake": !no_handshake,
+            }));
+            let request = api.post("/v1/subscriptions").content_type("application/json");
+            let created = api.read_reply(request.send(body.to_string()))?;
+            admin.show(&created, |created: &Created| {
+                vec![field("id", &escape(&created.id)), field("secret", &escape(&created.secret))]
+            })
+        }
+        Some(Action::Test(Id { id })) => test(&admin, api, id),
+        Some(Action::Delete(Id { id })) => {
+            api.read_body(api.delete(&format!("/v1/subscriptions/{}", segment(id))).call())?;
+            admin.report(&json!({ "id": id }), format!("deleted webhook {id:?}"))
+        }
+    }
+}
+
+/// Fails unless the receiver accepts the event.
+fn test(admin: &Admin, api: &Api, id: &str) -> Result<Exit, FatalError> {
+    let response: Value =
+        api.read_reply(api.post(&format!("/v1/subscriptions/{}/test", segment(id))).send_empty())?;
+    match decode(&response)? {
+        TestResult { status: Some(status @ 200..300), .. } => {
+            admin.report(&response, format!("the receiver answered with status {status}"))
+        }
+        TestResult { status: Some(status), .. } => {
+            Err(FatalError::failed(format!("the receiver answered with status {status}")))
+        }
+        TestResult { error, .. } => Err(FatalError::failed(escape(&error.unwrap_or_default()))),
+    }
+}
