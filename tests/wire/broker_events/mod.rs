@@ -1,9 +1,11 @@
 //! Broker events: their order and content, their delivery over several protocols, and that none are built
 //! without a binding.
 
-use harness::Gateway;
 use harness::messagex::MessageX;
+use harness::peers::mqtt;
+use harness::receiver::Receiver;
 use harness::websocket::Ws;
+use harness::{Gateway, Options};
 use serde_json::{Value, json};
 
 const EVENTS: &str = "amq.framegate.event";
@@ -210,4 +212,28 @@ fn websocket_receives_events_through_an_exchange_binding() {
     assert_eq!(message["event"]["subject"], "q", "{message}");
     let forged = json!({"exchangeName": EVENTS, "routingKey": "queue.created", "body": 1});
     assert_eq!(client.fails("PUBLISH", forged), "RESOURCE_RESERVED");
+}
+
+#[test]
+fn mqtt_clients_and_webhooks_learn_that_a_device_has_connected_and_left() {
+    let config = "listeners.mqtt.addr = '127.0.0.1:0'\n\
+        [protocols.cloudevents.webhooks]\nplain_http = true\nallow_addresses = ['127.0.0.1']\n";
+    let gateway = Gateway::start_with(Options::default().config(config));
+    let receiver = Receiver::start();
+    let hook = json!({"sink": receiver.url(), "config": {"topic": "connection.close"}});
+    gateway.http().post("/v1/subscriptions", hook);
+    let mut watcher = mqtt::v5("watcher").open(&gateway);
+    watcher.subscribe("connection/+", 1);
+    gateway
+        .admin()
+        .post("/bindings", json!({"exchange": EVENTS, "to_exchange": "amq.topic", "key": "connection.*"}));
+
+    mqtt::v5("sensor-7").open(&gateway).disconnect();
+    for topic in ["connection/open", "connection/close"] {
+        let message = watcher.take();
+        let body: Value = serde_json::from_str(&message.body()).expect("JSON");
+        assert_eq!([&message.topic, body["client_id"].as_str().unwrap_or_default()], [topic, "sensor-7"]);
+    }
+    let request = receiver.post().json();
+    assert!(request.to_string().contains(r#""client_id":"sensor-7""#), "{request}");
 }

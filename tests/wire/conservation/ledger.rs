@@ -94,6 +94,8 @@ pub(super) struct Ledger {
     stored: BTreeMap<Place, VecDeque<Id>>,
     links: Vec<Link>,
     limits: BTreeMap<Place, Limit>,
+    /// The number of messages that each place has discarded.
+    discarded: BTreeMap<Place, usize>,
 }
 
 impl Ledger {
@@ -137,6 +139,16 @@ impl Ledger {
         let queue = self.queue(place);
         let index = queue.iter().position(|&stored| stored == id);
         queue.remove(index.unwrap_or_else(|| panic!("{place} delivered {id:?}, but should hold {queue:?}")));
+    }
+
+    /// Records that a message has left a place without reaching a consumer.
+    pub(super) fn discard(&mut self, place: &Place, id: Id) {
+        self.settle(place, id);
+        *self.discarded.entry(place.clone()).or_default() += 1;
+    }
+
+    pub(super) fn discarded(&self, place: &Place) -> usize {
+        self.discarded.get(place).copied().unwrap_or_default()
     }
 
     /// Moves the `count` oldest messages.
@@ -204,7 +216,7 @@ impl Ledger {
         let excess = self.stored[place].len().saturating_sub(limit.length);
         match &limit.dead_letters {
             Some(target) => self.transfer(place, target, excess),
-            None => drop(self.queue(place).drain(..excess)),
+            None => self.contents(place)[..excess].iter().for_each(|&id| self.discard(place, id)),
         }
     }
 

@@ -1,7 +1,8 @@
 //! A seeded black-box test that accounts for every confirmed message from the clients' side.
 //!
 //! Each step acts on the server and records in the [ledger] what the documented rules make of it. After each
-//! step, every queue, topic and group must hold exactly what the ledger says.
+//! step, every queue, topic and group must hold exactly what the ledger says, and the queues must have counted
+//! exactly the messages that they have discarded.
 //!
 //! | Variable | Meaning |
 //! |---|---|
@@ -68,8 +69,13 @@ fn every_confirmed_message_is_accounted_for() {
         for step in &deck {
             steps += 1;
             let _running = Running(steps, step.name);
+            let process = world.server.gateway().pid();
+            let balance = world.discards_beyond_ledger();
             (step.run)(&mut world);
             world.audit_all();
+            if world.server.gateway().pid() == process {
+                assert_eq!(world.discards_beyond_ledger(), balance, "the counts of discarded messages");
+            }
             world.shorten_backlogs();
             world.totals.add("steps", step.name, 1);
         }

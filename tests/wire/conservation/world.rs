@@ -29,7 +29,7 @@ const POOL: [(Kind, &str); 8] = [
     (Kind::Queue, DEAD_LETTERS),
 ];
 
-/// A queue of the pool that never has a limit or a route.
+/// A queue of the pool that has no route, and no limit between steps.
 pub(super) const DEAD_LETTERS: &str = "pay.dead";
 
 /// A longer queue or topic is emptied, which bounds the memory and the audits of a long run.
@@ -326,6 +326,18 @@ impl World {
             );
             None
         });
+    }
+
+    /// Returns by how much each pooled queue's count of discarded messages exceeds the ledger's. Only a restart, which
+    /// resets the counters, may change this.
+    pub(super) fn discards_beyond_ledger(&self) -> Vec<(Place, i64)> {
+        let difference = |place: Place| {
+            let queue = self.server.admin().get(&format!("/queues/{}", place.name));
+            let counts = queue["discarded"].as_object().expect("counters").values();
+            let excess = counts.filter_map(Value::as_i64).sum::<i64>() - self.ledger.discarded(&place) as i64;
+            (place, excess)
+        };
+        pool().into_iter().filter(Place::is_queue).map(difference).collect()
     }
 
     pub(super) fn audit_all(&mut self) {

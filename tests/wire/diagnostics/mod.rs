@@ -1,4 +1,7 @@
-//! Errors and warnings that name a mistake in the settings or in a client.
+//! What the server says about mistakes in the settings or in a client, and about messages that do not arrive.
 
 mod clients;
+mod explain;
+mod problems;
+mod search;
 mod settings;

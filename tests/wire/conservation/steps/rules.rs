@@ -78,6 +78,17 @@ pub(super) fn change_policy(world: &mut World) {
     }
 }
 
+/// A full queue without a dead-letter exchange discards its oldest messages.
+pub(super) fn overflow(world: &mut World) {
+    let queue = Place::new(Kind::Queue, DEAD_LETTERS);
+    world.drain(&queue);
+    set_limit(world, &queue, Limit { length: 1, dead_letters: None });
+    for _ in 0..3 {
+        world.publish(&queue);
+    }
+    lift_limit(world, &queue);
+}
+
 /// RabbitMQ skips a policy with a key that the queue's type does not support, and selects the next one.
 pub(super) fn unsupported_policy(world: &mut World) {
     let queue = world.unused(Kind::Queue, "classic");

@@ -7,7 +7,7 @@ use crate::conservation::consumers::{CONSUMERS, Source};
 use crate::conservation::ledger::{Id, Kind, Place, Via};
 use crate::conservation::publishers::{PUBLISHERS, Publisher, event};
 use crate::conservation::server::ROOT;
-use crate::conservation::world::World;
+use crate::conservation::world::{DEAD_LETTERS, World};
 
 /// Sends one message with every publisher.
 pub(super) fn publish(world: &mut World) {
@@ -95,6 +95,26 @@ pub(super) fn move_messages(world: &mut World) {
     // A move stops at a full target instead of making it drop messages.
     let is_full = world.ledger.is_full(&to);
     assert!(outcome.is_ok() || is_full, "move from {from} to {to}: {outcome:?}");
+}
+
+/// An operator finds two messages by their text, deletes one and moves the other.
+pub(super) fn handle_one_message(world: &mut World) {
+    let from = Place::new(Kind::Queue, DEAD_LETTERS);
+    let to = world.unused(Kind::Queue, "chosen");
+    world.declare(&to, json!({}));
+    let [deleted, moved, _] = [(); 3].map(|()| world.publish(&from));
+    let admin = world.server.admin();
+    let find = |id: Id| {
+        let page = admin.get(&format!("/queues/{DEAD_LETTERS}/messages?search=msg~{}~", id.0));
+        assert_eq!(page["messages"].as_array().map(Vec::len), Some(1), "{id:?}: {page}");
+        format!("/queues/{DEAD_LETTERS}/messages/{}", page["messages"][0]["seq"])
+    };
+    admin.delete(&find(deleted));
+    world.ledger.discard(&from, deleted);
+    admin.post(&format!("{}/move", find(moved)), json!({"target": to.name}));
+    world.ledger.settle(&from, moved);
+    world.ledger.add(&to, moved);
+    world.retire(&to);
 }
 
 pub(super) fn renew_topic(world: &mut World) {

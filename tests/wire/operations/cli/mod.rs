@@ -10,6 +10,7 @@ mod reference;
 mod schemas;
 mod tls;
 mod topology;
+mod troubleshooting;
 mod usage;
 
 use std::io::Write as _;

@@ -1,0 +1,94 @@
+//! Commands that explain a publish, find one message and handle it.
+
+use harness::peers::mqtt::{self, CORRELATION_DATA, RESPONSE_TOPIC};
+use harness::receiver::{Reaction, Receiver};
+use harness::{Gateway, Options};
+use serde_json::json;
+
+use super::{Cli, column};
+
+#[test]
+fn explain_prints_the_steps_and_fails_if_the_message_would_be_lost() {
+    let gateway = Gateway::start();
+    let cli = Cli::new(&gateway);
+    cli.ok("declare exchange shop --type topic");
+    cli.ok("declare queue paid");
+    cli.ok("bind shop paid order.paid");
+    cli.prints("explain --exchange shop order.paid {}", "queue paid receives has 0 consumers");
+    let (code, output, error) = cli.run("explain --exchange shop orders.paid {}");
+    assert!(code == Some(1) && error.contains("would be dropped (unroutable)"), "{error}");
+    assert!(output.contains("Did you mean \"order.paid\"?"), "{output}");
+    assert_eq!(cli.json("explain news")["outcome"], "stored");
+    cli.prints("problems", "0 problems");
+}
+
+#[test]
+fn one_dead_letter_is_found_and_sent_back_or_deleted() {
+    let gateway = Gateway::start();
+    let cli = Cli::new(&gateway);
+    cli.ok("declare queue dead");
+    let (_, _, warning) = cli.run("declare queue mistaken --dead-letter-exchange dead");
+    assert!(warning.contains("--dead-letter-queue"), "{warning}");
+    cli.ok("declare queue work --dead-letter-queue dead");
+    for body in ["cup", "pot", "jug"] {
+        cli.ok(&format!("pub --queue work {body}"));
+    }
+    gateway.admin().post("/queues/work/get", json!({"count": 3, "outcome": "reject"}));
+    let number = |text| cli.json(&format!("peek dead --search {text}"))["messages"][0]["seq"].clone();
+    cli.ok(&format!("move dead --message {}", number("pot")));
+    cli.ok(&format!("delete message dead {}", number("cup")));
+    assert_eq!(column(&cli.json("peek work")["messages"], "data"), ["pot"]);
+    assert_eq!(column(&cli.json("peek dead")["messages"], "data"), ["jug"]);
+    cli.fails("delete message dead 99", 1, "has no message 99");
+    cli.prints("queues show dead", "discarded deleted 1");
+}
+
+#[test]
+fn jobs_are_found_by_their_data() {
+    let gateway = Gateway::start();
+    let cli = Cli::new(&gateway);
+    cli.ok(r#"jobs add mail {"to":"ann"} --name first"#);
+    cli.ok(r#"jobs add mail {"to":"bob"} --name second"#);
+    assert_eq!(column(&cli.json("jobs list mail --search BOB")["jobs"], "type"), ["second"]);
+}
+
+#[test]
+fn sub_stops_at_the_end_of_the_history_and_starts_some_time_ago() {
+    let gateway = Gateway::start();
+    let cli = Cli::new(&gateway);
+    cli.ok("pub news 1");
+    cli.ok("pub news 2");
+    for from in ["earliest", "5m"] {
+        assert_eq!(cli.ok(&format!("sub news --from {from} --no-follow")).lines().count(), 2, "{from}");
+    }
+}
+
+#[test]
+fn a_webhook_is_added_tested_and_deleted() {
+    let config = "[protocols.cloudevents.webhooks]\nplain_http = true\nallow_addresses = ['127.0.0.1']\n";
+    let gateway = Gateway::start_with(Options::default().config(config));
+    let cli = Cli::new(&gateway);
+    let receiver = Receiver::with(|_| Reaction::status(204));
+    let added = cli.json(&format!("webhooks add news {}", receiver.url()));
+    let id = added["id"].as_str().expect("an id");
+    cli.prints("webhooks", id);
+    assert!(cli.ok(&format!("webhooks test {id}")).contains("204"));
+    cli.ok(&format!("webhooks delete {id}"));
+    assert_eq!(cli.json("webhooks")["total"], 0);
+}
+
+#[test]
+fn request_prints_the_reply() {
+    let gateway = Gateway::start_with(Options::default().config("listeners.mqtt.addr = '127.0.0.1:0'"));
+    let cli = Cli::new(&gateway);
+    let mut service = mqtt::v5("").open(&gateway);
+    service.subscribe("prices", 1);
+    std::thread::scope(|scope| {
+        let request = scope.spawn(|| cli.ok("request prices cup"));
+        let received = service.take();
+        let reply = mqtt::message(received.text(RESPONSE_TOPIC).expect("a response topic"), "12.50");
+        let correlation = received.text(CORRELATION_DATA).expect("correlation data");
+        service.publish(&reply.with_text(CORRELATION_DATA, correlation));
+        assert_eq!(request.join().expect("a reply").trim(), "12.50");
+    });
+}
