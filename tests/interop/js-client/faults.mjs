@@ -200,7 +200,9 @@ export async function checkRenewal(context) {
       await admin.publish(app.user, "after the expiry");
       await eventually(async () => assert.deepEqual((await app.call("log")).received.own, ["after the expiry"]));
       const { states, errors, tokens } = await app.call("log");
-      assert.deepEqual([states, errors, tokens, network.streams], [["connecting", "connected"], [], 2, 1]);
+      const seen = { states, errors, tokens, streams: network.streams };
+      const expected = { states: ["connecting", "connected"], errors: [], tokens: 2, streams: 1 };
+      assert.deepEqual(seen, expected, `the application saw ${JSON.stringify(seen)}`);
       await app.call("close");
     }),
   );

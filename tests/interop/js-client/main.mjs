@@ -44,7 +44,6 @@ async function checkApi() {
 
 await Promise.all([
   checkFaults(context),
-  checkRenewal(context),
   ...TRANSPORTS.map((transport) => checkLongHandler(context, transport)),
   ...TRANSPORTS.map((transport) => checkUnknownKey(context, transport)),
   ...TRANSPORTS.map((transport) => checkRooms(context, transport)),
@@ -55,5 +54,7 @@ await Promise.all([
   checkFrameworks(context),
   checkTutorial(context),
 ]);
+// A renewal has a deadline in real time, which Chromium can miss while it runs the pages of all other groups.
+await checkRenewal(context);
 await browser.close();
 finish();
