@@ -29,6 +29,7 @@ export async function createObjects(clients) {
     contentType: "text/html",
     headers: { note: MARKUP },
   });
+  channel.publish(MARKUP, `unbound ${MARKUP}`, Buffer.from(MARKUP), { messageId: MARKUP });
   await channel.waitForConfirms();
   await channel.consume(queue, () => {});
   const queuePath = `queues/${encodeURIComponent(queue)}`;
@@ -74,6 +75,7 @@ export async function createObjects(clients) {
   const restricted = { hasMarkup: true, isForAdministrators: true };
   return [
     { name: "overview", path: "overview", canBeEmpty: true },
+    { name: "problems", path: "problems", ...list },
     { name: "flow", path: "flow?max=100", ...list },
     { name: "queues", path: "queues", ...list },
     { name: "queue", path: queuePath, ...detail },

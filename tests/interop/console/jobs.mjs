@@ -14,13 +14,15 @@ export async function checkJobs(ui, clients) {
   const idsIn = async (state) =>
     (await clients.admin("GET", `job-queues/bills/jobs?state=${state}`)).jobs.map(({ id }) => id).sort();
 
-  await check("jobs are found by id, name and error", async () => {
+  await check("jobs are found by id, name, error and data", async () => {
     for (const n of [1, 2, 3, 4, 5]) await clients.failJob("bills", `bill-${n}`, n < 3 ? MARKUP : "Timeout");
     await ui.go("jobs/bills?tab=failed");
     await search("BILL-4");
     await expectJobs(["bill-4"]);
     await search("welcome");
     await expectJobs(["bill-1", "bill-2", "bill-3", "bill-4", "bill-5"]);
+    await search('{"text":"Timeout"}');
+    await expectJobs(["bill-3", "bill-4", "bill-5"]);
     await search("nothing");
     await ui.expectText("No jobs match “nothing”");
     await search(MARKUP);
@@ -35,23 +37,31 @@ export async function checkJobs(ui, clients) {
     assert.deepEqual(await idsIn("waiting"), ["bill-1", "bill-2"]);
   });
 
-  await check("retrying all failed jobs skips one that has completed since it was listed", async () => {
-    await search("");
+  await check("retrying the matching jobs skips one that has completed since it was listed", async () => {
+    await search("bill");
     await expectJobs(["bill-3", "bill-4", "bill-5"]);
     const stale = await clients.admin("GET", "job-queues/bills/jobs");
     const { job } = await clients.jobs("GET", "queues/bills/jobs");
     await clients.jobs("POST", `jobs/${job.id}/ack`, {});
     await ui.page.route(/offset=0&max=1000/, (route) => route.fulfill({ json: stale }));
-    await ui.act("Retry all");
+    await ui.act("Retry matching");
     await ui.page.unrouteAll({ behavior: "ignoreErrors" });
     await ui.expectText("Retried 3 jobs.", ui.page);
     assert.deepEqual([await idsIn("failed"), await idsIn("completed")], [[], [job.id]]);
   });
 
-  await check("a search goes past the first page of the admin API", async () => {
-    const jobs = Array.from({ length: 1001 }, (_, n) => ({ data: {}, name: n === 0 ? "oldest" : "newer" }));
-    await clients.jobs("POST", "queues/many/jobs/bulk", { jobs: jobs.slice(0, 1) });
-    await clients.jobs("POST", "queues/many/jobs/bulk", { jobs: jobs.slice(1) });
+  await check("all failed jobs are retried at once", async () => {
+    for (const id of ["fine-1", "fine-2"]) await clients.failJob("fines", id, "Timeout");
+    await ui.go("jobs/fines?tab=failed");
+    await ui.act("Retry all");
+    await ui.expectText("Retried 2 jobs.", ui.page);
+    assert.equal((await clients.admin("GET", "job-queues/fines")).waiting, 2);
+  });
+
+  await check("a search goes past what one request of the admin API examines", async () => {
+    await clients.jobs("POST", "queues/many/jobs/bulk", { jobs: [{ data: {}, name: "oldest" }] });
+    const jobs = Array.from({ length: 1000 }, () => ({ data: {}, name: "newer" }));
+    for (let n = 0; n < 10; n += 1) await clients.jobs("POST", "queues/many/jobs/bulk", { jobs });
     await ui.go("jobs/many?search=oldest");
     await ui.expectRow("Jobs", { Name: "oldest" });
     await search("newer");

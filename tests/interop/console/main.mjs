@@ -16,6 +16,7 @@ import { checkJobs } from "./jobs.mjs";
 import { checkNumbers } from "./numbers.mjs";
 import { checkPages } from "./pages.mjs";
 import { checkPlayground } from "./playground.mjs";
+import { checkProblems } from "./problems.mjs";
 import { checkScale } from "./scale.mjs";
 import { ADMIN, Server, TOKEN } from "./server.mjs";
 import { checkSessions } from "./sessions.mjs";
@@ -57,6 +58,7 @@ await checkDefinitions(ui, clients);
 await checkAccess(browser, clients, pages);
 await checkNumbers(ui, clients);
 await checkWebApp(browser, clients);
+await checkProblems(ui, clients);
 
 const tokenUi = await Console.open(browser, server.url, { token: TOKEN });
 await checkPlayground(tokenUi, clients, server);

@@ -120,6 +120,9 @@ export async function checkTasks(ui, clients) {
     await ui.link("queue:ledger").click();
     await ui.link("Messages").click();
     await ui.rows("Messages").getByRole("link").click();
+    await ui.expectText("teapot", ui.card("Payload"));
+    await ui.expectValue("type", "framegate.console", ui.card("Headers"));
+    await ui.main.getByText("The internal frame").click();
     await ui.expectValue("type", "framegate.console", ui.card("Internal frame"));
     for (const adaptor of ["amqp", "cloudevents", "messagex"])
       await ui.expectText("teapot", ui.card(adaptor));

@@ -14,6 +14,7 @@ import { JobPage } from "./pages/job";
 import { JobQueuePage, JobsPage } from "./pages/jobs";
 import { OverviewPage } from "./pages/overview";
 import { PoliciesPage, PolicyPage } from "./pages/policies";
+import { ProblemsPage } from "./pages/problems";
 import { QueuePage, QueuesPage } from "./pages/queues";
 import { RoutePage, RoutesPage } from "./pages/routes";
 import { SchedulePage } from "./pages/schedules";
@@ -38,6 +39,7 @@ export interface Section {
 
 const SECTIONS: Section[] = [
   { id: "overview", label: "Overview", icon: "overview", pages: { overview: () => <OverviewPage /> } },
+  { id: "problems", label: "Problems", icon: "alert", pages: { problems: () => <ProblemsPage /> } },
   { id: "flow", label: "Flow", icon: "flow", pages: { flow: () => <FlowPage /> } },
   {
     id: "playground",

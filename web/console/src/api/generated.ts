@@ -229,6 +229,40 @@ export type Exchange = {
   operator_policy: string | null;
   /** The merged definition of both policies. */
   effective_policy: Record<string, unknown>;
+  /** The messages that the exchange has discarded since its declaration or the shard's start, by reason. */
+  discarded: Record<string, unknown>;
+  /** The publishes and other requests that it has refused in that time, by reason. */
+  refused: Record<string, unknown>;
+};
+
+/** What would happen to a message if it were published now. */
+export type Explanation = {
+  /** `delivered` if the message reaches a queue, a group or a subscriber, and `stored` if only a topic keeps it. `dropped` if it reaches nothing, and `refused` if the publish fails. */
+  outcome: "delivered" | "stored" | "dropped" | "refused";
+  /** Why the message is dropped or refused, as in the list of problems. */
+  reason: string | null;
+  /** What to do about that. */
+  remedy: string | null;
+  /** A similar key or name with which the message would get further. */
+  suggestion: string | null;
+  /** What the message meets. Each step follows the one that leads to it. */
+  steps: ExplanationStep[];
+  /** Whether steps are left out. */
+  truncated: boolean;
+};
+
+/** One thing that a message meets. */
+export type ExplanationStep = {
+  /** The number of routes, and of the queues that they read, which lead here. */
+  depth: number;
+  /** `permission`, `message`, `schema`, `exchange`, `binding`, `queue`, `topic`, `engine`, `group`, `webhook`, `subscribers`, `session` or `route`. */
+  kind: string;
+  /** The name of the object, the key of a binding, or the user of a permission. */
+  name: string;
+  /** Whether the step lets the message through, gets a copy, or ends this way. */
+  outcome: "passes" | "receives" | "stops";
+  /** Why, or what else to know. */
+  detail: string;
 };
 
 export type Field = {
@@ -259,7 +293,8 @@ export type FlowEdge = {
 };
 
 /** What a `FlowNode` stands for. */
-export type FlowKind = "publisher" | "exchange" | "topic" | "queue" | "group" | "subscription" | "route" | "consumer" | "sessions";
+export type FlowKind =
+  "publisher" | "exchange" | "topic" | "queue" | "group" | "subscription" | "route" | "consumer" | "sessions";
 
 /** A protocol's clients, or an object of the broker. */
 export type FlowNode = {
@@ -477,6 +512,7 @@ export type JobSummary = {
 
 export type Jobs = {
   jobs: JobSummary[];
+  next_offset?: number;
 };
 
 export type Limits = {
@@ -530,6 +566,10 @@ export type Moved = {
   moved: number;
   remaining: number;
   stopped_by: string | null;
+};
+
+export type MovedOne = {
+  target: string;
 };
 
 /** A server process. A figure is null if the platform or the storage backend does not report it. */
@@ -612,6 +652,7 @@ export type Paused = {
 export type Peeked = {
   messages: Message[];
   more: boolean;
+  next: number | null;
 };
 
 /** A user's permissions in a vhost. Each pattern is searched in object names; an empty one allows nothing. */
@@ -748,6 +789,10 @@ export type Queue = {
   counts: Counts;
   /** Message rates. */
   rates: Rates;
+  /** The messages that the queue has discarded since its declaration or the shard's start, by reason. */
+  discarded: Record<string, unknown>;
+  /** The publishes and other requests that it has refused in that time, by reason. */
+  refused: Record<string, unknown>;
 };
 
 /** The increase of `Counts` per second, during the last sampling interval. */
@@ -762,6 +807,38 @@ export type Rates = {
   acked: number;
   /** The rate of `Counts.redelivered`. */
   redelivered: number;
+};
+
+/** The refusals or losses with one reason, destination, key and user, or a route, webhook or consumer that is stuck. */
+export type RecentProblem = {
+  /** The vhost. */
+  vhost: string;
+  /** The reason, such as `unroutable`, `expired` or `write_forbidden`. Later versions may add more. */
+  reason: string;
+  /** The kind of destination: `exchange`, `queue`, `topic`, `group`, `session`, `route`, `webhook` or `vhost`. */
+  kind: string;
+  /** The name of the destination, which is empty for the default exchange. */
+  destination: string;
+  /** The routing key or topic. */
+  key: string | null;
+  /** The id of the latest message, if it has one and that was in memory. */
+  message_id: string | null;
+  /** The user of the client concerned. */
+  user: string | null;
+  /** The protocol of the latest client and, if it has a connection, its address. */
+  client: string | null;
+  /** The MQTT client id of the latest client. */
+  client_id: string | null;
+  /** What the reason does not say, such as the error that the client got. */
+  detail: string | null;
+  /** What to do about it. */
+  remedy: string;
+  /** The number of messages or requests. */
+  count: number;
+  /** When the problem first occurred, in Unix milliseconds. */
+  first_ms: number;
+  /** When it last occurred. For something that is still stuck, this is the current time. */
+  last_ms: number;
 };
 
 /** The standbys and NATS servers that keep a shard available after a failure. */
@@ -799,6 +876,10 @@ export type RetainedMessage = {
 export type RetainedPage = {
   messages: RetainedMessage[];
   more: boolean;
+};
+
+export type Retried = {
+  retried: number;
 };
 
 export type Route = {
@@ -1015,6 +1096,10 @@ export type Topic = {
   counts: Counts;
   /** Event rates. */
   rates: Rates;
+  /** The messages that the topic has discarded since its creation, by reason. */
+  discarded: Record<string, unknown>;
+  /** The publishes and other requests that it has refused since the shard's start, by reason. */
+  refused: Record<string, unknown>;
 };
 
 /** The routing keys that a user may use on one exchange. */
@@ -1067,6 +1152,10 @@ export type TopicWithGroups = {
   counts: Counts;
   /** Event rates. */
   rates: Rates;
+  /** The messages that the topic has discarded since its creation, by reason. */
+  discarded: Record<string, unknown>;
+  /** The publishes and other requests that it has refused since the shard's start, by reason. */
+  refused: Record<string, unknown>;
   groups: Group[];
 };
 

@@ -11,6 +11,7 @@ import { type Column, List } from "../components/table";
 import { yesNo } from "../lib/format";
 import { href, navigate } from "../lib/router";
 import { Bindings } from "./bindings";
+import { Losses } from "./problems";
 
 function Features({ exchange }: { exchange: Exchange }): JSX.Element {
   return (
@@ -104,6 +105,7 @@ export function ExchangePage({ name }: { name: string }): JSX.Element {
     >
       {(exchange) => (
         <>
+          <Losses of={exchange} />
           {!isDefault && <Bindings exchange={name} />}
           <Card title="Settings">
             <Facts

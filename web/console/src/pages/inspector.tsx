@@ -1,13 +1,15 @@
-// Shows a stored message's internal frame, and how each adaptor would deliver it.
+// Shows a stored message, its internal frame and how each adaptor would deliver it, and moves or deletes it.
 import type { JSX } from "preact";
-import { path } from "../api/client";
+import { admin, path } from "../api/client";
 import { useResource } from "../api/resource";
 import type { Delivery, Excerpt, Inspection, Message } from "../api/types";
-import { Card, Code, type Crumb, DetailPage, type Fact, Facts } from "../components/layout";
+import { type Action, Actions } from "../components/action";
+import { deletion } from "../components/common-actions";
+import { Card, Code, type Crumb, DetailPage, type Fact, Facts, members } from "../components/layout";
 import { ExchangeLink, Link } from "../components/links";
 import { bytes, count, json, plural, time } from "../lib/format";
 import { isJson, parse, stringify } from "../lib/json";
-import { href } from "../lib/router";
+import { href, navigate } from "../lib/router";
 import { MessageBadges } from "./messages";
 
 const HEX_COLUMNS = 8;
@@ -85,6 +87,64 @@ function envelope(message: Message): Fact[] {
   ];
 }
 
+/** `list` is the page to show afterwards. */
+function actions(queue: string, message: Message, list: string): (Action | false)[] {
+  const target = () => path`queues/${queue}/messages/${message.seq}`;
+  const move = async (to: string) => {
+    await admin("POST", `${target()}/move`, { body: { target: to } });
+    navigate(list);
+    return `Moved the message to “${to}”.`;
+  };
+  const origin = message.deaths[0]?.queue;
+  return [
+    origin !== undefined && {
+      label: "Send back",
+      title: `Return it to “${origin}”?`,
+      run: () => move(origin),
+    },
+    {
+      label: "Move",
+      title: "Move this message",
+      fields: [{ name: "target", label: "Target queue", required: true }],
+      run: (values) => move(values.text("target")),
+    },
+    deletion({
+      noun: "message",
+      name: `#${message.seq}`,
+      path: target,
+      consequence: "It cannot be undone.",
+      then: list,
+    }),
+  ];
+}
+
+function Internals({ frame, deliveries }: Inspection): JSX.Element {
+  return (
+    <details class="internals">
+      <summary>The internal frame, and the message as each protocol would deliver it</summary>
+      <div class="deliveries">
+        <Card
+          title="Internal frame"
+          actions={
+            <span class="muted">
+              {frame.kind}, {bytes(frame.bytes)}
+            </span>
+          }
+        >
+          {frame.attributes.length > 0 && <Facts items={named(frame.attributes)} />}
+          <details class="payload hex">
+            <summary>First bytes of the frame</summary>
+            <Code>{hexDump((frame.hex.match(/\w\w/g) ?? []).map((pair) => parseInt(pair, 16)))}</Code>
+          </details>
+        </Card>
+        {deliveries.map((delivery) => (
+          <DeliveryCard key={delivery.adaptor} delivery={delivery} />
+        ))}
+      </div>
+    </details>
+  );
+}
+
 const SECTIONS = { queues: "Queues", topics: "Topics" };
 
 export function InspectorPage(props: {
@@ -95,9 +155,10 @@ export function InspectorPage(props: {
   const { section, name, id } = props;
   // A stored message never changes, and it should stay on the page after a consumer has taken it.
   const resource = useResource<Inspection>(path`${section}/${name}/messages/${id}`, {}, null);
+  const list = href([section, name], { tab: "messages" });
   const parents: Crumb[] = [
     [SECTIONS[section], href([section])],
-    [name, href([section, name], { tab: "messages" })],
+    [name, list],
   ];
   return (
     <DetailPage
@@ -105,35 +166,26 @@ export function InspectorPage(props: {
       parents={parents}
       resource={resource}
       badges={({ message }) => <MessageBadges message={message} />}
+      actions={({ message }) => section === "queues" && <Actions actions={actions(name, message, list)} />}
     >
-      {({ message, frame, deliveries }) => (
+      {(inspection) => (
         <>
+          <Card title="Payload">
+            {inspection.frame.data?.bytes ? (
+              <PayloadView title="Data" payload={inspection.frame.data} />
+            ) : (
+              <p class="card-body muted">None</p>
+            )}
+          </Card>
           <div class="columns">
-            <Card
-              title="Internal frame"
-              actions={
-                <span class="muted">
-                  {frame.kind}, {bytes(frame.bytes)}
-                </span>
-              }
-            >
-              {frame.attributes.length > 0 && <Facts items={named(frame.attributes)} />}
-              <PayloadView title="Data" payload={frame.data} />
-              <details class="payload hex">
-                <summary>First bytes of the frame</summary>
-                <Code>{hexDump((frame.hex.match(/\w\w/g) ?? []).map((pair) => parseInt(pair, 16)))}</Code>
-              </details>
+            <Card title="Headers">
+              <Facts items={members({ ...inspection.message.attributes, ...inspection.message.headers })} />
             </Card>
-            <Card title="Routing">
-              <Facts items={envelope(message)} />
+            <Card title="History">
+              <Facts items={envelope(inspection.message)} />
             </Card>
           </div>
-          <h2 class="section-head">As each protocol would deliver it</h2>
-          <div class="deliveries">
-            {deliveries.map((delivery) => (
-              <DeliveryCard key={delivery.adaptor} delivery={delivery} />
-            ))}
-          </div>
+          <Internals {...inspection} />
         </>
       )}
     </DetailPage>

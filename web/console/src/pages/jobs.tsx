@@ -1,7 +1,7 @@
 // The list of job queues, and the jobs of one queue.
 import type { JSX } from "preact";
 import { admin, path } from "../api/client";
-import { findJobs, type JobQuery, RETRIED_MAX, retryFailed, SEARCHED_MAX } from "../api/jobs";
+import { findJobs, FOUND_MAX, type JobQuery, retryFailed } from "../api/jobs";
 import { usePolling, useResource } from "../api/resource";
 import { JOB_STATES, type JobQueue, type JobState, type JobSummary } from "../api/types";
 import { type Action, ActionButton, actionColumn } from "../components/action";
@@ -131,14 +131,24 @@ const JOB_COLUMNS: Column<JobSummary>[] = [
   actionColumn(runActions),
 ];
 
-function retrying(query: JobQuery): Action {
-  const { queue, search } = query;
+function retryingAll(queue: string): Action {
   return {
-    label: search ? "Retry matching" : "Retry all",
-    title: `Retry the failed jobs ${search ? `that match “${search}”` : `of “${queue}”`}?`,
-    description: `Up to ${count(RETRIED_MAX)} jobs are retried at once. Keep this page open until they are.`,
+    label: "Retry all",
+    title: `Retry the failed jobs of “${queue}”?`,
     async run() {
-      const { jobs, isPartial } = await findJobs(query, RETRIED_MAX);
+      const { retried } = await admin<{ retried: number }>("POST", path`job-queues/${queue}/retry`);
+      return `Retried ${plural(retried, "job")}.`;
+    },
+  };
+}
+
+function retryingMatches(query: JobQuery): Action {
+  return {
+    label: "Retry matching",
+    title: `Retry the failed jobs that match “${query.search}”?`,
+    description: `Up to ${count(FOUND_MAX)} jobs are retried at once. Keep this page open until they are.`,
+    async run() {
+      const { jobs, isPartial } = await findJobs(query);
       const { retried, error } = await retryFailed(jobs);
       const done = `Retried ${plural(retried, "job")}.`;
       if (error) throw new Error(`${done} The next one failed: ${errorText(error)}`);
@@ -182,14 +192,14 @@ function AllJobs({ query: { queue, state }, total }: { query: JobQuery; total: n
 function MatchingJobs({ query }: { query: JobQuery }): JSX.Element {
   const offset = useOffset();
   // A search reads many jobs, so it is repeated only after a change.
-  const resource = usePolling(query.queue, { ...query }, null, (signal) => findJobs(query, Infinity, signal));
+  const resource = usePolling(query.queue, { ...query }, null, (signal) => findJobs(query, signal));
   return (
     <Loaded resource={resource}>
       {({ jobs, isPartial }) => (
         <div aria-busy={resource.isLoading}>
           {isPartial && (
             <p class="notice warn" role="status">
-              Only the newest {count(SEARCHED_MAX)} jobs were searched. A whole id also finds an older one.
+              Only the newest {count(FOUND_MAX)} matches are shown.
             </p>
           )}
           <JobTable
@@ -223,11 +233,13 @@ function JobList({ queue }: { queue: JobQueue }): JSX.Element {
       <div class="card">
         <div class="toolbar">
           <Search
-            label="Search by id, name or error"
+            label="Search by id, name, error or data"
             value={search}
             onSearch={(search) => setParams({ search, offset: null })}
           />
-          {tab === "failed" && queue.failed > 0 && <ActionButton action={retrying(query)} />}
+          {tab === "failed" && queue.failed > 0 && (
+            <ActionButton action={search ? retryingMatches(query) : retryingAll(queue.name)} />
+          )}
         </div>
         {search ? (
           <MatchingJobs query={query} />

@@ -1,18 +1,18 @@
-// Shows the messages of a queue or topic without consuming them, and moves those of a queue.
+// Shows and searches the messages of a queue or topic without consuming them, and moves those of a queue.
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { admin, path } from "../api/client";
-import { useResource } from "../api/resource";
+import { readMessages } from "../api/messages";
+import { POLL_MS, usePolling } from "../api/resource";
 import type { Message } from "../api/types";
 import { type Action, ActionButton } from "../components/action";
 import { Badge, Card } from "../components/layout";
 import { Link } from "../components/links";
 import { Empty, Loaded } from "../components/states";
-import { type Column, numeric, Pager, Table } from "../components/table";
+import { type Column, numeric, Pager, Search, Table } from "../components/table";
 import { bytes, count, plural, time } from "../lib/format";
 
 export const MESSAGES_PER_PAGE = 20;
-const PREVIEW_BYTES = 160;
 
 async function move(
   name: string,
@@ -75,11 +75,17 @@ export function Messages(props: {
   const { section, name, lastPage } = props;
   // The API pages forwards only, so going back needs the positions of the earlier pages.
   const [positions, setPositions] = useState<number[]>([]);
-  const resource = useResource<{ messages: Message[]; more: boolean }>(path`${section}/${name}/messages`, {
-    after: positions.at(-1),
-    max: MESSAGES_PER_PAGE,
-    data_max: PREVIEW_BYTES,
-  });
+  const [search, setSearch] = useState("");
+  const target = path`${section}/${name}/messages`;
+  const query = { search, after: positions.at(-1), max: MESSAGES_PER_PAGE };
+  // A search reads many messages, so it is repeated only after a change.
+  const resource = usePolling(target, query, search ? null : POLL_MS, (signal) =>
+    readMessages(target, query, signal),
+  );
+  const onSearch = (text: string) => {
+    setPositions([]);
+    setSearch(text);
+  };
   const columns: Column<Message>[] = [
     {
       title: section === "topics" ? "Offset" : "Message",
@@ -96,11 +102,11 @@ export function Messages(props: {
     numeric("Size", "bytes", { format: bytes, secondary: true }),
   ];
   const head = resource.data?.messages.find((message) => !message.held);
-  const origin = section === "queues" && positions.length === 0 && originOf(head);
+  const origin = section === "queues" && positions.length === 0 && !search && originOf(head);
   const actions = (
     <>
       {origin && <ActionButton action={replaying(name, origin)} small />}
-      {lastPage !== undefined && (
+      {lastPage !== undefined && !search && (
         <button type="button" class="small" onClick={() => setPositions([lastPage])}>
           Show the newest
         </button>
@@ -109,25 +115,28 @@ export function Messages(props: {
   );
   return (
     <Card title="Messages" actions={actions}>
+      <div class="toolbar">
+        <Search label="Search by id or text" value={search} onSearch={onSearch} />
+      </div>
       <Loaded resource={resource}>
-        {({ messages, more }) => {
-          const last = messages.at(-1);
-          const hasNext = more && last && !resource.isLoading;
-          return (
-            <>
-              {last ? (
-                <Table label="Messages" columns={columns} rows={messages} rowKey={({ seq }) => seq} />
-              ) : (
-                <Empty title="No messages" />
-              )}
-              <Pager
-                summary="Looking at a message does not consume it."
-                previous={positions.length > 0 ? () => setPositions(positions.slice(0, -1)) : undefined}
-                next={hasNext ? () => setPositions([...positions, last.seq]) : undefined}
+        {({ messages, next }) => (
+          <div aria-busy={resource.isLoading}>
+            {messages.length > 0 ? (
+              <Table label="Messages" columns={columns} rows={messages} rowKey={({ seq }) => seq} />
+            ) : (
+              <Empty
+                title={search && !resource.isLoading ? `No messages match “${search}”` : "No messages"}
               />
-            </>
-          );
-        }}
+            )}
+            <Pager
+              summary="Looking at a message does not consume it."
+              previous={positions.length > 0 ? () => setPositions(positions.slice(0, -1)) : undefined}
+              next={
+                next === null || resource.isLoading ? undefined : () => setPositions([...positions, next])
+              }
+            />
+          </div>
+        )}
       </Loaded>
     </Card>
   );

@@ -1,4 +1,5 @@
-// The start page: alarms, totals, charts, the leading topics and queues, nodes and engines. Empty panels are hidden.
+// The start page: alarms, totals, problems, charts, the leading topics and queues, nodes and engines.
+// Empty panels are hidden.
 import type { JSX } from "preact";
 import { useMemo } from "preact/hooks";
 import { useHistory } from "../api/history";
@@ -12,6 +13,7 @@ import { type Column, numeric, Table } from "../components/table";
 import { count, rate } from "../lib/format";
 import { href } from "../lib/router";
 import { Alarms, Engines, Nodes } from "./cluster";
+import { RecentProblems } from "./problems";
 
 const LISTED_ROWS = 6;
 
@@ -133,6 +135,7 @@ export function OverviewPage(): JSX.Element {
           ...(hasBacklog ? backlog : []),
         ]}
       />
+      <RecentProblems />
       {isUnused ? (
         <div class="card">
           <Empty title="No topics or queues yet">Publish a message, for example from the playground.</Empty>

@@ -15,6 +15,7 @@ import { href, navigate, useLocation } from "../lib/router";
 import { Bindings } from "./bindings";
 import { Consumers } from "./consumers";
 import { Messages, moving } from "./messages";
+import { Losses } from "./problems";
 
 function Features({ queue }: { queue: Queue }): JSX.Element {
   return (
@@ -161,6 +162,7 @@ function Settings({ queue }: { queue: Queue }): JSX.Element {
 function Activity({ queue }: { queue: Queue }): JSX.Element {
   return (
     <>
+      <Losses of={queue} />
       <HistoryCharts history={useHistory(path`queues/${queue.name}/history`)} />
       <Consumers params={{ queue: queue.name }} />
       <div class="columns">

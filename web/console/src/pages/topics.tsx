@@ -16,6 +16,7 @@ import { href, navigate, useLocation } from "../lib/router";
 import { Subscribers } from "./connections";
 import { GROUP_LIST } from "./groups";
 import { Messages, MESSAGES_PER_PAGE } from "./messages";
+import { Losses } from "./problems";
 import { RetainedMessages } from "./retained";
 
 const COLUMNS: Column<Topic>[] = [
@@ -103,6 +104,7 @@ function actions({ name, events }: Topic): Action[] {
 function Activity({ topic }: { topic: Topic }): JSX.Element {
   return (
     <>
+      <Losses of={topic} />
       <HistoryCharts
         history={useHistory(path`topics/${topic.name}/history`)}
         rates={{ published: "Published" }}

@@ -1,4 +1,4 @@
-// Publishes events, and follows topics over Server-Sent Events and WebSocket side by side.
+// Publishes and explains events, and follows topics over Server-Sent Events and WebSocket side by side.
 import type { JSX, TargetedEvent } from "preact";
 import { useEffect, useMemo, useRef, useState } from "preact/hooks";
 import { useIdentity } from "../api/session";
@@ -7,6 +7,7 @@ import { Card, Page, Status } from "../components/layout";
 import { Empty } from "../components/states";
 import { count, errorText, NONE, plural, time } from "../lib/format";
 import { useStore } from "../lib/store";
+import { ExplainCard } from "./explain";
 import { Feed, type Subscription } from "./feed";
 import { type Draft, Publisher } from "./publisher";
 import { Snippets } from "./snippets";
@@ -183,6 +184,7 @@ export function PlaygroundPage(): JSX.Element {
           <FeedCard key={title} title={title} feed={feed} onStart={() => start(feed)} />
         ))}
       </div>
+      {identity.may_administer && <ExplainCard />}
       <Snippets draft={draft} />
     </Page>
   );
