@@ -102,12 +102,12 @@ export async function checkProblems(ui, clients) {
 
   await check("one dead letter is found and sent back, and another is deleted", async () => {
     await admin("POST", "queues", { name: "dead" });
-    await admin("POST", "queues", { name: "work", dead_letter_exchange: "", dead_letter_key: "dead" });
+    await admin("POST", "queues", { name: "parcels", dead_letter_exchange: "", dead_letter_key: "dead" });
     const { channel, connection } = await clients.amqp("rejecter", { vhost: VHOST });
     for (let order = 4300; order < 4330; order += 1) {
-      channel.sendToQueue("work", Buffer.from(`order ${order}`), { headers: { region: "eu" } });
+      channel.sendToQueue("parcels", Buffer.from(`order ${order}`), { headers: { region: "eu" } });
       await channel.waitForConfirms();
-      channel.reject(await channel.get("work"), false);
+      channel.reject(await channel.get("parcels"), false);
     }
     await channel.close();
     await connection.close();
@@ -120,12 +120,12 @@ export async function checkProblems(ui, clients) {
     await go("queues/dead?tab=messages");
     await open("order 4325");
     await ui.expectValue("region", "eu", ui.card("Headers"));
-    await ui.expectText("rejected in work", ui.card("History"));
+    await ui.expectText("rejected in parcels", ui.card("History"));
     await ui.act("Send back");
     await open("order 4326");
     await ui.act("Delete");
     await ui.expectValue("Ready", "28");
-    const { messages } = await admin("GET", "queues/work/messages");
+    const { messages } = await admin("GET", "queues/parcels/messages");
     assert.deepEqual(
       messages.map(({ data }) => data),
       ["order 4325"],

@@ -46,8 +46,11 @@ fn pick(rng: &mut StdRng, choices: &[&'static str]) -> &'static str {
 fn declare_random_topology(vhost: &Vhost, rng: &mut StdRng) {
     for name in &EXCHANGES[1..] {
         let kind = pick(rng, &["direct", "topic", "topic", "fanout", "headers"]);
-        let alternate = rng.random_bool(0.3).then(|| pick(rng, &EXCHANGES));
-        vhost.ok("POST /exchanges", json!({"name": name, "kind": kind, "alternate": alternate}));
+        let mut exchange = json!({"name": name, "kind": kind});
+        if rng.random_bool(0.3) {
+            exchange["alternate"] = pick(rng, &EXCHANGES).into();
+        }
+        vhost.ok("POST /exchanges", exchange);
     }
     for name in QUEUES {
         vhost.ok("POST /queues", json!({"name": name}));
@@ -64,10 +67,13 @@ fn declare_random_topology(vhost: &Vhost, rng: &mut StdRng) {
         vhost.ok("POST /bindings", binding);
     }
     for name in ["r0", "r1"] {
-        let filter = rng.random_bool(0.6).then_some("colour = 'red'");
         let from = format!("topic:{}", pick(rng, &PATTERNS));
         let to = format!("queue:{}", pick(rng, &QUEUES));
-        vhost.ok("POST /routes", json!({"name": name, "from": from, "to": to, "filter": filter}));
+        let mut route = json!({"name": name, "from": from, "to": to});
+        if rng.random_bool(0.6) {
+            route["filter"] = "colour = 'red'".into();
+        }
+        vhost.ok("POST /routes", route);
     }
     vhost.ok("PUT /schemas/s", json!({"pattern": pick(rng, &KEYS), "schema": {"type": "number"}}));
 }
@@ -112,7 +118,7 @@ fn an_explanation_agrees_with_the_publish_on_random_topologies() {
     let met = Vec::from_iter(outcomes.keys());
     assert_eq!(
         met,
-        ["delivered", "filtered", "queue_full", "schema_violation", "unroutable"],
+        ["delivered", "filtered", "queue_full", "schema_violation", "stored", "unroutable"],
         "{outcomes:?}"
     );
 }
@@ -172,7 +178,8 @@ fn an_explanation_suggests_a_name_that_nearly_matches() {
         ("queues/Invoices", None, "refused", Some("invoices")),
         ("topics/chat.loby", None, "stored", Some("chat.lobby")),
     ] {
-        let explanation = admin.post(&format!("/{path}/explain"), json!({"data": "x", "key": key}));
+        let message = key.map_or_else(|| json!({"data": "x"}), |key| json!({"data": "x", "key": key}));
+        let explanation = admin.post(&format!("/{path}/explain"), message);
         let actual = [&explanation["outcome"], &explanation["suggestion"]];
         assert_eq!(actual, [&json!(outcome), &json!(suggestion)], "{path} {key:?}");
     }

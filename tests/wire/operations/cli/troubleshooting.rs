@@ -3,7 +3,7 @@
 use harness::peers::mqtt::{self, CORRELATION_DATA, RESPONSE_TOPIC};
 use harness::receiver::{Reaction, Receiver};
 use harness::{Gateway, Options};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{Cli, column};
 
@@ -11,7 +11,7 @@ use super::{Cli, column};
 fn explain_prints_the_steps_and_fails_if_the_message_would_be_lost() {
     let gateway = Gateway::start();
     let cli = Cli::new(&gateway);
-    cli.ok("declare exchange shop --type topic");
+    cli.ok("declare exchange shop --kind topic");
     cli.ok("declare queue paid");
     cli.ok("bind shop paid order.paid");
     cli.prints("explain --exchange shop order.paid {}", "queue paid receives has 0 consumers");
@@ -40,7 +40,7 @@ fn one_dead_letter_is_found_and_sent_back_or_deleted() {
     assert_eq!(column(&cli.json("peek work")["messages"], "data"), ["pot"]);
     assert_eq!(column(&cli.json("peek dead")["messages"], "data"), ["jug"]);
     cli.fails("delete message dead 99", 1, "has no message 99");
-    cli.prints("queues show dead", "discarded deleted 1");
+    cli.prints("queues show dead", "discarded 1 deleted");
 }
 
 #[test]
@@ -89,6 +89,7 @@ fn request_prints_the_reply() {
         let reply = mqtt::message(received.text(RESPONSE_TOPIC).expect("a response topic"), "12.50");
         let correlation = received.text(CORRELATION_DATA).expect("correlation data");
         service.publish(&reply.with_text(CORRELATION_DATA, correlation));
-        assert_eq!(request.join().expect("a reply").trim(), "12.50");
+        let event: Value = serde_json::from_str(&request.join().expect("a reply")).expect("an event");
+        assert_eq!(event["data"], 12.5);
     });
 }

@@ -230,9 +230,9 @@ export type Exchange = {
   /** The merged definition of both policies. */
   effective_policy: Record<string, unknown>;
   /** The messages that the exchange has discarded since its declaration or the shard's start, by reason. */
-  discarded: Record<string, unknown>;
+  discarded: Record<string, number>;
   /** The publishes and other requests that it has refused in that time, by reason. */
-  refused: Record<string, unknown>;
+  refused: Record<string, number>;
 };
 
 /** What would happen to a message if it were published now. */
@@ -293,8 +293,7 @@ export type FlowEdge = {
 };
 
 /** What a `FlowNode` stands for. */
-export type FlowKind =
-  "publisher" | "exchange" | "topic" | "queue" | "group" | "subscription" | "route" | "consumer" | "sessions";
+export type FlowKind = "publisher" | "exchange" | "topic" | "queue" | "group" | "subscription" | "route" | "consumer" | "sessions";
 
 /** A protocol's clients, or an object of the broker. */
 export type FlowNode = {
@@ -617,7 +616,7 @@ export type Node = {
   /** The active alarms. */
   alarms: Alarm[];
   /** The number of logins and requests that each limit has refused. */
-  limit_refusals: Record<string, unknown>;
+  limit_refusals: Record<string, number>;
   /** The redundancy of each shard that the node owns. Empty unless the log is in NATS. */
   redundancy: Redundancy[];
 };
@@ -790,9 +789,9 @@ export type Queue = {
   /** Message rates. */
   rates: Rates;
   /** The messages that the queue has discarded since its declaration or the shard's start, by reason. */
-  discarded: Record<string, unknown>;
+  discarded: Record<string, number>;
   /** The publishes and other requests that it has refused in that time, by reason. */
-  refused: Record<string, unknown>;
+  refused: Record<string, number>;
 };
 
 /** The increase of `Counts` per second, during the last sampling interval. */
@@ -1097,9 +1096,9 @@ export type Topic = {
   /** Event rates. */
   rates: Rates;
   /** The messages that the topic has discarded since its creation, by reason. */
-  discarded: Record<string, unknown>;
+  discarded: Record<string, number>;
   /** The publishes and other requests that it has refused since the shard's start, by reason. */
-  refused: Record<string, unknown>;
+  refused: Record<string, number>;
 };
 
 /** The routing keys that a user may use on one exchange. */
@@ -1153,9 +1152,9 @@ export type TopicWithGroups = {
   /** Event rates. */
   rates: Rates;
   /** The messages that the topic has discarded since its creation, by reason. */
-  discarded: Record<string, unknown>;
+  discarded: Record<string, number>;
   /** The publishes and other requests that it has refused since the shard's start, by reason. */
-  refused: Record<string, unknown>;
+  refused: Record<string, number>;
   groups: Group[];
 };
 
