@@ -12,7 +12,7 @@ use harness::peers::amqp::Amqp;
 use harness::sharding::{TWO_SHARDS, check_vhost_selection, log_in};
 use harness::sse::Sse;
 use harness::websocket::Ws;
-use harness::{Gateway, Options, wait_until};
+use harness::{Gateway, Options, problems, wait_until};
 use serde_json::{Value, json};
 
 use crate::gateways::{hand_over, options, start, wait_for_owner, wait_until_paused, wait_until_unready};
@@ -413,4 +413,14 @@ fn a_revocation_reaches_every_node_and_survives_a_takeover() {
         wait_until("the takeover", || (open(node, &later).status == 200).then_some(()));
         assert_eq!(statuses(node), [401, 200]);
     }
+}
+
+#[test]
+fn the_problems_of_an_edges_clients_are_listed() {
+    let nats = Nats::single();
+    let config = problems::config();
+    let [_owner] = start(&nats, &config);
+    let edge = Gateway::start_with(edge(&nats, &config));
+    problems::check_ten_causes(&edge);
+    problems::check_forbidden_topics(&edge);
 }

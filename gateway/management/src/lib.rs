@@ -26,6 +26,7 @@ pub mod internal {
     pub use crate::vhost::search::{Found, MessageSource};
 }
 mod lists;
+mod mirror_problems;
 mod model;
 mod nodes;
 mod owned;

@@ -237,3 +237,14 @@ fn mqtt_clients_and_webhooks_learn_that_a_device_has_connected_and_left() {
     let request = receiver.post().json();
     assert!(request.to_string().contains(r#""client_id":"sensor-7""#), "{request}");
 }
+
+#[test]
+fn a_topic_stream_causes_connection_events() {
+    let gateway = Gateway::start();
+    let mut watcher = watch(&gateway, &["connection.*"]);
+    watcher.consume("events", 10);
+    drop(gateway.http().subscribe("topic=news"));
+    let events = events_until(&mut watcher, "connection.close");
+    let seen: Vec<_> = events.iter().map(|event| json!([event.key, event.body["label"]])).collect();
+    assert_eq!(seen, ["connection.open", "connection.close"].map(|key| json!([key, "cloudevents sse news"])));
+}

@@ -5,16 +5,9 @@ use std::{env, fs};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use harness::amqp_spec::CONNECTION_OPEN_OK;
-use harness::bunqueue::Bunqueue;
-use harness::eventmesh::{EventMesh, Generation, user_agent};
 use harness::gateway::{binary, run_binary};
-use harness::lines::Lines;
-use harness::messagex::MessageX;
-use harness::peers::amqp::Amqp;
-use harness::peers::stomp::Stomp;
+pub(crate) use harness::login::Login;
 use harness::receiver::Receiver;
-use harness::websocket::Ws;
 use harness::{Gateway, Options, http, pusher};
 use serde_json::Value;
 
@@ -31,7 +24,7 @@ pub(crate) const NAME_USER: &str = "names";
 pub(super) const NO_CONFIGURE_USER: &str = "writer";
 
 /// The name of every topic's consumer group.
-pub(super) const GROUP: &str = "workers";
+pub(super) const GROUP: &str = Login::GROUP;
 
 /// Small segments and frequent snapshots let kills and backups coincide with compaction.
 const CONFIG: &str = r#"
@@ -59,75 +52,6 @@ pub(crate) type Refusal = String;
 
 pub(crate) fn accepted_if(accepted: bool, reply: impl std::fmt::Debug) -> Result<(), Refusal> {
     if accepted { Ok(()) } else { Err(format!("{reply:?}")) }
-}
-
-/// Opens connections as one user. The clients panic if a connection breaks.
-#[derive(Clone, Copy)]
-pub(crate) struct Login<'a> {
-    pub(crate) gateway: &'a Gateway,
-    pub(super) user: &'static str,
-}
-
-impl Login<'_> {
-    pub(crate) fn http(&self, listener: &str) -> http::Client {
-        self.gateway.http_on(listener).token(self.user).labelling_events()
-    }
-
-    pub(crate) fn amqp(&self) -> Amqp {
-        let plain = format!("\0{0}\0{0}", self.user);
-        let mut client = Amqp::login_as(&self.gateway.address("amqp"), "/", plain.as_bytes());
-        client.expect_method(CONNECTION_OPEN_OK);
-        client.open(1);
-        client
-    }
-
-    pub(crate) fn bunqueue(&self) -> Bunqueue {
-        let mut client = Bunqueue::connect(&self.gateway.address("bunqueue"));
-        client.ok("Auth", [("token", self.user.into())]);
-        client
-    }
-
-    pub(crate) fn eventmesh(&self, purpose: &str) -> EventMesh {
-        let mut client = EventMesh::connect(&self.gateway.address("eventmesh"), Generation::B);
-        let reply = client.call("HELLO_REQUEST", &user_agent(purpose, GROUP, self.user, self.user));
-        assert_eq!(reply.code(), 0, "{reply:?}");
-        client
-    }
-
-    pub(crate) fn messagex(&self) -> MessageX {
-        self.messagex_with(MessageX::connect)
-    }
-
-    pub(super) fn messagex_with(&self, connect: fn(&str) -> MessageX) -> MessageX {
-        let mut client = connect(&self.gateway.address("messagex"));
-        client.ok("AUTH", serde_json::json!({"token": self.user}));
-        client
-    }
-
-    pub(crate) fn stomp(&self) -> Stomp {
-        let mut client = Stomp::open(&self.gateway.address("stomp"));
-        client.send("CONNECT", &[("accept-version", "1.2"), ("passcode", self.user)], b"");
-        client.expect("CONNECTED");
-        client
-    }
-
-    pub(crate) fn lines(&self) -> Lines {
-        let mut client = Lines::open(&self.gateway.address("lines"));
-        client.ok(&format!("AUTH {}", self.user));
-        client
-    }
-
-    /// Connects to the plugin in `harness/stateful.rs`. Its replies are numbered, and the login has the first.
-    pub(super) fn stateful(&self) -> Lines {
-        let mut client = Lines::open(&self.gateway.address("stateful"));
-        assert_eq!(client.call(&format!("LOGIN {} /", self.user)), "1 OK");
-        client
-    }
-
-    pub(crate) fn websocket(&self) -> Ws {
-        let query = format!("?access_token={}", self.user);
-        Ws::try_connect(&self.gateway.address("http"), &query, "framegate.v1.json").expect("a WebSocket")
-    }
 }
 
 pub(crate) struct Server {

@@ -214,9 +214,11 @@ impl Gateway {
 
     /// Checks that the caller may call the agent, and applies the rate limits.
     pub(crate) fn admit(&self, caller: &Caller, agent: &str) -> Result<(), Fault> {
-        caller.check(Access::Write, agent)?;
         // The gateway publishes the requests with its own permissions.
         let Client { broker, principal, vhost } = &caller.client;
+        principal
+            .check(Access::Write, Kind::Queue, &request_queue(agent)?, vhost)
+            .inspect_err(|error| caller.client.report_refusal(error))?;
         broker.check_forwarding(principal, vhost, &request_queue(agent)?)?;
         // A user and a token may have the same name.
         let user_max = self.settings.requests_per_user_max;

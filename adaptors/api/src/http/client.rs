@@ -142,6 +142,12 @@ impl Client {
         self.principal.check_vhost(&self.vhost)
     }
 
+    /// Lists a request that a route refuses without asking the broker among the recent problems.
+    #[doc(hidden)]
+    pub fn report_refusal(&self, error: &BrokerError) {
+        self.broker.report_refusal(&self.principal, &self.vhost, error);
+    }
+
     /// Sends a request and waits for the reply.
     ///
     /// # Errors

@@ -245,6 +245,14 @@ impl Outbound {
         self.account.as_ref().map_or(Ok(()), |account| account.charge_publish(held, publish))
     }
 
+    /// Lists a request that the session refuses without asking the broker among the recent problems.
+    #[doc(hidden)]
+    pub fn report_refusal(&self, error: &BrokerError) {
+        if let Some(account) = &self.account {
+            account.check.report_refusal(error);
+        }
+    }
+
     /// Returns whether a schema of `topic` would refuse the publish.
     #[doc(hidden)]
     #[must_use]

@@ -15,8 +15,8 @@ use framegate_adaptor_api::connections::{Connections, ControlledBody, RenewalErr
 use framegate_adaptor_api::http::sse::AcksOnWrite;
 use framegate_adaptor_api::sharding::client_stopping;
 use framegate_adaptor_api::{Client, Clocks, Credentials, LoginError};
-use framegate_broker::Subscribe;
 use framegate_broker::feed::From as Start;
+use framegate_broker::{BrokerError, Connection, Name, Outbox, Subscribe};
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -60,9 +60,7 @@ pub(crate) async fn open(
     let (body, resumed): (Box<dyn ControlledBody>, _) = match &request.source {
         Source::Topics(patterns, from, slow) => {
             let Client { broker, principal, vhost } = &client;
-            principal
-                .check_patterns(patterns, vhost)
-                .inspect_err(|error| broker.report_refusal(principal, vhost, error))?;
+            principal.check_patterns(patterns, vhost).inspect_err(|error| client.report_refusal(error))?;
             let subscribe = Subscribe { patterns: patterns.clone(), from: from.clone().with_loss_notice() };
             let filter = request.filters.for_start(from, &codec);
             let mut subscription = broker.subscribe_filtered(principal, vhost, subscribe, filter).await?;
@@ -74,6 +72,7 @@ pub(crate) async fn open(
             let presence = request.has_presence.then(|| subscription.watch_presence());
             let feed = Filtered::new(subscription, request.filters.clone(), Arc::clone(&codec));
             let source = TopicSource::new(feed, start, request.format, codec)
+                .with_connection(connect_for_events(&client, &tracked, patterns)?)
                 .with_presence(presence)
                 .with_live_notice(request.announces_live);
             let has_cursor = matches!(from, Start::After(_)) && !from.is_last_per_topic();
@@ -101,6 +100,23 @@ pub(crate) async fn open(
         response.headers_mut().insert("framegate-stream", id);
     }
     Ok(tracked.controlled_stream(response.map(|_| body)))
+}
+
+/// Opens the connection that causes a topic stream's broker events, if anything receives those. A stream needs it for
+/// nothing else.
+fn connect_for_events(
+    Client { broker, principal, vhost }: &Client,
+    tracked: &Tracked,
+    patterns: &[Name],
+) -> Result<Option<(Connection, Outbox)>, BrokerError> {
+    if !broker.has_connection_listeners(vhost) {
+        return Ok(None);
+    }
+    let label = format!("cloudevents sse {}", patterns.first().map_or("", Name::as_str));
+    // The stream already counts against the connection limit.
+    let (connection, outbox) = broker.connect_internal(principal, vhost, &label)?;
+    tracked.set_broker_connection(connection.id());
+    Ok(Some((connection, outbox)))
 }
 
 /// Responds to `POST /v1/sse/refresh`, whose credentials replace those of a running stream.

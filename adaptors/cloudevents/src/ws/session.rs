@@ -175,6 +175,7 @@ impl JsonSession {
                     (&request.source, &self.principal, &self.state)
                     && let Err(error) = principal.check_patterns(patterns, &login.vhost)
                 {
+                    out.report_refusal(&error);
                     return pipeline.fail(Ticket { sub: Some(request.sub), ..ticket }, error);
                 }
                 self.subscriptions.subscribe(request, ticket, pipeline, out);

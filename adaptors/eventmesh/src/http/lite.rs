@@ -41,7 +41,11 @@ pub(crate) async fn handle(state: &HttpState, action: &str, request: RequestCont
     let topic = topic(request.query.require("topic")?, request.query.require("lite")?)?;
     if action.starts_with("publish") {
         // Check the permission now, so that the body of an unauthorized request is never read.
-        request.client.principal.check(Access::Write, Kind::Topic, &topic, &request.client.vhost)?;
+        let client = &request.client;
+        client
+            .principal
+            .check(Access::Write, Kind::Topic, &topic, &client.vhost)
+            .inspect_err(|error| client.report_refusal(error))?;
     }
     match action {
         "create" => {

@@ -135,7 +135,9 @@ impl RequestContext {
         let permission = if principal.may_write(vhost) {
             Ok(())
         } else {
-            principal.check(Access::Write, Kind::Topic, topic, vhost)
+            principal
+                .check(Access::Write, Kind::Topic, topic, vhost)
+                .inspect_err(|error| self.client.report_refusal(error))
         };
         let read = self.read(if permission.is_ok() { bytes_max } else { 0 }).await;
         permission?;

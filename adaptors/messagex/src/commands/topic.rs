@@ -41,7 +41,9 @@ impl Handler {
         };
         if let Some(principal) = &self.principal {
             // The broker would accept a pattern that can never deliver anything to this user.
-            principal.check_patterns(&patterns, &self.vhost)?;
+            principal
+                .check_patterns(&patterns, &self.vhost)
+                .inspect_err(|error| call.out.report_refusal(error))?;
         }
         let _memory = self.charge_patterns(patterns.len(), call.out)?;
         let subscription = Subscription { id, patterns: patterns.len(), accept, slow, sent: None, _memory };

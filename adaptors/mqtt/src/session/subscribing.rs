@@ -62,7 +62,7 @@ impl MqttSession {
         let mut consumers = Vec::new();
         let mut wildcards = self.subscriptions.wildcard_count();
         for (text, byte) in filters {
-            let filter = match Filter::parse(text).and_then(|filter| self.authorize(filter, text)) {
+            let filter = match Filter::parse(text).and_then(|filter| self.authorize(filter, text, out)) {
                 Ok(filter) => filter,
                 Err(fault) => {
                     change.refuse(fault);
@@ -138,14 +138,15 @@ impl MqttSession {
     }
 
     /// The broker checks this too, but it would refuse all filters of the packet.
-    fn authorize(&self, filter: Filter, text: &str) -> Result<Filter, Fault> {
-        match self.restrictions(!filter.group.is_empty()) {
-            Some(user) if !user.may_subscribe(&filter.pattern, &self.vhost) => {
-                let problem = format!("is refused for user '{}': no read permission", user.name());
-                Err(Fault::invalid(reason::NOT_AUTHORIZED, "topic filter", text, &problem))
-            }
-            _ => Ok(filter),
+    fn authorize(&self, filter: Filter, text: &str, out: &Outbound) -> Result<Filter, Fault> {
+        if let Some(user) = self.restrictions(!filter.group.is_empty())
+            && let Err(error) = user.check_subscription(&filter.pattern, &self.vhost)
+        {
+            out.report_refusal(&error);
+            let problem = format!("is refused for user '{}': no read permission", user.name());
+            return Err(Fault::invalid(reason::NOT_AUTHORIZED, "topic filter", text, &problem));
         }
+        Ok(filter)
     }
 
     pub(super) fn unsubscribe(

@@ -180,7 +180,10 @@ impl Subscriptions {
                 return Err(invalid("destination", text, "it is only valid in SEND"));
             }
         };
-        access.check_key(&exchange, &key)?;
+        if let Err(error) = access.check_key(&exchange, &key) {
+            out.report_refusal(&error);
+            return Err(error.to_string());
+        }
         let queue = Box::new(BoundQueue::new(exchange, key.clone(), id, headers, declarations)?);
         if queue.declarations.last().and_then(Define::declared_topic).is_none() {
             refuse_stream_headers()?;

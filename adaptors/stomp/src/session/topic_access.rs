@@ -5,7 +5,7 @@
 //! A JWT's topic scope replaces `read` on `amq.topic`. As in RabbitMQ, topic permissions apply to a durable
 //! subscription only when its queue is bound.
 
-use framegate_adaptor_api::broker::{AMQ_TOPIC, Access, Kind, Name, Principal};
+use framegate_adaptor_api::broker::{AMQ_TOPIC, Access, BrokerError, Kind, Name, Principal};
 
 use super::queue_names::QUEUE_PREFIX;
 use crate::destination::Destination;
@@ -31,9 +31,9 @@ impl TopicAccess {
 
     /// Checks a subscription's key against the topic permissions. RabbitMQ refuses a forbidden pattern, whereas a
     /// feed would only skip events, and a binding could fail earlier with an error about its queue.
-    pub(super) fn check_key(&self, exchange: &str, key: &Name) -> Result<(), String> {
+    pub(super) fn check_key(&self, exchange: &str, key: &Name) -> Result<(), BrokerError> {
         let Some(principal) = &self.principal else { return Ok(()) };
-        principal.check_key(Access::Read, exchange, Some(key), &self.vhost).map_err(|error| error.to_string())
+        principal.check_key(Access::Read, exchange, Some(key), &self.vhost)
     }
 
     /// Returns whether a subscription binds a queue instead of reading the topics directly.

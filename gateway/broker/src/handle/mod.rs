@@ -40,16 +40,18 @@ use crate::destination::{self, AuthorizedSubscribe};
 use crate::feed::{self, Subscribe, Subscription};
 use crate::limits::Limits;
 use crate::metrics::Metrics;
+use crate::routing::Targets;
 use crate::runtime::Executor;
 use crate::shard::command::{Command, ReplyTo};
 use crate::shard::log::recovery::StartError;
 use crate::shared::{Shared, SinkSlot};
 use crate::types::error::{Access, BrokerError, Kind};
-use crate::types::event::ConnectionEvent;
+use crate::types::event::{AMQ_EVENT, ConnectionEvent, EventKind};
 use crate::types::external::{ExternalPosition, TopicSink};
 use crate::types::fence::{ClaimEnd, Fence};
 use crate::types::headers::HeaderTable;
 use crate::types::ids::ConnectionId;
+use crate::types::message::Keys;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
 use crate::types::removal::MessageCounters;
@@ -490,6 +492,17 @@ impl Broker {
     /// Emits the `broker.started` event with the name and address of each listener. Never blocks.
     pub fn announce(&self, listeners: Vec<(String, String)>) {
         self.executor.send(Command::Started(listeners));
+    }
+
+    /// Returns whether anything in the vhost receives the broker events of connections. A mirror does not know.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_connection_listeners(&self, vhost: &Name) -> bool {
+        let kinds = [EventKind::ConnectionOpen, EventKind::ConnectionClose, EventKind::ConnectionError];
+        let keys: Keys = kinds.into_iter().map(|kind| Name::from_static(kind.name())).collect();
+        let mut targets = Targets::default();
+        self.shared().topology.load().route(vhost, AMQ_EVENT, &keys, &|_| {}, &mut targets).is_ok()
+            && !(targets.is_empty() && targets.sessions.is_empty())
     }
 
     /// Emits the `connection.close` event for a client that disconnected after a failed login. Never blocks.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::Broker;
+use super::{Broker, PublishCheck};
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::name::Name;
 use crate::types::principal::Principal;
@@ -28,6 +28,21 @@ impl Broker {
         Ok(self.shared().problems.recent(|other| other == vhost))
     }
 
+    /// Removes the recent problems of all vhosts and returns them, so that a mirror can pass them to the owner.
+    #[must_use]
+    pub fn take_problems(&self) -> Vec<Problem> {
+        self.shared().problems.take()
+    }
+
+    /// Lists and counts the problems that a mirror has taken. They get the time of this call.
+    pub fn add_problems(&self, problems: &[Problem]) {
+        for problem in problems {
+            if let Ok(vhost) = Name::new(&problem.vhost) {
+                self.shared().report(&problem.to_incident(&vhost));
+            }
+        }
+    }
+
     /// Returns the number of messages and requests that have had each problem since startup.
     #[must_use]
     pub fn problem_totals(&self) -> BTreeMap<Reason, u64> {
@@ -38,5 +53,13 @@ impl Broker {
     #[must_use]
     pub fn losses(&self, vhost: &str, place: Place, name: &str) -> Losses {
         self.shared().problems.losses(vhost, place, name)
+    }
+}
+
+impl PublishCheck {
+    /// Like [`Broker::report_refusal`], for the client of this connection.
+    #[doc(hidden)]
+    pub fn report_refusal(&self, error: &BrokerError) {
+        self.executor.shared().report_refusal(&self.principal.load(), &self.vhost, error, None);
     }
 }

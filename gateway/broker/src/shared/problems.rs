@@ -101,6 +101,14 @@ impl ProblemLog {
         selected.flat_map(|(_, problems)| problems.recent.values().flatten().cloned()).collect()
     }
 
+    /// Removes and returns all problems. The counters stay.
+    pub(crate) fn take(&self) -> Vec<Problem> {
+        let mut tables = self.0.locked();
+        tables.len = 0;
+        let lists = tables.vhosts.values_mut().flat_map(|problems| std::mem::take(&mut problems.recent));
+        lists.flat_map(|(_, list)| list).collect()
+    }
+
     pub(crate) fn totals(&self) -> BTreeMap<Reason, u64> {
         // An alert on a counter's increase would miss the first incident of a series that starts with it.
         let mut totals: BTreeMap<_, _> =

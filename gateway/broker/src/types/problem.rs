@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use framegate_frame::{Frame, names};
+use serde::{Deserialize, Serialize};
 
 use crate::AMQ_TOPIC;
 use crate::types::error::{Access, BrokerError, Kind};
@@ -27,10 +28,10 @@ pub(crate) enum Fate {
 macro_rules! reasons {
     ($($name:ident = $label:literal, $fate:ident, $remedy:literal;)*) => {
         /// Why a message was refused or discarded, or does not reach its consumer.
-        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
         #[non_exhaustive]
         #[allow(missing_docs, reason = "each remedy explains its reason")]
-        pub enum Reason { $($name),* }
+        pub enum Reason { $(#[serde(rename = $label)] $name),* }
 
         impl Reason {
             /// All reasons.
@@ -144,7 +145,8 @@ impl Reason {
 }
 
 /// The kind of object at which a message has a problem.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 #[allow(missing_docs, reason = "the names say it all")]
 pub enum Place {
@@ -232,7 +234,7 @@ impl<'a> Incident<'a> {
 }
 
 /// The incidents with one reason, destination, key and user. The other texts are those of the latest.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 #[allow(missing_docs, reason = "as in `Incident` and `Culprit`")]
 pub struct Problem {
@@ -251,6 +253,20 @@ pub struct Problem {
     pub first_ms: u64,
     /// The time of the latest incident, in Unix milliseconds.
     pub last_ms: u64,
+}
+
+impl Problem {
+    /// Returns one incident that stands for all of this problem's.
+    pub(crate) fn to_incident<'a>(&'a self, vhost: &'a Name) -> Incident<'a> {
+        Incident {
+            key: &self.key,
+            message_id: &self.message_id,
+            client: Culprit { user: &self.user, label: &self.label, client_id: &self.client_id },
+            detail: &self.detail,
+            count: self.count,
+            ..Incident::new(vhost, self.reason, self.place, &self.destination)
+        }
+    }
 }
 
 /// What a queue, topic or exchange has discarded and refused since it was declared or the shard started, by reason.

@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::channels::{self, Kind};
 use super::{MirrorShard, State};
 use crate::link::{HANDSHAKE_TIMEOUT, Purpose, call, channel};
+use crate::management;
 use crate::node::{LinkStatus, Location, Node, Upstream, connect};
 use crate::shutdown::{signalled, until_signalled};
 
@@ -20,6 +21,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often the mirror checks that it can serve its clients.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// How often the mirror passes its problems to the owner.
+const PROBLEMS_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the clients of an ended mirror may take to close, unless the node is stopping.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -34,6 +37,7 @@ pub(super) async fn run(node: Arc<Node>, mirror: Arc<MirrorShard>) {
             tracing::warn!(shard = index, "closing this node's subscribers: the owner or the users are unavailable");
         }
         never = mirror.follow_directory() => match never {},
+        never = report_problems(&node, &mirror) => match never {},
         () = signalled(&mut stopping) => {
             mirror.mirror().set_node_stopping();
             // The channels stay up for the replies to the clients' last requests.
@@ -58,6 +62,17 @@ async fn wait_for_outage(node: &Node, mirror: &MirrorShard) {
         sleep(CHECK_INTERVAL).await;
         if node.mirrors.is_linked(mirror.index()) && mirror.broker().fence().is_open() {
             served_at = Instant::now();
+        }
+    }
+}
+
+/// Passes the refusals of the mirror's clients to the owner, so that one list has the problems of all nodes.
+async fn report_problems(node: &Arc<Node>, mirror: &MirrorShard) -> Infallible {
+    let shards = management::shards(node);
+    loop {
+        sleep(PROBLEMS_INTERVAL).await;
+        if let Err(error) = shards.report_problems(mirror.index(), mirror.broker()).await {
+            tracing::debug!("cannot report this node's problems: {error}");
         }
     }
 }

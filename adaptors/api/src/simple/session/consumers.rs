@@ -27,6 +27,7 @@ impl SimpleSession {
         if let (Some(principal), Some(vhost)) = (&self.principal, &self.vhost)
             && let Err(error) = principal.check_patterns(std::slice::from_ref(&pattern), vhost)
         {
+            out.report_refusal(&error);
             return Some(Err(error.into()));
         }
         if self.topics.len() >= SUBSCRIPTIONS_UNCHARGED + self.charges.len() {

@@ -43,7 +43,7 @@ impl Target {
         let empty = Frame::build(FrameKind::Event, std::iter::empty(), b"", &EVENT_LIMITS)?;
         match broker.check_publish(principal, vhost, self.clone().publish(Inbound::new(empty))) {
             Err(error @ BrokerError::Forbidden { .. }) => {
-                broker.report_refusal(principal, vhost, &error);
+                report_refusal(client, &error);
                 Err(error.into())
             }
             _ => Ok(()),
@@ -52,14 +52,14 @@ impl Target {
 
     /// Refuses a client that may publish nowhere, for a request whose events name their own topics.
     pub(super) fn authorize_any(client: &Client, fallback: Option<&str>) -> Result<(), Problem> {
-        let Client { broker, principal, vhost } = client;
+        let Client { principal, vhost, .. } = client;
         if principal.may_write(vhost) {
             return Ok(());
         }
         principal.check_vhost(vhost)?;
         let topic = fallback.map(Name::topic).transpose()?.unwrap_or_else(|| Name::from_static("#"));
         let permission = principal.check(Access::Write, Kind::Topic, &topic, vhost);
-        Ok(permission.inspect_err(|error| broker.report_refusal(principal, vhost, error))?)
+        Ok(permission.inspect_err(|error| report_refusal(client, error))?)
     }
 
     pub(super) fn publish(self, message: Inbound) -> Publish {
@@ -83,5 +83,12 @@ pub(super) fn publish_error(target: Option<&Target>, error: BrokerError) -> Prob
             Problem::new(422, "unroutable", detail)
         }
         (_, error) => error.into(),
+    }
+}
+
+/// A mirror forwards a publish that it would refuse, and the owner then reports it.
+fn report_refusal(client: &Client, error: &BrokerError) {
+    if !client.broker.is_running_mirror() {
+        client.report_refusal(error);
     }
 }

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use framegate_broker::{Cursor, FeedEvent, FeedItem, PresenceWatcher, Principal, Subscription};
+use framegate_broker::{
+    Connection, Cursor, FeedEvent, FeedItem, Outbox, PresenceWatcher, Principal, Subscription,
+};
 use serde_json::json;
 
 use super::body::{EventSource, Step};
@@ -62,13 +64,19 @@ pub(super) struct TopicSource<F> {
     /// The newest cursor that the client knows.
     sent: Cursor,
     presence: Option<Box<PresenceWatcher>>,
+    /// Causes the broker event `connection.close` when the stream ends.
+    _connection: Option<Box<(Connection, Outbox)>>,
     /// Whether the client has yet to be told that the replay is complete.
     announces_live: bool,
 }
 
 impl<F: Feed> TopicSource<F> {
     pub(super) fn new(feed: F, start: Cursor, format: Format, codec: Arc<Codec>) -> Self {
-        Self { feed, format, codec, sent: start, presence: None, announces_live: false }
+        Self { feed, format, codec, sent: start, presence: None, _connection: None, announces_live: false }
+    }
+
+    pub(super) fn with_connection(self, connection: Option<(Connection, Outbox)>) -> Self {
+        Self { _connection: connection.map(Box::new), ..self }
     }
 
     pub(super) fn with_presence(self, watcher: Option<PresenceWatcher>) -> Self {

@@ -23,13 +23,11 @@ use super::publish_server::{self, AdmitPublishes};
 use super::{EFFECTS_UNREAD_BYTES_MAX, MESSAGE_BYTES, effect_bytes};
 use crate::handle::{Broker, Connection, Outbox};
 use crate::mirror::Channel;
-use crate::routing::Targets;
 use crate::shared::{LARGE_BYTES_MIN, RemotePeer, UserQuery, mailbox};
 use crate::types::error::{Access, BrokerError, Kind};
-use crate::types::event::{AMQ_EVENT, ConnectionEvent, EventKind};
+use crate::types::event::ConnectionEvent;
 use crate::types::fence::Fence;
 use crate::types::ids::{ConnectionId, RequestId};
-use crate::types::message::Keys;
 use crate::types::name::Name;
 use crate::types::principal::{AccessRules, Principal, Revocation, VhostGrant};
 use crate::types::request::{Effect, Reply};
@@ -107,7 +105,7 @@ async fn dispatch(
             }
             (Entry::Occupied(inbox), ToOwner::Close) => inbox.remove().send(message),
             (Entry::Occupied(inbox), _) => inbox.get().send(message),
-            (Entry::Vacant(_), ToOwner::Announce(peer)) if !emits_events(broker, &peer.vhost) => {}
+            (Entry::Vacant(_), ToOwner::Announce(peer)) if !broker.has_connection_listeners(&peer.vhost) => {}
             (Entry::Vacant(slot), ToOwner::Announce(peer) | ToOwner::Login { peer, .. }) => {
                 let (sender, inbox) = mailbox::channel();
                 let opened = connect(broker, peer);
@@ -117,15 +115,6 @@ async fn dispatch(
             (Entry::Vacant(_), _) => {}
         }
     }
-}
-
-/// Returns whether anything in the vhost receives the broker events of connections.
-fn emits_events(broker: &Broker, vhost: &Name) -> bool {
-    let kinds = [EventKind::ConnectionOpen, EventKind::ConnectionClose, EventKind::ConnectionError];
-    let keys: Keys = kinds.into_iter().map(|kind| Name::from_static(kind.name())).collect();
-    let mut targets = Targets::default();
-    broker.shared().topology.load().route(vhost, AMQ_EVENT, &keys, &|_| {}, &mut targets).is_ok()
-        && !(targets.queues.is_empty() && targets.watches.is_empty())
 }
 
 /// Opens a connection that has no permissions until its `Login`. The gateway has applied the connection limits.

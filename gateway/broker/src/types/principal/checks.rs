@@ -113,6 +113,12 @@ impl Principal {
         self.may(Action::SubscribeSession(pattern), vhost)
     }
 
+    /// Like [`may_subscribe`](Self::may_subscribe), with the error.
+    #[doc(hidden)]
+    pub fn check_subscription(&self, pattern: &str, vhost: &Name) -> Result<(), BrokerError> {
+        self.authorize(Action::SubscribeSession(pattern), vhost)
+    }
+
     /// Returns whether lists show the object to this user, which requires any permission on it or a monitoring tag.
     #[must_use]
     pub fn may_see(&self, kind: Kind, name: &str, vhost: &str) -> bool {
