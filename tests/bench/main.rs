@@ -45,7 +45,7 @@ const USAGE: &str = "usage: framegate-bench GROUP [--peer NAME] [--baseline BINA
     [--only TEXT] [--runs N] [--seconds N] [--subscribers N] [--window N] [--count N] [--body-bytes N]\n\
     groups: perftest amqp-clients amqp hostile-amqp amqp-ws sse ws pusher http a2a-stream client messagex \
     eventmesh mqtt simple stomp cluster gateways kafka depth recover compact idle jobs \
-    growth scaling scrape topics subscriptions streams\n\
+    growth scaling scrape problems topics subscriptions streams\n\
     peers: rabbitmq redis nats nchan centrifugo null bunqueue mosquitto";
 
 fn main() -> ExitCode {
@@ -94,6 +94,7 @@ fn main() -> ExitCode {
         "streams" => runtime.block_on(capacity::streams::run(&options)),
         "simple" => simple::run(&options),
         "stomp" => simple::stomp(&options),
+        "problems" => amqp::problems(&runtime, options.quick),
         "scrape" => amqp::scrape(&runtime, options.quick),
         "idle" => idle::run(&runtime),
         "jobs" => jobs::run(&runtime, &options),

@@ -12,6 +12,7 @@ mod hostile;
 mod kafka;
 mod nats;
 mod perftest;
+mod problems;
 mod redis;
 mod replicated;
 mod scrape;
@@ -24,6 +25,7 @@ pub(crate) use hostile::run as hostile;
 #[cfg(feature = "kafka")]
 pub(crate) use kafka::run as kafka;
 pub(crate) use perftest::run as perftest;
+pub(crate) use problems::run as problems;
 pub(crate) use replicated::run as replicated;
 pub(crate) use scrape::run as scrape;
 

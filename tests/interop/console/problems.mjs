@@ -9,7 +9,7 @@ import { assertLayout } from "./pages.mjs";
 const VHOST = "trouble";
 
 /**
- * Loses messages in ten ways, and returns the row that each must cause.
+ * Loses messages in nine ways, and returns the row that each must cause.
  * @type {(clients: Clients) => Promise<string[][]>}
  */
 async function plantCauses(clients) {
@@ -35,14 +35,10 @@ async function plantCauses(clients) {
   const { token } = await clients.admin("POST", "tokens", { name: "visitor", permissions });
   const visitor = new Clients(clients.url, token, clients.server);
   await assert.rejects(visitor.http("POST", `v1/topics/news/events?vhost=${VHOST}`, {}), /403/);
-  await assert.rejects(visitor.http("GET", `v1/events?topic=salaries&vhost=${VHOST}`), /403/);
+  await assert.rejects(visitor.http("GET", `v1/sse?topic=salaries&vhost=${VHOST}`), /403/);
   await admin("PUT", "schemas/bill", { pattern: "bills", schema: { required: ["total"] } });
   await assert.rejects(publish("bills", {}), /total/);
   await admin("POST", "routes", { name: "big", from: "topic:sales", to: "queue:paid", filter: "type = 'big'" });
-  // This listener answers the request with an error.
-  const sink = `http://${clients.server.addresses["bunqueue-http"]}/nowhere`;
-  const hook = { sink, handshake: false, config: { topic: "sales" } };
-  const { id } = await clients.http("POST", `v1/subscriptions?vhost=${VHOST}`, hook);
   await publish("sales", {});
   return [
     ["unroutable", "exchange shop"],
@@ -54,7 +50,6 @@ async function plantCauses(clients) {
     ["read_forbidden", "topic salaries"],
     ["schema_violation", "topic bills"],
     ["filtered", "route big"],
-    ["webhook_failed", `webhook ${id}`],
   ];
 }
 
@@ -63,7 +58,7 @@ export async function checkProblems(ui, clients) {
   const go = (path) => ui.go(`${path}${path.includes("?") ? "&" : "?"}vhost=${VHOST}`);
   const admin = (method, path, body) => clients.admin(method, `${path}?vhost=${VHOST}`, body);
 
-  await check("the overview and the list of problems name ten causes of missing messages", async () => {
+  await check("the overview and the list of problems name nine causes of missing messages", async () => {
     const rows = await plantCauses(clients);
     for (const page of ["overview", "problems"]) {
       await go(page);
@@ -82,6 +77,18 @@ export async function checkProblems(ui, clients) {
     await ui.expectValue("Discarded: max_length", "2");
     await ui.link("Show the problems").click();
     await ui.expectRow("Problems", { Reason: "max_length", Count: "2" });
+  });
+
+  // A webhook belongs to the listener's vhost.
+  await check("the list of problems names a failing webhook", async () => {
+    // This listener answers the request with an error.
+    const sink = `http://${clients.server.addresses["bunqueue-http"]}/nowhere`;
+    const hook = { sink, handshake: false, config: { topic: "refunds" } };
+    const { id } = await clients.http("POST", "v1/subscriptions", hook);
+    await clients.http("POST", "v1/topics/refunds/events", {});
+    await ui.go("problems?vhost=/");
+    await ui.expectRow("Problems", { Reason: "webhook_failed", Destination: `webhook ${id}` });
+    await clients.http("DELETE", `v1/subscriptions/${id}`);
   });
 
   await check("the playground explains a publish, and suggests a similar key", async () => {

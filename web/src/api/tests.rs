@@ -225,7 +225,7 @@ async fn queue_properties_round_trip_and_messages_can_be_browsed() {
     let (status, problem) = call(&routes, "POST", "/admin/v1/queues", Some(json!({ "name": "q" }))).await;
     assert_eq!((status, &problem["code"]), (409, &json!("inequivalent")));
     let empty = call(&routes, "GET", "/admin/v1/queues/q/messages", None).await;
-    assert_eq!(empty, (200, json!({ "messages": [], "more": false })));
+    assert_eq!(empty, (200, json!({ "messages": [], "more": false, "next": null })));
     let (status, problem) = call(&routes, "GET", "/admin/v1/queues/q/messages?max=all", None).await;
     assert!(status == 400 && problem["detail"].as_str().expect("text").contains("max"), "{problem}");
     assert_eq!(call(&routes, "GET", "/admin/v1/queues/none/messages", None).await.0, 404);

@@ -1,7 +1,7 @@
 //! The recent problems of a shard, and what each of its objects has discarded and refused.
 //!
 //! Each reason has a list of its own in each vhost. In a full list, a new problem replaces one of the same user and
-//! destination if there is one, so a flood of distinct keys displaces only itself.
+//! destination, or else one of the user who has the most. A flood therefore displaces only itself.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -154,18 +154,15 @@ impl Tables {
 
     fn list(&mut self, incident: &Incident<'_>, now_ms: u64) {
         let list = self.vhost(incident.vhost).recent.entry(incident.reason).or_default();
-        let is_same_user = |problem: &Problem| problem.user == cut(incident.client.user);
         let is_same_source = |problem: &Problem| {
             problem.place == incident.place
                 && problem.destination == cut(incident.destination)
-                && is_same_user(problem)
+                && problem.user == cut(incident.client.user)
         };
         let equal =
             list.iter().rposition(|problem| problem.key == cut(incident.key) && is_same_source(problem));
-        let displaced =
-            || list.iter().position(is_same_source).or_else(|| list.iter().position(is_same_user));
-        let is_full = list.len() == PROBLEMS_PER_REASON_MAX;
-        let reused = equal.or_else(|| is_full.then(|| displaced().unwrap_or(0)));
+        let displaced = || list.iter().position(is_same_source).unwrap_or_else(|| most_repeated(list));
+        let reused = equal.or_else(|| (list.len() == PROBLEMS_PER_REASON_MAX).then(displaced));
         // Reusing a problem's buffers keeps a flood free of allocations.
         let mut problem = reused.map_or_else(|| blank(incident), |index| list.remove(index));
         if equal.is_none() {
@@ -190,6 +187,15 @@ impl Tables {
             self.len -= 1;
         }
     }
+}
+
+/// Returns the oldest problem of the user with the most problems, at that user's most frequent destination.
+fn most_repeated(list: &[Problem]) -> usize {
+    let repeats = |problem: &Problem| {
+        let of_user = || list.iter().filter(|other| other.user == problem.user);
+        (of_user().count(), of_user().filter(|other| other.destination == problem.destination).count())
+    };
+    (0..list.len()).rev().max_by_key(|index| repeats(&list[*index])).unwrap_or(0)
 }
 
 fn blank(incident: &Incident<'_>) -> Problem {

@@ -88,7 +88,7 @@ reasons! {
     DeliveryLimit = "delivery_limit", Discarded,
         "Find out why the consumer fails. A dead-letter queue keeps the messages that exceed the limit.";
     NoRoute = "no_route", Discarded,
-        "Check that the dead-letter or delayed exchange exists, and has a binding for the key.";
+        "Declare the missing dead-letter queue, or bind one to the dead-letter or delayed exchange for this key.";
     TargetFull = "target_full", Discarded,
         "Consume from the queue that receives the dead letters or delayed messages, or raise its limit.";
     DeadLetterCycle = "dead_letter_cycle", Discarded,
@@ -108,7 +108,7 @@ reasons! {
     RouteBlocked = "route_blocked", Stuck,
         "Make the route's target available. The messages wait in its source.";
     WebhookFailed = "webhook_failed", Stuck,
-        "Check that the receiver is reachable, and answers with a status from 200 to 299.";
+        "Make the receiver answer with a status from 200 to 299. `framegate webhooks enable` resumes a disabled webhook.";
     StuckConsumer = "stuck_consumer", Stuck,
         "Make the consumer acknowledge its messages, or close its connection to requeue them.";
 }

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use framegate_adaptor_api::webhook::WebhookStatus;
 use framegate_broker::internal::{self, StepKind, StepOutcome, Verdict};
 use serde::{Deserialize, Serialize};
 
@@ -46,9 +47,14 @@ pub struct ExplanationStep {
 }
 
 impl Explanation {
-    /// `webhooks` has the id of each webhook by the name of its consumer group.
-    pub(crate) fn new(explanation: internal::Explanation, webhooks: &HashMap<String, String>) -> Self {
+    /// `webhooks` has each webhook by the name of its consumer group.
+    pub(crate) fn new(explanation: internal::Explanation, webhooks: &HashMap<&str, &WebhookStatus>) -> Self {
+        let steps: Vec<_> =
+            explanation.steps.into_iter().map(|step| ExplanationStep::new(step, webhooks)).collect();
+        // The broker does not know whether a webhook is active.
+        let has_receiver = steps.iter().any(|step| step.outcome == "receives" && step.kind != "topic");
         let outcome = match explanation.verdict {
+            Verdict::Delivered if !has_receiver && !explanation.is_truncated => "stored",
             Verdict::Delivered => "delivered",
             Verdict::Stored => "stored",
             Verdict::Dropped => "dropped",
@@ -59,29 +65,42 @@ impl Explanation {
             reason: explanation.reason.map(|reason| reason.as_str().to_owned()),
             remedy: explanation.reason.map(|reason| reason.remedy().to_owned()),
             suggestion: explanation.suggestion,
-            steps: explanation.steps.into_iter().map(|step| ExplanationStep::new(step, webhooks)).collect(),
+            steps,
             truncated: explanation.is_truncated,
         }
     }
 }
 
 impl ExplanationStep {
-    fn new(step: internal::Step, webhooks: &HashMap<String, String>) -> Self {
-        let (kind, name) = match webhooks.get(&step.name).filter(|_| step.kind == StepKind::Group) {
-            Some(id) => ("webhook", id.clone()),
-            None => (step.kind.as_str(), step.name),
-        };
+    fn new(step: internal::Step, webhooks: &HashMap<&str, &WebhookStatus>) -> Self {
+        let webhook = webhooks.get(step.name.as_str()).filter(|_| step.kind == StepKind::Group);
         let outcome = match step.outcome {
             StepOutcome::Passes => "passes",
             StepOutcome::Receives => "receives",
             _ => "stops",
         };
-        Self {
+        let step = Self {
             depth: step.depth,
-            kind: kind.to_owned(),
-            name,
+            kind: step.kind.as_str().to_owned(),
+            name: step.name,
             outcome: outcome.to_owned(),
             detail: step.detail,
+        };
+        match webhook {
+            Some(webhook) => step.for_webhook(webhook),
+            None => step,
         }
+    }
+
+    /// Turns the step of a consumer group into that of its webhook.
+    fn for_webhook(mut self, webhook: &WebhookStatus) -> Self {
+        if self.outcome == "receives" && webhook.state != "active" {
+            "stops".clone_into(&mut self.outcome);
+            self.detail = format!("is {}, so the event waits", webhook.state);
+        }
+        if let Some(error) = &webhook.error {
+            self.detail += &format!("; its last request failed: {error}");
+        }
+        Self { kind: "webhook".to_owned(), name: webhook.id.clone(), ..self }
     }
 }

@@ -208,15 +208,20 @@ impl VhostAdmin {
     pub async fn move_message(&self, queue: &Name, seq: Seq, target: Option<Name>) -> Result<Name, Error> {
         self.caller.require(Role::Operator)?;
         let (mut page, _) = self.peek(queue, seq.0.checked_sub(1).map(Seq), 1).await?;
-        let message =
+        let mut message =
             page.pop().filter(|message| message.seq == seq).ok_or_else(|| unknown_message(queue, seq))?;
-        let origin = message.envelope.deaths.first().map(|death| death.queue.clone());
-        let target = target.or(origin).ok_or_else(|| {
+        let death = message.envelope.deaths.first().cloned();
+        let target = target.or_else(|| Some(death.as_ref()?.queue.clone())).ok_or_else(|| {
             Error::invalid(format!(
                 "message {} of queue '{queue}' is no dead letter; name a target queue",
                 seq.0
             ))
         })?;
+        // Dead-lettering has replaced the routing key, on which the queue's consumers may depend.
+        if let Some(death) = death.filter(|death| death.queue == target) {
+            message.envelope.exchange = death.exchange;
+            message.envelope.keys = death.keys;
+        }
         let Client { broker, principal, .. } = self.client.clone();
         let object = format!("{} of {queue} to {target}", seq.0);
         let queue = queue.clone();

@@ -17,6 +17,7 @@ use crate::{Consumer, Error, Role};
 const STUCK_MS: u64 = 5 * 60 * 1000;
 /// The maximum number of stuck consumers, and of failing webhooks, that are listed.
 const STUCK_LISTED_MAX: usize = 32;
+const WEBHOOK_REJECTED_REMEDY: &str = "Find out why the receiver refuses events. A webhook with a dead-letter topic keeps those that it gives up on.";
 
 impl VhostAdmin {
     /// Returns what would happen if `user` published a message, and changes nothing.
@@ -40,11 +41,14 @@ impl VhostAdmin {
         let mut problems: Vec<_> = recorded.into_iter().map(RecentProblem::new).collect();
 
         let webhooks = self.webhooks().await;
-        let ids = by_group(&webhooks);
+        let owners = by_group(&webhooks);
         for problem in problems.iter_mut().filter(|problem| problem.kind == Place::Group.as_str()) {
-            if let Some(id) = ids.get(&problem.destination) {
+            if let Some(webhook) = owners.get(problem.destination.as_str()) {
                 problem.kind = Place::Webhook.as_str().to_owned();
-                problem.destination.clone_from(id);
+                problem.destination.clone_from(&webhook.id);
+                if problem.reason == Reason::Rejected.as_str() {
+                    WEBHOOK_REJECTED_REMEDY.clone_into(&mut problem.remedy);
+                }
             }
         }
         let now_ms = now_ms();
@@ -73,9 +77,9 @@ impl VhostAdmin {
     }
 }
 
-/// Returns the id of each webhook by the name of its consumer group.
-fn by_group(webhooks: &[WebhookStatus]) -> HashMap<String, String> {
-    webhooks.iter().filter_map(|webhook| Some((webhook.group.clone()?, webhook.id.clone()))).collect()
+/// Returns each webhook by the name of its consumer group.
+fn by_group(webhooks: &[WebhookStatus]) -> HashMap<&str, &WebhookStatus> {
+    webhooks.iter().filter_map(|webhook| Some((webhook.group.as_deref()?, webhook))).collect()
 }
 
 /// The URL is left out, because its path may be secret.

@@ -78,8 +78,13 @@ pub(super) fn explain(args: &ExplainArgs) -> Result<Exit, FatalError> {
     if matches!(outcome.as_str(), "delivered" | "stored") {
         return Ok(Exit::Success);
     }
+    let hint = if route[0] == "topics" && reason.as_deref() == Some("write_forbidden") {
+        "; for a device or another client that publishes through amq.topic, add --exchange amq.topic"
+    } else {
+        ""
+    };
     let reason = reason.map(|reason| format!(" ({})", escape(&reason))).unwrap_or_default();
-    Err(FatalError::failed(format!("the message would be {}{reason}", escape(&outcome))))
+    Err(FatalError::failed(format!("the message would be {}{reason}{hint}", escape(&outcome))))
 }
 
 fn format_explanation(explanation: &Explanation) -> Vec<String> {

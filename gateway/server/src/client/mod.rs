@@ -109,7 +109,7 @@ pub(crate) enum ClientCommand {
     Jobs(jobs::JobsArgs),
     /// List, show or delete the schedules that create jobs.
     Schedules(schedules::SchedulesArgs),
-    /// List, show, add, test or delete webhooks.
+    /// List, add, test, enable or delete webhooks.
     Webhooks(webhooks::WebhooksArgs),
     /// List, show, add or delete routes.
     Routes(routes::RoutesArgs),

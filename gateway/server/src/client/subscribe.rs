@@ -38,7 +38,7 @@ pub(crate) struct SubArgs {
     #[arg(long, value_name = "POSITION", value_parser = start_position)]
     from: Option<String>,
     /// Exit at the end of the stored events, instead of waiting for new ones.
-    #[arg(long, requires = "from")]
+    #[arg(long, requires = "from", conflicts_with = "queue")]
     no_follow: bool,
     /// Add the member `framegatecursor` to each event; pass its value to --from to resume after that event.
     #[arg(long, conflicts_with = "queue")]

@@ -19,8 +19,8 @@ const BATCH_MAX: u64 = 1000;
 pub(crate) struct MoveArgs {
     /// Queue to take the messages from.
     source: String,
-    /// Queue that receives them [default with --message: the queue that dead-lettered the message].
-    #[arg(value_name = "TARGET", required_unless_present = "message")]
+    /// Queue that receives them [default with --message or --origin: the queue that dead-lettered the message].
+    #[arg(value_name = "TARGET", required_unless_present_any = ["message", "origin"])]
     destination: Option<String>,
     /// Move only this message, by the number that `framegate peek` shows.
     #[arg(long, value_name = "NUMBER", conflicts_with_all = ["count", "origin"])]
@@ -48,7 +48,7 @@ pub(super) fn move_messages(args: &MoveArgs) -> Result<Exit, FatalError> {
     if let Some(seq) = message {
         return move_one(&admin, source, *seq, destination.as_deref());
     }
-    let destination = destination.as_deref().unwrap_or_default();
+    let destination = destination.as_deref().or(origin.as_deref()).unwrap_or_default();
     // A fixed total ends the loop even if the messages return to the source as dead letters.
     let queue: Queue = decode(&admin.get(&path(&["queues", source]))?)?;
     let movable = queue.ready + queue.parked;

@@ -55,6 +55,8 @@ enum Action {
     },
     /// Post a test event to the receiver, and print its answer.
     Test(Id),
+    /// Resume a webhook that is paused or disabled.
+    Enable(Id),
     /// Delete a webhook with its backlog.
     Delete(Id),
 }
@@ -118,6 +120,10 @@ pub(super) fn webhooks(args: &WebhooksArgs) -> Result<Exit, FatalError> {
             })
         }
         Some(Action::Test(Id { id })) => test(&admin, api, id),
+        Some(Action::Enable(Id { id })) => {
+            api.read_body(api.post(&format!("/v1/subscriptions/{}/enable", segment(id))).send_empty())?;
+            admin.report(&json!({ "id": id }), format!("enabled webhook {id:?}"))
+        }
         Some(Action::Delete(Id { id })) => {
             api.read_body(api.delete(&format!("/v1/subscriptions/{}", segment(id))).call())?;
             admin.report(&json!({ "id": id }), format!("deleted webhook {id:?}"))

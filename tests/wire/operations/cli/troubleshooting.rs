@@ -29,18 +29,21 @@ fn one_dead_letter_is_found_and_sent_back_or_deleted() {
     cli.ok("declare queue dead");
     let (_, _, warning) = cli.run("declare queue mistaken --dead-letter-exchange dead");
     assert!(warning.contains("--dead-letter-queue"), "{warning}");
-    cli.ok("declare queue work --dead-letter-queue dead");
+    cli.ok("declare queue orders --dead-letter-queue dead");
     for body in ["cup", "pot", "jug"] {
-        cli.ok(&format!("pub --queue work {body}"));
+        cli.ok(&format!("pub --queue orders {body}"));
     }
-    gateway.admin().post("/queues/work/get", json!({"count": 3, "outcome": "reject"}));
+    gateway.admin().post("/queues/orders/get", json!({"count": 3, "outcome": "reject"}));
     let number = |text| cli.json(&format!("peek dead --search {text}"))["messages"][0]["seq"].clone();
     cli.ok(&format!("move dead --message {}", number("pot")));
     cli.ok(&format!("delete message dead {}", number("cup")));
-    assert_eq!(column(&cli.json("peek work")["messages"], "data"), ["pot"]);
+    assert_eq!(column(&cli.json("peek orders")["messages"], "data"), ["pot"]);
+    cli.prints("peek orders", "routing key orders");
     assert_eq!(column(&cli.json("peek dead")["messages"], "data"), ["jug"]);
     cli.fails("delete message dead 99", 1, "has no message 99");
     cli.prints("queues show dead", "discarded 1 deleted");
+    cli.ok("move dead --origin orders");
+    assert_eq!(column(&cli.json("peek orders")["messages"], "data"), ["pot", "jug"]);
 }
 
 #[test]
@@ -61,10 +64,11 @@ fn sub_stops_at_the_end_of_the_history_and_starts_some_time_ago() {
     for from in ["earliest", "5m"] {
         assert_eq!(cli.ok(&format!("sub news --from {from} --no-follow")).lines().count(), 2, "{from}");
     }
+    cli.fails("sub --queue news --no-follow", 2, "cannot be used with");
 }
 
 #[test]
-fn a_webhook_is_added_tested_and_deleted() {
+fn a_webhook_is_added_tested_enabled_and_deleted() {
     let config = "[protocols.cloudevents.webhooks]\nplain_http = true\nallow_addresses = ['127.0.0.1']\n";
     let gateway = Gateway::start_with(Options::default().config(config));
     let cli = Cli::new(&gateway);
@@ -73,6 +77,11 @@ fn a_webhook_is_added_tested_and_deleted() {
     let id = added["id"].as_str().expect("an id");
     cli.prints("webhooks", id);
     assert!(cli.ok(&format!("webhooks test {id}")).contains("204"));
+    gateway.http().ok(&format!("POST /v1/subscriptions/{id}/pause"), &Value::Null);
+    cli.prints("explain news", &format!("webhook {id} stops is paused, so the event waits"));
+    assert_eq!(cli.json("explain news")["outcome"], "stored");
+    cli.ok(&format!("webhooks enable {id}"));
+    assert_eq!(cli.json("explain news")["outcome"], "delivered");
     cli.ok(&format!("webhooks delete {id}"));
     assert_eq!(cli.json("webhooks")["total"], 0);
 }

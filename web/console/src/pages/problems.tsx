@@ -16,7 +16,7 @@ const OVERVIEW_ROWS = 10;
 function Destination({ problem: { kind, destination } }: { problem: RecentProblem }): JSX.Element {
   const hasPage = ["queue", "topic", "route", "webhook"].includes(kind) && !/^$|[*#]/.test(destination);
   return (
-    <>
+    <span class="destination">
       <span class="muted">{kind}</span>{" "}
       {kind === "exchange" ? (
         <ExchangeLink name={destination} />
@@ -25,7 +25,7 @@ function Destination({ problem: { kind, destination } }: { problem: RecentProble
       ) : (
         destination
       )}
-    </>
+    </span>
   );
 }
 

@@ -99,9 +99,9 @@ export function ExplainCard(): JSX.Element {
         <Fields fields={FIELDS} />
         <div class="row">
           <button class="primary">Explain</button>
-          <output class={result.error ? "text-bad" : "muted"}>
+          <span class={result.error ? "text-bad" : "muted"} aria-live="polite">
             {result.error ?? "Nothing is published."}
-          </output>
+          </span>
         </div>
       </form>
       {result.explanation && <Result {...result.explanation} />}

@@ -216,7 +216,7 @@ fn refusal_is_an_error_and_a_reply_address_is_hidden() {
     let found: Vec<_> = spans.iter().map(|span| (span.name.as_str(), span.error)).collect();
     assert_eq!(found, [("publish missing", Some("not_found"))]);
     rig.put(&mut peer, sampled("framegate.reply.job.secret"));
-    assert_trace(&tracer, &["publish (anonymous) 0..0 ok"]);
+    assert_trace(&tracer, &["publish (anonymous) 0..0 unroutable"]);
 }
 
 #[test]

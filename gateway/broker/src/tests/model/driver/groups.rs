@@ -207,7 +207,10 @@ fn spec(number: u64, start: GroupStart, mismatch: bool) -> GroupSpec {
             dead_letter_topic: dead_letter_topic("dead.t"),
             ..spec
         },
-        "aged" => GroupSpec { dead_letter_topic: dead_letter_topic("dead.t"), ..spec },
+        // Without a dead-letter topic, the group loses the events that reach the age limit.
+        "aged" if !matches!(spec.start, GroupStart::Earliest) => {
+            GroupSpec { dead_letter_topic: dead_letter_topic("dead.t"), ..spec }
+        }
         "strict" => GroupSpec { retry: retry(2, 300, 300, 0), ttl_ms: Some(900), ..spec },
         "again" => {
             GroupSpec { retry: retry(2, 0, 0, 0), dead_letter_topic: dead_letter_topic("deader"), ..spec }
