@@ -42,7 +42,7 @@ async function plantCauses(clients) {
   await publish("sales", {});
   return [
     ["unroutable", "exchange shop"],
-    ["not_found", "queue missing"],
+    ["not_found", "exchange (default)"],
     ["expired", "queue brief"],
     ["max_length", "queue short"],
     ["rejected", "queue paid"],
