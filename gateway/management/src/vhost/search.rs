@@ -9,8 +9,8 @@ use framegate_broker::{Browsed, HeaderTable, HeaderValue, Name, Offset, Seq};
 use super::VhostAdmin;
 use crate::{Error, header_json};
 
-/// The messages that the shard selects at a time, between which it serves other clients.
-const STEP_MESSAGES: u32 = 100;
+/// The messages of one step. Other clients may wait for a step, so it is small: 100 nearly quadruple their p99 latency.
+const STEP_MESSAGES: u32 = 8;
 /// One call ends once it has examined this many messages, or this many bytes.
 const EXAMINED_MESSAGES_MAX: u64 = 10_000;
 const EXAMINED_BYTES_MAX: usize = 32 * 1024 * 1024;
