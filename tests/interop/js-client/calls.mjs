@@ -253,6 +253,19 @@ export async function checkCalls(context) {
     },
   );
 
+  await check("history applies a filter, and subscriptions get the same time and offset", async (s) => {
+    const client = s.client({ onWarning: (message) => s.errors.push(message) });
+    const rooms = [];
+    for (const transport of ["sse", "websocket"]) rooms.push(await s.collect(s.client({ transport, WebSocket }), s.id));
+    for (const [n, type] of ["a", "b", "a"].entries()) await client.publish(s.id, n, { attributes: { type } });
+    const read = async (filter) => (await client.history(s.id, { filter })).events.map(({ data }) => data);
+    assert.deepEqual(await read({ exact: { type: "a" } }), [0, 2]);
+    assert.deepEqual(await read([{ sql: "TRUE" }, { not: { exact: { type: "a" } } }]), [1]);
+    const stamps = ({ events }) => events.map(({ framegateoffset, framegatetime }) => [framegateoffset, framegatetime]);
+    const stored = stamps(await client.history(s.id));
+    for (const room of rooms) await until(() => stamps(room), stored);
+  });
+
   await check("a request that loses its login fails at once, and the late reply is dropped", async (s) => {
     const [queue, worker, release, replies] = [await s.queue(), s.client(), gate(), []];
     let requests = 0;

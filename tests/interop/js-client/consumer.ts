@@ -24,16 +24,23 @@ const room: Subscription = client.subscribe<Chat>(
   },
 );
 await room.ready;
+client.subscribe("answers.1", (event) => seen.push(event.framegatetime, event.framegateoffset), {
+  end: ["done", "error"],
+  onEnd: () => seen.push("ended"),
+});
 await client.publish("rooms.a", null, { ephemeral: true });
 
 client.consume<Chat>({ queue: "work" }, async (event, delivery) => {
   await client.reply(event, event.data?.text);
   await delivery.nack({ delay: 10 });
 });
+client.consume({ queue: "jobs" }, ({ jobid }, delivery) =>
+  delivery.ack({ result: jobid?.length }).catch((error: unknown) => delivery.nack({ error })),
+);
 const reply: CloudEvent<number> = await client.request<number>({ queue: "work" }, { text: "hello" }, { timeout: 1000 });
 seen.push(reply.data, room.cursor, (await client.publish("rooms.a", new Uint8Array(1))).duplicate);
 seen.push((await client.history<Chat>("rooms.a", { limit: 1 })).events[0]?.data?.text);
-const { events } = await client.history("rooms.a", { from: "latest" });
+const { events } = await client.history("rooms.a", { from: "latest", filter: { exact: { type: "chat" } } });
 await client.history("rooms.a", { from: "latest", before: events[0]?.framegateoffset });
 seen.push((await client.presence("rooms.a")).users?.[0]?.connections);
 

@@ -3,9 +3,11 @@ import { TRANSPORTS } from "./apps.mjs";
 import { launch } from "./browser.mjs";
 import { checkCalls, checkConsumers, checkLongHandler } from "./calls.mjs";
 import { finish } from "./checks.mjs";
+import { checkEndings } from "./endings.mjs";
 import { checkFallback } from "./fallback.mjs";
 import { checkFaults, checkRenewal } from "./faults.mjs";
 import { checkFrameworks } from "./frameworks.mjs";
+import { checkJobs, checkLongJob } from "./jobs.mjs";
 import { checkLogins } from "./logins.mjs";
 import { checkPackage, installPackage } from "./package.mjs";
 import { checkPages, COOKIE } from "./pages.mjs";
@@ -35,6 +37,7 @@ const context = { home, root, site, server, browser, Client, admin: new Client({
 async function checkApi() {
   for (const transport of TRANSPORTS) {
     await checkSubscriptions(context, transport);
+    await checkEndings(context, transport);
     await checkLogins(context, transport);
     await checkConsumers(context, transport);
   }
@@ -45,6 +48,8 @@ async function checkApi() {
 await Promise.all([
   checkFaults(context),
   ...TRANSPORTS.map((transport) => checkLongHandler(context, transport)),
+  ...TRANSPORTS.map((transport) => checkLongJob(context, transport)),
+  ...TRANSPORTS.map((transport) => checkJobs(context, transport)),
   ...TRANSPORTS.map((transport) => checkUnknownKey(context, transport)),
   ...TRANSPORTS.map((transport) => checkRooms(context, transport)),
   checkApi(),

@@ -11,6 +11,8 @@ export class Network {
   resetAt;
   /** What happens to WebSocket upgrades. @type {"passed" | "stripped" | "unanswered"} */
   upgrades = "passed";
+  /** Changes what passes in either direction. @type {((text: string) => string) | undefined} */
+  rewrite;
   /** The number of connections so far. */
   accepted = 0;
   /** What the clients have sent, one entry for each connection. @type {{text: string, isOpen: boolean}[]} */
@@ -68,14 +70,15 @@ export class Network {
     this.#forward(server, client);
   }
 
-  #blockUpgrade(bytes) {
+  #alter(bytes) {
+    if (this.rewrite) return Buffer.from(this.rewrite(bytes.toString("latin1")), "latin1");
     if (this.upgrades === "passed" || !bytes.includes("GET /v1/ws")) return bytes;
     return this.upgrades === "stripped" ? `${bytes}`.replace(/^(upgrade|connection):.*\r\n/gim, "") : "";
   }
 
   #forward(from, to) {
     this.#sockets.add(from);
-    from.on("data", (bytes) => this.isSilent || to.write(this.#blockUpgrade(bytes)) || from.pause());
+    from.on("data", (bytes) => this.isSilent || to.write(this.#alter(bytes)) || from.pause());
     to.on("drain", () => from.resume());
     from.on("close", () => {
       this.#sockets.delete(from);

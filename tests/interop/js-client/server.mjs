@@ -41,6 +41,7 @@ export const roomScopes = (topics) => topics.flatMap((topic) => [`read:topic:${t
 export class Server {
   /** The HTTP port while the server runs. Each start picks another. @type {number | undefined} */
   port;
+  #jobsAddress;
   #child;
   #home;
 
@@ -74,6 +75,7 @@ export class Server {
     );
     assert.ok(ports, `the server exited with ${child.exitCode}`);
     this.port = Number(ports.http.split(":")[1]);
+    this.#jobsAddress = ports["bunqueue-http"];
     return this;
   }
 
@@ -84,11 +86,20 @@ export class Server {
   }
 
   /** Calls the admin API. */
-  async admin(method, path, body) {
+  admin(method, path, body) {
+    return this.#call(method, `${this.url}/admin/v1/${path}`, body);
+  }
+
+  /** Calls the HTTP API of bunqueue. */
+  jobs(method, path, body) {
+    return this.#call(method, `http://${this.#jobsAddress}/${path}`, body);
+  }
+
+  async #call(method, url, body) {
     const headers = { authorization: `Bearer ${ADMIN}`, "content-type": "application/json" };
-    const response = await fetch(`${this.url}/admin/v1/${path}`, { method, headers, body: JSON.stringify(body) });
+    const response = await fetch(url, { method, headers, body: JSON.stringify(body) });
     const text = await response.text();
-    assert.ok(response.ok, `${method} ${path}: ${response.status} ${text}`);
+    assert.ok(response.ok, `${method} ${url}: ${response.status} ${text}`);
     return JSON.parse(text);
   }
 }

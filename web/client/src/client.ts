@@ -4,7 +4,7 @@ import { type Call, Http, type Query, TIMEOUT_MS } from "./http.js";
 import { type OptionKind, unknownOptions } from "./options.js";
 import { Pool } from "./pool.js";
 import { isPattern } from "./positions.js";
-import { type Handler, type Source, Subscriber } from "./subscriber.js";
+import { type Handler, type Settings, type Source, Subscriber } from "./subscriber.js";
 import { checkRange } from "./timers.js";
 import type { Need } from "./tokens.js";
 import type {
@@ -89,12 +89,16 @@ export class Client {
     handler: (event: CloudEvent<T>) => unknown,
     options: SubscribeOptions = {},
   ): Subscription {
-    const { from, filter, onLoss, onPresence, onError } = this.#checkOptions("subscribe", options);
+    const { from, filter, onLoss, onPresence, onError, end, onEnd } = this.#checkOptions("subscribe", options);
+    if ([end ?? []].flat().some((type) => !type || typeof type !== "string")) throw invalid("end", end, "event types");
     if (onPresence && isPattern(topic)) throw invalid("topic", topic, "no wildcards");
-    return this.#add({ topic }, handler as Handler, { from, filter, onLoss, onPresence, onError });
+    return this.#add({ topic }, handler as Handler, { from, filter, onLoss, onPresence, onError, end, onEnd });
   }
 
-  /** Consumes a queue or a consumer group. An event is acknowledged when `handler` ends, and returned if it throws. */
+  /**
+   * Consumes a queue or a consumer group. An event is acknowledged when `handler` ends, and returned if it throws.
+   * For a job, the handler's return value is stored as the result, and an exception fails the attempt.
+   */
   consume<T = unknown>(
     source: ConsumeSource,
     handler: (event: CloudEvent<T>, delivery: Delivery) => unknown,
@@ -191,7 +195,8 @@ export class Client {
 
   /** Reads a page of a topic's retained events. An unused topic has none. */
   async history<T = unknown>(topic: string, options: HistoryOptions = {}): Promise<HistoryPage<T>> {
-    const [events = [], headers] = await this.#read<HistoryPage<T>["events"]>(topic, "history", options);
+    const query = { ...options, filter: options?.filter && JSON.stringify([options.filter].flat()) };
+    const [events = [], headers] = await this.#read<HistoryPage<T>["events"]>(topic, "history", query);
     const next = headers?.get("framegate-next");
     return { events, next: next ? `offset:${next}` : undefined };
   }
@@ -232,8 +237,17 @@ export class Client {
     checkRange("subscriptions", this.#pool.subscribers.length + 1, 1, SUBSCRIPTIONS_MAX);
     const report = options.onError ?? this.#options.onError ?? console.error;
     const onError = (error: FramegateError) => guard(() => report(error));
-    const checkNack = (options?: object) => this.#checkOptions("nack", options);
-    const subscriber = new Subscriber(source, handler, { ...options, onError, checkNack }, (error) => {
+    const settings: Settings = {
+      ...options,
+      onError,
+      warn: (message) => this.#http.reportWarnings({ warnings: [message] }),
+      checkOptions: (kind, options) => this.#checkOptions(kind, options),
+      findEvents: async (types) => {
+        const filter = { any: types.map((type) => ({ exact: { type } })) };
+        return (await this.history(source.topic!, { from: "latest", filter })).events;
+      },
+    };
+    const subscriber = new Subscriber(source, handler, settings, (error) => {
       if (subscriber.isEnded) this.#pool.remove(subscriber, !error);
       // A cookie that expires during an outage vanishes without a refusal.
       if (error && this.#options.cookies) this.#pool.discardTokens();

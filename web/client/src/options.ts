@@ -17,13 +17,14 @@ const NAMES = {
     "onWarning",
   ],
   backoff: ["min", "max"],
-  subscribe: ["from", "filter", "onLoss", "onPresence", "onError"],
+  subscribe: ["from", "filter", "onLoss", "onPresence", "onError", "end", "onEnd"],
   source: ["queue", "topic", "group", "from", "member", "distribution", "filter", "accept", "lease"],
   consume: ["concurrency", "retryDelay", "onError"],
-  nack: ["delay", "requeue"],
+  ack: ["result"],
+  nack: ["delay", "requeue", "error"],
   publish: ["id", "attributes", "timeout", "ephemeral"],
   request: ["id", "attributes", "timeout"],
-  history: ["from", "since", "before", "until", "limit", "reverse", "accept"],
+  history: ["from", "since", "before", "until", "limit", "reverse", "accept", "filter"],
   presence: ["limit", "after"],
 };
 

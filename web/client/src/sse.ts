@@ -196,7 +196,7 @@ class Lane {
       if (!event) return;
       subscriber.onDelivery(event, (op, details) => {
         const id = event.framegateackid;
-        const body = JSON.stringify({ [`${op}s`]: [op === "ack" ? id : { ...details, id }] });
+        const body = JSON.stringify({ [`${op}s`]: [op === "ack" && !details ? id : { ...details, id }] });
         return this.#http.call({ ...source }, { path: "acks", body });
       });
     } else if (event && matches(source.topic!, topic ?? event.framegatetopic)) {

@@ -2,6 +2,7 @@
 import { asError, closedError, FramegateError, fromProblem } from "./error.js";
 import type { Link } from "./link.js";
 import { isCursor, isPattern, type Start, toStart } from "./positions.js";
+import { messageOf, type Outcome, sendOutcome, type Settle } from "./settlement.js";
 import type { Socket } from "./socket.js";
 import type { Need } from "./tokens.js";
 import type {
@@ -26,11 +27,13 @@ export interface Source extends Need {
 }
 
 export type Handler = (event: CloudEvent, delivery: Delivery) => unknown;
-export type Settle = (op: "ack" | "nack" | "extend", details?: object) => Promise<unknown>;
 export interface Settings extends SubscribeOptions, ConsumeOptions {
   onError: (error: FramegateError) => void;
-  /** Warns of unknown options of `nack`. */
-  checkNack: (options?: object) => void;
+  warn: (message: string) => void;
+  /** Warns of unknown options of `ack` and `nack`. */
+  checkOptions: (kind: "ack" | "nack", options?: object) => void;
+  /** Reads the topic's latest events of the given types. */
+  findEvents: (types: string[]) => Promise<CloudEvent[]>;
 }
 
 /** Carries subscriptions over one kind of connection. */
@@ -67,6 +70,9 @@ export class Subscriber implements Subscription {
 
   readonly #handler: Handler;
   readonly #settings: Settings;
+  readonly #endTypes: string[];
+  /** The start cursor, until it is known whether its event has already ended the subscription. */
+  #uncheckedStart?: string;
   readonly #onState: (error?: FramegateError) => void;
   #settleReady!: (error?: FramegateError) => void;
   #waiting: (() => Promise<void>)[] = [];
@@ -87,6 +93,9 @@ export class Subscriber implements Subscription {
     this.wantsLastValues = this.from === "last_per_topic";
     this.isBehind = this.from !== "latest";
     if (isCursor(this.from)) this.cursor = this.from;
+    this.#endTypes = [settings.end ?? []].flat();
+    // A pattern has no history in which to look.
+    if (this.#endTypes.length && !isPattern(source.topic)) this.#uncheckedStart = this.cursor;
     this.#handler = handler;
     this.#settings = settings;
     this.#onState = onState;
@@ -128,6 +137,9 @@ export class Subscriber implements Subscription {
     this.#hadLogin = !isAnonymous;
     this.state = "up";
     this.#settleReady();
+    const start = this.#uncheckedStart;
+    this.#uncheckedStart = undefined;
+    if (start) this.#enqueue(() => this.#completeIfLast(start));
     this.#onState();
   }
 
@@ -158,6 +170,7 @@ export class Subscriber implements Subscription {
     this.#enqueueAt(cursor, async () => {
       await this.#run(() => (this.#handler as (event: CloudEvent) => unknown)(marked));
       onHandled?.();
+      if (this.#endTypes.includes(event.type)) this.#complete(cursor);
     });
   }
 
@@ -176,23 +189,32 @@ export class Subscriber implements Subscription {
         else settle("extend").catch(() => {});
       }, EXTEND_EVERY_MS);
       let outcome: Promise<void> | undefined;
-      const finish = (op: "ack" | "nack", { delay, requeue }: { delay?: number; requeue?: boolean } = {}) => {
-        // The server takes whole milliseconds.
-        outcome ??= settle(op, { requeue, delay: delay && Math.ceil(delay) }).then(() => {});
+      const finish = (op: "ack" | "nack", options?: Outcome) => {
+        outcome ??= sendOutcome(settle, op, { ...options }, (member, reason) =>
+          this.#settings.warn(`the ${member} of "${event.jobid ?? event.id}" was not stored: ${reason}`),
+        );
         // The handler need not await it: a failure is reported below.
         outcome.catch(() => {});
         return outcome;
       };
       const delivery: Delivery = {
-        ack: () => finish("ack"),
+        ack: (options) => {
+          this.#settings.checkOptions("ack", options);
+          return finish("ack", options);
+        },
         nack: (options) => {
-          this.#settings.checkNack(options);
-          return finish("nack", { ...options });
+          this.#settings.checkOptions("nack", options);
+          return finish("nack", options);
         },
       };
-      const isHandled = await this.#run(() => this.#handler(event, delivery));
+      const { result, error } = await this.#run(() => this.#handler(event, delivery));
       clearInterval(extender);
-      await (isHandled ? finish("ack") : finish("nack", { delay: this.#settings.retryDelay })).catch((cause) => {
+      // A message without `jobid` gets its error too, because in a job queue it becomes a job when it fails.
+      const settled =
+        error === undefined
+          ? finish("ack", { result: event.jobid === undefined ? undefined : result })
+          : finish("nack", { delay: this.#settings.retryDelay, error });
+      await settled.catch((cause) => {
         const error = asError(cause);
         const message = `event "${event.id}" may be delivered again: ${error.message}`;
         if (!this.isEnded) this.#settings.onError(this.#error(error.code, message, error));
@@ -208,6 +230,27 @@ export class Subscriber implements Subscription {
     this.#userCount = change === "sync" ? userCount : this.#userCount + (change === "join" ? 1 : -1);
     const update = { change, ...toUser(message), users: [...this.#users.values()], userCount: this.#userCount };
     if (!this.isEnded) void this.#run(() => this.#settings.onPresence?.(update));
+  }
+
+  /** Ends the subscription after its last event, unless it has been closed meanwhile. */
+  #complete(cursor: string): void {
+    if (this.isEnded) return;
+    this.cursor = cursor;
+    this.end();
+    void this.#run(() => this.#settings.onEnd?.());
+  }
+
+  /** Ends a subscription that resumes after its last event, and so would wait forever. */
+  async #completeIfLast(start: string): Promise<void> {
+    try {
+      const events = await this.#settings.findEvents(this.#endTypes);
+      // Servers before 0.1.4 ignore the filter.
+      const isLast = events.some(({ type, framegatecursor }) => framegatecursor === start && this.#endTypes.includes(type));
+      if (isLast) this.#complete(start);
+    } catch (cause) {
+      if (this.isEnded) return;
+      this.#settings.warn(`cannot tell whether "${this.source.topic}" has already ended: ${messageOf(cause)}`);
+    }
   }
 
   #enqueueAt(cursor: string, task: () => Promise<unknown>): void {
@@ -236,15 +279,14 @@ export class Subscriber implements Subscription {
     else if (isCursor(this.from)) this.cursor = this.from;
   }
 
-  /** Runs one of the application's callbacks, and returns whether it succeeded. */
-  async #run(callback: () => unknown): Promise<boolean> {
+  /** Runs one of the application's callbacks, and returns its result or the message of its exception. */
+  async #run(callback: () => unknown): Promise<{ result?: unknown; error?: string }> {
     try {
-      await callback();
-      return true;
+      return { result: await callback() };
     } catch (cause) {
-      const reason = (cause as Error | undefined)?.message ?? typeof cause;
-      this.#settings.onError(this.#error("handler", `the handler failed: ${reason}`, { cause }));
-      return false;
+      const error = messageOf(cause);
+      this.#settings.onError(this.#error("handler", `the handler failed: ${error}`, { cause }));
+      return { error };
     }
   }
 

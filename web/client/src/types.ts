@@ -51,6 +51,10 @@ export interface CloudEvent<T = unknown> {
   framegatetopic: string;
   /** The publisher, as the server authenticated it. */
   framegateuser?: string;
+  /** When the server received the event, as an RFC 3339 time. */
+  framegatetime?: string;
+  /** The event's position in its topic. Only the stored events of topic subscriptions and of history have it. */
+  framegateoffset?: string;
   /** Whether the event is ephemeral, so that history and webhooks lack it. Only topic subscriptions have it. */
   framegateephemeral?: boolean;
   /** The `from` that continues after this event. Events of queues and groups have none. */
@@ -59,6 +63,8 @@ export interface CloudEvent<T = unknown> {
   framegatereplayed?: boolean;
   /** The delivery attempt of a queue or group, starting at 1. */
   framegateattempt?: number;
+  /** The id of the job that a queue delivers. */
+  jobid?: string;
   [extension: string]: unknown;
 }
 
@@ -83,6 +89,10 @@ export interface SubscribeOptions {
   /** Follows the users of a topic without wildcards. */
   onPresence?: (change: PresenceChange) => void;
   onError?: (error: FramegateError) => void;
+  /** Closes the subscription once its handler has finished the first event of such a type. */
+  end?: string | readonly string[];
+  /** Called when `end` has closed the subscription, but not after `close` or an error. */
+  onEnd?: () => unknown;
 }
 
 export type ConsumeSource =
@@ -102,16 +112,20 @@ export type ConsumeSource =
 export interface ConsumeOptions {
   /** The number of events that are handled at once: 1 by default and at most 1,000. */
   concurrency?: number;
-  /** The delay before an event whose handler threw is delivered again. Default 1,000. */
+  /** The delay before an event whose handler threw is delivered again. Default 1,000. A job uses its own backoff. */
   retryDelay?: number;
   onError?: (error: FramegateError) => void;
 }
 
 /** Settles an event before its handler ends. Only the first call counts. */
 export interface Delivery {
-  ack(): Promise<void>;
-  /** Returns the event after `delay`, or dead-letters it if `requeue` is false. */
-  nack(options?: { delay?: number; requeue?: boolean }): Promise<void>;
+  /** Acknowledges the event. A job stores `result`, which is JSON of at most 255 KiB. */
+  ack(options?: { result?: unknown }): Promise<void>;
+  /**
+   * Returns the event after `delay`, or dead-letters it if `requeue` is false. With `error`, a text or an `Error`, a job
+   * instead fails its attempt, stores the message and waits for its backoff.
+   */
+  nack(options?: { delay?: number; requeue?: boolean; error?: unknown }): Promise<void>;
 }
 
 export interface Subscription {
@@ -151,6 +165,8 @@ export interface HistoryOptions {
   until?: string | Date;
   limit?: number;
   reverse?: boolean;
+  /** Returns only matching events. One call searches at most 10,000 events. */
+  filter?: Filter | Filter[];
   /** `json` converts the data of other protocols to JSON. */
   accept?: string;
 }
