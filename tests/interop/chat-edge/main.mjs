@@ -1,4 +1,4 @@
-// Runs the chat recipe with its pages on an edge and its backend on the owner, so that leaves and bans cross the link.
+// Runs the chat recipe with its pages on an edge and its backend on the owner, so that leaves, bans and removals cross the link.
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { randomUUID } from "node:crypto";
@@ -10,6 +10,8 @@ import { Server } from "./server.mjs";
 import { followChat, Guide, Reader } from "./tutorial.mjs";
 
 const [home, root, natsBinary] = process.argv.slice(2);
+const guide = new Guide(root, "recipes");
+const recipeSettings = guide.blocks.find(({ language }) => language === "toml").code;
 
 async function startNats() {
   fs.writeFileSync(`${home}/nats.conf`, `jetstream { store_dir: "${home}/nats", sync_interval: always }`);
@@ -29,7 +31,9 @@ async function startGateway(role, natsAddress) {
     [auth.jwt]
     issuer = "reports"
     audience = "framegate"
-    keys = [{ algorithm = "HS256", secret_file = "${home}/reports-data/secret" }]`;
+    keys = [{ algorithm = "HS256", secret_file = "${home}/reports-data/secret" }]
+
+    ${recipeSettings}`;
   const { url } = await new Server(`${home}/${role}`, configuration).start();
   await eventually(async () => assert.equal((await fetch(`${url}/readyz`)).status, 200));
   assert.equal((await (await fetch(`${url}/clusterz`)).json()).role, role);
@@ -46,7 +50,7 @@ await check("recipe: chat through an edge gateway", async () => {
   const reader = new Reader(home, await browser.newContext());
   reader.profile.setDefaultTimeout(WAIT_MS);
   reader.prelude = `export FRAMEGATE_URL=${ownerUrl}\n`;
-  await followChat(new Guide(root, "recipes"), reader, `${edgeUrl}/`);
+  await followChat(guide, reader, `${edgeUrl}/`);
   assert.deepEqual(reader.errors, []);
 });
 await browser.close();

@@ -1,11 +1,13 @@
 // Follows the tutorial and the recipes: runs their shell blocks as written, and does in Chromium what their text says.
-/* global MutationObserver */
+/* global location, MutationObserver */
 import assert from "node:assert/strict";
 import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
 import fs from "node:fs";
 import { Console, PHONE } from "./browser.mjs";
 import { check, eventually, WAIT_MS } from "./harness.mjs";
+
+const LEAVE_DELAY_MS = 3000;
 
 /** The code blocks of a guide, which the checks take in order, so that none is left out. */
 export class Guide {
@@ -18,6 +20,13 @@ export class Guide {
     const block = this.blocks.shift();
     assert.equal(block?.language, language, block?.code);
     return block.code;
+  }
+
+  /** Skips the blocks before the one that contains `text`, because another suite runs them. */
+  skipTo(text) {
+    const index = this.blocks.findIndex(({ code }) => code.includes(text));
+    assert.notEqual(index, -1, text);
+    this.blocks.splice(0, index);
   }
 }
 
@@ -153,8 +162,21 @@ async function visitConsole(browser, reader, url) {
   await ui.close();
 }
 
+/** Runs in a chat page. It publishes events to the lobby with the token of the page's user. */
+async function publishAsUser({ serverUrl, events }) {
+  const token = await (await fetch("/token", { method: "POST", headers: { "x-session": location.hash.slice(1) } })).text();
+  const response = await fetch(`${serverUrl}v1/topics/rooms.lobby/events`, {
+    method: "POST",
+    headers: { authorization: `Bearer ${token}`, "content-type": "application/cloudevents-batch+json" },
+    body: JSON.stringify(events.map((event) => ({ specversion: "1.0", id: crypto.randomUUID(), source: "/", ...event }))),
+  });
+  if (!response.ok) throw new Error(await response.text());
+}
+
 /** Follows the chat recipe, with pages that connect to `serverUrl`. The suite `chat-edge` also calls it. */
 export async function followChat(guide, reader, serverUrl) {
+  fs.writeFileSync(`${reader.directory}/sign.mjs`, guide.next("js"));
+  guide.next("toml"); // The caller's server has these settings.
   fs.writeFileSync(`${reader.directory}/chat.mjs`, guide.next("js"));
   fs.writeFileSync(`${reader.directory}/chat.html`, guide.next("html").replace("http://127.0.0.1:3001/", serverUrl));
   const backend = reader.start(guide.next("sh"));
@@ -179,20 +201,51 @@ export async function followChat(guide, reader, serverUrl) {
   await hasAlert(outsider, "This room is private.");
   await submit(member, "Message", "secret");
   await hasItems(member, ["ann: secret"]);
+
+  // On an overloaded machine, a reload can outlast the delay, and then it is a leave.
+  const logStart = await eventually(async () => {
+    const [logLength, startedAt] = [backend.output.length, Date.now()];
+    await bob.reload();
+    await bob.locator("img[src*=orange]").waitFor();
+    assert.ok(Date.now() - startedAt < LEAVE_DELAY_MS, "the reload was too slow");
+    return logLength;
+  });
+  // A leave for the reload would be due before the leave for this tab.
   await Promise.all([member.close(), outsider.close()]);
   await printed(/ann left rooms.staff/);
+  assert.equal(backend.output.slice(logStart), "ann left rooms.staff\n");
+
+  await submit(ann, "Message", "welcome");
+  await hasItems(ann, ["bob: <i>hello</i>", "ann: welcome"]);
+  const type = "framegate.history.removed";
+  const forged = [{ offsets: [0, 1] }, { before: 9 }].map((data) => ({ type, data: { topic: "rooms.lobby", ...data } }));
+  // The spam fills more than one page of the history.
+  const spam = Array(120).fill({ type: "message", data: "spam" });
+  await bob.evaluate(publishAsUser, { serverUrl, events: [...forged, ...spam] });
+  await hasItems(ann, ["bob: <i>hello</i>", "ann: welcome", ...spam.map(() => "bob: spam")]);
 
   await submit(bob, "Message", "/ban ann");
   await hasAlert(bob, "The ban failed.");
   await submit(ann, "Message", "/ban bob");
   await hasAlert(bob, "You are signed out or banned.");
+  await hasItems(ann, ["ann: welcome"]);
   await hasText(ann.locator("#online"), [" ann "]);
   await printed(/bob left rooms.lobby/);
 
   await Promise.all([ann.reload(), bob.reload()]);
   await hasAlert(bob, "You are signed out or banned.");
-  await hasItems(ann, ["bob: <i>hello</i>"]);
+  await submit(ann, "Message", "quiet");
+  await hasItems(ann, ["ann: welcome", "ann: quiet"]);
   assert.equal(await ann.locator("#typing").textContent(), "");
+  // The page obeys the replayed notices, so only the history itself shows that the messages are gone.
+  const stored = await ann.evaluate(async (serverUrl) => {
+    const token = await (await fetch("/token", { method: "POST", headers: { "x-session": location.hash.slice(1) } })).text();
+    return (await fetch(`${serverUrl}v1/topics/rooms.lobby/history?access_token=${token}`)).json();
+  }, serverUrl);
+  assert.deepEqual(
+    stored.map((event) => event.framegateuser ?? event.type),
+    ["jwt:ann", type, type, "jwt:ann"],
+  );
   backend.stop();
 }
 
@@ -219,12 +272,16 @@ async function followRecipes(guide, reader, consoleUrl) {
   });
 
   await check("recipe: streaming an agent's answer", async () => {
+    guide.skipTo("new EventSource"); // The suite `sse-clients` runs the AI SDK.
     const [page] = await openNext("answer.html");
+    const statuses = [];
+    page.on("response", (response) => statuses.push(response.status()));
     const [pieces, end] = guide.next("sh").trim().split("\n");
     await reader.run(pieces);
     await hasText(page.locator("[aria-busy=true]"), ["The report is ready. "]);
     await reader.run(end);
     await hasText(page.locator("[aria-busy=false]"), ["The report is ready. "]);
+    await eventually(() => assert.equal(statuses.at(-1), 204));
     await page.reload();
     await hasText(page.locator("[aria-busy=false]"), ["The report is ready. "]);
     assert.deepEqual(guide.blocks, []);
