@@ -424,3 +424,50 @@ fn the_problems_of_an_edges_clients_are_listed() {
     problems::check_ten_causes(&edge);
     problems::check_forbidden_topics(&edge);
 }
+
+#[test]
+fn a_removed_event_is_gone_from_an_edge_and_after_a_change_of_owner() {
+    let nats = Nats::single();
+    let [owner, standby] = start(&nats, "");
+    let edge = Gateway::start_with(edge(&nats, ""));
+    let mut page = edge.http().subscribe("topic=room");
+    let mut paused = Ws::connect(&edge.address("http"));
+    paused.subscribe("s", "room");
+    paused.call(json!({"op": "pause", "sub": "s"}));
+    for text in ["spam", "kept"] {
+        owner.http().publish_json("room", &json!(text));
+        assert_eq!(page.next_event().json()["data"], text);
+    }
+    assert_eq!(edge.http().delete("/v1/topics/room/history?offset=0&notify=true")["removed"], 1);
+    assert_eq!(page.next_event().json()["data"]["offsets"], json!([0]));
+    paused.send(json!({"op": "resume", "sub": "s"}));
+    let first = std::iter::repeat_with(|| paused.message()).find(|message| message["op"] != "ok");
+    assert_eq!(first.expect("a message")["event"]["data"], "kept");
+
+    hand_over(&edge, "0", "g1").expect("handed over");
+    for node in [&edge, &owner, &standby] {
+        let mut replay = wait_until("the new owner", || {
+            Some(Sse::open(&node.address("http"), "topic=room&from=offset:0", &[]))
+                .filter(|sse| sse.status == 200)
+        });
+        assert_eq!(replay.header("x-framegate-resume"), Some("exact"));
+        assert_eq!(replay.next_event().json()["data"], "kept");
+    }
+}
+
+#[test]
+fn a_worker_reports_the_error_of_a_job_through_an_edge() {
+    let nats = Nats::single();
+    let [owner] = start(&nats, "");
+    let edge = Gateway::start_with(edge(&nats, ""));
+    let job = [("queue", "q".into()), ("data", 1.into()), ("jobId", "j".into()), ("maxAttempts", 1.into())];
+    harness::bunqueue::Bunqueue::connect(&owner.address("bunqueue")).ok("PUSH", job);
+    let mut worker = Ws::connect(&edge.address("http"));
+    worker.call(json!({"op": "subscribe", "sub": "s", "queue": "q", "ack": "explicit", "credit": 1}));
+    let ids = json!([worker.message()["ackId"]]);
+    assert_eq!(
+        worker.call(json!({"op": "nack", "sub": "s", "ackIds": ids, "error": "no route"}))["op"],
+        "ok"
+    );
+    wait_until("the error", || owner.admin().get("/jobs/j").to_string().contains("no route").then_some(()));
+}

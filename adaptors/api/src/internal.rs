@@ -1,3 +1,4 @@
 //! Items that only framegate's own crates use. They may change in any release.
 
+pub use crate::plugin::reload::{Reload, ReloadableKeys, Reloads};
 pub use crate::plugin::section::typed::{Bounded, parse_section, read_flag, read_value};

@@ -14,7 +14,7 @@ use framegate_frame::Frame;
 use framegate_frame::names::{DATASCHEMA, EMTTL, FRAMEGATEUSER, SOURCE};
 
 use crate::adaptor::{NAME, NOW_MS};
-use crate::event::{BareData, DataChunks, DataFormat, Event, JsonFormat, LogPosition, Receipt};
+use crate::event::{BareData, DataChunks, DataFormat, Event, JsonFormat, Receipt};
 use crate::metrics::Counters;
 
 /// Converts messages through the registry's adaptor and counts lossy conversions.
@@ -154,14 +154,13 @@ impl Codec {
         Ok(self.share(self.encode_json(self.feed_event(event), JsonFormat::for_feed(event))?))
     }
 
-    /// Like [`Self::chunked_json`], with the event's offset, cursor and time.
+    /// Like [`Self::chunked_json`], with the event's offset and cursor.
     pub(crate) fn chunked_history_json(&self, event: &FeedEvent) -> Result<ChunkedEvent, AdaptError> {
-        let format =
-            JsonFormat { position: LogPosition::of(event), allows_chunks: true, ..JsonFormat::default() };
+        let format = JsonFormat { cursor: Some(event.cursor), ..JsonFormat::for_feed(event) };
         self.encode_json(self.feed_event(event), format)
     }
 
-    /// Like [`Self::split_json`], with the event's offset, cursor and time.
+    /// Like [`Self::split_json`], with the event's offset and cursor.
     pub(crate) fn history_json(&self, event: &FeedEvent) -> Result<SplitJson, AdaptError> {
         Ok(self.share(self.chunked_history_json(event)?))
     }

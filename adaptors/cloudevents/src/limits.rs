@@ -24,6 +24,10 @@ pub(crate) const STREAM_PREFETCH: u32 = 64;
 pub(crate) const PATTERNS_MAX: usize = 100;
 /// Padding at the start of a stream.
 pub(crate) const PAD_BYTES_MAX: usize = 64 * 1024;
+/// The event types in the parameter `end` of a stream.
+pub(crate) const END_TYPES_MAX: usize = 8;
+/// The length of each of those types.
+pub(crate) const END_TYPE_BYTES_MAX: usize = 255;
 /// Past events that a subscription may request with `rewind`.
 pub(crate) const REWIND_MAX: u32 = 10_000;
 /// The length of a cursor.
@@ -71,6 +75,8 @@ pub(crate) const POLL_WAIT_MAX: Duration = Duration::from_secs(300);
 pub(crate) const CALL_WAIT_DEFAULT: Duration = Duration::from_secs(30);
 /// The default number of events in a page of history.
 pub(crate) const HISTORY_EVENTS_DEFAULT: u32 = 100;
+/// The events that one request for a filtered history examines.
+pub(crate) const HISTORY_SEARCHED_MAX: usize = 10_000;
 /// The most events in a page of history.
 pub(crate) const HISTORY_EVENTS_MAX: u32 = 1000;
 /// The default number of users in a page of presence.

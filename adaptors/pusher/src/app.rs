@@ -1,45 +1,21 @@
-//! The configured apps, and how each logs in to the broker.
+//! A configured app, and how it logs in to the broker.
 
 use std::collections::HashMap;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
 
 use framegate_adaptor_api::broker::lock::LockExt as _;
 use framegate_adaptor_api::broker::{AccessRules, Name, NamePattern, Principal, VhostGrant};
-use framegate_adaptor_api::{Authenticator, Credentials, LoginError, ServerState, tracing};
-use serde_json::Value;
+use framegate_adaptor_api::{Authenticator, Credentials, HttpContext, LoginError, ServerState};
 
 use crate::NAME;
 use crate::channel::Channel;
-use crate::registry::Registry;
-use crate::settings::{self, AppSettings};
+use crate::registry::{Registry, Socket};
+use crate::settings::AppSettings;
 use crate::signature::Verifier;
 use crate::webhook::Webhooks;
-
-/// The apps of a shard, which all its listeners share.
-pub(crate) struct Apps(Vec<Arc<App>>);
-
-impl Apps {
-    pub(crate) fn get(state: &ServerState, section: &Value) -> Arc<Self> {
-        state.get_or_init(|| {
-            // The server has validated the section, but a secret's file may have disappeared since.
-            let apps = settings::read(section).unwrap_or_else(|error| {
-                tracing::error!("cannot read protocols.pusher: {error}");
-                Vec::new()
-            });
-            if apps.is_empty() {
-                tracing::warn!(
-                    "the Pusher listener refuses every client; add an app to protocols.pusher.apps"
-                );
-            }
-            Self(apps.into_iter().map(|settings| Arc::new(App::new(settings, state))).collect())
-        })
-    }
-
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<App>> {
-        self.0.iter()
-    }
-}
 
 pub(crate) struct App {
     pub(crate) settings: AppSettings,
@@ -51,10 +27,15 @@ pub(crate) struct App {
     built_in_login: Principal,
     /// One registry per vhost, because an app without a configured vhost uses each listener's vhost.
     registries: Mutex<HashMap<Name, Arc<Registry>>>,
+    leave_delay: OnceLock<Duration>,
+    /// The connected clients, by the address of their socket.
+    sockets: Mutex<HashMap<usize, Arc<Socket>>>,
+    /// Set once a reload has replaced or removed the app.
+    is_retired: AtomicBool,
 }
 
 impl App {
-    fn new(settings: AppSettings, state: &ServerState) -> Self {
+    pub(crate) fn new(settings: AppSettings, state: &ServerState) -> Self {
         let all = NamePattern::new("").ok();
         let topics = AccessRules::new(None, all.clone(), all);
         let grant = VhostGrant::by_kind(
@@ -71,8 +52,38 @@ impl App {
             vhost: settings.vhost.as_deref().and_then(|vhost| Name::new(vhost).ok()),
             built_in_login: Principal::with_grants(name, Vec::new(), vec![grant]).with_protocol(NAME),
             registries: Mutex::default(),
+            leave_delay: OnceLock::new(),
+            sockets: Mutex::default(),
+            is_retired: AtomicBool::new(false),
             settings,
         }
+    }
+
+    pub(crate) fn start(&self, context: &HttpContext) {
+        self.leave_delay.get_or_init(|| context.broker.leave_delay());
+        self.webhooks.start(context);
+    }
+
+    /// Stops the webhooks, and wakes the connections, which then close.
+    pub(crate) fn retire(&self) {
+        self.is_retired.store(true, Ordering::Release);
+        self.webhooks.stop();
+        self.sockets.locked().values().for_each(|socket| socket.wake());
+    }
+
+    pub(crate) fn is_retired(&self) -> bool {
+        self.is_retired.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn add_socket(&self, socket: &Arc<Socket>) {
+        self.sockets.locked().insert(Arc::as_ptr(socket).addr(), Arc::clone(socket));
+        if self.is_retired() {
+            socket.wake();
+        }
+    }
+
+    pub(crate) fn remove_socket(&self, socket: &Arc<Socket>) {
+        self.sockets.locked().remove(&Arc::as_ptr(socket).addr());
     }
 
     pub(crate) fn channel(&self, name: &str) -> Result<Channel, String> {
@@ -85,7 +96,8 @@ impl App {
 
     pub(crate) fn registry(&self, vhost: &Name) -> Arc<Registry> {
         let mut registries = self.registries.locked();
-        let create = || Arc::new(Registry::new(Arc::clone(&self.webhooks)));
+        let leave_delay = self.leave_delay.get().copied().unwrap_or_default();
+        let create = || Arc::new(Registry::new(Arc::clone(&self.webhooks), leave_delay));
         Arc::clone(registries.entry(vhost.clone()).or_insert_with(create))
     }
 

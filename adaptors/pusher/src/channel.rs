@@ -56,7 +56,7 @@ impl Channel {
         })
     }
 
-    /// Returns whether Pusher would send the channel's last event to a new subscriber.
+    /// Returns whether a new subscriber gets the channel's last event.
     pub(crate) fn is_cache(&self) -> bool {
         let prefixes = ["cache-", "private-cache-", "private-encrypted-cache-", "presence-cache-"];
         prefixes.into_iter().any(|prefix| self.name.starts_with(prefix))

@@ -8,6 +8,7 @@
 
 mod adaptor;
 mod app;
+mod apps;
 mod channel;
 mod http;
 mod limits;
@@ -46,6 +47,7 @@ const MOUNTS: &[Mount] = &[
 submit_bundled! {
     Protocol::new(NAME, MOUNTS)
         .check(|section| settings::read(section).map(drop))
+        .reloadable(&["apps"])
         .adaptor(|| Arc::new(adaptor::Pusher))
         .counters(webhook::counters, webhook::COUNTER_HELP)
         .browser_api(BrowserApi::new(NAME, WEBSOCKET_PREFIX, "").with_own_credentials())

@@ -18,6 +18,8 @@ pub(crate) const ENVELOPE_BYTES_MAX: usize = 32 * 1024;
 pub(crate) const SOCKET_ID_BYTES_MAX: usize = 64;
 /// The silence after which a client is asked to send a ping.
 pub(crate) const ACTIVITY_TIMEOUT: Duration = Duration::from_secs(30);
+/// The default time within which a connection must sign in, if its app requires that.
+pub(crate) const SIGNIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Channels per connection.
 pub(crate) const CHANNELS_MAX: usize = 1000;
@@ -31,6 +33,8 @@ pub(crate) const USER_DATA_BYTES_MAX: usize = 10 * 1024;
 pub(crate) const MEMBERS_MAX: usize = 10_000;
 /// The total size of the ids and `user_info` of a presence channel's members.
 pub(crate) const MEMBERS_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// The leaves that wait for `presence.leave_delay_ms`, per app. Further ones take effect at once.
+pub(crate) const DELAYED_LEAVES_MAX: usize = 32_768;
 /// The size of the member events that may wait for a slow client. With more, its connection is closed.
 pub(crate) const MEMBER_EVENTS_BYTES_MAX: usize = 2 * 1024 * 1024;
 
@@ -43,7 +47,7 @@ pub(crate) const CLOCK_SKEW_MAX: Duration = Duration::from_secs(600);
 
 /// The events that may wait for one webhook. Those of public channels may fill half of this, and client events three quarters.
 pub(crate) const WEBHOOK_BACKLOG_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// The size at which a webhook request takes no further event.
+/// The size at which a webhook request with `batch_webhooks` takes no further event.
 pub(crate) const WEBHOOK_BATCH_BYTES: usize = 32 * 1024;
 /// The time that a webhook's receiver has to respond.
 pub(crate) const WEBHOOK_TIMEOUT: Duration = Duration::from_secs(10);

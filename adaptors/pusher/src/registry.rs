@@ -3,19 +3,23 @@
 //! Member events and webhook events are queued under the registry's lock, so everyone sees changes in the same order.
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
 
 use framegate_adaptor_api::broker::lock::LockExt as _;
 use framegate_adaptor_api::broker::{ConsumerId, Name};
 use framegate_adaptor_api::bytes::Bytes;
 use framegate_adaptor_api::connections::{ConnectionHandle, Disconnect, DisconnectCause};
+use framegate_adaptor_api::tokio::runtime::Handle;
+use framegate_adaptor_api::tokio::time::sleep;
 use framegate_adaptor_api::uuid::Uuid;
 use serde::Serialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 
 use crate::channel::{Channel, ChannelKind};
-use crate::limits::{MEMBER_EVENTS_BYTES_MAX, MEMBERS_BYTES_MAX, MEMBERS_MAX};
+use crate::limits::{DELAYED_LEAVES_MAX, MEMBER_EVENTS_BYTES_MAX, MEMBERS_BYTES_MAX, MEMBERS_MAX};
 use crate::message::channel_event;
 use crate::webhook::{EventKind, Webhooks};
 
@@ -53,14 +57,20 @@ impl Socket {
         (waiting.bytes <= MEMBER_EVENTS_BYTES_MAX).then_some(waiting.events)
     }
 
-    fn push_member_event(&self, consumer: ConsumerId, event: &Bytes) {
+    pub(crate) fn wake(&self) {
+        if let Some(connection) = self.connection.get() {
+            connection.wake();
+        }
+    }
+
+    pub(crate) fn push_member_event(&self, consumer: ConsumerId, event: &Bytes) {
         let mut waiting = self.member_events.locked();
         if waiting.bytes <= MEMBER_EVENTS_BYTES_MAX {
             waiting.bytes += event.len();
             waiting.events.push((consumer, event.clone()));
         }
-        if let Some(connection) = self.connection.get().filter(|_| waiting.events.len() == 1) {
-            connection.wake();
+        if waiting.events.len() == 1 {
+            self.wake();
         }
     }
 }
@@ -84,11 +94,15 @@ struct Member {
     /// The user as its first connection described it.
     user: Arc<User>,
     subscribers: Vec<(Arc<Socket>, ConsumerId)>,
+    /// The ended subscriptions that keep the user a member until the leave delay has passed.
+    pending_leaves: usize,
 }
 
 struct OccupiedChannel {
     channel: Channel,
     subscriptions: usize,
+    /// The ended subscriptions that keep the channel occupied until the leave delay has passed.
+    pending_leaves: usize,
     members: BTreeMap<String, Member>,
     members_bytes: usize,
 }
@@ -126,11 +140,20 @@ pub(crate) struct Registry {
     /// The sockets of each signed-in user.
     signed_in: Mutex<HashMap<String, Vec<Arc<Socket>>>>,
     webhooks: Arc<Webhooks>,
+    leave_delay: Duration,
+    /// The number of leaves that wait for it.
+    delayed_leaves: AtomicUsize,
 }
 
 impl Registry {
-    pub(crate) fn new(webhooks: Arc<Webhooks>) -> Self {
-        Self { channels: Mutex::default(), signed_in: Mutex::default(), webhooks }
+    pub(crate) fn new(webhooks: Arc<Webhooks>, leave_delay: Duration) -> Self {
+        Self {
+            channels: Mutex::default(),
+            signed_in: Mutex::default(),
+            webhooks,
+            leave_delay,
+            delayed_leaves: AtomicUsize::new(0),
+        }
     }
 
     /// Adds a subscriber, which is a `user` in a presence channel. Returns the members, including that user.
@@ -151,6 +174,7 @@ impl Registry {
             OccupiedChannel {
                 channel: channel.clone(),
                 subscriptions: 0,
+                pending_leaves: 0,
                 members: BTreeMap::new(),
                 members_bytes: 0,
             }
@@ -169,7 +193,7 @@ impl Registry {
                 occupied.notify_members("pusher_internal:member_added", &data);
                 occupied.members.insert(
                     user.id.clone(),
-                    Member { user: Arc::clone(user), subscribers: vec![subscriber] },
+                    Member { user: Arc::clone(user), subscribers: vec![subscriber], pending_leaves: 0 },
                 );
                 occupied.members_bytes += user.bytes();
                 self.webhooks.send(EventKind::MemberAdded, channel, &[("user_id", Some(user.id.as_str()))]);
@@ -179,15 +203,43 @@ impl Registry {
         Ok(occupied.users())
     }
 
-    /// Undoes a successful [`join`](Self::join).
-    pub(crate) fn leave(&self, channel: &Channel, user: Option<&User>, socket: &Arc<Socket>) {
+    /// Undoes a successful [`join`](Self::join). The others learn of it after the leave delay, unless the user returns.
+    pub(crate) fn leave(self: &Arc<Self>, channel: &Channel, user: Option<&User>, socket: &Arc<Socket>) {
+        let mut channels = self.channels.locked();
+        let Some(occupied) = channels.get_mut(&channel.name) else { return };
+        occupied.subscriptions -= 1;
+        occupied.pending_leaves += 1;
+        if let Some(member) = user.and_then(|user| occupied.members.get_mut(&user.id)) {
+            member.subscribers.retain(|(other, _)| !Arc::ptr_eq(other, socket));
+            member.pending_leaves += 1;
+        }
+        drop(channels);
+
+        let may_wait =
+            !self.leave_delay.is_zero() && self.delayed_leaves.load(Ordering::Relaxed) < DELAYED_LEAVES_MAX;
+        let Some(runtime) = Handle::try_current().ok().filter(|_| may_wait) else {
+            return self.complete_leave(channel, user);
+        };
+        self.delayed_leaves.fetch_add(1, Ordering::Relaxed);
+        let registry = Arc::clone(self);
+        let channel = channel.clone();
+        // Only the id is kept, because a user's data can be large.
+        let user = user.map(|user| User { id: user.id.clone(), info: None });
+        runtime.spawn(async move {
+            sleep(registry.leave_delay).await;
+            registry.delayed_leaves.fetch_sub(1, Ordering::Relaxed);
+            registry.complete_leave(&channel, user.as_ref());
+        });
+    }
+
+    fn complete_leave(&self, channel: &Channel, user: Option<&User>) {
         let mut channels = self.channels.locked();
         let Some(occupied) = channels.get_mut(&channel.name) else { return };
         if let Some(user) = user
             && let Some(member) = occupied.members.get_mut(&user.id)
         {
-            member.subscribers.retain(|(other, _)| !Arc::ptr_eq(other, socket));
-            if member.subscribers.is_empty() {
+            member.pending_leaves -= 1;
+            if member.subscribers.is_empty() && member.pending_leaves == 0 {
                 occupied.members_bytes -= member.user.bytes();
                 occupied.members.remove(&user.id);
                 occupied.notify_members(
@@ -197,8 +249,8 @@ impl Registry {
                 self.webhooks.send(EventKind::MemberRemoved, channel, &[("user_id", Some(user.id.as_str()))]);
             }
         }
-        occupied.subscriptions -= 1;
-        if occupied.subscriptions == 0 {
+        occupied.pending_leaves -= 1;
+        if occupied.subscriptions == 0 && occupied.pending_leaves == 0 {
             channels.remove(&channel.name);
             self.webhooks.send(EventKind::ChannelVacated, channel, &[]);
         }
@@ -231,7 +283,9 @@ impl Registry {
 
     pub(crate) fn occupied(&self, prefix: &str) -> Vec<(Channel, Counts)> {
         let channels = self.channels.locked();
-        let selected = channels.values().filter(|occupied| occupied.channel.name.starts_with(prefix));
+        let selected = channels
+            .values()
+            .filter(|occupied| occupied.subscriptions > 0 && occupied.channel.name.starts_with(prefix));
         selected.map(|occupied| (occupied.channel.clone(), occupied.counts())).collect()
     }
 
@@ -262,7 +316,7 @@ mod tests {
 
     #[test]
     fn a_full_channel_admits_only_its_members_until_one_leaves() {
-        let registry = Registry::new(Arc::default());
+        let registry = Arc::new(Registry::new(Arc::default(), Duration::ZERO));
         join(&registry, "a", 1).unwrap();
         let (user, socket) = join(&registry, "b", MEMBERS_BYTES_MAX - 3).unwrap();
         assert!(join(&registry, "c", 1).is_err());

@@ -2,6 +2,7 @@
 
 use std::num::NonZeroU32;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use framegate_adaptor_api::broker::Name;
 use framegate_adaptor_api::http::cors::check_origin;
@@ -12,7 +13,7 @@ use serde_json::Value;
 
 use crate::WEBSOCKET_PREFIX;
 use crate::channel::is_name_byte;
-use crate::limits::{APP_ID_BYTES_MAX, APP_KEY_BYTES_MAX, DATA_BYTES_MAX, PREFIX_BYTES_MAX};
+use crate::limits::{APP_ID_BYTES_MAX, APP_KEY_BYTES_MAX, DATA_BYTES_MAX, PREFIX_BYTES_MAX, SIGNIN_TIMEOUT};
 use crate::webhook::EventKind;
 
 #[derive(Default, Deserialize)]
@@ -22,7 +23,7 @@ struct Section {
     cors_origins: Vec<String>,
 }
 
-#[derive(Deserialize)]
+#[derive(PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct AppSettings {
     pub(crate) id: String,
@@ -39,10 +40,16 @@ pub(crate) struct AppSettings {
     client_events_per_second: Option<NonZeroU32>,
     data_bytes_max: Option<usize>,
     #[serde(default)]
+    require_signin: bool,
+    signin_timeout_ms: Option<u64>,
+    #[serde(default)]
     pub(crate) webhooks: Vec<WebhookSettings>,
+    /// Whether one webhook request may have several events.
+    #[serde(default)]
+    pub(crate) batch_webhooks: bool,
 }
 
-#[derive(Clone, Deserialize)]
+#[derive(Clone, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct WebhookSettings {
     #[serde(deserialize_with = "read_url")]
@@ -92,6 +99,11 @@ impl AppSettings {
         self.data_bytes_max.unwrap_or(100 * 1024)
     }
 
+    /// Returns how long a connection may stay open without signing in, if that is limited.
+    pub(crate) fn signin_timeout(&self) -> Option<Duration> {
+        self.require_signin.then(|| self.signin_timeout_ms.map_or(SIGNIN_TIMEOUT, Duration::from_millis))
+    }
+
     fn read_secret(&mut self) -> Result<(), String> {
         if self.secret.is_empty() == self.secret_file.is_none() {
             return Err("secret: set either secret or secret_file".to_owned());
@@ -121,6 +133,11 @@ impl AppSettings {
         }
         for (field, value) in [("vhost", &self.vhost), ("user", &self.user)] {
             value.as_deref().map(Name::declared).transpose().map_err(|error| format!("{field}: {error}"))?;
+        }
+        if let Some(timeout_ms) = self.signin_timeout_ms.filter(|ms| *ms == 0 || !self.require_signin) {
+            return Err(format!(
+                "signin_timeout_ms = {timeout_ms}: must be above 0, and needs require_signin = true"
+            ));
         }
         if !(1..=DATA_BYTES_MAX).contains(&self.data_bytes_max()) {
             return Err(format!("data_bytes_max = {}: must be 1 to {DATA_BYTES_MAX}", self.data_bytes_max()));

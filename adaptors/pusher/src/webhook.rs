@@ -1,16 +1,17 @@
 //! Sends an app's webhooks.
 //!
-//! Each receiver gets one request at a time, with the events that have waited meanwhile, so they arrive in order.
-//! Events wait in memory, like the subscriptions that they describe.
+//! Each receiver gets one request at a time, so events arrive in order. With batching, a request has the events that
+//! have waited meanwhile. Events wait in memory, like the subscriptions that they describe.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use framegate_adaptor_api::axum::http::{HeaderMap, HeaderName, HeaderValue, header};
 use framegate_adaptor_api::broker::lock::LockExt as _;
 use framegate_adaptor_api::connections::LogLimit;
 use framegate_adaptor_api::tokio::sync::Notify;
+use framegate_adaptor_api::tokio::task::AbortHandle;
 use framegate_adaptor_api::webhook::{
     AddressFilter, Attempt, Endpoint, HttpClient, Payload, RetryPolicy, Signature, Verdict,
 };
@@ -41,12 +42,13 @@ pub(crate) enum EventKind {
     MemberAdded,
     MemberRemoved,
     ClientEvent,
+    CacheMiss,
 }
 
 #[derive(Default)]
 pub(crate) struct Webhooks {
     webhooks: Vec<Arc<Webhook>>,
-    started: OnceLock<()>,
+    tasks: Mutex<Vec<AbortHandle>>,
 }
 
 impl Webhooks {
@@ -59,19 +61,17 @@ impl Webhooks {
             settings: settings.clone(),
             headers: headers.clone(),
             signature: signature.clone(),
+            batch_bytes: if app.batch_webhooks { WEBHOOK_BATCH_BYTES } else { 1 },
             backlog: Mutex::default(),
             has_events: Notify::new(),
             dropped: state.get(),
             log_limit: LogLimit::default(),
         });
-        Self { webhooks: webhooks.map(Arc::new).collect(), started: OnceLock::new() }
+        Self { webhooks: webhooks.map(Arc::new).collect(), tasks: Mutex::default() }
     }
 
-    /// Starts a task for each receiver, unless another listener has done so.
+    /// Starts a task for each receiver.
     pub(crate) fn start(&self, context: &HttpContext) {
-        if self.started.set(()).is_err() {
-            return;
-        }
         for webhook in &self.webhooks {
             // Only administrators set these URLs, and the backend usually has a private address.
             let networks = ["0.0.0.0/0", "::/0"].into_iter().filter_map(|network| network.parse().ok());
@@ -81,7 +81,7 @@ impl Webhooks {
                     .with_title_case_headers();
             let webhook = Arc::clone(webhook);
             let mut stopping = context.stopping.clone();
-            tokio::spawn(async move {
+            let task = tokio::spawn(async move {
                 // A stopping node does not report that its clients leave. That report could arrive after the next
                 // owner has reported their return.
                 tokio::select! {
@@ -90,7 +90,13 @@ impl Webhooks {
                     () = Box::pin(webhook.run(client)) => {}
                 }
             });
+            self.tasks.locked().push(task.abort_handle());
         }
+    }
+
+    /// Discards the waiting and later events, as a stopping node does.
+    pub(crate) fn stop(&self) {
+        self.tasks.locked().iter().for_each(AbortHandle::abort);
     }
 
     /// Queues an event for the receivers that want it. `fields` without a value are left out.
@@ -136,10 +142,10 @@ impl Backlog {
         true
     }
 
-    fn take_batch(&mut self) -> Vec<Box<str>> {
+    fn take_batch(&mut self, batch_bytes: usize) -> Vec<Box<str>> {
         let mut batch = Vec::new();
         let mut bytes = 0;
-        while bytes < WEBHOOK_BATCH_BYTES
+        while bytes < batch_bytes
             && let Some(event) = self.events.pop_front()
         {
             bytes += event.len();
@@ -154,6 +160,8 @@ struct Webhook {
     settings: WebhookSettings,
     headers: HeaderMap,
     signature: Signature,
+    /// The size at which a request takes no further event.
+    batch_bytes: usize,
     backlog: Mutex<Backlog>,
     has_events: Notify,
     dropped: Arc<DroppedEvents>,
@@ -175,7 +183,7 @@ impl Webhook {
             }
         };
         loop {
-            let events = self.backlog.locked().take_batch();
+            let events = self.backlog.locked().take_batch(self.batch_bytes);
             if events.is_empty() {
                 self.has_events.notified().await;
                 continue;
@@ -214,7 +222,7 @@ mod tests {
         ] {
             assert_eq!((0..3).filter(|_| backlog.push(quarter(), kind, channel)).count(), accepted);
         }
-        assert_eq!(backlog.take_batch().len(), 1);
+        assert_eq!(backlog.take_batch(WEBHOOK_BATCH_BYTES).len(), 1);
         assert!(backlog.push(quarter(), EventKind::MemberRemoved, ChannelKind::Presence));
     }
 }

@@ -94,6 +94,14 @@ pub const SLOW_MEMBER_MS: u64 = 10_000;
 pub const HISTORY_EVENTS_MAX: u32 = 1000;
 /// Size after which a history page ends early.
 pub const HISTORY_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Maximum number of offsets in one request that removes events from a topic.
+pub const REMOVAL_OFFSETS_MAX: usize = 1000;
+/// Internal: the number of removals that apply to the events which a stalled subscriber has already taken.
+pub(crate) const REMOVALS_REMEMBERED_MAX: usize = 64;
+/// Internal: the number of removals that wait to be sent to a mirror.
+pub(crate) const REMOVALS_UNSENT_MAX: usize = 256;
+/// Maximum number of leaves that wait for `presence.leave_delay_ms`, per shard. Further ones take effect at once.
+pub(crate) const DELAYED_LEAVES_MAX: usize = 131_072;
 /// Maximum number of users in a page or a sync of a topic's presence.
 pub const PRESENCE_USERS_MAX: usize = 1000;
 /// Maximum size of a user's `info` object in presence, as compact JSON.

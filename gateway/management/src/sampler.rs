@@ -231,7 +231,7 @@ fn backlogs(statistics: &Statistics) -> HashMap<Object, MessageCounts> {
 }
 
 fn topic_backlog(topic: &TopicStats) -> (Object, MessageCounts) {
-    let ready = topic.next.0.saturating_sub(topic.first.0);
+    let ready = topic.events;
     (Object::Topic(topic.vhost.clone(), topic.name.clone()), MessageCounts { ready, unacked: 0 })
 }
 

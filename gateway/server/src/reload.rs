@@ -1,10 +1,13 @@
-//! Applies a changed configuration to a running node: certificates, users, tokens and JWT keys.
+//! Applies a changed configuration to a running node: certificates, users, tokens, JWT keys and some settings of
+//! protocols.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use framegate_adaptor_api::host::registered;
+use framegate_adaptor_api::internal::ReloadableKeys;
 use framegate_management::identity::Source::Stored;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use crate::auth::{AuthSettings, defines_logins};
 use crate::config::{AuthSection, Config, Origins, TlsSection};
@@ -54,6 +57,9 @@ pub(crate) fn reload(
         links.replace_credentials(credentials);
         rolling::announce_reload(node);
     }
+    for &ReloadableKeys { protocol, .. } in registered::<ReloadableKeys>() {
+        node.reloads.apply(protocol, applied.protocols.get(protocol).cloned().unwrap_or_default());
+    }
     warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     identity::warn_of_mismatches(node);
     Ok(differing_keys(&applied, config))
@@ -80,6 +86,21 @@ fn with_reloadable_settings(running: &Config, new: &Config) -> Config {
             && mode(tls) == mode(new)
         {
             *tls = new.clone();
+        }
+    }
+    for &ReloadableKeys { protocol, keys } in registered::<ReloadableKeys>() {
+        let wanted = new.protocols.get(protocol).and_then(Value::as_object);
+        let running = applied.protocols.remove(protocol);
+        let fixed = running
+            .iter()
+            .filter_map(Value::as_object)
+            .flatten()
+            .filter(|(key, _)| !keys.contains(&key.as_str()));
+        let reloaded = wanted.into_iter().flatten().filter(|(key, _)| keys.contains(&key.as_str()));
+        let section: Map<String, Value> =
+            fixed.chain(reloaded).map(|(key, value)| (key.clone(), value.clone())).collect();
+        if wanted.is_some() || !section.is_empty() {
+            applied.protocols.insert(protocol.to_owned(), section.into());
         }
     }
     applied

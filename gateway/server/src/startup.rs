@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use framegate_adaptor_api::internal::Reloads;
 use framegate_adaptor_api::{Adaptors, Authenticator, ProtocolPlugin, UnfinishedBudget, protocols};
 use framegate_broker::routes::Routes;
 use framegate_storage::ShardStore;
@@ -224,6 +225,7 @@ async fn start_node(
             .iter()
             .map(|(name, section)| (name.clone(), Arc::new(section.clone())))
             .collect(),
+        reloads: Reloads::default(),
         adaptors,
         engines,
         budget: UnfinishedBudget::new(config.limits.unfinished_bytes_max),

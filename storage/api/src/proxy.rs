@@ -81,6 +81,10 @@ pub trait StoreProxy: Send + Sync + 'static {
         self.behind()?.put_snapshot(claim, upto, replay_from, parts)
     }
 
+    fn scrub(&self, claim: &Claim) -> Result<(), StoreError> {
+        self.behind()?.scrub(claim)
+    }
+
     fn release_fallback(&self, claim: &Claim) -> Result<(), StoreError> {
         self.behind()?.release_fallback(claim)
     }
@@ -190,6 +194,10 @@ impl<T: StoreProxy> ShardStore for T {
         parts: &mut dyn Iterator<Item = Bytes>,
     ) -> Result<(), StoreError> {
         StoreProxy::put_snapshot(self, claim, upto, replay_from, parts)
+    }
+
+    fn scrub(&self, claim: &Claim) -> Result<(), StoreError> {
+        StoreProxy::scrub(self, claim)
     }
 
     fn release_fallback(&self, claim: &Claim) -> Result<(), StoreError> {

@@ -151,6 +151,12 @@ pub trait ShardStore: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Discards the copies of reclaimed extents that the store keeps for reuse, and makes the next block start a new
+    /// extent. The broker calls it to erase removed events. Blocks the calling thread.
+    fn scrub(&self, _claim: &Claim) -> Result<(), StoreError> {
+        Ok(())
+    }
+
     /// Declares that nothing below `before` will be read again. Monotonic and idempotent.
     fn trim(&self, claim: &Claim, before: Pos) -> Result<(), StoreError>;
 

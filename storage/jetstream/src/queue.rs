@@ -22,6 +22,8 @@ pub(crate) struct Outgoing {
 
 pub(crate) struct SendQueue {
     extent_bytes_max: u64,
+    /// Whether the next block starts a new extent, even if the open one has room.
+    is_extent_ended: bool,
     /// The header of the newest message, sent or not.
     tail: Header,
     /// Complete messages, which no further block can join, oldest first.
@@ -37,6 +39,7 @@ impl SendQueue {
     pub(crate) fn new(tail: Header, extent_bytes_max: u64) -> Self {
         Self {
             extent_bytes_max,
+            is_extent_ended: false,
             tail,
             sealed: VecDeque::new(),
             open: Vec::new(),
@@ -57,12 +60,17 @@ impl SendQueue {
         self.pending.len()
     }
 
+    pub(crate) fn end_extent(&mut self) {
+        self.is_extent_ended = true;
+    }
+
     /// Queues a block, splitting it across messages if necessary, and returns its position. An extent also
     /// ends once it occupies `stored_bytes_max` in NATS, where small writes consist mostly of overhead.
     pub(crate) fn push_block(&mut self, block: Block, stored_bytes_max: u64) -> Pos {
         let Header { sequence, extent, extent_bytes, .. } = self.tail;
         let overhead = sequence.saturating_sub(extent) * (HEADER_BYTES as u64 + MESSAGE_OVERHEAD_BYTES);
-        let starts_extent = extent == 0
+        let starts_extent = std::mem::take(&mut self.is_extent_ended)
+            || extent == 0
             || extent_bytes >= self.extent_bytes_max
             || extent_bytes + overhead >= stored_bytes_max;
         if starts_extent || self.open.is_empty() || self.open_bytes + BLOCK_HEADER_BYTES > BODY_BYTES_MAX {

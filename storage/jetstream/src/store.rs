@@ -305,6 +305,10 @@ impl ShardStore for JetStreamStore {
         writer.reclaim()
     }
 
+    fn scrub(&self, claim: &Claim) -> Result<()> {
+        self.writer_of(claim)?.end_extent()
+    }
+
     fn trim(&self, claim: &Claim, before: Pos) -> Result<()> {
         let writer = self.writer_of(claim)?;
         writer.check()?;

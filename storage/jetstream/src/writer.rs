@@ -116,6 +116,11 @@ impl Writer {
         lock(&self.state).successor = Some(node.to_owned());
     }
 
+    pub(crate) fn end_extent(&self) -> Result<()> {
+        self.lock_open()?.queue.end_extent();
+        Ok(())
+    }
+
     pub(crate) fn append(&self, block: Block) -> Result<Pos> {
         let len = block.len();
         let max = self.stream.options.block_bytes_max;

@@ -396,6 +396,15 @@ impl ShardStore for Journal {
         Ok(())
     }
 
+    fn scrub(&self, claim: &Claim) -> Result<(), StoreError> {
+        // The open segment may be a recycled file too. Sealing it cuts off its old content.
+        self.shared.maintenance.discard_spares();
+        let mut state = lock(&self.shared.state);
+        state.check(claim, &self.shared.options)?;
+        state.end_segment();
+        Ok(())
+    }
+
     fn trim(&self, claim: &Claim, before: Pos) -> Result<(), StoreError> {
         lock(&self.shared.state).check(claim, &self.shared.options)?;
         self.shared.segments.trim(before);

@@ -35,6 +35,8 @@ enum Task {
     Release(Vec<Pos>),
     SnapshotWritten,
     Reclaim,
+    /// Dropping the sender reports that the task has ended.
+    DiscardSpares(Sender<()>),
 }
 
 /// State shared between the maintenance thread and its handle.
@@ -118,6 +120,13 @@ impl Maintenance {
         self.worker.spares.free_space(&*self.worker.files);
     }
 
+    /// Deletes the spare and the files kept for recycling, including those of earlier tasks. Blocks until then.
+    pub(crate) fn discard_spares(&self) {
+        let (sender, ended) = mpsc::channel();
+        self.send(Task::DiscardSpares(sender));
+        let _ = ended.recv();
+    }
+
     /// Schedules removal of dead segments.
     pub(crate) fn reclaim(&self) {
         self.send(Task::Reclaim);
@@ -189,6 +198,10 @@ impl Worker {
                     self.reclaim()
                 }
                 Task::Reclaim => self.reclaim(),
+                Task::DiscardSpares(_ended) => {
+                    self.spares.clear(&*self.files);
+                    self.files.sync_dir(&self.dir)
+                }
             };
             if let Err(error) = outcome {
                 tracing::warn!(dir = %self.dir.display(), %error, "journal maintenance failed");

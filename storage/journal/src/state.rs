@@ -60,6 +60,8 @@ pub(crate) struct State {
     /// The LSN at which the next block must start.
     next: Lsn,
     tail: WritePosition,
+    /// Whether the next block starts a new segment, even if it would fit.
+    is_segment_ended: bool,
     /// Size of the next segment.
     pub(crate) next_capacity: u64,
     /// Flags of the last block appended.
@@ -79,6 +81,7 @@ impl State {
             synced: Lsn(0),
             next: Lsn(1),
             tail: WritePosition::default(),
+            is_segment_ended: false,
             next_capacity: 0,
             last_flags: BlockFlags::default(),
         }
@@ -137,12 +140,16 @@ impl State {
             return Err(append_error(options, detail));
         }
         let stored = BATCH_BYTES + len as u64;
-        if self.tail.offset + stored + TAIL_BYTES > self.tail.capacity {
+        if self.is_segment_ended || self.tail.offset + stored + TAIL_BYTES > self.tail.capacity {
             self.roll(stored);
         }
         self.next = Lsn(block.last().0 + 1);
         self.last_flags = block.flags;
         Ok(self.push(block, stored))
+    }
+
+    pub(crate) fn end_segment(&mut self) {
+        self.is_segment_ended = true;
     }
 
     /// Queues a sync mark in the space that `append` reserved.
@@ -173,6 +180,7 @@ impl State {
     /// Starts the next segment, enlarging it if the block would not fit.
     fn roll(&mut self, stored: u64) {
         let needed = HEADER_BYTES + stored + TAIL_BYTES;
+        self.is_segment_ended = false;
         self.tail.segment += 1;
         self.tail.offset = HEADER_BYTES;
         self.tail.capacity = needed.max(self.next_capacity);

@@ -105,6 +105,23 @@ async function checkTopicsAndJobs(ui, clients) {
     }
   });
 
+  await check("one event is deleted from a topic, and then all of them", async () => {
+    const history = async () =>
+      (await clients.http("GET", "v1/topics/audit/history")).map(({ type }) => type);
+    await ui.navigate("Topics");
+    await ui.link("audit").click();
+    await ui.link("Messages").click();
+    await ui.rows("Messages").filter({ hasText: "two" }).getByRole("link").click();
+    await ui.page.getByRole("heading", { name: "Message #1" }).waitFor();
+    await ui.act("Delete");
+    await ui.expectValue("Events", "2");
+    await ui.button("Clear").click();
+    await ui.dialog.getByRole("checkbox").check();
+    await ui.dialog.getByRole("button").last().click();
+    await ui.expectValue("Events", "1");
+    assert.deepEqual(await history(), ["framegate.history.removed"]);
+  });
+
   await check("a delayed job is added and run now, and its queue is paused", async () => {
     await ui.navigate("Jobs");
     await ui.act("Add job", { Queue: "reports", "Data (JSON)": '{"to": "ben"}', "Delay (ms)": "86400000" });
@@ -141,7 +158,12 @@ async function checkAdministration(ui, clients) {
 
   await check("a schema counts invalid messages, is enforced, and is deleted", async () => {
     const publish = () => clients.http("POST", "v1/topics/checked.eu/events", {});
-    const fields = { Name: "order", Pattern: "checked.*", Mode: "warn", "JSON Schema": '{"required": ["id"]}' };
+    const fields = {
+      Name: "order",
+      Pattern: "checked.*",
+      Mode: "warn",
+      "JSON Schema": '{"required": ["id"]}',
+    };
     await ui.navigate("Schemas");
     await ui.act("New schema", fields);
     await publish();

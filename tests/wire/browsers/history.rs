@@ -1,10 +1,15 @@
 //! Positions and times in history.
 
 use framegate_adaptor_api::now_ms;
-use harness::Gateway;
+use harness::matrix::with_optional_listeners;
+use harness::peers::mqtt::{message, v5};
+use harness::receiver::Receiver;
 use harness::sse::Sse;
 use harness::websocket::Ws;
+use harness::{Gateway, Options};
 use serde_json::{Value, json};
+
+use crate::webhooks::subscriptions::ALLOW_LOOPBACK;
 
 fn history(gateway: &Gateway, query: &str) -> Vec<Value> {
     let path = format!("/v1/topics/chat/history{query}");
@@ -40,9 +45,8 @@ fn history_has_positions_from_which_a_subscription_continues() {
             "{time}"
         );
         let mut expected = delivered.json();
-        expected["framegateoffset"] = offset.to_string().into();
+        assert_eq!(expected["framegateoffset"], offset.to_string());
         expected["framegatecursor"] = delivered.id.into();
-        expected["framegatetime"] = event["framegatetime"].clone();
         assert_eq!(*event, expected);
     }
     let text = gateway.http().fetch("/v1/topics/chat/history").text();
@@ -68,4 +72,56 @@ fn history_has_positions_from_which_a_subscription_continues() {
         "ok"
     );
     assert_eq!(socket.message()["event"]["id"], "2");
+}
+
+#[test]
+fn a_filter_selects_the_events_of_a_page() {
+    let gateway = Gateway::start();
+    for (index, kind) in ["a", "b", "a", "b", "a", "b"].into_iter().enumerate() {
+        gateway.http().post(&format!("/v1/topics/chat/events?type={kind}"), json!(index));
+    }
+    let filter = "filter=%7B%22exact%22:%7B%22type%22:%22a%22%7D%7D";
+    for (query, expected, next) in [
+        ("", json!([0, 2, 4]), None),
+        ("&limit=2", json!([0, 2]), Some("3")),
+        ("&from=offset:3", json!([4]), None),
+        ("&from=latest&limit=2", json!([2, 4]), None),
+        ("&from=latest&before=4&reverse", json!([2, 0]), None),
+    ] {
+        let page = gateway.http().fetch(&format!("/v1/topics/chat/history?{filter}{query}"));
+        assert_eq!(harness::client::column(&page.json(), "data"), expected, "{query}");
+        assert_eq!(
+            [page.header("framegate-next"), page.header("framegate-warning")],
+            [next, None],
+            "{query}"
+        );
+    }
+    let page = gateway.http().fetch("/v1/topics/chat/history?group=g");
+    assert!(page.header("framegate-warning").is_some_and(|warning| warning.contains("'group'")));
+}
+
+#[test]
+fn every_reader_gets_the_same_time_of_arrival() {
+    let gateway = Gateway::start_with(with_optional_listeners(Options::default().config(ALLOW_LOOPBACK)));
+    let receivers = ["chat", "*"].map(|topic| {
+        let receiver = Receiver::start();
+        gateway
+            .http()
+            .ok("POST /v1/subscriptions", &json!({"config": {"topic": topic}, "sink": receiver.url()}));
+        receiver
+    });
+    let mut live = gateway.http().subscribe("topic=chat");
+    let mut device = v5("device").open(&gateway);
+    device.publish(&message("chat", "21.5").with_id(1).retained());
+    let mut events = vec![live.next_event().json()];
+    events.extend(receivers.map(|receiver| receiver.post().json()));
+    events.push(gateway.http().get("/v1/topics/chat/events?group=g&from=earliest")[0].take());
+    let time = history(&gateway, "")[0]["framegatetime"].take();
+    assert!(time.is_string());
+
+    // Only the retained message outlives the topic.
+    gateway.admin().delete("/topics/chat");
+    let gateway = gateway.restart();
+    events.push(gateway.http().subscribe("topic=chat&from=last_per_topic").next_event().json());
+    assert_eq!(harness::client::column(&events.into(), "framegatetime"), json!(vec![time; 5]));
 }

@@ -217,3 +217,26 @@ async fn ten_thousand_users_who_leave_at_once_cause_as_many_events() {
     assert_eq!((frames.len(), distinct.len()), (USERS, USERS));
     broker.stop().await.expect("a clean stop");
 }
+
+#[test]
+fn a_user_who_returns_within_the_leave_delay_stays_present() {
+    let start =
+        |delay: &str| Gateway::start_with(options(&format!("[presence]\nleave_delay_ms = '{delay}'")));
+    let ann = token("ann", "Ann", ROOMS);
+    let gateway = start("1m");
+    let mut events = sse(&gateway, BACKEND, "topic=$presence.rooms.*");
+    let mut page = websocket(&gateway, &ann);
+    page.subscribe("s", "rooms.a");
+    page.call(json!({"op": "unsubscribe", "sub": "s"}));
+    let present = gateway.http().token(BACKEND).get("/v1/topics/rooms.a/presence");
+    assert_eq!(present["users"][0]["user"], "jwt:ann");
+    let _reloaded = sse(&gateway, &ann, "topic=rooms.a");
+    let _other = sse(&gateway, &ann, "topic=rooms.b");
+    expect(&mut events, &["occupied", "join"], "rooms.a");
+    expect(&mut events, &["occupied", "join"], "rooms.b");
+
+    let gateway = start("50ms");
+    let mut events = sse(&gateway, BACKEND, "topic=$presence.rooms.*");
+    drop(sse(&gateway, &ann, "topic=rooms.a"));
+    expect(&mut events, &VISIT, "rooms.a");
+}

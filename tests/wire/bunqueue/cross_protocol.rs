@@ -139,3 +139,42 @@ fn messages_from_other_protocols_become_jobs_with_retries() {
     let status = gateway.http().fetch("/readyz").status;
     assert_eq!(status, 200);
 }
+
+#[test]
+fn http_and_websocket_workers_report_results_and_errors() {
+    let gateway = Gateway::start();
+    let mut jobs = connect(&gateway);
+    let mut socket = Ws::connect(&gateway.address("http"));
+    gateway.admin().post("/queues", json!({"name": "ws"}));
+    let subscribed = socket.call(json!({"op": "subscribe", "sub": "s", "queue": "ws", "ack": "explicit"}));
+    assert_eq!(subscribed["op"], "ok");
+    for queue in ["http", "ws"] {
+        let mut work = |id: &str, op: &str, mut report: serde_json::Value| {
+            push(&mut jobs, queue, id);
+            if queue == "http" {
+                report["id"] =
+                    gateway.http().get("/v1/queues/http/events?wait=10")[0]["framegateackid"].take();
+                gateway.http().post("/v1/acks", json!({format!("{op}s"): [report]}));
+            } else {
+                report["ackIds"] = json!([socket.message()["ackId"]]);
+                report["op"] = op.into();
+                report["sub"] = "s".into();
+                assert_eq!(socket.call(report)["op"], "ok");
+            }
+        };
+        work(&format!("{queue}-done"), "ack", json!({"result": {"sent": 2}}));
+        work(&format!("{queue}-retried"), "nack", json!({"error": "no route"}));
+    }
+
+    let gateway = gateway.kill_and_restart();
+    let mut jobs = connect(&gateway);
+    for queue in ["http", "ws"] {
+        let result = jobs.ok("GetResult", [("id", format!("{queue}-done").as_str().into())]);
+        assert_eq!(result.get("result").get("sent").number(), 2.0, "{queue}");
+        let id = format!("{queue}-retried");
+        wait_for_state(&mut jobs, &id, "delayed");
+        let reply = jobs.ok("GetJob", [("id", id.as_str().into())]);
+        assert_eq!(reply.get("job").get("attempts").number(), 1.0, "{id}");
+        assert!(gateway.admin().get(&format!("/jobs/{id}")).to_string().contains("no route"), "{id}");
+    }
+}

@@ -236,6 +236,20 @@ fn standard_binding_publishes_and_consumes_events() {
 }
 
 #[test]
+fn standard_binding_subscribes_before_it_accepts_the_handshake() {
+    let gateway = Gateway::start();
+    let address = gateway.address("http");
+    let mut publisher = Ws::connect(&address);
+    for number in 0..300 {
+        let topic = format!("t.{number}");
+        let mut client =
+            Ws::try_connect(&address, &format!("?topic={topic}"), "cloudevents.json").expect("connect");
+        publisher.send(json!({"op": "publish", "topic": topic, "event": event("1", &json!(number))}));
+        assert_eq!(client.message()["data"], number);
+    }
+}
+
+#[test]
 fn accepts_tokens_in_subprotocol_query_or_hello() {
     let config = "[[auth.tokens]]\nname = \"r\"\ntoken = \"tok\"\npermissions = [{ vhost = \"/\", read = \"open\" }]\n";
     let gateway = Gateway::start_with(Options::default().config(config));

@@ -282,3 +282,9 @@ fn each_shard_reports_the_engines_of_its_vhost() {
         assert!(metrics.contains(line), "{metrics}");
     }
 }
+
+#[test]
+fn events_cannot_be_removed_from_an_engine() {
+    let (gateway, _port) = start();
+    gateway.http().fails("DELETE /v1/topics/orders.eu/history", Value::Null, 400, "external engine");
+}

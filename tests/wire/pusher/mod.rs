@@ -4,6 +4,7 @@ mod api;
 mod apps;
 mod channels;
 mod compliance;
+mod options;
 mod webhooks;
 
 use harness::Gateway;

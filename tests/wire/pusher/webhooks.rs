@@ -42,3 +42,26 @@ fn webhooks_are_signed_and_keep_their_order_through_a_retry() {
     assert_eq!(webhook_events(&all, 5), expected);
     assert_eq!(webhook_events(&vacated, 1), expected[4..]);
 }
+
+#[test]
+fn a_webhook_request_has_one_event_unless_the_app_batches() {
+    for (setting, sizes) in [("", &[1, 1, 1][..]), ("batch_webhooks = true", &[1, 2])] {
+        let (release, released) = std::sync::mpsc::channel::<()>();
+        let (arrive, arrived) = std::sync::mpsc::channel();
+        let receiver = Receiver::with(move |_| {
+            let _ = arrive.send(());
+            let _ = released.recv();
+            Reaction::status(200)
+        });
+        let gateway = start(&format!("{setting}\nwebhooks = [{{ url = '{}' }}]\n", receiver.url()));
+        let mut client = Pusher::connect(&gateway);
+        client.subscribe("a");
+        arrived.recv().expect("the first request");
+        client.subscribe("b");
+        client.subscribe("c");
+        drop(release);
+        for size in sizes {
+            assert_eq!(receiver.post().json()["events"].as_array().map(Vec::len), Some(*size), "{setting}");
+        }
+    }
+}

@@ -20,7 +20,7 @@ use axum::routing::{delete, get, post};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use framegate_adaptor_api::http::LongPoll;
-use framegate_broker::{Browsed, Delivery, HeaderTable, Name, Outcome, Publish, Seq};
+use framegate_broker::{Browsed, Delivery, HeaderTable, Name, Offset, Outcome, Publish, Reply, Seq};
 use framegate_frame::names::DATACONTENTTYPE;
 use framegate_frame::{Frame, FrameKind, Limits, is_reserved_from_clients};
 use framegate_management::internal::{Found, MessageSource};
@@ -28,7 +28,7 @@ use framegate_management::{Error, VhostAdmin, header_json};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::input::{body, default_true, integer};
+use super::input::{body, default_true, flag, integer};
 use super::payload::Excerpt;
 use super::{Admin, ApiResult, Json, exchange_name, name, queue_name};
 
@@ -39,7 +39,8 @@ const METADATA_BYTES_MIN: usize = 16 * 1024;
 pub(super) fn routes() -> Router {
     Router::new()
         .route("/queues/{name}/messages", get(peek))
-        .route("/topics/{name}/messages", get(peek_topic))
+        .route("/topics/{name}/messages", get(peek_topic).delete(clear_topic))
+        .route("/topics/{name}/messages/{offset}", delete(remove_event))
         .route("/queues/{name}/messages/{seq}", delete(remove_one))
         .route("/queues/{name}/messages/{seq}/move", post(move_one))
         .route("/queues/{name}/get", post(take))
@@ -85,6 +86,18 @@ fn position(text: &str) -> Result<Seq, Error> {
 async fn remove_one(admin: Admin, Path((queue, seq)): Path<(String, String)>) -> ApiResult {
     admin.vhost()?.delete_message(&queue_name(&queue)?, position(&seq)?).await?;
     Ok(Json::empty())
+}
+
+async fn clear_topic(admin: Admin, Path(topic): Path<String>) -> ApiResult {
+    let messages = admin.vhost()?.remove_events(&name(&topic)?, None, flag(&admin.query, "notify")?).await?;
+    Ok(Json::removed(&Reply::Removed { messages }))
+}
+
+async fn remove_event(admin: Admin, Path((topic, offset)): Path<(String, String)>) -> ApiResult {
+    let offset = Offset(position(&offset)?.0);
+    let messages =
+        admin.vhost()?.remove_events(&name(&topic)?, Some(offset), flag(&admin.query, "notify")?).await?;
+    Ok(Json::removed(&Reply::Removed { messages }))
 }
 
 /// Where to move one message.

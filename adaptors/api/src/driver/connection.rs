@@ -545,6 +545,9 @@ where
                 self.out.subscribe.retain(|(starting, _)| *starting != consumer);
             }
         }
+        for consumer in self.out.take_paused_feeds() {
+            self.feeds.pause(consumer);
+        }
         for consumer in self.out.resume_feed.drain(..) {
             self.feeds.resume(consumer);
         }

@@ -81,6 +81,9 @@ impl<F: Feed> Active<F> {
         if self.paused {
             return Ok(FeedOutcome::Idle);
         }
+        if !self.buffered.is_empty() {
+            self.feed.drop_removed(&mut self.buffered);
+        }
         if self.buffered.is_empty() {
             self.report_caught_up(session);
             let mut items = SPARE_ITEMS.take();
@@ -253,6 +256,12 @@ impl<F: Feed + 'static> Feeds<F> {
         self.woken = None;
         self.pending = Vec::new();
         self.starting = FuturesUnordered::new();
+    }
+
+    pub(super) fn pause(&mut self, consumer: ConsumerId) {
+        if let Some(active) = self.find(consumer) {
+            active.paused = true;
+        }
     }
 
     pub(super) fn resume(&mut self, consumer: ConsumerId) {

@@ -85,3 +85,5 @@ pub(super) const WEBSOCKET_READ_BYTES: usize = 16 * 1024;
 pub(super) const WEBSOCKET_WRITE_BYTES: usize = 64 * 1024;
 /// WebSocket: bytes of a close reason.
 pub(crate) const CLOSE_REASON_BYTES: usize = 123;
+/// How long the response to a WebSocket request waits for the subscription in its URL to start.
+pub(super) const HANDSHAKE_HOLD_MAX: Duration = Duration::from_secs(10);

@@ -42,6 +42,7 @@ mod timer;
 mod transport;
 mod upgrade;
 mod upgraded;
+mod upgrading;
 mod uplink;
 mod wake_filter;
 mod websocket;

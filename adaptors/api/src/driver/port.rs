@@ -1,5 +1,6 @@
 //! The driver's interface to the broker. Tests replace it with a fake.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
@@ -127,6 +128,8 @@ pub(super) trait Feed: Send {
         self.cursor()
     }
     fn set_principal(&mut self, _principal: &Principal) {}
+    /// Drops the events that have been removed from their topic since the feed returned them.
+    fn drop_removed(&self, _items: &mut VecDeque<FeedItem>) {}
     fn watch_presence(&self) -> Option<PresenceWatcher> {
         None
     }
@@ -295,6 +298,10 @@ impl Feed for Subscription {
 
     fn exact(&self) -> bool {
         self.resumed_exactly()
+    }
+
+    fn drop_removed(&self, items: &mut VecDeque<FeedItem>) {
+        Subscription::drop_removed(self, items);
     }
 
     fn is_caught_up(&self) -> bool {

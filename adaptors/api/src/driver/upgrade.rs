@@ -12,11 +12,13 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::Response;
 use bytes::Bytes;
 use framegate_broker::feed::batch;
-use hyper::upgrade::{OnUpgrade, Upgraded};
+use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 
 use super::deflate::{Compressors, negotiate};
+use super::limits::HANDSHAKE_HOLD_MAX;
 use super::upgraded::UpgradedSocket;
+use super::upgrading::Upgrading;
 use super::{DriverDeps, drive_broker, websocket_transport};
 use crate::connections::{Endpoint, Registration, Transport};
 use crate::session::Session;
@@ -26,21 +28,32 @@ pub(crate) fn accept_websocket(
     upgrade: OnUpgrade,
     headers: &HeaderMap,
     subprotocol: Option<&'static str>,
-    session: Box<dyn Session>,
+    mut session: Box<dyn Session>,
     deps: DriverDeps,
     endpoint: Endpoint,
-) -> Response {
+) -> impl Future<Output = Response> + use<> {
     let extension = negotiate(headers).filter(|_| deps.context.settings["websocket_compression"] == true);
     let compressors = extension.is_some().then(|| deps.context.state().get());
+    let hold = session.hold_handshake();
+    let is_held = hold.is_some();
     tokio::spawn(async move {
-        match upgrade.await {
+        let io = match is_held {
+            true => Ok(Upgrading::Waiting(upgrade)),
+            false => upgrade.await.map(|io| Upgrading::Ready(TokioIo::new(io))),
+        };
+        match io {
             Ok(io) => start(io, session, deps, endpoint, compressors).await,
             Err(error) => tracing::debug!(%error, "websocket upgrade failed"),
         }
     });
     let mut response = handshake_response(headers, subprotocol);
     response.headers_mut().extend(extension.map(|value| (header::SEC_WEBSOCKET_EXTENSIONS, value)));
-    response
+    async move {
+        if let Some(hold) = hold {
+            let _ = tokio::time::timeout(HANDSHAKE_HOLD_MAX, hold).await;
+        }
+        response
+    }
 }
 
 pub(super) fn handshake_response(headers: &HeaderMap, subprotocol: Option<&'static str>) -> Response {
@@ -63,20 +76,16 @@ pub(super) fn handshake_response(headers: &HeaderMap, subprotocol: Option<&'stat
 }
 
 async fn start(
-    io: Upgraded,
+    io: Upgrading,
     session: Box<dyn Session>,
     deps: DriverDeps,
     endpoint: Endpoint,
     compressors: Option<Arc<Compressors>>,
 ) {
     let trusted = Arc::new(AtomicBool::new(deps.context.anonymous));
-    let mut socket = UpgradedSocket::new(
-        TokioIo::new(io),
-        session.message_bytes_max(),
-        Arc::clone(&trusted),
-        &deps.context.budget,
-    )
-    .await;
+    let mut socket =
+        UpgradedSocket::new(io, session.message_bytes_max(), Arc::clone(&trusted), &deps.context.budget)
+            .await;
     if let Some(compressors) = compressors {
         socket.enable_compression(compressors);
     }

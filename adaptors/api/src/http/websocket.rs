@@ -75,14 +75,14 @@ pub fn websocket_router(
                         headers: HeaderMap,
                         extensions: Extensions,
                         upgrade: Result<WebSocketUpgrade, WebSocketUpgradeRejection>| {
-        let response = endpoint.upgrade(&uri, &headers, &extensions, upgrade);
-        std::future::ready(response)
+        let endpoint = Arc::clone(&endpoint);
+        async move { endpoint.upgrade(&uri, &headers, &extensions, upgrade).await }
     };
     Some(Router::new().route(path, any(handler)))
 }
 
 impl Endpoint {
-    fn upgrade(
+    async fn upgrade(
         &self,
         uri: &Uri,
         headers: &HeaderMap,
@@ -146,7 +146,7 @@ impl Endpoint {
             stop: client_stopping(&self.context.stopping),
             metrics: Arc::clone(&self.metrics),
         };
-        accept_websocket(on_upgrade, headers, subprotocol, session, deps, endpoint)
+        accept_websocket(on_upgrade, headers, subprotocol, session, deps, endpoint).await
     }
 
     /// Offers `login` to the session, and returns the authenticator for its driver.

@@ -14,6 +14,7 @@ pub(crate) mod preview;
 pub(crate) mod protocol;
 pub(crate) mod readable;
 pub(crate) mod registry;
+pub(crate) mod reload;
 pub(crate) mod retention;
 pub(crate) mod section;
 pub(crate) mod spelling;

@@ -11,6 +11,7 @@ use super::counters::ServerCounterPlugin;
 use super::import::{ConfigImport, ImportPlugin, OpenImport};
 use super::preview::{Preview, PreviewPlugin};
 use super::registry::{AdaptorPlugin, Mount, ProtocolPlugin, TaskPlugin};
+use super::reload::ReloadableKeys;
 use super::retention::RetentionPlugin;
 use super::spelling::SpellingPlugin;
 use super::state::ServerState;
@@ -57,6 +58,7 @@ pub struct Protocol {
     private_filter: Option<PrivateFilterPlugin>,
     counters: Option<ServerCounterPlugin>,
     retention: Option<RetentionPlugin>,
+    reloadable: Option<ReloadableKeys>,
     browser_api: Option<BrowserApi>,
     vhost_routes: &'static [VhostRoutes],
     path_vhost: Option<PathVhost>,
@@ -80,6 +82,7 @@ impl Protocol {
             private_filter: None,
             counters: None,
             retention: None,
+            reloadable: None,
             browser_api: None,
             vhost_routes: &[],
             path_vhost: None,
@@ -191,6 +194,12 @@ impl Protocol {
         Self { import: Some(ImportPlugin { protocol: self.listeners.name, open }), ..self }
     }
 
+    /// Names the keys of the protocol's section that it applies without a restart, through `internal::Reloads`.
+    #[doc(hidden)]
+    pub const fn reloadable(self, keys: &'static [&'static str]) -> Self {
+        Self { reloadable: Some(ReloadableKeys { protocol: self.listeners.name, keys }), ..self }
+    }
+
     /// Converts a topic or pattern to the protocol's own spelling, for the operators who look at its clients.
     #[doc(hidden)]
     pub const fn spelling(self, spell: fn(&str) -> String) -> Self {
@@ -234,6 +243,7 @@ impl Protocol {
             part(&self.private_filter),
             part(&self.counters),
             part(&self.retention),
+            part(&self.reloadable),
             part(&self.browser_api),
             part(&self.path_vhost),
             part(&self.spelling),

@@ -162,6 +162,13 @@ pub trait Session: Send {
     /// percent-decoded. Called before any other method.
     fn upgraded(&mut self, _path: &str) {}
 
+    /// Delays the response to a WebSocket request until the returned channel closes, for a protocol that cannot tell
+    /// its client when it is ready. The session runs meanwhile, but its output waits. Called once before `open`.
+    #[doc(hidden)]
+    fn hold_handshake(&mut self) -> Option<tokio::sync::oneshot::Receiver<()>> {
+        None
+    }
+
     /// Returns the authenticator that replaces the server's `users` on this connection, for a protocol that has
     /// credentials of its own. Called once before `open`, and only for WebSockets.
     fn authenticator(&self, users: Arc<dyn Authenticator>) -> Arc<dyn Authenticator> {

@@ -61,6 +61,7 @@ struct Extras {
     formats: PacketFormats,
     errors: Vec<String>,
     presence_requests: Vec<ConsumerId>,
+    paused_feeds: Vec<ConsumerId>,
     start_filters: Vec<(ConsumerId, StartFilter)>,
     unanswered_pulls: Vec<ConsumerId>,
     store_requests: StoreRequests,
@@ -409,6 +410,16 @@ impl Outbound {
 
     pub(crate) fn take_unanswered_pulls(&mut self) -> Vec<ConsumerId> {
         self.extras.as_mut().map(|extras| std::mem::take(&mut extras.unanswered_pulls)).unwrap_or_default()
+    }
+
+    /// Pauses a subscription before its next item, until [`resume_feed`](Self::resume_feed) names it.
+    #[doc(hidden)]
+    pub fn pause_feed(&mut self, consumer: ConsumerId) {
+        self.extras.get_or_insert_default().paused_feeds.push(consumer);
+    }
+
+    pub(crate) fn take_paused_feeds(&mut self) -> Vec<ConsumerId> {
+        self.extras.as_mut().map(|extras| std::mem::take(&mut extras.paused_feeds)).unwrap_or_default()
     }
 
     pub(crate) fn take_presence_requests(&mut self) -> Vec<ConsumerId> {

@@ -10,7 +10,8 @@ use framegate_frame::{Frame, FrameKind};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 
-use super::attributes::{AttributeVisitor, hints_of, visit};
+use super::attributes::{ACCEPTED_AT, AttributeVisitor, hints_of, visit};
+use super::json_write::accepted_at;
 use super::model::Scalar;
 
 /// The ASCII characters that the binding escapes in header values.
@@ -40,6 +41,9 @@ impl BinaryFormat {
 
     pub(crate) fn encode(&mut self, message: Egress<'_>) -> Bytes {
         visit(message, None, self);
+        if let Some(time) = accepted_at(message) {
+            self.attribute(ACCEPTED_AT, &time, Scalar::Text);
+        }
         let is_http_coding = |label: &&str| {
             ["gzip", "deflate", "br", "zstd"].iter().any(|name| name.eq_ignore_ascii_case(label))
         };

@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use framegate_adaptor_api::payload::{MediaClass, compression};
 use framegate_adaptor_api::{AdaptError, Egress, msgpack};
-use framegate_broker::{Cursor, Delivery, FeedEvent, Token};
+use framegate_broker::{Cursor, Delivery, FeedEvent, Offset, Token};
 use framegate_frame::names::DATACONTENTTYPE;
 use framegate_frame::{Frame, FrameKind};
 use serde::ser::{SerializeMap, Serializer as _};
@@ -41,27 +41,16 @@ impl Receipt {
     }
 }
 
-/// The extension attributes that locate an event in a topic's history.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct LogPosition {
-    offset: u64,
-    cursor: Cursor,
-    time_ms: u64,
-}
-
-impl LogPosition {
-    /// Returns `None` unless a topic retains the event.
-    pub(crate) fn of(event: &FeedEvent) -> Option<Self> {
-        let (_, offset) = event.kept?;
-        Some(Self { offset: offset.0, cursor: event.cursor, time_ms: event.envelope.time_ms })
-    }
-}
-
 /// The adaptor format for a structured event.
 #[derive(Default)]
 pub(crate) struct JsonFormat {
     pub(crate) receipt: Option<Receipt>,
-    pub(crate) position: Option<LogPosition>,
+    /// The event's offset, if a topic retains it.
+    pub(crate) offset: Option<Offset>,
+    /// Set in a page of history. Streams send the cursor beside the event.
+    pub(crate) cursor: Option<Cursor>,
+    /// Whether to add the time at which the broker accepted the message.
+    pub(crate) has_time: bool,
     pub(crate) is_ephemeral: bool,
     /// Whether the caller can write large data from `rest`.
     pub(crate) allows_chunks: bool,
@@ -74,12 +63,14 @@ pub(crate) struct JsonFormat {
 impl JsonFormat {
     /// Returns the format for a topic's subscribers, which allows chunks.
     pub(crate) fn for_feed(event: &FeedEvent) -> Self {
-        Self { is_ephemeral: event.is_ephemeral(), allows_chunks: true, ..Self::default() }
+        let offset = event.kept.map(|(_, offset)| offset);
+        let is_ephemeral = event.is_ephemeral();
+        Self { offset, has_time: !is_ephemeral, is_ephemeral, allows_chunks: true, ..Self::default() }
     }
 
     /// Returns the format for the consumer of a queue or group, which allows chunks.
     pub(crate) fn for_delivery(receipt: Option<Receipt>) -> Self {
-        Self { receipt, allows_chunks: true, ..Self::default() }
+        Self { receipt, has_time: true, allows_chunks: true, ..Self::default() }
     }
 
     pub(crate) fn encode(&mut self, message: Egress<'_>) -> Result<Bytes, AdaptError> {
@@ -111,11 +102,15 @@ impl JsonFormat {
         visit(message, payload.media_type, &mut attributes);
         self.dropped_attributes = attributes.dropped;
         attributes.result?;
-        if let Some(LogPosition { offset, cursor, time_ms }) = self.position {
+        if let Some(offset) = self.offset {
             // A string, because a CloudEvents integer has only 32 bits.
-            map.serialize_entry(OFFSET, &format_args!("{offset}"))?;
+            map.serialize_entry(OFFSET, &format_args!("{}", offset.0))?;
+        }
+        if let Some(cursor) = self.cursor {
             map.serialize_entry(CURSOR, &format_args!("{cursor}"))?;
-            map.serialize_entry(ACCEPTED_AT, &format_time(time_ms))?;
+        }
+        if let Some(time) = self.has_time.then(|| accepted_at(message)).flatten() {
+            map.serialize_entry(ACCEPTED_AT, &time)?;
         }
         if self.is_ephemeral {
             map.serialize_entry(EPHEMERAL, &true)?;
@@ -129,6 +124,12 @@ impl JsonFormat {
         }
         map.end()
     }
+}
+
+/// Returns the time at which the broker accepted a message. That of an old retained message is unknown.
+pub(super) fn accepted_at(message: Egress<'_>) -> Option<String> {
+    let time_ms = message.envelope.time_ms;
+    (time_ms > 0).then(|| format_time(time_ms))
 }
 
 /// The adaptor format for only the `data` or `data_base64` member, without braces. Empty if there is no data.

@@ -1,20 +1,24 @@
 //! `POST /v1/acks`: settles leased deliveries by their ack id, from any connection.
 //!
 //! ```text
-//! {"acks": ["<id>", ...], "nacks": ["<id>", {"id": "<id>", "delay": ms, "requeue": true}, ...], "extends": [{"id": .., "by": ms}]}
+//! {"acks":    ["<id>", {"id": "<id>", "result": <JSON>}, ...],
+//!  "nacks":   ["<id>", {"id": "<id>", "delay": ms, "requeue": true, "error": "<text>"}, ...],
+//!  "extends": [{"id": "<id>", "by": ms}, ...]}
 //! ```
+//!
+//! `result` and `error` apply only to jobs.
 //!
 //! The user needs `read` on the event's queue or topic. To other users, the id is unknown. The response follows
 //! once the settlement is durable. A group stores the `delay` of a nack, but a queue does not, so a restart or a
 //! failover makes the message ready at once.
 
 use framegate_adaptor_api::{Client, read_object};
-use framegate_broker::{BrokerError, Outcome, Token};
+use framegate_broker::internal::JobReport;
+use framegate_broker::{BrokerError, Lease, Outcome, Settle, Token};
 use futures_util::future::join_all;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::poll::settle;
 use super::problem::Problem;
 use crate::codec::Codec;
 use crate::limits::{ACK_WAIT, DELAY_MAX, POLL_EVENTS_MAX};
@@ -23,7 +27,7 @@ use crate::limits::{ACK_WAIT, DELAY_MAX, POLL_EVENTS_MAX};
 #[serde(default, deny_unknown_fields)]
 #[derive(Default)]
 struct AckRequest {
-    acks: Vec<String>,
+    acks: Vec<Ack>,
     nacks: Vec<Nack>,
     extends: Vec<Extend>,
 }
@@ -32,7 +36,18 @@ struct AckRequest {
 #[serde(
     untagged,
     deny_unknown_fields,
-    expecting = "invalid nack: expected an id or an object with `id`, `delay` and `requeue`"
+    expecting = "invalid ack: expected an id or an object with `id` and `result`"
+)]
+enum Ack {
+    Id(String),
+    Full { id: String, result: Option<Value> },
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(
+    untagged,
+    deny_unknown_fields,
+    expecting = "invalid nack: expected an id or an object with `id`, `delay`, `requeue` and `error`"
 )]
 enum Nack {
     Id(String),
@@ -42,6 +57,7 @@ enum Nack {
         delay: u64,
         #[serde(default = "default_requeue")]
         requeue: bool,
+        error: Option<String>,
     },
 }
 
@@ -61,6 +77,7 @@ fn default_requeue() -> bool {
 struct Settlement {
     id: String,
     outcome: Outcome,
+    report: Option<JobReport>,
 }
 
 fn bad_request(detail: String) -> Problem {
@@ -73,25 +90,37 @@ fn read(codec: &Codec, body: &[u8]) -> Result<Vec<Settlement>, Problem> {
         true => Ok(ms),
         false => Err(bad_request(format!("invalid {name} {ms}: expected at most 86400000 ms"))),
     };
-    let mut settlements: Vec<Settlement> =
-        body.acks.into_iter().map(|id| Settlement { id, outcome: Outcome::Ack }).collect();
+    let mut settlements = Vec::new();
+    for ack in body.acks {
+        let (id, result) = match ack {
+            Ack::Id(id) => (id, None),
+            Ack::Full { id, result } => (id, result),
+        };
+        let report = result.map(|result| JobReport::Result(result.to_string()));
+        settlements.push(Settlement { id, outcome: Outcome::Ack, report });
+    }
     for nack in body.nacks {
         settlements.push(match nack {
-            Nack::Id(id) => Settlement { id, outcome: Outcome::Requeue { delay_ms: 0 } },
-            Nack::Full { id, requeue: false, delay } => {
+            Nack::Id(id) => Settlement { id, outcome: Outcome::Requeue { delay_ms: 0 }, report: None },
+            Nack::Full { id, requeue: false, delay, error } => {
                 if delay > 0 {
                     codec.warn_ignored("delay", "requeue is false");
                 }
-                Settlement { id, outcome: Outcome::Reject }
+                Settlement { id, outcome: Outcome::Reject, report: error.map(JobReport::Error) }
             }
-            Nack::Full { id, delay, .. } => {
-                Settlement { id, outcome: Outcome::Requeue { delay_ms: ms("delay", delay)? } }
+            Nack::Full { id, delay, error, .. } => {
+                let outcome = Outcome::Requeue { delay_ms: ms("delay", delay)? };
+                Settlement { id, outcome, report: error.map(JobReport::Error) }
             }
         });
     }
     for Extend::Full { id, by } in body.extends {
         let by = by.unwrap_or(ACK_WAIT.as_millis() as u64).max(1);
-        settlements.push(Settlement { id, outcome: Outcome::Extend { lease_ms: ms("by", by)? } });
+        settlements.push(Settlement {
+            id,
+            outcome: Outcome::Extend { lease_ms: ms("by", by)? },
+            report: None,
+        });
     }
     if settlements.is_empty() || settlements.len() > POLL_EVENTS_MAX as usize {
         return Err(bad_request(format!("expected 1 to {POLL_EVENTS_MAX} ids, found {}", settlements.len())));
@@ -107,7 +136,10 @@ fn token(id: &str) -> Option<Token> {
 pub(crate) async fn settle_all(client: &Client, codec: &Codec, body: &[u8]) -> Result<Value, Problem> {
     let settlements = read(codec, body)?;
     let results = join_all(settlements.iter().map(async |settlement| match token(&settlement.id) {
-        Some(token) => settle(client, token, settlement.outcome).await,
+        Some(token) => {
+            let settle = Settle::new(Lease::Token(token), settlement.outcome).with_reply();
+            client.call(JobReport::attach(settlement.report.clone(), settle)).await.map(drop)
+        }
         None => Err(BrokerError::UnknownDelivery),
     }));
     let mut settled = 0;

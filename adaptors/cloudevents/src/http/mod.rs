@@ -5,6 +5,7 @@ mod acks;
 pub(crate) mod body;
 pub(crate) mod call;
 pub(crate) mod cors;
+pub(crate) mod history;
 mod poll;
 pub(crate) mod problem;
 pub(crate) mod publish;

@@ -23,9 +23,11 @@ const PARAMETERS: &[&str] = &[
     "after",
     "before",
     "buffer",
+    "control",
     "credit",
     "distribution",
     "encoding",
+    "end",
     "ephemeral",
     "errors",
     "event",
@@ -42,6 +44,8 @@ const PARAMETERS: &[&str] = &[
     "max",
     "member",
     "mode",
+    "notify",
+    "offset",
     "pad",
     "presence",
     "queue",
@@ -142,7 +146,12 @@ impl Query {
 
     /// Warns about known parameters that this request does not use.
     pub(crate) fn warn_unused(&self, codec: &Codec, is_used: impl Fn(&str) -> bool) {
+        ignored::warn_unused(codec, self.unused_names(is_used), |_| false);
+    }
+
+    /// Iterates over the known parameters that this request does not use.
+    pub(crate) fn unused_names(&self, is_used: impl Fn(&str) -> bool) -> impl Iterator<Item = &str> {
         let is_exempt = |name: &str| matches!(name, "access_token" | "vhost") || !PARAMETERS.contains(&name);
-        ignored::warn_unused(codec, self.names(), |name| is_used(name) || is_exempt(name));
+        self.names().filter(move |name| !is_used(name) && !is_exempt(name))
     }
 }

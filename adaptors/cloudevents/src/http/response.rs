@@ -5,6 +5,7 @@ use std::convert::Infallible;
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use bytes::Bytes;
+use framegate_adaptor_api::Warnings;
 use serde_json::Value;
 
 use crate::codec::ChunkedEvent;
@@ -56,4 +57,11 @@ pub(crate) fn event_response(event: ChunkedEvent) -> Response<Body> {
 
 fn streamed(chunks: impl Iterator<Item = Bytes> + Send + 'static) -> Body {
     Body::from_stream(futures_util::stream::iter(chunks.map(Ok::<_, Infallible>)))
+}
+
+/// Adds warnings as headers, for a response whose body has no place for them.
+pub(crate) fn append_warnings(headers: &mut HeaderMap, warnings: &Warnings) {
+    for warning in warnings.as_slice().iter().filter_map(|text| HeaderValue::from_str(text).ok()) {
+        headers.append("framegate-warning", warning);
+    }
 }

@@ -14,6 +14,7 @@ use framegate_adaptor_api::{Client, HttpContext};
 use framegate_broker::Name;
 use futures_util::future::BoxFuture;
 
+use super::history;
 use super::poll::PollRequest;
 use super::problem::Problem;
 use super::publish::route::{publish, read_request};
@@ -22,7 +23,7 @@ use super::query::Query;
 use super::resource::{Resource, decoded};
 use super::response::{json_response, typed_response};
 use super::table::{Action, RESOURCES};
-use super::topic_info::{PresenceRequest, history, presence};
+use super::topic_info::{PresenceRequest, presence};
 use super::{Context, acks, body, call, poll, revoke};
 use crate::limits::ACKS_BYTES_MAX;
 use crate::settings::Settings;
@@ -219,7 +220,10 @@ async fn dispatch(
         Action::Presence => {
             Ok(json_response(StatusCode::OK, &presence(&client, &PresenceRequest::read(name, query)?).await?))
         }
-        Action::History => history(&client, name, query, &codec.with_accept(query.accept()?)).await,
+        Action::History => history::read(&client, name, query, &codec.with_accept(query.accept()?)).await,
+        Action::RemoveHistory => {
+            Ok(json_response(StatusCode::OK, &history::remove(&client, name, query).await?))
+        }
         Action::Settle => {
             let (parts, body) = request.into_parts();
             let body = body::read(&parts.headers, body, ACKS_BYTES_MAX, &context.http.budget).await?;
@@ -263,9 +267,8 @@ fn may_use(action: Action, parameter: &str) -> bool {
         Action::Revoke => parameter == "ttl",
         Action::Call | Action::CallQueue => matches!(parameter, "accept" | "type"),
         Action::Presence => matches!(parameter, "limit" | "after"),
-        Action::History => {
-            matches!(parameter, "from" | "since" | "before" | "until" | "limit" | "reverse" | "accept")
-        }
+        Action::History => history::READ_PARAMETERS.contains(&parameter),
+        Action::RemoveHistory => history::REMOVE_PARAMETERS.contains(&parameter),
         // Which parameters these actions use depends on the source, so they are checked after parsing.
         Action::Poll | Action::PollQueue | Action::Stream | Action::StreamHead => true,
         Action::PublishToQueue => parameter == "type",

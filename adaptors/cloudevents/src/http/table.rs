@@ -18,6 +18,8 @@ pub(crate) enum Action {
     CallQueue,
     Presence,
     History,
+    /// Removes events from a topic.
+    RemoveHistory,
     Settle,
     Stream,
     /// Validates a stream request without subscribing.
@@ -54,7 +56,10 @@ pub(crate) const RESOURCES: &[Resource<Action>] = &[
     },
     Resource { path: "/v1/topics/{*topic}/request", actions: &[("POST", Action::Call)] },
     Resource { path: "/v1/topics/{*topic}/presence", actions: &[("GET", Action::Presence)] },
-    Resource { path: "/v1/topics/{*topic}/history", actions: &[("GET", Action::History)] },
+    Resource {
+        path: "/v1/topics/{*topic}/history",
+        actions: &[("GET", Action::History), ("DELETE", Action::RemoveHistory)],
+    },
     Resource {
         path: "/v1/queues/{*queue}/events",
         actions: &[("GET", Action::PollQueue), ("POST", Action::PublishToQueue)],

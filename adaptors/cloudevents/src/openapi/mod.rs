@@ -7,6 +7,7 @@ mod webhook_schemas;
 mod webhooks;
 
 use framegate_adaptor_api::openapi::{Document, Operation, closed, number, one_of, schema, time};
+use framegate_broker::limits::REMOVAL_OFFSETS_MAX;
 use serde_json::{Value, json};
 
 use crate::http::table::{Action, RESOURCES};
@@ -121,6 +122,7 @@ fn describe(action: Action, settings: &Settings) -> Operation {
             .error_responses("Refused", COMMON_ERRORS)
             .error_responses("Refused", &[404]),
         Action::History => history(),
+        Action::RemoveHistory => remove_history(),
         Action::Settle => Operation::new("settle", "Settles deliveries from polls and streams")
             .body(true, [(JSON, schema("Settle"))])
             .response(200, "The number of settled deliveries and the unknown ids", [(JSON, settled())])
@@ -129,7 +131,8 @@ fn describe(action: Action, settings: &Settings) -> Operation {
         Action::Stream => stream("stream", "Streams events from topics, a queue or a consumer group")
             .response(200, "An event stream; control messages are named `framegate`", [(STREAM, json!({}))])
             .response_header(200, "Framegate-Stream", "The id for `/v1/sse/refresh`", json!({"type": "string"}))
-            .error_responses("Refused", &[404, 409]),
+            .response(204, "The cursor is that of the event which ended the stream", [])
+            .error_responses("Refused", &[404, 409, 410]),
         Action::RefreshStream => Operation::new("refreshStream", "Renews the token of a running stream")
             .description("The request's credentials replace the stream's. They must have the same user and lose no right.")
             .required_query("stream", "The stream's `Framegate-Stream` header", json!({"type": "string"}))
@@ -242,6 +245,7 @@ fn history() -> Operation {
         .query("limit", "Maximum number of events", with_default(max, HISTORY_EVENTS_DEFAULT))
         .query("accept", ACCEPT, schemas::accept())
         .query("reverse", "Returns the page newest first", json!({"type": "boolean"}))
+        .json_query("filter", "Returns only matching events", filters("Filter"))
         .response(
             200,
             "Zero or more events, each with `framegateoffset`, `framegatecursor` and `framegatetime`",
@@ -253,7 +257,22 @@ fn history() -> Operation {
             "Offset of the next page; absent on the last page",
             json!({"type": "integer"}),
         )
-        .response_header(200, "Framegate-Warning", "Names an unknown parameter", json!({"type": "string"}))
+        .response_header(200, "Framegate-Warning", "Names an ignored parameter", json!({"type": "string"}))
+        .error_responses("Refused", COMMON_ERRORS)
+        .error_responses("Refused", &[404])
+}
+
+fn remove_history() -> Operation {
+    let offsets = json!({"type": "array", "items": number(0, u64::MAX), "minItems": 1, "maxItems": REMOVAL_OFFSETS_MAX});
+    let removed = closed(&["removed"], json!({"removed": {"type": "integer", "minimum": 0}}));
+    topic_operation("removeHistory", "Removes events from a topic, or clears it")
+        .query("offset", "The events to remove; without it, all events are removed", offsets)
+        .query(
+            "notify",
+            "Publishes the event `framegate.history.removed` to the topic",
+            json!({"type": "boolean"}),
+        )
+        .response(200, "The number of removed events", [(JSON, removed)])
         .error_responses("Refused", COMMON_ERRORS)
         .error_responses("Refused", &[404])
 }
@@ -285,6 +304,8 @@ fn stream(id: &str, summary: &str) -> Operation {
         .query("encoding", "`data` sends only each event's data; not with `ack=explicit`", one_of(&["structured", "data"]))
         .query("presence", "Adds join and leave events; requires a topic without wildcards", json!({"type": "boolean"}))
         .query("live", "Announces the end of the replay of topics", json!({"type": "boolean"}))
+        .query("control", "`false` leaves out control messages; a loss is then an error", json!({"type": "boolean"}))
+        .query("end", "Event types that end a stream of topics", json!({"type": "array", "items": {"type": "string", "minLength": 1}}))
         .query("accept", ACCEPT, schemas::accept())
         .query("pad", "Bytes of initial padding, for buffering proxies", number(0, PAD_BYTES_MAX as u64))
         .query("errors", "Reports errors as events with status 200, for browsers", one_of(&["inband"]))

@@ -219,10 +219,14 @@ pub(crate) fn partly_published() -> Value {
 pub(crate) fn settle() -> Value {
     let id = json!({"type": "string", "description": "A delivery's framegateackid."});
     let ms = json!({"type": "integer", "minimum": 0, "maximum": DELAY_MAX.as_millis() as u64});
+    let result = json!({"description": "The result to store, if the delivery is a job."});
+    let ack = json!({"anyOf": [id, closed(&["id"], json!({"id": id, "result": result}))]});
+    let error =
+        json!({"type": ["string", "null"], "description": "Fails the attempt, if the delivery is a job."});
     let nack = json!({"anyOf": [id, {
         "type": "object",
         "required": ["id"],
-        "properties": {"id": id, "delay": ms, "requeue": {"type": "boolean", "default": true}},
+        "properties": {"id": id, "delay": ms, "requeue": {"type": "boolean", "default": true}, "error": error},
         "additionalProperties": false,
     }]});
     let by = json!({"type": ["integer", "null"], "minimum": 0, "maximum": DELAY_MAX.as_millis() as u64,
@@ -233,7 +237,7 @@ pub(crate) fn settle() -> Value {
     json!({
         "type": "object",
         "description": format!("At most {POLL_EVENTS_MAX} ids."),
-        "properties": {"acks": array(id), "nacks": array(nack), "extends": array(extend)},
+        "properties": {"acks": array(ack), "nacks": array(nack), "extends": array(extend)},
         "additionalProperties": false,
         "anyOf": [non_empty("acks"), non_empty("nacks"), non_empty("extends")],
     })

@@ -28,6 +28,10 @@ pub(super) enum Step {
     Gone,
     /// The broker has stopped.
     Stopped,
+    /// The output has the event that ends the stream.
+    Ended,
+    /// Events are missing after the output, and the client takes no control messages.
+    Lost,
 }
 
 /// Produces the events of a stream. Dropping it ends its subscription or its consumer.
@@ -35,6 +39,10 @@ pub(super) trait EventSource: Send + Unpin + 'static {
     /// Whether the lifetime also ends a stream that has a backlog. A slow reader sees that end late, which is
     /// harmless only if it resumes from a cursor.
     const ENDS_WITH_BACKLOG: bool = true;
+
+    /// Whether a stream without control messages fails when the server closes it, so that its client does not take it
+    /// for complete. A failure may discard written output, which is harmless only if the client resumes from a cursor.
+    const FAILS_WITHOUT_CONTROL: bool = true;
 
     /// Acts on the fact that all output has been taken, before the stream may close.
     fn poll_written(&mut self, _context: &mut Context<'_>) -> Poll<()> {
@@ -61,6 +69,8 @@ pub(super) struct StreamOptions {
     pub(super) id: Box<str>,
     /// Tells a storage failure from a shutdown.
     pub(super) broker: Option<Broker>,
+    /// Whether control messages are sent.
+    pub(super) has_control: bool,
 }
 
 struct WarningTimer {
@@ -78,15 +88,28 @@ pub(super) struct StreamBody<S> {
     expiry: Option<WarningTimer>,
     id: Box<str>,
     broker: Option<Broker>,
+    has_control: bool,
+    /// Whether the body ends with an error once its output has been taken.
+    is_failing: bool,
 }
 
 impl<S: EventSource> StreamBody<S> {
     pub(super) fn new(source: S, principal: &Principal, options: StreamOptions) -> Self {
-        let StreamOptions { opening, clocks, id, broker } = options;
+        let StreamOptions { opening, clocks, id, broker, has_control } = options;
         let source = Some(source);
         let opening = Some(opening);
-        let expiry = warning_timer(principal);
-        Self { source, opening, output: Output::default(), clocks, expiry, id, broker }
+        let expiry = warning_timer(principal).filter(|_| has_control);
+        Self {
+            source,
+            opening,
+            output: Output::default(),
+            clocks,
+            expiry,
+            id,
+            broker,
+            has_control,
+            is_failing: false,
+        }
     }
 
     fn poll_bytes(&mut self, context: &mut Context<'_>) -> Poll<Option<Bytes>> {
@@ -115,6 +138,13 @@ impl<S: EventSource> StreamBody<S> {
                     self.close(&CloseNotice::new("gone", "the queue or consumer group was deleted"));
                 }
                 Poll::Ready(Step::Stopped) => self.stop(),
+                Poll::Ready(Step::Ended) => {
+                    // A later position would hide from a reconnection that the stream has ended.
+                    self.source = None;
+                    self.close(&CloseNotice::new("ended", "the stream has sent its last event"));
+                    self.is_failing = false;
+                }
+                Poll::Ready(Step::Lost) => self.close(&CloseNotice::new("lost", "events were lost")),
                 Poll::Pending => match ready!(self.clocks.poll(context)) {
                     Tick::Stopping => self.stop(),
                     Tick::LifetimeOver => self.end_lifetime(),
@@ -143,7 +173,7 @@ impl<S: EventSource> StreamBody<S> {
     }
 
     fn push_position(&mut self) {
-        if let Some(cursor) = self.source.as_mut().and_then(S::take_position) {
+        if let Some(cursor) = self.source.as_mut().filter(|_| self.has_control).and_then(S::take_position) {
             self.output.push(control(Some(&cursor.to_string()), &json!({"position": true})));
         }
     }
@@ -163,8 +193,11 @@ impl<S: EventSource> StreamBody<S> {
         self.push_position();
         self.source = None;
         self.expiry = None;
-        self.output
-            .push(control(None, &json!({"closing": true, "code": notice.code, "detail": notice.detail})));
+        self.is_failing = !self.has_control && S::FAILS_WITHOUT_CONTROL;
+        if self.has_control {
+            self.output
+                .push(control(None, &json!({"closing": true, "code": notice.code, "detail": notice.detail})));
+        }
     }
 }
 
@@ -182,7 +215,12 @@ impl<S: EventSource> Body for StreamBody<S> {
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        self.get_mut().poll_bytes(context).map(|bytes| bytes.map(|bytes| Ok(Frame::data(bytes))))
+        let body = self.get_mut();
+        Poll::Ready(match ready!(body.poll_bytes(context)) {
+            Some(bytes) => Some(Ok(Frame::data(bytes))),
+            None => std::mem::take(&mut body.is_failing)
+                .then(|| Err(axum::Error::new("the stream is incomplete"))),
+        })
     }
 }
 
@@ -202,7 +240,7 @@ impl<S: EventSource> ControlledBody for StreamBody<S> {
     fn renew(&mut self, principal: &Principal) {
         if let Some(source) = &mut self.source {
             source.set_principal(principal);
-            self.expiry = warning_timer(principal);
+            self.expiry = warning_timer(principal).filter(|_| self.has_control);
         }
     }
 }

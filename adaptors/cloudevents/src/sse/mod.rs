@@ -2,6 +2,7 @@
 
 mod body;
 mod encode;
+mod ending;
 mod filter;
 mod queue;
 mod request;
@@ -25,11 +26,12 @@ use self::filter::Filtered;
 use self::queue::QueueSource;
 pub(crate) use self::request::in_band_error;
 use self::request::{StreamRequest, lifetime, response};
-use self::topic::TopicSource;
+use self::topic::{Losses, TopicSource};
 use crate::event::Location;
 use crate::http::Context;
 use crate::http::problem::Problem;
 use crate::http::query::Query;
+use crate::http::response::append_warnings;
 use crate::ignored::applies_to_source;
 use crate::source::{Source, resume};
 
@@ -43,8 +45,19 @@ pub(crate) async fn open(
 ) -> Result<Response<Body>, Problem> {
     let request = StreamRequest::read(headers, query)?;
     query.warn_unused(&context.codec, |name| {
-        matches!(name, "ack" | "credit" | "encoding" | "errors" | "event" | "live" | "pad" | "presence")
-            || (name == "lease" && request.credit.is_some())
+        matches!(
+            name,
+            "ack"
+                | "control"
+                | "credit"
+                | "encoding"
+                | "end"
+                | "errors"
+                | "event"
+                | "live"
+                | "pad"
+                | "presence"
+        ) || (name == "lease" && request.credit.is_some())
             || applies_to_source(&request.source, name)
     });
     let settings = &context.settings;
@@ -56,14 +69,23 @@ pub(crate) async fn open(
         clocks: Clocks::new(settings.heartbeat(), lifetime, context.http.stopping.clone()),
         id: id.as_str().into(),
         broker: Some(client.broker.clone()),
+        has_control: request.has_control,
     };
     let (body, resumed): (Box<dyn ControlledBody>, _) = match &request.source {
         Source::Topics(patterns, from, slow) => {
             let Client { broker, principal, vhost } = &client;
             principal.check_patterns(patterns, vhost).inspect_err(|error| client.report_refusal(error))?;
+            if Box::pin(request.ending.has_passed(&client, patterns, from, &codec)).await? {
+                return Ok(no_content());
+            }
             let subscribe = Subscribe { patterns: patterns.clone(), from: from.clone().with_loss_notice() };
             let filter = request.filters.for_start(from, &codec);
             let mut subscription = broker.subscribe_filtered(principal, vhost, subscribe, filter).await?;
+            if !request.has_control && !subscription.resumed_exactly() {
+                let detail =
+                    "events after the requested position are no longer stored; start with from=earliest";
+                return Err(Problem::new(410, "lost", detail));
+            }
             tracked.set_subscriptions(patterns);
             request.warnings().log(context.http.state());
             subscription.set_slow_consumer_policy(*slow);
@@ -74,7 +96,9 @@ pub(crate) async fn open(
             let source = TopicSource::new(feed, start, request.format, codec)
                 .with_connection(connect_for_events(&client, &tracked, patterns)?)
                 .with_presence(presence)
-                .with_live_notice(request.announces_live);
+                .with_live_notice(request.announces_live)
+                .with_ending(&request.ending)
+                .with_losses(Losses::new(request.has_control, *slow));
             let has_cursor = matches!(from, Start::After(_)) && !from.is_last_per_topic();
             (
                 Box::new(StreamBody::new(source, &client.principal, options((!has_cursor).then_some(start)))),
@@ -92,6 +116,9 @@ pub(crate) async fn open(
     let mut response = response(Body::empty(), Some(resumed));
     if matches!(request.source, Source::Leased(_)) && request.credit.is_none() {
         response.extensions_mut().insert(AcksOnWrite);
+    }
+    if !request.has_control {
+        append_warnings(response.headers_mut(), &request.warnings_for_client(query));
     }
     // By the missing id, a page that has lost its cookie notices that it now sees only public topics.
     if let Ok(id) = HeaderValue::from_str(&id)
@@ -141,9 +168,13 @@ pub(crate) async fn refresh(
             _ => Problem { detail, ..LoginError::Refused.into() },
         }
     })?;
+    Ok(no_content())
+}
+
+fn no_content() -> Response<Body> {
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::NO_CONTENT;
-    Ok(response)
+    response
 }
 
 /// Responds to `HEAD`, which must not create a topic or lease a message.

@@ -185,6 +185,7 @@ impl Drop for QueueSource {
 
 impl EventSource for QueueSource {
     const ENDS_WITH_BACKLOG: bool = false;
+    const FAILS_WITHOUT_CONTROL: bool = false;
 
     fn poll_step(&mut self, context: &mut Context<'_>, output: &mut Output) -> Poll<Step> {
         if ready!(self.poll_settled(context)).is_err() {

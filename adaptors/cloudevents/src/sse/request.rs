@@ -21,11 +21,11 @@ use serde_json::json;
 use uuid::Uuid;
 
 use super::encode::{Format, control, put_opening};
+use super::ending::Ending;
 use crate::event::Location;
 use crate::filter::Filters;
 use crate::http::problem::Problem;
 use crate::http::query::Query;
-use crate::ignored::warn_unknown;
 use crate::limits::{ACK_WAIT, CREDIT_MAX, DELAY_MAX, PAD_BYTES_MAX, STREAM_PREFETCH};
 use crate::settings::Settings;
 use crate::source::{Leased, Source, filters, source};
@@ -50,6 +50,9 @@ pub(crate) struct StreamRequest {
     pub(crate) has_presence: bool,
     /// Whether the end of the replay is announced.
     pub(crate) announces_live: bool,
+    /// Whether control messages are sent.
+    pub(crate) has_control: bool,
+    pub(crate) ending: Ending,
     pub(crate) pad: usize,
     pub(crate) accept: Accept,
 }
@@ -107,9 +110,30 @@ impl StreamRequest {
         if announces_live && matches!(source, Source::Leased(_)) {
             return Err(Problem::at(Location::Query("live"), "applies to topics, not to queues or groups"));
         }
+        let ending = Ending::read(query)?;
+        if ending.is_set() && matches!(source, Source::Leased(_)) {
+            return Err(Problem::at(Location::Query("end"), "applies to topics, not to queues or groups"));
+        }
+        let has_control = query.get("control").is_none() || query.flag("control")?;
+        if !has_control && (has_presence || announces_live || query.get("errors").is_some()) {
+            let detail = "cannot be false with presence, live or errors, which use control messages";
+            return Err(Problem::at(Location::Query("control"), detail));
+        }
         let format = Format { is_typed, is_bare };
         let accept = query.accept()?;
-        Ok(Self { source, filters, credit, lease, format, has_presence, announces_live, pad, accept })
+        Ok(Self {
+            source,
+            filters,
+            credit,
+            lease,
+            format,
+            has_presence,
+            announces_live,
+            has_control,
+            ending,
+            pad,
+            accept,
+        })
     }
 
     /// Warns of each pattern that has a misplaced wildcard or ends with a dot, which is what an unescaped `#` leaves of
@@ -126,6 +150,13 @@ impl StreamRequest {
         warnings
     }
 
+    /// Adds the unknown parameters. Only the client hears of those, because a parameter may be meant for a proxy.
+    pub(crate) fn warnings_for_client(&self, query: &Query) -> Warnings {
+        let mut warnings = self.warnings();
+        query.warn_unknown(&mut warnings);
+        warnings
+    }
+
     /// Returns the first bytes of the stream.
     ///
     /// `start` is sent to a client that has no cursor yet, so that it misses nothing if it is disconnected
@@ -133,13 +164,13 @@ impl StreamRequest {
     pub(crate) fn opening(&self, settings: &Settings, query: &Query, start: Option<Cursor>) -> Bytes {
         let mut out = Vec::new();
         put_opening(&mut out, settings.retry_ms, self.pad);
+        if !self.has_control {
+            return out.into();
+        }
         if let Some(cursor) = start {
             out.extend_from_slice(&control(Some(&cursor.to_string()), &json!({"subscribed": true})));
         }
-        let mut warnings = self.warnings();
-        // Only the client hears of these, because a parameter may be meant for a proxy.
-        query.unknown_names().for_each(|name| warn_unknown("parameter", name, &mut warnings));
-        if let all @ [first, ..] = warnings.as_slice() {
+        if let all @ [first, ..] = self.warnings_for_client(query).as_slice() {
             // Earlier releases sent only `warning`, which clients may still read.
             out.extend_from_slice(&control(None, &json!({"warning": first, "warnings": all})));
         }

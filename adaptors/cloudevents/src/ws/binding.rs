@@ -3,14 +3,13 @@
 //! Every message in either direction is one structured event. The URL names the topic or queue. Deliveries
 //! are acknowledged when they are written, and publishes get no response.
 //!
-//! Events are published to the URL's topic or, if the URL names a queue or a pattern, to their `subject`. The
-//! subscription starts shortly after the upgrade, so a client needs a start position to receive the very first
-//! events. There are no control messages, and therefore no loss notices.
+//! Events are published to the URL's topic or, if the URL names a queue or a pattern, to their `subject`. There
+//! are no control messages, and therefore no loss notices. The response to the upgrade request confirms the subscription.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use framegate_adaptor_api::connections::Disconnect;
+use framegate_adaptor_api::connections::{ConnectionEnd, Disconnect};
 use framegate_adaptor_api::{
     Credentials, Login, LoginError, Outbound, Progress, Session, SessionContext, SessionError, Welcome,
     close_code,
@@ -19,6 +18,7 @@ use framegate_broker::{
     BrokerError, Consume, ConsumerId, Effect, FeedItem, Lease, Name, Outcome, Reply, Request, RequestId,
     Settle, Subscribe,
 };
+use tokio::sync::oneshot;
 
 use super::publish::Publisher;
 use super::write::{finish, shared_json};
@@ -49,6 +49,8 @@ pub(crate) struct BindingSession {
     lookup: Option<RequestId>,
     /// Whether the topic subscription has yet to start.
     is_subscribing: bool,
+    /// Delays the response to the upgrade request until it is dropped.
+    handshake: Option<oneshot::Sender<()>>,
     next_request: u64,
 }
 
@@ -94,6 +96,7 @@ impl BindingSession {
             welcome: None,
             lookup: None,
             is_subscribing: false,
+            handshake: None,
             next_request: 0,
         })
     }
@@ -143,6 +146,16 @@ fn close_with_error(problem: &Problem, out: &mut Outbound) {
 }
 
 impl Session for BindingSession {
+    fn hold_handshake(&mut self) -> Option<oneshot::Receiver<()>> {
+        let (handshake, hold) = self.consumes.then(oneshot::channel)?;
+        self.handshake = Some(handshake);
+        Some(hold)
+    }
+
+    fn closed(&mut self, _: &ConnectionEnd, _: &mut Outbound) {
+        self.handshake = None;
+    }
+
     fn set_default_login(&mut self, credentials: Credentials) -> bool {
         self.credentials = Some(credentials);
         true
@@ -194,6 +207,7 @@ impl Session for BindingSession {
                     close_code::UNAUTHORIZED
                 };
                 out.close(code, close_reason(&error.to_string()));
+                self.handshake = None;
                 return Ok(());
             }
         }
@@ -231,6 +245,10 @@ impl Session for BindingSession {
             }
             effect => effect,
         };
+        // The first reply after the lookup shows that the queue or group exists.
+        if matches!(effect, Effect::Reply(..)) {
+            self.handshake = None;
+        }
         match effect {
             Effect::Reply(_, Err(error)) => {
                 close_with_error(&error.into(), out);
@@ -264,6 +282,7 @@ impl Session for BindingSession {
         out: &mut Outbound,
     ) -> Result<(), SessionError> {
         self.is_subscribing = false;
+        self.handshake = None;
         if let (Ok(_), Source::Topics(_, _, slow)) = (&result, &self.source) {
             out.slow.push((CONSUMER, *slow));
         }

@@ -5,15 +5,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use framegate_adaptor_api::payload::Accept;
 use framegate_adaptor_api::{Secret, Warnings, json_tree_bytes, read_array, read_object};
+use framegate_broker::internal::JobReport;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::header::Header;
 use super::source::{position_text, source};
 use crate::filter::Filters;
+use crate::http::history::HistoryRequest;
 use crate::http::problem::Problem;
 use crate::http::query::Query;
-use crate::http::topic_info::{HistoryRequest, PresenceRequest};
+use crate::http::topic_info::PresenceRequest;
 use crate::ignored::warn_unknown;
 use crate::limits::{
     ACK_WAIT, CALL_WAIT_DEFAULT, CLIENT_NAME_CHARS_MAX, CREDIT_MAX, DELAY_MAX, OPS_MAX, POLL_WAIT_MAX,
@@ -39,7 +41,7 @@ impl Command {
 pub(crate) enum Op {
     Hello { token: Option<Secret>, heartbeat_s: Option<u64>, client: Option<Box<str>> },
     Subscribe(Subscribe),
-    Control { sub: String, control: Control },
+    Control { sub: String, control: Control, report: Option<Box<JobReport>> },
     Publish { topic: Option<String>, json: Bytes, single: bool, is_ephemeral: bool },
     Request(CallRequest),
     History(Box<HistoryRequest>, Accept),
@@ -141,6 +143,9 @@ pub(super) struct Members<'a> {
     pub(super) up_to: Option<String>,
     pub(super) delay: Option<u64>,
     pub(super) requeue: Option<bool>,
+    #[serde(borrow)]
+    pub(super) result: Option<&'a RawValue>,
+    pub(super) error: Option<String>,
     pub(super) by: Option<u64>,
     pub(super) add: Option<u32>,
     #[serde(borrow)]
@@ -234,7 +239,12 @@ fn read(op: &str, mut members: Members<'_>) -> Result<Op, Problem> {
         Some(ids) if (1..=CREDIT_MAX as usize).contains(&ids.len()) => Ok(ids.clone()),
         _ => Err(bad_request(format!("invalid ackIds: expected 1 to {CREDIT_MAX} elements"))),
     };
-    let control = |control| sub_name().map(|sub| Op::Control { sub, control });
+    let report = match op {
+        "ack" => members.result.map(|result| JobReport::Result(result.get().to_owned())),
+        "nack" => members.error.take().map(JobReport::Error),
+        _ => None,
+    };
+    let control = |control| sub_name().map(|sub| Op::Control { sub, control, report: report.map(Box::new) });
     Ok(match op {
         "hello" => Op::Hello {
             token: token.map(Secret),

@@ -141,6 +141,15 @@ impl Subscription {
         finish(event.json, b"}", out);
     }
 
+    /// Stops a feed at once, because an event that is buffered here could not be removed any more.
+    pub(super) fn pause(&mut self, out: &mut Outbound) {
+        self.paused = true;
+        if self.kind == Kind::Topic {
+            self.is_suspended = true;
+            out.pause_feed(self.consumer);
+        }
+    }
+
     /// Writes buffered events and resumes the feed if there is credit. Returns the leases to acknowledge.
     pub(crate) fn release(&mut self, out: &mut Outbound) -> Vec<Seq> {
         let mut written = Vec::new();

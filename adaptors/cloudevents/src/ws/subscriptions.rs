@@ -215,7 +215,7 @@ impl Subscriptions {
                 return settle(entry.resolve(&ack_ids)?, Outcome::Extend { lease_ms: by_ms });
             }
             Control::Credit(add) => entry.credit = entry.credit.saturating_add(add).min(CREDIT_MAX),
-            Control::Pause => entry.paused = true,
+            Control::Pause => entry.pause(out),
             Control::Resume => entry.paused = false,
         }
         if is_leased {

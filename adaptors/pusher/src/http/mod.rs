@@ -23,7 +23,8 @@ use serde_json::Value;
 
 use self::error::ApiError;
 use crate::NAME;
-use crate::app::{App, Apps};
+use crate::app::App;
+use crate::apps::Apps;
 use crate::channel::Channel;
 use crate::limits::BODY_BYTES_MAX;
 use crate::registry::Registry;
@@ -50,7 +51,7 @@ struct PathParameters {
 
 pub(crate) fn routes(context: &HttpContext) -> Router {
     let apps = Apps::get(context.state(), &context.settings);
-    apps.iter().for_each(|app| app.webhooks.start(context));
+    apps.start(context);
     let adaptor = context.adaptors.resolve(NAME);
     let api = Arc::new(Api { context: context.clone(), apps, adaptor, log_limit: LogLimit::default() });
     let handler = |operation: Operation| {
@@ -122,7 +123,7 @@ impl Api {
     }
 
     fn find_app(&self, id: &str) -> Result<Arc<App>, ApiError> {
-        let app = self.apps.iter().find(|app| app.settings.id == id).cloned();
+        let app = self.apps.find(|settings| settings.id == id);
         app.ok_or_else(|| {
             ApiError::new(StatusCode::NOT_FOUND, "not_found", format!("no app has the id '{id:.80}'"))
         })

@@ -45,6 +45,8 @@ struct Subscription {
     member: Option<Arc<User>>,
     /// Whether the broker has started the subscription, and the registry counts it.
     has_joined: bool,
+    /// Set in a cache channel until the first event arrives.
+    awaits_cached: bool,
     _charge: Option<SubscriptionCharge>,
 }
 
@@ -70,6 +72,7 @@ pub(super) struct Client {
 
 impl Client {
     pub(super) fn new(context: &SessionContext, app: &Arc<App>, socket: &Arc<Socket>) -> Self {
+        app.add_socket(socket);
         Self {
             app: Arc::clone(app),
             registry: app.registry(&app.vhost(&context.vhost)),
@@ -135,21 +138,21 @@ impl Client {
             return Err(format!("a connection is limited to {CHANNELS_MAX} channels").into());
         }
         let charge = self.charge(subscription_bytes(member.as_deref())).map_err(|error| error.to_string())?;
-        if channel.is_cache() {
-            self.state.warn_ignored(NAME, "cache-", "a cache channel does not repeat its last event");
-        }
         self.last_consumer = self
             .last_consumer
             .checked_add(1)
             .ok_or_else(|| "the connection has subscribed too often".to_owned())?;
         let consumer = ConsumerId(self.last_consumer);
-        out.subscribe.push((consumer, Subscribe::new([channel.topic.clone()], feed::From::Latest)));
+        let awaits_cached = channel.is_cache();
+        let from = if awaits_cached { feed::From::Last(1) } else { feed::From::Latest };
+        out.subscribe.push((consumer, Subscribe::new([channel.topic.clone()], from)));
         self.subscriptions.push(Subscription {
             consumer,
             event_opening: delivery::opening(&channel),
             channel,
             member,
             has_joined: false,
+            awaits_cached,
             _charge: charge,
         });
         Ok(())
@@ -297,8 +300,25 @@ impl Client {
         }
     }
 
-    pub(super) fn event_opening(&self, consumer: ConsumerId) -> Option<&str> {
-        self.index_of(consumer).map(|index| self.subscriptions[index].event_opening.as_str())
+    /// Returns the start of the message for an event that has arrived.
+    pub(super) fn begin_event(&mut self, consumer: ConsumerId) -> Option<&str> {
+        let index = self.index_of(consumer)?;
+        let subscription = &mut self.subscriptions[index];
+        subscription.awaits_cached = false;
+        Some(&subscription.event_opening)
+    }
+
+    /// Reports a cache miss if a cache channel had no event to replay.
+    pub(super) fn finish_replay(&self, consumer: ConsumerId) {
+        let subscription = self.index_of(consumer).map(|index| &self.subscriptions[index]);
+        if let Some(Subscription { channel, awaits_cached: true, .. }) = subscription {
+            self.socket.push_member_event(consumer, &channel_event("pusher:cache_miss", &channel.name, "{}"));
+            self.app.webhooks.send(EventKind::CacheMiss, channel, &[]);
+        }
+    }
+
+    pub(super) fn is_signed_in(&self) -> bool {
+        self.user.is_some()
     }
 
     fn index_of(&self, consumer: ConsumerId) -> Option<usize> {
@@ -312,6 +332,7 @@ impl Client {
 
 impl Drop for Client {
     fn drop(&mut self) {
+        self.app.remove_socket(&self.socket);
         for subscription in &self.subscriptions {
             self.leave(subscription);
         }

@@ -19,7 +19,8 @@ use serde_json::json;
 
 use self::client::Client;
 use crate::WEBSOCKET_PREFIX;
-use crate::app::{App, AppAuthenticator, Apps};
+use crate::app::{App, AppAuthenticator};
+use crate::apps::Apps;
 use crate::limits::{ACTIVITY_TIMEOUT, CHANNELS_MAX, ENVELOPE_BYTES_MAX};
 use crate::message::{ClientError, code, send_event};
 use crate::registry::Socket;
@@ -58,7 +59,7 @@ impl Session for PusherSession {
     fn upgraded(&mut self, path: &str) {
         let apps = Apps::get(self.context.state(), &self.context.settings);
         let key = path.strip_prefix(WEBSOCKET_PREFIX);
-        self.app = apps.iter().find(|app| key == Some(app.settings.key.as_str())).cloned();
+        self.app = apps.find(|settings| key == Some(settings.key.as_str()));
     }
 
     fn authenticator(&self, users: Arc<dyn Authenticator>) -> Arc<dyn Authenticator> {
@@ -142,14 +143,24 @@ impl Session for PusherSession {
         item: &FeedItem,
         out: &mut Outbound,
     ) -> Result<bool, SessionError> {
-        if let Some(opening) = self.client.as_ref().and_then(|client| client.event_opening(consumer)) {
+        if let Some(opening) = self.client.as_mut().and_then(|client| client.begin_event(consumer)) {
             delivery::deliver(item, opening, &self.socket, &self.context.adaptors, out);
         }
         Ok(true)
     }
 
+    fn feed_caught_up(&mut self, consumer: ConsumerId) {
+        if let Some(client) = &self.client {
+            client.finish_replay(consumer);
+        }
+    }
+
     fn woken(&mut self, out: &mut Outbound) -> Result<(), SessionError> {
         let Some(client) = &self.client else { return Ok(()) };
+        if self.app.as_ref().is_some_and(|app| app.is_retired()) {
+            out.close(code::RECONNECT_LATER, "the app's settings have changed");
+            return Ok(());
+        }
         match self.socket.take_member_events() {
             Some(events) => client.send_member_events(events, out),
             // Reconnecting gives the client the current members.
@@ -158,8 +169,16 @@ impl Session for PusherSession {
         Ok(())
     }
 
-    fn tick(&mut self, _: Duration, _: &mut Outbound) -> Result<Duration, SessionError> {
-        // The driver's WebSocket pings detect a dead client.
+    /// Enforces `require_signin`. The driver's WebSocket pings detect a dead client.
+    fn tick(&mut self, age: Duration, out: &mut Outbound) -> Result<Duration, SessionError> {
+        if self.client.as_ref().is_some_and(|client| !client.is_signed_in())
+            && let Some(timeout) = self.app.as_ref().and_then(|app| app.settings.signin_timeout())
+        {
+            if age < timeout {
+                return Ok(timeout - age);
+            }
+            close_with_error(code::UNAUTHORIZED, "this app requires clients to sign in", out);
+        }
         Ok(Duration::MAX)
     }
 

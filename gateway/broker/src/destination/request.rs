@@ -4,10 +4,12 @@ use super::Authorized;
 use super::creation::restrict_queue;
 use super::forwarding::Forwarding;
 use crate::AMQ_TOPIC;
+use crate::limits::REMOVAL_OFFSETS_MAX;
 use crate::routing::{Topology, is_predeclared};
 use crate::shared::Shared;
 use crate::types::definition::BindTarget;
 use crate::types::error::{Access, BrokerError, Kind};
+use crate::types::history::EventRemoval;
 use crate::types::internal;
 use crate::types::name::Name;
 use crate::types::principal::{Action, HIDDEN_NAME, Principal};
@@ -80,6 +82,24 @@ pub(crate) fn authorize(
         restrict_queue(principal, vhost, spec);
     }
     Ok(Authorized(request))
+}
+
+/// Checks a removal of events, which needs the same permission as deleting their topic.
+pub(crate) fn authorize_removal(
+    principal: &Principal,
+    vhost: &Name,
+    removal: EventRemoval,
+) -> Result<Authorized<EventRemoval>, BrokerError> {
+    check(principal, vhost, &Request::Define(Define::DeleteTopic(removal.topic.clone())))?;
+    if let Some(offsets) = removal.offsets.as_ref().filter(|offsets| offsets.len() > REMOVAL_OFFSETS_MAX) {
+        let reason = "is more than one removal may name";
+        return Err(BrokerError::Invalid {
+            what: "number of offsets",
+            value: offsets.len().to_string(),
+            reason,
+        });
+    }
+    Ok(Authorized(removal))
 }
 
 /// Returns `NotFound` for a refused request that looks for a queue where there is none, if the user's scopes

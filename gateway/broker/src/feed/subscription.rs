@@ -220,6 +220,9 @@ impl Subscription {
         let mut filtered_batches = 0;
         loop {
             if !self.ready.is_empty() {
+                self.watch.drop_removed(&mut self.ready);
+            }
+            if !self.ready.is_empty() {
                 self.drain_ready(items, max);
                 return self.count(&items[before..]);
             }
@@ -267,6 +270,12 @@ impl Subscription {
                 Phase::Ended => return Poll::Ready(false),
             }
         }
+    }
+
+    /// Drops the events that have been removed from their topic since the subscription returned them.
+    #[doc(hidden)]
+    pub fn drop_removed(&self, items: &mut VecDeque<FeedItem>) {
+        self.watch.drop_removed(items);
     }
 
     /// Waits for the next live event without taking it, and returns it with a number that orders the entries of all
@@ -457,7 +466,7 @@ impl Subscription {
                 if position == self.position {
                     self.cursor = event.cursor;
                 }
-                if is_newest {
+                if is_newest && !event.is_withdrawn() {
                     items.push(FeedItem::Event(Arc::clone(event)));
                 }
             }

@@ -3,6 +3,7 @@
 //! The shard pushes events and wakes subscribers once per pass. A watch never waits for a subscriber and
 //! never reads the store.
 
+use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Waker;
 
@@ -12,7 +13,10 @@ use super::budget::RingBudget;
 use super::hub::Queued;
 use super::ring::Ring;
 use super::waiters::{Waiters, Wakers};
+use crate::limits::REMOVALS_REMEMBERED_MAX;
 use crate::lock::LockExt as _;
+use crate::types::feed_event::FeedItem;
+use crate::types::history::RemovedEvents;
 use crate::types::ids::WatchId;
 use crate::types::message::SharedEvent;
 
@@ -30,13 +34,20 @@ pub(super) struct State {
     pub(super) ring: Ring,
     pub(super) waiters: Waiters,
     pub(super) closed: bool,
+    /// The latest removals, for events that a subscriber has taken but not yet sent.
+    removals: VecDeque<Arc<RemovedEvents>>,
 }
 
 impl Watch {
     /// Creates an empty watch. Matching retained events after `floor` must be pushed, and earlier ones must
     /// be readable from the store.
     pub(crate) fn new(id: WatchId, floor: Lsn, budget: &Arc<RingBudget>) -> Arc<Self> {
-        let state = State { ring: Ring::new(id, floor, budget), waiters: Waiters::default(), closed: false };
+        let state = State {
+            ring: Ring::new(id, floor, budget),
+            waiters: Waiters::default(),
+            closed: false,
+            removals: VecDeque::new(),
+        };
         Arc::new(Self { id, state: Mutex::new(state), queued: Queued::default() })
     }
 
@@ -52,6 +63,25 @@ impl Watch {
     /// Gives every subscription a loss notice for the events up to `position`, without waking it.
     pub(crate) fn skip_to(&self, position: Lsn) {
         self.state().ring.skip_to(position);
+    }
+
+    /// Makes every subscription skip the removed events that it has not read.
+    pub(crate) fn withdraw(&self, removed: &Arc<RemovedEvents>) {
+        let mut state = self.state();
+        for event in state.ring.iter_from(state.ring.first()).filter(|event| removed.contains(event.kept)) {
+            event.withdraw();
+        }
+        if state.removals.len() == REMOVALS_REMEMBERED_MAX {
+            state.removals.pop_front();
+        }
+        state.removals.push_back(Arc::clone(removed));
+    }
+
+    /// Drops the events of the latest removals from `items`.
+    pub(super) fn drop_removed(&self, items: &mut VecDeque<FeedItem>) {
+        for removed in &self.state().removals {
+            items.retain(|item| !matches!(item, FeedItem::Event(event) if removed.contains(event.kept)));
+        }
     }
 
     /// Returns the position of the newest event, or the floor if there has been none.

@@ -7,6 +7,7 @@ mod connection;
 mod external;
 mod filtered_start;
 mod follower;
+mod history;
 mod kv;
 mod kv_replica;
 mod last_values;

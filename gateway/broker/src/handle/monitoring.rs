@@ -206,6 +206,6 @@ fn sum_listed(summary: &mut TopicSummary, topics: &[TopicStats]) {
     let topics = &topics[topics.partition_point(|topic| topic.vhost < summary.vhost)..];
     let topics = &topics[..topics.partition_point(|topic| topic.vhost == summary.vhost)];
     summary.topics = topics.len() as u64;
-    summary.events = topics.iter().map(|topic| topic.next.0.saturating_sub(topic.first.0)).sum();
+    summary.events = topics.iter().map(|topic| topic.events).sum();
     summary.published = topics.iter().map(|topic| topic.published).sum();
 }

@@ -21,6 +21,7 @@ use crate::types::error::BrokerError;
 use crate::types::event::ConnectionEvent;
 use crate::types::ids::RequestId;
 use crate::types::internal;
+use crate::types::job_report::JobReport;
 use crate::types::kv::WriteBatch;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
@@ -103,6 +104,9 @@ pub(super) fn resolve(shared: &Shared, principal: &Principal, vhost: &Name, mut 
             }
         }
         Request::Atomic(requests) => {
+            if let Some((report, settle)) = JobReport::detach(&requests) {
+                return Task::SettleJob(Box::new((settle, report, principal.clone())));
+            }
             let mut tasks = Vec::with_capacity(requests.len());
             let mut kept = None;
             for request in requests {

@@ -84,6 +84,12 @@ impl Backlog {
         publisher.wake();
     }
 
+    pub(super) fn wake_publisher(&self) {
+        if let Some(publisher) = self.publisher.get() {
+            publisher.wake();
+        }
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.bytes.load(Ordering::Acquire) == 0
     }

@@ -14,10 +14,12 @@ pub struct PresentUser {
     pub name: Option<Name>,
     /// The [JSON object](crate::Principal::set_presence_info) with which the user joined, as text.
     pub info: Option<Arc<str>>,
-    /// The number of the user's subscriptions to the topic.
+    /// The number of the user's subscriptions to the topic. It is 0 during the leave delay.
     pub connections: u32,
     /// When the user joined, in Unix milliseconds.
     pub since_ms: u64,
+    /// The number of ended subscriptions that keep the user listed until the leave delay has passed.
+    pub(crate) pending_leaves: u32,
 }
 
 impl PresentUser {

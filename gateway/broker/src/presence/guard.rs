@@ -53,6 +53,7 @@ impl Registry {
             info: principal.presence_info(),
             connections: 1,
             since_ms: now_ms,
+            pending_leaves: 0,
         });
         for topic in &topics {
             rooms.join(topic, joining.as_ref());

@@ -8,6 +8,7 @@ mod backlog;
 mod changes;
 mod event;
 mod guard;
+mod leaves;
 mod room;
 mod rooms;
 #[cfg(test)]

@@ -17,7 +17,7 @@ const FEW_MAX: usize = 32;
 #[derive(Default)]
 pub(super) struct Room {
     pub(super) users: Users,
-    /// Includes the subscriptions of anonymous clients, which `users` omits.
+    /// Includes the subscriptions of anonymous clients, which `users` omits, and those whose leave is pending.
     pub(super) subscriptions: u32,
     pub(super) changes: Option<Box<Changes>>,
 }
@@ -68,11 +68,19 @@ impl Users {
         true
     }
 
-    /// Counts the end of a subscription. Returns the user if it was the last.
+    /// Counts the end of a subscription. The user stays listed until the matching call of `remove`.
+    pub(super) fn disconnect(&mut self, user: &Name) {
+        if let Some(present) = self.get_mut(user) {
+            present.connections -= 1;
+            present.pending_leaves += 1;
+        }
+    }
+
+    /// Completes a leave. Returns the user if they have no other subscription or pending leave.
     pub(super) fn remove(&mut self, user: &Name) -> Option<PresentUser> {
         let present = self.get_mut(user)?;
-        present.connections -= 1;
-        if present.connections > 0 {
+        present.pending_leaves -= 1;
+        if present.connections > 0 || present.pending_leaves > 0 {
             return None;
         }
         match self {

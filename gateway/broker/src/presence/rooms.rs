@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use super::backlog::{Backlog, Transition};
 use super::changes::{Changes, Waiting};
 use super::event::{PresenceChange, PresentUser, UserPage};
+use super::leaves::{DelayedLeaves, Leave};
 use super::room::Room;
 use crate::limits::PRESENCE_USERS_MAX;
 use crate::lock::LockExt as _;
@@ -27,6 +28,7 @@ pub(crate) struct Registry {
     /// The number of changes that watchers have not read.
     pub(super) buffered: Arc<AtomicUsize>,
     pub(crate) backlog: Arc<Backlog>,
+    pub(crate) leaves: Arc<DelayedLeaves>,
     /// Closed while subscribers are expected to rejoin after a takeover.
     rejoined: Arc<OnceLock<Fence>>,
 }
@@ -47,6 +49,7 @@ impl Registry {
         let rooms = Arc::new(Rooms {
             vhost: vhost.clone(),
             backlog: Arc::clone(&self.backlog),
+            leaves: Arc::downgrade(&self.leaves),
             stripes: (0..STRIPES).map(|_| Mutex::default()).collect(),
             hasher: RandomState::new(),
             buffered: Arc::clone(&self.buffered),
@@ -81,6 +84,8 @@ impl Registry {
 pub(super) struct Rooms {
     vhost: Name,
     backlog: Arc<Backlog>,
+    /// Weak, because each delayed leave refers to its rooms.
+    leaves: Weak<DelayedLeaves>,
     stripes: Box<[Mutex<HashMap<Name, Room>>]>,
     hasher: RandomState,
     buffered: Arc<AtomicUsize>,
@@ -102,8 +107,18 @@ impl Rooms {
         }));
     }
 
-    /// Removes a subscription. `user` is empty if it is not listed.
-    pub(super) fn leave(&self, topic: &Name, user: &Name) {
+    /// Removes a subscription, at once or after the leave delay. `user` is empty if it is not listed.
+    pub(super) fn leave(self: &Arc<Self>, topic: &Name, user: &Name) {
+        self.edit(topic, |room| room.users.disconnect(user));
+        let leave = || Leave { rooms: Arc::clone(self), topic: topic.clone(), user: user.clone() };
+        if self.leaves.upgrade().is_some_and(|leaves| leaves.delay_ms() > 0 && leaves.try_push(leave())) {
+            self.backlog.wake_publisher();
+        } else {
+            self.complete_leave(topic, user);
+        }
+    }
+
+    pub(super) fn complete_leave(&self, topic: &Name, user: &Name) {
         notify(self.edit(topic, |room| {
             let left = room.users.remove(user);
             if let Some(left) = &left {

@@ -124,6 +124,8 @@ fn decode_content(
             topic: TopicId(f.varint32("topic")?),
             first: Offset(f.varint("first retained offset")?),
         },
+        RecordKind::Remove => Record::Remove { topic: TopicId(f.varint32("topic")?), offsets: f.seqs()? },
+        RecordKind::Erasure => Record::Erasure { blocks: f.seqs()? },
         RecordKind::DeleteQueue => Record::DeleteQueue { id: QueueId(f.varint32("queue")?) },
         RecordKind::DeleteTopic => Record::DeleteTopic { id: TopicId(f.varint32("topic")?) },
         RecordKind::Put | RecordKind::PutRef => {

@@ -88,6 +88,11 @@ impl Encoder {
                 put_varint(&mut content, topic.0.into());
                 put_varint(&mut content, first.0);
             }
+            Record::Remove { topic, offsets } => {
+                put_varint(&mut content, topic.0.into());
+                encode_seqs(&mut content, offsets);
+            }
+            Record::Erasure { blocks } => encode_seqs(&mut content, blocks),
             Record::DeleteQueue { id } => put_varint(&mut content, id.0.into()),
             Record::DeleteTopic { id } => put_varint(&mut content, id.0.into()),
             Record::Put { key, body } => {

@@ -35,6 +35,9 @@ kinds! {
     AppendRef = 7,
     Retain = 8,
     Park = 113 skip true,
+    // A release that skipped it would serve the removed events again.
+    Remove = 114,
+    Erasure = 115 skip true,
     DefineQueue = 16,
     DeleteQueue = 17,
     DefineExchange = 18,
@@ -98,6 +101,8 @@ impl RecordKind {
             Record::Append { body: Body::At(_), .. } => Self::AppendRef,
             Record::Append { .. } => Self::Append,
             Record::Retain { .. } => Self::Retain,
+            Record::Remove { .. } => Self::Remove,
+            Record::Erasure { .. } => Self::Erasure,
             Record::DefineQueue { .. } => Self::DefineQueue,
             Record::DeleteQueue { .. } => Self::DeleteQueue,
             Record::DefineExchange { .. } => Self::DefineExchange,

@@ -8,6 +8,8 @@
 //! EnqueueRef  queue, envelope, block, offset in the block, length
 //! Ack         queue, ascending ranges of sequence numbers as (gap after the previous range, length)
 //! Park        queue, sequence number, dead-letter reason u8
+//! Remove      topic, ranges of offsets as in Ack
+//! Erasure     ranges of block positions as in Ack
 //! ```
 //! Integers are varints unless a width is given. Strings (UTF-8) and lists start with their length. Fields in
 //! square brackets are optional. Each submodule documents the layout of its own records.
@@ -78,6 +80,10 @@ pub(crate) enum Record {
     Append { topic: TopicId, offset: Offset, envelope: Envelope, body: Body },
     /// Removes a topic's events below `first`.
     Retain { topic: TopicId, first: Offset },
+    /// Removes events at a client's request. Unlike retention, this is no loss for subscribers and groups.
+    Remove { topic: TopicId, offsets: SeqSet },
+    /// Replaces the positions of the blocks that may still hold the bodies of removed events.
+    Erasure { blocks: SeqSet },
     /// Creates a queue.
     DefineQueue { id: QueueId, vhost: Name, spec: Box<QueueSpec> },
     /// Deletes a queue with its messages and bindings.

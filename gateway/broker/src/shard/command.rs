@@ -18,20 +18,22 @@ pub(crate) use crate::destination::RoutedPublish;
 use crate::destination::{Authorized, AuthorizedSubscribe, Verdicts};
 use crate::feed::{Page, PageQuery};
 use crate::shared::{Permit, Window, mailbox};
-use crate::state::JobEntry;
+use crate::state::{JobEntry, RangeSet};
 use crate::types::error::{BrokerError, Kind};
 use crate::types::event::ConnectionEvent;
 use crate::types::explanation::Survey;
 use crate::types::group::History;
+use crate::types::history::EventRemoval;
 use crate::types::ids::{ConnectionId, QueueId, RequestId, Seq, Token, WatchId};
 use crate::types::job::JobState;
+use crate::types::job_report::JobReport;
 use crate::types::kv::{KeyRange, KvEntry, KvWrite, ScopedKey};
 use crate::types::message::SentLease;
 use crate::types::name::Name;
 use crate::types::policy::PolicyChange;
 use crate::types::principal::Principal;
 use crate::types::problem::Refusal;
-use crate::types::request::{Answer, Browsed, Effect, JobRequest, Reply, Request};
+use crate::types::request::{Answer, Browsed, Effect, JobRequest, Reply, Request, Settle};
 use crate::types::route::RouteTask;
 use crate::types::session::{SessionPage, SessionRequest, SessionSpec, SessionTotals};
 use crate::types::session_store::Eviction;
@@ -240,8 +242,11 @@ pub(crate) enum Task {
     /// A job request with its principal and, for each of its jobs, the blob that holds the body.
     Job(Box<JobRequest>, Box<Principal>, Vec<Option<StoredBody>>, Verdicts),
     Route(Authorized<RouteTask>),
+    RemoveEvents(Authorized<EventRemoval>),
     /// A settlement by token. Only the shard knows the token's queue, on which the principal needs a permission.
     SettleToken(Token, Authorized<Request>, Box<Principal>),
+    /// A settlement with a job's result or error. Like `SettleToken`, the shard authorizes it.
+    SettleJob(Box<(Settle, JobReport, Principal)>),
     /// A pull or browse by a user who may not read every topic. Only the shard knows which messages are reply copies.
     RestrictedRead(Authorized<Request>, Box<Principal>),
     Request(Authorized<Request>),
@@ -351,6 +356,8 @@ pub(crate) struct SnapshotReport {
     /// Whether some released space is only freed by the next snapshot.
     pub(crate) needs_follow_up: bool,
     pub(crate) to_relocate: Vec<LiveBody>,
+    /// The positions that may still hold events that were removed before the snapshot.
+    pub(crate) to_erase: RangeSet,
 }
 
 /// Selects accounts by their name and id.

@@ -53,6 +53,8 @@ pub(crate) enum Timer {
     Expire(QueueId),
     /// A session expires, or its will is due.
     Sessions,
+    /// A delayed leave is due.
+    Leaves,
     /// Delivery progress is due to be logged.
     DeliveryMarks,
     /// The log may have become idle.
@@ -106,6 +108,7 @@ impl Timer {
             | Self::RemovedResults
             | Self::Pull(_)
             | Self::Sessions
+            | Self::Leaves
             | Self::DeliveryMarks
             | Self::Idle
             | Self::Retention

@@ -27,7 +27,7 @@ use std::time::Instant;
 use arc_swap::ArcSwap;
 use framegate_frame::Frame;
 use framegate_storage::{Generation, StoreError};
-use tokio::sync::watch;
+use tokio::sync::{broadcast, watch};
 
 use self::problems::ProblemLog;
 pub(crate) use self::route_links::{Hop, RouteLink};
@@ -39,7 +39,7 @@ use self::vhosts::ServedVhosts;
 use crate::clock::CalendarClock;
 use crate::feed::{FeedSource, Hub};
 use crate::histogram::Latencies;
-use crate::limits::{Limits, PACING_LATENCY_MS};
+use crate::limits::{Limits, PACING_LATENCY_MS, REMOVALS_UNSENT_MAX};
 use crate::metrics::Metrics;
 use crate::presence;
 use crate::rate_limit::LogLimit;
@@ -52,6 +52,7 @@ use crate::types::error::BrokerError;
 use crate::types::external::ExternalTopics;
 use crate::types::fence::{ClaimEnd, Fence};
 use crate::types::headers::HeaderTable;
+use crate::types::history::RemovedEvents;
 use crate::types::kv::KvWrite;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
@@ -130,6 +131,8 @@ pub(crate) struct Shared {
     pub(crate) remote_connections: RemoteConnections,
     /// The users who subscribe to each topic.
     pub(crate) presence: presence::Registry,
+    /// Tells the mirrors of removed events, which their rings may hold.
+    pub(crate) removed_events: broadcast::Sender<Arc<RemovedEvents>>,
     /// The senders to the topic engines.
     pub(crate) sinks: Sinks,
     pub(crate) read_alarm: ReadAlarm,
@@ -206,6 +209,7 @@ impl Shared {
             is_node_stopping: AtomicBool::new(false),
             remote_connections: RemoteConnections::default(),
             presence: presence::Registry::default(),
+            removed_events: broadcast::Sender::new(REMOVALS_UNSENT_MAX),
             sinks: Sinks::new(external),
             read_alarm: ReadAlarm::default(),
             policies: PolicyTable::default(),

@@ -7,9 +7,9 @@ use framegate_storage::{BodyRef, Lsn, Pos};
 
 use super::dedup::{OriginalPublish, Owner};
 use super::time_shift::TimeShift;
-use super::{GROUP_BIT, GroupState, NO_BLOCK, QueueState, State, TopicEntry, TopicState, index};
+use super::{GROUP_BIT, GroupState, NO_BLOCK, QueueState, RangeSet, State, TopicEntry, TopicState, index};
 use crate::limits::SEQ_STEP_AFTER_CRASH;
-use crate::record::{Body, Record};
+use crate::record::{Body, Record, Settled};
 use crate::types::definition::BindTarget;
 use crate::types::ids::{QueueId, Seq, TopicId};
 use crate::types::message::Envelope;
@@ -124,6 +124,18 @@ impl State {
                     }
                 }
             }
+            Record::Remove { topic, offsets } => {
+                self.topics.update(topic, |topic| topic.remove(&offsets));
+                for group in self.groups_of(topic) {
+                    if let Some(group) = self.groups.get_mut(group) {
+                        group.settle(offsets.runs(), Settled::Acked);
+                    }
+                }
+            }
+            Record::Erasure { blocks } => {
+                self.to_erase = RangeSet::default();
+                self.to_erase.extend(&blocks);
+            }
             Record::DefineQueue { id, vhost, spec } => {
                 let mut queue = QueueState::new(id, vhost, *spec);
                 if at.is_in_log() {
@@ -204,6 +216,7 @@ impl State {
                 self.delete_group(group_index(id));
                 self.groups_by_topic.insert((topic, group_index(id)));
                 self.groups.put(group_index(id), group);
+                self.skip_removed_events(id);
             }
             Record::DeleteGroup { id } => self.delete_group(group_index(id)),
             Record::GroupState { id, delivered_below, counts, settled, failed } => {
@@ -215,6 +228,7 @@ impl State {
                 if let Some(group) = self.group_mut(id) {
                     group.seek(floor);
                 }
+                self.skip_removed_events(id);
             }
             Record::SettleGroup { id, outcome, offsets } => {
                 if let Some(group) = self.group_mut(id) {
@@ -296,6 +310,15 @@ impl State {
                 self.feeds.deleted.raise(None, at.lsn);
             }
             Record::Tick | Record::OriginalLsn { .. } => {}
+        }
+    }
+
+    /// Settles a group's removed events, so that each of its unsettled offsets has an event.
+    fn skip_removed_events(&mut self, id: QueueId) {
+        let topic = self.group(id).and_then(|group| self.topic(group.topic));
+        let removed = topic.and_then(|topic| topic.removed.as_deref()).map(RangeSet::to_seqs);
+        if let (Some(removed), Some(group)) = (removed, self.group_mut(id)) {
+            group.settle(removed.runs(), Settled::Acked);
         }
     }
 

@@ -21,7 +21,7 @@ use super::kv::{ValueId, ValuePages};
 use super::pages::Pages;
 use super::schedules::Schedules;
 use super::table::Table;
-use super::{BodyOwner, GroupState, QueueState, State, TopicState};
+use super::{BodyOwner, GroupState, QueueState, RangeSet, State, TopicState};
 use crate::record::{Body, Encoder, Record};
 use crate::types::definition::{BindingSpec, ExchangeSpec};
 use crate::types::ids::{Offset, QueueId, Seq};
@@ -47,6 +47,7 @@ pub(crate) struct Frozen {
     schedules: Schedules,
     values: ValuePages,
     clock_lag_ms: u64,
+    pub(crate) to_erase: RangeSet,
 }
 
 impl State {
@@ -66,6 +67,7 @@ impl State {
             schedules,
             kv,
             clock_lag_ms,
+            to_erase,
             has_lost_records: _,
         } = self;
         Frozen {
@@ -80,6 +82,7 @@ impl State {
             feeds: feeds.clone(),
             values: kv.freeze(),
             clock_lag_ms: *clock_lag_ms,
+            to_erase: to_erase.clone(),
         }
     }
 }
@@ -160,6 +163,9 @@ impl Export {
                 Self::put(encoder, &Record::SnapshotStart { queues, topics, time_ms: self.time_ms });
                 if self.state.clock_lag_ms > 0 {
                     Self::put(encoder, &Record::Clock { shift_ms: 0, lag_ms: self.state.clock_lag_ms });
+                }
+                if self.state.to_erase.len() > 0 {
+                    Self::put(encoder, &Record::Erasure { blocks: self.state.to_erase.to_seqs() });
                 }
                 Stage::Definitions
             }
@@ -387,6 +393,7 @@ fn topic_page(encoder: &mut Encoder, state: &TopicState, from: Option<u64>, next
         bytes: _,
         trimmed_to,
         trimmed_at: _,
+        removed,
         envelopes: _,
     } = state;
     let topic = *id;
@@ -413,5 +420,8 @@ fn topic_page(encoder: &mut Encoder, state: &TopicState, from: Option<u64>, next
     }
     let next = Offset(entries.next());
     Export::put(encoder, &Record::TopicCounters { topic, next, trimmed_to: *trimmed_to });
+    if let Some(removed) = removed {
+        Export::put(encoder, &Record::Remove { topic, offsets: removed.to_seqs() });
+    }
     None
 }

@@ -38,9 +38,8 @@ impl FeedHistory {
     }
 
     pub(super) fn topic_deleted(&mut self, topic: &TopicState) {
-        let last = topic.entries.next().checked_sub(1).and_then(|offset| topic.entries.get(offset));
         let key = Some((topic.vhost.clone(), topic.spec.name.clone()));
-        self.deleted.raise(key, last.map_or(topic.trimmed_to, |entry| Lsn(entry.lsn)));
+        self.deleted.raise(key, topic.newest().map_or(topic.trimmed_to, |(_, entry)| Lsn(entry.lsn)));
     }
 
     /// The records that rebuild this history from a snapshot.

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use super::runs::RangeSet;
 use super::time_shift::TimeShift;
-use crate::record::{Record, SeqSet, Settled};
+use crate::record::{Record, Settled};
 use crate::types::group::{GroupCounts, GroupSpec};
 use crate::types::ids::{QueueId, TopicId};
 use crate::types::name::Name;
@@ -132,10 +132,6 @@ impl GroupState {
     /// Returns the snapshot records that rebuild this group.
     pub(crate) fn records(&self) -> [Record; 2] {
         let Self { id, topic, vhost, spec, counts, delivered_below, floor, settled, failed } = self;
-        let mut runs = SeqSet::default();
-        for (first, end) in settled.iter() {
-            runs.push_run(first, end - first);
-        }
         let failed = failed.iter().map(|(offset, f)| (*offset, f.attempts, f.due_ms)).collect();
         let id = *id;
         let topic = *topic;
@@ -147,7 +143,7 @@ impl GroupState {
                 id,
                 delivered_below: *delivered_below,
                 counts: *counts,
-                settled: runs,
+                settled: settled.to_seqs(),
                 failed,
             },
         ]
@@ -193,6 +189,7 @@ mod tests {
     use framegate_storage::Lsn;
 
     use super::*;
+    use crate::record::SeqSet;
     use crate::state::{GROUP_BIT, RecordLocation, State};
     use crate::types::ids::Seq;
 

@@ -43,6 +43,9 @@ impl State {
             if topic.declared {
                 topic.declared.hash(&mut hasher);
             }
+            if let Some(removed) = &topic.removed {
+                removed.hash(&mut hasher);
+            }
             for (offset, entry) in topic.entries.iter() {
                 (offset, entry.lsn, entry.len).hash(&mut hasher);
                 body(at(entry.block, entry.offset, entry.len), hasher);

@@ -38,6 +38,7 @@ pub(crate) use group::GroupState;
 pub(crate) use jobs::{JobListKey, Jobs};
 pub(crate) use kv::{KvIndex, StoredValue, ValueId};
 pub(crate) use queue::{DeliveryAttrs, NO_BLOCK, QueueState, Times};
+pub(crate) use runs::RangeSet;
 pub(crate) use schedules::{ScheduleKey, Schedules};
 use table::Table;
 #[cfg(test)]
@@ -90,6 +91,8 @@ pub(crate) struct State {
     pub(crate) kv: kv::KvIndex,
     /// How far broker time trails the system clock after the system clock has stepped forward.
     pub(crate) clock_lag_ms: u64,
+    /// The positions of the blocks that may still hold the bodies of removed events.
+    pub(crate) to_erase: RangeSet,
     /// Whether a repair discarded records, so that replay may encounter undefined queues and topics.
     has_lost_records: bool,
 }

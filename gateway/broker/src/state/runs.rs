@@ -1,6 +1,8 @@
-//! An interval set, used for the settled offsets above a consumer group's lowest unsettled one.
+//! An interval set, used for example for the settled offsets above a consumer group's lowest unsettled one.
 
 use std::collections::BTreeMap;
+
+use crate::record::SeqSet;
 
 /// A set of numbers that supports insertion in any order.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
@@ -32,6 +34,22 @@ impl RangeSet {
         let added = end - first - overlap;
         self.count += added;
         added
+    }
+
+    /// Inserts the numbers of a record.
+    pub(crate) fn extend(&mut self, numbers: &SeqSet) {
+        for (first, len) in numbers.runs() {
+            self.insert(*first, first + len);
+        }
+    }
+
+    /// Returns the set in the form that records have.
+    pub(crate) fn to_seqs(&self) -> SeqSet {
+        let mut numbers = SeqSet::default();
+        for (first, end) in self.iter() {
+            numbers.push_run(first, end - first);
+        }
+        numbers
     }
 
     /// Removes the numbers below `number` and returns how many there were.

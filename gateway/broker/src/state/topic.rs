@@ -4,8 +4,10 @@ use framegate_storage::{BodyRef, Lsn, Pos};
 
 use super::envelopes::Envelopes;
 use super::pages::{Pages, Vacant};
+use super::runs::RangeSet;
 use super::table::GENERATION_STEP;
 use crate::limits::Limits;
+use crate::record::SeqSet;
 use crate::types::definition::TopicSpec;
 use crate::types::ids::{Offset, TopicId};
 use crate::types::message::Envelope;
@@ -15,6 +17,8 @@ use crate::types::policy::TopicLimits;
 /// A topic's memory outside its `TopicState`: its entries in the table, the name index, the routing topology
 /// and the retention schedule, and the reference counts of its state and its name.
 const OVERHEAD_BYTES: usize = 208;
+/// The memory of one range of removed offsets.
+const REMOVED_RANGE_BYTES: usize = 32;
 
 /// The 32-byte index entry of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,7 +61,7 @@ pub(crate) struct TopicState {
     pub(crate) declared: bool,
     /// The limits of the topic's policies. They are not stored.
     pub(crate) policy: TopicLimits,
-    /// The retained events by offset.
+    /// The retained events by offset. The offsets in `removed` are vacant.
     pub(crate) entries: Pages<TopicEntry>,
     /// Number of events kept.
     pub(crate) count: u64,
@@ -67,6 +71,8 @@ pub(crate) struct TopicState {
     pub(crate) trimmed_to: Lsn,
     /// The LSN of the record that removed it, or 0 if that preceded the loaded snapshot.
     pub(crate) trimmed_at: Lsn,
+    /// The offsets that clients have removed, above the newest one that retention has removed.
+    pub(super) removed: Option<Box<RangeSet>>,
     pub(super) envelopes: Envelopes,
 }
 
@@ -84,6 +90,7 @@ impl TopicState {
             bytes: 0,
             trimmed_to: Lsn(0),
             trimmed_at: Lsn(0),
+            removed: None,
             envelopes: Envelopes::default(),
         }
     }
@@ -111,7 +118,8 @@ impl TopicState {
     /// Returns the memory of the topic and its event index, in bytes.
     pub(super) fn memory_bytes(&self) -> u64 {
         let fixed = size_of::<Self>() + OVERHEAD_BYTES + self.spec.name.len().next_multiple_of(16);
-        fixed as u64 + self.entries.stored_bytes() + self.envelopes.stored_bytes()
+        let removed = self.removed.as_ref().map_or(0, |removed| removed.run_count() * REMOVED_RANGE_BYTES);
+        (fixed + removed) as u64 + self.entries.stored_bytes() + self.envelopes.stored_bytes()
     }
 
     /// Whether the topic exceeds its size limit or its count limit.
@@ -154,6 +162,33 @@ impl TopicState {
         }
         self.entries.shrink();
         self.envelopes.remove_below(first.0);
+        self.removed.take_if(|removed| {
+            removed.remove_below(first.0);
+            removed.len() == 0
+        });
+    }
+
+    /// Removes the events at `offsets`. The others keep theirs.
+    pub(super) fn remove(&mut self, offsets: &SeqSet) {
+        for (first, len) in offsets.runs() {
+            self.entries.take_range(*first, first + len, |offset, entry| {
+                self.count -= 1;
+                self.bytes -= u64::from(entry.len);
+                self.envelopes.remove(offset);
+            });
+        }
+        self.entries.shrink();
+        self.removed.get_or_insert_default().extend(offsets);
+    }
+
+    /// Returns whether retention has removed an event at or after `offset`.
+    pub(crate) fn has_lost_from(&self, offset: u64) -> bool {
+        self.removed.as_ref().map_or(offset, |removed| removed.next_free(offset)) < self.entries.first()
+    }
+
+    /// Returns the newest retained event and its offset.
+    pub(crate) fn newest(&self) -> Option<(u64, &TopicEntry)> {
+        self.entries.iter_below(u64::MAX).next()
     }
 
     /// Rebuilds an event's envelope.
@@ -175,23 +210,23 @@ impl TopicState {
         self.envelopes.extras(offset.0).map_or(0, |e| e.expires_at_ms)
     }
 
-    /// Returns the offset of the first event after a log position.
+    /// Returns the offset that follows the last event up to a log position. Its event may have been removed.
     pub(crate) fn after(&self, position: Lsn) -> u64 {
         self.search(|e| e.lsn > position.0)
     }
 
-    /// Returns the offset of the first event at or after a time.
+    /// Like `after`, for the last event before a time.
     pub(crate) fn since(&self, time_ms: u64) -> u64 {
         self.search(|e| e.time_ms >= time_ms)
     }
 
-    /// Binary-searches for the first event that satisfies the monotonic predicate.
+    /// Binary-searches for the lowest offset from which all events satisfy the monotonic predicate.
     fn search(&self, predicate: impl Fn(&TopicEntry) -> bool) -> u64 {
         let mut low = self.entries.first();
         let mut high = self.entries.next();
         while low < high {
             let middle = low + (high - low) / 2;
-            if self.entries.get(middle).is_some_and(&predicate) {
+            if self.entries.at_or_after(middle).is_none_or(|(_, entry)| predicate(entry)) {
                 high = middle;
             } else {
                 low = middle + 1;

@@ -1,6 +1,6 @@
 //! Feed events, which are shared between subscribers and encoded once per output format.
 
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use bytes::Bytes;
@@ -38,6 +38,8 @@ pub struct FeedEvent {
     /// The source of generated attributes.
     pub origin: Origin,
     is_ephemeral: bool,
+    /// Set once a client has removed the event from its topic.
+    is_withdrawn: AtomicBool,
     /// The cached encodings, by format name.
     encodings: Mutex<SmallVec<[(&'static str, Bytes); 2]>>,
     charge: Charge,
@@ -87,6 +89,7 @@ impl FeedEvent {
             frame,
             origin,
             is_ephemeral: false,
+            is_withdrawn: AtomicBool::new(false),
             encodings: Mutex::default(),
             charge,
         }
@@ -100,6 +103,15 @@ impl FeedEvent {
     #[must_use]
     pub fn is_ephemeral(&self) -> bool {
         self.is_ephemeral
+    }
+
+    /// Makes the subscribers that have not read the event skip it.
+    pub(crate) fn withdraw(&self) {
+        self.is_withdrawn.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_withdrawn(&self) -> bool {
+        self.is_withdrawn.load(Ordering::Relaxed)
     }
 
     /// Returns whether missing the event is a loss that no replay can repair.

@@ -58,7 +58,7 @@ reasons! {
     JobRetention = "job_retention",
     /// `framegate repair` discarded the damaged body.
     Repaired = "repaired",
-    /// An operator deleted this one message.
+    /// A client deleted this one message, or removed the event from its topic.
     Deleted = "deleted",
 }
 

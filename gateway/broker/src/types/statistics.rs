@@ -97,6 +97,8 @@ pub struct TopicStats {
     pub first: Offset,
     /// The offset of the next event.
     pub next: Offset,
+    /// The number of retained events. Removed events leave gaps between `first` and `next`.
+    pub events: u64,
     /// The size of the retained events, in frame bytes.
     pub bytes: u64,
     /// The number of live subscriptions that match the topic.

@@ -79,7 +79,7 @@ impl<'a> Builder<'a> {
         }
         for topic in &statistics.topics {
             let object = Object::Topic(vhost.clone(), topic.name.clone());
-            let events = topic.next.0.saturating_sub(topic.first.0);
+            let events = topic.events;
             self.add_object(&Key::new(FlowKind::Topic, &topic.name), &object, events);
         }
         for group in &statistics.groups {

@@ -331,7 +331,7 @@ pub struct Topic {
 
 impl Topic {
     pub(crate) fn new(stats: &TopicStats, applied: Applied, mut losses: Losses) -> Self {
-        let events = stats.next.0.saturating_sub(stats.first.0);
+        let events = stats.events;
         // Only retention removes the events of a topic.
         if stats.published > events {
             losses.discarded.insert(Reason::Retention.as_str().to_owned(), stats.published - events);

@@ -2,6 +2,7 @@
 
 use framegate_adaptor_api::Client;
 use framegate_adaptor_api::http::{begin_removal, hold_for_response};
+use framegate_broker::internal::EventRemoval;
 use framegate_broker::limits::{BROWSE_BYTES_MAX, BROWSE_MESSAGES_MAX};
 use framegate_broker::{
     Browse, Browsed, ConsumerId, Delivery, Fetch, GroupStart, HistoryQuery, Lease, Moved, Name, Offset,
@@ -200,6 +201,25 @@ impl VhostAdmin {
             is_deleted.then_some(()).ok_or_else(|| unknown_message(&queue, seq))
         };
         self.logged("delete message", &object, delete).await
+    }
+
+    /// Removes the event at `offset` from a topic, or else all its events. Returns their number.
+    #[doc(hidden)]
+    pub async fn remove_events(
+        &self,
+        topic: &Name,
+        offset: Option<Offset>,
+        notifies: bool,
+    ) -> Result<u64, Error> {
+        self.caller.require(Role::Operator)?;
+        let Client { broker, principal, vhost } = self.client.clone();
+        let (action, object) = match offset {
+            Some(offset) => ("delete event", format!("{} of {topic}", offset.0)),
+            None => ("clear topic", topic.to_string()),
+        };
+        let removal = EventRemoval::new(topic.clone(), offset.map(|offset| vec![offset]), notifies);
+        self.logged(action, &object, async move { broker.remove_events(&principal, &vhost, removal).await })
+            .await
     }
 
     /// Moves one message that no consumer holds, by default to the queue that was the last to dead-letter it. Returns

@@ -183,6 +183,24 @@ pub(super) enum Deleted {
         /// Number of the message, which `framegate peek` shows.
         number: u64,
     },
+    /// Delete one event of a topic.
+    Event {
+        /// Name of the topic.
+        topic: String,
+        /// Offset of the event, which its attribute `framegateoffset` holds.
+        offset: u64,
+        /// Tell the subscribers, with an event of the type `framegate.history.removed`.
+        #[arg(long)]
+        notify: bool,
+    },
+    /// Delete all events of a topic, and keep its subscribers and consumer groups.
+    History {
+        /// Name of the topic.
+        topic: String,
+        /// Tell the subscribers, with an event of the type `framegate.history.removed`.
+        #[arg(long)]
+        notify: bool,
+    },
 }
 
 #[derive(Debug, Clone, Args)]
@@ -257,6 +275,20 @@ pub(super) fn purge(args: &PurgeArgs) -> Result<Exit, FatalError> {
     admin.report(&response, format!("purged {messages} from {:?}", args.queue))
 }
 
+fn delete_events(admin: &Admin, topic: &str, offset: Option<u64>, notify: bool) -> Result<Exit, FatalError> {
+    let mut events = path(&["topics", topic, "messages"]);
+    events.extend(offset.map(|offset| format!("/{offset}")));
+    let response = admin.delete(&with_query(&events, &[("notify", flag(notify))]))?;
+    match (decode::<Removed>(&response)?.messages.unwrap_or(0), offset) {
+        (0, Some(offset)) => {
+            Err(FatalError::failed(format!("topic {topic:?} has no event at offset {offset}")))
+        }
+        (count, _) => {
+            admin.report(&response, format!("deleted {} of topic {topic:?}", counted(count, "event")))
+        }
+    }
+}
+
 pub(super) fn delete(target: &VhostTarget, object: &Deleted) -> Result<Exit, FatalError> {
     let admin = Admin::for_vhost(target)?;
     let (kind, name, if_empty, if_unused) = match object {
@@ -267,6 +299,10 @@ pub(super) fn delete(target: &VhostTarget, object: &Deleted) -> Result<Exit, Fat
             let response = admin.delete(&path(&["queues", queue, "messages", &number.to_string()]))?;
             return admin.report(&response, format!("deleted message {number} of queue {queue:?}"));
         }
+        Deleted::Event { topic, offset, notify } => {
+            return delete_events(&admin, topic, Some(*offset), *notify);
+        }
+        Deleted::History { topic, notify } => return delete_events(&admin, topic, None, *notify),
     };
     let object = path(&[&format!("{kind}s"), name]);
     // The API also succeeds for a missing object, which would hide a misspelt name.

@@ -17,7 +17,7 @@ const SECRET_BYTES_MAX: usize = 4096;
 const SECRET_OPTIONS: [&str; 7] =
     ["access_key", "secret_key", "ssl_key", "key.pem", "passphrase", "jaas.config", "oauthbearer.config"];
 /// The top-level keys below which no setting is a secret.
-const PUBLIC_SECTIONS: [&str; 12] = [
+const PUBLIC_SECTIONS: [&str; 13] = [
     "conversion",
     "data_dir",
     "definitions",
@@ -27,6 +27,7 @@ const PUBLIC_SECTIONS: [&str; 12] = [
     "log",
     "metrics",
     "placement",
+    "presence",
     "shards",
     "shutdown",
     "vhosts",

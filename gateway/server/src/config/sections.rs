@@ -42,6 +42,7 @@ pub(crate) struct Config {
     pub(crate) metrics: MetricsSection,
     pub(crate) tracing: TracingSection,
     pub(crate) limits: LimitsSection,
+    pub(crate) presence: PresenceSection,
     pub(crate) http: HttpSection,
     pub(crate) log: LogSection,
     pub(crate) shutdown: ShutdownSection,
@@ -68,6 +69,7 @@ impl Default for Config {
             metrics: MetricsSection::default(),
             tracing: TracingSection::default(),
             limits: LimitsSection::default(),
+            presence: PresenceSection::default(),
             http: HttpSection::default(),
             log: LogSection::default(),
             shutdown: ShutdownSection::default(),
@@ -404,6 +406,13 @@ pub(crate) enum LogFormat {
     Human,
     /// One JSON object per line.
     Json,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(crate) struct PresenceSection {
+    /// How long a user stays present after their last subscription to a topic has ended.
+    pub(crate) leave_delay_ms: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -126,6 +126,7 @@ fn check_ranges(config: &Config, origins: &Origins) -> Result<(), ConfigError> {
     between("http.headers_max", http.headers_max as u64, 16, 4096)?;
     between("http.requests_max", http.requests_max as u64, 1, 1_000_000)?;
     http.streams_max.map_or(Ok(()), |max| between("http.streams_max", max as u64, 1, 1_000_000))?;
+    between("presence.leave_delay_ms", config.presence.leave_delay_ms, 0, 60_000)?;
     between("shutdown.drain_ms", config.shutdown.drain_ms, 0, 3_600_000)?;
     between("shutdown.grace_ms", config.shutdown.grace_ms, 0, 3_600_000)
 }

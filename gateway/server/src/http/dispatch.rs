@@ -164,7 +164,8 @@ fn select_shard(node: &Node, listener: &Listener, uri: &Uri) -> u16 {
         return config.shard_of(&vhost);
     }
     for http in listener.plan.mounts() {
-        if let Some(settings) = config.protocols.get(http.protocol)
+        let reloaded = node.reloads.section(http.protocol);
+        if let Some(settings) = reloaded.as_deref().or(config.protocols.get(http.protocol))
             && let Some(vhost) = PathVhost::select(http.protocol, settings, path)
         {
             return config.shard_of(vhost);

@@ -41,7 +41,7 @@ const QUEUE_FAMILIES: &[Family<QueueStats>] = &[
 ];
 
 const TOPIC_FAMILIES: &[Family<TopicStats>] = &[
-    ("topic_events", Type::Gauge, "Retained events", |t| t.next.0.saturating_sub(t.first.0)),
+    ("topic_events", Type::Gauge, "Retained events", |t| t.events),
     ("topic_size_bytes", Type::Gauge, "Size of the retained events", |t| t.bytes),
     ("topic_subscribers", Type::Gauge, "Live subscriptions that match", |t| t.subscribers.into()),
     ("topic_oldest_event_age_seconds", Type::Seconds, "Age of the oldest retained event", |t| {

@@ -18,6 +18,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use framegate_adaptor_api::connections::LogLimit;
+use framegate_adaptor_api::internal::Reloads;
 use framegate_adaptor_api::{Adaptors, HttpContext, UnfinishedBudget, Views};
 use framegate_broker::{Broker, Name};
 use tokio::sync::watch;
@@ -58,6 +59,8 @@ pub(crate) struct Node {
     pub(crate) policy: Policy,
     /// The configuration section of each protocol.
     pub(crate) settings: BTreeMap<String, Arc<serde_json::Value>>,
+    /// The settings of protocols that have been reloaded since the start.
+    pub(crate) reloads: Reloads,
     /// The adaptors of sessions that have no shard yet. Each shard collects its own adaptors and state.
     pub(crate) adaptors: Adaptors,
     pub(crate) engines: Vec<PreparedEngine>,
@@ -98,6 +101,7 @@ impl Node {
         stopping: watch::Receiver<bool>,
     ) -> HttpContext {
         adaptors.state().get_or_init(|| endpoints::list(self));
+        adaptors.state().get_or_init(|| self.reloads.clone());
         HttpContext {
             broker: broker.clone(),
             authenticator: self.users.clone(),

@@ -111,6 +111,7 @@ pub(crate) fn promote(
     follower.set_external_topics(engines::external_topics(config, shard));
     let broker = follower.promote(config.shard_limits(), headers, config.vhosts_of(shard))?;
     broker.set_pacing_latency_ms(config.limits.pacing_latency_ms);
+    broker.set_leave_delay_ms(config.presence.leave_delay_ms);
     Ok(broker)
 }
 

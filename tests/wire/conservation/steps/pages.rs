@@ -179,3 +179,21 @@ pub(super) fn archive_by_webhook(world: &mut World) {
     call(world, &format!("DELETE {path}"), Value::Null);
     world.retire(&topic);
 }
+
+/// A removed event stays removed through a kill, and its neighbours stay.
+pub(super) fn moderate(world: &mut World) {
+    let topic = world.unused(Kind::Topic, "page");
+    let path = format!("DELETE /v1/topics/{}/history", topic.name);
+    world.create_by_publishing(&topic);
+    let [spam, _] = [(); 2].map(|()| world.publish(&topic));
+    world.server.login(ROOT).http("http").ok(&format!("{path}?offset=1"), &Value::Null);
+    world.ledger.discard(&topic, spam);
+    restarts::kill(world);
+    world.audit(&topic);
+
+    let cleared = world.server.login(ROOT).http("http").ok(&path, &Value::Null);
+    assert_eq!(cleared["removed"], 2);
+    world.ledger.contents(&topic).into_iter().for_each(|id| world.ledger.discard(&topic, id));
+    world.publish(&topic);
+    world.retire(&topic);
+}

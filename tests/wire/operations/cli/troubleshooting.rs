@@ -47,6 +47,21 @@ fn one_dead_letter_is_found_and_sent_back_or_deleted() {
 }
 
 #[test]
+fn events_are_deleted_from_a_topic() {
+    let gateway = Gateway::start();
+    let cli = Cli::new(&gateway);
+    for text in ["cup", "pot", "jug"] {
+        gateway.http().publish_json("room", &json!(text));
+    }
+    cli.prints("delete event room 1", "deleted 1 event");
+    assert_eq!(column(&gateway.http().get("/v1/topics/room/history"), "data"), ["cup", "jug"]);
+    cli.fails("delete event room 1", 1, "no event at offset 1");
+    cli.prints("delete history room --notify", "deleted 2 events");
+    let history = gateway.http().get("/v1/topics/room/history");
+    assert_eq!(column(&history, "type"), ["framegate.history.removed"]);
+}
+
+#[test]
 fn jobs_are_found_by_their_data() {
     let gateway = Gateway::start();
     let cli = Cli::new(&gateway);

@@ -73,3 +73,26 @@ export async function refuseExisting(name: string, path: string): Promise<void> 
   }
   throw new Error(`“${name}” already exists.`);
 }
+
+/** Asks for confirmation and deletes the events at `path`. `then` is the page to show afterwards. */
+export function removingEvents(action: {
+  label: string;
+  title: string;
+  path: string;
+  then?: string;
+}): Action {
+  const { label, title, path, then } = action;
+  return {
+    label,
+    tone: "danger",
+    title,
+    description: "Subscribers stay connected, and other events keep their offsets. It cannot be undone.",
+    fields: [{ name: "notify", label: "Publish a framegate.history.removed event", type: "checkbox" }],
+    async run(values) {
+      const params = { notify: values.flag("notify") || null };
+      const removed = await admin<{ messages: number }>("DELETE", path, { params });
+      if (then) navigate(then);
+      return `Deleted ${plural(removed.messages, "event")}.`;
+    },
+  };
+}

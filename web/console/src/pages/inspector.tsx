@@ -4,7 +4,7 @@ import { admin, path } from "../api/client";
 import { useResource } from "../api/resource";
 import type { Delivery, Excerpt, Inspection, Message } from "../api/types";
 import { type Action, Actions } from "../components/action";
-import { deletion } from "../components/common-actions";
+import { deletion, removingEvents } from "../components/common-actions";
 import { Card, Code, type Crumb, DetailPage, type Fact, Facts, members } from "../components/layout";
 import { ExchangeLink, Link } from "../components/links";
 import { bytes, count, json, plural, time } from "../lib/format";
@@ -88,7 +88,7 @@ function envelope(message: Message): Fact[] {
 }
 
 /** `list` is the page to show afterwards. */
-function actions(queue: string, message: Message, list: string): (Action | false)[] {
+function queueActions(queue: string, message: Message, list: string): (Action | false)[] {
   const target = () => path`queues/${queue}/messages/${message.seq}`;
   const move = async (to: string) => {
     await admin("POST", `${target()}/move`, { body: { target: to } });
@@ -116,6 +116,11 @@ function actions(queue: string, message: Message, list: string): (Action | false
       then: list,
     }),
   ];
+}
+
+function topicActions(topic: string, offset: string, list: string): Action[] {
+  const target = path`topics/${topic}/messages/${offset}`;
+  return [removingEvents({ label: "Delete", title: `Delete event #${offset}?`, path: target, then: list })];
 }
 
 function Internals({ frame, deliveries }: Inspection): JSX.Element {
@@ -166,7 +171,11 @@ export function InspectorPage(props: {
       parents={parents}
       resource={resource}
       badges={({ message }) => <MessageBadges message={message} />}
-      actions={({ message }) => section === "queues" && <Actions actions={actions(name, message, list)} />}
+      actions={({ message }) => (
+        <Actions
+          actions={section === "queues" ? queueActions(name, message, list) : topicActions(name, id, list)}
+        />
+      )}
     >
       {(inspection) => (
         <>

@@ -5,7 +5,7 @@ import { useHistory } from "../api/history";
 import { useResource } from "../api/resource";
 import type { Topic } from "../api/types";
 import { type Action, ActionButton, Actions } from "../components/action";
-import { deletion, publishing } from "../components/common-actions";
+import { deletion, publishing, removingEvents } from "../components/common-actions";
 import type { Field } from "../components/form";
 import { HistoryCharts } from "../components/history";
 import { Card, DetailPage, Facts, Page, Stats, Tabs, useTab } from "../components/layout";
@@ -91,6 +91,11 @@ function actions({ name, events }: Topic): Action[] {
   return [
     publishing(name, "exchanges/amq.topic/publish", name),
     retaining,
+    removingEvents({
+      label: "Clear",
+      title: `Delete all events of “${name}”?`,
+      path: path`topics/${name}/messages`,
+    }),
     deletion({
       noun: "topic",
       name,

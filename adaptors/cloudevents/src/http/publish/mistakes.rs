@@ -31,7 +31,7 @@ pub(super) fn find(
         ));
     }
     let body = event.publish.frame.data().trim_ascii_start();
-    if body.len() > INSPECTED_BODY_BYTES_MAX || !matches!(body.first(), Some(b'{' | b'[')) {
+    if body.len() > INSPECTED_BODY_BYTES_MAX || !matches!(body.first(), Some(b'{' | b'[' | b'"')) {
         return warnings;
     }
     let content_type = headers.get(CONTENT_TYPE).map(|value| value.as_bytes()).unwrap_or_default();

@@ -6,12 +6,14 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use framegate_broker::{
-    Connection, Cursor, FeedEvent, FeedItem, Outbox, PresenceWatcher, Principal, Subscription,
+    Connection, Cursor, FeedEvent, FeedItem, Outbox, PresenceWatcher, Principal, SlowConsumerPolicy,
+    Subscription,
 };
 use serde_json::json;
 
 use super::body::{EventSource, Step};
 use super::encode::{Format, Output, control, topic_comment};
+use super::ending::Ending;
 use crate::codec::Codec;
 use crate::event::{DataChunks, JsonFormat};
 use crate::limits::STREAM_ITEMS_MAX;
@@ -57,6 +59,25 @@ impl Feed for Subscription {
     }
 }
 
+/// What a stream does when it has missed events.
+#[derive(Clone, Copy)]
+pub(super) enum Losses {
+    SendNotice,
+    Fail,
+    /// The client has asked to skip events when it is slow.
+    Ignore,
+}
+
+impl Losses {
+    pub(super) fn new(has_control: bool, slow: SlowConsumerPolicy) -> Self {
+        match has_control {
+            true => Self::SendNotice,
+            false if slow == SlowConsumerPolicy::default() => Self::Fail,
+            false => Self::Ignore,
+        }
+    }
+}
+
 pub(super) struct TopicSource<F> {
     feed: F,
     format: Format,
@@ -68,11 +89,23 @@ pub(super) struct TopicSource<F> {
     _connection: Option<Box<(Connection, Outbox)>>,
     /// Whether the client has yet to be told that the replay is complete.
     announces_live: bool,
+    ending: Option<Box<Ending>>,
+    losses: Losses,
 }
 
 impl<F: Feed> TopicSource<F> {
     pub(super) fn new(feed: F, start: Cursor, format: Format, codec: Arc<Codec>) -> Self {
-        Self { feed, format, codec, sent: start, presence: None, _connection: None, announces_live: false }
+        Self {
+            feed,
+            format,
+            codec,
+            sent: start,
+            presence: None,
+            _connection: None,
+            announces_live: false,
+            ending: None,
+            losses: Losses::SendNotice,
+        }
     }
 
     pub(super) fn with_connection(self, connection: Option<(Connection, Outbox)>) -> Self {
@@ -85,6 +118,29 @@ impl<F: Feed> TopicSource<F> {
 
     pub(super) fn with_live_notice(self, announces_live: bool) -> Self {
         Self { announces_live, ..self }
+    }
+
+    pub(super) fn with_ending(self, ending: &Ending) -> Self {
+        Self { ending: ending.is_set().then(|| Box::new(ending.clone())), ..self }
+    }
+
+    pub(super) fn with_losses(self, losses: Losses) -> Self {
+        Self { losses, ..self }
+    }
+
+    /// Removes the items that must not be sent. Returns the step that follows the others, if the stream ends there.
+    fn cut(&self, items: &mut Vec<FeedItem>) -> Option<Step> {
+        if matches!(self.losses, Losses::Ignore) {
+            items.retain(|item| matches!(item, FeedItem::Event(_)));
+        }
+        let (len, step) = items.iter().enumerate().find_map(|(index, item)| match item {
+            FeedItem::Event(event) => {
+                self.ending.as_ref()?.is_last(event, &self.codec).then_some((index + 1, Step::Ended))
+            }
+            FeedItem::Lost { .. } => matches!(self.losses, Losses::Fail).then_some((index, Step::Lost)),
+        })?;
+        items.truncate(len);
+        Some(step)
     }
 
     fn take_live_notice(&mut self) -> Option<Step> {
@@ -148,7 +204,17 @@ impl<F: Feed> EventSource for TopicSource<F> {
         }
         let mut items = ITEMS.take();
         let step = match self.feed.poll_next(context, &mut items, STREAM_ITEMS_MAX) {
-            Poll::Ready(true) => Poll::Ready(self.encode(&mut items, output)),
+            Poll::Ready(true) => {
+                let last_step = self.cut(&mut items);
+                Poll::Ready(match (self.encode(&mut items, output), last_step) {
+                    (step, None) => step,
+                    (Step::Write(bytes), Some(last_step)) => {
+                        output.push(bytes);
+                        last_step
+                    }
+                    (_, Some(last_step)) => last_step,
+                })
+            }
             Poll::Ready(false) => return Poll::Ready(Step::Stopped),
             Poll::Pending => self.take_live_notice().map_or(Poll::Pending, Poll::Ready),
         };

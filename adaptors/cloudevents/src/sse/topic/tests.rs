@@ -45,6 +45,7 @@ fn open(heartbeat: Option<u64>, lifetime: Option<u64>) -> Stream {
         opening: Bytes::from_static(b"retry: 3000\n:\n"),
         id: "1".into(),
         broker: None,
+        has_control: true,
         clocks: Clocks::new(heartbeat.map(Duration::from_secs), lifetime.map(Duration::from_secs), stopping),
     };
     let format = Format { is_typed: true, is_bare: false };

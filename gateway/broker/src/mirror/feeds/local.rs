@@ -21,7 +21,8 @@ use crate::mirror::{Channel, error};
 use crate::routing::WatchIndex;
 use crate::types::error::BrokerError;
 use crate::types::fence::Fence;
-use crate::types::ids::WatchId;
+use crate::types::history::RemovedEvents;
+use crate::types::ids::{TopicId, WatchId};
 use crate::types::message::SharedEvent;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
@@ -304,6 +305,16 @@ impl MirroredFeeds {
                 {
                     *cursor = renewed;
                     renewed_to.store(renewed.position.0, Ordering::Release);
+                }
+            }
+            Notice::Removed { vhost, topic, id, runs } => {
+                let vhost = Name::new(&vhost).ok()?;
+                let topic = Name::new(&topic).ok()?;
+                let removed = Arc::new(RemovedEvents { vhost, topic, id: TopicId(id), runs });
+                for id in table.opened.find(&removed.vhost, &removed.topic) {
+                    if let Some((watch, _)) = table.ring(WatchId(id)) {
+                        watch.withdraw(&removed);
+                    }
                 }
             }
             Notice::Joined(joined) => return self.complete_join(table, joined),

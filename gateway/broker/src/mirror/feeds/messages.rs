@@ -119,6 +119,8 @@ pub(super) enum Notice {
     Lost { watch: u32, cursor: String },
     /// There has been no further event up to `cursor`, and earlier cursors are getting too old to resume from.
     Renewed { watch: u32, cursor: String },
+    /// A client has removed events, which may precede this notice.
+    Removed { vhost: String, topic: String, id: u32, runs: Vec<(u64, u64)> },
     #[serde(rename = "Seated")]
     Joined(Joined),
     /// A remote subscription could not start, or its page could not be read.
@@ -209,6 +211,7 @@ impl Change {
                 info,
                 connections,
                 since_ms,
+                pending_leaves: 0,
             })
         };
         let (topic, change) = match self {

@@ -27,6 +27,7 @@ use crate::presence::{PresenceGuard, PresenceWatcher};
 use crate::routing::WatchIndex;
 use crate::shard::command::Command;
 use crate::types::error::BrokerError;
+use crate::types::history::RemovedEvents;
 use crate::types::ids::WatchId;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
@@ -41,6 +42,7 @@ pub async fn serve_feeds(broker: &Broker, channel: Channel) {
     let Channel { mut incoming, outgoing } = channel;
     let mut server = Server::new(broker.clone());
     let ready = Arc::clone(&server.ready);
+    let mut removals = broker.shared().removed_events.subscribe();
     let mut upkeep = interval(UPKEEP_INTERVAL);
     upkeep.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -74,6 +76,11 @@ pub async fn serve_feeds(broker: &Broker, channel: Channel) {
             Some(outcome) = server.tasks.join_next(), if has_room => {
                 if outcome.ok().and_then(|outcome| server.finish(outcome)).is_none() {
                     return;
+                }
+            }
+            removed = removals.recv(), if has_room => {
+                if let Ok(removed) = removed {
+                    server.report_removal(&removed);
                 }
             }
             _ = upkeep.tick(), if has_room => server.keep_up(),
@@ -477,6 +484,15 @@ impl Server {
         if !events.is_empty() {
             *is_requested = false;
             self.output.notice(&Notice::Presence { id, events, infos });
+        }
+    }
+
+    fn report_removal(&mut self, removed: &RemovedEvents) {
+        let RemovedEvents { vhost, topic, id, runs } = removed;
+        if !self.opened.find(vhost, topic).is_empty() {
+            let vhost = vhost.to_string();
+            let topic = topic.to_string();
+            self.output.notice(&Notice::Removed { vhost, topic, id: id.0, runs: runs.clone() });
         }
     }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use framegate_frame::Frame;
 
-use super::call::Call;
+use super::call::{Call, Calls, ReportedSettle};
 use super::message::{PublishResult, PublisherLogin, ToGateway, ToOwner, UserPages};
 use crate::mirror::error::{self, intern};
 use crate::mirror::wire::{Reader, Writer};
@@ -24,6 +24,7 @@ use crate::types::group::{
     MemberInfo, MemberState, Presence, Retry,
 };
 use crate::types::ids::{ConnectionId, ConsumerId, Offset, PoolId, RequestId, Seq, Token, TopicId};
+use crate::types::job_report::JobReport;
 use crate::types::message::{Dedup, Delivery, Envelope, Keys, Origin, Position, SharedEvent};
 use crate::types::name::Name;
 use crate::types::request::{
@@ -70,14 +71,14 @@ macro_rules! newtypes {
 }
 
 macro_rules! structs {
-    ($($type:ident { $($field:ident),* $(; $omitted:ident: $default:expr)? })*) => {$(
+    ($($type:ident { $($field:ident),* $(; $($omitted:ident: $default:expr),*)? })*) => {$(
         impl Field for $type {
             fn write(&self, out: &mut Writer) {
                 $(self.$field.write(out);)*
             }
 
             fn read(input: &mut Reader<'_>) -> Option<Self> {
-                Some(Self { $($field: Field::read(input)?,)* $($omitted: $default)? })
+                Some(Self { $($field: Field::read(input)?,)* $($($omitted: $default),*)? })
             }
         }
     )*};
@@ -141,7 +142,7 @@ structs! {
     RemotePeer { vhost, user, label }
     UserQuery { after, limit }
     UserPage { users, total, next }
-    PresentUser { user, name, connections, since_ms; info: None }
+    PresentUser { user, name, connections, since_ms; info: None, pending_leaves: 0 }
     Presence { subscribers, members }
     Publish {
         exchange, keys, mandatory, create_topic, create_queue, needs_queue, answer, refuse_held, persistent,
@@ -156,6 +157,7 @@ structs! {
     Delivery { consumer, position, token, attempt, redelivered, envelope, frame, origin }
     Origin { vhost, name, id, seq }
     Settle { lease, outcome, answer }
+    ReportedSettle { settle; report: None }
     GroupSpec { topic, name, start, distribution, retry, dead_letter_topic, ttl_ms, lease_ms }
     Retry { attempts_max, base_ms, max_ms, jitter_percent }
     GroupInfo { spec, floor, settled_above, gaps, lag, unacked, waiting, paused, counts, members }
@@ -198,8 +200,10 @@ enums! {
         4 Closing(reason), 5 SafeDeliverySize { data_bytes, attribute_bytes }, 6 EventSkipped { topic },
         7 AcksOnWrite, 8 Draining, 9 GatewayLost, 10 StopsAtFailedPublish { channel_mask },
         11 ClosesAtFailedPublish { last_id };
-        Self::Routed(_) | Self::PullsUnanswered(_) | Self::DetachLeases | Self::ContinuesAtForbiddenPublish { .. }
+        Self::Routed(_) | Self::JobReport(_) | Self::PullsUnanswered(_) | Self::DetachLeases
+            | Self::ContinuesAtForbiddenPublish { .. }
     }
+    JobReport { 0 Result(json), 1 Error(error) }
     Answer { 0 None, 1 Watermark, 2 Reply }
     Lease { 0 Positions(consumer, positions), 1 Token(token) }
     Outcome { 0 Ack, 1 Requeue { delay_ms }, 2 Reject, 3 Undeliverable, 4 Extend { lease_ms } }
@@ -209,6 +213,28 @@ enums! {
     Distribution { 0 LoadBalance, 1 Sticky(source), 2 Filtered }
     KeySource { 0 RoutingKey, 1 Attribute(name), 2 Header(name) }
     MemberState { 0 Healthy, 1 Slow }
+}
+
+/// The reports of settlements follow the last call, each after its call's index. Release 0.1.3 ignores them.
+impl Field for Calls {
+    fn write(&self, out: &mut Writer) {
+        self.0.write(out);
+        for (index, (_, call)) in self.0.iter().enumerate() {
+            if let Call::Settle(ReportedSettle { report: Some(report), .. }) = call {
+                index.write(out);
+                report.write(out);
+            }
+        }
+    }
+
+    fn read(input: &mut Reader<'_>) -> Option<Self> {
+        let mut calls = Vec::<(RequestId, Call)>::read(input)?;
+        while !input.is_empty() {
+            let (_, Call::Settle(reported)) = calls.get_mut(usize::read(input)?)? else { return None };
+            reported.report = Some(JobReport::read(input)?);
+        }
+        Some(Self(calls))
+    }
 }
 
 /// Each user's `info` follows the last page.

@@ -9,7 +9,7 @@ use arc_swap::ArcSwap;
 use foldhash::HashMap;
 use tokio::sync::{Notify, oneshot};
 
-use super::call::Call;
+use super::call::{Call, Calls};
 use super::encoding::{decode, encode};
 use super::link::Link;
 use super::message::{ToGateway, ToOwner};
@@ -346,7 +346,7 @@ impl Requests {
     /// Waits for a channel, sends a batch, and waits until it is admitted or interrupted.
     async fn send_batch(&self, id: ConnectionId, calls: Vec<(RequestId, Call)>) -> Result<(), BrokerError> {
         let tracked: Vec<_> = calls.iter().map(|(id, call)| Tracked::new(*id, call)).collect();
-        let message = encode(id, &ToOwner::Submit(calls));
+        let message = encode(id, &ToOwner::Submit(Calls(calls)));
         let mut used_channel = 0;
         loop {
             let reserved = self.state.locked().link.reserve(message.clone());

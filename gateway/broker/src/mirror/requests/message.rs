@@ -1,6 +1,6 @@
 //! The messages of the requests channel. Each is preceded by the connection's id on the gateway.
 
-use super::call::Call;
+use super::call::{Call, Calls};
 use crate::presence::UserPage;
 use crate::shared::RemotePeer;
 use crate::types::error::BrokerError;
@@ -22,7 +22,7 @@ pub(super) enum ToOwner {
         reference: Option<String>,
     },
     /// Answered by `Admitted` or `Deferred`.
-    Submit(Vec<(RequestId, Call)>),
+    Submit(Calls),
     Report(ConnectionEvent),
     /// Effects of this [size](super::effect_bytes) have left the outbox.
     Received(usize),

@@ -268,7 +268,7 @@ impl Client {
                     None => principal,
                 });
             }
-            ToOwner::Submit(batch) => self.batches.push_back(batch),
+            ToOwner::Submit(batch) => self.batches.push_back(batch.0),
             ToOwner::Report(event) => self.connection.report(event),
             ToOwner::Received(bytes) => self.unread_bytes = self.unread_bytes.saturating_sub(bytes),
             ToOwner::Written(bytes) => {

@@ -5,8 +5,9 @@
 //! segments are emptied by relocating their live bodies to the end of the log.
 //!
 //! Relocation starts when the log exceeds twice its live data plus two segments, or when a quota blocks publishers. It
-//! never rewrites more than was published.
+//! never rewrites more than was published, except to erase removed events.
 
+mod erasure;
 mod relocation;
 mod snapshot;
 mod trim;
@@ -17,7 +18,7 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 use std::{io, mem};
 
-use framegate_storage::{Lsn, Pos, StoreError};
+use framegate_storage::{BodyRef, Lsn, Pos, StoreError};
 
 use self::snapshot::Snapshot;
 use self::trim::Trimmer;
@@ -30,6 +31,7 @@ use crate::shard::log::segment_usage::LiveBody;
 use crate::shard::log::{ClosedBlock, ShardLog};
 use crate::shard::timers::{Deadline, Timer};
 use crate::shard::worker::{WorkerPool, call_store, fetch_bodies};
+use crate::state::RangeSet;
 use crate::types::blocking::BlockedReason;
 
 /// The snapshot interval is divided by this for a follow-up snapshot, which frees released segments.
@@ -47,6 +49,8 @@ const IDLE_RECORDS: u64 = 2;
 /// How many snapshots an idle shard takes while a quota blocks publishers. The dead messages may be in the open
 /// segment, which only the record of a further snapshot closes.
 const IDLE_SNAPSHOTS_MAX: u8 = 2;
+/// The longest time between snapshots while removed events are on the disk. Erasing them takes four snapshots.
+const ERASURE_INTERVAL_MS: u64 = 30_000;
 /// The pause between relocation batches. It limits compaction to 8 MiB/s.
 const RELOCATION_INTERVAL_MS: u64 = 32;
 
@@ -75,6 +79,8 @@ pub(crate) struct Compactor {
     to_relocate: VecDeque<LiveBody>,
     /// Whether a relocation batch is waiting for its timer or being read.
     batch_pending: bool,
+    /// The marks of the removals that the latest snapshot does not cover.
+    new_marks: RangeSet,
 }
 
 impl Compactor {
@@ -109,6 +115,7 @@ impl Compactor {
             snapshot_running: false,
             to_relocate: VecDeque::new(),
             batch_pending: false,
+            new_marks: RangeSet::default(),
         })
     }
 
@@ -174,6 +181,32 @@ impl Compactor {
         self.snapshot_end = log.open_lsn();
         self.snapshot_messages = queued_messages(log);
         self.bytes_since_snapshot = 0;
+        self.new_marks = RangeSet::default();
+    }
+
+    /// Marks bodies for erasure. The caller must remove them in the same block, and then call `log_erasure`.
+    pub(crate) fn mark_for_erasure(&mut self, bodies: impl Iterator<Item = BodyRef>, log: &ShardLog) {
+        erasure::mark(&mut self.new_marks, &log.store().extents(log.claim().shard), bodies);
+    }
+
+    /// Logs what is left to erase: the `earlier` marks and the new ones.
+    pub(crate) fn log_erasure(&mut self, mut earlier: RangeSet, log: &mut ShardLog, ctx: &mut Context) {
+        earlier.extend(&self.new_marks.to_seqs());
+        if earlier != log.logged().to_erase {
+            log.append(Record::Erasure { blocks: earlier.to_seqs() });
+            if earlier.len() == 0 {
+                tracing::info!("erased the removed events from the storage");
+            }
+        }
+        self.schedule_erasure(log, ctx);
+    }
+
+    /// Schedules the next step of an erasure, if one is in progress.
+    pub(crate) fn schedule_erasure(&mut self, log: &ShardLog, ctx: &mut Context) {
+        if log.logged().to_erase.len() > 0 {
+            self.schedule_follow_up(ctx);
+            self.schedule_within(ERASURE_INTERVAL_MS, ctx);
+        }
     }
 
     /// Schedules the periodic snapshot if the log has grown since the last one.
@@ -227,10 +260,11 @@ impl Compactor {
     pub(crate) fn on_snapshot_written(
         &mut self,
         result: Result<SnapshotReport, StoreError>,
-        log: &ShardLog,
+        log: &mut ShardLog,
         ctx: &mut Context,
     ) {
         self.snapshot_running = false;
+        self.schedule_erasure(log, ctx);
         ctx.shared.space.restart_snapshot_interval();
         let metrics = &ctx.shared.metrics;
         let report = match result {
@@ -275,6 +309,9 @@ impl Compactor {
             self.schedule_within(QUOTA_FOLLOW_UP_MS, ctx);
         }
         self.relocate(report.to_relocate, ctx);
+        if log.is_writable() {
+            self.log_erasure(report.to_erase, log, ctx);
+        }
     }
 
     /// Replaces the list of bodies to relocate.

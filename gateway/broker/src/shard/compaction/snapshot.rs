@@ -2,6 +2,7 @@
 
 use framegate_storage::{Claim, Extent, Lsn, Pos, ShardStore, StoreError};
 
+use super::erasure;
 use super::trim::Trimmer;
 use crate::clock::system_time_ms;
 use crate::shard::command::SnapshotReport;
@@ -123,12 +124,16 @@ impl Snapshot {
                 report.needs_follow_up = true;
             }
         }
+        let marks = &self.durable.to_erase;
         if segments == [Extent::WHOLE_LOG] {
             let interval = previous.unwrap_or(Pos(0))..replay_from;
             trimmer.trim((store, claim), (interval, self.new_bytes), (&states[..], &pinned[..]), &mut report);
         } else {
-            report.to_relocate = usage.select_for_relocation(&segments, replay_from, self.is_urgent, &states);
+            let must_go = |segment: &Extent| erasure::is_marked(marks, segment);
+            report.to_relocate =
+                usage.select_for_relocation(&segments, replay_from, self.is_urgent, must_go, &states);
         }
+        report.to_erase = erasure::advance(marks, &segments, replay_from, (store, claim));
         report.time_ms = system_time_ms();
         *previous = Some(replay_from);
         Ok(report)

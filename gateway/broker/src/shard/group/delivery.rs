@@ -325,10 +325,14 @@ impl Group {
 
     /// Drops an offset whose body no longer exists. Returns whether it was withheld.
     pub(crate) fn discard(&mut self, offset: u64) -> bool {
+        let withheld = self.withheld();
         self.requeued.remove(&offset);
+        self.retries.remove(offset);
+        self.refusals.remove(offset);
+        self.dead_letters.remove(&offset);
         self.members.discard(offset);
         self.absences.discard(offset);
-        self.remove_dead_letter(offset)
+        self.withheld() < withheld
     }
 
     /// Drops all offsets below `floor`. Returns how many of them were withheld.

@@ -95,6 +95,12 @@ impl RetryQueue {
         is_due
     }
 
+    pub(super) fn remove(&mut self, offset: u64) {
+        if let Some(due_ms) = self.by_offset.remove(&offset) {
+            self.by_deadline.remove(&(due_ms, offset));
+        }
+    }
+
     pub(super) fn remove_below(&mut self, floor: u64) {
         let retained = self.by_offset.split_off(&floor);
         for (offset, due_ms) in std::mem::replace(&mut self.by_offset, retained) {

@@ -215,7 +215,12 @@ fn validate(
                 }
             }
             Task::KvWrite(write, _) => session_store::admit_write(shard, write, &mut growth)?,
-            Task::Atomic(_) | Task::Job(..) | Task::Route(_) | Task::RestrictedRead(..) => {
+            Task::Atomic(_)
+            | Task::Job(..)
+            | Task::Route(_)
+            | Task::RemoveEvents(_)
+            | Task::SettleJob(_)
+            | Task::RestrictedRead(..) => {
                 return Err(UNSUPPORTED.into());
             }
         }

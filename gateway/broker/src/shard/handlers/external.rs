@@ -15,6 +15,7 @@ use crate::types::definition::{QueueProperties, QueueSpec};
 use crate::types::error::BrokerError;
 use crate::types::ids::Offset;
 use crate::types::internal::{OUTBOUND_QUEUE_PREFIX, QueueRole};
+use crate::types::name::Name;
 
 /// Adds the engines to the topology, and creates their outbound queues.
 ///
@@ -53,6 +54,11 @@ pub(super) fn on_answers(shard: &mut Shard) {
     storage::release_effects(shard);
 }
 
+pub(super) fn is_engine_topic(shared: &Shared, vhost: &Name, topic: &Name) -> bool {
+    let mut engines = shared.sinks.slots().iter().map(|slot| slot.topics());
+    engines.any(|topics| topics.vhost == *vhost && topics.contains(topic))
+}
+
 /// Returns the group that is furthest behind, if the topic is the copy of an engine's topic. Retention waits
 /// for that group, because the engine can hold further records meanwhile.
 pub(super) fn awaited_group<'a>(
@@ -62,10 +68,7 @@ pub(super) fn awaited_group<'a>(
     topic: &TopicState,
 ) -> Option<&'a GroupState> {
     let ids = groups.of_topic(topic.id);
-    let mut engines = shared.sinks.slots().iter().map(|slot| slot.topics());
-    if ids.is_empty()
-        || !engines.any(|topics| topics.vhost == topic.vhost && topics.contains(&topic.spec.name))
-    {
+    if ids.is_empty() || !is_engine_topic(shared, &topic.vhost, &topic.spec.name) {
         return None;
     }
     ids.iter().filter_map(|id| log.logged().group(*id)).min_by_key(|group| group.floor())

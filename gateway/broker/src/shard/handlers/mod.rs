@@ -23,6 +23,7 @@ mod expiry;
 mod external;
 mod failure;
 mod group;
+mod history;
 mod job;
 mod kv;
 mod lifecycle;
@@ -86,6 +87,7 @@ use crate::shard::policy::PolicyWork;
 use crate::shard::queue::Queues;
 use crate::shard::route_pulls::RoutePulls;
 use crate::shard::sessions::Sessions;
+use crate::shard::timers::Deadline;
 use crate::shard::topic::Topics;
 use crate::shard::traces::Traces;
 use crate::shard::work::WorkQueue;
@@ -122,6 +124,8 @@ pub(crate) struct Shard {
     outages: pass::OutageProgress,
     /// How far broker time trails the clock of a shared store. The logged lag is never less.
     store_lag_ms: u64,
+    /// When the next delayed leave is due.
+    next_leave: Deadline,
 }
 
 impl Shard {
@@ -182,6 +186,7 @@ impl Shard {
             || self.queues.has_pending_overflow()
             || self.policies.has_waiting()
             || presence::is_due(self)
+            || presence::has_new_leaves(self)
     }
 
     pub(crate) fn log(&self) -> &ShardLog {

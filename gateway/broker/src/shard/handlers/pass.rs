@@ -86,6 +86,7 @@ pub(super) fn run_timers(shard: &mut Shard) {
             Timer::Unused(queue) => expiry::on_unused_timer(shard, queue),
             Timer::Expire(queue) => shard.queues.on_expiry_timer(queue, &shard.ctx),
             Timer::Sessions => session::on_timer(shard),
+            Timer::Leaves => presence::on_leave_timer(shard),
             Timer::DeliveryMarks => poll_delivery_marks(shard),
             Timer::Idle => shard.log.on_idle_timer(&mut shard.ctx),
             Timer::Retention => {
@@ -115,6 +116,7 @@ pub(super) fn end(shard: &mut Shard) {
         end_cancelled_calls(shard);
         continue_work(shard);
         session::replay::continue_replays(shard);
+        presence::schedule_leaves(shard);
         presence::publish_due(shard);
         dispatch::run_pending(shard);
         session_store::grant_claims(shard);

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use framegate_frame::{Frame, FrameKind, Limits, names};
-use serde_json::json;
+use serde_json::{Value, json};
 use smallvec::smallvec;
 
 use super::{Shard, publish, quota};
@@ -15,11 +15,13 @@ use crate::presence::{EventPublisher, RoomEvent, Transition};
 use crate::shard::command::CommandSender;
 use crate::shard::context::Context;
 use crate::shard::log::frame_len;
+use crate::shard::timers::Timer;
 use crate::shared::Shared;
 use crate::types::message::Envelope;
 use crate::types::name::Name;
 
 const EVENTS_PER_PASS: usize = 256;
+const LEAVES_PER_PASS: usize = 1024;
 const BLOCKS_IN_FLIGHT_MAX: usize = 64;
 
 struct ShardPublisher {
@@ -49,6 +51,35 @@ impl EventPublisher for ShardPublisher {
 pub(super) fn start(shared: &Arc<Shared>, commands: &CommandSender) {
     let publisher = ShardPublisher { shared: Arc::downgrade(shared), commands: commands.clone() };
     shared.presence.backlog.set_publisher(Box::new(publisher));
+}
+
+/// Returns whether leaves are waiting for [`schedule_leaves`].
+#[inline]
+pub(super) fn has_new_leaves(shard: &Shard) -> bool {
+    shard.ctx.shared.presence.leaves.has_new() && !shard.log.is_closing()
+}
+
+/// Starts the delay of new leaves. A broker that is stopping completes all leaves, because it cannot report them later.
+#[inline]
+pub(super) fn schedule_leaves(shard: &mut Shard) {
+    if shard.ctx.shared.stopping.load(Ordering::Acquire) {
+        shard.ctx.shared.presence.leaves.advance(u64::MAX, usize::MAX);
+    } else if has_new_leaves(shard) {
+        advance_leaves(shard);
+    }
+}
+
+pub(super) fn on_leave_timer(shard: &mut Shard) {
+    if shard.next_leave.take_due(shard.ctx.now.mono_ms) {
+        advance_leaves(shard);
+    }
+}
+
+fn advance_leaves(shard: &mut Shard) {
+    let now_ms = shard.ctx.now.mono_ms;
+    if let Some(due_ms) = shard.ctx.shared.presence.leaves.advance(now_ms, LEAVES_PER_PASS) {
+        shard.next_leave.arm(due_ms.max(now_ms + 1), Timer::Leaves, &mut shard.ctx.timers);
+    }
 }
 
 /// Returns whether there are events that can be published now.
@@ -111,16 +142,27 @@ fn build_frame(event: &RoomEvent, ctx: &mut Context) -> Option<Frame> {
             data["info"] = serde_json::from_str(info).unwrap_or_default();
         }
     }
+    build_event(ctx, "/framegate/presence", event_type, &event.topic, &data)
+}
+
+/// Builds an event in which the broker reports on a topic.
+pub(super) fn build_event(
+    ctx: &mut Context,
+    source: &str,
+    event_type: &str,
+    topic: &Name,
+    data: &Value,
+) -> Option<Frame> {
     let id = ctx.ids.uuid_v7(ctx.now.wall_ms).to_string();
     let time =
         jiff::Timestamp::from_millisecond(ctx.now.wall_ms.cast_signed()).unwrap_or_default().to_string();
     let attributes = [
         (names::SPECVERSION, "1.0"),
         (names::ID, id.as_str()),
-        (names::SOURCE, "/framegate/presence"),
+        (names::SOURCE, source),
         (names::TYPE, event_type),
         (names::DATACONTENTTYPE, "application/json"),
-        (names::SUBJECT, event.topic.as_str()),
+        (names::SUBJECT, topic.as_str()),
         (names::TIME, time.as_str()),
     ];
     Frame::build(FrameKind::Event, attributes, data.to_string().as_bytes(), &Limits::GATEWAY).ok()

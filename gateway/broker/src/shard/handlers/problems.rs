@@ -77,6 +77,11 @@ pub(super) fn on_auto_deleted(shard: &Shard, state: &QueueState) {
     }
 }
 
+/// Records that a client has removed events from a topic.
+pub(super) fn on_events_removed(shard: &Shard, vhost: &Name, topic: &Name, count: u64) {
+    record(shard, &Incident { count, ..Incident::new(vhost, Reason::Deleted, Place::Topic, topic) });
+}
+
 /// Records that a session has missed a message, because its queue is full.
 #[cold]
 pub(super) fn on_session_full(shard: &Shard, id: QueueId, key: &str) {

@@ -3,9 +3,9 @@
 use std::mem;
 
 use super::{
-    Shard, atomic, bodies, browse, connection, consume, define, external, failure, group, job, kv, not_found,
-    overflow, policy, problems, publish, pull, query, reply, route, session, settle, statistics, storage,
-    topic, vhost,
+    Shard, atomic, bodies, browse, connection, consume, define, external, failure, group, history, job, kv,
+    not_found, overflow, policy, problems, publish, pull, query, reply, route, session, settle, statistics,
+    storage, topic, vhost,
 };
 use crate::destination::Authorized;
 use crate::shard::command::{Batch, Command, Task};
@@ -17,7 +17,7 @@ use crate::types::ids::{ConnectionId, QueueId, Token};
 use crate::types::name::Name;
 use crate::types::principal::{Action, Principal};
 use crate::types::problem::Subject;
-use crate::types::request::{Query, Reply, Request};
+use crate::types::request::{Lease, Query, Reply, Request};
 
 pub(super) fn handle_command(shard: &mut Shard, command: Command) {
     if let Some(command) = policy::admit(shard, command) {
@@ -93,7 +93,7 @@ pub(super) fn run_command(shard: &mut Shard, command: Command) {
         Command::Unsubscribe(watch) => shard.topics.unsubscribe(watch, &mut shard.topology),
         Command::Page(request) => topic::read_page(shard, request),
         Command::SnapshotWritten(result) => {
-            shard.compactor.on_snapshot_written(result, &shard.log, &mut shard.ctx);
+            shard.compactor.on_snapshot_written(result, &mut shard.log, &mut shard.ctx);
         }
         Command::RelocationRead(batch) => {
             shard.compactor.on_batch_read(batch, &mut shard.log, &mut shard.ctx);
@@ -184,9 +184,21 @@ pub(super) fn handle_task(
             }
         }
         Task::Route(task) => route::handle(shard, to, connection, vhost, task.into_inner()),
+        Task::RemoveEvents(request) => history::remove(shard, to, vhost, &request),
         Task::SettleToken(token, request, principal) => {
             match authorize_token(shard, connection, token, &principal) {
                 Ok(()) => handle(shard, to, connection, vhost, request),
+                Err(error) => reply::ungated(shard, to, Err(error)),
+            }
+        }
+        Task::SettleJob(task) => {
+            let (request, report, principal) = *task;
+            let authorized = match request.lease {
+                Lease::Token(token) => authorize_token(shard, connection, token, &principal),
+                Lease::Positions(..) => Ok(()),
+            };
+            match authorized.and_then(|()| job::admit_report(shard, &report)) {
+                Ok(()) => settle::handle_with_report(shard, to, connection, request, None, Some(&report)),
                 Err(error) => reply::ungated(shard, to, Err(error)),
             }
         }

@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 
 use framegate_storage::Lsn;
 
-use super::{Shard, consume, dead_letter, expiry, lifecycle, poison, reply, undeliverable};
+use super::{Shard, consume, dead_letter, expiry, job, lifecycle, poison, reply, undeliverable};
 use crate::metrics::Metrics;
 use crate::record::SeqSet;
 use crate::shard::consumer::{Leases, Released};
 use crate::shard::ids::{AnswerTo, ConsumerKey, DETACHED};
 use crate::types::event::SettleDetails;
 use crate::types::ids::{ConnectionId, ConsumerId, QueueId, Seq};
+use crate::types::job_report::JobReport;
 use crate::types::message::{DeathReason, SentLease};
 use crate::types::request::{Lease, Outcome, Reply, Settle};
 
@@ -20,8 +21,21 @@ pub(super) fn handle(
     shard: &mut Shard,
     to: AnswerTo,
     connection: ConnectionId,
+    request: Settle,
+    details: Option<SettleDetails>,
+) {
+    handle_with_report(shard, to, connection, request, details, None);
+}
+
+/// Like [`handle`], and applies a consumer's `report` to the jobs among the messages.
+#[inline]
+pub(super) fn handle_with_report(
+    shard: &mut Shard,
+    to: AnswerTo,
+    connection: ConnectionId,
     mut request: Settle,
     details: Option<SettleDetails>,
+    report: Option<&JobReport>,
 ) {
     shard.consumers.settle_orphans(connection, &mut request.lease);
     let (key, seqs) = match shard.consumers.resolve_lease(connection, request.lease) {
@@ -33,6 +47,10 @@ pub(super) fn handle(
         shard.consumers.extend_leases(key, &seqs, lease_ms, &mut shard.ctx);
     } else if let Some((queue, seqs)) = release(shard, key, seqs) {
         shard.emit().messages_settled(key, queue, &seqs, request.outcome, details);
+        let seqs = match report {
+            Some(report) => job::apply_report(shard, queue, seqs, report),
+            None => seqs,
+        };
         apply_outcome(shard, key, queue, seqs, request.outcome);
         wake_or_remove(shard, key);
     }

@@ -64,6 +64,7 @@ pub(super) fn recover(
         flow_control: Default::default(),
         pacing: Default::default(),
         outages: Default::default(),
+        next_leave: Default::default(),
         store_lag_ms,
         log,
         ctx,
@@ -75,6 +76,7 @@ pub(super) fn recover(
     session::recover(&mut shard, shift_ms, last_write_ms);
     external::register_engines(&mut shard);
     group::recover(&mut shard);
+    shard.compactor.schedule_erasure(&shard.log, &mut shard.ctx);
     job::start_retention(&mut shard);
     job::start_schedules(&mut shard);
     define::publish_topology(&mut shard);

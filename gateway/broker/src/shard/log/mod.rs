@@ -335,6 +335,15 @@ impl ShardLog {
         self.shared.messages.count_removed(RemovalReason::Retention, before - self.event_count(topic));
     }
 
+    /// Removes events at a client's request, and returns how many the topic had.
+    pub(crate) fn remove_events(&mut self, topic: TopicId, offsets: SeqSet) -> u64 {
+        let before = self.event_count(topic);
+        self.append_synced(Record::Remove { topic, offsets });
+        let count = before - self.event_count(topic);
+        self.shared.messages.count_removed(RemovalReason::Deleted, count);
+        count
+    }
+
     pub(crate) fn delete_topic(&mut self, id: TopicId) {
         self.shared.messages.count_removed(RemovalReason::TopicDeleted, self.event_count(id));
         self.append_synced(Record::DeleteTopic { id });

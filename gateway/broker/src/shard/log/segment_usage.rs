@@ -85,14 +85,19 @@ impl SegmentUsage {
     }
 
     /// Returns the live bodies of the segments to compact. `is_urgent` means that publishers wait for the space.
+    /// A segment that `must_go` is compacted however full it is.
     pub(crate) fn select_for_relocation(
         &self,
         extents: &[Extent],
         end: Pos,
         is_urgent: bool,
+        must_go: impl Fn(&Extent) -> bool,
         states: &[&Frozen],
     ) -> Vec<LiveBody> {
-        let selected = self.select_segments(extents, end, is_urgent);
+        let mut selected = self.select_segments(extents, end, is_urgent);
+        for (is_selected, extent) in selected.iter_mut().zip(extents) {
+            *is_selected |= must_go(extent);
+        }
         if !selected.contains(&true) {
             return Vec::new();
         }
@@ -119,7 +124,7 @@ pub(crate) fn sort_by_position(bodies: &mut [LiveBody]) {
 }
 
 /// Returns the index of the segment that contains `block`, trying `hint` first.
-fn find_segment(extents: &[Extent], block: Pos, hint: usize) -> Option<usize> {
+pub(crate) fn find_segment(extents: &[Extent], block: Pos, hint: usize) -> Option<usize> {
     let contains = |index: &usize| extents.get(*index).is_some_and(|e| (e.first..e.end).contains(&block));
     Some(hint)
         .filter(contains)

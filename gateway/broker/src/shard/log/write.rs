@@ -46,6 +46,7 @@ impl ShardLog {
             }
             Record::Append { topic, .. }
             | Record::Retain { topic, .. }
+            | Record::Remove { topic, .. }
             | Record::DeclareTopic { id: topic, .. }
             | Record::DefineTopic { id: topic, .. } => {
                 let is_append = matches!(record, Record::Append { .. });

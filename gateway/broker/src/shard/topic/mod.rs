@@ -43,6 +43,7 @@ use crate::shared::Shared;
 use crate::state::TopicState;
 use crate::types::cursor::Cursor;
 use crate::types::feed_event::{FeedEvent, detach};
+use crate::types::history::RemovedEvents;
 use crate::types::ids::{Offset, TopicId, WatchId};
 use crate::types::message::{Envelope, Origin};
 use crate::types::name::Name;
@@ -80,7 +81,8 @@ struct GatedEvent {
     /// Set if a topic retains the event. `gate` is then the LSN of its record.
     retained: Option<(TopicId, Offset)>,
     envelope: Envelope,
-    frame: Frame,
+    /// `None` if the event has been removed meanwhile.
+    frame: Option<Frame>,
 }
 
 /// The subscriptions of all topics, and the events that are not visible to them yet.
@@ -136,14 +138,14 @@ impl Topics {
         let vhost = topic.vhost.clone();
         let name = topic.spec.name.clone();
         let retained = Some((topic.id, offset));
-        self.gated.push_back(GatedEvent { gate: lsn, vhost, name, retained, envelope, frame });
+        self.gated.push_back(GatedEvent { gate: lsn, vhost, name, retained, envelope, frame: Some(frame) });
     }
 
     /// Queues an event for live subscribers only. It stays behind events that are not visible yet.
     pub(crate) fn push_unretained(&mut self, vhost: Name, envelope: Envelope, frame: Frame, log: &ShardLog) {
         let gate = if self.gated.is_empty() { Lsn(0) } else { log.last_lsn() };
         let name = envelope.keys.first().cloned().unwrap_or_default();
-        self.gated.push_back(GatedEvent { gate, vhost, name, retained: None, envelope, frame });
+        self.gated.push_back(GatedEvent { gate, vhost, name, retained: None, envelope, frame: Some(frame) });
     }
 
     /// Makes an ephemeral event visible at once. Nothing slows its publisher, so it must not wait behind events
@@ -198,9 +200,7 @@ impl Topics {
             // Match again, to include subscriptions that started after the publish was routed.
             let mut matches = SmallVec::new();
             topology.current().watches(&vhost, &name, &mut matches);
-            if matches.is_empty() {
-                continue;
-            }
+            let Some(frame) = frame.filter(|_| !matches.is_empty()) else { continue };
             // An unretained event has no offset. Its cursor's generation is unique, even across restarts.
             let (id, seq) = retained.map_or((0, cursor.generation.0), |(id, offset)| (id.0, offset.0));
             let origin = Origin { vhost, name: name.clone(), id, seq };
@@ -230,6 +230,21 @@ impl Topics {
             }
         }
         self.ring_budget.mark_distributed();
+    }
+
+    /// Keeps removed events from the subscribers that have not read them yet, also on other nodes.
+    pub(crate) fn withdraw(&mut self, removed: RemovedEvents, topology: &TopologyEditor, shared: &Shared) {
+        let removed = Arc::new(removed);
+        for event in self.gated.iter_mut().filter(|event| removed.contains(event.retained)) {
+            event.frame = None;
+        }
+        let mut matches = SmallVec::new();
+        topology.current().watches(&removed.vhost, &removed.topic, &mut matches);
+        for entry in matches.iter().filter_map(|id| self.watches.get(id)) {
+            entry.watch.withdraw(&removed);
+        }
+        // This fails only if no mirror is linked.
+        let _ = shared.removed_events.send(removed);
     }
 
     /// Begins the search for a subscription's start.

@@ -79,17 +79,16 @@ fn has_new_loss(topic: &TopicState, query: &PageQuery) -> bool {
 
 /// Returns the offset at which a history page must start to reach `end` within its limits.
 fn newest_page_start(topic: &TopicState, end: u64, events_max: u64) -> u64 {
-    let lowest = end.saturating_sub(events_max).max(topic.entries.first());
+    let mut newest_first = topic.entries.iter_below(end).take(events_max as usize);
     // A page's last event may exceed the byte limit, so it is not counted.
-    let mut start = end.saturating_sub(1).max(lowest);
+    let mut start = newest_first.next().map_or(end, |(offset, _)| offset);
     let mut bytes = 0;
-    while start > lowest {
-        let Some(entry) = topic.entries.get(start - 1) else { break };
+    for (offset, entry) in newest_first {
         bytes += entry.len as usize;
         if bytes >= HISTORY_BYTES_MAX {
             break;
         }
-        start -= 1;
+        start = offset;
     }
     start
 }
@@ -214,25 +213,23 @@ impl<'a> ReplayPlanner<'a> {
         let until = query.until_ms.map_or(u64::MAX, |ms| topic.since(ms.saturating_add(1)));
         let before = query.before.map_or(u64::MAX, |offset| offset.0);
         let end = topic.after(self.cursors.visible()).min(until).min(before);
-        let mut offset = match query.from {
+        let start = match query.from {
             GroupStart::Latest => newest_page_start(topic, end, max),
             start => offset_at(topic, start),
         };
         let mut events = Vec::new();
         let mut bytes = 0;
-        while offset < end && (events.len() as u64) < max && bytes < HISTORY_BYTES_MAX {
-            let Some(entry) = topic.entries.get(offset) else { break };
-            if entry.block == OPEN_BLOCK {
-                if events.is_empty() {
-                    return None;
-                }
-                break;
+        for (offset, entry) in topic.entries.iter_from(start).take_while(|(offset, _)| *offset < end) {
+            if entry.block == OPEN_BLOCK && events.is_empty() {
+                return None;
+            }
+            if entry.block == OPEN_BLOCK || events.len() as u64 == max || bytes >= HISTORY_BYTES_MAX {
+                return Some(HistoryRead { events, next: Some(Offset(offset)) });
             }
             bytes += entry.len as usize;
             events.push(self.stored_event(topic, offset, entry));
-            offset += 1;
         }
-        Some(HistoryRead { events, next: (offset < end).then_some(Offset(offset)) })
+        Some(HistoryRead { events, next: None })
     }
 
     fn stored_event(&self, topic: &TopicState, offset: u64, entry: &TopicEntry) -> StoredEvent {

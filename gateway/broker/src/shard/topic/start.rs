@@ -110,7 +110,7 @@ impl StartSearch {
                 FirstEvent::Oldest => return,
                 FirstEvent::Since(time_ms) => topic.since(time_ms),
                 FirstEvent::AtOffset(offset) => {
-                    self.is_offset_removed |= offset < topic.entries.first();
+                    self.is_offset_removed |= topic.has_lost_from(offset);
                     self.has_appended |= topic.entries.next() > 0;
                     offset
                 }
@@ -179,8 +179,7 @@ impl StartSearch {
 
 /// Adds a topic's events up to `visible` to the `count` newest ones.
 fn keep_newest(newest: &mut BinaryHeap<Reverse<u64>>, count: usize, topic: &TopicState, visible: Lsn) {
-    let offsets = (topic.entries.first()..topic.after(visible)).rev();
-    for entry in offsets.filter_map(|offset| topic.entries.get(offset)) {
+    for (_, entry) in topic.entries.iter_below(topic.after(visible)) {
         newest.push(Reverse(entry.lsn));
         if newest.len() > count && newest.pop() == Some(Reverse(entry.lsn)) {
             return;

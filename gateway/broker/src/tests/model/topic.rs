@@ -2,7 +2,7 @@
 //!
 //! A *live-only* event reaches current subscribers but is not retained by any topic.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use framegate_frame::Frame;
 
@@ -16,6 +16,7 @@ use crate::types::definition::{BindTarget, TopicSpec};
 use crate::types::ids::TopicId;
 use crate::types::message::Envelope;
 use crate::types::name::Name;
+use crate::types::removal::RemovalReason;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Event {
@@ -27,6 +28,8 @@ pub(crate) struct Event {
     pub(super) gate: Gate,
     /// The cursor, once it has been observed.
     pub(crate) cursor: Option<Cursor>,
+    /// Whether the subscriptions that were running when a client removed the event must skip it.
+    is_withdrawn: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -38,6 +41,10 @@ pub(crate) struct Topic {
     pub(super) id: Option<TopicId>,
     /// The retained events, as indices into `Model::events`.
     pub(super) events: VecDeque<usize>,
+    /// The offset of each of them.
+    pub(crate) offsets: VecDeque<u64>,
+    /// The offsets that clients have removed.
+    pub(super) removed: BTreeSet<u64>,
     /// The offset of the next event.
     pub(crate) next: u64,
     /// The index of the newest event removed by retention.
@@ -62,6 +69,8 @@ impl Topic {
             instance_id,
             id: None,
             events: VecDeque::new(),
+            offsets: VecDeque::new(),
+            removed: BTreeSet::new(),
             next: 0,
             trimmed: None,
             declared: false,
@@ -71,7 +80,12 @@ impl Topic {
 
     /// Returns the offset of the oldest retained event.
     pub(crate) fn first(&self) -> u64 {
-        self.next - self.events.len() as u64
+        self.offsets.front().copied().unwrap_or(self.next)
+    }
+
+    /// Returns the offset of the retained event at `position`, or of the next event.
+    pub(super) fn offset_at(&self, position: usize) -> u64 {
+        self.offsets.get(position).copied().unwrap_or(self.next)
     }
 }
 
@@ -103,6 +117,10 @@ pub(crate) struct Subscriber {
 impl Subscriber {
     fn matches_key(&self, key: &str) -> bool {
         self.patterns.iter().any(|p| matches(p, key))
+    }
+
+    fn wants(&self, event: &Event) -> bool {
+        self.matches_key(&event.key) && !event.is_withdrawn
     }
 }
 
@@ -228,6 +246,26 @@ impl Model {
         self.state.topics.remove(name).is_some()
     }
 
+    /// Removes the events at `offsets`, or else all events. Returns how many the topic has afterwards.
+    pub(crate) fn remove_events(&mut self, name: &Name, offsets: Option<&[u64]>) -> Option<usize> {
+        let topic = std::rc::Rc::make_mut(self.state.topics.get_mut(name)?);
+        let mut count = 0;
+        for position in (0..topic.events.len()).rev() {
+            if offsets.is_none_or(|offsets| offsets.contains(&topic.offsets[position])) {
+                topic.removed.extend(topic.offsets.remove(position));
+                self.events[topic.events.remove(position)?].is_withdrawn = true;
+                count += 1;
+            }
+        }
+        let remaining = topic.events.len();
+        if count > 0 {
+            self.count_removed(RemovalReason::Deleted, count);
+            self.record_coverage("event removed by a client");
+            self.skip_removed_events(name);
+        }
+        Some(remaining)
+    }
+
     fn record_deletion_gap(&mut self, name: &Name) {
         let before =
             self.state.topics.get(name).and_then(|topic| topic.events.back().copied().or(topic.trimmed));
@@ -264,7 +302,7 @@ impl Model {
         let index = match subscriber.replay.front() {
             Some(index) => *index,
             None => {
-                let matches_key = |index: &usize| subscriber.matches_key(&self.events[*index].key);
+                let matches_key = |index: &usize| subscriber.wants(&self.events[*index]);
                 (subscriber.next..self.events.len())
                     .find(matches_key)
                     .ok_or("received an event that was never published")?
@@ -368,7 +406,7 @@ impl Model {
         for (id, subscriber) in &self.subscribers {
             let is_pending = subscriber.expects_loss
                 || !subscriber.replay.is_empty()
-                || (subscriber.next..visible).any(|index| subscriber.matches_key(&self.events[index].key));
+                || (subscriber.next..visible).any(|index| subscriber.wants(&self.events[index]));
             if is_pending {
                 return Err(format!("subscription {id} is missing items: {subscriber:?}, {visible} events"));
             }
@@ -390,12 +428,13 @@ impl Model {
         let retained = topic.and_then(|name| {
             let topic = std::rc::Rc::make_mut(self.state.topics.get_mut(&name)?);
             topic.events.push_back(index);
+            topic.offsets.push_back(topic.next);
             topic.next += 1;
             Some(TopicPosition { instance_id: topic.instance_id, offset: topic.next - 1 })
         });
         let time_ms = if retained.is_some() { self.now.wall_ms } else { envelope.time_ms };
         let envelope = Envelope { time_ms, ..envelope };
-        self.events.push(Event { key, retained, envelope, frame, gate, cursor: None });
+        self.events.push(Event { key, retained, envelope, frame, gate, cursor: None, is_withdrawn: false });
         retained.map(|position| position.offset)
     }
 
@@ -425,6 +464,7 @@ impl Model {
                 }
                 bytes -= size(&index);
                 updated.events.pop_front();
+                updated.offsets.pop_front();
                 updated.trimmed = Some(index);
                 *self.coverage.entry("event removed by retention").or_default() += 1;
             }

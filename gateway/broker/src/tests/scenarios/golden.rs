@@ -36,6 +36,7 @@ const JOURNALS: &[Golden] = &[
     ("journal-1", golden_script::format_1),
     ("journal-2", golden_script::format_2),
     ("journal-2-parked", golden_script::format_2_parked),
+    ("journal-2-removed", golden_script::format_2_removed),
 ];
 
 fn golden_dir(journal: &str) -> PathBuf {

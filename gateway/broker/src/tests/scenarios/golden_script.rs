@@ -456,3 +456,16 @@ pub(super) fn format_2_parked(script: &mut Script) {
     script.log(Record::Park { queue: work.id, seq: Seq(seq), reason: DeathReason::Rejected });
     script.end_block();
 }
+
+/// Adds the records of removed events, which release 0.1.3 cannot read.
+pub(super) fn format_2_removed(script: &mut Script) {
+    format_2_parked(script);
+    let topic = script.topic("moderated");
+    script.group(topic, GroupSpec::new(name("moderated"), name("readers")), 0);
+    for text in ["kept", "removed", "also kept"] {
+        script.event(topic, plain_envelope("moderated"), None, text);
+    }
+    script.log(Record::Remove { topic, offsets: SeqSet::one(Seq(1)) });
+    script.log(Record::Erasure { blocks: SeqSet::one(Seq(1 << 32)) });
+    script.end_block();
+}

@@ -18,4 +18,4 @@ pub(crate) use members::{consume, fetch, forget_recipient, join, leave};
 pub(crate) use query::check_invariants;
 pub(crate) use query::{describe, list, presence};
 pub(crate) use settlement::{on_retry_timer, refuse, retry, settle, undo_delivery};
-pub(crate) use topic_events::{on_append, on_durable, on_retention};
+pub(crate) use topic_events::{on_append, on_durable, on_removal, on_retention};

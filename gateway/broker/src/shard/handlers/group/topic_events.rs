@@ -1,12 +1,15 @@
-//! Updates a topic's groups when events are appended, become durable, or are removed by retention.
+//! Updates a topic's groups when events are appended, become durable, or are removed.
 
 use framegate_frame::Frame;
 use framegate_storage::Lsn;
 
 use crate::metrics::Metrics;
+use crate::record::SeqSet;
 use crate::shard::handlers::{Shard, problems};
+use crate::state::GroupState;
 use crate::types::ids::{Offset, Seq, TopicId};
 use crate::types::problem::Reason;
+use crate::types::removal::RemovalReason;
 
 /// Caches a new event for the groups that will deliver it soon. The others read it back from the log.
 pub(crate) fn on_append(shard: &mut Shard, topic: TopicId, offset: Offset, lsn: Lsn, frame: &Frame) {
@@ -52,6 +55,26 @@ pub(crate) fn on_retention(shard: &mut Shard, topic: TopicId) {
             problems::on_group_loss(shard, stored, Reason::Retention, None, lost);
             tracing::warn!(group = %stored.spec.name, events = lost, "retention removed unsettled events");
         }
+        shard.queues.mark_dirty(id);
+    }
+}
+
+/// Ends the deliveries and retries of removed events. The record of the removal has settled them.
+pub(crate) fn on_removal(shard: &mut Shard, topic: TopicId, offsets: &SeqSet) {
+    let ids = shard.groups.of_topic(topic).to_vec();
+    for id in ids {
+        let Some(floor) = shard.log.logged().group(id).map(GroupState::floor) else { continue };
+        let (Some(group), Some(queue)) = (shard.groups.get_mut(id), shard.queues.get_mut(id)) else {
+            continue;
+        };
+        queue.end_withholding(group.discard_below(floor));
+        shard.bodies.remove_below(id, floor);
+        for offset in offsets.runs().iter().flat_map(|(first, len)| floor.max(*first)..first + len) {
+            queue.end_withholding(group.discard(offset).into());
+            queue.forget_message(offset);
+            shard.bodies.remove(id, Seq(offset));
+        }
+        shard.traces.remove(id, offsets, Some(RemovalReason::Deleted.as_str()), &shard.ctx);
         shard.queues.mark_dirty(id);
     }
 }

@@ -96,7 +96,12 @@ fn allows_retry(job: &Job, failure: &Failure) -> bool {
 }
 
 /// Releases a job and records the failure. Then retries the job, or fails it permanently.
-fn fail_attempt(shard: &mut Shard, entry: &JobEntry, attempt: Option<Attempt>, mut failure: Failure) {
+pub(super) fn fail_attempt(
+    shard: &mut Shard,
+    entry: &JobEntry,
+    attempt: Option<Attempt>,
+    mut failure: Failure,
+) {
     let error = if failure.reason == JobReason::Timeout { "timeout" } else { "failed" };
     trace::on_failed(shard, entry.location.0, &SeqSet::one(entry.location.1), error);
     release_job(shard, entry);

@@ -17,6 +17,7 @@ mod push;
 mod query;
 mod queues;
 mod quota;
+mod reports;
 mod request;
 mod response;
 mod restore;
@@ -45,6 +46,7 @@ pub(crate) use query::on_bodies_read;
 pub(crate) use queues::{
     ensure_queue, keep_declared_queue, on_queue_deleted, reclaim_obliterated_queue, remove_archived,
 };
+pub(crate) use reports::{admit_report, apply_report};
 pub(crate) use request::{check_verdicts, handle_request};
 pub(crate) use results::{accept_reply, frame_for_consumer};
 pub(crate) use schedules::{on_schedule_timer, realign_schedules, start_schedules};

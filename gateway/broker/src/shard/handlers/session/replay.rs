@@ -225,7 +225,7 @@ pub(super) fn key_prefix(pattern: &str) -> String {
 }
 
 fn envelope(retained: RetainedKey<'_>, pattern: &Name, now_ms: u64) -> Envelope {
-    let RetainedKey { key, persistent, ttl_ms, expires_at_ms } = retained;
+    let RetainedKey { key, persistent, ttl_ms, expires_at_ms, .. } = retained;
     Envelope {
         exchange: Name::from_static(RETAINED_EXCHANGE),
         keys: smallvec::smallvec![Name::new(key).unwrap_or_default(), pattern.clone()],

@@ -16,6 +16,7 @@ use super::stored::{self, RetainedKey};
 use crate::record::{Body, Record};
 use crate::shard::command::RoutedPublish;
 use crate::shard::log::frame_len;
+use crate::state::StoredValue;
 use crate::types::error::BrokerError;
 use crate::types::ids::{ConnectionId, QueueId};
 use crate::types::kv::{KeyRange, KvWrite, ScopedKey};
@@ -122,7 +123,7 @@ pub(super) fn change(
     }
     let owner = scoped(vhost, key);
     let expires_at_ms = ttl_ms.map_or(0, |ttl_ms| shard.ctx.now.wall_ms.saturating_add(ttl_ms).max(1));
-    let new = RetainedKey { key, persistent, ttl_ms, expires_at_ms };
+    let new = RetainedKey { key, persistent, ttl_ms, expires_at_ms, time_ms: shard.ctx.now.wall_ms };
     let new = (retain == Retain::Replace).then(|| owner.sibling(new.to_text()));
     for earlier in stored::keys_of(shard, &owner) {
         if Some(&earlier) != new.as_ref() {
@@ -138,6 +139,17 @@ pub(super) fn change(
             _ = shard.log.append_synced(Record::Put { key, body: Body::At(body) });
         }
     }
+}
+
+/// Returns the retained message of a key, with its arrival time or zero.
+pub(crate) fn find(shard: &Shard, vhost: &Name, key: &str) -> Option<(StoredValue, u64)> {
+    let range = KeyRange::Prefix { prefix: scoped(vhost, format!("{key}\0")), after: None };
+    let value = shard.log.logged().kv.range(&range).next()?;
+    Some((value.clone(), RetainedKey::parse(&value.key.key)?.time_ms))
+}
+
+pub(crate) fn delete(shard: &mut Shard, key: ScopedKey) {
+    stored::delete(shard, key);
 }
 
 /// Deletes the expired messages among the next keys. Replays skip the others until their turn comes.

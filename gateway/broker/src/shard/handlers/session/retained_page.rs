@@ -60,7 +60,7 @@ pub(crate) fn select(shard: &Shard, query: &PageQuery, retained: &RetainedQuery)
                     return PageSelection::InOpenBlock;
                 }
                 bytes += value.body.len as usize;
-                read.events.push(event(vhost, &name, key, value, now_ms));
+                read.events.push(event(vhost, &name, key, value));
             }
             comparisons += patterns.len();
             after = name;
@@ -73,7 +73,7 @@ fn has_stored_event(shard: &Shard, vhost: &Name, name: &Name) -> bool {
     topic::find(shard, vhost, name).is_some_and(|topic| topic.entries.at_or_after(0).is_some())
 }
 
-fn event(vhost: &Name, name: &Name, key: RetainedKey<'_>, value: &StoredValue, now_ms: u64) -> StoredEvent {
+fn event(vhost: &Name, name: &Name, key: RetainedKey<'_>, value: &StoredValue) -> StoredEvent {
     // A retained message has no offset from which to generate an event id, but each value has its own location.
     let mut hasher = DefaultHasher::new();
     (key.key, value.body).hash(&mut hasher);
@@ -84,7 +84,7 @@ fn event(vhost: &Name, name: &Name, key: RetainedKey<'_>, value: &StoredValue, n
         persistent: key.persistent,
         ttl_ms: key.ttl_ms,
         expires_at_ms: key.expires_at_ms,
-        time_ms: now_ms,
+        time_ms: key.time_ms,
         ..Envelope::default()
     };
     let origin = Origin { vhost: vhost.clone(), name: name.clone(), id: 0, seq: id };

@@ -11,7 +11,7 @@
 //! | subscription | the protocol's namespace | `id|s1|group|pattern|options` |
 //! | unfinished replay | the protocol's namespace | `id|r1|pattern|last retained key or nothing` |
 //! | will, with its frame | the protocol's namespace | `id|w1|key|delay|TTL or -|persistent|retain`, optionally with `|login|client id` |
-//! | retained message, with its frame | `framegate.retained` | `key|1|persistent|TTL or -|expiry time or 0` |
+//! | retained message, with its frame | `framegate.retained` | `key|1|persistent|TTL or -|expiry time or 0`, optionally with `|arrival time`, which release 0.1.3 ignores |
 //! | the vhost's total of outages | `framegate.outages` | `1|milliseconds` |
 //!
 //! A connected session has `[window]` in place of its offline time, or 0 for the default window. One that went
@@ -65,6 +65,8 @@ pub(super) struct RetainedKey<'a> {
     pub(super) ttl_ms: Option<u64>,
     /// In broker time, or zero.
     pub(super) expires_at_ms: u64,
+    /// When the message arrived, in broker time. Zero if an earlier release stored it without a TTL.
+    pub(super) time_ms: u64,
 }
 
 /// Makes a queue's definition share its constant names with those of the other sessions.
@@ -220,15 +222,17 @@ impl<'a> RetainedKey<'a> {
         let key = parts.next()?;
         let format = parts.next()?;
         let persistent = parts.next()? == "1";
-        let ttl_ms = parts.next()?.parse().ok();
-        let expires_at_ms = parts.next()?.parse().ok()?;
-        (format == "1").then_some(Self { key, persistent, ttl_ms, expires_at_ms })
+        let ttl_ms: Option<u64> = parts.next()?.parse().ok();
+        let expires_at_ms: u64 = parts.next()?.parse().ok()?;
+        let stored_ms = parts.next().and_then(|text| text.parse().ok());
+        let time_ms = stored_ms.or(ttl_ms.map(|ttl_ms| expires_at_ms.saturating_sub(ttl_ms))).unwrap_or(0);
+        (format == "1").then_some(Self { key, persistent, ttl_ms, expires_at_ms, time_ms })
     }
 
     pub(super) fn to_text(self) -> String {
-        let Self { key, expires_at_ms, .. } = self;
+        let Self { key, expires_at_ms, time_ms, .. } = self;
         format!(
-            "{key}\0{FORMAT}\0{}\0{}\0{expires_at_ms}",
+            "{key}\0{FORMAT}\0{}\0{}\0{expires_at_ms}\0{time_ms}",
             u8::from(self.persistent),
             format_ttl(self.ttl_ms)
         )

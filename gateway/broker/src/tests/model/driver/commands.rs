@@ -114,6 +114,10 @@ pub(super) enum ModelCommand {
         peer: u64,
         topic: u64,
     },
+    RemoveEvents {
+        topic: u64,
+        picks: Vec<u64>,
+    },
     Subscribe {
         slot: u64,
         patterns: u64,
@@ -235,6 +239,7 @@ impl ModelCommand {
             Self::Bind { unbind: false, .. } => "bind",
             Self::Bind { .. } => "unbind",
             Self::DeclareTopic { .. } => "declare a topic",
+            Self::RemoveEvents { .. } => "remove events",
             Self::DeleteTopic { .. } => "delete a topic",
             Self::Subscribe { .. } => "subscribe",
             Self::Unsubscribe { .. } => "unsubscribe",
@@ -487,7 +492,11 @@ impl Generator {
                 2..=8 => self.below(4000),
                 _ => 1 + self.below(300),
             }),
-            174..=200 => ModelCommand::MakeDurable(match self.below(3) {
+            174..=176 => ModelCommand::RemoveEvents {
+                topic: self.selector_value(),
+                picks: (0..self.below(5)).map(|_| self.selector_value()).collect(),
+            },
+            177..=200 => ModelCommand::MakeDurable(match self.below(3) {
                 0 => u64::MAX,
                 _ => 1 + self.below(3),
             }),

@@ -211,6 +211,8 @@ const REQUIRED_COVERAGE: &[&str] = &[
     "group lost events to retention",
     "grouped job delivered",
     "head dropped on overflow",
+    "event removed by a client",
+    "group skipped a removed event",
     "history minute closed",
     "history",
     "idle topic deleted",

@@ -7,11 +7,14 @@ use super::super::{MessageStatus, Queue};
 use super::compare::text;
 use super::requests::{queue_name, topic_spec};
 use super::simulation::Simulation;
+use crate::destination::Authorized;
 use crate::shard::Shard;
-use crate::shard::ids::AnswerTo;
+use crate::shard::command::Task;
+use crate::shard::ids::{AnswerTo, DETACHED};
 use crate::tests::scenarios::rig::name;
 use crate::types::error::BrokerError;
 use crate::types::group::{GroupStart, HistoryQuery};
+use crate::types::history::EventRemoval;
 use crate::types::ids::{ConnectionId, Offset, Seq};
 use crate::types::request::{Browse, Reply};
 
@@ -91,6 +94,26 @@ impl Simulation {
         Ok(())
     }
 
+    /// Removes a few of a topic's recent offsets, or all its events if there are no `picks`.
+    pub(super) fn remove_events(&mut self, topic: u64, picks: &[u64]) -> Result<(), String> {
+        let topic = topic_spec(topic, false).name;
+        let next = self.model.state.topics.get(&topic).map_or(0, |topic| topic.next);
+        let offsets: Vec<u64> = picks.iter().map(|pick| next.saturating_sub(pick % 8)).collect();
+        let offsets = Some(offsets).filter(|offsets| !offsets.is_empty());
+        let expected = self.model.remove_events(&topic, offsets.as_deref());
+
+        let offsets = offsets.map(|offsets| offsets.into_iter().map(Offset).collect());
+        let removal = Authorized::unchecked(EventRemoval::new(topic.clone(), offsets, false));
+        let shard = &mut self.rig.shard;
+        let to = shard.register_call(oneshot::channel().0);
+        shard.task(to, DETACHED, &name("/"), Task::RemoveEvents(removal));
+        let stored = shard.topology().topic("/", &topic).and_then(|id| shard.logged().topic(id));
+        match stored.map(|stored| stored.entries.iter().count()) {
+            actual if actual == expected => Ok(()),
+            actual => Err(format!("{topic} has {actual:?} events after a removal, expected {expected:?}")),
+        }
+    }
+
     /// Validates a history query. `from` selects the kind of start position, and `at` its offset or time.
     pub(super) fn history(&mut self, topic: u64, max: u64, from: u64, at: u64) -> Result<(), String> {
         let topic = topic_spec(topic, false).name;
@@ -121,10 +144,11 @@ impl Simulation {
         let Ok(Reply::History(history)) = response else {
             return Err(format!("expected the history of {topic}: {response:?}"));
         };
-        let skipped = super::super::start_offset(modelled, &self.model, from) - modelled.first();
+        let start = super::super::start_offset(modelled, &self.model, from);
+        let skipped = modelled.offsets.partition_point(|offset| *offset < start);
         let from_latest = from == GroupStart::Latest;
         let durable = modelled.events.iter().filter(|at| self.model.is_visible(**at));
-        let expected = durable.skip(if from_latest { 0 } else { skipped as usize });
+        let expected = durable.skip(if from_latest { 0 } else { skipped });
         let mut expected: Vec<_> = expected.map(|at| text(&self.model.events[*at].frame)).collect();
         match from_latest {
             true => drop(expected.drain(..expected.len().saturating_sub(max as usize))),

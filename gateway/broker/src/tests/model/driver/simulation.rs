@@ -350,6 +350,7 @@ impl Simulation {
                 return self.declare_server_named(*peer, messages);
             }
             ModelCommand::History { topic, max, from, at } => return self.history(*topic, *max, *from, *at),
+            ModelCommand::RemoveEvents { topic, picks } => return self.remove_events(*topic, picks),
             ModelCommand::Subscribe { .. } | ModelCommand::Unsubscribe { .. } => {
                 return self.perform_feed(command);
             }

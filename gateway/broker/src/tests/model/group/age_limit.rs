@@ -30,7 +30,7 @@ impl Model {
             self.now.wall_ms.saturating_sub(topic.spec.age_ms_max.unwrap_or(limits.topic_age_ms_max));
         let expired =
             topic.events.iter().take_while(|index| self.events[**index].envelope.time_ms < oldest_ms);
-        let end = topic.first() + expired.count() as u64;
+        let end = topic.offset_at(expired.count());
         let observed = self.observed_topic_starts.get(name).copied().unwrap_or(end).min(end);
         let mut kept_from = u64::MAX;
         for key in self.group_keys().into_iter().filter(|key| key.topic == *name) {

@@ -20,7 +20,7 @@ impl Model {
     /// Returns an event's index in `Model::events`.
     pub(super) fn event_index(&self, topic: &Name, offset: u64) -> Option<usize> {
         let topic = self.state.topics.get(topic)?;
-        topic.events.get(usize::try_from(offset.checked_sub(topic.first())?).ok()?).copied()
+        topic.events.get(topic.offsets.binary_search(&offset).ok()?).copied()
     }
 
     /// Whether an event has outlived its own TTL or the group's.

@@ -225,7 +225,7 @@ pub(super) fn start_offset(topic: &Topic, model: &Model, start: GroupStart) -> u
         GroupStart::Offset(offset) => offset.0.clamp(first, next),
         GroupStart::Time(time_ms) => {
             let is_at_or_after = |index: &usize| model.events[*index].envelope.time_ms >= time_ms;
-            topic.events.iter().position(is_at_or_after).map_or(next, |index| first + index as u64)
+            topic.events.iter().position(is_at_or_after).map_or(next, |position| topic.offset_at(position))
         }
     }
 }
@@ -263,6 +263,7 @@ impl Model {
             self.state.topics.get(&spec.topic).map_or(0, |topic| start_offset(topic, self, spec.start));
         let group = Group::new(spec.clone(), self.allocate_uid(), floor, Gate::Logged(self.pass()));
         self.state.groups.insert(key, Rc::new(group));
+        self.skip_removed_events(&spec.topic);
         (Gate::Logged(self.pass()), ExpectedReply::Group)
     }
 
@@ -306,6 +307,7 @@ impl Model {
         group.refusals.clear();
         group.sticky_owners.clear();
         group.redelivered_below = group.redelivered_below.max(group.delivered_below);
+        self.skip_removed_events(topic);
         self.remove_idle_consumers();
         (Gate::Logged(self.pass()), ExpectedReply::Group)
     }
@@ -314,6 +316,19 @@ impl Model {
     pub(crate) fn lag(&self, group: &Group) -> u64 {
         let next = self.state.topics.get(&group.spec.topic).map_or(0, |topic| topic.next);
         next.saturating_sub(group.floor).saturating_sub(group.settled.len() as u64)
+    }
+
+    /// Settles the events that clients have removed in the groups of their topic, without counting them.
+    pub(super) fn skip_removed_events(&mut self, topic: &Name) {
+        let removed: Vec<u64> =
+            self.state.topics.get(topic).iter().flat_map(|t| &t.removed).copied().collect();
+        for key in self.group_keys().into_iter().filter(|key| key.topic == *topic) {
+            let Some(group) = self.group_mut(&key) else { continue };
+            group.dead_letters.retain(|offset, _| !removed.contains(offset));
+            if group.settle(&removed) > 0 {
+                self.record_coverage("group skipped a removed event");
+            }
+        }
     }
 
     /// Updates a topic's groups after retention has removed the events below `first`.

@@ -1,0 +1,195 @@
+//! Reads and removes the retained events of a topic. A page holds at most 4 MiB plus one event.
+
+use std::collections::VecDeque;
+
+use axum::body::Body;
+use axum::http::Response;
+use framegate_adaptor_api::{Client, Warnings};
+use framegate_broker::internal::EventRemoval;
+use framegate_broker::limits::{HISTORY_BYTES_MAX, REMOVAL_OFFSETS_MAX};
+use framegate_broker::{
+    BrokerError, FeedEvent, GroupStart, History, HistoryQuery, Name, Offset, Reply, Request,
+};
+use serde_json::{Value, json};
+
+use super::problem::Problem;
+use super::query::Query;
+use super::response::{append_warnings, batch_response};
+use crate::codec::Codec;
+use crate::event::Location;
+use crate::limits::{HISTORY_EVENTS_DEFAULT, HISTORY_EVENTS_MAX, HISTORY_SEARCHED_MAX};
+use crate::source::filters;
+use crate::source::group::{START_POSITIONS, parse_start};
+
+pub(crate) const READ_PARAMETERS: &[&str] =
+    &["from", "since", "before", "until", "limit", "reverse", "accept", "filter"];
+pub(crate) const REMOVE_PARAMETERS: &[&str] = &["offset", "notify"];
+
+/// The header with the offset of the next page. The last page has none.
+const NEXT: &str = "framegate-next";
+
+#[derive(Debug)]
+pub(crate) struct HistoryRequest {
+    pub(crate) query: HistoryQuery,
+    /// Whether the page is returned newest first.
+    pub(crate) reverse: bool,
+}
+
+impl HistoryRequest {
+    pub(crate) fn read(topic: &str, query: &Query) -> Result<Self, Problem> {
+        let limit = query.number("limit", 1, u64::from(HISTORY_EVENTS_MAX))?;
+        let position = |name| {
+            query
+                .get(name)
+                .map(|text| parse_start(text).ok_or_else(|| query.invalid(name, START_POSITIONS)))
+                .transpose()
+        };
+        let from = position("from")?.or(position("since")?).unwrap_or(GroupStart::Earliest);
+        let until_ms = match query.get("until").map(parse_start) {
+            None => None,
+            Some(Some(GroupStart::Time(ms))) => Some(ms),
+            Some(_) => return Err(query.invalid("until", "an RFC 3339 time")),
+        };
+        let before = query.number("before", 0, u64::MAX)?.map(Offset);
+        let max = limit.and_then(|limit| u32::try_from(limit).ok()).unwrap_or(HISTORY_EVENTS_DEFAULT);
+        let reverse = match query.get("reverse") {
+            None | Some("false" | "0") => false,
+            Some("" | "true" | "1") => true,
+            Some(_) => return Err(query.invalid("reverse", "true or false")),
+        };
+        Ok(Self { query: HistoryQuery { topic: Name::topic(topic)?, from, before, until_ms, max }, reverse })
+    }
+}
+
+/// Returns a page of retained events, omitting those that CloudEvents cannot represent.
+pub(crate) async fn read(
+    client: &Client,
+    topic: &str,
+    query: &Query,
+    codec: &Codec,
+) -> Result<Response<Body>, Problem> {
+    let request = HistoryRequest::read(topic, query)?;
+    let filters = filters(query)?;
+    let mut history = if filters.is_empty() {
+        read_page(client, request.query).await?
+    } else {
+        let is_match = |event: &FeedEvent| filters.matches_message(codec, codec.feed_event(event));
+        find_matches(client, request.query, is_match).await?
+    };
+    if request.reverse {
+        history.events.reverse();
+    }
+    let events = history.events.iter().filter_map(|event| codec.chunked_history_json(event).ok());
+    let mut response = batch_response(events.collect());
+    if let Some(next) = history.next {
+        response.headers_mut().insert(NEXT, next.0.into());
+    }
+    let mut warnings = Warnings::default();
+    query.warn_unknown(&mut warnings);
+    for name in query.unused_names(|name| READ_PARAMETERS.contains(&name)) {
+        warnings
+            .push(format_args!("the parameter '{name}' is ignored, because it does not apply to a history"));
+    }
+    append_warnings(response.headers_mut(), &warnings);
+    Ok(response)
+}
+
+async fn read_page(client: &Client, query: HistoryQuery) -> Result<History, Problem> {
+    match client.call(Request::Query(framegate_broker::Query::History(query))).await? {
+        Reply::History(history) => Ok(history),
+        _ => Err(BrokerError::Stopping.into()),
+    }
+}
+
+/// Fills a page with matching events. A search from `latest` runs backwards, and any other forwards.
+async fn find_matches(
+    client: &Client,
+    mut query: HistoryQuery,
+    is_match: impl Fn(&FeedEvent) -> bool,
+) -> Result<History, Problem> {
+    let is_backwards = query.from == GroupStart::Latest;
+    let wanted = std::mem::replace(&mut query.max, HISTORY_EVENTS_MAX) as usize;
+    let mut found = VecDeque::new();
+    let mut found_bytes = 0;
+    let mut searched = 0;
+    let next = 'search: loop {
+        let History { mut events, next } = read_page(client, query.clone()).await?;
+        if is_backwards {
+            events.reverse();
+        }
+        let is_last_page = if is_backwards { events.is_empty() } else { next.is_none() };
+        for event in events {
+            let offset = Offset(event.origin.seq);
+            if found.len() == wanted || found_bytes >= HISTORY_BYTES_MAX || searched == HISTORY_SEARCHED_MAX {
+                break 'search Some(offset).filter(|_| !is_backwards);
+            }
+            searched += 1;
+            if is_backwards {
+                query.before = Some(offset);
+            } else {
+                query.from = GroupStart::Offset(Offset(offset.0 + 1));
+            }
+            if is_match(&event) {
+                found_bytes += event.frame.as_bytes().len();
+                found.insert(if is_backwards { 0 } else { found.len() }, event);
+            }
+        }
+        if is_last_page {
+            break None;
+        }
+    };
+    Ok(History { events: found.into(), next })
+}
+
+/// Removes the events that the parameter `offset` lists, or else all events.
+pub(crate) async fn remove(client: &Client, topic: &str, query: &Query) -> Result<Value, Problem> {
+    // Ignoring a misspelt `offset` would clear the whole topic.
+    let mut others =
+        query.unknown_names().chain(query.unused_names(|name| REMOVE_PARAMETERS.contains(&name)));
+    if let Some(name) = others.next() {
+        let detail =
+            format!("unknown parameter '{name:.40}': expected offset or notify; nothing was removed");
+        return Err(Problem::new(400, "bad_request", detail));
+    }
+    let offsets = query.get("offset").map(|_| read_offsets(query)).transpose()?;
+    let removal = EventRemoval::new(Name::topic(topic)?, offsets, query.flag("notify")?);
+    let removed = client.broker.remove_events(&client.principal, &client.vhost, removal).await?;
+    Ok(json!({"removed": removed}))
+}
+
+fn read_offsets(query: &Query) -> Result<Vec<Offset>, Problem> {
+    let invalid = |detail: String| Problem::at(Location::Query("offset"), &detail);
+    let texts: Vec<&str> = query.all("offset").flat_map(|list| list.split(',')).collect();
+    if texts.len() > REMOVAL_OFFSETS_MAX {
+        return Err(invalid(format!("has {} values, but the limit is {REMOVAL_OFFSETS_MAX}", texts.len())));
+    }
+    let parse = |text: &str| {
+        let expected = "expected an event's framegateoffset, such as 7";
+        text.parse().map(Offset).map_err(|_| invalid(format!("has invalid value '{text:.40}': {expected}")))
+    };
+    texts.into_iter().map(parse).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_history_parameters() {
+        let parse = |text: &str| HistoryRequest::read("t", &Query::parse(Some(text)));
+        let HistoryRequest { query, reverse } = parse("").unwrap();
+        assert_eq!((query.from, query.max, reverse), (GroupStart::Earliest, HISTORY_EVENTS_DEFAULT, false));
+        let HistoryRequest { query, reverse } = parse("from=offset:7&before=9&limit=3&reverse").unwrap();
+        assert_eq!(
+            (query.from, query.before, query.max),
+            (GroupStart::Offset(Offset(7)), Some(Offset(9)), 3)
+        );
+        assert!(reverse);
+        let HistoryRequest { query, .. } =
+            parse("since=1970-01-01T00:00:01Z&until=1970-01-01T00:00:02Z").unwrap();
+        assert_eq!((query.from, query.until_ms), (GroupStart::Time(1000), Some(2000)));
+        for invalid in ["limit=0", "since=now", "until=latest", "from=offset:x", "before=x", "reverse=no"] {
+            assert_eq!(parse(invalid).unwrap_err().status, 400, "{invalid}");
+        }
+    }
+}
