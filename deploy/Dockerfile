@@ -1,5 +1,5 @@
 # Build from the root of the repository: docker build -f deploy/Dockerfile -t framegate .
-# The slim image lacks make and Perl, which build librdkafka and OpenSSL.
+# The slim image lacks make and Perl, which build librdkafka and OpenSSL, and Python, which writes the notices.
 FROM rust:1.93-bookworm AS build
 WORKDIR /src
 COPY Cargo.toml Cargo.lock ./
@@ -10,9 +10,14 @@ COPY adaptors adaptors
 COPY web web
 COPY tests tests
 RUN cargo build --release --locked -p framegate --features full
+COPY LICENSE ./
+COPY deploy/packaging/build_notices.py deploy/packaging/
+RUN python3 deploy/packaging/build_notices.py THIRD-PARTY-NOTICES.txt
 
 FROM debian:bookworm-slim
 COPY --from=build /src/target/release/framegate /usr/local/bin/framegate
+COPY --from=build /src/THIRD-PARTY-NOTICES.txt /usr/share/doc/framegate/
+COPY LICENSE /usr/share/doc/framegate/
 # Root certificates for verifying webhook receivers.
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
 COPY deploy/framegate.toml /etc/framegate/framegate.toml

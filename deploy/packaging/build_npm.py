@@ -1,6 +1,6 @@
 """Writes the npm package of one platform's binary, and the launcher package `framegate`. deploy/package runs it.
 
-Usage: build_npm.py DIST VERSION [OS-CPU BINARY]
+Usage: build_npm.py DIST VERSION NOTICES [OS-CPU BINARY]
 Without a binary, it writes only the launcher, for the platform packages that are already in DIST.
 """
 
@@ -14,7 +14,7 @@ HERE = Path(__file__).resolve().parent
 COMMAND = "bin/framegate"
 
 
-def write_package(dist: Path, name: str, version: str, command: Path, **fields: object) -> None:
+def write_package(dist: Path, name: str, version: str, notices: str, command: Path, **fields: object) -> None:
     manifest = {
         "name": name,
         "version": version,
@@ -26,6 +26,7 @@ def write_package(dist: Path, name: str, version: str, command: Path, **fields: 
         "package.json": json.dumps(manifest, indent=2).encode(),
         "README.md": (HERE / "description.md").read_bytes(),
         "LICENSE": (HERE / "../../LICENSE").read_bytes(),
+        "THIRD-PARTY-NOTICES.txt": Path(notices).read_bytes(),
         COMMAND: command.read_bytes(),
     }
     with tarfile.open(dist / f"{name}-{version}.tgz", "w:gz", compresslevel=6) as package:
@@ -36,16 +37,16 @@ def write_package(dist: Path, name: str, version: str, command: Path, **fields: 
             package.addfile(entry, io.BytesIO(content))
 
 
-def write_platform(dist: Path, version: str, platform: str, binary: str) -> None:
+def write_platform(dist: Path, version: str, notices: str, platform: str, binary: str) -> None:
     os, cpu = platform.split("-")
     supported = {"os": [os], "cpu": [cpu]}
     if os == "linux":
         supported["libc"] = ["glibc"]
     # Yarn keeps other packages in zip files, from which a binary cannot run.
-    write_package(dist, f"framegate-{platform}", version, Path(binary), preferUnplugged=True, **supported)
+    write_package(dist, f"framegate-{platform}", version, notices, Path(binary), preferUnplugged=True, **supported)
 
 
-def write_launcher(dist: Path, version: str) -> None:
+def write_launcher(dist: Path, version: str, notices: str) -> None:
     # List only the platforms that were built. npm would fetch any other name from the registry, whoever owns it.
     suffix = f"-{version}.tgz"
     platforms = {path.name[: -len(suffix)]: version for path in sorted(dist.glob(f"framegate-*-*{suffix}"))}
@@ -53,6 +54,7 @@ def write_launcher(dist: Path, version: str) -> None:
         dist,
         "framegate",
         version,
+        notices,
         HERE / "launcher.cjs",
         bin={"framegate": COMMAND},
         engines={"node": ">=20"},
@@ -61,8 +63,8 @@ def write_launcher(dist: Path, version: str) -> None:
 
 
 if __name__ == "__main__":
-    if len(sys.argv) not in (3, 5):
+    if len(sys.argv) not in (4, 6):
         sys.exit(__doc__)
-    if len(sys.argv) == 5:
+    if len(sys.argv) == 6:
         write_platform(Path(sys.argv[1]), *sys.argv[2:])
-    write_launcher(Path(sys.argv[1]), sys.argv[2])
+    write_launcher(Path(sys.argv[1]), sys.argv[2], sys.argv[3])

@@ -1,6 +1,6 @@
 """Writes a wheel that installs the binary as the command `framegate`. deploy/package runs it.
 
-Usage: build_wheel.py DIST VERSION PLATFORM_TAG BINARY
+Usage: build_wheel.py DIST VERSION NOTICES PLATFORM_TAG BINARY
 """
 
 import base64
@@ -30,7 +30,7 @@ def record_line(name: str, content: bytes) -> str:
     return f"{name},sha256={digest},{len(content)}\n"
 
 
-def write_wheel(dist: str, version: str, platform: str, binary: str) -> None:
+def write_wheel(dist: str, version: str, notices: str, platform: str, binary: str) -> None:
     tag = f"py3-none-{platform}"
     info = f"framegate-{version}.dist-info"
     # Installers copy this folder to their bin directory, so the server runs without a Python process.
@@ -38,6 +38,7 @@ def write_wheel(dist: str, version: str, platform: str, binary: str) -> None:
     files = {
         command: Path(binary).read_bytes(),
         f"{info}/LICENSE": (HERE / "../../LICENSE").read_bytes(),
+        f"{info}/THIRD-PARTY-NOTICES.txt": Path(notices).read_bytes(),
         f"{info}/METADATA": metadata(version).encode(),
         f"{info}/WHEEL": f"Wheel-Version: 1.0\nGenerator: framegate\nRoot-Is-Purelib: false\nTag: {tag}\n".encode(),
     }
@@ -52,6 +53,6 @@ def write_wheel(dist: str, version: str, platform: str, binary: str) -> None:
 
 
 if __name__ == "__main__":
-    if len(sys.argv) != 5:
+    if len(sys.argv) != 6:
         sys.exit(__doc__)
     write_wheel(*sys.argv[1:])

@@ -29,7 +29,9 @@ jobs:
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm, macos-15, macos-15-intel]
     runs-on: ${{ matrix.runner }}
-    timeout-minutes: 120
+    # If a macOS build fails, the release lacks only that platform's packages.
+    continue-on-error: ${{ startsWith(matrix.runner, 'macos') }}
+    timeout-minutes: 150
     env:
       RUSTUP_TOOLCHAIN: 1.95.0
       MACOSX_DEPLOYMENT_TARGET: "11.0"
@@ -47,8 +49,11 @@ jobs:
         uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
+      # The long steps have their own limits, because the job's limit would cancel it instead of failing it.
       - run: deploy/package
+        timeout-minutes: 120
       - name: Carry a message through the wheel
+        timeout-minutes: 10
         run: |
           python3 -m venv target/wheel
           target/wheel/bin/pip install target/dist/*.whl pika==1.4.4
@@ -93,7 +98,8 @@ jobs:
         run: |
           mkdir dist
           for folder in artifacts/*; do cp "$folder"/* dist; done
-          python3 deploy/packaging/build_npm.py dist "${GITHUB_REF_NAME#v}"
+          tar -xzf dist/framegate-linux-x64-*.tgz package/THIRD-PARTY-NOTICES.txt
+          python3 deploy/packaging/build_npm.py dist "${GITHUB_REF_NAME#v}" package/THIRD-PARTY-NOTICES.txt
           cd dist
           sha256sum framegate* >SHA256SUMS
       - run: gh release create "$GITHUB_REF_NAME" dist/* --draft --verify-tag --notes "See CHANGELOG.md."

@@ -124,6 +124,7 @@ fn the_example_shows_defaults_and_every_key() {
     assert_eq!(engine, EngineSection { kind, servers, topics, group, wire_codec, client, ..defaults });
     assert!(config.tracing.endpoint.take().is_some());
     assert_eq!(config.tracing.service_name.take().as_deref(), Some("framegate"));
+    assert_eq!(config.tracing.protocol.take(), Some(super::OtlpProtocol::Json));
     config.tracing.headers.clear();
     config.placement.clear();
     config.protocols.clear();
@@ -164,7 +165,8 @@ fn dockerfile_refers_only_to_existing_files() {
             if sources[1].starts_with("/etc/ssl/certs/") {
                 continue;
             }
-            assert_eq!(sources[1], "/src/target/release/framegate");
+            let built = ["/src/target/release/framegate", "/src/THIRD-PARTY-NOTICES.txt"];
+            assert!(built.contains(&sources[1]), "COPY {copy}");
             installed.extend(target.iter().map(|t| (*t).to_owned()));
             continue;
         }
