@@ -2,3 +2,4 @@
 
 pub use crate::plugin::reload::{Reload, ReloadableKeys, Reloads};
 pub use crate::plugin::section::typed::{Bounded, parse_section, read_flag, read_value};
+pub use crate::webhook::client::http_client_with_tls;

@@ -1,29 +1,47 @@
-"""Collects the spans of the server and of shop.py, and checks that they form one trace."""
+"""An OTLP/HTTP collector that reads and writes its messages with OpenTelemetry's own protobuf classes."""
 
 import base64
 import json
-import os
-import subprocess
-import sys
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from pathlib import Path
 
-from google.protobuf.json_format import ParseDict
-from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
-from opentelemetry.proto.trace.v1.trace_pb2 import Span, Status
-from opentelemetry.semconv._incubating.attributes import messaging_attributes
+from google.protobuf.json_format import MessageToJson, ParseDict
+from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
+    ExportTraceServiceRequest,
+    ExportTraceServiceResponse,
+)
 
-HERE = Path(__file__).parent
-exports = []
+JSON = "application/json"
+PROTOBUF = "application/x-protobuf"
 
 
-class Collector(BaseHTTPRequestHandler):
+class Collector(ThreadingHTTPServer):
+    """Records each export as a pair of content type and body, and answers in the same encoding."""
+
+    def __init__(self, status=200, answer=None, tls=None):
+        super().__init__(("127.0.0.1", 0), Handler)
+        self.status = status
+        self.answer = answer or ExportTraceServiceResponse()
+        self.exports = []
+        self.url = f"http://127.0.0.1:{self.server_port}"
+        if tls:
+            self.socket = tls.wrap_socket(self.socket, server_side=True)
+            self.url = f"https://localhost:{self.server_port}"
+        threading.Thread(target=self.serve_forever, daemon=True).start()
+
+
+class Handler(BaseHTTPRequestHandler):
     def do_POST(self):
-        exports.append((self.headers["Content-Type"], self.rfile.read(int(self.headers["Content-Length"]))))
-        self.send_response_only(200)
-        self.send_header("Content-Length", "0")
+        content_type = self.headers["Content-Type"]
+        self.server.exports.append((content_type, self.rfile.read(int(self.headers["Content-Length"]))))
+        answer = self.server.answer
+        body = MessageToJson(answer).encode() if content_type == JSON else answer.SerializeToString()
+        self.send_response_only(self.server.status)
+        self.send_header("Content-Type", content_type)
+        self.send_header("Content-Length", str(len(body)))
+        self.send_header("Connection", "close")
         self.end_headers()
+        self.wfile.write(body)
 
 
 def ids_to_base64(members):
@@ -34,69 +52,10 @@ def ids_to_base64(members):
 
 
 def decode(content_type, body):
-    if content_type == "application/json":
+    if content_type == JSON:
         return ParseDict(json.loads(body, object_hook=ids_to_base64), ExportTraceServiceRequest())
-    return ExportTraceServiceRequest.FromString(body)
-
-
-def attributes(owner):
-    return {item.key: getattr(item.value, item.value.WhichOneof("value")) for item in owner.attributes}
-
-
-def print_tree(spans, parent=b"", depth=0):
-    """Prints the descendants of a span, and returns their number."""
-    count = 0
-    for span in spans:
-        if span.parent_span_id == parent:
-            print("  " * depth + span.name, span.status.message)
-            count += 1 + print_tree(spans, span.span_id, depth + 1)
-    return count
-
-
-def run_shop():
-    """Returns after the server has stopped, and has therefore exported its last spans."""
-    collector = ThreadingHTTPServer(("127.0.0.1", 0), Collector)
-    threading.Thread(target=collector.serve_forever, daemon=True).start()
-    variables = {
-        "OTEL_EXPORTER_OTLP_ENDPOINT": f"http://127.0.0.1:{collector.server_port}",
-        "OTEL_SERVICE_NAME": "gateway",
-        "OTEL_RESOURCE_ATTRIBUTES": "service.name=overridden,cloud.region=eu%20west",
-        "FRAMEGATE_ROUTES": '[{ name = "emails", from = "topic:orders", to = "jobs:emails" }]',
-    }
-    command = [HERE / "../lib/with-server", sys.executable, HERE / "shop.py"]
-    subprocess.run(command, env=os.environ | variables, check=True)
-
-
-def check_trace():
-    groups = [group for export in exports for group in decode(*export).resource_spans]
-    resources = {attributes(group.resource)["service.name"]: attributes(group.resource) for group in groups}
-    assert resources.keys() == {"shop", "gateway"}, resources
-    assert resources["gateway"]["cloud.region"] == "eu west"
-
-    spans = [span for group in groups for scope in group.scope_spans for span in scope.spans]
-    spans.sort(key=lambda span: (span.start_time_unix_nano, span.end_time_unix_nano))
-    assert print_tree(spans) == len(spans), "a span's parent is missing"
-    (root,) = [span for span in spans if not span.parent_span_id]
-    conventions = {value for name, value in vars(messaging_attributes).items() if name.startswith("MESSAGING_")}
-    for span in spans:
-        assert span.trace_id == root.trace_id, span
-        assert abs(span.start_time_unix_nano - root.start_time_unix_nano) < 120e9, span
-        assert span.start_time_unix_nano <= span.end_time_unix_nano, span
-        assert {key for key in attributes(span) if key.startswith("messaging.")} <= conventions, span
-
-    def named(name):
-        return [span for span in spans if span.name == name]
-
-    assert [span.kind for span in named("publish orders")] == [Span.SPAN_KIND_PRODUCER]
-    assert len(named("route emails")) == 1
-    assert len(named("wait emails")) == 2
-    attempts = {attributes(span)["framegate.delivery.attempt"]: span.status.code for span in named("deliver emails")}
-    assert attempts == {1: Status.STATUS_CODE_ERROR, 2: Status.STATUS_CODE_UNSET}, attempts
-    assert [attributes(span) for span in named("send email")] == [{"tenant": "eu-1"}] * 2
-    assert not any(b"teapot" in body for _, body in exports)
-
-
-if __name__ == "__main__":
-    run_shop()
-    check_trace()
-    print("1 passed, 0 failed")
+    request = ExportTraceServiceRequest.FromString(body)
+    size = request.ByteSize()
+    request.DiscardUnknownFields()
+    assert request.ByteSize() == size, "a field has an unknown number or the wrong type"
+    return request

@@ -35,6 +35,24 @@ fn received_spans(collector: &Receiver) -> Vec<Value> {
     spans
 }
 
+/// Waits for the span with this name.
+fn span_named(collector: &Receiver, name: &str) -> Value {
+    wait_until(name, || received_spans(collector).into_iter().find(|span| span["name"] == name))
+}
+
+fn text_attribute<'a>(span: &'a Value, key: &str) -> Option<&'a str> {
+    let attribute = span["attributes"].as_array()?.iter().find(|attribute| attribute["key"] == key)?;
+    attribute["value"]["stringValue"].as_str()
+}
+
+fn respond(status: u16, content_type: &str, body: impl Into<Vec<u8>>) -> Reaction {
+    Reaction::Respond(status, format!("Content-Type: {content_type}\r\n"), body.into())
+}
+
+fn wait_for_log(gateway: &Gateway, text: &str) {
+    wait_until(text, || gateway.log().contains(text).then_some(()));
+}
+
 fn dropped(gateway: &Gateway, reason: &str) -> f64 {
     gateway.metric(&format!("framegate_spans_dropped_total{{reason=\"{reason}\"}}"))
 }
@@ -79,12 +97,16 @@ fn publish_pusher(gateway: &Gateway, topic: &str, parent: &str) {
 }
 
 fn publish_amqp(gateway: &Gateway, topic: &str, parent: &str) {
+    publish_to_exchange(gateway, "amq.topic", topic, parent);
+}
+
+fn publish_to_exchange(gateway: &Gateway, exchange: &str, key: &str, parent: &str) {
     let mut client = Amqp::connect(&gateway.address("amqp"));
     client.send_method(1, CONFIRM_SELECT, args().octet(0));
     client.expect_method(CONFIRM_SELECT_OK);
     let properties =
         args().short(property::HEADERS).table(&[("traceparent", Field::Text(parent.to_owned().leak()))]);
-    client.publish(1, "amq.topic", topic, 0, &properties.0, PAYLOAD.as_bytes());
+    client.publish(1, exchange, key, 0, &properties.0, PAYLOAD.as_bytes());
     client.expect_method(BASIC_ACK);
 }
 
@@ -226,7 +248,7 @@ fn failed_exports_are_retried_and_then_counted() {
     wait_until("a failed export", || (dropped(&gateway, "export_failed") > 0.0).then_some(()));
     let attempts = collector.requests();
     assert_eq!(attempts[0].body, attempts[2].body);
-    wait_until("a warning", || gateway.log().contains("cannot export spans").then_some(()));
+    wait_for_log(&gateway, "cannot export spans");
     assert!(!gateway.log().contains("hunter2"));
 
     publish_http(&gateway, "t", &traceparent(2));
@@ -242,4 +264,71 @@ fn spans_above_the_rate_limit_are_dropped_and_counted() {
     stop(&mut gateway);
     let exported = received_spans(&collector).len();
     assert!((1..100).contains(&exported), "{exported}");
+}
+
+#[test]
+fn spans_have_the_routing_key_and_the_id_of_a_job() {
+    let collector = Receiver::start();
+    let gateway = Gateway::start_with(options(&collector));
+    publish_to_exchange(&gateway, "amq.direct", "eror", &traceparent(1));
+    let span = span_named(&collector, "publish amq.direct");
+    assert_eq!(text_attribute(&span, "messaging.rabbitmq.destination.routing_key"), Some("eror"));
+    assert_eq!(text_attribute(&span, "error.type"), Some("unroutable"));
+
+    push_job(&gateway, "t", &traceparent(2));
+    let reply = gateway.http_on("bunqueue-http").fetch("/queues/to-t/jobs").json();
+    let id = reply["job"]["id"].as_str().expect("an id");
+    for name in ["publish to-t", "wait to-t"] {
+        assert_eq!(text_attribute(&span_named(&collector, name), "framegate.job.id"), Some(id), "{name}");
+    }
+}
+
+#[test]
+fn the_protocol_key_overrides_its_variable() {
+    let collector = Receiver::start();
+    let options = options(&collector).env("OTEL_EXPORTER_OTLP_PROTOCOL", "http/json");
+    let gateway = Gateway::start_with(options.config("tracing.protocol = 'http/protobuf'"));
+    publish_http(&gateway, "t", &traceparent(1));
+    assert_eq!(collector.post().header("content-type"), "application/x-protobuf");
+}
+
+#[test]
+fn a_refusal_is_logged_with_its_reason_and_without_credentials() {
+    let unauthorized = json!({"code": 16, "message": "unknown\ntoken hunter2"}).to_string();
+    for (reaction, reason) in [
+        (respond(401, "application/json", unauthorized), "answered 401: unknown token ***"),
+        (Reaction::status(415), "answered 415; set tracing.protocol to http/protobuf"),
+        (respond(200, "application/grpc", ""), "OTLP/HTTP port instead, usually 4318"),
+    ] {
+        let collector = Receiver::with(move |_| reaction.clone());
+        let gateway = Gateway::start_with(options(&collector));
+        publish_http(&gateway, "t", &traceparent(1));
+        wait_for_log(&gateway, reason);
+        assert!(dropped(&gateway, "export_failed") > 0.0, "{reason}");
+        assert_eq!(gateway.metric("framegate_spans_exported_total"), 0.0, "{reason}");
+    }
+}
+
+#[test]
+fn a_success_with_a_warning_or_an_unreadable_body_drops_no_spans() {
+    let warning = json!({"partialSuccess": {"errorMessage": "deprecated"}}).to_string();
+    let mut reactions = [
+        respond(200, "application/json", warning),
+        respond(200, "application/json", "[1"),
+        respond(200, "application/x-protobuf", [0x0a, 0x7f, 0x08, 1]),
+        Reaction::Endless(200),
+    ]
+    .into_iter();
+    let collector = Receiver::with(move |_| reactions.next().unwrap_or_else(|| Reaction::status(200)));
+    let gateway = Gateway::start_with(options(&collector));
+    for trace in 1..=4 {
+        publish_http(&gateway, "t", &traceparent(trace));
+        assert_eq!(collector.post().path, "/v1/traces");
+    }
+    wait_until("the count of exported spans", || {
+        (gateway.metric("framegate_spans_exported_total") as usize == received_spans(&collector).len())
+            .then_some(())
+    });
+    assert_eq!(gateway.metric("framegate_spans_dropped_total"), 0.0);
+    wait_for_log(&gateway, "spans: deprecated");
 }

@@ -181,6 +181,17 @@ impl HttpClient {
     }
 }
 
+/// Like [`HttpClient::new`], but with its own certificate authorities or client certificate.
+#[must_use]
+pub fn http_client_with_tls(
+    filter: AddressFilter,
+    timeout: Duration,
+    tls: rustls::ClientConfig,
+) -> HttpClient {
+    let connector = Arc::new(Connector::new(filter, timeout, Arc::default()).with_tls(tls));
+    HttpClient { connector, timeout, title_case_headers: false }
+}
+
 fn build_request(
     sink: &Sink,
     method: Method,

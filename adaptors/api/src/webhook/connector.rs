@@ -42,6 +42,11 @@ impl Connector {
         Self { capacity, filter, timeout, tls: OnceCell::new() }
     }
 
+    /// Replaces the default TLS settings.
+    pub(super) fn with_tls(self, config: ClientConfig) -> Self {
+        Self { tls: OnceCell::new_with(Some(Arc::new(config).into())), ..self }
+    }
+
     pub(super) fn allows_idle(&self) -> bool {
         self.capacity.allows_idle()
     }

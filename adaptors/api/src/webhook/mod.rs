@@ -10,7 +10,7 @@
 
 mod batch;
 mod capacity;
-mod client;
+pub(crate) mod client;
 mod connector;
 mod endpoint;
 mod error;

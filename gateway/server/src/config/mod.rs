@@ -19,6 +19,7 @@ mod layers;
 mod listener;
 mod normalize;
 mod one_or_many;
+mod pem;
 mod secrets;
 mod sections;
 mod text;
@@ -37,7 +38,9 @@ pub(crate) use identities::{
 pub(crate) use identities::{SecretText, UserSection};
 pub(crate) use layers::{Flags, Origins, load, load_text};
 pub(crate) use listener::{ClientName, ListenerSection, ProxyProtocolSection, TlsSection};
+pub(crate) use pem::{read_certificates, read_key};
 pub(crate) use secrets::{masked_section, read_secret, secret_file_warning, secret_warning};
 pub(crate) use sections::{Config, HttpSection, LogFormat, LogLevel, SHARDS_MAX, SyncMode};
 pub(crate) use text::{decode_text, read_text};
+pub(crate) use traces::{CollectorTls, FileVariable, OtlpProtocol};
 pub(crate) use units::Unit;

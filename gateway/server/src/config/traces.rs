@@ -4,6 +4,7 @@
 //! value causes a warning instead of an error. URLs and headers may contain secrets, and are never quoted.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use framegate_adaptor_api::webhook::Sink;
@@ -26,6 +27,8 @@ pub(crate) struct TracingSection {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) endpoint: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) protocol: Option<OtlpProtocol>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) service_name: Option<String>,
     pub(crate) spans_per_second_max: u64,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -33,16 +36,46 @@ pub(crate) struct TracingSection {
     /// The entries of `OTEL_RESOURCE_ATTRIBUTES`.
     #[serde(skip)]
     pub(crate) resource_attributes: Vec<(String, String)>,
+    #[serde(skip)]
+    pub(crate) tls: CollectorTls,
+}
+
+/// The encoding of an export.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum OtlpProtocol {
+    #[default]
+    #[serde(rename = "http/json")]
+    Json,
+    #[serde(rename = "http/protobuf")]
+    Protobuf,
+}
+
+/// The PEM files for an HTTPS connection to the collector.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct CollectorTls {
+    /// The trusted certificate authorities, which replace those of the system.
+    pub(crate) authorities: Option<FileVariable>,
+    /// The client certificate and its key.
+    pub(crate) identity: Option<(FileVariable, FileVariable)>,
+}
+
+/// An environment variable that names a file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct FileVariable {
+    pub(crate) name: String,
+    pub(crate) path: PathBuf,
 }
 
 impl Default for TracingSection {
     fn default() -> Self {
         Self {
             endpoint: None,
+            protocol: None,
             service_name: None,
             spans_per_second_max: 2000,
             headers: BTreeMap::new(),
             resource_attributes: Vec::new(),
+            tls: CollectorTls::default(),
         }
     }
 }
@@ -86,6 +119,8 @@ impl TracingSection {
         if self.endpoint.is_none() {
             return variables.warnings;
         }
+        self.protocol = self.protocol.or_else(|| variables.protocol());
+        self.tls = variables.tls();
         if self.headers.is_empty() {
             let variable = variables.exporter_option("HEADERS");
             let headers = variables.pairs(variable, |name, value| parse_header(name, value).is_some());
@@ -136,15 +171,12 @@ impl<'a> Variables<'a> {
 
     fn endpoint(&mut self) -> Option<String> {
         let (name, value) = self.exporter_option("ENDPOINT")?;
-        match self.exporter_option("PROTOCOL") {
-            None | Some((_, "http/json")) => {}
-            // Collectors accept both encodings at the same URL.
-            Some((variable, "http/protobuf")) => self.ignore(variable, "spans are sent as http/json"),
-            Some((variable, protocol)) => {
-                let advice = "set tracing.endpoint to the collector's OTLP/HTTP URL, usually on port 4318";
-                self.ignore(name, &format!("{variable}={protocol:?} is not supported; {advice}"));
-                return None;
-            }
+        if let Some((variable, protocol)) = self.exporter_option("PROTOCOL")
+            && self.protocol().is_none()
+        {
+            let advice = "set tracing.endpoint to the collector's OTLP/HTTP URL, usually on port 4318";
+            self.ignore(name, &format!("{variable}={protocol:?} is not supported; {advice}"));
+            return None;
         }
         let is_base = name == "OTEL_EXPORTER_OTLP_ENDPOINT";
         let url =
@@ -154,6 +186,32 @@ impl<'a> Variables<'a> {
             return None;
         }
         Some(url)
+    }
+
+    fn protocol(&self) -> Option<OtlpProtocol> {
+        match self.exporter_option("PROTOCOL")?.1 {
+            "http/json" => Some(OtlpProtocol::Json),
+            "http/protobuf" => Some(OtlpProtocol::Protobuf),
+            _ => None,
+        }
+    }
+
+    fn file(&self, option: &str) -> Option<FileVariable> {
+        let (name, path) = self.exporter_option(option)?;
+        Some(FileVariable { name: name.to_owned(), path: path.into() })
+    }
+
+    fn tls(&mut self) -> CollectorTls {
+        let identity = match (self.file("CLIENT_CERTIFICATE"), self.file("CLIENT_KEY")) {
+            (Some(only), None) | (None, Some(only)) => {
+                let advice =
+                    "set both OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE and OTEL_EXPORTER_OTLP_CLIENT_KEY";
+                self.ignore(&only.name, advice);
+                None
+            }
+            (certificate, key) => certificate.zip(key),
+        };
+        CollectorTls { authorities: self.file("CERTIFICATE"), identity }
     }
 
     /// Parses `a=1,b=2` with percent-encoded values. One invalid pair invalidates the whole variable.
@@ -194,7 +252,8 @@ mod tests {
             ("~ENDPOINT=http://a OTEL_TRACES_EXPORTER=none", "", ""),
             ("FRAMEGATE_TRACING__ENDPOINT=http://a OTEL_SDK_DISABLED=TRUE", "", ""),
             ("~ENDPOINT=http://a ~PROTOCOL=grpc", "", "4318"),
-            ("~ENDPOINT=http://a ~PROTOCOL=http/protobuf", "a/v1/traces", "http/json"),
+            ("~ENDPOINT=http://a ~PROTOCOL=http/protobuf", "a/v1/traces", ""),
+            ("~ENDPOINT=https://a ~CLIENT_KEY=client.key", "a/v1/traces", "set both"),
             ("~ENDPOINT=a:4317", "", "expected an http"),
             ("~ENDPOINT=http://user:hunter2@a", "", "without credentials"),
             ("~ENDPOINT=http://a ~HEADERS=key=hunter2%0A", "a/v1/traces", "NAME=VALUE"),
@@ -219,6 +278,7 @@ mod tests {
             "tracing.headers = 'key=hunter2'",
             "tracing.headers = { 'a b' = 'hunter2' }",
             "tracing.header = { key = 'hunter2' }",
+            "tracing.protocol = 'grpc'",
             "tracing.spans_per_second_max = 0",
         ] {
             let error = load_text(setting, &Flags::default()).unwrap_err().to_string();

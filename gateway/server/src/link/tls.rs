@@ -12,8 +12,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, client::TlsStream};
 use tower::BoxError;
 
-use crate::config::TlsSection;
-use crate::listeners::{read_certificates, read_key};
+use crate::config::{TlsSection, read_certificates, read_key};
 
 pub(super) struct LinkTls(TlsConnector);
 

@@ -30,5 +30,5 @@ pub(crate) use socket::{AcceptedStream, Io, set_options};
 pub(crate) use start::start;
 pub(crate) use stats::ListenerStats;
 pub(crate) use stream::StreamServer;
-pub(crate) use tls::{Tls, read_certificates, read_key};
+pub(crate) use tls::Tls;
 pub(crate) use warnings::warnings;

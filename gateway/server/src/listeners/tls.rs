@@ -11,8 +11,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use rustls::pki_types::pem::{self, PemObject};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{RootCertStore, ServerConfig};
 use tokio::net::TcpStream;
@@ -24,7 +22,7 @@ use super::failure_log::FailureLog;
 use super::subject;
 use super::tcp::Tcp;
 use crate::auth::Logins;
-use crate::config::{ClientName, ConfigError, Origins, TlsSection, decode_text};
+use crate::config::{ClientName, ConfigError, Origins, TlsSection, read_certificates, read_key};
 
 /// The time allowed for a handshake, including the wait for a permit.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -33,8 +31,6 @@ const HANDSHAKES_MAX: usize = 1024;
 
 const VERSION_1: &str = "is an X.509 v1 certificate, but v3 is required; reissue it with an extension such as \
     subjectAltName (openssl x509 -req -extfile FILE)";
-const ENCRYPTED_KEY: &str =
-    "is encrypted; remove the passphrase with `openssl pkey -in ENCRYPTED -out PLAIN`";
 const UNSUPPORTED_KEY: &str = "is damaged or of an unsupported type, such as RSA-PSS; use an RSA (2048 to 8192 \
     bits), ECDSA (P-256, P-384, P-521) or Ed25519 key";
 
@@ -201,43 +197,6 @@ fn server_config(
     }
     config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
     Ok(TlsConfig { server: Arc::new(config), expiry })
-}
-
-/// Reads a file without its byte order mark. Other bytes are kept, because a comment may be in any encoding.
-fn read_pem(file: &Path) -> io::Result<Vec<u8>> {
-    let bytes = std::fs::read(file)?;
-    Ok(decode_text(&bytes).map_or(bytes, String::into_bytes))
-}
-
-/// Reads the first private key of a PEM file.
-pub(crate) fn read_key(file: &Path) -> Result<PrivateKeyDer<'static>, String> {
-    let pem = read_pem(file).map_err(|error| format!("cannot be read: {error}"))?;
-    PrivateKeyDer::from_pem_slice(&pem).map_err(|error| {
-        // Matches both the PKCS #8 label and the legacy `Proc-Type` header.
-        let encrypted = String::from_utf8_lossy(&pem).contains("ENCRYPTED");
-        if encrypted { ENCRYPTED_KEY.to_owned() } else { describe_pem_error(&error, "private key") }
-    })
-}
-
-/// Reads the certificates of a PEM file, which must have at least one.
-pub(crate) fn read_certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
-    let read =
-        read_pem(file).map_err(pem::Error::Io).and_then(|pem| CertificateDer::pem_slice_iter(&pem).collect());
-    let all: Vec<CertificateDer<'static>> =
-        read.map_err(|error| describe_pem_error(&error, "certificate"))?;
-    if all.is_empty() { Err(describe_pem_error(&pem::Error::NoItemsFound, "certificate")) } else { Ok(all) }
-}
-
-/// Replaces the parser's message, which can quote a private key.
-fn describe_pem_error(error: &pem::Error, item: &str) -> String {
-    match error {
-        pem::Error::Io(error) => format!("cannot be read: {error}"),
-        pem::Error::NoItemsFound => format!("does not contain a PEM-encoded {item}"),
-        pem::Error::MissingSectionEnd { .. } | pem::Error::IllegalSectionStart { .. } => {
-            "is not valid PEM: the BEGIN and END markers must each be on their own line".to_owned()
-        }
-        _ => "is not valid PEM: the base64 text is damaged".to_owned(),
-    }
 }
 
 #[cfg(test)]

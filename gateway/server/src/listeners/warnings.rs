@@ -6,8 +6,7 @@ use jiff::Timestamp;
 
 use super::plan::ListenerPlan;
 use super::subject;
-use super::tls::read_certificates;
-use crate::config::Config;
+use crate::config::{Config, read_certificates};
 
 /// Warns of each listener that stays off because it has no address, of each port conflict, and of each expired
 /// certificate. Blocks.

@@ -9,6 +9,7 @@ pub(super) fn collect(samples: &mut Samples, exporter: Option<&SpanExporter>) {
     for (reason, count) in [
         ("rate_limited", totals.dropped.rate_limited),
         ("buffer_full", totals.dropped.buffer_full),
+        ("rejected", totals.rejected),
         ("export_failed", totals.failed),
     ] {
         let help = "Trace spans that were dropped";
