@@ -201,7 +201,7 @@ async fn confirms_wait_for_the_engine_in_order_while_deliveries_continue() {
 
 // No payload is JSON to this compiler, so each one that is checked is refused.
 framegate_adaptor_api::inventory::submit! {
-    SchemaCompiler { compile: |_| Ok(Box::new(|_: &Value| Ok(()))), read: |_| Err("unreadable".to_owned()) }
+    SchemaCompiler { compile: |_, _| Ok(Box::new(|_: &Value| Ok(()))), read: |_| Err("unreadable".to_owned()) }
 }
 
 #[tokio::test]

@@ -23,6 +23,7 @@ pub mod internal {
     pub use crate::identity::revocations::JwtRevocation;
     pub use crate::model::explanation::{Explanation, ExplanationStep};
     pub use crate::model::problem::RecentProblem;
+    pub use crate::schema_compiler::keywords::schema_warnings;
     pub use crate::vhost::search::{Found, MessageSource};
 }
 mod lists;

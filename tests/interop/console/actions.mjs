@@ -170,6 +170,11 @@ async function checkAdministration(ui, clients) {
     await ui.expectValue("Invalid", "1");
     await ui.act("Edit", { Mode: "enforce" });
     await assert.rejects(publish(), /schema/);
+    await ui.expectValue("Check formats", "Yes");
+    await ui.button("Edit").click();
+    await ui.dialog.getByLabel("Check formats").uncheck();
+    await ui.button("Save", ui.dialog).click();
+    await ui.expectValue("Check formats", "No");
     await ui.act("Delete");
     await publish();
     await clients.admin("DELETE", "topics/checked.eu");

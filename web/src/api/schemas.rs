@@ -4,8 +4,8 @@ use axum::Router;
 use axum::body::Bytes;
 use axum::extract::Path;
 use axum::routing::get;
-use framegate_adaptor_api::Warnings;
 use framegate_broker::schema::Schema;
+use framegate_management::internal::schema_warnings;
 use serde_json::{Map, Value};
 
 use super::input::body;
@@ -29,7 +29,7 @@ async fn store(admin: Admin, Path(name): Path<String>, bytes: Bytes) -> ApiResul
     let vhost = admin.vhost()?;
     let members = body::<Map<String, Value>>(&bytes)?;
     let schema = Schema::from_json(&name, &members.into())?;
-    let mut warnings = Warnings::default();
+    let mut warnings = schema_warnings(schema.document());
     if schema.applies_to_topics() {
         warnings.check_pattern(schema.pattern());
     }

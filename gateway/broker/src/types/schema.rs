@@ -14,7 +14,7 @@ use crate::types::policy::{PolicyError, invalid};
 
 const STORED_VERSION: u64 = 1;
 /// The members of a schema's JSON. The last two are ignored, so that an exported schema can be passed as it is.
-const MEMBERS: [&str; 6] = ["pattern", "schema", "apply_to", "mode", "name", "vhost"];
+const MEMBERS: [&str; 7] = ["pattern", "schema", "apply_to", "mode", "check_formats", "name", "vhost"];
 /// The length at which the pointer and the reason of a violation are cut.
 const VIOLATION_CHARS_MAX: usize = 200;
 
@@ -24,8 +24,8 @@ pub type Validator = Box<dyn Fn(&Value) -> Result<(), Violation> + Send + Sync>;
 /// The implementation of JSON Schema. A higher crate registers it with `inventory::submit!`, so that the broker
 /// compiles in parallel with it.
 pub struct SchemaCompiler {
-    /// Compiles a schema, or says what is wrong with it.
-    pub compile: fn(&Value) -> Result<Validator, String>,
+    /// Compiles a schema, or says what is wrong with it. Adds `$schema` to one that is valid only in an older draft.
+    pub compile: fn(document: &mut Value, check_formats: bool) -> Result<Validator, String>,
     /// Returns a payload as JSON, or says why it cannot be read.
     pub read: fn(&Frame) -> Result<Value, String>,
 }
@@ -70,6 +70,7 @@ struct Fields {
     pattern: Name,
     apply_to: &'static str,
     mode: &'static str,
+    check_formats: bool,
     document: Value,
     compiler: &'static SchemaCompiler,
     /// It only reads, so a panic in it cannot expose a broken state.
@@ -79,8 +80,9 @@ struct Fields {
 }
 
 impl Schema {
-    /// Compiles an object with `pattern`, `schema` and, optionally, `apply_to` (`all`, `topics` or `queues`) and
-    /// `mode` (`enforce` or `warn`). The program must link `framegate-management`, as the server does.
+    /// Compiles an object with `pattern`, `schema` and, optionally, `apply_to` (`all`, `topics` or `queues`),
+    /// `mode` (`enforce` or `warn`) and `check_formats` (`true` by default). The program must link
+    /// `framegate-management`, as the server does.
     ///
     /// # Errors
     /// `Invalid` for a bad name or member, and for a schema that exceeds a limit or refers to another document.
@@ -88,7 +90,11 @@ impl Schema {
         let members =
             body.as_object().ok_or_else(|| invalid("body", body, "an object with pattern and schema"))?;
         if let Some(unknown) = members.keys().find(|member| !MEMBERS.contains(&member.as_str())) {
-            return Err(invalid("field", &unknown.as_str().into(), "pattern, schema, apply_to or mode"));
+            return Err(invalid(
+                "field",
+                &unknown.as_str().into(),
+                "pattern, schema, apply_to, mode or check_formats",
+            ));
         }
         let document = &body["schema"];
         if is_deeper_than(document, SCHEMA_DEPTH_MAX) || document.to_string().len() > SCHEMA_BYTES_MAX {
@@ -113,17 +119,24 @@ impl Schema {
         })?;
         let apply_to = choice(body, "apply_to", &["all", "topics", "queues"])?;
         let mode = choice(body, "mode", &["enforce", "warn"])?;
+        let check_formats = match &body["check_formats"] {
+            Value::Null => true,
+            Value::Bool(given) => *given,
+            other => return Err(invalid("check_formats", other, "true or false")),
+        };
         let Some(compiler) = inventory::iter::<SchemaCompiler>.into_iter().next() else {
             return Err(PolicyError::Invalid("schemas need the crate framegate-management".to_owned()));
         };
-        let validator = (compiler.compile)(&body["schema"])
+        let mut document = body["schema"].clone();
+        let validator = (compiler.compile)(&mut document, check_formats)
             .map_err(|reason| PolicyError::Invalid(format!("invalid schema: {reason:.400}")))?;
         Ok(Self(Arc::new(Fields {
             name,
             pattern,
             apply_to,
             mode,
-            document: body["schema"].clone(),
+            check_formats,
+            document,
             compiler,
             validator: AssertUnwindSafe(validator),
             checked: AtomicU64::new(0),
@@ -131,18 +144,24 @@ impl Schema {
         })))
     }
 
-    /// Returns an object with `name`, `pattern`, `apply_to`, `mode` and `schema`.
+    /// Returns an object with `name`, `pattern`, `apply_to`, `mode` and `schema`. It has `check_formats` only if
+    /// that is `false`, because release 0.1.3 refuses to import a schema with this member.
     #[must_use]
     pub fn to_json(&self) -> Value {
-        json!({
+        let mut members = json!({
             "name": self.name().as_str(),
             "pattern": self.pattern(),
             "apply_to": self.0.apply_to,
             "mode": self.0.mode,
             "schema": self.document(),
-        })
+        });
+        if !self.0.check_formats {
+            members["check_formats"] = false.into();
+        }
+        members
     }
 
+    /// A new optional member needs no new version, because [`from_stored`](Self::from_stored) ignores unknown ones.
     pub(crate) fn to_stored(&self) -> Value {
         let mut stored = self.to_json();
         stored["version"] = STORED_VERSION.into();
@@ -161,7 +180,7 @@ impl Schema {
         &self.0.pattern
     }
 
-    /// Returns the JSON Schema as it was given.
+    /// Returns the JSON Schema as it was given, with `$schema` added if it is valid only in an older draft.
     #[must_use]
     pub fn document(&self) -> &Value {
         &self.0.document
@@ -271,7 +290,7 @@ mod tests {
     use super::*;
 
     inventory::submit! {
-        SchemaCompiler { compile: |_| Ok(Box::new(|_: &Value| Ok(()))), read: |_| Ok(Value::Null) }
+        SchemaCompiler { compile: |_, _| Ok(Box::new(|_: &Value| Ok(()))), read: |_| Ok(Value::Null) }
     }
 
     #[test]

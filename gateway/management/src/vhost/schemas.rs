@@ -45,6 +45,7 @@ impl VhostAdmin {
     fn describe_schema(&self, schema: &Schema) -> Value {
         let mut entry = schema.to_json();
         entry["vhost"] = self.name().as_str().into();
+        entry["check_formats"] = entry["check_formats"].as_bool().unwrap_or(true).into();
         entry["checked"] = schema.checked().into();
         entry["invalid"] = schema.invalid().into();
         entry

@@ -21,7 +21,10 @@ const COLUMNS: &Columns<Schema> = &[
     ("checked", |entry| json!(entry.checked), Right),
     ("invalid", |entry| json!(entry.invalid), Right),
 ];
-const DETAILS: &Columns<Schema> = &[("schema", |entry| json!(entry.schema), Left)];
+const DETAILS: &Columns<Schema> = &[
+    ("check formats", |entry| json!(entry.check_formats.unwrap_or(true)), Left),
+    ("schema", |entry| json!(entry.schema), Left),
+];
 
 /// A schema with its counters.
 #[derive(Default, Serialize, Deserialize)]
@@ -31,6 +34,8 @@ struct Schema {
     pattern: String,
     apply_to: String,
     mode: String,
+    /// A server of release 0.1.3 omits this, and always checks formats.
+    check_formats: Option<bool>,
     checked: u64,
     invalid: u64,
     schema: Value,
@@ -68,6 +73,9 @@ enum Action {
         /// enforce (the default) refuses invalid messages; warn only counts and logs them.
         #[arg(long, value_parser = parse_keyword)]
         mode: Option<String>,
+        /// true (the default) checks `format`, such as date-time; use false for a schema from Pydantic, Zod or TypeBox.
+        #[arg(long, value_name = "BOOL")]
+        check_formats: Option<bool>,
     },
     /// Delete a schema.
     Delete {
@@ -84,10 +92,16 @@ pub(super) fn schemas(args: &SchemasArgs) -> Result<Exit, FatalError> {
             admin.list_with("schemas", COLUMNS, |entry| json!(entry.vhost), options)
         }
         Some(Action::Show { name }) => admin.describe(&["schemas", name], &[COLUMNS, DETAILS]),
-        Some(Action::Set { name, pattern, file, apply_to, mode }) => {
+        Some(Action::Set { name, pattern, file, apply_to, mode, check_formats }) => {
             let schema: Value = serde_json::from_str(read_json(file)?.get())
                 .map_err(|error| FatalError::usage(format!("invalid schema: {error}")))?;
-            let body = json!({ "pattern": pattern, "schema": schema, "apply_to": apply_to, "mode": mode });
+            let body = json!({
+                "pattern": pattern,
+                "schema": schema,
+                "apply_to": apply_to,
+                "mode": mode,
+                "check_formats": check_formats,
+            });
             let stored = admin.put(&path(&["schemas", name]), &without_nulls(body))?;
             admin.report(&stored, format!("set schema {name:?}"))
         }

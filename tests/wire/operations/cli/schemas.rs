@@ -15,7 +15,9 @@ fn schema_with_a_byte_order_mark_is_tried_enforced_and_deleted() {
     cli.prints("schemas", "order orders.* topics warn 1 1");
     cli.prints("schemas show order", r#"schema {"properties":{"id":{"type":"integer"}}}"#);
 
-    with_schema.ok("schemas set order orders.* -");
+    cli.prints("schemas show order", "check formats true");
+    with_schema.ok("schemas set order orders.* - --check-formats false");
+    cli.prints("schemas show order", "check formats false");
     cli.stdin("{").fails("schemas set order orders.* -", 2, "invalid JSON in standard input");
     cli.fails(publish, 1, "/id");
     cli.ok("schemas delete order");

@@ -9,7 +9,7 @@ import type { Field } from "../components/form";
 import { Card, Code, DetailPage, Facts, Page } from "../components/layout";
 import { Link } from "../components/links";
 import { type Column, List, numeric } from "../components/table";
-import { count, json } from "../lib/format";
+import { count, json, yesNo } from "../lib/format";
 import { href, navigate } from "../lib/router";
 
 /** Edits `schema`, or creates one. */
@@ -35,6 +35,13 @@ function saving(schema?: Schema): Action {
       { name: "apply_to", label: "Applies to", options: targets, initial: schema?.apply_to, half: true },
       { name: "mode", label: "Mode", options: ["enforce", "warn"], initial: schema?.mode, half: true },
       {
+        name: "check_formats",
+        label: "Check formats",
+        type: "checkbox",
+        initial: schema?.check_formats ?? true,
+        hint: "Checks formats such as date-time. Turn it off for a schema from Pydantic, Zod or TypeBox.",
+      },
+      {
         name: "schema",
         label: "JSON Schema",
         type: "textarea",
@@ -49,6 +56,7 @@ function saving(schema?: Schema): Action {
         pattern: values.text("pattern"),
         apply_to: values.text("apply_to"),
         mode: values.text("mode"),
+        check_formats: values.flag("check_formats"),
         schema: values.json("schema"),
       };
       if (!schema) await refuseExisting(name, path`schemas/${name}`);
@@ -108,6 +116,7 @@ export function SchemaPage({ name }: { name: string }): JSX.Element {
                 ["Pattern", <code>{schema.pattern}</code>],
                 ["Applies to", schema.apply_to],
                 ["Mode", schema.mode],
+                ["Check formats", yesNo(schema.check_formats ?? true)],
                 ["Checked", count(schema.checked)],
                 ["Invalid", count(schema.invalid)],
               ]}

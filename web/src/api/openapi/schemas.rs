@@ -200,6 +200,7 @@ fn foreign() -> Vec<(&'static str, Value)> {
         (text(), "name vhost pattern"),
         (one_of(&["all", "topics", "queues"]), "apply_to"),
         (one_of(&["enforce", "warn"]), "mode"),
+        (boolean(), "check_formats"),
         (json!({"anyOf": [object(), boolean()]}), "schema"),
     ];
     let mut stored_schema = new_schema.to_vec();

@@ -12,6 +12,7 @@ use framegate_broker::{
     AMQ_EVENT, AMQ_TOPIC, Access, BindTarget, BindingSpec, Define, ExchangeKind, ExchangeSpec, HeaderValue,
     InternalQueue, Kind, Name, QueueSpec, QueueType, Request, TopicSpec,
 };
+use framegate_management::internal::schema_warnings;
 use framegate_management::{Error, Management};
 use futures_util::future::{join_all, try_join_all};
 use serde_json::Value;
@@ -319,6 +320,7 @@ impl<'a> Planner<'a> {
         members.shift_remove(ORIGIN);
         let schema = Schema::from_json(entry.required_text("name")?, &members.into())
             .map_err(|error| error.to_string())?;
+        self.notes.extend_from_slice(schema_warnings(schema.document()).as_slice());
         self.plan.schemas.insert(schema.name().clone(), schema);
         Ok(())
     }

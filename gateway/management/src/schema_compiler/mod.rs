@@ -1,5 +1,8 @@
 //! Gives the broker its implementation of JSON Schema.
 
+pub(crate) mod keywords;
+mod unions;
+
 use framegate_adaptor_api::json_tree_bytes;
 use framegate_adaptor_api::msgpack::{self, Raw};
 use framegate_adaptor_api::payload::{MediaClass, is_structured};
@@ -9,23 +12,49 @@ use framegate_broker::limits::{
 use framegate_broker::schema::{SchemaCompiler, Validator, Violation};
 use framegate_frame::Frame;
 use framegate_frame::names::{DATACONTENTTYPE, SPECVERSION};
+use jsonschema::error::ValidationErrorKind;
 use jsonschema::{PatternOptions, ValidationError};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 /// One byte of MessagePack takes up to six as JSON.
 const CONVERTED_BYTES_MAX: usize = 6 * SCHEMA_PAYLOAD_BYTES_MAX;
 /// The largest payload whose violation of a backtracking schema is located. After a match reaches the backtracking
 /// limit, `jsonschema` collects all of the payload's errors up to 64 times.
 const EXPLAINED_BYTES_MAX: usize = 4096;
+/// The drafts that are tried, in this order, for a schema without `$schema` that is not valid in draft 2020-12.
+const OLDER_DRAFTS: [&str; 3] = [
+    "http://json-schema.org/draft-07/schema#",
+    "https://json-schema.org/draft/2019-09/schema",
+    "http://json-schema.org/draft-04/schema#",
+];
 const NO_ALTERNATIVE: &str = "value does not match the alternatives that the schema allows";
 
 inventory::submit! {
     SchemaCompiler { compile, read }
 }
 
+/// Generators such as TypeBox write an older draft without naming it. The draft that fits is written into the document,
+/// so that every reader of the stored schema, including release 0.1.3, interprets it in the same way.
+fn compile(document: &mut Value, check_formats: bool) -> Result<Validator, String> {
+    let outcome = build(document, check_formats);
+    if outcome.is_err() && document.is_object() && document.get("$schema").is_none() {
+        for draft in OLDER_DRAFTS {
+            let mut older = document.clone();
+            older["$schema"] = draft.into();
+            if !keywords::needs_newer_draft(&older)
+                && let Ok(validator) = build(&older, check_formats)
+            {
+                *document = older;
+                return Ok(validator);
+            }
+        }
+    }
+    outcome
+}
+
 /// References to other documents are refused. Clients choose the text that patterns search, so the backtracking engine
 /// serves only the schemas that the linear one cannot compile.
-fn compile(document: &Value) -> Result<Validator, String> {
+fn build(document: &Value, check_formats: bool) -> Result<Validator, String> {
     let mut options = jsonschema::options()
         .offline()
         .with_pattern_options(PatternOptions::regex())
@@ -37,9 +66,15 @@ fn compile(document: &Value) -> Result<Validator, String> {
             .with_pattern_options(PatternOptions::fancy_regex().backtrack_limit(SCHEMA_BACKTRACKS_MAX));
         built = options.build(document);
     }
+    // The option also covers the formats in the schema itself, such as that of `$id`. Those are always checked first,
+    // because release 0.1.3 does not start with a stored schema that fails them.
+    if !check_formats && built.is_ok() {
+        options = options.should_validate_formats(false);
+        built = options.build(document);
+    }
     let validator = built.map_err(|error| describe_schema_error(&error))?;
     let mut simplified = document.clone();
-    hide_alternatives(&mut simplified);
+    unions::simplify(&mut simplified, document);
     // This fails if a reference points into an alternative. Violations then have the pointer of the whole payload.
     let locator = options.build(&simplified).ok();
     Ok(Box::new(move |payload: &Value| {
@@ -61,44 +96,13 @@ fn describe_schema_error(error: &ValidationError<'_>) -> String {
     }
 }
 
-/// Moves each `anyOf` and `oneOf` into the condition of an `if`, which is tested but not explained.
-///
-/// To explain one, `jsonschema` collects every error of every alternative. With a recursive schema, that takes time and
-/// memory that are exponential in the depth of the payload.
-fn hide_alternatives(schema: &mut Value) {
-    match schema {
-        Value::Array(items) => items.iter_mut().for_each(hide_alternatives),
-        Value::Object(members) => {
-            members.values_mut().for_each(hide_alternatives);
-            for keyword in ["anyOf", "oneOf"] {
-                if members.get(keyword).is_some_and(Value::is_array)
-                    && let Some(alternatives) = members.remove(keyword)
-                    && let Value::Array(all) = members.entry("allOf").or_insert_with(|| json!([]))
-                {
-                    all.push(as_condition(keyword, &alternatives));
-                }
-            }
-        }
-        _ => {}
-    }
-}
-
-/// A nullable value, as Pydantic and Zod describe it, has only one alternative to explain, so it keeps its error.
-fn as_condition(keyword: &str, alternatives: &Value) -> Value {
-    let only_null = json!({ "type": "null" });
-    match alternatives.as_array().map(Vec::as_slice) {
-        Some([first, second]) if keyword == "anyOf" && (*first == only_null || *second == only_null) => {
-            let other = if *first == only_null { second } else { first };
-            json!({ "if": only_null, "else": other })
-        }
-        _ => json!({ "if": { keyword: alternatives }, "else": false }),
-    }
-}
-
 fn describe(error: &ValidationError<'_>) -> Violation {
     let pointer = error.instance_path().as_str();
     if error.schema_path().as_str().ends_with("/else") {
         Violation::new(pointer, NO_ALTERNATIVE)
+    } else if matches!(error.kind(), ValidationErrorKind::Format { .. }) {
+        let reason = format!("{}; to accept it, set the schema's check_formats to false", error.masked());
+        Violation::new(pointer, &reason)
     } else {
         Violation::new(pointer, &error.masked().to_string())
     }
