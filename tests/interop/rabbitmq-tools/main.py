@@ -6,6 +6,7 @@ import traceback
 import brokers
 import members
 import migration
+import routes
 import shop
 import tools
 
@@ -16,6 +17,7 @@ def main(names: list[str]) -> int:
     with brokers.rabbitmq() as peer, brokers.framegate() as broker:
         broker.wait_until_ready()
         checks = [(check, [broker]) for check in [*tools.CHECKS, migration.sample_imports_and_its_users_log_in]]
+        checks.append((routes.routes_for_nodes_and_health_checks_answer, [broker]))
         checks.append((members.responses_have_the_members_of_rabbitmqs, [broker, peer]))
         checks.append((shop.shop_moves_with_one_command, [broker, peer]))
         checks.append((migration.export_imports_into_rabbitmq, [broker, peer]))

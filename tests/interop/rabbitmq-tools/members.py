@@ -90,6 +90,7 @@ def responses_have_the_members_of_rabbitmqs(broker: Broker, peer: Broker) -> Non
         assert not unexpected, "add these members, or list them in members.txt:\n" + "\n".join(unexpected)
         for path in (
             f"queues/{VHOST}/classic?columns=messages,messages_ready,message_bytes,consumers",
+            f"queues/{VHOST}/classic?columns=message_bytes_ready,message_bytes_unacknowledged",
             f"exchanges/{VHOST}/events?columns=message_stats.publish_in,message_stats.publish_out",
         ):
             ours, theirs = broker.call("GET", path), peer.call("GET", path)

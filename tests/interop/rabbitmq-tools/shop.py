@@ -31,6 +31,8 @@ def fill(peer: Broker) -> None:
         channel = connection.channel()
         channel.confirm_delivery()
         channel.exchange_declare("shop", "direct", durable=True)
+        channel.exchange_declare("local", "x-local-random", durable=True)
+        channel.exchange_bind("local", "shop", "to.local")
         # Celery declares 28 such queues for its countdowns, and most of them are empty.
         channel.queue_declare("celery_delayed_0", durable=True, arguments={**DELAY, "x-queue-type": "quorum"})
         for queue, arguments in QUEUES.items():
@@ -73,3 +75,4 @@ def shop_moves_with_one_command(broker: Broker, peer: Broker) -> None:
         lines = [line for line in result.stderr.splitlines() if risk in line]
         assert len(lines) == 1 and f'"{queue}"' in lines[0], result.stderr
     assert "celery_delayed_0" not in result.stderr, result.stderr
+    assert f'exchange "local" in vhost "{VHOST}": skipped with its bindings' in result.stderr, result.stderr

@@ -206,6 +206,12 @@ fn queue_row(call: &Call, queue: &Queue) -> Value {
         "operator_policy": queue.operator_policy,
         "effective_policy_definition": queue.effective_policy,
     });
+    if let Some((total, unacked)) = queue.payload_bytes.zip(queue.unacked_payload_bytes) {
+        // Delayed and parked messages are not measured separately, so they count only beside ready ones.
+        let ready = if queue.ready == 0 { 0 } else { total.saturating_sub(unacked) };
+        row["message_bytes_ready"] = ready.into();
+        row["message_bytes_unacknowledged"] = unacked.into();
+    }
     if kind == QueueType::Quorum {
         let limits = [
             queue.delivery_limit.map(u64::from),
@@ -247,6 +253,8 @@ fn stream_row(call: &Call, topic: &Topic) -> Value {
         "state": "running",
         "consumers": topic.subscribers,
         "message_bytes": topic.bytes,
+        "message_bytes_ready": topic.bytes,
+        "message_bytes_unacknowledged": 0,
         "memory": topic.bytes,
         "policy": topic.policy,
         "operator_policy": topic.operator_policy,

@@ -39,7 +39,8 @@ const ROUTES: &[Route] = routes! {
     GET "cluster-name" Viewer server::cluster_name;
     PUT "cluster-name" Administrator server::set_cluster_name;
     GET "nodes" Monitor server::nodes;
-    GET "nodes/{node}" Monitor server::nodes;
+    GET "nodes/{node}" Monitor server::node;
+    GET "nodes/{node}/memory" Monitor server::node_memory;
     GET "health/checks/alarms" Viewer server::check_alarms;
     GET "health/checks/local-alarms" Viewer server::check_local_alarms;
     GET "health/checks/virtual-hosts" Viewer server::check_vhosts;
@@ -49,7 +50,12 @@ const ROUTES: &[Route] = routes! {
     GET "health/checks/is-in-service" Viewer server::check_service;
     GET "health/checks/ready-to-serve-clients" Viewer server::check_service;
     GET "health/checks/node-is-quorum-critical" Viewer server::check_quorum;
+    GET "health/checks/metadata-store/initialized" Viewer server::check_directory;
+    GET "health/checks/metadata-store/initialized/with-data" Viewer server::check_directory;
+    GET "health/checks/quorum-queues-without-elected-leaders/all-vhosts" Viewer server::check_vhosts;
+    GET "health/checks/quorum-queues-without-elected-leaders/vhost/{vhost}" Viewer server::check_vhost;
     GET "healthchecks/node" Viewer server::check_local_alarms;
+    GET "healthchecks/node/{node}" Monitor server::check_node;
     GET "aliveness-test/{vhost}" Viewer server::check_aliveness;
 
     GET "feature-flags" Viewer features::flags;

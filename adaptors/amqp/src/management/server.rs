@@ -159,8 +159,27 @@ pub(super) async fn set_cluster_name(call: Call) -> ApiResult {
 
 pub(super) async fn nodes(call: Call) -> ApiResult {
     let nodes = call.caller.nodes().await?;
-    let Some(name) = call.parameter("node") else { return call.list(nodes.iter().map(node_row)) };
-    call.object(node_row(nodes.iter().find(|node| node.name == name).ok_or_else(ApiError::not_found)?))
+    call.list(nodes.iter().map(node_row))
+}
+
+async fn find_node(call: &Call) -> ApiResult<Node> {
+    let name = call.required("node")?;
+    let nodes = call.caller.nodes().await?;
+    nodes.into_iter().find(|node| node.name == name).ok_or_else(ApiError::not_found)
+}
+
+pub(super) async fn node(call: Call) -> ApiResult {
+    let node = find_node(&call).await?;
+    call.object(node_row(&node))
+}
+
+/// Breaks down a node's memory. Telegraf drops all metrics of a node for which this request fails.
+pub(super) async fn node_memory(call: Call) -> ApiResult {
+    let node = find_node(&call).await?;
+    let memory = node.memory_bytes.map(
+        |resident| json!({"strategy": "rss", "total": {"rss": resident}, "msg_index": node.index_bytes}),
+    );
+    call.object(json!({"memory": memory}))
 }
 
 fn node_row(node: &Node) -> Value {
@@ -249,6 +268,16 @@ pub(super) async fn check_local_alarms(call: Call) -> ApiResult {
     check(&call, |alarm| alarm.node == call.node()).await
 }
 
+pub(super) async fn check_node(call: Call) -> ApiResult {
+    let node = find_node(&call).await?;
+    check(&call, |alarm| alarm.node == node.name).await
+}
+
+/// Checks the directory of users and vhosts, which corresponds to RabbitMQ's metadata store.
+pub(super) async fn check_directory(call: Call) -> ApiResult {
+    health(call.directory().is_err().then(|| "the users and vhosts are not available".to_owned()))
+}
+
 pub(super) async fn check_vhosts(call: Call) -> ApiResult {
     check(&call, |alarm| ["shard_unavailable", "storage_failed"].contains(&alarm.kind.as_str())).await
 }
@@ -311,10 +340,22 @@ pub(super) async fn check_protocol(call: Call) -> ApiResult {
     health_with(Some(NO_LISTENER.to_owned()), json!({"missing": missing, "protocols": active}))
 }
 
+/// Sends a request to the vhost's shard, and returns the reason if it fails.
+async fn probe_shard(call: &Call) -> ApiResult<Option<String>> {
+    let admin = call.admin()?;
+    let reply = admin.client().call(Request::Query(Query::Stats)).await;
+    Ok(reply.err().map(|error| error.to_string()))
+}
+
+/// Checks that the vhost's shard answers. Its owner is the leader of all queues in the vhost.
+pub(super) async fn check_vhost(call: Call) -> ApiResult {
+    health(probe_shard(&call).await?)
+}
+
 /// Checks that the vhost's shard answers a request and accepts publishes.
 pub(super) async fn check_aliveness(call: Call) -> ApiResult {
-    if let Err(error) = call.admin()?.client().call(Request::Query(Query::Stats)).await {
-        return health(Some(error.to_string()));
+    if let Some(reason) = probe_shard(&call).await? {
+        return health(Some(reason));
     }
     let alarms = call.context.broker.alarms();
     health(

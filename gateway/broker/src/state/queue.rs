@@ -405,6 +405,11 @@ impl QueueState {
         self.bytes.saturating_sub(self.attribute_bytes)
     }
 
+    /// Returns one message's share of [`payload_bytes`](Self::payload_bytes).
+    pub(crate) fn payload_bytes_of(&self, seq: u64) -> u64 {
+        self.slots.get(seq).map_or(0, |slot| u64::from(slot.len) - slot.attribute_bytes())
+    }
+
     pub(crate) fn set_payload_bytes(&mut self, seq: Seq, bytes: u32) {
         if let Some(slot) = self.slots.get_mut(seq.0) {
             self.attribute_bytes -= slot.attribute_bytes();

@@ -75,6 +75,8 @@ pub struct QueueStats {
     pub bytes: u64,
     /// The size of the payloads. Jobs, and messages from before the last start, count with their attributes.
     pub payload_bytes: u64,
+    /// The part of `payload_bytes` that is in unacknowledged messages.
+    pub unacked_payload_bytes: u64,
     /// The number of push consumers.
     pub consumers: u32,
     /// The time since the oldest ready or unacknowledged message was published or became due.

@@ -81,6 +81,8 @@ pub struct Queue {
     pub bytes: u64,
     /// The size of the payloads. Jobs, and messages from before the last start, count with their attributes.
     pub payload_bytes: Option<u64>,
+    /// The part of `payload_bytes` that is in unacknowledged messages.
+    pub unacked_payload_bytes: Option<u64>,
     /// The change of `ready` per second.
     #[serde(default)]
     pub ready_rate: f64,
@@ -150,6 +152,7 @@ impl Queue {
             parked,
             bytes: info.bytes,
             payload_bytes: stats.map(|stats| stats.payload_bytes),
+            unacked_payload_bytes: stats.map(|stats| stats.unacked_payload_bytes),
             ready_rate: 0.0,
             unacked_rate: 0.0,
             consumers: info.consumers,

@@ -13,6 +13,7 @@
 //! 2,047 more from a classic queue, which buffers that many acknowledgements. RabbitMQ hides `BCC` keys, so
 //! they are not moved.
 
+mod exchanges;
 mod moving;
 mod permissions;
 mod shovels;
@@ -134,6 +135,8 @@ pub(crate) fn import(
     let scope = vhost.as_deref().map(|vhost| format!("/{}", segment(vhost))).unwrap_or_default();
     let read = |path: &str| read(&rabbit, &format!("/api/{path}"));
     let mut file = read(&format!("definitions{scope}"))?;
+    let skipped_exchanges = exchanges::skip_unknown(&mut file, vhost.as_deref());
+    warnings::protocols(&rabbit, vhost.as_deref());
     shovels::warn(&file, vhost.as_deref());
     // Shovels that read from a host are imported after the move. A dry run starts none, so it checks them now.
     let held_shovels = if dry_run && args.move_messages { Vec::new() } else { shovels::hold_back(&mut file) };
@@ -184,6 +187,7 @@ pub(crate) fn import(
     if vhost.is_none() {
         permissions::check_target(&server, &file, &mut queues)?;
     }
+    exchanges::check_dead_letters(&skipped_exchanges, &existing, vhost.as_deref(), &mut queues);
     if dry_run {
         targets::predict(&admin, &existing, &file, vhost.as_deref(), &mut queues);
     } else {

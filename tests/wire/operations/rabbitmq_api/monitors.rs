@@ -1,6 +1,7 @@
 //! What monitoring tools read.
 
-use harness::amqp_spec::{MANDATORY, PERSISTENT};
+use harness::amqp_spec::{BASIC_QOS, BASIC_QOS_OK, MANDATORY, PERSISTENT};
+use harness::peers::amqp::args;
 use harness::wait_until;
 use serde_json::{Value, json};
 
@@ -62,4 +63,48 @@ fn statistics_follow_the_messages() {
     });
     assert_eq!(queue["message_bytes"], 0);
     assert!(queue["head_message_timestamp"].is_null() && queue["consumer_utilisation"] == 1.0, "{queue}");
+}
+
+#[test]
+fn the_bytes_of_a_queue_are_split_into_ready_and_unacknowledged() {
+    let server = Server::start();
+    let mut publisher = server.connect("billing");
+    publisher.declare("q");
+    for size in [10, 200, 3000] {
+        publisher.publish(1, "", "q", 0, PERSISTENT, &vec![b'x'; size]);
+    }
+    let wait_for_bytes = |expected: [u64; 2]| {
+        wait_until("the ready and unacknowledged bytes", || {
+            let queues = server.0.rabbitmq().expect(200, "GET /queues", &Value::Null);
+            let bytes =
+                ["message_bytes_ready", "message_bytes_unacknowledged"].map(|name| queues[0][name].as_u64());
+            (bytes == expected.map(Some)).then_some(())
+        });
+    };
+    wait_for_bytes([3210, 0]);
+    let mut consumers = Vec::new();
+    for expected in [[3200, 10], [3000, 210], [0, 3210]] {
+        let mut consumer = server.connect("billing");
+        consumer.send_method(1, BASIC_QOS, args().short(0).short(0).short(1).octet(0));
+        consumer.expect_method(BASIC_QOS_OK);
+        consumer.consume("q", "tag", 0);
+        consumers.push(consumer);
+        wait_for_bytes(expected);
+    }
+    consumers.clear();
+    wait_for_bytes([3210, 0]);
+}
+
+#[test]
+fn each_listed_node_has_its_memory_and_a_health_check() {
+    let server = Server::start();
+    let get = |status, path: &str| server.0.rabbitmq().expect(status, &format!("GET /{path}"), &Value::Null);
+    let nodes = get(200, "nodes");
+    let name = nodes[0]["name"].as_str().expect("a name");
+    let memory = get(200, &format!("nodes/{name}/memory"));
+    assert_eq!(memory["memory"]["total"]["rss"].is_u64(), nodes[0]["mem_used"].is_u64(), "{memory}");
+    assert_eq!(get(200, &format!("healthchecks/node/{name}"))["status"], "ok");
+    for path in ["nodes/other/memory", "healthchecks/node/other"] {
+        get(404, path);
+    }
 }

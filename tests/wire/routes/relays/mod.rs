@@ -14,6 +14,7 @@ mod queues;
 mod repeats;
 mod shovels;
 mod unroutable;
+mod unsupported;
 mod waiting;
 
 use harness::amqp_spec::{BASIC_ACK, CONFIRM_SELECT, CONFIRM_SELECT_OK, CONNECTION_OPEN_OK, PERSISTENT};

@@ -14,6 +14,12 @@ impl Consumers {
         self.wait_lists.get(queue).into_iter().flat_map(|list| &list.consumers).map(|key| key.0)
     }
 
+    /// Returns the sequence numbers of a queue's leased messages, in arbitrary order.
+    pub(crate) fn leased_in(&self, queue: QueueId) -> impl Iterator<Item = u64> {
+        let keys = self.wait_lists.get(queue).into_iter().flat_map(|list| &list.consumers);
+        keys.flat_map(move |key| self.leases(*key)).map(|(seq, _)| *seq)
+    }
+
     /// Describes the consumers of the selected queues and groups, in arbitrary order.
     pub(crate) fn describe<'a>(
         &self,

@@ -155,11 +155,22 @@ fn queue_stats(shard: &Shard, state: &QueueState) -> Option<QueueStats> {
         parked: queue.parked_count(),
         bytes: state.bytes,
         payload_bytes: state.payload_bytes(),
+        unacked_payload_bytes: unacked_payload_bytes(shard, state, unacked),
         consumers: shard.consumers.active_count(state.id),
         oldest_age_ms: oldest_ms.map(|time_ms| age_ms(shard, time_ms)),
         idle_ms: queue.activity.idle_ms(&shard.ctx),
         traffic: queue.activity.traffic(),
     })
+}
+
+/// Sums up the leased messages on demand, so that deliveries and acknowledgements need no counter.
+fn unacked_payload_bytes(shard: &Shard, state: &QueueState, unacked: u64) -> u64 {
+    match unacked {
+        0 => 0,
+        // A consumer without a prefetch limit can hold the whole of a long queue.
+        all if all == state.count => state.payload_bytes(),
+        _ => shard.consumers.leased_in(state.id).map(|seq| state.payload_bytes_of(seq)).sum(),
+    }
 }
 
 /// Returns the time since which the oldest message has been due, without scanning the queue.

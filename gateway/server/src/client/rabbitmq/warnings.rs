@@ -1,9 +1,13 @@
 //! Summarizes the risks of an import, in one line for each.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
 
+use super::source::read;
 use super::{Queue, SAFE_DELIVERY_LIMIT};
 use crate::client::admin::Admin;
+use crate::client::api::Api;
 use crate::client::output::items;
 use crate::terminal;
 
@@ -11,6 +15,9 @@ use crate::terminal;
 const NAMES_MAX: usize = 5;
 /// What the admin API reports as the age and size limits of a topic that has none.
 const UNLIMITED: u64 = (1 << 53) - 1;
+/// The protocols that framegate does not serve, each with its names in RabbitMQ's list of connections.
+const MISSING_PROTOCOLS: [(&str, &[&str]); 2] =
+    [("AMQP 1.0", &["AMQP 1-0", "Web AMQP 1-0"]), ("the stream protocol", &["stream"])];
 
 /// Prints a risk with the objects that it affects, if there are any.
 pub(super) fn summarize(objects: &[String], risk: &str) {
@@ -50,6 +57,31 @@ pub(super) fn definitions(file: &Value, vhost: Option<&str>, moves_messages: boo
         );
     } else {
         expiry(file, vhost);
+    }
+}
+
+/// Names the users who are connected to RabbitMQ, or to its `vhost`, over a protocol that framegate does not serve.
+pub(super) fn protocols(rabbit: &Api, vhost: Option<&str>) {
+    let connections = match read(rabbit, "/api/connections?columns=protocol,user,vhost") {
+        Ok(connections) => connections,
+        Err(error) => {
+            return terminal::warn(format_args!("cannot check the clients' protocols: {}", error.message));
+        }
+    };
+    for (protocol, names) in MISSING_PROTOCOLS {
+        let users: BTreeSet<_> = items(&connections)
+            .iter()
+            .filter(|connection| names.iter().any(|name| connection["protocol"] == *name))
+            .filter(|connection| vhost.is_none_or(|vhost| connection["vhost"] == vhost))
+            .map(|connection| format!("user {}", connection["user"]))
+            .collect();
+        summarize(
+            &Vec::from_iter(users),
+            &format!(
+                "connected over {protocol}, which framegate does not serve; change these applications to \
+                 an AMQP 0-9-1 client before the cutover"
+            ),
+        );
     }
 }
 
