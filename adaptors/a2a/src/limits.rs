@@ -32,8 +32,10 @@ pub(crate) const RESPONSE_RETENTION: Duration = Duration::from_secs(60);
 pub(crate) const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a non-blocking call waits for the agent's first reply.
 pub(crate) const FIRST_REPLY_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum wait of a blocking call.
+/// Longest wait that `wait_s`, `Prefer: wait` or EventMesh's `timeout` can set.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(600);
+/// Internal: how often a blocking call checks that its task still exists.
+pub(crate) const WAIT_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Internal: how often an idle notifier checks that its configuration still exists.
 pub(crate) const PUSH_CHECK_INTERVAL: Duration = Duration::from_secs(15);
 /// Internal: maximum number of users or agents that a rate limiter tracks.

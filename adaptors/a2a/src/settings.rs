@@ -18,9 +18,9 @@ pub(crate) struct Settings {
     /// The base URL on published cards. By default it is derived from the request.
     #[serde(deserialize_with = "read_public_url")]
     pub(crate) public_url: Option<String>,
-    /// How long a blocking call waits before it returns the current task.
-    #[serde(rename = "wait_s", deserialize_with = "Bounded::<1, { WAIT_MAX.as_secs() }>::seconds")]
-    pub(crate) wait: Duration,
+    /// How long a blocking call waits before it returns the current task. By default it waits for the result.
+    #[serde(rename = "wait_s", deserialize_with = "read_wait")]
+    pub(crate) wait: Option<Duration>,
     /// A running task fails if its agent is silent for this long.
     #[serde(rename = "silence_s", deserialize_with = "Bounded::<1, YEAR_S>::seconds")]
     pub(crate) silence: Duration,
@@ -69,7 +69,7 @@ impl Default for Settings {
     fn default() -> Self {
         Self {
             public_url: None,
-            wait: Duration::from_secs(30),
+            wait: None,
             silence: Duration::from_secs(600),
             pending: Duration::from_secs(24 * 3600),
             keep: Duration::from_secs(3600),
@@ -135,6 +135,10 @@ fn read_public_url<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<
     Ok(Some(url))
 }
 
+fn read_wait<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
+    Bounded::<1, { WAIT_MAX.as_secs() }>::seconds(deserializer).map(Some)
+}
+
 fn read_bytes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<usize, D::Error> {
     let bytes: u64 = Bounded::<{ 1 << 20 }, { 1 << 40 }>::integer(deserializer)?;
     Ok(usize::try_from(bytes).unwrap_or(usize::MAX))
@@ -173,7 +177,7 @@ mod tests {
             (parsed.public_url.as_deref(), parsed.silence),
             (Some("https://a.example"), Duration::from_secs(5))
         );
-        assert_eq!((parsed.tasks_max, parsed.wait), (7, Settings::default().wait));
+        assert_eq!((parsed.tasks_max, parsed.wait), (7, None));
         for (section, prefix) in [
             (json!({"public_url": "a.example"}), "public_url"),
             (json!({"public_url": "http://a.example/x"}), "public_url"),

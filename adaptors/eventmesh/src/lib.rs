@@ -36,8 +36,7 @@
 //! - The TCP log and registration commands, which EventMesh ignores too, and `SYNC` with `BROADCASTING`.
 //! - In `/events/subscribe`: `accept`, `group` without load balancing, and `mode` or `from` for an existing
 //!   group.
-//! - `queueCount` of a lite topic, `extFields` of a publish, and `ttl` beside a CloudEvent or in
-//!   `/eventmesh/publish`.
+//! - `queueCount` of a lite topic, `extFields` or `ttl` beside a CloudEvent, and `ttl` in `/eventmesh/publish`.
 //! - `secret` in `/eventmesh/subscribe/local`, and a new `mode` for an existing webhook.
 
 mod adaptor;

@@ -1,5 +1,9 @@
 //! A2A delivery under crashes, slow clients, duplicates and limits.
 
+use std::io::{ErrorKind, Read as _, Write as _};
+use std::net::TcpStream;
+use std::time::Duration;
+
 use harness::http;
 use harness::peers::a2a::error_code::{
     EXTENDED_CARD_NOT_CONFIGURED, INTERNAL_ERROR, INVALID_PARAMS, TASK_NOT_FOUND,
@@ -180,6 +184,40 @@ fn limits_apply_per_user_and_agent() {
             .map(str::to_owned)
     });
     assert!(refused.contains("of this user"), "{refused}");
+}
+
+#[test]
+fn blocking_call_waits_for_a_slow_agent() {
+    let gateway = Gateway::start();
+    gateway.http().ok("PUT /a2a/agents/a/card?via=queue", &json!({"name": "a"}));
+    let params = text_message("1", "hi");
+    let body = json!({"jsonrpc": "2.0", "id": 1, "method": "SendMessage", "params": params}).to_string();
+    // The shared client gives up too early for this test.
+    let mut stream = TcpStream::connect(gateway.address("http")).unwrap();
+    let head = "POST /a2a/agents/a HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Type: application/json";
+    write!(stream, "{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).unwrap();
+    // This is longer than the default of `http.request_timeout_ms`.
+    stream.set_read_timeout(Some(Duration::from_secs(35))).unwrap();
+    assert_eq!(stream.peek(&mut [0]).map_err(|error| error.kind()), Err(ErrorKind::WouldBlock));
+
+    let mut agent = Agent::attach(&gateway, "a");
+    let request = agent.next_request();
+    let task = json!({"id": "own", "contextId": "own", "status": {"state": "TASK_STATE_COMPLETED"}});
+    agent.respond(&request, &json!({"task": task}));
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    assert!(response.contains("TASK_STATE_COMPLETED"), "{response}");
+}
+
+#[test]
+fn blocking_call_ends_when_its_task_times_out() {
+    let config = "[protocols.a2a]\npending_s = 4\n";
+    let gateway = Gateway::start_with(Options::default().config(config));
+    let _agent = Agent::attach(&gateway, "a");
+    let result = Client::new(&gateway, "/a2a/agents/a").call("SendMessage", &text_message("1", "hi"));
+    let status = &result["task"]["status"];
+    assert_eq!(status["state"], "TASK_STATE_FAILED");
+    assert_eq!(status["message"]["parts"][0]["text"], "No agent accepted the request");
 }
 
 #[test]

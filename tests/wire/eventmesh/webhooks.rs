@@ -112,6 +112,39 @@ fn form_subscription_delivers_and_survives_a_restart() {
 }
 
 #[test]
+fn form_publish_keeps_the_properties_in_ext_fields() {
+    let gateway = start();
+    let receiver = Receiver::with(|_| ret_code(1));
+    subscribe(&gateway, &receiver.url(), "t", "ASYNC");
+    let publish = |id: &str, properties: &str| {
+        let message = [("topic", "t"), ("content", "x"), ("bizseqno", id), ("extFields", properties)];
+        assert_eq!(send(&gateway, "104", "eventmeshmessage", &message)["retCode"], 0);
+        serde_json::from_str::<Value>(&field(&receiver.post(), "extFields")).expect("JSON")
+    };
+    let properties = publish("1", r#"{"tenant":"acme","bizseqno":"stale"}"#);
+    assert_eq!([&properties["tenant"], &properties["bizseqno"]], ["acme", "1"]);
+
+    assert_eq!(publish("2", "tenant=acme").get("tenant"), None);
+    wait_until("the warning", || gateway.log().contains("must be a JSON object").then_some(()));
+}
+
+#[test]
+fn unknown_path_is_dispatched_by_its_request_code() {
+    let gateway = start();
+    let client = || gateway.http_on("eventmesh-http");
+    let route = "POST /eventmesh/heartbeat";
+    let headers = [("code", "203"), ("idc", "FT"), ("sys", "1234"), ("pid", "1")];
+    let heartbeat = |entities: &str| {
+        let form = format!("clientType=SUB&consumerGroup=C&heartbeatEntities={entities}");
+        client().headers(&headers).send_text(route, &form).expect_status(200).json()
+    };
+    assert_eq!(heartbeat("[]")["retCode"], 0);
+    let refusal = heartbeat("7");
+    assert!(refusal["retMsg"].as_str().expect("a reason").starts_with("heartbeatEntities"), "{refusal}");
+    assert_eq!(client().send_text(route, "").status, 404);
+}
+
+#[test]
 fn form_has_the_whole_event_only_if_it_was_published_as_cloudevents() {
     let gateway = start();
     let receiver = Receiver::with(|_| ret_code(1));
@@ -351,7 +384,9 @@ fn ignored_options_are_logged_once() {
         "POST /events/subscribe",
         &json!({"clientId": "c", "topic": "t", "mode": "BROADCAST", "group": "g"}),
     );
-    send(&gateway, "104", "", &[("topic", "t"), ("bizseqno", "1"), ("extFields", r#"{"a":"b"}"#)]);
+    let event =
+        json!({"specversion": "1.0", "id": "1", "source": "/s", "type": "k", "subject": "t"}).to_string();
+    send(&gateway, "104", "cloudevents", &[("content", &event), ("extFields", r#"{"a":"b"}"#)]);
     let warnings = |option: &str| {
         gateway.log().lines().filter(|line| line.contains("ignoring option") && line.contains(option)).count()
     };

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use framegate_adaptor_api::http::extend_timeout;
 use framegate_broker::Access;
 use serde_json::Value;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout};
 
 use super::query::select_queue;
 use super::{Caller, Gateway, Operation, Output, TaskStream, push};
@@ -17,7 +17,7 @@ use crate::agents::Agent;
 use crate::convert::RequestMetadata;
 use crate::document;
 use crate::jsonrpc::{Call, Fault, FaultKind, Method};
-use crate::limits::{FIRST_REPLY_TIMEOUT, ID_BYTES_MAX, WAIT_MAX};
+use crate::limits::{FIRST_REPLY_TIMEOUT, ID_BYTES_MAX, WAIT_CHECK_INTERVAL, WAIT_MAX};
 use crate::model::{
     Version, View, find_misspelled, is_unambiguous, params_to_v1, params_to_v03, result_to_v03,
 };
@@ -46,7 +46,8 @@ struct WaitOptions {
     immediate: bool,
     /// The number of recent messages to include in the returned task. `None` includes all.
     history: Option<usize>,
-    wait: Duration,
+    /// `None` waits until the task ends or needs input. The task's own timeouts bound that wait.
+    wait: Option<Duration>,
 }
 
 pub(super) async fn send(
@@ -85,9 +86,11 @@ pub(super) async fn send(
     let configuration = &params["configuration"];
     let history = configuration["historyLength"].as_u64().and_then(|length| usize::try_from(length).ok());
     let immediate = configuration["returnImmediately"] == true;
-    let longest =
-        if immediate { FIRST_REPLY_TIMEOUT.min(gateway.settings.wait) } else { gateway.settings.wait };
-    let wait = operation.wait.map_or(longest, |wait| wait.min(if immediate { longest } else { WAIT_MAX }));
+    let wait = if immediate {
+        [Some(FIRST_REPLY_TIMEOUT), gateway.settings.wait, operation.wait].into_iter().flatten().min()
+    } else {
+        operation.wait.map(|wait| wait.min(WAIT_MAX)).or(gateway.settings.wait)
+    };
     let options = WaitOptions { immediate, history, wait };
     await_response(gateway, snapshot, operation.version, options).await
 }
@@ -204,20 +207,18 @@ fn restrict_references(
     Some(allowed)
 }
 
-/// Waits for the agent's response. On timeout, returns the current task so that the client can poll it.
+/// Waits for the agent's response. On timeout or shutdown, returns the current task so that the client can poll it.
 async fn await_response(
     gateway: &Gateway,
     snapshot: TaskSnapshot,
     version: Version,
     options: WaitOptions,
 ) -> Result<Output, Fault> {
-    extend_timeout(options.wait);
-    let deadline = Instant::now() + options.wait;
     let mut stopping = gateway.http.stopping.clone();
     let TaskSnapshot { key, mut events, .. } = snapshot;
-    let response = resolve(gateway, &key, &mut events, options.immediate);
+    let response = resolve(gateway, &key, &mut events, options);
     let resolved = tokio::select! {
-        resolved = timeout_at(deadline, response) => resolved.ok(),
+        resolved = response => resolved,
         _ = stopping.wait_for(|stopping| *stopping) => None,
     };
     match resolved {
@@ -239,8 +240,35 @@ async fn await_response(
     Ok(Output::Result(document::to_string(&result).into()))
 }
 
-/// Waits for the event that ends a blocking call. With `immediate`, any event ends it.
-async fn resolve(gateway: &Gateway, key: &str, events: &mut EventReader, immediate: bool) -> Resolved {
+/// Waits for the event that ends a blocking call, or returns `None` on timeout. With `immediate`, any event ends it.
+async fn resolve(
+    gateway: &Gateway,
+    key: &str,
+    events: &mut EventReader,
+    options: WaitOptions,
+) -> Option<Resolved> {
+    let started = Instant::now();
+    loop {
+        let remaining = options.wait.map_or(Duration::MAX, |wait| wait.saturating_sub(started.elapsed()));
+        let interval = remaining.min(WAIT_CHECK_INTERVAL);
+        extend_timeout(interval);
+        match timeout(interval, next_resolution(gateway, key, events, options.immediate)).await {
+            Ok(resolved) => return Some(resolved),
+            Err(_) if interval == remaining => return None,
+            // A task that is removed, for example with its user, emits no event.
+            Err(_) if gateway.tasks.snapshot(key, View::SUMMARY).is_none() => return Some(Resolved::Task),
+            Err(_) => {}
+        }
+    }
+}
+
+/// Skips the events that do not end the call. This function is cancel safe.
+async fn next_resolution(
+    gateway: &Gateway,
+    key: &str,
+    events: &mut EventReader,
+    immediate: bool,
+) -> Resolved {
     loop {
         match events.next().await {
             LogItem::Event(event) => match event.resolution {

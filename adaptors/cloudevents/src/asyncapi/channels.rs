@@ -3,20 +3,20 @@
 //! Permissions are checked on a pattern as on a name. A client that may use only `orders.eu` therefore does not see
 //! the channel `orders.*`, but finds its schema in the channel of that topic.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
-use framegate_adaptor_api::{Client, SpellingPlugin};
+use framegate_adaptor_api::Client;
 use framegate_broker::schema::Schema;
 use framegate_broker::{Access, Kind, Name};
 use serde_json::{Map, Value, json};
 
+use super::addressing::{Addressing, noun};
 use super::embed::embed;
 use super::key;
 use crate::limits::{ASYNCAPI_BYTES_MAX, ASYNCAPI_TOPICS_MAX};
 
-/// References to the servers. `None` has those that separate words with dots. A protocol with another spelling, such
-/// as MQTT, has its own entry, and its own channel for each topic.
-pub(super) type ServerGroups = BTreeMap<Option<&'static str>, Vec<Value>>;
+/// References to the servers that can use a topic, or to those that can use a queue. Each group gets its own channel.
+pub(super) type ServerGroups = BTreeMap<Addressing, Vec<Value>>;
 
 /// The channels of one client, with their operations and the schemas that they refer to.
 #[derive(Default)]
@@ -24,6 +24,8 @@ pub(super) struct Channels {
     channels: Map<String, Value>,
     operations: Map<String, Value>,
     schemas: Map<String, Value>,
+    /// The ids of the topics and queues that have channels.
+    described: HashSet<String>,
     bytes: usize,
     is_truncated: bool,
 }
@@ -33,19 +35,19 @@ impl Channels {
         client: &Client,
         schemas: &[Schema],
         topics: &[Name],
-        groups: &ServerGroups,
+        [topic_servers, queue_servers]: &[ServerGroups; 2],
     ) -> Self {
         let mut channels = Self { is_truncated: topics.len() > ASYNCAPI_TOPICS_MAX, ..Self::default() };
         for schema in schemas {
             let Ok(pattern) = Name::new(schema.pattern()) else { continue };
-            for kind in [Kind::Topic, Kind::Queue] {
+            for (kind, groups) in [(Kind::Topic, topic_servers), (Kind::Queue, queue_servers)] {
                 if applies(schema, kind, &pattern) {
                     channels.add(client, schemas, kind, &pattern, groups);
                 }
             }
         }
         for topic in topics.iter().take(ASYNCAPI_TOPICS_MAX) {
-            channels.add(client, schemas, Kind::Topic, topic, groups);
+            channels.add(client, schemas, Kind::Topic, topic, topic_servers);
         }
         channels
     }
@@ -58,10 +60,10 @@ impl Channels {
     }
 
     fn add(&mut self, client: &Client, schemas: &[Schema], kind: Kind, name: &Name, groups: &ServerGroups) {
-        let noun = if kind == Kind::Topic { "topic" } else { "queue" };
+        let noun = noun(kind);
         let id = format!("{noun}.{}", key(name));
         let actions = permitted_actions(client, kind, name);
-        if actions.is_empty() || self.channels.contains_key(&id) {
+        if actions.is_empty() || self.described.contains(&id) {
             return;
         }
         if self.bytes > ASYNCAPI_BYTES_MAX {
@@ -75,29 +77,24 @@ impl Channels {
             [only] => json!({"contentType": "application/json", "payload": only}),
             all => json!({"contentType": "application/json", "payload": {"allOf": all}}),
         };
-        for (&protocol, servers) in groups {
-            if protocol.is_some() && kind != Kind::Topic {
-                continue;
-            }
-            let id = protocol.map_or_else(|| id.clone(), |protocol| format!("{}.{id}", key(protocol)));
-            let mut channel = addressed_channel(name, protocol);
-            channel["title"] = format!("{noun} {}", spell(name, protocol)).into();
+        for (addressing, servers) in groups {
+            let id = addressing.channel_id(&id);
+            let mut channel = addressing.channel(kind, name, &client.vhost);
+            channel["title"] = format!("{noun} {}", addressing.spell(name)).into();
             channel["messages"][&id] = message.clone();
-            // A channel without `servers` is available on all of them.
-            if groups.len() > 1 {
-                channel["servers"] = json!(servers);
+            channel["servers"] = json!(servers);
+            for action in &actions {
+                let mut operation =
+                    json!({"action": action, "channel": {"$ref": format!("#/channels/{id}")}});
+                if let Some(bindings) = addressing.operation_bindings(kind, action) {
+                    operation["bindings"] = bindings;
+                }
+                self.operations.insert(format!("{action}.{id}"), operation);
             }
-            self.insert(id, channel, &actions);
+            self.bytes += channel.to_string().len();
+            self.channels.insert(id, channel);
         }
-    }
-
-    fn insert(&mut self, id: String, channel: Value, actions: &[&str]) {
-        for action in actions {
-            let operation = json!({"action": action, "channel": {"$ref": format!("#/channels/{id}")}});
-            self.operations.insert(format!("{action}.{id}"), operation);
-        }
-        self.bytes += channel.to_string().len();
-        self.channels.insert(id, channel);
+        self.described.insert(id);
     }
 
     /// Returns a reference to a schema, which is embedded on first use.
@@ -128,29 +125,4 @@ fn applies(schema: &Schema, kind: Kind, name: &str) -> bool {
     // `*` matches the word `#`, but not all the names that it stands for.
     let may_be_narrower = name.contains('#') && schema.pattern().contains('*');
     has_kind && (schema.pattern() == name || (!may_be_narrower && schema.matches(name)))
-}
-
-/// Returns a channel whose address has a parameter for each wildcard.
-fn addressed_channel(pattern: &str, protocol: Option<&str>) -> Value {
-    let mut channel = json!({"address": null});
-    let mut words = Vec::new();
-    for (index, word) in pattern.split('.').enumerate() {
-        if matches!(word, "*" | "#") {
-            let parameter = format!("word{}", index + 1);
-            let description = if word == "*" { "One word" } else { "Any number of words" };
-            channel["parameters"][&parameter] = json!({"description": description});
-            words.push(format!("{{{parameter}}}"));
-        } else if word.contains(['{', '}', '?', '#']) {
-            // An address cannot hold these characters, so only the title has the name.
-            return json!({"address": null});
-        } else {
-            words.push(word.to_owned());
-        }
-    }
-    channel["address"] = spell(&words.join("."), protocol).into();
-    channel
-}
-
-fn spell(name: &str, protocol: Option<&str>) -> String {
-    protocol.map_or_else(|| name.to_owned(), |protocol| SpellingPlugin::spell(protocol, name))
 }

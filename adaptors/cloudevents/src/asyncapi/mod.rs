@@ -1,15 +1,17 @@
 //! The AsyncAPI 3 document: the listeners, and the topics and schemas that the caller may use.
 
+mod addressing;
 mod channels;
 mod embed;
 
 use bytes::Bytes;
 use framegate_adaptor_api::http::{Endpoint, Endpoints, host_name};
-use framegate_adaptor_api::{Client, HttpContext, Reservation, SpellingPlugin};
+use framegate_adaptor_api::{Client, HttpContext, Reservation};
 use framegate_broker::{Kind, Name};
 use serde_json::{Map, Value, json};
 use tokio::sync::Mutex;
 
+use self::addressing::Addressing;
 use self::channels::{Channels, ServerGroups, permitted_actions};
 use crate::http::problem::Problem;
 use crate::limits::ASYNCAPI_TOPICS_MAX;
@@ -49,7 +51,7 @@ pub(crate) async fn describe(http: &HttpContext, client: &Client, url: &str) -> 
         .await?;
     let endpoints = http.state().get::<Endpoints>();
     let servers = servers(&endpoints.0, &client.vhost, url);
-    let groups = group_by_spelling(&endpoints.0, &servers);
+    let groups = [Kind::Topic, Kind::Queue].map(|kind| group_by_addressing(&endpoints.0, &servers, kind));
     let mut document = json!({
         "asyncapi": "3.0.0",
         "info": {"title": "framegate", "version": env!("CARGO_PKG_VERSION"), "description": DESCRIPTION},
@@ -73,7 +75,13 @@ fn servers(endpoints: &[Endpoint], vhost: &str, url: &str) -> Map<String, Value>
     for endpoint in endpoints.iter().filter(|endpoint| [vhost, "/"].contains(&endpoint.vhost.as_str())) {
         let addr = endpoint.addr;
         let host = if addr.ip().is_loopback() { addr.to_string() } else { format!("{name}:{}", addr.port()) };
-        servers.insert(key(endpoint.name), json!({"host": host, "protocol": endpoint.scheme}));
+        let mut server = json!({"host": host, "protocol": endpoint.scheme});
+        match (endpoint.scheme.as_str(), endpoint.protocol) {
+            ("ws" | "wss", "mqtt") => server["pathname"] = "/mqtt".into(),
+            ("ws" | "wss", "stomp") => server["pathname"] = "/ws".into(),
+            _ => {}
+        }
+        servers.insert(key(endpoint.name), server);
     }
     // The request's own address is also right behind a proxy.
     let own = json!({"host": authority, "protocol": scheme, "pathname": format!("{prefix}/v1")});
@@ -81,15 +89,19 @@ fn servers(endpoints: &[Endpoint], vhost: &str, url: &str) -> Map<String, Value>
     servers
 }
 
-fn group_by_spelling(endpoints: &[Endpoint], servers: &Map<String, Value>) -> ServerGroups {
+/// Groups the servers that can use a topic or queue by their form of address.
+fn group_by_addressing(endpoints: &[Endpoint], servers: &Map<String, Value>, kind: Kind) -> ServerGroups {
     let mut groups = ServerGroups::new();
     for id in servers.keys() {
-        let protocol = endpoints
-            .iter()
-            .find(|endpoint| key(endpoint.name) == *id)
-            .map(|endpoint| endpoint.protocol)
-            .filter(|protocol| SpellingPlugin::spell(protocol, "a.b") != "a.b");
-        groups.entry(protocol).or_default().push(json!({"$ref": format!("#/servers/{id}")}));
+        let addressing = if id == "http" {
+            Some(Addressing::Http)
+        } else {
+            let endpoint = endpoints.iter().find(|endpoint| key(endpoint.name) == *id);
+            endpoint.and_then(|endpoint| Addressing::of(endpoint.protocol, kind))
+        };
+        if let Some(addressing) = addressing {
+            groups.entry(addressing).or_default().push(json!({"$ref": format!("#/servers/{id}")}));
+        }
     }
     groups
 }

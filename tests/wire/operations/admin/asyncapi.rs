@@ -33,7 +33,14 @@ fn asyncapi_lists_a_bounded_number_of_the_topics_and_schemas_that_the_caller_may
     assert_eq!(document["servers"]["amqp"], json!({"host": gateway.address("amqp"), "protocol": "amqp"}));
     assert_eq!(
         keys(&document["operations"]),
-        ["send.topic.orders._2A", "send.topic.orders.eu", "receive.topic.prices.eu"]
+        [
+            "send.topic.orders._2A",
+            "send.http.topic.orders._2A",
+            "send.topic.orders.eu",
+            "send.http.topic.orders.eu",
+            "receive.topic.prices.eu",
+            "receive.http.topic.prices.eu"
+        ]
     );
     assert_eq!(keys(&document["components"]["schemas"]), ["orders", "prices"]);
     assert!(!document.to_string().contains("secret"), "{document}");
@@ -47,6 +54,10 @@ fn asyncapi_lists_a_bounded_number_of_the_topics_and_schemas_that_the_caller_may
         assert_eq!(response.status, 202, "{}", response.text());
     }
     let document = describe();
-    assert_eq!(keys(&document["channels"]).len(), 1001, "one pattern and 1,000 topics");
+    assert_eq!(
+        keys(&document["channels"]).len(),
+        2 * 1001,
+        "a name and a path for one pattern and 1,000 topics"
+    );
     assert_eq!(document["x-framegate-truncated"], true);
 }

@@ -1,4 +1,4 @@
-//! The legacy form protocol that the Java SDK uses: `POST /`, with the operation in the `code` header.
+//! The legacy form protocol that the SDKs use: `POST /`, with the operation in the `code` header.
 //!
 //! Responses always have status 200 and report the result in `retCode`.
 
@@ -14,10 +14,10 @@ use framegate_adaptor_api::{Client, Credentials, Inbound, LoginError, Secret, no
 use framegate_broker::Name;
 use framegate_frame::names;
 use serde_json::value::RawValue;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use super::reply::reply_response;
-use crate::codec::json::string_member;
+use crate::codec::json::{StringMembers, string_member};
 use crate::codec::topics;
 use crate::convert::parse_accept;
 use crate::format::Format;
@@ -160,6 +160,27 @@ impl FormRequest<'_> {
         self.field(name).ok_or_else(|| Failure::body(format!("{name} is missing")))
     }
 
+    /// Returns the properties of a MeshMessage: the members of `extFields`, and the fields that override them.
+    fn properties(&self) -> Map<String, Value> {
+        let mut properties = Map::new();
+        match serde_json::from_str::<StringMembers<'_>>(self.field("extFields").unwrap_or("{}")) {
+            Ok(members) => {
+                for (name, value) in members.0 {
+                    properties.insert(name.into_owned(), value.into());
+                }
+            }
+            Err(_) => self
+                .state
+                .warn_ignored("extFields", "it must be a JSON object within the limit on properties"),
+        }
+        for name in ["ttl", "bizseqno", "uniqueid", "tag"] {
+            if let Some(value) = self.field(name) {
+                properties.insert(name.to_owned(), value.into());
+            }
+        }
+        properties
+    }
+
     /// Decodes the event, and returns it with its topic and format.
     fn event(&self) -> Result<(Name, Inbound, Format), Failure> {
         let format = Format::parse(Some(text(self.headers, "protocoltype"))).map_err(Failure::header)?;
@@ -168,18 +189,15 @@ impl FormRequest<'_> {
             Format::CloudEvents => self.state.converter.decode(format, content.as_bytes(), ""),
             Format::Mesh => {
                 let id = self.require("bizseqno")?;
-                let properties = ["ttl", "bizseqno", "uniqueid", "tag"];
-                let properties = properties.iter().filter_map(|name| Some((*name, self.field(name)?)));
-                let properties: serde_json::Map<String, Value> =
-                    properties.map(|(name, value)| (name.to_owned(), value.into())).collect();
+                let properties = self.properties();
                 let message =
                     json!({"topic": self.require("topic")?, "properties": properties, "body": content});
                 self.state.converter.decode(Format::Mesh, message.to_string().as_bytes(), id)
             }
         };
         let inbound = with_trace_context(inbound.map_err(Failure::body)?, self.headers);
-        if self.field("extFields").is_some_and(|fields| fields != "{}") {
-            self.state.warn_ignored("extFields", "only replies use it");
+        if format == Format::CloudEvents && self.field("extFields").is_some_and(|fields| fields != "{}") {
+            self.state.warn_ignored("extFields", "a CloudEvent must carry its extensions itself");
         }
         if inbound.ttl_ms.is_none() && self.field("ttl").is_some() {
             self.state.warn_ignored("ttl", "it must be an integer, and a CloudEvent must carry it itself");

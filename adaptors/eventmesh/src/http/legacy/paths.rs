@@ -11,7 +11,7 @@ use serde::de::IgnoredAny;
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use super::codes::{Failure, RetCode, login, response, subscribe_items};
+use super::codes::{self, Failure, RetCode, login, response, subscribe_items};
 use crate::codec::json::string_member;
 use crate::codec::topics::TopicItem;
 use crate::convert::parse_accept;
@@ -54,6 +54,10 @@ pub(crate) async fn handle(state: &Arc<HttpState>, path: &[&str], request: Reque
         | ["publish", _]
         | ["subscribe" | "unsubscribe", "local"]
         | ["topic", "create" | "delete"] => require_method(&request, &Method::POST)?,
+        // EventMesh dispatches an unknown path by its request code. The Rust SDK sends its heartbeats this way.
+        _ if request.method() == Method::POST && request.headers().contains_key("code") => {
+            return Ok(codes::handle(state, request).await);
+        }
         _ => return Err(not_found()),
     }
     let (head, body) = request.into_parts();
