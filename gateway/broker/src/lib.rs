@@ -32,7 +32,7 @@ mod inspect;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::types::explanation::{Explanation, Step, StepKind, StepOutcome, Verdict};
-    pub use crate::types::history::EventRemoval;
+    pub use crate::types::history::{EventRemoval, RemovalWatcher};
     pub use crate::types::job_report::JobReport;
     pub use crate::types::principal::{Action, Trust};
     pub use crate::types::problem::{Losses, Place, Problem, Reason};

@@ -98,7 +98,7 @@ pub const HISTORY_BYTES_MAX: usize = 4 * 1024 * 1024;
 pub const REMOVAL_OFFSETS_MAX: usize = 1000;
 /// Internal: the number of removals that apply to the events which a stalled subscriber has already taken.
 pub(crate) const REMOVALS_REMEMBERED_MAX: usize = 64;
-/// Internal: the number of removals that wait to be sent to a mirror.
+/// Internal: the number of removals that wait for a mirror or a webhook.
 pub(crate) const REMOVALS_UNSENT_MAX: usize = 256;
 /// Maximum number of leaves that wait for `presence.leave_delay_ms`, per shard. Further ones take effect at once.
 pub(crate) const DELAYED_LEAVES_MAX: usize = 131_072;

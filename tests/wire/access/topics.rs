@@ -17,6 +17,9 @@ pub(super) fn topic_scopes(row: &Row, topic: &str) -> String {
 
 /// Like `topic_scopes`, with browser scopes. Only a row that names one of bob's queues gets the scopes for those.
 pub(super) fn browser_scopes(row: &Row, topic: &str) -> String {
+    if row.topic_scopes == ["configure"] {
+        return format!("subscribe:topic:{topic} publish:topic:{topic}");
+    }
     let scopes = topic_scopes(row, topic)
         .replace("read:topic:", "subscribe:topic:")
         .replace("write:topic:", "publish:topic:");

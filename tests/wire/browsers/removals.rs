@@ -135,23 +135,23 @@ fn groups_and_webhooks_skip_a_removed_event() {
     let gateway = Gateway::start_with(Options::default().config(ALLOW_LOOPBACK));
     let poll =
         |max: u32| gateway.http().get(&format!("/v1/topics/room/events?group=g&from=earliest&max={max}"));
+    // The webhooks hold their events until a batch is full.
     let receivers = ["room", "*"].map(|topic| {
-        let receiver = Receiver::with(|_| Reaction::status(503));
-        let webhook = json!({"config": {"topic": topic}, "sink": receiver.url(), "maxInflight": 1});
+        let receiver = Receiver::start();
+        let webhook = json!({
+            "config": {"topic": topic}, "sink": receiver.url(), "mode": "batched", "maxBatch": 3, "maxWaitMs": 60_000,
+        });
         gateway.http().ok("POST /v1/subscriptions", &webhook);
         receiver
     });
-    publish(&gateway, &["in flight", "spam", "end"]);
+    publish(&gateway, &["leased spam", "spam"]);
     let leased = poll(1)[0]["framegateackid"].take();
-    receivers.iter().for_each(|receiver| assert_eq!(receiver.post().json()["data"], "in flight"));
 
     assert_eq!(remove(&gateway, "?offset=0,1"), 2);
     gateway.http().send("POST /v1/acks", &json!({"nacks": [leased]}));
-    assert_eq!(harness::client::column(&poll(10), "data"), json!(["end"]));
-    for receiver in receivers {
-        // A retry of the first event may have started before the removal.
-        let texts = std::iter::repeat_with(|| receiver.post().json()["data"].take());
-        assert_eq!(texts.take(3).find(|text| text != "in flight"), Some(json!("end")));
+    publish(&gateway, &["a", "b", "c"]);
+    for events in [poll(10)].into_iter().chain(receivers.map(|receiver| receiver.post().json())) {
+        assert_eq!(harness::client::column(&events, "data"), json!(["a", "b", "c"]));
     }
 }
 
@@ -166,7 +166,7 @@ fn removing_the_last_retained_event_deletes_the_retained_message() {
     device.subscribe("room", 0);
     assert_eq!(device.bodies(), [r#""current""#]);
     remove(&gateway, "?offset=1");
-    assert_eq!(gateway.admin().fetch("/retained?topic=room").status, 404);
+    assert_eq!(gateway.admin().get("/retained?topic=room")["messages"], json!([]));
 }
 
 #[test]

@@ -241,7 +241,7 @@ fn options_without_effect_are_logged_once() {
     for query in ["topic=t&member=m&slow=latest_only", "topic=t&member=m", "topic=t&group=g&rewind=1"] {
         assert_eq!(Sse::open(&address, query, &[]).status, 200);
     }
-    for path in ["events?group=g&ack=auto&lease=5", "history?filter=[]&limit=1"] {
+    for path in ["events?group=g&ack=auto&lease=5", "history?group=g&limit=1"] {
         assert_eq!(http::Client::new(&address).fetch(&format!("/v1/topics/t/{path}")).status, 200);
     }
     assert_eq!(http::publish(&address, "t", &event("1", &json!({"emttl": "soon"}))).status, 202);
@@ -249,7 +249,7 @@ fn options_without_effect_are_logged_once() {
     ws.call(json!({"op": "hello", "heartbeat": 5}));
     ws.call(json!({"op": "subscribe", "sub": "s", "topic": "t", "distribution": "sticky"}));
 
-    let expected = ["member", "rewind", "lease", "filter", "emttl", "heartbeat", "distribution"];
+    let expected = ["member", "rewind", "lease", "group", "emttl", "heartbeat", "distribution"];
     let log =
         wait_until("the last warning", || Some(gateway.log()).filter(|log| log.contains("distribution")));
     let warnings: Vec<_> = log.lines().filter(|line| line.contains("ignoring option")).collect();

@@ -102,7 +102,7 @@ fn errors_name_the_invalid_parameter() {
     for (method, path, allowed) in [
         ("DELETE", "/v1/topics/t/events", "GET, POST, OPTIONS"),
         ("POST", "/v1/topics/t/presence", "GET, OPTIONS"),
-        ("POST", "/v1/topics/t/history", "GET, OPTIONS"),
+        ("POST", "/v1/topics/t/history", "GET, DELETE, OPTIONS"),
         ("GET", "/v1/topics/t/request", "POST, OPTIONS"),
         ("GET", "/v1/acks", "POST, OPTIONS"),
     ] {
@@ -111,7 +111,7 @@ fn errors_name_the_invalid_parameter() {
     }
     for (path, allowed) in [
         ("/v1/topics/t/events", "GET, POST, OPTIONS"),
-        ("/v1/topics/t/history", "GET, OPTIONS"),
+        ("/v1/topics/t/history", "GET, DELETE, OPTIONS"),
         ("/v1/acks", "POST, OPTIONS"),
     ] {
         let response = gateway.http().send(&format!("OPTIONS {path}"), &Value::Null);

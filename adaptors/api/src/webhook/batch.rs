@@ -55,6 +55,20 @@ impl UnsentDeliveries {
         self.singles.extend(batch);
     }
 
+    /// Takes the selected deliveries out.
+    pub(super) fn extract(&mut self, is_selected: impl Fn(&Delivery) -> bool) -> Vec<Delivery> {
+        let (mut selected, others): (Vec<_>, Vec<_>) = self.singles.drain(..).partition(&is_selected);
+        self.singles = others.into();
+        for (delivery, since) in std::mem::take(&mut self.pending) {
+            if is_selected(&delivery) {
+                selected.push(delivery);
+            } else {
+                self.pending.push_back((delivery, since));
+            }
+        }
+        selected
+    }
+
     pub(super) fn next_batch(&mut self, batching: Option<&Batching>, now: Instant) -> NextBatch {
         if let Some(delivery) = self.singles.pop_front() {
             return NextBatch::Ready(vec![delivery]);

@@ -7,6 +7,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
+use framegate_broker::internal::RemovalWatcher;
 use framegate_broker::{
     BrokerError, Connection, Consume, ConsumerId, Define, Delivery, Effect, Filter, GroupSpec, Lease, Member,
     Outbox, Outcome, Position, Request, RequestId, Settle,
@@ -178,6 +179,7 @@ impl<H: Handler> Worker<H> {
             let session = async {
                 let (connection, outbox) =
                     client.broker.connect_internal(&client.principal, &client.vhost, &label)?;
+                let removals = client.broker.watch_removals();
                 connection.submit(self.join_requests()).await?;
                 let session = Session {
                     worker: &self,
@@ -186,6 +188,7 @@ impl<H: Handler> Worker<H> {
                     connection,
                     last_request: CONSUME,
                     backlog: UnsentDeliveries::default(),
+                    removals,
                     throttle: throttle.as_mut(),
                     state: State::Running,
                 };
@@ -271,6 +274,7 @@ struct Session<'a, H> {
     connection: Connection,
     last_request: RequestId,
     backlog: UnsentDeliveries,
+    removals: RemovalWatcher,
     throttle: Option<&'a mut Throttle>,
     state: State,
 }
@@ -284,6 +288,7 @@ impl<H: Handler> Session<'_, H> {
     ) -> Result<Exit, BrokerError> {
         let mut in_flight = FuturesUnordered::new();
         loop {
+            self.drop_removed().await?;
             let wake_at = loop {
                 match self.next_batch(in_flight.len()) {
                     NextBatch::Ready(batch) => in_flight.push(self.worker.send(batch)),
@@ -308,6 +313,15 @@ impl<H: Handler> Session<'_, H> {
                 () = sleep_until(wake_at.unwrap_or_else(Instant::now)), if wake_at.is_some() => {}
             }
         }
+    }
+
+    /// Drops the waiting events that a client has removed from their topic.
+    async fn drop_removed(&mut self) -> Result<(), BrokerError> {
+        while let Some(is_removed) = self.removals.next_removal() {
+            let removed = self.backlog.extract(is_removed);
+            self.settle(&removed, std::iter::repeat(Outcome::Ack)).await?;
+        }
+        Ok(())
     }
 
     fn failing_since(&self) -> Option<Instant> {

@@ -42,7 +42,7 @@ impl BinaryFormat {
     pub(crate) fn encode(&mut self, message: Egress<'_>) -> Bytes {
         visit(message, None, self);
         if let Some(time) = accepted_at(message) {
-            self.attribute(ACCEPTED_AT, &time, Scalar::Text);
+            self.attribute(ACCEPTED_AT, &time.to_string(), Scalar::Text);
         }
         let is_http_coding = |label: &&str| {
             ["gzip", "deflate", "br", "zstd"].iter().any(|name| name.eq_ignore_ascii_case(label))

@@ -21,7 +21,6 @@ use super::attributes::{
 use super::chunks::{ChunkEncoding, DataChunks};
 use super::model::Scalar;
 use super::rules::check_value;
-use super::time::format_time;
 
 /// Escaping can multiply the size of data. Beyond this size, base64 is used instead.
 const EXPANDED_BYTES_MAX: usize = 128 << 20;
@@ -110,7 +109,7 @@ impl JsonFormat {
             map.serialize_entry(CURSOR, &format_args!("{cursor}"))?;
         }
         if let Some(time) = self.has_time.then(|| accepted_at(message)).flatten() {
-            map.serialize_entry(ACCEPTED_AT, &time)?;
+            map.serialize_entry(ACCEPTED_AT, &format_args!("{time}"))?;
         }
         if self.is_ephemeral {
             map.serialize_entry(EPHEMERAL, &true)?;
@@ -127,9 +126,9 @@ impl JsonFormat {
 }
 
 /// Returns the time at which the broker accepted a message. That of an old retained message is unknown.
-pub(super) fn accepted_at(message: Egress<'_>) -> Option<String> {
-    let time_ms = message.envelope.time_ms;
-    (time_ms > 0).then(|| format_time(time_ms))
+pub(super) fn accepted_at(message: Egress<'_>) -> Option<jiff::Timestamp> {
+    let time_ms = i64::try_from(message.envelope.time_ms).ok().filter(|ms| *ms > 0)?;
+    jiff::Timestamp::from_millisecond(time_ms).ok()
 }
 
 /// The adaptor format for only the `data` or `data_base64` member, without braces. Empty if there is no data.

@@ -84,6 +84,7 @@ pub(crate) async fn read(
     if let Some(next) = history.next {
         response.headers_mut().insert(NEXT, next.0.into());
     }
+    query.warn_unused(codec, |name| READ_PARAMETERS.contains(&name));
     let mut warnings = Warnings::default();
     query.warn_unknown(&mut warnings);
     for name in query.unused_names(|name| READ_PARAMETERS.contains(&name)) {

@@ -7,12 +7,19 @@ use super::pending_call::PendingCall;
 use crate::destination::authorize_removal;
 use crate::shard::command::{Command, Task};
 use crate::types::error::BrokerError;
-use crate::types::history::EventRemoval;
+use crate::types::history::{EventRemoval, RemovalWatcher};
 use crate::types::name::Name;
 use crate::types::principal::Principal;
 use crate::types::request::Reply;
 
 impl Broker {
+    /// Starts to collect the removals of events.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn watch_removals(&self) -> RemovalWatcher {
+        RemovalWatcher(self.shared().removed_events.subscribe())
+    }
+
     /// Removes events from a topic, and returns their number once that is durable.
     #[doc(hidden)]
     pub async fn remove_events(

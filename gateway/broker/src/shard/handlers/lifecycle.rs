@@ -21,6 +21,7 @@ use crate::shard::queue::Recipient;
 use crate::types::group::Member;
 use crate::types::ids::{ConnectionId, QueueId, Seq};
 use crate::types::job_group::JobSelector;
+use crate::types::job_report::JobReport;
 use crate::types::message::{DeathReason, Delivery};
 use crate::types::removal::RemovalReason;
 use crate::types::request::Reply;
@@ -186,6 +187,14 @@ pub(super) fn end_leases(shard: &mut Shard, queue: QueueId, key: ConsumerKey, se
     match shard.log.kind(queue) {
         Plain | Job | Session => job::on_leases_released(shard, queue, seqs),
         Group => shard.groups.mark_unblocked(queue, key),
+    }
+}
+
+/// Applies a consumer's result or error. Returns the messages that are still to be settled.
+pub(super) fn report(shard: &mut Shard, queue: QueueId, seqs: SeqSet, report: &JobReport) -> SeqSet {
+    match shard.log.kind(queue) {
+        Plain | Job => job::apply_report(shard, queue, seqs, report),
+        Group | Session => seqs,
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use framegate_storage::Lsn;
 
-use super::{Shard, consume, dead_letter, expiry, job, lifecycle, poison, reply, undeliverable};
+use super::{Shard, consume, dead_letter, expiry, lifecycle, poison, reply, undeliverable};
 use crate::metrics::Metrics;
 use crate::record::SeqSet;
 use crate::shard::consumer::{Leases, Released};
@@ -48,7 +48,7 @@ pub(super) fn handle_with_report(
     } else if let Some((queue, seqs)) = release(shard, key, seqs) {
         shard.emit().messages_settled(key, queue, &seqs, request.outcome, details);
         let seqs = match report {
-            Some(report) => job::apply_report(shard, queue, seqs, report),
+            Some(report) => lifecycle::report(shard, queue, seqs, report),
             None => seqs,
         };
         apply_outcome(shard, key, queue, seqs, request.outcome);

@@ -243,7 +243,7 @@ impl Topics {
         for entry in matches.iter().filter_map(|id| self.watches.get(id)) {
             entry.watch.withdraw(&removed);
         }
-        // This fails only if no mirror is linked.
+        // This fails only if there is no mirror and no webhook.
         let _ = shared.removed_events.send(removed);
     }
 

@@ -160,6 +160,8 @@ pub(crate) struct Model {
     /// Overflow-rejected messages waiting to be dead-lettered.
     overflow_dead_letters: Vec<(Envelope, Frame)>,
     dropped_jobs: Vec<jobs::DroppedJob>,
+    /// The last pass in which a dropped job changed other jobs.
+    drop_pass: Option<usize>,
     /// The number of delayed messages that the shard released in this pass and the model has yet to route.
     released_count: usize,
     /// Whether the message being routed comes from the broker rather than from a client.
@@ -235,6 +237,7 @@ impl Model {
             read_ms: 0,
             overflow_dead_letters: Vec::new(),
             dropped_jobs: Vec::new(),
+            drop_pass: None,
             released_count: 0,
             from_broker: false,
             expected_events: Vec::new(),

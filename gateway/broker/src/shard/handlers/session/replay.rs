@@ -161,7 +161,8 @@ fn replay(shard: &mut Shard, queue: QueueId, replays: &mut VecDeque<Replay>, bud
     let mut room = ready_max.saturating_sub(shard.queues.ready_count(queue, &shard.log));
     while let Some(Replay { pattern, after, started_at }) = replays.front_mut().filter(|_| *budget > 0) {
         *budget -= 1;
-        let range = KeyRange::Prefix { prefix: scoped(&vhost, key_prefix(pattern)), after: after.clone() };
+        let prefix = scoped(&vhost, key_prefix(pattern));
+        let range = KeyRange::Prefix { prefix, after: after.as_ref().map(past_all_values) };
         let mut found = Vec::new();
         let mut is_blocked = false;
         let mut is_done = true;
@@ -222,6 +223,13 @@ pub(super) fn key_prefix(pattern: &str) -> String {
         Some(words) => pattern.split('.').take(words).collect::<Vec<_>>().join("."),
         None => format!("{pattern}\0"),
     }
+}
+
+/// Returns a position after every value of the same routing key. A newer value is stored under another key.
+fn past_all_values(stored_key: &Arc<str>) -> Arc<str> {
+    stored_key
+        .split_once('\0')
+        .map_or_else(|| Arc::clone(stored_key), |(key, _)| format!("{key}\u{1}").into())
 }
 
 fn envelope(retained: RetainedKey<'_>, pattern: &Name, now_ms: u64) -> Envelope {

@@ -17,6 +17,8 @@ pub(crate) struct ExpectedJobEvent {
     /// The `JobEventKind` in `Debug` format.
     kind: String,
     gate: Gate,
+    /// Whether the shard may log the change one pass later than the model.
+    pub(super) may_take_next_pass: bool,
 }
 
 impl Model {
@@ -33,6 +35,7 @@ impl Model {
             id: id.cloned(),
             kind: format!("{kind:?}"),
             gate,
+            may_take_next_pass: false,
         });
     }
 
@@ -68,7 +71,13 @@ impl Model {
 
     /// Checks that the watcher has received every durable event.
     pub(crate) fn check_job_events_received(&self) -> Result<(), String> {
-        match self.job_events.iter().find(|expected| self.latest_lsn(expected.gate) <= self.durable) {
+        let latest_gate = |expected: &ExpectedJobEvent| match expected.gate {
+            Gate::Logged(pass) | Gate::AfterEarlier(pass) if expected.may_take_next_pass => {
+                Gate::Logged(self.pass().min(pass + 1))
+            }
+            gate => gate,
+        };
+        match self.job_events.iter().find(|expected| self.latest_lsn(latest_gate(expected)) <= self.durable) {
             Some(expected) => Err(format!("missing event {expected:?}")),
             None => Ok(()),
         }

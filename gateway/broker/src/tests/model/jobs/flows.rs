@@ -316,6 +316,7 @@ impl Model {
     /// Updates the parents that wait for dropped jobs, and returns whether there were any.
     pub(crate) fn fail_dropped(&mut self) -> bool {
         let mut changed = false;
+        let earlier_events = self.job_events.len();
         for (id, queue, mut links, reason) in std::mem::take(&mut self.dropped_jobs) {
             if links.parent.as_ref().is_some_and(|(parent, _)| self.waits_for(parent, &id)) {
                 if links.failure_policy == ChildFailurePolicy::Unheard {
@@ -325,6 +326,11 @@ impl Model {
                 changed = true;
             }
             changed |= !self.state.jobs.all.contains_key(&id) && self.fail_dependents(&id, reason);
+        }
+        // A parent that one drop has released may expire at once. The shard finds that in its next pass.
+        let pass = self.pass();
+        if changed && self.drop_pass.replace(pass) == Some(pass) {
+            self.job_events[earlier_events..].iter_mut().for_each(|event| event.may_take_next_pass = true);
         }
         changed
     }
