@@ -1,5 +1,9 @@
 //! JSON Schemas on topics and queues: each protocol's refusal, the limits, and storage.
 
+mod authoring;
+
+mod asyncapi;
+
 use harness::amqp_spec::*;
 use harness::bunqueue::{self, map};
 use harness::peers::a2a::text_message;
@@ -299,26 +303,6 @@ fn a_nullable_schema_accepts_a_typing_indicator_and_locates_other_errors() {
         server.admin().put("/schemas/chat", json!({"pattern": "rooms.*", "schema": schema}));
         assert_eq!(publish(Value::Null), Ok(()), "{schema}");
         assert_refused(publish(json!({"text": "too long"})), "at '/text'");
-    }
-}
-
-#[test]
-fn asyncapi_gives_each_server_the_address_that_its_clients_use() {
-    let server = start();
-    let document = server.login(ROOT).http("http").try_ok("GET /v1/asyncapi.json", &Value::Null).unwrap();
-    for (listener, expected) in [
-        ("mqtt", vec!["orders/{word2}"]),
-        // One is the topic's, and the other is the queue's.
-        ("amqp", vec!["orders.{word2}", "orders.{word2}"]),
-    ] {
-        let reference = json!({"$ref": format!("#/servers/{listener}")});
-        let channels = document["channels"].as_object().unwrap().values();
-        let addresses: Vec<_> = channels
-            .filter(|channel| channel["servers"].as_array().unwrap().contains(&reference))
-            .filter_map(|channel| channel["address"].as_str())
-            .filter(|address| address.ends_with("{word2}"))
-            .collect();
-        assert_eq!(addresses, expected, "{listener}");
     }
 }
 

@@ -31,8 +31,10 @@ fn clients_of_missing_protocols_are_named_once_for_each_protocol() {
     let rows = connections
         .map(|(protocol, user, vhost)| json!({"protocol": protocol, "user": user, "vhost": vhost}));
     let paths = json!({"/api/definitions": {}, "/api/definitions/%2F": {}, "/api/connections": rows});
-    let expected =
-        [r#"user "ann", user "bob": connected over AMQP 1.0"#, r#"user "eve": connected over the stream"#];
+    let expected = [
+        r#"user "ann", user "bob": connected over the protocol "AMQP 1-0""#,
+        r#"user "eve": connected over the protocol "stream""#,
+    ];
     for (flags, count) in [(&["--dry-run"][..], 2), (&["--vhost", "/"][..], 1)] {
         let (code, _, error) = import(&gateway, paths.clone(), flags);
         assert_eq!((code, error.matches("connected over").count()), (Some(0), count), "{error}");

@@ -774,6 +774,8 @@ export type Queue = {
   bytes: number;
   /** The size of the payloads. Jobs, and messages from before the last start, count with their attributes. */
   payload_bytes: number | null;
+  /** The part of `payload_bytes` that is in unacknowledged messages. */
+  unacked_payload_bytes: number | null;
   /** The change of `ready` per second. */
   ready_rate: number;
   /** The change of `unacked` per second. */
@@ -924,6 +926,7 @@ export type Schema = {
   pattern: string;
   apply_to: "all" | "topics" | "queues";
   mode: "enforce" | "warn";
+  check_formats: boolean;
   schema: Record<string, unknown> | boolean;
   checked: number;
   invalid: number;

@@ -1,6 +1,6 @@
 //! Summarizes the risks of an import, in one line for each.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
@@ -15,9 +15,8 @@ use crate::terminal;
 const NAMES_MAX: usize = 5;
 /// What the admin API reports as the age and size limits of a topic that has none.
 const UNLIMITED: u64 = (1 << 53) - 1;
-/// The protocols that framegate does not serve, each with its names in RabbitMQ's list of connections.
-const MISSING_PROTOCOLS: [(&str, &[&str]); 2] =
-    [("AMQP 1.0", &["AMQP 1-0", "Web AMQP 1-0"]), ("the stream protocol", &["stream"])];
+/// The last words of RabbitMQ's names for the protocols that framegate does not serve: AMQP 1.0 and streams.
+const MISSING_PROTOCOLS: [&str; 2] = ["1-0", "stream"];
 
 /// Prints a risk with the objects that it affects, if there are any.
 pub(super) fn summarize(objects: &[String], risk: &str) {
@@ -68,20 +67,20 @@ pub(super) fn protocols(rabbit: &Api, vhost: Option<&str>) {
             return terminal::warn(format_args!("cannot check the clients' protocols: {}", error.message));
         }
     };
-    for (protocol, names) in MISSING_PROTOCOLS {
-        let users: BTreeSet<_> = items(&connections)
-            .iter()
-            .filter(|connection| names.iter().any(|name| connection["protocol"] == *name))
-            .filter(|connection| vhost.is_none_or(|vhost| connection["vhost"] == vhost))
-            .map(|connection| format!("user {}", connection["user"]))
-            .collect();
-        summarize(
-            &Vec::from_iter(users),
-            &format!(
-                "connected over {protocol}, which framegate does not serve; change these applications to \
-                 an AMQP 0-9-1 client before the cutover"
-            ),
+    let mut users: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
+    for connection in items(&connections) {
+        let protocol = connection["protocol"].as_str().unwrap_or_default().trim_start_matches("Web ");
+        let is_missing = protocol.rsplit(' ').next().is_some_and(|word| MISSING_PROTOCOLS.contains(&word));
+        if is_missing && vhost.is_none_or(|vhost| connection["vhost"] == vhost) {
+            users.entry(protocol).or_default().insert(format!("user {}", connection["user"]));
+        }
+    }
+    for (protocol, users) in users {
+        let risk = format!(
+            "connected over the protocol {protocol:?}, which framegate does not serve; change these applications \
+             to a client of version 0-9-1 before the cutover"
         );
+        summarize(&Vec::from_iter(users), &risk);
     }
 }
 
