@@ -21,7 +21,8 @@ fn topic_subscription_is_confirmed_and_receives_events() {
     assert_eq!(
         client.message(),
         json!({"op": "event", "sub": "s\"", "cursor": "5.0:2", "seq": 1, "attempt": 1, "event": {
-            "specversion": "1.0", "id": "2", "source": "/t", "type": "t", "datacontenttype": "application/json", "data": 2}})
+            "specversion": "1.0", "id": "2", "source": "/t", "type": "t", "datacontenttype": "application/json",
+            "framegateoffset": "2", "data": 2}})
     );
     client.send(&json!({"op": "subscribe", "id": 2, "sub": "s\"", "topic": "t"}));
     assert_eq!(client.message()["code"], "exists");

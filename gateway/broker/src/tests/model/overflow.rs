@@ -5,6 +5,7 @@ use framegate_frame::Frame;
 use super::queue::dead_letter_envelope;
 use super::{MessageStatus, Model, Queue};
 use crate::types::definition::Overflow;
+use crate::types::ids::{ConnectionId, ConsumerId};
 use crate::types::message::{DeathReason, Envelope};
 use crate::types::name::Name;
 
@@ -17,6 +18,21 @@ impl Model {
         let next = queue.spec.properties.dead_letter_key.as_ref().and_then(|key| self.state.queues.get(key));
         is_limited(queue)
             && (self.has_consumers(queue) || next.is_some_and(|q| is_limited(q) && self.has_consumers(q)))
+    }
+
+    /// Returns whether requeueing `count` messages of a consumer may overfill a queue that is still being consumed.
+    pub(crate) fn requeue_races_with_overflow(
+        &self,
+        id: ConnectionId,
+        consumer: ConsumerId,
+        count: u64,
+    ) -> bool {
+        let entry = self.connections.get(&id).and_then(|connection| connection.consumers.get(&consumer));
+        entry.and_then(|entry| self.state.queues.get(&entry.queue)).is_some_and(|queue| {
+            queue.spec.properties.overflow == Overflow::DropHead
+                && self.has_consumers(queue)
+                && (queue.spec.properties.bytes_max.is_some() || queue.would_exceed_limit(count, 0))
+        })
     }
 
     /// Returns whether a queue would reject the message as overflow.

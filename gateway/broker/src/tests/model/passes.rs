@@ -94,6 +94,7 @@ impl Model {
         self.workers.clear();
         self.restart_jobs(clean, is_takeover);
         self.run_due_schedules(true);
+        self.realign_schedules();
         let queues = &self.state.queues;
         Rc::make_mut(&mut self.state.routing).restart(|name| queues.contains_key(name));
         self.passes.push(PassLsns { before: last_lsn, after: last_lsn });

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::pull::DETACHED;
 use super::{JobResult, Model};
-use crate::schedule::{NewSchedule, Schedule};
+use crate::schedule::{NewSchedule, Schedule, Timing};
 use crate::types::job::JobId;
 use crate::types::name::Name;
 use crate::types::request::{JobReply, NewJob};
@@ -90,6 +90,26 @@ impl Model {
                 None => drop(jobs.schedules.remove(&schedule.name)),
             }
             self.record_job_write();
+        }
+    }
+
+    /// Moves the next run of each cron schedule to the next match of its pattern, as a restart does. Only an imported
+    /// schedule can have another time.
+    pub(crate) fn realign_schedules(&mut self) {
+        let now_ms = self.now.wall_ms;
+        let schedules: Vec<_> = self.state.jobs.schedules.values().cloned().collect();
+        for schedule in schedules {
+            let is_pattern = matches!(schedule.what.timing, Timing::Pattern { .. });
+            let next_ms = schedule.what.timing.parse().ok().and_then(|timing| timing.first(now_ms));
+            if let Some(next_ms) = next_ms.filter(|next_ms| *next_ms != schedule.next_ms)
+                && is_pattern
+                && schedule.next_ms > now_ms
+            {
+                self.jobs_mut()
+                    .schedules
+                    .insert(Arc::clone(&schedule.name), Schedule { next_ms, ..schedule });
+                self.record_job_write();
+            }
         }
     }
 
