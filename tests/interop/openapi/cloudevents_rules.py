@@ -26,7 +26,7 @@ def stream(query):
         # Cursors come from the server, and a group takes none.
         query["from"] = "latest" if "group" in query else "a.0:0"
     if "queue" in query or "group" in query:
-        without(query, ("presence", "live"))
+        without(query, ("presence", "live", "end"))
         if query.get("from") == "last_per_topic":
             query["from"] = "latest"
     if "queue" in query:
@@ -43,6 +43,8 @@ def stream(query):
         query.pop("lease", None)
     else:
         query.pop("encoding", None)
+    if str(query.get("control")).lower() == "false":
+        without(query, ("presence", "live", "errors"))
     if query.get("slow") != "drop_oldest":
         query.pop("buffer", None)
 

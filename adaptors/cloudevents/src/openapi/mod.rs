@@ -12,8 +12,9 @@ use serde_json::{Value, json};
 
 use crate::http::table::{Action, RESOURCES};
 use crate::limits::{
-    CREDIT_MAX, CURSOR_BYTES_MAX, DELAY_MAX, HISTORY_EVENTS_DEFAULT, HISTORY_EVENTS_MAX, PAD_BYTES_MAX,
-    POLL_EVENTS_DEFAULT, POLL_EVENTS_MAX, POLL_WAIT_MAX, REVOCATION_TTL_MAX, REWIND_MAX, SLOW_EVENTS_MAX,
+    CREDIT_MAX, CURSOR_BYTES_MAX, DELAY_MAX, END_TYPE_BYTES_MAX, END_TYPES_MAX, HISTORY_EVENTS_DEFAULT,
+    HISTORY_EVENTS_MAX, PAD_BYTES_MAX, POLL_EVENTS_DEFAULT, POLL_EVENTS_MAX, POLL_WAIT_MAX,
+    REVOCATION_TTL_MAX, REWIND_MAX, SLOW_EVENTS_MAX,
 };
 use crate::settings::Settings;
 use crate::ws;
@@ -279,6 +280,8 @@ fn remove_history() -> Operation {
 
 fn stream(id: &str, summary: &str) -> Operation {
     let cursor = json!({"type": "string", "maxLength": CURSOR_BYTES_MAX});
+    let end_type = json!({"type": "string", "minLength": 1, "maxLength": END_TYPE_BYTES_MAX});
+    let end = json!({"type": "array", "items": end_type, "maxItems": END_TYPES_MAX});
     let from = json!({"anyOf": [schemas::start_position(), one_of(&["last_per_topic"]), {"type": "string", "pattern": "^[0-9a-z]+\\.0:[0-9a-z]+$"}]});
     Operation::new(id, summary)
         .description(
@@ -305,7 +308,7 @@ fn stream(id: &str, summary: &str) -> Operation {
         .query("presence", "Adds join and leave events; requires a topic without wildcards", json!({"type": "boolean"}))
         .query("live", "Announces the end of the replay of topics", json!({"type": "boolean"}))
         .query("control", "`false` leaves out control messages; a loss is then an error", json!({"type": "boolean"}))
-        .query("end", "Event types that end a stream of topics", json!({"type": "array", "items": {"type": "string", "minLength": 1}}))
+        .query("end", "Event types that end a stream of topics", end)
         .query("accept", ACCEPT, schemas::accept())
         .query("pad", "Bytes of initial padding, for buffering proxies", number(0, PAD_BYTES_MAX as u64))
         .query("errors", "Reports errors as events with status 200, for browsers", one_of(&["inband"]))
