@@ -161,6 +161,9 @@ pub fn check_forbidden_topics(gateway: &Gateway) {
     stomp.expect("ERROR");
     let mut device = mqtt::v5("").with_login(RESTRICTED, RESTRICTED).open(gateway);
     assert_eq!(device.try_subscribe(&[("secret/mqtt", 0)], &[]).payload, [0x87]);
+    // A DISCONNECT makes the session check the last topic again, which is no second refusal.
+    assert!(device.try_publish(&mqtt::message("secret/device", "1")).is_err());
+    device.disconnect();
 
     let expected = [
         ("read_forbidden", "sse"),
@@ -170,6 +173,7 @@ pub fn check_forbidden_topics(gateway: &Gateway) {
         ("read_forbidden", "lines"),
         ("read_forbidden", "stomp"),
         ("read_forbidden", "mqtt"),
+        ("write_forbidden", "device"),
     ];
     let problems = wait_until("a problem for each protocol", || {
         let list = gateway.admin().token(ROOT).get("/problems?search=secret");

@@ -67,6 +67,7 @@ const STATIC_EXCEPTIONS: &[(&str, &str)] = &[
     // Task-locals that need no cell. Their values belong to one request.
     ("adaptors/api/src/http/link_leases.rs", "CURRENT"),
     ("adaptors/api/src/http/long_poll.rs", "LIMIT"),
+    ("adaptors/api/src/session/login_client.rs", "CLIENT"),
     ("adaptors/api/src/sharding.rs", "CLIENT_STOPPING"),
     // A broken invariant is a bug of the process, and is found where no server's state is at hand.
     ("gateway/broker/src/invariant.rs", "VIOLATIONS"),

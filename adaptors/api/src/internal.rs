@@ -1,5 +1,8 @@
 //! Items that only framegate's own crates use. They may change in any release.
 
+pub use crate::plugin::login_packet::LoginPacket;
 pub use crate::plugin::reload::{Reload, ReloadableKeys, Reloads};
 pub use crate::plugin::section::typed::{Bounded, parse_section, read_flag, read_value};
+pub use crate::remote::{BrokerUrl, RemoteServer};
+pub use crate::session::login_client::LoginClient;
 pub use crate::webhook::client::http_client_with_tls;

@@ -87,6 +87,7 @@ mod owner;
 pub mod payload;
 mod plugin;
 pub mod prelude;
+mod remote;
 pub mod session;
 pub mod sharding;
 pub mod simple;

@@ -32,6 +32,8 @@ use crate::{NAME, topic};
 
 const LAYOUT: u8 = 0x40;
 const RETAIN: u8 = 0x04;
+/// Starts the publisher of a message that a bridge has brought.
+pub(crate) const BRIDGE_MARK: &str = "\u{1}bridge ";
 const STRING_BYTES_MAX: usize = u16::MAX as usize;
 
 /// The parts of a message besides its topic and payload.
@@ -69,8 +71,18 @@ impl<'a> Head<'a> {
     }
 }
 
-/// Converts a packet or a will through `adaptor`, which may be wrapped in layers.
+/// Converts a client's packet or will through `adaptor`, which may be wrapped in layers.
 pub(crate) fn decode_packet(
+    adaptor: &dyn FrameAdaptor,
+    packet: &PublishPacket<'_>,
+    client_id: &str,
+) -> Result<Inbound, AdaptError> {
+    // A client could otherwise keep its messages from a bridge.
+    decode_from(adaptor, packet, if client_id.starts_with(BRIDGE_MARK) { "" } else { client_id })
+}
+
+/// Like [`decode_packet`], for any publisher.
+pub(crate) fn decode_from(
     adaptor: &dyn FrameAdaptor,
     packet: &PublishPacket<'_>,
     publisher: &str,

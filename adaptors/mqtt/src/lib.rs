@@ -7,8 +7,10 @@
 //! with several packets is limited as a whole, so a client must send large packets and `CONNECT` separately.
 
 mod adaptor;
+mod bridge;
 mod codec;
 mod counters;
+mod hash;
 mod import;
 mod preview;
 mod session;
@@ -19,6 +21,7 @@ use std::sync::Arc;
 
 use framegate_adaptor_api::broker::UserHeaderPlugin;
 use framegate_adaptor_api::host::{Bundled, ConfigImport};
+use framegate_adaptor_api::internal::LoginPacket;
 use framegate_adaptor_api::{DefaultListener, Mount, Protocol, inventory, submit_bundled};
 
 use crate::session::MqttSession;
@@ -45,6 +48,7 @@ submit_bundled! {
         .private_filter(adaptor::filter_private)
         .counters(counters::read, counters::HELP)
         .spelling(topic::swapped)
+        .extensions(&[&LoginPacket { protocol: NAME }])
         .config_import(ConfigImport { server: "mosquitto", convert: import::convert })
 }
 
@@ -52,3 +56,4 @@ inventory::submit! {
     UserHeaderPlugin::new(NAME, adaptor::replace_user)
         .with_condition(|| Bundled::is_active(env!("CARGO_PKG_NAME")))
 }
+inventory::submit! { bridge::PLUGIN }

@@ -27,6 +27,7 @@ use std::sync::Arc;
 
 use framegate_adaptor_api::broker::{ReplyPrefix, UserHeaderPlugin};
 use framegate_adaptor_api::host::Bundled;
+use framegate_adaptor_api::internal::LoginPacket;
 use framegate_adaptor_api::{DefaultListener, Mount, Protocol, inventory, submit_bundled};
 
 use crate::session::StompSession;
@@ -52,6 +53,7 @@ submit_bundled! {
         .adaptor(|| Arc::new(adaptor::Stomp))
         .headers(adaptor::read_headers)
         .private_filter(adaptor::filter_private)
+        .extensions(&[&LoginPacket { protocol: NAME }])
 }
 
 inventory::submit! {

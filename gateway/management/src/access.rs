@@ -5,19 +5,27 @@ use std::sync::Arc;
 use framegate_adaptor_api::http::unwatch_login;
 
 use crate::caller::complete;
-use crate::identity::{Change, Directory, Identity, IdentityError, NewToken, Outcome, Permission, Source};
+use crate::identity::{
+    Change, Directory, Identity, IdentityError, NewToken, Outcome, Permission, Source, User,
+};
 use crate::{Caller, Error, PermissionEntry, Role, TokenEntry, TopicPermissionEntry, UserEntry, VhostEntry};
+
+fn user_entry(directory: &Directory, user: &User) -> UserEntry {
+    UserEntry { topic_rules: directory.topic_rules(user), ..UserEntry::from(user) }
+}
 
 /// These operations need [`Role::Administrator`] but no permission in any vhost, and work on every shard.
 impl Caller {
     /// Lists the users by name.
     pub fn users(&self) -> Result<Vec<UserEntry>, Error> {
-        Ok(self.directory()?.users().map(UserEntry::from).collect())
+        let directory = self.directory()?;
+        Ok(directory.users().map(|user| user_entry(&directory, user)).collect())
     }
 
     /// Returns a user.
     pub fn user(&self, name: &str) -> Result<UserEntry, Error> {
-        self.directory()?.user(name).map(UserEntry::from).ok_or_else(|| unknown("user", name))
+        let directory = self.directory()?;
+        directory.user(name).map(|user| user_entry(&directory, user)).ok_or_else(|| unknown("user", name))
     }
 
     /// Lists the tokens by name.
@@ -164,6 +172,7 @@ fn describe(change: &Change) -> (&'static str, Option<String>, String) {
             ("set topic permissions", Some(&permission.vhost), user)
         }
         Change::DeleteTopicPermissions { user, vhost, .. } => ("delete topic permissions", Some(vhost), user),
+        Change::SetTopicRules { user, .. } => ("set topic rules", None, user),
         Change::SetMaxChannels { user, .. } => ("set channel limit", None, user),
         Change::SetVhostMaxConnections { vhost, .. } => ("set connection limit", Some(vhost), vhost),
         Change::DeleteToken { name } => ("delete token", None, name),

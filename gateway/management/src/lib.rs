@@ -21,6 +21,7 @@ pub mod identity;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::identity::revocations::JwtRevocation;
+    pub use crate::identity::topic_rules::{TopicRule, principal_with_rules};
     pub use crate::model::explanation::{Explanation, ExplanationStep};
     pub use crate::model::problem::RecentProblem;
     pub use crate::schema_compiler::keywords::schema_warnings;

@@ -32,7 +32,10 @@ def check_saved_forms_give_the_same_result():
 
 def check_problems_are_reported_without_secrets():
     for conf, files, is_imported, message in [
-        (BASE + "connection cloud\nremote_password hunter2", {}, True, "configure the bridge on the other broker"),
+        (BASE + "connection cloud\nremote_password hunter2", {}, False, "the bridge has no address"),
+        (BASE + "connection cloud\naddress a\nbridge_psk hunter2", {}, True, "uses TLS-PSK"),
+        (BASE + "connection cloud\naddress a\ntopic # up", {}, False, "expected out, in or both"),
+        ("allow_anonymous false\n" + PASSWORDS, {}, True, "Mosquitto 1.6 listens on all addresses"),
         (BASE + "retain_available false", {}, True, "mosquitto.conf:4: retain_available is not imported"),
         (BASE + "max_inflight_messages 10", {}, True, "set protocols.mqtt.inflight_max"),
         (BASE + "queue_qos0_messages true", {}, True, "offline clients miss QoS 0 messages"),
@@ -43,8 +46,8 @@ def check_problems_are_reported_without_secrets():
         ("listener 1883\nallow_anonymous true\n" + ACL, {}, True, "gets the rules for anonymous clients"),
         (BASE + "password_file plain", {"plain": "ann:hunter2"}, True, "plain:1: the line is not imported"),
         (BASE + "password_file cut", {"cut": "ann:$7$101$hunter2"}, False, "invalid password hash"),
-        (BASE + "plugin auth.so\nplugin_opt_password hunter2", {}, False, "plugin has no equivalent"),
-        (BASE + "acl_file missing", {}, False, "cannot read"),
+        (BASE + "plugin auth.so\nplugin_opt_password hunter2", {}, False, 'the plugin "auth.so" decides the logins'),
+        (BASE + "acl_file missing", {}, False, "if it is in a container, copy it to"),
         (BASE, {"acl": "topic #\ntopic Deny a"}, False, "acl:2: invalid topic"),
         (BASE, {"acl": "topic deny a # private"}, False, "misplaced wildcard"),
         (BASE, {"acl": "usr ann\ntopic #"}, False, "acl:1: expected user"),
@@ -71,6 +74,25 @@ def check_wrong_files_and_encodings_are_refused():
             result = site.run_import()
         assert (result.returncode, result.stdout) == (2, ""), result
         assert message in result.stderr and "hunter2" not in result.stderr, result
+
+
+def check_the_volumes_of_a_container_are_found():
+    with Installation({}, ["ann"]) as site:
+        for volume in ("config", "pwfile"):
+            (site.home / volume).mkdir()
+        (site.home / "passwd").rename(site.home / "pwfile/pwfile")
+        site.conf = site.home / "config/mosquitto.conf"
+        site.conf.write_text("listener 1883\npassword_file /mosquitto/pwfile/pwfile\n")
+        result = site.run_import()
+    assert [user["name"] for user in tomllib.loads(result.stdout)["auth"]["users"]] == ["ann"], result
+
+
+def check_a_login_plugin_gets_one_message():
+    options = "".join(f"auth_opt_{name} hunter2\n" for name in ("backends", "cache", "files_password_path"))
+    conf = f"sys_interval 10\nauth_plugin /usr/share/mosquitto/go-auth.so\n{options}listener 1883\nlistener 1884\n"
+    with Installation({"mosquitto.conf": conf}) as site:
+        [message] = site.run_import().stderr.splitlines()
+    assert "go-auth.so" in message and "framegate users add" in message and "hunter2" not in message, message
 
 
 def check_session_limits_are_converted():

@@ -7,8 +7,9 @@ import shutil
 import signal
 import subprocess
 from pathlib import Path
+from urllib.request import urlopen
 
-from brokers import WAIT_SECONDS, until
+from brokers import WAIT_SECONDS, framegate, until
 from clients import Client, Login
 from configurations import ACL, FLEET, PASSWORDS
 from installation import Installation
@@ -67,6 +68,20 @@ def check_retained_messages_move_and_reach_the_dashboard():
             assert dict(hub.messages) == dict.fromkeys(SENSORS, "ON")
             for visit in ("the first visit", "a reload"):
                 assert read_dashboard(site, ports) == set(SENSORS), visit
+
+
+def check_the_setting_for_sd_cards_collects_the_writes():
+    def count_syncs(setting):
+        with framegate(setting) as ports:
+            device = Client(Login("plug"), {1883: ports["mqtt"]}, None)
+            for reading in range(100):
+                device.publish(["sensors/cellar"], str(reading), retain=True)
+            with urlopen(f"http://127.0.0.1:{ports['http']}/metrics") as response:
+                return int(re.search(r"(?m)^framegate_storage_syncs_total\S* (\d+)", response.read().decode())[1])
+
+    [setting] = re.findall(r"```toml\n(\[storage\].*?)```", GUIDE, re.DOTALL)
+    syncs = [count_syncs(""), count_syncs(setting)]
+    assert syncs[0] >= 100 and syncs[1] < 10, syncs
 
 
 def check_version_1_certificate_gets_advice_that_works():

@@ -4,6 +4,7 @@ import sys
 import traceback
 from functools import partial
 
+import bridges
 import differential
 import files
 import guide
@@ -14,7 +15,7 @@ checks = {
     for name, configuration in CONFIGURATIONS.items()
     for broker in ("mosquitto", "framegate")
 }
-for module in (differential, files, guide):
+for module in (bridges, differential, files, guide):
     checks |= {name: check for name, check in vars(module).items() if name.startswith("check_")}
 
 selected, failed = [name for name in checks if "".join(sys.argv[1:2]) in name], 0

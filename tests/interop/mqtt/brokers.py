@@ -6,7 +6,7 @@ import socket
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -36,7 +36,7 @@ def running(command: list[str], log: Path, is_ready: Callable[[], bool]) -> Iter
 
 
 @contextmanager
-def framegate(config: str = "") -> Iterator[Ports]:
+def framegate(config: str = "", listeners: Sequence[str] = ()) -> Iterator[Ports]:
     """Yields the port of each listener. WebSocket is at that of `http`."""
     with tempfile.TemporaryDirectory() as directory:
         home = Path(directory)
@@ -46,8 +46,8 @@ def framegate(config: str = "") -> Iterator[Ports]:
             f"--config={home}/framegate.toml",
             f"--data-dir={home}/data",
             f"--ports-file={home}/ports",
-            *(f"--listen={name}=127.0.0.1:0" for name in ("http", "mqtt")),
-            *(f"--listen={name}=off" for name in UNUSED),
+            *(f"--listen={name}=127.0.0.1:0" for name in ("http", "mqtt", *listeners)),
+            *(f"--listen={name}=off" for name in UNUSED if name not in listeners),
         ]
         with running(command, home / "log", (home / "ports").exists):
             addresses = json.loads((home / "ports").read_text())

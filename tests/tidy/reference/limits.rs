@@ -14,6 +14,8 @@ const FILES: &[(&str, &str)] = &[
     ("Queues, topics, sessions and jobs", "gateway/broker/src/limits.rs"),
     ("Users, tokens and vhosts", "gateway/management/src/identity/limits.rs"),
     ("JSON Web Tokens", "gateway/server/src/auth/jwt/limits.rs"),
+    ("Login services", "gateway/server/src/auth/jwt/service/limits.rs"),
+    ("MQTT bridges", "adaptors/mqtt/src/bridge/limits.rs"),
     ("TCP and WebSocket connections", "adaptors/api/src/driver/limits.rs"),
     ("HTTP publishing, subscriptions and webhooks", "adaptors/cloudevents/src/limits.rs"),
     ("Raw TCP (MessageX)", "adaptors/messagex/src/limits.rs"),

@@ -10,6 +10,7 @@ pub(crate) mod clients;
 pub(crate) mod fixture;
 mod inventory;
 mod log_injection;
+mod login_service;
 mod logins;
 mod model;
 mod neighbours;

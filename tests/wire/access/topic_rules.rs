@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::clients::Client;
 use super::fixture::Fixture;
 use super::table::{Row, check_outcomes, is_refused};
+use crate::operations::identity::reload;
 
 const USERS: &str = r#"
 [[auth.users]]
@@ -51,6 +52,56 @@ fn rules_grant_neither_other_topics_nor_the_names_of_subscribers() {
             assert!(is_refused(&client.send("mqtt", "SUBSCRIBE", json!({"topic": topic}))), "{topic}");
         }
     }
+}
+
+#[test]
+fn a_user_that_is_added_at_run_time_gets_its_own_and_the_shared_rules() {
+    let config = |shared: &str| {
+        format!(
+            "auth.topic_rules = ['{shared}']\nlisteners.mqtt.addr = '127.0.0.1:0'\n[[auth.tokens]]\nname = 'root'\n\
+             token = 'root'\ntags = ['administrator']\npermissions = [{{ vhost = '*', read = '.*' }}]\n"
+        )
+    };
+    let gateway = Gateway::start_with(Options::default().config(&config("write tele.{username}.#")));
+    std::fs::write(gateway.home().join("password"), "secret").expect("a password file");
+    let cli = |gateway: &Gateway, args: &[&str]| {
+        let env = [("FRAMEGATE_URL", &*gateway.address("http")), ("FRAMEGATE_TOKEN", "root")];
+        let (code, _, errors) = run(args, &env, gateway.home());
+        assert_eq!((code, errors.as_str()), (Some(0), ""), "{args:?}");
+    };
+    let login = mqtt::v5("").with_login("plug7", "secret");
+    let may_write = |gateway: &Gateway| {
+        let mut device = login.open(gateway);
+        ["tele/plug7/a", "tele/plug8/a", "time"].map(|topic| {
+            let is_allowed = device.try_publish(&mqtt::message(topic, "1")).is_ok();
+            let path = format!("/topics/{}/explain?user=plug7&client_id=plug", topic.replace('/', "."));
+            let explanation = gateway.admin().token("root").post(&path, json!({"data": "1"}));
+            assert_eq!(explanation["reason"] != "write_forbidden", is_allowed, "{explanation}");
+            is_allowed
+        })
+    };
+    cli(&gateway, &["users", "add", "plug7", "--new-password-file", "password", "--topic-rules"]);
+    assert_eq!(may_write(&gateway), [true, false, false]);
+    cli(&gateway, &["users", "set-topic-rules", "plug7", "write time"]);
+    let gateway = gateway.kill_and_restart();
+    assert_eq!(may_write(&gateway), [true, false, true]);
+    let admin = gateway.admin().token("root");
+    let user = admin.get("/users/plug7");
+    assert_eq!(user["topic_rules"], json!(["write time", "write tele.{username}.#"]));
+    assert_eq!(user["own_topic_rules"], json!(["write time"]));
+
+    let mut device = login.open(&gateway);
+    assert!(reload(&gateway, &config("write tele.plug8.#")).contains("reloaded"));
+    assert_eq!(device.closed().code, 0x87);
+    assert_eq!(may_write(&gateway), [false, true, true]);
+
+    let permissions = json!([{"configure": "", "write": ".*", "read": ""}]);
+    admin.fails("PUT /users/plug7", json!({"topic_rules": ["write a/#"]}), 400, "with dots between words");
+    admin.fails("PUT /users/plug7", json!({"permissions": permissions}), 409, "users set-topic-rules");
+    admin.put("/users/plug8", json!({"permissions": permissions}));
+    admin.fails("PUT /users/plug8", json!({"topic_rules": []}), 409, "cannot be combined");
+    cli(&gateway, &["users", "set-topic-rules", "plug7", "--clear"]);
+    assert_eq!(login.code(&gateway), 0x87);
 }
 
 #[test]

@@ -8,7 +8,7 @@ use harness::gateway::run;
 use harness::peers::mqtt::*;
 use harness::{Gateway, Options};
 
-use super::{start, subscriber};
+use super::{RESTRICTED_USER, start, subscriber};
 use crate::tls::authority::{Authority, tls_setting};
 
 #[test]
@@ -51,6 +51,27 @@ fn page_of_another_origin_must_be_listed() {
     let open = |origin| websocket(&gateway.address("http"), &[("Origin", origin)]);
     v5("").over(open("https://app.example").expect("an upgrade")).expect("accepted").ping();
     assert_eq!(open("https://other.example").err(), Some(403));
+}
+
+#[test]
+fn any_origin_may_log_in_with_connect_unless_the_listener_admits_anonymous_clients() {
+    let origin = ("Origin", "https://proxy.example:8443");
+    let remembered = ("Authorization", "Basic dXNlcjp1c2Vy");
+    let gateway = start(&format!("http.login_cookie = 'login'\n{RESTRICTED_USER}"));
+    let open = |headers: &[_]| websocket(&gateway.address("http"), headers).expect("an upgrade");
+    v5("").with_login("user", "user").over(open(&[origin])).expect("accepted").ping();
+    assert_eq!(v5("").over(open(&[origin, remembered])).err().map(|refusal| refusal.code), Some(0x87));
+    v5("").over(open(&[remembered])).expect("accepted").ping();
+
+    let anonymous_user = "[listeners.mqtt-ws]\naddr = '127.0.0.1:0'\nanonymous_user = 'user'";
+    for (config, listener) in [
+        (String::new(), "http"),
+        (format!("auth.allow_anonymous = true\n{RESTRICTED_USER}"), "http"),
+        (format!("protocols.mqtt.cors_origins = ['https://app.example']\n{RESTRICTED_USER}"), "http"),
+        (format!("{RESTRICTED_USER}{anonymous_user}"), "mqtt-ws"),
+    ] {
+        assert_eq!(websocket(&start(&config).address(listener), &[origin]).err(), Some(403), "{config}");
+    }
 }
 
 #[test]

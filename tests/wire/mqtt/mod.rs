@@ -1,6 +1,7 @@
 //! MQTT 3.1, 3.1.1 and 5.0, as `docs/protocols/mqtt.md` describes them.
 
 mod alarms;
+mod bridges;
 mod compliance;
 mod crossing;
 mod delivery;

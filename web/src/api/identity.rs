@@ -141,10 +141,13 @@ pub(super) struct UserBody {
     channels_max: Option<Option<u32>>,
     #[serde(default)]
     permissions: Vec<PermissionBody>,
+    /// Topic rules in place of permissions. The shared rules follow them, so `[]` gives only those.
+    #[serde(default, deserialize_with = "nullable")]
+    topic_rules: Option<Option<Vec<String>>>,
 }
 
 async fn store_user(admin: Admin, Path(name): Path<String>, bytes: Bytes) -> ApiResult {
-    let UserBody { password, password_hash, tags, connections_max, channels_max, permissions } =
+    let UserBody { password, password_hash, tags, connections_max, channels_max, permissions, topic_rules } =
         body(&bytes)?;
     let password = match (password, password_hash) {
         (None, None) => Password::Keep,
@@ -160,6 +163,10 @@ async fn store_user(admin: Admin, Path(name): Path<String>, bytes: Bytes) -> Api
     changes.extend(connections_max.map(|max| Change::SetMaxConnections { user: name.clone(), max }));
     changes.extend(channels_max.map(|max| Change::SetMaxChannels { user: name.clone(), max }));
     let mut warnings = Warnings::default();
+    for rule in topic_rules.iter().flatten().flatten() {
+        warnings.check_topic_rule(rule);
+    }
+    changes.extend(topic_rules.map(|rules| Change::SetTopicRules { user: name.clone(), rules }));
     for entry in permissions {
         entry.check(&name, &mut warnings);
         changes.push(Change::PutPermission { user: name.clone(), permission: entry.permission(&admin)? });

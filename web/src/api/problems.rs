@@ -7,6 +7,7 @@ use axum::routing::{get, post};
 use framegate_broker::internal::Reason;
 use framegate_broker::{AMQ_TOPIC, Name, Principal, Publish};
 use framegate_management::Error;
+use framegate_management::identity::JWT_USER_PREFIX;
 
 use super::input::{body, integer};
 use super::messages::PublishBody;
@@ -43,7 +44,12 @@ async fn list(admin: Admin) -> ApiResult {
 async fn explain_topic(admin: Admin, Path(topic): Path<String>, bytes: Bytes) -> ApiResult {
     let message = body::<PublishBody>(&bytes)?.without_key()?;
     let publish = message.into_publish(Name::from_static(AMQ_TOPIC), Name::topic(&topic)?)?;
-    explain(&admin, Publish { create_topic: true, ..publish }).await
+    let Some(client_id) = admin.query.get("client_id") else {
+        return explain(&admin, Publish { create_topic: true, ..publish }).await;
+    };
+    let vhost = admin.vhost()?;
+    let device = publisher(&admin)?.with_client_id(client_id, vhost.name());
+    Ok(Json::ok(vhost.explain(&device, publish).await?))
 }
 
 async fn explain_queue(admin: Admin, Path(queue): Path<String>, bytes: Bytes) -> ApiResult {
@@ -68,5 +74,10 @@ fn publisher(admin: &Admin) -> Result<Principal, Error> {
     let Some(name) = admin.query.get("user") else { return Ok(admin.caller.principal().clone()) };
     let logins = admin.context.authenticator.principals(name, admin.context.anonymous);
     let login = logins.into_iter().flatten().next();
-    login.ok_or_else(|| Error::not_found(format!("no user or token is named {name:?}")))
+    let hint = if name.starts_with(JWT_USER_PREFIX) {
+        "; such a user is known only after it has logged in"
+    } else {
+        ""
+    };
+    login.ok_or_else(|| Error::not_found(format!("no user or token is named {name:?}{hint}")))
 }

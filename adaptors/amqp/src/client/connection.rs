@@ -8,11 +8,10 @@ use std::time::Duration;
 use bytes::{Buf as _, BufMut as _, BytesMut};
 use framegate_broker::routes::relay::{Dialer, Location, Stream};
 use tokio::io::{AsyncReadExt as _, AsyncWrite as _};
-use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 use super::url::{Address, Login};
-use super::{tls, vhost_token};
+use super::vhost_token;
 use crate::codec::{
     BASIC, ContentHeader, FRAME_MIN_BYTES, FRAME_OVERHEAD_BYTES, FrameType, HEARTBEAT, Long, Method,
     PROTOCOL_HEADER, ParsedFrame, Short, Table, TableWriter, next_frame, put_frame, put_method,
@@ -81,15 +80,8 @@ impl Connection {
         let (stream, login, user) = match location {
             Location::Vhost(vhost) => (dialer(vhost).await?, Login::guest(vhost), None),
             Location::Remote(url) => {
-                let Address { host, port, tls, login } = Address::parse(url.expose())?;
-                let tcp = TcpStream::connect((host.as_str(), port)).await;
-                let tcp = tcp.map_err(|error| format!("cannot connect to {url}: {error}"))?;
-                // Without `TCP_NODELAY` the connection still works, only with more latency.
-                let _ = tcp.set_nodelay(true);
-                let stream: Box<dyn Stream> = match tls {
-                    Some(options) => Box::pin(tls::connect(tcp, host, options)).await?,
-                    None => Box::new(tcp),
-                };
+                let Address { server, login } = Address::parse(url.expose())?;
+                let stream = server.connect(&url.to_string()).await?;
                 let user = if login.is_external { String::new() } else { login.user.clone() };
                 (stream, login, Some(user))
             }

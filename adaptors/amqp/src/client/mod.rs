@@ -1,6 +1,6 @@
 //! The AMQP client with which routes reach exchanges, other vhosts and other brokers.
 //!
-//! `url` and `tls` open a stream, `connection` speaks the protocol on it, `end` renews it, and `endpoints` prepares
+//! `url` finds the broker, `connection` speaks the protocol with it, `end` renews it, and `endpoints` prepares
 //! a source or target. `pump` moves the messages between the two, and `window` holds those that are not confirmed.
 //! `refused_message` tests a blocked target, `original` renames what it would refuse, and `vhost_token`
 //! recognizes a vhost behind different URLs. `stream` takes over from `pump` if the source is a stream.
@@ -12,7 +12,6 @@ mod original;
 mod pump;
 mod refused_message;
 mod stream;
-mod tls;
 mod url;
 pub(crate) mod vhost_token;
 mod window;

@@ -14,6 +14,7 @@ use super::{
     ClientId, ConnectionDetails, ConnectionHandle, Connections, Disconnect, Endpoint, LoginStage, Severity,
     Transport,
 };
+use crate::session::login_client::LoginClient;
 use crate::{LoginError, ServerState, task};
 
 /// The longest sleep before an expiry is compared with the system clock again, which may have stepped.
@@ -120,6 +121,15 @@ impl Registration {
 
     pub(crate) fn set_client_id(&self, id: &str) {
         self.entry.state().client_id = Some(id.into());
+    }
+
+    pub(crate) fn login_client(&self) -> LoginClient {
+        LoginClient {
+            protocol: self.protocol(),
+            address: Some(self.entry.endpoint.peer.ip()),
+            client_id: self.entry.state().client_id.as_deref().map(str::to_owned),
+            is_request: false,
+        }
     }
 
     pub(crate) fn set_broker_connection(&self, id: ConnectionId) {

@@ -516,7 +516,8 @@ impl<P: Port> Uplink<P> {
             Credentials::Certificate(name) => name.chars().take(80).collect(),
             Credentials::Anonymous => "(anonymous)".to_owned(),
         };
-        let mut principal = self.port.authenticate(login.credentials);
+        let client = self.registration.login_client();
+        let mut principal = client.scope(self.port.authenticate(login.credentials)).boxed();
         // The check before a takeover needs this answer.
         if let Some(answered) = client_id.as_ref().and_then(|_| self.registration.ask_gateway()) {
             principal = answered.then(|()| principal).boxed();

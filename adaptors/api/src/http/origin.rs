@@ -126,6 +126,13 @@ pub fn check(headers: &HeaderMap, extensions: &Extensions, settings: &Value) -> 
     access
 }
 
+/// Returns whether only a protocol that admits all pages by default would admit this request.
+pub(super) fn is_stranger(headers: &HeaderMap, extensions: &Extensions, settings: &Value) -> bool {
+    let allowed = extensions.get::<Arc<OriginPolicy>>().map_or(&[][..], |policy| &policy.allowed);
+    let is_refused = |is_open| access(allowed, headers, settings, is_open) == OriginAccess::Refused;
+    is_refused(false) && !is_refused(true)
+}
+
 /// Returns whether a request [is suspect](is_suspect). The caller refuses it, so it is logged and counted.
 ///
 /// The server applies this to every `POST`. A route applies it to a `GET` that changes something, such as a poll.

@@ -29,7 +29,9 @@ use crate::http::client::{HttpContext, credentials_of};
 use crate::http::origin::{self, DefaultLogin, OriginAccess, REFUSAL_DETAIL};
 use crate::http::origin_pattern;
 use crate::http::problem::problem;
+use crate::plugin::login_packet::LoginPacket;
 use crate::plugin::registry::{Mount, OpenWebSocket, ProtocolPlugin, Serve, WebSocketRequest};
+use crate::plugin::table::registered;
 use crate::session::auth::Authenticator;
 use crate::session::{Credentials, LoginError, Session, SessionContext};
 use crate::sharding::client_stopping;
@@ -98,9 +100,14 @@ impl Endpoint {
         }
         let origin = headers.get(header::ORIGIN).map(|origin| origin.to_str().unwrap_or_default().to_owned());
         let settings = &self.context.settings;
+        // Programs behind a proxy send a foreign origin too. Such a client gets only the login of its own packet.
+        let is_stranger = !self.context.allows_anonymous()
+            && registered::<LoginPacket>().any(|hook| hook.protocol == self.protocol)
+            && origin::is_stranger(headers, extensions, settings);
         // Only the policy reads `cors_origins`, because it tells a listed page from one that `*` admits.
         let access = match is_origin_allowed(uri, headers, &serde_json::Value::Null) {
             true => OriginAccess::Own,
+            false if is_stranger => OriginAccess::Unlisted,
             false => origin::check(headers, extensions, settings),
         };
         if access == OriginAccess::Refused {
@@ -116,6 +123,7 @@ impl Endpoint {
         let is_remembered = access == OriginAccess::Unlisted
             && matches!(credentials_of(headers, None), Credentials::Password { .. });
         let credentials = match is_remembered {
+            _ if is_stranger => None,
             true => credentials(&HeaderMap::new(), in_subprotocol, &query),
             false => credentials(headers, in_subprotocol, &query),
         };
@@ -138,7 +146,8 @@ impl Endpoint {
         if !is_remembered && origin::may_be_remembered(headers) {
             session.set_default_login(credentials_of(headers, None));
         }
-        let default_login = extensions.get::<DefaultLogin>().filter(|_| request.credentials.is_none());
+        let default_login =
+            extensions.get::<DefaultLogin>().filter(|_| request.credentials.is_none() && !is_stranger);
         let deps = DriverDeps {
             broker: self.context.broker.clone(),
             authenticator: self.offer_login(default_login, &mut *session),

@@ -6,6 +6,7 @@ pub(crate) mod counters;
 mod descriptors;
 pub(crate) mod import;
 pub(crate) mod lists;
+pub(crate) mod login_packet;
 pub(crate) mod owned;
 pub(crate) mod partial;
 pub(crate) mod per_vhost;

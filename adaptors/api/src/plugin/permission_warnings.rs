@@ -25,6 +25,22 @@ impl Warnings {
         }
     }
 
+    /// Checks a topic rule, such as `read tele.{username}.#`.
+    #[doc(hidden)]
+    pub fn check_topic_rule(&mut self, rule: &str) {
+        let Some((_, pattern)) = rule.split_once(' ') else { return };
+        self.check_pattern(pattern.trim_ascii());
+        // These are the variables of Mosquitto's ACL.
+        for (foreign, variable) in [("%u", "{username}"), ("%c", "{client_id}")] {
+            if pattern.split(['.', '/']).any(|word| word.trim_ascii() == foreign) {
+                let rule = rule.escape_debug();
+                self.push(format_args!(
+                    "topic rule '{rule}' has {foreign}, which is not a variable here; write {variable}"
+                ));
+            }
+        }
+    }
+
     /// Warns of a topic pattern, such as `orders.#`, in place of a policy's regular expression.
     #[doc(hidden)]
     pub fn check_policy(&mut self, name: &str, pattern: &str) {

@@ -86,7 +86,7 @@ pub enum LoginError {
     Token(TokenFault, String),
     /// The credentials cannot be checked now, so the client should keep them and retry.
     #[error(
-        "the login cannot be verified now, because the issuer's keys or the authenticator are unavailable; try again later"
+        "the login cannot be verified now, because the login service, the issuer's keys or the authenticator are unavailable; try again later"
     )]
     Unavailable,
 }

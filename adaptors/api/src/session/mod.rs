@@ -6,6 +6,7 @@ pub(crate) mod consume;
 pub(crate) mod framing;
 pub(crate) mod held;
 mod login;
+pub(crate) mod login_client;
 pub(crate) mod outbound;
 mod outbound_store;
 pub(crate) mod spare;

@@ -254,6 +254,12 @@ impl Outbound {
         }
     }
 
+    /// Checks a publish that the session submits in any case, without listing its refusal a second time.
+    #[doc(hidden)]
+    pub fn predict_publish(&self, publish: Publish) -> Result<(), BrokerError> {
+        self.account.as_ref().map_or(Ok(()), |account| account.check.predict(publish))
+    }
+
     /// Returns whether a schema of `topic` would refuse the publish.
     #[doc(hidden)]
     #[must_use]

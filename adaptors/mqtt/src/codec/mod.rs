@@ -4,6 +4,7 @@
 //! type and flags | remaining length: 1 to 4 bytes | variable header, with properties in 5.0 | payload
 //! ```
 
+pub(crate) mod client;
 mod packet;
 pub(crate) mod property;
 mod reader;

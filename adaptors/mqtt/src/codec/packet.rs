@@ -8,7 +8,7 @@ use super::{Ack, Fault, Properties, Reader, Version, reason};
 const CONTROL_BYTES_MAX: usize = 256 * 1024;
 
 /// The bit that a Mosquitto bridge adds to the protocol level of 3.1 or 3.1.1.
-const BRIDGE_BIT: u8 = 0x80;
+pub(super) const BRIDGE_BIT: u8 = 0x80;
 const DUP: u8 = 0x08;
 
 const OF_CONNECT: u64 = set(&[
@@ -174,7 +174,7 @@ impl Version {
         }
     }
 
-    fn properties<'a>(self, body: &mut Reader<'a>, allowed: u64) -> Result<Properties<'a>, Fault> {
+    pub(super) fn properties<'a>(self, body: &mut Reader<'a>, allowed: u64) -> Result<Properties<'a>, Fault> {
         if self != Self::V5 {
             return Ok(Properties::default());
         }
@@ -188,7 +188,11 @@ impl Version {
     }
 
     /// Reads a reason code and properties, of which 5.0 may omit the last or both.
-    fn outcome<'a>(self, body: &mut Reader<'a>, allowed: u64) -> Result<(u8, Properties<'a>), Fault> {
+    pub(super) fn outcome<'a>(
+        self,
+        body: &mut Reader<'a>,
+        allowed: u64,
+    ) -> Result<(u8, Properties<'a>), Fault> {
         let code = if self != Self::V5 || body.is_empty() { reason::SUCCESS } else { body.byte()? };
         Ok((code, if body.is_empty() { Properties::default() } else { self.properties(body, allowed)? }))
     }
@@ -266,7 +270,7 @@ impl<'a> Packet<'a> {
 }
 
 impl<'a> PublishPacket<'a> {
-    fn parse(first: u8, mut body: Reader<'a>, version: Version) -> Result<Self, Fault> {
+    pub(super) fn parse(first: u8, mut body: Reader<'a>, version: Version) -> Result<Self, Fault> {
         let qos = (first >> 1) & 3;
         let topic = body.text()?;
         let id = if qos > 0 { body.packet_id()? } else { 0 };

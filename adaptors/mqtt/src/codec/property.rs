@@ -16,13 +16,18 @@ pub(crate) const AUTHENTICATION_DATA: u8 = 0x16;
 pub(crate) const REQUEST_PROBLEM: u8 = 0x17;
 pub(crate) const WILL_DELAY: u8 = 0x18;
 pub(crate) const REQUEST_RESPONSE: u8 = 0x19;
+const RESPONSE_INFORMATION: u8 = 0x1A;
 pub(crate) const SERVER_REFERENCE: u8 = 0x1C;
 pub(crate) const REASON_STRING: u8 = 0x1F;
 pub(crate) const RECEIVE_MAX: u8 = 0x21;
 pub(crate) const TOPIC_ALIAS_MAX: u8 = 0x22;
 pub(crate) const TOPIC_ALIAS: u8 = 0x23;
+pub(crate) const QOS_MAX: u8 = 0x24;
+pub(crate) const RETAIN_AVAILABLE: u8 = 0x25;
 pub(crate) const USER: u8 = 0x26;
 pub(crate) const PACKET_SIZE_MAX: u8 = 0x27;
+/// Whether a server has wildcards, subscription identifiers and shared subscriptions.
+const AVAILABLE_FEATURES: [u8; 3] = [0x28, 0x29, 0x2A];
 
 /// The properties of a message, as a set of bits.
 pub(crate) const OF_MESSAGE: u64 =
@@ -121,7 +126,6 @@ impl<'a> Properties<'a> {
     }
 }
 
-/// Reads one of the properties that a client can send.
 fn read<'a>(reader: &mut Reader<'a>) -> Result<Property<'a>, Fault> {
     let start = reader.0;
     let id = reader.byte()?;
@@ -135,7 +139,12 @@ fn read<'a>(reader: &mut Reader<'a>) -> Result<Property<'a>, Fault> {
         }
         CORRELATION_DATA | AUTHENTICATION_DATA => Value::Binary(reader.binary()?),
         USER => Value::Pair(reader.text()?, reader.text()?),
-        _ => return Err(Fault::malformed(format_args!("a client cannot send property {id:#04x}"))),
+        // Only a server sends these.
+        QOS_MAX | RETAIN_AVAILABLE => Value::Number(reader.byte()?.into()),
+        _ if AVAILABLE_FEATURES.contains(&id) => Value::Number(reader.byte()?.into()),
+        SERVER_KEEP_ALIVE => Value::Number(reader.short()?.into()),
+        ASSIGNED_CLIENT_ID | RESPONSE_INFORMATION => Value::Text(reader.text()?),
+        _ => return Err(Fault::malformed(format_args!("property {id:#04x} is unknown"))),
     };
     Ok(Property { id, value, encoded: &start[..start.len() - reader.0.len()] })
 }

@@ -1,4 +1,4 @@
-//! Reads `mosquitto.conf`, and assigns each option to a listener or to the whole server.
+//! Reads `mosquitto.conf`, and assigns each option to a listener, a bridge or the whole server.
 
 use std::path::Path;
 
@@ -15,10 +15,13 @@ const GLOBAL: &str = "per_listener_settings max_queued_messages persistent_clien
 /// The options of Mosquitto's own process and storage, which clients do not notice.
 const IRRELEVANT: &str = "pid_file user persistence persistence_file persistence_location autosave_interval \
     autosave_on_changes connection_messages set_tcp_nodelay";
-/// The options of a bridge, which gets one warning as a whole.
+/// The options that apply to the latest `connection`, besides those with a prefix.
 const BRIDGE: &str = "address addresses topic cleansession clientid username password notifications \
-    notification_topic keepalive_interval restart_timeout start_type try_private";
-const SILENT_PREFIXES: [&str; 4] = ["log_", "bridge_", "remote_", "local_"];
+    notification_topic notifications_local_only keepalive_interval restart_timeout start_type try_private \
+    round_robin idle_timeout threshold";
+const BRIDGE_PREFIXES: [&str; 3] = ["bridge_", "remote_", "local_"];
+/// A plugin's options need no warning besides that of the plugin.
+const SILENT_PREFIXES: [&str; 3] = ["log_", "auth_opt_", "plugin_opt_"];
 
 /// The options in the order of the file. If one is repeated, its last value applies.
 #[derive(Default)]
@@ -27,6 +30,10 @@ pub(super) struct Options(Vec<Line>);
 impl Options {
     pub(super) fn get(&self, key: &str) -> Option<&Line> {
         self.0.iter().rfind(|line| line.key() == key)
+    }
+
+    pub(super) fn lines(&self) -> &[Line] {
+        &self.0
     }
 
     pub(super) fn flag(&self, key: &str) -> Result<Option<bool>, String> {
@@ -47,6 +54,8 @@ pub(super) struct Conf {
     pub(super) global: Options,
     /// The options of each listener, including the global ones.
     pub(super) listeners: Vec<Options>,
+    /// The options of each bridge, starting with its `connection`.
+    pub(super) bridges: Vec<Options>,
 }
 
 impl Conf {
@@ -63,6 +72,7 @@ impl Conf {
         let mut global = Options::default();
         let mut default = Options::default();
         let mut listeners: Vec<Options> = Vec::new();
+        let mut bridges: Vec<Options> = Vec::new();
         let mut is_configuration = false;
         for line in lines {
             let key = line.key();
@@ -84,13 +94,12 @@ impl Conf {
             } else if is_in(SECURITY) || is_in(GLOBAL) {
                 global.0.push(line);
             } else if key == "connection" {
-                warnings.push(line.message(format!(
-                    "the bridge {:?} is not imported, because framegate does not bridge outwards; configure the \
-                     bridge on the other broker, or keep a Mosquitto that bridges to both",
-                    line.value()
-                )));
+                bridges.push(Options(vec![line]));
+            } else if is_in(BRIDGE) || BRIDGE_PREFIXES.into_iter().any(|prefix| key.starts_with(prefix)) {
+                if let Some(bridge) = bridges.last_mut() {
+                    bridge.0.push(line);
+                }
             } else if !(is_in(IRRELEVANT)
-                || is_in(BRIDGE)
                 || SILENT_PREFIXES.into_iter().any(|prefix| key.starts_with(prefix)))
             {
                 warnings.push(line.message(format!("{key} is not imported; {}", advice(key))));
@@ -117,7 +126,7 @@ impl Conf {
         for listener in &mut listeners {
             listener.0.extend_from_slice(&global.0);
         }
-        Ok(Self { global, listeners })
+        Ok(Self { global, listeners, bridges })
     }
 }
 

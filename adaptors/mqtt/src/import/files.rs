@@ -46,6 +46,7 @@ pub(super) fn split_word(text: &str) -> (&str, &str) {
 }
 
 pub(super) struct Files {
+    main: PathBuf,
     /// The directory of `mosquitto.conf`.
     directory: PathBuf,
     read_text: ReadText,
@@ -55,20 +56,27 @@ impl Files {
     pub(super) fn new(main: &Path, read_text: ReadText) -> Self {
         let mut directory = std::path::absolute(main).unwrap_or_default();
         directory.pop();
-        Self { directory, read_text }
+        Self { main: main.to_owned(), directory, read_text }
     }
 
-    /// Returns the path that an option names. A missing one is looked for beside `mosquitto.conf`, because
-    /// the files are often a copy, or a container's volume.
+    /// Returns the path that an option names. A missing one is looked for below the directory of `mosquitto.conf`,
+    /// and then in the directories beside that, because the files are often a copy, or a container's volumes.
     pub(super) fn locate(&self, option: &Line) -> PathBuf {
         let named = option.value().trim_matches('"').trim_end_matches(['/', '\\']);
         let suffixes = named.match_indices(['/', '\\']).map(|(at, _)| &named[at + 1..]);
-        let mut candidates = std::iter::once(named).chain(suffixes).map(|path| self.directory.join(path));
-        candidates.find(|path| path.exists()).unwrap_or_else(|| PathBuf::from(named))
+        let below = std::iter::once(named).chain(suffixes.clone()).map(|path| self.directory.join(path));
+        // A file of the same name in the parent directory itself is more likely to be another one.
+        let parent = self.directory.parent().unwrap_or(&self.directory);
+        let beside = suffixes.filter(|path| path.contains('/')).map(|path| parent.join(path));
+        below.chain(beside).find(|path| path.exists()).unwrap_or_else(|| PathBuf::from(named))
     }
 
     pub(super) fn lines(&self, path: &Path) -> Result<Vec<Line>, String> {
-        let text = (self.read_text)(path).map_err(|error| format!("cannot read {path:?}: {error}"))?;
+        let text = (self.read_text)(path).map_err(|error| {
+            let is_elsewhere = error.kind() == std::io::ErrorKind::NotFound && path != self.main;
+            let advice = format!("; if it is in a container, copy it to {:?}", self.directory);
+            format!("cannot read {path:?}: {error}{}", if is_elsewhere { &advice } else { "" })
+        })?;
         if text.starts_with(DATABASE_MAGIC) {
             return Err(format!(
                 "{path:?} is Mosquitto's database, which cannot be imported; pass mosquitto.conf, and copy the \

@@ -9,13 +9,28 @@ use super::conf::Options;
 use super::files::{Files, Line, split_word};
 
 /// Options without an equivalent that restrict a listener's clients. Ignoring one would widen access.
-const RESTRICTIONS: &str = "plugin auth_plugin global_plugin plugin_use clientid_prefixes crlfile psk_hint \
-    mount_point bind_interface enable_proxy_protocol";
+const RESTRICTIONS: &str =
+    "clientid_prefixes crlfile psk_hint mount_point bind_interface enable_proxy_protocol";
+const PLUGINS: [&str; 4] = ["plugin", "auth_plugin", "global_plugin", "plugin_use"];
+
+/// Returns the advice for a listener whose logins a plugin decides.
+pub(super) fn plugin_advice(options: &Options) -> Option<String> {
+    let line = PLUGINS.into_iter().find_map(|key| options.get(key))?;
+    Some(line.message(format!(
+        "the {} {:?} decides the logins, and cannot be imported; import a copy of the file that has a password_file \
+         in its place, which may be empty, and then recreate the users with `framegate users add`, or let \
+         [auth.http] ask your own service",
+        line.key(),
+        line.word()
+    )))
+}
 
 pub(super) struct Listener {
     /// The name of the built-in listener that serves the same transport.
     pub(super) kind: &'static str,
     pub(super) address: SocketAddr,
+    /// Whether the file names no port or address, so that Mosquitto's version decides the address.
+    pub(super) has_default_address: bool,
     pub(super) tls: Option<Value>,
     pub(super) password_file: Option<PathBuf>,
     pub(super) acl_file: Option<PathBuf>,
@@ -29,6 +44,9 @@ pub(super) struct Listener {
 impl Listener {
     /// Fails with the reason why the listener cannot be imported.
     pub(super) fn new(options: &Options, files: &Files) -> Result<Self, String> {
+        if let Some(advice) = plugin_advice(options) {
+            return Err(advice);
+        }
         if let Some(line) = RESTRICTIONS.split(' ').find_map(|key| options.get(key)) {
             return Err(
                 line.message(format!("{} has no equivalent, and ignoring it could widen access", line.key()))
@@ -54,6 +72,7 @@ impl Listener {
         let listener = Self {
             kind,
             address: address.unwrap_or_else(|| SocketAddr::from((Ipv4Addr::LOCALHOST, 1883))),
+            has_default_address: address.is_none(),
             tls,
             password_file: file("password_file").filter(|_| !has_certificate_users),
             acl_file: file("acl_file"),

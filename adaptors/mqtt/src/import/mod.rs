@@ -3,6 +3,7 @@
 //! Where framegate has no equivalent, the result allows less than Mosquitto does, and a warning says so.
 
 mod acl;
+mod bridge;
 mod conf;
 mod files;
 mod listener;
@@ -16,12 +17,18 @@ use framegate_adaptor_api::serde_json::{Value, json};
 use self::acl::Acl;
 use self::conf::{Conf, Options};
 use self::files::Files;
-use self::listener::Listener;
+use self::listener::{Listener, plugin_advice};
 use crate::settings::Settings;
 
 pub(crate) fn convert(path: &Path, read_text: ReadText, warnings: &mut Vec<String>) -> Result<Value, String> {
     let files = Files::new(path, read_text);
     let conf = Conf::read(path, &files, warnings)?;
+    // If a plugin decides every login, nothing is imported, and the other warnings would only hide the reason.
+    let advice: Option<Vec<String>> = conf.listeners.iter().map(plugin_advice).collect();
+    if let Some(advice) = advice.into_iter().flatten().next() {
+        warnings.clear();
+        return Err(advice);
+    }
     let listeners = select_listeners(&conf, &files, warnings)?;
 
     let mut config = json!({ "listeners": {} });
@@ -60,6 +67,10 @@ pub(crate) fn convert(path: &Path, read_text: ReadText, warnings: &mut Vec<Strin
     if listeners.iter().any(|listener| listener.has_certificate_users) {
         config["protocols"][crate::NAME]["prefer_certificate"] = true.into();
     }
+    let routes = bridge::routes(&conf.bridges, &files, warnings)?;
+    if !routes.is_empty() {
+        config["routes"] = routes.into();
+    }
     Ok(config)
 }
 
@@ -93,7 +104,15 @@ fn differences(listener: &Listener) -> impl Iterator<Item = &'static str> {
     let verifies_clients =
         listener.tls.as_ref().is_some_and(|tls| tls.get("client_authority_file").is_some());
     let differences = [
-        (is_websocket, "list the origins of your web pages in http.allowed_origins"),
+        (
+            listener.has_default_address && listener.has_users(),
+            "the file has no listener, so only local clients can connect, as in Mosquitto 2; Mosquitto 1.6 listens on \
+             all addresses, for which addr must be 0.0.0.0:1883",
+        ),
+        (
+            is_websocket && listener.allows_anonymous,
+            "list the origins of your web pages, and the address of a reverse proxy, in http.allowed_origins",
+        ),
         (
             !listener.has_users() && listener.acl_file.is_some(),
             "without a password_file, a client that sends a user name gets the rules for anonymous clients",

@@ -12,7 +12,6 @@ use std::task::{Context, Poll, ready};
 use framegate_adaptor_api::broker::Name;
 use framegate_adaptor_api::{Held, Outbound, close_code};
 
-use super::forbidden::check_publish;
 use super::publishing::TOPIC_ALIASES_MAX;
 use super::{MqttSession, State};
 use crate::codec::{Fault, Header, Packet, property};
@@ -102,7 +101,7 @@ impl MqttSession {
             return Forecast::Proceeds;
         }
         let publish = key.and_then(|key| self.convert(key, &packet));
-        match publish.and_then(|publish| check_publish(&publish, out)) {
+        match publish.and_then(|publish| Ok(out.predict_publish(publish)?)) {
             Ok(()) => Forecast::Proceeds,
             Err(fault) if self.drops(&fault, packet.qos > 0) => Forecast::Dropped,
             Err(_) => Forecast::Closes,

@@ -3,7 +3,7 @@
 //! The only other choice is to close the connection. A device then reconnects and repeats the message, so one
 //! forbidden topic would keep it from publishing anything. A publish that violates a schema is treated alike.
 
-use framegate_adaptor_api::broker::{Name, Publish, Retain, Will};
+use framegate_adaptor_api::broker::{Name, Retain, Will};
 use framegate_adaptor_api::{Held, Outbound, tracing};
 
 use super::MqttSession;
@@ -20,12 +20,6 @@ pub(super) fn check_unreserved(key: &str) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Checks a publish without submitting it.
-pub(super) fn check_publish(publish: &Publish, out: &Outbound) -> Result<(), Fault> {
-    publish.keys.iter().try_for_each(|key| check_unreserved(key))?;
-    Ok(out.hold_publish(&mut Held::default(), publish)?)
-}
-
 impl MqttSession {
     /// Checks that the login may change a retained message, without waiting for the broker to refuse it.
     pub(super) fn check_retain(&self, key: &Name, retain: Retain) -> Result<(), Fault> {
@@ -37,7 +31,8 @@ impl MqttSession {
 
     pub(super) fn check_will(&self, will: &Will, out: &Outbound) -> Result<(), Fault> {
         will.publish.keys.iter().try_for_each(|key| self.check_retain(key, will.retain))?;
-        check_publish(&will.publish, out)
+        will.publish.keys.iter().try_for_each(|key| check_unreserved(key))?;
+        Ok(out.hold_publish(&mut Held::default(), &will.publish)?)
     }
 
     /// Returns whether a refused publish is dropped without telling the client. `needs_ack` is false for QoS 0.

@@ -35,6 +35,7 @@ pub(crate) use self::inflight::INFLIGHT_MAX;
 use self::inflight::Inflight;
 use self::keep_alive::KeepAlive;
 use self::publishing::Publishing;
+pub(crate) use self::publishing::retain_of;
 use self::sent_qos::SentQos;
 use self::subscribing::Change;
 use self::subscriptions::Subscriptions;

@@ -18,9 +18,10 @@ use framegate_adaptor_api::broker::{
 
 use super::acks::Waiting;
 use super::connect::Stored;
-use super::forbidden::{check_publish, check_unreserved};
+use super::forbidden::check_unreserved;
 use super::{MqttSession, request};
 use crate::codec::{Ack, Fault, Properties, PublishPacket, property, reason};
+use crate::hash::stable_hash;
 use crate::{adaptor, topic};
 
 pub(super) const TOPIC_ALIASES_MAX: u16 = 64;
@@ -91,16 +92,14 @@ impl Publishing {
     }
 }
 
-/// Returns the FNV-1a hash of a message. It is stored, so it must not change between releases.
+/// Returns the hash of a message. It is stored, so it must not change between releases.
 fn fingerprint(key: &Name, payload: &[u8]) -> [u8; 8] {
     let len = (payload.len() as u64).to_le_bytes();
     let start = &payload[..payload.len().min(FINGERPRINT_BYTES_MAX)];
-    let bytes = key.bytes().chain(len).chain(start.iter().copied());
-    let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-    bytes.fold(0xcbf2_9ce4_8422_2325, step).to_le_bytes()
+    stable_hash(&[key.as_bytes(), &len, start]).to_le_bytes()
 }
 
-pub(super) fn retain_of(packet: &PublishPacket<'_>) -> Retain {
+pub(crate) fn retain_of(packet: &PublishPacket<'_>) -> Retain {
     match (packet.retain, packet.payload) {
         (false, _) => Retain::Unchanged,
         (true, []) => Retain::Clear,
@@ -208,7 +207,7 @@ impl MqttSession {
         let topic = topic::swapped(&key);
         let properties = Properties::default();
         let packet = PublishPacket { qos: 0, retain: false, topic: &topic, id: 0, properties, payload: &[] };
-        let result = self.convert(key, &packet).and_then(|publish| check_publish(&publish, out));
+        let result = self.convert(key, &packet).and_then(|publish| Ok(out.predict_publish(publish)?));
         result.is_err_and(|fault| fault.code == reason::NOT_AUTHORIZED)
     }
 

@@ -84,6 +84,18 @@ impl PublishCheck {
         self.route(publish).map(drop)
     }
 
+    /// Like [`check`](Self::check), for a publish that is submitted in any case. Only that lists the refusal as a problem.
+    ///
+    /// # Errors
+    /// As for `check`.
+    #[doc(hidden)]
+    pub fn predict(&self, publish: Publish) -> Result<(), BrokerError> {
+        match resolve_publish(self.executor.shared(), &self.principal.load(), &self.vhost, publish) {
+            Err(refusal) if is_certain(&refusal.error) => Err(refusal.error),
+            _ => Ok(()),
+        }
+    }
+
     /// Returns whether a schema of `topic` would refuse the message. Only its submission counts and logs that.
     #[doc(hidden)]
     #[must_use]
@@ -113,19 +125,24 @@ impl PublishCheck {
             Err(refusal) => refusal,
             Ok(_) => return Ok(None),
         };
-        match refusal.error {
-            // The last three are found before the permissions are checked.
-            BrokerError::Forbidden { .. }
+        if !is_certain(&refusal.error) {
+            return Ok(None);
+        }
+        // The session will not submit the publish.
+        shared.report_refusal(&principal, &self.vhost, &refusal.error, refusal.subject.as_ref());
+        Err(refusal.error)
+    }
+}
+
+/// Returns whether a later submission would fail alike. The last three are found before the permissions are checked.
+fn is_certain(error: &BrokerError) -> bool {
+    matches!(
+        error,
+        BrokerError::Forbidden { .. }
             | BrokerError::Invalid { .. }
             | BrokerError::TooLarge { .. }
-            | BrokerError::Reserved { kind: Kind::Queue, .. } => {
-                // The session will not submit the publish.
-                shared.report_refusal(&principal, &self.vhost, &refusal.error, refusal.subject.as_ref());
-                Err(refusal.error)
-            }
-            _ => Ok(None),
-        }
-    }
+            | BrokerError::Reserved { kind: Kind::Queue, .. }
+    )
 }
 
 /// The default exchange has no bindings, so its route serves only to detect a deleted queue or topic. Volatile queues

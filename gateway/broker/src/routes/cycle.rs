@@ -8,6 +8,7 @@ use framegate_frame::Frame;
 
 use super::error::RouteError;
 use super::spec::{End, RouteSpec};
+use super::url::RemoteUrl;
 use crate::AMQ_TOPIC;
 use crate::limits::ROUTE_DEAD_LETTER_ROUNDS_MAX;
 use crate::routing::{RoutingInput, Targets, Topology, pattern_matches};
@@ -131,7 +132,10 @@ pub(super) fn check_relays_with(
     let feeds = |route: &RouteSpec, next: &RouteSpec| {
         let target = route.target();
         let source = next.source();
-        target.feeds(&source) && (target.is_at(&source) || is_alias(&target, &source))
+        // A bridge returns no message to the broker from which it came.
+        let remote = route.bridge_url().map(RemoteUrl::address);
+        let is_echo = remote.is_some() && remote == next.bridge_url().map(RemoteUrl::address);
+        !is_echo && target.feeds(&source) && (target.is_at(&source) || is_alias(&target, &source))
     };
     let mut unvisited = routes;
     let mut pending = VecDeque::from([(start, start.source().to_string(), start.is_relay())]);

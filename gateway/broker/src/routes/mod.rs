@@ -5,8 +5,13 @@
 //! so a slow target neither loses events nor blocks their publishers. One supervisor per vhost stores the
 //! definitions and serializes changes.
 //!
-//! A route that leaves its vhost or names an exchange is a *relay*, which a protocol's plugin runs.
+//! A route that leaves its vhost or names an exchange is a *relay*, which a protocol's plugin runs. A *bridge* is a
+//! relay to or from a broker that has only topics.
 
+#[doc(hidden)]
+#[allow(missing_docs, reason = "internal to the workspace")]
+pub mod bridge;
+mod bridge_task;
 mod cycle;
 mod error;
 mod explain;
@@ -33,7 +38,8 @@ use std::sync::Arc;
 
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 
-use self::relay_task::DialerSlot;
+use self::bridge_task::Bridges;
+use self::relay_task::Transports;
 use self::spec::End;
 use self::store::RouteStore;
 use self::supervisor::{Command, Obsolete, Responder, Startup, Supervisor};
@@ -71,7 +77,7 @@ pub struct Routes {
     /// The broker and the filter context. `None` in the default value, which has no vhosts.
     context: Option<(Broker, Arc<dyn Any + Send + Sync>)>,
     obsolete: Obsolete,
-    dialer: DialerSlot,
+    transports: Transports,
 }
 
 impl fmt::Debug for Routes {
@@ -150,21 +156,28 @@ impl Routes {
         filter_context: Arc<dyn Any + Send + Sync>,
     ) -> Result<Self, RouteError> {
         let mut supervisors = BTreeMap::new();
-        let dialer = DialerSlot::default();
+        let transports = Transports::default();
         for vhost in vhosts {
             let specs = specs_of(vhost, configured);
             let context = Arc::clone(&filter_context);
-            let supervisor = Supervisor::recover(broker, vhost, specs, startup, context, &dialer).await?;
+            let supervisor = Supervisor::recover(broker, vhost, specs, startup, context, &transports).await?;
             supervisors.insert(vhost.clone(), supervisor.spawn());
         }
         let context = Some((broker.clone(), filter_context));
-        Ok(Self { supervisors: Mutex::new(supervisors), context, obsolete: startup.obsolete, dialer })
+        Ok(Self { supervisors: Mutex::new(supervisors), context, obsolete: startup.obsolete, transports })
     }
 
     /// Starts the relays, which wait until the server can connect them to its vhosts.
     #[doc(hidden)]
     pub fn set_dialer(&self, dialer: relay::Dialer) {
-        self.dialer.send_replace(Some(dialer));
+        self.transports.dialer.send_replace(Some(dialer));
+    }
+
+    /// Starts the bridges, which wait until the server has prepared their protocol.
+    #[doc(hidden)]
+    pub fn set_bridge_runner(&self, runner: bridge::Runner) {
+        let bridges = self.context.as_ref().map(|(broker, _)| Bridges { broker: broker.clone(), runner });
+        self.transports.bridges.send_replace(bridges);
     }
 
     /// Makes the configured routes of every vhost equal to `configured`, which must have passed [`validate`].
@@ -206,7 +219,7 @@ impl Routes {
             let context = Arc::clone(filter_context);
             let startup = Startup { obsolete: self.obsolete, is_held: false };
             let supervisor =
-                Supervisor::recover(broker, vhost, Vec::new(), startup, context, &self.dialer).await?;
+                Supervisor::recover(broker, vhost, Vec::new(), startup, context, &self.transports).await?;
             supervisors.insert(vhost.clone(), supervisor.spawn());
         }
         Ok(())
@@ -227,7 +240,7 @@ impl Routes {
         if let Some((broker, _)) = &self.context
             && let Ok(routes) = RouteStore::new(broker, vhost).load().await
         {
-            relay_task::release_all(routes, self.dialer.clone());
+            relay_task::release_all(routes, self.transports.clone());
         }
     }
 

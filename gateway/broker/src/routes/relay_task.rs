@@ -18,6 +18,7 @@ use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{sleep, timeout};
 
+use super::bridge_task::Bridges;
 use super::error::RouteError;
 use super::forwarder::ForwarderHandle;
 use super::relay::{
@@ -43,15 +44,19 @@ const RELEASE_ATTEMPTS_MAX: u32 = 12;
 /// How long adding a relay waits for the binding of its queue.
 const BIND_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Holds the dialer, once the server can serve its streams.
-pub(super) type DialerSlot = watch::Sender<Option<Dialer>>;
+/// What relays need from the server, once that can provide it.
+#[derive(Clone, Default)]
+pub(super) struct Transports {
+    pub(super) dialer: watch::Sender<Option<Dialer>>,
+    pub(super) bridges: watch::Sender<Option<Bridges>>,
+}
 
 /// Starts a relay. A draining one leaves its queue bound until its `successors` have bound theirs.
 pub(super) fn spawn(
     mut route: StoredRoute,
     mut session: Session,
     store: RouteStore,
-    dialer: &DialerSlot,
+    transports: &Transports,
     vhost_tokens: VhostTokens,
     successors: Vec<watch::Receiver<Progress>>,
 ) -> Result<ForwarderHandle, RouteError> {
@@ -66,7 +71,7 @@ pub(super) fn spawn(
         watch::channel(Progress { forwarded, is_unbound, is_finished, ..Progress::default() });
     let (stop, stopped) = oneshot::channel();
     let (stop_relay, stopping) = watch::channel(false);
-    let mut dialer = dialer.subscribe();
+    let mut dialer = transports.dialer.subscribe();
     let rebind = Box::pin(keep_bound(route.clone(), store.clone(), progress.clone()));
     let (refused_message, changes) = watch::channel(None);
     let save_refused_messages = Box::pin(save_refused_messages(route.clone(), store.clone(), changes));
@@ -164,7 +169,7 @@ async fn run_plugin(plugin: &RelayPlugin, mut relay: Relay) -> bool {
 }
 
 /// Runs a plugin's task. Returns `None` if it panics.
-async fn contain_task<T>(start: impl FnOnce() -> Task<T>) -> Option<T> {
+pub(super) async fn contain_task<T>(start: impl FnOnce() -> Task<T>) -> Option<T> {
     let mut task = contain("relay", start)?;
     poll_fn(|cx| contain("relay", || task.as_mut().poll(cx).map(Some)).unwrap_or(Poll::Ready(None))).await
 }
@@ -208,21 +213,26 @@ pub(super) async fn wait_until_bound(mut progress: watch::Receiver<Progress>) ->
 }
 
 /// Removes the queue that a deleted route has bound in another vhost or broker. Fails if the queue may remain.
-pub(super) async fn release(route: &StoredRoute, dialer: &DialerSlot, force: bool) -> Result<(), String> {
+pub(super) async fn release(route: &StoredRoute, transports: &Transports, force: bool) -> Result<(), String> {
+    if route.spec.is_bridge() {
+        let bridges = transports.bridges.borrow().clone().ok_or("the server is starting")?;
+        let released = timeout(RELEASE_TIMEOUT, Box::pin(bridges.release(route, force))).await;
+        return released.unwrap_or_else(|_| Err("timed out".to_owned()));
+    }
     let plugin = RelayPlugin::find().map_err(|error| error.to_string())?;
     let source = source_of(route).map_err(|error| error.to_string())?;
-    let dialer = dialer.borrow().clone().ok_or("the server is starting")?;
+    let dialer = transports.dialer.borrow().clone().ok_or("the server is starting")?;
     release_source(plugin, source, dialer, force).await
 }
 
 /// Removes the queues that the relays of a deleted vhost have bound elsewhere. This runs in the background, because
 /// an unreachable source must not delay the deletion, or the start of a shard.
-pub(super) fn release_all(mut routes: Vec<StoredRoute>, dialer: DialerSlot) {
+pub(super) fn release_all(mut routes: Vec<StoredRoute>, transports: Transports) {
     routes.retain(|route| route.bound_queue.is_some());
     tokio::spawn(async move {
         for attempt in 1..=RELEASE_ATTEMPTS_MAX {
             for route in std::mem::take(&mut routes) {
-                match release(&route, &dialer, true).await {
+                match release(&route, &transports, true).await {
                     Ok(()) => {}
                     Err(_) if attempt < RELEASE_ATTEMPTS_MAX => routes.push(route),
                     Err(reason) => warn_of_remaining_queue(&route, &reason),
@@ -237,6 +247,10 @@ pub(super) fn release_all(mut routes: Vec<StoredRoute>, dialer: DialerSlot) {
 }
 
 pub(super) fn warn_of_remaining_queue(route: &StoredRoute, reason: &str) {
+    if route.spec.is_bridge() {
+        let route = route.spec.name();
+        return tracing::warn!(route, reason, "the subscription of a deleted route may remain");
+    }
     let queue = route.bound_queue.as_deref();
     let route = route.spec.name();
     tracing::warn!(route, queue, reason, "the queue of a deleted route may remain");

@@ -5,6 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::bridge::{BridgePlugin, TopicMap};
 use super::cycle::{Graph, check_relays};
 use super::error::RouteError;
 use super::filter;
@@ -36,7 +37,7 @@ pub struct RouteSpec {
     pub vhost: Option<String>,
     /// The source.
     pub from: Endpoint,
-    /// The target, which must not be a pattern.
+    /// The target. Only that of a bridge may be a pattern.
     pub to: Endpoint,
     /// An expression in the language of the [`FilterPlugin`](super::FilterPlugin).
     pub filter: Option<String>,
@@ -116,9 +117,12 @@ impl End<'_> {
             if url.expose().len() > URL_BYTES_MAX {
                 return Err(invalid(format!("expected at most {URL_BYTES_MAX} bytes")));
             }
-            let plugin = RelayPlugin::find_for(url_field, &url.to_string())?;
-            let checked = contain("relay", || (plugin.check)(url));
-            checked.unwrap_or_else(|| Err(PLUGIN_FAILED.to_owned())).map_err(invalid)?;
+            let check = match BridgePlugin::of(url) {
+                Some(bridge) => bridge.check_url,
+                None => RelayPlugin::find_for(url_field, &url.to_string())?.check,
+            };
+            let checked = contain("relay", || check(url)).unwrap_or_else(|| Err(PLUGIN_FAILED.to_owned()));
+            checked.map_err(|reason| invalid(reason + &suggest_bridge(url)))?;
         }
         match (self.endpoint, self.key) {
             (Endpoint::Exchange(_), Some(key)) => Ok(Name::new(key).map(drop)?),
@@ -167,6 +171,19 @@ impl End<'_> {
             }
         }
         destination::check_route_endpoint(principal, &vhost, access, self.endpoint)
+    }
+}
+
+/// Names the schemes of bridges, if no plugin knows that of `url`.
+fn suggest_bridge(url: &RemoteUrl) -> String {
+    let has_scheme = |scheme: &str| url.expose().split_once("://").is_some_and(|(own, _)| own == scheme);
+    let is_relay =
+        RelayPlugin::find().is_ok_and(|relay| relay.schemes.iter().any(|(known, _)| has_scheme(known)));
+    match BridgePlugin::find().filter(|_| !is_relay && BridgePlugin::of(url).is_none()) {
+        Some(BridgePlugin { schemes: [plain, secure], .. }) => {
+            format!("; a bridge takes {plain}:// or {secure}://")
+        }
+        None => String::new(),
     }
 }
 
@@ -246,6 +263,25 @@ impl RouteSpec {
             .any(|end| !end.is_own || end.key.is_some() || matches!(end.endpoint, Endpoint::Exchange(_)))
     }
 
+    /// Returns the URL of the remote broker, if the route is a bridge.
+    pub(super) fn bridge_url(&self) -> Option<&RemoteUrl> {
+        self.from_url.iter().chain(&self.to_url).find(|url| BridgePlugin::of(url).is_some())
+    }
+
+    pub(super) fn is_bridge(&self) -> bool {
+        self.bridge_url().is_some()
+    }
+
+    pub(super) fn topic_map(&self) -> Result<TopicMap, RouteError> {
+        TopicMap::new(self.from.name(), self.to.name()).ok_or_else(|| {
+            let reason = format!(
+                "expected one topic, or a pattern that differs from {} only before its first wildcard",
+                self.from
+            );
+            RouteError::invalid("target", &self.to.to_string(), reason)
+        })
+    }
+
     /// Returns whether the route copies from a topic or exchange, through a queue of its own.
     pub(super) fn copies(&self) -> bool {
         matches!(self.from, Endpoint::Topic(_) | Endpoint::Exchange(_))
@@ -282,7 +318,9 @@ impl RouteSpec {
         for endpoint in [&self.from, &self.to] {
             endpoint.to_string().parse::<Endpoint>()?;
         }
-        if self.to.is_pattern() {
+        if let Some(plugin) = self.bridge_url().and_then(BridgePlugin::of) {
+            self.check_bridge(plugin)?;
+        } else if self.to.is_pattern() {
             return Err(RouteError::invalid(
                 "target",
                 &self.to.to_string(),
@@ -292,6 +330,26 @@ impl RouteSpec {
         self.source().check(["source", "from_url", "from_key"])?;
         self.target().check(["target", "to_url", "to_key"])?;
         self.check_options()
+    }
+
+    fn check_bridge(&self, plugin: &BridgePlugin) -> Result<(), RouteError> {
+        for (field, endpoint) in [("source", &self.from), ("target", &self.to)] {
+            let checked = match endpoint {
+                Endpoint::Topic(name) => (plugin.check_topic)(name),
+                _ => Err("a bridge connects topics; to reach a queue or an exchange, add a second route"
+                    .to_owned()),
+            };
+            checked.map_err(|reason| RouteError::invalid(field, &endpoint.to_string(), reason))?;
+        }
+        if !self.own_endpoints().contains(&true) {
+            let reason = "one end of a bridge must be in the route's own vhost";
+            return Err(RouteError::invalid("route", &self.name(), reason));
+        }
+        if let Some(prefetch) = self.prefetch.filter(|_| self.from_url.is_some()) {
+            let reason = "only an outgoing bridge takes it";
+            return Err(RouteError::invalid("prefetch", &prefetch.to_string(), reason));
+        }
+        self.topic_map().map(drop)
     }
 
     /// Refuses the options that would have no effect.
@@ -330,6 +388,7 @@ impl RouteSpec {
             _ if self.until_empty && self.copies() => {
                 invalid("until_empty", &true, "the source must be a queue")
             }
+            _ if self.is_bridge() => Ok(()),
             _ => RelayPlugin::find_for("route", &self.name()).map(drop),
         }
     }
@@ -351,7 +410,8 @@ impl RouteSpec {
     ) -> Result<(), BrokerError> {
         let source = self.source();
         let target = self.target();
-        if target.url.is_some() {
+        // The keys of a bridge are the names of its topics, which `authorize` has checked.
+        if target.url.is_some() || self.is_bridge() {
             return Ok(());
         }
         let vhost = &Name::new(target.vhost)?;

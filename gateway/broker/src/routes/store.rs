@@ -37,12 +37,16 @@ pub(super) struct StoredRoute {
     pub(super) origin: RouteOrigin,
     /// Whether the route was deleted and is only forwarding the rest of its backlog.
     pub(super) draining: bool,
-    /// The queue that a relay binds to a topic or exchange outside its vhost.
+    /// The queue that a relay binds to a topic or exchange outside its vhost. For a bridge, the name only marks that
+    /// it has a subscription to end.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) bound_queue: Option<String>,
     /// The number of forwarded messages, once a relay has stopped at an empty source.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) finished: Option<u64>,
+    /// The random text by which remote brokers recognize the bridges of this vhost after a restart.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) site: Option<String>,
     /// Whether `bound_queue` was named since the broker started, so that no earlier run can have filled it.
     #[serde(skip)]
     pub(super) has_new_queue: bool,
@@ -87,6 +91,9 @@ impl StoredRoute {
         let ours = self.spec.source();
         let theirs = spec.source();
         self.bound_queue.is_some()
+            // A bridge decides itself whether its successor still needs the subscription.
+            && !self.spec.is_bridge()
+            && !spec.is_bridge()
             && spec.copies()
             && ours.url.map(RemoteUrl::address) == theirs.url.map(RemoteUrl::address)
             && ours.vhost == theirs.vhost
@@ -254,6 +261,14 @@ mod tests {
         assert_eq!(StoredRelay::encode(&route).unwrap(), RELAY_V1.as_bytes());
         let newer = StoredRelay::decode("1", RELAY_V1.replacen(":1,", ":2,", 1).as_bytes());
         assert_eq!(newer.unwrap_err().to_string(), "invalid stored route \"1\": has version 2, expected 1");
+    }
+
+    #[test]
+    fn bridges_keep_their_site() {
+        let stored = RELAY_V1.replace(r#""bound_queue":"b""#, r#""bound_queue":"b","site":"00ff""#);
+        let route = StoredRelay::decode("1", stored.as_bytes()).unwrap();
+        assert_eq!(route.site.as_deref(), Some("00ff"));
+        assert_eq!(StoredRelay::encode(&route).unwrap(), stored.as_bytes());
     }
 
     #[test]

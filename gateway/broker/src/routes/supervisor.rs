@@ -10,11 +10,12 @@ use std::sync::Arc;
 
 use tokio::sync::{mpsc, oneshot, watch};
 
+use super::bridge_task;
 use super::cycle::{Graph, check_relays};
 use super::error::RouteError;
 use super::filter;
 use super::forwarder::{Forwarder, ForwarderHandle};
-use super::relay_task::{self, DialerSlot};
+use super::relay_task::{self, Transports};
 use super::session::Session;
 use super::spec::{RouteSpec, TOO_MANY_ROUTES};
 use super::status::{Progress, RouteInfo, RouteOrigin, RouteState};
@@ -94,7 +95,9 @@ pub(super) struct Supervisor {
     routes: BTreeMap<u64, RunningRoute>,
     /// The last id of an ordinary route and of a relay.
     last_ids: [u64; 2],
-    dialer: DialerSlot,
+    transports: Transports,
+    /// See [`StoredRoute::site`]. It is taken from a stored bridge, or generated for the first one.
+    site: Option<String>,
     is_held: bool,
     filter_context: Arc<dyn Any + Send + Sync>,
     /// The routes that are not draining, for cycle detection.
@@ -110,7 +113,7 @@ impl Supervisor {
         mut configured: Vec<RouteSpec>,
         Startup { obsolete, is_held }: Startup,
         filter_context: Arc<dyn Any + Send + Sync>,
-        dialer: &DialerSlot,
+        transports: &Transports,
     ) -> Result<Self, RouteError> {
         let (active, routes) = watch::channel(Arc::default());
         let mut supervisor = Self {
@@ -119,7 +122,8 @@ impl Supervisor {
             store: RouteStore::new(broker, vhost),
             routes: BTreeMap::new(),
             last_ids: [0, RELAY_ID_BASE],
-            dialer: dialer.clone(),
+            transports: transports.clone(),
+            site: None,
             is_held,
             filter_context,
             active,
@@ -129,6 +133,7 @@ impl Supervisor {
         let mut kept = Vec::new();
         for mut route in supervisor.store.load().await? {
             supervisor.last_ids[usize::from(route.spec.is_relay())] = route.id;
+            supervisor.site = supervisor.site.or_else(|| route.site.clone());
             match configured.iter().position(|spec| spec.name == route.spec.name) {
                 _ if route.draining => removed.push(route),
                 Some(index) if configured[index] == route.spec => {
@@ -350,8 +355,18 @@ impl Supervisor {
             (*last_id, bound_queue)
         };
         let has_new_queue = predecessor.is_none();
-        let route =
-            StoredRoute { id, spec, origin, draining: false, bound_queue, finished: None, has_new_queue };
+        let new_site = || format!("{:016x}", rand::random::<u64>());
+        let site = spec.is_bridge().then(|| self.site.get_or_insert_with(new_site).clone());
+        let route = StoredRoute {
+            id,
+            spec,
+            origin,
+            draining: false,
+            bound_queue,
+            finished: None,
+            site,
+            has_new_queue,
+        };
         self.store.save(&route).await?;
         match self.store.bind_backlog(&route).await {
             // A configured route may be older than its exchange. It is blocked until that is declared.
@@ -396,7 +411,7 @@ impl Supervisor {
             if stored.bound_queue.is_some() {
                 // A relay that has never reached its source, for example with a misspelt URL, has no backlog.
                 is_done |= stored.has_new_queue && progress.borrow().is_unbound;
-                match relay_task::release(&stored, &self.dialer, force).await {
+                match relay_task::release(&stored, &self.transports, force).await {
                     Ok(()) => is_done = true,
                     Err(reason) if is_done => relay_task::warn_of_remaining_queue(&stored, &reason),
                     Err(_) => {}
@@ -445,12 +460,14 @@ impl Supervisor {
         let store = self.store.clone();
         let forwarder = if self.is_held {
             Ok(ForwarderHandle::idle(None))
+        } else if stored.spec.is_bridge() {
+            bridge_task::spawn(route, session, store, self.transports.bridges.subscribe())
         } else if stored.spec.is_relay() {
             relay_task::spawn(
                 route,
                 session,
                 store,
-                &self.dialer,
+                &self.transports,
                 self.vhost_tokens.clone(),
                 self.successors(&stored),
             )

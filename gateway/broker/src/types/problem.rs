@@ -62,9 +62,9 @@ reasons! {
     NotFound = "not_found", Refused,
         "Correct the name, or declare the queue or exchange before it is used.";
     WriteForbidden = "write_forbidden", Refused,
-        "Give the user or token the write permission for this name.";
+        "Give the user or token the write permission for this name, or a topic rule or scope that allows it.";
     ReadForbidden = "read_forbidden", Refused,
-        "Give the user or token the read permission for this name.";
+        "Give the user or token the read permission for this name, or a topic rule or scope that allows it.";
     ConfigureForbidden = "configure_forbidden", Refused,
         "Declare the object as an administrator, or give the user the configure permission for this name.";
     SchemaViolation = "schema_violation", Refused,
@@ -97,6 +97,8 @@ reasons! {
         "Add members to the consumer group, or raise the topic's retention with `framegate retention`.";
     QueueAutoDeleted = "queue_auto_deleted", Discarded,
         "Declare the queue without auto-delete or an expiry if its messages must outlast its consumers.";
+    BridgeRefused = "bridge_refused", Discarded,
+        "Let the bridge's login publish to this topic at the remote broker, or exclude the message from the route.";
     Repaired = "repaired", Discarded,
         "The stored message was damaged. Restore it from a backup, or publish it again.";
     Purged = "purged", Removed, "";
@@ -106,7 +108,7 @@ reasons! {
     Filtered = "filtered", Hindered,
         "If the route should forward the message, change its filter. `framegate explain` tests it.";
     RouteBlocked = "route_blocked", Stuck,
-        "Make the route's target available. The messages wait in its source.";
+        "Make the route's target available, or correct its URL and login. The messages wait in its source.";
     WebhookFailed = "webhook_failed", Stuck,
         "Make the receiver answer with a status from 200 to 299. `framegate webhooks enable` resumes a disabled webhook.";
     StuckConsumer = "stuck_consumer", Stuck,

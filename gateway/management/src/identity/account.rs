@@ -7,8 +7,10 @@ use framegate_broker::{AccessRules, Name, NamePattern, Principal, TopicGrant, Vh
 use subtle::ConstantTimeEq as _;
 
 use super::GUEST;
+use super::change::IdentityError;
 use super::model::{Permission, Token, TopicPermission, User};
 use super::password::digest;
+use super::topic_rules::{TopicRule, principal_with_rules};
 
 /// The account id of a configured user. Zero is that of a user whom release 0.1.1 has stored.
 pub(super) const CONFIGURED_USER: u64 = 1;
@@ -24,6 +26,7 @@ pub(super) struct UserAccount {
     pub(super) user: Arc<User>,
     /// Changes exactly when the password does.
     pub(super) password_id: Arc<str>,
+    shared_rules: Arc<[TopicRule]>,
     /// Compiled at the first login, so that loading many users is cheap.
     principal: OnceLock<Principal>,
     /// The keyed digest of the password, once Argon2 has verified it.
@@ -31,14 +34,19 @@ pub(super) struct UserAccount {
 }
 
 impl UserAccount {
-    pub(super) fn stored(user: Arc<User>) -> Self {
-        let password_id = password_id(&user);
-        Self { user, password_id: password_id.into(), principal: OnceLock::new(), verified: OnceLock::new() }
+    pub(super) fn stored(user: Arc<User>, shared_rules: Arc<[TopicRule]>) -> Self {
+        let password_id = password_id(&user).into();
+        Self { user, password_id, shared_rules, principal: OnceLock::new(), verified: OnceLock::new() }
+    }
+
+    /// Returns whether this is the account of `user` under these shared rules.
+    pub(super) fn is_current(&self, user: &Arc<User>, shared_rules: &Arc<[TopicRule]>) -> bool {
+        self.user == *user && (user.topic_rules.is_none() || self.shared_rules == *shared_rules)
     }
 
     /// `plain` is the configured password, whose hash has a new salt after every reload.
     pub(super) fn configured(user: User, plain: Option<&str>, principal: Principal) -> Self {
-        let account = Self::stored(Arc::new(User { created_at_ms: CONFIGURED_USER, ..user }));
+        let account = Self::stored(Arc::new(User { created_at_ms: CONFIGURED_USER, ..user }), Arc::default());
         let password_id = plain.map_or(account.password_id, |plain| digest(plain).into());
         Self { password_id, principal: principal.with_account(CONFIGURED_USER).into(), ..account }
     }
@@ -46,8 +54,11 @@ impl UserAccount {
     pub(super) fn principal(&self) -> &Principal {
         self.principal.get_or_init(|| {
             let User { name, tags, permissions, topic_permissions, max_connections, .. } = &*self.user;
-            let mut principal =
-                compile(name, tags, permissions, topic_permissions).with_account(self.user.created_at_ms);
+            // Rules that have become too large together with the shared ones allow nothing.
+            let with_rules = |own: &Vec<String>| compile_rules(name, tags, own, &self.shared_rules).ok();
+            let principal = self.user.topic_rules.as_ref().and_then(with_rules);
+            let principal = principal.unwrap_or_else(|| compile(name, tags, permissions, topic_permissions));
+            let mut principal = principal.with_account(self.user.created_at_ms);
             if let Some(max) = *max_connections {
                 principal = principal.with_connections_max(max);
             }
@@ -98,6 +109,22 @@ impl TokenAccount {
     pub(super) fn is_expired(&self, now_ms: u64) -> bool {
         self.token.expires_at_ms.is_some_and(|at| at <= now_ms)
     }
+}
+
+/// Builds the principal of a stored user who has topic rules.
+pub(super) fn compile_rules(
+    name: &str,
+    tags: &[String],
+    own: &[String],
+    shared: &[TopicRule],
+) -> Result<Principal, IdentityError> {
+    let to_name = |text: &str| Name::new(text).unwrap_or_default();
+    let parse = |rule: &String| {
+        TopicRule::parse(rule).map_err(|reason| IdentityError::invalid("topic rule", rule, reason))
+    };
+    let own: Vec<TopicRule> = own.iter().map(parse).collect::<Result<_, _>>()?;
+    let tags = tags.iter().map(|tag| to_name(tag)).collect();
+    principal_with_rules(to_name(name), tags, &own, shared).map_err(IdentityError::Invalid)
 }
 
 /// Builds the principal of a stored entry. Its values were validated, and any that is invalid allows nothing.

@@ -129,6 +129,14 @@ pub enum Change {
         #[serde(default)]
         is_everywhere: bool,
     },
+    /// Gives a user topic rules in place of permissions.
+    #[doc(hidden)]
+    SetTopicRules {
+        /// The user.
+        user: String,
+        /// The user's own rules, which the shared ones follow. `None` removes both.
+        rules: Option<Vec<String>>,
+    },
 }
 
 /// The password in [`Change::PutUser`].

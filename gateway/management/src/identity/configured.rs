@@ -10,6 +10,7 @@ use super::account::{TokenAccount, UserAccount};
 use super::change::Password;
 use super::model::{Permission, Source, Token, TopicPermission, User};
 use super::password::{PasswordHash, digest};
+use super::topic_rules::TopicRule;
 
 type CertificateRights = Arc<dyn Fn(Name) -> Option<Principal> + Send + Sync + RefUnwindSafe>;
 
@@ -25,6 +26,8 @@ pub struct Configured {
     /// The rights of clients without credentials, on the routes that admit anonymous readers.
     pub anonymous_reader: Option<Principal>,
     pub(super) certificate_rights: Option<CertificateRights>,
+    /// The rules that follow those of a stored user.
+    pub(super) shared_rules: Arc<[TopicRule]>,
     pub(super) vhosts: BTreeSet<String>,
     pub(super) users: BTreeMap<String, Arc<UserAccount>>,
     pub(super) tokens: Vec<Arc<TokenAccount>>,
@@ -60,7 +63,7 @@ impl Configured {
             password,
             permissions,
             topic_permissions,
-            topic_rules: principal.topic_rules().unwrap_or_default().to_vec(),
+            topic_rules: principal.topic_rules().map(<[String]>::to_vec),
             ..User::default()
         };
         self.users.insert(name, Arc::new(UserAccount::configured(user, plain, principal)));
@@ -75,6 +78,12 @@ impl Configured {
     ) {
         self.certificate_rights = Some(Arc::new(rights));
         self.requires_login = true;
+    }
+
+    /// Sets the topic rules that follow those of each stored user who has any.
+    #[doc(hidden)]
+    pub fn set_shared_topic_rules(&mut self, rules: Vec<TopicRule>) {
+        self.shared_rules = rules.into();
     }
 
     /// Like [`add_user`](Self::add_user), for a token. Several tokens may share a name.

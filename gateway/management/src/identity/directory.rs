@@ -7,6 +7,7 @@ use super::account::{TokenAccount, UserAccount};
 use super::change::IdentityError;
 use super::configured::Configured;
 use super::model::{Source, Token, User, Vhost};
+use super::password::with_digest;
 use super::records::{Records, Table};
 use super::totals::Totals;
 
@@ -61,8 +62,10 @@ impl Directory {
             match user {
                 _ if self.configured.users.contains_key(&**name) => {}
                 Some(user) => {
-                    let account = known.account(name).filter(|known| known.user == *user).cloned();
-                    let account = account.unwrap_or_else(|| Arc::new(UserAccount::stored(Arc::clone(user))));
+                    let rules = &self.configured.shared_rules;
+                    let account = known.account(name).filter(|known| known.is_current(user, rules)).cloned();
+                    let create = || Arc::new(UserAccount::stored(Arc::clone(user), Arc::clone(rules)));
+                    let account = account.unwrap_or_else(create);
                     next.users.insert(Arc::clone(name), account);
                 }
                 None => _ = next.users.remove(name),
@@ -150,6 +153,22 @@ impl Directory {
     #[must_use]
     pub fn user(&self, name: &str) -> Option<&User> {
         self.account(name).map(|account| &*account.user)
+    }
+
+    /// Returns the topic rules that apply to a user: its own, followed by the shared ones.
+    pub(crate) fn topic_rules(&self, user: &User) -> Vec<String> {
+        let mut rules = user.topic_rules.clone().unwrap_or_default();
+        if user.source == Source::Stored && user.topic_rules.is_some() {
+            rules.extend(self.configured.shared_rules.iter().map(|rule| rule.text().to_owned()));
+        }
+        rules
+    }
+
+    /// Returns whether a token has this secret, even if it has expired.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_token_secret(&self, secret: &str) -> bool {
+        with_digest(secret, |digest| self.token_with_digest(digest).is_some())
     }
 
     /// Iterates over the tokens by name, including expired ones.

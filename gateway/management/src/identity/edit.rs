@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use framegate_broker::{BrokerError, Name, NamePattern};
 
+use super::account::compile_rules;
 use super::change::{Batch, Change, IdentityError, NewToken, Outcome, Password};
 use super::configured::Configured;
 use super::directory::Directory;
 use super::limits::{
     BATCH_CHANGES_MAX, BATCH_PASSWORDS_MAX, DESCRIPTION_BYTES_MAX, PASSWORD_BYTES_MAX, PERMISSIONS_MAX,
-    TAGS_MAX, TOKENS_MAX, USERS_MAX, VHOST_DELETIONS_MAX, VHOSTS_MAX,
+    TAGS_MAX, TOKENS_MAX, TOPIC_RULES_BYTES_MAX, USERS_MAX, VHOST_DELETIONS_MAX, VHOSTS_MAX,
 };
 use super::model::{Permission, Source, Token, TopicPermission, User, Vhost};
 use super::password::PasswordHash;
@@ -106,9 +107,10 @@ impl Editor<'_> {
                 self.user(user)?.max_channels = *max;
                 Ok(Outcome::Updated)
             }
+            Change::SetTopicRules { user, rules } => self.set_topic_rules(user, rules.as_deref()),
             Change::PutPermission { user, permission } => {
                 self.check_permission(permission)?;
-                Ok(put_permission(&mut self.user(user)?.permissions, permission))
+                Ok(put_permission(&mut self.user_without_rules(user)?.permissions, permission))
             }
             Change::DeletePermission { user, vhost } => {
                 let removed = remove(&mut self.user(user)?.permissions, |entry| entry.vhost == *vhost);
@@ -116,7 +118,7 @@ impl Editor<'_> {
             }
             Change::PutTopicPermission { user, permission } => {
                 self.check_topic_permission(permission)?;
-                Ok(put_topic_permission(&mut self.user(user)?.topic_permissions, permission))
+                Ok(put_topic_permission(&mut self.user_without_rules(user)?.topic_permissions, permission))
             }
             Change::DeleteTopicPermissions { user, vhost, exchange } => {
                 let removed = remove(&mut self.user(user)?.topic_permissions, |entry| {
@@ -182,6 +184,36 @@ impl Editor<'_> {
             .get_mut(name)
             .map(Arc::make_mut)
             .ok_or_else(|| IdentityError::not_found("user", name))
+    }
+
+    /// Returns a stored user who may get permissions.
+    fn user_without_rules(&mut self, name: &str) -> Result<&mut User> {
+        let user = self.user(name)?;
+        if user.topic_rules.is_some() {
+            let message = format!(
+                "user {name:?} has topic rules, which cannot be combined with permissions; change them with `framegate users set-topic-rules`"
+            );
+            return Err(IdentityError::Conflict(message));
+        }
+        Ok(user)
+    }
+
+    fn set_topic_rules(&mut self, name: &str, rules: Option<&[String]>) -> Result<Outcome> {
+        if let Some(rules) = rules {
+            if rules.iter().map(String::len).sum::<usize>() > TOPIC_RULES_BYTES_MAX {
+                let message =
+                    format!("the topic rules of user {name:?} are longer than {TOPIC_RULES_BYTES_MAX} bytes");
+                return Err(IdentityError::Invalid(message));
+            }
+            compile_rules(name, &[], rules, &self.configured.shared_rules)?;
+        }
+        let user = self.user(name)?;
+        if rules.is_some() && !(user.permissions.is_empty() && user.topic_permissions.is_empty()) {
+            let message = format!("user {name:?} has permissions, which cannot be combined with topic rules");
+            return Err(IdentityError::Conflict(message));
+        }
+        user.topic_rules = rules.map(<[String]>::to_vec);
+        Ok(Outcome::Updated)
     }
 
     fn put_user(&mut self, name: &str, password: &Password, tags: Option<&[String]>) -> Result<Outcome> {

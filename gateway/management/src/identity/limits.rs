@@ -22,6 +22,8 @@ pub(super) const REVOCATIONS_MAX: usize = 100_000;
 pub(super) const TAGS_MAX: usize = 32;
 /// The length of a vhost's description.
 pub(super) const DESCRIPTION_BYTES_MAX: usize = 4096;
+/// The length of all topic rules of one stored user.
+pub(super) const TOPIC_RULES_BYTES_MAX: usize = 16 * 1024;
 /// The length of a password.
 pub(super) const PASSWORD_BYTES_MAX: usize = 4096;
 

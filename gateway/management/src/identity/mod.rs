@@ -20,6 +20,7 @@ mod password;
 mod records;
 pub(crate) mod revocations;
 mod service;
+pub(crate) mod topic_rules;
 mod totals;
 mod vhosts;
 

@@ -48,9 +48,10 @@ pub struct User {
     pub max_connections: Option<u32>,
     /// The maximum number of channels, in protocols that have them.
     pub max_channels: Option<u32>,
-    /// The topic rules that apply to the user. Only configured users have any, so they are never stored.
-    #[serde(skip)]
-    pub(crate) topic_rules: Vec<String>,
+    /// The rules that the user has in place of permissions. Those of a configured user include the shared ones.
+    /// Release 0.1.3 ignores them, and so gives the user no access.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) topic_rules: Option<Vec<String>>,
     /// Distinguishes the user from earlier ones of its name. Zero if it is the built-in guest, or was
     /// written by release 0.1.1. All configured users have one fixed value.
     #[serde(default)]

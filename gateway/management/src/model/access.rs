@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::identity::{Permission, Token, TopicPermission, User, Vhost};
+use crate::identity::{Permission, Source, Token, TopicPermission, User, Vhost};
 
 /// A user.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,9 +22,12 @@ pub struct UserEntry {
     pub connections_max: Option<u32>,
     /// The user's channel limit.
     pub channels_max: Option<u32>,
-    /// The topic rules of a configured user, followed by the shared ones. Absent if there are none.
+    /// The user's topic rules, followed by the shared ones. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub topic_rules: Vec<String>,
+    /// The `topic_rules` that a stored user was given, without the shared ones. Absent for other users.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub own_topic_rules: Option<Vec<String>>,
 }
 
 impl From<&User> for UserEntry {
@@ -36,7 +39,8 @@ impl From<&User> for UserEntry {
             has_password: user.password.is_some(),
             connections_max: user.max_connections,
             channels_max: user.max_channels,
-            topic_rules: user.topic_rules.clone(),
+            topic_rules: user.topic_rules.clone().unwrap_or_default(),
+            own_topic_rules: user.topic_rules.clone().filter(|_| user.source == Source::Stored),
         }
     }
 }

@@ -4,7 +4,6 @@ mod jwt;
 mod settings;
 #[cfg(test)]
 mod tests;
-mod topic_rules;
 
 use std::future::{Future, ready};
 use std::pin::Pin;
@@ -27,7 +26,8 @@ pub(crate) use self::settings::{AuthDigests, AuthSettings, defines_logins};
 /// How long a login waits for the embedding program's authenticator.
 const SUPPLIED_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Passes each login to the embedding program's authenticator, to the JWT verifier or to the directory.
+/// Passes each login to the embedding program's authenticator, to the JWT verifier, to the directory or to the login
+/// service.
 pub(crate) struct Logins {
     identity: Arc<Identity>,
     jwt: Arc<JwtLogins>,
@@ -42,7 +42,7 @@ impl Logins {
         settings.configured.requires_login |= supplied.is_some();
         let identity = Identity::new(settings.configured);
         Self {
-            jwt: JwtLogins::new(settings.jwt, Arc::clone(&identity)),
+            jwt: JwtLogins::new(settings.jwt, settings.service, Arc::clone(&identity)),
             identity,
             supplied,
             identifies_publishers: settings.identifies_publishers.into(),
@@ -67,7 +67,7 @@ impl Logins {
     pub(crate) fn reconfigure(&self, mut settings: AuthSettings) {
         settings.configured.has_own_authenticator = self.supplied.is_some();
         self.identifies_publishers.store(settings.identifies_publishers, Ordering::Relaxed);
-        self.jwt.reconfigure(settings.jwt);
+        self.jwt.reconfigure(settings.jwt, settings.service);
         self.identity.reconfigure(settings.configured);
     }
 
@@ -84,6 +84,11 @@ impl Logins {
     /// Returns the estimated memory of the cached JWTs.
     pub(crate) fn jwt_cache_bytes(&self) -> usize {
         self.jwt.cache_bytes()
+    }
+
+    /// Returns the number of logins with each outcome at the login service, if there is one.
+    pub(crate) fn service_outcomes(&self) -> Option<[(&'static str, u64); 4]> {
+        self.jwt.service().map(|_| self.jwt.service_outcomes.read())
     }
 
     /// Finds the login of a stored will.
@@ -112,14 +117,34 @@ impl Logins {
     }
 
     fn revoke_jwts<'a>(&'a self, revocation: JwtRevocation<'a>) -> BoxFuture<'a, Result<(), RevokeError>> {
-        if !self.jwt.is_configured() {
-            return Box::pin(ready(Err(RevokeError::NotFound("[auth.jwt] is not configured".to_owned()))));
+        if !self.jwt.is_configured() && self.jwt.service().is_none() {
+            let detail = "[auth.jwt] is not configured, and neither is [auth.http]";
+            return Box::pin(ready(Err(RevokeError::NotFound(detail.to_owned()))));
         }
         let known_logins = self.jwt.principals(revocation.user());
         Box::pin(self.identity.apply_revocation(revocation.covering(&known_logins)))
     }
 
+    /// Returns whether neither the directory nor the JWT verifier is responsible for a login. A wrong password of a
+    /// known user stays on this server, because it may be nearly right.
+    fn is_unknown(&self, credentials: &Credentials) -> bool {
+        match credentials {
+            Credentials::Password { user, password } => {
+                !self.jwt.recognizes(&password.0) && self.identity.directory().user(user).is_none()
+            }
+            Credentials::Token(token) => {
+                !token.0.is_empty()
+                    && !self.jwt.recognizes(&token.0)
+                    && !self.identity.directory().has_token_secret(&token.0)
+            }
+            Credentials::Certificate(_) | Credentials::Anonymous => false,
+        }
+    }
+
     async fn login(&self, credentials: &Credentials, anonymous: bool) -> Result<Principal, LoginError> {
+        if let Some(service) = self.jwt.service().filter(|_| self.is_unknown(credentials)) {
+            return Box::pin(service.login(&self.jwt, credentials)).await;
+        }
         match credentials {
             Credentials::Password { password, .. } if self.jwt.recognizes(&password.0) => {
                 self.jwt.login(&password.0).await

@@ -5,11 +5,11 @@ use framegate_broker::{Grant, Name, NamePattern, Principal, TopicGrant};
 use framegate_management::identity::{
     Configured, JWT_USER_PREFIX, Password, PasswordHash, Permission, TopicPermission,
 };
+use framegate_management::internal::{TopicRule, principal_with_rules};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-use super::jwt::{JwtSettings, topic_reader};
-use super::topic_rules::{self, TopicRule};
+use super::jwt::{JwtSettings, LoginService, topic_reader};
 use crate::config::{
     AuthSection, ConfigError, Origins, PermissionSection, TopicPermissionSection, read_secret,
 };
@@ -21,6 +21,7 @@ pub(crate) type AuthDigests = [(&'static str, Vec<u8>); 3];
 pub(crate) struct AuthSettings {
     pub(super) configured: Configured,
     pub(super) jwt: Option<JwtSettings>,
+    pub(super) service: Option<LoginService>,
     pub(super) identifies_publishers: bool,
     pub(crate) digests: AuthDigests,
 }
@@ -37,17 +38,16 @@ impl AuthSettings {
         }
         let mut names =
             auth.users.iter().map(|user| &user.name).chain(auth.tokens.iter().map(|token| &token.name));
-        if let Some(name) =
-            names.find(|name| name.starts_with(JWT_USER_PREFIX)).filter(|_| auth.jwt.is_some())
-        {
+        let issuer_key = auth.jwt.as_ref().map(|_| "auth.jwt").or(auth.http.as_ref().map(|_| "auth.http"));
+        if let Some((name, key)) = names.find(|name| name.starts_with(JWT_USER_PREFIX)).zip(issuer_key) {
             let detail = format!("reserves the prefix {JWT_USER_PREFIX}; rename the user or token {name:?}");
-            return Err(origins.error("auth.jwt", "{..}", detail));
+            return Err(origins.error(key, "{..}", detail));
         }
         let mut configured = Configured::new(vhosts);
         configured.allows_anonymous = auth.allow_anonymous;
         configured.anonymous_reader = anonymous_reader(auth, origins)?;
         configured.requires_login =
-            auth.require_login || auth.jwt.is_some() || configured.anonymous_reader.is_some();
+            auth.require_login || issuer_key.is_some() || configured.anonymous_reader.is_some();
 
         let shared_rules = parse_rules(&auth.topic_rules, "auth.topic_rules", origins)?;
         let mut users = Vec::new();
@@ -79,15 +79,16 @@ impl AuthSettings {
                 let own = parse_rules(rules, &key, origins)?;
                 let name = principal.name().clone();
                 let tags = principal.tags().to_vec();
-                principal = topic_rules::principal(name, tags, &own, &shared_rules)
+                principal = principal_with_rules(name, tags, &own, &shared_rules)
                     .map_err(|detail| origins.error(&key, "[..]", detail))?;
             }
             configured.add_user(principal, &password, entry.permissions(), entry.topic_permissions());
         }
 
+        configured.set_shared_topic_rules(shared_rules.clone());
         if auth.any_certificate {
             users.push(json!([auth.topic_rules]));
-            let rights = move |name: Name| topic_rules::principal(name, Vec::new(), &[], &shared_rules);
+            let rights = move |name: Name| principal_with_rules(name, Vec::new(), &[], &shared_rules);
             // Report oversized rules now, and not as refused logins.
             rights(Name::from_static("certificates"))
                 .map(drop)
@@ -108,12 +109,17 @@ impl AuthSettings {
 
         let jwt = auth.jwt.as_ref().map(|section| JwtSettings::load(section, origins)).transpose()?;
         let jwt = jwt.map(|jwt| jwt.with_public_topics(&auth.anonymous_read));
+        let service =
+            auth.http.as_ref().map(|section| LoginService::load(section, &auth.anonymous_read, origins));
+        let service = service.transpose()?;
+        // Without a service, the digest stays equal to that of release 0.1.3.
+        let issuers = jwt.iter().map(JwtSettings::describe).chain(service.iter().map(LoginService::describe));
         let digests = [
             ("auth.users", digest(users)),
             ("auth.tokens", digest(tokens)),
-            ("auth.jwt", digest(jwt.iter().map(JwtSettings::describe).collect())),
+            ("auth.jwt", digest(issuers.collect())),
         ];
-        Ok(Self { configured, jwt, identifies_publishers: auth.identify_publishers, digests })
+        Ok(Self { configured, jwt, service, identifies_publishers: auth.identify_publishers, digests })
     }
 }
 
@@ -138,7 +144,7 @@ fn anonymous_reader(auth: &AuthSection, origins: &Origins) -> Result<Option<Prin
     Ok(Some(reader.anonymous_reader()))
 }
 
-/// Returns whether the settings have a user, a token or `[auth.jwt]`.
+/// Returns whether the settings have a user, a token, `[auth.jwt]` or `[auth.http]`.
 pub(crate) fn defines_logins(digests: &AuthDigests) -> bool {
     let empty = digest(Vec::new());
     digests.iter().any(|(_, digest)| *digest != empty)

@@ -42,6 +42,9 @@ pub(crate) struct ExplainArgs {
     /// Apply the permissions of this user or token instead of your own.
     #[arg(long = "as", value_name = "USER")]
     publisher: Option<String>,
+    /// Publish as an MQTT client with this client id.
+    #[arg(long, value_name = "ID", conflicts_with_all = ["queue", "exchange"])]
+    client_id: Option<String>,
     #[command(flatten)]
     message: Message,
     #[command(flatten)]
@@ -72,14 +75,16 @@ pub(super) fn explain(args: &ExplainArgs) -> Result<Exit, FatalError> {
         "content_type": message.content_type_of(data.as_deref()),
         "headers": Map::from_iter(attributes.into_iter().chain(headers)),
     }));
-    let response = admin.post(&with_query(&path(&route), &[("user", args.publisher.as_deref())]), &body)?;
+    let query = [("user", args.publisher.as_deref()), ("client_id", args.client_id.as_deref())];
+    let response = admin.post(&with_query(&path(&route), &query), &body)?;
     admin.show(&response, format_explanation)?;
     let Explanation { outcome, reason, .. } = decode(&response)?;
     if matches!(outcome.as_str(), "delivered" | "stored") {
         return Ok(Exit::Success);
     }
-    let hint = if route[0] == "topics" && reason.as_deref() == Some("write_forbidden") {
-        "; for a device or another client that publishes through amq.topic, add --exchange amq.topic"
+    let is_plain_topic = route[0] == "topics" && args.client_id.is_none();
+    let hint = if is_plain_topic && reason.as_deref() == Some("write_forbidden") {
+        "; for a device, add --client-id, and for a client that publishes to the exchange, --exchange amq.topic"
     } else {
         ""
     };

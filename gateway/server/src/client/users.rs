@@ -63,6 +63,9 @@ enum Action {
         /// Set no password; the user logs in with a client certificate.
         #[arg(long, conflicts_with = "new_password_file")]
         no_password: bool,
+        /// Give the user these topic rules in place of permissions. With none, only auth.topic_rules applies.
+        #[arg(long, value_name = "RULE", num_args = 0.., conflicts_with_all = ["all", "configure", "write", "read", "vhost"])]
+        topic_rules: Option<Vec<String>>,
     },
     /// Change the password of a user.
     SetPassword(NewPassword),
@@ -73,6 +76,16 @@ enum Action {
         /// The new tags; none removes all.
         #[arg(value_parser = TAGS, ignore_case = true)]
         tags: Vec<String>,
+    },
+    /// Replace the topic rules of a user.
+    SetTopicRules {
+        /// Name of the user.
+        name: String,
+        /// Rules such as 'read cmnd.plug7.#'. With none, only auth.topic_rules applies.
+        rules: Vec<String>,
+        /// Remove the user's rules, and stop applying the shared ones.
+        #[arg(long, conflicts_with = "rules")]
+        clear: bool,
     },
     /// Limit the number of connections of a user.
     SetMaxConnections {
@@ -107,7 +120,12 @@ pub(super) fn users(args: &UsersArgs) -> Result<Exit, FatalError> {
     match &args.action {
         None | Some(Action::List) => admin.list("users", COLUMNS),
         Some(Action::Show { name }) => admin.describe(&["users", name], &[COLUMNS, DETAILS]),
-        Some(Action::Add { user: NewPassword { name, new_password_file }, access, no_password }) => {
+        Some(Action::Add {
+            user: NewPassword { name, new_password_file },
+            access,
+            no_password,
+            topic_rules,
+        }) => {
             let user = path(&["users", name]);
             if admin.find(&user)?.is_some() {
                 return Err(FatalError::failed(format!(
@@ -118,11 +136,14 @@ pub(super) fn users(args: &UsersArgs) -> Result<Exit, FatalError> {
             if !no_password {
                 body["password"] = password::read_new(new_password_file.as_deref())?.into();
             }
+            if let Some(rules) = topic_rules {
+                body["topic_rules"] = json!(rules);
+            }
             let response = admin.put(&user, &body)?;
-            if access.is_empty() {
+            if access.is_empty() && topic_rules.is_none() {
                 crate::terminal::warn(format!(
-                    "user {name:?} cannot connect until you grant access with `framegate permissions set`; \
-                     auth.topic_rules does not apply to users that this command adds"
+                    "user {name:?} cannot connect until you grant access with `framegate permissions set`, or \
+                     apply auth.topic_rules with `framegate users set-topic-rules`"
                 ));
             }
             admin.report(&response, format!("added user {name:?}"))
@@ -138,6 +159,12 @@ pub(super) fn users(args: &UsersArgs) -> Result<Exit, FatalError> {
             admin.get(&user)?;
             let response = admin.put(&user, &json!({ "tags": lowercase(tags) }))?;
             admin.report(&response, format!("changed the tags of user {name:?}"))
+        }
+        Some(Action::SetTopicRules { name, rules, clear }) => {
+            let user = path(&["users", name]);
+            admin.get(&user)?;
+            let response = admin.put(&user, &json!({ "topic_rules": (!clear).then_some(rules) }))?;
+            admin.report(&response, format!("changed the topic rules of user {name:?}"))
         }
         Some(Action::SetMaxConnections { name, max }) => {
             let user = path(&["users", name]);

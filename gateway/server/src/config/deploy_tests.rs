@@ -148,6 +148,12 @@ fn the_example_shows_defaults_and_every_key() {
             ..JwtSection::default()
         }
     );
+    let service = config.auth.http.take().expect("the example of a login service");
+    let super::LoginServiceSection { url, token, token_file, authority_file, .. } = service.clone();
+    assert_eq!(
+        service,
+        super::LoginServiceSection { url, token, token_file, authority_file, ..Default::default() }
+    );
     config.routes.clear();
     assert_eq!(config, Config::default());
 }

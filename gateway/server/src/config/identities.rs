@@ -27,6 +27,54 @@ pub(crate) struct AuthSection {
     pub(crate) tokens: Vec<TokenSection>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) jwt: Option<JwtSection>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) http: Option<LoginServiceSection>,
+}
+
+/// `[auth.http]`: the service that decides the logins which the server does not know.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(crate) struct LoginServiceSection {
+    pub(crate) url: String,
+    /// The scopes that every accepted login has.
+    pub(crate) default_scopes: OneOrMany,
+    pub(crate) allow_administrator: bool,
+    /// The bearer token by which the service recognizes this server.
+    #[serde(skip_serializing_if = "SecretText::is_empty")]
+    pub(crate) token: SecretText,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) token_file: Option<PathBuf>,
+    /// Replaces the system's certificate authorities.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) authority_file: Option<PathBuf>,
+    /// Allows sending credentials without TLS beyond loopback.
+    pub(crate) plain_http: bool,
+    pub(crate) timeout_ms: u64,
+    /// The most concurrent requests.
+    pub(crate) requests_max: u32,
+    /// How long an acceptance is reused.
+    pub(crate) cache_ms: u64,
+    pub(crate) browser_limits: BrowserLimitsSection,
+    pub(crate) service_limits: ServiceLimitsSection,
+}
+
+impl Default for LoginServiceSection {
+    fn default() -> Self {
+        Self {
+            url: String::new(),
+            default_scopes: OneOrMany::default(),
+            allow_administrator: false,
+            token: SecretText::default(),
+            token_file: None,
+            authority_file: None,
+            plain_http: false,
+            timeout_ms: 5000,
+            requests_max: 64,
+            cache_ms: 30_000,
+            browser_limits: BrowserLimitsSection::default(),
+            service_limits: ServiceLimitsSection::default(),
+        }
+    }
 }
 
 /// `[auth.jwt]`: the JSON Web Tokens that are accepted.

@@ -32,7 +32,7 @@ pub(crate) use backend::Backend;
 pub(crate) use engines::{EngineSection, StartOffset};
 pub(crate) use error::ConfigError;
 pub(crate) use identities::{
-    AuthSection, JwtKeySection, JwtSection, PermissionSection, TopicPermissionSection,
+    AuthSection, JwtKeySection, JwtSection, LoginServiceSection, PermissionSection, TopicPermissionSection,
 };
 #[cfg(test)]
 pub(crate) use identities::{SecretText, UserSection};

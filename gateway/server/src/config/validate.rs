@@ -179,14 +179,9 @@ fn check_anonymous_user_spelling(config: &Config, origins: &Origins, user: &str)
     Ok(())
 }
 
-/// Checks that `auth.topic_rules` is used, and that an unknown `anonymous_user` cannot get these rules.
+/// Checks that an unknown `anonymous_user` cannot get the shared `auth.topic_rules`.
 fn check_shared_rules(config: &Config, origins: &Origins) -> Result<(), ConfigError> {
     let auth = &config.auth;
-    let is_used = auth.any_certificate || auth.users.iter().any(|user| user.topic_rules.is_some());
-    if !is_used && !auth.topic_rules.is_empty() {
-        let detail = "applies to no user; give a user topic_rules, or set auth.any_certificate";
-        return Err(origins.error("auth.topic_rules", "[..]", detail));
-    }
     // A listener's anonymous user logs in like a client certificate, so an unknown name would get the shared rules.
     for (name, listener) in &config.listeners {
         if let Some(named) = &listener.anonymous_user
@@ -400,7 +395,6 @@ mod tests {
     fn topic_rules_that_would_be_ignored_or_misapplied_are_refused() {
         let with_both = UserSection { topic_rules: Some(Vec::new()), ..user() };
         assert!(error_for(|c| c.auth.users = vec![with_both]).contains("cannot be combined"));
-        assert!(error_for(|c| c.auth.topic_rules = vec!["deny a".to_owned()]).contains("applies to no user"));
         let message = error_for(|c| {
             c.auth.any_certificate = true;
             c.listeners.entry("toy".to_owned()).or_default().anonymous_user = Some("missing".to_owned());

@@ -145,8 +145,8 @@ pub(super) fn misleading_patterns(config: &Config) -> Vec<String> {
         }
     }
     let own_rules = auth.users.iter().filter_map(|user| user.topic_rules.as_ref()).flatten();
-    for (_, pattern) in own_rules.chain(&auth.topic_rules).filter_map(|rule| rule.split_once(' ')) {
-        warnings.check_pattern(pattern.trim_ascii());
+    for rule in own_rules.chain(&auth.topic_rules) {
+        warnings.check_topic_rule(rule);
     }
     for entry in &auth.anonymous_read {
         warnings.check_topic(entry.split('@').next().unwrap_or_default());

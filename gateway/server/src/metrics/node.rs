@@ -241,8 +241,15 @@ fn collect_node(samples: &mut Samples, node: &Node) {
     let help = "Memory of open transactions, channels and parsed management requests";
     samples.gauge("client_held_bytes", help, node.budget.held() as u64);
     samples.gauge("unfinished_limit_bytes", "The memory budget for client input", node.budget.max() as u64);
-    let help = "Estimated memory of the cache of verified JWTs";
+    let help = "Estimated memory of the cache of verified JWTs and of the login service's answers";
     samples.gauge("jwt_cache_bytes", help, node.users.jwt_cache_bytes() as u64);
+    for (outcome, count) in node.users.service_outcomes().into_iter().flatten() {
+        samples.with_label("outcome", outcome, |samples| {
+            let help =
+                "Requests to the login service that were accepted, refused, failed or not sent (overloaded)";
+            samples.counter("login_service_requests", help, count);
+        });
+    }
     collect_refusals(samples, node.budget.refusals());
     for listener in &node.listeners {
         samples.with_label("listener", listener.plan.name, |samples| {

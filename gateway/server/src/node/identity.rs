@@ -212,7 +212,10 @@ pub(crate) fn warn_of_mismatches(node: &Node) {
     for vhost in node.config.placement.keys().filter(|vhost| directory.vhost(vhost).is_none()) {
         tracing::warn!(vhost, "[placement] names a vhost that does not exist yet");
     }
-    if auth.require_login && auth.jwt.is_none() && directory.users().count() + directory.tokens().count() == 0
+    let has_outside_logins = auth.jwt.is_some() || auth.http.is_some();
+    if auth.require_login
+        && !has_outside_logins
+        && directory.users().count() + directory.tokens().count() == 0
     {
         tracing::warn!("auth.require_login is set, but there is no user or token; add one to [auth]");
     }

@@ -10,8 +10,11 @@ use std::time::Duration;
 use framegate_adaptor_api::connections::Endpoint;
 use framegate_adaptor_api::sharding::{Handshake, resume_stream};
 use framegate_adaptor_api::{
-    Authenticator, Credentials, DriverDeps, LoginError, ProtocolPlugin, Serve, SessionContext, task,
+    Authenticator, Credentials, DriverDeps, HttpContext, LoginError, ProtocolPlugin, Serve, SessionContext,
+    task,
 };
+use framegate_broker::routes::Routes;
+use framegate_broker::routes::bridge::BridgePlugin;
 use framegate_broker::routes::relay::{ConnectHolds, Dialer, LISTENER, RelayPlugin, Stream, USER};
 use framegate_broker::{Name, Principal};
 use futures_util::future::BoxFuture;
@@ -32,6 +35,15 @@ const HOLD_POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub(super) fn dialer(node: &Arc<Node>) -> Dialer {
     let node = Arc::downgrade(node);
     Arc::new(move |vhost| Box::pin(dial(node.clone(), vhost.clone())))
+}
+
+/// Lets the bridges of a shard connect to their remote brokers.
+pub(super) fn start_bridges(node: &Node, routes: &Routes, template: &HttpContext) {
+    let Some(plugin) = BridgePlugin::find() else { return };
+    let context = HttpContext { settings: node.session_settings(plugin.protocol), ..template.clone() };
+    if let Some(runner) = (plugin.start)(&context) {
+        routes.set_bridge_runner(runner);
+    }
 }
 
 async fn dial(node: Weak<Node>, vhost: Name) -> Result<Box<dyn Stream>, String> {

@@ -92,7 +92,7 @@ impl LocalShard {
         ShardIdentity::load(node, index, &broker).await?;
         let routes = start_routes(node, index, &broker, &state, converter, draining.subscribe()).await?;
         routes.set_dialer(relays::dialer(node));
-        let identity = ShardIdentity::start(node, index, &broker, routes, &state).await?;
+        let identity = ShardIdentity::start(node, index, &broker, Arc::clone(&routes), &state).await?;
         Arc::clone(&identity).follow(stopped.subscribe());
         // Start the bridges after the routes, whose bindings must exist before the first record is read.
         let start_bridges = {
@@ -117,6 +117,7 @@ impl LocalShard {
         // After the guard, so that stored wills are not checked against outdated users.
         let users = Arc::downgrade(&node.users);
         broker.set_login_restorer(move |reference| users.upgrade()?.restore_login(reference));
+        relays::start_bridges(node, &routes, &context);
         let standbys = Standbys::default();
         let shard = Arc::new(Self {
             index,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::logins::{Account, Login, Protocol, Scopes};
+use super::logins::{Account, LOGIN_SERVICE, Login, Protocol, Scopes};
 use super::rules::{Action, Denial, Fate, Outcome, Session};
 use super::steps::Step;
 
@@ -40,7 +40,7 @@ impl Coverage {
     /// Asserts that every kind of step was taken, and that every kind of login and protocol met every outcome.
     pub(super) fn assert_complete(&self) {
         let mut required: Vec<String> = Step::KINDS.map(str::to_owned).into();
-        let mut logins = vec![Login::AnonymousReader.kind()];
+        let mut logins = vec![Login::AnonymousReader.kind(), LOGIN_SERVICE.to_owned()];
         logins.extend(Account::ALL.map(Account::name));
         logins.extend(Scopes::ALL.map(|scopes| format!("{scopes:?}")));
         for login in logins {

@@ -13,6 +13,9 @@ pub(super) const TOPICS: [Topic; 3] = ["a", "b", "c"];
 /// The topic that the backend consumes. The scopes of a JWT allow publishing to it, unless it has only a tag.
 pub(super) const MODERATED: Topic = "rooms.one";
 
+/// The kind of the logins that the login service decides.
+pub(super) const LOGIN_SERVICE: &str = "LoginService";
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Protocol {
     /// Publishes with `POST`, and subscribes with SSE.
@@ -130,7 +133,8 @@ pub(super) struct Jwt {
     /// Numbers all tokens in the order of signing.
     pub(super) serial: usize,
     pub(super) user: usize,
-    pub(super) key: usize,
+    /// The signing key, or `None` if the login service answers with these claims.
+    pub(super) key: Option<usize>,
     pub(super) issued_at: IssuedAt,
     pub(super) scopes: Scopes,
     /// The vhost that the scopes name, or `None` for `*`.
@@ -169,6 +173,7 @@ impl Login {
     pub(super) fn kind(&self) -> String {
         match self {
             Self::Account { account, .. } => account.name(),
+            Self::Jwt(Jwt { key: None, .. }) => LOGIN_SERVICE.to_owned(),
             Self::Jwt(jwt) => format!("{:?}", jwt.scopes),
             Self::AnonymousReader => format!("{self:?}"),
         }

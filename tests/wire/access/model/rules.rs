@@ -219,7 +219,7 @@ impl Model {
         vhosts.extend((!self.public.is_empty()).then_some(DEFAULT_VHOST));
         let has_lost_last_vhost =
             !has_any_vhost && !vhosts.is_empty() && vhosts.iter().all(|vhost| is_revoked(Some(vhost)));
-        if !self.keys.contains(&jwt.key) || is_revoked(None) || has_lost_last_vhost {
+        if jwt.key.is_some_and(|key| !self.keys.contains(&key)) || is_revoked(None) || has_lost_last_vhost {
             return Err(Denial::Refused);
         }
         let grant = match jwt.scopes {

@@ -35,6 +35,7 @@ pub(super) const ALL: &[fn(&mut Driver)] = &[
         revoke(driver, Revoker::AdministratorIn(vhost));
     },
     revoke_an_earlier_user,
+    revoke_a_user_of_the_login_service,
     rotate_the_signing_key,
     change_public_topics,
     |driver| driver.take(Step::ReloadInvalidFile),
@@ -143,6 +144,17 @@ fn delete(driver: &mut Driver, account: Account) {
 
 /// Signs one token with each kind of scope. Together, they have every kind of `iat`.
 fn sign(driver: &mut Driver, user: usize, vhosts: &[Option<&'static str>]) -> Vec<Login> {
+    let key = *driver.model.keys.last().expect("a key");
+    issue(driver, user, vhosts, Some(key))
+}
+
+/// Like [`sign`], but without a key, the login service has the claims.
+fn issue(
+    driver: &mut Driver,
+    user: usize,
+    vhosts: &[Option<&'static str>],
+    key: Option<usize>,
+) -> Vec<Login> {
     let mut times =
         [IssuedAt::Now, IssuedAt::Now, IssuedAt::Missing, IssuedAt::InMilliseconds, IssuedAt::AnHourAhead];
     times.shuffle(&mut driver.rng);
@@ -152,7 +164,7 @@ fn sign(driver: &mut Driver, user: usize, vhosts: &[Option<&'static str>]) -> Ve
         tokens.push(Jwt {
             serial: driver.model.tokens_signed() + tokens.len(),
             user,
-            key: *driver.model.keys.last().expect("a key"),
+            key,
             issued_at,
             scopes,
             vhost: vhost.filter(|_| !matches!(scopes, Scopes::Administrator | Scopes::OnlyTag)),
@@ -188,6 +200,14 @@ fn revoke(driver: &mut Driver, by: Revoker) {
     sign(driver, user, ANY_VHOST);
     driver.take(Step::Revoke { user, by });
     sign(driver, user, ANY_VHOST);
+}
+
+fn revoke_a_user_of_the_login_service(driver: &mut Driver) {
+    let user = new_user(driver);
+    issue(driver, user, ANY_VHOST, None);
+    let by = *[Revoker::Administrator, Revoker::Moderator].choose(&mut driver.rng).expect("a revoker");
+    driver.take(Step::Revoke { user, by });
+    issue(driver, user, ANY_VHOST, None);
 }
 
 /// Revokes a user who may have been revoked before, in another way.

@@ -1,7 +1,9 @@
 //! Applies steps to a real server, and turns the model's logins into credentials.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
 
+use harness::receiver::{Reaction, Receiver};
 use harness::wait::WAIT_MAX;
 use harness::{Gateway, Options};
 use jsonwebtoken::{EncodingKey, Header, get_current_timestamp};
@@ -60,6 +62,9 @@ pub(super) struct Server {
     stored_tokens: BTreeMap<usize, String>,
     /// The signed tokens, by their serial number.
     jwts: Vec<String>,
+    /// The claims with which the login service answers each password or token.
+    service_logins: Arc<Mutex<BTreeMap<String, Value>>>,
+    _service: Receiver,
     _certificates: TempDir,
 }
 
@@ -68,9 +73,13 @@ impl Server {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let authority = Authority::new(directory.path(), "ours");
         let tls = tls_setting(&authority.certify("server"), Some(&authority.file));
+        let service_logins = Arc::default();
+        let service = start_login_service(Arc::clone(&service_logins));
+        let url = service.url();
         let settings = format!(
             "{SETTINGS}[protocols.mqtt]\nsessions_max = {SESSIONS_MAX}\n\
-             [listeners.mqtts]\naddr = '127.0.0.1:0'\ntls = {tls}\n"
+             [listeners.mqtts]\naddr = '127.0.0.1:0'\ntls = {tls}\n\
+             [auth.http]\nurl = '{url}'\nallow_administrator = true\n"
         );
         let options = Options::default().config(&configuration(&settings, model));
         let server = Self {
@@ -80,6 +89,8 @@ impl Server {
             authority,
             stored_tokens: BTreeMap::new(),
             jwts: Vec::new(),
+            service_logins,
+            _service: service,
             _certificates: directory,
         };
         for vhost in VHOSTS {
@@ -119,6 +130,12 @@ impl Server {
     pub(super) fn credentials(&self, login: &Login) -> Credentials {
         match *login {
             Login::AnonymousReader => Credentials::None,
+            Login::Jwt(ref jwt) if jwt.key.is_none() && jwt.serial.is_multiple_of(2) => {
+                Credentials::Password {
+                    user: format!("user{}", jwt.user),
+                    password: self.jwts[jwt.serial].clone(),
+                }
+            }
             Login::Jwt(ref jwt) => Credentials::Token(self.jwts[jwt.serial].clone()),
             Login::Account { account, secret } => match account {
                 Account::AnonymousUser => Credentials::None,
@@ -145,7 +162,7 @@ impl Server {
                 _ => self.reload(after),
             },
             Step::SetKeys(_) | Step::SetPublicTopics(_) => self.reload(after),
-            Step::Sign(tokens) => self.jwts.extend(tokens.iter().map(sign)),
+            Step::Sign(tokens) => tokens.iter().for_each(|jwt| self.issue(jwt)),
             Step::Revoke { user, by } => self.revoke(*user, *by),
             Step::ReloadInvalidFile => {
                 let result = reload(self.gateway(), &format!("unknown = 1\n{}", self.settings));
@@ -161,6 +178,21 @@ impl Server {
             // These are clients' actions, whose outcomes the driver compares.
             Step::OpenSession(..) | Step::FillSessions { .. } | Step::PublishExpiring(_) => {}
         }
+    }
+
+    fn issue(&mut self, jwt: &Jwt) {
+        let mut claims = claims(jwt);
+        let secret = if let Some(key) = jwt.key {
+            let key = EncodingKey::from_secret(signing_key(key).as_bytes());
+            jsonwebtoken::encode(&Header::default(), &claims, &key).expect("a token")
+        } else {
+            // Without `iat`, the service would vouch for the login anew at every request.
+            claims["iat"] = claims["iat"].as_u64().unwrap_or(0).into();
+            let secret = format!("session-{}", jwt.serial);
+            self.service_logins.lock().expect("no panic").insert(secret.clone(), claims);
+            secret
+        };
+        self.jwts.push(secret);
     }
 
     fn change_stored_user(&self, step: &Step) {
@@ -227,6 +259,17 @@ impl Server {
         let options = Options::default().config(&configuration(&self.settings, model));
         self.gateway = self.gateway.take().map(|gateway| gateway.kill_and_restart_with(options));
     }
+}
+
+fn start_login_service(logins: Arc<Mutex<BTreeMap<String, Value>>>) -> Receiver {
+    Receiver::with(move |request| {
+        let login = request.json();
+        let secret = login["password"].as_str().or(login["token"].as_str()).expect("a secret");
+        match logins.lock().expect("no panic").get(secret) {
+            Some(claims) => Reaction::Respond(200, String::new(), claims.to_string().into()),
+            None => Reaction::status(401),
+        }
+    })
 }
 
 fn secret_of(account: Account, number: usize) -> String {
@@ -306,7 +349,7 @@ fn scopes(jwt: &Jwt) -> String {
     scopes.join(" ")
 }
 
-fn sign(jwt: &Jwt) -> String {
+fn claims(jwt: &Jwt) -> Value {
     let now = get_current_timestamp();
     let mut claims = json!({
         "iss": "test",
@@ -322,6 +365,5 @@ fn sign(jwt: &Jwt) -> String {
         IssuedAt::AnHourAhead => claims["iat"] = (now + 3600).into(),
         IssuedAt::Missing => {}
     }
-    let key = EncodingKey::from_secret(signing_key(jwt.key).as_bytes());
-    jsonwebtoken::encode(&Header::default(), &claims, &key).expect("a token")
+    claims
 }

@@ -203,6 +203,8 @@ fn scopes_that_grant_nothing_are_reported_at_a_limited_rate() {
             .status,
         403
     );
+    gateway.http().token(&scoped("write:topic:home/lamp/#")).publish_json("t", &json!(1));
+    wait_until("a warning about slashes", || gateway.log().contains("as in 'home.lamp.#'").then_some(()));
     let suspects = ["write:*/*", "rabbitmq.write:*/*", "write:topics:t", "produce:topic:t", "WRITE:topic:t"];
     for scope in suspects {
         assert_eq!(gateway.http().token(&scoped(scope)).publish_json("t", &json!(1)).status, 403, "{scope}");

@@ -39,6 +39,7 @@ pub(super) const STEPS: &[Step] = &[
     step("unsupported-policy", 1, rules::unsupported_policy),
     step("route-from-ttl", 1, rules::route_from_ttl_queue),
     step("relay", 1, rules::relay),
+    step("bridge", 1, sessions::cross_a_bridge),
     step("schema", 1, rules::schema),
     step("replay-dead-letter", 1, rules::replay_dead_letter),
     step("queue-beside-topic", 1, names::queue_beside_topic),

@@ -213,6 +213,7 @@ fn likely_mistakes_are_accepted_with_one_warning() {
         (user("password = 'p', permissions = [{ read = '^orders' }]"), r"'^orders\..*$'"),
         (user("password = 'p', topic_permissions = [{ write = 'tele/.*' }]"), r"'^tele\..*$'"),
         (user("password = 'p', topic_rules = ['deny tele/door', 'read #']"), "'tele.door'"),
+        (user("password = 'p', topic_rules = ['read home.%u.#']"), "write {username}"),
         (user("password = 'p', topic_rules = []") + "\nauth.topic_rules = ['read tele/+']", "'tele.*'"),
         ("routes = [{ from = 'topic:tele/+', to = 'queue:q' }]".to_owned(), "'tele.*'"),
         ("data_dir = '~/fg'".to_owned(), "data_dir: ~ is not expanded"),

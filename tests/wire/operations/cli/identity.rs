@@ -121,7 +121,7 @@ fn topic_rules_are_shown_and_a_new_user_without_access_gets_a_warning() {
     admin.prints("users show display", "topic rules read tele.#,read time");
     admin.prints("permissions", "display read tele.#,read time");
     assert!(!admin.ok("permissions list admin").contains("topic rules"));
-    admin.fails("users add plug --no-password", 0, "auth.topic_rules does not apply");
+    admin.fails("users add plug --no-password", 0, "framegate users set-topic-rules");
 }
 
 #[test]

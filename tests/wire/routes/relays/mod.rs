@@ -220,6 +220,7 @@ fn tls_verifies_the_broker_and_can_present_a_client_certificate() {
     };
     add(&gateway, route(&other));
     wait_for_error(&gateway, "target: TLS: invalid peer certificate");
+    wait_for_error(&gateway, "in the URL's cacertfile");
     gateway.admin().wait_for_ready("q", 3);
     add(&gateway, route(&ours));
     wait_for(&gateway, "forwarded", 3);

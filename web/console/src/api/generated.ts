@@ -1195,8 +1195,10 @@ export type User = {
   connections_max: number | null;
   /** The user's channel limit. */
   channels_max: number | null;
-  /** The topic rules of a configured user, followed by the shared ones. Absent if there are none. */
+  /** The user's topic rules, followed by the shared ones. Absent if there are none. */
   topic_rules?: string[];
+  /** The `topic_rules` that a stored user was given, without the shared ones. Absent for other users. */
+  own_topic_rules?: string[];
 };
 
 /** A vhost. */

@@ -91,7 +91,7 @@ const OPERATIONS: &[Row] = {
     ("GET /topics/{name}/history", "getTopicHistory", "Show the last hour of a topic",
         "vhost since_ms", "", Ok("History")),
     ("POST /topics/{name}/explain", "explainTopicPublish", "Show what a publish to a topic would meet",
-        "vhost user", "NewMessage", Ok("Explanation")),
+        "vhost user client_id", "NewMessage", Ok("Explanation")),
     ("GET /retained", "listRetained", "List the retained messages by topic",
         "vhost topic after max data_max", "", Ok("RetainedPage")),
     ("POST /retained", "setRetained", "Publish a retained message to the topic in `key`",
@@ -214,6 +214,9 @@ fn parameter(path: &str, name: &str) -> (&'static str, Value) {
         }
         "user" if path.ends_with("/explain") => {
             ("The user or token that publishes. The default is the caller.", text())
+        }
+        "client_id" if path.ends_with("/explain") => {
+            ("Publish as an MQTT client with this client id.", text())
         }
         "since_ms" if path == "/problems" => {
             ("Only problems that have occurred since this Unix time.", count())

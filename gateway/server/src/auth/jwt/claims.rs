@@ -31,15 +31,19 @@ impl Claims {
         LoginError::Token(TokenFault::MissingClaim, detail)
     }
 
-    /// Checks the issuer, the audience and the times. Returns the expiry in ms since the Unix epoch.
-    pub(super) fn check(&self, section: &JwtSection, now_ms: u64) -> Result<u64, LoginError> {
+    /// Checks the issuer and the audience.
+    pub(super) fn check_recipient(&self, section: &JwtSection) -> Result<(), LoginError> {
         let tenant = self.0.get("tid").and_then(Value::as_str).unwrap_or(TENANT);
         self.require(&["iss".to_owned()], TokenFault::WrongIssuer, "issuer", &|issuer| {
             section.issuer.iter().any(|accepted| accepted.replace(TENANT, tenant) == issuer)
         })?;
         self.require(&section.audience_claim, TokenFault::WrongAudience, "audience", &|audience| {
             section.audience.iter().any(|accepted| accepted == audience)
-        })?;
+        })
+    }
+
+    /// Checks `exp` and `nbf`. Returns the expiry in ms since the Unix epoch.
+    pub(super) fn check_times(&self, section: &JwtSection, now_ms: u64) -> Result<u64, LoginError> {
         // The expiry has no leeway, because the connection would be closed at once.
         let expires_at_s = self
             .0

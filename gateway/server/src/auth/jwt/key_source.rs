@@ -5,6 +5,7 @@
 
 use std::error::Error;
 use std::net::IpAddr;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -106,13 +107,13 @@ fn discovery_url(issuer: &str, origins: &Origins) -> Result<String, ConfigError>
     Ok(format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/')))
 }
 
-/// Returns `None` for a URL from which keys must not be fetched.
-fn parse_url(url: &str, plain_http: bool) -> Option<Sink> {
+/// Returns `None` for an invalid URL, and for one whose requests others could read or alter.
+pub(super) fn parse_url(url: &str, plain_http: bool) -> Option<Sink> {
     Sink::parse(url, true).ok().filter(|sink| sink.secure || plain_http || is_loopback(&sink.host))
 }
 
 /// Quotes a URL for an error message, unless it may contain credentials.
-fn quote_url(url: &str) -> String {
+pub(super) fn quote_url(url: &str) -> String {
     if url.contains('@') { "***".to_owned() } else { format!("{url:?}") }
 }
 
@@ -139,7 +140,15 @@ fn load_authorities(
     let Some(file) = &section.jwks_authority_file else {
         return Ok(rustls_native_certs::load_native_certs().certs);
     };
-    let error = |detail: &str| origins.error("auth.jwt.jwks_authority_file", format!("{file:?}"), detail);
+    read_authorities(file, "auth.jwt.jwks_authority_file", origins)
+}
+
+pub(super) fn read_authorities(
+    file: &Path,
+    key: &str,
+    origins: &Origins,
+) -> Result<Vec<CertificateDer<'static>>, ConfigError> {
+    let error = |detail: &str| origins.error(key, format!("{file:?}"), detail);
     let pem = read_text(file).map_err(|e| error(&format!("cannot be read: {e}")))?;
     let all = CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>().ok();
     all.filter(|all| !all.is_empty()).ok_or_else(|| error("does not contain PEM-encoded certificates"))

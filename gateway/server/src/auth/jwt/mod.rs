@@ -1,4 +1,4 @@
-//! Logins with JSON Web Tokens.
+//! Logins with the claims of a JSON Web Token, or with those that a login service has answered.
 
 mod claims;
 mod grants;
@@ -8,6 +8,7 @@ mod keys;
 mod limits;
 mod scope;
 mod scopes;
+mod service;
 mod settings;
 mod sign;
 mod size;
@@ -29,10 +30,13 @@ use framegate_management::identity::{Identity, JWT_USER_PREFIX};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
+use self::claims::Claims;
 use self::jwks::FETCH_INTERVAL_MIN;
 use self::keys::Digest;
 use self::scopes::Scopes;
 pub(super) use self::scopes::topic_reader;
+pub(super) use self::service::LoginService;
+use self::service::Outcomes;
 pub(super) use self::settings::JwtSettings;
 pub(crate) use self::sign::JwtCommand;
 use self::size::LoginSize;
@@ -48,6 +52,8 @@ pub(super) const REFERENCE_PREFIX: &str = "jwt ";
 /// Verifies tokens with the current settings.
 pub(super) struct JwtLogins {
     settings: ArcSwapOption<JwtSettings>,
+    service: ArcSwapOption<LoginService>,
+    pub(super) service_outcomes: Outcomes,
     identity: Arc<Identity>,
     verified: VerifiedTokens,
     scope_warnings: LogLimit,
@@ -56,16 +62,25 @@ pub(super) struct JwtLogins {
 }
 
 impl JwtLogins {
-    pub(super) fn new(settings: Option<JwtSettings>, identity: Arc<Identity>) -> Arc<Self> {
-        let settings = ArcSwapOption::new(settings.map(Arc::new));
-        let scope_warnings = LogLimit::new(SCOPE_WARNING_INTERVAL, SCOPE_WARNING_BURST);
-        let verified = VerifiedTokens::default();
-        let reconfigured = Notify::new();
-        Arc::new(Self { settings, identity, verified, scope_warnings, reconfigured })
+    pub(super) fn new(
+        settings: Option<JwtSettings>,
+        service: Option<LoginService>,
+        identity: Arc<Identity>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            settings: ArcSwapOption::new(settings.map(Arc::new)),
+            service: ArcSwapOption::new(service.map(Arc::new)),
+            service_outcomes: Outcomes::default(),
+            identity,
+            verified: VerifiedTokens::default(),
+            scope_warnings: LogLimit::new(SCOPE_WARNING_INTERVAL, SCOPE_WARNING_BURST),
+            reconfigured: Notify::new(),
+        })
     }
 
     /// Replaces the settings and starts a fetch. Keys from the same URL stay valid until a fetch succeeds.
-    pub(super) fn reconfigure(&self, settings: Option<JwtSettings>) {
+    pub(super) fn reconfigure(&self, settings: Option<JwtSettings>, service: Option<LoginService>) {
+        self.service.store(service.map(Arc::new));
         let previous = self.settings.load().as_ref().and_then(|settings| settings.jwks.clone());
         if let Some((jwks, previous)) = settings.as_ref().and_then(|new| new.jwks.as_ref()).zip(previous) {
             jwks.inherit(&previous);
@@ -76,6 +91,17 @@ impl JwtLogins {
 
     pub(super) fn is_configured(&self) -> bool {
         self.settings.load().is_some()
+    }
+
+    pub(super) fn service(&self) -> Option<Arc<LoginService>> {
+        self.service.load_full()
+    }
+
+    /// Returns the current settings of the issuer, or of the login service, if they have these rules.
+    fn settings_with(&self, rules_id: &Digest) -> Option<Arc<JwtSettings>> {
+        let has_rules = |settings: &Arc<JwtSettings>| settings.rules_id == *rules_id;
+        let of_service = || self.service().map(|service| Arc::clone(&service.rules)).filter(has_rules);
+        self.settings.load_full().filter(has_rules).or_else(of_service)
     }
 
     /// Returns whether JWTs are accepted and `secret` has the form of one.
@@ -114,7 +140,8 @@ impl JwtLogins {
         let principal = self.apply_revocations(self.verify(&settings, text, &mut size).await?)?;
         // A stored token of the same text takes precedence as a bearer token.
         if self.identity.authenticate_now(Some(text), false).is_none() {
-            let verified = Verified { principal: principal.clone(), basis, at_ms: now_ms() };
+            let until_ms = principal.expires_at_ms().unwrap_or(0);
+            let verified = Verified { principal: principal.clone(), basis, at_ms: now_ms(), until_ms };
             self.verified.insert(text, verified, size.bytes());
         }
         Ok(principal)
@@ -130,10 +157,23 @@ impl JwtLogins {
         let token = Token::parse(text.trim_ascii())?;
         let key = settings.signer(&token, &self.identity).await?;
         let claims = token.claims()?;
+        claims.check_recipient(&settings.section)?;
+        self.admit(settings, &claims, key, size)
+    }
+
+    /// Builds the login of trusted claims. Adds its memory to `size`.
+    fn admit(
+        self: &Arc<Self>,
+        settings: &JwtSettings,
+        claims: &Claims,
+        key: Digest,
+        size: &mut LoginSize,
+    ) -> Result<Principal, LoginError> {
         let section = &settings.section;
-        let expires_at_ms = claims.check(section, now_ms())?;
+        let expires_at_ms = claims.check_times(section, now_ms())?;
         let user = claims.user(&section.user_claim)?;
-        let mut scopes = Scopes::of(&claims, section).map_err(|detail| malformed(&detail))?;
+        let read_scopes = || Scopes::of(claims, section).map(|scopes| settings.restrict(scopes));
+        let mut scopes = read_scopes().map_err(|detail| malformed(&detail))?;
         let is_browser = scopes.has_only_browser_scopes();
         let public_topics = Arc::clone(&settings.public_topics);
         scopes.add_readable(&public_topics).map_err(|detail| malformed(&detail))?;
@@ -146,6 +186,12 @@ impl JwtLogins {
             let suppressed = (suppressed > 0).then_some(suppressed);
             tracing::warn!(user = user.as_str(), scope, suppressed, "JWT scope ignored: {problem}");
         }
+        if let Some(warning) = scopes.spelling_warning()
+            && let Some(suppressed) = self.scope_warnings.acquire()
+        {
+            let suppressed = (suppressed > 0).then_some(suppressed);
+            tracing::warn!(user = user.as_str(), suppressed, "JWT scope: {warning}");
+        }
         let with_claims = |principal: Principal| {
             principal
                 .with_issue_time_ms(claims.issued_at_ms())
@@ -157,7 +203,7 @@ impl JwtLogins {
         let has_browser_scopes = scopes.has_browser_scopes();
         let mut principal =
             scopes.principal(user.clone(), &vhosts, size).map_err(|detail| malformed(&detail))?;
-        size.add_claims(&claims, section);
+        size.add_claims(claims, section);
         // The token stays valid, because its issuer may use the claim for another purpose.
         if let Some(info) = claims.first(&section.info_claim)
             && let Err(error) = principal.set_presence_info(info)
@@ -168,7 +214,7 @@ impl JwtLogins {
         }
         principal = user_limits::apply(principal, section, is_browser);
         if has_browser_scopes || !public_topics.is_empty() {
-            let own = Scopes::of(&claims, section)
+            let own = read_scopes()
                 .and_then(|scopes| scopes.without_browser_scopes().principal(user, &vhosts, size));
             let own = with_claims(own.map_err(|detail| malformed(&detail))?);
             principal = if has_browser_scopes {
@@ -233,10 +279,10 @@ impl JwtLogins {
         let decode = |text: &str| Digest::try_from(URL_SAFE_NO_PAD.decode(text).ok()?).ok();
         let rules_id = decode(rules_id)?;
         let key = decode(key)?;
-        let settings = self.settings.load_full()?;
+        let settings = self.settings_with(&rules_id)?;
         // Just after a start, the key set may not have been fetched yet.
         let is_unknown = settings.jwks.as_ref().is_some_and(|jwks| !jwks.has_fetched());
-        (settings.rules_id == rules_id && (is_unknown || settings.has_key(&key)))
+        (is_unknown || settings.has_key(&key))
             .then(|| Principal::unrestricted(Name::from_static(JWT_USER_PREFIX)))
     }
 
@@ -274,10 +320,7 @@ impl LoginValidator for Validator {
         if logins.is_revoked(login, vhost) {
             return Some(Revocation::TokenRevoked);
         }
-        let trusted = logins
-            .settings
-            .load_full()
-            .filter(|settings| settings.rules_id == self.rules_id && settings.has_key(&self.key));
+        let trusted = logins.settings_with(&self.rules_id).filter(|settings| settings.has_key(&self.key));
         let Some(settings) = trusted else { return Some(Revocation::CredentialsChanged) };
         let now = &settings.public_topics;
         let then = &self.public_topics;

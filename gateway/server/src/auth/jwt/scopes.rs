@@ -1,11 +1,12 @@
 //! Collects the scopes of a token from its claims, the aliases and the defaults.
 
-use framegate_broker::{Name, Principal};
+use framegate_adaptor_api::Warnings;
+use framegate_broker::{Kind, Name, Principal};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::claims::Claims;
 use super::grants;
-use super::scope::{Scope, decode_name, split_access};
+use super::scope::{Form, Scope, decode_name, split_access};
 use super::size::LoginSize;
 use crate::config::JwtSection;
 
@@ -133,6 +134,17 @@ impl Scopes {
         self.permissions.iter().any(|scope| grants::is_dynamic(scope) && grants::applies(scope, vhost))
     }
 
+    /// Returns a warning if a topic scope is written with MQTT's slashes. Slashes from claims are encoded.
+    pub(super) fn spelling_warning(&self) -> Option<String> {
+        let mut warnings = Warnings::default();
+        for scope in &self.permissions {
+            if matches!(scope.form, Form::Native(Some(Kind::Topic))) && scope.name.contains('/') {
+                warnings.check_topic(&scope.name);
+            }
+        }
+        warnings.as_slice().first().cloned()
+    }
+
     pub(super) fn has_browser_scopes(&self) -> bool {
         self.permissions.iter().any(|scope| scope.is_browser)
     }
@@ -145,6 +157,14 @@ impl Scopes {
 
     pub(super) fn without_browser_scopes(mut self) -> Self {
         self.permissions.retain(|scope| !scope.is_browser);
+        self
+    }
+
+    pub(super) fn without_administrator(mut self) -> Self {
+        if self.tags.extract_if(.., |tag| *tag == "administrator").count() > 0 {
+            self.ignored =
+                Some(("tag:administrator".to_owned(), "it needs auth.http.allow_administrator = true"));
+        }
         self
     }
 

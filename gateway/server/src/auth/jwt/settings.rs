@@ -12,13 +12,16 @@ use super::jwks::Jwks;
 use super::keys::{self, Digest, Key, digest};
 use super::scopes::Scopes;
 use super::token::Token;
-use crate::config::{ConfigError, JwtSection, Origins};
+use crate::config::{ConfigError, JwtSection, LoginServiceSection, Origins};
 
 const LEEWAY_MS_MAX: u64 = 300_000;
 /// The entries of a list of issuers, audiences or claims.
 const ENTRIES_MAX: usize = 64;
 
-/// The validated `[auth.jwt]` section.
+/// Stands for the key of a login service, whose answers are not signed.
+pub(super) const SERVICE_KEY: Digest = [0; 32];
+
+/// The validated `[auth.jwt]` section, or the rules for the claims of a login service.
 pub(in crate::auth) struct JwtSettings {
     pub(super) section: JwtSection,
     /// Covers the settings that decide which tokens are accepted and what they allow, except for the keys.
@@ -27,6 +30,13 @@ pub(in crate::auth) struct JwtSettings {
     pub(super) public_topics: Arc<[String]>,
     keys: Vec<Arc<Key>>,
     pub(super) jwks: Option<Arc<Jwks>>,
+    origin: ClaimOrigin,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum ClaimOrigin {
+    Token,
+    Service { allows_administrator: bool },
 }
 
 impl JwtSettings {
@@ -39,7 +49,35 @@ impl JwtSettings {
             keys: keys::load(section, origins)?,
             jwks,
             section: section.clone(),
+            origin: ClaimOrigin::Token,
         })
+    }
+
+    pub(super) fn of_service(service: &LoginServiceSection) -> Self {
+        let allows_administrator = service.allow_administrator;
+        Self {
+            section: JwtSection {
+                default_scopes: service.default_scopes.clone(),
+                browser_limits: service.browser_limits.clone(),
+                service_limits: service.service_limits.clone(),
+                ..JwtSection::default()
+            },
+            rules_id: digest(
+                json!(["auth.http", service.url, service.default_scopes, allows_administrator]).to_string(),
+            ),
+            public_topics: Arc::default(),
+            keys: Vec::new(),
+            jwks: None,
+            origin: ClaimOrigin::Service { allows_administrator },
+        }
+    }
+
+    /// Removes the scopes that the source of the claims may not grant.
+    pub(super) fn restrict(&self, scopes: Scopes) -> Scopes {
+        match self.origin {
+            ClaimOrigin::Service { allows_administrator: false } => scopes.without_administrator(),
+            _ => scopes,
+        }
     }
 
     pub(in crate::auth) fn with_public_topics(self, topics: &[String]) -> Self {
@@ -54,6 +92,9 @@ impl JwtSettings {
     }
 
     pub(super) fn has_key(&self, digest: &Digest) -> bool {
+        if self.origin != ClaimOrigin::Token {
+            return *digest == SERVICE_KEY;
+        }
         let is_in = |keys: &[Arc<Key>]| keys.iter().any(|key| key.digest == *digest);
         is_in(&self.keys) || self.jwks.as_ref().is_some_and(|jwks| is_in(&jwks.keys()))
     }

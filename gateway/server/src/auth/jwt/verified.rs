@@ -52,11 +52,13 @@ pub(super) struct Verified {
     pub(super) basis: Basis,
     /// A time at which `nbf` was satisfied. It matters if the clock is set back.
     pub(super) at_ms: u64,
+    /// When the result must be forgotten. The login does not expire earlier.
+    pub(super) until_ms: u64,
 }
 
 impl Verified {
     fn is_unexpired(&self, now_ms: u64) -> bool {
-        self.principal.expires_at_ms().is_some_and(|at_ms| now_ms < at_ms)
+        now_ms < self.until_ms
     }
 }
 
@@ -184,7 +186,11 @@ mod tests {
         let principal = Principal::unrestricted(Name::from_static("ann")).with_expiry_ms(2000);
         for token in tokens {
             let principal = principal.clone();
-            cache.insert(&token, Verified { principal, basis: basis(), at_ms: 1000 }, login_bytes);
+            cache.insert(
+                &token,
+                Verified { principal, basis: basis(), at_ms: 1000, until_ms: 2000 },
+                login_bytes,
+            );
         }
         cache
     }

@@ -14,6 +14,7 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::Response;
 use framegate_adaptor_api::connections::LogLimit;
 use framegate_adaptor_api::http::{until_revoked, watch_login};
+use framegate_adaptor_api::internal::LoginClient;
 use framegate_adaptor_api::{Authenticator, Credentials, LoginError, RevokeError};
 use framegate_broker::{Name, Principal};
 use futures_util::future::BoxFuture;
@@ -165,7 +166,14 @@ impl Authenticator for AuditedAuthenticator {
         anonymous: bool,
     ) -> Pin<Box<dyn Future<Output = Result<Principal, LoginError>> + Send + 'a>> {
         Box::pin(async move {
-            let result = self.inner.authenticate(credentials, anonymous).await;
+            let address = REQUEST.try_with(|login| login.borrow().peer).ok();
+            let client = LoginClient {
+                protocol: self.protocol,
+                address,
+                client_id: None,
+                is_request: address.is_some(),
+            };
+            let result = client.scope(self.inner.authenticate(credentials, anonymous)).await;
             let result = result.and_then(|principal| self.admit(principal).ok_or(LoginError::Refused));
             let Some(log) = &self.log else { return result };
             let mut failure =

@@ -18,7 +18,9 @@ enum Effect {
     Deny,
 }
 
-pub(super) struct TopicRule {
+/// One parsed rule.
+#[derive(Clone, PartialEq)]
+pub struct TopicRule {
     text: String,
     effect: Effect,
     /// `None` covers every topic.
@@ -27,7 +29,7 @@ pub(super) struct TopicRule {
 
 impl TopicRule {
     /// Reads `ACCESS PATTERN`, or `ACCESS` alone.
-    pub(super) fn parse(text: &str) -> Result<Self, &'static str> {
+    pub fn parse(text: &str) -> Result<Self, &'static str> {
         let (access, pattern) = match text.split_once(' ') {
             Some((access, pattern)) => (access, Some(pattern.trim_ascii())),
             None => (text, None),
@@ -49,6 +51,10 @@ impl TopicRule {
             );
         }
         Ok(Self { text: text.to_owned(), effect, pattern: pattern.map(str::to_owned) })
+    }
+
+    pub(super) fn text(&self) -> &str {
+        &self.text
     }
 
     fn denies(&self) -> bool {
@@ -83,7 +89,7 @@ impl TopicRule {
 }
 
 /// Builds a user whose access to the topics of the vhost `/` is decided by its `own` rules, and then the `shared` ones.
-pub(super) fn principal(
+pub fn principal_with_rules(
     name: Name,
     tags: Vec<Name>,
     own: &[TopicRule],
@@ -163,7 +169,7 @@ mod tests {
 
     fn user(name: &'static str, shared: &str) -> Principal {
         let rules: Vec<_> = shared.split(", ").map(|rule| TopicRule::parse(rule).unwrap()).collect();
-        principal(Name::from_static(name), Vec::new(), &[], &rules).unwrap()
+        principal_with_rules(Name::from_static(name), Vec::new(), &[], &rules).unwrap()
     }
 
     #[test]

@@ -1,0 +1,33 @@
+//! Tells an authenticator which client is logging in. The public trait has no parameter for that.
+
+use std::net::IpAddr;
+
+tokio::task_local! {
+    static CLIENT: LoginClient;
+}
+
+/// What the server knows of a client besides its credentials.
+#[derive(Debug, Clone, Default)]
+pub struct LoginClient {
+    /// The protocol's name.
+    pub protocol: &'static str,
+    /// The client's address, which a trusted proxy may have reported.
+    pub address: Option<IpAddr>,
+    /// The client id, in a protocol that has one.
+    pub client_id: Option<String>,
+    /// Whether the login is that of an HTTP request, which occupies its listener while it waits.
+    pub is_request: bool,
+}
+
+impl LoginClient {
+    /// Runs a login, during which [`current`](Self::current) returns this client.
+    pub fn scope<F: Future>(self, login: F) -> impl Future<Output = F::Output> {
+        CLIENT.scope(self, login)
+    }
+
+    /// Returns the client of the running login, if its caller has named one.
+    #[must_use]
+    pub fn current() -> Option<Self> {
+        CLIENT.try_with(Clone::clone).ok()
+    }
+}

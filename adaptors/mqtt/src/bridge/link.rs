@@ -1,0 +1,225 @@
+//! The connection that the routes with one remote broker and client id share. It reconnects while any of them runs.
+
+use std::collections::{BTreeMap, HashMap};
+use std::future::pending;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use framegate_adaptor_api::broker::Name;
+use framegate_adaptor_api::broker::lock::LockExt as _;
+use framegate_adaptor_api::broker::routes::bridge::Phase;
+use framegate_adaptor_api::bytes::{Bytes, BytesMut};
+use framegate_adaptor_api::tokio::sync::watch;
+use framegate_adaptor_api::tokio::time::{Instant, sleep, timeout};
+use framegate_adaptor_api::{task, tokio};
+
+use super::client::{self, CONNECTED, Client, Closed, Connected, DISCONNECTED, ENDED};
+use super::limits::{BRIDGE_CONNECT_TIMEOUT, BRIDGE_RETRY_DELAY_MAX};
+use super::{Host, Route, incoming, subscriptions};
+use crate::codec::client::{DISCONNECT, Publication};
+
+/// The first attempt waits for this long too, so that the routes that start together also subscribe together.
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(100);
+/// How long a link without routes may take to write its last packets.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The routes of a link, by id.
+pub(super) type Routes = BTreeMap<u64, Arc<Route>>;
+/// The vhost, host, port and client id.
+type Key = (Name, String, u16, String);
+
+/// The links of a shard.
+#[derive(Default)]
+pub(super) struct Links(Mutex<HashMap<Key, Weak<Link>>>);
+
+/// Dropping a link ends its task.
+struct Link {
+    routes: watch::Sender<Routes>,
+    /// The connection, once it has subscribed.
+    client: watch::Receiver<Option<Arc<Client>>>,
+}
+
+/// A route's share of a link. Dropping it removes the route.
+pub(super) struct Member {
+    link: Arc<Link>,
+    id: u64,
+    client: watch::Receiver<Option<Arc<Client>>>,
+}
+
+impl Links {
+    /// Adds a route to its link. The route waits while one with other settings runs, because two connections with
+    /// one client id would keep closing each other.
+    pub(super) async fn join(&self, host: &Arc<Host>, route: &Arc<Route>) -> Member {
+        let link = self.find_or_open(host, route);
+        let mut changes = link.routes.subscribe();
+        loop {
+            let mut rival = None;
+            link.routes.send_if_modified(|routes| {
+                let conflicts = |other: &&Arc<Route>| is_running(other) && other.remote != route.remote;
+                rival = routes.values().find(conflicts).filter(|_| is_running(route)).cloned();
+                if rival.is_none() {
+                    routes.insert(route.bridge.id, Arc::clone(route));
+                }
+                rival.is_none()
+            });
+            let Some(rival) = rival else {
+                let client = link.client.clone();
+                return Member { link, id: route.bridge.id, client };
+            };
+            route.bridge.block_at_remote(format!(
+                "the route {:?} connects with the same client id but other settings; use the same URL for both, or \
+                 give this one another client_id",
+                rival.bridge.name
+            ));
+            let _ = changes.changed().await;
+        }
+    }
+
+    fn find_or_open(&self, host: &Arc<Host>, route: &Route) -> Arc<Link> {
+        let server = &route.remote.server;
+        let key =
+            (route.bridge.vhost.clone(), server.host.clone(), server.port, route.remote.client_id.clone());
+        let mut links = self.0.locked();
+        links.retain(|_, link| link.strong_count() > 0);
+        if let Some(link) = links.get(&key).and_then(Weak::upgrade) {
+            return link;
+        }
+        let (routes, changes) = watch::channel(Routes::new());
+        let (current, client) = watch::channel(None);
+        task::spawn(Connector { host: Arc::clone(host), routes: changes, current }.run());
+        let link = Arc::new(Link { routes, client });
+        links.insert(key, Arc::downgrade(&link));
+        link
+    }
+}
+
+impl Member {
+    /// Waits for a connection.
+    pub(super) async fn client(&mut self) -> Arc<Client> {
+        let client = self.client.wait_for(Option::is_some).await.ok().and_then(|client| client.clone());
+        match client {
+            Some(client) => client,
+            None => pending().await,
+        }
+    }
+
+    /// Waits until the link has noticed the end of `client`, and has told its routes why.
+    pub(super) async fn replaced(&mut self, client: &Arc<Client>) {
+        let _ = self.client.wait_for(|now| now.as_ref().is_none_or(|now| !Arc::ptr_eq(now, client))).await;
+    }
+
+    pub(super) fn routes(&self) -> Routes {
+        self.link.routes.borrow().clone()
+    }
+}
+
+impl Drop for Member {
+    fn drop(&mut self) {
+        self.link.routes.send_modify(|routes| drop(routes.remove(&self.id)));
+    }
+}
+
+pub(super) fn is_running(route: &Route) -> bool {
+    route.bridge.phase == Phase::Running
+}
+
+/// Returns the route whose URL the link uses. That of a deleted route may have an outdated password.
+fn leader(routes: &Routes) -> Option<Arc<Route>> {
+    routes.values().find(|route| is_running(route)).or(routes.values().next_back()).cloned()
+}
+
+/// The task of a link.
+struct Connector {
+    host: Arc<Host>,
+    routes: watch::Receiver<Routes>,
+    current: watch::Sender<Option<Arc<Client>>>,
+}
+
+impl Connector {
+    async fn run(mut self) {
+        let mut delay = RETRY_DELAY_MIN;
+        loop {
+            // A new route need not wait for the end of a long pause.
+            if timeout(delay, self.routes.changed()).await.is_ok() {
+                sleep(RETRY_DELAY_MIN).await;
+            }
+            if self.routes.has_changed().is_err() {
+                return;
+            }
+            let Some(leader) = leader(&self.routes.borrow_and_update()) else { continue };
+            let name = leader.bridge.url.to_string();
+            let connect = Box::pin(client::connect(&leader.remote, &name, self.host.message_bytes_max));
+            let timed_out = |_| Err(format!("{name} did not answer in time"));
+            let result = match timeout(BRIDGE_CONNECT_TIMEOUT, connect).await.unwrap_or_else(timed_out) {
+                Ok(connected) => {
+                    let connected_at = Instant::now();
+                    let result = Box::pin(self.serve(&leader, connected)).await;
+                    // A broker that closes every connection at once gets growing pauses too.
+                    if connected_at.elapsed() > BRIDGE_RETRY_DELAY_MAX {
+                        delay = Duration::ZERO;
+                    }
+                    result
+                }
+                Err(reason) => Err(reason),
+            };
+            if let Err(reason) = result {
+                self.routes.borrow().values().for_each(|route| route.bridge.block_at_remote(reason.clone()));
+            }
+            if self.current.send_replace(None).is_some() {
+                incoming::store_state(&self.host, &leader, DISCONNECTED).await;
+            }
+            delay = (2 * delay).clamp(RETRY_DELAY_MIN, BRIDGE_RETRY_DELAY_MAX);
+        }
+    }
+
+    /// Runs a connection until it fails, or until its routes are gone or need other settings.
+    async fn serve(&self, route: &Route, connected: Connected) -> Result<(), String> {
+        let Connected { client, reader, writer, output, ping_interval } = connected;
+        let mut write = pin!(writer.write_all(output));
+        let mut routes = self.routes.clone();
+        let is_outdated =
+            |routes: &Routes| leader(routes).is_some_and(|leader| leader.remote != route.remote);
+        let result = tokio::select! {
+            // The reader knows best why a connection has ended.
+            biased;
+            reason = incoming::receive(&self.host, route, self.routes.clone(), &client, reader) => Err(reason),
+            result = &mut write => result.and(Err(ENDED.to_owned())),
+            Closed = client.keep_alive(ping_interval) => Err(ENDED.to_owned()),
+            Closed = self.announce_and_subscribe(route, &client) => Err(ENDED.to_owned()),
+            () = async { drop(routes.wait_for(is_outdated).await) } => Ok(()),
+        };
+        client.close();
+        if result.is_ok() {
+            let finish = async {
+                // Without DISCONNECT, the remote broker publishes the will.
+                if route.remote.state_topic.is_none() {
+                    client.send(DISCONNECT).await?;
+                }
+                client.send(Bytes::new()).await
+            };
+            let _ = timeout(CLOSE_TIMEOUT, async { tokio::join!(finish, write) }).await;
+        }
+        result
+    }
+
+    /// Offers the connection to the routes once it has subscribed, so that no reply to their messages is missed.
+    async fn announce_and_subscribe(&self, route: &Route, client: &Arc<Client>) -> Closed {
+        if let Some(topic) = &route.remote.state_topic {
+            let state = Publication {
+                qos: client.terms.qos_max,
+                retain: client.terms.can_retain,
+                topic: topic.clone(),
+                properties: BytesMut::new(),
+                payload: Bytes::from_static(CONNECTED.as_bytes()),
+            };
+            // If the connection has ended, the subscriptions fail too.
+            let _ = client.publish(&state).await;
+            incoming::store_state(&self.host, route, CONNECTED).await;
+        }
+        let offer = || {
+            self.current.send_if_modified(|current| current.replace(Arc::clone(client)).is_none());
+        };
+        subscriptions::maintain(self.routes.clone(), client, offer).await
+    }
+}

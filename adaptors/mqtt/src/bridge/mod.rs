@@ -1,0 +1,110 @@
+//! Bridges: the routes that connect to another MQTT broker as its client.
+//!
+//! The routes with the same broker and client id share one `link`, which keeps a `client` connected. `outgoing` sends a
+//! route's backlog, and `incoming` stores what the remote broker sends. Each side acknowledges a message only after
+//! the other has, so delivery is at least once.
+//!
+//! Two rules prevent an echo. The bridge subscribes with No Local, so the remote broker does not return its messages.
+//! And an incoming message is marked with its broker and topic, so that no route sends it back.
+
+mod client;
+mod incoming;
+mod limits;
+mod link;
+mod local;
+mod outgoing;
+mod socket;
+mod subscriptions;
+mod url;
+
+use std::any::Any;
+use std::sync::Arc;
+
+use framegate_adaptor_api::broker::routes::bridge::{Bridge, BridgePlugin, Direction, Runner};
+use framegate_adaptor_api::broker::{Broker, HeaderTable};
+use framegate_adaptor_api::host::Bundled;
+use framegate_adaptor_api::payload::Converter;
+use framegate_adaptor_api::{FrameAdaptor, HttpContext, SteadyClock};
+
+use self::link::Links;
+pub(crate) use self::url::CLIENT_ID;
+use self::url::{Options, Remote};
+use crate::adaptor::BRIDGE_MARK;
+use crate::hash::stable_hash;
+use crate::settings::Settings;
+use crate::topic;
+
+pub(crate) const PLUGIN: BridgePlugin = BridgePlugin {
+    protocol: crate::NAME,
+    schemes: [url::SCHEMES[0].0, url::SCHEMES[1].0],
+    is_active: || Bundled::is_active(env!("CARGO_PKG_NAME")),
+    check_url: |url| url::parse(url.expose(), "").map(drop),
+    check_topic,
+    start,
+};
+
+/// What the bridges of a shard need from their server. It omits the server's state, which holds the routes.
+struct Host {
+    broker: Broker,
+    adaptor: Arc<dyn FrameAdaptor>,
+    converter: Converter,
+    headers: HeaderTable,
+    clock: SteadyClock,
+    settings: Settings,
+    message_bytes_max: usize,
+}
+
+/// A route with its parsed URL.
+struct Route {
+    bridge: Bridge,
+    remote: Remote,
+    options: Options,
+}
+
+impl Route {
+    /// Returns the publisher of the messages that this route's broker has sent to the local topic `key`. With the
+    /// topic in it, a copy that a local route has moved to another topic can still go out.
+    fn mark(&self, key: &str) -> String {
+        let server = &self.remote.server;
+        let hash = stable_hash(&[server.host.as_bytes(), &server.port.to_be_bytes(), key.as_bytes()]);
+        format!("{BRIDGE_MARK}{hash:016x}")
+    }
+}
+
+fn check_topic(pattern: &str) -> Result<(), String> {
+    if pattern.split('/').any(|level| level == "+") {
+        return Err("write the topic with . between its levels, and * in place of +".to_owned());
+    }
+    let filter = topic::Filter::parse(&topic::swapped(pattern)).map_err(|fault| fault.message)?;
+    if filter.group.is_empty() { Ok(()) } else { Err("a bridge cannot use a shared subscription".to_owned()) }
+}
+
+fn start(context: &dyn Any) -> Option<Runner> {
+    let context = context.downcast_ref::<HttpContext>()?;
+    let host = Arc::new(Host {
+        broker: context.broker.clone(),
+        adaptor: context.adaptors.resolve(crate::NAME),
+        converter: context.adaptors.converter().clone(),
+        headers: context.adaptors.headers().clone(),
+        clock: context.state().broker_clock(),
+        settings: Settings::read(&context.settings).unwrap_or_default(),
+        message_bytes_max: context.message_bytes_max,
+    });
+    let links = Arc::new(Links::default());
+    Some(Arc::new(move |bridge| Box::pin(run(Arc::clone(&host), Arc::clone(&links), bridge))))
+}
+
+async fn run(host: Arc<Host>, links: Arc<Links>, bridge: Bridge) {
+    let route = match url::parse(bridge.url.expose(), &bridge.site) {
+        Ok((remote, options)) => Arc::new(Route { bridge, remote, options }),
+        Err(reason) => {
+            bridge.block_at_remote(reason);
+            return std::future::pending().await;
+        }
+    };
+    let mut member = links.join(&host, &route).await;
+    match &route.bridge.direction {
+        Direction::Out { backlog } => Box::pin(outgoing::run(&host, &route, backlog, &mut member)).await,
+        Direction::In => subscriptions::end_when_deleted(&route, &mut member).await,
+    }
+}

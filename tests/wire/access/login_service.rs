@@ -1,0 +1,260 @@
+//! `[auth.http]`, as `docs/operations/login-service.md` describes it.
+
+use std::io::{Read as _, Write as _};
+use std::net::TcpListener;
+use std::thread;
+
+use harness::gateway::run;
+use harness::login::Login;
+use harness::matrix::with_optional_listeners;
+use harness::peers::mqtt::{self, v3, v5};
+use harness::receiver::{Reaction, Receiver};
+use harness::{Gateway, Options, wait_until};
+use serde_json::{Value, json};
+
+use crate::operations::identity::reload;
+use crate::tls::authority::Authority;
+
+const LOCAL_LOGINS: &str = "
+[[auth.tokens]]
+name = 'root'
+token = 'root'
+tags = ['administrator']
+permissions = [{ vhost = '*', configure = '.*', write = '.*', read = '.*' }]
+[[auth.users]]
+name = 'local'
+password = 'local'
+permissions = [{ vhost = '*', configure = '.*', write = '.*', read = '.*' }]
+";
+const SERVER_UNAVAILABLE: u8 = 0x88;
+const BAD_CREDENTIALS: u8 = 0x86;
+
+fn config(url: &str, settings: &str) -> String {
+    format!(
+        "{LOCAL_LOGINS}[auth.http]\nurl = '{url}'\ndefault_scopes = 'write:topic:devices.{{sub}}.#'\n{settings}\n"
+    )
+}
+
+fn start(url: &str, settings: &str) -> Gateway {
+    Gateway::start_with(with_optional_listeners(Options::default().config(&config(url, settings))))
+}
+
+fn body(text: impl Into<Vec<u8>>) -> Reaction {
+    Reaction::Respond(200, String::new(), text.into())
+}
+
+fn claims(claims: &Value) -> Reaction {
+    body(claims.to_string())
+}
+
+fn device(user: &str) -> mqtt::Connect {
+    v5("plug").with_login(user, "hunter2")
+}
+
+fn outcomes(gateway: &Gateway, outcome: &str) -> f64 {
+    let metrics = gateway.http().token("root").fetch("/metrics").text();
+    let prefix = format!("framegate_login_service_requests_total{{outcome=\"{outcome}\"}} ");
+    metrics.lines().find_map(|line| line.strip_prefix(&prefix)?.parse().ok()).expect("the metric")
+}
+
+#[test]
+fn every_protocol_asks_once_about_an_unknown_login() {
+    let service = Receiver::with(|_| {
+        claims(&json!({"sub": 7, "scope": "configure:vhost:* write:vhost:* read:vhost:*"}))
+    });
+    let gateway = start(&service.url(), "token = 'ours'");
+    let login = Login { gateway: &gateway, user: "ann" };
+    let token = |protocol| json!({"protocol": protocol, "token": "ann", "address": "127.0.0.1"});
+    let password = |protocol| json!({"protocol": protocol, "username": "ann", "password": "ann", "address": "127.0.0.1"});
+    let mut with_id = password("mqtt");
+    with_id["client_id"] = "a/b.c".into();
+    let clients: [(&dyn Fn(), Value); 7] = [
+        (&|| drop(login.amqp()), password("amqp")),
+        (&|| drop(v3("a/b.c").with_login("ann", "ann").open(&gateway)), with_id),
+        (&|| drop(login.stomp()), token("stomp")),
+        (&|| drop(login.messagex()), token("messagex")),
+        (&|| drop(login.bunqueue()), token("bunqueue")),
+        (
+            &|| drop(gateway.http().token("ann").publish_json("t", &json!(1)).expect_status(202)),
+            token("cloudevents"),
+        ),
+        (&|| assert_eq!(gateway.admin().token("ann").get("/whoami")["name"], "jwt:7"), token("admin")),
+    ];
+    for (connect, question) in clients {
+        connect();
+        connect();
+        let request = service.post();
+        assert_eq!((request.json(), request.header("authorization")), (question, "Bearer ours"));
+        assert!(service.try_post().is_none());
+    }
+    drop(login.eventmesh("pub"));
+    assert_eq!(service.post().json()["protocol"], "eventmesh");
+
+    // The server decides about its own logins.
+    assert_eq!(v5("").with_login("local", "local").code(&gateway), 0);
+    assert_eq!(v5("").with_login("local", "wrong").code(&gateway), BAD_CREDENTIALS);
+    assert_eq!(gateway.http().publish_json("t", &json!(1)).status, 401);
+    assert!(service.try_post().is_none());
+}
+
+#[test]
+fn only_a_clear_answer_admits_or_refuses() {
+    let service = Receiver::start();
+    let gateway = start(&service.url(), "cache_ms = 0\ntimeout_ms = '1s'");
+    let mut open = v5("").with_login("local", "local").open(&gateway);
+    let unclear = [
+        Reaction::status(204),
+        Reaction::status(404),
+        Reaction::status(500),
+        Reaction::with(307, "Location: /elsewhere"),
+        body("deny"),
+        body("hunter2"),
+        body(r#"{"result":"deny"}"#),
+        body("[]"),
+        body("[".repeat(50_000)),
+        body(format!(r#"{{"sub":"ann","name":"{}"}}"#, "x".repeat(10 << 20))),
+        claims(&json!({"sub": {"id": 1}})),
+        claims(&json!({"sub": ""})),
+        claims(&json!({"sub": "ann", "exp": "soon"})),
+        Reaction::Raw(b"\0\xff garbage\r\n\r\n".to_vec()),
+        Reaction::Endless(200),
+        Reaction::Drip(b"HTTP/1.1 200 OK\r\nX: ".to_vec()),
+        Reaction::Hang,
+        Reaction::Close,
+    ];
+    let failures = unclear.len();
+    let clear = [
+        (Reaction::status(401), BAD_CREDENTIALS),
+        (Reaction::status(403), BAD_CREDENTIALS),
+        (claims(&json!({"sub": "ann", "exp": 1})), BAD_CREDENTIALS),
+        (Reaction::status(200), 0),
+        (body("{}\n"), 0),
+    ];
+    for (index, (reaction, code)) in
+        unclear.map(|it| (it, SERVER_UNAVAILABLE)).into_iter().chain(clear).enumerate()
+    {
+        service.react(move |_| reaction.clone());
+        assert_eq!(device("plug7").code(&gateway), code, "row {index}");
+        open.ping();
+    }
+    assert_eq!(
+        ["failed", "refused", "accepted"].map(|it| outcomes(&gateway, it)),
+        [failures as f64, 3.0, 2.0]
+    );
+
+    // An empty answer does not say whose token it was.
+    let response = gateway.http().token("hunter2").publish_json("t", &json!(1));
+    assert_eq!((response.status, response.header("retry-after").is_some()), (503, true));
+    let log = gateway.log();
+    assert!(
+        log.contains("the login service has failed: it answered with status 204") && !log.contains("hunter2")
+    );
+}
+
+#[test]
+fn scopes_confine_a_login_and_a_revocation_closes_it() {
+    let service = Receiver::with(|_| Reaction::status(200));
+    let gateway = start(&service.url(), "");
+    let mut plug = device("plug7").open(&gateway);
+    let allowed = ["devices/plug7/state", "devices/plug8/state"]
+        .map(|topic| plug.try_publish(&mqtt::message(topic, "1")).is_ok());
+    assert_eq!(allowed, [true, false]);
+
+    service.react(|_| Reaction::status(401));
+    let revoke = || {
+        gateway.http().token("root").send("POST /v1/users/jwt:plug7/revoke", &Value::Null).expect_status(204)
+    };
+    revoke();
+    assert_eq!(plug.closed().code, 0x87);
+    assert_eq!(device("plug7").code(&gateway), BAD_CREDENTIALS, "the cached acceptance is gone");
+
+    service.react(|_| Reaction::status(200));
+    let mut plug = wait_until("the cached refusal to end", || device("plug7").try_open(&gateway).ok());
+    let reload_with = |settings| {
+        let listeners = with_optional_listeners(Options::default().config(&config(&service.url(), settings)));
+        assert!(reload(&gateway, &listeners.config).contains("reloaded"));
+    };
+    reload_with("timeout_ms = 4000");
+    plug.ping();
+    reload_with("allow_administrator = true");
+    assert_eq!(plug.closed().code, 0x87);
+}
+
+#[test]
+fn the_service_grants_the_tag_administrator_only_if_it_may() {
+    let service =
+        Receiver::with(|_| claims(&json!({"sub": "ann", "scope": ["tag:administrator", "tag:monitoring"]})));
+    for (settings, tags) in
+        [("", json!(["monitoring"])), ("allow_administrator = true", json!(["administrator", "monitoring"]))]
+    {
+        let gateway = start(&service.url(), settings);
+        assert_eq!(gateway.admin().token("ann").get("/whoami")["tags"], tags);
+        if settings.is_empty() {
+            wait_until("the warning", || {
+                gateway.log().contains("auth.http.allow_administrator").then_some(())
+            });
+        }
+    }
+}
+
+#[test]
+fn equal_logins_share_a_request_and_waiting_ones_leave_room_for_others() {
+    const CLIENTS: usize = 300;
+    let (release, released) = std::sync::mpsc::channel::<()>();
+    let service = Receiver::with(move |_| {
+        let _ = released.recv();
+        claims(&json!({"sub": "ann"}))
+    });
+    let gateway = start(&service.url(), "timeout_ms = '20s'");
+    let statuses = thread::scope(|scope| {
+        let publish = || gateway.http().token("ann").publish_json("devices.ann", &json!(1)).status;
+        let clients: Vec<_> = (0..CLIENTS).map(|_| scope.spawn(publish)).collect();
+        wait_until("the surplus", || {
+            (outcomes(&gateway, "overloaded") == (CLIENTS - 256) as f64).then_some(())
+        });
+        gateway.http().token("root").publish_json("t", &json!(1)).expect_status(202);
+        drop(release);
+        clients.into_iter().map(|client| client.join().expect("a status")).collect::<Vec<_>>()
+    });
+    assert_eq!(
+        [202, 503].map(|wanted| statuses.iter().filter(|status| **status == wanted).count()),
+        [256, 44]
+    );
+    assert_eq!(service.requests().len(), 1);
+}
+
+#[test]
+fn credentials_leave_the_machine_only_over_verified_tls() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let [ours, other] = ["ours", "other"].map(|name| Authority::new(dir.path(), name));
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let url = format!("https://{}/", listener.local_addr().expect("an address"));
+    let certificate = ours.certify("server");
+    thread::spawn(move || {
+        for socket in listener.incoming().flatten() {
+            let mut stream = certificate.accept(socket);
+            let answer = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n";
+            let _ = stream.read(&mut [0; 4096]).and_then(|_| stream.write_all(answer));
+            let _ = stream.read_to_end(&mut Vec::new());
+        }
+    });
+    for (authority, code) in [(&other, SERVER_UNAVAILABLE), (&ours, 0)] {
+        let gateway = start(&url, &format!("authority_file = {:?}", authority.file));
+        assert_eq!(device("plug7").code(&gateway), code);
+    }
+
+    for (url, settings, error) in [
+        ("http://login.example.org/", "plain_http = true", ""),
+        ("http://login.example.org/", "", "auth.http.plain_http"),
+        ("https://ann:hunter2@login.example.org/", "", "without credentials"),
+        ("", "", "auth.http.url"),
+        ("https://login.example.org/", "requests_max = 0", "between 1 and 1024"),
+        ("https://login.example.org/", "timeout_ms = '1m'", "between 1 and 20000"),
+        ("https://login.example.org/", "token = 'hunter2'\ntoken_file = 'f'", "only one of"),
+    ] {
+        std::fs::write(dir.path().join("c.toml"), config(url, settings)).expect("a file");
+        let (code, output, errors) = run(&["--config", "c.toml", "--check"], &[], dir.path());
+        assert_eq!(code == Some(0), error.is_empty(), "{url} {settings}: {errors}");
+        assert!(errors.contains(error) && !(output + &errors).contains("hunter2"), "{errors}");
+    }
+}
