@@ -166,6 +166,8 @@ fn http_and_websocket_workers_report_results_and_errors() {
         work(&format!("{queue}-retried"), "nack", json!({"error": "no route"}));
     }
 
+    // A WebSocket's settlement is answered before it is stored. The reply to a later push covers it.
+    push(&mut jobs, "later", "later");
     let gateway = gateway.kill_and_restart();
     let mut jobs = connect(&gateway);
     for queue in ["http", "ws"] {
