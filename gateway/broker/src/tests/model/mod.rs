@@ -144,6 +144,10 @@ pub(crate) struct Model {
     next_retention_ms: u64,
     /// The first offset of each topic in the shard, after the current pass.
     pub(crate) observed_topic_starts: BTreeMap<Name, u64>,
+    /// The number of messages in each of the shard's queues after this pass.
+    pub(crate) observed_queue_lengths: BTreeMap<Name, usize>,
+    /// The queues in which a lease or a delay has ended in this pass.
+    woken_queues: Vec<Name>,
     /// The events that the sweep of the current pass has taken from groups with a dead-letter topic.
     aged_out: Vec<group::AgedOut>,
     /// The message behind each observed queue id and sequence number. Kept across restarts to detect reuse.
@@ -229,6 +233,8 @@ impl Model {
             next_uid: 0,
             next_retention_ms: 1000,
             observed_topic_starts: BTreeMap::new(),
+            observed_queue_lengths: BTreeMap::new(),
+            woken_queues: Vec::new(),
             aged_out: Vec::new(),
             uids_by_seq: HashMap::new(),
             offsets: HashMap::new(),

@@ -42,6 +42,15 @@ impl Model {
             && queue.would_exceed_limit(1, frame.data().len() as u64)
     }
 
+    /// Returns whether a group's dead letter has entered a queue that the model sees as full. Within a pass, the shard
+    /// may have stored it before a timer filled the queue, or after a delivery made room.
+    pub(super) fn has_found_room(&self, name: &Name, frame: &Frame) -> bool {
+        let Some(queue) = self.state.queues.get(name) else { return false };
+        self.would_refuse(name, frame)
+            && (self.woken_queues.contains(name) || self.has_ready_consumer(queue))
+            && self.observed_queue_lengths.get(name).is_some_and(|length| *length > queue.messages.len())
+    }
+
     /// Enqueues a message, or returns `false` if the queue is full.
     pub(super) fn try_enqueue(&mut self, name: &Name, envelope: &Envelope, frame: &Frame) -> bool {
         let Some(queue) = self.state.queues.get(name) else { return true };

@@ -67,6 +67,7 @@ impl Model {
             if !self.state.queues.get(name).is_some_and(|q| q.messages.iter().any(is_due)) {
                 continue;
             }
+            self.woken_queues.push(name.clone());
             let Some(queue) = self.state.queues.get_mut(name).map(Rc::make_mut) else { continue };
             let mut failed = Vec::new();
             for message in queue.messages.iter_mut().filter(|m| is_due(m)) {

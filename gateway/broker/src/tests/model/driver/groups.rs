@@ -275,6 +275,12 @@ impl Simulation {
         dead_letters.sort_by_key(|(lsn, ..)| *lsn);
         let dead_letters =
             dead_letters.into_iter().map(|(_, topic, envelope, body)| (topic, envelope, body)).collect();
+        let shard = &self.rig.shard;
+        let length =
+            |name: &Name| Some(shard.log().message_count(shard.topology().queue("/", name)?) as usize);
+        let names = self.model.state.queues.keys();
+        self.model.observed_queue_lengths =
+            names.filter_map(|name| Some((name.clone(), length(name)?))).collect();
         let observed = self.observed_groups();
         let mut bodies = BTreeMap::new();
         for (key, group) in &self.model.state.groups {

@@ -335,13 +335,34 @@ fn run_seeds(commands: usize, generator: fn(u64) -> Generator) -> Coverage {
 #[track_caller]
 fn assert_covered(coverage: &Coverage, required: &[&str]) {
     let missing: Vec<_> = required.iter().filter(|label| !coverage.contains_key(**label)).collect();
-    assert!(missing.is_empty(), "not covered: {missing:?}");
+    assert!(missing.is_empty(), "not covered: {missing:?}, but only {coverage:?}");
+}
+
+/// Lets an event reach the age limit of the topic `short` while its group `aged` has not settled it. Random commands
+/// do that about once in 100,000.
+fn age_limit_commands() -> Vec<ModelCommand> {
+    let event =
+        commands::Message { target: 0, key: 6, flags: 1, ttl_ms: None, delay_ms: 0, dedup: None, size: 0 };
+    vec![
+        ModelCommand::DeclareTopic { peer: 0, topic: 2, mismatch: false },
+        ModelCommand::Group(0, groups::GroupCommand::Declare { group: 5, start: 2, at: 0, mismatch: false }),
+        ModelCommand::Publish(0, vec![event]),
+        ModelCommand::MakeDurable(u64::MAX),
+        ModelCommand::Wait(5000),
+        ModelCommand::MakeDurable(u64::MAX),
+        // The first sweep only starts to read the event's body.
+        ModelCommand::Wait(2000),
+        ModelCommand::MakeDurable(u64::MAX),
+        ModelCommand::Wait(2000),
+    ]
 }
 
 #[test]
 fn shard_matches_the_model_for_random_commands() {
     let commands = env_number("MODEL_COMMANDS", COMMANDS as u64) as usize;
-    let coverage = run_seeds(commands, Generator::new);
+    let mut coverage = run(BUDGETS[0], &age_limit_commands()).expect("the shard matches the model");
+    assert_covered(&coverage, &["event dead-lettered at the age limit"]);
+    coverage.extend(run_seeds(commands, Generator::new));
     if commands >= COMMANDS {
         assert_covered(&coverage, REQUIRED_COVERAGE);
     }

@@ -78,7 +78,11 @@ impl Model {
                 self.create_topic(TopicSpec { name: topic.clone(), age_ms_max: None, bytes_max: None });
             }
             for queue in self.queues_of(&envelope, &frame) {
-                self.try_enqueue(&queue, &envelope, &frame);
+                if self.has_found_room(&queue, &frame) {
+                    self.enqueue(&queue, envelope.clone(), &frame);
+                } else {
+                    self.try_enqueue(&queue, &envelope, &frame);
+                }
             }
             let mut topics = self.topics_of(&envelope, &frame);
             if !topics.contains(&topic) {
