@@ -110,15 +110,31 @@ impl<'a> Incoming<'a> {
     /// Starts the frame that the body is copied into.
     #[inline]
     pub(crate) fn begin(self, body_bytes: usize, limits: &Limits) -> Result<PartialInbound, InvalidMessage> {
-        Ok(PartialInbound::new(self.frame_builder(body_bytes, limits)?, self.options))
-    }
-
-    fn frame_builder(&self, body_bytes: usize, limits: &Limits) -> Result<FrameBuilder, InvalidMessage> {
-        let properties = self.properties;
         // No private attribute is needed for an empty property list or for delivery mode 2 alone, which the
         // envelope records.
         let is_trivial = matches!(*self.encoded, [0, 0] | [0x10, 0, 2] | []);
         let private = (!is_trivial).then(|| Private::bytes(ADAPTOR, &self.encoded));
+        Ok(PartialInbound::new(self.frame_builder(private, body_bytes, limits)?, self.options))
+    }
+
+    /// Like [`Self::begin`], with another adaptor's private attribute. Without one, the frame has no attributes.
+    pub(crate) fn begin_as(
+        self,
+        private: Option<Private<'_>>,
+        body_bytes: usize,
+        limits: &Limits,
+    ) -> Result<PartialInbound, InvalidMessage> {
+        Ok(PartialInbound::new(self.frame_builder(private, body_bytes, limits)?, self.options))
+    }
+
+    fn frame_builder(
+        &self,
+        private: Option<Private<'_>>,
+        body_bytes: usize,
+        limits: &Limits,
+    ) -> Result<FrameBuilder, InvalidMessage> {
+        let properties = self.properties;
+        let is_trivial = private.is_none();
         let head = FrameHead::new(FrameKind::Event).private(private);
         if is_trivial {
             return Ok(FrameBuilder::new(head, [], body_bytes, limits)?);

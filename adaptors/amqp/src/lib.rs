@@ -3,6 +3,8 @@
 //! `codec` encodes frames and methods, `session` is the connection state machine, `adaptor` converts
 //! messages, `management` serves RabbitMQ's management API, and `client` runs the routes that leave a vhost.
 //!
+//! The same listeners serve AMQP 1.0, which is the module `v1`. The rest of this page is about 0-9-1.
+//!
 //! As in RabbitMQ, `immediate`, pausing with `channel.flow`, recovery without requeueing and prefetch by size
 //! are rejected.
 //!
@@ -75,6 +77,8 @@ mod private_filter;
 mod representation;
 mod session;
 mod settings;
+mod v1;
+mod versions;
 
 use std::sync::Arc;
 
@@ -87,8 +91,9 @@ use framegate_management::VhostSelector;
 
 pub use crate::fuzz::{fuzz_content_header, fuzz_frames, fuzz_method, fuzz_table};
 use crate::headers::ADAPTOR;
-use crate::session::AmqpSession;
 use crate::settings::Settings;
+pub use crate::v1::fuzz_amqp10;
+use crate::versions::AnyVersion;
 
 const PORT: u16 = 5672;
 const SECURE_PORT: u16 = 5671;
@@ -113,11 +118,18 @@ submit_bundled! {
             &VhostSelector::new(management::LISTENER, management::vhost_of),
             &management::ADMIN_ROUTES,
             &management::IMPORTER,
+            &v1::message::PLUGIN,
+            &v1::message::PREVIEW,
+            &v1::message::PRIVATE_FILTER,
         ])
 }
 
 inventory::submit! {
     UserHeaderPlugin::new(ADAPTOR, headers::replace_user)
+        .with_condition(|| Bundled::is_active(env!("CARGO_PKG_NAME")))
+}
+inventory::submit! {
+    UserHeaderPlugin::new(v1::message::ADAPTOR, v1::message::replace_user)
         .with_condition(|| Bundled::is_active(env!("CARGO_PKG_NAME")))
 }
 inventory::submit! { DeathHeaderPlugin::new(deaths::read) }
@@ -133,5 +145,5 @@ inventory::submit! { management::READ_CHURN }
 inventory::submit! { management::RELAY_CONNECTS }
 
 fn open(context: &SessionContext) -> Box<dyn Session> {
-    Box::new(AmqpSession::new(context))
+    Box::new(AnyVersion::new(context))
 }

@@ -53,3 +53,21 @@ pub(crate) const TTL_MS_MAX: u64 = 315_360_000_000;
 pub(crate) const EXTRA_KEYS_MAX: usize = 1024;
 /// Values in one stream filter.
 pub(crate) const FILTER_VALUES_MAX: usize = 256;
+/// The sessions of an AMQP 1.0 connection. A lower `amqp.channel_max` applies too.
+pub(crate) const AMQP10_SESSIONS_MAX: u16 = 64;
+/// The links of an AMQP 1.0 session.
+pub(crate) const AMQP10_LINKS_MAX: u32 = 256;
+/// The length of an AMQP 1.0 link's name.
+pub(crate) const AMQP10_LINK_NAME_BYTES_MAX: usize = 1024;
+/// The nesting depth of AMQP 1.0 lists, maps, arrays and described values.
+pub(crate) const AMQP10_DEPTH_MAX: usize = 32;
+/// The elements of an AMQP 1.0 array whose type takes no space, such as null.
+pub(crate) const AMQP10_EMPTY_ELEMENTS_MAX: u32 = 16;
+/// The shortest idle time-out that an AMQP 1.0 client may ask for.
+pub(crate) const AMQP10_IDLE_TIMEOUT_MIN: Duration = Duration::from_millis(100);
+/// The credit of an AMQP 1.0 publisher. It is renewed when half of it is used.
+pub(crate) const AMQP10_PUBLISHER_CREDIT: u32 = 2048;
+/// The frames that an AMQP 1.0 client may send on a session. The window is renewed when half of it is used.
+pub(crate) const AMQP10_SESSION_WINDOW: u32 = 4096;
+/// Internal: messages per pull, while an AMQP 1.0 consumer drains its credit.
+pub(crate) const AMQP10_DRAIN_BATCH_MAX: u32 = 256;

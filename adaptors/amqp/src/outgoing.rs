@@ -12,7 +12,7 @@ use crate::codec::{Properties, Short, Table, TableWriter};
 use crate::headers::{self, ADAPTOR};
 use crate::incoming::{parse_time, put_plain};
 use crate::limits::TTL_MS_MAX;
-use crate::{deaths, event_headers};
+use crate::{deaths, event_headers, v1};
 
 /// Headers that the queue adds to a delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -50,6 +50,13 @@ pub(crate) fn put_properties(message: Egress<'_>, changes: Changes<'_>, out: &mu
         Some((ADAPTOR, _)) => {
             let original = headers::private_properties(message.frame).unwrap_or_default();
             match Properties::parse(&original) {
+                Ok(properties) => put_native(message, changes, &properties, out),
+                Err(_) => put_foreign(message, changes, out),
+            }
+        }
+        Some((v1::message::ADAPTOR, _)) => {
+            let converted = v1::message::legacy_properties(message).unwrap_or_default();
+            match Properties::parse(&converted) {
                 Ok(properties) => put_native(message, changes, &properties, out),
                 Err(_) => put_foreign(message, changes, out),
             }

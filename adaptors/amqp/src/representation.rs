@@ -9,6 +9,7 @@ use framegate_frame::{Frame, Limits, names};
 
 use crate::codec::{Table, Value};
 use crate::headers::ADAPTOR;
+use crate::v1;
 
 pub(crate) const X_ACCEPT: &str = "x-accept";
 pub(crate) const X_EVENT_PREFIX: &str = "x-cloudevents-prefix";
@@ -90,11 +91,11 @@ impl Representation {
 fn is_native(frame: &Frame) -> bool {
     frame.attr_count() == 0
         || (frame.attr_count() == 1 && frame.attr(names::FRAMEGATEUSER).is_some())
-        || frame.private().is_some_and(|(adaptor, _)| adaptor == ADAPTOR)
+        || frame.private().is_some_and(|(adaptor, _)| matches!(adaptor, ADAPTOR | v1::message::ADAPTOR))
 }
 
 /// Returns whether a frame is a CloudEvent that was published over another protocol.
-fn is_foreign_event(frame: &Frame) -> bool {
+pub(crate) fn is_foreign_event(frame: &Frame) -> bool {
     frame.attr(names::SPECVERSION).is_some() && !is_native(frame)
 }
 

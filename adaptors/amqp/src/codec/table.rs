@@ -175,6 +175,11 @@ impl<'b> TableWriter<'b> {
         Self { out, start }
     }
 
+    /// Appends to a table that has no length prefix, and therefore needs no `end`.
+    pub(crate) fn continuing(out: &'b mut BytesMut) -> Self {
+        Self { start: out.len(), out }
+    }
+
     pub(crate) fn end(self) {
         let from = self.start + 4;
         let length = u32::try_from(self.out.len() - from).unwrap_or(u32::MAX);

@@ -70,8 +70,9 @@ impl Client {
         let Self { name, connection, session } = self;
         let (peer_host, peer_port) = split(connection.peer.as_ref());
         let (host, port) = split(connection.local.as_ref());
+        let version = if session.amqp10 { "AMQP 1-0" } else { "AMQP 0-9-1" };
         let protocol =
-            connection.protocol.as_deref().map(|name| if name == ADAPTOR { "AMQP 0-9-1" } else { name });
+            connection.protocol.as_deref().map(|name| if name == ADAPTOR { version } else { name });
         json!({
             "name": name,
             "user_provided_name": connection.name,

@@ -39,7 +39,7 @@ mod request;
 mod routes;
 mod server;
 mod statistics;
-mod tables;
+pub(crate) mod tables;
 mod users;
 mod vhosts;
 

@@ -71,7 +71,7 @@ fn put_sized(tag: u8, bytes: &[u8], out: &mut BytesMut) -> Result<(), String> {
 }
 
 /// Converts the arguments of a binding or an exchange.
-pub(super) fn arguments_to_json(arguments: &Arguments) -> Map<String, Value> {
+pub(crate) fn arguments_to_json(arguments: &Arguments) -> Map<String, Value> {
     arguments.iter().map(|(name, value)| (name.to_string(), header_json(value))).collect()
 }
 

@@ -12,7 +12,7 @@ use framegate_broker::ConsumerId;
 use crate::limits::{ACK_CHECK_MAX, ACK_CHECK_MIN};
 
 /// How often to check for `timeout`. Zero means no timeout.
-pub(super) fn check_interval(timeout: Duration) -> Duration {
+pub(crate) fn check_interval(timeout: Duration) -> Duration {
     if timeout.is_zero() { ACK_CHECK_MAX } else { (timeout / 10).clamp(ACK_CHECK_MIN, ACK_CHECK_MAX) }
 }
 

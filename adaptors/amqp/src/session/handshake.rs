@@ -92,7 +92,7 @@ pub(super) fn capabilities(client: &Table<'_>) -> Capabilities {
 ///
 /// # Errors
 /// 503 for a mechanism that is not offered, 502 for a malformed response, with RabbitMQ's texts.
-pub(super) fn credentials(
+pub(crate) fn credentials(
     mechanism: &[u8],
     response: &[u8],
     certificate_name: Option<&str>,

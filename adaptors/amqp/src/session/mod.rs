@@ -7,7 +7,7 @@
 //!
 //! Credentials arrive before the vhost name, so one login verifies them and a second opens the vhost.
 
-mod ack_timeout;
+pub(crate) mod ack_timeout;
 mod channel;
 mod connection;
 mod consume;
@@ -15,16 +15,16 @@ mod content;
 mod dispatcher;
 mod ending;
 mod exchange;
-mod handshake;
+pub(crate) mod handshake;
 mod heartbeat;
 mod login;
 mod pending;
 mod queue;
-mod quota;
+pub(crate) mod quota;
 mod settle;
 mod status;
-mod stream;
-mod stream_filter;
+pub(crate) mod stream;
+pub(crate) mod stream_filter;
 mod tx;
 
 use std::time::Duration;
@@ -169,7 +169,7 @@ impl AmqpSession {
         }
         if !is_known {
             out.put(&PROTOCOL_HEADER);
-            return Err(SessionError::new("the protocol header is not AMQP 0-9-1"));
+            return Err(SessionError::new("the protocol header is not AMQP 0-9-1 or 1.0"));
         }
         handshake::put_start(self.certificate_name.is_some(), out);
         self.state = State::AwaitingStartOk;

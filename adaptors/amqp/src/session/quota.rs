@@ -20,14 +20,14 @@ struct Usage(Mutex<BTreeMap<Name, u32>>);
 
 /// One channel, which is counted until this is dropped.
 #[derive(Debug)]
-pub(super) struct Permit {
+pub(crate) struct Permit {
     usage: Arc<Usage>,
     user: Name,
 }
 
 impl Permit {
     /// Counts a channel of `user`. Fails with 530 at the user's limit.
-    pub(super) fn for_channel(state: &ServerState, user: &Name, method: MethodId) -> Result<Self, Failure> {
+    pub(crate) fn for_channel(state: &ServerState, user: &Name, method: MethodId) -> Result<Self, Failure> {
         let max = Identity::of(state).and_then(|identity| identity.directory().user(user)?.max_channels);
         let usage = state.get::<Usage>();
         let mut counts = usage.0.locked();

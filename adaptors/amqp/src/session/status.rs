@@ -18,6 +18,9 @@ use crate::json;
 pub(crate) struct SessionStatus {
     /// RabbitMQ's name of the connection state.
     pub(crate) state: String,
+    /// Whether the client speaks AMQP 1.0.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) amqp10: bool,
     pub(crate) heartbeat_s: u16,
     pub(crate) frame_max: usize,
     pub(crate) channel_max: u16,
@@ -72,6 +75,7 @@ pub(super) fn describe(session: &AmqpSession, details: &mut ConnectionDetails) {
     let channels = session.dispatcher.channels().filter(|channel| channel.phase == Phase::Open);
     let status = SessionStatus {
         state: state.to_owned(),
+        amqp10: false,
         heartbeat_s: session.heartbeat_s,
         frame_max: connection.frame_max,
         channel_max: connection.channel_max,

@@ -282,7 +282,7 @@ impl Channel {
 
 /// Parses `x-stream-offset`: `first`, `last`, `next` (the default), an offset, a timestamp, or an age such as
 /// `1h`.
-pub(super) fn parse_start(arguments: &Table<'_>, method: MethodId) -> Result<Option<feed::From>, Failure> {
+pub(crate) fn parse_start(arguments: &Table<'_>, method: MethodId) -> Result<Option<feed::From>, Failure> {
     let invalid = || {
         let text = "invalid x-stream-offset: expected first, last, next, an offset, a timestamp or an age";
         Failure::not_implemented(method, text)

@@ -13,7 +13,7 @@ use crate::limits::FILTER_VALUES_MAX;
 const FILTER_HEADER: &str = "x-stream-filter-value";
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct StreamFilter {
+pub(crate) struct StreamFilter {
     values: Vec<Box<[u8]>>,
     match_unfiltered: bool,
 }
@@ -21,7 +21,7 @@ pub(super) struct StreamFilter {
 impl StreamFilter {
     /// Reads the filter from the arguments of `basic.consume`. Fails with 406 for a wrong type or too many
     /// values.
-    pub(super) fn from_arguments(arguments: &Table<'_>, method: MethodId) -> Result<Option<Self>, Failure> {
+    pub(crate) fn from_arguments(arguments: &Table<'_>, method: MethodId) -> Result<Option<Self>, Failure> {
         let invalid = || {
             Failure::precondition(method, "invalid x-stream-filter: expected a string or an array of strings")
         };
@@ -45,7 +45,7 @@ impl StreamFilter {
         Ok(Some(Self { values, match_unfiltered }))
     }
 
-    pub(super) fn matches(&self, message: &Egress<'_>) -> bool {
+    pub(crate) fn matches(&self, message: &Egress<'_>) -> bool {
         let mut is_match = None;
         message.headers.read(message.frame, &mut |name, value| {
             if let (FILTER_HEADER, HeaderValue::Text(text)) = (name, value) {

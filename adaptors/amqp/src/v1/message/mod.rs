@@ -1,0 +1,98 @@
+//! The `amqp10` adaptor.
+//!
+//! The properties of AMQP 0-9-1 stand between a 1.0 message and everything else. A published message is converted to
+//! them, so that the same rules find its attributes, keys and delay. A message of another protocol is converted from
+//! them. A 1.0 consumer of a 1.0 message gets the publisher's own sections, which the private attribute keeps.
+//!
+//! | Body | The frame's data |
+//! |---|---|
+//! | `data` sections | Their bytes, joined |
+//! | An `amqp-value` that is a string or binary | Its bytes |
+//! | Any other `amqp-value`, or `amqp-sequence` sections | Their encoding, with the `type` `amqp-1.0` |
+
+mod delivery;
+mod preview;
+mod properties;
+mod sections;
+mod stored;
+mod values;
+
+use std::any::Any;
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use framegate_adaptor_api::codec::PrivateFilterPlugin;
+use framegate_adaptor_api::compat::{AdaptorPlugin, PreviewPlugin};
+use framegate_adaptor_api::{
+    AdaptError, Egress, FrameAdaptor, Inbound, WireMessage, WireRef, encode_with_to_wire,
+};
+use framegate_frame::{Limits, Private};
+
+pub(super) use self::delivery::DeliveryFormat;
+pub(crate) use self::properties::legacy_properties;
+pub(super) use self::sections::Sections;
+pub(crate) use self::stored::replace_user;
+pub(super) use self::values::{put_json, to_json, to_table};
+use crate::adaptor::DecodeContext;
+use crate::codec::Properties;
+use crate::incoming::Incoming;
+
+/// Name of the adaptor; its private attribute is `~amqp10`.
+pub(crate) const ADAPTOR: &str = "amqp10";
+
+pub(crate) const PLUGIN: AdaptorPlugin =
+    AdaptorPlugin::new(ADAPTOR, || Arc::new(Amqp10)).with_headers(stored::read_headers);
+pub(crate) const PREVIEW: PreviewPlugin = PreviewPlugin::new(ADAPTOR, preview::render);
+pub(crate) const PRIVATE_FILTER: PrivateFilterPlugin = PrivateFilterPlugin::new(ADAPTOR, stored::filter);
+
+/// Converts AMQP 1.0 messages. The head and the body together are the encoded sections.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Amqp10;
+
+impl FrameAdaptor for Amqp10 {
+    fn name(&self) -> &'static str {
+        ADAPTOR
+    }
+
+    fn to_frame(&self, message: WireMessage) -> Result<Inbound, AdaptError> {
+        self.decode(WireRef::new(&message.head, &message.body))
+    }
+
+    fn to_wire(&self, message: Egress<'_>) -> Result<WireMessage, AdaptError> {
+        let mut head = BytesMut::new();
+        let body = delivery::put(message, DeliveryFormat::default(), &mut head);
+        Ok(WireMessage { head: head.freeze(), body })
+    }
+
+    fn decode(&self, message: WireRef<'_>) -> Result<Inbound, AdaptError> {
+        let joined = (!message.head.is_empty()).then(|| [message.head, message.body].concat());
+        let sections = Sections::parse(joined.as_deref().unwrap_or(message.body))
+            .map_err(|error| AdaptError::invalid("message", error.description))?;
+        let (form, data) = stored::split_body(&sections.body);
+        let private = stored::encode(&sections, form);
+
+        let mut encoded = BytesMut::new();
+        properties::put(&sections, form, None, &mut encoded);
+        let properties = Properties::parse(&encoded)
+            .map_err(|error| AdaptError::invalid("properties", error.to_string()))?;
+        let context = message.context::<DecodeContext>();
+        let incoming = Incoming::new(&properties, &encoded, None, context.map(|context| &context.state))?;
+        let limits = context.map_or(&Limits::GATEWAY, |context| &context.limits);
+        let private = private.as_deref().map(|bytes| Private::bytes(ADAPTOR, bytes));
+        let mut partial = incoming.begin_as(private, data.len(), limits)?;
+        partial.push(&data)?;
+        self.finish_decode(partial)
+    }
+
+    fn encode(
+        &self,
+        message: Egress<'_>,
+        format: &mut dyn Any,
+        out: &mut BytesMut,
+    ) -> Result<Bytes, AdaptError> {
+        match format.downcast_ref::<DeliveryFormat>() {
+            Some(format) => Ok(delivery::put(message, *format, out)),
+            None => encode_with_to_wire(self, message, format, out),
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! Shows the message inspector the sections that an AMQP 1.0 consumer receives.
+
+use std::borrow::Cow;
+
+use bytes::BytesMut;
+use framegate_adaptor_api::payload::Converter;
+use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Preview, WireMessage};
+use serde_json::Value as Json;
+
+use super::delivery::DeliveryFormat;
+use super::sections::Sections;
+use super::values::to_json;
+use crate::representation::Representation;
+use crate::v1::codec::Value;
+
+const PROPERTY_NAMES: [&str; 13] = [
+    "message-id",
+    "user-id",
+    "to",
+    "subject",
+    "reply-to",
+    "correlation-id",
+    "content-type",
+    "content-encoding",
+    "absolute-expiry-time",
+    "creation-time",
+    "group-id",
+    "group-sequence",
+    "reply-to-group-id",
+];
+
+pub(super) fn render(
+    adaptor: &dyn FrameAdaptor,
+    converter: &Converter,
+    message: Egress<'_>,
+) -> Result<Preview, AdaptError> {
+    let frame = Representation::default().convert(converter, message);
+    let mut format =
+        DeliveryFormat { is_converted: matches!(frame, Cow::Owned(_)), ..DeliveryFormat::default() };
+    let mut head = BytesMut::new();
+    let body = adaptor.encode(Egress { frame: &frame, ..message }, &mut format, &mut head)?;
+
+    let encoded = [&head[..], &body].concat();
+    let sections = Sections::parse(&encoded).unwrap_or_default();
+    let mut fields = vec![("durable".to_owned(), sections.header.is_durable.to_string())];
+    if let Value::List(items) = sections.property_list.value {
+        let present = PROPERTY_NAMES.into_iter().zip(items).filter(|(_, item)| item.value != Value::Null);
+        fields.extend(present.map(|(name, item)| (name.to_owned(), text(item.value))));
+    }
+    let maps = [
+        ("message-annotations", sections.annotations),
+        ("application-properties", sections.application_properties),
+    ];
+    for (name, section) in maps {
+        let entries = section.value.entries();
+        fields.extend(entries.map(|(key, item)| (format!("{name}.{}", text(key.value)), text(item.value))));
+    }
+    let mut preview = Preview::new(WireMessage { head: head.freeze(), body });
+    preview.fields = fields;
+    Ok(preview)
+}
+
+fn text(value: Value<'_>) -> String {
+    match to_json(value) {
+        Json::String(text) => text,
+        other => other.to_string(),
+    }
+}
