@@ -328,7 +328,7 @@ pub(super) async fn check_protocol(call: Call) -> ApiResult {
     let names = call.required("protocol")?.to_ascii_lowercase();
     let active: Vec<_> = listeners(&call).iter().map(|listener| listener["protocol"].clone()).collect();
     let wanted = names.split(',').map(|name| match name {
-        "amqp091" | "amqp0-9-1" | "amqp0.9.1" => "amqp",
+        "amqp091" | "amqp0-9-1" | "amqp0.9.1" | "amqp10" | "amqp1-0" | "amqp1.0" => "amqp",
         "amqps" | "amqp091s" => "amqp/ssl",
         "management" => "http",
         other => other,

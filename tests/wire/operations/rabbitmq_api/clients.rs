@@ -110,8 +110,8 @@ fn a_failed_listener_check_says_what_is_missing() {
         server.0.rabbitmq().expect(503, "GET /health/checks/port-listener/1", &Value::Null)["missing"],
         1
     );
-    let failure =
-        server.0.rabbitmq().expect(503, "GET /health/checks/protocol-listener/amqp,ldap", &Value::Null);
+    let request = "GET /health/checks/protocol-listener/amqp,amqp10,amqp1.0,ldap";
+    let failure = server.0.rabbitmq().expect(503, request, &Value::Null);
     assert_eq!(failure["missing"], json!(["ldap"]));
     assert!(failure["protocols"].as_array().expect("an array").contains(&json!("amqp")));
 }

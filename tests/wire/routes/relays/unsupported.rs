@@ -21,18 +21,19 @@ fn import(gateway: &Gateway, paths: Value, flags: &[&str]) -> (Option<i32>, Stri
 fn clients_of_missing_protocols_are_named_once_for_each_protocol() {
     let gateway = Gateway::start();
     let connections = [
-        ("AMQP 1-0", "bob", "/"),
-        ("AMQP 1-0", "ann", "/"),
+        ("Web AMQP 1-0", "bob", "/"),
+        ("Web AMQP 1-0", "ann", "/"),
         ("Web AMQP 1-0", "ann", "/"),
         ("stream", "eve", "logs"),
         ("AMQP 0-9-1", "joe", "/"),
+        ("AMQP 1-0", "joe", "/"),
         ("MQTT 5-0", "joe", "/"),
     ];
     let rows = connections
         .map(|(protocol, user, vhost)| json!({"protocol": protocol, "user": user, "vhost": vhost}));
     let paths = json!({"/api/definitions": {}, "/api/definitions/%2F": {}, "/api/connections": rows});
     let expected = [
-        r#"user "ann", user "bob": connected over the protocol "AMQP 1-0""#,
+        r#"user "ann", user "bob": connected over the protocol "Web AMQP 1-0""#,
         r#"user "eve": connected over the protocol "stream""#,
     ];
     for (flags, count) in [(&["--dry-run"][..], 2), (&["--vhost", "/"][..], 1)] {
