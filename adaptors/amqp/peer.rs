@@ -1,5 +1,8 @@
 //! A blocking AMQP client for the wire tests and the matrix, independent of the server's codec.
 
+#[path = "peer10.rs"]
+pub mod v1;
+
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
@@ -18,7 +21,9 @@ pub fn peers() -> Vec<Peer> {
         subscribe: Some(subscribe),
         preserves: PreservedParts::Everything,
     };
-    vec![peer("queue", Some(amqp_publish), amqp_subscribe), peer("stream", None, amqp_stream)]
+    let mut peers = vec![peer("queue", Some(amqp_publish), amqp_subscribe), peer("stream", None, amqp_stream)];
+    peers.extend(v1::peers());
+    peers
 }
 
 /// A builder for method arguments.

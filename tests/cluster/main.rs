@@ -1,6 +1,7 @@
 //! Tests against real NATS servers. Only the full tier runs them; `install-nats` provides the binary.
 
 mod abandoned;
+mod amqp10;
 mod backup;
 mod compat;
 mod edges;

@@ -6,6 +6,7 @@ use crate::eventmesh::{EventMesh, Generation, user_agent};
 use crate::lines::Lines;
 use crate::messagex::MessageX;
 use crate::peers::amqp::Amqp;
+use crate::peers::amqp::v1::Amqp10;
 use crate::peers::stomp::Stomp;
 use crate::websocket::Ws;
 use crate::{Gateway, http};
@@ -35,6 +36,11 @@ impl Login<'_> {
         client.expect_method(CONNECTION_OPEN_OK);
         client.open(1);
         client
+    }
+
+    /// Connects over AMQP 1.0, and begins a session.
+    pub fn amqp10(&self) -> Amqp10 {
+        Amqp10::login(self.gateway, self.user, "localhost").expect("a login")
     }
 
     /// Connects to bunqueue's TCP listener.

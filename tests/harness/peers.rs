@@ -69,7 +69,7 @@ pub type Subscribe = fn(&Gateway, topic: &str) -> Box<dyn Consumer>;
 
 /// One transport of a protocol.
 pub struct Peer {
-    /// Registry name of the protocol.
+    /// Registry name of the protocol, or `amqp10` for the second protocol of the AMQP listener.
     pub protocol: &'static str,
     /// The name of the transport, for failure messages.
     pub transport: &'static str,

@@ -3,6 +3,7 @@
 mod a2a;
 mod access;
 mod amqp;
+mod amqp10;
 mod broker_events;
 mod browsers;
 mod bunqueue;

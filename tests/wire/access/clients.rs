@@ -9,6 +9,7 @@ use harness::eventmesh::{EventMesh, Generation, user_agent};
 use harness::http;
 use harness::lines::Lines;
 use harness::messagex::MessageX;
+use harness::peers::amqp::v1::{self, Amqp10};
 use harness::peers::amqp::{Amqp, args};
 use harness::peers::mqtt;
 use harness::peers::stomp::Stomp;
@@ -55,6 +56,7 @@ impl<'a> Client<'a> {
     pub(crate) fn send(&self, transport: &str, name: &str, mut fields: Value) -> Outcome {
         match transport {
             "amqp" => self.amqp(name, &fields),
+            "amqp10" => self.amqp10(name, &fields),
             "bunqueue" => self.bunqueue(name, &fields),
             "messagex" => self.messagex(MessageX::connect, name, fields),
             "messagex-lines" => self.messagex(MessageX::connect_with_lines, name, fields),
@@ -272,6 +274,52 @@ impl<'a> Client<'a> {
             };
         }
         outcome(reply.code() == 0, format!("{reply:?}"))
+    }
+
+    /// Uses a link or sends a management request. A row that has an `exchange` sends to that instead of its queue.
+    fn amqp10(&self, action: &str, fields: &Value) -> Outcome {
+        let mut client = Amqp10::login(&self.fixture.gateway, self.user, &format!("vhost:{}", self.vhost))?;
+        let [queue, exchange, key] =
+            ["queue", "exchange", "key"].map(|name| fields[name].as_str().unwrap_or_default());
+        let queue_path = v1::queue_address(queue);
+        let exchange_path = format!("/exchanges/{}", v1::escape(exchange));
+        let address = match exchange {
+            _ if fields["plain_name"] == true => queue.to_owned(),
+            "" => queue_path.clone(),
+            _ => v1::exchange_address(exchange, key),
+        };
+        let selector = |separator: &str| {
+            let parts = [("src", exchange), ("dstq", queue), ("key", key)];
+            parts.map(|(name, value)| format!("{name}={}", v1::escape(value))).join(separator)
+        };
+        let (method, path, body) = match action {
+            "Open" => return Ok(String::new()),
+            "Send" => return client.publish(&address, &v1::Message::new("x")).map(|()| String::new()),
+            "Relay" => return client.relay(&address, v1::Message::new("x")).map(|()| String::new()),
+            "Receive" => {
+                client.consume(v1::source(&address, None), 1)?;
+                return if self.stays { Err(client.error()) } else { Ok(String::new()) };
+            }
+            "DeclareQueue" => ("PUT", queue_path, v1::map(&[])),
+            "GetQueue" => ("GET", queue_path, v1::Value::Null),
+            "PurgeQueue" => ("DELETE", format!("{queue_path}/messages"), v1::Value::Null),
+            "DeleteQueue" => ("DELETE", queue_path, v1::Value::Null),
+            "DeclareExchange" => ("PUT", exchange_path, v1::map(&[("type", v1::string("fanout"))])),
+            "DeleteExchange" => ("DELETE", exchange_path, v1::Value::Null),
+            "Bind" => {
+                let binding = [("source", exchange), ("destination_queue", queue), ("binding_key", key)];
+                (
+                    "POST",
+                    "/bindings".to_owned(),
+                    v1::map(&binding.map(|(name, text)| (name, v1::string(text)))),
+                )
+            }
+            "ListBindings" => ("GET", format!("/bindings?{}", selector("&")), v1::Value::Null),
+            "Unbind" => ("DELETE", format!("/bindings/{};args=", selector(";")), v1::Value::Null),
+            "RenewToken" => ("PUT", "/auth/tokens".to_owned(), v1::Value::Binary(self.user.into())),
+            other => panic!("unknown action {other}"),
+        };
+        client.manage(method, &path, body).map(|response| format!("{response:?}"))
     }
 
     /// Encodes the method from the codec's table; arguments that `fields` omits are zero or empty.

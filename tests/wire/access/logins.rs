@@ -97,6 +97,7 @@ fn vhost_connection_limit_refuses_every_protocol_and_is_reported() {
     let client = Client::new(&fixture, "root");
     let attempts = [
         ("amqp", "BasicQos"),
+        ("amqp10", "Open"),
         ("mqtt", "CONNECT"),
         ("stomp", "CONNECT"),
         ("messagex", "AUTH"),
@@ -154,6 +155,7 @@ fn queue_limit_refuses_every_protocol_and_is_reported() {
     fixture.gateway.admin().token("root").put("/limits", json!({"queues_max": 0}));
     let attempts = [
         ("amqp", "QueueDeclare", json!({"queue": "q"})),
+        ("amqp10", "DeclareQueue", json!({"queue": "q"})),
         ("stomp", "SEND", json!({"destination": "/queue/q"})),
         ("stomp", "SUBSCRIBE", json!({"id": "1", "destination": "/queue/q"})),
         ("messagex", "QUEUE_DECLARE", json!({"name": "q"})),

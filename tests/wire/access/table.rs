@@ -197,11 +197,13 @@ fn administrator_of_another_vhost_is_denied_access() {
         },
     );
     // In the user's own vhost, the same names refer to different objects.
-    let names_vhost =
-        |row: &Row| matches!(row.transport, "amqp" | "messagex" | "messagex-lines" | "mqtt" | "stomp");
+    let names_vhost = |row: &Row| {
+        matches!(row.transport, "amqp" | "amqp10" | "messagex" | "messagex-lines" | "mqtt" | "stomp")
+    };
     check_rows(&Client { vhost: "other", ..client }, "alice.queue", names_vhost, |row, outcome| {
         // Only the server publishes presence events, in any vhost.
-        let publishes_presence = row.name == "BasicPublish" && row.fields.to_string().contains("$presence");
+        let publishes_presence = matches!(row.name, "BasicPublish" | "Send" | "Relay")
+            && row.fields.to_string().contains("$presence");
         is_refused(outcome) == publishes_presence
     });
 }

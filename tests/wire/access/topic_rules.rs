@@ -25,7 +25,7 @@ topic_rules = ["readwrite alice.{client_id}", "readwrite shared.#"]
 fn is_selected(row: &Row) -> bool {
     match row.transport {
         "mqtt" => true,
-        "amqp" | "stomp" | "eventmesh" | "http" | "cloudevents-ws" => {
+        "amqp" | "amqp10" | "stomp" | "eventmesh" | "http" | "cloudevents-ws" => {
             row.needs_topic_permission && row.expected == "refused"
         }
         _ => false,

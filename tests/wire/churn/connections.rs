@@ -9,6 +9,7 @@ use harness::eventmesh::{EventMesh, Generation};
 use harness::matrix::with_optional_listeners;
 use harness::messagex::MessageX;
 use harness::peers::amqp::Amqp;
+use harness::peers::amqp::v1::{self, Amqp10};
 use harness::peers::mqtt::v5;
 use harness::peers::stomp::Stomp;
 use harness::peers::{a2a, peers};
@@ -21,7 +22,7 @@ use super::rounds::{ROUNDS, Rounds, expire_topics, start};
 
 type Visit = fn(&Gateway, name: &str);
 
-const VISITS: [(&str, Visit); 10] = [
+const VISITS: [(&str, Visit); 11] = [
     ("a2a", |gateway, name| {
         let client = a2a::Client::new(gateway, &format!("/a2a/topics/{name}"));
         let first = client.stream("SubscribeToTask", &json!({"id": name}), &[]).next_event().json();
@@ -33,6 +34,13 @@ const VISITS: [(&str, Visit); 10] = [
         client.send_declare(1, &queue, EXCLUSIVE, &[]);
         client.expect_method(QUEUE_DECLARE_OK);
         client.consume(&queue, name, 0);
+    }),
+    ("amqp10", |gateway, name| {
+        let mut client = Amqp10::connect(gateway);
+        let queue = v1::queue_address(&format!("amqp10-{name}"));
+        let settings = [("durable", v1::Value::Bool(false)), ("exclusive", v1::Value::Bool(true))];
+        client.manage("PUT", &queue, v1::map(&settings)).expect("a queue");
+        client.consume(v1::source(&queue, None), 1).expect("a receiver");
     }),
     ("bunqueue", |gateway, name| {
         let mut client = Bunqueue::connect(&gateway.address("bunqueue"));

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use harness::amqp_spec::*;
 use harness::bunqueue::Value as Packed;
 use harness::messagex::MessageX;
-use harness::peers::amqp::{Field, args};
+use harness::peers::amqp::{Field, args, v1};
 use harness::peers::mqtt;
 use harness::pusher::Pusher;
 use harness::sse::Sse;
@@ -68,6 +68,7 @@ impl Consumer {
 pub(super) const CONSUMERS: &[Consumer] = &[
     Consumer::new("a2a/sse", &[NewEvents], a2a),
     Consumer::new("amqp/consume", &[Queue, Jobs, NewEvents, History], amqp),
+    Consumer::new("amqp10/link", &[Queue, Jobs, NewEvents, History], amqp10),
     Consumer::new("bunqueue/tcp", &[Jobs], bunqueue).confirming(),
     Consumer::new("cloudevents/poll", &[Queue, Jobs, Group], poll).confirming(),
     Consumer::new("cloudevents/sse", &[Queue, Jobs, Group, NewEvents, History, Pattern], sse).confirming(),
@@ -106,6 +107,21 @@ fn amqp(login: Login<'_>, name: &str, source: Source) -> Result<Receive, Refusal
         let (tag, _, content) = client.delivery();
         ids.push(Id::of_delivery(&String::from_utf8_lossy(&content.body)));
         client.ack(tag, false);
+    }))
+}
+
+fn amqp10(login: Login<'_>, name: &str, source: Source) -> Result<Receive, Refusal> {
+    const CREDIT: u32 = 10;
+    let mut client = login.amqp10();
+    let filter = (source == History).then(|| ("rabbitmq:stream-offset-spec", v1::string("first")));
+    let handle = client.consume(v1::source(&v1::queue_address(name), filter), CREDIT)?;
+    let mut received = 0;
+    Ok(Box::new(move |ids| {
+        let delivery = client.receive().expect("a delivery");
+        ids.push(Id::of_delivery(&delivery.message.text()));
+        client.settle(delivery.id, v1::code::ACCEPTED);
+        received += 1;
+        client.allow(handle, received, CREDIT);
     }))
 }
 

@@ -3,7 +3,7 @@
 use harness::amqp_spec::*;
 use harness::messagex::MessageX;
 use harness::peers::a2a::text_message;
-use harness::peers::amqp::args;
+use harness::peers::amqp::{args, v1};
 use harness::peers::mqtt;
 use harness::pusher::api;
 use serde_json::{Value, json};
@@ -41,6 +41,8 @@ pub(super) const PUBLISHERS: &[Publisher] = &[
     Publisher::new("a2a/json-rpc", &[Topic], &[Topic], a2a),
     Publisher::new("amqp/confirm", ANY, &[], amqp_confirm),
     Publisher::new("amqp/transaction", ANY, &[], amqp_transaction),
+    Publisher::new("amqp10/relay", ANY, &[], amqp10_relay),
+    Publisher::new("amqp10/target", ANY, &[], amqp10_target),
     Publisher::new("bunqueue/http", &[Jobs], &[Jobs], bunqueue_http),
     Publisher::new("bunqueue/tcp", &[Jobs], &[Jobs], bunqueue_tcp),
     Publisher::new("cloudevents/http", ANY, &[Topic], cloudevents_http).deduplicating(),
@@ -94,6 +96,22 @@ fn amqp_transaction(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refus
     client.send_method(1, TX_COMMIT, args());
     let reply = client.method();
     accepted_if(reply.id == TX_COMMIT_OK, reply.summary())
+}
+
+fn amqp10_address(place: &Place) -> String {
+    if place.is_topic() {
+        v1::exchange_address("amq.topic", &place.name)
+    } else {
+        v1::queue_address(&place.name)
+    }
+}
+
+fn amqp10_relay(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> {
+    login.amqp10().relay(&amqp10_address(place), v1::Message::new(id.body()))
+}
+
+fn amqp10_target(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> {
+    login.amqp10().publish(&amqp10_address(place), &v1::Message::new(id.body()))
 }
 
 fn bunqueue_http(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> {

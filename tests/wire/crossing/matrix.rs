@@ -32,8 +32,10 @@ const TO_QUEUES_ONLY: [&str; 1] = ["bunqueue"];
 fn every_registered_protocol_is_in_the_matrix() {
     let covered: BTreeSet<_> = peers().iter().map(|p| p.protocol).collect();
     let protocols = framegate_adaptor_api::protocols().expect("registry");
-    let registered: BTreeSet<_> =
+    let mut registered: BTreeSet<_> =
         protocols.iter().map(|p| p.name).filter(|name| !harness::lines::EXAMPLES.contains(name)).collect();
+    // AMQP 1.0 has its own adaptor, but shares the registration of `amqp`.
+    registered.insert("amqp10");
     assert_eq!(covered, registered, "each protocol needs a publisher and a consumer in harness/peers.rs");
     for protocol in registered {
         assert!(

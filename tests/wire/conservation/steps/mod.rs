@@ -29,6 +29,7 @@ pub(super) const STEPS: &[Step] = &[
     step("ephemeral", 1, traffic::publish_ephemeral),
     step("move", 5, traffic::move_messages),
     step("handle-one", 2, traffic::handle_one_message),
+    step("amqp10-outcomes", 1, traffic::amqp10_outcomes),
     step("renew-topic", 1, traffic::renew_topic),
     step("repeat", 2, traffic::repeat_event),
     step("repeat-refused", 1, traffic::repeat_refused_event),

@@ -61,7 +61,7 @@ pub(super) fn queue_beside_stream(world: &mut World) {
     }
     world.retire(&source);
 
-    let by_name = PUBLISHERS.iter().filter(|publisher| publisher.name.starts_with("amqp/"));
+    let by_name = PUBLISHERS.iter().filter(|publisher| publisher.name.starts_with("amqp"));
     let attempts = queue_creators().map(|(publisher, kind)| (publisher, kind, false));
     for (publisher, kind, must_arrive) in
         attempts.chain(by_name.map(|publisher| (publisher, Kind::Queue, true)))

@@ -1,5 +1,6 @@
 //! Publishing, consuming, moving and deduplication.
 
+use harness::peers::amqp::v1::{self, code};
 use rand::Rng as _;
 use serde_json::{Value, json};
 
@@ -20,8 +21,8 @@ pub(super) fn publish(world: &mut World) {
 /// An ephemeral event reaches only live subscribers. The ledger omits it, so nothing may store it.
 pub(super) fn publish_ephemeral(world: &mut World) {
     // The MQTT session is offline, and the others read the topic's log.
-    const STORED_ONLY: [&str; 5] =
-        ["amqp/consume", "messagex/lines", "messagex/tcp", "mqtt/session", "stomp/stream"];
+    const STORED_ONLY: [&str; 6] =
+        ["amqp/consume", "amqp10/link", "messagex/lines", "messagex/tcp", "mqtt/session", "stomp/stream"];
     let topic = world.place(|_, place| place.is_topic());
     let route = format!("POST /v1/topics/{}/events?ephemeral=true", topic.name);
     let subscribers: Vec<_> = CONSUMERS
@@ -115,6 +116,46 @@ pub(super) fn handle_one_message(world: &mut World) {
     world.ledger.settle(&from, moved);
     world.ledger.add(&to, moved);
     world.retire(&to);
+}
+
+/// A publish that is released or rejected is stored nowhere. A consumer's `accepted` removes a message, `released`
+/// keeps it, and `rejected` dead-letters it.
+pub(super) fn amqp10_outcomes(world: &mut World) {
+    let [work, dead] = ["work", "dead"].map(|prefix| world.unused(Kind::Queue, prefix));
+    world.declare(&dead, json!({}));
+    let settings = json!({
+        "length_max": 3, "overflow": "reject-publish", "dead_letter_exchange": "", "dead_letter_key": dead.name,
+    });
+    world.declare(&work, settings);
+    let [accepted, released, rejected] = [(); 3].map(|()| world.publish(&work));
+
+    let mut client = world.server.login(ROOT).amqp10();
+    let address = v1::queue_address(&work.name);
+    let unroutable = v1::exchange_address("amq.direct", &work.name);
+    for (address, expected) in [(&address, "rejected"), (&unroutable, "released")] {
+        let outcome = client.publish(address, &v1::Message::new(world.next_id().body()));
+        assert!(outcome.as_ref().is_err_and(|error| error.starts_with(expected)), "{address}: {outcome:?}");
+    }
+    world.audit(&work);
+
+    client.consume(v1::source(&address, None), 3).expect("a receiver");
+    let outcomes = [(accepted, code::ACCEPTED), (released, code::RELEASED), (rejected, code::REJECTED)];
+    let deliveries = outcomes.map(|_| client.receive().expect("a delivery"));
+    for (delivery, (id, outcome)) in deliveries.iter().zip(outcomes) {
+        assert_eq!(Id::of_delivery(&delivery.message.text()), id);
+        client.settle(delivery.id, outcome);
+    }
+    world.ledger.settle(&work, accepted);
+    world.ledger.settle(&work, rejected);
+    world.ledger.add(&dead, rejected);
+    // The link stays attached without credit, so only the outcome can have requeued the released message.
+    world.audit(&work);
+    let mut other = world.server.login(ROOT).amqp10();
+    other.consume(v1::source(&address, None), 1).expect("a receiver");
+    assert_eq!(Id::of_delivery(&other.receive().expect("a delivery").message.text()), released);
+    drop([client, other]);
+    world.retire(&work);
+    world.retire(&dead);
 }
 
 pub(super) fn renew_topic(world: &mut World) {

@@ -1,0 +1,91 @@
+//! Durability, flow control and timeouts of deliveries.
+
+use harness::peers::amqp::Amqp;
+use harness::peers::amqp::v1::{Amqp10, Message, code, source};
+use harness::{Gateway, Options};
+
+#[test]
+fn an_accepted_durable_message_survives_a_kill() {
+    let gateway = Gateway::start();
+    let mut client = Amqp10::connect(&gateway);
+    let queue = client.declare("orders", &[]);
+    let message =
+        Message { id: "order-1".to_owned(), subject: "paid".to_owned(), ..Message::new("4 apples") };
+    client.publish(&queue, &message).unwrap();
+
+    let gateway = gateway.kill_and_restart();
+    let mut client = Amqp10::connect(&gateway);
+    client.consume(source(&queue, None), 1).unwrap();
+    assert_eq!(client.receive().unwrap().message, message);
+}
+
+/// Announces a session window, and fails if a transfer precedes the server's reply.
+fn assert_no_transfer(client: &mut Amqp10, window: u32) {
+    client.set_window(window, true);
+    let frame = client.next_frame().expect("a flow");
+    assert_eq!(frame.body.code(), Some(code::FLOW), "{frame:?}");
+}
+
+/// Reads a message by opening the window for one frame at a time.
+fn receive_frame_by_frame(client: &mut Amqp10) -> Message {
+    let mut payload = Vec::new();
+    loop {
+        client.set_window(1, false);
+        let frame = client.next_frame().expect("a transfer");
+        assert_eq!(frame.body.code(), Some(code::TRANSFER), "{frame:?}");
+        assert_no_transfer(client, 0);
+        payload.extend(&frame.payload);
+        if !frame.has_more() {
+            return Message::decode(&payload);
+        }
+    }
+}
+
+#[test]
+fn credit_is_never_exceeded_with_a_session_window_of_one_frame() {
+    let gateway = Gateway::start();
+    let mut publisher = Amqp10::connect(&gateway);
+    let queue = publisher.declare("q", &[]);
+    let messages = ["a", "b", "c", "d", "e", "f"].map(|letter| Message::new(letter.repeat(1500)));
+    for message in &messages {
+        publisher.publish(&queue, message).unwrap();
+    }
+
+    let mut client = Amqp10::raw(&gateway.address("amqp"));
+    client.frame_max = 512;
+    client.window = 0;
+    client.open("localhost").unwrap();
+    let handle = client.consume(source(&queue, None), 3).unwrap();
+    for (id, message) in (0..).zip(&messages[..3]) {
+        assert_eq!(receive_frame_by_frame(&mut client).data, message.data);
+        client.settle(id, code::ACCEPTED);
+    }
+
+    // Settling restores no credit, so the next message is still in the queue.
+    assert_no_transfer(&mut client, 1);
+    let mut other = Amqp::connect(&gateway.address("amqp"));
+    assert_eq!(other.get("q").unwrap().1.body, messages[3].data);
+    assert_no_transfer(&mut client, 1);
+    assert_no_transfer(&mut client, 0);
+
+    client.allow(handle, 3, 1);
+    assert_eq!(receive_frame_by_frame(&mut client).data, messages[4].data);
+    assert_no_transfer(&mut client, 1);
+    assert_eq!(other.get("q").unwrap().1.body, messages[5].data);
+}
+
+#[test]
+fn an_acknowledgement_timeout_detaches_the_link_and_requeues_its_message() {
+    let gateway = Gateway::start_with(Options::default().config("protocols.amqp.ack_timeout_ms = 300"));
+    let mut client = Amqp10::connect(&gateway);
+    let queue = client.declare("q", &[]);
+    client.publish(&queue, &Message::new("slow")).unwrap();
+    client.consume(source(&queue, None), 1).unwrap();
+    assert_eq!(client.receive().unwrap().message.text(), "slow");
+
+    let error = client.error();
+    assert!(error.starts_with("detach amqp:precondition-failed: ") && error.contains("300 ms"), "{error}");
+    // The session stays open.
+    client.consume(source(&queue, None), 1).unwrap();
+    assert_eq!(client.receive().unwrap().message.text(), "slow");
+}

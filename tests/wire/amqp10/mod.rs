@@ -1,0 +1,5 @@
+//! AMQP 1.0.
+
+mod bad_input;
+mod deliveries;
+mod logins;
