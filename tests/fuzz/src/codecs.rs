@@ -23,6 +23,7 @@ pub fn run(input: &[u8]) -> bool {
         "amqp-method" => framegate_amqp::fuzz_method(bytes),
         "amqp-header" => framegate_amqp::fuzz_content_header(bytes),
         "amqp-table" => framegate_amqp::fuzz_table(bytes),
+        "amqp10-frames" => framegate_amqp::fuzz_amqp10(bytes),
         "bunqueue-packets" => framegate_bunqueue::fuzz_packets(bytes) > 0,
         "msgpack" => {
             let _ = readable("application/msgpack", bytes);
