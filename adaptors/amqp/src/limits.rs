@@ -71,3 +71,5 @@ pub(crate) const AMQP10_PUBLISHER_CREDIT: u32 = 2048;
 pub(crate) const AMQP10_SESSION_WINDOW: u32 = 4096;
 /// Internal: messages per pull, while an AMQP 1.0 consumer drains its credit.
 pub(crate) const AMQP10_DRAIN_BATCH_MAX: u32 = 256;
+/// How soon an AMQP 1.0 publisher or stream consumer learns that its queue was deleted.
+pub(crate) const AMQP10_DELETION_CHECK_INTERVAL: Duration = Duration::from_secs(2);

@@ -78,7 +78,7 @@ fn mutate(bytes: &mut Vec<u8>, corpus: &[Vec<u8>], random: &mut Random) {
 }
 
 /// Checks that the whole corpus is accepted, and that some but not all mutations are.
-fn run(corpus: &[Vec<u8>], entry: impl Fn(&[u8]) -> bool) {
+pub(crate) fn run(corpus: &[Vec<u8>], entry: impl Fn(&[u8]) -> bool) {
     assert!(corpus.iter().all(|bytes| entry(bytes)), "captured input was rejected");
     let seed = std::env::var("FUZZ_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(0x00A1_0901);
     let mut random = Random::new(seed);

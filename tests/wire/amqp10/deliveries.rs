@@ -1,7 +1,7 @@
 //! Durability, flow control and timeouts of deliveries.
 
 use harness::peers::amqp::Amqp;
-use harness::peers::amqp::v1::{Amqp10, Message, code, source};
+use harness::peers::amqp::v1::{Amqp10, Message, Value, code, composite, source, string, symbol};
 use harness::{Gateway, Options};
 
 #[test]
@@ -88,4 +88,20 @@ fn an_acknowledgement_timeout_detaches_the_link_and_requeues_its_message() {
     // The session stays open.
     client.consume(source(&queue, None), 1).unwrap();
     assert_eq!(client.receive().unwrap().message.text(), "slow");
+}
+
+#[test]
+fn a_jms_queue_is_durable_and_a_jms_topic_never_becomes_a_queue() {
+    let gateway = Gateway::start();
+    let destination = |name: &str, kind: &str| {
+        let mut fields = vec![Value::Null; 7];
+        fields[0] = string(name);
+        fields[6] = symbol(kind);
+        composite(code::TARGET, fields)
+    };
+    let mut client = Amqp10::connect(&gateway);
+    client.attach(destination("orders", "queue")).unwrap();
+    assert_eq!(gateway.admin().get("/queues/orders")["durable"], true);
+    let error = client.attach(destination("prices", "topic")).unwrap_err();
+    assert!(error.starts_with("detach amqp:not-found: no topic 'prices'"), "{error}");
 }

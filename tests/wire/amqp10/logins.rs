@@ -50,12 +50,15 @@ fn a_schema_violation_and_forbidden_links_are_listed_as_problems() {
         assert!(error.starts_with("detach amqp:unauthorized-access: "), "{error}");
     }
 
+    assert!(root.attach(target(Some("/queues/bils"))).is_err());
+
     let expected = [
+        json!({"reason": "not_found", "destination": "bils", "count": 1}),
         json!({"reason": "schema_violation", "destination": "bills", "message_id": "bill", "user": ROOT}),
         json!({"reason": "read_forbidden", "destination": "bills", "user": "names", "count": 1}),
         json!({"reason": "write_forbidden", "user": "names", "count": 1}),
     ];
-    let listed = wait_until("three problems", || {
+    let listed = wait_until("the problems", || {
         admin.get("/problems")["problems"].as_array().filter(|listed| listed.len() >= expected.len()).cloned()
     });
     for part in expected {

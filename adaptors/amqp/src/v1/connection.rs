@@ -316,7 +316,7 @@ impl Connection {
         if self.timers.must_send(now) {
             out.put(&EMPTY_FRAME);
         }
-        let next_check = self.sessions.check_acks(now.saturating_sub(self.unserved), out);
+        let next_check = self.sessions.check_links(now.saturating_sub(self.unserved), out);
         self.sessions.flush(out);
         self.timers.wait(now).min(next_check)
     }

@@ -87,6 +87,8 @@ pub(super) struct Context {
     pub(super) unfinished: usize,
     /// Whether the client has been sent a message that it will not acknowledge.
     pub(super) has_settled_deliveries: bool,
+    /// Whether a link was attached since the last tick.
+    pub(super) has_new_link: bool,
     requests: u64,
     last_consumer: u32,
 }
@@ -114,6 +116,7 @@ impl Context {
             unconfirmed: VecDeque::new(),
             unfinished: 0,
             has_settled_deliveries: false,
+            has_new_link: false,
             requests: 0,
             last_consumer: 0,
         }

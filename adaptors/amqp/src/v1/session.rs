@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use framegate_adaptor_api::{Held, Outbound};
-use framegate_broker::{BrokerError, Name, Reply, RequestId};
+use framegate_broker::{BrokerError, Reply, RequestId};
 
 use super::codec::{Attach, Begin, Disposition, Flow, Performative, Transfer, descriptor, put_frame};
 use super::context::{Context, LinkId, Task};
@@ -117,7 +117,12 @@ impl Session {
     ) {
         match attaching.advance(result, &mut self.transfers, context, out) {
             Ok(Step::Await(awaited)) => context.pause_for(self.id(handle), Task::Attach(attaching), awaited),
-            Ok(Step::Attached(link)) => _ = self.links.insert(handle, link),
+            Ok(Step::Attached(link)) => {
+                self.links.insert(handle, link);
+                // The link may need earlier checks for deletions and acknowledgement timeouts.
+                context.has_new_link = true;
+                out.tick = true;
+            }
             Err(error) => {
                 attaching.refuse(context, out);
                 self.links.insert(handle, Box::new(Link::refused(context)));
@@ -309,18 +314,18 @@ impl Session {
         }
     }
 
-    /// Detaches the publishers and stream consumers of a queue that this connection has deleted.
-    pub(super) fn on_queue_deleted(&mut self, queue: &Name, context: &mut Context, out: &mut Outbound) {
-        let uses_queue = |link: &Link| match &link.role {
-            Role::Publisher(publisher) => publisher.queue() == Some(queue),
-            Role::Consumer(consumer) => consumer.queue() == queue,
-            Role::Detached => false,
-        };
-        let handles =
-            Vec::from_iter(self.links.iter().filter(|(_, link)| uses_queue(link)).map(|(handle, _)| *handle));
-        for handle in handles {
-            self.detach(handle, &Error::queue_deleted(queue, &context.vhost), context, out);
+    /// Detaches the links whose queue was deleted, where the broker does not report that. Returns whether any link
+    /// remains to be checked.
+    pub(super) fn check_deletions(&mut self, context: &mut Context, out: &mut Outbound) -> bool {
+        let watched = self.links.iter().filter_map(|(handle, link)| Some((*handle, link.watched_queue()?)));
+        let deleted = watched.filter(|(_, queue)| out.is_deleted(queue));
+        let errors = Vec::from_iter(
+            deleted.map(|(handle, queue)| (handle, Error::queue_deleted(queue, &context.vhost))),
+        );
+        for (handle, error) in errors {
+            self.detach(handle, &error, context, out);
         }
+        self.links.values().any(|link| link.watched_queue().is_some())
     }
 
     /// Settles the client's deliveries with an outcome that has no fields.

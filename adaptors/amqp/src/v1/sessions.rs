@@ -12,20 +12,18 @@ use super::error::{self, Error};
 use super::link::{Consumer, Role};
 use super::session::Session;
 use super::transfers::Transfers;
-use crate::limits::{ACK_CHECK_MAX, UNCONFIRMED_MAX};
+use crate::limits::{ACK_CHECK_MAX, AMQP10_DELETION_CHECK_INTERVAL, UNCONFIRMED_MAX};
 
 pub(super) struct Sessions {
     pub(super) context: Context,
     by_channel: BTreeMap<u8, Box<Session>>,
     /// When the acknowledgement timeouts are checked next.
     next_ack_check: Duration,
-    /// The newest consumer at the last check. A newer one may have a shorter timeout.
-    newest_checked: Option<ConsumerId>,
 }
 
 impl Sessions {
     pub(super) fn new(context: Context) -> Self {
-        Self { context, by_channel: BTreeMap::new(), next_ack_check: Duration::ZERO, newest_checked: None }
+        Self { context, by_channel: BTreeMap::new(), next_ack_check: Duration::ZERO }
     }
 
     /// Returns whether reading must wait for the broker.
@@ -182,11 +180,6 @@ impl Sessions {
             Task::Manage(call) => call,
         };
         let progress = call.advance(result, context);
-        if let Some(queue) = call.deleted_queue() {
-            for session in self.by_channel.values_mut() {
-                session.on_queue_deleted(queue, context, out);
-            }
-        }
         let Some(session) = self.by_channel.get_mut(&link.channel) else { return Ok(()) };
         let result =
             progress.and_then(|progress| session.continue_call(link.handle, call, progress, context, out));
@@ -260,16 +253,21 @@ impl Sessions {
         self.context.submit_operation(out);
     }
 
-    /// Detaches the consumers whose deliveries have timed out. Returns the time until the next check.
-    pub(super) fn check_acks(&mut self, now: Duration, out: &mut Outbound) -> Duration {
-        let newest = self.context.consumers.keys().next_back().copied();
-        if now >= self.next_ack_check || newest != self.newest_checked {
-            let intervals =
-                self.by_channel.values_mut().map(|session| session.check_acks(now, &mut self.context, out));
+    /// Detaches the links whose queue is gone, or whose deliveries have timed out. `now` does not count the time in
+    /// which the broker was unavailable. Returns the time until the next check.
+    pub(super) fn check_links(&mut self, now: Duration, out: &mut Outbound) -> Duration {
+        let context = &mut self.context;
+        if std::mem::take(&mut context.has_new_link) || now >= self.next_ack_check {
+            let intervals = self.by_channel.values_mut().map(|session| session.check_acks(now, context, out));
             self.next_ack_check = now + intervals.min().unwrap_or(ACK_CHECK_MAX);
-            self.newest_checked = newest;
         }
-        self.next_ack_check.saturating_sub(now)
+        let mut wait = self.next_ack_check.saturating_sub(now);
+        for session in self.by_channel.values_mut() {
+            if session.check_deletions(context, out) {
+                wait = wait.min(AMQP10_DELETION_CHECK_INTERVAL);
+            }
+        }
+        wait
     }
 
     /// Returns the name of each consumer's link.

@@ -254,10 +254,25 @@ impl Outbound {
         }
     }
 
+    /// Like [`report_refusal`](Self::report_refusal), for the messages to one exchange and key.
+    #[doc(hidden)]
+    pub fn report_refusal_at(&self, error: &BrokerError, exchange: &Name, key: &Name) {
+        if let Some(account) = &self.account {
+            account.check.report_refusal_at(error, exchange, key);
+        }
+    }
+
     /// Checks a publish that the session submits in any case, without listing its refusal a second time.
     #[doc(hidden)]
     pub fn predict_publish(&self, publish: Publish) -> Result<(), BrokerError> {
         self.account.as_ref().map_or(Ok(()), |account| account.check.predict(publish))
+    }
+
+    /// Returns whether a queue or topic that the session has found earlier is gone. It does not ask the shard.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_deleted(&self, name: &Name) -> bool {
+        self.account.as_ref().is_some_and(|account| !account.check.has_queue_or_topic(name))
     }
 
     /// Returns whether a schema of `topic` would refuse the publish.

@@ -96,6 +96,14 @@ impl PublishCheck {
         }
     }
 
+    /// Returns whether a queue or topic has this name. Permissions are not checked.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_queue_or_topic(&self, name: &Name) -> bool {
+        let topology = self.executor.shared().topology.load();
+        topology.queue(&self.vhost, name).is_some() || topology.topic(&self.vhost, name).is_some()
+    }
+
     /// Returns whether a schema of `topic` would refuse the message. Only its submission counts and logs that.
     #[doc(hidden)]
     #[must_use]

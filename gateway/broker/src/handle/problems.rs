@@ -6,7 +6,7 @@ use super::{Broker, PublishCheck};
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::name::Name;
 use crate::types::principal::Principal;
-use crate::types::problem::{Losses, Place, Problem, Reason};
+use crate::types::problem::{Losses, Place, Problem, Reason, Subject};
 
 #[doc(hidden)]
 impl Broker {
@@ -61,5 +61,12 @@ impl PublishCheck {
     #[doc(hidden)]
     pub fn report_refusal(&self, error: &BrokerError) {
         self.executor.shared().report_refusal(&self.principal.load(), &self.vhost, error, None);
+    }
+
+    /// Like [`Self::report_refusal`], for a refusal that concerns the messages to one exchange and key.
+    #[doc(hidden)]
+    pub fn report_refusal_at(&self, error: &BrokerError, exchange: &Name, key: &Name) {
+        let subject = Subject::of_address(exchange, key.clone());
+        self.executor.shared().report_refusal(&self.principal.load(), &self.vhost, error, Some(&subject));
     }
 }

@@ -293,14 +293,19 @@ pub(crate) struct Subject {
 impl Subject {
     pub(crate) fn of_publish(publish: &Publish) -> Self {
         let key = publish.keys.first().cloned().unwrap_or_default();
-        let (place, destination) = if publish.exchange.is_empty() {
-            (Place::Queue, key.clone())
-        } else if publish.exchange == AMQ_TOPIC || publish.is_retained() || publish.is_ephemeral() {
-            (Place::Topic, key.clone())
-        } else {
-            (Place::Exchange, publish.exchange.clone())
+        let is_marked = publish.is_retained() || publish.is_ephemeral();
+        let exchange = if is_marked { Name::from_static(AMQ_TOPIC) } else { publish.exchange.clone() };
+        let address = Self::of_address(&exchange, key);
+        Self { message_id: shorten(publish.frame.attr(names::ID)), ..address }
+    }
+
+    pub(crate) fn of_address(exchange: &Name, key: Name) -> Self {
+        let (place, destination) = match exchange.as_str() {
+            "" => (Place::Queue, key.clone()),
+            AMQ_TOPIC => (Place::Topic, key.clone()),
+            _ => (Place::Exchange, exchange.clone()),
         };
-        Self { place, destination, key, message_id: shorten(publish.frame.attr(names::ID)) }
+        Self { place, destination, key, message_id: Name::default() }
     }
 
     pub(crate) fn of_job(job: &NewJob) -> Self {

@@ -129,6 +129,20 @@ impl<'a> Writer<'a> {
         self.fixed(0xd1, &[]).counted(fill)
     }
 
+    /// Appends a message's section that is a map, unless `fill` leaves it empty.
+    pub(in crate::v1) fn described_map(&mut self, descriptor: u8, fill: impl FnOnce(&mut Writer<'_>)) {
+        let start = self.out.len();
+        let mut is_empty = true;
+        self.described(descriptor).map(|map| {
+            fill(map);
+            is_empty = map.count == 0;
+        });
+        if is_empty {
+            self.out.truncate(start);
+            self.count -= 1;
+        }
+    }
+
     pub(in crate::v1) fn symbols<'t>(&mut self, texts: impl IntoIterator<Item = &'t str>) -> &mut Self {
         self.array(0xb3, texts, Writer::put_long_text)
     }

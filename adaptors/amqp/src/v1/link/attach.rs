@@ -15,7 +15,6 @@ use super::publisher::{Publisher, Target};
 use super::{Link, Role};
 use crate::arguments::{ArgumentReader, GENERATED_PREFIX, consumer_timeout, declare_queue, warn_once};
 use crate::codec::{MethodId, Table};
-use crate::failure::as_queue;
 use crate::limits::AMQP10_LINK_NAME_BYTES_MAX;
 use crate::session::REPLY_PREFIX;
 use crate::v1::address::{self, Address};
@@ -26,6 +25,10 @@ use crate::v1::transfers::Transfers;
 
 /// The capability of a source for direct reply-to.
 const VOLATILE_QUEUE: &str = "rabbitmq:volatile-queue";
+/// The capabilities with which JMS names the type of a destination.
+const JMS_QUEUE: &str = "queue";
+const JMS_TOPIC: &str = "topic";
+const JMS_TEMPORARY_TOPIC: &str = "temporary-topic";
 /// The value of `snd-settle-mode` for a sender that settles every delivery itself.
 const SETTLED: u8 = 1;
 /// The value of `rcv-settle-mode` for a receiver that settles after the sender.
@@ -139,18 +142,31 @@ impl Attaching {
             (Stage::Consume(consumer, source), Ok(_)) => End::Source(consumer, source),
             // A user who may not see a topic of this name learns only that no queue has it.
             (Stage::FindStream { .. }, Err(BrokerError::Forbidden { .. })) if !attach.is_receiver => {
-                let missing = BrokerError::NotFound {
-                    kind: Kind::Queue,
-                    name: self.name.clone(),
-                    vhost: context.vhost.clone(),
-                };
-                return Err(context.error(missing));
+                return Err(self.missing(Kind::Queue, context, out));
             }
-            (Stage::FindStream { .. }, Err(error)) => return Err(context.error(as_queue(error, &self.name))),
+            (Stage::FindStream { .. }, Err(BrokerError::NotFound { .. })) => {
+                let kind =
+                    if terminus.capabilities.value.includes(JMS_TOPIC) { Kind::Topic } else { Kind::Queue };
+                return Err(self.missing(kind, context, out));
+            }
+            (Stage::FindExchange { .. }, Err(BrokerError::NotFound { .. })) => {
+                return Err(self.missing(Kind::Exchange, context, out));
+            }
             (_, Err(error)) => return Err(context.error(error)),
             (_, Ok(_)) => return Err(Error::new(error::INTERNAL_ERROR, "unexpected broker reply")),
         };
         Ok(Step::Attached(Box::new(self.accept(&attach, &terminus, end, transfers, context, out))))
+    }
+
+    /// Returns the error for an address that names nothing, and lists it as a problem.
+    fn missing(&self, kind: Kind, context: &Context, out: &Outbound) -> Error {
+        let error = BrokerError::NotFound { kind, name: self.name.clone(), vhost: context.vhost.clone() };
+        let none = Name::default();
+        match kind {
+            Kind::Exchange => out.report_refusal_at(&error, &self.name, &none),
+            _ => out.report_refusal_at(&error, &none, &self.name),
+        }
+        context.error(error)
     }
 
     /// Validates the link. Returns its end if that needs no broker, and otherwise the first request.
@@ -168,6 +184,13 @@ impl Attaching {
         // A browser must not take the messages that it only wants to see.
         if terminus.distribution_mode == Some("copy") {
             return Err(Error::not_implemented("the distribution mode copy, which queue browsers use"));
+        }
+        let is_topic = terminus.capabilities.value.includes(JMS_TOPIC);
+        if (is_topic && terminus.durability > 0) || terminus.capabilities.value.includes(JMS_TEMPORARY_TOPIC)
+        {
+            return Err(Error::not_implemented(
+                "durable subscriptions and temporary topics; bind a queue instead",
+            ));
         }
         Filters::read(terminus.filters.value)?;
         out.hold(&mut self.held, size_of::<Link>() + attach.name.len())
@@ -205,6 +228,11 @@ impl Attaching {
                     check_permission(&Name::default(), &name, context, out)?;
                 }
                 self.name = name.clone();
+                // A queue in place of a topic would give each message to only one of the subscribers.
+                if is_topic {
+                    self.stage = Stage::FindStream { may_declare: false };
+                    return Ok(Begun::Needs(Request::Query(Query::Topic(name)).into()));
+                }
                 self.stage = Stage::FindQueue { may_declare };
                 Begun::Needs(Request::Define(Define::QueuePassive(name)).into())
             }
@@ -235,8 +263,9 @@ impl Attaching {
     /// Declares the missing queue of a plain name.
     fn declare(&mut self, terminus: &Terminus<'_>, context: &Context) -> Result<Request, Error> {
         let reader = ArgumentReader { queue: &self.name, vhost: &context.vhost, method: MethodId::NONE };
-        let spec =
-            QueueSpec { name: self.name.clone(), durable: terminus.durability > 0, ..QueueSpec::default() };
+        // JMS messages are persistent by default, but its links never ask for durability.
+        let durable = terminus.durability > 0 || terminus.capabilities.value.includes(JMS_QUEUE);
+        let spec = QueueSpec { name: self.name.clone(), durable, ..QueueSpec::default() };
         let default_type = context.state().default_queue_type(&context.vhost);
         let define =
             declare_queue(reader, spec, default_type, &Table::default(), &mut warn_once(context.state()))?;
@@ -328,7 +357,7 @@ impl Attaching {
                 let queue = self.name.clone();
                 let consumer =
                     Consumer::new(self.id, consumer, queue, source, is_settled, attach.message_bytes_max);
-                consumer.register(context, out);
+                consumer.register(context);
                 Role::Consumer(consumer)
             }
         };

@@ -141,15 +141,17 @@ impl Consumer {
     }
 
     /// Lets the broker's deliveries find this link.
-    pub(super) fn register(&self, context: &mut Context, out: &mut Outbound) {
+    pub(super) fn register(&self, context: &mut Context) {
         context.consumers.insert(self.id, self.link);
         context.mark_changed(self.link);
-        // The acknowledgement timeout may need earlier checks.
-        out.tick = true;
     }
 
     pub(in crate::v1) fn queue(&self) -> &Name {
         &self.queue
+    }
+
+    pub(super) fn is_stream(&self) -> bool {
+        matches!(self.source, Source::Stream { .. })
     }
 
     pub(in crate::v1) fn is_management(&self) -> bool {
@@ -261,7 +263,8 @@ impl Consumer {
         context: &Context,
     ) -> Option<Outgoing> {
         let frame = Representation::default().convert(&context.converter, message);
-        let mut format = DeliveryFormat { is_converted: matches!(frame, Cow::Owned(_)), ..format };
+        let mut format =
+            DeliveryFormat { is_annotated: true, is_converted: matches!(frame, Cow::Owned(_)), ..format };
         let mut head = BytesMut::with_capacity(256);
         let body =
             context.adaptor.encode(Egress { frame: &frame, ..message }, &mut format, &mut head).ok()?;

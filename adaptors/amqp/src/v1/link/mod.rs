@@ -43,6 +43,15 @@ impl Link {
         }
     }
 
+    /// Returns the queue or stream of a link to which the broker does not report a deletion.
+    pub(super) fn watched_queue(&self) -> Option<&Name> {
+        match &self.role {
+            Role::Publisher(publisher) => publisher.queue(),
+            Role::Consumer(consumer) if consumer.is_stream() => Some(consumer.queue()),
+            _ => None,
+        }
+    }
+
     /// Requeues the link's deliveries, and frees what else it holds.
     pub(super) fn release(&mut self, id: LinkId, context: &mut Context, out: &mut Outbound) {
         match std::mem::replace(&mut self.role, Role::Detached) {

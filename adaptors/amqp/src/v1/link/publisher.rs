@@ -104,7 +104,7 @@ impl Publisher {
         if bytes > context.message_bytes_max() {
             let error =
                 BrokerError::TooLarge { bytes: bytes as u64, max: context.message_bytes_max() as u64 };
-            out.report_refusal(&error);
+            self.report(&error, out);
             return Err(context.error(error));
         }
         if message.payload.is_empty() {
@@ -141,18 +141,31 @@ impl Publisher {
         out: &mut Outbound,
     ) -> Result<(), Error> {
         let publish = self.convert(message, context).inspect_err(|error| {
-            let value = error.description.clone();
-            out.report_refusal(&BrokerError::Invalid {
-                what: "AMQP 1.0 message:",
-                value,
-                reason: "was rejected",
-            });
+            let reason = match error.condition {
+                error::DECODE_ERROR | error::INVALID_FIELD => "has an invalid section or address",
+                error::UNAUTHORIZED_ACCESS => "has the user-id of another user",
+                _ => "has no address, or cannot be converted",
+            };
+            self.report(
+                &BrokerError::Invalid { what: "AMQP 1.0 message", value: String::new(), reason },
+                out,
+            );
         })?;
         let request = context.request(self.id, Request::Publish(publish), out);
         if let Some(delivery_id) = message.delivery_id {
             context.unconfirmed.push_back(Unconfirmed { request, delivery_id });
         }
         Ok(())
+    }
+
+    /// Lists a message that does not reach the broker as a problem.
+    fn report(&self, error: &BrokerError, out: &Outbound) {
+        let none = Name::default();
+        match &self.target {
+            Target::Queue(name) => out.report_refusal_at(error, &none, name),
+            Target::Exchange { name, key } => out.report_refusal_at(error, name, key),
+            Target::Anonymous | Target::Management => out.report_refusal_at(error, &none, &none),
+        }
     }
 
     fn convert(&self, message: &Received<'_>, context: &Context) -> Result<Publish, Error> {

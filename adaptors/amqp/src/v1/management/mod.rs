@@ -49,7 +49,7 @@ enum Stage {
     GetQueue(Name),
     GetStream(Name),
     DeleteQueue(Name),
-    DeleteStream(Name),
+    DeleteStream,
     Purge,
     ListBindings(Selector),
     /// The lookup of the binding with these arguments.
@@ -65,7 +65,6 @@ pub(super) struct Call {
     /// The encoded `message-id`.
     id: Box<[u8]>,
     stage: Stage,
-    deleted_queue: Option<Name>,
 }
 
 impl Call {
@@ -77,12 +76,7 @@ impl Call {
         let sections = Sections::parse(payload)?;
         let (stage, progress) = request::parse(&sections, context, out)
             .unwrap_or_else(|response| (Stage::Finished, Progress::Done(response)));
-        Ok((Self { id: sections.properties.message_id.encoded.into(), stage, deleted_queue: None }, progress))
-    }
-
-    /// Returns the queue or stream that the request has deleted.
-    pub(super) fn deleted_queue(&self) -> Option<&Name> {
-        self.deleted_queue.as_ref()
+        Ok((Self { id: sections.properties.message_id.encoded.into(), stage }, progress))
     }
 
     /// Takes the next step with the broker's reply. As in RabbitMQ, a missing permission ends the session.
@@ -110,19 +104,17 @@ impl Call {
                 Response::text(404, format!("no queue '{name}' in vhost '{vhost}'"))
             }
             (Stage::DeleteQueue(name), Err(BrokerError::NotFound { .. })) => {
-                self.stage = Stage::DeleteStream(name.clone());
+                self.stage = Stage::DeleteStream;
                 return Ok(Define::DeleteTopic(name).into());
             }
             (_, Err(error @ BrokerError::Forbidden { .. })) => return Err(context.error(error)),
             (Stage::Declare { status, .. }, Ok(reply)) => Response::queue(status, &reply, vhost),
             (Stage::Declare { name, .. }, Err(error)) => Response::failure(as_queue(error, &name), vhost),
             (Stage::GetQueue(_) | Stage::GetStream(_), Ok(reply)) => Response::queue(200, &reply, vhost),
-            (Stage::DeleteQueue(name) | Stage::DeleteStream(name), Ok(reply)) => {
-                self.deleted_queue = Some(name);
+            (Stage::DeleteStream, Err(BrokerError::NotFound { .. })) => Response::removed(&Reply::Done),
+            (Stage::DeleteQueue(_) | Stage::DeleteStream | Stage::Purge, Ok(reply)) => {
                 Response::removed(&reply)
             }
-            (Stage::DeleteStream(_), Err(BrokerError::NotFound { .. })) => Response::removed(&Reply::Done),
-            (Stage::Purge, Ok(reply)) => Response::removed(&reply),
             (Stage::ListBindings(selector), Ok(Reply::Bindings(all))) => {
                 Response::Bindings(selector.select(all).collect())
             }

@@ -22,6 +22,8 @@ const EVENT_PREFIX: &str = "cloudEvents:";
 /// What a queue or stream adds to a delivery.
 #[derive(Debug, Clone, Copy, Default)]
 pub(in crate::v1) struct DeliveryFormat {
+    /// Whether the server adds its annotations, such as `x-routing-key`. They are not part of the message itself.
+    pub(in crate::v1) is_annotated: bool,
     pub(in crate::v1) is_redelivered: bool,
     /// The number of earlier failed deliveries, for quorum queues.
     pub(in crate::v1) delivery_count: u32,
@@ -50,7 +52,12 @@ pub(super) fn put(message: Egress<'_>, format: DeliveryFormat, out: &mut BytesMu
         return put_body(form, data, out);
     };
     put_original(message, format, &sections, out);
-    let body = put_body(form, data, out);
+    let body = match sections.body.first {
+        Value::List(sizes) if form == Form::Split => {
+            put_data_sections(sizes.map(|size| size.value), data, out)
+        }
+        _ => put_body(form, data, out),
+    };
     if sections.footer.encoded.is_empty() {
         return body;
     }
@@ -70,27 +77,20 @@ fn put_header(header: Header, format: DeliveryFormat, out: &mut BytesMut) {
 
 /// Writes the sections of a message that was published over AMQP 1.0.
 fn put_original(message: Egress<'_>, format: DeliveryFormat, sections: &Sections<'_>, out: &mut BytesMut) {
-    Writer::new(out).described(descriptor::MESSAGE_ANNOTATIONS).map(|map| {
-        put_server_annotations(message.envelope, format, map);
-        for (key, item) in sections.annotations.value.entries() {
-            if !key.value.text().is_some_and(|name| is_replaced(name, message.envelope, format)) {
-                map.copy(key).copy(item);
-            }
-        }
-    });
-    match sections.property_list.value {
-        // Consumers trust `user-id`, so only the envelope's is passed on.
-        Value::List(mut items) if sections.properties.user_id.is_some() => {
-            let user = message.envelope.publisher.as_deref().map(str::as_bytes);
-            Writer::new(out).described(descriptor::PROPERTIES).list(|fields| {
-                fields.copy(items.next().unwrap_or_default()).optional(user, Writer::binary);
-                for item in items.skip(1) {
-                    fields.copy(item);
+    if format.is_annotated {
+        Writer::new(out).described(descriptor::MESSAGE_ANNOTATIONS).map(|map| {
+            put_server_annotations(message.envelope, format, map);
+            for (key, item) in sections.annotations.value.entries() {
+                if !key.value.text().is_some_and(|name| is_replaced(name, message.envelope, format)) {
+                    map.copy(key).copy(item);
                 }
-            });
-        }
-        _ => out.extend_from_slice(sections.property_list.encoded),
+            }
+        });
+    } else {
+        out.extend_from_slice(sections.annotations.encoded);
     }
+    // Consumers trust `user-id`, so only the envelope's is passed on.
+    sections.put_property_list(message.envelope.publisher.as_deref(), out);
     out.extend_from_slice(sections.application_properties.encoded);
 }
 
@@ -110,8 +110,10 @@ fn put_converted(message: Egress<'_>, format: DeliveryFormat, out: &mut BytesMut
     let is_annotation = |name: &str| name.starts_with("x-") && name.is_ascii();
     let kind = text(properties.kind);
 
-    Writer::new(out).described(descriptor::MESSAGE_ANNOTATIONS).map(|map| {
-        put_server_annotations(message.envelope, format, map);
+    Writer::new(out).described_map(descriptor::MESSAGE_ANNOTATIONS, |map| {
+        if format.is_annotated {
+            put_server_annotations(message.envelope, format, map);
+        }
         if let Some(kind) = kind.filter(|kind| *kind != ENCODED_TYPE) {
             map.symbol(X_BASIC_TYPE).string(kind);
         }
@@ -130,14 +132,11 @@ fn put_converted(message: Egress<'_>, format: DeliveryFormat, out: &mut BytesMut
     // The standard allows only simple values here.
     let is_simple =
         |value: &codec::Value<'_>| !matches!(value, codec::Value::Array(_) | codec::Value::Table(_));
-    let mut others = headers().filter(|(name, value)| !is_annotation(name) && is_simple(value)).peekable();
-    if others.peek().is_some() {
-        Writer::new(out).described(descriptor::APPLICATION_PROPERTIES).map(|map| {
-            for (name, value) in others {
-                put_field(map.string(name), value);
-            }
-        });
-    }
+    Writer::new(out).described_map(descriptor::APPLICATION_PROPERTIES, |map| {
+        for (name, value) in headers().filter(|(name, value)| !is_annotation(name) && is_simple(value)) {
+            put_field(map.string(name), value);
+        }
+    });
     if kind == Some(ENCODED_TYPE) { Form::Encoded } else { Form::Data }
 }
 
@@ -194,6 +193,9 @@ fn put_server_annotations(envelope: &Envelope, format: DeliveryFormat, map: &mut
         entry.symbol("reason").symbol(death.reason.as_str());
         entry.symbol("count").ulong(death.count);
         entry.symbol("first-time").timestamp(death.time_ms);
+        // Only the newest entry's last time is known.
+        let is_newest = std::ptr::eq(death, last);
+        entry.symbol("last-time").timestamp(death.time_ms.max(if is_newest { envelope.time_ms } else { 0 }));
         entry.symbol("exchange").string(&death.exchange);
         // Further keys may be those of `BCC`, which must stay hidden.
         entry.symbol("routing-keys").strings(death.keys.first().map(|key| key.as_str()));
@@ -222,4 +224,20 @@ fn put_body(form: Form, data: Bytes, out: &mut BytesMut) -> Bytes {
         _ => writer.described(descriptor::DATA).binary_prefix(data.len()),
     };
     data
+}
+
+/// Splits the data into sections of the given sizes. The last one takes whatever remains.
+fn put_data_sections<'a>(
+    sizes: impl Iterator<Item = Value<'a>>,
+    mut data: Bytes,
+    out: &mut BytesMut,
+) -> Bytes {
+    let mut sizes = sizes.peekable();
+    while let Some(Value::Unsigned(size)) = sizes.next()
+        && sizes.peek().is_some()
+    {
+        let part = data.split_to(data.len().min(size as usize));
+        Writer::new(out).described(descriptor::DATA).binary(&part);
+    }
+    put_body(Form::Data, data, out)
 }

@@ -31,10 +31,11 @@ use framegate_frame::{Limits, Private};
 pub(super) use self::delivery::DeliveryFormat;
 pub(crate) use self::properties::legacy_properties;
 pub(super) use self::sections::Sections;
+use self::stored::Form;
 pub(crate) use self::stored::replace_user;
 pub(super) use self::values::{put_json, to_json, to_table};
 use crate::adaptor::DecodeContext;
-use crate::codec::Properties;
+use crate::codec::{Properties, Short};
 use crate::incoming::Incoming;
 
 /// Name of the adaptor; its private attribute is `~amqp10`.
@@ -75,6 +76,9 @@ impl FrameAdaptor for Amqp10 {
         properties::put(&sections, form, None, &mut encoded);
         let properties = Properties::parse(&encoded)
             .map_err(|error| AdaptError::invalid("properties", error.to_string()))?;
+        let default_type = || (form == Form::String).then(|| Short::text(type_of_text(&data)));
+        let properties =
+            Properties { content_type: properties.content_type.or_else(default_type), ..properties };
         let context = message.context::<DecodeContext>();
         let incoming = Incoming::new(&properties, &encoded, None, context.map(|context| &context.state))?;
         let limits = context.map_or(&Limits::GATEWAY, |context| &context.limits);
@@ -95,4 +99,11 @@ impl FrameAdaptor for Amqp10 {
             None => encode_with_to_wire(self, message, format, out),
         }
     }
+}
+
+/// Returns the content type of a string that has none, so that other protocols do not take it for binary data.
+fn type_of_text(text: &[u8]) -> &'static str {
+    let is_json = matches!(text.trim_ascii_start(), [b'{' | b'[', ..])
+        && serde_json::from_slice::<serde::de::IgnoredAny>(text).is_ok();
+    if is_json { "application/json" } else { "text/plain; charset=utf-8" }
 }

@@ -35,8 +35,11 @@ pub(super) fn render(
     message: Egress<'_>,
 ) -> Result<Preview, AdaptError> {
     let frame = Representation::default().convert(converter, message);
-    let mut format =
-        DeliveryFormat { is_converted: matches!(frame, Cow::Owned(_)), ..DeliveryFormat::default() };
+    let mut format = DeliveryFormat {
+        is_annotated: true,
+        is_converted: matches!(frame, Cow::Owned(_)),
+        ..DeliveryFormat::default()
+    };
     let mut head = BytesMut::new();
     let body = adaptor.encode(Egress { frame: &frame, ..message }, &mut format, &mut head)?;
 

@@ -1,6 +1,8 @@
 //! Splits an encoded message into its sections.
 
-use crate::v1::codec::{Descriptor, Fields, Item, Value, descriptor};
+use bytes::BytesMut;
+
+use crate::v1::codec::{Descriptor, Fields, Item, Value, Writer, descriptor};
 use crate::v1::error::{self, Error};
 
 /// A validated message. A missing section is null, and has an empty encoding.
@@ -110,6 +112,22 @@ impl<'a> Sections<'a> {
             }
         }
         Ok(sections)
+    }
+
+    /// Appends the section `properties`, if there is one, with `user` as its `user-id`.
+    pub(super) fn put_property_list(&self, user: Option<&str>, out: &mut BytesMut) {
+        let user = user.map(str::as_bytes);
+        match self.property_list.value {
+            Value::List(mut items) if self.properties.user_id != user => {
+                Writer::new(out).described(descriptor::PROPERTIES).list(|fields| {
+                    fields.copy(items.next().unwrap_or_default()).optional(user, Writer::binary);
+                    for item in items.skip(1) {
+                        fields.copy(item);
+                    }
+                });
+            }
+            _ => out.extend_from_slice(self.property_list.encoded),
+        }
     }
 
     /// Iterates over what other protocols see as headers: the annotations that start with `x-`, and the application

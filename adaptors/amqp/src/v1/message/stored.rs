@@ -1,11 +1,12 @@
 //! The private attribute of a message that was published over AMQP 1.0.
 //!
 //! ```text
-//! version:u8 (1)  form:u8  message-annotations  properties  application-properties  footer
+//! version:u8 (1)  form:u8  message-annotations  properties  application-properties  footer  sizes
 //! ```
 //!
 //! Each section is optional, and keeps the publisher's encoding. The header is in the envelope, and so is the verified
-//! `user-id`. A message with only a header and `data` has no such attribute.
+//! `user-id`. `sizes` is an `amqp-value` that lists the sizes of several `data` sections. A message with only a header and one
+//! `data` section has no such attribute.
 
 use std::borrow::Cow;
 
@@ -29,6 +30,8 @@ pub(super) enum Form {
     Null = 3,
     /// The data is the encoding of the body's sections.
     Encoded = 4,
+    /// The data is that of several `data` sections.
+    Split = 5,
 }
 
 /// Returns the form of a body, and the frame's data.
@@ -36,14 +39,8 @@ pub(super) fn split_body<'a>(body: &Body<'a>) -> (Form, Cow<'a, [u8]>) {
     match (body.kind, body.first) {
         (Some(descriptor::DATA), Value::Binary(bytes)) if !body.has_several => (Form::Data, bytes.into()),
         (Some(descriptor::DATA), _) => {
-            let mut joined = Vec::new();
-            let mut rest = body.encoded;
-            while let Ok(section) = Item::parse(&mut rest) {
-                if let Some((_, Value::Binary(bytes))) = section.value.described() {
-                    joined.extend_from_slice(bytes);
-                }
-            }
-            (Form::Data, joined.into())
+            let form = if body.has_several { Form::Split } else { Form::Data };
+            (form, Vec::from_iter(data_sections(body)).concat().into())
         }
         (Some(descriptor::VALUE), Value::String(text)) => (Form::String, text.as_bytes().into()),
         (Some(descriptor::VALUE), Value::Binary(bytes)) => (Form::Binary, bytes.into()),
@@ -52,17 +49,33 @@ pub(super) fn split_body<'a>(body: &Body<'a>) -> (Form, Cow<'a, [u8]>) {
     }
 }
 
+fn data_sections<'a>(body: &Body<'a>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+    let mut rest = body.encoded;
+    std::iter::from_fn(move || match Item::parse(&mut rest).ok()?.value.described()? {
+        (_, Value::Binary(bytes)) => Some(bytes),
+        _ => Some(&[][..]),
+    })
+}
+
 /// Returns the attribute's value, unless the message needs none.
-pub(super) fn encode(sections: &Sections<'_>, form: Form) -> Option<Vec<u8>> {
+pub(super) fn encode(sections: &Sections<'_>, form: Form) -> Option<BytesMut> {
     let Sections { annotations, property_list, application_properties, footer, .. } = sections;
     let kept = [annotations, property_list, application_properties, footer].map(|section| section.encoded);
     if form == Form::Data && kept.iter().all(|section| section.is_empty()) {
         return None;
     }
-    let mut encoded = Vec::with_capacity(2 + kept.iter().map(|section| section.len()).sum::<usize>());
-    encoded.extend([VERSION, form as u8]);
-    for section in kept {
-        encoded.extend_from_slice(section);
+    let mut encoded = BytesMut::with_capacity(2 + kept.iter().map(|section| section.len()).sum::<usize>());
+    encoded.extend_from_slice(&[VERSION, form as u8]);
+    encoded.extend_from_slice(annotations.encoded);
+    sections.put_property_list(None, &mut encoded);
+    encoded.extend_from_slice(application_properties.encoded);
+    encoded.extend_from_slice(footer.encoded);
+    if form == Form::Split {
+        Writer::new(&mut encoded).described(descriptor::VALUE).list(|list| {
+            for data in data_sections(&sections.body) {
+                list.uint(data.len() as u32);
+            }
+        });
     }
     Some(encoded)
 }
@@ -76,7 +89,7 @@ pub(super) fn of(frame: &Frame) -> Option<Cow<'_, [u8]>> {
 /// Returns `None` for a value of another version, or an invalid one.
 pub(super) fn decode(encoded: &[u8]) -> Option<(Form, Sections<'_>)> {
     let [VERSION, number, sections @ ..] = encoded else { return None };
-    let forms = [Form::Data, Form::String, Form::Binary, Form::Null, Form::Encoded];
+    let forms = [Form::Data, Form::String, Form::Binary, Form::Null, Form::Encoded, Form::Split];
     let form = forms.into_iter().find(|form| *form as u8 == *number)?;
     Some((form, Sections::parse(sections).ok()?))
 }
@@ -117,6 +130,7 @@ pub(crate) fn replace_user(encoded: &[u8], user: Option<&str>) -> Option<Vec<u8>
         }
     });
     out.extend_from_slice(sections.footer.encoded);
+    out.extend_from_slice(sections.body.encoded);
     Some(out.into())
 }
 

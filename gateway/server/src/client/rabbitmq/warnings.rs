@@ -1,6 +1,6 @@
 //! Summarizes the risks of an import, in one line for each.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
@@ -15,9 +15,10 @@ use crate::terminal;
 const NAMES_MAX: usize = 5;
 /// What the admin API reports as the age and size limits of a topic that has none.
 const UNLIMITED: u64 = (1 << 53) - 1;
-/// RabbitMQ's names for the protocols that framegate does not serve, and what their clients can use instead.
-const MISSING_PROTOCOLS: [(&str, &str); 2] =
-    [("stream", "AMQP 0-9-1 or 1.0"), ("Web AMQP 1-0", "AMQP 1.0 over TCP")];
+/// How RabbitMQ's names for the protocols that framegate does not serve start and end, and what their clients can use
+/// instead. The second is AMQP 1.0 over WebSocket.
+const MISSING_PROTOCOLS: [(&str, &str, &str); 2] =
+    [("", "stream", "a client of version 0-9-1 or 1.0"), ("Web ", "1-0", "TCP instead of WebSocket")];
 
 /// Prints a risk with the objects that it affects, if there are any.
 pub(super) fn summarize(objects: &[String], risk: &str) {
@@ -68,14 +69,19 @@ pub(super) fn protocols(rabbit: &Api, vhost: Option<&str>) {
             return terminal::warn(format_args!("cannot check the clients' protocols: {}", error.message));
         }
     };
-    for (protocol, replacement) in MISSING_PROTOCOLS {
-        let mut users = BTreeSet::new();
-        for connection in items(&connections) {
-            let is_missing = connection["protocol"].as_str().is_some_and(|name| name.ends_with(protocol));
-            if is_missing && vhost.is_none_or(|vhost| connection["vhost"] == vhost) {
-                users.insert(format!("user {}", connection["user"]));
-            }
+    let mut users: BTreeMap<(&str, &str), BTreeSet<String>> = BTreeMap::new();
+    for connection in items(&connections) {
+        let protocol = connection["protocol"].as_str().unwrap_or_default();
+        let missing = MISSING_PROTOCOLS
+            .iter()
+            .find(|(start, end, _)| protocol.starts_with(start) && protocol.ends_with(end));
+        if let Some((.., replacement)) =
+            missing.filter(|_| vhost.is_none_or(|vhost| connection["vhost"] == vhost))
+        {
+            users.entry((protocol, replacement)).or_default().insert(format!("user {}", connection["user"]));
         }
+    }
+    for ((protocol, replacement), users) in users {
         let risk = format!(
             "connected over the protocol {protocol:?}, which framegate does not serve; change these applications \
              to {replacement} before the cutover"
