@@ -125,12 +125,12 @@ public final class JmsScenarios {
         fixture.expect("correlated", request.getJMSMessageID().equals(reply.getJMSCorrelationID()), true);
     }
 
+    /** Only framegate makes these queues durable, which a wire test checks. */
     static void plainQueueNames(Fixture fixture) throws Exception {
         Session session = session(fixture);
         Queue producerFirst = session.createQueue(fixture.name("orders"));
         send(session, producerFirst, "a");
         fixture.expect("declared by the producer", texts(session.createConsumer(producerFirst), 1), "[a]");
-        fixture.expect("durable", fixture.management().queueInfo(fixture.name("orders")).durable(), false);
 
         Queue consumerFirst = session.createQueue(fixture.name("invoices"));
         MessageConsumer consumer = session.createConsumer(consumerFirst);
