@@ -74,6 +74,9 @@ fn inspection_is_bounded_and_changes_nothing() {
     // Each adaptor adds a part, and the bound is for those of the product.
     let deliveries = inspection["deliveries"].as_array_mut().expect("deliveries");
     deliveries.retain(|delivery| !harness::lines::EXAMPLES.iter().any(|name| delivery["adaptor"] == *name));
+    let amqp10 =
+        deliveries.extract_if(.., |delivery| delivery["adaptor"] == "amqp10").next().expect("AMQP 1.0");
+    assert!(amqp10.to_string().len() < 18_000);
     let data = &inspection["frame"]["data"];
     assert_eq!([&data["bytes"], &data["truncated"]], [&json!(90_000), &json!(true)]);
     assert_eq!(data["text"], "€".repeat(16 * 1024 / 3));
