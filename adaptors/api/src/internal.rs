@@ -1,6 +1,7 @@
 //! Items that only framegate's own crates use. They may change in any release.
 
 pub use crate::plugin::login_packet::LoginPacket;
+pub use crate::plugin::mirror_channel::{MirrorChannel, receive_values, send_values};
 pub use crate::plugin::reload::{Reload, ReloadableKeys, Reloads};
 pub use crate::plugin::section::typed::{Bounded, parse_section, read_flag, read_value};
 pub use crate::remote::{BrokerUrl, RemoteServer};

@@ -24,6 +24,7 @@ pub use crate::driver::linger::{is_last_flush, linger};
 pub use crate::driver::peer_close::{detect_peer_close, report_peer_close};
 use crate::http::DirectRoute;
 use crate::http::client::HttpContext;
+use crate::plugin::mirror_channel::MirrorChannel;
 
 tokio::task_local! {
     static CLIENT_STOPPING: watch::Receiver<bool>;
@@ -78,6 +79,7 @@ pub struct VhostRoutes {
     direct: Option<BuildDirect>,
     is_mirrored: Option<fn(&Method, &Uri) -> bool>,
     is_batched: Option<fn(&Request) -> bool>,
+    channel: Option<&'static MirrorChannel>,
 }
 
 type BuildDirect = fn(&HttpContext) -> Box<dyn DirectRoute>;
@@ -94,7 +96,7 @@ impl VhostRoutes {
         matches: fn(&str) -> bool,
         build: fn(&HttpContext) -> Router,
     ) -> Self {
-        Self { mount, matches, build, direct: None, is_mirrored: None, is_batched: None }
+        Self { mount, matches, build, direct: None, is_mirrored: None, is_batched: None, channel: None }
     }
 
     /// Adds a shortcut to some of these routes. Like `build`, `direct` runs on every shard.
@@ -116,6 +118,20 @@ impl VhostRoutes {
     #[must_use]
     pub fn mirrored(&self) -> Option<fn(&Method, &Uri) -> bool> {
         self.is_mirrored
+    }
+
+    /// Adds a channel to the owner, without which the [mirrored](Self::with_mirrored) requests are forwarded.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn with_channel(self, channel: &'static MirrorChannel) -> Self {
+        Self { channel: Some(channel), ..self }
+    }
+
+    /// Returns the channel of [`with_channel`](Self::with_channel).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn channel(&self) -> Option<&'static MirrorChannel> {
+        self.channel
     }
 
     /// Selects the requests to the [shortcut](Self::with_direct) that a gateway parses itself, and passes to the

@@ -1,23 +1,21 @@
 //! A configured app, and how it logs in to the broker.
 
-use std::collections::HashMap;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
-use std::time::Duration;
 
-use framegate_adaptor_api::broker::lock::LockExt as _;
 use framegate_adaptor_api::broker::{AccessRules, Name, NamePattern, Principal, VhostGrant};
-use framegate_adaptor_api::{Authenticator, Credentials, HttpContext, LoginError, ServerState};
+use framegate_adaptor_api::{Authenticator, Credentials, LoginError, ServerState};
 
 use crate::NAME;
 use crate::channel::Channel;
-use crate::registry::{Registry, Socket};
+use crate::membership::Scope;
 use crate::settings::AppSettings;
 use crate::signature::Verifier;
 use crate::webhook::Webhooks;
 
 pub(crate) struct App {
+    pub(crate) id: Name,
     pub(crate) settings: AppSettings,
     pub(crate) verifier: Verifier,
     pub(crate) webhooks: Arc<Webhooks>,
@@ -25,11 +23,6 @@ pub(crate) struct App {
     vhost: Option<Name>,
     /// The login of an app without a `user`. Its vhost and its prefix confine it.
     built_in_login: Principal,
-    /// One registry per vhost, because an app without a configured vhost uses each listener's vhost.
-    registries: Mutex<HashMap<Name, Arc<Registry>>>,
-    leave_delay: OnceLock<Duration>,
-    /// The connected clients, by the address of their socket.
-    sockets: Mutex<HashMap<usize, Arc<Socket>>>,
     /// Set once a reload has replaced or removed the app.
     is_retired: AtomicBool,
 }
@@ -46,59 +39,33 @@ impl App {
         );
         let name = Name::new(&format!("{NAME}:{}", settings.id)).unwrap_or_default();
         Self {
+            id: Name::new(&settings.id).unwrap_or_default(),
             verifier: Verifier::new(&settings.key, &settings.secret),
             webhooks: Arc::new(Webhooks::new(&settings, state)),
             topic_prefix: settings.topic_prefix(),
             vhost: settings.vhost.as_deref().and_then(|vhost| Name::new(vhost).ok()),
             built_in_login: Principal::with_grants(name, Vec::new(), vec![grant]).with_protocol(NAME),
-            registries: Mutex::default(),
-            leave_delay: OnceLock::new(),
-            sockets: Mutex::default(),
             is_retired: AtomicBool::new(false),
             settings,
         }
     }
 
-    pub(crate) fn start(&self, context: &HttpContext) {
-        self.leave_delay.get_or_init(|| context.broker.leave_delay());
-        self.webhooks.start(context);
-    }
-
-    /// Stops the webhooks, and wakes the connections, which then close.
+    /// Stops the webhooks. The connections close when they are next woken.
     pub(crate) fn retire(&self) {
         self.is_retired.store(true, Ordering::Release);
         self.webhooks.stop();
-        self.sockets.locked().values().for_each(|socket| socket.wake());
     }
 
     pub(crate) fn is_retired(&self) -> bool {
         self.is_retired.load(Ordering::Acquire)
     }
 
-    pub(crate) fn add_socket(&self, socket: &Arc<Socket>) {
-        self.sockets.locked().insert(Arc::as_ptr(socket).addr(), Arc::clone(socket));
-        if self.is_retired() {
-            socket.wake();
-        }
-    }
-
-    pub(crate) fn remove_socket(&self, socket: &Arc<Socket>) {
-        self.sockets.locked().remove(&Arc::as_ptr(socket).addr());
-    }
-
     pub(crate) fn channel(&self, name: &str) -> Result<Channel, String> {
         Channel::parse(name, &self.topic_prefix)
     }
 
-    pub(crate) fn vhost(&self, listener_vhost: &Name) -> Name {
-        self.vhost.as_ref().unwrap_or(listener_vhost).clone()
-    }
-
-    pub(crate) fn registry(&self, vhost: &Name) -> Arc<Registry> {
-        let mut registries = self.registries.locked();
-        let leave_delay = self.leave_delay.get().copied().unwrap_or_default();
-        let create = || Arc::new(Registry::new(Arc::clone(&self.webhooks), leave_delay));
-        Arc::clone(registries.entry(vhost.clone()).or_insert_with(create))
+    pub(crate) fn scope(&self, listener_vhost: &Name) -> Scope {
+        Scope { app: self.id.clone(), vhost: self.vhost.as_ref().unwrap_or(listener_vhost).clone() }
     }
 
     /// As with a certificate, the configuration vouches for the name, so no password is checked.

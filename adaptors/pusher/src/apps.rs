@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use crate::NAME;
 use crate::app::App;
+use crate::membership::Membership;
 use crate::settings::{self, AppSettings};
 
 /// The apps of a shard, which all its listeners share.
@@ -34,7 +35,10 @@ impl Apps {
     /// Starts the apps and follows reloads, unless another listener has done so.
     pub(crate) fn start(self: &Arc<Self>, context: &HttpContext) {
         self.started.call_once(|| {
-            self.apps.locked().iter().for_each(|app| app.start(context));
+            let membership = context.state().get::<Membership>();
+            membership.start(context);
+            self.apps.locked().iter().for_each(|app| app.webhooks.start(context));
+            self.share_webhooks(&membership);
             let reloader: Arc<dyn Reload> =
                 Arc::new(Reloader { apps: Arc::clone(self), context: context.clone() });
             context.state().get::<Reloads>().subscribe(NAME, &reloader);
@@ -49,6 +53,12 @@ impl Apps {
 
     pub(crate) fn find(&self, is_wanted: impl Fn(&AppSettings) -> bool) -> Option<Arc<App>> {
         self.apps.locked().iter().find(|app| is_wanted(&app.settings)).cloned()
+    }
+
+    fn share_webhooks(&self, membership: &Membership) {
+        let webhooks =
+            self.apps.locked().iter().map(|app| (app.id.clone(), Arc::clone(&app.webhooks))).collect();
+        membership.set_webhooks(webhooks);
     }
 }
 
@@ -74,11 +84,16 @@ impl Reload for Reloader {
                 apps.push(previous.swap_remove(index));
             } else {
                 let app = App::new(settings, self.context.state());
-                app.start(&self.context);
+                app.webhooks.start(&self.context);
                 apps.push(Arc::new(app));
             }
         }
         drop(apps);
+        let membership = self.context.state().get::<Membership>();
+        self.apps.share_webhooks(&membership);
         previous.iter().for_each(|app| app.retire());
+        if !previous.is_empty() {
+            membership.wake_sockets();
+        }
     }
 }

@@ -20,6 +20,19 @@ pub(crate) enum ChannelKind {
     User,
 }
 
+impl ChannelKind {
+    pub(crate) fn of(channel: &str) -> Self {
+        let kinds = [
+            ("private-encrypted-", Self::Encrypted),
+            ("private-", Self::Private),
+            ("presence-", Self::Presence),
+            (USER_PREFIX, Self::User),
+        ];
+        let kind = kinds.into_iter().find(|(prefix, _)| channel.starts_with(*prefix));
+        kind.map_or(Self::Public, |(_, kind)| kind)
+    }
+}
+
 /// A channel with a valid name.
 #[derive(Clone)]
 pub(crate) struct Channel {
@@ -42,16 +55,9 @@ impl Channel {
             None if name.bytes().all(is_name_byte) => format!("{topic_prefix}{name}"),
             None => return Err(invalid()),
         };
-        let kinds = [
-            ("private-encrypted-", ChannelKind::Encrypted),
-            ("private-", ChannelKind::Private),
-            ("presence-", ChannelKind::Presence),
-            (USER_PREFIX, ChannelKind::User),
-        ];
-        let kind = kinds.into_iter().find(|(prefix, _)| name.starts_with(*prefix));
         Ok(Self {
             name: Name::new(name).map_err(|_| invalid())?,
-            kind: kind.map_or(ChannelKind::Public, |(_, kind)| kind),
+            kind: ChannelKind::of(name),
             topic: Name::topic(&topic).map_err(|_| invalid())?,
         })
     }

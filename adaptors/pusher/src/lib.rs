@@ -3,8 +3,8 @@
 //! A channel is a topic whose name starts with its app's prefix. Clients do not log in. They act as their app, and the
 //! app's backend authorizes each private subscription with a signature.
 //!
-//! In a cluster, every gateway forwards an app's connections and requests to the owner of its vhost. One table in that
-//! node's memory therefore has all subscribers and members, and clients rebuild it when they reconnect to a new owner.
+//! In a cluster, a session runs on the gateway that its client reached. The owner of the app's vhost has the table of
+//! all subscribers and members, which the gateways fill again when the owner changes.
 
 mod adaptor;
 mod app;
@@ -12,17 +12,18 @@ mod apps;
 mod channel;
 mod http;
 mod limits;
+mod membership;
 mod message;
-mod registry;
 mod session;
 mod settings;
 mod signature;
+mod socket;
+mod user;
 mod webhook;
 
 use std::sync::Arc;
 
 use framegate_adaptor_api::http::origin::BrowserApi;
-use framegate_adaptor_api::sharding::VhostRoutes;
 use framegate_adaptor_api::{DefaultListener, Mount, Protocol, submit_bundled};
 
 use crate::session::PusherSession;
@@ -52,13 +53,13 @@ submit_bundled! {
         .counters(webhook::counters, webhook::COUNTER_HELP)
         .browser_api(BrowserApi::new(NAME, WEBSOCKET_PREFIX, "").with_own_credentials())
         .path_vhost(settings::vhost_of_path)
-        // Builds the routes on every shard. None of them takes a `vhost` parameter.
-        .vhost_routes(&[VhostRoutes::new(NAME, |_| false, http::routes)])
+        .vhost_routes(&[http::VHOST_ROUTES])
 }
 
 #[cfg(test)]
 mod tests {
     use framegate_adaptor_api::host::protocols;
+    use framegate_adaptor_api::sharding::VhostRoutes;
     use framegate_adaptor_api::{Adaptors, inventory};
 
     use super::*;

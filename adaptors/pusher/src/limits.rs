@@ -37,6 +37,12 @@ pub(crate) const MEMBERS_BYTES_MAX: usize = 2 * 1024 * 1024;
 pub(crate) const DELAYED_LEAVES_MAX: usize = 32_768;
 /// The size of the member events that may wait for a slow client. With more, its connection is closed.
 pub(crate) const MEMBER_EVENTS_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// The size of the joins, leaves and member events that may wait for another gateway. With more, their link is reopened.
+pub(crate) const LINK_BACKLOG_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// How long a gateway's members stay in their channels after a change of owner or a broken link, so that it can link again.
+pub(crate) const RELINK_DELAY: Duration = Duration::from_secs(2);
+/// The latest terminations that the owner keeps for the gateways that had no link at the time.
+pub(crate) const TERMINATIONS_MAX: usize = 10_000;
 
 /// The size of a request to the HTTP API.
 pub(crate) const BODY_BYTES_MAX: usize = 10 * 1024 * 1024;

@@ -15,11 +15,15 @@ use framegate_adaptor_api::tokio::task::AbortHandle;
 use framegate_adaptor_api::webhook::{
     AddressFilter, Attempt, Endpoint, HttpClient, Payload, RetryPolicy, Signature, Verdict,
 };
-use framegate_adaptor_api::{Counter, HttpContext, ServerState, now_ms, payload, tokio, tracing};
+use framegate_adaptor_api::{
+    AdaptError, Counter, FrameAdaptor, HttpContext, Inbound, ServerState, WireRef, now_ms, payload, tokio,
+    tracing,
+};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::channel::{Channel, ChannelKind};
+use crate::adaptor::Head;
+use crate::channel::ChannelKind;
 use crate::limits::{WEBHOOK_ATTEMPTS_MAX, WEBHOOK_BACKLOG_BYTES_MAX, WEBHOOK_BATCH_BYTES, WEBHOOK_TIMEOUT};
 use crate::settings::{AppSettings, WebhookSettings};
 
@@ -45,7 +49,24 @@ pub(crate) enum EventKind {
     CacheMiss,
 }
 
-#[derive(Default)]
+/// An event that a client has sent to the other subscribers of a channel.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ClientEvent {
+    pub(crate) channel: String,
+    pub(crate) topic: String,
+    pub(crate) name: String,
+    pub(crate) data: String,
+    pub(crate) socket_id: String,
+    pub(crate) user_id: Option<String>,
+}
+
+impl ClientEvent {
+    pub(crate) fn decode(&self, adaptor: &dyn FrameAdaptor) -> Result<Inbound, AdaptError> {
+        let head = Head::new(&self.name, Some(&self.socket_id), self.user_id.as_deref()).encode();
+        adaptor.decode(WireRef::new(&head, self.data.as_bytes()))
+    }
+}
+
 pub(crate) struct Webhooks {
     webhooks: Vec<Arc<Webhook>>,
     tasks: Mutex<Vec<AbortHandle>>,
@@ -100,22 +121,43 @@ impl Webhooks {
     }
 
     /// Queues an event for the receivers that want it. `fields` without a value are left out.
-    pub(crate) fn send(&self, kind: EventKind, channel: &Channel, fields: &[(&str, Option<&str>)]) {
-        for webhook in &self.webhooks {
-            if webhook.settings.events.as_ref().is_some_and(|wanted| !wanted.contains(&kind)) {
-                continue;
-            }
-            let mut event = json!({"name": kind, "channel": channel.name.as_str()});
+    pub(crate) fn send(&self, kind: EventKind, channel: &str, fields: &[(&str, Option<&str>)]) {
+        for webhook in self.receivers_of(kind) {
+            let mut event = json!({"name": kind, "channel": channel});
             for (name, value) in fields.iter().filter(|(_, value)| value.is_some()) {
                 event[*name] = json!(value);
             }
-            if webhook.backlog.locked().push(event.to_string(), kind, channel.kind) {
+            if webhook.backlog.locked().push(event.to_string(), kind, ChannelKind::of(channel)) {
                 webhook.has_events.notify_one();
             } else {
-                webhook.dropped.0.increment();
-                webhook.warn("an event was dropped, because too many are waiting");
+                webhook.drop_event("an event was dropped, because too many are waiting");
             }
         }
+    }
+
+    pub(crate) fn send_client_event(&self, event: &ClientEvent) {
+        let fields = [
+            ("event", Some(event.name.as_str())),
+            ("data", Some(event.data.as_str())),
+            ("socket_id", Some(event.socket_id.as_str())),
+            ("user_id", event.user_id.as_deref()),
+        ];
+        self.send(EventKind::ClientEvent, &event.channel, &fields);
+    }
+
+    /// Calls `report` if a receiver wants the event, and counts a loss if that returns `false`.
+    pub(crate) fn report_with(&self, kind: EventKind, report: impl FnOnce() -> bool) {
+        if self.receivers_of(kind).next().is_some() && !report() {
+            for webhook in self.receivers_of(kind) {
+                webhook.drop_event("an event was dropped, because it cannot be passed to the shard's owner");
+            }
+        }
+    }
+
+    fn receivers_of(&self, kind: EventKind) -> impl Iterator<Item = &Arc<Webhook>> {
+        self.webhooks.iter().filter(move |webhook| {
+            webhook.settings.events.as_ref().is_none_or(|wanted| wanted.contains(&kind))
+        })
     }
 }
 
@@ -196,6 +238,11 @@ impl Webhook {
                 self.warn("events were dropped after the last attempt");
             }
         }
+    }
+
+    fn drop_event(&self, reason: &str) {
+        self.dropped.0.increment();
+        self.warn(reason);
     }
 
     fn warn(&self, reason: &str) {

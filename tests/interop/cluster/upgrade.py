@@ -1,6 +1,7 @@
 """Upgrades a cluster one gateway at a time under load, and checks that nothing confirmed is lost."""
 
 import argparse
+import contextlib
 import functools
 import itertools
 import math
@@ -16,6 +17,7 @@ from cluster import Cluster
 from gateway_node import ADMIN_TOKEN, Gateway
 from harness import Report, check_history, cluster_under_load, run_suite
 from history import Resource
+from pusher import ENVIRONMENT, Members
 from wait import until
 from workload import Workload
 
@@ -77,7 +79,10 @@ def back_up(cluster: Cluster, binary: Path, owners: list[Gateway]) -> None:
 
 def run_upgrade(old: Path, new: Path, report: Report) -> None:
     # The clients that change the directory concurrently find faults of the old release itself.
-    with cluster_under_load(8, changes=False, binary=old) as (cluster, workload):
+    with (
+        cluster_under_load(8, changes=False, binary=old, environment=ENVIRONMENT) as (cluster, workload),
+        contextlib.closing(Members(cluster.gateways)) as members,
+    ):
         directory, (first, second, third) = Directory(), cluster.gateways
         with report.check("the old release stores a token, a user and a vhost"):
             change_directory(directory, first)
@@ -91,6 +96,7 @@ def run_upgrade(old: Path, new: Path, report: Report) -> None:
         ]:
             with report.check(f"{action} {gateway.name}"):
                 replace(cluster, workload, directory, gateway, binary)
+                members.check()
             if action == "roll back":
                 with report.check("a backup succeeds whichever release owns shard 0"):
                     back_up(cluster, new, [second, first])

@@ -1,19 +1,11 @@
 //! The messages between the registry of a mirror and that of the shard's owner.
-//!
-//! A channel message is a sequence of JSON values.
 
 use std::net::SocketAddr;
 
-use bytes::Bytes;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use tokio::sync::mpsc;
 
 use super::{ClientId, ConnectionDetails, DisconnectCause, Transport};
 use crate::Credentials;
-
-/// The size at which a channel message is complete.
-const BATCH_BYTES: usize = 64 * 1024;
 
 /// What a mirror tells the owner.
 #[derive(Serialize, Deserialize)]
@@ -136,26 +128,4 @@ impl RemoteCredentials {
             Self::Anonymous => Credentials::Anonymous,
         }
     }
-}
-
-/// Sends values in order. Returns `None` if the channel has ended.
-pub(super) async fn send<T: Serialize>(outgoing: &mpsc::Sender<Bytes>, values: Vec<T>) -> Option<()> {
-    let mut batch = Vec::new();
-    let mut values = values.into_iter();
-    while let Some(value) = values.next() {
-        serde_json::to_writer(&mut batch, &value).ok()?;
-        if batch.len() >= BATCH_BYTES || values.len() == 0 {
-            outgoing.send(std::mem::take(&mut batch).into()).await.ok()?;
-        }
-    }
-    Some(())
-}
-
-/// Returns the values of the next message, or `None` if the channel has ended or must end. Cancel-safe.
-pub(super) async fn receive<T: DeserializeOwned>(incoming: &mut mpsc::Receiver<Bytes>) -> Option<Vec<T>> {
-    let message = incoming.recv().await?;
-    let json = framegate_broker::json::sanitize(&message);
-    let values: Result<_, _> = serde_json::Deserializer::from_slice(&json).into_iter().collect();
-    // serde's own message may quote a secret from the input.
-    values.inspect_err(|error| tracing::warn!(byte = error.column(), "malformed message about clients")).ok()
 }

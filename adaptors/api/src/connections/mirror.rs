@@ -14,9 +14,10 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::{Notify, mpsc};
 
 use super::entry::Entry;
-use super::messages::{self, Description, Order, Outcome, Question, Refusal, RemoteClient, Report};
+use super::messages::{Description, Order, Outcome, Question, Refusal, RemoteClient, Report};
 use super::registry::{Table, USER_CONNECTIONS, describe};
 use super::{ClientId, ConnectionStatus, Connections, Disconnect, RenewalError, VHOST_CONNECTIONS};
+use crate::plugin::mirror_channel::{receive_values, send_values};
 use crate::{Credentials, LoginError};
 
 /// The changes that are read under one lock of the table.
@@ -163,7 +164,7 @@ impl Connections {
         loop {
             match self.take_changes()? {
                 reports if reports.is_empty() => has_changes.notified().await,
-                reports => messages::send(outgoing, reports).await?,
+                reports => send_values(outgoing, reports).await?,
             }
         }
     }
@@ -200,7 +201,7 @@ impl Connections {
         let mut replies = FuturesUnordered::<BoxFuture<'_, Option<()>>>::new();
         loop {
             let orders = tokio::select! {
-                orders = messages::receive::<Order>(incoming) => orders?,
+                orders = receive_values::<Order>(incoming) => orders?,
                 Some(_) = replies.next() => continue,
             };
             for order in orders {
@@ -222,7 +223,7 @@ impl Connections {
     async fn send_details(&self, ids: Vec<ClientId>, outgoing: &mpsc::Sender<Bytes>) -> Option<()> {
         let entries = ids.into_iter().filter_map(|id| self.entry(id)).collect();
         let reports = describe(entries).await.into_iter().map(described).collect();
-        messages::send::<Report>(outgoing, reports).await
+        send_values::<Report>(outgoing, reports).await
     }
 
     async fn answer(
@@ -246,7 +247,7 @@ impl Connections {
             Question::Renew { stream, credentials } => self.renew(host, &stream, credentials.restore()).await,
         };
         reports.push(Report::Answered(number, outcome));
-        messages::send(outgoing, reports).await
+        send_values(outgoing, reports).await
     }
 
     /// Logs in again, because only the node that issued a principal can revoke it.

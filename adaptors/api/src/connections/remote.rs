@@ -17,11 +17,12 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::entry::Entry;
-use super::messages::{self, Description, Order, Outcome, Question, Refusal, RemoteClient, Report};
+use super::messages::{Description, Order, Outcome, Question, Refusal, RemoteClient, Report};
 use super::registry::Table;
 use super::{
     ClientId, ConnectionDetails, Connections, Endpoint, LoginStage, RenewalError, VHOST_CONNECTIONS,
 };
+use crate::plugin::mirror_channel::{receive_values, send_values};
 use crate::{Credentials, ProtocolPlugin};
 
 /// How long a silent gateway may delay a list, a sample or a change of users.
@@ -120,7 +121,7 @@ impl Gateway {
                 (std::mem::take(&mut state.orders), Vec::from_iter(std::mem::take(&mut state.to_describe)))
             };
             orders.extend(ids.chunks(DESCRIBE_MAX).map(|ids| Order::Describe(ids.to_vec())));
-            messages::send(outgoing, orders).await?;
+            send_values(outgoing, orders).await?;
         }
     }
 }
@@ -139,7 +140,7 @@ impl Connections {
         Box::pin(async move {
             let link = Link { registry: self, broker, listeners, gateway: self.add_gateway(gateway, broker) };
             let reports = async {
-                while let Some(reports) = messages::receive::<Report>(&mut incoming).await {
+                while let Some(reports) = receive_values::<Report>(&mut incoming).await {
                     if let Err(error) = reports.into_iter().try_for_each(|report| link.apply(report)) {
                         return tracing::warn!(gateway, %error, "malformed message about clients");
                     }

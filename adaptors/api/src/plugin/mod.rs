@@ -7,6 +7,7 @@ mod descriptors;
 pub(crate) mod import;
 pub(crate) mod lists;
 pub(crate) mod login_packet;
+pub(crate) mod mirror_channel;
 pub(crate) mod owned;
 pub(crate) mod partial;
 pub(crate) mod per_vhost;

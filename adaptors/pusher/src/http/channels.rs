@@ -1,13 +1,14 @@
 //! The operations on occupied channels and their users.
 
+use framegate_adaptor_api::axum::http::StatusCode;
 use framegate_adaptor_api::broker::Access;
 use framegate_adaptor_api::http::Query;
 use serde_json::{Value, json};
 
-use super::Caller;
 use super::error::ApiError;
+use super::{Api, Caller};
 use crate::channel::{Channel, ChannelKind, USER_PREFIX};
-use crate::registry::Counts;
+use crate::membership::Counts;
 
 /// The attributes that a request's `info` asks for.
 #[derive(Clone, Copy, Default)]
@@ -48,11 +49,12 @@ impl Info {
     }
 }
 
-pub(super) fn list(caller: &Caller, query: &Query) -> Result<Value, ApiError> {
+pub(super) fn list(caller: &Caller<'_>, query: &Query) -> Result<Value, ApiError> {
     let prefix = query.get("filter_by_prefix").unwrap_or_default();
     let info = Info::parse(query.get("info").unwrap_or_default())?;
     let mut reply = json!({"channels": {}});
-    for (channel, counts) in caller.registry().occupied(prefix) {
+    for (name, counts) in caller.api.membership.query(&caller.scope, |registry| registry.occupied(prefix)) {
+        let channel = caller.channel(&name)?;
         if caller.check(Access::Read, &channel).is_ok() {
             reply["channels"][channel.name.as_str()] = info.attributes(&channel, counts);
         }
@@ -60,28 +62,35 @@ pub(super) fn list(caller: &Caller, query: &Query) -> Result<Value, ApiError> {
     Ok(reply)
 }
 
-pub(super) fn get(caller: &Caller, name: &str, query: &Query) -> Result<Value, ApiError> {
+pub(super) fn get(caller: &Caller<'_>, name: &str, query: &Query) -> Result<Value, ApiError> {
     let channel = caller.channel(name)?;
     caller.check(Access::Read, &channel)?;
-    let counts = caller.registry().counts(&channel);
+    let counts = caller.counts(&channel);
     let mut reply = Info::parse(query.get("info").unwrap_or_default())?.attributes(&channel, counts);
     reply["occupied"] = (counts.subscriptions > 0).into();
     Ok(reply)
 }
 
-pub(super) fn users(caller: &Caller, name: &str) -> Result<Value, ApiError> {
+pub(super) fn users(caller: &Caller<'_>, name: &str) -> Result<Value, ApiError> {
     let channel = caller.channel(name)?;
     caller.check(Access::Read, &channel)?;
     if channel.kind != ChannelKind::Presence {
         return Err(ApiError::bad_request(format!("'{name}' is not a presence channel")));
     }
-    let users: Vec<_> = caller.registry().users(&channel).iter().map(|user| json!({"id": user.id})).collect();
+    let users = caller.api.membership.query(&caller.scope, |registry| registry.users(&channel.name));
+    let users: Vec<_> = users.iter().map(|user| json!({"id": user.id()})).collect();
     Ok(json!({"users": users}))
 }
 
 /// Needs the same permission as sending an event to the user.
-pub(super) fn terminate(caller: &Caller, user_id: &str) -> Result<Value, ApiError> {
+pub(super) async fn terminate(caller: &Caller<'_>, user_id: &str) -> Result<Value, ApiError> {
     caller.check(Access::Write, &caller.channel(&format!("{USER_PREFIX}{user_id}"))?)?;
-    caller.registry().terminate(user_id);
+    let Api { membership, context, .. } = caller.api;
+    membership.terminate(&caller.scope, user_id).await;
+    // A stopping owner sends no orders to other gateways, and the next one does not know of this termination.
+    if *context.stopping.borrow() && membership.is_shared() {
+        let detail = "the shard is moving to another server; repeat the request".to_owned();
+        return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", detail));
+    }
     Ok(json!({}))
 }

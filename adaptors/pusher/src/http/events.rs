@@ -38,12 +38,12 @@ struct Target {
 }
 
 impl Target {
-    fn attributes(&self, caller: &Caller) -> Value {
-        self.info.unwrap_or_default().attributes(&self.channel, caller.registry().counts(&self.channel))
+    fn attributes(&self, caller: &Caller<'_>) -> Value {
+        self.info.unwrap_or_default().attributes(&self.channel, caller.counts(&self.channel))
     }
 }
 
-pub(super) async fn trigger(caller: &Caller, body: &[u8]) -> Result<Value, ApiError> {
+pub(super) async fn trigger(caller: &Caller<'_>, body: &[u8]) -> Result<Value, ApiError> {
     let (targets, publishes) = prepare(caller, &[serde_json::from_slice::<Event<'_>>(body)?])?;
     caller.client.publish_all(publishes).await?;
     let mut reply = json!({});
@@ -53,7 +53,7 @@ pub(super) async fn trigger(caller: &Caller, body: &[u8]) -> Result<Value, ApiEr
     Ok(reply)
 }
 
-pub(super) async fn trigger_batch(caller: &Caller, body: &[u8]) -> Result<Value, ApiError> {
+pub(super) async fn trigger_batch(caller: &Caller<'_>, body: &[u8]) -> Result<Value, ApiError> {
     let (targets, publishes) = prepare(caller, &serde_json::from_slice::<Batch<'_>>(body)?.batch)?;
     caller.client.publish_all(publishes).await?;
     let mut reply = json!({});
@@ -64,7 +64,7 @@ pub(super) async fn trigger_batch(caller: &Caller, body: &[u8]) -> Result<Value,
 }
 
 /// Validates and converts events. Returns a target and a publish for each distinct channel of each event.
-fn prepare(caller: &Caller, events: &[Event<'_>]) -> Result<(Vec<Target>, Vec<Publish>), ApiError> {
+fn prepare(caller: &Caller<'_>, events: &[Event<'_>]) -> Result<(Vec<Target>, Vec<Publish>), ApiError> {
     let mut targets = Vec::<Target>::new();
     let mut publishes = Vec::new();
     for event in events {
@@ -73,11 +73,15 @@ fn prepare(caller: &Caller, events: &[Event<'_>]) -> Result<(Vec<Target>, Vec<Pu
         let head =
             Head::new(&event.name, event.socket_id.as_deref().filter(|id| !id.is_empty()), None).encode();
         let mut inbound =
-            caller.adaptor.decode(WireRef::new(&head, data.as_bytes())).map_err(ApiError::bad_request)?;
+            caller.api.adaptor.decode(WireRef::new(&head, data.as_bytes())).map_err(ApiError::bad_request)?;
         if let Some(trace) = &caller.trace {
             inbound.frame = trace.apply(inbound.frame);
         }
         let info = event.info.as_deref().map(Info::parse).transpose()?;
+        if info.is_some() && caller.client.broker.is_mirror() {
+            // The server forwards a request that fails before it publishes.
+            return Err(ApiError::bad_request("only the shard's owner can answer info"));
+        }
         let names = event.channels.as_deref().unwrap_or(event.channel.as_slice());
         if names.is_empty() {
             return Err(ApiError::bad_request("an event needs channel or channels"));

@@ -4,24 +4,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use framegate_adaptor_api::broker::{BrokerError, ConsumerId, Request, RequestId, Subscribe, feed};
-use framegate_adaptor_api::bytes::Bytes;
 use framegate_adaptor_api::rate_limit::RateLimiter;
 use framegate_adaptor_api::{
     FrameAdaptor, Held, Outbound, SUBSCRIPTIONS_MAX, ServerState, SessionContext, SubscriptionBudget,
-    SubscriptionCharge, WireRef,
+    SubscriptionCharge,
 };
 use serde::Deserialize;
 use serde_json::json;
 
-use super::{delivery, user};
+use super::{close_with_error, delivery};
 use crate::NAME;
-use crate::adaptor::Head;
 use crate::app::App;
 use crate::channel::{Channel, ChannelKind, USER_PREFIX};
 use crate::limits::{CHANNELS_MAX, NAME_BYTES_MAX, SUBSCRIPTION_BYTES};
+use crate::membership::{Membership, Scope, SubscriptionId};
 use crate::message::{ClientError, ClientMessage, channel_event, code, send, send_event, unquote};
-use crate::registry::{Registry, Socket, User};
-use crate::webhook::EventKind;
+use crate::socket::{Notice, Socket};
+use crate::user::{self, User};
+use crate::webhook::{ClientEvent, EventKind};
 
 /// The data of `pusher:subscribe` and `pusher:unsubscribe`.
 #[derive(Deserialize)]
@@ -42,9 +42,10 @@ struct Subscription {
     channel: Channel,
     event_opening: String,
     /// Set in a presence channel.
-    member: Option<Arc<User>>,
-    /// Whether the broker has started the subscription, and the registry counts it.
-    has_joined: bool,
+    member: Option<User>,
+    /// Set once the broker has started the subscription, unless it is to a user's own channel.
+    id: Option<SubscriptionId>,
+    is_confirmed: bool,
     /// Set in a cache channel until the first event arrives.
     awaits_cached: bool,
     _charge: Option<SubscriptionCharge>,
@@ -54,17 +55,18 @@ fn subscription_bytes(member: Option<&User>) -> usize {
     SUBSCRIPTION_BYTES + member.map_or(0, User::bytes)
 }
 
-/// Dropping a client removes it from the registry.
+/// Dropping a client removes it from its channels.
 pub(super) struct Client {
     app: Arc<App>,
-    registry: Arc<Registry>,
+    membership: Arc<Membership>,
+    scope: Scope,
     socket: Arc<Socket>,
     adaptor: Arc<dyn FrameAdaptor>,
     state: ServerState,
     budget: SubscriptionBudget,
     /// Sorted by consumer.
     subscriptions: Vec<Subscription>,
-    user: Option<Arc<User>>,
+    user: Option<User>,
     client_event_rate: RateLimiter,
     last_consumer: u32,
     last_request: u64,
@@ -72,10 +74,12 @@ pub(super) struct Client {
 
 impl Client {
     pub(super) fn new(context: &SessionContext, app: &Arc<App>, socket: &Arc<Socket>) -> Self {
-        app.add_socket(socket);
+        let membership = context.state().get::<Membership>();
+        membership.add_socket(socket);
         Self {
             app: Arc::clone(app),
-            registry: app.registry(&app.vhost(&context.vhost)),
+            membership,
+            scope: app.scope(&context.vhost),
             socket: Arc::clone(socket),
             adaptor: context.adaptors.resolve(NAME),
             state: context.state().clone(),
@@ -137,7 +141,7 @@ impl Client {
         if self.subscriptions.len() >= CHANNELS_MAX {
             return Err(format!("a connection is limited to {CHANNELS_MAX} channels").into());
         }
-        let charge = self.charge(subscription_bytes(member.as_deref())).map_err(|error| error.to_string())?;
+        let charge = self.charge(subscription_bytes(member.as_ref())).map_err(|error| error.to_string())?;
         self.last_consumer = self
             .last_consumer
             .checked_add(1)
@@ -151,7 +155,8 @@ impl Client {
             event_opening: delivery::opening(&channel),
             channel,
             member,
-            has_joined: false,
+            id: None,
+            is_confirmed: false,
             awaits_cached,
             _charge: charge,
         });
@@ -161,18 +166,17 @@ impl Client {
     /// Charges a new subscription to the shared budget, once the connection has used its own allowance.
     fn charge(&self, bytes: usize) -> Result<Option<SubscriptionCharge>, BrokerError> {
         let used: usize =
-            self.subscriptions.iter().map(|other| subscription_bytes(other.member.as_deref())).sum();
+            self.subscriptions.iter().map(|other| subscription_bytes(other.member.as_ref())).sum();
         (used + bytes > SUBSCRIPTIONS_MAX * SUBSCRIPTION_BYTES).then(|| self.budget.charge(bytes)).transpose()
     }
 
     /// Checks that the backend has allowed a subscription. Returns the member if it is to a presence channel.
-    fn authorize(&self, channel: &Channel, request: &ChannelRequest) -> Result<Option<Arc<User>>, String> {
+    fn authorize(&self, channel: &Channel, request: &ChannelRequest) -> Result<Option<User>, String> {
         if channel.kind == ChannelKind::Public {
             return Ok(None);
         }
         if channel.kind == ChannelKind::User {
-            let is_own =
-                channel.name.strip_prefix(USER_PREFIX) == self.user.as_ref().map(|user| user.id.as_str());
+            let is_own = channel.name.strip_prefix(USER_PREFIX) == self.user.as_ref().map(User::id);
             return if is_own {
                 Ok(None)
             } else {
@@ -187,7 +191,7 @@ impl Client {
         self.app.verifier.check_auth(request.auth.as_deref().unwrap_or_default(), &signed)?;
         match (channel.kind, channel_data, &self.user) {
             (ChannelKind::Presence, Some(data), _) => user::from_channel_data(data).map(Some),
-            (ChannelKind::Presence, None, Some(user)) => Ok(Some(Arc::clone(user))),
+            (ChannelKind::Presence, None, Some(user)) => Ok(Some(user.clone())),
             (ChannelKind::Presence, None, None) => {
                 Err("channel_data is missing, and no user is signed in".to_owned())
             }
@@ -203,39 +207,48 @@ impl Client {
         out: &mut Outbound,
     ) {
         let Some(index) = self.index_of(consumer) else { return };
-        let Subscription { channel, member, has_joined, .. } = &mut self.subscriptions[index];
-        let joined = match result {
-            Ok(()) => self
-                .registry
-                .join(channel, member.as_ref(), &self.socket, consumer)
-                .map_err(ClientError::from),
+        let subscription = &mut self.subscriptions[index];
+        match result {
+            // Neither the HTTP API nor webhooks report the channels of signed-in users.
+            Ok(()) if subscription.channel.kind == ChannelKind::User => self.confirm(index, &[], out),
+            Ok(()) => {
+                let Subscription { channel, member, .. } = subscription;
+                let id =
+                    self.membership.join(&self.scope, &channel.name, member.as_ref(), &self.socket, consumer);
+                subscription.id = Some(id);
+                // The owner answers its own clients at once. On a mirror, events must wait for the answer.
+                self.send_notices(out);
+                if let Some(index) = self.index_of(consumer)
+                    && !self.subscriptions[index].is_confirmed
+                {
+                    out.pause_feed(consumer);
+                }
+            }
             Err(error @ BrokerError::Forbidden { .. }) => {
-                Err(ClientError::new(code::UNAUTHORIZED, error.to_string()))
+                self.refuse(index, &ClientError::new(code::UNAUTHORIZED, error.to_string()), out);
             }
-            Err(error) => Err(error.to_string().into()),
-        };
-        match joined {
-            Ok(users) => {
-                *has_joined = true;
-                let data = if member.is_some() { user::member_list(&users) } else { "{}".to_owned() };
-                send(channel_event("pusher_internal:subscription_succeeded", &channel.name, &data), out);
-            }
-            Err(error) => {
-                refuse_subscription(&channel.name, &error, out);
-                self.unsubscribe(index, out);
-            }
+            Err(error) => self.refuse(index, &error.to_string().into(), out),
         }
+    }
+
+    fn confirm(&mut self, index: usize, users: &[User], out: &mut Outbound) {
+        let Subscription { consumer, channel, member, is_confirmed, .. } = &mut self.subscriptions[index];
+        let data = if member.is_some() { user::member_list(users) } else { "{}".to_owned() };
+        send(channel_event("pusher_internal:subscription_succeeded", &channel.name, &data), out);
+        *is_confirmed = true;
+        out.resume_feed.push(*consumer);
+    }
+
+    fn refuse(&mut self, index: usize, error: &ClientError, out: &mut Outbound) {
+        refuse_subscription(&self.subscriptions[index].channel.name, error, out);
+        self.unsubscribe(index, out);
     }
 
     fn unsubscribe(&mut self, index: usize, out: &mut Outbound) {
         let subscription = self.subscriptions.remove(index);
         out.unsubscribe.push(subscription.consumer);
-        self.leave(&subscription);
-    }
-
-    fn leave(&self, subscription: &Subscription) {
-        if subscription.has_joined {
-            self.registry.leave(&subscription.channel, subscription.member.as_deref(), &self.socket);
+        if let Some(id) = subscription.id {
+            self.membership.leave(&self.scope, id);
         }
     }
 
@@ -245,8 +258,8 @@ impl Client {
             .check_auth(&request.auth, &format!("{}::user::{}", self.socket.id, request.user_data))?;
         let user = user::from_user_data(&request.user_data, &self.state)?;
         match &self.user {
-            None => self.registry.sign_in(&user, &self.socket),
-            Some(current) if current.id == user.id => {}
+            None => self.membership.sign_in(&self.scope, &user, &self.socket),
+            Some(current) if current.id() == user.id() => {}
             Some(_) => return Err("the connection belongs to another user".to_owned()),
         }
         self.user = Some(user);
@@ -272,32 +285,49 @@ impl Client {
         if !self.client_event_rate.try_acquire(1, Duration::from_millis(self.state.clock().now_ms())) {
             return Err(format!("the app's client_events_per_second is {}", self.client_event_rate.rate()));
         }
-        let socket_id = Some(self.socket.id.as_str());
-        let user_id = member.as_ref().map(|user| user.id.as_str());
-        let head = Head::new(event, socket_id, user_id).encode();
-        let inbound =
-            self.adaptor.decode(WireRef::new(&head, data.as_bytes())).map_err(|error| error.to_string())?;
+        let event = ClientEvent {
+            channel: channel.name.to_string(),
+            topic: channel.topic.to_string(),
+            name: event.to_owned(),
+            data: data.to_owned(),
+            socket_id: self.socket.id.clone(),
+            user_id: member.as_ref().map(|user| user.id().to_owned()),
+        };
+        let inbound = event.decode(&*self.adaptor).map_err(|error| error.to_string())?;
         let publish = inbound.into_topic_publish(channel.topic.clone()).into_ephemeral();
         // The permission and the schemas are checked now, so that no webhook reports a refused event.
         out.hold_publish(&mut Held::default(), &publish).map_err(|error| error.to_string())?;
         let is_valid = !out.violates_schema(&channel.topic, &publish);
         self.last_request += 1;
         out.request(RequestId(self.last_request), Request::Publish(publish));
-        let fields =
-            [("event", Some(event)), ("data", Some(data)), ("socket_id", socket_id), ("user_id", user_id)];
         if is_valid {
-            self.app.webhooks.send(EventKind::ClientEvent, channel, &fields);
+            let report = || self.membership.report_client_event(&self.scope, event);
+            self.app.webhooks.report_with(EventKind::ClientEvent, report);
         }
         Ok(())
     }
 
-    /// Sends the member events whose subscriptions still exist.
-    pub(super) fn send_member_events(&self, events: Vec<(ConsumerId, Bytes)>, out: &mut Outbound) {
-        for (consumer, event) in events {
-            if self.index_of(consumer).is_some() {
-                send(event, out);
+    /// Sends the notices whose subscriptions still exist.
+    pub(super) fn send_notices(&mut self, out: &mut Outbound) {
+        let Some(notices) = self.socket.take_notices() else {
+            // Reconnecting gives the client the current members.
+            return close_with_error(code::RECONNECT_LATER, "the client reads member events too slowly", out);
+        };
+        for (consumer, notice) in notices {
+            let Some(index) = self.index_of(consumer) else { continue };
+            match notice {
+                Notice::Joined(users) => self.confirm(index, &users, out),
+                Notice::Refused(reason) => self.refuse(index, &reason.into(), out),
+                Notice::Event(event) => send(event, out),
             }
         }
+    }
+
+    pub(super) fn reason_to_reconnect(&self) -> Option<&'static str> {
+        if self.app.is_retired() {
+            return Some("the app's settings have changed");
+        }
+        self.membership.is_declined().then_some("the shard has a new owner")
     }
 
     /// Returns the start of the message for an event that has arrived.
@@ -312,8 +342,10 @@ impl Client {
     pub(super) fn finish_replay(&self, consumer: ConsumerId) {
         let subscription = self.index_of(consumer).map(|index| &self.subscriptions[index]);
         if let Some(Subscription { channel, awaits_cached: true, .. }) = subscription {
-            self.socket.push_member_event(consumer, &channel_event("pusher:cache_miss", &channel.name, "{}"));
-            self.app.webhooks.send(EventKind::CacheMiss, channel, &[]);
+            self.socket
+                .notify(consumer, Notice::Event(channel_event("pusher:cache_miss", &channel.name, "{}")));
+            let report = || self.membership.report_cache_miss(&self.scope, &channel.name);
+            self.app.webhooks.report_with(EventKind::CacheMiss, report);
         }
     }
 
@@ -332,12 +364,12 @@ impl Client {
 
 impl Drop for Client {
     fn drop(&mut self) {
-        self.app.remove_socket(&self.socket);
-        for subscription in &self.subscriptions {
-            self.leave(subscription);
+        self.membership.remove_socket(&self.socket);
+        for id in self.subscriptions.drain(..).filter_map(|subscription| subscription.id) {
+            self.membership.leave(&self.scope, id);
         }
         if let Some(user) = &self.user {
-            self.registry.sign_out(user, &self.socket);
+            self.membership.sign_out(&self.scope, user, &self.socket);
         }
     }
 }

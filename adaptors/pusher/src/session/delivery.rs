@@ -10,7 +10,7 @@ use crate::NAME;
 use crate::adaptor::{Head, SOCKET_ATTRIBUTE};
 use crate::channel::Channel;
 use crate::message::{ClientError, send};
-use crate::registry::Socket;
+use crate::socket::Socket;
 
 /// Returns the start of each event of a channel.
 pub(super) fn opening(channel: &Channel) -> String {

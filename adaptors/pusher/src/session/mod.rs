@@ -2,7 +2,6 @@
 
 mod client;
 mod delivery;
-mod user;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +22,7 @@ use crate::app::{App, AppAuthenticator};
 use crate::apps::Apps;
 use crate::limits::{ACTIVITY_TIMEOUT, CHANNELS_MAX, ENVELOPE_BYTES_MAX};
 use crate::message::{ClientError, code, send_event};
-use crate::registry::Socket;
+use crate::socket::Socket;
 
 pub(crate) struct PusherSession {
     context: SessionContext,
@@ -95,6 +94,8 @@ impl Session for PusherSession {
                 let data =
                     json!({"socket_id": self.socket.id, "activity_timeout": ACTIVITY_TIMEOUT.as_secs()});
                 send_event("pusher:connection_established", &data, out);
+                // The app may have been replaced since the upgrade.
+                self.woken(out)?;
             }
             Err(
                 error @ (LoginError::Refused
@@ -156,15 +157,10 @@ impl Session for PusherSession {
     }
 
     fn woken(&mut self, out: &mut Outbound) -> Result<(), SessionError> {
-        let Some(client) = &self.client else { return Ok(()) };
-        if self.app.as_ref().is_some_and(|app| app.is_retired()) {
-            out.close(code::RECONNECT_LATER, "the app's settings have changed");
-            return Ok(());
-        }
-        match self.socket.take_member_events() {
-            Some(events) => client.send_member_events(events, out),
-            // Reconnecting gives the client the current members.
-            None => close_with_error(code::RECONNECT_LATER, "the client reads member events too slowly", out),
+        let Some(client) = &mut self.client else { return Ok(()) };
+        match client.reason_to_reconnect() {
+            Some(reason) => out.close(code::RECONNECT_LATER, reason),
+            None => client.send_notices(out),
         }
         Ok(())
     }

@@ -11,6 +11,7 @@ use super::Broker;
 use crate::destination::resolve_publish;
 use crate::runtime::Executor;
 use crate::shard::command::RoutedPublish;
+use crate::shared::Shared;
 use crate::state::has_durable_target;
 use crate::types::error::{BrokerError, Kind};
 use crate::types::event::ConnectionEvent;
@@ -55,6 +56,22 @@ impl Broker {
     pub fn set_unread_bytes_max(&self, bytes: usize) {
         self.shared().unread.set_max(bytes);
     }
+
+    /// Returns whether a schema of `topic` would refuse the message. Only its submission counts and logs that.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn violates_schema(&self, vhost: &Name, topic: &str, frame: &Frame) -> bool {
+        violates_schema(self.shared(), vhost, topic, frame)
+    }
+}
+
+fn violates_schema(shared: &Shared, vhost: &Name, topic: &str, frame: &Frame) -> bool {
+    let Some(schemas) = shared.schemas.of(vhost) else { return false };
+    let mut payload = Payload::new(frame);
+    schemas
+        .values()
+        .filter(|schema| schema.is_enforced() && schema.applies_to_topics() && schema.matches(topic))
+        .any(|schema| schema.validate(&mut payload).is_err())
 }
 
 /// Authorizes a connection's publishes ahead of time. Created by
@@ -108,12 +125,7 @@ impl PublishCheck {
     #[doc(hidden)]
     #[must_use]
     pub fn violates_schema(&self, topic: &str, frame: &Frame) -> bool {
-        let Some(schemas) = self.executor.shared().schemas.of(&self.vhost) else { return false };
-        let mut payload = Payload::new(frame);
-        schemas
-            .values()
-            .filter(|schema| schema.is_enforced() && schema.applies_to_topics() && schema.matches(topic))
-            .any(|schema| schema.validate(&mut payload).is_err())
+        violates_schema(self.executor.shared(), &self.vhost, topic, frame)
     }
 
     /// Like [`check`](Self::check), and also returns the destinations that the bindings select now. The default

@@ -94,7 +94,7 @@ async fn serve(node: &Node, mut stream: AcceptedStream) -> Result<(), LinkError>
             return Ok(());
         }
         Purpose::Call { service } => {
-            if let Some(kind) = mirror::Kind::of_service(&service) {
+            if let Some(kind) = mirror::Kind::of_service(node, &service) {
                 return Box::pin(mirror::serve_link(kind, node, &shard, stream)).await;
             }
             let request = timeout(CALL_TIMEOUT, call::read_message(&mut stream)).await??;

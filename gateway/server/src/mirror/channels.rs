@@ -4,6 +4,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use framegate_adaptor_api::internal::MirrorChannel;
+use framegate_adaptor_api::sharding::VhostRoutes;
 use framegate_broker::mirror::{Channel, serve_feeds, serve_requests};
 use futures_util::future::join;
 use tokio::time::{sleep, timeout};
@@ -27,10 +29,22 @@ pub(crate) enum Kind {
     Clients,
     /// HTTP publishes and the other requests of WebSockets, with their replies and deliveries.
     Requests,
+    /// The state that a protocol's sessions share. An owner of an earlier release may lack it.
+    Protocol(&'static MirrorChannel),
 }
 
 impl Kind {
-    pub(super) const ALL: &[Self] = &[Self::Feeds, Self::Clients, Self::Requests];
+    /// Returns the kinds that a node's listeners need.
+    pub(super) fn all(node: &Node) -> Vec<Self> {
+        let mut kinds = vec![Self::Feeds, Self::Clients, Self::Requests];
+        let mounts = node.listeners.iter().flat_map(|listener| listener.plan.mounts());
+        for channel in mounts.filter_map(|http| VhostRoutes::find(http.mount.name)?.channel()) {
+            if kinds.iter().all(|kind| kind.service() != channel.service) {
+                kinds.push(Self::Protocol(channel));
+            }
+        }
+        kinds
+    }
 
     /// Returns the name of the call that opens such a channel. It ends with the version of the messages.
     pub(super) fn service(self) -> &'static str {
@@ -38,11 +52,12 @@ impl Kind {
             Self::Feeds => "mirror.feeds.1",
             Self::Clients => "mirror.clients.1",
             Self::Requests => "mirror.requests.1",
+            Self::Protocol(channel) => channel.service,
         }
     }
 
-    pub(crate) fn of_service(service: &str) -> Option<Self> {
-        Self::ALL.iter().copied().find(|kind| kind.service() == service)
+    pub(crate) fn of_service(node: &Node, service: &str) -> Option<Self> {
+        Self::all(node).into_iter().find(|kind| kind.service() == service)
     }
 }
 
@@ -52,6 +67,7 @@ pub(super) async fn run(kind: Kind, node: &Node, mirror: &MirrorShard, channel: 
         Kind::Feeds => mirror.mirror().run_feeds(channel).await,
         Kind::Clients => clients::run(node, mirror, channel).await,
         Kind::Requests => mirror.mirror().run_requests(channel).await,
+        Kind::Protocol(ends) => (ends.run)(mirror.state(), channel).await,
     }
 }
 
@@ -68,6 +84,7 @@ pub(super) async fn serve(kind: Kind, node: &Node, shard: &LocalShard, gateway: 
                 let admit = |version: u64| (version == node.users_version()).then(|| shard.work_guard());
                 serve_requests(shard.broker(), adaptors, find_login, &admit, shard.draining(), channel).await;
             }
+            Kind::Protocol(ends) => (ends.serve)(shard.context(), channel).await,
         }
     };
     let mut draining = shard.draining();

@@ -13,7 +13,7 @@ use crate::node::Node;
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Updates the directory before a login. A change of users waits only for the owners of shards, so this node may
-/// not know a new token or permission yet. Only for the session driver, which calls nothing but `authenticate`.
+/// not know a new token or permission yet. Only for sessions, which call no other methods than these.
 pub(crate) struct CurrentUsers(Weak<Node>);
 
 impl CurrentUsers {
@@ -35,5 +35,9 @@ impl Authenticator for CurrentUsers {
             }
             node.users.authenticate(credentials, anonymous).await
         })
+    }
+
+    fn principals(&self, name: &str, anonymous: bool) -> Option<Vec<Principal>> {
+        self.0.upgrade()?.users.principals(name, anonymous)
     }
 }

@@ -41,6 +41,8 @@ struct State {
     mirror: Option<Arc<MirrorShard>>,
     /// Whether the mirror has its channels to an owner.
     is_linked: bool,
+    /// The services of the protocols' channels that this owner lacks.
+    declined: Vec<&'static str>,
 }
 
 impl Mirrors {

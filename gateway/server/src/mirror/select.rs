@@ -19,15 +19,13 @@ pub(crate) async fn select(
     index: u16,
     (method, uri): (&Method, &Uri),
 ) -> Result<Option<Arc<MirrorShard>>, String> {
-    let mut selections =
-        listener.plan.mounts().iter().filter_map(|http| VhostRoutes::find(http.mount.name)?.mirrored());
-    if node.links.is_none() || !selections.any(|is_mirrored| is_mirrored(method, uri)) {
-        return Ok(None);
-    }
+    let mut mounts = listener.plan.mounts().iter().filter_map(|http| VhostRoutes::find(http.mount.name));
+    let routes = mounts.find(|routes| routes.mirrored().is_some_and(|is_mirrored| is_mirrored(method, uri)));
+    let Some(routes) = routes.filter(|_| node.links.is_some()) else { return Ok(None) };
     let mut stopping = node.stopping.clone();
     let result = tokio::select! {
         biased;
-        result = Box::pin(wait_for_mirror(node, index)) => result,
+        result = Box::pin(wait_for_mirror(node, index, routes)) => result,
         () = signalled(&mut stopping) => Err("the server is shutting down".to_owned()),
         () = sleep(node.owner_timeout()) => {
             node.shards.get(index).check_ready().and(Err("this node cannot read the current users".to_owned()))
@@ -48,15 +46,21 @@ pub(crate) fn select_for_publish(node: &Arc<Node>, index: u16) -> Option<Arc<Mir
     mirror.filter(|mirror| mirror.mirror().passes_publishes())
 }
 
-async fn wait_for_mirror(node: &Arc<Node>, index: u16) -> Result<Option<Arc<MirrorShard>>, String> {
+async fn wait_for_mirror(
+    node: &Arc<Node>,
+    index: u16,
+    routes: &VhostRoutes,
+) -> Result<Option<Arc<MirrorShard>>, String> {
     let mut locations = node.shards.watch(index);
     let mut states = node.mirrors.slot(index).state.subscribe();
     loop {
         let location = locations.borrow_and_update().clone();
-        let State { mirror, is_linked } = states.borrow_and_update().clone();
+        let State { mirror, is_linked, declined } = states.borrow_and_update().clone();
+        let is_declined = routes.channel().is_some_and(|channel| declined.contains(&channel.service));
         match (&location, mirror) {
             (Location::Local(shard), _) if !shard.is_draining() => return Ok(None),
             (Location::Remote(_, LinkStatus::Refused(_)), _) => return Ok(None),
+            (Location::Remote(..), _) if is_linked && is_declined => return Ok(None),
             (Location::Remote(..), Some(mirror)) if is_linked => {
                 // A change of users waits only for the owners of shards, so this node may not know of it yet.
                 while !node.update_directory(node.owner_timeout()).await {}

@@ -57,6 +57,7 @@ impl MirrorShard {
         let state = adaptors.state().clone();
         let identity = node.users.identity();
         state.align_broker_clock(broker);
+        broker.set_leave_delay_ms(config.presence.leave_delay_ms);
         broker.set_unread_bytes_max(node.budget.max() / usize::from(config.shards));
         state.get_or_init(|| {
             Connections::for_shard(index, config.shards)

@@ -81,8 +81,11 @@ async fn report_problems(node: &Arc<Node>, mirror: &MirrorShard) -> Infallible {
 async fn stay_linked(node: &Node, mirror: &MirrorShard) -> Infallible {
     let state = &node.mirrors.slot(mirror.index()).state;
     loop {
-        if let Some(channels) = open_all(node, mirror).await {
-            state.send_modify(|state| state.is_linked = true);
+        if let Some((channels, declined)) = open_all(node, mirror).await {
+            state.send_modify(|state| {
+                state.is_linked = true;
+                state.declined = declined;
+            });
             tokio::select! {
                 () = run_channels(channels) => {}
                 () = wait_for_silence(node, mirror.index()) => {}
@@ -113,10 +116,15 @@ async fn wait_for_silence(node: &Node, index: u16) {
     }
 }
 
-/// Opens one channel of each kind. Each future runs until its channel ends.
-async fn open_all<'a>(node: &'a Node, mirror: &'a MirrorShard) -> Option<Vec<BoxFuture<'a, ()>>> {
+/// Opens one channel of each kind. Each future runs until its channel ends. Also returns the services that the owner
+/// has declined.
+async fn open_all<'a>(
+    node: &'a Node,
+    mirror: &'a MirrorShard,
+) -> Option<(Vec<BoxFuture<'a, ()>>, Vec<&'static str>)> {
     let mut opened = Vec::new();
-    for &kind in Kind::ALL {
+    let mut declined = Vec::new();
+    for kind in Kind::all(node) {
         let purpose = Purpose::Call { service: kind.service().to_owned() };
         let upstream = connect(node, mirror.index(), &purpose).await.ok()?;
         let (near, far) = Channel::pair();
@@ -127,8 +135,15 @@ async fn open_all<'a>(node: &'a Node, mirror: &'a MirrorShard) -> Option<Vec<Box
             Upstream::Remote(link, mut replaced) => {
                 let mut io = link.drained_after(replaced.clone()).io;
                 let request = Box::pin(timeout(HANDSHAKE_TIMEOUT, call::send(&mut io, node.name.as_bytes())));
-                let Some(Ok(Ok(Ok(reply)))) = until_signalled(&mut replaced, request).await else {
-                    return None;
+                let outcome = until_signalled(&mut replaced, request).await?.ok()?.ok()?;
+                let reply = match (outcome, kind) {
+                    (Ok(reply), _) => reply,
+                    (Err(error), Kind::Protocol(ends)) if error.status() != 503 => {
+                        (ends.decline)(mirror.state());
+                        declined.push(ends.service);
+                        continue;
+                    }
+                    (Err(_), _) => return None,
                 };
                 if let Some(time) = reply.first_chunk::<8>() {
                     mirror.mirror().set_owner_time(u64::from_be_bytes(*time));
@@ -149,7 +164,7 @@ async fn open_all<'a>(node: &'a Node, mirror: &'a MirrorShard) -> Option<Vec<Box
             .boxed(),
         );
     }
-    Some(opened)
+    Some((opened, declined))
 }
 
 #[cfg(test)]

@@ -1,0 +1,154 @@
+//! The owner's side: applies the gateways' reports to the registries, and sends the resulting orders and webhooks.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use framegate_adaptor_api::broker::Name;
+use framegate_adaptor_api::tokio::sync::oneshot;
+
+use super::messages::{Order, Report, Scope, TerminationId};
+use super::outbox::Outbox;
+use super::registry::{Effect, GatewayId, Leave, Registry};
+use crate::limits::TERMINATIONS_MAX;
+use crate::webhook::{EventKind, Webhooks};
+
+struct Gateway {
+    outbox: Arc<Outbox<Order>>,
+    /// The terminations that the gateway has yet to confirm, oldest first.
+    unconfirmed: VecDeque<oneshot::Sender<()>>,
+}
+
+impl Gateway {
+    fn terminate(&mut self, termination: &Termination, age: Duration) -> oneshot::Receiver<()> {
+        let (sender, receiver) = oneshot::channel();
+        self.unconfirmed.push_back(sender);
+        self.outbox.push(&termination.scope, termination.order(age));
+        receiver
+    }
+}
+
+struct Termination {
+    id: TerminationId,
+    scope: Scope,
+    user_id: String,
+    at: Instant,
+}
+
+impl Termination {
+    fn order(&self, age: Duration) -> Order {
+        let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
+        Order::Terminate { id: self.id, user_id: self.user_id.clone(), age_ms }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Owner {
+    registries: HashMap<Scope, Registry>,
+    /// The webhooks of each app, by its id.
+    webhooks: HashMap<Name, Arc<Webhooks>>,
+    /// The other gateways.
+    gateways: HashMap<GatewayId, Gateway>,
+    last_gateway: GatewayId,
+    /// The orders for [`GatewayId::LOCAL`].
+    local_orders: Vec<(Scope, Order)>,
+    /// The latest terminations, for the gateways that had no link at the time.
+    terminations: VecDeque<Termination>,
+    last_termination: TerminationId,
+}
+
+impl Owner {
+    pub(super) fn set_webhooks(&mut self, webhooks: HashMap<Name, Arc<Webhooks>>) {
+        self.webhooks = webhooks;
+    }
+
+    pub(super) fn registry(&mut self, scope: &Scope) -> &mut Registry {
+        self.registries.entry(scope.clone()).or_default()
+    }
+
+    pub(super) fn take_local_orders(&mut self) -> Vec<(Scope, Order)> {
+        std::mem::take(&mut self.local_orders)
+    }
+
+    /// Returns the leave that the report has started, if any.
+    pub(super) fn apply(&mut self, gateway: GatewayId, scope: &Scope, report: Report) -> Option<Leave> {
+        match report {
+            Report::Join(id, user) => {
+                let effects = self.registry(scope).join(gateway, id, user.as_ref());
+                self.send(scope, effects);
+            }
+            Report::Leave(id) => return self.registry(scope).leave(gateway, id),
+            Report::ClientEvent(event) => self.webhooks.get(&scope.app)?.send_client_event(&event),
+            Report::CacheMiss(channel) => {
+                self.webhooks.get(&scope.app)?.send(EventKind::CacheMiss, &channel, &[])
+            }
+            Report::Terminated => _ = self.gateways.get_mut(&gateway)?.unconfirmed.pop_front()?.send(()),
+        }
+        None
+    }
+
+    pub(super) fn complete_leave(&mut self, scope: &Scope, leave: Leave) {
+        let effects = self.registry(scope).complete_leave(leave);
+        self.send(scope, effects);
+    }
+
+    /// Orders every gateway to close a user's connections. Returns the confirmation of each other gateway.
+    pub(super) fn terminate(&mut self, scope: &Scope, user_id: &str) -> Vec<oneshot::Receiver<()>> {
+        self.last_termination = self.last_termination.next();
+        let termination = Termination {
+            id: self.last_termination,
+            scope: scope.clone(),
+            user_id: user_id.to_owned(),
+            at: Instant::now(),
+        };
+        self.local_orders.push((scope.clone(), termination.order(Duration::ZERO)));
+        let gateways = self.gateways.values_mut();
+        let confirmations = gateways.map(|gateway| gateway.terminate(&termination, Duration::ZERO)).collect();
+        if self.terminations.len() == TERMINATIONS_MAX {
+            self.terminations.pop_front();
+        }
+        self.terminations.push_back(termination);
+        confirmations
+    }
+
+    /// Returns whether another gateway has ever been linked.
+    pub(super) fn is_shared(&self) -> bool {
+        self.last_gateway != GatewayId::LOCAL
+    }
+
+    pub(super) fn add_gateway(&mut self, outbox: Arc<Outbox<Order>>) -> GatewayId {
+        let mut gateway = Gateway { outbox, unconfirmed: VecDeque::new() };
+        for termination in &self.terminations {
+            drop(gateway.terminate(termination, termination.at.elapsed()));
+        }
+        self.last_gateway.0 += 1;
+        self.gateways.insert(self.last_gateway, gateway);
+        self.last_gateway
+    }
+
+    /// Ends a gateway's subscriptions, and returns their leaves.
+    pub(super) fn remove_gateway(&mut self, gateway: GatewayId) -> Vec<(Scope, Leave)> {
+        self.gateways.remove(&gateway);
+        let mut leaves = Vec::new();
+        for (scope, registry) in &mut self.registries {
+            leaves.extend(registry.remove_gateway(gateway).into_iter().map(|leave| (scope.clone(), leave)));
+        }
+        leaves
+    }
+
+    fn send(&mut self, scope: &Scope, effects: Vec<Effect>) {
+        for effect in effects {
+            match effect {
+                Effect::Order(gateway, order) => match self.gateways.get(&gateway) {
+                    Some(gateway) => gateway.outbox.push(scope, order),
+                    None => self.local_orders.push((scope.clone(), order)),
+                },
+                Effect::Webhook(kind, channel, user_id) => {
+                    if let Some(webhooks) = self.webhooks.get(&scope.app) {
+                        webhooks.send(kind, &channel, &[("user_id", user_id.as_deref())]);
+                    }
+                }
+            }
+        }
+    }
+}
