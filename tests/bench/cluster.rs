@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
+use crate::certificate::Certificate;
+use crate::pusher;
 use crate::servers::{Binary, Server, free_ports, get, is_ok, poll_until};
 
 pub(crate) const NODES: usize = 3;
@@ -14,17 +16,41 @@ pub(crate) const NODES: usize = 3;
 const IDLE_PERIOD: Duration = Duration::from_millis(500);
 const IDLE_CORES_PER_SERVER_MAX: f64 = 0.04;
 
-/// A running cluster with the default settings.
+/// A running cluster.
 pub(crate) struct Cluster {
     /// The framegate nodes. Declared first, so that they stop while NATS is still available.
     gateways: Vec<Server>,
     nats: Vec<Server>,
     binary: Binary,
+    /// The settings of each gateway that differ from the defaults.
+    environment: &'static [(&'static str, &'static str)],
+    /// Set if the links between the gateways use TLS.
+    certificate: Option<Certificate>,
 }
 
 impl Cluster {
     pub(crate) fn start(binary: Binary, gateways: usize) -> io::Result<Self> {
-        let mut cluster = Self { gateways: Vec::new(), nats: start_nats()?, binary };
+        Self::start_with(binary, gateways, &[], None)
+    }
+
+    /// Starts a cluster with a Pusher app and TLS links. The edges follow the other gateways.
+    pub(crate) fn for_pusher(binary: Binary, gateways: usize, edges: usize) -> io::Result<Self> {
+        let mut cluster =
+            Self::start_with(binary, gateways, pusher::ENVIRONMENT, Some(Certificate::create()?))?;
+        for _ in 0..edges {
+            cluster.add_edge()?;
+        }
+        Ok(cluster)
+    }
+
+    fn start_with(
+        binary: Binary,
+        gateways: usize,
+        environment: &'static [(&'static str, &'static str)],
+        certificate: Option<Certificate>,
+    ) -> io::Result<Self> {
+        let mut cluster =
+            Self { gateways: Vec::new(), nats: start_nats()?, binary, environment, certificate };
         for index in 0..gateways {
             cluster.gateways.push(cluster.start_gateway(index, false)?);
         }
@@ -60,14 +86,17 @@ impl Cluster {
         status["shards"][0]["owner"].as_str()?.strip_prefix('g')?.parse().ok()
     }
 
-    /// Returns the bytes that a gateway has sent on its open connections, except those to NATS and to HTTP clients.
+    /// Returns the bytes that a gateway has sent on its open connections, except those to NATS and to its own clients.
     pub(crate) fn link_bytes_sent(&self, gateway: &Server) -> io::Result<u64> {
         let output = Command::new("ss").arg("-tinpOH").output();
         let output = output.map_err(|error| io::Error::other(format!("ss: {error}; install iproute2")))?;
         let sockets = String::from_utf8_lossy(&output.stdout);
         let process = format!("pid={},", gateway.tree().0);
-        let is_other =
-            |word: &str| word == gateway.http || self.nats.iter().any(|node| word == node.native_address);
+        let is_other = |word: &str| {
+            word == gateway.http
+                || word == gateway.pusher
+                || self.nats.iter().any(|node| word == node.native_address)
+        };
         let links =
             sockets.lines().filter(|line| line.contains(&process) && !line.split_whitespace().any(is_other));
         let words = links.flat_map(str::split_whitespace);
@@ -102,14 +131,22 @@ impl Cluster {
 
     fn start_gateway(&self, index: usize, is_edge: bool) -> io::Result<Server> {
         let urls: Vec<_> = self.nats.iter().map(|node| format!("nats://{}", node.native_address)).collect();
-        self.binary.start(&[
+        let servers = json!(urls).to_string();
+        let node = format!("g{index}");
+        let mut environment = vec![
             ("FRAMEGATE_CLUSTER__EDGE", if is_edge { "true" } else { "false" }),
             ("FRAMEGATE_STORAGE__BACKEND", "jetstream"),
-            ("FRAMEGATE_STORAGE__JETSTREAM__SERVERS", &json!(urls).to_string()),
-            ("FRAMEGATE_CLUSTER__NODE", &format!("g{index}")),
+            ("FRAMEGATE_STORAGE__JETSTREAM__SERVERS", &servers),
+            ("FRAMEGATE_CLUSTER__NODE", &node),
             ("FRAMEGATE_CLUSTER__SECRET", "the secret of the cluster benchmark"),
             ("FRAMEGATE_LISTENERS__CLUSTER__ADDR", "127.0.0.1:0"),
-        ])
+        ];
+        environment.extend(self.environment);
+        if let Some(certificate) = &self.certificate {
+            environment.push(("FRAMEGATE_LISTENERS__CLUSTER__TLS__CERTIFICATE_FILE", &certificate.file));
+            environment.push(("FRAMEGATE_LISTENERS__CLUSTER__TLS__KEY_FILE", &certificate.key_file));
+        }
+        self.binary.start(&environment)
     }
 }
 

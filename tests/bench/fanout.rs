@@ -14,11 +14,12 @@ use crate::load::bodies;
 use crate::options::Options;
 use crate::publisher::{Pace, Progress, Publisher, read_response};
 use crate::pubsub::{Format, ServerKind, Transport};
+use crate::pusher;
 use crate::report::{Measurement, RatioTargets};
 use crate::runner::{alternate, each_workload, within};
 use crate::servers::Binary;
 use crate::setup::{Setup, Target};
-use crate::subscriber::{Handshake, read, text_message, upgrade};
+use crate::subscriber::{Handshake, read};
 
 /// Maximum number of subscribers connecting concurrently.
 pub(crate) const CONNECTING_MAX: u64 = 64;
@@ -115,10 +116,6 @@ pub(crate) fn from_amqp(runtime: &Runtime, options: &Options) -> io::Result<()> 
 
 /// Compares Pusher's subscribers with those of `/v1/ws`. Both have the same publisher and configuration.
 pub(crate) fn pusher(runtime: &Runtime, options: &Options) -> io::Result<()> {
-    const ENVIRONMENT: &[(&str, &str)] = &[
-        ("FRAMEGATE_LISTENERS__PUSHER__ADDR", "127.0.0.1:0"),
-        ("FRAMEGATE_PROTOCOLS__PUSHER__APPS", "[{ id = '1', key = 'key', secret = 's', topic_prefix = '' }]"),
-    ];
     options.has_peer(&[])?;
     let kind = ServerKind::Framegate(Binary::UNDER_TEST);
     let size = options.subscribers.unwrap_or(1000);
@@ -130,9 +127,9 @@ pub(crate) fn pusher(runtime: &Runtime, options: &Options) -> io::Result<()> {
         |workload| &workload.name,
         |workload| {
             let (pusher, native) = alternate(options, &workload.name, &["pusher", "ws"], |&protocol| {
-                let target = workload.setup.start(kind, ENVIRONMENT)?;
+                let target = workload.setup.start(kind, pusher::ENVIRONMENT)?;
                 let (address, handshake) = match protocol {
-                    "pusher" => (&target.server.pusher, pusher_handshake()),
+                    "pusher" => (&target.server.pusher, pusher::handshake(TOPIC)),
                     _ => (&target.server.http, target.handshake(workload.transport, TOPIC)),
                 };
                 let run = measure(&target, address, handshake, workload, options.duration(5));
@@ -143,16 +140,6 @@ pub(crate) fn pusher(runtime: &Runtime, options: &Options) -> io::Result<()> {
             Ok(())
         },
     )
-}
-
-fn pusher_handshake() -> Handshake {
-    let subscribe = format!(r#"{{"event":"pusher:subscribe","data":{{"channel":"{TOPIC}"}}}}"#);
-    Handshake {
-        head_marker: "pusher:connection_established",
-        subscribe_message: text_message(&subscribe),
-        ready_marker: "subscription_succeeded",
-        ..Handshake::get("/app/key?protocol=7", &upgrade(""))
-    }
 }
 
 fn run_workloads(

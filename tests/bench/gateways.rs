@@ -5,6 +5,8 @@
 //! did, which gives the cost of a direct delivery.
 
 mod publishers;
+mod pusher_deliveries;
+mod pusher_handover;
 
 use std::io;
 use std::sync::Arc;
@@ -21,6 +23,7 @@ use crate::load::{bodies, body};
 use crate::options::Options;
 use crate::publisher::{Pace, Progress, Publisher};
 use crate::pubsub::{Format, ServerKind, Transport};
+use crate::pusher;
 use crate::report::{Measurement, RatioTargets, Runs};
 use crate::runner::{alternate, each_workload, within};
 use crate::servers::{Binary, Server};
@@ -36,6 +39,7 @@ const STEPS_PER_ROUND: u32 = 40;
 const COMPARED_GATEWAYS: usize = 2;
 
 const OWNER_CORES: &str = "owner_cores";
+const OWNER_CPU_PER_EVENT: &str = "owner_cpu_us_per_event";
 const OWNER_SOCKETS: &str = "owner_sockets";
 const DIRECT_RATIO: &str = "cpu_ratio_to_direct";
 const OWNER_BYTES: &str = "owner_bytes_per_event";
@@ -54,10 +58,16 @@ enum Topics {
     SharedAndPersonal,
 }
 
+#[derive(Clone, Copy)]
+enum Protocol {
+    Native(Transport),
+    Pusher,
+}
+
 #[derive(Clone)]
 struct Workload {
     name: String,
-    transport: Transport,
+    protocol: Protocol,
     topics: Topics,
     /// The gateways with subscribers. The owner is an additional one.
     gateways: usize,
@@ -67,7 +77,9 @@ struct Workload {
 
 enum Case {
     Subscribers(Workload),
-    Publishers { keeps_alive: bool },
+    Publishers(publishers::Client),
+    PusherDeliveries,
+    PusherHandover,
 }
 
 /// `--subscribers` is the number of subscribers on each gateway.
@@ -92,22 +104,31 @@ pub(crate) fn run(runtime: &Runtime, options: &Options) -> io::Result<()> {
             Topics::SharedAndPersonal => "shared and personal topics",
         };
         let name = format!("{protocol}, {layout}, {gateways} x {subscribers_per_gateway} subscribers");
-        Workload { name, transport, topics, gateways, subscribers_per_gateway, duration: options.duration(8) }
+        Workload {
+            name,
+            protocol: Protocol::Native(transport),
+            topics,
+            gateways,
+            subscribers_per_gateway,
+            duration: options.duration(8),
+        }
     });
     let mut cases: Vec<_> = workloads
         .iter()
         .map(|workload| (workload.name.clone(), Case::Subscribers(workload.clone())))
         .collect();
-    cases.extend(
-        publishers::WORKLOADS.map(|(name, keeps_alive)| (name.to_owned(), Case::Publishers { keeps_alive })),
-    );
+    cases.extend(publishers::WORKLOADS.map(|(name, client)| (name.to_owned(), Case::Publishers(client))));
+    cases.push((pusher_deliveries::NAME.to_owned(), Case::PusherDeliveries));
+    cases.push((pusher_handover::NAME.to_owned(), Case::PusherHandover));
     each_workload(
         options,
         &cases,
         |(name, _)| name.as_str(),
         |(name, case)| match case {
             Case::Subscribers(workload) => run_subscribers(runtime, options, workload),
-            Case::Publishers { keeps_alive } => publishers::run(runtime, options, name, *keeps_alive),
+            Case::Publishers(client) => publishers::run(runtime, options, name, *client),
+            Case::PusherDeliveries => pusher_deliveries::run(runtime, options, subscribers_per_gateway),
+            Case::PusherHandover => pusher_handover::run(runtime, options, subscribers_per_gateway),
         },
     )
 }
@@ -194,8 +215,12 @@ async fn deliver(
             let bodies = (0..events_each).map(|round| body(round * subscribers + n));
             (format!("{topic}.{n}"), Arc::new(bodies.collect()))
         };
-        let handshake = Arc::new(kind.handshake(workload.transport, &topic, ""));
-        let socket = handshake.connect(&host.http).await?;
+        let (handshake, address) = match workload.protocol {
+            Protocol::Native(transport) => (kind.handshake(transport, &topic, ""), &host.http),
+            Protocol::Pusher => (pusher::handshake(&topic), &host.pusher),
+        };
+        let handshake = Arc::new(handshake);
+        let socket = handshake.connect(address).await?;
         // An odd stride samples the latency on every gateway.
         readers.spawn(read(socket, handshake, Arc::clone(&progress), bodies, is_shared && n % 17 == 0));
         progress.ready((n + 1).saturating_sub(CONNECTING_MAX)).await?;
@@ -228,7 +253,7 @@ async fn deliver(
         peak_kib: hosts.iter().map(|host| host.tree().peak_kib()).max().unwrap_or(0),
         figures: vec![
             (OWNER_CORES, owner_cpu_seconds / seconds),
-            ("owner_cpu_us_per_event", owner_cpu_seconds * 1e6 / published as f64),
+            (OWNER_CPU_PER_EVENT, owner_cpu_seconds * 1e6 / published as f64),
             (OWNER_SOCKETS, owner.tree().sockets() as f64),
             ("owner_kib_per_subscriber", growth(after.owner_kib, empty.owner_kib)),
             ("gateway_kib_per_subscriber", growth(after.host_kib, empty.host_kib)),

@@ -36,6 +36,7 @@ impl Format {
 }
 
 /// A publish request, split at the text of its event.
+#[derive(Clone)]
 pub(crate) struct Post {
     pub(crate) before: String,
     pub(crate) after: &'static str,

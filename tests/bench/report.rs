@@ -42,6 +42,12 @@ impl Measurement {
         self.cpu_seconds * 1e6 / self.count as f64
     }
 
+    /// Returns one of the further figures.
+    pub(crate) fn figure(&self, key: &str) -> io::Result<f64> {
+        let figure = self.figures.iter().find(|(name, _)| *name == key);
+        figure.map(|(_, value)| *value).ok_or_else(|| io::Error::other(format!("the run has no {key}")))
+    }
+
     pub(crate) fn print(&self) {
         Runs::from(self).print();
     }
@@ -98,7 +104,8 @@ impl Runs {
         Some(all)
     }
 
-    fn values(&self, key: &str) -> Vec<f64> {
+    /// Returns a figure of each run.
+    pub(crate) fn values(&self, key: &str) -> Vec<f64> {
         self.figures.iter().flatten().filter(|(name, _)| *name == key).map(|(_, value)| *value).collect()
     }
 
@@ -134,13 +141,7 @@ impl Runs {
 
     /// Prints whether a derived figure stays within an absolute limit.
     pub(crate) fn check_value(&self, metric: &str, value: f64, at_most: f64) {
-        let path = &self.path;
-        let result = verdict(value <= at_most);
-        println!(
-            "{}",
-            json!({"path": path, "metric": metric, "value": value, "at_most": at_most, "result": result})
-        );
-        eprintln!("{path}: {metric} {value:.2} (at most {at_most:.2}: {result})");
+        print_check(&self.path, metric, value, at_most);
     }
 
     /// Prints framegate's figures relative to a peer's. The targets do not apply to a baseline.
@@ -199,6 +200,16 @@ impl RatioTargets {
     pub(crate) const fn p99(self, at_most: f64) -> Self {
         Self { p99_max: Some(at_most), ..self }
     }
+}
+
+/// Prints whether a value stays within an absolute limit.
+pub(crate) fn print_check(path: &str, metric: &str, value: f64, at_most: f64) {
+    let result = verdict(value <= at_most);
+    println!(
+        "{}",
+        json!({"path": path, "metric": metric, "value": value, "at_most": at_most, "result": result})
+    );
+    eprintln!("{path}: {metric} {value:.2} (at most {at_most:.2}: {result})");
 }
 
 fn verdict(met: bool) -> &'static str {

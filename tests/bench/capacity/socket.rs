@@ -2,7 +2,7 @@
 
 use std::io;
 
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 
 use crate::subscriber::{Handshake, text_message, upgrade};
@@ -18,18 +18,29 @@ pub(crate) struct Socket(BufReader<TcpStream>);
 
 impl Socket {
     pub(crate) async fn connect(address: &str) -> io::Result<Self> {
-        let handshake = Handshake::get("/v1/ws", &upgrade("Sec-WebSocket-Protocol: framegate.v1.json\r\n"));
-        let mut socket = handshake.connect(address).await?;
-        // The server sends no message before the first operation.
-        handshake.subscribe(&mut socket).await?;
-        Ok(Self(BufReader::new(socket)))
+        Self::open(address, "/v1/ws", "Sec-WebSocket-Protocol: framegate.v1.json\r\n").await
+    }
+
+    /// Opens a WebSocket of any protocol. `headers` has additional header lines.
+    pub(crate) async fn open(address: &str, path: &str, headers: &str) -> io::Result<Self> {
+        let mut socket = BufReader::new(Handshake::get(path, &upgrade(headers)).connect(address).await?);
+        let mut head = String::new();
+        while socket.read_line(&mut head).await? > "\r\n".len() {}
+        if !head.starts_with("HTTP/1.1 101") {
+            return Err(io::Error::other(format!("the upgrade failed: {head}")));
+        }
+        Ok(Self(socket))
+    }
+
+    pub(crate) async fn send(&mut self, text: &str) -> io::Result<()> {
+        self.0.write_all(&text_message(text)).await
     }
 
     /// Sends operations in one message, and waits until all have succeeded. Each is the text of its members.
     pub(super) async fn call(&mut self, operations: &[String]) -> io::Result<()> {
         // Only the last operation has an id. The others get no response unless they fail.
         let text = format!(r#"[{{{},"id":"last"}}]"#, operations.join("},{"));
-        self.0.write_all(&text_message(&text)).await?;
+        self.send(&text).await?;
         while !self.next_text().await?.contains(r#""id":"last""#) {}
         Ok(())
     }
@@ -59,7 +70,7 @@ impl Socket {
     }
 
     /// Returns the next text message. Fails if it reports an error.
-    pub(super) async fn next_text(&mut self) -> io::Result<String> {
+    pub(crate) async fn next_text(&mut self) -> io::Result<String> {
         loop {
             let [first, length] = self.0.read_u16().await?.to_be_bytes();
             let length = match length {

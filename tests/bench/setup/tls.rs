@@ -2,7 +2,6 @@
 
 use std::io;
 use std::path::Path;
-use std::process::Command;
 use std::sync::Arc;
 
 use rustls::crypto::aws_lc_rs::default_provider;
@@ -13,31 +12,20 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
 use tokio_rustls::TlsConnector;
 
+use crate::certificate::Certificate;
 use crate::servers::Server;
-use crate::tools::output;
-
-const CREATE_CERTIFICATE: &str = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes \
-    -subj /CN=localhost -addext subjectAltName=DNS:localhost -addext basicConstraints=critical,CA:FALSE";
 
 /// Starts a server with a self-signed certificate, and replaces its HTTP address with the tunnel's.
 pub(super) fn behind_tunnel(
     runtime: &Runtime,
     start: impl Fn(&[(&str, &str)]) -> io::Result<Server>,
 ) -> io::Result<Server> {
-    let files = tempfile::tempdir()?;
-    let [certificate, key] =
-        ["server.pem", "server.key"].map(|name| files.path().join(name).display().to_string());
-    output(Command::new("openssl").args(CREATE_CERTIFICATE.split(' ')).args([
-        "-out",
-        &certificate,
-        "-keyout",
-        &key,
-    ]))?;
+    let certificate = Certificate::create()?;
     let mut server = start(&[
-        ("FRAMEGATE_LISTENERS__HTTP__TLS__CERTIFICATE_FILE", certificate.as_str()),
-        ("FRAMEGATE_LISTENERS__HTTP__TLS__KEY_FILE", key.as_str()),
+        ("FRAMEGATE_LISTENERS__HTTP__TLS__CERTIFICATE_FILE", certificate.file.as_str()),
+        ("FRAMEGATE_LISTENERS__HTTP__TLS__KEY_FILE", certificate.key_file.as_str()),
     ])?;
-    let connector = connector(Path::new(&certificate))?;
+    let connector = connector(Path::new(&certificate.file))?;
     let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0"))?;
     let address = std::mem::replace(&mut server.http, listener.local_addr()?.to_string());
     runtime.spawn(async move {
