@@ -91,6 +91,20 @@ pub trait Ownership: Send + Sync {
     fn replication(&self, _shard: ShardId) -> Option<Replication> {
         None
     }
+
+    /// Returns the addresses of the configured servers to which this handle is not connected. Does not block.
+    ///
+    /// Only framegate's own crates use this method, and it may change.
+    #[doc(hidden)]
+    fn missing_servers(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// Fails the current claim with `Unavailable`, without waiting for the store's timeout. Does not block.
+    ///
+    /// Only framegate's own crates use this method, and it may change.
+    #[doc(hidden)]
+    fn abandon(&self, _shard: ShardId) {}
 }
 
 /// Decides from successive polls of [`Ownership::owner`] whether a lease has expired.

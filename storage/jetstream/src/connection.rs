@@ -140,6 +140,11 @@ impl Connection {
         self.connected().count()
     }
 
+    pub(crate) fn missing_servers(&self) -> Vec<String> {
+        let missing = self.links.iter().filter(|link| link.connected().is_none());
+        missing.map(|link| link.url().to_owned()).collect()
+    }
+
     fn in_order(&self) -> impl Iterator<Item = (usize, &Arc<Link>)> {
         let preferred = self.preferred.load(Ordering::Relaxed);
         self.links.iter().enumerate().cycle().skip(preferred).take(self.links.len())

@@ -41,6 +41,10 @@ impl Link {
         Self { url: url.to_owned(), client: OnceLock::new(), errors: Arc::default() }
     }
 
+    pub(crate) fn url(&self) -> &str {
+        &self.url
+    }
+
     /// Makes one attempt at the first connection.
     pub(crate) async fn connect(&self, options: &Options) -> Result<Client> {
         let connect = client_options(options, Arc::clone(&self.errors))?.connect(self.url.clone());

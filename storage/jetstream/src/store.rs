@@ -238,6 +238,16 @@ impl Ownership for JetStreamStore {
         replication.servers_connected = connection.connected_count();
         Some(replication)
     }
+
+    fn missing_servers(&self) -> Vec<String> {
+        self.stream.connection.missing_servers()
+    }
+
+    fn abandon(&self, _shard: ShardId) {
+        if let Some(writer) = self.writer() {
+            writer.fail(self.stream.unavailable("this node is cut off"));
+        }
+    }
 }
 
 impl ShardStore for JetStreamStore {

@@ -325,11 +325,14 @@ impl Writer {
         loop {
             let mut sent_at = Instant::now();
             let result = stream.retry().run(|| {
-                drop(self.lock_unfailed()?);
+                // A failed claim ends the retries, even if its error is `Unavailable`.
+                if let Err(error) = self.lock_unfailed() {
+                    return Ok(Err(error));
+                }
                 sent_at = Instant::now();
-                publish.attempt()
+                publish.attempt().map(Ok)
             });
-            let error = match result {
+            let error = match result.flatten() {
                 Ok(()) => break,
                 Err(error @ StoreError::Full { .. }) => error,
                 Err(error) => return Err(error),
