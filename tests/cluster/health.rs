@@ -1,10 +1,15 @@
 //! What a cluster tells load balancers and operators about its health.
 
+use std::io::ErrorKind;
+use std::net::{TcpListener, TcpStream};
+use std::sync::Arc;
+
 use harness::gateway::run;
 use harness::{Gateway, wait_until};
 
 use crate::fencing::partition::Partition;
-use crate::gateways::{options, wait_until_paused, wait_until_unready};
+use crate::gateways::{options, wait_until_paused, wait_until_unready, with_short_lease};
+use crate::lost_gateways::proxy;
 use crate::nats::Nats;
 
 #[test]
@@ -54,7 +59,7 @@ fn a_missing_standby_or_nats_server_is_reported() {
     let follower = (nats.leader("FG_framegate_0") + 1) % 3;
     nats.kill(follower);
     let degraded = "degraded: 2 of 3 NATS replicas current, 2 of 3 NATS servers connected, 1 standby";
-    wait_for_log(degraded);
+    wait_for_log(&format!("{degraded}; not connected to {}", nats.urls()[follower]));
     wait_for_status(&standby, degraded);
     let metrics = owner.metrics();
     let gauges = ["replicas_current", "replicas", "servers_connected", "servers"];
@@ -66,4 +71,40 @@ fn a_missing_standby_or_nats_server_is_reported() {
     nats.restart(follower);
     wait_for_log("redundancy is restored");
     wait_for_status(&standby, "ok: 3 of 3 NATS replicas current, 3 of 3 NATS servers connected, 1 standby");
+}
+
+#[test]
+fn an_advertised_address_that_leads_to_another_node_is_reported() {
+    let nats = Nats::single();
+    let edge =
+        Gateway::spawn(with_short_lease(options(&nats, "e0", "")).env("FRAMEGATE_CLUSTER__EDGE", "true"));
+    let _owner = Gateway::start_with(
+        options(&nats, "g0", "").env("FRAMEGATE_CLUSTER__ADVERTISE", &edge.address("cluster")),
+    );
+    let warning = "cannot link to node g0: its address leads to node e0; check cluster.advertise on g0";
+    wait_until(warning, || edge.log().contains(warning).then_some(()));
+}
+
+#[test]
+fn links_that_cannot_be_opened_for_clients_cause_one_warning_with_the_error() {
+    let nats = Nats::single();
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let address = listener.local_addr().expect("an address").to_string();
+    let target = Arc::default();
+    let sockets = proxy(listener, Arc::clone(&target), || ());
+    let owner = Gateway::start_with(options(&nats, "g0", "").env("FRAMEGATE_CLUSTER__ADVERTISE", &address));
+    target.get_or_init(|| owner.address("cluster"));
+    let standby =
+        Gateway::start_with(options(&nats, "g1", "").env("FRAMEGATE_STORAGE__JETSTREAM__TIMEOUT_MS", "4000"));
+    // The proxy stops listening, but keeps the heartbeat link.
+    drop(sockets);
+    let error = wait_until("the proxy to close", || {
+        TcpStream::connect(&address).err().filter(|error| error.kind() == ErrorKind::ConnectionRefused)
+    });
+
+    // The standby retries several times per second until it gives up.
+    assert_eq!(standby.http().fetch("/v1/queues/q/events").status, 503);
+    let warning = format!("cannot open a link to node g0: {error}");
+    wait_until(&warning, || standby.log().contains(&warning).then_some(()));
+    assert_eq!(standby.log().matches(&warning).count(), 1, "{}", standby.log());
 }

@@ -53,8 +53,7 @@ async fn serve(node: &Node, mut stream: AcceptedStream) -> Result<(), LinkError>
         (shard.index(), shard.broker().epoch().0) == (preamble.shard, preamble.epoch) && !shard.is_draining()
     });
     let Some(shard) = shard else {
-        let error = LinkError::Failed(format!("it does not serve the shard in epoch {}", preamble.epoch));
-        return Ok(responder.reply(&mut stream, Err(error)).await?);
+        return Ok(responder.reply(&mut stream, Err(preamble.not_served_by(&node.name))).await?);
     };
     // Before the reply, because the standby may then report at once that the client has left.
     let signals = match (&preamble.purpose, preamble.id) {

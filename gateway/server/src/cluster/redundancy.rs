@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use framegate_management::Redundancy;
-use framegate_storage::ShardId;
+use framegate_storage::{Ownership, ShardId};
 use tokio::time::{Instant, sleep};
 
 use crate::node::{LocalShard, Node};
@@ -43,11 +43,20 @@ pub(super) async fn log_changes(node: &Node, shard: &LocalShard) -> Infallible {
                 continue;
             }
             match &loss {
-                Some(loss) => tracing::warn!(shard = shard.index(), "redundancy is degraded: {loss}"),
+                Some(loss) => {
+                    let missing = describe_missing_servers(shard);
+                    tracing::warn!(shard = shard.index(), "redundancy is degraded: {loss}{missing}");
+                }
                 None => tracing::info!(shard = shard.index(), "redundancy is restored"),
             }
         }
         logged = loss;
         unchanged_at = Instant::now();
     }
+}
+
+/// Returns the end of the warning, which is empty if every NATS server is connected.
+fn describe_missing_servers(shard: &LocalShard) -> String {
+    let missing = shard.store().ownership().map(Ownership::missing_servers).unwrap_or_default();
+    if missing.is_empty() { String::new() } else { format!("; not connected to {}", missing.join(", ")) }
 }

@@ -23,6 +23,7 @@ use arc_swap::ArcSwap;
 use aws_lc_rs::hmac;
 use framegate_adaptor_api::sharding::FailedLogin;
 use framegate_broker::Arrival;
+use framegate_broker::rate_limit::LogLimit;
 use framegate_storage::Owner;
 use serde::{Deserialize, Serialize};
 use socket2::SockRef;
@@ -51,6 +52,10 @@ const CALLS_MAX: usize = 256;
 /// The receive buffer of a client's link. Linux would grow it to megabytes and reopen its window in steps so large
 /// that the owner would take a slow reader for a stalled one.
 const CLIENT_RECEIVE_BYTES: usize = 128 * 1024;
+/// The minimum interval between warnings about links that cannot be opened.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+/// The start of a node's answer to a link for a shard that it does not serve. Release 0.1.3 sends the same text.
+const NOT_SERVED: &str = "it does not serve the shard";
 
 /// The first message of a link.
 #[derive(Serialize, Deserialize)]
@@ -58,6 +63,8 @@ pub(crate) struct Preamble {
     pub(crate) shard: u16,
     /// The epoch in which the sender believes the receiver to own the shard.
     pub(crate) epoch: u64,
+    /// The name of the node that the sender wants to reach. Release 0.1.3 neither sends nor reads it.
+    owner: Option<String>,
     pub(crate) purpose: Purpose,
     /// The random id of a client's link.
     pub(crate) id: Option<NonZeroU64>,
@@ -67,6 +74,17 @@ pub(crate) struct Preamble {
 impl Preamble {
     pub(crate) fn is_from_edge(&self) -> bool {
         self.fingerprint.is_edge()
+    }
+
+    /// Returns the answer of the node `receiver` if it does not serve the shard.
+    pub(crate) fn not_served_by(&self, receiver: &str) -> LinkError {
+        // Not `Refused`, because a new node may have been given the address of a dead owner.
+        LinkError::Failed(match &self.owner {
+            Some(owner) if owner != receiver => {
+                format!("its address leads to node {receiver}; check cluster.advertise on {owner}")
+            }
+            _ => format!("{NOT_SERVED} in epoch {}", self.epoch),
+        })
     }
 }
 
@@ -145,6 +163,11 @@ impl From<tokio::time::error::Elapsed> for LinkError {
     }
 }
 
+/// Returns whether `reason` is the answer of the right node, which has yet to load the shard or has given it up.
+pub(crate) fn is_not_served(reason: &str) -> bool {
+    reason.starts_with(NOT_SERVED)
+}
+
 /// An open link to an owner.
 pub(crate) struct Link {
     pub(crate) io: Box<dyn Io>,
@@ -197,6 +220,7 @@ pub(crate) struct Links {
     permits: Arc<Semaphore>,
     call_permits: Arc<Semaphore>,
     refused: AtomicU64,
+    failure_log: LogLimit,
 }
 
 impl Links {
@@ -207,7 +231,8 @@ impl Links {
         let credentials = ArcSwap::from_pointee(credentials);
         let ended = EndedLinks::default();
         let refused = AtomicU64::new(0);
-        Self { credentials, peers, ended, client_links_max, permits, call_permits, refused }
+        let failure_log = LogLimit::new(WARNING_INTERVAL, 1);
+        Self { credentials, peers, ended, client_links_max, permits, call_permits, refused, failure_log }
     }
 
     /// Returns the credentials for reloaded users and certificates. The secret stays the same.
@@ -264,7 +289,14 @@ impl Links {
         let credentials = self.credentials.load_full();
         let fingerprint = self.peers.own_fingerprint();
         let id = if matches!(purpose, Purpose::Client(_)) { random_id() } else { None };
-        let preamble = Preamble { shard, epoch: owner.epoch.0, purpose: purpose.clone(), id, fingerprint };
+        let preamble = Preamble {
+            shard,
+            epoch: owner.epoch.0,
+            owner: Some(owner.node.clone()),
+            purpose: purpose.clone(),
+            id,
+            fingerprint,
+        };
         let open = async {
             let mut io = self.connect(address, purpose).await?;
             handshake::initiate(&mut io, &credentials.key, &preamble).await?;
@@ -276,6 +308,24 @@ impl Links {
             Ok(Link { io, end, _permit: permit })
         };
         timeout(HANDSHAKE_TIMEOUT, open).await?.inspect_err(|error| self.count_refusal(error))
+    }
+
+    /// Warns, at a limited rate, that a link to a running owner could not be opened.
+    pub(crate) fn report_failure(&self, shard: u16, owner: &Owner, reason: &str) {
+        if !is_not_served(reason)
+            && let Some(suppressed) = self.failure_log.acquire()
+        {
+            let address = owner.address.as_deref();
+            let client_links = self.client_links();
+            tracing::warn!(
+                shard,
+                address,
+                client_links,
+                suppressed,
+                "cannot open a link to node {}: {reason}",
+                owner.node
+            );
+        }
     }
 
     /// Authenticates an incoming link and compares the configurations. The caller sends the reply.

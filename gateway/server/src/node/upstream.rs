@@ -56,7 +56,13 @@ async fn wait_for_owner(node: &Node, index: u16, purpose: &Purpose) -> Result<Up
                 {
                     Some(Ok(link)) => return Ok(Upstream::Remote(link, replaced)),
                     Some(Err(LinkError::Refused(reason))) => return Err(reason),
-                    Some(Err(_)) | None => drop(timeout(RETRY_DELAY, locations.changed()).await),
+                    Some(Err(LinkError::Failed(reason))) => {
+                        // If the owner has stopped, its location changes at once, and no warning is needed.
+                        if timeout(RETRY_DELAY, locations.changed()).await.is_err() {
+                            links.report_failure(index, &shard.owner, &reason);
+                        }
+                    }
+                    None => drop(timeout(RETRY_DELAY, locations.changed()).await),
                 }
             }
             // `changed` cannot fail, because the shard table holds the sender and outlives this call.
