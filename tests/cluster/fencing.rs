@@ -20,6 +20,7 @@ use serde_json::{Value, json};
 
 use self::partition::Partition;
 use crate::gateways::{options, start, wait_for_owner, wait_until_paused, with_short_lease};
+use crate::jetstream::proxy::{Mode, Proxy};
 use crate::nats::Nats;
 
 const SHOP: &str = "shards = 2\n[placement]\nshop = 1\n";
@@ -173,13 +174,16 @@ fn an_owner_holds_its_answers_while_its_lease_has_run_out_and_then_sends_them() 
 #[test]
 fn a_replaced_owner_confirms_nothing_and_accepts_no_revoked_token() {
     let nats = Nats::single();
-    let partition = Partition::new(&nats);
-    let old = Gateway::start_with(partition.route(with_short_lease(options(&nats, "g0", USERS))));
+    let proxy = Proxy::start(&nats);
+    let servers = format!("{:?}", proxy.route(nats.options()).servers);
+    let old = options(&nats, "g0", USERS).env("FRAMEGATE_STORAGE__JETSTREAM__SERVERS", &servers);
+    let old = Gateway::start_with(with_short_lease(old));
     let new = Gateway::start_with(with_short_lease(options(&nats, "g1", USERS)));
     let token = create_token(&old, "t");
     let mut readers = Readers::connect(&old);
 
-    partition.cut_all();
+    // The owner stays connected to NATS. Otherwise, it would notice that it is cut off, and close its clients.
+    proxy.set(Mode::Stall);
     wait_for_owner(&new, 0, "g1");
     // The owner's own view of its lease has ended before the takeover.
     assert!(old.http().fetch("/readyz").text().contains(LEASE_LOST));
@@ -192,7 +196,7 @@ fn a_replaced_owner_confirms_nothing_and_accepts_no_revoked_token() {
     let metrics = old.http().authorization(&bearer(&token)).fetch("/metrics");
     assert!(!metrics.text().contains("queue=\"transient\""));
 
-    partition.heal();
+    proxy.set(Mode::Forward);
     readers.assert_closed_without_replies();
     let response = read_rest(&mut peek);
     // A client that still waits after the step down is forwarded, and the new owner refuses it.

@@ -4,6 +4,7 @@ mod abandoned;
 mod amqp10;
 mod backup;
 mod compat;
+mod cut_off;
 mod edges;
 mod fencing;
 mod gateways;

@@ -1,11 +1,11 @@
-//! A TCP proxy in front of NATS that cuts a gateway off silently.
+//! A TCP proxy in front of NATS or of a cluster listener, which cuts gateways off silently.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::sync::{Arc, Condvar, Mutex};
+use std::sync::{Arc, Condvar, Mutex, OnceLock};
 use std::thread;
 
-use harness::Options;
+use harness::{Gateway, Options};
 
 use crate::nats::Nats;
 
@@ -19,13 +19,26 @@ pub(crate) struct Partition {
 
 impl Partition {
     pub(crate) fn new(nats: &Nats) -> Self {
+        Self::listen(Arc::new(nats.address(0).to_owned().into()))
+    }
+
+    /// Starts a gateway that the others reach through the returned proxy.
+    pub(crate) fn start_behind(options: Options) -> (Gateway, Self) {
+        let target = Arc::default();
+        let this = Self::listen(Arc::clone(&target));
+        let gateway =
+            Gateway::start_with(options.env("FRAMEGATE_CLUSTER__ADVERTISE", &this.address.to_string()));
+        target.get_or_init(|| gateway.address("cluster"));
+        (gateway, this)
+    }
+
+    fn listen(target: Arc<OnceLock<String>>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let this = Self { address: listener.local_addr().expect("an address"), trigger: Arc::default() };
-        let target = nats.address(0).to_owned();
         let trigger = Arc::downgrade(&this.trigger);
         thread::spawn(move || {
             while let (Ok((client, _)), Some(trigger)) = (listener.accept(), trigger.upgrade()) {
-                let Ok(server) = TcpStream::connect(&target) else { return };
+                let Ok(server) = TcpStream::connect(target.wait()) else { return };
                 relay(&client, &server, Arc::clone(&trigger));
                 relay(&server, &client, trigger);
             }

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::observer::Observer;
 use super::ownership::{initial_owner, leave};
 use super::placement::PlacementGuard;
-use super::{FAILOVER_INTERVAL, POLLS_PER_LEASE};
+use super::{FAILOVER_INTERVAL, POLLS_PER_LEASE, isolation};
 use crate::exit::{Exit, FatalError};
 use crate::link::{LinkError, Purpose, call};
 use crate::node::{DIRECTORY_AGE_MAX, LinkStatus, Location, Node, RemoteShard};
@@ -48,7 +48,8 @@ async fn run(node: &Arc<Node>, index: u16) -> Result<Infallible, FatalError> {
     // The observer reports vacancies, which only a standby acts on.
     let vacancy = watch::Sender::new(None);
     tokio::select! {
-        result = Observer::new(node, index, store, &placement, None, &vacancy).run() => Ok(result?),
+        result = Observer::new(node, index, Arc::clone(&store), &placement, None, &vacancy).run() => Ok(result?),
+        never = isolation::watch(node, index, &store) => match never {},
         result = follow_directory(node), if index == 0 => result,
     }
 }

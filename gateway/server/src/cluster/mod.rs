@@ -9,6 +9,7 @@ mod edge;
 mod forwarded;
 mod handover;
 mod inbound;
+mod isolation;
 mod observer;
 mod ownership;
 mod placement;

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::observer::{Observer, read_owner};
 use super::placement::PlacementGuard;
 use super::standby::{OwnedShards, Standby, is_recoverable};
-use super::{FAILOVER_INTERVAL, edge, redundancy, spreading};
+use super::{FAILOVER_INTERVAL, edge, isolation, redundancy, spreading};
 use crate::exit::{Exit, FatalError};
 use crate::listeners::CLUSTER;
 use crate::node::{LocalShard, Location, Node, watch_readiness};
@@ -78,7 +78,10 @@ pub(crate) async fn start(
         let address = address.clone();
         let is_recorded = Arc::clone(&is_recorded);
         tasks.spawn(async move {
-            let result = run(&standby, follower, address.as_deref(), &is_recorded).await;
+            let result = tokio::select! {
+                result = run(&standby, follower, address.as_deref(), &is_recorded) => result,
+                never = isolation::watch(&standby.node, standby.index, &standby.store) => match never {},
+            };
             let Standby { node, index, store, .. } = standby;
             // Releases a claim that was interrupted or whose broker did not start.
             let _ = timeout(CLOSE_TIMEOUT, blocking(move || store.shutdown())).await;

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use axum::http::{Method, Uri};
 use framegate_adaptor_api::sharding::VhostRoutes;
 use framegate_adaptor_api::task;
-use tokio::time::sleep;
 
 use super::{MirrorShard, State, supervisor};
 use crate::node::{LinkStatus, Listener, Location, Node};
@@ -27,7 +26,7 @@ pub(crate) async fn select(
         biased;
         result = Box::pin(wait_for_mirror(node, index, routes)) => result,
         () = signalled(&mut stopping) => Err("the server is shutting down".to_owned()),
-        () = sleep(node.owner_timeout()) => {
+        () = node.wait_expired(index) => {
             node.shards.get(index).check_ready().and(Err("this node cannot read the current users".to_owned()))
         }
     };

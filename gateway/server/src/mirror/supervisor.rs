@@ -54,11 +54,11 @@ pub(super) async fn run(node: Arc<Node>, mirror: Arc<MirrorShard>) {
     mirror.stop().await;
 }
 
-/// Completes when the mirror has been unable to deliver for as long as a new client would wait. Its clients are
-/// then better served by another gateway.
+/// Completes when the mirror has been unable to deliver for as long as a new client would wait, or this node is
+/// cut off. Its clients are then better served by another gateway.
 async fn wait_for_outage(node: &Node, mirror: &MirrorShard) {
     let mut served_at = Instant::now();
-    while served_at.elapsed() < node.owner_timeout() {
+    while served_at.elapsed() < node.owner_timeout() && !node.shards.is_cut_off(mirror.index()) {
         sleep(CHECK_INTERVAL).await;
         if node.mirrors.is_linked(mirror.index()) && mirror.broker().fence().is_open() {
             served_at = Instant::now();

@@ -114,7 +114,8 @@ impl Node {
             let mut stopping = self.stopping.clone();
             let fresh = async { while self.check_directory().is_err() && latest.changed().await.is_ok() {} };
             tokio::select! {
-                _ = timeout(self.owner_timeout(), fresh) => {}
+                () = fresh => {}
+                () = self.wait_expired(0) => {}
                 () = signalled(&mut stopping) => {}
             }
             self.stalls.record_wait(since);

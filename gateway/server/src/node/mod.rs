@@ -22,6 +22,7 @@ use framegate_adaptor_api::internal::Reloads;
 use framegate_adaptor_api::{Adaptors, HttpContext, UnfinishedBudget, Views};
 use framegate_broker::{Broker, Name};
 use tokio::sync::watch;
+use tokio::time::timeout;
 
 pub(crate) use self::exclusive::ExclusiveShards;
 pub(crate) use self::freshness::{DIRECTORY_AGE_MAX, IdentityPolls};
@@ -155,6 +156,13 @@ impl Node {
     /// Returns how long a client waits for its shard to have an owner.
     pub(crate) fn owner_timeout(&self) -> Duration {
         Duration::from_millis(self.config.storage.jetstream.timeout_ms)
+    }
+
+    /// Completes when a client should stop waiting for a shard: after [`Self::owner_timeout`], or as soon as this
+    /// node is cut off from the shard.
+    pub(crate) async fn wait_expired(&self, index: u16) {
+        // Boxed, so that the futures of connections stay small.
+        let _ = Box::pin(timeout(self.owner_timeout(), self.shards.wait_for_cut_off(index))).await;
     }
 }
 

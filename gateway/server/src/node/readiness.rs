@@ -2,7 +2,8 @@
 //!
 //! A takeover or a NATS election pauses all nodes at once, and new clients wait for it to end. If each node
 //! reported the pause as a failure, a load balancer would have no server left and would refuse those clients.
-//! A node that has served clients therefore stays ready for as long as a client would wait.
+//! A node that has served clients therefore stays ready for as long as a client would wait, unless it is cut off
+//! from the others.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -36,6 +37,13 @@ pub(crate) struct ReadinessTracker {
 
 impl ReadinessTracker {
     pub(crate) fn check(&self, node: &Node) -> Readiness {
+        if let Some(index) = (0..node.config.shards).find(|index| node.shards.is_cut_off(*index)) {
+            // The time that the node needs to catch up afterwards is not a pause of the whole cluster either.
+            *self.served_at.locked() = None;
+            let detail = node.shards.get(index).check_ready().err().map(|reason| format!(": {reason}"));
+            let reason = format!("this node is cut off from shard {index}{}", detail.unwrap_or_default());
+            return Readiness::Unavailable(Outage::Shard(reason));
+        }
         let Err(outage) = check_serving(node) else {
             *self.served_at.locked() = Some(Instant::now());
             return Readiness::Serving;

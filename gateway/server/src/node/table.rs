@@ -8,6 +8,7 @@ use tokio::sync::watch;
 
 use super::shard::LocalShard;
 use crate::rolling::Succession;
+use crate::shutdown::signalled;
 
 #[derive(Clone, Default)]
 pub(crate) enum Location {
@@ -49,6 +50,13 @@ impl RemoteShard {
     /// Returns the signal that closes all links of this epoch, which a hung owner would leave open.
     pub(crate) fn replaced(&self) -> watch::Receiver<bool> {
         self.replaced.subscribe()
+    }
+
+    /// Closes the links that have been opened to this owner.
+    fn close_links(&self) {
+        // If the owner has closed a link, more input would reset it and discard the rest of its output.
+        self.end_input();
+        self.replaced.send_replace(true);
     }
 
     /// Stops forwarding the input of clients, because this node is stopping or the owner was replaced.
@@ -112,6 +120,7 @@ pub(crate) struct ShardTable {
 #[derive(Default)]
 struct Entry {
     location: watch::Sender<Location>,
+    is_cut_off: watch::Sender<bool>,
     takeovers: AtomicU64,
     succession: Succession,
     /// Each forwarded request that may remove messages holds a receiver.
@@ -186,10 +195,32 @@ impl ShardTable {
             entry.takeovers.fetch_add(1, Ordering::Relaxed);
         }
         if let Location::Remote(previous, _) = entry.location.send_replace(location) {
-            // If the owner has closed a link, more input would reset it and discard the rest of its output.
-            previous.end_input();
-            previous.replaced.send_replace(true);
+            previous.close_links();
         }
+    }
+
+    /// Closes the current links to the owner of a remote shard. Later links are not affected.
+    pub(crate) fn close_links(&self, index: u16) {
+        self.entry(index).location.send_modify(|location| {
+            if let Location::Remote(shard, _) = location {
+                shard.close_links();
+                *shard = Arc::new(RemoteShard::new(index, shard.owner.clone()));
+            }
+        });
+    }
+
+    /// Records whether this node is cut off from the shard; see `cluster::isolation`.
+    pub(crate) fn set_cut_off(&self, index: u16, is_cut_off: bool) {
+        self.entry(index).is_cut_off.send_replace(is_cut_off);
+    }
+
+    pub(crate) fn is_cut_off(&self, index: u16) -> bool {
+        *self.entry(index).is_cut_off.borrow()
+    }
+
+    /// Waits until this node is cut off from the shard. Cancel-safe.
+    pub(super) async fn wait_for_cut_off(&self, index: u16) {
+        signalled(&mut self.entry(index).is_cut_off.subscribe()).await;
     }
 
     /// Updates the link status of a remote shard, and returns whether it changed.

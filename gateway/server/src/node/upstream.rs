@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use super::{LinkStatus, LocalShard, Location, Node};
 use crate::link::{Link, LinkError, Purpose};
@@ -27,7 +27,7 @@ pub(crate) async fn connect(node: &Node, index: u16, purpose: &Purpose) -> Resul
         biased;
         result = Box::pin(wait_for_owner(node, index, purpose)) => result,
         () = signalled(&mut stopping) => Err("the server is shutting down".to_owned()),
-        () = sleep(node.owner_timeout()) => {
+        () = node.wait_expired(index) => {
             node.shards.get(index).check_ready().and(Err("its owner accepts no further link".to_owned()))
         }
     };
