@@ -76,7 +76,7 @@ def amqp_connection(
     # Without heartbeats, only the cluster can detect that the gateway of a client has failed.
     options = {"heartbeat": 0, "blocked_connection_timeout": TIMEOUT_S} | options
     credentials = pika.PlainCredentials(user, password)
-    parameters = pika.ConnectionParameters("127.0.0.1", gateway.port("amqp"), vhost, credentials, **options)
+    parameters = pika.ConnectionParameters(gateway.host.address, gateway.port("amqp"), vhost, credentials, **options)
     try:
         return pika.BlockingConnection(parameters)
     except ValueError as error:
@@ -92,7 +92,7 @@ def amqp_channel(gateway: Gateway, vhost: str) -> Iterator[Any]:
 
 @contextlib.contextmanager
 def job_connection(gateway: Gateway) -> Iterator[Any]:
-    connection = bunqueue.Connection("127.0.0.1", gateway.port("bunqueue"), command_timeout=TIMEOUT_S)
+    connection = bunqueue.Connection(gateway.host.address, gateway.port("bunqueue"), command_timeout=TIMEOUT_S)
     with contextlib.closing(connection):
         # With its `token` option, the client waits for the whole timeout if the connection closes during the login.
         connection.call({"cmd": "Auth", "token": ADMIN_TOKEN})

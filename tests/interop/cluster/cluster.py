@@ -7,6 +7,7 @@ from pathlib import Path
 
 from gateway_node import Gateway
 from jetstream import JetStream
+from process import LOOPBACK, Host
 from tls import create_certificate
 from wait import until
 
@@ -22,25 +23,27 @@ class Cluster:
         credentials: bool = False,
         tls: bool = False,
         edge: bool = False,
+        hosts: Sequence[Host] = (LOOPBACK,) * 4,
     ) -> None:
         """There is a second shard if `on_shard_1` names vhosts. Without `credentials`, clients are anonymous.
 
         `tls` applies to the links between the gateways, and to their connections to NATS. `edge` adds an edge gateway.
+        The first three `hosts` each run a gateway and a NATS node, and the fourth runs the edge.
         """
         placement = dict.fromkeys(on_shard_1, 1)
-        certificate = create_certificate(home) if tls else None
+        certificate = create_certificate(home, {host.address for host in hosts}) if tls else None
         if not binary:
             # The faults expect a shard to stay where it is. An older `binary` would refuse the setting.
             environment = {"FRAMEGATE_CLUSTER__SPREAD_AFTER_MS": "0", **(environment or {})}
         binary = binary or Path(os.environ["FRAMEGATE_BIN"])
-        self.jetstream = JetStream(home, 2 if on_shard_1 else 1, store_mib, certificate)
+        self.jetstream = JetStream(home, hosts, 2 if on_shard_1 else 1, store_mib, certificate)
         self.gateways = [
-            Gateway(home, f"g{index}", binary, self.jetstream, placement, credentials, certificate, environment)
-            for index in range(3)
+            Gateway(home, f"g{index}", host, binary, self.jetstream, placement, credentials, certificate, environment)
+            for index, host in enumerate(hosts[:3])
         ]
         as_edge = {**(environment or {}), "FRAMEGATE_CLUSTER__EDGE": "true"}
         self.edges = [
-            Gateway(home, name, binary, self.jetstream, placement, credentials, certificate, as_edge)
+            Gateway(home, name, hosts[3], binary, self.jetstream, placement, credentials, certificate, as_edge)
             for name in (["e0"] if edge else [])
         ]
         # The owners that `owners` has seen for each shard, oldest first.
@@ -64,8 +67,8 @@ class Cluster:
         for process in [*self.gateways, *self.edges, *self.jetstream.nodes]:
             process.kill()
         for gateway in self.gateways + self.edges:
-            gateway.nats_network.close()
-            gateway.peer_network.close()
+            for proxy in gateway.proxies:
+                proxy.close()
 
     def without(self, *excluded: Gateway) -> list[Gateway]:
         return [gateway for gateway in self.gateways if gateway not in excluded]

@@ -1,4 +1,4 @@
-"""Gateways, each with its own network paths to JetStream and from its peers."""
+"""Gateways. On loopback, each has its own proxies to JetStream and from its peers."""
 
 import json
 from collections.abc import Mapping
@@ -8,7 +8,7 @@ from typing import Any
 import urllib3
 from jetstream import PASSWORD, JetStream
 from network import Network
-from process import Process
+from process import LOOPBACK, Host, Process
 from tls import Certificate
 
 LEASE_S = 2
@@ -30,6 +30,7 @@ class Gateway(Process):
         self,
         home: Path,
         name: str,
+        host: Host,
         binary: Path,
         jetstream: JetStream,
         placement: Mapping[str, int],
@@ -38,8 +39,15 @@ class Gateway(Process):
         environment: Mapping[str, str] | None,
     ) -> None:
         self._ports_file = home / f"{name}.ports"
-        self.nats_network = Network([node.port for node in jetstream.nodes])
-        self.peer_network = Network([self._ports_file])
+        servers = [f"nats://{node.host.address}:{node.port}" for node in jetstream.nodes]
+        advertise = ""
+        self.proxies: list[Network] = []
+        if host == LOOPBACK:
+            self.nats_network = Network([node.port for node in jetstream.nodes])
+            self.peer_network = Network([self._ports_file])
+            self.proxies = [self.nats_network, self.peer_network]
+            servers = [f"nats://127.0.0.1:{port}" for port in self.nats_network.ports]
+            advertise = f'advertise = "127.0.0.1:{self.peer_network.ports[0]}"'
         everything = 'permissions = [{ vhost = "*", configure = ".*", write = ".*", read = ".*" }]'
         auth = f"""
             [[auth.users]]
@@ -66,13 +74,13 @@ class Gateway(Process):
             placement = {{ {", ".join(f"{vhost} = {shard}" for vhost, shard in placement.items())} }}
             [storage]
             backend = "jetstream"
-            jetstream.servers = {json.dumps([f"nats://127.0.0.1:{port}" for port in self.nats_network.ports])}
+            jetstream.servers = {json.dumps(servers)}
             jetstream.user = "gateways"
             jetstream.password = "{PASSWORD}"
             {tls}
             [cluster]
             node = "{name}"
-            advertise = "127.0.0.1:{self.peer_network.ports[0]}"
+            {advertise}
             secret = "the secret of the fault injection suite"
             lease_ms = {LEASE_S * 1000}
             [limits]
@@ -83,9 +91,9 @@ class Gateway(Process):
             {auth if credentials else ""}
         """)
         arguments: list[str | Path] = ["--config", self.config, "--ports-file", self._ports_file]
-        arguments += [f"--listen={listener}=127.0.0.1:0" for listener in LISTENERS]
+        arguments += [f"--listen={listener}={host.address}:0" for listener in LISTENERS]
         arguments += [f"--listen={listener}=off" for listener in UNUSED_LISTENERS]
-        super().__init__(home, name, binary, arguments, environment)
+        super().__init__(home, name, binary, arguments, environment, host)
 
     def stop(self) -> None:
         self.check_running()
@@ -100,12 +108,17 @@ class Gateway(Process):
         return int(json.loads(self._ports_file.read_text())[listener].rpartition(":")[2])
 
     def url(self, path: str) -> str:
-        return f"http://127.0.0.1:{self.port('http')}{path}"
+        return f"http://{self.host.address}:{self.port('http')}{path}"
 
     def is_serving(self) -> bool | None:
         """Returns whether /readyz reports neither a failure nor a pause, or None without a response."""
         response = self._get("/readyz")
         return response.data == b"ready\n" if response else None
+
+    def unready_reason(self) -> str | None:
+        """Returns the body of /readyz if it reports a failure."""
+        response = self._get("/readyz")
+        return response.data.decode() if response and response.status != 200 else None
 
     def claims(self) -> tuple[tuple[str | None, int], ...]:
         """Returns the owner and the epoch of each shard as this gateway knows them, or nothing without a response."""

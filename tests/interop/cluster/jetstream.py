@@ -1,4 +1,4 @@
-"""A three-node NATS JetStream cluster on loopback."""
+"""A three-node NATS JetStream cluster."""
 
 import asyncio
 import contextlib
@@ -10,13 +10,13 @@ import random
 import shutil
 import socket
 import ssl
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
 import nats
 import urllib3
-from process import Process
+from process import Host, Process
 from tls import Certificate
 from wait import until
 
@@ -51,22 +51,23 @@ def free_ports(count: int) -> list[int]:
 
 
 class Node(Process):
-    def __init__(self, home: Path, name: str, ports: list[int], settings: str) -> None:
-        self.port, self._monitor_port = ports
+    def __init__(self, home: Path, name: str, host: Host, ports: list[int], settings: str) -> None:
+        self.route_port, self.port, self._monitor_port = ports
         self._store = home / name
         config = home / f"{name}.conf"
         config.write_text(f"""
             server_name: {name}
-            listen: "127.0.0.1:{self.port}"
-            http: "127.0.0.1:{self._monitor_port}"
+            listen: "{host.address}:{self.port}"
+            http: "{host.address}:{self._monitor_port}"
             {settings}
         """)
-        super().__init__(home, name, Path(os.environ["NATS_SERVER"]), ["-c", config])
+        super().__init__(home, name, Path(os.environ["NATS_SERVER"]), ["-c", config], host=host)
 
     def monitor(self, path: str) -> Any:
         """Returns a monitoring document, which is empty if the node fails to answer."""
+        url = f"http://{self.host.address}:{self._monitor_port}{path}"
         with contextlib.suppress(urllib3.exceptions.HTTPError):
-            response = urllib3.request("GET", f"http://127.0.0.1:{self._monitor_port}{path}", retries=False, timeout=5)
+            response = urllib3.request("GET", url, retries=False, timeout=5)
             if response.status == 200:
                 return response.json()
         return {}
@@ -96,10 +97,13 @@ class Node(Process):
 
 
 class JetStream:
-    def __init__(self, home: Path, shards: int, store_mib: int, certificate: Certificate | None) -> None:
+    def __init__(
+        self, home: Path, hosts: Sequence[Host], shards: int, store_mib: int, certificate: Certificate | None
+    ) -> None:
         self._shards, self._certificate = shards, certificate
-        route_ports, ports = (all_ports := free_ports(9))[:3], all_ports[3:]
-        routes = ", ".join(f'"nats://127.0.0.1:{port}"' for port in route_ports)
+        ports = free_ports(9)
+        route_addresses = [f"{hosts[index].address}:{ports[index]}" for index in range(3)]
+        routes = ", ".join(f'"nats://{address}"' for address in route_addresses)
         tls = f'tls {{ cert_file: "{certificate.file}", key_file: "{certificate.key_file}" }}' if certificate else ""
         self.nodes: list[Node] = []
         for index in range(3):
@@ -107,7 +111,7 @@ class JetStream:
             settings = f"""
                 {tls}
                 jetstream {{ store_dir: "{home / name}", sync_interval: always, max_file_store: {store_mib}MB }}
-                cluster {{ name: c, listen: "127.0.0.1:{route_ports[index]}", routes: [{routes}] }}
+                cluster {{ name: c, listen: "{route_addresses[index]}", routes: [{routes}] }}
                 accounts {{
                     # An account's limit counts all three replicas.
                     gateways {{
@@ -117,7 +121,7 @@ class JetStream:
                     neighbor {{ jetstream: enabled, users: [{{ user: neighbor, password: {PASSWORD} }}] }}
                 }}
             """
-            self.nodes.append(Node(home, name, ports[index::3], settings))
+            self.nodes.append(Node(home, name, hosts[index], ports[index::3], settings))
 
     def wait_healthy(self) -> None:
         """Waits until every node has joined the cluster and has caught up with the streams that it knows."""
@@ -195,7 +199,7 @@ class JetStream:
     def _retry(self, account: str, operation: Callable[[Any], Awaitable[None]]) -> None:
         """Runs an idempotent operation until it succeeds, because requests fail during elections."""
         errors = []
-        url = f"nats://{account}:{PASSWORD}@127.0.0.1:{self.nodes[0].port}"
+        url = f"nats://{account}:{PASSWORD}@{self.nodes[0].host.address}:{self.nodes[0].port}"
         context = ssl.create_default_context(cafile=self._certificate.file) if self._certificate else None
 
         async def attempt() -> bool:

@@ -5,9 +5,21 @@ import os
 import signal
 import subprocess
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 
 from wait import TIMEOUT_S, until
+
+
+@dataclass(frozen=True)
+class Host:
+    """Where a process listens, and the command that starts it there."""
+
+    address: str
+    launcher: tuple[str, ...] = ()
+
+
+LOOPBACK = Host("127.0.0.1")
 
 
 class Process:
@@ -18,8 +30,10 @@ class Process:
         binary: Path,
         arguments: Sequence[str | Path],
         environment: Mapping[str, str] | None = None,
+        host: Host = LOOPBACK,
     ) -> None:
         self.name = name
+        self.host = host
         # Takes effect at the next start.
         self.binary = binary
         self._log = home / f"{name}.log"
@@ -28,10 +42,14 @@ class Process:
         self._child: subprocess.Popen[bytes] | None = None
 
     def start(self) -> None:
+        command = [*self.host.launcher, self.binary, *self._arguments]
         with self._log.open("ab") as log:
             self._child = subprocess.Popen(
-                [self.binary, *self._arguments], env=self._environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log
+                command, env=self._environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log
             )
+
+    def log(self) -> str:
+        return self._log.read_text(errors="replace")
 
     def stop(self) -> None:
         """Sends SIGTERM and waits for a clean exit."""

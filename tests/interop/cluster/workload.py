@@ -143,9 +143,9 @@ class Workload:
         for client in self._clients:
             client.stop()
 
-    def wait_for_progress(self, gateways: Sequence[Gateway] | None = None) -> None:
+    def wait_for_progress(self, gateways: Sequence[Gateway] | None = None, edges: bool = True) -> None:
         """Waits until the schedule has run, and each client of `gateways` and the edges has done a new operation."""
-        selected = {*(gateways or self._gateways), *self._edges}
+        selected = {*(gateways or self._gateways), *(self._edges if edges else [])}
         awaited = self._publishers + self._consumers + self._changers
         awaited = [client for client in awaited if selected.issuperset(client.gateways)]
         since, cron_jobs = time.monotonic(), len(self.history.cron_jobs)
