@@ -73,6 +73,15 @@ class Selection(unittest.TestCase):
     def test_only_all_selects_the_release_build(self):
         self.assertEqual(self.selected("--all"), SUITES)
 
+    def test_a_suite_that_the_machine_does_not_support_is_omitted_with_the_reason(self):
+        script = self.root / "tests/interop/partitions/supported"
+        script.parent.mkdir(parents=True)
+        script.touch(0o755)
+        for status, expected in [(0, "run partitions 5 --all"), (1, "omit partitions 5 needs root")]:
+            script.write_text(f"#!/bin/sh\necho needs root\nexit {status}\n")
+            output = subprocess.check_output([self.root / ".ci/select", "--all"], text=True)
+            self.assertIn(expected, output.splitlines())
+
     def test_four_groups_of_commits_rotate_through_every_suite(self):
         due = {}
         while len(due) < 4:
