@@ -17,7 +17,7 @@ from cluster import Cluster
 from gateway_node import ADMIN_TOKEN, Gateway
 from harness import Report, check_history, cluster_under_load, run_suite
 from history import Resource
-from pusher import ENVIRONMENT, Members
+from pusher_members import ENVIRONMENT, Members
 from wait import until
 from workload import Workload
 
