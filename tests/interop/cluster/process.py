@@ -48,8 +48,10 @@ class Process:
                 command, env=self._environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log
             )
 
-    def log(self) -> str:
-        return self._log.read_text(errors="replace")
+    def has_logged(self, *texts: str) -> bool:
+        """Returns whether one line of the log has all the texts."""
+        lines = self._log.read_text(errors="replace").splitlines()
+        return any(all(text in line for text in texts) for line in lines)
 
     def stop(self) -> None:
         """Sends SIGTERM and waits for a clean exit."""

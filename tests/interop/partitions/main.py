@@ -24,12 +24,7 @@ def exhaust_local_ports(edge: Gateway) -> None:
     with local_ports_limited(edge.host, LOCAL_PORTS), contextlib.ExitStack() as connections:
         for _ in range(LOCAL_PORTS + 1):
             connections.enter_context(socket.create_connection((edge.host.address, edge.port("amqp"))))
-
-        def has_warned() -> bool:
-            lines = edge.log().splitlines()
-            return any("cannot open a link" in line and f"os error {errno.EADDRNOTAVAIL}" in line for line in lines)
-
-        until("the warning", has_warned)
+        until("the warning", lambda: edge.has_logged("cannot open a link", f"os error {errno.EADDRNOTAVAIL}"))
 
 
 def main() -> int:

@@ -49,6 +49,9 @@ class Gateway(Server, cluster.Gateway):
         bind(self, queue, topic, arguments)
         assert self.stop() == 0
 
+    def log(self) -> str:
+        return self._log.read_text(errors="replace")
+
 
 @contextlib.contextmanager
 def amqp_channel(gateway: cluster.Gateway) -> Iterator[BlockingChannel]:
