@@ -80,7 +80,7 @@ impl Owner {
             Report::Leave(id) => return self.registry(scope).leave(gateway, id),
             Report::ClientEvent(event) => self.webhooks.get(&scope.app)?.send_client_event(&event),
             Report::CacheMiss(channel) => {
-                self.webhooks.get(&scope.app)?.send(EventKind::CacheMiss, &channel, &[])
+                self.webhooks.get(&scope.app)?.send(EventKind::CacheMiss, &channel, &[]);
             }
             Report::Terminated => _ = self.gateways.get_mut(&gateway)?.unconfirmed.pop_front()?.send(()),
         }

@@ -165,7 +165,7 @@ impl Roster {
             }
             Order::MemberAdded(channel, user) => self.channels.get_mut(&channel)?.add_member(&channel, user),
             Order::MemberRemoved(channel, id) => {
-                self.channels.get_mut(&channel)?.remove_member(&channel, &id)
+                self.channels.get_mut(&channel)?.remove_member(&channel, &id);
             }
             Order::Terminate { id, .. } if self.last_termination.covers(id) => {}
             Order::Terminate { id, user_id, age_ms } => {
