@@ -86,6 +86,38 @@ fn an_advertised_address_that_leads_to_another_node_is_reported() {
 }
 
 #[test]
+fn a_standby_or_an_edge_reports_its_own_wrong_addresses() {
+    let nats = Nats::single();
+    let owner = Gateway::start_with(options(&nats, "g0", ""));
+    let standby = Gateway::start_with(
+        options(&nats, "g1", "").env("FRAMEGATE_CLUSTER__ADVERTISE", &owner.address("cluster")),
+    );
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let address = listener.local_addr().expect("an address").to_string();
+    let target = Arc::default();
+    let probes = proxy(listener, Arc::clone(&target), || ());
+    // The port is in use, but not by NATS.
+    let mistyped = format!("nats://{}", owner.address("messagex"));
+    let servers = format!("{:?}", [&nats.urls()[0], &mistyped]);
+    let [mut correct, edge] = [
+        options(&nats, "g2", "").env("FRAMEGATE_CLUSTER__ADVERTISE", &address),
+        options(&nats, "e0", "").env("FRAMEGATE_CLUSTER__EDGE", "true"),
+    ]
+    .map(|options| Gateway::start_with(options.env("FRAMEGATE_STORAGE__JETSTREAM__SERVERS", &servers)));
+    target.get_or_init(|| correct.address("cluster"));
+
+    let missing = format!("this node is not connected to NATS at {mistyped}");
+    let misdirected = "its address leads to node g0; check cluster.advertise on g1";
+    for (gateway, warning) in [(&standby, misdirected), (&correct, &missing), (&edge, &missing)] {
+        wait_until(warning, || gateway.log().contains(warning).then_some(()));
+    }
+    wait_until("the probe", || (!probes.lock().expect("lock").is_empty()).then_some(()));
+    correct.terminate();
+    assert!(correct.wait().success());
+    assert!(!correct.log().contains("cluster.advertise"), "{}", correct.log());
+}
+
+#[test]
 fn links_that_cannot_be_opened_for_clients_cause_one_warning_with_the_error() {
     let nats = Nats::single();
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");

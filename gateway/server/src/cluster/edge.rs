@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::observer::Observer;
 use super::ownership::{initial_owner, leave};
 use super::placement::PlacementGuard;
-use super::{FAILOVER_INTERVAL, POLLS_PER_LEASE, isolation};
+use super::{FAILOVER_INTERVAL, POLLS_PER_LEASE, isolation, self_check};
 use crate::exit::{Exit, FatalError};
 use crate::link::{LinkError, Purpose, call};
 use crate::node::{DIRECTORY_AGE_MAX, LinkStatus, Location, Node, RemoteShard};
@@ -50,6 +50,7 @@ async fn run(node: &Arc<Node>, index: u16) -> Result<Infallible, FatalError> {
     tokio::select! {
         result = Observer::new(node, index, Arc::clone(&store), &placement, None, &vacancy).run() => Ok(result?),
         never = isolation::watch(node, index, &store) => match never {},
+        never = self_check::run(node, index, &store) => match never {},
         result = follow_directory(node), if index == 0 => result,
     }
 }

@@ -107,6 +107,7 @@ async fn serve(node: &Node, mut stream: AcceptedStream) -> Result<(), LinkError>
             let answer = super::spreading::answer(node, &shard, &successor, owned);
             return Ok(write_json(&mut stream, &answer).await?);
         }
+        Purpose::Probe => return Ok(()),
         Purpose::Route => {
             relays::serve(node, &shard, Box::new(stream)).await;
             return Ok(());

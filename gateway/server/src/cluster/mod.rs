@@ -14,6 +14,7 @@ mod observer;
 mod ownership;
 mod placement;
 pub(crate) mod redundancy;
+mod self_check;
 mod spreading;
 mod standby;
 

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::observer::{Observer, read_owner};
 use super::placement::PlacementGuard;
 use super::standby::{OwnedShards, Standby, is_recoverable};
-use super::{FAILOVER_INTERVAL, edge, isolation, redundancy, spreading};
+use super::{FAILOVER_INTERVAL, edge, isolation, redundancy, self_check, spreading};
 use crate::exit::{Exit, FatalError};
 use crate::listeners::CLUSTER;
 use crate::node::{LocalShard, Location, Node, watch_readiness};
@@ -81,6 +81,7 @@ pub(crate) async fn start(
             let result = tokio::select! {
                 result = run(&standby, follower, address.as_deref(), &is_recorded) => result,
                 never = isolation::watch(&standby.node, standby.index, &standby.store) => match never {},
+                never = self_check::run(&standby.node, standby.index, &standby.store) => match never {},
             };
             let Standby { node, index, store, .. } = standby;
             // Releases a claim that was interrupted or whose broker did not start.

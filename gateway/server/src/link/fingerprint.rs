@@ -53,7 +53,9 @@ impl Details {
     /// Fails if linking a standby to this owner could give anonymous clients access that they lack now.
     fn check_access(&self, standby: &Self) -> Result<(), String> {
         if self.lacks_credentials() && standby.is_exposed {
-            return Err("the owner has no credentials, but the standby listens beyond loopback".to_owned());
+            let reason = "the owner has no credentials, but the standby listens beyond loopback; add a user or \
+                          a token on every node, or set auth.require_login";
+            return Err(reason.to_owned());
         }
         if standby.lacks_credentials() && !self.lacks_credentials() && !standby.has_joined {
             return Err("the standby has no credentials; add some, or set auth.require_login".to_owned());
@@ -180,7 +182,9 @@ impl Fingerprint {
         if !fixed.is_empty() {
             return Err(format!("{}; {} must be equal on all nodes", differ_in(&keys), fixed.join(", ")));
         }
-        ours.check_access(theirs).map_err(|reason| format!("{}; {reason}", differ_in(&keys)))?;
+        if let Err(reason) = ours.check_access(theirs) {
+            return Err(if keys.is_empty() { reason } else { format!("{}; {reason}", differ_in(&keys)) });
+        }
         // While a limit is raised, the nodes that still have the old one go on forwarding their clients. They
         // do not claim the shard.
         if theirs.has_joined { Ok(()) } else { self.check_retention_of(standby) }

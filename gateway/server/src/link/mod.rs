@@ -115,6 +115,8 @@ pub(crate) enum Purpose {
     Spread { successor: String, owned: usize },
     /// The bytes of a route's connection to a vhost of the shard.
     Route,
+    /// No data. A node checks that its advertised address leads to itself.
+    Probe,
 }
 
 /// The connection details of a forwarded client.
@@ -310,6 +312,18 @@ impl Links {
         timeout(HANDSHAKE_TIMEOUT, open).await?.inspect_err(|error| self.count_refusal(error))
     }
 
+    /// Checks that `address` leads to the node `name`, which must be this one.
+    pub(crate) async fn probe(&self, name: &str, address: &str) -> Result<(), LinkError> {
+        let mut own = Owner::default();
+        own.node = name.to_owned();
+        own.address = Some(address.to_owned());
+        // No shard has this index, so the node that is reached only compares its name.
+        match self.open(u16::MAX, &own, &Purpose::Probe).await {
+            Err(LinkError::Failed(reason)) if is_not_served(&reason) => Ok(()),
+            result => result.map(drop),
+        }
+    }
+
     /// Warns, at a limited rate, that a link to a running owner could not be opened.
     pub(crate) fn report_failure(&self, shard: u16, owner: &Owner, reason: &str) {
         if !is_not_served(reason)
@@ -336,7 +350,10 @@ impl Links {
         let credentials = self.credentials.load_full();
         let accept = async {
             let (preamble, responder) = handshake::accept::<Preamble>(stream, &credentials.key).await?;
-            if let Err(error) = self.peers.admit(&preamble.fingerprint) {
+            // Admitting a probe would count as having joined a cluster.
+            if !matches!(preamble.purpose, Purpose::Probe)
+                && let Err(error) = self.peers.admit(&preamble.fingerprint)
+            {
                 responder.reply(stream, Err(error.clone())).await?;
                 return Err(error);
             }
