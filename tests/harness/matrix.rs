@@ -57,8 +57,8 @@ pub fn conversions(metrics: &Metrics, protocol: &str, direction: &str) -> usize 
 pub fn check_all_pairs(gateway: &Gateway, owner: &Gateway) {
     let read = || (owner.metrics(), (gateway.pid() != owner.pid()).then(|| gateway.metrics()));
     let total = |(owner, standby): &(Metrics, Option<Metrics>), protocol: &str, direction: &str| {
-        // A standby serves topic streams and WebSockets of CloudEvents itself.
-        let standby = standby.as_ref().filter(|_| protocol == "cloudevents");
+        // A standby serves the publishers and subscribers of these protocols itself.
+        let standby = standby.as_ref().filter(|_| matches!(protocol, "cloudevents" | "pusher"));
         conversions(owner, protocol, direction) + standby.map_or(0, |it| conversions(it, protocol, direction))
     };
     let mut miscounted = BTreeSet::new();
