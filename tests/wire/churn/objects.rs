@@ -129,7 +129,8 @@ fn run_job(client: &mut Bunqueue, name: &str, outcome: &str) {
             ("maxAttempts", 1.into()),
         ],
     );
-    let reply = client.ok("PULL", [("queue", name.into()), ("owner", name.into())]);
+    // A lock's timer stays until it is due. With the default of 30 s, a fast machine keeps those of both rounds.
+    let reply = client.ok("PULL", [("queue", name.into()), ("owner", name.into()), ("lockTtl", 5000.into())]);
     client.ok("AddLog", [id(), ("message", name.into())]);
     client.ok(outcome, [id(), ("token", reply.get("token").clone()), ("result", name.into())]);
 }
