@@ -1,7 +1,4 @@
-//! Generates `docs/reference/limits.md` from the constants of the `limits.rs` files.
-//!
-//! The first paragraph of a constant's doc comment describes it. A constant whose comment starts with
-//! `Internal:` is left out, because clients cannot observe it.
+//! Generates `docs/reference/limits.md` from the rows in `limits.txt` and the values of their constants.
 
 use syn::{BinOp, Expr, ExprLit, Item, ItemConst, Lit};
 
@@ -9,52 +6,25 @@ use super::units::{with_commas, with_unit};
 use super::{assert_page_is_current, read, row, table, with_contents};
 use crate::syntax::parse;
 
-/// The title of each section, and its file.
-const FILES: &[(&str, &str)] = &[
-    ("Queues, topics, sessions and jobs", "gateway/broker/src/limits.rs"),
-    ("Users, tokens and vhosts", "gateway/management/src/identity/limits.rs"),
-    ("JSON Web Tokens", "gateway/server/src/auth/jwt/limits.rs"),
-    ("Login services", "gateway/server/src/auth/jwt/service/limits.rs"),
-    ("MQTT bridges", "adaptors/mqtt/src/bridge/limits.rs"),
-    ("TCP and WebSocket connections", "adaptors/api/src/driver/limits.rs"),
-    ("HTTP publishing, subscriptions and webhooks", "adaptors/cloudevents/src/limits.rs"),
-    ("Raw TCP (MessageX)", "adaptors/messagex/src/limits.rs"),
-    ("AMQP", "adaptors/amqp/src/limits.rs"),
-    ("bunqueue", "adaptors/bunqueue/src/limits.rs"),
-    ("EventMesh", "adaptors/eventmesh/src/limits.rs"),
-    ("A2A", "adaptors/a2a/src/limits.rs"),
-    ("Pusher", "adaptors/pusher/src/limits.rs"),
+/// The files that collect the fixed limits of a crate or module.
+const FILES: &[&str] = &[
+    "gateway/broker/src/limits.rs",
+    "gateway/management/src/identity/limits.rs",
+    "gateway/server/src/auth/jwt/limits.rs",
+    "gateway/server/src/auth/jwt/service/limits.rs",
+    "adaptors/mqtt/src/bridge/limits.rs",
+    "adaptors/api/src/driver/limits.rs",
+    "adaptors/cloudevents/src/limits.rs",
+    "adaptors/messagex/src/limits.rs",
+    "adaptors/amqp/src/limits.rs",
+    "adaptors/bunqueue/src/limits.rs",
+    "adaptors/eventmesh/src/limits.rs",
+    "adaptors/a2a/src/limits.rs",
+    "adaptors/pusher/src/limits.rs",
 ];
 
-/// The files that define the constants which those files import.
+/// The files that define the constants which the listed ones refer to.
 const IMPORTED: &[&str] = &["internal-frame/src/limits.rs", "adaptors/api/src/session/login.rs"];
-
-/// MQTT and STOMP have no `limits.rs`, so their limits are listed here: the module, the constant and its description.
-const MQTT: &[(&str, &str, &str)] = &[
-    ("session/connect", "CLIENT_ID_BYTES_MAX", "The length of a client id."),
-    ("session/mod", "CONNECT_TIMEOUT", "The time allowed for `CONNECT`."),
-    (
-        "codec/packet",
-        "CONTROL_BYTES_MAX",
-        "The size of a packet without a message, and of a message's properties.",
-    ),
-    ("session/subscribing", "WILDCARDS_MAX", "Subscriptions of a session that are shared or have wildcards."),
-    ("session/publishing", "TOPIC_ALIASES_MAX", "Topic aliases from a client."),
-    ("session/deliveries", "ALIASES_MAX", "Topic aliases to a client."),
-];
-const STOMP: &[(&str, &str, &str)] = &[
-    ("session/mod", "CONNECT_TIMEOUT", "The time allowed for `CONNECT`."),
-    ("session/mod", "COMMANDS_MAX", "Commands in progress per connection. Reading pauses at this limit."),
-    ("codec", "HEAD_BYTES_MAX", "The size of a frame's command and headers."),
-    ("codec", "HEADERS_MAX", "Headers per frame."),
-    ("adaptor", "DURATION_MS_MAX", "The longest expiration or delay."),
-    ("session/subscriptions", "SUBSCRIPTIONS_MAX", "Subscriptions per connection."),
-    ("session/subscriptions", "ID_BYTES_MAX", "The length of a subscription's id."),
-    ("session/subscriptions", "PREFETCH_MAX", "The largest `prefetch-count`, which is also the default."),
-    ("session/transactions", "TRANSACTIONS_MAX", "Open transactions per connection."),
-    ("session/transactions", "ACTIONS_MAX", "Commands in all open transactions of a connection."),
-    ("session/transactions", "BYTES_MAX", "The size of all open transactions of a connection."),
-];
 
 fn constants(path: &str) -> Vec<ItemConst> {
     let items = parse(path, &read(path)).items.into_iter();
@@ -123,33 +93,31 @@ fn readable(constant: &ItemConst, value: u64) -> String {
     format!("{}&nbsp;{unit}", with_commas(number))
 }
 
-fn limit_row(constant: &ItemConst, description: &str, file: &[ItemConst]) -> String {
-    let value = readable(constant, evaluate(&constant.expr, file));
-    row(&[description, &value, &format!("`{}`", constant.ident)])
+#[test]
+fn every_limit_has_a_doc_comment() {
+    for path in FILES {
+        for constant in constants(path) {
+            assert!(!summary(&constant).is_empty(), "{path}: {} has no doc comment", constant.ident);
+        }
+    }
 }
 
 #[test]
 fn the_page_matches_the_constants() {
-    let head = table(&["Limit", "Value", "Constant"]);
     let mut text = String::new();
-    for (title, path) in FILES {
-        text += &format!("\n## {title}\n\nFrom [`{path}`](../../{path}).\n{head}");
-        let file = constants(path);
-        for constant in &file {
-            let description = summary(constant);
-            assert!(!description.is_empty(), "{path}: {} has no doc comment", constant.ident);
-            if !description.starts_with("Internal:") {
-                text += &limit_row(constant, &description, &file);
-            }
+    let mut file = Vec::new();
+    for line in read("tests/tidy/reference/limits.txt").lines() {
+        if line.is_empty() || line.starts_with("# ") {
+            continue;
         }
-    }
-    for (title, limits) in [("MQTT", MQTT), ("STOMP", STOMP)] {
-        let folder = format!("adaptors/{}/src", title.to_lowercase());
-        text += &format!("\n## {title}\n\nFrom [`{folder}`](../../{folder}).\n{head}");
-        for (module, name, description) in limits {
-            let file = constants(&format!("{folder}/{module}.rs"));
-            let constant = file.iter().find(|constant| constant.ident == name).expect(name);
-            text += &limit_row(constant, description, &file);
+        if line.starts_with("## ") {
+            text += &format!("\n{line}\n{}", table(&["Limit", "Maximum"]));
+        } else if let Some((name, description)) = line.split_once(' ') {
+            let constant = file.iter().find(|constant: &&ItemConst| constant.ident == name).expect(line);
+            assert!(!summary(constant).starts_with("Internal:"), "clients cannot observe {name}");
+            text += &row(&[description, &readable(constant, evaluate(&constant.expr, &file))]);
+        } else {
+            file = constants(line);
         }
     }
     assert_page_is_current("limits", &with_contents("Sections", &text));
