@@ -9,9 +9,12 @@ COPY gateway gateway
 COPY adaptors adaptors
 COPY web web
 COPY tests tests
+# The binary embeds the manual. web/manual links to these files.
+COPY README.md CHANGELOG.md SECURITY.md ./
+COPY docs docs
+COPY deploy deploy
 RUN cargo build --release --locked -p framegate --features full
 COPY LICENSE ./
-COPY deploy/packaging/build_notices.py deploy/packaging/
 RUN python3 deploy/packaging/build_notices.py THIRD-PARTY-NOTICES.txt
 
 FROM debian:bookworm-slim

@@ -23,7 +23,7 @@ INTRODUCTION = """\
 Third-party notices
 
 The framegate binary is built from the following Rust crates, the C libraries that they bundle, and the JavaScript
-libraries of the web console. Each text follows the list of components that it applies to.
+libraries of the web console and the manual. Each text follows the list of components that it applies to.
 """
 
 MIT = """\
@@ -111,12 +111,12 @@ def rust_notices() -> Iterator[Notice]:
 
 
 def javascript_notices() -> Iterator[Notice]:
-    # web/console/build copies each licence into the committed bundle, so packaging needs no node_modules.
-    bundle = (ROOT / "web/static/app.js").read_text("utf-8")
-    texts = dict(re.findall(r"/\*! This file includes (\S+)\.\n(.*?)\*/", bundle, re.DOTALL))
+    # web/console/build copies each licence into the committed bundles, so packaging needs no node_modules.
+    bundles = "".join((ROOT / "web/static" / name).read_text("utf-8") for name in ("app.js", "manual.js"))
+    texts = dict(re.findall(r"/\*! This file includes (\S+)\.\n(.*?)\*/", bundles, re.DOTALL))
     for name, version in json.loads((ROOT / "web/console/package.json").read_bytes())["dependencies"].items():
         if name not in texts:
-            sys.exit(f"build_notices.py: web/static/app.js has no licence of {name}; add it in web/console/build")
+            sys.exit(f"build_notices.py: web/static has no licence of {name}; add it in web/console/build")
         yield Notice(f"{name} {version} (JavaScript)", texts[name])
 
 

@@ -38,7 +38,10 @@ class Notices(unittest.TestCase):
             ("rdkafka-sys", "Yann Collet"),
             ("zstd-sys", "Meta Platforms"),
             ("eventsource-parser", "Espen Hovlandsdal"),
+            ("marked", "Christopher Jeffrey"),
+            ("minisearch", "Luca Ongaro"),
             ("preact", "Jason Miller"),
+            ("stemmer", "Titus Wormer"),
             ("uplot", "Leon Sorokin"),
         ]:
             self.assertIn(holder, texts_of(component), component)

@@ -74,6 +74,11 @@ fn unpack_crates(target: &Path, to: &Path) -> String {
             let expected = fs::read(root().join(file)).expect("file");
             assert!(fs::read(path.join(file)).is_ok_and(|actual| actual == expected), "{stem} lacks {file}");
         }
+        if name == "framegate-web" {
+            for file in ["docs/guides/tutorial.md", "docs/console.png", "deploy/monitoring/alerts.yml"] {
+                assert!(path.join("manual").join(file).is_file(), "{stem} lacks the manual's {file}");
+            }
+        }
         writeln!(patch, "{name} = {{ path = {path:?} }}").expect("write failed");
     }
     patch

@@ -24,7 +24,7 @@ pub(crate) fn anchor(heading: &str) -> String {
     text.chars().filter(|c| c.is_alphanumeric() || ['-', '_'].contains(c)).collect()
 }
 
-fn resolves(document: &Path, link: &str) -> bool {
+pub(crate) fn resolves(document: &Path, link: &str) -> bool {
     let (file, fragment) = link.split_once('#').unwrap_or((link, ""));
     let target = if file.is_empty() { document.to_owned() } else { document.with_file_name(file) };
     target.exists()

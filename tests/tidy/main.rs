@@ -8,6 +8,7 @@ mod crates;
 mod generated;
 mod layers;
 mod links;
+mod manual;
 mod reference;
 mod sources;
 mod syntax;

@@ -109,6 +109,10 @@ pub(crate) fn files(suffixes: &[&str]) -> Vec<PathBuf> {
         for entry in std::fs::read_dir(&folder).expect("directory").flatten() {
             let path = entry.path();
             let name = entry.file_name().to_string_lossy().into_owned();
+            // The links in web/manual lead to files that are visited under their own path.
+            if path.is_symlink() {
+                continue;
+            }
             if path.is_dir() {
                 if !matches!(name.as_str(), "target" | ".git" | "node_modules" | "framegate-data" | "vectors")
                 {

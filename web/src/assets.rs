@@ -13,6 +13,7 @@ use axum::routing::get;
 const POLICY: &str = "default-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
                       object-src 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
 
+const HTML: &str = "text/html; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 const STYLE: &str = "text/css; charset=utf-8";
 const CLIENT: &str = include_str!("../static/client.js");
@@ -21,10 +22,12 @@ pub(crate) fn routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
     let tag = entity_tag(CLIENT);
     Router::new()
         .route("/v1/client.js", get(move |request: HeaderMap| async move { client(&request, &tag) }))
-        .route("/", get(|| file("text/html; charset=utf-8", include_str!("../static/index.html"))))
+        .route("/", get(|| file(HTML, include_str!("../static/index.html"))))
         .route("/console/app.js", get(|| file(SCRIPT, include_str!("../static/app.js"))))
         .route("/console/style.css", get(|| file(STYLE, include_str!("../static/style.css"))))
         .route("/console/icon.svg", get(|| file("image/svg+xml", include_str!("../static/icon.svg"))))
+        .route("/console/manual/", get(|| file(HTML, include_str!("../static/manual.html"))))
+        .route("/console/manual.js", get(|| file(SCRIPT, include_str!("../static/manual.js"))))
         // Release 0.1.0 served these files. Their content is now part of the two bundles.
         .route("/console/agents.js", get(|| file(SCRIPT, "/* Merged into app.js. */\n")))
         .route("/console/jobs.js", get(|| file(SCRIPT, "/* Merged into app.js. */\n")))
@@ -58,18 +61,22 @@ fn client(request: &HeaderMap, tag: &str) -> Response {
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (header::CACHE_CONTROL, "no-cache"),
     ];
-    // A proxy that compresses the response makes its tag weak.
-    let is_cached = request
-        .get_all(header::IF_NONE_MATCH)
-        .iter()
-        .flat_map(|value| value.to_str().unwrap_or_default().split(','))
-        .map(|cached| cached.trim().trim_start_matches("W/"))
-        .any(|cached| cached == tag || cached == "*");
-    if is_cached {
+    if is_cached(request, tag) {
         (StatusCode::NOT_MODIFIED, headers).into_response()
     } else {
         (headers, CLIENT).into_response()
     }
+}
+
+/// Returns whether the client already has the content with this entity tag.
+pub(crate) fn is_cached(request: &HeaderMap, tag: &str) -> bool {
+    // A proxy that compresses the response makes its tag weak.
+    request
+        .get_all(header::IF_NONE_MATCH)
+        .iter()
+        .flat_map(|value| value.to_str().unwrap_or_default().split(','))
+        .map(|cached| cached.trim().trim_start_matches("W/"))
+        .any(|cached| cached == tag || cached == "*")
 }
 
 #[cfg(test)]

@@ -107,6 +107,7 @@ async fn run(builder: Builder, args: &ServeArgs, log: &LogHandle) -> Result<Exit
     }
     if let Some(url) = gateway.node().and_then(|node| console_url(&node)) {
         tracing::info!("the web console is at {url}");
+        tracing::info!("the manual is at {url}console/manual/");
     }
     tracing::info!("ready");
     notify_service_manager(&[NotifyState::Ready]);

@@ -45,8 +45,14 @@ fn command_patterns(path: &str, pattern: &str) -> Vec<String> {
 }
 
 fn route(method: &str, path: &str) -> String {
-    let segments: Vec<_> =
-        path.split('/').map(|segment| if segment.starts_with('{') { "[^/]+" } else { segment }).collect();
+    let segments: Vec<_> = path
+        .split('/')
+        .map(|segment| match segment {
+            rest if rest.starts_with("{*") => ".+",
+            parameter if parameter.starts_with('{') => "[^/]+",
+            literal => literal,
+        })
+        .collect();
     format!("{} {}", method.to_uppercase(), segments.join("/"))
 }
 
@@ -168,6 +174,7 @@ fn the_table_lists_every_command_and_route() {
         ("http", admin_routes()),
         ("http", documented_admin_routes()),
         ("http", routes("web/src/assets.rs", ".route(", "")),
+        ("http", routes("web/src/manual.rs", ".route(", "")),
         (
             "http",
             ["health", "handover"]

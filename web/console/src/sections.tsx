@@ -1,6 +1,7 @@
 // The sections of the navigation, and the page that each URL shows.
 import type { JSX } from "preact";
 import type { Identity } from "./api/types";
+import { HELP, type Help } from "./components/help";
 import type { IconName } from "./components/icon";
 import { AgentPage, AgentsPage } from "./pages/agents";
 import { ClusterPage } from "./pages/cluster";
@@ -29,6 +30,8 @@ export interface Section {
   id: string;
   label: string;
   icon: IconName;
+  /** Where the section's empty pages and errors link to. */
+  help: Help;
   /** The heading that starts a group of sections. */
   group?: string;
   /** The default is the role `monitoring`. */
@@ -38,13 +41,26 @@ export interface Section {
 }
 
 const SECTIONS: Section[] = [
-  { id: "overview", label: "Overview", icon: "overview", pages: { overview: () => <OverviewPage /> } },
-  { id: "problems", label: "Problems", icon: "alert", pages: { problems: () => <ProblemsPage /> } },
-  { id: "flow", label: "Flow", icon: "flow", pages: { flow: () => <FlowPage /> } },
+  {
+    id: "overview",
+    label: "Overview",
+    icon: "overview",
+    help: HELP.publishing,
+    pages: { overview: () => <OverviewPage /> },
+  },
+  {
+    id: "problems",
+    label: "Problems",
+    icon: "alert",
+    help: HELP.problems,
+    pages: { problems: () => <ProblemsPage /> },
+  },
+  { id: "flow", label: "Flow", icon: "flow", help: HELP.publishing, pages: { flow: () => <FlowPage /> } },
   {
     id: "playground",
     label: "Playground",
     icon: "playground",
+    help: HELP.subscribing,
     isOpenTo: () => true,
     pages: { playground: () => <PlaygroundPage /> },
   },
@@ -52,6 +68,7 @@ const SECTIONS: Section[] = [
     id: "queues",
     label: "Queues",
     icon: "queue",
+    help: HELP.queues,
     group: "Messaging",
     pages: {
       queues: () => <QueuesPage />,
@@ -63,6 +80,7 @@ const SECTIONS: Section[] = [
     id: "topics",
     label: "Topics",
     icon: "topic",
+    help: HELP.topics,
     pages: {
       topics: () => <TopicsPage />,
       "topics/*": (name) => <TopicPage name={name} />,
@@ -74,18 +92,21 @@ const SECTIONS: Section[] = [
     id: "exchanges",
     label: "Exchanges",
     icon: "exchange",
+    help: HELP.exchanges,
     pages: { exchanges: () => <ExchangesPage />, "exchanges/*": (name) => <ExchangePage name={name} /> },
   },
   {
     id: "routes",
     label: "Routes",
     icon: "route",
+    help: HELP.routes,
     pages: { routes: () => <RoutesPage />, "routes/*": (name) => <RoutePage name={name} /> },
   },
   {
     id: "jobs",
     label: "Jobs",
     icon: "job",
+    help: HELP.jobs,
     pages: {
       jobs: () => <JobsPage />,
       "jobs/*": (name) => <JobQueuePage name={name} />,
@@ -97,26 +118,36 @@ const SECTIONS: Section[] = [
     id: "connections",
     label: "Connections",
     icon: "connection",
+    help: HELP.connections,
     group: "Clients",
     pages: { connections: () => <ConnectionsPage />, "connections/*": (id) => <ConnectionPage id={id} /> },
   },
-  { id: "sessions", label: "Sessions", icon: "session", pages: { sessions: () => <SessionsPage /> } },
+  {
+    id: "sessions",
+    label: "Sessions",
+    icon: "session",
+    help: HELP.sessions,
+    pages: { sessions: () => <SessionsPage /> },
+  },
   {
     id: "webhooks",
     label: "Webhooks",
     icon: "webhook",
+    help: HELP.webhooks,
     pages: { webhooks: () => <WebhooksPage />, "webhooks/*": (id) => <WebhookPage id={id} /> },
   },
   {
     id: "agents",
     label: "Agents",
     icon: "agent",
+    help: HELP.agents,
     pages: { agents: () => <AgentsPage />, "agents/*": (name) => <AgentPage name={name} /> },
   },
   {
     id: "cluster",
     label: "Cluster",
     icon: "node",
+    help: HELP.cluster,
     group: "Administration",
     pages: { cluster: () => <ClusterPage /> },
   },
@@ -124,6 +155,7 @@ const SECTIONS: Section[] = [
     id: "policies",
     label: "Policies",
     icon: "policy",
+    help: HELP.policies,
     pages: {
       policies: () => <PoliciesPage />,
       "policies/*": (name) => <PolicyPage kind="policies" name={name} />,
@@ -134,12 +166,14 @@ const SECTIONS: Section[] = [
     id: "schemas",
     label: "Schemas",
     icon: "schema",
+    help: HELP.schemas,
     pages: { schemas: () => <SchemasPage />, "schemas/*": (name) => <SchemaPage name={name} /> },
   },
   {
     id: "users",
     label: "Users",
     icon: "user",
+    help: HELP.users,
     isOpenTo: (identity) => identity.may_administer,
     pages: { users: () => <UsersPage />, "users/*": (name) => <UserPage name={name} /> },
   },
@@ -147,6 +181,7 @@ const SECTIONS: Section[] = [
     id: "definitions",
     label: "Definitions",
     icon: "file",
+    help: HELP.definitions,
     isOpenTo: (identity) => identity.may_administer,
     pages: { definitions: () => <DefinitionsPage /> },
   },

@@ -5,13 +5,14 @@ import { ApiError, isConnected, reloadIdentity } from "./api/client";
 import { usePolling } from "./api/resource";
 import { authorization, endSession, useIdentity, vhost } from "./api/session";
 import { closeDialog, DialogHost } from "./components/action";
+import { Drawer, MenuButton, ThemeButton } from "./components/frame";
+import { HELP, MANUAL_URL, SectionHelp } from "./components/help";
 import { Brand, Icon } from "./components/icon";
 import { Badge, Page } from "./components/layout";
 import { Failure } from "./components/states";
 import { dismissToasts, Toast } from "./components/toast";
 import { href, navigate, useLocation } from "./lib/router";
 import { useStore } from "./lib/store";
-import { theme, toggleTheme } from "./lib/theme";
 import { findPage, type Section, sectionsFor } from "./sections";
 
 /** How often the user's roles and vhosts are read again. This also detects a lost server on any page. */
@@ -49,43 +50,12 @@ function Navigation({ sections, selected }: { sections: Section[]; selected?: Se
   );
 }
 
-/** The navigation on narrow screens. It is a modal dialog, so the browser manages its focus. */
-function Drawer({ children, onClose }: { children: ComponentChildren; onClose: () => void }): JSX.Element {
-  const dialog = useRef<HTMLDialogElement>(null);
-  useLayoutEffect(() => dialog.current?.showModal(), []);
-  const close = () => {
-    dialog.current?.close();
-    onClose();
-  };
-  return (
-    <dialog
-      ref={dialog}
-      class="drawer"
-      aria-label="Menu"
-      onClick={close}
-      onClose={() => dialog.current?.isConnected && onClose()}
-    >
-      <div class="drawer-head">
-        <Brand />
-        <button type="button" class="quiet" aria-label="Close menu">
-          <Icon name="close" />
-        </button>
-      </div>
-      {children}
-    </dialog>
-  );
-}
-
 function TopBar({ section, onMenu }: { section: string; onMenu: () => void }): JSX.Element {
   const identity = useIdentity();
   const connected = useStore(isConnected);
-  const isDark = useStore(theme) === "dark";
-  const themeLabel = `Use the ${isDark ? "light" : "dark"} theme`;
   return (
     <header class="topbar">
-      <button type="button" class="quiet menu" aria-label="Menu" aria-haspopup="dialog" onClick={onMenu}>
-        <Icon name="menu" />
-      </button>
+      <MenuButton onClick={onMenu} />
       <label for="vhost" class="muted">
         Vhost
       </label>
@@ -106,9 +76,11 @@ function TopBar({ section, onMenu }: { section: string; onMenu: () => void }): J
       </span>
       <span class="user wide-only">{identity.name}</span>
       {identity.may_monitor && !identity.may_administer && <Badge>read-only</Badge>}
-      <button type="button" class="quiet" aria-label={themeLabel} title={themeLabel} onClick={toggleTheme}>
-        <Icon name={isDark ? "sun" : "moon"} />
-      </button>
+      <a class="manual-link" href={MANUAL_URL} target="_blank" aria-label="Manual">
+        <Icon name="book" />
+        <span class="wide-only">Manual</span>
+      </a>
+      <ThemeButton />
       {authorization() && (
         <button type="button" class="quiet" aria-label="Log out" title="Log out" onClick={() => endSession()}>
           <Icon name="logout" />
@@ -150,6 +122,7 @@ export function Shell(): JSX.Element {
       <Problem title={found.section.label} error={new ApiError(403, "Your user may not open this page.")} />
     );
   }
+  const help = found?.section.help ?? HELP.console;
   const navigation = <Navigation sections={sections} selected={found?.section} />;
   return (
     <div class="shell">
@@ -174,10 +147,14 @@ export function Shell(): JSX.Element {
               </span>
             </p>
           )}
-          <Boundary key={place}>{page}</Boundary>
+          <SectionHelp.Provider value={help}>
+            <Boundary key={place}>{page}</Boundary>
+          </SectionHelp.Provider>
         </main>
       </div>
-      <DialogHost />
+      <SectionHelp.Provider value={help}>
+        <DialogHost />
+      </SectionHelp.Provider>
       <Toast />
     </div>
   );

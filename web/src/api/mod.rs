@@ -51,7 +51,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::access::check_site;
-use crate::assets;
+use crate::{assets, manual};
 
 static PARAMETER_NAMES: LazyLock<Vec<&str>> = LazyLock::new(openapi::query_parameters);
 /// The query parameters of all routes, including those of plugins.
@@ -90,7 +90,7 @@ pub fn router(context: &HttpContext) -> Router {
         .route("/whoami", get(identity::whoami))
         .route_layer(from_fn_with_state(shared, authenticate))
         .route("/openapi.json", get(openapi::serve));
-    Router::new().nest("/admin/v1", api).merge(assets::routes())
+    Router::new().nest("/admin/v1", api).merge(assets::routes()).merge(manual::routes())
 }
 
 /// Rejects cross-site requests, and authenticates before a request body is read.

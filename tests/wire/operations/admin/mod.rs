@@ -7,6 +7,7 @@ mod console;
 mod identity;
 mod inspector;
 mod lists;
+mod manual;
 mod messages;
 mod openapi;
 mod schemas;

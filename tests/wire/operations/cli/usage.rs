@@ -31,6 +31,8 @@ fn startup_log_names_the_console_and_warns_of_a_debug_build() {
     let address = gateway.address("http");
     assert!(log.contains(&format!("the web console is at http://{address}/\n")), "{log}");
     assert!(http::Client::new(&address).fetch("/").text().contains("/app.js"));
+    assert!(log.contains(&format!("the manual is at http://{address}/console/manual/\n")), "{log}");
+    assert!(http::Client::new(&address).fetch("/console/manual/").text().contains("/manual.js"));
     let warnings = log.lines().filter(|line| line.contains("debug build") && line.contains("--release"));
     assert_eq!(warnings.count(), usize::from(cfg!(debug_assertions)), "{log}");
 }

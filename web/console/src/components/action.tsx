@@ -7,6 +7,7 @@ import { errorText } from "../lib/format";
 import { Store, useStore } from "../lib/store";
 import { type Field, Fields, Values } from "./form";
 import { Code } from "./layout";
+import { ErrorHelp } from "./states";
 import type { Column } from "./table";
 import { CopyButton, notify, notifyError } from "./toast";
 
@@ -87,7 +88,7 @@ export function actionColumn<T>(actions: (row: T) => (Action | false)[]): Column
 function Dialog({ action }: { action: Action }): JSX.Element {
   const dialog = useRef<HTMLDialogElement>(null);
   const [isBusy, setBusy] = useState(false);
-  const [error, setError] = useState<string | null>(null);
+  const [error, setError] = useState<unknown>(null);
   const [revealed, setRevealed] = useState<Exclude<Outcome, string> | null>(null);
 
   // A modal dialog traps focus, closes on Escape and returns focus to its opener. It focuses its first
@@ -114,7 +115,7 @@ function Dialog({ action }: { action: Action }): JSX.Element {
         setRevealed(outcome);
       }
     } catch (failure) {
-      if (opened.value === action) setError(errorText(failure));
+      if (opened.value === action) setError(failure);
       else notifyError(errorText(failure));
     }
     setBusy(false);
@@ -140,10 +141,13 @@ function Dialog({ action }: { action: Action }): JSX.Element {
       ) : (
         <form class="stack" onSubmit={onSubmit}>
           {action.fields && <Fields fields={action.fields} />}
-          {error && (
-            <p class="notice bad" role="alert">
-              {error}
-            </p>
+          {error !== null && (
+            <>
+              <p class="notice bad" role="alert">
+                {errorText(error)}
+              </p>
+              <ErrorHelp error={error} />
+            </>
           )}
           <div class="row end">
             <button type="button" onClick={close}>

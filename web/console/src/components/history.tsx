@@ -2,6 +2,7 @@
 import type { JSX } from "preact";
 import type { Resource } from "../api/resource";
 import type { History } from "../api/types";
+import { HELP } from "./help";
 import { count, rate } from "../lib/format";
 import { setParams, useLocation } from "../lib/router";
 import { Chart, type Series } from "./chart";
@@ -39,7 +40,11 @@ export function HistoryCharts(props: Props): JSX.Element {
     <Loaded resource={history}>
       {(data) => {
         if (data.time_ms.length === 0) {
-          return <Empty title="No samples yet">The first one arrives within a few seconds.</Empty>;
+          return (
+            <Empty title="No samples yet" help={HELP.monitoring}>
+              The first one arrives within a few seconds.
+            </Empty>
+          );
         }
         const series = Object.entries(labels).map(([key, name]): Series => ({
           label: name,

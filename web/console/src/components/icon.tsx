@@ -22,6 +22,7 @@ const PATHS = {
   node: "M3 4h18v6H3zM3 14h18v6H3zM7 7h1M7 17h1",
   playground: "M3 4h18v16H3zM7 9l3 3-3 3M13 15h4",
   file: "M6 3h8l5 5v13H6zM14 3v5h5M9 13h7M9 17h7",
+  book: "M12 6c-2-2-6-2-9-1v14c3-1 7-1 9 1 2-2 6-2 9-1V5c-3-1-7-1-9 1zM12 6v14",
   menu: "M4 6h16M4 12h16M4 18h16",
   close: "M6 6l12 12M18 6 6 18",
   search: `${circle(11, 11, 6)}M15.5 15.5 20 20`,

@@ -4,6 +4,7 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import { useResource } from "../api/resource";
 import { count } from "../lib/format";
 import { type Params, setParams, useLocation } from "../lib/router";
+import type { Help } from "./help";
 import { Icon } from "./icon";
 import { Empty, Loaded } from "./states";
 
@@ -162,6 +163,8 @@ export interface ListProps<T> extends TableProps<T> {
   defaultSort?: string;
   /** Explains how rows come to exist. */
   emptyHint?: string;
+  /** The page of the manual for an empty list, if it is not that of the section. */
+  help?: Help;
 }
 
 interface View {
@@ -198,8 +201,14 @@ function Rows<T>(props: ListProps<T> & { view: View; max: number; onChange: (vie
           </p>
         );
         if (rows.length === 0 && note) return note;
-        if (rows.length === 0 && search) return <Empty title={`No ${noun} match “${search}”`} />;
-        if (rows.length === 0) return <Empty title={`No ${noun}`}>{props.emptyHint}</Empty>;
+        if (rows.length === 0 && search)
+          return <Empty title={`No ${noun} match “${search}”`} help={props.help} />;
+        if (rows.length === 0)
+          return (
+            <Empty title={`No ${noun}`} help={props.help}>
+              {props.emptyHint}
+            </Empty>
+          );
         return (
           <div aria-busy={resource.isLoading}>
             {note}

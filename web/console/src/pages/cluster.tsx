@@ -2,6 +2,7 @@
 import type { JSX } from "preact";
 import { useResource } from "../api/resource";
 import type { Alarm, Engine, Listener, Node, Redundancy } from "../api/types";
+import { HELP, HelpLink } from "../components/help";
 import { Icon } from "../components/icon";
 import { Badge, Card, Page } from "../components/layout";
 import { Empty, Loaded } from "../components/states";
@@ -23,6 +24,7 @@ export function Alarms(): JSX.Element {
           <span>
             <strong>Alarm {kind}</strong> on {node}, shard {shard}: {description}
           </span>
+          <HelpLink help={HELP.alarms} />
         </p>
       ))}
     </>
@@ -135,7 +137,9 @@ export function Engines({ hideIfEmpty }: { hideIfEmpty?: boolean }): JSX.Element
       <Loaded resource={resource}>
         {({ engines }) =>
           engines.length === 0 ? (
-            <Empty title="No topic engines">No topic of this vhost is stored in an external engine.</Empty>
+            <Empty title="No topic engines" help={HELP.engines}>
+              No topic of this vhost is stored in an external engine.
+            </Empty>
           ) : (
             <Table
               label="Topic engines"

@@ -4,6 +4,7 @@ import { useEffect, useState } from "preact/hooks";
 import { admin, send } from "../api/client";
 import { vhost } from "../api/session";
 import { type Action, ActionButton } from "../components/action";
+import { HelpLink } from "../components/help";
 import { Card, type Fact, Facts, Page, Tabs, useTab } from "../components/layout";
 import { Loading } from "../components/states";
 import { count, errorText } from "../lib/format";
@@ -36,7 +37,12 @@ function exporting(scope: Scope): Action {
 }
 
 const upload = (file: File, scope: Scope, dry_run: boolean, signal?: AbortSignal): Promise<Report> =>
-  admin("POST", "definitions", { params: { vhost: scope, dry_run }, body: file, signal, showsWarnings: true });
+  admin("POST", "definitions", {
+    params: { vhost: scope, dry_run },
+    body: file,
+    signal,
+    showsWarnings: true,
+  });
 
 function Summary({ report }: { report: Report }): JSX.Element {
   const counts = Object.entries(report.counts)
@@ -82,7 +88,8 @@ function Preview({ file, scope }: { file: File; scope: Scope }): JSX.Element {
   if (error) {
     return (
       <p class="notice bad report" role="alert">
-        {errorText(error)}
+        <span>{errorText(error)}</span>
+        <HelpLink />
       </p>
     );
   }

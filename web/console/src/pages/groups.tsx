@@ -7,6 +7,7 @@ import type { Group } from "../api/types";
 import { type Action, Actions } from "../components/action";
 import { deletion } from "../components/common-actions";
 import type { Values } from "../components/form";
+import { HELP } from "../components/help";
 import { HistoryCharts } from "../components/history";
 import { Card, DetailPage, Facts, Stats, Status } from "../components/layout";
 import { Link } from "../components/links";
@@ -20,6 +21,7 @@ export const GROUP_LIST: ListProps<Group> = {
   path: "groups",
   defaultSort: "-lag",
   rowKey: ({ topic, name }) => JSON.stringify([topic, name]),
+  help: HELP.groups,
   emptyHint: "The first member of a group creates it.",
   columns: [
     {

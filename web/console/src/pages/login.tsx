@@ -4,6 +4,7 @@ import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { ApiError, logIn } from "../api/client";
 import { basic } from "../api/session";
 import { type Field, Fields, Values } from "../components/form";
+import { HELP, HelpLink } from "../components/help";
 import { Brand } from "../components/icon";
 import { errorText } from "../lib/format";
 
@@ -69,6 +70,7 @@ export function Login({ reason }: { reason?: string }): JSX.Element {
           Use a {usesToken ? "password" : "token"} instead
         </button>
       </form>
+      <HelpLink help={HELP.login} />
     </main>
   );
 }

@@ -6,6 +6,7 @@ import { useResource } from "../api/resource";
 import type { Message } from "../api/types";
 import { type Action, ActionButton, actionColumn } from "../components/action";
 import { deletion } from "../components/common-actions";
+import { HELP } from "../components/help";
 import { Empty, Loaded } from "../components/states";
 import { type Column, numeric, PAGE_SIZE, Pager, Search, Table } from "../components/table";
 import { bytes } from "../lib/format";
@@ -81,7 +82,10 @@ export function RetainedMessages(): JSX.Element {
               {last ? (
                 <Table label="Retained" columns={COLUMNS} rows={messages} rowKey={({ topic }) => topic} />
               ) : (
-                <Empty title={pattern ? `No retained messages match “${pattern}”` : "No retained messages"}>
+                <Empty
+                  title={pattern ? `No retained messages match “${pattern}”` : "No retained messages"}
+                  help={HELP.retained}
+                >
                   {pattern && PATTERN_HINT}
                 </Empty>
               )}

@@ -5,6 +5,7 @@ import { useResource } from "../api/resource";
 import type { Route } from "../api/types";
 import { type Action, ActionButton, Actions } from "../components/action";
 import type { Field } from "../components/form";
+import { HelpLink } from "../components/help";
 import { Card, DetailPage, Facts, Page, Stats, Status } from "../components/layout";
 import { EndpointLink, Link } from "../components/links";
 import { type Column, List, numeric } from "../components/table";
@@ -152,7 +153,8 @@ export function RoutePage({ name }: { name: string }): JSX.Element {
         <>
           {route.error && (
             <p class="notice bad" role="alert">
-              {route.error}
+              <span>{route.error}</span>
+              <HelpLink />
             </p>
           )}
           <Stats

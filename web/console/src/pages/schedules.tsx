@@ -5,6 +5,7 @@ import { useRow } from "../api/resource";
 import type { Schedule } from "../api/types";
 import { ActionButton } from "../components/action";
 import { deletion } from "../components/common-actions";
+import { HELP } from "../components/help";
 import { Card, DetailPage, Facts } from "../components/layout";
 import { Link } from "../components/links";
 import { type ListProps, numeric } from "../components/table";
@@ -19,6 +20,7 @@ export const SCHEDULE_LIST: ListProps<Schedule> = {
   path: "schedules",
   defaultSort: "next_ms",
   rowKey: ({ name }) => name,
+  help: HELP.schedules,
   emptyHint: "A job client can add a schedule that creates jobs at fixed times.",
   columns: [
     { title: "Name", kind: "name", sort: "name", cell: ({ name }) => <Link to={["schedules", name]} /> },

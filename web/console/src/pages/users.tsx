@@ -6,6 +6,7 @@ import { authorization, basic, session, useIdentity } from "../api/session";
 import type { Permission, TopicPermission, User } from "../api/types";
 import { type Action, ActionButton, actionColumn, Actions } from "../components/action";
 import { deletion, refuseExisting } from "../components/common-actions";
+import { HELP } from "../components/help";
 import { Card, DetailPage, Facts, Page, Tabs, useTab } from "../components/layout";
 import { Link } from "../components/links";
 import { type Column, List, SubList } from "../components/table";
@@ -185,6 +186,7 @@ function Permissions({ user }: { user: User }): JSX.Element {
           params={params}
           rowKey={({ vhost, exchange }) => JSON.stringify([vhost, exchange])}
           emptyHint="Routing keys are not restricted."
+          help={HELP.permissions}
           columns={[
             pattern("Vhost", "vhost"),
             pattern("Exchange", "exchange"),

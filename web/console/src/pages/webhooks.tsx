@@ -5,6 +5,7 @@ import { POLL_MS, usePolling, useRow } from "../api/resource";
 import { useIdentity, vhost } from "../api/session";
 import type { Webhook, WebhookAttempt } from "../api/types";
 import { type Action, Actions } from "../components/action";
+import { HelpLink } from "../components/help";
 import { Card, DetailPage, Facts, Page, Stats, Status } from "../components/layout";
 import { Link } from "../components/links";
 import { Empty, Loaded } from "../components/states";
@@ -123,7 +124,8 @@ export function WebhookPage({ id }: { id: string }): JSX.Element {
         <>
           {webhook.error && (
             <p class="notice bad" role="alert">
-              The latest request failed: {webhook.error}
+              <span>The latest request failed: {webhook.error}</span>
+              <HelpLink />
             </p>
           )}
           <Stats

@@ -3,6 +3,7 @@ import type { JSX, TargetedEvent } from "preact";
 import { useEffect, useMemo, useRef, useState } from "preact/hooks";
 import { useIdentity } from "../api/session";
 import { type Field, Fields, Values } from "../components/form";
+import { HELP, HelpLink } from "../components/help";
 import { Card, Page, Status } from "../components/layout";
 import { Empty } from "../components/states";
 import { count, errorText, NONE, plural, time } from "../lib/format";
@@ -87,6 +88,7 @@ function PublishCard({ onDraft }: { onDraft: (draft: Draft) => void }): JSX.Elem
             Publish
           </button>
           <output class={result.isError ? "text-bad" : "muted"}>{result.text}</output>
+          {result.isError && <HelpLink help={HELP.problems} />}
         </div>
       </form>
     </Card>

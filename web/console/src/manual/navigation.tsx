@@ -1,0 +1,30 @@
+// The list of the manual's pages, with the sections of the page that is open.
+import { Fragment, type JSX } from "preact";
+import { type Contents, pageLink } from "./contents";
+import { outline } from "./outline";
+
+export function Navigation({ contents, path }: { contents: Contents; path: string }): JSX.Element {
+  const entries = outline(contents).filter(
+    (entry, position, all) =>
+      !entry.anchor && all.findIndex((other) => !other.anchor && other.path === entry.path) === position,
+  );
+  const sections = contents.page(path)?.sections.filter((section) => section.depth === 2) ?? [];
+  return (
+    <nav aria-label="Pages">
+      {entries.map((entry, position) => (
+        <Fragment key={entry.path}>
+          {entry.group !== entries[position - 1]?.group && <p>{entry.group}</p>}
+          <a href={pageLink(entry.path)} aria-current={entry.path === path ? "page" : undefined}>
+            {entry.label}
+          </a>
+          {entry.path === path &&
+            sections.map(({ anchor, heading }) => (
+              <a key={anchor} class="section" href={pageLink(path, anchor)}>
+                {heading}
+              </a>
+            ))}
+        </Fragment>
+      ))}
+    </nav>
+  );
+}
