@@ -12,7 +12,9 @@ import { checkFigures } from "./figures.mjs";
 import { createObjects } from "./fixture.mjs";
 import { checkFlow } from "./flow.mjs";
 import { check } from "./harness.mjs";
+import { checkHelp } from "./help.mjs";
 import { checkJobs } from "./jobs.mjs";
+import { checkManual } from "./manual.mjs";
 import { checkNumbers } from "./numbers.mjs";
 import { checkPages } from "./pages.mjs";
 import { checkPlayground } from "./playground.mjs";
@@ -30,7 +32,7 @@ const clients = new Clients(server.url, TOKEN, server);
 
 await check("the committed bundle matches its source", async () => {
   execFileSync("sh", [`${web}/console/build`, `${home}/bundle`]);
-  for (const file of ["app.js", "style.css"]) {
+  for (const file of ["app.js", "manual.js", "style.css"]) {
     const isCurrent = fs
       .readFileSync(`${web}/static/${file}`)
       .equals(fs.readFileSync(`${home}/bundle/${file}`));
@@ -50,6 +52,8 @@ await checkTasks(ui, clients);
 await checkActions(ui, clients);
 const pages = await createObjects(clients);
 await checkPages(ui, clients, pages);
+await checkHelp(ui, pages);
+await checkManual(browser, server.url, `${web}/..`);
 await checkSessions(ui, clients);
 await checkFlow(ui);
 await checkFigures(ui, clients);

@@ -36,6 +36,20 @@ const clients = new Clients(proxied.url, token, { addresses });
 await checkTasks(proxied, clients);
 await check("the playground works under a path prefix", () => usePlayground(proxied));
 await checkStuckConsumer(proxied, clients, 100);
+await check("the manual works under a path prefix", async () => {
+  await proxied.page.goto(`${proxy}/broker/console/manual`);
+  await proxied.page.getByRole("searchbox").fill("web console");
+  await proxied.link("Web console").click();
+  await proxied.main
+    .getByRole("img")
+    .first()
+    .evaluate((picture) => picture.decode());
+  await proxied.page.getByRole("banner").getByRole("link", { name: "Console" }).click();
+  const manual = await proxied.page
+    .getByRole("link", { name: "Manual", exact: true })
+    .evaluate((a) => a.href);
+  assert.equal(manual, `${proxy}/broker/console/manual/`);
+});
 await check("the console requested nothing outside its prefix", () => proxied.close());
 
 const anonymous = await Console.open(browser, `https://${direct.http}`);
