@@ -39,7 +39,7 @@ export class Search {
     tokenize: splitWords,
     processTerm: termsOf,
     searchOptions: {
-      boost: { title: 2, heading: 2, tasks: 2 },
+      boost: { heading: 2, tasks: 2 },
       // The last word may be unfinished.
       prefix: (term, position, terms) => position === terms.length - 1 && term.length > 2,
       fuzzy: (term) => term.length > 5 && 1,
@@ -59,7 +59,7 @@ export class Search {
           .filter(
             (entry) => entry.path === path && (entry.anchor ?? page.sections[0]?.anchor) === section.anchor,
           )
-          .map((entry) => entry.task);
+          .map((entry) => `${entry.task} ${entry.group}`);
         search.#add(page, section, tasks.join("\n"));
       }
       await new Promise((resolve) => setTimeout(resolve));

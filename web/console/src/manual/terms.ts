@@ -6,7 +6,9 @@ export const WORD = /[\p{L}\p{N}_]+/gu;
 /** Words that a question needs for its grammar, and that say nothing about its subject. */
 const STOP_WORDS = new Set(
   `a about an and are as at be by can could did do does for from how i if in into is it its me my of on or our should
-   so that the their there this to was we what when where which why will with would you your`.split(/\s+/),
+   so that the their there this to was we what when where which why will with without would you your`.split(
+    /\s+/,
+  ),
 );
 
 /** Names that the stemmer would take for plurals, and so confuse with `http` or `amqp`. */
@@ -19,11 +21,15 @@ const SYNONYMS = new Map([
   ["authorization", "permissions"],
   ["config", "configuration"],
   ["cron", "schedule"],
+  ["delete", "remove"],
   ["dlq", "dead letter"],
   ["https", "tls"],
   ["k8s", "kubernetes"],
+  ["send", "publish"],
   ["ssl", "tls"],
   ["ui", "console"],
+  ["update", "upgrade"],
+  ["version", "release"],
 ]);
 
 export const splitWords = (text: string): string[] => text.match(WORD) ?? [];
