@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import fs from "node:fs";
 import { Console, DESKTOP, PHONE } from "./browser.mjs";
 import { MARKUP } from "./fixture.mjs";
-import { check, eventually } from "./harness.mjs";
+import { check, eventually, WAIT_MS } from "./harness.mjs";
 import { expectManual } from "./help.mjs";
 import { assertAccessible, screenshot } from "./pages.mjs";
 import { QUESTIONS } from "./questions.mjs";
@@ -25,17 +25,21 @@ async function search(ui, query) {
 }
 
 /** @type {(ui: Console, query: string) => Promise<string[]>} */
-export async function firstThreePages(ui, query) {
+async function firstThreePages(ui, query) {
   await search(ui, query);
   const links = await results(ui).evaluateAll((all) => all.map((link) => link.getAttribute("href")));
   return links.slice(0, 3).map(pathOf);
 }
 
-/** Runs in the browser. Opens a page, and returns what it shows. @param {string} path */
-async function readPage(path) {
+/** Runs in the browser. Opens a page, and returns what it shows. @param {[string, number]} pathAndWait */
+async function readPage([path, waitMs]) {
+  const deadline = Date.now() + waitMs;
   const previous = document.querySelector("article");
   location.hash = `#/${path}`;
-  while (previous.isConnected) await new Promise((resolve) => setTimeout(resolve, 5));
+  while (previous.isConnected) {
+    if (Date.now() > deadline) throw new Error(`${path} did not open`);
+    await new Promise((resolve) => setTimeout(resolve, 5));
+  }
   const all = (selector) => [...document.querySelectorAll(selector)];
   await Promise.allSettled(all("article img").map((picture) => picture.decode()));
   const prose = document.querySelector("article").cloneNode(true);
@@ -61,7 +65,7 @@ async function checkEveryPage(ui, repository) {
     // A set also visits what is added while it is iterated.
     const paths = new Set(["README.md", "docs/README.md"]);
     for (const path of paths) {
-      pages.set(path, await ui.page.evaluate(readPage, path));
+      pages.set(path, await ui.page.evaluate(readPage, [path, WAIT_MS]));
       for (const link of pages.get(path).links) if (link.startsWith("#/")) paths.add(pathOf(link));
     }
     for (const page of fs.readdirSync(`${repository}/docs`, { recursive: true })) {

@@ -1,16 +1,18 @@
 // The list of the manual's pages, with the sections of the page that is open.
 import { Fragment, type JSX } from "preact";
-import { type Contents, pageLink } from "./contents";
+import { type Contents, INDEX, pageLink } from "./contents";
 import { outline } from "./outline";
 
 export function Navigation({ contents, path }: { contents: Contents; path: string }): JSX.Element {
-  const entries = outline(contents).filter(
-    (entry, position, all) =>
-      !entry.anchor && all.findIndex((other) => !other.anchor && other.path === entry.path) === position,
-  );
+  const pages = outline(contents).filter((entry) => !entry.anchor);
+  // The index may name a page for several tasks.
+  const entries = pages.filter((entry) => entry === pages.find((other) => other.path === entry.path));
   const sections = contents.page(path)?.sections.filter((section) => section.depth === 2) ?? [];
   return (
     <nav aria-label="Pages">
+      <a href={pageLink(INDEX)} aria-current={path === INDEX ? "page" : undefined}>
+        Index
+      </a>
       {entries.map((entry, position) => (
         <Fragment key={entry.path}>
           {entry.group !== entries[position - 1]?.group && <p>{entry.group}</p>}

@@ -51,6 +51,10 @@ export function View({ contents, path }: { contents: Contents; path: string }): 
   // The reference pages have thousands of elements, so a page is rendered only once.
   return useMemo(() => {
     if (page) return <Markdown key={path} contents={contents} page={page} />;
-    return contents.filesIn(path).length > 0 ? <Folder contents={contents} path={path} /> : <Unknown />;
+    return contents.filesIn(path).length > 0 ? (
+      <Folder key={path} contents={contents} path={path} />
+    ) : (
+      <Unknown key={path} />
+    );
   }, [contents, path]);
 }
