@@ -138,9 +138,10 @@ async function checkSearch(ui) {
     await ui.heading("Results for “haproxy”").waitFor();
   });
 
-  await check("a search finds a setting, an unfinished word and a misspelt word", async () => {
+  await check("a search finds a setting, a synonym, an unfinished word and a misspelt word", async () => {
     for (const [query, page] of [
       ["cache_bytes_max", "reference/configuration.md"],
+      ["high availability", "operations/cluster.md"],
       ["mosqui", "guides/mosquitto.md"],
       ["opentelemtry", "operations/tracing.md"],
     ]) {

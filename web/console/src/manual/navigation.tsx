@@ -1,5 +1,6 @@
 // The list of the manual's pages, with the sections of the page that is open.
 import { Fragment, type JSX } from "preact";
+import { useLayoutEffect, useRef } from "preact/hooks";
 import { type Contents, INDEX, pageLink } from "./contents";
 import { outline } from "./outline";
 
@@ -8,8 +9,14 @@ export function Navigation({ contents, path }: { contents: Contents; path: strin
   // The index may name a page for several tasks.
   const entries = pages.filter((entry) => entry === pages.find((other) => other.path === entry.path));
   const sections = contents.page(path)?.sections.filter((section) => section.depth === 2) ?? [];
+  const list = useRef<HTMLElement>(null);
+  // The list is longer than the window. scrollIntoView would also move the page.
+  useLayoutEffect(() => {
+    const top = list.current?.querySelector("[aria-current]")?.getBoundingClientRect().top ?? 0;
+    if (top < 0 || top > innerHeight * 0.75) list.current?.scrollBy(0, top - innerHeight / 3);
+  }, [path]);
   return (
-    <nav aria-label="Pages">
+    <nav ref={list} aria-label="Pages">
       <a href={pageLink(INDEX)} aria-current={path === INDEX ? "page" : undefined}>
         Index
       </a>
