@@ -31,7 +31,7 @@ function TopBar({ query, onMenu }: { query: string; onMenu: () => void }): JSX.E
         <input
           type="search"
           aria-label="Search the manual"
-          placeholder="Search the manual"
+          placeholder="Search"
           maxLength={QUERY_CHARS_MAX}
           value={query}
           onInput={onSearch}

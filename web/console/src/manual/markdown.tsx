@@ -5,6 +5,9 @@ import { CopyButton } from "../components/toast";
 import { type Contents, pageLink } from "./contents";
 import { decodeEntities, type Page, plainText, type Section } from "./page";
 
+/** A table cell with more text is laid out as a sentence. */
+const LABEL_CHARS_MAX = 60;
+
 interface Place {
   contents: Contents;
   page: Page;
@@ -52,11 +55,16 @@ function renderHeading(heading: Tokens.Heading, place: Place): JSX.Element {
   );
 }
 
+function classOf(cell: Tokens.TableCell): string | undefined {
+  if (cell.align === "right") return "number";
+  return plainText(cell.tokens).length > LABEL_CHARS_MAX ? "sentence" : undefined;
+}
+
 function renderTable(table: Tokens.Table, place: Place): JSX.Element {
   const renderRow = (cells: Tokens.TableCell[], Cell: "th" | "td") => (
     <tr>
       {cells.map((cell) => (
-        <Cell class={cell.align === "right" ? "number" : undefined}>{renderAll(cell.tokens, place)}</Cell>
+        <Cell class={classOf(cell)}>{renderAll(cell.tokens, place)}</Cell>
       ))}
     </tr>
   );

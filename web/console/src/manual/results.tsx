@@ -24,7 +24,7 @@ function Excerpt({ text, terms }: Result): JSX.Element {
   const end = start + EXCERPT_CHARS_MAX;
   const pieces = line.slice(start, end).split(new RegExp(`(${WORD.source})`, "u"));
   return (
-    <p class="muted">
+    <p class="muted clamp">
       {start > 0 && "… "}
       {pieces.map((piece) => (isMatch(piece) ? <mark>{piece}</mark> : piece))}
       {end < line.length && "…"}
