@@ -90,7 +90,12 @@ def main() -> None:
     options = parser.parse_args()
     names = ["framegate", options.peer] if options.peer else ["framegate"]
     with contextlib.ExitStack() as stack:
-        compare([stack.enter_context(running(name)) for name in names], options.count, options.runs)
+        nodes = [stack.enter_context(running(name)) for name in names]
+        compare(nodes, options.count, options.runs)
+        # An instrumented server writes its profile only at a clean exit.
+        if child := nodes[0].child:
+            child.terminate()
+            child.wait(PHASE_SECONDS_MAX)
 
 
 if __name__ == "__main__":

@@ -98,7 +98,7 @@ fn main() -> ExitCode {
         "stomp" => simple::stomp(&options),
         "problems" => amqp::problems(&runtime, options.quick),
         "scrape" => amqp::scrape(&runtime, options.quick),
-        "idle" => idle::run(&runtime),
+        "idle" => idle::run(&runtime, &options),
         "jobs" => jobs::run(&runtime, &options),
         "null-server" => runtime.block_on(null::serve()),
         _ => {

@@ -81,12 +81,6 @@ pub(crate) fn publish_command(id: u64, durability: Durability, body: &[u8]) -> V
     command(id, "PUBLISH", &payload)
 }
 
-/// Sends `PING` and waits for the response.
-pub(crate) async fn ping(socket: &mut TcpStream) -> io::Result<()> {
-    socket.write_all(&command(1, "PING", "{}")).await?;
-    expect_success(socket, &mut Packets::default()).await.map(drop)
-}
-
 /// Declares the benchmark queue.
 pub(crate) async fn declare(address: &str, durability: Durability) -> io::Result<()> {
     let mut socket = TcpStream::connect(address).await?;

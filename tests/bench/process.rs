@@ -57,6 +57,11 @@ impl ProcessTree {
         self.pids().iter().filter_map(|pid| read_status_field(*pid, "VmRSS:")).sum()
     }
 
+    /// Returns the resident memory that no file backs.
+    pub(crate) fn anonymous_kib(self) -> u64 {
+        self.pids().iter().filter_map(|pid| read_status_field(*pid, "RssAnon:")).sum()
+    }
+
     /// Returns the number of open sockets, including listeners.
     pub(crate) fn sockets(self) -> usize {
         let tables = self.pids().into_iter().filter_map(|pid| fs::read_dir(format!("/proc/{pid}/fd")).ok());

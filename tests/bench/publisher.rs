@@ -132,6 +132,13 @@ impl Publisher {
         Ok(Self::Amqp { connection: Connection::open(address).await?, topic })
     }
 
+    /// Replaces the request of an HTTP publisher, for example to change its topic.
+    pub(crate) fn set_post(&mut self, new_post: Post) {
+        if let Self::Http { post, .. } = self {
+            *post = new_post;
+        }
+    }
+
     /// Publishes until `duration` has passed or the bodies run out, and waits for all deliveries.
     pub(crate) async fn run(
         &mut self,

@@ -48,11 +48,17 @@ impl Handshake {
             return Err(io::Error::other(format!("subscription failed: {}", String::from_utf8_lossy(&text))));
         }
         socket.write_all(&self.subscribe_message).await?;
-        wait_for(socket, &mut text, self.ready_marker).await
+        wait_for(socket, &mut text, self.ready_marker).await?;
+        // Linux delays the ACKs of a socket that has answered its peer, as a subscribe message does. On loopback, the
+        // server is then charged for sending them. This gives every subscriber the mode of one that has only listened.
+        #[cfg(target_os = "linux")]
+        socket.set_quickack(true)?;
+        Ok(())
     }
 }
 
-async fn wait_for(socket: &mut TcpStream, text: &mut Vec<u8>, expected: &str) -> io::Result<()> {
+/// Appends input to `text` until that contains `expected`.
+pub(crate) async fn wait_for(socket: &mut TcpStream, text: &mut Vec<u8>, expected: &str) -> io::Result<()> {
     while !text.windows(expected.len()).any(|w| w == expected.as_bytes()) {
         if socket.read_buf(text).await? == 0 {
             return Err(io::Error::other(format!("subscription failed: {}", String::from_utf8_lossy(text))));

@@ -1,4 +1,5 @@
-//! Measures the delivery latency of a queue at 1,000 messages per second while another queue is flooded.
+//! Measures the delivery latency of a queue, and then of an SSE subscriber, at 1,000 messages per second
+//! while another queue is flooded.
 
 use std::io;
 use std::sync::Arc;
@@ -11,9 +12,16 @@ use tokio::task::JoinSet;
 use super::RUN_TIMEOUT;
 use super::flow::{self, Load, PREFETCH, Pace, Progress, consume, publish_unconfirmed};
 use super::wire::Connection;
-use crate::report::Measurement;
+use crate::load::bodies;
+use crate::publisher::{self, Publisher};
+use crate::pubsub::{Format, ServerKind, Transport};
+use crate::report::{Measurement, percentile};
 use crate::runner::within;
-use crate::servers::Server;
+use crate::servers::{Binary, Server};
+use crate::subscriber;
+
+const SSE_P50: &str = "sse_p50_us";
+pub(super) const SSE_P99: &str = "sse_p99_us";
 
 /// The time that the flood has to build up a backlog before the measurement starts.
 const HEAD_START: Duration = Duration::from_millis(500);
@@ -24,7 +32,7 @@ const FLOOD_RATE_MAX: u64 = 5_000_000;
 pub(super) fn measure(runtime: &Runtime, server: &Server, steady: &Load) -> io::Result<Measurement> {
     let flood = Load {
         queue: "flooded".to_owned(),
-        count: (steady.count / 1000 + 1) * FLOOD_RATE_MAX,
+        count: 2 * (steady.count / 1000 + 1) * FLOOD_RATE_MAX,
         pace: Pace::Flood,
         ..steady.clone()
     };
@@ -39,6 +47,10 @@ pub(super) fn measure(runtime: &Runtime, server: &Server, steady: &Load) -> io::
     let latencies_us = own_runtime.block_on(within(RUN_TIMEOUT, flow::run(&server.amqp, steady.clone())));
     let count = steady.count + consumed() - consumed_before;
     let measurement = server.measurement(count, started.elapsed().as_secs_f64(), cpu);
+    let figures = match server.http.as_str() {
+        "" => Ok(Vec::new()),
+        address => own_runtime.block_on(within(RUN_TIMEOUT, measure_sse(address, steady.count))),
+    };
     let ended_early = tasks.try_join_next();
     runtime.block_on(within(RUN_TIMEOUT, async {
         tasks.shutdown().await;
@@ -47,7 +59,28 @@ pub(super) fn measure(runtime: &Runtime, server: &Server, steady: &Load) -> io::
     if let Some(result) = ended_early {
         return Err(io::Error::other(format!("the flood ended early: {result:?}")));
     }
-    Ok(Measurement { latencies_us: latencies_us?, ..measurement })
+    Ok(Measurement { latencies_us: latencies_us?, figures: figures?, ..measurement })
+}
+
+/// Posts stored events to one SSE subscriber, and returns the percentiles of their latency.
+async fn measure_sse(address: &str, count: u64) -> io::Result<Vec<(&'static str, f64)>> {
+    const TOPIC: &str = "chat";
+    let kind = ServerKind::Framegate(Binary::UNDER_TEST);
+    let progress = Arc::new(publisher::Progress::new(1, count));
+    let bodies = bodies(count);
+    let handshake = Arc::new(kind.handshake(Transport::Sse, TOPIC, ""));
+    let socket = handshake.connect(address).await?;
+    let reading = subscriber::read(socket, handshake, Arc::clone(&progress), Arc::clone(&bodies), true);
+    let publishing = async {
+        progress.ready(1).await?;
+        let mut publisher = Publisher::http(address, kind.post(TOPIC, Format::Text, false, "")).await?;
+        publisher
+            .run(&progress, publisher::Pace::PerSecond(1000), Duration::from_millis(count), &bodies)
+            .await
+    };
+    let ((mut latencies_us, _socket), ()) = tokio::try_join!(reading, publishing)?;
+    let figures = [(SSE_P50, 0.5), (SSE_P99, 0.99)];
+    Ok(figures.map(|(key, quantile)| (key, percentile(&mut latencies_us, quantile).unwrap_or(0.0))).to_vec())
 }
 
 async fn start(

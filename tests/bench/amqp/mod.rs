@@ -38,7 +38,7 @@ use tokio::task::JoinSet;
 
 use crate::load::body_bytes;
 use crate::options::Options;
-use crate::report::{CPU, Measurement, P50, RatioTargets, Runs, percentile};
+use crate::report::{CPU, Measurement, P50, P99, RatioTargets, Runs, percentile};
 use crate::runner::{alternate, each_workload, repeat_for, within};
 use crate::servers::Server;
 use flow::{Load, Pace};
@@ -119,7 +119,7 @@ fn workloads(options: &Options, duration: Duration) -> Vec<Workload> {
         },
         Workload {
             scenario: Scenario::BesideFlood,
-            rabbitmq_targets: ratios.p99(1.0),
+            rabbitmq_targets: ratios.rate(12.0).p99(0.7),
             ..steady("amqp 1,000/s beside a flooded queue", 1)
         },
         Workload {
@@ -161,7 +161,7 @@ pub(crate) fn run(runtime: &Runtime, options: &Options) -> io::Result<()> {
                 Some("nats") => NATS_TARGETS,
                 _ => RatioTargets::NONE,
             };
-            let ours = beside_peer(options, workload.name, peer.as_ref(), targets, |server| {
+            let (ours, peers) = beside_peer(options, workload.name, peer.as_ref(), targets, |server| {
                 match workload.scenario {
                     Scenario::Plain => {}
                     Scenario::BesideFlood => return flood::measure(runtime, server, &workload.load),
@@ -177,6 +177,10 @@ pub(crate) fn run(runtime: &Runtime, options: &Options) -> io::Result<()> {
             if let Some((key, at_most)) = workload.limit {
                 ours.check(key, at_most);
             }
+            let rabbitmq = peers.iter().find(|peer| peer.server == "rabbitmq");
+            if let Some(p99_us) = rabbitmq.and_then(|rabbitmq| rabbitmq.get(P99)) {
+                ours.check(flood::SSE_P99, p99_us);
+            }
             Ok(())
         },
     )?;
@@ -188,14 +192,14 @@ pub(crate) fn run(runtime: &Runtime, options: &Options) -> io::Result<()> {
 }
 
 /// Alternates between a new server of each framegate binary and `peer`, which is reused because it is slow to
-/// start. Prints the ratios and returns the runs of the binary under test.
+/// start. Prints the ratios and returns the runs of the binary under test, and those of the others.
 fn beside_peer(
     options: &Options,
     name: &str,
     peer: Option<&Server>,
     targets: RatioTargets,
     mut measure: impl FnMut(&Server) -> io::Result<Measurement>,
-) -> io::Result<Runs> {
+) -> io::Result<(Runs, Vec<Runs>)> {
     let builds = options.binaries().map(|binary| binary.start(&[])).collect::<io::Result<Vec<_>>>()?;
     let servers: Vec<&Server> = builds.iter().chain(peer).collect();
     servers.iter().for_each(|server| server.tree().wait_until_idle());
@@ -206,7 +210,7 @@ fn beside_peer(
         measurement
     })?;
     peers.iter().for_each(|peer| ours.compare(peer, targets));
-    Ok(ours)
+    Ok((ours, peers))
 }
 
 /// Runs `load` on each of `queues` queues of `server`, and sums the CPU time and memory of all `nodes`.

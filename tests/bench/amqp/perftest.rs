@@ -59,7 +59,7 @@ pub(crate) fn run(runtime: &Runtime, options: &Options) -> io::Result<()> {
             };
             let has_defaults = workload.arguments.is_empty();
             let targets = if has_defaults { TARGETS.rate(4.0) } else { TARGETS };
-            let ours = beside_peer(options, workload.name, peer.as_ref(), targets, measure)?;
+            let (ours, _) = beside_peer(options, workload.name, peer.as_ref(), targets, measure)?;
             if has_defaults {
                 ours.check(FINAL_P50, FINAL_P50_US_MAX);
             }
