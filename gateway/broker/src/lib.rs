@@ -31,6 +31,7 @@ mod inspect;
 /// Items that only framegate's own crates use. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::runtime::time_slice::{TIME_SLICE, share_core};
     pub use crate::types::explanation::{Explanation, Step, StepKind, StepOutcome, Verdict};
     pub use crate::types::history::{EventRemoval, RemovalWatcher};
     pub use crate::types::job_report::JobReport;

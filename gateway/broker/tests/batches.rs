@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use framegate_broker::limits::PASS_REQUESTS_MAX;
 use framegate_broker::{
     Answer, BindTarget, BindingSpec, Broker, BrokerError, Define, Effect, ExchangeKind, ExchangeSpec, Grant,
     HashOn, HashProperty, Limits, Principal, Publish, Request, RequestId,
@@ -52,6 +53,21 @@ async fn a_run_of_publishes_is_routed_once_and_keeps_its_order() {
     assert_eq!(client.texts(99).await, expected);
     client.consume(2, "b", None).await;
     assert_eq!(client.texts(1).await, ["50"]);
+}
+
+#[tokio::test]
+async fn a_long_run_does_not_hold_the_shard_for_one_pass() {
+    let (broker, _store) = start();
+    let (connection, mut outbox) = broker.connect(&anyone(), &name("/"), "test").expect("connect failed");
+    let request = Request::Publish(publish("amq.direct", "unbound", frame("x")));
+    let mut missing = 10 * PASS_REQUESTS_MAX;
+    let requests = (1..).map(RequestId).zip(vec![request; missing]).collect();
+    connection.submit(requests).await.expect("submit failed");
+    while missing > 0 {
+        let replies_of_one_pass = outbox.recv().await.expect("the broker stopped").len();
+        assert!(replies_of_one_pass <= PASS_REQUESTS_MAX, "{replies_of_one_pass}");
+        missing -= replies_of_one_pass;
+    }
 }
 
 #[tokio::test]

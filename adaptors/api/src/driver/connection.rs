@@ -29,6 +29,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::BytesMut;
+use framegate_broker::internal::{TIME_SLICE, share_core};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
@@ -40,7 +41,7 @@ use self::will::Will;
 use super::auto_ack::Stage;
 use super::feeds::{FeedOutcome, Feeds};
 use super::lifecycle::{CloseReason, Phase};
-use super::limits::{OUTPUT_BYTES_MAX, READ_BUFFER_BYTES, ROUNDS_MAX, SCRATCH_BYTES_MAX, TIME_SLICE};
+use super::limits::{OUTPUT_BYTES_MAX, READ_BUFFER_BYTES, ROUNDS_MAX, SCRATCH_BYTES_MAX};
 use super::metrics::DriverMetrics;
 use super::port::Port;
 use super::timer::DeadlineTimer;
@@ -49,7 +50,7 @@ use super::uplink::{Event, Uplink};
 use super::wake_filter::WakeFilter;
 use crate::close_code;
 use crate::connections::Registration;
-use crate::session::budget::{Reservation, UnfinishedBudget};
+use crate::session::budget::Reservation;
 use crate::session::outbound::{Close, Outbound};
 use crate::session::{Session, SessionContext, SessionError};
 
@@ -90,7 +91,6 @@ pub(super) struct Connection<P: Port, W> {
     stop: Option<BoxFuture<'static, ()>>,
     /// Completes when the exhausted budget has space again.
     budget_wait: Option<BoxFuture<'static, ()>>,
-    budget: UnfinishedBudget,
     reservation: Reservation,
     metrics: Arc<DriverMetrics>,
     started: Instant,
@@ -127,8 +127,10 @@ where
     ) -> Self {
         let label = format!("{} {}", context.listener, context.peer);
         let stopped = async move {
-            if stop.wait_for(|stop| *stop).await.is_err() {
-                std::future::pending::<()>().await;
+            while !*stop.borrow_and_update() {
+                if stop.changed().await.is_err() {
+                    std::future::pending::<()>().await;
+                }
             }
         };
         let started = Instant::now();
@@ -150,7 +152,6 @@ where
             replayed_logins: 0,
             stop: Some(stopped.boxed()),
             budget_wait: None,
-            budget: context.budget.clone(),
             reservation: context.budget.reservation(),
             metrics,
             started,
@@ -198,12 +199,16 @@ where
         for _ in 0..ROUNDS_MAX {
             match self.run_round(cx, now) {
                 Step::Busy => {}
-                Step::Idle => return Poll::Pending,
+                Step::Idle => {
+                    self.out.shrink();
+                    return Poll::Pending;
+                }
                 Step::Done => return Poll::Ready(()),
             }
             now = Instant::now();
             if now >= started + TIME_SLICE {
                 self.write(cx, now);
+                share_core();
                 break;
             }
         }

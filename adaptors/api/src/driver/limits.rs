@@ -40,8 +40,6 @@ pub(super) const READ_AHEAD_BYTES: usize = 256 * 1024;
 pub(super) const READS_AHEAD_MAX: usize = 256;
 /// Internal: rounds before the task yields.
 pub(super) const ROUNDS_MAX: usize = 32;
-/// Internal: time after which the task yields at the end of a round.
-pub(super) const TIME_SLICE: Duration = Duration::from_micros(500);
 /// Internal: input discarded while closing, to avoid a reset that could destroy the last output.
 pub(super) const LINGER_BYTES_MAX: usize = 1024 * 1024;
 
@@ -78,7 +76,7 @@ pub(super) const PING_INTERVAL: Duration = Duration::from_secs(20);
 /// WebSocket: unanswered pings before the connection is closed.
 pub(super) const PONGS_MISSED_MAX: u32 = 2;
 /// Internal: WebSocket: the parser's buffer, which a connection keeps while it is idle.
-pub(super) const WEBSOCKET_PARSE_BYTES: usize = 512;
+pub(super) const WEBSOCKET_PARSE_BYTES: usize = 256;
 /// Internal: WebSocket: bytes per socket read.
 pub(super) const WEBSOCKET_READ_BYTES: usize = 16 * 1024;
 /// Internal: WebSocket: buffered output that triggers a write. The last frame may exceed it.

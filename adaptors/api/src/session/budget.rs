@@ -155,6 +155,10 @@ pub struct Reservation {
 }
 
 impl Reservation {
+    pub(crate) fn budget(&self) -> &UnfinishedBudget {
+        &self.budget
+    }
+
     /// Resizes the reservation. This never fails, so usage can exceed the limit by one read per connection.
     pub fn set(&mut self, bytes: usize) {
         let before = self.bytes.max(FIRST_READS_BYTES);

@@ -70,6 +70,31 @@ struct Extras {
     first_waiting_request: Option<usize>,
 }
 
+impl Extras {
+    fn is_empty(&self) -> bool {
+        let Self {
+            formats,
+            errors,
+            presence_requests,
+            paused_feeds,
+            start_filters,
+            unanswered_pulls,
+            store_requests,
+            acks_after_write,
+            first_waiting_request,
+        } = self;
+        formats.is_empty()
+            && errors.is_empty()
+            && presence_requests.is_empty()
+            && paused_feeds.is_empty()
+            && start_filters.is_empty()
+            && unanswered_pulls.is_empty()
+            && store_requests.is_empty()
+            && acks_after_write.is_empty()
+            && first_waiting_request.is_none()
+    }
+}
+
 /// The output and requested actions of a session. The driver drains it after each call.
 #[derive(Debug, Default)]
 pub struct Outbound {
@@ -485,6 +510,14 @@ impl Outbound {
     pub(crate) fn install_scratch(&mut self, buffer: BytesMut) {
         debug_assert!(self.current.is_empty(), "the output must be drained first");
         self.current = buffer;
+    }
+
+    /// Frees the lists that the driver has drained, because most connections use them only at their start.
+    pub(crate) fn shrink(&mut self) {
+        self.extras.take_if(|extras| extras.is_empty());
+        self.unsubscribe.shrink_to_fit();
+        self.resume_feed.shrink_to_fit();
+        self.slow.shrink_to_fit();
     }
 
     /// Removes the scratch buffer, unless it still holds output.

@@ -95,6 +95,12 @@ impl RoutedPublish {
             trace: None,
         }
     }
+
+    #[cfg(test)]
+    pub(crate) fn to_queue(publish: Publish, queue: crate::types::ids::QueueId) -> Self {
+        let targets = Targets { queues: smallvec::smallvec![queue], ..Targets::default() };
+        Self::new(publish, targets, Address::Exchange, Creation::Nothing)
+    }
 }
 
 /// How a relay publishes. It retries a refused message, so either all of the queues take that or none.

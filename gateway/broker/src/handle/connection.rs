@@ -12,7 +12,7 @@ use super::external::EngineWait;
 use super::transfers::Metered;
 use super::{ShutdownGuard, blob, external, route};
 use crate::destination;
-use crate::limits::{BATCH_FANOUT_BYTES_MAX, FENCED_REQUESTS_MAX, PENDING_BATCHES_MAX};
+use crate::limits::{BATCH_FANOUT_BYTES_MAX, FENCED_REQUESTS_MAX, PASS_REQUESTS_MAX, PENDING_BATCHES_MAX};
 use crate::runtime::Executor;
 use crate::shard::command::{Batch, Command, NewConnection, Peer, StoreStep, Task};
 use crate::shared::{Meter, Remote, RemotePeer, Shared, Window, mailbox};
@@ -344,12 +344,16 @@ impl Submitter {
         }
         let mut requests = requests.into_iter();
         while requests.len() > 0 {
-            let mut tasks = Vec::with_capacity(requests.len());
+            let mut tasks = Vec::with_capacity(requests.len().min(PASS_REQUESTS_MAX));
             let mut bytes = 0;
             let mut fanout_bytes = 0;
             // A definition ends the batch, because later requests must be routed with the new topology.
             let mut has_definition = false;
-            while !has_definition && let Some((_, next)) = requests.as_slice().first() {
+            // The shard handles a batch as a whole, so its length bounds how long other clients wait.
+            while !has_definition
+                && tasks.len() < PASS_REQUESTS_MAX
+                && let Some((_, next)) = requests.as_slice().first()
+            {
                 let is_blocked = route::waits_when_blocked(next) && self.blocked_reason().is_some();
                 let is_large = blob::is_large(&self.executor, next);
                 if (is_blocked || is_large) && !tasks.is_empty() {

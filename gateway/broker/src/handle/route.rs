@@ -10,7 +10,7 @@ use framegate_frame::Frame;
 use super::{blob, external};
 use crate::clock::system_time_ms;
 use crate::destination::{self, Forwarding, RepeatedRoute, RoutedPublish, Validation};
-use crate::limits::FANOUT_BYTES_PER_QUEUE;
+use crate::limits::{FANOUT_BYTES_PER_QUEUE, PASS_REQUESTS_MAX};
 use crate::routing::Targets;
 use crate::runtime::Executor;
 use crate::shard::command::Task;
@@ -209,8 +209,8 @@ fn trace_refusal(
     }
 }
 
-/// Routes the next requests while they are small publishes that repeat the route of the last task. Returns
-/// their share of the admission budget.
+/// Routes the next requests while they are small publishes that repeat the route of the last task, and the
+/// batch has room. Returns their share of the admission budget.
 pub(super) fn route_repeats(
     executor: &Executor,
     principal: &Principal,
@@ -231,7 +231,7 @@ pub(super) fn route_repeats(
     let blob_bytes_min = executor.blob_bytes_min();
     let mut count = 0;
     let mut bytes = 0;
-    for (_, request) in requests.as_mut_slice() {
+    for (_, request) in requests.as_mut_slice().iter_mut().take(PASS_REQUESTS_MAX - tasks.len()) {
         let Request::Publish(publish) = request else { break };
         if publish.frame.as_bytes().len() >= blob_bytes_min
             || shared.is_sampled(&publish.frame)

@@ -6,6 +6,7 @@ pub(crate) mod executor;
 mod inbox;
 mod outages;
 mod thread;
+pub(crate) mod time_slice;
 
 pub(crate) use executor::Executor;
 pub(crate) use thread::spawn;

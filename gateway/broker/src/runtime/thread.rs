@@ -11,6 +11,7 @@ use tokio::sync::oneshot;
 use super::disk_monitor::DiskMonitor;
 use super::executor::{Executor, PassOutcome, ShardDriver};
 use super::outages::OBSERVATION_INTERVAL;
+use super::time_slice::{TIME_SLICE, share_core};
 use crate::shard::command::Command;
 
 /// Installs a shard in `executor`, and starts the shard thread and the disk monitor.
@@ -36,9 +37,11 @@ pub(crate) fn spawn(mut driver: ShardDriver, executor: &Arc<Executor>) -> io::Re
 
 /// Runs the shard until it stops. Returns the sender to notify if a clean shutdown was requested.
 fn run(executor: &Executor) -> Option<oneshot::Sender<()>> {
+    let mut slice_started = Instant::now();
     loop {
         match executor.run_pass()? {
-            (PassOutcome::Again, _) => {}
+            (PassOutcome::Again, _) if slice_started.elapsed() < TIME_SLICE => continue,
+            (PassOutcome::Again, _) => share_core(),
             (PassOutcome::Idle(timeout), _) => {
                 std::thread::park_timeout(timeout.unwrap_or(Duration::MAX).min(OBSERVATION_INTERVAL));
             }
@@ -55,6 +58,7 @@ fn run(executor: &Executor) -> Option<oneshot::Sender<()>> {
                 return None;
             }
         }
+        slice_started = Instant::now();
     }
 }
 

@@ -34,7 +34,7 @@ where
     /// Returns why the connection closes at that deadline.
     pub(super) fn stall_reason(&self) -> (CloseReason, Close) {
         let bytes = self.unfinished_bytes();
-        let max = self.budget.max();
+        let max = self.reservation.budget().max();
         if self.reservation.has_exhausted_overdraft() {
             let reason =
                 format!("{bytes} bytes of incomplete messages do not fit unfinished_bytes_max of {max}");

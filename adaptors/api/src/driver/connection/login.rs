@@ -51,8 +51,10 @@ where
         }
         if let (Ok(_), Some((principal, _))) = (&result, self.uplink.principal()) {
             self.transport.logged_in();
-            self.out.account =
-                self.uplink.publish_check().map(|check| Arc::new(Account::new(check, &self.budget)));
+            self.out.account = self
+                .uplink
+                .publish_check()
+                .map(|check| Arc::new(Account::new(check, self.reservation.budget())));
             self.feeds.set_principal(principal);
             self.session.authenticated(principal);
             self.check_takeover(cx, now);
