@@ -14,6 +14,7 @@ use std::borrow::Cow;
 use bytes::{BufMut as _, BytesMut};
 use framegate_adaptor_api::payload::{Accept, Converter};
 use framegate_adaptor_api::{Egress, FrameAdaptor};
+use framegate_broker::feed::batch::{recycle_buffer, take_buffer};
 use framegate_broker::{Delivery, HeaderTable, Position};
 use framegate_frame::Frame;
 use uuid::Uuid;
@@ -93,12 +94,15 @@ pub(crate) fn put_message(
         let packet = begin(out);
         format.with_deaths = with_deaths;
         format.is_converted = is_converted;
+        format.tail = take_buffer();
         let Ok(body) = conversion.adaptor.encode(message, format, out.buffer()) else {
             out.buffer().truncate(start);
             return Err(TooLarge);
         };
         end(&mut format.tail);
-        packet.end_with(body, &format.tail, out)
+        let result = packet.end_with(body, &format.tail, out);
+        recycle_buffer(std::mem::take(&mut format.tail));
+        result
     };
     if let Cow::Owned(frame) = &convert(message.frame, conversion.converter, conversion.accept)
         && attempt(Egress { frame, ..message }, true, true).is_ok()

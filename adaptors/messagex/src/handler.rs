@@ -48,7 +48,7 @@ pub(crate) struct Handler {
     pub(crate) last_exchange: Name,
     pub(crate) last_key: Name,
     pub(crate) headers: HeaderTable,
-    /// The output format of deliveries, kept to reuse its buffer.
+    /// The output format of deliveries.
     pub(crate) format: DeliveryFormat,
     pub(crate) adaptor: Arc<dyn FrameAdaptor>,
     pub(crate) converter: Converter,

@@ -147,6 +147,14 @@ impl InProgress {
         self.by_request.get_mut(&request)
     }
 
+    /// Frees the tables if no command is in progress.
+    pub(crate) fn shrink(&mut self) {
+        if self.is_empty() {
+            self.by_request = HashMap::default();
+            self.ids = HashSet::default();
+        }
+    }
+
     /// Removes a command, after which the client may reuse its request id.
     pub(crate) fn take(&mut self, request: RequestId) -> Option<Pending> {
         let pending = self.by_request.remove(&request)?;

@@ -437,6 +437,8 @@ impl Session for MessagexSession {
     ) -> Result<(), SessionError> {
         self.with_output(out, |session, out| {
             session.handler.subscribed(consumer, result, out);
+            // Many subscribers send no further command.
+            session.handler.in_progress.shrink();
             session.close_when_done(out);
             Ok(())
         })

@@ -24,7 +24,8 @@ pub(crate) struct Subscription {
 
 #[derive(Debug, Default)]
 pub(crate) struct Topics {
-    by_consumer: HashMap<ConsumerId, Subscription>,
+    /// Boxed, because the smallest table has four slots.
+    by_consumer: HashMap<ConsumerId, Box<Subscription>>,
     by_id: HashMap<Arc<str>, ConsumerId>,
     /// The number of subscriptions so far.
     count: u32,
@@ -53,7 +54,7 @@ impl Topics {
     }
 
     pub(crate) fn get_mut(&mut self, consumer: ConsumerId) -> Option<&mut Subscription> {
-        self.by_consumer.get_mut(&consumer)
+        self.by_consumer.get_mut(&consumer).map(|subscription| &mut **subscription)
     }
 
     pub(crate) fn generate_id(&self) -> String {
@@ -68,7 +69,7 @@ impl Topics {
         self.count += 1;
         self.patterns += subscription.patterns;
         self.by_id.insert(Arc::clone(&subscription.id), consumer);
-        self.by_consumer.insert(consumer, subscription);
+        self.by_consumer.insert(consumer, Box::new(subscription));
         Some(consumer)
     }
 

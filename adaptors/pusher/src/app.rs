@@ -23,6 +23,8 @@ pub(crate) struct App {
     vhost: Option<Name>,
     /// The login of an app without a `user`. Its vhost and its prefix confine it.
     built_in_login: Principal,
+    /// That login as all WebSockets share it.
+    built_in_socket_login: Principal,
     /// Set once a reload has replaced or removed the app.
     is_retired: AtomicBool,
 }
@@ -38,13 +40,15 @@ impl App {
             AccessRules::default(),
         );
         let name = Name::new(&format!("{NAME}:{}", settings.id)).unwrap_or_default();
+        let built_in_login = Principal::with_grants(name, Vec::new(), vec![grant]).with_protocol(NAME);
         Self {
             id: Name::new(&settings.id).unwrap_or_default(),
             verifier: Verifier::new(&settings.key, &settings.secret),
             webhooks: Arc::new(Webhooks::new(&settings, state)),
             topic_prefix: settings.topic_prefix(),
             vhost: settings.vhost.as_deref().and_then(|vhost| Name::new(vhost).ok()),
-            built_in_login: Principal::with_grants(name, Vec::new(), vec![grant]).with_protocol(NAME),
+            built_in_socket_login: socket_login(built_in_login.clone()),
+            built_in_login,
             is_retired: AtomicBool::new(false),
             settings,
         }
@@ -118,9 +122,16 @@ impl Authenticator for AppAuthenticator {
         _: bool,
     ) -> Pin<Box<dyn Future<Output = Result<Principal, LoginError>> + Send + 'a>> {
         Box::pin(async move {
-            // The key is public, so any page may connect. It must neither create topics by subscribing, nor use all
-            // connections of the vhost.
-            self.app.log_in(&*self.users).await.map(|login| login.anonymous_reader().possibly_forged())
+            if self.app.settings.user.is_none() {
+                return Ok(self.app.built_in_socket_login.clone());
+            }
+            self.app.log_in(&*self.users).await.map(socket_login)
         })
     }
+}
+
+/// Restricts an app's login for its WebSockets. The key is public, so any page may connect. It must neither create
+/// topics by subscribing, nor use all connections of the vhost.
+fn socket_login(login: Principal) -> Principal {
+    login.anonymous_reader().possibly_forged()
 }

@@ -6,19 +6,18 @@
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use framegate_broker::feed::StartFilter;
 use framegate_broker::{
     BrokerError, ConsumerId, FeedItem, Name, PresenceWatcher, Principal, SlowConsumerPolicy, Subscribe,
 };
-use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::watch;
 
 use super::limits::FEED_ITEMS_MAX;
 use super::port::{Feed, Port};
+use super::starting_feeds::{Pending, Starting};
 use super::woken_feeds::{FeedWaker, WokenFeeds};
 use crate::session::outbound::Outbound;
 use crate::session::{Session, SessionError, Subscribed};
@@ -30,9 +29,6 @@ thread_local! {
     /// The list for the next batch of items. An idle subscription keeps none.
     static SPARE_ITEMS: Cell<Vec<FeedItem>> = const { Cell::new(Vec::new()) };
 }
-
-/// The consumer, the serial number and the result of a subscribe request.
-type Started<F> = (ConsumerId, u64, Result<F, BrokerError>);
 
 struct Active<F> {
     consumer: ConsumerId,
@@ -128,17 +124,6 @@ impl<F: Feed> Active<F> {
     }
 }
 
-/// A subscription that the broker has yet to start.
-struct Pending {
-    consumer: ConsumerId,
-    serial: u64,
-    patterns: Box<[Name]>,
-    /// The principal of a renewal that followed the request.
-    renewed: Option<Principal>,
-    /// Holds back later requests until it is dropped.
-    guard: Option<watch::Receiver<bool>>,
-}
-
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum FeedOutcome {
     Idle,
@@ -152,29 +137,15 @@ pub(super) struct Feeds<F> {
     active: Vec<Active<F>>,
     /// Set once the connection has had more than `POLL_ALL_MAX` subscriptions.
     woken: Option<Arc<WokenFeeds>>,
-    starting: FuturesUnordered<BoxFuture<'static, Started<F>>>,
-    /// The entries of `starting` that have not been cancelled.
-    pending: Vec<Pending>,
-    /// Requests that failed without reaching the broker. `poll_started` reports them.
-    rejected: Vec<(ConsumerId, BrokerError)>,
-    /// The number of the latest request. It distinguishes a cancelled request from a new one by the same
-    /// consumer.
-    serial: u64,
+    /// Set while a request has yet to be reported.
+    starting: Option<Box<Starting<F>>>,
     /// The round-robin position in `active`.
     next: usize,
 }
 
 impl<F: Feed + 'static> Feeds<F> {
     pub(super) fn new() -> Self {
-        Self {
-            active: Vec::new(),
-            woken: None,
-            starting: FuturesUnordered::new(),
-            pending: Vec::new(),
-            rejected: Vec::new(),
-            serial: 0,
-            next: 0,
-        }
+        Self { active: Vec::new(), woken: None, starting: None, next: 0 }
     }
 
     /// Starts a subscription. `poll_started` returns the result.
@@ -187,28 +158,26 @@ impl<F: Feed + 'static> Feeds<F> {
         (request, filter): (Subscribe, Option<StartFilter>),
         subscriptions_max: usize,
     ) {
-        if self.index_of(consumer).is_ok() || self.pending.iter().any(|entry| entry.consumer == consumer) {
-            return self.rejected.push((consumer, BrokerError::ConsumerExists));
+        let is_active = self.index_of(consumer).is_ok();
+        let starting = self.starting.get_or_insert_with(|| Box::new(Starting::new()));
+        if is_active || starting.contains(consumer) {
+            return starting.reject(consumer, BrokerError::ConsumerExists);
         }
-        if self.active.len() + self.starting.len() >= subscriptions_max {
+        if self.active.len() + starting.in_flight() >= subscriptions_max {
             let max = subscriptions_max as u64;
-            let limit = BrokerError::Limit { what: "subscriptions per connection", max };
-            return self.rejected.push((consumer, limit));
+            return starting
+                .reject(consumer, BrokerError::Limit { what: "subscriptions per connection", max });
         }
-        self.serial += 1;
-        let serial = self.serial;
         let patterns = request.patterns.as_slice().into();
-        self.pending.push(Pending { consumer, serial, patterns, renewed: None, guard: None });
-        let started = port.subscribe(principal.clone(), vhost.clone(), request, filter);
-        self.starting.push(started.map(move |result| (consumer, serial, result)).boxed());
+        starting.add(consumer, patterns, port.subscribe(principal.clone(), vhost.clone(), request, filter));
     }
 
     /// Returns a future that completes once the starting subscriptions have started, failed or been cancelled. It
     /// omits those that an earlier such future covers.
     pub(super) fn until_started(&mut self) -> BoxFuture<'static, Result<(), BrokerError>> {
         let (sender, guard) = watch::channel(false);
-        for entry in &mut self.pending {
-            entry.guard.get_or_insert(guard.clone());
+        if let Some(starting) = &mut self.starting {
+            starting.hold(&guard);
         }
         Box::pin(async move {
             sender.closed().await;
@@ -218,27 +187,26 @@ impl<F: Feed + 'static> Feeds<F> {
 
     /// Returns whether requests wait for a subscription to start.
     pub(super) fn is_awaited(&self) -> bool {
-        self.pending.iter().any(|entry| entry.guard.is_some())
+        self.starting.as_ref().is_some_and(|starting| starting.is_awaited())
     }
 
     /// Cancels an active or starting subscription. Returns whether it existed.
     pub(super) fn end(&mut self, consumer: ConsumerId) -> bool {
-        let before = self.active.len() + self.pending.len();
         if let Ok(index) = self.index_of(consumer) {
             self.active.remove(index);
+            return true;
         }
-        self.pending.retain(|entry| entry.consumer != consumer);
-        self.active.len() + self.pending.len() < before
+        self.starting.as_mut().is_some_and(|starting| starting.cancel(consumer))
     }
 
     /// Returns whether a subscription is active or starting.
     pub(super) fn has_any(&self) -> bool {
-        !(self.active.is_empty() && self.pending.is_empty())
+        !self.active.is_empty() || self.starting.as_ref().is_some_and(|starting| starting.has_pending())
     }
 
     /// Returns whether `poll_started` has a result to come.
     pub(super) fn is_starting(&self) -> bool {
-        !(self.starting.is_empty() && self.rejected.is_empty())
+        self.starting.is_some()
     }
 
     /// Returns whether no subscription is active.
@@ -254,8 +222,10 @@ impl<F: Feed + 'static> Feeds<F> {
     pub(super) fn end_all(&mut self) {
         self.active = Vec::new();
         self.woken = None;
-        self.pending = Vec::new();
-        self.starting = FuturesUnordered::new();
+        if let Some(starting) = &mut self.starting {
+            starting.cancel_all();
+        }
+        self.starting.take_if(|starting| starting.is_done());
     }
 
     pub(super) fn pause(&mut self, consumer: ConsumerId) {
@@ -289,7 +259,9 @@ impl<F: Feed + 'static> Feeds<F> {
     /// Applies a principal that has every right of the previous one.
     pub(super) fn set_principal(&mut self, principal: &Principal) {
         self.active.iter_mut().for_each(|active| active.feed.set_principal(principal));
-        self.pending.iter_mut().for_each(|pending| pending.renewed = Some(principal.clone()));
+        if let Some(starting) = &mut self.starting {
+            starting.set_principal(principal);
+        }
     }
 
     /// Gives the session the position of each subscription whose items it has all taken.
@@ -304,20 +276,11 @@ impl<F: Feed + 'static> Feeds<F> {
         &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<(ConsumerId, Result<Subscribed, BrokerError>)> {
-        if let Some((consumer, error)) = self.rejected.pop() {
-            return Poll::Ready((consumer, Err(error)));
-        }
-        while !self.starting.is_empty()
-            && let Poll::Ready(Some((consumer, serial, result))) = self.starting.poll_next_unpin(cx)
-        {
-            let Some(index) = self.pending.iter().position(|entry| entry.serial == serial) else { continue };
-            let pending = self.pending.swap_remove(index);
-            if self.pending.is_empty() {
-                self.pending = Vec::new();
-            }
-            return Poll::Ready((consumer, result.map(|feed| self.activate(pending, feed))));
-        }
-        Poll::Pending
+        let Some(starting) = &mut self.starting else { return Poll::Pending };
+        let polled = starting.poll_next(cx);
+        self.starting.take_if(|starting| starting.is_done());
+        let (consumer, result) = ready!(polled);
+        Poll::Ready((consumer, result.map(|(pending, feed)| self.activate(pending, feed))))
     }
 
     /// Passes one batch from each subscription to the session, until `out` holds `output_max` bytes.

@@ -36,6 +36,7 @@ mod read_batching;
 mod reassembly;
 mod replies;
 mod socket;
+mod starting_feeds;
 mod store_queue;
 mod stream;
 mod timer;

@@ -23,6 +23,8 @@ pub(super) struct Output {
 
 impl Output {
     pub(super) fn push(&mut self, mut chunks: Vec<Chunk>) {
+        // An idle connection keeps the queue, and most write one chunk at a time.
+        self.chunks.reserve_exact(usize::from(self.chunks.is_empty()));
         for chunk in chunks.drain(..) {
             if let Chunk::Bytes(bytes) = chunk {
                 self.bytes += bytes.len();

@@ -100,7 +100,7 @@ pub(super) struct Uplink<P: Port> {
     /// The bytes of deliveries that were passed to the session but not yet reported as written.
     unwritten_bytes: usize,
     replies: PendingReplies,
-    /// Created by the first request, so that a connection that only subscribes stays small.
+    /// Created by the first request other than a report, so that a connection that only subscribes stays small.
     batching: Option<Box<ReadBatching>>,
     /// Created by the first request for deliveries with automatic acks.
     pub(super) auto_ack: Option<Box<AutoAck>>,
@@ -168,11 +168,15 @@ impl<P: Port> Uplink<P> {
         }
         let mut bytes = self.waiting_bytes();
         let had_auto_ack = self.auto_ack.is_some();
-        let batching = self.batching.get_or_insert_with(|| Box::new(ReadBatching::new(Instant::now())));
+        if !requests.iter().all(|(_, request)| matches!(request, Request::Report(_))) {
+            self.batching.get_or_insert_with(|| Box::new(ReadBatching::new(Instant::now())));
+        }
         for (id, request) in &requests {
             bytes += message_bytes(request);
             self.replies.on_request(*id, request);
-            batching.on_request(*id, request);
+            if let Some(batching) = &mut self.batching {
+                batching.on_request(*id, request);
+            }
             self.has_unchecked |= consuming::consumes(request);
             if AutoAck::is_requested_by(request) {
                 self.auto_ack.get_or_insert_with(AutoAck::start).is_requested = true;

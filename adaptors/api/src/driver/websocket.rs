@@ -65,7 +65,7 @@ pub(super) struct WebSocketTransport<S, M> {
     ping_at: Instant,
     missed_pongs: u32,
     /// An EOF or error that is reported after the messages before it.
-    end: Option<Input>,
+    end: Option<Box<Input>>,
     read_failed: bool,
     /// Whether the peer's close frame has been read. The socket refuses messages after it, unless it holds its reply.
     has_peer_closed: bool,
@@ -114,7 +114,7 @@ impl<S, M: Outgoing> WebSocketTransport<S, M> {
     /// Reports the end of input, deferring it if this poll also read messages.
     fn end_input(&mut self, read: Option<usize>, end: Input) -> Poll<Input> {
         let Some(bytes) = read else { return Poll::Ready(end) };
-        self.end = Some(end);
+        self.end = Some(Box::new(end));
         Poll::Ready(Input::Read(bytes))
     }
 
@@ -257,7 +257,7 @@ where
         out: &mut Outbound,
     ) -> Poll<Input> {
         if let Some(end) = self.end.take() {
-            return Poll::Ready(end);
+            return Poll::Ready(*end);
         }
         let mut total = None;
         let mut is_pending = false;

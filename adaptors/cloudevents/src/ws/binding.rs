@@ -34,7 +34,7 @@ const CONSUMER: ConsumerId = ConsumerId(1);
 pub(crate) struct BindingSession {
     codec: Arc<Codec>,
     filters: Filters,
-    publisher: Publisher,
+    publisher: Arc<Publisher>,
     credentials: Option<Credentials>,
     /// The vhost that the upgrade request selected.
     login_vhost: Option<String>,
@@ -84,7 +84,7 @@ impl BindingSession {
             Source::Leased(Leased::Queue(_)) => None,
         };
         Ok(Self {
-            publisher: Publisher::new(context, Arc::clone(&codec)),
+            publisher: Publisher::of(context),
             codec,
             filters,
             credentials,

@@ -15,8 +15,8 @@ mod write;
 use framegate_adaptor_api::{Credentials, Secret, Session, SessionContext, WebSocketRequest};
 
 use self::binding::BindingSession;
+use self::publish::Publisher;
 use self::session::JsonSession;
-use crate::codec::Codec;
 use crate::http::query::Query;
 
 pub(crate) const PATH: &str = "/v1/ws";
@@ -30,7 +30,8 @@ pub(crate) const SUBPROTOCOLS: &[&str] = &[OPERATIONS, BINDING];
 /// Creates the session for an upgrade request. Fails if the query is invalid.
 pub(crate) fn open(context: &SessionContext, request: &WebSocketRequest) -> Result<Box<dyn Session>, String> {
     let query = Query(request.query.iter().cloned().collect());
-    let codec = Codec::new(&context.adaptors).with_accept(query.accept().map_err(|problem| problem.detail)?);
+    let publisher = Publisher::of(context);
+    let codec = publisher.codec().with_accept(query.accept().map_err(|problem| problem.detail)?);
     query.warn_misspelled(&codec);
     let token = || query.get("access_token").map(|token| Credentials::Token(Secret(token.to_owned())));
     let credentials = request.credentials.clone().or_else(token);

@@ -90,6 +90,8 @@ pub(super) struct Pipeline {
 impl Pipeline {
     pub(super) fn reserve(&mut self, id: Option<Box<RawValue>>) -> Ticket {
         let slot = Slot(self.first_slot + self.responses.len() as u64);
+        // Most clients have one operation in progress at a time.
+        self.responses.reserve_exact(usize::from(self.responses.is_empty()));
         self.responses.push_back(None);
         Ticket { slot, id, sub: None, warnings: Warnings::default() }
     }

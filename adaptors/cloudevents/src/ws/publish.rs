@@ -1,6 +1,6 @@
 //! Publishing over WebSocket, with the same validation and deduplication as over HTTP.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, Weak};
 
 use axum::http::HeaderMap;
 use bytes::Bytes;
@@ -13,19 +13,55 @@ use crate::event::{BatchError, Form, read_event_as};
 use crate::http::problem::Problem;
 use crate::http::publish::{PreparedEvent, PublishContext, Target, prepare};
 use crate::settings::Settings;
+use framegate_adaptor_api::payload::Accept;
+use framegate_broker::lock::LockExt as _;
+use serde_json::Value;
 
+/// The codec and the settings of a listener, which its WebSockets share.
 pub(crate) struct Publisher {
     codec: Arc<Codec>,
     settings: Settings,
     headers: HeaderMap,
+    /// The configuration that `settings` was read from.
+    section: Arc<Value>,
+    message_bytes_max: usize,
 }
 
+/// The publishers that are in use. A strong reference would keep the server's state alive.
+#[derive(Default)]
+struct Publishers(Mutex<Vec<Weak<Publisher>>>);
+
 impl Publisher {
-    /// Creates a publisher whose event size is also limited by the server's `message_bytes_max`.
-    pub(crate) fn new(context: &SessionContext, codec: Arc<Codec>) -> Self {
+    /// Returns a listener's publisher, whose event size is also limited by the server's `message_bytes_max`.
+    pub(crate) fn of(context: &SessionContext) -> Arc<Self> {
+        let publishers = context.state().get::<Publishers>();
+        let mut publishers = publishers.0.locked();
+        publishers.retain(|publisher| publisher.strong_count() > 0);
+        if let Some(shared) = publishers.iter().filter_map(Weak::upgrade).find(|other| other.serves(context))
+        {
+            return shared;
+        }
         let mut settings = Settings::from_validated(&context.settings);
         settings.event_bytes_max = settings.event_bytes_max.min(context.message_bytes_max);
-        Self { codec, settings, headers: HeaderMap::new() }
+        let publisher = Arc::new(Self {
+            codec: Codec::new(&context.adaptors),
+            settings,
+            headers: HeaderMap::new(),
+            section: Arc::clone(&context.settings),
+            message_bytes_max: context.message_bytes_max,
+        });
+        publishers.push(Arc::downgrade(&publisher));
+        publisher
+    }
+
+    fn serves(&self, context: &SessionContext) -> bool {
+        self.section == context.settings
+            && self.message_bytes_max == context.message_bytes_max
+            && self.codec.prefers_json() == context.adaptors.converter().wants_json(Accept::Default)
+    }
+
+    pub(super) fn codec(&self) -> &Arc<Codec> {
+        &self.codec
     }
 
     pub(crate) fn settings(&self) -> &Settings {

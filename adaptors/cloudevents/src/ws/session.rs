@@ -39,7 +39,7 @@ const RECONNECT_MS: u64 = 5000;
 
 enum State {
     /// Holds the upgrade request's credentials. Without any, the first operation determines the login.
-    Unauthenticated(Option<Credentials>),
+    Unauthenticated(Option<Box<Credentials>>),
     /// Holds the operations that arrived before the login completed.
     LoggingIn(Vec<Command>),
     Authenticated(Welcome),
@@ -72,7 +72,7 @@ pub(super) struct JsonSession {
     principal: Option<Principal>,
     /// Whether the latest login may lack a right of the one before, which ends the topic subscriptions.
     has_lost_rights: bool,
-    publisher: Publisher,
+    publisher: Arc<Publisher>,
     pipeline: Pipeline,
     subscriptions: Subscriptions,
     calls: Calls,
@@ -88,12 +88,12 @@ impl JsonSession {
         vhost: Option<Name>,
     ) -> Self {
         Self {
-            publisher: Publisher::new(context, Arc::clone(&codec)),
+            publisher: Publisher::of(context),
             subscriptions: Subscriptions::new(context, Arc::clone(&codec)),
             codec,
             allows_anonymous: context.anonymous,
             vhost,
-            state: State::Unauthenticated(credentials),
+            state: State::Unauthenticated(credentials.map(Box::new)),
             default_login: None,
             refresh: None,
             expiry: None,
@@ -344,7 +344,7 @@ impl Session for JsonSession {
             && let Some(credentials) = credentials.take()
         {
             self.state = State::LoggingIn(Vec::new());
-            self.log_in(credentials, out);
+            self.log_in(*credentials, out);
         }
     }
 

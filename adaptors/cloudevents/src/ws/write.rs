@@ -126,13 +126,15 @@ impl EventHeader<'_> {
         // Writing to memory cannot fail.
         out.extend_from_slice(br#"{"op":"event","sub":"#);
         let _ = serde_json::to_writer(out.writer(), sub);
-        let _ = write!(out, r#","cursor":"{cursor}","seq":{seq}"#);
+        let _ = write!(out, r#","cursor":"{cursor}","seq":"#);
+        let _ = serde_json::to_writer(out.writer(), seq);
         let _ = match ack {
             None => Ok(()),
             Some(AckId { number, generation: 0 }) => write!(out, r#","ackId":"a{number}""#),
             Some(AckId { number, generation }) => write!(out, r#","ackId":"a{number}.{generation}""#),
         };
-        let _ = write!(out, r#","attempt":{attempt}"#);
+        out.extend_from_slice(br#","attempt":"#);
+        let _ = serde_json::to_writer(out.writer(), attempt);
         if *is_replayed {
             out.extend_from_slice(br#","replayed":true"#);
         }

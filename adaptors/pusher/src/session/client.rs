@@ -150,6 +150,10 @@ impl Client {
         let awaits_cached = channel.is_cache();
         let from = if awaits_cached { feed::From::Last(1) } else { feed::From::Latest };
         out.subscribe.push((consumer, Subscribe::new([channel.topic.clone()], from)));
+        if self.subscriptions.len() == self.subscriptions.capacity() {
+            // Most connections have few channels, and doubling would waste much of the list.
+            self.subscriptions.reserve_exact(1 + self.subscriptions.len() / 8);
+        }
         self.subscriptions.push(Subscription {
             consumer,
             event_opening: delivery::opening(&channel),

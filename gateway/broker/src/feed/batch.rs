@@ -6,7 +6,6 @@
 //! Any other wake-up, such as input, a timer or space in a full socket, goes to the connection's own task.
 
 use std::cell::{Cell, RefCell};
-use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
@@ -133,6 +132,14 @@ impl Connection {
 /// Drops the future together with its task. The future's wakers would otherwise keep it alive.
 struct Owner(Arc<Connection>);
 
+impl Future for Owner {
+    type Output = ();
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
+        self.0.poll_in_task(context)
+    }
+}
+
 impl Drop for Owner {
     fn drop(&mut self) {
         *self.0.state.locked() = State::Ended(Ok(()));
@@ -140,11 +147,11 @@ impl Drop for Owner {
 }
 
 /// Runs a connection, and lets batches poll it too. It must not depend on task-local values of the caller.
-pub async fn run(work: Work) {
+pub fn run(work: Work) -> impl Future<Output = ()> {
     let owner =
         Owner(Arc::new(Connection { state: Mutex::new(State::Ended(Ok(()))), task: AtomicWaker::new() }));
     *owner.0.state.locked() = State::Running(work, Waker::from(Arc::clone(&owner.0)));
-    poll_fn(|context| owner.0.poll_in_task(context)).await;
+    owner
 }
 
 /// Polls the connections that `wake` wakes as one batch. Subscribers that do not use [`run`] are woken as usual.
@@ -168,6 +175,8 @@ pub fn deliver(wake: impl FnOnce()) {
 
 #[cfg(test)]
 mod tests {
+    use std::future::poll_fn;
+
     use tokio::sync::oneshot;
     use tokio::task::yield_now;
 

@@ -132,6 +132,8 @@ impl Ring {
         self.live_only_count += u64::from(event.is_live_only());
         let number = self.budget.add(&event);
         let readers = std::mem::take(&mut self.readers_at_end);
+        // Most rings hold one event at a time.
+        self.entries.reserve_exact(usize::from(self.entries.is_empty()));
         self.entries.push_back(Entry { event, live_only_before, number, readers });
         while self.entries.len() > 1 && (self.entries.len() > RING_FRAMES_MAX || self.bytes > RING_BYTES_MAX)
         {

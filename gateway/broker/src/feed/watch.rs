@@ -35,7 +35,7 @@ pub(super) struct State {
     pub(super) waiters: Waiters,
     pub(super) closed: bool,
     /// The latest removals, for events that a subscriber has taken but not yet sent.
-    removals: VecDeque<Arc<RemovedEvents>>,
+    removals: Vec<Arc<RemovedEvents>>,
 }
 
 impl Watch {
@@ -46,7 +46,7 @@ impl Watch {
             ring: Ring::new(id, floor, budget),
             waiters: Waiters::default(),
             closed: false,
-            removals: VecDeque::new(),
+            removals: Vec::new(),
         };
         Arc::new(Self { id, state: Mutex::new(state), queued: Queued::default() })
     }
@@ -72,9 +72,9 @@ impl Watch {
             event.withdraw();
         }
         if state.removals.len() == REMOVALS_REMEMBERED_MAX {
-            state.removals.pop_front();
+            state.removals.remove(0);
         }
-        state.removals.push_back(Arc::clone(removed));
+        state.removals.push(Arc::clone(removed));
     }
 
     /// Drops the events of the latest removals from `items`.

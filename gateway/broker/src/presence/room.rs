@@ -3,8 +3,6 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use smallvec::SmallVec;
-
 use super::changes::Changes;
 use super::event::{PresentUser, UserPage};
 use crate::limits::PRESENCE_PAGE_INFO_BYTES_MAX;
@@ -30,13 +28,13 @@ impl Room {
 
 /// Users by name. Most rooms have one or two, for whom a tree's first node would take ten times the memory.
 pub(super) enum Users {
-    Few(SmallVec<[PresentUser; 1]>),
+    Few(Vec<PresentUser>),
     Many(BTreeMap<Name, PresentUser>),
 }
 
 impl Default for Users {
     fn default() -> Self {
-        Self::Few(SmallVec::new())
+        Self::Few(Vec::new())
     }
 }
 
@@ -56,6 +54,7 @@ impl Users {
         }
         match self {
             Self::Few(users) if users.len() < FEW_MAX => {
+                users.reserve_exact(1);
                 users.insert(users.partition_point(|other| other.user < joining.user), joining.clone());
             }
             Self::Few(users) => {

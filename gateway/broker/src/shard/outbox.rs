@@ -65,7 +65,7 @@ struct ConnectionOutbox {
     /// Sent at the end of the pass.
     ready: Vec<Effect>,
     /// The size of the previous batch, which predicts the next one.
-    last_batch_len: usize,
+    last_batch_len: u16,
     gated: VecDeque<GatedEffect>,
     /// While set, deliveries wait for this LSN in `gated`, so that they stay in order.
     delivery_gate: Option<Lsn>,
@@ -75,7 +75,7 @@ struct ConnectionOutbox {
     starting: Vec<(RequestId, ConsumerId)>,
     /// Only publishers receive flow control notifications.
     has_published: bool,
-    close_reason: Option<String>,
+    close_reason: Option<Box<str>>,
 }
 
 impl ConnectionOutbox {
@@ -90,7 +90,7 @@ impl ConnectionOutbox {
     fn begin_batch(&mut self, id: ConnectionId, to_flush: &mut Vec<ConnectionId>) {
         if self.ready.is_empty() {
             to_flush.push(id);
-            self.ready.reserve(self.last_batch_len.min(PREALLOCATED_EFFECTS_MAX));
+            self.ready.reserve(self.last_batch_len.into());
         }
     }
 
@@ -113,7 +113,8 @@ struct GatedReply {
 /// The outboxes of all connections and pending calls.
 #[derive(Default)]
 pub(crate) struct Outboxes {
-    connections: IdMap<ConnectionId, ConnectionOutbox>,
+    /// Boxed, because up to half of the table's slots are empty.
+    connections: IdMap<ConnectionId, Box<ConnectionOutbox>>,
     to_flush: Vec<ConnectionId>,
     /// Connections that have gated effects.
     gated: BTreeSet<ConnectionId>,
@@ -145,7 +146,7 @@ impl Outboxes {
             has_published: false,
             close_reason: None,
         };
-        self.connections.insert(id, outbox);
+        self.connections.insert(id, Box::new(outbox));
     }
 
     pub(crate) fn remove_connection(&mut self, id: ConnectionId) {
@@ -174,7 +175,7 @@ impl Outboxes {
 
     pub(crate) fn set_close_reason(&mut self, id: ConnectionId, reason: String) {
         if let Some(outbox) = self.connections.get_mut(&id) {
-            outbox.close_reason = Some(reason);
+            outbox.close_reason = Some(reason.into());
         }
     }
 
@@ -378,7 +379,7 @@ impl Outboxes {
         for id in self.to_flush.drain(..) {
             let Some(outbox) = self.connections.get_mut(&id) else { continue };
             let effects = mem::take(&mut outbox.ready);
-            outbox.last_batch_len = effects.len();
+            outbox.last_batch_len = effects.len().min(PREALLOCATED_EFFECTS_MAX) as u16;
             if let Some(sender) = &outbox.sender {
                 // If the receiver was dropped, a disconnect command follows.
                 sender.send(effects);

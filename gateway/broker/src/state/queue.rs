@@ -281,6 +281,13 @@ impl QueueState {
             return last as u16;
         }
         if plain {
+            // Many queues only ever see one route, so the first needs no table.
+            if self.routes.is_empty() {
+                self.routes = vec![(envelope.exchange.clone(), envelope.keys.clone())];
+            }
+            if same(&self.routes[0]) {
+                return 0;
+            }
             let key = (envelope.exchange.clone(), envelope.keys.clone());
             if let Some(route) = self.route_ids.get(&key) {
                 return *route;

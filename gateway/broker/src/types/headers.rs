@@ -1,6 +1,7 @@
 //! Access to message headers through the adaptor that encoded them, so that they are stored only once.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::LazyLock;
 
 use framegate_frame::Frame;
@@ -22,14 +23,15 @@ pub const JSON_HEADER_PREFIX: &str = "\0json:";
 /// Header readers by adaptor name. A frame's private attribute identifies its adaptor.
 #[derive(Debug, Clone, Default)]
 pub struct HeaderTable {
-    by_adaptor: HashMap<&'static str, HeadersFn>,
+    /// Shared, because most connections keep a table.
+    by_adaptor: Arc<HashMap<&'static str, HeadersFn>>,
 }
 
 impl HeaderTable {
     /// Creates a table from adaptor names and their header readers.
     #[must_use]
     pub fn new(entries: impl IntoIterator<Item = (&'static str, HeadersFn)>) -> Self {
-        Self { by_adaptor: entries.into_iter().collect() }
+        Self { by_adaptor: Arc::new(entries.into_iter().collect()) }
     }
 
     /// Calls `visit` for each header of `frame`. If the frame has no registered adaptor, its extension

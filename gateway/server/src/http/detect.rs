@@ -32,8 +32,9 @@ pub(super) struct HttpStream {
     prefix: [u8; HTTP2_PREFACE.len()],
     /// The part of `prefix` that has not been replayed yet.
     unread: std::ops::Range<u8>,
-    output: Output,
-    half_close: HalfClose,
+    /// These are dropped once nothing else refers to them, as after an upgrade to a WebSocket.
+    output: Option<Output>,
+    half_close: Option<HalfClose>,
 }
 
 /// A view of a stream's write progress, usable while hyper owns the stream.
@@ -79,6 +80,15 @@ impl Output {
         self.0.written.load(Ordering::Relaxed)
     }
 
+    fn record_input(&self) {
+        self.0.follows_input.store(false, Ordering::Relaxed);
+        self.0.has_input.store(true, Ordering::Relaxed);
+    }
+
+    fn record_flush(&self) {
+        self.0.is_unflushed.store(false, Ordering::Relaxed);
+    }
+
     fn record(&self, written: &Poll<io::Result<usize>>) {
         self.0.is_unflushed.store(true, Ordering::Relaxed);
         self.0.follows_input.store(true, Ordering::Relaxed);
@@ -105,19 +115,18 @@ pub(super) async fn detect_version(mut stream: AcceptedStream) -> io::Result<(Ht
     };
     // The preface is 24 bytes, so the cast cannot truncate.
     let unread = 0..filled as u8;
-    Ok((
-        HttpStream { stream, prefix, unread, output: Output::default(), half_close: HalfClose::default() },
-        version,
-    ))
+    let output = Some(Output::default());
+    let half_close = Some(HalfClose::default());
+    Ok((HttpStream { stream, prefix, unread, output, half_close }, version))
 }
 
 impl HttpStream {
     pub(super) fn output(&self) -> Output {
-        self.output.clone()
+        self.output.clone().unwrap_or_default()
     }
 
     pub(super) fn half_close(&self) -> HalfClose {
-        self.half_close.clone()
+        self.half_close.clone().unwrap_or_default()
     }
 
     /// Returns the socket, dropping any bytes that were not replayed.
@@ -136,10 +145,9 @@ impl AsyncRead for HttpStream {
             let capacity = buffer.remaining();
             ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
             if buffer.remaining() < capacity {
-                self.output.0.follows_input.store(false, Ordering::Relaxed);
-                self.output.0.has_input.store(true, Ordering::Relaxed);
-            } else if capacity > 0 {
-                ready!(self.half_close.poll_eof(context));
+                self.output.iter().for_each(Output::record_input);
+            } else if let Some(half_close) = self.half_close.as_ref().filter(|_| capacity > 0) {
+                ready!(half_close.poll_eof(context));
             }
             return Poll::Ready(Ok(()));
         }
@@ -158,7 +166,7 @@ impl AsyncWrite for HttpStream {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(context, bytes);
-        self.output.record(&written);
+        self.output.iter().for_each(|output| output.record(&written));
         written
     }
 
@@ -168,7 +176,7 @@ impl AsyncWrite for HttpStream {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write_vectored(context, slices);
-        self.output.record(&written);
+        self.output.iter().for_each(|output| output.record(&written));
         written
     }
 
@@ -179,15 +187,17 @@ impl AsyncWrite for HttpStream {
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let flushed = Pin::new(&mut self.stream).poll_flush(context);
         if flushed.is_ready() {
-            self.output.0.is_unflushed.store(false, Ordering::Relaxed);
-            self.half_close.flushed();
+            self.output.iter().for_each(Output::record_flush);
+            self.half_close.iter().for_each(HalfClose::flushed);
+            self.output.take_if(|output| Arc::strong_count(&output.0) == 1);
+            self.half_close.take_if(|half_close| !half_close.is_shared());
         }
         flushed
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         // The connection's task ends a consumer's output, because a socket that is shut down hides its unsent bytes.
-        if self.output.has_consumer() {
+        if self.output.as_ref().is_some_and(Output::has_consumer) {
             return self.poll_flush(context);
         }
         Pin::new(&mut self.stream).poll_shutdown(context)

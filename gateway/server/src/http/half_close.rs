@@ -56,6 +56,11 @@ impl HalfClose {
         self.0.locked()
     }
 
+    /// Returns whether a clone exists.
+    pub(super) fn is_shared(&self) -> bool {
+        Arc::strong_count(&self.0) > 1
+    }
+
     /// Starts hiding end of input for a new request, and wraps its body.
     pub(super) fn begin_request(&self, body: Incoming) -> RequestBody {
         let mut state = self.state();

@@ -16,6 +16,7 @@ use super::limiter::{ConnectionGuard, ConnectionLimiter};
 use super::proxy::ProxyProtocol;
 use super::socket::{AcceptedStream, Origin, Socket, set_options};
 use super::stats::ListenerStats;
+use super::tasks::ConnectionTasks;
 use super::tls::Tls;
 use crate::shutdown::{signalled, until_signalled};
 
@@ -80,6 +81,7 @@ type Serve = Arc<dyn Fn(AcceptedStream, SocketAddr) -> Connection + Send + Sync>
 async fn accept_loop(socket: TcpListener, acceptor: Arc<Acceptor>, serve: Serve) {
     let mut socket = AcceptQueue::new(socket, acceptor.tracks_arrivals);
     let mut stopping = acceptor.stopping.clone();
+    let tasks = ConnectionTasks::until(acceptor.abort.clone());
     let mut backoff = BACKOFF_MIN;
     let mut full = false;
     loop {
@@ -134,8 +136,7 @@ async fn accept_loop(socket: TcpListener, acceptor: Arc<Acceptor>, serve: Serve)
                         }
                     })
                 };
-                let mut abort = acceptor.abort.clone();
-                tokio::spawn(async move { until_signalled(&mut abort, connection).await });
+                tasks.spawn(connection);
             }
             Err(error) if is_connection_error(&error) => {
                 tracing::debug!(

@@ -14,6 +14,7 @@ mod start;
 mod stats;
 mod stream;
 mod subject;
+mod tasks;
 mod tcp;
 mod tls;
 mod warnings;

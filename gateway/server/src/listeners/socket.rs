@@ -70,7 +70,7 @@ pub(crate) struct AcceptedStream {
     guard: ConnectionGuard,
     /// Boxed, so that the connections of other listeners do not pay for its size.
     origin: Option<Box<Origin>>,
-    arrival: Option<Arrival>,
+    arrival: Option<Box<Arrival>>,
 }
 
 impl AcceptedStream {
@@ -79,13 +79,13 @@ impl AcceptedStream {
     }
 
     pub(crate) fn with_arrival(mut self, arrival: Option<Arrival>) -> Self {
-        self.arrival = arrival;
+        self.arrival = arrival.map(Box::new);
         self
     }
 
     /// Returns when the client of a TCP protocol reached this node, or the node that forwards it.
     pub(crate) fn arrival(&self) -> Option<Arrival> {
-        self.arrival
+        self.arrival.as_deref().copied()
     }
 
     pub(super) fn with_origin(mut self, origin: Option<Origin>) -> Self {

@@ -82,6 +82,6 @@ impl StreamServer {
             stop: shared.stopping,
             metrics: Arc::clone(self.stats.driver()),
         };
-        resume_stream(stream, session, deps, handshake, AcceptedStream::unwatch)
+        resume_stream(stream.with_arrival(None), session, deps, handshake, AcceptedStream::unwatch)
     }
 }

@@ -171,7 +171,7 @@ impl BodyCache {
     }
 
     pub(crate) fn remove(&mut self, queue: QueueId, seq: Seq) {
-        let Some(bodies) = self.queues.get_mut(queue) else { return };
+        let Some(bodies) = self.queues.used_mut(queue) else { return };
         let Some(frame) = bodies.frames.remove(seq.0) else { return };
         let bytes = cost(&frame);
         if !bodies.prefetched.is_empty() && bodies.prefetched.remove(&seq.0) {
@@ -180,6 +180,10 @@ impl BodyCache {
         } else {
             bodies.cached_bytes -= bytes;
             self.cached.bytes -= bytes;
+        }
+        // Most queues of sessions are idle after one message.
+        if bodies.frames.is_unused() && bodies.read == ReadState::Idle && bodies.replaced.is_empty() {
+            self.queues.reset(queue);
         }
     }
 

@@ -31,6 +31,11 @@ impl Frames {
         self.run.len() - self.gaps + self.others.len()
     }
 
+    /// Returns whether it is empty, and has never needed room for more than one frame.
+    pub(super) fn is_unused(&self) -> bool {
+        self.run.is_empty() && self.run.capacity() <= 1 && self.others.capacity() == 0
+    }
+
     pub(super) fn get(&self, seq: u64) -> Option<&Frame> {
         self.run.get(self.index(seq)).and_then(Option::as_ref).or_else(|| self.others.get(&seq))
     }
@@ -43,6 +48,8 @@ impl Frames {
         }
         if self.run.is_empty() {
             self.first = seq;
+            // Most queues of sessions hold one message at a time.
+            self.run.reserve_exact(1);
         }
         if self.index(seq) == self.run.len() {
             self.run.push_back(Some(frame));

@@ -68,7 +68,7 @@ pub(crate) struct Revoked {
 /// All consumers, indexed by connection, by queue and by lease token.
 #[derive(Default)]
 pub(crate) struct Consumers {
-    connections: IdMap<ConnectionId, ConnectionConsumers>,
+    connections: IdMap<ConnectionId, Box<ConnectionConsumers>>,
     wait_lists: QueueTable<WaitList>,
     tokens: IdMap<Token, (ConsumerKey, Seq)>,
     orphans: IdMap<ConnectionId, orphans::Orphans>,
@@ -87,7 +87,7 @@ impl Consumers {
     }
 
     pub(crate) fn add_connection(&mut self, id: ConnectionId, window: Arc<Window>) {
-        self.connections.insert(id, ConnectionConsumers::new(window));
+        self.connections.insert(id, Box::new(ConnectionConsumers::new(window)));
     }
 
     pub(crate) fn remove_connection(&mut self, id: ConnectionId) {
@@ -253,7 +253,7 @@ impl Consumers {
 
     /// Takes the consumers that were waiting for space in a connection's window.
     pub(crate) fn take_paused(&mut self, id: ConnectionId) -> BTreeSet<ConsumerId> {
-        self.connections.get_mut(&id).map(ConnectionConsumers::take_paused).unwrap_or_default()
+        self.connections.get_mut(&id).map(|connection| connection.take_paused()).unwrap_or_default()
     }
 
     /// Removes and returns the first entry of a queue's wait list.
@@ -566,7 +566,7 @@ impl Consumers {
     /// Ends every lease on a queue. Returns one entry for each of the queue's consumers.
     pub(crate) fn revoke_leases(&mut self, queue: QueueId) -> Vec<Revoked> {
         let mut revoked = Vec::new();
-        for &key in self.wait_lists.get(queue).into_iter().flat_map(|list| &list.consumers) {
+        for &key in self.wait_lists.get(queue).into_iter().flat_map(|list| list.consumers.iter()) {
             let Some(connection) = self.connections.get_mut(&key.0) else { continue };
             let Some(consumer) = connection.consumers.get_mut(&key.1) else { continue };
             let was_active = consumer.is_active;

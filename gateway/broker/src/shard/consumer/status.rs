@@ -11,12 +11,12 @@ use crate::types::statistics::ConsumerInfo;
 impl Consumers {
     /// Returns the connection of each consumer, pull and lease holder of a queue.
     pub(crate) fn connections_of(&self, queue: QueueId) -> impl Iterator<Item = ConnectionId> {
-        self.wait_lists.get(queue).into_iter().flat_map(|list| &list.consumers).map(|key| key.0)
+        self.wait_lists.get(queue).into_iter().flat_map(|list| list.consumers.iter()).map(|key| key.0)
     }
 
     /// Returns the sequence numbers of a queue's leased messages, in arbitrary order.
     pub(crate) fn leased_in(&self, queue: QueueId) -> impl Iterator<Item = u64> {
-        let keys = self.wait_lists.get(queue).into_iter().flat_map(|list| &list.consumers);
+        let keys = self.wait_lists.get(queue).into_iter().flat_map(|list| list.consumers.iter());
         keys.flat_map(move |key| self.leases(*key)).map(|(seq, _)| *seq)
     }
 
@@ -30,7 +30,7 @@ impl Consumers {
     ) -> Vec<ConsumerInfo> {
         let lists =
             self.wait_lists.iter().filter(|(id, list)| !list.consumers.is_empty() && is_selected(*id));
-        let keys = lists.flat_map(|(_, list)| &list.consumers);
+        let keys = lists.flat_map(|(_, list)| list.consumers.iter());
         keys.filter_map(|key| self.describe_one(*key, peer(key.0)?, log, ctx)).collect()
     }
 

@@ -1,7 +1,10 @@
 //! The consumers of one queue, and the order in which they receive messages.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
+use std::ops::Deref;
+
+use smallvec::SmallVec;
 
 use super::single_active::SingleActive;
 use crate::shard::ids::{ConsumerKey, PullId};
@@ -32,11 +35,37 @@ impl WaitEntry {
     }
 }
 
+/// A sorted set. Most queues have one consumer, for which a tree would be ten times as large.
+#[derive(Debug, Default)]
+pub(super) struct ConsumerSet(SmallVec<[ConsumerKey; 1]>);
+
+impl ConsumerSet {
+    pub(super) fn insert(&mut self, key: ConsumerKey) {
+        if let Err(index) = self.0.binary_search(&key) {
+            self.0.insert(index, key);
+        }
+    }
+
+    pub(super) fn remove(&mut self, key: &ConsumerKey) {
+        if let Ok(index) = self.0.binary_search(key) {
+            self.0.remove(index);
+        }
+    }
+}
+
+impl Deref for ConsumerSet {
+    type Target = [ConsumerKey];
+
+    fn deref(&self) -> &[ConsumerKey] {
+        &self.0
+    }
+}
+
 /// Serves waiters by descending priority, and round-robin within a priority.
 #[derive(Debug, Default)]
 pub(super) struct WaitList {
     /// All consumers of the queue, including those that only hold leases or have a pending pull.
-    pub(super) consumers: BTreeSet<ConsumerKey>,
+    pub(super) consumers: ConsumerSet,
     /// Sorted. Most queues have one priority, for which a tree would be ten times as large.
     waiters: Vec<(Reverse<i32>, VecDeque<Waiter>)>,
     active_count: u32,

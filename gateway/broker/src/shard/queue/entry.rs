@@ -65,7 +65,7 @@ pub(crate) struct Queue {
     last_used_ms: u64,
     unused_deadline: Deadline,
     /// How often each message was settled as undeliverable.
-    undeliverable: IdMap<u64, u32>,
+    undeliverable: BTreeMap<u64, u32>,
     /// Messages that are skipped for the consumers whose protocol cannot carry them.
     skipped: Option<Box<Skipped>>,
     /// Messages to dead-letter once their bodies have been read.
@@ -106,7 +106,7 @@ impl Queue {
             unused_ms_max: properties.and_then(|p| p.expires_ms),
             last_used_ms: 0,
             unused_deadline: Deadline::default(),
-            undeliverable: IdMap::default(),
+            undeliverable: BTreeMap::new(),
             skipped: None,
             awaiting_body: BTreeMap::new(),
             saved_routes: IdMap::default(),
