@@ -25,6 +25,10 @@ where
             if self.may_flush(Instant::now()) && self.request_flush() {
                 self.stop = Some(sleep(CLOSING_TIMEOUT).boxed());
             } else {
+                self.pass_last_events(cx);
+                if !self.is_live() {
+                    return;
+                }
                 self.drain(Instant::now());
                 // The broker may stop before this connection ends, and would store these jobs as active.
                 let consumers = self.out.take_unanswered_pulls();
@@ -32,6 +36,14 @@ where
                     self.uplink.report(ConnectionEvent::PullsUnanswered(consumers));
                 }
             }
+        }
+    }
+
+    /// Passes on the events that were published before a stop, because not every protocol can resume.
+    fn pass_last_events(&mut self, cx: &mut Context<'_>) {
+        if self.transport.unwritten() == 0 {
+            let result = self.feeds.feed(cx, &mut *self.session, &mut self.out, OUTPUT_BYTES_MAX);
+            self.apply_output(result.map(drop), Instant::now());
         }
     }
 

@@ -44,6 +44,16 @@ async fn batch_writes_an_event_and_leaves_a_full_socket_to_the_task() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn event_that_precedes_a_stop_is_delivered() {
+    let mut fixture = Fixture::start();
+    fixture.send("sub t\n").await;
+    fixture.expect("subscribed 1\n").await;
+    fixture.broker.publish(0, "last");
+    fixture.stop.send_replace(true);
+    fixture.expect_end("1: last\ndraining\n").await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn paused_subscription_keeps_its_position() {
     let mut fixture = Fixture::start();
     fixture.send("sub t\nsub u\n").await;
