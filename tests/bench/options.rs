@@ -109,7 +109,8 @@ impl Options {
                 "invalid --seconds {seconds}: expected 1 to {SECONDS_MAX} for the group {group}"
             ));
         }
-        if !options.baselines.is_empty() && (!is_timed || ["messagex", "pusher"].contains(&group.as_str())) {
+        let alternates = group == "idle" || (is_timed && !["messagex", "pusher"].contains(&group.as_str()));
+        if !options.baselines.is_empty() && !alternates {
             return Err(format!("the group {group} does not take --baseline"));
         }
         if options.runs.is_some()
