@@ -1,6 +1,7 @@
 // The streaming recipe with the AI SDK, as it is written.
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
+import { once } from "node:events";
 import fs from "node:fs";
 import { check, eventually, WAIT_MS } from "./harness.mjs";
 import { logOf, serve, startServer, until } from "./support.mjs";
@@ -31,7 +32,7 @@ async function openChat(reader, link) {
     finished: logOf(page),
     async ask(text) {
       await page.getByLabel("Message").fill(text);
-      await page.getByRole("button").click();
+      await page.getByRole("button", { name: "Send" }).click();
     },
     shows: (status, items) => until(() => page.locator("li, output").allTextContents(), [...items, status]),
   };
@@ -109,6 +110,21 @@ export async function checkAiSdk({ home, root, browser }) {
       earlier.push(...items().slice(-2));
     }
     assert.deepEqual(modelCalls, []);
+    assert.deepEqual(reader.errors, []);
+  });
+
+  await check("AI SDK: the button Stop ends the generation, and a reload shows the same part", async () => {
+    const chat = await openChat(reader, `${link}-stop`);
+    await chat.ask("Hello");
+    const model = await nextModelCall();
+    model.write("Only this");
+    await chat.shows("streaming", ["user: Hello", "assistant: Only this"]);
+    const closed = once(model, "close");
+    await chat.page.getByRole("button", { name: "Stop" }).click();
+    await chat.shows("ready", ["user: Hello", "assistant: Only this"]);
+    await closed;
+    await chat.page.reload();
+    await chat.shows("ready", ["user: Hello", "assistant: Only this"]);
     assert.deepEqual(reader.errors, []);
   });
 

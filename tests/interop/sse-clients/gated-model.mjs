@@ -2,8 +2,8 @@
 import { MockLanguageModelV4 } from "ai/test";
 
 export const model = new MockLanguageModelV4({
-  async doStream() {
-    const response = await fetch(process.env.MODEL_URL);
+  async doStream({ abortSignal }) {
+    const response = await fetch(process.env.MODEL_URL, { signal: abortSignal });
     if (!response.ok) throw new Error("the model is unavailable");
     const chunks = new TransformStream({
       start: (output) => output.enqueue({ type: "text-start", id: "1" }),

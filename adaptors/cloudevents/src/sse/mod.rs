@@ -82,8 +82,7 @@ pub(crate) async fn open(
             let filter = request.filters.for_start(from, &codec);
             let mut subscription = broker.subscribe_filtered(principal, vhost, subscribe, filter).await?;
             if !request.has_control && !subscription.resumed_exactly() {
-                let detail =
-                    "events after the requested position are no longer stored; start with from=earliest";
+                let detail = "events after the requested position are no longer stored; from=earliest reads those that remain";
                 return Err(Problem::new(410, "lost", detail));
             }
             tracked.set_subscriptions(patterns);
