@@ -75,9 +75,9 @@ fn publisher(admin: &Admin) -> Result<Principal, Error> {
     let logins = admin.context.authenticator.principals(name, admin.context.anonymous);
     let login = logins.into_iter().flatten().next();
     let hint = if name.starts_with(JWT_USER_PREFIX) {
-        "; such a user is known only after it has logged in"
+        "; such a user is known only after it has logged in".to_owned()
     } else {
-        ""
+        format!("; a user of a JWT or a login service is named {:?}", format!("{JWT_USER_PREFIX}{name}"))
     };
     login.ok_or_else(|| Error::not_found(format!("no user or token is named {name:?}{hint}")))
 }

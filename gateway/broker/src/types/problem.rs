@@ -58,7 +58,7 @@ macro_rules! reasons {
 
 reasons! {
     Unroutable = "unroutable", Discarded,
-        "Correct the routing key, or add a binding or subscriber for it. `framegate explain` suggests a key.";
+        "Correct the routing key or topic, or add a subscriber or binding for it.";
     NotFound = "not_found", Refused,
         "Correct the name, or declare the queue or exchange before it is used.";
     WriteForbidden = "write_forbidden", Refused,
@@ -68,7 +68,7 @@ reasons! {
     ConfigureForbidden = "configure_forbidden", Refused,
         "Declare the object as an administrator, or give the user the configure permission for this name.";
     SchemaViolation = "schema_violation", Refused,
-        "Correct the payload, or change the schema. `framegate explain` checks a payload.";
+        "Correct the payload, or change the schema.";
     QueueFull = "queue_full", Refused,
         "Add consumers, or raise the queue's length limit.";
     TooLarge = "too_large", Refused,
@@ -106,7 +106,7 @@ reasons! {
     Undeliverable = "undeliverable", Hindered,
         "Consume the message with a protocol that can carry it.";
     Filtered = "filtered", Hindered,
-        "If the route should forward the message, change its filter. `framegate explain` tests it.";
+        "If the route should forward the message, change its filter.";
     RouteBlocked = "route_blocked", Stuck,
         "Make the route's target available, or correct its URL and login. The messages wait in its source.";
     WebhookFailed = "webhook_failed", Stuck,

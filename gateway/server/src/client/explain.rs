@@ -11,9 +11,11 @@ use super::admin::{Admin, path, without_nulls};
 use super::api::with_query;
 use super::output::Format::Left;
 use super::output::{Columns, escape, table};
+use super::problems::warn_of_mqtt_topic;
 use super::publish::{Destination, Message};
 use super::reply::decode;
 use crate::exit::{Exit, FatalError};
+use crate::terminal;
 
 const STEPS: &Columns<ExplanationStep> = &[
     ("step", |step| json!("  ".repeat(step.depth.min(32)) + &step.kind), Left),
@@ -56,6 +58,13 @@ pub(super) fn explain(args: &ExplainArgs) -> Result<Exit, FatalError> {
     let positional = [args.topic.as_deref(), args.data.as_deref()];
     let (destination, data) =
         Destination::parse(args.queue.as_deref(), args.exchange.as_deref(), positional)?;
+    match destination {
+        Destination::Topic(topic) => warn_of_mqtt_topic(topic),
+        Destination::Queue(_) if args.publisher.is_some() => terminal::warn(
+            "an AMQP client needs the permission on the exchange instead; for one, use --exchange amq.default QUEUE",
+        ),
+        _ => {}
+    }
     let (route, key) = match destination {
         Destination::Topic(topic) => (["topics", topic, "explain"], None),
         Destination::Queue(queue) => (["queues", queue, "explain"], None),

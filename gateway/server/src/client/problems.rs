@@ -15,6 +15,7 @@ use super::output::Format::Time;
 use super::output::{counted, escape, field};
 use super::reply::{Paging, decode, decode_all, rows};
 use crate::exit::{Exit, FatalError};
+use crate::terminal;
 
 /// How far back `framegate status` looks.
 const STATUS_WINDOW_MINUTES: u64 = 15;
@@ -49,6 +50,9 @@ pub(super) fn problems(args: &ProblemsArgs) -> Result<Exit, FatalError> {
         ("all_vhosts", flag(args.all_vhosts)),
     ];
     let response = admin.get(&with_query(&format!("problems?max={}", args.max), &query))?;
+    if let Some(text) = args.text.as_deref().filter(|_| rows(&response).is_empty()) {
+        warn_of_mqtt_topic(text);
+    }
     admin.print(&response, || {
         let problems: Vec<RecentProblem> = decode_all(rows(&response))?;
         let total = decode::<Paging>(&response)?.total.unwrap_or(0);
@@ -58,6 +62,14 @@ pub(super) fn problems(args: &ProblemsArgs) -> Result<Exit, FatalError> {
         lines.push(counted(total, "problem") + note);
         Ok(lines)
     })
+}
+
+/// Shows the form that a name needs if it looks like an MQTT topic.
+pub(super) fn warn_of_mqtt_topic(name: &str) {
+    if name.contains('/') && !name.contains('.') {
+        let topic = escape(&name.replace('/', "."));
+        terminal::warn(format!("an MQTT topic has dots in place of slashes here: {topic}"));
+    }
 }
 
 fn format_problem(problem: &RecentProblem, names_vhost: bool) -> Vec<String> {

@@ -23,6 +23,26 @@ fn explain_prints_the_steps_and_fails_if_the_message_would_be_lost() {
 }
 
 #[test]
+fn a_name_that_the_client_would_write_differently_gets_a_hint() {
+    let gateway = Gateway::start();
+    let cli = Cli::new(&gateway);
+    cli.ok("declare queue paid");
+    let dots = "an MQTT topic has dots in place of slashes here: commands.plug9";
+    for (command, hint, is_expected) in [
+        ("problems commands/plug9", dots, true),
+        ("explain commands/plug9 on", dots, true),
+        ("explain commands/plug9 on --client-id app", dots, true),
+        ("explain commands.plug9 on", "MQTT topic", false),
+        ("explain --queue paid {} --as anonymous", "--exchange amq.default", true),
+        ("explain --queue paid {}", "--exchange amq.default", false),
+        ("explain news --as plug7", "jwt:plug7", true),
+    ] {
+        let (_, _, error) = cli.run(command);
+        assert_eq!(error.contains(hint), is_expected, "{command}: {error}");
+    }
+}
+
+#[test]
 fn one_dead_letter_is_found_and_sent_back_or_deleted() {
     let gateway = Gateway::start();
     let cli = Cli::new(&gateway);
