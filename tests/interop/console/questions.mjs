@@ -12,4 +12,11 @@ export const QUESTIONS = {
   "migrate from rabbitmq": "guides/rabbitmq.md",
   "run a job every night": "guides/jobs.md",
   "set up high availability": "operations/cluster.md",
+  "missing message": "operations/missing-messages.md",
+  "last will": "protocols/mqtt.md",
+  "kick client": "operations/proxies.md",
+  "messages survive restart": "reference/guarantees.md",
+  "expire old topics": "operations/policies.md",
+  "stop generation": "guides/recipes.md",
+  "rhea topic subscribe": "protocols/amqp10.md",
 };

@@ -6,7 +6,7 @@ export const WORD = /[\p{L}\p{N}_]+/gu;
 /** Words that a question needs for its grammar, and that say nothing about its subject. */
 const STOP_WORDS = new Set(
   `a about an and are as at be by can could did do does for from how i if in into is it its me my of on or our should
-   so that the their there this to was we what when where which why will with without would you your`.split(
+   so that the their there this to was we what when where which why with without would you your`.split(
     /\s+/,
   ),
 );
@@ -28,6 +28,7 @@ const SYNONYMS = new Map([
   ["ha", "cluster"],
   ["https", "tls"],
   ["k8s", "kubernetes"],
+  ["kick", "disconnect"],
   ["send", "publish"],
   ["ssl", "tls"],
   ["ui", "console"],
