@@ -11,7 +11,7 @@ use super::admin::{Admin, path, without_nulls};
 use super::api::with_query;
 use super::output::Format::Left;
 use super::output::{Columns, escape, table};
-use super::problems::warn_of_mqtt_topic;
+use super::problems::warn_of_slashes;
 use super::publish::{Destination, Message};
 use super::reply::decode;
 use crate::exit::{Exit, FatalError};
@@ -59,9 +59,9 @@ pub(super) fn explain(args: &ExplainArgs) -> Result<Exit, FatalError> {
     let (destination, data) =
         Destination::parse(args.queue.as_deref(), args.exchange.as_deref(), positional)?;
     match destination {
-        Destination::Topic(topic) => warn_of_mqtt_topic(topic),
+        Destination::Topic(topic) => warn_of_slashes(topic),
         Destination::Queue(_) if args.publisher.is_some() => terminal::warn(
-            "an AMQP client needs the permission on the exchange instead; for one, use --exchange amq.default QUEUE",
+            "for a client that publishes through an exchange, use --exchange amq.default QUEUE instead",
         ),
         _ => {}
     }

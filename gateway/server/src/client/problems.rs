@@ -51,7 +51,7 @@ pub(super) fn problems(args: &ProblemsArgs) -> Result<Exit, FatalError> {
     ];
     let response = admin.get(&with_query(&format!("problems?max={}", args.max), &query))?;
     if let Some(text) = args.text.as_deref().filter(|_| rows(&response).is_empty()) {
-        warn_of_mqtt_topic(text);
+        warn_of_slashes(text);
     }
     admin.print(&response, || {
         let problems: Vec<RecentProblem> = decode_all(rows(&response))?;
@@ -65,10 +65,10 @@ pub(super) fn problems(args: &ProblemsArgs) -> Result<Exit, FatalError> {
 }
 
 /// Shows the form that a name needs if it looks like an MQTT topic.
-pub(super) fn warn_of_mqtt_topic(name: &str) {
+pub(super) fn warn_of_slashes(name: &str) {
     if name.contains('/') && !name.contains('.') {
         let topic = escape(&name.replace('/', "."));
-        terminal::warn(format!("an MQTT topic has dots in place of slashes here: {topic}"));
+        terminal::warn(format!("a device's topic has dots in place of slashes here: {topic}"));
     }
 }
 

@@ -27,12 +27,12 @@ fn a_name_that_the_client_would_write_differently_gets_a_hint() {
     let gateway = Gateway::start();
     let cli = Cli::new(&gateway);
     cli.ok("declare queue paid");
-    let dots = "an MQTT topic has dots in place of slashes here: commands.plug9";
+    let dots = "a device's topic has dots in place of slashes here: commands.plug9";
     for (command, hint, is_expected) in [
         ("problems commands/plug9", dots, true),
         ("explain commands/plug9 on", dots, true),
         ("explain commands/plug9 on --client-id app", dots, true),
-        ("explain commands.plug9 on", "MQTT topic", false),
+        ("explain commands.plug9 on", "slashes", false),
         ("explain --queue paid {} --as anonymous", "--exchange amq.default", true),
         ("explain --queue paid {}", "--exchange amq.default", false),
         ("explain news --as plug7", "jwt:plug7", true),
