@@ -85,7 +85,7 @@ class Selection(unittest.TestCase):
     def test_four_groups_of_commits_rotate_through_every_suite(self):
         due = {}
         while len(due) < 4:
-            self.commit("README.md")
+            self.commit("LICENSE")
             group = int(self.git("rev-parse", "HEAD"), 16) % 4
             if group not in due:
                 due[group] = self.selected(decision="rotation")
