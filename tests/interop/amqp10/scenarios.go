@@ -164,6 +164,8 @@ func rpc(t *test, strategy rmq.ConsumerSettleStrategy) {
 	defer responder.Close(t.ctx)
 	requester := must(caller.NewRequester(t.ctx, &rmq.RequesterOptions{RequestQueueName: queue, SettleStrategy: strategy}))
 	defer requester.Close(t.ctx)
+	// RabbitMQ drops a direct reply without link credit, which the client grants in the background. A round trip waits for it.
+	caller.queue("round-trip")
 	for _, body := range []string{"a", "b"} {
 		replies := must(requester.Publish(t.ctx, requester.Message([]byte(body))))
 		published <- struct{}{}
