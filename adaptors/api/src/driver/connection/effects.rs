@@ -11,7 +11,8 @@ use tokio::time::{Instant, sleep};
 
 use super::Connection;
 use super::panics::pass_effect;
-use crate::driver::limits::{CLOSING_TIMEOUT, OUTPUT_BYTES_MAX, STOP_FLUSH_TIMEOUT};
+use crate::driver::feeds::FeedOutcome;
+use crate::driver::limits::{CLOSING_TIMEOUT, OUTPUT_BYTES_MAX, ROUNDS_MAX, STOP_FLUSH_TIMEOUT};
 use crate::driver::port::Port;
 use crate::driver::transport::Transport;
 use crate::driver::uplink::is_reply;
@@ -39,11 +40,20 @@ where
         }
     }
 
-    /// Passes on the events that were published before a stop, because not every protocol can resume.
+    /// Passes on the events that were published before a stop, because not every protocol can resume. A
+    /// subscriber that is far behind, or whose socket is full, must not delay the stop.
     fn pass_last_events(&mut self, cx: &mut Context<'_>) {
-        if self.transport.unwritten() == 0 {
-            let result = self.feeds.feed(cx, &mut *self.session, &mut self.out, OUTPUT_BYTES_MAX);
+        if self.transport.unwritten() > 0 {
+            return;
+        }
+        for _ in 0..ROUNDS_MAX {
+            let room = OUTPUT_BYTES_MAX.saturating_sub(self.transport.unwritten());
+            let result = self.feeds.feed(cx, &mut *self.session, &mut self.out, room);
+            let may_have_more = matches!(result, Ok(FeedOutcome::Delivered));
             self.apply_output(result.map(drop), Instant::now());
+            if !may_have_more || !self.is_live() {
+                return;
+            }
         }
     }
 

@@ -8,6 +8,7 @@ use tokio::time::{Duration, Instant, timeout};
 
 use super::fake_broker::{SLOW_START, delivery};
 use super::{FakeSession, Fixture};
+use crate::driver::limits::FEED_ITEMS_MAX;
 
 async fn assert_no_output(fixture: &mut Fixture) {
     let mut byte = [0];
@@ -44,13 +45,17 @@ async fn batch_writes_an_event_and_leaves_a_full_socket_to_the_task() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn event_that_precedes_a_stop_is_delivered() {
-    let mut fixture = Fixture::start();
-    fixture.send("sub t\n").await;
-    fixture.expect("subscribed 1\n").await;
-    fixture.broker.publish(0, "last");
-    fixture.stop.send_replace(true);
-    fixture.expect_end("1: last\ndraining\n").await;
+async fn events_that_precede_a_stop_are_delivered() {
+    for count in [1, 3 * FEED_ITEMS_MAX] {
+        let mut fixture = Fixture::start();
+        fixture.send("sub t\n").await;
+        fixture.expect("subscribed 1\n").await;
+        for _ in 0..count {
+            fixture.broker.publish(0, "last");
+        }
+        fixture.stop.send_replace(true);
+        fixture.expect_end(&format!("{}draining\n", "1: last\n".repeat(count))).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]
