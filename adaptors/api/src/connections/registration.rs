@@ -174,6 +174,11 @@ impl Registration {
         self.entry.bytes_out.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
+    /// Returns the bytes that the connection has received and sent.
+    pub(crate) fn bytes_total(&self) -> u64 {
+        self.entry.bytes_in.load(Ordering::Relaxed) + self.entry.bytes_out.load(Ordering::Relaxed)
+    }
+
     /// Returns the new signals, if any, and arranges a wakeup for later ones.
     pub(crate) fn poll_signals(&mut self, cx: &Context<'_>) -> Option<Signals> {
         if self.waker.as_ref().is_none_or(|waker| !waker.will_wake(cx.waker())) {

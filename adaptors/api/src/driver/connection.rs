@@ -17,19 +17,18 @@ mod ending;
 mod login;
 mod panics;
 mod requests;
+mod rounds;
 mod signals;
 mod subscriber;
 mod ticks;
 mod will;
 
 use std::cell::Cell;
-use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use framegate_broker::internal::{TIME_SLICE, share_core};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
@@ -41,7 +40,7 @@ use self::will::Will;
 use super::auto_ack::Stage;
 use super::feeds::{FeedOutcome, Feeds};
 use super::lifecycle::{CloseReason, Phase};
-use super::limits::{OUTPUT_BYTES_MAX, READ_BUFFER_BYTES, ROUNDS_MAX, SCRATCH_BYTES_MAX};
+use super::limits::{OUTPUT_BYTES_MAX, READ_BUFFER_BYTES, SCRATCH_BYTES_MAX};
 use super::metrics::DriverMetrics;
 use super::port::Port;
 use super::timer::DeadlineTimer;
@@ -57,13 +56,6 @@ use crate::session::{Session, SessionContext, SessionError};
 thread_local! {
     /// The encode buffer, lent to one connection for the duration of a poll.
     static SCRATCH: Cell<BytesMut> = Cell::new(BytesMut::new());
-}
-
-/// The result of one round: it made progress, it must wait for a wakeup, or the connection has closed.
-enum Step {
-    Busy,
-    Idle,
-    Done,
 }
 
 /// A client connection. Dropping it at any point releases its leases.
@@ -183,82 +175,6 @@ where
             SCRATCH.set(scratch);
         }
         result
-    }
-
-    fn run_rounds(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        if !self.opened {
-            self.opened = true;
-            self.session.attach(self.uplink.registration.handle());
-            self.session.open(&mut self.out);
-            self.apply_output(Ok(()), Instant::now());
-        }
-        self.poll_signals(cx);
-        self.poll_stop(cx);
-        let started = Instant::now();
-        let mut now = started;
-        for _ in 0..ROUNDS_MAX {
-            match self.run_round(cx, now) {
-                Step::Busy => {}
-                Step::Idle => {
-                    self.out.shrink();
-                    return Poll::Pending;
-                }
-                Step::Done => return Poll::Ready(()),
-            }
-            now = Instant::now();
-            if now >= started + TIME_SLICE {
-                self.write(cx, now);
-                share_core();
-                break;
-            }
-        }
-        // Unlike a plain wakeup, this lets the runtime poll the sockets of other connections first.
-        let _ = pin!(tokio::task::yield_now()).poll(cx);
-        Poll::Pending
-    }
-
-    /// Runs one round. Each step returns whether it made progress, in which case another round follows.
-    fn run_round(&mut self, cx: &mut Context<'_>, now: Instant) -> Step {
-        if self.ending.is_some() {
-            return if self.poll_ending(cx, now) { Step::Busy } else { Step::Idle };
-        }
-        let mut busy = self.write(cx, now);
-        let was_live = self.is_live();
-        busy |= self.handle_timeouts(now);
-        if was_live && !self.is_live() {
-            self.on_timed_out(now);
-        } else if let Some(ending) = &mut self.ending {
-            ending.is_timeout = true;
-        }
-        match self.phase {
-            Phase::Open | Phase::HalfClosed { .. } | Phase::SocketLost { .. } => {
-                busy |= self.poll_uplink(cx, now);
-                busy |= self.poll_effects(cx, now);
-                busy |= self.poll_work(cx, now);
-                busy |= self.poll_woken(now);
-                busy |= self.poll_feeds(cx, now);
-                busy |= self.process_buffered(cx, now);
-                busy |= self.read(cx, now);
-                busy = busy || self.ending.is_some() || self.finish_half_close(now);
-            }
-            Phase::Closing { .. } => busy |= self.poll_closing(cx, now),
-            Phase::AwaitingPeer { .. } => busy |= self.poll_awaiting_peer(cx, now),
-            Phase::Sending { .. } => busy |= self.poll_sending(cx, now),
-            Phase::Lingering { .. } => self.poll_lingering(cx),
-            Phase::Aborting { .. } => {
-                if self.flush_requests(cx) {
-                    self.phase = Phase::Closed;
-                }
-            }
-            Phase::Ending | Phase::Closed => {}
-        }
-        if matches!(self.phase, Phase::Closed) {
-            return if self.linger_after_abort(now) { Step::Busy } else { Step::Done };
-        }
-        if !busy && let Some(deadline) = self.deadline() {
-            busy = self.timer.poll(cx, deadline);
-        }
-        if busy { Step::Busy } else { Step::Idle }
     }
 
     /// Returns whether the session is still running, that is, the connection has not begun to close.

@@ -26,10 +26,13 @@ use crate::shard::command::{Command, CommandSender};
 use crate::shared::Shared;
 use crate::types::error::BrokerError;
 
+/// The requests from which a pass counts as bulk work. A client's last batch is often less than a full pass.
+const BULK_REQUESTS_MIN: usize = PASS_REQUESTS_MAX / 2;
+
 /// What the shard thread does after a pass.
 pub(crate) enum PassOutcome {
-    /// Runs another pass.
-    Again,
+    /// Runs another pass. After a pass with many requests, it may first offer its core to other threads.
+    Again { was_bulk: bool },
     /// Parks until it is woken, or for at most this long.
     Idle(Option<Duration>),
     /// Shuts down cleanly and then notifies the sender.
@@ -127,14 +130,15 @@ impl ShardDriver {
                 self.shard.handle(command, now);
             }
             self.shard.end_pass();
-            return PassOutcome::Again;
+            return PassOutcome::Again { was_bulk: false };
         }
-        let mut outcome = PassOutcome::Again;
+        let mut stop = None;
+        let mut is_full = false;
         let mut requests = 0;
-        while let Some(command) = self.inbox.pop() {
+        while !is_full && let Some(command) = self.inbox.pop() {
             requests += match command {
                 Command::Stop(done) => {
-                    outcome = PassOutcome::Stop(done);
+                    stop = Some(done);
                     break;
                 }
                 Command::Abandon => return PassOutcome::Abandon,
@@ -142,13 +146,14 @@ impl ShardDriver {
                 _ => 1,
             };
             self.shard.handle(command, now);
-            if requests >= PASS_REQUESTS_MAX || self.shard.log().is_pass_full() {
-                break;
-            }
+            is_full = requests >= PASS_REQUESTS_MAX || self.shard.log().is_pass_full();
         }
         self.shard.run_timers(now);
         self.shard.end_pass();
-        outcome
+        match stop {
+            Some(done) => PassOutcome::Stop(done),
+            None => PassOutcome::Again { was_bulk: is_full || requests >= BULK_REQUESTS_MIN },
+        }
     }
 }
 

@@ -40,8 +40,10 @@ fn run(executor: &Executor) -> Option<oneshot::Sender<()>> {
     let mut slice_started = Instant::now();
     loop {
         match executor.run_pass()? {
-            (PassOutcome::Again, _) if slice_started.elapsed() < TIME_SLICE => continue,
-            (PassOutcome::Again, _) => share_core(),
+            (PassOutcome::Again { was_bulk: true }, _) if slice_started.elapsed() >= TIME_SLICE => {
+                share_core()
+            }
+            (PassOutcome::Again { .. }, _) => continue,
             (PassOutcome::Idle(timeout), _) => {
                 std::thread::park_timeout(timeout.unwrap_or(Duration::MAX).min(OBSERVATION_INTERVAL));
             }

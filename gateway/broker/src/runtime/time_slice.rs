@@ -2,15 +2,18 @@
 //!
 //! When more threads are ready than there are cores, Linux can leave each running for 4 ms. A message passes through
 //! several threads, and would wait that long for each of them beside a flood.
+//!
+//! Only bulk work ends a time slice. A small request takes that long when its thread was preempted, and yielding
+//! again would slow down clients that wait for each reply.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
-/// How long the shard or a connection works before it lets other tasks and threads run.
+/// How long the shard or a connection does bulk work before it lets other tasks and threads run.
 pub const TIME_SLICE: Duration = Duration::from_micros(100);
 /// A longer wait for the core shows that a neighbour does not give it back voluntarily.
 const WAIT_MAX: Duration = Duration::from_millis(2);
-/// After such a wait, the thread keeps its core for this many times as long. It thus loses a tenth of its time at most.
+/// After such a wait, the thread keeps its core for this many times as long.
 const BACKOFF_FACTOR: u32 = 10;
 
 thread_local! {

@@ -132,7 +132,7 @@ impl Fixture {
     }
 
     fn run_shard_thread(&self) {
-        while matches!(self.executor.run_pass(), Some((PassOutcome::Again, _))) {}
+        while matches!(self.executor.run_pass(), Some((PassOutcome::Again { .. }, _))) {}
     }
 
     /// Returns the passes and blocks since the last call.

@@ -10,6 +10,7 @@ use tokio::sync::oneshot;
 use super::rig::{Rig, name};
 use crate::clock::Clock;
 use crate::destination::Authorized;
+use crate::limits::PASS_REQUESTS_MAX;
 use crate::runtime::Executor;
 use crate::runtime::executor::{PassOutcome, ShardDriver};
 use crate::shard::command::{Command, CommandSender, Task};
@@ -22,7 +23,7 @@ fn idle_executor() -> Executor {
     let executor = Executor::new(Arc::clone(rig.shared()), commands, usize::MAX);
     executor
         .install(ShardDriver::new(rig.shard, Clock::start(0, u64::MAX).0, receiver), std::thread::current());
-    while matches!(executor.run_pass(), Some((PassOutcome::Again, _))) {}
+    while matches!(executor.run_pass(), Some((PassOutcome::Again { .. }, _))) {}
     executor
 }
 
@@ -43,8 +44,23 @@ fn command_runs_inline_only_when_the_shard_is_idle() {
     assert!(executor.try_run(no_op(), |_| false).is_some(), "the condition was ignored");
     assert!(executor.send(no_op()));
     assert!(!runs_inline(&executor), "a queued command was overtaken");
-    assert!(matches!(executor.run_pass(), Some((PassOutcome::Again, None))), "the queued command was lost");
+    assert!(
+        matches!(executor.run_pass(), Some((PassOutcome::Again { .. }, None))),
+        "the queued command was lost"
+    );
     assert!(runs_inline(&executor));
+}
+
+#[test]
+fn only_a_pass_with_many_requests_counts_as_bulk_work() {
+    for (count, expected) in [(1, false), (40, false), (PASS_REQUESTS_MAX, true)] {
+        let executor = idle_executor();
+        for _ in 0..count {
+            assert!(executor.send(no_op()));
+        }
+        let Some((PassOutcome::Again { was_bulk }, _)) = executor.run_pass() else { panic!("no pass ran") };
+        assert_eq!(was_bulk, expected, "{count}");
+    }
 }
 
 #[test]
