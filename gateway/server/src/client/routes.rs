@@ -116,7 +116,7 @@ struct RelayArgs {
     /// Routing key for a target exchange, or the name of a target queue [default: that of each message].
     #[arg(long, value_name = "KEY")]
     to_key: Option<String>,
-    /// Hold at most N unconfirmed messages [default: 1000].
+    /// Hold at most N unconfirmed messages [default: 1000, or 100 for an MQTT bridge].
     #[arg(long, value_name = "N")]
     prefetch: Option<u16>,
     /// Stop once the source queue is empty.
