@@ -41,7 +41,7 @@ fn run(executor: &Executor) -> Option<oneshot::Sender<()>> {
     loop {
         match executor.run_pass()? {
             (PassOutcome::Again { was_bulk: true }, _) if slice_started.elapsed() >= TIME_SLICE => {
-                share_core()
+                share_core();
             }
             (PassOutcome::Again { .. }, _) => continue,
             (PassOutcome::Idle(timeout), _) => {
