@@ -42,7 +42,7 @@ pub(super) const READS_AHEAD_MAX: usize = 256;
 pub(super) const ROUNDS_MAX: usize = 32;
 /// Internal: time after which the task yields at the end of a round.
 pub(super) const POLL_TIME_MAX: Duration = Duration::from_micros(500);
-/// Internal: input and output of one poll from which it counts as bulk work, which yields earlier.
+/// Internal: a poll with at least this much input and output is bulk work, and yields earlier.
 pub(super) const BULK_BYTES_MIN: u64 = 16 * 1024;
 /// Internal: input discarded while closing, to avoid a reset that could destroy the last output.
 pub(super) const LINGER_BYTES_MAX: usize = 1024 * 1024;

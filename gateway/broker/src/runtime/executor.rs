@@ -26,7 +26,7 @@ use crate::shard::command::{Command, CommandSender};
 use crate::shared::Shared;
 use crate::types::error::BrokerError;
 
-/// The requests from which a pass counts as bulk work. A client's last batch is often less than a full pass.
+/// A pass with at least this many requests counts as bulk work.
 const BULK_REQUESTS_MIN: usize = PASS_REQUESTS_MAX / 2;
 
 /// What the shard thread does after a pass.

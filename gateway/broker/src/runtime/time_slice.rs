@@ -3,8 +3,8 @@
 //! When more threads are ready than there are cores, Linux can leave each running for 4 ms. A message passes through
 //! several threads, and would wait that long for each of them beside a flood.
 //!
-//! Only bulk work ends a time slice. A small request takes that long when its thread was preempted, and yielding
-//! again would slow down clients that wait for each reply.
+//! A thread yields only after bulk work, that is, many requests or bytes at once. A small request can also outlast a
+//! time slice, if its thread was preempted. Yielding then would slow down clients that wait for each reply.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
