@@ -1,13 +1,15 @@
 //! Messages delayed for a year must not prevent the log from being reclaimed.
 //!
 //! A single such message pins at most its own segment; many are relocated together. The first test scales a
-//! workload of 100 million messages and all size limits down by 1,000, which preserves the number of segments
-//! and snapshots. The second uses real files at a twentieth of the default sizes, or at the defaults with
+//! workload of 100 million messages, all size limits and the snapshot interval down by 1,000, which preserves the
+//! number of segments. The test on real files uses a twentieth of the defaults, or the defaults themselves with
 //! `YEAR_MESSAGES=2000000`.
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
+use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::support::{Client, consumer, frame, name};
@@ -23,6 +25,8 @@ const YEAR_MS: u64 = 365 * 24 * 3600 * 1000;
 const MESSAGES: u64 = 100_000_000;
 const SEGMENT_BYTES: u64 = 64 << 20;
 const SNAPSHOT_BYTES: u64 = 256 << 20;
+/// The simulated workloads are divided by this.
+const SIM_SCALE: u64 = 1000;
 const BODY_BYTES: usize = 256;
 /// Messages per submitted batch.
 const BATCH: u64 = 50;
@@ -38,21 +42,41 @@ struct Workload {
     messages: u64,
     /// The number of delayed messages, spread evenly through the workload.
     delayed_count: u64,
+    /// Whether snapshots stall. Cleared once the log has too many segments.
+    is_stalled: Arc<AtomicBool>,
 }
 
 impl Workload {
-    /// Divides the segment and snapshot sizes by `scale`.
+    /// Divides the segment size, the snapshot size and the snapshot interval by `scale`.
     fn new(files: Arc<dyn Files>, dir: PathBuf, messages: u64, scale: u64, delayed_count: u64) -> Self {
         let mut options = Options::new(dir);
         options.segment_bytes = SEGMENT_BYTES / scale;
         options.first_segment_bytes = options.segment_bytes;
         let limits = Limits {
             snapshot_log_bytes: SNAPSHOT_BYTES / scale,
-            snapshot_every_ms: 0,
+            // The timer takes the follow-up snapshot, which frees the segments that a late snapshot has released.
+            snapshot_every_ms: Limits::default().snapshot_every_ms / scale,
             disk_free_min_bytes: 0,
             ..Limits::default()
         };
-        Self { files, options, limits, messages, delayed_count }
+        Self { files, options, limits, messages, delayed_count, is_stalled: Arc::default() }
+    }
+
+    fn simulated(delayed_count: u64) -> Self {
+        let files = Arc::new(SimFiles::new());
+        Self::new(files, PathBuf::from("/sim"), MESSAGES / SIM_SCALE, SIM_SCALE, delayed_count)
+    }
+
+    /// Returns a simulated workload whose first snapshot stalls until the log has too many segments.
+    fn with_late_snapshot(delayed_count: u64) -> Self {
+        let is_stalled = Arc::new(AtomicBool::new(true));
+        let stall = Arc::clone(&is_stalled);
+        let files = SimFiles::new().observed(Arc::new(move || {
+            while thread::current().name() == Some("compactor") && stall.load(Relaxed) {
+                thread::yield_now();
+            }
+        }));
+        Self { files: Arc::new(files), is_stalled, ..Self::simulated(delayed_count) }
     }
 
     fn start(&self) -> (Broker, Arc<Journal>) {
@@ -116,6 +140,7 @@ impl Workload {
             // A snapshot can be late on a busy machine. It must free dead segments without further publishes.
             let deadline = Instant::now() + RECLAIM_TIMEOUT;
             while usage.segments > segments_max {
+                self.is_stalled.store(false, Relaxed);
                 assert!(
                     Instant::now() < deadline,
                     "{} segments, at most {segments_max} are needed",
@@ -166,11 +191,14 @@ impl Workload {
 
 #[tokio::test]
 async fn messages_delayed_for_a_year_do_not_pin_the_log() {
-    const SCALE: u64 = 1000;
     for delayed_count in [1, 20] {
-        let files = Arc::new(SimFiles::new());
-        Workload::new(files, PathBuf::from("/sim"), MESSAGES / SCALE, SCALE, delayed_count).run().await;
+        Workload::simulated(delayed_count).run().await;
     }
+}
+
+#[tokio::test]
+async fn segments_are_freed_after_a_late_snapshot_without_further_publishes() {
+    Workload::with_late_snapshot(20).run().await;
 }
 
 #[tokio::test]

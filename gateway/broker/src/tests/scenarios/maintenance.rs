@@ -166,6 +166,21 @@ fn idle_shard_writes_no_snapshots() {
 }
 
 #[test]
+fn log_growth_triggers_snapshots_without_the_timer() {
+    let mut rig = start(Limits { snapshot_log_bytes: 35_000, snapshot_every_ms: 0, ..Limits::default() });
+    let mut peer = rig.connect();
+    rig.call(&mut peer, queue("q", QueueProperties::default())).expect("declare failed");
+    let body = "x".repeat(10_000);
+    for published in 1..=20 {
+        rig.put(&mut peer, message("q", &body));
+        rig.run_until_idle();
+        rig.wait_for_snapshot();
+        let snapshots = rig.shared().metrics.snapshots.load(Ordering::Relaxed);
+        assert_eq!(snapshots, published / 4, "after {published} messages");
+    }
+}
+
+#[test]
 fn head_expiry_timers_do_not_accumulate() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
