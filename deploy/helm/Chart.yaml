@@ -3,6 +3,6 @@ apiVersion: v2
 name: framegate
 description: A framegate cluster that stores its log in an existing NATS JetStream cluster
 type: application
-version: 0.1.4
-appVersion: "0.1.4"
+version: 0.1.5
+appVersion: "0.1.5"
 kubeVersion: ">=1.25.0-0"
