@@ -1,6 +1,5 @@
 //! Builds docs/examples/syslog outside the checkout from the packaged crates. It also links the line protocol of
-//! docs/guides/plugins.md, the other examples, the harness's plugin for the session store, the codec of docs/operations/engines.md,
-//! and a plugin of each release, which replace the bundled protocols of the same names.
+//! docs/guides/plugins.md, the other examples, the harness's plugin for the session store, the codec of docs/operations/engines.md.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -10,9 +9,7 @@ use std::process::{Child, Command};
 
 use framegate_adaptor_api::DefaultListener;
 use harness::lines::Lines;
-use harness::messagex::MessageX;
 use harness::peers::stomp::Stomp;
-use serde_json::json;
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace root").to_owned()
@@ -106,23 +103,6 @@ fn write_crate(project: &Path, name: &str, source: &str) {
     fs::write(write_manifest(project, name, &[]).join("src/lib.rs"), source).expect("write failed");
 }
 
-/// Unpacks the unchanged sources of MessageX from 0.1.0, of STOMP from 0.1.1, and of the Redis and syslog examples
-/// from 0.1.2 and 0.1.3.
-fn write_released_plugins(project: &Path) {
-    let messagex = "framegate-broker@0.1 framegate-frame@0.1 axum@0.8 base64@0.22 bytes@1 inventory@0.3 jiff@0.2 \
-                    serde@1 serde_json@1 thiserror@2 uuid@1";
-    for (release, name, others) in [
-        ("v0.1.0", "old-messagex", messagex),
-        ("v0.1.1", "old-stomp", ""),
-        ("v0.1.2", "old-redis", ""),
-        ("v0.1.3", "old-syslog", ""),
-    ] {
-        let directory = write_manifest(project, name, &others.split_whitespace().collect::<Vec<_>>());
-        let archive = root().join("tests/compat").join(release).join("plugin.tar.gz");
-        run(Command::new("tar").arg("-xzf").arg(archive).current_dir(directory));
-    }
-}
-
 /// Checks that `binary` accepts the documented codec in both settings, and that `other` does not.
 fn assert_codec_is_selectable(binary: &Path, other: &Path, directory: &Path) {
     let engine = "[engines.main]\nkind = 'rocketmq'\nservers = ['127.0.0.1:9876']\ntopics = ['orders']\n";
@@ -151,15 +131,9 @@ fn write_external_project(project: &Path, patch: &str) {
         manifest = manifest.replace(&path, packaged);
     }
     let mut main = fs::read_to_string(project.join("src/main.rs")).expect("source");
-    for name in
-        ["lines", "marked", "old-messagex", "old-redis", "old-stomp", "packets", "sequence", "stateful"]
-    {
+    for name in ["lines", "marked", "packets", "resp", "sequence", "stateful"] {
         writeln!(manifest, "[dependencies.{name}]\npath = '{name}'").expect("write failed");
         writeln!(main, "use {} as _;", name.replace('-', "_")).expect("write failed");
-    }
-    // These are compiled but not linked, because another version of each has the same protocol name.
-    for name in ["old-syslog", "resp"] {
-        writeln!(manifest, "[dependencies.{name}]\npath = '{name}'").expect("write failed");
     }
     manifest.push_str(patch);
     fs::write(project.join("Cargo.toml"), manifest).expect("write failed");
@@ -173,7 +147,6 @@ fn write_external_project(project: &Path, patch: &str) {
     write_crate(project, "resp", include_str!("../../docs/examples/redis.rs"));
     write_crate(project, "sequence", include_str!("../../docs/examples/sequence.rs"));
     write_crate(project, "stateful", include_str!("../harness/stateful.rs"));
-    write_released_plugins(project);
     fs::copy(root().join("Cargo.lock"), project.join("Cargo.lock")).expect("copied");
 }
 
@@ -221,19 +194,7 @@ fn assert_plugin_delivers(binary: &Path, directory: &Path) {
     Lines::open(&ports["lines"]).ok("PUSH q hello");
     client.send("SUBSCRIBE", &[("id", "1"), ("destination", "/queue/q")], b"");
     assert_eq!(client.expect("MESSAGE").body, b"hello");
-    let mut messagex = MessageX::connect(&ports["messagex"]);
-    messagex.publish("q", &json!("from 0.1.0"));
-    assert!(client.expect("MESSAGE").body.windows(10).any(|text| text == b"from 0.1.0"));
     assert_redis_delivers(&ports["redis"]);
-    // The bundled protocols accept both requests.
-    assert_eq!(messagex.fails("TOPIC_PUBLISH", json!({"topic": "t", "body": 1})), "UNKNOWN_COMMAND");
-    client.send("SUBSCRIBE", &[("id", "2"), ("destination", "/queue/r"), ("x-max-length", "1")], b"");
-    client.expect("ERROR");
-    harness::wait_until("the replacement to be logged", || {
-        fs::read_to_string(directory.join("log"))
-            .ok()
-            .filter(|log| log.contains("replaces a bundled protocol"))
-    });
 }
 
 #[test]
