@@ -83,6 +83,7 @@ pub mod internal;
 mod json;
 pub mod metadata;
 pub mod msgpack;
+mod nearest;
 mod owner;
 pub mod payload;
 mod plugin;
@@ -151,6 +152,7 @@ pub use {
 #[doc(hidden)]
 pub use {
     json::array::read_array,
+    nearest::nearest_name,
     plugin::owned::{Cleanup, OwnedObjects, OwnedServices},
     plugin::spelling::SpellingPlugin,
 };
