@@ -277,6 +277,8 @@ pub struct Message {
     pub content_type: String,
     /// The annotation `x-basic-type`.
     pub kind: String,
+    /// The header's `ttl`.
+    pub ttl_ms: Option<u32>,
     /// The `data` sections.
     pub data: Vec<u8>,
     /// An `amqp-value` section, which replaces the data.
@@ -299,7 +301,11 @@ impl Message {
     fn encode(&self) -> Vec<u8> {
         let optional =
             |text: &str, create: fn(&str) -> Value| if text.is_empty() { Value::Null } else { create(text) };
-        let mut sections = vec![composite(code::HEADER, vec![Value::Bool(true)])];
+        let mut header = vec![Value::Bool(true)];
+        if let Some(ttl_ms) = self.ttl_ms {
+            header.extend([Value::Null, Value::Uint(ttl_ms)]);
+        }
+        let mut sections = vec![composite(code::HEADER, header)];
         if !self.kind.is_empty() {
             let annotations = Value::Map(vec![(symbol("x-basic-type"), string(&self.kind))]);
             sections.push(described(code::MESSAGE_ANNOTATIONS, annotations));
@@ -434,9 +440,14 @@ impl Amqp10 {
 
     /// Completes SASL PLAIN as a user whose name is also its password.
     pub fn authenticate(&mut self, user: &str) -> Result<(), String> {
+        self.authenticate_with(user, user)
+    }
+
+    /// Completes SASL PLAIN.
+    pub fn authenticate_with(&mut self, user: &str, password: &str) -> Result<(), String> {
         assert_eq!(self.exchange_headers(SASL_HEADER), SASL_HEADER);
         self.wait_for(code::SASL_MECHANISMS)?;
-        let response = Value::Binary(format!("\0{user}\0{user}").into_bytes());
+        let response = Value::Binary(format!("\0{user}\0{password}").into_bytes());
         self.frame(1, 0, &composite(code::SASL_INIT, vec![symbol("PLAIN"), response]).encode());
         match self.wait_for(code::SASL_OUTCOME)?.body.field(0) {
             Value::Ubyte(0) => Ok(()),

@@ -7,6 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use harness::amqp_spec::*;
 use harness::http;
 use harness::messagex::{Failure, MessageX};
+use harness::peers::amqp::v1::{self, Amqp10};
 use harness::peers::amqp::{Amqp, ReceivedMethod, args};
 use harness::peers::mqtt::{self, Mqtt};
 use harness::peers::stomp::Stomp;
@@ -64,6 +65,7 @@ pub(super) fn connect(
             Box::new(client.map_err(|connack| mqtt_denial(connack.code))?)
         }
         Protocol::Amqp => Box::new(connect_amqp(server, credentials, vhost)?),
+        Protocol::Amqp10 => Box::new(connect_amqp10(server, credentials, vhost)?),
         Protocol::Stomp => Box::new(connect_stomp(server, credentials, vhost)?),
         Protocol::RawTcp => Box::new(connect_messagex(server, credentials, vhost)?),
     })
@@ -294,6 +296,40 @@ impl Connection for Amqp {
         }
         assert_eq!(method.id, BASIC_DELIVER, "{}", method.summary());
         Some(lossy(&self.content().body))
+    }
+}
+
+fn connect_amqp10(server: &Server, credentials: &Credentials, vhost: Vhost) -> Outcome<Amqp10> {
+    let (user, password) = user_and_password(credentials).expect("a password or a JWT");
+    let mut client = Amqp10::raw(&server.address("amqp"));
+    client.authenticate_with(user, password).map_err(|outcome| {
+        assert_eq!(outcome, "sasl-outcome Ubyte(1)");
+        Denial::Refused
+    })?;
+    amqp10_outcome(client.open(&format!("vhost:{vhost}"))).map(|()| client)
+}
+
+fn amqp10_outcome<T>(reply: Result<T, String>) -> Outcome {
+    reply.map(drop).map_err(|error| {
+        assert!(error.contains("access to"), "unexpected AMQP 1.0 error {error:?}");
+        Denial::Forbidden
+    })
+}
+
+impl Connection for Amqp10 {
+    fn publish(&mut self, topic: Topic, text: &str, lifetime: Lifetime) -> Outcome {
+        let ttl_ms = (lifetime != Lifetime::Unlimited).then_some(1);
+        let message = v1::Message { ttl_ms, ..v1::Message::new(json!(text).to_string()) };
+        amqp10_outcome(Self::publish(self, &v1::exchange_address("amq.topic", topic), &message))
+    }
+
+    /// Consumes the topic as a stream, with enough credit to need no more.
+    fn subscribe(&mut self, topic: Topic) -> Outcome {
+        amqp10_outcome(self.consume(v1::source(&v1::queue_address(topic), None), u16::MAX.into()))
+    }
+
+    fn receive(&mut self) -> Option<String> {
+        Self::receive(self).ok().map(|delivery| delivery.message.text())
     }
 }
 

@@ -24,20 +24,26 @@ pub(super) enum Protocol {
     Mqtt,
     MqttOverWebSocket,
     Amqp,
+    Amqp10,
     Stomp,
     RawTcp,
 }
 
 impl Protocol {
-    pub(super) const ALL: [Self; 7] = [
+    pub(super) const ALL: [Self; 8] = [
         Self::Http,
         Self::WebSocket,
         Self::Mqtt,
         Self::MqttOverWebSocket,
         Self::Amqp,
+        Self::Amqp10,
         Self::Stomp,
         Self::RawTcp,
     ];
+
+    pub(super) fn is_amqp(self) -> bool {
+        matches!(self, Self::Amqp | Self::Amqp10)
+    }
 }
 
 /// The permissions of an account in one vhost.
@@ -185,7 +191,7 @@ impl Login {
             Some(Account::Certificate) => vec![Protocol::Mqtt],
             Some(Account::AnonymousUser) => vec![Protocol::Mqtt, Protocol::Stomp, Protocol::RawTcp],
             Some(account) if account.is_token() => {
-                Protocol::ALL.into_iter().filter(|protocol| *protocol != Protocol::Amqp).collect()
+                Protocol::ALL.into_iter().filter(|protocol| !protocol.is_amqp()).collect()
             }
             None if *self == Self::AnonymousReader => vec![Protocol::Http, Protocol::WebSocket],
             _ => Protocol::ALL.to_vec(),

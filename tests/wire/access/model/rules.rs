@@ -112,7 +112,7 @@ impl Rights {
 
     fn may_publish(&self, login: &Login, target: Target) -> bool {
         // An AMQP user needs `write` on the exchange, whereas a topic's scope applies on every protocol.
-        let needs_exchange = target.protocol == Protocol::Amqp && login.jwt().is_none();
+        let needs_exchange = target.protocol.is_amqp() && login.jwt().is_none();
         self.grants.get(target.vhost).is_some_and(|grant| match grant {
             Grant::Everything => true,
             Grant::Topics { write, .. } => write.contains(target.topic) && !needs_exchange,
