@@ -1,4 +1,4 @@
-//! The JetStream logs and the cluster metrics of each release. `tests/compat/README.md` describes the recordings.
+//! The JetStream logs of each release, and the cluster's metrics. `tests/compat/README.md` describes the recordings.
 
 #[path = "../wire/compat/client.rs"]
 pub(crate) mod client;
@@ -15,7 +15,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
-use self::recordings::{Release, SINCE_0_1_1};
+use self::recordings::{LATEST, Release, SINCE_0_1_1};
 use crate::nats::Nats;
 
 fn options(release: Release, nats: &Nats) -> Options {
@@ -71,17 +71,13 @@ fn assert_log_is_served(release: Release) {
 
 #[test]
 fn released_cluster_metrics_keep_their_names_types_and_labels() {
-    SINCE_0_1_1.into_iter().for_each(assert_cluster_metrics);
-}
-
-fn assert_cluster_metrics(release: Release) {
     let nats = Nats::single();
-    let options = options(release, &nats)
+    let options = options(LATEST, &nats)
         .env("FRAMEGATE_LISTENERS__CLUSTER__ADDR", "127.0.0.1:0")
         .env("FRAMEGATE_CLUSTER__SECRET", "a secret for tests");
     let gateway = Gateway::start_with(options);
     wait_until("a report of NATS", || {
         (gateway.metric("framegate_cluster_nats_replicas") > 0.0).then_some(())
     });
-    metric_names::assert_metrics(release, "jetstream/metrics.txt", &gateway);
+    metric_names::assert_metrics("metrics-cluster.txt", &gateway);
 }

@@ -188,6 +188,19 @@ fn the_default_members_are_the_product_without_fault_injection() {
 }
 
 #[test]
+fn released_cargo_features_exist() {
+    for line in include_str!("../compat/interface/features.txt").lines() {
+        let (package, features) = line.split_once(' ').expect("PACKAGE FEATURES");
+        let output = Command::new(std::env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned()))
+            .args(["tree", "--locked", "--depth", "0", "--package", package, "--features", features])
+            .current_dir(root())
+            .output()
+            .expect("cargo tree runs");
+        assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
+    }
+}
+
+#[test]
 fn dependencies_have_permissive_licences() {
     let allowed = [
         "MIT",

@@ -15,6 +15,7 @@ import time
 from pathlib import Path
 from typing import Any
 
+from access import AccessWriter
 from management import ManagementWriter
 from objects import Writer
 from server import TOKEN, Server, version, wait_until
@@ -25,11 +26,12 @@ from web_apps import WebAppWriter
 VOLATILE = {"deliveryTag", "deliveryId", "framegateackid", "reqId", "cursor", "warnings"}
 VOLATILE |= {"lastHeartbeat"}  # A snapshot or backup resets it to the job's start.
 VOLATILE_IN_ADMIN_API = {"oldest_age_ms", "idle_ms", "counts", "rates", "forwarded", "skipped", "error", "offline_ms"}
-VOLATILE_IN_ADMIN_API |= {"payload_bytes", "ready_rate", "unacked_rate", "events_rate"}
+VOLATILE_IN_ADMIN_API |= {"payload_bytes", "ready_rate", "unacked_rate", "events_rate", "discarded", "refused"}
 ALLOW_LISTS = ["A2A__ALLOW_ADDRESSES", "BUNQUEUE__WEBHOOKS__ALLOW_ADDRESSES",
                "CLOUDEVENTS__WEBHOOKS__ALLOW_ADDRESSES", "EVENTMESH__HOOK_ADDRESSES"]
 WRITERS: dict[tuple[int, ...], type[Writer]] = {
     (0, 1, 0): Writer, (0, 1, 1): ManagementWriter, (0, 1, 2): SessionWriter, (0, 1, 3): WebAppWriter,
+    (0, 1, 4): AccessWriter,
 }
 
 
@@ -58,6 +60,10 @@ def write(binary: str, release: tuple[int, ...], config: Path, home: Path, libfa
         with start("2200-01-01 12:00:10", 0) as server:
             checks += writer(server, "log", url).write_all()
             time.sleep(1)  # Adaptors write some records after they reply.
+        # This comes last, because a later revocation would delete an expired one.
+        with start("2020-01-01 12:00:10", 0) as server:
+            if issubclass(writer, AccessWriter):
+                checks += writer(server, "pardoned", url).write_expiring_revocation()
             if backup:
                 host, port = server.address("http")
                 subprocess.run([binary, "backup", backup, f"--url=http://{host}:{port}", f"--token={TOKEN}"],
@@ -110,6 +116,8 @@ def read(binary: str, config: Path, checks: list[dict[str, Any]], data: Path | N
 
 
 def volatile_fields(request: str) -> set[str]:
+    if request.startswith("GET /v1/queues/"):
+        return VOLATILE | {"framegatetime"}  # A route may forward the message only after the start.
     return VOLATILE | VOLATILE_IN_ADMIN_API if " /admin/v1/" in request else VOLATILE
 
 

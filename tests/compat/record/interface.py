@@ -1,6 +1,6 @@
-"""Records a release's routes, metric names and flags.
+"""Records a release's routes, metric names, flags and effective settings in ../interface.
 
-Usage: interface.py BINARY OUTPUT_DIR
+Usage: interface.py BINARY RELEASE_DIR
 """
 
 import json
@@ -11,11 +11,13 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
-from management_routes import MANAGEMENT_ROUTES, ROUTES_SINCE_0_1_2, ROUTES_SINCE_0_1_3
+from management_routes import MANAGEMENT_ROUTES
 from paho.mqtt import publish
-from server import Server, version, wait_until
+from server import Server, wait_until
+from settings import record_settings
 
-OPENAPI = [("http", "/v1/openapi.json"), ("bunqueue-http", "/openapi.json")]
+INTERFACE = Path(__file__).resolve().parent.parent / "interface"
+OPENAPI = [("http", "/v1/openapi.json"), ("bunqueue-http", "/openapi.json"), ("http", "/admin/v1/openapi.json")]
 METHODS = ["get", "head", "options", "post", "put", "patch", "delete"]
 CARDS = ".well-known/agent-card.json .well-known/agent.json"
 # Routes without an OpenAPI document: listeners, method, prefix, paths. `x` stands for any name or id.
@@ -55,11 +57,12 @@ ROUTES = [
     ("eventmesh-admin", "GET", "/admin/", "health metrics subscriptions offsets clients dlq/browse ratelimit"),
     ("eventmesh-admin", "POST", "/admin/", "client/reject dlq/replay ratelimit"),
     ("messagex-http", "GET", "/", "health api/queues api/exchanges api/bindings api/connections api/overview"),
+    ("stomp-ws", "GET", "/", "ws healthz readyz clusterz metrics"),
 ]
 
 
-def routes(server, release):
-    for listener, document in OPENAPI + [("http", "/admin/v1/openapi.json")] * (release >= (0, 1, 1)):
+def routes(server):
+    for listener, document in OPENAPI:
         prefix = "/admin/v1" if document.startswith("/admin/") else ""
         for template, item in server.call(listener, f"GET {document}")["paths"].items():
             path = prefix + re.sub(r"\{\w+\}", "x", template).removeprefix(prefix)
@@ -97,35 +100,34 @@ def flags(binary: str, *command: str) -> Iterator[str]:
             yield from flags(binary, *command, name)
 
 
-def main(binary, output):
-    config, env = output / "server.toml", {"FRAMEGATE_LIMITS__SNAPSHOT_EVERY_MS": "1000"}
-    with tempfile.TemporaryDirectory() as home, Server(binary, config, Path(home)) as server:
+def main(binary, release):
+    config = release / "server.toml"
+    env = {"FRAMEGATE_LIMITS__SNAPSHOT_EVERY_MS": "1000", "FRAMEGATE_LISTENERS__STOMP_WS__ADDR": "127.0.0.1:0"}
+    with tempfile.TemporaryDirectory() as home, Server(binary, config, Path(home), env) as server:
         lines = []
-        for listener, method, path in dict.fromkeys(routes(server, version(output))):
+        for listener, method, path in dict.fromkeys(routes(server)):
             with server.open(listener, f"{method} {path}", body_for(method, path)) as response:
                 lines.append(f"{listener} {method} {path} {response.status}\n")
-        added = {(0, 1, 1): MANAGEMENT_ROUTES, (0, 1, 2): ROUTES_SINCE_0_1_2, (0, 1, 3): ROUTES_SINCE_0_1_3}
-        for listener, request, body in [route for since in added if version(output) >= since for route in added[since]]:
+        for listener, request, body in MANAGEMENT_ROUTES:
             with server.open(listener, request, body) as response:
                 text = "" if body is None else " " + json.dumps(body, separators=(",", ":"))
                 lines.append(f"{listener} {request} {response.status}{text}\n")
-        (output / "routes.txt").write_text("".join(lines))
+        (INTERFACE / "routes.txt").write_text("".join(lines))
     with tempfile.TemporaryDirectory() as home, Server(binary, config, Path(home), env) as server:
         # Some metrics appear only once their object exists. Keep in step with tests/wire/compat/metrics.rs.
         server.call("http", "POST /v1/topics/t/events", {})
         server.call("http", "GET /v1/topics/t/events?group=g&from=earliest")
         server.call("bunqueue", "PUSH", {"queue": "x", "data": 1})
-        if version(output) >= (0, 1, 2):
-            host, port = server.address("mqtt")
-            publish.single("state", "on", qos=1, retain=True, hostname=host, port=port)
-        if version(output) >= (0, 1, 3):
-            server.call("http", "PUT /admin/v1/schemas/s", {"pattern": "checked", "schema": {}})
-            server.call("http", "POST /admin/v1/routes", {"from": "queue:a", "to": "queue:b"})
-            wait_until("the route", lambda: "route_blocked" in "".join(metrics(server, "http", "/metrics")))
+        host, port = server.address("mqtt")
+        publish.single("state", "on", qos=1, retain=True, hostname=host, port=port)
+        server.call("http", "PUT /admin/v1/schemas/s", {"pattern": "checked", "schema": {}})
+        server.call("http", "POST /admin/v1/routes", {"from": "queue:a", "to": "queue:b"})
+        wait_until("the route", lambda: "route_blocked" in "".join(metrics(server, "http", "/metrics")))
         wait_until("a snapshot", lambda: any("snapshot_age" in line for line in metrics(server, "http", "/metrics")))
         names = {*metrics(server, "http", "/metrics"), *metrics(server, "bunqueue-http", "/prometheus")}
-        (output / "metrics.txt").write_text("".join(f"{name}\n" for name in sorted(names)))
-    (output / "flags.txt").write_text("".join(f"{line}\n" for line in flags(binary)))
+        (INTERFACE / "metrics.txt").write_text("".join(f"{name}\n" for name in sorted(names)))
+    (INTERFACE / "flags.txt").write_text("".join(f"{line}\n" for line in flags(binary)))
+    record_settings(binary, INTERFACE / "settings")
 
 
 if __name__ == "__main__":

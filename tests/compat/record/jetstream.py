@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from data import pack, read, save_replies, write
-from interface import metrics
+from interface import INTERFACE, metrics
 from server import Server, version, wait_until
 
 NO_MESSAGE = 10037
@@ -92,7 +92,7 @@ def main(binary: str, output: Path, libfaketime: str, nats_server: str) -> None:
         env = {"FRAMEGATE_LISTENERS__CLUSTER__ADDR": "127.0.0.1:0", "FRAMEGATE_CLUSTER__SECRET": "a secret for tests"}
         with nats(nats_server, home / "empty", output) as (_, config), Server(binary, config, home, env) as server:
             names = {name for name in metrics(server, "http", "/metrics") if " framegate_cluster_" in name}
-        (target / "metrics.txt").write_text("".join(f"{name}\n" for name in sorted(names)))
+        (INTERFACE / "metrics-cluster.txt").write_text("".join(f"{name}\n" for name in sorted(names)))
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""The routes that 0.1.1 and later releases added and that no OpenAPI document lists, as listener, request and body.
+"""Routes that no OpenAPI document lists, above all RabbitMQ's management API, as listener, request and body.
 
 RabbitMQ's management API answers alike for a missing object and a missing route, so the requests create their objects
 first and delete them last.
@@ -57,9 +57,6 @@ MANAGEMENT_ROUTES: list[Route] = [
     *api("DELETE", "queues/%2F/q/contents queues/%2F/q exchanges/%2F/e topic-permissions/v/u/amq.topic"),
     *api("PUT", "topic-permissions/v/u", TOPIC_PERMISSION),
     *api("DELETE", "topic-permissions/v/u permissions/v/u users/u vhosts/v"),
-]
-
-ROUTES_SINCE_0_1_2: list[Route] = [
     *[("http", f"GET {path}", None) for path in ["/v1/client.js", "/mqtt", "/metrics/per-object", "/metrics/detailed"]],
     *api("GET", "health/checks/is-in-service health/checks/ready-to-serve-clients"),
     *api("GET", "health/checks/node-is-quorum-critical"),
@@ -69,9 +66,6 @@ ROUTES_SINCE_0_1_2: list[Route] = [
     *api("GET", "global-parameters global-parameters/cluster_name users/without-permissions queues/detailed"),
     *api("GET", "parameters/shovel parameters/shovel/%2F"),
     *api("POST", "users/bulk-delete", {"users": []}),
-]
-
-ROUTES_SINCE_0_1_3: list[Route] = [
     ("amqp-http", "GET /", None),
     *api("GET", "health/checks/certificate-expiration/1/days"),
     *[("health", f"GET /{path}", None) for path in ["healthz", "readyz", "clusterz", "metrics"]],

@@ -73,17 +73,19 @@ class WebAppWriter(SessionWriter):
                 self.check_as(login, f"POST /v1/topics/{p}.chat/events?vhost={vhost}", {})
 
     def pattern_webhook(self, p: str) -> None:
-        """No recorded request logs in as the owner, so only the stored grant lets the webhook deliver."""
         pattern = f"{p}.rooms.*"
+        self.paused_pattern_webhook(jwt(f"{p}-archiver", f"read:topic:{pattern}"), pattern, f"{p}.rooms.stored")
+
+    def paused_pattern_webhook(self, login: str, pattern: str, topic: str) -> None:
+        """No recorded request logs in as the owner, so only the stored grant lets the webhook deliver."""
         definition = {"config": {"topic": pattern}, "sink": self.url, "handshake": False, "maxInflight": 1}
-        login = jwt(f"{p}-archiver", f"read:topic:{pattern}")
         with self.server.open("http", "POST /v1/subscriptions", definition, login) as response:
             assert response.status == 201, response.read()
             webhook = json.load(response)["id"]
         self.call("http", f"POST /v1/subscriptions/{webhook}/pause")
         backlog = f"topics/framegate.topic-backlog.{webhook}"
         wait_until("the pause", lambda: not any(group["members"] for group in self.admin("GET", backlog)["groups"]))
-        self.call("http", f"POST /v1/topics/{p}.rooms.stored/events", event(1))
+        self.call("http", f"POST /v1/topics/{topic}/events", event(1))
         self.check("http", f"GET /v1/subscriptions/{webhook}")
 
     def pusher_events(self, p: str) -> None:

@@ -5,12 +5,12 @@ import { check } from "./harness.mjs";
 import { checkTypes, run } from "./package.mjs";
 import { checker, until } from "./session.mjs";
 
-const RELEASE = "0.1.3";
+const RELEASE = "0.1.4";
 
 export async function checkReleased(context) {
   const { home, root } = context;
   const project = `${home}/project`;
-  await run(project, "tar", "-xzf", `${root}/tests/compat/v${RELEASE}/client.tar.gz`);
+  await run(project, "tar", "-xzf", `${root}/tests/compat/interface/client.tar.gz`);
   const released = await import(`${project}/released/client.js`);
   const current = await import(`${project}/exports.js`);
 
@@ -42,22 +42,24 @@ async function checkKnownOptions(context, transport, name) {
     // The session sets the other options of the client.
     const client = s.client({ cookies: false, vhost: "/", silenceTimeout: 45_000, transport, onWarning: onError });
     const options = (id) => ({ id: s.id + id, attributes: { type: "t" }, timeout: 90_000 });
-    await s.collect(client, s.id, { from, filter, onLoss: ignore, onPresence: ignore, onError });
+    await s.collect(client, s.id, { from, filter, onLoss: ignore, onPresence: ignore, onError, end: "end", onEnd: ignore });
     await client.publish(s.id, 1, options("event"));
     await client.publish(s.id, 2, { ephemeral: true });
     await client.history(s.id, { since: new Date(0) });
-    await client.history(s.id, { from, before: 9, until: new Date(), limit: 1, reverse: true });
+    await client.history(s.id, { from, before: 9, until: new Date(), limit: 1, reverse: true, filter });
     await client.presence(s.id, { limit: 1, after: "a" });
     const group = { topic: s.id, group: "g", from, member: "m", distribution: "filtered", filter };
     if (transport === "sse") group.lease = 60;
     await new Promise((resolve, reject) => {
-      const handler = (_, delivery) => resolve(delivery.nack({ delay: 600_000, requeue: true }));
+      const handler = (_, delivery) => resolve(delivery.nack({ delay: 600_000, requeue: true, error: "failed" }));
       client.consume(group, handler, { concurrency: 1, retryDelay: 1, onError: reject });
     });
     const queue = { queue: `${s.id}.calls` };
     await s.server.admin("POST", "queues", { name: queue.queue });
     const replied = new Promise((resolve) => {
-      client.consume(queue, (request) => resolve(client.reply(request, 2, options("reply"))));
+      client.consume(queue, (request, delivery) => {
+        resolve(client.reply(request, 2, options("reply")).then(() => delivery.ack({ result: 3 })));
+      });
     });
     await Promise.all([client.request(queue, 1, options("request")), replied]);
   });
@@ -71,7 +73,7 @@ async function checkUnknownOptions(context, transport) {
     const onWarning = (message) => warnings.push(message);
     const client = s.client({ onWarning, getToken: () => {}, backoff: { minimum: 1 }, unset: undefined });
     const room = await s.collect(client, s.id, { filters: [{ sql: "false" }] });
-    for (const data of [1, 2]) await client.publish(s.id, data, { type: "t" });
+    for (const data of [1, 2]) await client.publish(s.id, data, { kind: "t" });
     await room.has([1, 2]);
     assert.equal((await client.history(s.id, { last: 1 })).events.length, 2);
     assert.equal((await client.presence(s.id, { max: 0 })).subscribers, 1);
@@ -87,7 +89,7 @@ async function checkUnknownOptions(context, transport) {
 
     // The server warns too of the options that the client passes on to it.
     const named = () => warnings.flatMap((warning) => /^unknown option "(\w+)"/.exec(warning)?.[1] ?? []).join(" ");
-    await until(named, "getToken minimum filters type last max durable prefetch ephemeral source reason");
+    await until(named, "getToken minimum filters kind last max durable prefetch ephemeral source reason");
     const known = "from, filter, onLoss, onPresence, onError, end, onEnd";
     assert.equal(warnings[2], `unknown option "filters": expected one of ${known}`);
   });

@@ -8,13 +8,12 @@ use serde_json::{Value, json};
 
 use super::client::Client;
 use super::data;
-use super::recordings::{Release, SINCE_0_1_1};
+use super::recordings::{LATEST, assert_interface_kept, interface};
 
-test_each_release!(released_command_lines_still_work);
-
-fn released_command_lines_still_work(release: Release) {
-    let gateway = Gateway::start_with(release.options());
-    data::unpack(release, &gateway.home().join("released"));
+#[test]
+fn released_command_lines_still_work() {
+    let gateway = Gateway::start_with(LATEST.options());
+    data::unpack(LATEST, &gateway.home().join("released"));
     let mut client = Client::connect(&gateway);
     client.call("http", "POST /v1/topics/archive/events", &json!({}));
     client.call("http", "GET /v1/topics/archive/events?group=billing&from=earliest", &Value::Null);
@@ -28,10 +27,10 @@ fn released_command_lines_still_work(release: Release) {
     }
     // Without anonymous access the commands succeed only if they send the token.
     let gateway =
-        gateway.kill_and_restart_with(release.options().env("FRAMEGATE_AUTH__ALLOW_ANONYMOUS", "false"));
+        gateway.kill_and_restart_with(LATEST.options().env("FRAMEGATE_AUTH__ALLOW_ANONYMOUS", "false"));
     let url = format!("http://{}", gateway.address("http"));
     let mut differences = Vec::new();
-    for line in release.recording("commands.txt").lines().filter(|line| !line.starts_with('#')) {
+    for line in &interface("commands.txt") {
         if let Some((file, text)) = line.split_once(" <= ") {
             fs::write(gateway.home().join(file), text.replace("\\n", "\n")).expect(file);
             continue;
@@ -54,18 +53,14 @@ fn released_command_lines_still_work(release: Release) {
             differences.push(format!("{line}: got {code:?} {output}"));
         }
     }
-    release.assert_compatible(&differences);
+    assert_interface_kept("commands.txt", &differences);
 }
 
 #[test]
 fn help_lists_every_released_flag() {
-    SINCE_0_1_1.into_iter().for_each(assert_flags);
-}
-
-fn assert_flags(release: Release) {
     let home = tempfile::tempdir().expect("temporary directory");
     let mut differences = Vec::new();
-    for line in release.recording("flags.txt").lines() {
+    for line in interface("flags.txt") {
         let (flags, command): (Vec<_>, Vec<_>) = line.split(' ').partition(|word| word.starts_with('-'));
         let (_, help, stderr) = run(&[&command[..], &["-h"]].concat(), &[], home.path());
         // Only the first column counts, because a description may name another flag.
@@ -79,5 +74,5 @@ fn assert_flags(release: Release) {
             differences.push(format!("framegate {}: missing {missing:?} {stderr}", command.join(" ")));
         }
     }
-    release.assert_compatible(&differences);
+    assert_interface_kept("flags.txt", &differences);
 }

@@ -5,7 +5,7 @@ use std::fs;
 
 use harness::gateway::run;
 
-use super::recordings::Release;
+use super::recordings::{assert_interface_kept, interface, interface_path};
 use crate::tls::authority::Authority;
 
 const SECRET: &str = "a shared secret of 32 bytes or more";
@@ -13,10 +13,10 @@ const SECRET: &str = "a shared secret of 32 bytes or more";
 const PUBLIC_KEY: &str = "-----BEGIN PUBLIC KEY-----\nMCowBQYDK2VwAyEAlRaTuWDy25ype5EO4K3ZWjlGM6HoO64f5d0eICxEhqU=\n-----END PUBLIC KEY-----\n";
 
 /// The `key = value` lines of a TOML document, each prefixed with its section header.
-fn settings(document: &str) -> BTreeSet<String> {
+fn settings<'a>(document: impl Iterator<Item = &'a str>) -> BTreeSet<String> {
     let mut section = "";
     let mut settings = BTreeSet::new();
-    for line in document.lines() {
+    for line in document {
         if line.starts_with('[') {
             section = line;
         } else if !line.is_empty() {
@@ -27,17 +27,18 @@ fn settings(document: &str) -> BTreeSet<String> {
 }
 
 /// Returns the names of the recorded configurations. There are several, because some keys exclude others.
-fn configurations(release: Release) -> Vec<String> {
-    let files =
-        fs::read_dir(release.path("")).expect("recordings").map(|entry| entry.expect("entry").file_name());
+fn configurations() -> Vec<String> {
+    let files = fs::read_dir(interface_path("settings"))
+        .expect("recordings")
+        .map(|entry| entry.expect("entry").file_name());
     let names: Vec<_> =
         files.filter_map(|file| Some(file.to_str()?.strip_suffix("-effective.toml")?.to_owned())).collect();
-    assert!(!names.is_empty(), "{release} has no configuration");
+    assert!(!names.is_empty(), "no configuration is recorded");
     names
 }
 
 /// Asserts that `--check` prints every setting that the release printed for the configuration `name`.
-fn assert_effective(release: Release, name: &str, args: &[&str], env: &[(&str, &str)]) {
+fn assert_effective(name: &str, args: &[&str], env: &[(&str, &str)]) {
     let home = tempfile::tempdir().expect("temporary directory");
     let home = home.path();
     let authority = Authority::new(home, "authority");
@@ -52,32 +53,32 @@ fn assert_effective(release: Release, name: &str, args: &[&str], env: &[(&str, &
     for (file, text) in files {
         fs::write(home.join(file), text).expect(file);
     }
-    fs::write(home.join("config.toml"), release.recording(&format!("{name}.toml")))
-        .expect("configuration file");
+    fs::copy(interface_path(&format!("settings/{name}.toml")), home.join("config.toml")).expect(name);
 
     let (code, stdout, stderr) = run(args, env, home);
     assert_eq!(code, Some(0), "{name}.toml: {stderr}");
-    let missing = &settings(&release.recording(&format!("{name}-effective.toml"))) - &settings(&stdout);
-    release.assert_compatible(&Vec::from_iter(missing));
+    let recording = format!("settings/{name}-effective.toml");
+    let missing = &settings(interface(&recording).iter().map(String::as_str)) - &settings(stdout.lines());
+    assert_interface_kept(&recording, &Vec::from_iter(missing));
 }
 
-test_each_release!(released_keys_are_read_from_the_file, released_keys_are_read_from_the_environment);
-
-fn released_keys_are_read_from_the_file(release: Release) {
-    for name in configurations(release) {
-        assert_effective(release, &name, &["--check", "--config", "config.toml"], &[]);
-        assert_effective(release, &name, &["--check"], &[("FRAMEGATE_CONFIG", "config.toml")]);
+#[test]
+fn released_keys_are_read_from_the_file() {
+    for name in configurations() {
+        assert_effective(&name, &["--check", "--config", "config.toml"], &[]);
+        assert_effective(&name, &["--check"], &[("FRAMEGATE_CONFIG", "config.toml")]);
     }
 }
 
-fn released_keys_are_read_from_the_environment(release: Release) {
+#[test]
+fn released_keys_are_read_from_the_environment() {
     let variable =
         |key: &str| format!("FRAMEGATE_{}", key.replace('.', "__").replace('-', "_").to_uppercase());
-    for name in configurations(release) {
-        let config = release.recording(&format!("{name}.toml"));
+    for name in configurations() {
+        let config = fs::read_to_string(interface_path(&format!("settings/{name}.toml"))).expect(&name);
         let pairs = config.lines().filter_map(|line| line.split_once(" = "));
         let variables: Vec<_> = pairs.map(|(key, value)| (variable(key), value.trim_matches('"'))).collect();
         let env: Vec<_> = variables.iter().map(|(name, value)| (name.as_str(), *value)).collect();
-        assert_effective(release, &name, &["--check"], &env);
+        assert_effective(&name, &["--check"], &env);
     }
 }

@@ -9,13 +9,13 @@ use base64::engine::general_purpose::STANDARD;
 use harness::amqp_spec::*;
 use harness::gateway::run;
 use harness::peers::amqp::{Amqp, Field, args};
-use harness::peers::mqtt::{CONTENT_TYPE, SUBSCRIPTION_ID, message, v5};
+use harness::peers::mqtt::{CONTENT_TYPE, SUBSCRIPTION_ID, message, tcp, v3, v5};
 use harness::receiver::Receiver;
 use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
 use super::client::Client;
-use super::recordings::{Release, V0_1_2, V0_1_3};
+use super::recordings::{Release, V0_1_2, V0_1_3, V0_1_4};
 
 /// The name prefixes of the fixture's objects. Each object exists twice: once in the snapshot, and once in
 /// the log after it.
@@ -175,11 +175,30 @@ fn assert_paused_webhook_resumes(gateway: &Gateway, prefix: &str) {
 
 /// Checks a pattern webhook's backlog and a new event. Its owner, a JWT user, has not logged in, so the deliveries
 /// depend on the stored grant.
-fn assert_pattern_webhook_resumes(gateway: &Gateway, prefix: &str) {
-    let receiver = resume_webhook(gateway, &format!("{prefix}.rooms.*"));
-    Client::connect(gateway).call("http", &format!("POST /v1/topics/{prefix}.rooms.new/events"), &json!({}));
-    for room in ["stored", "new"] {
-        assert_eq!(receiver.post().json()["framegatetopic"], format!("{prefix}.rooms.{room}"));
+fn assert_pattern_webhook_resumes(gateway: &Gateway, pattern: &str) {
+    let receiver = resume_webhook(gateway, pattern);
+    let [stored, new] = ["stored", "new"].map(|room| pattern.replace('*', room));
+    Client::connect(gateway).call("http", &format!("POST /v1/topics/{new}/events"), &json!({}));
+    for topic in [stored, new] {
+        assert_eq!(receiver.post().json()["framegatetopic"], topic);
+    }
+}
+
+/// Checks that an anonymous client, an `anonymous_user` and a browser each get the command that waits in their session.
+fn assert_untrusted_sessions_resume(gateway: &Gateway, prefix: &str) {
+    let sign = format!(
+        "jwt sign --config framegate.toml --subject {prefix}-page --scope subscribe:topic:{prefix}-cmnd.#"
+    );
+    let (code, token, stderr) = run(&Vec::from_iter(sign.split(' ')), &[], gateway.home());
+    assert_eq!(code, Some(0), "{stderr}");
+    let session = |name: &str| v3(&format!("{name}-{prefix}")).stored();
+    for (listener, connect) in [
+        ("mqtt", session("plug")),
+        ("devices", session("lamp")),
+        ("mqtt", session("page").with_login("jwt", token.trim())),
+    ] {
+        let mut client = connect.over(tcp(&gateway.address(listener))).expect("CONNACK");
+        assert_eq!(client.take().body(), "on");
     }
 }
 
@@ -231,7 +250,12 @@ pub(crate) fn assert_stored_content(release: Release, replies: &str, gateway: &G
             assert_mqtt_state(gateway, prefix);
         }
         if release >= V0_1_3 {
-            assert_pattern_webhook_resumes(gateway, prefix);
+            assert_pattern_webhook_resumes(gateway, &format!("{prefix}.rooms.*"));
+        }
+        if release >= V0_1_4 {
+            // The grant is from `read:topic:PREFIX.rooms.*`, in which `*` also matched dots.
+            assert_pattern_webhook_resumes(gateway, &format!("{prefix}.rooms.*.staff"));
+            assert_untrusted_sessions_resume(gateway, prefix);
         }
     }
 }

@@ -7,6 +7,7 @@ macro_rules! test_each_release {
         test_each_release!(v0_1_1 V0_1_1: $($test)+);
         test_each_release!(v0_1_2 V0_1_2: $($test)+);
         test_each_release!(v0_1_3 V0_1_3: $($test)+);
+        test_each_release!(v0_1_4 V0_1_4: $($test)+);
     };
     ($module:ident $release:ident: $($test:ident)+) => {
         mod $module {

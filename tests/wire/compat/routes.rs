@@ -4,7 +4,7 @@ use harness::Gateway;
 use serde_json::{Value, json};
 
 use super::client::Client;
-use super::recordings::{Release, V0_1_1};
+use super::recordings::{LATEST, assert_interface_kept, interface};
 
 /// Returns the body for a route that is recorded without one. This must match
 /// `tests/compat/record/interface.py`.
@@ -18,10 +18,13 @@ fn body_for(method: &str, path: &str) -> Value {
     }
 }
 
-fn assert_routes(release: Release, list: &str, gateway: &Gateway) {
-    let client = Client::connect(gateway);
+#[test]
+fn released_routes_return_the_same_status() {
+    let gateway =
+        Gateway::start_with(LATEST.options().env("FRAMEGATE_LISTENERS__STOMP_WS__ADDR", "127.0.0.1:0"));
+    let client = Client::connect(&gateway);
     let mut differences = Vec::new();
-    for line in release.recording(list).lines() {
+    for line in &interface("routes.txt") {
         let words: Vec<_> = line.splitn(5, ' ').collect();
         let [listener, method, path, expected, ..] = words[..] else { panic!("invalid line {line:?}") };
         let body = words.get(4).map_or_else(|| body_for(method, path), |body| body.parse().expect(line));
@@ -35,17 +38,5 @@ fn assert_routes(release: Release, list: &str, gateway: &Gateway) {
             differences.push(format!("{line}: no such route"));
         }
     }
-    release.assert_compatible(&differences);
-}
-
-test_each_release!(released_routes_return_the_same_status);
-
-fn released_routes_return_the_same_status(release: Release) {
-    assert_routes(release, "routes.txt", &Gateway::start_with(release.options()));
-}
-
-#[test]
-fn released_stomp_routes_return_the_same_status() {
-    let options = V0_1_1.options().env("FRAMEGATE_LISTENERS__STOMP_WS__ADDR", "127.0.0.1:0");
-    assert_routes(V0_1_1, "routes-stomp.txt", &Gateway::start_with(options));
+    assert_interface_kept("routes.txt", &differences);
 }
