@@ -7,6 +7,7 @@ use std::thread;
 use harness::gateway::run;
 use harness::login::Login;
 use harness::matrix::with_optional_listeners;
+use harness::peers::amqp::v1::Amqp10;
 use harness::peers::mqtt::{self, v3, v5};
 use harness::receiver::{Reaction, Receiver};
 use harness::{Gateway, Options, wait_until};
@@ -103,13 +104,11 @@ fn only_a_clear_answer_admits_or_refuses() {
     let gateway = start(&service.url(), "cache_ms = 0\ntimeout_ms = '1s'");
     let mut open = v5("").with_login("local", "local").open(&gateway);
     let unclear = [
-        Reaction::status(204),
         Reaction::status(404),
         Reaction::status(500),
         Reaction::with(307, "Location: /elsewhere"),
-        body("deny"),
         body("hunter2"),
-        body(r#"{"result":"deny"}"#),
+        body(r#"{"user":null}"#),
         body("[]"),
         body("[".repeat(50_000)),
         body(format!(r#"{{"sub":"ann","name":"{}"}}"#, "x".repeat(10 << 20))),
@@ -122,38 +121,82 @@ fn only_a_clear_answer_admits_or_refuses() {
         Reaction::Hang,
         Reaction::Close,
     ];
-    let failures = unclear.len();
-    let clear = [
-        (Reaction::status(401), BAD_CREDENTIALS),
-        (Reaction::status(403), BAD_CREDENTIALS),
-        (claims(&json!({"sub": "ann", "exp": 1})), BAD_CREDENTIALS),
-        (Reaction::status(200), 0),
-        (body("{}\n"), 0),
+    let denials = [
+        Reaction::status(401),
+        Reaction::status(403),
+        claims(&json!({"sub": "ann", "exp": 1})),
+        body("deny"),
+        body("deny the account is locked"),
+        body("false"),
+        claims(&json!({"result": "deny"})),
+        claims(&json!({"sub": "ann", "result": "ignore"})),
+        claims(&json!({"sub": "ann", "active": false})),
+        claims(&json!({"sub": "ann", "is_active": 0})),
+        claims(&json!({"sub": "ann", "Ok": false})),
+        claims(&json!({"scope": "", "allow": "false"})),
+        claims(&json!({"sub": "ann", "deny": true})),
+        claims(&json!({"sub": "ann", "status": 403})),
+        claims(&json!({"sub": "ann", "error": {"code": 101}})),
     ];
-    for (index, (reaction, code)) in
-        unclear.map(|it| (it, SERVER_UNAVAILABLE)).into_iter().chain(clear).enumerate()
-    {
+    let approvals = [
+        Reaction::status(200),
+        Reaction::status(204),
+        body("{}\n"),
+        claims(&json!({"sub": null, "scope": null, "exp": null, "iat": null, "name": null, "info": null})),
+        claims(
+            &json!({"sub": "ann", "active": true, "result": "allow", "status": 0, "error": "", "ok": null}),
+        ),
+    ];
+    let counts = [unclear.len(), denials.len(), approvals.len()].map(|count| count as f64);
+    let rows =
+        unclear.map(|it| (it, SERVER_UNAVAILABLE)).into_iter().chain(denials.map(|it| (it, BAD_CREDENTIALS)));
+    for (index, (reaction, code)) in rows.chain(approvals.map(|it| (it, 0))).enumerate() {
         service.react(move |_| reaction.clone());
         assert_eq!(device("plug7").code(&gateway), code, "row {index}");
         open.ping();
     }
-    assert_eq!(
-        ["failed", "refused", "accepted"].map(|it| outcomes(&gateway, it)),
-        [failures as f64, 3.0, 2.0]
-    );
+    assert_eq!(["failed", "refused", "accepted"].map(|it| outcomes(&gateway, it)), counts);
 
     // An empty answer does not say whose token it was.
+    service.react(|_| Reaction::status(204));
     let response = gateway.http().token("hunter2").publish_json("t", &json!(1));
     assert_eq!((response.status, response.header("retry-after").is_some()), (503, true));
     let log = gateway.log();
     assert!(
-        log.contains("the login service has failed: it answered with status 204") && !log.contains("hunter2")
+        log.contains("the login service has failed: it answered with status 404") && !log.contains("hunter2")
     );
 }
 
 #[test]
+fn a_login_survives_a_connection_that_the_service_closes() {
+    let mut reactions = [Reaction::status(200), Reaction::Close, Reaction::status(200)].into_iter();
+    let service = Receiver::with(move |_| reactions.next().unwrap_or(Reaction::Reset));
+    let gateway = start(&service.url(), "cache_ms = 0");
+    assert_eq!([(); 3].map(|()| device("plug7").code(&gateway)), [0, 0, SERVER_UNAVAILABLE]);
+    assert_eq!(service.requests().len(), 5, "a login has two attempts");
+}
+
+#[test]
+fn an_amqp10_login_asks_once_unless_it_is_revoked_before_it_opens() {
+    let mut answers = vec![claims(&json!({"scope": "read:vhost:shop"})); 2];
+    let service = Receiver::with(move |_| answers.pop().unwrap_or(Reaction::status(401)));
+    // Without access to the default vhost, a client has no connection that a revocation could close.
+    let url = service.url();
+    let config = format!("vhosts = ['/', 'shop']\n{LOCAL_LOGINS}[auth.http]\nurl = '{url}'\ncache_ms = 0");
+    let gateway = Gateway::start_with(Options::default().config(&config));
+    Amqp10::login(&gateway, "ann", "vhost:shop").expect("accepted");
+    assert_eq!(service.requests().len(), 1);
+
+    let mut client = Amqp10::raw(&gateway.address("amqp"));
+    client.authenticate("bob").expect("accepted");
+    gateway.http().token("root").send("POST /v1/users/jwt:bob/revoke", &Value::Null).expect_status(204);
+    let error = client.open("vhost:shop").expect_err("refused");
+    assert!(error.contains("unauthorized-access"), "{error}");
+}
+
+#[test]
 fn scopes_confine_a_login_and_a_revocation_closes_it() {
-    let service = Receiver::with(|_| Reaction::status(200));
+    let service = Receiver::with(|_| Reaction::status(204));
     let gateway = start(&service.url(), "");
     let mut plug = device("plug7").open(&gateway);
     let allowed = ["devices/plug7/state", "devices/plug8/state"]

@@ -73,6 +73,7 @@ pub(super) struct Uplink<P: Port> {
     attempt: Option<Box<LoginAttempt>>,
     /// The result of a login on a mirror, which is withheld until the shard's owner has admitted it.
     unadmitted: Option<Box<Event>>,
+    verified: Option<Box<login::Verified>>,
     /// The latest login, if it failed.
     failed_login: Option<Box<FailedLogin>>,
     /// The bytes of deliveries that were passed to the session but not yet reported as written.
@@ -111,6 +112,7 @@ impl<P: Port> Uplink<P> {
             login: None,
             attempt: None,
             unadmitted: None,
+            verified: None,
             failed_login: None,
             unwritten_bytes: 0,
             replies: PendingReplies::default(),

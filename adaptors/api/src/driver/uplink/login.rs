@@ -30,6 +30,23 @@ pub(super) struct LoginAttempt {
     principal: BoxFuture<'static, Result<Principal, LoginError>>,
     /// Whether [`Event::Replacing`] has been returned.
     is_announced: bool,
+    /// The credentials of a provisional login.
+    provisional: Option<Credentials>,
+}
+
+/// The result of a provisional login. The login that names the vhost reuses it, because a one-time password cannot be
+/// checked twice.
+pub(super) struct Verified {
+    credentials: Credentials,
+    principal: Principal,
+}
+
+impl Verified {
+    fn is_valid_for(&self, credentials: &Credentials, vhost: &Name) -> bool {
+        self.credentials == *credentials
+            && self.principal.expires_at_ms().is_none_or(|at_ms| crate::now_ms() < at_ms)
+            && self.principal.revocation(vhost).is_none()
+    }
 }
 
 pub(super) struct FailedLogin {
@@ -84,7 +101,10 @@ impl<P: Port> Uplink<P> {
             attempt.is_announced = true;
             return Poll::Ready(Event::Replacing);
         }
-        let Some(attempt) = self.attempt.take() else { return Poll::Pending };
+        let Some(mut attempt) = self.attempt.take() else { return Poll::Pending };
+        if let (Some(credentials), Ok(principal)) = (attempt.provisional.take(), &result) {
+            self.verified = Some(Box::new(Verified { credentials, principal: principal.clone() }));
+        }
         let vhost = self.principal().map(|(_, vhost)| vhost).filter(|_| self.kind != LoginKind::New);
         let result = match attempt.client_id.as_ref().zip(vhost.or(attempt.vhost.as_ref().ok())) {
             Some((id, vhost)) => result.map(|principal| principal.with_client_id(id, vhost)),
@@ -124,7 +144,7 @@ impl<P: Port> Uplink<P> {
         self.stage == LoginStage::Provisional
     }
 
-    fn begin_login(&self, (login, client_id): (Login, Option<String>)) -> LoginAttempt {
+    fn begin_login(&mut self, (login, client_id): (Login, Option<String>)) -> LoginAttempt {
         let vhost = login.vhost.as_deref().map_or_else(|| Ok(self.vhost.clone()), Name::new);
         let user = match &login.credentials {
             Credentials::Password { user, .. } => user.chars().take(80).collect(),
@@ -132,13 +152,19 @@ impl<P: Port> Uplink<P> {
             Credentials::Certificate(name) => name.chars().take(80).collect(),
             Credentials::Anonymous => "(anonymous)".to_owned(),
         };
-        let client = self.registration.login_client();
-        let mut principal = client.scope(self.port.authenticate(login.credentials)).boxed();
+        let provisional = self.is_provisional().then(|| login.credentials.clone());
+        let verified = self.verified.take().filter(|verified| {
+            vhost.as_ref().is_ok_and(|vhost| verified.is_valid_for(&login.credentials, vhost))
+        });
+        let mut principal = match verified {
+            Some(verified) => std::future::ready(Ok(verified.principal)).boxed(),
+            None => self.registration.login_client().scope(self.port.authenticate(login.credentials)).boxed(),
+        };
         // The check before a takeover needs this answer.
         if let Some(answered) = client_id.as_ref().and_then(|_| self.registration.ask_gateway()) {
             principal = answered.then(|()| principal).boxed();
         }
-        LoginAttempt { user, vhost, client_id, principal, is_announced: false }
+        LoginAttempt { user, vhost, client_id, principal, is_announced: false, provisional }
     }
 
     fn finish_login(&mut self, attempt: LoginAttempt, result: Result<Principal, LoginError>) -> Event {

@@ -6,24 +6,18 @@ use std::time::Duration;
 use axum::http::{HeaderMap, HeaderValue, Method, header};
 use bytes::Bytes;
 use framegate_adaptor_api::internal::http_client_with_tls;
-use framegate_adaptor_api::webhook::{AddressFilter, ConnectionPool, HttpClient, Sink};
+use framegate_adaptor_api::webhook::{AddressFilter, ConnectionPool, HttpClient, SendError, Sink};
 use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::{ClientConfig, RootCertStore};
-use serde_json::{Map, Value};
 use tokio::time::timeout;
 
 use super::super::key_source::{parse_url, quote_url, read_authorities};
+use super::answer::{self, Verdict};
 use super::limits::LOGIN_ANSWER_BYTES_MAX;
 use crate::config::{ConfigError, LoginServiceSection, Origins, read_secret};
 
 const EXPECTED_URL: &str = "expected an https URL without credentials; an http URL needs a loopback address or \
                             auth.http.plain_http";
-
-/// What the service has decided.
-pub(super) enum Verdict {
-    Accepted(Map<String, Value>),
-    Refused,
-}
 
 /// Why the service has not decided. The text quotes nothing of its answer, which may repeat the credentials.
 pub(super) enum Failure {
@@ -63,15 +57,21 @@ impl Endpoint {
     }
 
     async fn exchange(&self, question: Bytes) -> Result<Verdict, String> {
-        let sent = self.client.send(&self.sink, Method::POST, &self.headers, question, &self.pool).await;
+        let unpooled = ConnectionPool::default();
+        let send = |pool| self.client.send(&self.sink, Method::POST, &self.headers, question.clone(), pool);
+        let sent = match send(&self.pool).await {
+            // The service may have closed an idle connection as the request was sent, and others with it.
+            Err(SendError::Broken { .. }) => send(&unpooled).await,
+            sent => sent,
+        };
         let mut response = sent.map_err(|error| explain(&error.to_string()))?;
         match response.status {
-            200 => {}
+            200 | 204 => {}
             401 | 403 => {
                 response.drain().await;
                 return Ok(Verdict::Refused);
             }
-            status => return Err(format!("it answered with status {status}; expected 200, 401 or 403")),
+            status => return Err(format!("it answered with status {status}; expected 200, 204, 401 or 403")),
         }
         let mut body = Vec::new();
         while let Some(data) = response.data().await {
@@ -80,20 +80,8 @@ impl Endpoint {
                 return Err(format!("its answer is larger than {LOGIN_ANSWER_BYTES_MAX} bytes"));
             }
         }
-        read_claims(body.trim_ascii()).map(Verdict::Accepted)
+        answer::read(&body)
     }
-}
-
-/// Other brokers' services refuse with status 200 and a body such as `deny` or `{"result":"deny"}`. A body therefore
-/// accepts a login only if it is empty, or has a claim that shows it to be meant for this server.
-fn read_claims(body: &[u8]) -> Result<Map<String, Value>, String> {
-    if body.is_empty() {
-        return Ok(Map::new());
-    }
-    let claims = framegate_broker::json::parse::<Map<String, Value>>(body).ok();
-    claims
-        .filter(|claims| claims.is_empty() || claims.contains_key("sub") || claims.contains_key("scope"))
-        .ok_or_else(|| "its answer is neither empty nor a JSON object with sub or scope".to_owned())
 }
 
 fn explain(error: &str) -> String {

@@ -3,6 +3,7 @@
 //! The answer has the claims of a JWT, and is treated as one from then on. A service may decide by the client id or the
 //! address, so two logins share an answer only if their whole requests are equal.
 
+mod answer;
 mod endpoint;
 mod limits;
 
@@ -27,7 +28,8 @@ use serde_json::{Map, Value, json};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, timeout};
 
-use self::endpoint::{Endpoint, Failure, Verdict};
+use self::answer::Verdict;
+use self::endpoint::{Endpoint, Failure};
 use self::limits::{
     LOGIN_LIFETIME, LOGIN_REFUSAL_CACHE_TIME, LOGIN_REFUSALS_MAX, LOGIN_WAIT_MAX, LOGIN_WAITING_BYTES_MAX,
     LOGIN_WAITING_REQUESTS_MAX,
