@@ -4,16 +4,27 @@ use framegate_adaptor_api::webhook::{AddressFilter, IpNetwork};
 use serde::Deserialize;
 use serde_json::Value;
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Settings {
     webhooks: Webhooks,
     /// Origins that may use the HTTP API. `*` allows all.
     pub(crate) cors_origins: Vec<String>,
-    /// Whether `/prometheus` requires authentication.
+    /// Whether `/prometheus` requires authentication. It names the job queues, so it does by default, unlike in bunqueue.
     pub(crate) metrics_auth: bool,
     /// The member of a job's data that receives the attributes of another protocol's message.
     pub(crate) attributes_key: Option<String>,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            webhooks: Webhooks::default(),
+            cors_origins: Vec::new(),
+            metrics_auth: true,
+            attributes_key: None,
+        }
+    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]

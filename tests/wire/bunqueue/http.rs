@@ -126,10 +126,31 @@ fn compare(
 }
 
 #[test]
+fn prometheus_needs_a_login_and_names_only_its_queues() {
+    let logins = "[[auth.tokens]]\nname = 'mailer'\ntoken = 'mailer'\npermissions = [{ read = 'emails' }]\n\
+                  [[auth.tokens]]\nname = 'monitor'\ntoken = 'monitor'\ntags = ['monitoring']\npermissions = [{ vhost = '*' }]";
+    let gateway = Gateway::start_with(Options::default().config(&format!("{TOKENS}{logins}")));
+    let jobs = || gateway.http_on("bunqueue-http");
+    let queues = ["emails", "payroll"];
+    for queue in queues {
+        jobs().token("secret-two").post(&format!("/queues/{queue}/jobs"), json!({"data": 1}));
+    }
+    assert_eq!(jobs().fetch("/prometheus").status, 401);
+    for (token, expected) in
+        [("secret-two", [true, true]), ("mailer", [true, false]), ("monitor", [true, true])]
+    {
+        let metrics = jobs().token(token).fetch("/prometheus").expect_status(200).text();
+        assert_eq!(queues.map(|queue| metrics.contains(queue)), expected, "{token}");
+    }
+}
+
+#[test]
 fn responses_match_the_recording() {
     let without_auth = Gateway::start();
-    let with_auth =
-        Gateway::start_with(Options::default().config(&TOKENS.replace("secret-two", RECORDED_TOKEN)));
+    // bunqueue's own `/prometheus` is public.
+    let config =
+        format!("protocols.bunqueue.metrics_auth = false\n{}", TOKENS.replace("secret-two", RECORDED_TOKEN));
+    let with_auth = Gateway::start_with(Options::default().config(&config));
     let mut comparer = Comparer::default();
     let mut mismatches = Vec::new();
     let mut entries: Vec<serde_json::Value> = serde_json::from_str(RECORDED).expect("a JSON list");
