@@ -1,5 +1,7 @@
 # Local trial of a cluster: docker compose -f deploy/cluster/compose.yaml up. Anonymous access is enabled because
 # the ports are published on loopback only. Configure [auth] and remove the flag before exposing them.
+# Web pages on localhost may use the server. To allow others, list them under `x-environment`, as in
+# FRAMEGATE_HTTP__ALLOWED_ORIGINS: '["https://app.example.org"]'.
 name: framegate-cluster
 
 x-nats: &nats

@@ -1,9 +1,8 @@
 //! The admin API's host and origin rules, which are stricter than the listener's.
 
-use std::net::IpAddr;
-
 use axum::extract::Request;
 use axum::http::{HeaderValue, header};
+use framegate_adaptor_api::http::origin::is_outside_public_dns;
 use framegate_adaptor_api::http::{UnlistedHosts, host_name};
 use framegate_adaptor_api::is_origin_allowed;
 use framegate_management::Error;
@@ -24,16 +23,10 @@ pub(crate) fn check_site(request: &Request, anonymous: bool) -> Result<(), Error
     Err(Error::forbidden(format!("Origin '{origin}' is not this server's")))
 }
 
-/// Accepts only names that cannot be registered in public DNS: addresses, `localhost` and names without dots.
 fn check_host(host: &HeaderValue) -> Result<(), Error> {
     let host = host.to_str().unwrap_or_default();
-    let is_local = |name: &str| {
-        name.parse::<IpAddr>().is_ok()
-            || !name.contains('.')
-            || name.to_ascii_lowercase().ends_with(".localhost")
-    };
     let name = host_name(host);
-    if name.is_some_and(is_local) {
+    if name.is_some_and(is_outside_public_dns) {
         return Ok(());
     }
     Err(Error::forbidden(format!(

@@ -9,6 +9,7 @@ import { checkFaults, checkRenewal } from "./faults.mjs";
 import { checkFrameworks } from "./frameworks.mjs";
 import { checkJobs, checkLongJob } from "./jobs.mjs";
 import { checkLogins } from "./logins.mjs";
+import { checkOrigins } from "./origins.mjs";
 import { checkPackage, installPackage } from "./package.mjs";
 import { checkPages, COOKIE } from "./pages.mjs";
 import { checkReleased } from "./released.mjs";
@@ -30,7 +31,7 @@ const settings = `
 const [{ Client }, server, browser] = await Promise.all([
   installPackage(home, root),
   new Server(`${home}/shared`, LOGINS + settings).start(),
-  launch(["--host-resolver-rules=MAP localhost 127.0.0.1"], ["--disable-back-forward-cache"]),
+  launch(["--host-resolver-rules=MAP localhost 127.0.0.1, MAP *.test 127.0.0.1"], ["--disable-back-forward-cache"]),
 ]);
 const context = { home, root, site, server, browser, Client, admin: new Client({ url: server.url, token: ADMIN }) };
 
@@ -56,6 +57,7 @@ await Promise.all([
   checkReleased(context),
   checkFallback(context),
   checkPages(context),
+  checkOrigins(context),
   checkFrameworks(context),
   checkTutorial(context),
 ]);

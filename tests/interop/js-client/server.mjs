@@ -44,9 +44,11 @@ export class Server {
   #jobsAddress;
   #child;
   #home;
+  #flags;
 
-  constructor(home, configuration) {
+  constructor(home, configuration, flags = []) {
     this.#home = home;
+    this.#flags = flags;
     fs.mkdirSync(home);
     fs.writeFileSync(`${home}/framegate.toml`, configuration);
     process.on("exit", (code) => {
@@ -66,7 +68,7 @@ export class Server {
     const log = fs.openSync(`${home}/server.log`, "a");
     const files = ["--config", `${home}/framegate.toml`, "--data-dir", `${home}/data`, "--ports-file", `${home}/ports`];
     const listeners = LISTENERS.flatMap((name) => ["--listen", `${name}=127.0.0.1:0`]);
-    const child = (this.#child = spawn(process.env.FRAMEGATE_BIN, [...files, ...listeners], {
+    const child = (this.#child = spawn(process.env.FRAMEGATE_BIN, [...files, ...listeners, ...this.#flags], {
       stdio: ["ignore", log, log],
     }));
     fs.closeSync(log);

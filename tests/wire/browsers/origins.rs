@@ -352,25 +352,11 @@ fn an_invalid_entry_is_refused_by_name() {
         ("http", "allowed_origins", "https://*example.org"),
         ("protocols.cloudevents", "cors_origins", "https://a.*.example"),
         ("protocols.eventmesh", "cors_origins", "https://a.*.example"),
+        ("http", "allowed_origins", "https://a.example:99999"),
+        ("protocols.cloudevents", "cors_origins", "https://a.example:port"),
+        ("protocols.bunqueue", "cors_origins", "app.example"),
     ] {
         let error = refusal(&format!("[{section}]\n{key} = ['https://app.example', {entry:?}]"));
         assert!(error.contains(&format!("{key} = {entry:?}: expected")), "{error}");
-    }
-}
-
-#[test]
-fn an_invalid_entry_that_earlier_releases_accepted_causes_a_warning() {
-    let entries = [
-        ("http.allowed_origins", "https://a.example:99999"),
-        ("protocols.cloudevents.cors_origins", "https://a.example:port"),
-        ("protocols.bunqueue.cors_origins", "app.example"),
-    ];
-    let folder = tempfile::tempdir().expect("a directory");
-    let config = entries.map(|(key, entry)| format!("{key} = [{entry:?}]\n")).concat();
-    std::fs::write(folder.path().join("c.toml"), config).expect("a file");
-    let (code, _, error) = run(&["--check", "--config", "c.toml"], &[], folder.path());
-    assert_eq!(code, Some(0), "{error}");
-    for (key, entry) in entries {
-        assert!(error.contains(&format!("warning: {key} = {entry:?}: expected")), "{error}");
     }
 }

@@ -1,6 +1,10 @@
-//! Which web pages may use a server without credentials.
+//! Which web pages may use a listener that admits anonymous clients.
+
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
 
 use harness::gateway::run;
+use harness::wait::WAIT_MAX;
 
 use super::{Headers, TOKEN, start};
 
@@ -12,7 +16,17 @@ const PUBLISH: &str = "http POST /v1/topics/t/events";
 
 #[test]
 fn foreign_origins_are_rejected_on_every_listener() {
-    let gateway = start("");
+    assert_foreign_origins_are_rejected("");
+}
+
+#[test]
+fn allow_anonymous_admits_no_foreign_origin() {
+    assert_foreign_origins_are_rejected("auth.allow_anonymous = true");
+    assert_foreign_origins_are_rejected(&format!("auth.allow_anonymous = true\n{TOKEN}"));
+}
+
+fn assert_foreign_origins_are_rejected(config: &str) {
+    let gateway = start(&format!("listeners.amqp-http.addr = '127.0.0.1:0'\n{config}"));
     assert_eq!(
         gateway.http_on("bunqueue-http").send_text("POST /queues/q/jobs", r#"{"data":7}"#).status,
         200
@@ -35,6 +49,10 @@ fn foreign_origins_are_rejected_on_every_listener() {
         "eventmesh-admin GET /admin/health",
         "eventmesh-a2a GET /a2a/agents",
         "messagex-http GET /api/queues",
+        "amqp-http GET /api/queues",
+        "http DELETE /v1/topics/t/history",
+        "http GET /mqtt",
+        "http GET /ws",
     ];
     let guest = ("Authorization", "Basic Z3Vlc3Q6Z3Vlc3Q=");
     let requests: [(Headers<'_>, &str); 10] = [
@@ -55,6 +73,7 @@ fn foreign_origins_are_rejected_on_every_listener() {
             assert_eq!(response.status, 403, "{route} {headers:?}");
             assert_eq!(response.json()["code"], code, "{route} {headers:?}");
             assert_eq!(response.header("access-control-allow-origin"), None);
+            assert!(response.text().contains("http.allowed_"), "{}", response.text());
         }
     }
     assert_eq!(gateway.http_on("bunqueue-http").fetch("/queues/q/jobs").json()["job"]["data"], 7);
@@ -119,9 +138,61 @@ fn listed_hosts_and_origins_are_served() {
 }
 
 #[test]
+fn only_a_name_in_public_dns_counts_as_rebinding() {
+    let gateway = start("auth.allow_anonymous = true\nhttp.allowed_origins = ['https://app.example']");
+    for (host, origin, status) in [
+        ("192.0.2.1:8080", "http://192.0.2.1:8080", 202),
+        ("broker:8080", "http://broker:8080", 202),
+        ("broker.example", "https://app.example", 202),
+        ("broker.example", "http://broker.example", 403),
+        ("192.0.2.1:8080", "http://192.0.2.1:3000", 403),
+    ] {
+        let page = [BROWSER, ("Host", host), ("Origin", origin)];
+        assert_eq!(gateway.http().headers(&page).open_bytes(PUBLISH, b"").status, status, "{page:?}");
+    }
+}
+
+#[test]
+fn an_anonymous_user_serves_listed_pages_and_libraries_but_no_rebound_page() {
+    let gateway = start(
+        "http.allowed_origins = ['http://pi.example:8123']\n\
+         auth.users = [{ name = 'devices', permissions = [{ read = '.*' }] }]\n\
+         listeners.mqtt-ws = { addr = '127.0.0.1:0', anonymous_user = 'devices' }",
+    );
+    let handshake = [
+        ("Host", "pi.example:9001"),
+        ("Connection", "Upgrade"),
+        ("Upgrade", "websocket"),
+        ("Sec-WebSocket-Version", "13"),
+        ("Sec-WebSocket-Key", "AAAAAAAAAAAAAAAAAAAAAA=="),
+        ("Sec-WebSocket-Protocol", "mqtt"),
+    ];
+    let own_origin = ("Origin", "http://pi.example:9001");
+    let clients: [(Headers<'_>, u16); 4] = [
+        (&[BROWSER, ("Origin", "http://pi.example:8123")], 101),
+        (&[own_origin], 101),
+        (&[BROWSER, own_origin], 403),
+        (&[BROWSER, FOREIGN_ORIGIN], 403),
+    ];
+    for (headers, status) in clients {
+        let head: String =
+            handshake.iter().chain(headers).map(|(name, value)| format!("{name}: {value}\r\n")).collect();
+        let mut socket = TcpStream::connect(gateway.address("mqtt-ws")).expect("connect");
+        socket.set_read_timeout(Some(WAIT_MAX)).expect("set socket option");
+        write!(socket, "GET /mqtt HTTP/1.1\r\n{head}\r\n").expect("write");
+        let mut start = [0; 12];
+        socket.read_exact(&mut start).expect("a status line");
+        assert_eq!(String::from_utf8_lossy(&start), format!("HTTP/1.1 {status}"), "{headers:?}");
+    }
+}
+
+#[test]
 fn token_or_explicit_setting_allows_any_origin() {
     let page = [FOREIGN_ORIGIN, FOREIGN_HOST];
-    for config in ["[auth]\nallow_anonymous = true", "[protocols.cloudevents]\ncors_origins = ['*']"] {
+    for config in [
+        "http.allowed_origins = ['*']\nauth.allow_anonymous = true",
+        "[protocols.cloudevents]\ncors_origins = ['*']",
+    ] {
         let gateway = start(config);
         assert_eq!(gateway.http().headers(&page).open_bytes(PUBLISH, b"").status, 202, "{config}");
         assert_eq!(gateway.http().headers(&page).open_bytes("GET /a2a/tasks", b"").status, 200, "{config}");

@@ -96,6 +96,41 @@ fn forwarded_headers_are_validated_and_cannot_hide_a_foreign_host() {
 }
 
 #[test]
+fn a_server_without_credentials_refuses_clients_that_were_forwarded_from_beyond_loopback() {
+    let remote = [
+        ("X-Forwarded-For", "203.0.113.9"),
+        ("X-Forwarded-For", "127.0.0.1, 203.0.113.9"),
+        ("X-Forwarded-For", "203.0.113.9, 127.0.0.1"),
+        ("X-Forwarded-For", "unknown"),
+        ("X-Real-IP", "2001:db8::1"),
+        ("Forwarded", "proto=https;For=\"[2001:db8::1]:4711\""),
+        ("Forwarded", "for=127.0.0.1, for=_hidden"),
+    ];
+    // Development servers forward their own machine's browser.
+    let local = [
+        ("X-Forwarded-For", "::1, ::ffff:127.0.0.1,127.0.0.1:4711"),
+        ("X-Real-IP", "127.0.0.1"),
+        ("Forwarded", "for=\"[::1]:4711\";by=203.0.113.1;host=app.example"),
+    ];
+    let routes = ["http GET /admin/v1/users", "http POST /v1/topics/t/events", "bunqueue-http GET /queues"];
+    for (config, admits_remote) in [("", false), (TRUSTED, false), ("auth.allow_anonymous = true", true)] {
+        let gateway = start(config);
+        let clients = remote.map(|header| (header, admits_remote)).into_iter();
+        for ((name, value), is_served) in clients.chain(local.map(|header| (header, true))) {
+            for route in routes {
+                let response = gateway.http().header(name, value).send_text(route, "");
+                let is_refused = response.status == 403 && response.text().contains("auth.allow_anonymous");
+                assert_eq!(
+                    (response.status < 300, is_refused),
+                    (is_served, !is_served),
+                    "{config} {route} {value}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
 fn event_streams_disable_proxy_buffering_and_ignore_an_h2c_offer() {
     let gateway = start("");
     let offer = [("Connection", "Upgrade, HTTP2-Settings"), ("Upgrade", "h2c"), ("HTTP2-Settings", "")];

@@ -81,12 +81,7 @@ impl<'a, S: AsRef<str>> Cors<'a, S> {
 /// Fails unless it is `*` or has a scheme, a host and an optional port. The host may start with `*.`, and the
 /// port may be `*`.
 pub fn check_origin(origin: &str) -> Result<(), String> {
-    // Release 0.1.1 accepted any such authority, so the server only warns about one that is invalid.
-    let authority = origin.strip_prefix("http://").or_else(|| origin.strip_prefix("https://"));
-    let is_tolerated = authority.is_some_and(|text| {
-        !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic() && !b"/?#@*\\".contains(&byte))
-    });
-    if is_tolerated || origin_pattern::is_valid(origin) {
+    if origin_pattern::is_valid(origin) {
         return Ok(());
     }
     Err(format!("cors_origins = {origin:?}: {}", origin_pattern::EXPECTED))

@@ -47,7 +47,7 @@ pub enum OriginAccess {
     Refused,
 }
 
-/// A request extension: a server without credentials has admitted a browser without learning which page it shows.
+/// A request extension: an anonymous listener has admitted a browser without learning which page it shows.
 #[derive(Debug, Clone, Copy)]
 pub struct UnknownPage;
 
@@ -227,6 +227,14 @@ pub fn is_loopback(authority: &str) -> bool {
         Ok(address) => address.to_canonical().is_loopback(),
         Err(_) => name.rsplit('.').next().is_some_and(|label| label.eq_ignore_ascii_case("localhost")),
     })
+}
+
+/// Returns whether nobody can register a host name in public DNS, as DNS rebinding requires: it is an address, has no
+/// dot, or is under `localhost`.
+#[doc(hidden)]
+#[must_use]
+pub fn is_outside_public_dns(name: &str) -> bool {
+    name.parse::<IpAddr>().is_ok() || !name.contains('.') || is_loopback(name)
 }
 
 /// The routes under a path prefix that are an API for web pages. Pass it to [`Protocol::browser_api`](crate::Protocol::browser_api).

@@ -185,7 +185,7 @@ pub(super) fn node_routes(node: &Arc<Node>, listener: &Listener) -> Router {
 pub(super) fn node_middleware(node: &Node, listener: &Listener) -> Middleware {
     let mounts = listener.plan.mounts().iter();
     let protocols: Vec<_> = mounts.map(|mount| (mount.protocol, node.settings(mount.protocol))).collect();
-    let policy = node.policy.for_listener(&protocols, listener.plan.tls.is_some(), &listener.stats);
+    let policy = node.policy.for_listener(&protocols, listener);
     Middleware { fence: None, policy: Arc::new(policy), limits: None }
 }
 

@@ -1,29 +1,34 @@
-//! Protects a server without credentials from cross-site requests and DNS rebinding.
+//! Protects a listener that admits anonymous clients from cross-site requests and DNS rebinding.
 //!
-//! Credentials in a request do not exempt it. Such a server has no secrets, and some protocols treat an
-//! unknown token as an anonymous login.
+//! Credentials in a request do not exempt it. Some protocols treat an unknown token as an anonymous login, and a
+//! WebSocket's login follows its upgrade.
 //!
 //! Over plain HTTP, a page needs a referrer or `X-Requested-With` to take messages. A script can sometimes hide that it
 //! runs in a browser, so these checks are no substitute for credentials.
 
+use std::net::IpAddr;
+
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use framegate_adaptor_api::http::cors::Cors;
-use framegate_adaptor_api::http::origin::{OriginPolicy, is_loopback};
+use framegate_adaptor_api::http::origin::{OriginPolicy, is_loopback, is_outside_public_dns};
 use framegate_adaptor_api::http::{UnlistedHosts, host_name};
 
-use crate::config::{Config, ConfigError, HttpSection, Origins};
+use crate::config::{Config, ConfigError, Origins};
 
 const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
 /// Why a browser request was refused.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Refusal {
-    #[error("host {0:?} is not allowed: add it to http.allowed_hosts, or configure credentials")]
+    #[error("host {0:?} is not allowed: add it to http.allowed_hosts")]
     Host(HeaderValue),
-    #[error("origin {0:?} is not allowed: add it to http.allowed_origins, or configure credentials")]
+    #[error("origin {0:?} is not allowed: add it to http.allowed_origins")]
     Origin(String),
-    #[error("cross-site requests without an Origin header are not allowed")]
+    #[error(
+        "a cross-site request without an Origin header is not allowed: send it from a script of a page in \
+         http.allowed_origins"
+    )]
     CrossSite,
 }
 
@@ -45,8 +50,9 @@ pub(super) struct AllowList {
 }
 
 impl AllowList {
-    /// Validates `allowed_hosts` and `allowed_origins`.
-    pub(super) fn new(section: &HttpSection, sources: &Origins) -> Result<Self, ConfigError> {
+    /// Validates `allowed_hosts`, `allowed_origins` and each protocol's `cors_origins`.
+    pub(super) fn new(config: &Config, sources: &Origins) -> Result<Self, ConfigError> {
+        let section = &config.http;
         let mut list = Self { hosts: Vec::new(), origins: Vec::new() };
         for host in &section.allowed_hosts {
             let Some(name) = host_name(host).filter(|name| *name == host.trim_matches(['[', ']'])) else {
@@ -55,13 +61,16 @@ impl AllowList {
             };
             list.hosts.push(name.to_owned());
         }
-        for origin in &section.allowed_origins {
-            let entry = origin.trim_end_matches('/');
-            // Release 0.1.1 accepted any scheme and port, so those only cause a warning.
-            if authority(entry).and_then(host_name).is_none() {
-                OriginPolicy::check_entry(entry).map_err(|expected| {
-                    sources.error("http.allowed_origins", format!("{origin:?}"), expected)
-                })?;
+        let check = |key: &str, origin: &str| {
+            OriginPolicy::check_entry(origin.trim_end_matches('/'))
+                .map_err(|expected| sources.error(key, format!("{origin:?}"), expected))
+        };
+        section.allowed_origins.iter().try_for_each(|origin| check("http.allowed_origins", origin))?;
+        for (name, settings) in &config.protocols {
+            let entries = settings["cors_origins"].as_array().into_iter().flatten();
+            // bunqueue's list can admit pages that were opened from a file.
+            for origin in entries.filter_map(serde_json::Value::as_str).filter(|origin| *origin != "null") {
+                check(&format!("protocols.{name}.cors_origins"), origin)?;
             }
         }
         list.add_origins(section.allowed_origins.iter().map(String::as_str));
@@ -99,16 +108,19 @@ impl AllowList {
         hosts.filter(|host| !is_listed(host)).cloned().collect()
     }
 
-    /// Refuses a [browser](is_browser) request unless its host and the page that sent it are loopback or listed.
+    /// Refuses a [browser](is_browser) request unless the page that sent it is loopback, listed or the server's own.
     pub(super) fn check(&self, request: &Request, hosts: &UnlistedHosts) -> Result<(), Refusal> {
         let headers = request.headers();
-        if self.allows_all() {
+        let header = |name| headers.get(name).map(text);
+        if self.allows_all() || header("origin").is_some_and(|origin| self.names(origin)) {
             return Ok(());
         }
-        if let Some(host) = hosts.iter().find(|host| !self.allows_host(text(host))) {
+        // After DNS rebinding, a foreign page looks like the server's own. WebSocket libraries send the server's
+        // origin too, but a page cannot change the `User-Agent` of its handshake.
+        let is_library = headers.contains_key(header::SEC_WEBSOCKET_VERSION) && !has_browser_agent(headers);
+        if !is_library && let Some(host) = hosts.iter().find(|host| !self.allows_host(text(host))) {
             return Err(Refusal::Host(host.clone()));
         }
-        let header = |name| headers.get(name).map(text);
         // Neither a preflight nor following a link to the start page reads or changes data.
         let is_link =
             request.method() == Method::GET && request.uri().path() == "/" && header("origin").is_none();
@@ -139,42 +151,26 @@ impl AllowList {
 
     fn allows_host(&self, host: &str) -> bool {
         let mut listed = self.origins.iter().filter_map(|origin| authority(origin));
-        is_loopback(host)
+        // The wildcard address leads to loopback, but browsers do not give it loopback's protections.
+        let is_wildcard =
+            |name: &str| name.parse().is_ok_and(|ip: IpAddr| ip.to_canonical().is_unspecified());
+        host_name(host).is_some_and(|name| is_outside_public_dns(name) && !is_wildcard(name))
             || listed.any(|listed| listed.eq_ignore_ascii_case(host))
             || ["http", "https"].iter().any(|scheme| self.lists(&format!("{scheme}://{host}")))
     }
 
     fn allows_origin(&self, origin: &str, host: &str) -> bool {
-        authority(origin).is_some_and(|page| is_loopback(page) || page.eq_ignore_ascii_case(host))
-            || self.lists(origin)
+        self.names(origin) || authority(origin).is_some_and(|page| page.eq_ignore_ascii_case(host))
+    }
+
+    /// Returns whether an origin is allowed whichever host it calls.
+    fn names(&self, origin: &str) -> bool {
+        authority(origin).is_some_and(is_loopback) || self.lists(origin)
     }
 
     fn lists(&self, origin: &str) -> bool {
         origin.parse().is_ok_and(|origin| Cors::new(&self.origins).allows(&origin))
     }
-}
-
-/// Names the invalid origins that do not stop the server, because earlier releases started with them.
-pub(super) fn origin_warnings(config: &Config) -> Vec<String> {
-    let mut warnings = Vec::new();
-    let mut check = |key: &str, entry: &str| {
-        // bunqueue's list can admit pages that were opened from a file.
-        if let Err(expected) = OriginPolicy::check_entry(entry.trim_end_matches('/'))
-            && entry != "null"
-        {
-            warnings.push(format!("{key} = {entry:?}: {expected}"));
-        }
-    };
-    for entry in &config.http.allowed_origins {
-        check("http.allowed_origins", entry);
-    }
-    for (name, settings) in &config.protocols {
-        let entries = settings["cors_origins"].as_array().into_iter().flatten();
-        for entry in entries.filter_map(serde_json::Value::as_str) {
-            check(&format!("protocols.{name}.cors_origins"), entry);
-        }
-    }
-    warnings
 }
 
 /// Returns whether a browser sent the request.
@@ -183,9 +179,11 @@ pub(super) fn origin_warnings(config: &Config) -> Vec<String> {
 /// `User-Agent` is checked too. Every browser's mentions Gecko, whereas tools such as PowerShell also claim
 /// to be Mozilla.
 pub(super) fn is_browser(headers: &HeaderMap) -> bool {
-    headers.contains_key(header::ORIGIN)
-        || headers.contains_key(FETCH_SITE)
-        || headers.get(header::USER_AGENT).is_some_and(|agent| text(agent).contains("Gecko"))
+    headers.contains_key(header::ORIGIN) || headers.contains_key(FETCH_SITE) || has_browser_agent(headers)
+}
+
+fn has_browser_agent(headers: &HeaderMap) -> bool {
+    headers.get(header::USER_AGENT).is_some_and(|agent| text(agent).contains("Gecko"))
 }
 
 fn authority(origin: &str) -> Option<&str> {

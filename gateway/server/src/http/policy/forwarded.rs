@@ -3,10 +3,11 @@
 //! The client's address is the rightmost entry of `X-Forwarded-For` that is not a trusted proxy. An entry that is not
 //! an address, such as `unknown`, becomes 0.0.0.0, so that it never counts as local.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use axum::extract::{ConnectInfo, Request};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
+use framegate_adaptor_api::http::origin::is_loopback;
 use framegate_adaptor_api::http::{FORWARDED_PREFIX, FORWARDED_PROTO, host_name};
 
 use crate::config::{ConfigError, HttpSection, Origins};
@@ -14,6 +15,9 @@ use crate::listeners::ProxyList;
 
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
+/// The length of a client's address in a message.
+const SHOWN_CHARS_MAX: usize = 64;
 
 /// The peers whose `X-Forwarded-*` headers are honoured.
 #[derive(Clone)]
@@ -84,8 +88,31 @@ impl TrustedProxies {
     }
 }
 
+/// Returns a client beyond loopback for which a proxy has forwarded the request. The result can only deny access, so
+/// every entry counts, whether or not the proxy is trusted.
+pub(super) fn remote_client(headers: &HeaderMap) -> Option<String> {
+    let parameters =
+        elements(headers, &header::FORWARDED).flat_map(|element| element.split(|byte| *byte == b';'));
+    let standard = parameters.filter_map(|parameter| {
+        let (name, value) = parameter.trim_ascii().split_at_checked(4)?;
+        name.eq_ignore_ascii_case(b"for=").then_some(value)
+    });
+    let is_local = |client: &str| {
+        client.parse().map_or_else(|_| is_loopback(client), |ip: IpAddr| ip.to_canonical().is_loopback())
+    };
+    elements(headers, &FORWARDED_FOR)
+        .chain(elements(headers, &REAL_IP))
+        .chain(standard)
+        .map(String::from_utf8_lossy)
+        .find(|client| !client.is_empty() && !is_local(client.trim_matches('"')))
+        .map(|client| client.trim_matches('"').chars().take(SHOWN_CHARS_MAX).collect())
+}
+
 /// The elements of a comma-separated header, over all its lines.
-fn elements<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl DoubleEndedIterator<Item = &'a [u8]> {
+fn elements<'a>(
+    headers: &'a HeaderMap,
+    name: &HeaderName,
+) -> impl DoubleEndedIterator<Item = &'a [u8]> + use<'a> {
     let lines = headers.get_all(name).into_iter();
     lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b',')).map(<[u8]>::trim_ascii)
 }

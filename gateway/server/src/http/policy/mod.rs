@@ -12,14 +12,14 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::extract::Request;
-use axum::http::{HeaderName, HeaderValue, StatusCode, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::Response;
 use framegate_adaptor_api::http::origin::{FORGERY_DETAIL, UnknownPage, may_be_remembered};
 use framegate_adaptor_api::problem;
 use framegate_management::identity::{GUEST, Identity, Source};
 use serde_json::Value;
 
-use self::browser::{AllowList, Refusal, is_browser};
+use self::browser::{AllowList, is_browser};
 use self::cookie::LoginCookie;
 use self::forwarded::TrustedProxies;
 pub(super) use self::logins::AuditedAuthenticator;
@@ -28,6 +28,7 @@ use self::pages::{DefaultLogins, Pages, Visit};
 use super::event_stream::is_event_stream;
 use crate::config::{Config, ConfigError, Origins};
 use crate::listeners::ListenerStats;
+use crate::node::Listener;
 
 /// The JavaScript client, which holds no data and which every page may load.
 const CLIENT_MODULE: &str = "/v1/client.js";
@@ -39,8 +40,8 @@ const REQUESTED_WITH: HeaderName = HeaderName::from_static("x-requested-with");
 pub(crate) struct Policy {
     proxies: TrustedProxies,
     allowed: AllowList,
-    /// `None` with `allow_anonymous`, which admits every web page.
-    identity: Option<Arc<Identity>>,
+    /// `auth.allow_anonymous`, which extends anonymous access beyond loopback.
+    allows_remote_anonymous: bool,
     logins: DefaultLogins,
 }
 
@@ -58,8 +59,8 @@ impl Policy {
         let readers_max = config.subscribers_max() / 2 / usize::from(config.shards.max(1));
         Ok(Self {
             proxies: TrustedProxies::new(&config.http, origins)?,
-            allowed: AllowList::new(&config.http, origins)?,
-            identity: (!config.auth.allow_anonymous).then(|| Arc::clone(identity)),
+            allowed: AllowList::new(config, origins)?,
+            allows_remote_anonymous: config.auth.allow_anonymous,
             logins: DefaultLogins {
                 cookie: LoginCookie::new(&config.http, origins)?,
                 identity: Arc::clone(identity),
@@ -68,38 +69,29 @@ impl Policy {
         })
     }
 
-    /// Describes the entries that are accepted although no page can match them.
-    pub(crate) fn warnings(config: &Config) -> Vec<String> {
-        browser::origin_warnings(config)
-    }
-
-    /// Returns whether a browser request must pass the allow list, and if so, a hint for the refusal. Web
-    /// pages can reach loopback too, where they need no secret without credentials or with the well-known
-    /// `guest`.
-    fn browser_restriction(&self, peer: Option<SocketAddr>) -> Option<&'static str> {
-        let directory = self.identity.as_ref()?.directory();
-        if !directory.has_credentials() {
-            return Some("");
-        }
-        let has_guest = directory.user(GUEST).is_some_and(|user| user.source == Source::Stored);
-        let is_local = peer.is_none_or(|peer| peer.ip().to_canonical().is_loopback());
-        (has_guest && is_local).then_some(" and delete the user guest")
-    }
-
     /// Returns the policy of a listener. `protocols` are those that it serves, with their sections.
     pub(super) fn for_listener(
         &self,
         protocols: &[(&'static str, Arc<Value>)],
-        tls: bool,
-        stats: &Arc<ListenerStats>,
+        listener: &Listener,
     ) -> ListenerPolicy {
+        let Listener { plan, stats } = listener;
         let mut policy = self.clone();
         let log = Arc::new(OriginLog::new(stats));
         let pages = Pages::new(self.allowed.origins().to_vec(), protocols, self.logins.clone(), &log);
         let lists = protocols.iter().filter_map(|(_, settings)| settings["cors_origins"].as_array());
         policy.allowed.add_origins(lists.flatten().filter_map(Value::as_str));
         let frame_ancestors = policy.allowed.frame_ancestors();
-        ListenerPolicy { policy, pages, frame_ancestors, log, tls, stats: Arc::clone(stats) }
+        ListenerPolicy {
+            is_local_without_logins: !self.allows_remote_anonymous && !plan.has_own_credentials(),
+            has_anonymous_user: plan.anonymous_user.is_some(),
+            tls: plan.tls.is_some(),
+            policy,
+            pages,
+            frame_ancestors,
+            log,
+            stats: Arc::clone(stats),
+        }
     }
 }
 
@@ -109,7 +101,18 @@ pub(super) struct ListenerPolicy {
     frame_ancestors: HeaderValue,
     log: Arc<OriginLog>,
     tls: bool,
+    has_anonymous_user: bool,
+    /// Whether the listener serves only this machine for as long as the server has no credentials.
+    is_local_without_logins: bool,
     stats: Arc<ListenerStats>,
+}
+
+/// Why a web page could use a listener without knowing a secret.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Exposure {
+    Anonymous,
+    /// The stored `guest` has a well-known password, and web pages can reach loopback too.
+    Guest,
 }
 
 /// What the response to an admitted request needs.
@@ -126,6 +129,40 @@ pub(super) struct Admitted {
 }
 
 impl ListenerPolicy {
+    /// Returns why the browser at `peer` must pass the allow list, if it must. Public topics are no reason: they are
+    /// meant for everyone, and can only be read.
+    fn exposure(&self, peer: Option<SocketAddr>) -> Option<Exposure> {
+        let directory = self.policy.logins.identity.directory();
+        if self.has_anonymous_user || directory.allows_anonymous() {
+            return Some(Exposure::Anonymous);
+        }
+        let has_guest = directory.user(GUEST).is_some_and(|user| user.source == Source::Stored);
+        let is_local = peer.is_none_or(|peer| peer.ip().to_canonical().is_loopback());
+        (has_guest && is_local).then_some(Exposure::Guest)
+    }
+
+    /// Refuses a request that a proxy has carried to a server whose only protection is its loopback address.
+    fn check_forwarding(&self, headers: &HeaderMap) -> Result<(), Box<Response>> {
+        if self.is_local_without_logins
+            && let Some(client) = forwarded::remote_client(headers)
+            && !self.policy.logins.identity.directory().has_credentials()
+        {
+            return Err(self.refuse(
+                "forbidden",
+                &format!(
+                    "the request was forwarded for {client:?}, but a server without credentials serves only its own \
+                     machine: add a user or a token, or set auth.allow_anonymous"
+                ),
+            ));
+        }
+        Ok(())
+    }
+
+    fn refuse(&self, code: &'static str, detail: &str) -> Box<Response> {
+        self.log.report(detail);
+        Box::new(problem(StatusCode::FORBIDDEN, code, detail))
+    }
+
     /// Normalizes a request from the socket address `peer`, or refuses it. Only a request for the router
     /// (`is_routed`) gets the extension with its unlisted hosts.
     pub(super) fn admit(
@@ -134,31 +171,32 @@ impl ListenerPolicy {
         mut peer: Option<SocketAddr>,
         is_routed: bool,
     ) -> Result<Admitted, Box<Response>> {
-        let Self { policy, pages, log, tls, .. } = self;
+        let Self { policy, pages, tls, .. } = self;
         let normalized = policy.proxies.normalize(request, &mut peer, *tls);
         let replaced_host =
             normalized.map_err(|detail| problem(StatusCode::BAD_REQUEST, "bad_request", &detail))?;
+        self.check_forwarding(request.headers())?;
         // Also check the original `Host`: a browser on the proxy's machine can set `X-Forwarded-Host` itself.
         let hosts =
             || policy.allowed.unlisted(request.headers().get_all(header::HOST).iter().chain(&replaced_host));
         let is_public = request.uri().path() == CLIENT_MODULE;
         let is_page = !is_public && is_browser(request.headers());
         let is_guarded = is_page && !pages.checks_own_credentials(request.uri().path());
-        let restriction = if is_guarded { policy.browser_restriction(peer) } else { None };
-        if let Some(hint) = restriction
+        let exposure = if is_guarded { self.exposure(peer) } else { None };
+        if let Some(exposure) = exposure
             && let Err(refusal) = policy.allowed.check(request, &hosts())
         {
-            let hint = if matches!(refusal, Refusal::CrossSite) { "" } else { hint };
-            let detail = format!("{refusal}{hint}");
-            log.report(&detail);
-            return Err(Box::new(problem(StatusCode::FORBIDDEN, refusal.code(), &detail)));
+            let alternative = match exposure {
+                Exposure::Anonymous => "require a login",
+                Exposure::Guest => "delete the user guest",
+            };
+            return Err(self.refuse(refusal.code(), &format!("{refusal}, or {alternative}")));
         }
         if is_routed {
             let hosts = hosts();
             request.extensions_mut().insert(hosts);
         }
-        // With a hint, the server has credentials, and a page needs at least the password of `guest`.
-        if restriction == Some("") && policy.allowed.is_from_unknown_page(request.headers()) {
+        if exposure == Some(Exposure::Anonymous) && policy.allowed.is_from_unknown_page(request.headers()) {
             request.extensions_mut().insert(UnknownPage);
         }
         let visit = if is_public { None } else { pages.prepare(request) };
