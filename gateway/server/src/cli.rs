@@ -59,7 +59,7 @@ pub(crate) enum Command {
 /// `framegate serve`.
 #[derive(Debug, Default, Args)]
 pub(crate) struct ServeArgs {
-    /// Configuration file (TOML); deploy/framegate.toml shows every key [default: FRAMEGATE_CONFIG].
+    /// Configuration file (TOML); deploy/framegate.toml shows every key [default: FRAMEGATE_CONFIG, or ./framegate.toml].
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     /// Directory of the journal.
@@ -151,7 +151,7 @@ pub(crate) struct ImportArgs {
     pub(crate) file: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) rabbitmq: RabbitArgs,
-    /// Configuration file (TOML) [default: FRAMEGATE_CONFIG].
+    /// Configuration file (TOML) [default: FRAMEGATE_CONFIG, or ./framegate.toml].
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     /// Directory of the journal.

@@ -34,8 +34,11 @@ pub(crate) fn serve(args: &ServeArgs) -> Result<Exit, FatalError> {
     if !args.check {
         stderr::start_writer().map_err(thread_error)?;
     }
-    let (config, mut origins) = configuration(args.config.as_deref(), &args.flags())?;
-    origins.check_working_directory();
+    let file = ConfigFile::find(args.config.as_deref());
+    if args.check {
+        file.notice().into_iter().for_each(terminal::report);
+    }
+    let (config, origins) = file.load(&args.flags())?;
     let level = config.log.level;
     let format = config.log.format;
     let builder = Gateway::builder().default_listeners(true).loaded_config(config, origins);
@@ -43,6 +46,7 @@ pub(crate) fn serve(args: &ServeArgs) -> Result<Exit, FatalError> {
         return check(builder);
     }
     let log = log::start(level, format);
+    file.log();
     if cfg!(debug_assertions) {
         tracing::warn!("this is a slow debug build; for production and benchmarks, build with `--release`");
     }
@@ -53,16 +57,62 @@ pub(crate) fn serve(args: &ServeArgs) -> Result<Exit, FatalError> {
         .thread_name("framegate-io")
         .build()
         .map_err(thread_error)?;
-    let result = runtime.block_on(run(builder, args, &log));
+    let result = runtime.block_on(run(builder, args, file, &log));
     runtime.shutdown_timeout(RUNTIME_STOP_TIMEOUT);
     result
 }
 
-/// Loads the configuration from the file, the environment and the flags.
+/// The configuration file of this process.
+#[derive(Clone)]
+enum ConfigFile {
+    Named(PathBuf),
+    InWorkingDirectory,
+    None,
+}
+
+impl ConfigFile {
+    const DEFAULT_PATH: &str = "./framegate.toml";
+
+    /// `flag` is the value of `--config`.
+    fn find(flag: Option<&Path>) -> Self {
+        match flag.map(Path::to_owned).or_else(|| std::env::var_os("FRAMEGATE_CONFIG").map(PathBuf::from)) {
+            Some(path) => Self::Named(path),
+            // A broken link must cause an error, and not a server without logins.
+            None if Path::new(Self::DEFAULT_PATH).symlink_metadata().is_ok() => Self::InWorkingDirectory,
+            None => Self::None,
+        }
+    }
+
+    /// Describes a file that the user has not named.
+    fn notice(&self) -> Option<String> {
+        matches!(self, Self::InWorkingDirectory)
+            .then(|| format!("using the configuration in {}", Self::DEFAULT_PATH))
+    }
+
+    fn log(&self) {
+        if let Some(notice) = self.notice() {
+            tracing::info!("{notice}");
+        }
+    }
+
+    /// Loads the configuration from the file, the environment and the flags.
+    fn load(&self, flags: &Flags) -> Result<(Config, Origins), FatalError> {
+        let path = match self {
+            Self::Named(path) => Some(path.as_path()),
+            Self::InWorkingDirectory => Some(Path::new(Self::DEFAULT_PATH)),
+            Self::None => None,
+        };
+        let env =
+            std::env::vars_os().filter_map(|(k, v)| Some((k.into_string().ok()?, v.into_string().ok()?)));
+        load(path, env, flags).map_err(FatalError::usage)
+    }
+}
+
+/// Loads the configuration of a command. `file` is the value of its `--config`.
 pub(crate) fn configuration(file: Option<&Path>, flags: &Flags) -> Result<(Config, Origins), FatalError> {
-    let env = std::env::vars_os().filter_map(|(k, v)| Some((k.into_string().ok()?, v.into_string().ok()?)));
-    let file = file.map(Path::to_owned).or_else(|| std::env::var_os("FRAMEGATE_CONFIG").map(PathBuf::from));
-    load(file.as_deref(), env, flags).map_err(FatalError::usage)
+    let file = ConfigFile::find(file);
+    file.notice().into_iter().for_each(terminal::report);
+    file.load(flags)
 }
 
 /// Validates the configuration and prints it with its defaults.
@@ -75,7 +125,12 @@ fn check(builder: Builder) -> Result<Exit, FatalError> {
     Ok(Exit::Success)
 }
 
-async fn run(builder: Builder, args: &ServeArgs, log: &LogHandle) -> Result<Exit, FatalError> {
+async fn run(
+    builder: Builder,
+    args: &ServeArgs,
+    mut file: ConfigFile,
+    log: &LogHandle,
+) -> Result<Exit, FatalError> {
     // Install the handlers before recovery, so that an early signal still leads to a clean shutdown.
     let install = |kind| signal(kind).map_err(|e| FatalError::failed(format!("cannot handle signals: {e}")));
     let mut terminate = install(SignalKind::terminate())?;
@@ -122,7 +177,12 @@ async fn run(builder: Builder, args: &ServeArgs, log: &LogHandle) -> Result<Exit
             _ = terminate.recv() => "SIGTERM",
             _ = interrupt.recv() => "SIGINT",
             Some(()) = hangup.recv(), if !is_stopping => {
-                reload_configuration(&gateway, args, log).await;
+                // A file that has disappeared is an error, so only a server without one looks again.
+                if matches!(file, ConfigFile::None) {
+                    file = ConfigFile::find(None);
+                    file.log();
+                }
+                reload_configuration(&gateway, file.clone(), args.flags(), log).await;
                 continue;
             }
         };
@@ -133,14 +193,12 @@ async fn run(builder: Builder, args: &ServeArgs, log: &LogHandle) -> Result<Exit
 }
 
 /// Reads the configuration again. If it is invalid, nothing changes.
-async fn reload_configuration(gateway: &Gateway, args: &ServeArgs, log: &LogHandle) {
+async fn reload_configuration(gateway: &Gateway, file: ConfigFile, flags: Flags, log: &LogHandle) {
     let Some(node) = gateway.node() else { return };
     let now = NotifyState::monotonic_usec_now().ok();
     notify_service_manager(&[NotifyState::Reloading].into_iter().chain(now).collect::<Vec<_>>());
-    let file = args.config.clone();
-    let flags = args.flags();
     let apply = move || {
-        let (config, origins) = configuration(file.as_deref(), &flags)?;
+        let (config, origins) = file.load(&flags)?;
         reload::reload(&node, &config, &origins).map(|pending| (config.log.level, pending))
     };
     match blocking(apply).await {

@@ -72,18 +72,14 @@ impl Setup {
         for listener in &planned {
             check_exposure(listener, !users.has_credentials(), config.auth.allow_anonymous)?;
         }
+        listeners::check_addresses(&config, &planned, origins).map_err(FatalError::usage)?;
         let tls = tls_acceptors(&planned, &users, origins).map_err(FatalError::usage)?;
         storage::check(&config, origins).map_err(FatalError::usage)?;
         Ok(Self {
             credentials: LinkCredentials::load(&config, &planned, &digests, origins)
                 .map_err(FatalError::usage)?,
             engines: engines::prepare(&config, &adaptors, origins).map_err(FatalError::usage)?,
-            warnings: [
-                origins.warnings(&config),
-                Policy::warnings(&config),
-                listeners::warnings(&config, &planned),
-            ]
-            .concat(),
+            warnings: [origins.warnings(&config), listeners::expired_certificates(&planned)].concat(),
             definitions: Definitions::read(&config)?,
             config,
             planned,

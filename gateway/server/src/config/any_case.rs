@@ -58,14 +58,14 @@ impl<'de> Deserializer<'de> for AnyCase {
         variant.map_or(self.0, |variant| Value::from(*variant)).deserialize_enum(name, variants, visitor)
     }
 
-    /// Names the expected type as TOML does. An array sets the fields in order, and gets a warning.
+    /// Names the expected type as TOML does. Refuses an array, from which serde would set the fields in order.
     fn deserialize_struct<V: Visitor<'de>>(
         self,
         _name: &'static str,
         _fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        if !self.0.is_table() && !self.0.is_array() {
+        if !self.0.is_table() {
             return Err(serde::de::Error::invalid_type(Unexpected::Other(self.0.type_str()), &"a table"));
         }
         self.deserialize_any(visitor)

@@ -31,6 +31,9 @@ pub(crate) enum ConfigError {
     /// The file is not valid TOML. Lines and columns start at 1.
     #[error("{}:{line}:{column}: {detail}", path.display())]
     Syntax { path: PathBuf, line: usize, column: usize, detail: String },
+    /// A variable that resembles a key. Its value is not shown, because it may be a secret.
+    #[error("environment {name}: unknown variable; {advice}")]
+    Variable { name: String, advice: String },
     /// An unknown key or an invalid value.
     #[error("{origin}: {key} = {value}: {detail}")]
     Value {

@@ -15,9 +15,9 @@ use super::deserialize::deserialize;
 use super::error::{ConfigError, Origin};
 use super::sections::Config;
 use super::text::read_text;
-use super::{client_options, engines, secrets, validate, warnings};
+use super::{client_options, engines, mistakes, secrets, validate, variables, warnings};
 
-const ENV_PREFIX: &str = "FRAMEGATE_";
+pub(super) const ENV_PREFIX: &str = "FRAMEGATE_";
 /// Names a file whose settings apply unless another layer sets them. A container image uses it.
 const DEFAULTS_VARIABLE: &str = "FRAMEGATE_DEFAULTS";
 /// The keys that a variable without a section can set.
@@ -48,33 +48,17 @@ pub(crate) struct Origins {
     paths: Vec<(String, Origin)>,
     /// The keys that only the defaults file sets.
     defaults: Vec<(String, Origin)>,
-    ignored_variables: Vec<String>,
-    /// The warnings that were found while loading, before secrets were masked.
-    load_warnings: Vec<String>,
+    /// The warnings about OpenTelemetry's variables, which its specification says to ignore if they are invalid.
+    tracing_warnings: Vec<String>,
 }
 
 impl Origins {
     /// Describes the settings that are accepted but are probably mistaken.
     pub(crate) fn warnings(&self, config: &Config) -> Vec<String> {
-        let variables =
-            self.ignored_variables.iter().filter_map(|name| warnings::ignored_variable(name, config));
-        let settings = warnings::unknown_tags(config).chain(engines::unused_groups(config));
-        variables
-            .chain(self.load_warnings.iter().cloned())
-            .chain(settings)
-            .chain(warnings::misleading_patterns(config))
-            .chain(warnings::secret_files(config))
-            .chain(warnings::short_jwt_secrets(config))
-            .chain(warnings::wrong_jwt_curves(config))
-            .collect()
-    }
-
-    /// Warns of a `framegate.toml` in the working directory, unless a configuration file was named.
-    pub(crate) fn check_working_directory(&mut self) {
-        if self.file.is_none() && Path::new("framegate.toml").is_file() {
-            let warning = "framegate.toml in the working directory is ignored; pass --config framegate.toml";
-            self.load_warnings.push(warning.to_owned());
-        }
+        let mut all = self.tracing_warnings.clone();
+        all.extend(engines::unused_groups(config));
+        all.extend(warnings::misleading_patterns(config));
+        all
     }
 
     /// Returns the origin of a key. The most specific override wins.
@@ -151,18 +135,20 @@ fn merge(
         let added = add_missing(&mut table, read_layer(Path::new(path))?);
         origins.defaults = added.into_iter().map(|key| (key, Origin::File(path.into()))).collect();
     }
+    variables.retain(|(name, _)| !variables::is_service_link(name));
+    let mut unused_variables = Vec::new();
     for (name, text) in variables {
         let Some(path) = env_path(&name, &table) else {
-            origins.ignored_variables.push(name);
+            unused_variables.push(name);
             continue;
         };
         set_env(&mut table, &mut origins, &name, &path, &text)?;
         client_options::flatten(&mut table, &origins)?;
     }
     apply_flags(&mut table, &mut origins, flags);
-    origins.load_warnings = warnings::unexpanded_values(&table);
     let mut config = deserialize(&table, &origins)?;
-    origins.load_warnings.extend(warnings::malformed_sections(&table, &config));
+    variables::check_unused(&unused_variables, &config)?;
+    mistakes::check_texts(&table, &origins)?;
     let snapshot_log_bytes = table.get("limits").and_then(|limits| limits.get("snapshot_log_bytes"));
     if config.storage.backend == Backend::JetStream && snapshot_log_bytes.is_none() {
         config.limits.snapshot_log_bytes = JETSTREAM_SNAPSHOT_LOG_BYTES;
@@ -172,7 +158,8 @@ fn merge(
         config.http.idle_timeout_ms = config.http.idle_timeout_ms.max(config.http.head_timeout_ms);
     }
     validate::validate(&config, &origins)?;
-    origins.load_warnings.extend(config.tracing.apply_variables(&other_variables));
+    mistakes::check(&config, &origins)?;
+    origins.tracing_warnings.extend(config.tracing.apply_variables(&other_variables));
     Ok((config, origins))
 }
 
@@ -241,8 +228,7 @@ pub(super) fn one_line(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// Returns the path of the key that a variable sets, or `None` for an unrelated variable. Container platforms
-/// set variables with the same prefix, named after the service.
+/// Returns the path of the key that a variable sets, or `None` if its name is not that of a key.
 fn env_path(name: &str, table: &Table) -> Option<Vec<String>> {
     let key = name.strip_prefix(ENV_PREFIX)?;
     let mut path: Vec<String> = key.split("__").map(str::to_ascii_lowercase).collect();
@@ -410,6 +396,12 @@ mod tests {
         let env = [
             ("FRAMEGATE_PORT", "tcp://10.0.0.1:8080"),
             ("FRAMEGATE_SERVICE_HOST", "10.0.0.1"),
+            ("FRAMEGATE_SERVICE_PORT_AMQP", "5672"),
+            ("FRAMEGATE_PORT_8080_TCP_ADDR", "10.0.0.1"),
+            ("FRAMEGATE_CLUSTER_SERVICE_HOST", "10.0.0.2"),
+            ("FRAMEGATE_AUTH_PORT", "tcp://10.0.0.3:80"),
+            ("FRAMEGATE_NAME", "/app/framegate"),
+            ("FRAMEGATE_ENV_FRAMEGATE_LOG__LEVEL", "debug"),
             ("FRAMEGATE_URL", "x"),
         ];
         assert_eq!(from_text("", &env, &Flags::default()).expect("load failed").0, Config::default());

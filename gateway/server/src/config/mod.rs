@@ -17,6 +17,7 @@ mod identities;
 mod jetstream;
 mod layers;
 mod listener;
+mod mistakes;
 mod normalize;
 mod one_or_many;
 mod pem;
@@ -26,6 +27,7 @@ mod text;
 mod traces;
 mod units;
 mod validate;
+mod variables;
 mod warnings;
 
 pub(crate) use backend::Backend;

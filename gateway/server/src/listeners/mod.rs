@@ -17,7 +17,7 @@ mod subject;
 mod tasks;
 mod tcp;
 mod tls;
-mod warnings;
+mod unusable;
 
 #[cfg(test)]
 pub(crate) use accept::{Acceptor, accept};
@@ -32,4 +32,4 @@ pub(crate) use start::start;
 pub(crate) use stats::ListenerStats;
 pub(crate) use stream::StreamServer;
 pub(crate) use tls::Tls;
-pub(crate) use warnings::warnings;
+pub(crate) use unusable::{check_addresses, expired_certificates};

@@ -15,7 +15,7 @@ use crate::terminal;
 pub(crate) struct RecreateShardArgs {
     /// The number of the lost shard.
     shard: u16,
-    /// Configuration file (TOML) [default: FRAMEGATE_CONFIG].
+    /// Configuration file (TOML) [default: FRAMEGATE_CONFIG, or ./framegate.toml].
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Directory of the journal.

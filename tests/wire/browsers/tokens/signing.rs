@@ -6,10 +6,10 @@ use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPai
 use super::*;
 use crate::tls::authority::write_pem;
 
-/// Runs the command in the server's directory. Returns the token, or the error.
+/// Runs the command in the server's directory, whose configuration applies only if `flags` name it. Returns the token, or the error.
 fn jwt_sign(gateway: &Gateway, flags: &str) -> Result<String, String> {
     let args: Vec<_> = ["jwt", "sign"].into_iter().chain(flags.split_whitespace()).collect();
-    match harness::gateway::run(&args, &[], gateway.home()) {
+    match harness::gateway::run(&args, &[("FRAMEGATE_CONFIG", "/dev/null")], gateway.home()) {
         (Some(0), output, errors) if errors.is_empty() => {
             Ok(output.strip_suffix('\n').expect("a line").to_owned())
         }

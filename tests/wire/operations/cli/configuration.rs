@@ -153,7 +153,7 @@ fn errors_name_the_key_of_a_misplaced_secret_without_its_value() {
         ("auth.jwt.keys = ['hunter2']", "auth.jwt.keys[0] = ***: invalid type: string, expected a table"),
         ("auth.jwt.keys = ['hunter2']", KEY_FORM),
         ("auth.jwt.keys = 'hunter2'", KEY_FORM),
-        ("auth.jwt = { issuer = 'i', audience = 'a', keys = [['HS256', 'hunter2']] }", "needs either secret"),
+        ("auth.jwt = { issuer = 'i', audience = 'a', keys = [['HS256', 'hunter2']] }", KEY_FORM),
         ("auth.jwt.keys = [31415926]", KEY_FORM),
         ("auth.jwt.keys = ['a, expected hunter2']", KEY_FORM),
         ("auth.jwt.keys = [{ key = 'hunter2' }]", "auth.jwt.keys[0].key = ***: unknown field `key`"),
@@ -197,6 +197,59 @@ fn errors_name_the_key_of_a_misplaced_secret_without_its_value() {
 }
 
 #[test]
+fn a_value_that_cannot_be_meant_is_refused() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let secret_file = |name: &str, content: &str| {
+        std::fs::write(dir.path().join(name), content).expect("a file");
+        format!("password_file = {:?}", dir.path().join(name))
+    };
+    let certificate = tls_setting(&Authority::new(dir.path(), "ours").certify("valid"), None);
+    let user = |settings: &str| {
+        format!("auth.users = [{{ name = 'ann', permissions = [{{ read = '.*' }}], {settings} }}]")
+    };
+    for (file, expected) in [
+        (user("password = '${HUNTER}'"), "auth.users[0].password = ***: variables are not expanded"),
+        (user("password = '${HUNTER:-x}'"), "password_file"),
+        (user("password = '$HUNTER'"), "variables are not expanded"),
+        (user("password = '$(HUNTER)'"), "variables are not expanded"),
+        (user("password = '***'"), "how --check hides a secret"),
+        (user("password = '$ecret${'"), ""),
+        (user(&secret_file("literal", "${HUNTER}\n")), ""),
+        (user(&secret_file("padded", "HUNTER \n")), "white space"),
+        ("auth.tokens = [{ name = 'a', token = '${HUNTER}' }]".to_owned(), "auth.tokens[0].token = ***"),
+        ("protocols.eventmesh.signature_secret = '${HUNTER}'".to_owned(), "variables are not expanded"),
+        ("storage.jetstream.servers = ['nats://a:${HUNTER}@n']".to_owned(), "variables are not expanded"),
+        ("data_dir = '$HOME/fg'".to_owned(), "variables are not expanded"),
+        ("data_dir = '~/fg'".to_owned(), "~ is not expanded"),
+        ("data_dir = './~/fg'".to_owned(), ""),
+        (user("password = 'p', tags = ['admin']"), "did you mean \"administrator\"?"),
+        (user("password = 'p', tags = ['billing']"), ""),
+        ("routes = [{ from = 'topic:tele/+', to = 'queue:q' }]".to_owned(), "'tele.*'"),
+        ("routes = [{ from = 'topic:tele*', to = 'queue:q' }]".to_owned(), "not a whole word"),
+        ("routes = [{ from = 'topic:hosts.10/0/0/1.#', to = 'queue:q' }]".to_owned(), ""),
+        ("auth.anonymous_read = ['tele/#']".to_owned(), "'tele.#'"),
+        ("storage = []".to_owned(), "storage = []: invalid type: array, expected a table"),
+        ("log = ['warn']".to_owned(), "expected a table"),
+        ("listeners.http = []".to_owned(), "expected a table"),
+        ("protocols.cloudevents = []".to_owned(), "expected a table"),
+        (
+            "auth.users = [{ name = 'a', permissions = [['/']] }]".to_owned(),
+            "auth.users[0].permissions[0] = ",
+        ),
+        ("routes = []".to_owned(), ""),
+        ("listeners.mqtt.addr = '127.0.0.1:8080'".to_owned(), "both use port 8080"),
+        (user("password = 'p'") + "\nlisteners.mqtt-ws.addr = '0.0.0.0:8080'", "both use port 8080"),
+        ("listeners.mqtt.addr = '[::1]:8080'".to_owned(), ""),
+        (format!("listeners.mqtts.tls = {certificate}"), "listeners.mqtts.addr = (unset)"),
+        (format!("listeners.mqtts = {{ addr = 'off', tls = {certificate} }}"), ""),
+    ] {
+        let error = check(&file, &[], &[]).err().unwrap_or_default();
+        assert_eq!(error.is_empty(), expected.is_empty(), "{file}: {error}");
+        assert!(error.contains(expected) && !error.contains("HUNTER"), "{file}: {error}");
+    }
+}
+
+#[test]
 fn likely_mistakes_are_accepted_with_one_warning() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let authority = Authority::new(dir.path(), "ours");
@@ -207,34 +260,17 @@ fn likely_mistakes_are_accepted_with_one_warning() {
     let user =
         |settings: &str| format!("auth.users = [{{ name = 'ann', tags = ['management'], {settings} }}]");
     for (file, warning) in [
-        (user("password = '${ADMIN_PASSWORD}'"), "auth.users[0].password: variables are not expanded"),
-        (user("password = '$ADMIN_PASSWORD'"), "variables are not expanded"),
-        (user("password = '$ecret'"), ""),
         (user("password = 'p', permissions = [{ read = '^orders' }]"), r"'^orders\..*$'"),
         (user("password = 'p', topic_permissions = [{ write = 'tele/.*' }]"), r"'^tele\..*$'"),
         (user("password = 'p', topic_rules = ['deny tele/door', 'read #']"), "'tele.door'"),
         (user("password = 'p', topic_rules = ['read home.%u.#']"), "write {username}"),
         (user("password = 'p', topic_rules = []") + "\nauth.topic_rules = ['read tele/+']", "'tele.*'"),
-        ("routes = [{ from = 'topic:tele/+', to = 'queue:q' }]".to_owned(), "'tele.*'"),
-        ("data_dir = '~/fg'".to_owned(), "data_dir: ~ is not expanded"),
-        ("storage = []".to_owned(), "storage should be a table; write storage = { KEY = VALUE }"),
-        ("log = ['warn']".to_owned(), "log should be a table"),
-        ("listeners.http = []".to_owned(), "listeners.http should be a table"),
-        ("protocols.cloudevents = []".to_owned(), "protocols.cloudevents should be a table"),
-        (user("password = 'p', permissions = [['/']]"), "auth.users[0].permissions[0] should be a table"),
-        ("routes = []".to_owned(), ""),
-        ("listeners.mqtt.addr = '127.0.0.1:8080'".to_owned(), "both use port 8080"),
-        (user("password = 'p'") + "\nlisteners.mqtt-ws.addr = '0.0.0.0:8080'", "both use port 8080"),
-        ("listeners.mqtt.addr = '[::1]:8080'".to_owned(), ""),
-        (tls("mqtts", &valid), "listeners.mqtts has no address"),
         (tls("http", &expired), "expired at 2020-12-31T23:59:59Z"),
         (tls("http", &valid), ""),
     ] {
         std::fs::write(dir.path().join("framegate.toml"), &file).expect("the configuration");
         let (code, _, stderr) = run(&["--check", "--config", "framegate.toml"], &[], dir.path());
         assert_eq!((code, stderr.lines().count()), (Some(0), warning.lines().count()), "{file}: {stderr}");
-        assert!(stderr.contains(warning) && !stderr.contains("ADMIN"), "{file}: {stderr}");
+        assert!(stderr.contains(warning), "{file}: {stderr}");
     }
-    let (code, _, stderr) = run(&["--check"], &[], dir.path());
-    assert!(code == Some(0) && stderr.contains("pass --config framegate.toml"), "{stderr}");
 }

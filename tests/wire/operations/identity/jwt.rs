@@ -317,30 +317,18 @@ fn invalid_settings_are_named_and_secrets_are_masked() {
 }
 
 #[test]
-fn a_secret_that_is_shorter_than_its_hash_causes_one_warning() {
-    for (algorithm, bytes, warnings) in
-        [("HS256", 32, 0), ("HS384", 47, 1), ("HS384", 48, 0), ("hs512", 63, 1)]
-    {
-        let secret = "x".repeat(bytes);
-        let (passed, output) =
-            check(&format!("{ISSUER}keys = [{{ algorithm = '{algorithm}', secret = '{secret}' }}]"));
-        assert!(passed && output.matches("should have at least").count() == warnings, "{output}");
-    }
-}
-
-#[test]
-fn a_public_key_on_the_wrong_curve_causes_one_warning() {
+fn a_public_key_on_the_wrong_curve_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("public.pem");
     let p256 = &ECDSA_P256_SHA256_FIXED_SIGNING;
     let p384 = &ECDSA_P384_SHA384_FIXED_SIGNING;
-    for (curve, algorithm, warnings) in
-        [(p256, "ES256", 0), (p256, "es384", 1), (p384, "ES256", 1), (p384, "ES384", 0)]
+    for (curve, algorithm, fits) in
+        [(p256, "ES256", true), (p256, "es384", false), (p384, "ES256", false), (p384, "ES384", true)]
     {
         let pair = EcdsaKeyPair::generate(curve).unwrap();
         write_pem(&file, "PUBLIC KEY", pair.public_key().as_der().unwrap().as_ref());
         let (passed, output) =
             check(&format!("{ISSUER}keys = [{{ algorithm = '{algorithm}', public_key_file = {file:?} }}]"));
-        assert!(passed && output.matches("has the wrong curve").count() == warnings, "{output}");
+        assert_eq!((passed, output.contains("has the wrong curve")), (fits, !fits), "{output}");
     }
 }

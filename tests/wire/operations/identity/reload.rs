@@ -68,6 +68,9 @@ fn bad_file_keeps_the_old_configuration() {
         (format!("{bob}{}", user("eve", "password_hash = 'hunter2'")), "invalid password hash"),
         (format!("{bob}{}", user("eve", "password = 'a'\npassword_hash = 'hunter2'")), "set only one of"),
         (format!("{bob}[auth.jwt]\nkeys = ['hunter2']"), "auth.jwt.keys[0]"),
+        (format!("{bob}{}", user("eve", "password = '${hunter2}'")), "variables are not expanded"),
+        (format!("storage = []\n{bob}"), "expected a table"),
+        (format!("[listeners.mqtts]\n{bob}"), "listeners.mqtts"),
         (String::new(), "defines no user"),
     ] {
         let line = reload(&gateway, &config);

@@ -13,7 +13,7 @@ use crate::config::{ConfigError, JwtKeySection, JwtSection, Origins, read_secret
 
 /// The maximum number of configured keys, and of keys in a fetched set.
 pub(super) const KEYS_MAX: usize = 64;
-/// RFC 7518 requires a secret as long as the hash. For the longer hashes, a shorter one only causes a warning.
+/// The size of HS256's hash. RFC 7518 asks for more with the longer hashes, but 256 bits cannot be guessed either.
 const SECRET_BYTES_MIN: usize = 32;
 /// The sizes of a modulus that can be verified: 2,048 to 8,192 bits.
 const RSA_BYTES: std::ops::RangeInclusive<usize> = 256..=1024;
@@ -150,7 +150,19 @@ fn load_key(section: &JwtKeySection, path: &str, origins: &Origins) -> Result<Ke
                 AlgorithmFamily::Ec => DecodingKey::from_ec_pem(pem.as_bytes()),
                 _ => DecodingKey::from_ed_pem(pem.as_bytes()),
             };
-            (pem, decoding.map_err(|_| invalid(&format!("is not a PEM-encoded public key for {name}")))?)
+            let decoding =
+                decoding.map_err(|_| invalid(&format!("is not a PEM-encoded public key for {name}")))?;
+            // The sizes are those of a compressed and an uncompressed point.
+            match (algorithm, decoding.as_bytes().len()) {
+                (Algorithm::ES256, 33 | 65) | (Algorithm::ES384, 49 | 97) => {}
+                (Algorithm::ES256 | Algorithm::ES384, _) => {
+                    return Err(invalid(&format!(
+                        "has the wrong curve for {name}; use ES256 with a P-256 key, or ES384 with a P-384 key"
+                    )));
+                }
+                _ => {}
+            }
+            (pem, decoding)
         }
         _ => return Err(invalid_algorithm("needs public_key_file, and no secret")),
     };

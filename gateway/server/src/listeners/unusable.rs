@@ -1,4 +1,4 @@
-//! Warnings about listeners that are configured, but that clients cannot use.
+//! Finds listeners that are configured, but that clients cannot use.
 
 use std::net::IpAddr;
 
@@ -6,21 +6,40 @@ use jiff::Timestamp;
 
 use super::plan::ListenerPlan;
 use super::subject;
-use crate::config::{Config, read_certificates};
+use crate::config::{Config, ConfigError, Origins, read_certificates};
 
-/// Warns of each listener that stays off because it has no address, of each port conflict, and of each expired
-/// certificate. Blocks.
-pub(crate) fn warnings(config: &Config, planned: &[ListenerPlan]) -> Vec<String> {
+/// Refuses a listener that has settings but no address, and two listeners on one port.
+pub(crate) fn check_addresses(
+    config: &Config,
+    planned: &[ListenerPlan],
+    origins: &Origins,
+) -> Result<(), ConfigError> {
     let is_served = |name: &str| {
         planned
             .iter()
             .any(|plan| plan.name == name || plan.mounts().iter().any(|http| http.mount.name == name))
     };
-    let off = config.listeners.iter().filter(|(name, section)| section.addr.is_none() && !is_served(name));
-    off.map(|(name, _)| format!("listeners.{name} has no address, so it stays off; add addr = \"IP:PORT\""))
-        .chain(planned.iter().enumerate().filter_map(|(index, plan)| port_conflict(plan, &planned[..index])))
-        .chain(planned.iter().filter_map(expired_certificate))
-        .collect()
+    let mut sections = config.listeners.iter();
+    if let Some((name, _)) = sections.find(|(name, section)| section.addr.is_none() && !is_served(name)) {
+        let detail = "this listener has no default address; set \"IP:PORT\", or \"off\"";
+        return Err(origins.error(&format!("listeners.{name}.addr"), "(unset)", detail));
+    }
+    for (index, plan) in planned.iter().enumerate() {
+        if let Some(detail) = port_conflict(plan, &planned[..index]) {
+            return Err(origins.error(
+                &format!("listeners.{}.addr", plan.name),
+                format!("\"{}\"", plan.addr),
+                detail,
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Describes each expired certificate. Expiry is no error, because it must not stop the other listeners, or a reload
+/// that removes a user. Blocks.
+pub(crate) fn expired_certificates(planned: &[ListenerPlan]) -> Vec<String> {
+    planned.iter().filter_map(expired_certificate).collect()
 }
 
 fn port_conflict(listener: &ListenerPlan, earlier: &[ListenerPlan]) -> Option<String> {
