@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use framegate_adaptor_api::Warnings;
+use framegate_adaptor_api::{Warnings, nearest_name};
 use framegate_broker::routes::Endpoint;
 use toml::{Table, Value};
 
@@ -113,10 +113,8 @@ pub(super) fn check(config: &Config, origins: &Origins) -> Result<(), ConfigErro
 fn check_tags(key: &str, tags: &[String], origins: &Origins) -> Result<(), ConfigError> {
     for tag in tags.iter().filter(|tag| !TAGS.contains(&tag.as_str())) {
         let written = tag.to_ascii_lowercase();
-        let resembles = |known: &&str| {
-            (written.len() >= 3 && known.starts_with(&written)) || strsim::osa_distance(known, &written) <= 2
-        };
-        if let Some(meant) = TAGS.into_iter().find(resembles) {
+        let abbreviated = || TAGS.into_iter().find(|known| written.len() >= 3 && known.starts_with(&written));
+        if let Some(meant) = nearest_name(tag, TAGS).or_else(abbreviated) {
             return Err(origins.error(
                 key,
                 format!("{tag:?}"),

@@ -45,37 +45,41 @@ pub(super) fn count_grouped(shard: &Shard, queue: QueueId) -> u64 {
     job_groups(shard, queue).map_or(0, RoundRobin::count_all)
 }
 
-/// Returns the queues that have been used for jobs and that the principal may read.
-fn readable_queues<'a>(
-    shard: &'a Shard,
-    vhost: &Name,
-    principal: &Principal,
-) -> impl Iterator<Item = &'a QueueState> {
+/// Returns the queues of a vhost that have been used for jobs.
+fn job_queues<'a>(shard: &'a Shard, vhost: &Name) -> impl Iterator<Item = &'a QueueState> {
     let state = shard.log.logged();
     let has_jobs = move |queue: &&QueueState| {
         state.jobs.has_queue(queue.id)
             || (queue.spec.properties.is_job_queue()
                 && (queue.count > 0 || shard.jobs.stats.is_used(state, queue.id)))
     };
-    state.queues().filter(has_jobs).filter(|queue| {
-        queue.vhost == *vhost && principal.check(Access::Read, Kind::Queue, &queue.spec.name, vhost).is_ok()
-    })
+    state.queues().filter(has_jobs).filter(|queue| queue.vhost == *vhost)
+}
+
+fn may_read(principal: &Principal, queue: &QueueState) -> bool {
+    principal.check(Access::Read, Kind::Queue, &queue.spec.name, &queue.vhost).is_ok()
 }
 
 pub(super) fn list_queues(shard: &Shard, vhost: &Name, principal: &Principal) -> Vec<Name> {
-    readable_queues(shard, vhost, principal).map(|queue| queue.spec.name.clone()).collect()
+    let readable = job_queues(shard, vhost).filter(|queue| may_read(principal, queue));
+    readable.map(|queue| queue.spec.name.clone()).collect()
 }
 
 pub(super) fn list_workers(shard: &mut Shard, vhost: &Name, principal: &Principal) -> Vec<JobWorker> {
     shard.jobs.workers.list(vhost, principal, &shard.ctx)
 }
 
-/// Collects a vhost's statistics. Queues, workers, schedules and locks are filtered by read permission.
+/// Collects a vhost's statistics. Queues, workers, schedules and locks are filtered by read permission. The tag
+/// `monitoring` also shows the queues, so that a scraper needs no permission that could take jobs.
 pub(super) fn vhost_stats(shard: &mut Shard, vhost: &Name, principal: &Principal) -> JobStats {
     let [totals, per_second] = shard.jobs.stats.totals_and_rates(vhost, shard.ctx.now);
     let workers = list_workers(shard, vhost, principal);
     let state = shard.log.logged();
-    let mut queues: Vec<_> = readable_queues(shard, vhost, principal).collect();
+    let is_monitor = principal.has_tag("monitoring");
+    let is_shown = |queue: &&QueueState| {
+        may_read(principal, queue) || (is_monitor && principal.may_see(Kind::Queue, &queue.spec.name, vhost))
+    };
+    let mut queues: Vec<_> = job_queues(shard, vhost).filter(is_shown).collect();
     queues.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
     let visible: HashSet<QueueId> = queues.iter().map(|queue| queue.id).collect();
     JobStats {
