@@ -114,6 +114,10 @@ impl<'a> Incoming<'a> {
     /// Builds the frame. Fails with the name of an invalid field, or if a frame limit is exceeded.
     fn convert(&self, context: Option<&PublishContext>) -> Result<Inbound, AdaptError> {
         let properties = Properties::parse(self.properties)?;
+        // Only a client's command has a context.
+        if context.is_some() {
+            properties.check_known()?;
+        }
         let (form, data) = self.data()?;
         let content_type = properties.content_type.as_deref().or(default_content_type(form));
         let time = properties.timestamp_ms.and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());

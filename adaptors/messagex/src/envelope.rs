@@ -1,4 +1,4 @@
-//! Validates a command's envelope in this order: version, type, request id, command, payload.
+//! Validates a command's envelope in this order: version, type, request id, command, other members, payload.
 //!
 //! ```text
 //! {"version":1,"type":"COMMAND","command":"...","requestId":"...","payload":{...}}
@@ -8,12 +8,13 @@
 
 use std::borrow::Cow;
 
-use crate::commands::{self, Command};
-use crate::errors::{Code, Failure, truncated};
+use crate::commands::{self, COMMANDS, Command};
+use crate::errors::{Code, Failure, truncated, unknown_reason};
 use crate::json::{self, JsonType};
 use crate::limits::REQUEST_ID_BYTES_MAX;
 
 const VERSION: i64 = 1;
+const MEMBERS: [&str; 5] = ["version", "type", "requestId", "command", "payload"];
 
 /// A command with a valid envelope.
 #[derive(Debug)]
@@ -26,8 +27,6 @@ pub(crate) struct Envelope<'a> {
     pub(crate) name: Cow<'a, str>,
     /// A JSON object.
     pub(crate) payload: &'a str,
-    /// The name of the first unknown member.
-    pub(crate) unknown: Option<Cow<'a, str>>,
 }
 
 /// An invalid envelope, with its request id if that is readable.
@@ -64,13 +63,13 @@ pub(crate) fn parse(payload: &[u8], line: Option<u64>) -> Result<Envelope<'_>, I
     match fields.check(request_id.is_some()) {
         Ok((command, name, payload)) => {
             let request_id = request_id.unwrap_or_default();
-            Ok(Envelope { request_id, command, name, payload, unknown: fields.unknown })
+            Ok(Envelope { request_id, command, name, payload })
         }
         Err(failure) => Err(InvalidEnvelope { request_id, failure }),
     }
 }
 
-/// The members of the envelope as raw JSON. The last duplicate wins.
+/// The members of the envelope as raw JSON.
 #[derive(Default)]
 struct Fields<'a> {
     version: Option<&'a str>,
@@ -78,7 +77,8 @@ struct Fields<'a> {
     request_id: Option<&'a str>,
     command: Option<&'a str>,
     payload: Option<&'a str>,
-    unknown: Option<Cow<'a, str>>,
+    /// The first member that is unknown or repeated.
+    surplus: Option<Cow<'a, str>>,
 }
 
 impl<'a> Fields<'a> {
@@ -92,11 +92,13 @@ impl<'a> Fields<'a> {
                 "command" => &mut fields.command,
                 "payload" => &mut fields.payload,
                 _ => {
-                    fields.unknown.get_or_insert(name);
+                    fields.surplus.get_or_insert(name);
                     return;
                 }
             };
-            *field = Some(value);
+            if field.replace(value).is_some() {
+                fields.surplus.get_or_insert(name);
+            }
         })?;
         Ok(fields)
     }
@@ -121,9 +123,20 @@ impl<'a> Fields<'a> {
             return Err(invalid("Field 'command' must be a string"));
         };
         let Some(command) = commands::find(&name) else {
-            let message = format!("Command '{}' is not known", truncated(&name));
+            let names = COMMANDS.iter().map(|command| command.name);
+            let message = format!("Command '{}' {}", truncated(&name), unknown_reason(&name, names));
             return Err(Failure::new(Code::UnknownCommand, message));
         };
+        if let Some(member) = self.surplus.as_deref() {
+            let reason = if MEMBERS.contains(&member) {
+                "is repeated".to_owned()
+            } else if command.fields.iter().any(|field| field.name == member) {
+                "belongs in 'payload'".to_owned()
+            } else {
+                unknown_reason(member, MEMBERS)
+            };
+            return Err(invalid(&format!("Field '{}' {reason}", truncated(member))));
+        }
         let payload = self.payload.unwrap_or("{}");
         if json::type_of(payload) != JsonType::Object {
             return Err(invalid("Field 'payload' must be an object"));
@@ -187,9 +200,8 @@ mod tests {
     }
 
     #[test]
-    fn unknown_duplicate_and_absent_members_are_tolerated() {
-        let text =
-            r#"{"x":{},"version":2,"version":1,"type":"COMMAND","requestId":"\u0072","command":"PING"}"#;
+    fn names_are_unescaped_and_the_payload_is_optional() {
+        let text = r#"{"version":1,"type":"COMMAND","requestId":"\u0072","command":"PING"}"#;
         let envelope = parse(text.as_bytes(), None).unwrap();
         assert_eq!((&*envelope.request_id, envelope.command.name, envelope.payload), ("r", "PING", "{}"));
     }

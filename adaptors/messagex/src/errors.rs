@@ -1,6 +1,6 @@
 //! MessageX error codes, and the mapping of broker errors to them.
 
-use framegate_adaptor_api::{AdaptError, LoginError};
+use framegate_adaptor_api::{AdaptError, LoginError, nearest_name};
 use framegate_broker::external::EngineFailure;
 use framegate_broker::{BrokerError, Kind};
 
@@ -97,9 +97,14 @@ impl Failure {
         }
     }
 
-    /// The error for an unknown argument.
-    pub(crate) fn argument(name: &str) -> Self {
-        Self::field(&format!("arguments.{}", truncated(name)), "is not known")
+    /// The error for a member that is not among `known`. `prefix` is the path of its object, such as `arguments.`.
+    pub(crate) fn unknown<'a>(prefix: &str, name: &str, known: impl IntoIterator<Item = &'a str>) -> Self {
+        Self::field(&format!("{prefix}{}", truncated(name)), unknown_reason(name, known))
+    }
+
+    /// The error for a member whose field has been given already, under the name `first`.
+    pub(crate) fn repeated(name: &str, first: &str) -> Self {
+        Self::field(name, format_args!("repeats '{first}'"))
     }
 
     pub(crate) fn to_json(&self) -> serde_json::Value {
@@ -111,6 +116,16 @@ impl Failure {
             Code::UnknownDeliveryTag,
             format!("Delivery tag '{}' is not outstanding on this connection", truncated(tag)),
         )
+    }
+}
+
+/// Says that `name` is unknown, and gives the nearest of the `known` names or else all of them.
+pub(crate) fn unknown_reason<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> String {
+    let known = Vec::from_iter(known);
+    match nearest_name(name, known.iter().copied()) {
+        Some(nearest) => format!("is not known; did you mean '{nearest}'?"),
+        None if known.is_empty() => "is not known; the command takes no fields".to_owned(),
+        None => format!("is not known; expected one of {}", known.join(", ")),
     }
 }
 

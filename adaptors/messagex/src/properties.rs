@@ -4,10 +4,26 @@ use std::borrow::Cow;
 
 use framegate_adaptor_api::AdaptError;
 
+use crate::errors::{truncated, unknown_reason};
 use crate::json::{self, JsonType};
 
 /// The maximum TTL: about 136 years.
 const EXPIRATION_MS_MAX: u64 = 1 << 42;
+
+const NAMES: [&str; 12] = [
+    "appId",
+    "contentEncoding",
+    "contentType",
+    "correlationId",
+    "deliveryMode",
+    "expiration",
+    "messageId",
+    "priority",
+    "replyTo",
+    "timestamp",
+    "type",
+    "userId",
+];
 
 /// The properties that map to attributes or to the envelope.
 #[derive(Debug, Default, Clone, PartialEq)]
@@ -25,10 +41,12 @@ pub(crate) struct Properties<'a> {
     pub(crate) user_id: Option<Cow<'a, str>>,
     /// Whether some members can only be preserved in the private attribute.
     pub(crate) needs_private: bool,
+    /// The first unknown member.
+    unknown: Option<String>,
 }
 
 impl<'a> Properties<'a> {
-    /// Parses an object. Unknown members are allowed, and null counts as absent.
+    /// Parses an object. Null counts as absent. Unknown members are allowed, because stored messages may have them.
     ///
     /// # Errors
     /// `Invalid` naming the property.
@@ -44,8 +62,15 @@ impl<'a> Properties<'a> {
         first_error.map_or(Ok(properties), Err)
     }
 
+    /// Refuses an unknown member of a new message.
+    pub(crate) fn check_known(&self) -> Result<(), AdaptError> {
+        let Some(name) = &self.unknown else { return Ok(()) };
+        let reason = format!("{} (your own metadata belongs in 'headers')", unknown_reason(name, NAMES));
+        Err(invalid(&format!("properties.{name}"), &reason))
+    }
+
     fn set(&mut self, name: &str, raw: &'a str) -> Result<(), &'static str> {
-        if json::type_of(raw) == JsonType::Null {
+        if json::type_of(raw) == JsonType::Null && NAMES.contains(&name) {
             self.needs_private = true;
             return Ok(());
         }
@@ -85,7 +110,10 @@ impl<'a> Properties<'a> {
                 self.needs_private = true;
                 text(raw)?;
             }
-            _ => self.needs_private = true,
+            _ => {
+                self.needs_private = true;
+                self.unknown.get_or_insert_with(|| truncated(name));
+            }
         }
         Ok(())
     }

@@ -1,4 +1,7 @@
 //! Validates command payloads against the schemas in the command table.
+//!
+//! A handler gets only a payload whose every member can take effect: one that is unknown, repeated or
+//! [excluded](Field::excludes) by another fails the command here.
 
 use std::borrow::Cow;
 
@@ -57,8 +60,6 @@ pub(crate) enum Key {
     Topic,
     Topics,
     Type,
-    /// Any field of the kind [`Kind::Unsupported`].
-    Unsupported,
     Username,
     Vhost,
 }
@@ -80,8 +81,6 @@ pub(crate) enum Kind {
     Object,
     /// Any JSON value, null included.
     Any,
-    /// An option of a related command or protocol, which is refused with this advice instead of being ignored.
-    Unsupported(&'static str),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -100,6 +99,8 @@ pub(crate) struct Field {
     pub(crate) aliases: &'static [&'static str],
     pub(crate) kind: Kind,
     pub(crate) presence: Presence,
+    /// The fields that would have no effect beside this one.
+    pub(crate) excludes: &'static [Key],
 }
 
 /// The maximum number of fields in a schema.
@@ -120,16 +121,23 @@ fn field_index(fields: &[Field], name: &str) -> Option<usize> {
     fields.iter().position(|field| field.name == name || field.aliases.contains(&name))
 }
 
-/// Like [`Payload::unknown`], for an object that failed validation.
-pub(crate) fn first_unknown<'a>(fields: &[Field], object: &'a str) -> Option<Cow<'a, str>> {
-    let mut unknown = None;
-    json::members(object, |name, _| {
-        if unknown.is_none() && field_index(fields, &name).is_none() {
-            unknown = Some(name);
+/// Returns whether a raw value asks for something. Clients often spell out `false`, 0 or `{}` for an unused option.
+fn is_request(raw: &str) -> bool {
+    let is_empty_object = || raw.strip_prefix('{').is_some_and(|rest| rest.trim_start() == "}");
+    !matches!(raw, "null" | "false" | "0") && !is_empty_object()
+}
+
+/// Fails if a field is set beside one that it excludes. `raw` has the values of `fields`.
+fn check_exclusions(fields: &[Field], raw: &[Option<&str>]) -> Result<(), Failure> {
+    let is_set = |(_, raw): &(&Field, &Option<&str>)| raw.is_some_and(is_request);
+    let members = fields.iter().zip(raw);
+    for (field, _) in members.clone().filter(|(field, _)| !field.excludes.is_empty()).filter(is_set) {
+        let mut excluded = members.clone().filter(|(other, _)| field.excludes.contains(&other.key));
+        if let Some((other, _)) = excluded.find(is_set) {
+            return Err(Failure::field(field.name, format_args!("excludes '{}'", other.name)));
         }
-    })
-    .ok()?;
-    unknown
+    }
+    Ok(())
 }
 
 /// A validated payload. Getters treat a key outside the schema as absent.
@@ -137,11 +145,10 @@ pub(crate) fn first_unknown<'a>(fields: &[Field], object: &'a str) -> Option<Cow
 pub(crate) struct Payload<'a> {
     fields: &'static [Field],
     values: [Value<'a>; FIELDS_MAX],
-    unknown: Option<Cow<'a, str>>,
 }
 
 impl<'a> Payload<'a> {
-    /// Validates a JSON object. Unknown members are ignored, and the last duplicate wins.
+    /// Validates a JSON object.
     ///
     /// # Errors
     /// `VALIDATION_ERROR` naming the field.
@@ -156,25 +163,23 @@ impl<'a> Payload<'a> {
 
     fn read(fields: &'static [Field], object: &'a str, is_strict: bool) -> Result<Self, Failure> {
         let mut raw = [None; FIELDS_MAX];
-        let mut unknown = None;
-        json::members(object, |name, value| {
-            if let Some(slot) = field_index(fields, &name).and_then(|index| raw.get_mut(index)) {
-                *slot = Some(value);
-            } else if unknown.is_none() {
-                unknown = Some(name);
-            }
+        let mut refusal = None;
+        json::members(object, |name, value| match field_index(fields, &name) {
+            _ if refusal.is_some() => {}
+            Some(index) if raw[index].is_none() => raw[index] = Some(value),
+            Some(index) => refusal = Some(Failure::repeated(&name, fields[index].name)),
+            None => refusal = Some(Failure::unknown("", &name, fields.iter().map(|field| field.name))),
         })
         .map_err(|error| Failure::field("payload", format!("cannot be read: {error}")))?;
+        if let Some(refusal) = refusal {
+            return Err(refusal);
+        }
         let mut values = std::array::from_fn(|_| Value::Absent);
         for ((field, raw), value) in fields.iter().zip(raw).zip(&mut values) {
             *value = field.read(raw, is_strict)?;
         }
-        Ok(Self { fields, values, unknown })
-    }
-
-    /// Returns the name of the first member that is not in the schema.
-    pub(crate) fn unknown(&self) -> Option<&str> {
-        self.unknown.as_deref()
+        check_exclusions(fields, &raw)?;
+        Ok(Self { fields, values })
     }
 
     pub(crate) fn text(&self, key: Key) -> Option<&str> {
@@ -238,6 +243,10 @@ impl<'a> Payload<'a> {
 }
 
 impl Field {
+    pub(crate) const fn excluding(self, excludes: &'static [Key]) -> Self {
+        Self { excludes, ..self }
+    }
+
     fn read<'a>(&self, raw: Option<&'a str>, is_strict: bool) -> Result<Value<'a>, Failure> {
         let present =
             raw.filter(|raw| is_strict || self.kind == Kind::Any || json::type_of(raw) != JsonType::Null);
@@ -263,9 +272,6 @@ impl Field {
                 .ok_or_else(|| self.must(format_args!("be an integer from {min} to {max}"))),
             Kind::Object if json::type_of(raw) != JsonType::Object => Err(self.must("be an object")),
             Kind::Object | Kind::Any => Ok(Value::Raw(raw)),
-            Kind::Unsupported(advice) => {
-                Err(Failure::field(self.name, format_args!("is not supported; {advice}")))
-            }
         }
     }
 
@@ -321,13 +327,13 @@ mod tests {
     ];
 
     const fn field(key: Key, name: &'static str, kind: Kind, presence: Presence) -> Field {
-        Field { key, name, aliases: &["alias"], kind, presence }
+        Field { key, name, aliases: &["alias"], kind, presence, excludes: &[] }
     }
 
     #[test]
     fn values_defaults_and_absent_fields_are_distinguished() {
         let object =
-            r#"{"name":"q","key":null,"prefetch":3,"headers":{"a": 1},"body":null,"tags":["x","y"],"z":1}"#;
+            r#"{"name":"q","key":null,"prefetch":3,"headers":{"a": 1},"body":null,"tags":["x","y"]}"#;
         let payload = Payload::parse(FIELDS, object).unwrap();
         assert_eq!(payload.text(Key::Name), Some("q"));
         assert_eq!(payload.text(Key::Routing), None);
@@ -344,6 +350,12 @@ mod tests {
         for (object, message) in [
             (r#"{}"#, "Field 'name' is required"),
             (r#"{"name":null}"#, "Field 'name' is required"),
+            (r#"{"nmae":"q"}"#, "Field 'nmae' is not known; did you mean 'name'?"),
+            (
+                r#"{"name":"q","z":null}"#,
+                "Field 'z' is not known; expected one of name, key, durable, prefetch, headers, body, tags",
+            ),
+            (r#"{"name":"q","alias":"r"}"#, "Field 'alias' repeats 'name'"),
             (r#"{"name":7}"#, "Field 'name' must be a string"),
             (r#"{"name":""}"#, "Field 'name' must not be empty"),
             (r#"{"name":"a\nb"}"#, "Field 'name' must have no control characters"),

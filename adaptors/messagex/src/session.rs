@@ -29,7 +29,7 @@ use crate::limits::{
 use crate::lines::{LineReader, detect_framing};
 use crate::mistakes;
 use crate::output::{Framing, Output, PendingWarnings};
-use crate::schema::Payload;
+use crate::schema::{Key, Payload};
 use crate::settings::Settings;
 
 /// The tick interval of an idle connection.
@@ -77,7 +77,7 @@ pub(crate) struct MessagexSession {
     auth_failures: u32,
     /// The `returnEvents` option of the AUTH in progress.
     return_events: bool,
-    /// The name from an SDK's greeting.
+    /// The name from an SDK's greeting, or the `clientId` of AUTH.
     client_name: Option<String>,
     /// Whether the greeting was the latest command, apart from pings.
     has_greeted: bool,
@@ -155,7 +155,8 @@ impl MessagexSession {
         if let Err(failure) = self.command(&envelope, out) {
             // Between the greeting and the login, the dialect has not been selected yet.
             let is_logging_in = envelope.name == "AUTH" || matches!(self.state, State::AwaitingAuth);
-            let is_sdk = (self.has_greeted && is_logging_in) || failure.field == "clientName";
+            let is_sdk =
+                (self.has_greeted && is_logging_in) || (op == Op::Auth && failure.field == "clientName");
             let dialect = if is_sdk { Dialect::Sdk } else { self.handler.dialect };
             put_failure(Some(request_id), &dialect.translate(op, failure), out);
         }
@@ -201,26 +202,20 @@ impl MessagexSession {
             return Err(self.refusal.take().map_or_else(unauthorized, |failure| *failure));
         }
         self.has_greeted &= matches!(op, Op::Auth | Op::Ping);
-        if matches!(self.state, State::AwaitingAuth) && envelope.name == "CONNECT" {
-            let greeting = parse_greeting(envelope.command, envelope.payload);
-            // Where anonymous access is allowed, a greeting is also a login, which ignores an invalid name.
-            let client_name = if self.anonymous { greeting.unwrap_or_default() } else { greeting? };
-            if let Some(client_name) = client_name {
-                let client_name = self.client_name.insert(client_name);
-                self.has_greeted = true;
-                if !self.anonymous {
-                    put_success(request_id, out, &greeting_json(client_name));
-                    return Ok(());
-                }
+        if matches!(self.state, State::AwaitingAuth)
+            && envelope.name == "CONNECT"
+            && let Some(client_name) = parse_greeting(envelope.payload)?
+        {
+            let client_name = self.client_name.insert(client_name);
+            self.has_greeted = true;
+            // Where anonymous access is allowed, a greeting is also a login.
+            if !self.anonymous {
+                put_success(request_id, out, &greeting_json(client_name));
+                return Ok(());
             }
         }
-        let payload = self.handler.dialect.parse(envelope.command, envelope.payload);
-        // The users of an SDK do not choose its members.
-        if self.client_name.is_none() {
-            let warnings = mistakes::find(envelope, payload.as_ref().ok(), out.framing);
-            out.warn(request_id, warnings, &self.handler.server);
-        }
-        let payload = payload?;
+        let payload = self.handler.dialect.parse(envelope.command, envelope.payload)?;
+        out.warn(request_id, mistakes::find(op, &payload), &self.handler.server);
         match op {
             Op::Ping => {
                 put_success(request_id, out, &pong_json());
@@ -254,7 +249,10 @@ impl MessagexSession {
             self.handler.format.dialect = Dialect::Sdk;
             self.handler.prefetch = SDK_PREFETCH;
         }
-        self.return_events = payload.flag(crate::schema::Key::ReturnEvents);
+        if let Some(name) = payload.text(Key::ClientId).filter(|name| !name.is_empty()) {
+            self.client_name = Some(name.to_owned());
+        }
+        self.return_events = payload.flag(Key::ReturnEvents);
         self.state = State::LoggingIn(Some(Arc::from(request_id)));
         out.login = Some(login);
         Ok(())

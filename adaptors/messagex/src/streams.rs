@@ -20,6 +20,10 @@ pub(crate) struct StreamOptions {
     pub(crate) filter: Option<Filter>,
     /// Zero selects the connection's limit.
     pub(crate) prefetch: u32,
+    /// An argument of the consumer that only a stream can honour.
+    pub(crate) stream_argument: Option<&'static str>,
+    /// A field of the consumer that a stream cannot honour.
+    pub(crate) queue_field: Option<&'static str>,
 }
 
 /// Matches messages with one of `values` and, if `unfiltered` is set, messages without the header.
@@ -122,7 +126,13 @@ mod tests {
 
     fn started(prefetch: u32) -> Streams {
         let mut streams = Streams::default();
-        let start = StreamOptions { from: feed::From::Earliest, filter: None, prefetch };
+        let start = StreamOptions {
+            from: feed::From::Earliest,
+            filter: None,
+            prefetch,
+            stream_argument: None,
+            queue_field: None,
+        };
         assert_eq!(streams.start(A, start, RequestId(7)), feed::From::Earliest);
         assert_eq!(
             (streams.take_pending_consume(A), streams.take_pending_consume(A)),

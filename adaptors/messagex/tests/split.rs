@@ -72,8 +72,8 @@ fn truncated_input_requests_more_bytes() {
 #[test]
 fn payload_limit_is_exactly_one_mebibyte() {
     let padded = |total: usize| {
-        let head = r#"{"version":1,"type":"COMMAND","command":"PING","requestId":"r","pad":""#;
-        length_prefixed(format!("{head}{}\"}}", "x".repeat(total - head.len() - 2)).as_bytes())
+        let head = r#"{"version":1,"type":"COMMAND","command":"PING","requestId":"r""#;
+        length_prefixed(format!("{head}{}}}", " ".repeat(total - head.len() - 1)).as_bytes())
     };
     let mut peer = Peer::logged_in();
     peer.feed(&padded(1_048_576));

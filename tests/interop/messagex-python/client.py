@@ -135,8 +135,8 @@ def thousand_pipelined():
 
 def largest_frame():
     client = Client()
-    head = b'{"version":1,"type":"COMMAND","command":"PING","requestId":"big","payload":{"pad":"'
-    client.frame(head + b"x" * (1048576 - len(head) - 3) + b'"}}')
+    head = b'{"version":1,"type":"COMMAND","command":"PING","requestId":"big"'
+    client.frame(head + b" " * (1048576 - len(head) - 1) + b"}")
     assert client.response("big")["pong"] is True
     client.socket.sendall(struct.pack(">I", 1048577))
     message = client.read()

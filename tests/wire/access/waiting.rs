@@ -181,7 +181,9 @@ fn every_other_row_is_answered_at_once() {
             }
             drop(queues.call("QUEUE_DECLARE", json!({"name": queue, "durable": false})));
         }
-        if let Some(fields) = row.fields.as_object_mut().filter(|_| row.transport != "stomp") {
+        // MessageX has no waits, and would refuse the command for an unknown field.
+        let takes_any_field = row.transport != "stomp" && !row.transport.starts_with("messagex");
+        if let Some(fields) = row.fields.as_object_mut().filter(|_| takes_any_field) {
             fields.extend(["timeout", "timeoutMs"].map(|name| (name.to_owned(), json!(60_000))));
         }
         if row.name.contains(" /") && !row.name.contains("timeout") {

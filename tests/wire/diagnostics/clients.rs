@@ -55,30 +55,28 @@ fn assert_warning(reply: &Value, expected: Option<&str>) {
 fn subscription_with_a_likely_mistake_starts_with_a_warning() {
     let gateway = Gateway::start();
     let http = gateway.address("http");
-    for (topic, member, warning) in [
-        ("orders*", "from", Some("as in 'orders.#'")),
-        ("orders/#", "from", Some("as in 'orders.#'")),
-        ("orders/eu/+", "from", Some("as in 'orders.eu.*'")),
-        ("sensors/+/t", "from", Some("as in 'sensors.*.t'")),
-        ("spBv1.0/#", "from", Some("as in 'spBv1/0.#'")),
-        ("stat/plug", "from", Some("as in 'stat.plug'")),
-        ("orders", "cursor", Some("cursor as 'from'")),
-        ("orders", "start", Some("'start' is ignored")),
-        ("a/b.c++.*.#", "from", None),
+    for (topic, warning) in [
+        ("orders*", Some("as in 'orders.#'")),
+        ("orders/#", Some("as in 'orders.#'")),
+        ("orders/eu/+", Some("as in 'orders.eu.*'")),
+        ("sensors/+/t", Some("as in 'sensors.*.t'")),
+        ("spBv1.0/#", Some("as in 'spBv1/0.#'")),
+        ("stat/plug", Some("as in 'stat.plug'")),
+        ("a/b.c++.*.#", None),
     ] {
         let mut client = MessageX::connect(&gateway.address("messagex"));
-        client.try_send("TOPIC_SUBSCRIBE", json!({"topic": topic, member: "latest"})).expect("send");
+        client.try_send("TOPIC_SUBSCRIBE", json!({"topic": topic, "from": "latest"})).expect("send");
         let response = client.read_message().expect("a response");
         assert_eq!(response["success"], true, "{response}");
         assert_warning(&response, warning);
 
         let response =
-            Ws::connect(&http).call(json!({"op": "subscribe", "sub": "s", "topic": topic, member: "latest"}));
+            Ws::connect(&http).call(json!({"op": "subscribe", "sub": "s", "topic": topic, "from": "latest"}));
         assert_ne!(response["op"], "error", "{response}");
         assert_warning(&response, warning);
 
         let topic = topic.replace('#', "%23").replace('+', "%2B");
-        let mut stream = Sse::open(&http, &format!("topic={topic}&{member}=latest&live=true&_=1"), &[]);
+        let mut stream = Sse::open(&http, &format!("topic={topic}&from=latest&live=true&_=1"), &[]);
         let mut next = || stream.try_next().expect("a read").expect("an event").json();
         assert_eq!(next()["subscribed"], true);
         assert_warning(&next(), warning);
@@ -89,16 +87,13 @@ fn subscription_with_a_likely_mistake_starts_with_a_warning() {
 }
 
 #[test]
-fn unknown_member_is_named_in_the_response_to_its_own_command() {
+fn warning_is_in_the_response_to_its_own_command() {
     let gateway = Gateway::start();
     let mut client = MessageX::connect_with_lines(&gateway.address("messagex"));
     let cases = [
-        (
-            json!({"command": "QUEUE_DECLARE", "payload": {"name": "q", "messageTtl": 5}}),
-            Some("'messageTtl'"),
-        ),
+        (json!({"command": "TOPIC_PUBLISH", "payload": {"topic": "a/b", "body": 1}}), Some("as in 'a.b'")),
         (json!({"command": "PING"}), None),
-        (json!({"command": "TOPIC_SUBSCRIBE", "topic": "t"}), Some("belong in 'payload'")),
+        (json!({"command": "TOPIC_SUBSCRIBE", "payload": {"topic": "t*"}}), Some("as in 't.#'")),
     ];
     let input = cases.each_ref().map(|(command, _)| command.to_string()).join("\n");
     client.write_frame(input.as_bytes()).expect("write");

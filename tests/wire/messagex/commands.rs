@@ -184,22 +184,6 @@ fn delivery_limit_dead_letters_a_message() {
 }
 
 #[test]
-fn hints_are_ignored_and_unknown_arguments_are_rejected() {
-    let gateway = Gateway::start();
-    let mut client = connect(&gateway);
-    let hints = json!({
-        "queueMode": "lazy", "queueVersion": 2, "queueLeaderLocator": "balanced",
-        "initialClusterSize": 3, "maxSegmentSizeBytes": 1000, "deliver": "durable",
-    });
-    client.ok("QUEUE_DECLARE", json!({"name": "q", "durable": true, "arguments": hints}));
-    assert_eq!(gateway.log().matches("ignoring option").count(), 5);
-    let declare = json!({"name": "later", "durable": true, "arguments": {"unheardOf": 1}});
-    let failure = client.call("QUEUE_DECLARE", declare).expect_err("unknown argument");
-    assert_eq!(failure.code, "VALIDATION_ERROR");
-    assert!(failure.message.contains("unheardOf"), "{failure:?}");
-}
-
-#[test]
 fn exchange_and_binding_commands() {
     let gateway = Gateway::start();
     let mut client = connect(&gateway);
@@ -455,8 +439,8 @@ fn framing_errors_respond_and_close() {
 fn frame_of_exactly_one_mebibyte_is_accepted() {
     let gateway = Gateway::start();
     let mut client = connect(&gateway);
-    let head = r#"{"version":1,"type":"COMMAND","command":"PING","requestId":"big","payload":{"pad":""#;
-    let payload = format!("{head}{}\"}}}}", "x".repeat(1_048_576 - head.len() - 3));
+    let head = r#"{"version":1,"type":"COMMAND","command":"PING","requestId":"big""#;
+    let payload = format!("{head}{}}}", " ".repeat(1_048_576 - head.len() - 1));
     assert_eq!(payload.len(), 1_048_576);
     client.write_frame(payload.as_bytes()).expect("send");
     assert_eq!(client.read_message().expect("a response")["success"], true);

@@ -49,7 +49,10 @@ fn mistaken_line_is_answered_with_advice() {
     for (line, advice) in [
         (r#"[{"command":"PING"}]"#, "must start with '{'"),
         ("{", "one object per line"),
-        (r#"{"command":"TOPIC_PUBLISH","payload":{"topic":"t","data":1}}"#, "unknown member 'data'"),
+        (r#"{"command":"TOPIC_PUBLISH","payload":{"topic":"t","data":1}}"#, "'data' is not known"),
+        (r#"{"command":"TOPIC_SUBSCRIBE","topic":"t"}"#, "'topic' belongs in 'payload'"),
+        (r#"{"command":"PING","requestID":"1"}"#, "did you mean 'requestId'?"),
+        (r#"{"command":"PING","command":"STATS"}"#, "'command' is repeated"),
     ] {
         let responses = Value::from(exchange(&gateway, &format!("{line}\n"))).to_string();
         assert!(responses.contains(advice), "{responses}");
@@ -67,7 +70,7 @@ fn message_with_line_breaks_is_delivered_on_one_line() {
         let response = gateway.http().headers(&headers).publish_bytes("t", text.as_bytes());
         assert_eq!((response.status, &client.event()["payload"]["body"]), (202, &body));
     }
-    let payload = json!({"topic": "t", "body": 1, "headers": {"a": [1]}, "properties": {"b": [2]}});
+    let payload = json!({"topic": "t", "body": 1, "headers": {"a": [1]}, "properties": {"appId": "a"}});
     let command = json!({"version": 1, "type": "COMMAND", "command": "TOPIC_PUBLISH", "requestId": "1", "payload": payload});
     let mut publisher = MessageX::connect(&gateway.address("messagex"));
     publisher.write_frame(format!("{command:#}").as_bytes()).expect("write");

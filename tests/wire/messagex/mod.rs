@@ -1,6 +1,7 @@
 //! The MessageX protocol.
 
 mod commands;
+mod input;
 mod lines;
 pub(crate) mod sdk;
 mod sdk_rules;

@@ -64,7 +64,11 @@ fn connect_with_credentials_keeps_the_standard_dialect() {
     let mut client = MessageX::connect(&gateway.address("messagex"));
     let login = json!({"clientName": "billing", "username": "guest", "password": "guest"});
     assert!(client.ok("CONNECT", login)["connectionId"].is_string());
-    let declared = client.ok("QUEUE_DECLARE", json!({"name": "q", "maxDeliveryCount": "ignored"}));
+    let declared = client.ok("QUEUE_DECLARE", json!({"name": "q"}));
+    assert_eq!(
+        client.fails("QUEUE_DECLARE", json!({"name": "r", "maxDeliveryCount": 2})),
+        "VALIDATION_ERROR"
+    );
     assert_eq!((&declared["durable"], declared.get("queue")), (&json!(false), None));
     assert_eq!(client.fails("PUBLISH", json!({"queueName": "q", "message": 1})), "VALIDATION_ERROR");
 }
@@ -72,14 +76,13 @@ fn connect_with_credentials_keeps_the_standard_dialect() {
 #[test]
 fn greeting_without_auth_is_an_anonymous_login_in_the_standard_dialect() {
     let gateway = Gateway::start();
-    for name in [json!("billing"), json!(7)] {
-        let mut client = MessageX::connect(&gateway.address("messagex"));
-        assert!(client.ok("CONNECT", json!({"clientName": name}))["connectionId"].is_string());
-        let declared = client.ok("QUEUE_DECLARE", json!({"name": "q"}));
-        assert_eq!((&declared["durable"], declared.get("queue")), (&json!(false), None));
-        let login = json!({"username": "guest", "password": "guest"});
-        assert_eq!(client.fails("AUTH", login), "PRECONDITION_FAILED");
-    }
+    let mut client = MessageX::connect(&gateway.address("messagex"));
+    assert_eq!(client.fails("CONNECT", json!({"clientName": 7})), "ERR_INVALID_CLIENT_NAME");
+    assert!(client.ok("CONNECT", json!({"clientName": "billing"}))["connectionId"].is_string());
+    let declared = client.ok("QUEUE_DECLARE", json!({"name": "q"}));
+    assert_eq!((&declared["durable"], declared.get("queue")), (&json!(false), None));
+    let login = json!({"username": "guest", "password": "guest"});
+    assert_eq!(client.fails("AUTH", login), "PRECONDITION_FAILED");
 }
 
 #[test]

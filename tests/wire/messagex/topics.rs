@@ -224,8 +224,10 @@ fn options_that_cannot_take_effect_are_refused() {
         ("TOPIC_SUBSCRIBE", "presence", json!(true)),
         ("TOPIC_SUBSCRIBE", "since", json!("2026-01-01T00:00:00Z")),
     ] {
-        let mut request = json!({"topic": "t", "body": 1});
-        request[field] = value;
+        let mut request = json!({"topic": "t", field: value});
+        if command == "TOPIC_PUBLISH" {
+            request["body"] = 1.into();
+        }
         let failure = client.call(command, request).expect_err(field);
         let expected = format!("'{field}' is not supported");
         assert!(failure.code == "VALIDATION_ERROR" && failure.message.contains(&expected), "{failure:?}");

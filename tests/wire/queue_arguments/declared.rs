@@ -110,7 +110,8 @@ fn only_a_new_queue_is_refused_for_the_size_of_its_arguments() {
             let overhead = json!({"x-queue-type": kind, "x-queue-mode": ""}).to_string().len();
             json!({"x-queue-type": kind, "x-queue-mode": "x".repeat(bytes - overhead)})
         };
-        for (protocol, declare) in PROTOCOLS {
+        // Only a storage hint can be this large, and MessageX refuses those.
+        for (protocol, declare) in PROTOCOLS.into_iter().filter(|(protocol, _)| *protocol != "messagex") {
             let name = format!("{protocol}.{kind}");
             let error = declare(&gateway, &name, &sized(4097)).expect_err(&name);
             assert!(error.contains("4097 bytes") && error.contains("4096"), "{name}: {error}");

@@ -55,12 +55,21 @@ fn every_argument_can_be_redeclared_over_every_protocol_in_both_orders() {
                 let error = declare(&gateway, &name, &with(invalid)).expect_err(&name);
                 assert!(error.contains(&format!("{}'", argument.name())), "{name}: {error}");
             }
+            // MessageX refuses what the protocols of RabbitMQ ignore.
+            let has_no_effect = argument.kind() == ArgumentKind::Hint
+                || (kind == "classic" && argument.name() == "x-dead-letter-strategy");
+            let is_refused = |protocol| has_no_effect && protocol == "messagex";
+            if is_refused(first) {
+                let error = declare(&gateway, &name, &with(&valid)).expect_err(&name);
+                assert!(error.contains("has no effect"), "{name}: {error}");
+                continue;
+            }
             assert_eq!(declare(&gateway, &name, &with(&valid)), Ok(()), "{name}");
             // RabbitMQ's rules ignore the delivery limit of a classic queue.
             let is_ignored = |protocol| {
                 kind == "classic" && argument.name() == "x-delivery-limit" && protocol != "messagex"
             };
-            for (second, redeclare) in PROTOCOLS {
+            for (second, redeclare) in PROTOCOLS.into_iter().filter(|(second, _)| !is_refused(second)) {
                 assert_eq!(redeclare(&gateway, &name, &with(&valid)), Ok(()), "{name} over {second}");
                 if let Some(different) = &different {
                     let result = redeclare(&gateway, &name, &with(different));
@@ -135,7 +144,7 @@ fn messagex_has_its_own_name_for_every_argument() {
     let gateway = start();
     let arguments = json!({
         "queueType": "quorum", "overflow": "reject-publish", "deliveryLimit": -1, "consumerTimeout": 5000,
-        "deadLetterStrategy": "at-least-once", "queueMode": "lazy", "maxSegmentSizeBytes": 9,
+        "deadLetterStrategy": "at-least-once",
     });
     assert_eq!(over_messagex(&gateway, "q", &arguments), Ok(()));
     let shown = MessageX::connect(&gateway.address("messagex")).ok("QUEUE_GET", json!({"name": "q"}));

@@ -1,4 +1,4 @@
-//! Parses the arguments of exchanges and bindings. Unknown exchange arguments are rejected.
+//! Reads the field `arguments`, and parses the arguments of exchanges and bindings.
 //!
 //! - `alternateExchange` receives the messages that match no binding.
 //! - `hashHeader` or `hashProperty` names what a consistent-hash exchange hashes instead of the routing key.
@@ -12,11 +12,11 @@ use crate::headers;
 use crate::json;
 
 /// The MessageX name, the AMQP name and an alias of each exchange argument.
-const EXCHANGE_ARGUMENTS: [(&str, &str, &str); 4] = [
-    ("alternateExchange", ALTERNATE, "x-alternate-exchange"),
-    ("delayedType", "x-delayed-type", "x-delayed-type"),
-    ("hashHeader", "hash-header", "x-hash-header"),
-    ("hashProperty", "hash-property", "x-hash-property"),
+const EXCHANGE_ARGUMENTS: [[&str; 3]; 4] = [
+    ["alternateExchange", ALTERNATE, "x-alternate-exchange"],
+    ["delayedType", "x-delayed-type", "x-delayed-type"],
+    ["hashHeader", "hash-header", "x-hash-header"],
+    ["hashProperty", "hash-property", "x-hash-property"],
 ];
 const ALTERNATE: &str = "alternate-exchange";
 
@@ -30,12 +30,10 @@ const HASH_PROPERTIES: [(&str, &str); 2] = [("messageId", "message_id"), ("corre
 pub(super) fn exchange_arguments(object: Option<&str>) -> Result<(Option<Name>, Arguments), Failure> {
     let mut alternate = None;
     let mut type_arguments = Arguments::new();
-    for_each_member(object, |name, raw| {
-        let entry =
-            EXCHANGE_ARGUMENTS.iter().find(|(native, amqp, alias)| [*native, *amqp, *alias].contains(&name));
-        let (_, argument, _) = entry.ok_or_else(|| Failure::argument(name))?;
+    for_each_argument(object, &EXCHANGE_ARGUMENTS, |index, name, raw| {
+        let argument = EXCHANGE_ARGUMENTS[index][1];
         let value = text(name, raw)?;
-        if *argument == ALTERNATE {
+        if argument == ALTERNATE {
             alternate = Some(value);
         } else {
             let property = HASH_PROPERTIES
@@ -52,7 +50,7 @@ pub(super) fn exchange_arguments(object: Option<&str>) -> Result<(Option<Name>, 
 
 /// Translates the AMQP name of an exchange argument to MessageX.
 pub(super) fn exchange_argument_name(argument: &str) -> &str {
-    EXCHANGE_ARGUMENTS.iter().find(|(_, amqp, _)| *amqp == argument).map_or(argument, |(native, ..)| native)
+    EXCHANGE_ARGUMENTS.iter().find(|[_, amqp, _]| *amqp == argument).map_or(argument, |[native, ..]| native)
 }
 
 /// Reads the arguments of a binding, typed as headers are.
@@ -67,6 +65,34 @@ pub(super) fn binding_arguments(object: Option<&str>) -> Result<Arguments, Failu
         Ok(())
     })?;
     Ok(arguments)
+}
+
+/// Calls `visit` with the index in `known`, the name and the raw value of each argument. `known` has the spellings of
+/// each argument, starting with that of MessageX.
+///
+/// # Errors
+/// `VALIDATION_ERROR` for an unknown or repeated argument, or the first error of `visit`.
+pub(super) fn for_each_argument<const N: usize>(
+    object: Option<&str>,
+    known: &[[&str; N]],
+    mut visit: impl FnMut(usize, &str, &str) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let mut seen = Vec::new();
+    for_each_member(object, |name, raw| {
+        let Some(index) = known.iter().position(|spellings| spellings.contains(&name)) else {
+            let column = usize::from(name.contains('-'));
+            return Err(Failure::unknown(
+                "arguments.",
+                name,
+                known.iter().map(|spellings| spellings[column]),
+            ));
+        };
+        if seen.contains(&index) {
+            return Err(Failure::repeated(&format!("arguments.{name}"), known[index][0]));
+        }
+        seen.push(index);
+        visit(index, name, raw)
+    })
 }
 
 /// Calls `visit` for each member of an object, stopping at the first error.

@@ -1,7 +1,9 @@
 //! Handles CONSUME, CANCEL, QOS and GET.
 
 use framegate_adaptor_api::payload::{Accept, InvalidAccept};
-use framegate_broker::{Consume, ConsumerId, Credit, Fetch, Name, Outcome, PoolId, Position, Reply, Request};
+use framegate_broker::{
+    Consume, ConsumerId, Credit, Fetch, Name, Outcome, PoolId, Position, Query, Reply, Request,
+};
 use serde_json::{Value, json};
 
 use super::arguments::for_each_member;
@@ -28,6 +30,9 @@ pub(super) fn parse_accept(payload: &Payload<'_>) -> Result<Accept, Failure> {
     let mut accept = Accept::Default;
     for_each_member(payload.raw(Key::Arguments), |name, raw| {
         if matches!(name, "accept" | "x-accept") {
+            if payload.text(Key::Accept).is_some() {
+                return Err(Failure::repeated(&format!("arguments.{name}"), "accept"));
+            }
             accept = parse(crate::json::text(raw).as_deref().unwrap_or(raw))?;
         }
         Ok(())
@@ -71,10 +76,16 @@ impl Handler {
         };
         let priority = payload.integer(Key::Priority).and_then(|priority| i32::try_from(priority).ok());
         let accept = parse_accept(payload)?;
-        let start = stream_options(payload.raw(Key::Arguments), prefetch)?;
+        let start = stream_options(payload, prefetch)?;
+        let needs_stream = start.stream_argument.is_some();
         let consumer = self.consumers.add(&tag, queue.clone(), auto_ack, accept, start).ok_or_else(|| {
             Failure::new(Code::RateLimited, "This connection has used up its consumer numbers; open another")
         })?;
+        if needs_stream {
+            // Consuming would start deliveries. If there is no such queue, the command goes on to look for a stream.
+            self.request(call, Request::Query(Query::Queue(queue)), Continuation::Consuming(consumer));
+            return Ok(());
+        }
         if !auto_ack && !self.pool_configured {
             self.set_pool(UNSETTLED_MAX, call.out);
         }
@@ -96,7 +107,15 @@ impl Handler {
             let failure = Failure::new(Code::QueueNotFound, "Queue was deleted");
             return put_failure(Some(request_id), &self.dialect.translate(Op::Consume, failure), out);
         };
-        entry.start = None;
+        if let Some(argument) = entry.start.take().and_then(|start| start.stream_argument) {
+            let reason = format!("has no effect, because '{}' is not a stream", entry.queue);
+            self.consumers.remove(consumer);
+            return put_failure(
+                Some(request_id),
+                &Failure::field(&format!("arguments.{argument}"), reason),
+                out,
+            );
+        }
         put_success(request_id, out, &consumer_json(entry, self.dialect));
         self.activate_consumer(consumer, out);
     }

@@ -30,6 +30,16 @@ impl Handler {
                 Some(ErrorCase::ExchangeType(value)) => unknown_type(value),
                 _ => error.into(),
             })?;
+            let used = kind.arguments();
+            if let Some((unused, _)) =
+                arguments.iter().find(|(name, _)| used.iter().all(|(used, _)| used != name))
+            {
+                let name = format!("arguments.{}", exchange_argument_name(unused));
+                return Err(Failure::field(
+                    &name,
+                    format_args!("has no effect on an exchange of type {type_name}"),
+                ));
+            }
             check_not_reserved("Exchange", &name)?;
             Define::Exchange(ExchangeSpec {
                 name,

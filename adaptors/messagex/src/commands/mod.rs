@@ -24,7 +24,7 @@ pub(crate) use sdk_bindings::Unbinding;
 pub(crate) use session::{parse_login, pong_json, stats_json, welcome_json};
 pub(crate) use settle::{Settlement, Verb};
 pub(crate) use stream::{queue_entries, queue_entry_json};
-pub(crate) use table::{Command, find};
+pub(crate) use table::{COMMANDS, Command, find};
 
 use framegate_broker::Define;
 

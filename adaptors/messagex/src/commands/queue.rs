@@ -53,7 +53,7 @@ impl Handler {
             };
             match sdk::retry_properties(self.dialect, payload)? {
                 Some(properties) => Define::Queue(QueueSpec { properties, ..spec }),
-                None => declare(spec, payload.raw(Key::Arguments), &self.server)?,
+                None => declare(spec, payload.raw(Key::Arguments))?,
             }
         };
         let continuation = match define.declared_topic() {

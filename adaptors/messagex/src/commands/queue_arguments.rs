@@ -1,24 +1,24 @@
 //! Translates MessageX's names and errors for the broker's queue arguments.
 //!
-//! Unknown arguments are rejected. Storage hints are ignored with a warning.
+//! An argument that is unknown or has no effect, such as one of RabbitMQ's storage hints, is refused.
 //!
 //! Each argument has its AMQP name, such as `x-message-ttl`, and a name in camel case, such as `messageTtl`. A
 //! queue keeps the behaviour of its first declaration. A quorum queue that is declared here has a default
 //! `deliveryLimit` of 20. One that AMQP created has no default. A queue that AMQP created also ignores `deliver`
 //! and, unless it is a quorum queue, `deliveryLimit`.
 
-use framegate_adaptor_api::ServerState;
 use framegate_broker::{
     ArgumentError, ArgumentKind, DeclarationRules, Define, Overflow, PriorityMode, QueueArgument,
     QueueProperties, QueueSpec, QueueType,
 };
 use serde_json::{Map, Value};
 
-use super::arguments::for_each_member;
+use super::arguments::for_each_argument;
 use crate::errors::{Code, Failure};
 use crate::json::{self, JsonType};
 
 const QUEUE_TYPE: &str = "x-queue-type";
+const DEAD_LETTER_STRATEGY: &str = "x-dead-letter-strategy";
 const MAX_PRIORITY: &str = "x-max-priority";
 /// The default delivery limit of a quorum queue.
 const QUORUM_DELIVERY_LIMIT: u32 = 20;
@@ -35,10 +35,10 @@ fn native_name(argument: &QueueArgument) -> String {
     native
 }
 
-/// Reads a value. An array or an object, which only a hint can be, is wrapped as text to bound its depth.
+/// Reads a value. No argument takes an array or an object, so those are not parsed.
 fn parse_value(raw: &str) -> Value {
     match json::type_of(raw) {
-        JsonType::Array | JsonType::Object => vec![raw].into(),
+        JsonType::Array | JsonType::Object => Value::Null,
         _ => {
             json::integer(raw).map(Value::from).or_else(|| serde_json::from_str(raw).ok()).unwrap_or_default()
         }
@@ -49,20 +49,20 @@ fn parse_value(raw: &str) -> Value {
 ///
 /// # Errors
 /// `VALIDATION_ERROR` for an invalid argument, `PRECONDITION_FAILED` for an invalid combination.
-pub(super) fn declare(
-    spec: QueueSpec,
-    object: Option<&str>,
-    server: &ServerState,
-) -> Result<Define, Failure> {
+pub(super) fn declare(spec: QueueSpec, object: Option<&str>) -> Result<Define, Failure> {
+    let all = QueueArgument::all();
+    let native_names = Vec::from_iter(all.iter().map(native_name));
+    let known = Vec::from_iter(
+        native_names.iter().zip(all).map(|(native, argument)| [native.as_str(), argument.name()]),
+    );
     // `spellings` has the name that the client used for each argument.
     let mut arguments = Map::new();
     let mut spellings = Map::new();
-    for_each_member(object, |name, raw| {
-        let native = || QueueArgument::all().iter().find(|argument| native_name(argument) == name);
-        let argument = QueueArgument::find(name).or_else(native).ok_or_else(|| Failure::argument(name))?;
+    for_each_argument(object, &known, |index, name, raw| {
+        let argument = &all[index];
         let value = parse_value(raw);
         // An integer above `i64::MAX` could not be exported.
-        let is_too_large = value.is_u64() && !value.is_i64() && argument.kind() != ArgumentKind::Hint;
+        let is_too_large = value.is_u64() && !value.is_i64();
         if is_too_large || (argument.name() == MAX_PRIORITY && value == 0) {
             return Err(invalid_value(argument, name));
         }
@@ -80,16 +80,26 @@ pub(super) fn declare(
         });
     }
     let spelling = |name: &str| spellings.get(name).and_then(Value::as_str).unwrap_or_default();
-    let mut warn = |name: &str, reason: &'static str| {
-        let is_hint = QueueArgument::find(name).is_some_and(|argument| argument.kind() == ArgumentKind::Hint);
-        let reason = if is_hint { "storage hints have no effect" } else { reason };
-        server.warn_ignored("messagex", spelling(name), reason);
+    let is_quorum = arguments.get(QUEUE_TYPE).is_some_and(|kind| kind == "quorum");
+    let mut unused = None;
+    let mut note_unused = |name: &str, _: &'static str| {
+        // A quorum queue keeps its strategy, for which a policy can supply the overflow.
+        if !(is_quorum && name == DEAD_LETTER_STRATEGY) {
+            unused.get_or_insert(spelling(name));
+        }
     };
-    let define = DeclarationRules::extended(Some(QUORUM_DELIVERY_LIMIT)).parse(spec, arguments, &mut warn);
-    define.map_err(|error| match error {
+    let define =
+        DeclarationRules::extended(Some(QUORUM_DELIVERY_LIMIT)).parse(spec, arguments, &mut note_unused);
+    let define = define.map_err(|error| match error {
         ArgumentError::Value(argument) => invalid_value(argument, spelling(argument.name())),
         error => Failure::new(Code::PreconditionFailed, conflict(error)),
-    })
+    })?;
+    match unused {
+        Some(name) => {
+            Err(Failure::field(&format!("arguments.{name}"), "has no effect on this queue; remove it"))
+        }
+        None => Ok(define),
+    }
 }
 
 fn conflict(error: ArgumentError) -> String {
@@ -183,7 +193,7 @@ mod tests {
     }
 
     fn read(arguments: &str) -> Result<QueueProperties, Failure> {
-        match declare(durable(), Some(arguments), &ServerState::default())? {
+        match declare(durable(), Some(arguments))? {
             Define::Queue(spec) => Ok(spec.properties),
             stream => panic!("{stream:?}"),
         }
@@ -193,14 +203,13 @@ mod tests {
     fn stream_accepts_only_retention_arguments() {
         let stream = |extra: &str| {
             let arguments = format!("{{\"queueType\":\"stream\"{extra}}}");
-            let define = declare(durable(), Some(&arguments), &ServerState::default());
+            let define = declare(durable(), Some(&arguments));
             define.map(|define| define.declared_topic())
         };
         let retention = |age, bytes| Ok(Some(TopicSpec::stream(Name::default(), age, bytes)));
         assert_eq!(stream(""), retention(None, None));
         for age in ["\"1h\"", "3600000"] {
-            let bounded =
-                stream(&format!(",\"x-max-age\":{age},\"maxLengthBytes\":9,\"maxSegmentSizeBytes\":5"));
+            let bounded = stream(&format!(",\"x-max-age\":{age},\"maxLengthBytes\":9"));
             assert_eq!(bounded, retention(Some(3_600_000), Some(9)));
         }
         for (extra, code) in [
@@ -279,7 +288,7 @@ mod tests {
             QueueSpec { exclusive: true, ..durable() },
             QueueSpec { auto_delete: true, ..durable() },
         ] {
-            let failure = declare(spec, Some(quorum), &ServerState::default()).expect_err("invalid flags");
+            let failure = declare(spec, Some(quorum)).expect_err("invalid flags");
             assert_eq!(failure.code, Code::PreconditionFailed);
         }
         let priority =

@@ -16,14 +16,14 @@
 //!   or a policy sets a dead-letter exchange.
 //! - An acknowledgement timeout can fire a tenth late, and invalidates the delivery tag.
 //! - Unlike in MessageX, an object's `id` is derived from its name, a `clientName` or `username` may exceed 64
-//!   characters, and invalid JSON does not close the connection at once.
+//!   characters, an unknown field is refused, and invalid JSON does not close the connection at once.
 
 use framegate_broker::{ExchangeInfo, Name, QueueInfo, QueueProperties};
 use serde_json::{Value, json};
 
 use super::Op;
 use super::sdk_errors::general_code;
-use super::table::{Command, DEFAULT_FALSE, DEFAULT_TRUE, OPTIONAL, REQUIRED, field};
+use super::table::{Command, DEFAULT_FALSE, DEFAULT_TRUE, OPTIONAL, PASSIVE, REQUIRED, field};
 use crate::errors::{Code, Failure};
 use crate::json;
 use crate::limits::{DELAY_MS_MAX, PAYLOAD_BYTES_MAX};
@@ -56,7 +56,7 @@ const QUEUE_DECLARE: &[Field] = &[
     field(Key::Durable, "durable", Kind::Flag, DEFAULT_TRUE),
     field(Key::Exclusive, "exclusive", Kind::Flag, DEFAULT_FALSE),
     field(Key::AutoDelete, "autoDelete", Kind::Flag, DEFAULT_FALSE),
-    field(Key::Passive, "passive", Kind::Flag, DEFAULT_FALSE),
+    PASSIVE,
     field(Key::Arguments, "arguments", Kind::Object, OPTIONAL),
     field(Key::MaxDeliveryCount, "maxDeliveryCount", Kind::Integer(1, DELIVERY_COUNT_MAX), OPTIONAL),
     field(Key::DeadLetterQueue, "deadLetterQueue", Kind::Name, OPTIONAL),
@@ -74,7 +74,7 @@ const EXCHANGE_DECLARE: &[Field] = &[
     field(Key::Durable, "durable", Kind::Flag, DEFAULT_TRUE),
     field(Key::AutoDelete, "autoDelete", Kind::Flag, DEFAULT_FALSE),
     field(Key::Internal, "internal", Kind::Flag, DEFAULT_FALSE),
-    field(Key::Passive, "passive", Kind::Flag, DEFAULT_FALSE),
+    PASSIVE,
     field(Key::Arguments, "arguments", Kind::Object, OPTIONAL),
 ];
 
@@ -98,7 +98,7 @@ impl Dialect {
     /// `VALIDATION_ERROR` naming the field.
     pub(crate) fn parse<'a>(self, command: &Command, object: &'a str) -> Result<Payload<'a>, Failure> {
         if self == Self::Standard || general_code(command.op).is_none() {
-            return Payload::parse(self.fields(command), object);
+            return Payload::parse(self.fields(command), object).map_err(|failure| command.advise(failure));
         }
         let payload = Payload::parse_strictly(self.fields(command), object)?;
         // MessageX has neither generated names nor a default exchange.
@@ -137,17 +137,17 @@ impl Dialect {
     }
 }
 
-/// Returns the client's name if a CONNECT is an SDK's greeting: it has `clientName` and no field of `auth`.
+/// Returns the client's name if a CONNECT is an SDK's greeting: it has only `clientName`.
 ///
 /// # Errors
 /// `VALIDATION_ERROR` if the name is invalid.
-pub(crate) fn parse_greeting(auth: &Command, payload: &str) -> Result<Option<String>, Failure> {
+pub(crate) fn parse_greeting(payload: &str) -> Result<Option<String>, Failure> {
     let mut has_name = false;
     let mut is_login = false;
     // If the payload is unreadable, the login reports it.
     let _ = json::members(payload, |name, _| {
         has_name |= name == "clientName";
-        is_login |= auth.fields.iter().any(|field| field.name == name);
+        is_login |= name != "clientName";
     });
     if !has_name || is_login {
         return Ok(None);

@@ -47,13 +47,12 @@ pub(crate) fn stats_json(stats: &Stats) -> Value {
 pub(crate) fn parse_login(payload: &Payload<'_>, anonymous: bool) -> Result<Login, Failure> {
     let secret = |key| payload.text(key).map(|text| Secret(text.to_owned()));
     let credentials = match (payload.text(Key::Username), secret(Key::Token)) {
-        (Some(_), Some(_)) => return Err(Failure::field("token", "excludes 'username'")),
-        (Some(user), None) => Credentials::Password {
+        (Some(user), _) => Credentials::Password {
             user: user.to_owned(),
             password: secret(Key::Password).ok_or_else(|| payload.missing(Key::Password))?,
         },
         (None, Some(token)) => Credentials::Token(token),
-        (None, None) if anonymous => Credentials::Anonymous,
+        (None, None) if anonymous && payload.text(Key::Password).is_none() => Credentials::Anonymous,
         (None, None) => return Err(payload.missing(Key::Username)),
     };
     Ok(Login { credentials, vhost: payload.text(Key::Vhost).map(str::to_owned) })

@@ -60,9 +60,8 @@ impl Handler {
         let payload = call.payload;
         let find = |tag: &str| self.unsettled.find(tag).ok_or_else(|| Failure::unknown_tag(tag));
         let tags: Vec<Tag> = match (payload.text(Key::DeliveryTag), payload.texts(Key::DeliveryTags)) {
-            (Some(tag), None) => vec![find(tag)?],
+            (Some(tag), _) => vec![find(tag)?],
             (None, Some(tags)) => tags.iter().map(|tag| find(tag)).collect::<Result<_, _>>()?,
-            (Some(_), Some(_)) => return Err(Failure::field("deliveryTag", "excludes 'deliveryTags'")),
             (None, None) => return Err(payload.missing(Key::DeliveryTag)),
         };
         let outcome = match verb {

@@ -17,7 +17,7 @@ use framegate_broker::{
 };
 use serde_json::{Value, json};
 
-use super::arguments::for_each_member;
+use super::arguments::for_each_argument;
 use super::queue::{put_list, queue_json};
 use crate::codec::{begin_event, put_failure, put_success};
 use crate::delivery::{DeliveryContext, put_delivery};
@@ -27,27 +27,50 @@ use crate::json::{self, JsonType};
 use crate::limits::FILTER_VALUES_MAX;
 use crate::output::Output;
 use crate::pending::Continuation;
+use crate::schema::{Key, Payload};
 use crate::streams::{Filter, StreamOptions};
 
-/// Parses the arguments of a consumer that affect streams.
+const OFFSET: &str = "streamOffset";
+const FILTER: &str = "streamFilter";
+const UNFILTERED: &str = "streamMatchUnfiltered";
+const ARGUMENTS: [[&str; 2]; 4] = [
+    [OFFSET, "x-stream-offset"],
+    [FILTER, "x-stream-filter"],
+    [UNFILTERED, "x-stream-match-unfiltered"],
+    ["accept", "x-accept"],
+];
+
+/// Parses the options of CONSUME that depend on whether its queue is a stream.
 ///
 /// # Errors
 /// `VALIDATION_ERROR` naming the argument.
-pub(super) fn stream_options(object: Option<&str>, prefetch: u32) -> Result<StreamOptions, Failure> {
+pub(super) fn stream_options(payload: &Payload<'_>, prefetch: u32) -> Result<StreamOptions, Failure> {
     let mut from = feed::From::Latest;
     let mut values = None;
     let mut unfiltered = false;
-    for_each_member(object, |name, raw| {
-        match name {
-            "streamOffset" | "x-stream-offset" => from = parse_start(name, raw)?,
-            "streamFilter" | "x-stream-filter" => values = Some(filter_values(name, raw)?),
-            "streamMatchUnfiltered" | "x-stream-match-unfiltered" => unfiltered = raw == "true",
-            "accept" | "x-accept" => {}
-            _ => return Err(Failure::argument(name)),
+    let mut stream_argument = None;
+    for_each_argument(payload.raw(Key::Arguments), &ARGUMENTS, |index, name, raw| {
+        let argument = ARGUMENTS[index][0];
+        match argument {
+            OFFSET => from = parse_start(name, raw)?,
+            FILTER => values = Some(filter_values(name, raw)?),
+            UNFILTERED => {
+                let invalid = |_| Failure::field(&format!("arguments.{name}"), "must be true or false");
+                unfiltered = raw.parse().map_err(invalid)?;
+            }
+            _ => return Ok(()),
         }
+        stream_argument = Some(argument);
         Ok(())
     })?;
-    Ok(StreamOptions { from, filter: values.map(|values| Filter { values, unfiltered }), prefetch })
+    if unfiltered && values.is_none() {
+        return Err(Failure::field(&format!("arguments.{UNFILTERED}"), format_args!("requires '{FILTER}'")));
+    }
+    let has_priority = payload.integer(Key::Priority).is_some_and(|priority| priority != 0);
+    let queue_field =
+        payload.flag(Key::Exclusive).then_some("exclusive").or(has_priority.then_some("priority"));
+    let filter = values.map(|values| Filter { values, unfiltered });
+    Ok(StreamOptions { from, filter, prefetch, stream_argument, queue_field })
 }
 
 /// Parses `first`, `last`, `next`, an offset, an age or a timestamp.
@@ -162,6 +185,11 @@ impl Handler {
             let failure = Failure::new(Code::ConsumerNotFound, "Consumer is already cancelled");
             return put_failure(Some(request_id), &failure, out);
         };
+        if let Some(field) = start.queue_field {
+            self.consumers.remove(consumer);
+            let failure = Failure::field(field, format_args!("has no effect, because '{queue}' is a stream"));
+            return put_failure(Some(request_id), &failure, out);
+        }
         let consume = self.in_progress.add(request_id, Continuation::Consuming(consumer));
         let from = self.streams.start(consumer, *start, consume);
         out.subscribe.push((consumer, Subscribe { patterns: vec![queue], from }));

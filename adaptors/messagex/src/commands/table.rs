@@ -3,6 +3,7 @@
 //! The module `sdk` replaces some schemas on the connections of MessageX's own SDKs.
 
 use crate::commands::Op;
+use crate::errors::Failure;
 use crate::limits::{
     CREDENTIAL_BYTES_MAX, DELAY_MS_MAX, PATTERNS_PER_SUBSCRIPTION_MAX, PAYLOAD_BYTES_MAX, REWIND_MAX,
     SLOW_EVENTS_MAX, TAGS_PER_COMMAND_MAX,
@@ -17,17 +18,27 @@ pub(crate) struct Command {
     pub(crate) fields: &'static [Field],
 }
 
+impl Command {
+    /// Replaces the failure of an option that only a related command or protocol has with what to do instead.
+    pub(super) fn advise(&self, failure: Failure) -> Failure {
+        let advice = match (self.op, failure.field.as_str()) {
+            (Op::TopicPublish, "delay") => "use PUBLISH with an x-delayed-message exchange",
+            (Op::TopicSubscribe, "filter" | "group" | "presence") => "subscribe over SSE or WebSocket",
+            (Op::TopicSubscribe, "since") => "pass the time as 'from'",
+            (Op::TopicSubscribe, "cursor") => "pass the cursor as 'from'",
+            _ => return failure,
+        };
+        Failure::field(&failure.field, format_args!("is not supported; {advice}"))
+    }
+}
+
 /// Finds a command by name or alias.
 pub(crate) fn find(name: &str) -> Option<&'static Command> {
     COMMANDS.iter().find(|command| command.name == name || command.aliases.contains(&name))
 }
 
 pub(super) const fn field(key: Key, name: &'static str, kind: Kind, presence: Presence) -> Field {
-    Field { key, name, aliases: &[], kind, presence }
-}
-
-const fn unsupported(name: &'static str, advice: &'static str) -> Field {
-    field(Key::Unsupported, name, Kind::Unsupported(advice), OPTIONAL)
+    Field { key, name, aliases: &[], kind, presence, excludes: &[] }
 }
 
 const fn command(
@@ -47,6 +58,21 @@ pub(super) const OPTIONAL: Presence = Presence::Optional;
 const CREDENTIAL: Kind = Kind::Text(CREDENTIAL_BYTES_MAX);
 /// The type of a delivery tag field. A client's tag is never stored, so any length is accepted.
 const TAG: Kind = Kind::Text(PAYLOAD_BYTES_MAX);
+
+/// A passive declaration only checks that its name exists.
+pub(super) const PASSIVE: Field = field(Key::Passive, "passive", Kind::Flag, DEFAULT_FALSE).excluding(&[
+    Key::Arguments,
+    Key::AutoDelete,
+    Key::DeadLetterQueue,
+    Key::Durable,
+    Key::Exclusive,
+    Key::Internal,
+    Key::MaxDeliveryCount,
+    Key::Type,
+]);
+
+const DELIVERY_TAG: Field =
+    field(Key::DeliveryTag, "deliveryTag", TAG, OPTIONAL).excluding(&[Key::DeliveryTags]);
 
 /// The fields of QUEUE_BIND and QUEUE_UNBIND.
 const BINDING: &[Field] = &[
@@ -88,7 +114,7 @@ pub(crate) const COMMANDS: &[Command] = &[
         "ACK",
         &["MESSAGE_ACK"],
         &[
-            field(Key::DeliveryTag, "deliveryTag", TAG, OPTIONAL),
+            DELIVERY_TAG,
             field(Key::DeliveryTags, "deliveryTags", Kind::Texts(TAGS_PER_COMMAND_MAX), OPTIONAL),
             field(Key::Multiple, "multiple", Kind::Flag, DEFAULT_FALSE),
         ],
@@ -104,8 +130,7 @@ pub(crate) const COMMANDS: &[Command] = &[
             field(Key::Properties, "properties", Kind::Object, OPTIONAL),
             field(Key::Headers, "headers", Kind::Object, OPTIONAL),
             field(Key::Persistent, "persistent", Kind::Flag, DEFAULT_TRUE),
-            field(Key::Ephemeral, "ephemeral", Kind::Flag, OPTIONAL),
-            unsupported("delay", "use PUBLISH with an x-delayed-message exchange"),
+            field(Key::Ephemeral, "ephemeral", Kind::Flag, OPTIONAL).excluding(&[Key::Persistent]),
         ],
     ),
     command(
@@ -113,7 +138,7 @@ pub(crate) const COMMANDS: &[Command] = &[
         "NACK",
         &["MESSAGE_NACK"],
         &[
-            field(Key::DeliveryTag, "deliveryTag", TAG, OPTIONAL),
+            DELIVERY_TAG,
             field(Key::DeliveryTags, "deliveryTags", Kind::Texts(TAGS_PER_COMMAND_MAX), OPTIONAL),
             field(Key::Requeue, "requeue", Kind::Flag, DEFAULT_TRUE),
             field(Key::Multiple, "multiple", Kind::Flag, DEFAULT_FALSE),
@@ -146,8 +171,11 @@ pub(crate) const COMMANDS: &[Command] = &[
         &[
             field(Key::Username, "username", CREDENTIAL, OPTIONAL),
             field(Key::Password, "password", CREDENTIAL, OPTIONAL),
-            field(Key::Token, "token", CREDENTIAL, OPTIONAL),
-            field(Key::ClientId, "clientId", CREDENTIAL, OPTIONAL),
+            field(Key::Token, "token", CREDENTIAL, OPTIONAL).excluding(&[Key::Username, Key::Password]),
+            Field {
+                aliases: &["clientName"],
+                ..field(Key::ClientId, "clientId", Kind::NameOrEmpty, OPTIONAL)
+            },
             field(Key::Vhost, "vhost", Kind::Name, OPTIONAL),
             field(Key::ReturnEvents, "returnEvents", Kind::Flag, DEFAULT_FALSE),
         ],
@@ -161,7 +189,7 @@ pub(crate) const COMMANDS: &[Command] = &[
             field(Key::Durable, "durable", Kind::Flag, DEFAULT_FALSE),
             field(Key::Exclusive, "exclusive", Kind::Flag, DEFAULT_FALSE),
             field(Key::AutoDelete, "autoDelete", Kind::Flag, DEFAULT_FALSE),
-            field(Key::Passive, "passive", Kind::Flag, DEFAULT_FALSE),
+            PASSIVE,
             field(Key::Arguments, "arguments", Kind::Object, OPTIONAL),
         ],
     ),
@@ -200,7 +228,7 @@ pub(crate) const COMMANDS: &[Command] = &[
             field(Key::Durable, "durable", Kind::Flag, DEFAULT_FALSE),
             field(Key::AutoDelete, "autoDelete", Kind::Flag, DEFAULT_FALSE),
             field(Key::Internal, "internal", Kind::Flag, DEFAULT_FALSE),
-            field(Key::Passive, "passive", Kind::Flag, DEFAULT_FALSE),
+            PASSIVE,
             field(Key::Arguments, "arguments", Kind::Object, OPTIONAL),
         ],
     ),
@@ -223,7 +251,7 @@ pub(crate) const COMMANDS: &[Command] = &[
         &[
             field(Key::QueueName, "queueName", Kind::Name, REQUIRED),
             field(Key::ConsumerTag, "consumerTag", Kind::Name, OPTIONAL),
-            field(Key::AutoAck, "autoAck", Kind::Flag, DEFAULT_FALSE),
+            field(Key::AutoAck, "autoAck", Kind::Flag, DEFAULT_FALSE).excluding(&[Key::Prefetch]),
             field(Key::Exclusive, "exclusive", Kind::Flag, DEFAULT_FALSE),
             field(Key::Prefetch, "prefetch", Kind::Integer(0, 65_535), OPTIONAL),
             field(Key::Priority, "priority", Kind::Integer(i32::MIN as i64, i32::MAX as i64), OPTIONAL),
@@ -243,17 +271,14 @@ pub(crate) const COMMANDS: &[Command] = &[
         &[],
         &[
             field(Key::Topic, "topic", Kind::Name, OPTIONAL),
-            field(Key::Topics, "topics", Kind::Texts(PATTERNS_PER_SUBSCRIPTION_MAX), OPTIONAL),
+            field(Key::Topics, "topics", Kind::Texts(PATTERNS_PER_SUBSCRIPTION_MAX), OPTIONAL)
+                .excluding(&[Key::Topic]),
             field(Key::SubscriptionId, "subscriptionId", Kind::Name, OPTIONAL),
             field(Key::From, "from", Kind::Name, OPTIONAL),
             field(Key::Rewind, "rewind", Kind::Integer(0, REWIND_MAX), OPTIONAL),
             field(Key::Accept, "accept", Kind::Name, OPTIONAL),
             field(Key::Slow, "slow", Kind::Name, OPTIONAL),
             field(Key::Buffer, "buffer", Kind::Integer(1, SLOW_EVENTS_MAX), OPTIONAL),
-            unsupported("filter", "subscribe over SSE or WebSocket"),
-            unsupported("group", "subscribe over SSE or WebSocket"),
-            unsupported("presence", "subscribe over SSE or WebSocket"),
-            unsupported("since", "pass the time as 'from'"),
         ],
     ),
     command(

@@ -9,14 +9,13 @@ use crate::schema::{Key, Payload};
 
 pub(super) fn parse_patterns(payload: &Payload<'_>) -> Result<Vec<Name>, Failure> {
     match (payload.text(Key::Topic), payload.texts(Key::Topics)) {
-        (Some(topic), None) => Ok(vec![Name::declared(topic)?]),
+        (Some(topic), _) => Ok(vec![Name::declared(topic)?]),
         (None, Some(topics)) => topics.iter().map(|topic| Ok(Name::declared(topic)?)).collect(),
-        (Some(_), Some(_)) => Err(Failure::field("topics", "excludes 'topic'")),
         (None, None) => Err(payload.missing(Key::Topic)),
     }
 }
 
-/// Parses `from` and `rewind`. `from` takes precedence, so that a client resumes by adding a cursor.
+/// Parses `from` and `rewind`. Only a cursor may override `rewind`, so that a client resumes by adding a cursor.
 pub(super) fn parse_start(payload: &Payload<'_>, patterns: &[Name]) -> Result<Start, Failure> {
     let Some(text) = payload.text(Key::From) else {
         return Ok(count(payload, Key::Rewind).map_or(Start::Latest, Start::Last));
@@ -24,6 +23,9 @@ pub(super) fn parse_start(payload: &Payload<'_>, patterns: &[Name]) -> Result<St
     match parse_position(text) {
         Some(Start::Offset(_)) if !matches!(patterns, [topic] if !topic.contains(['*', '#'])) => {
             Err(Failure::field("from", format_args!("can be '{text}' only for one topic without wildcards")))
+        }
+        Some(start) if !matches!(start, Start::After(_)) && count(payload, Key::Rewind) > Some(0) => {
+            Err(Failure::field("from", "excludes 'rewind', unless it is a cursor"))
         }
         Some(start) => Ok(start),
         None => {
