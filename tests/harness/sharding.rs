@@ -27,7 +27,33 @@ pub fn log_in(gateway: &Gateway, vhost: &str) -> MessageX {
 pub fn check_vhost_selection(gateway: &Gateway, name: &str) {
     check_logins(gateway, name);
     check_requests(gateway, name);
+    check_jobs(gateway, name);
     check_failed_login(gateway, name);
+}
+
+/// Adds a job with the same id to both vhosts, and watches `billing` over SSE and WebSocket.
+fn check_jobs(gateway: &Gateway, name: &str) {
+    let address = gateway.address("bunqueue-http");
+    let jobs = gateway.http_on("bunqueue-http");
+    let path = format!("/queues/{name}-jobs/jobs");
+    let mut events =
+        Sse::request(&address, "GET", &format!("/events/queues/{name}-jobs?vhost=billing"), &[], b"");
+    let mut socket = Ws::try_open(&address, "/ws?vhost=billing", "").expect("upgraded");
+    let vhosts = ["%2F", "billing"];
+    for vhost in vhosts {
+        jobs.post(&format!("{path}?vhost={vhost}"), json!({"data": vhost, "jobId": name}));
+    }
+    let last = format!("{name}-last");
+    jobs.post(&format!("{path}?vhost=billing"), json!({"data": 0, "jobId": last}));
+    // The vhost `/` has no such job.
+    while events.next_event().json()["jobId"] != last {}
+    socket.send_text(&json!({"cmd": "GetJob", "id": name, "reqId": "r"}).to_string());
+    let reply = std::iter::repeat_with(|| socket.message()).find(|message| message["reqId"] == "r");
+    assert_eq!(reply.expect("a reply")["job"]["data"], "billing");
+    for vhost in vhosts {
+        assert_eq!(jobs.get(&format!("{path}?vhost={vhost}"))["job"]["data"], vhost);
+    }
+    assert_eq!(jobs.fetch(&format!("{path}?vhost=nope")).status, 404);
 }
 
 fn check_failed_login(gateway: &Gateway, user: &str) {

@@ -73,6 +73,7 @@ use framegate_adaptor_api::adaptor::ReadablePlugin;
 use framegate_adaptor_api::host::OpenImport;
 use framegate_adaptor_api::payload::MSGPACK;
 use framegate_adaptor_api::session::Serve;
+use framegate_adaptor_api::sharding::VhostRoutes;
 use framegate_adaptor_api::{DefaultListener, Mount, Protocol, submit_bundled};
 use framegate_broker::{InternalQueue, JobResultCodec};
 
@@ -88,9 +89,11 @@ use crate::settings::Settings;
 const PORT: u16 = 6789;
 const HTTP_PORT: u16 = 6790;
 
+const HTTP_LISTENER: &str = "bunqueue-http";
+
 const MOUNTS: &[Mount] = &[
     Mount::stream(ADAPTOR, DefaultListener::Port(PORT), |context| Box::new(BunqueueSession::new(context))),
-    Mount::new("bunqueue-http", DefaultListener::Port(HTTP_PORT), Serve::Site(http::router)),
+    Mount::new(HTTP_LISTENER, DefaultListener::Port(HTTP_PORT), Serve::Site(http::router)),
 ];
 
 #[cfg(feature = "import")]
@@ -106,6 +109,7 @@ submit_bundled! {
         // Stored options are only echoed to clients, so any well-formed value is safe.
         .private_filter(|options| Raw::parse(options).map(|_| options.into()))
         .task(|context| drop(Services::start(context)))
+        .vhost_routes(&[VhostRoutes::new(HTTP_LISTENER, |_| true, http::other_shard_router)])
         .import(IMPORT)
 }
 

@@ -106,6 +106,10 @@ impl Metrics {
         vhosts.values().fold((0, 0), |sum, counts| (sum.0 + counts.0, sum.1 + counts.1))
     }
 
+    pub(crate) fn forget_webhook_counts(&self, vhost: &Name) {
+        self.webhooks.locked().remove(vhost);
+    }
+
     pub(crate) fn set_webhook_counts(&self, vhost: &Name, registered: usize, enabled: usize) {
         self.webhooks.locked().insert(vhost.clone(), (registered, enabled));
     }

@@ -12,4 +12,5 @@ mod releases;
 mod replay;
 mod stats;
 mod vectors;
+mod vhosts;
 mod webhooks;

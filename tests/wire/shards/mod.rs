@@ -14,7 +14,7 @@ fn start(config: &str) -> Gateway {
 fn clients_reach_the_shard_of_their_vhost() {
     let gateway = start("");
     check_vhost_selection(&gateway, "a");
-    assert_eq!(gateway.metric("framegate_messages_added_total{shard=\"0\"}"), 2.0);
+    assert_eq!(gateway.metric("framegate_messages_added_total{shard=\"0\"}"), 3.0);
     assert!(gateway.metric("framegate_messages_added_total{shard=\"1\"}") >= 5.0);
 }
 

@@ -19,26 +19,30 @@ use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::Method;
 use axum::response::Response;
-use framegate_adaptor_api::HttpContext;
-use framegate_adaptor_api::http::KnownParameters;
 use framegate_adaptor_api::http::origin::{self, OriginAccess};
+use framegate_adaptor_api::{HttpContext, task};
 use response::{allow_origin, json, preflight};
 use runner::failure;
 use service::HttpService;
 
-/// The query parameters of all routes.
-static PARAMETERS: KnownParameters = KnownParameters::new(
-    "bunqueue",
-    &["accept", "access_token", "includeJobs", "limit", "offset", "state", "states", "status", "timeout"],
-);
+use crate::services::{Services, resume_webhooks};
 
-/// The routes of the listener `bunqueue-http`.
+/// The routes of the listener `bunqueue-http` on the shard of its vhost.
 pub(crate) fn router(context: &HttpContext) -> Router {
-    Router::new().fallback(serve).with_state(Arc::new(HttpService::new(context)))
+    routes(context, Some(Services::start(context)))
+}
+
+/// The routes on the other shards, which get only requests that select one of their vhosts.
+pub(crate) fn other_shard_router(context: &HttpContext) -> Router {
+    routes(context, None)
+}
+
+fn routes(context: &HttpContext, services: Option<Arc<Services>>) -> Router {
+    task::spawn(resume_webhooks(context.clone()));
+    Router::new().fallback(serve).with_state(Arc::new(HttpService::new(context, services)))
 }
 
 async fn serve(State(service): State<Arc<HttpService>>, request: Request) -> Response {
-    PARAMETERS.check_query(service.context.state(), request.uri().query());
     let origin = request.headers().get(axum::http::header::ORIGIN).cloned();
     let access = origin::check(request.headers(), request.extensions(), &service.context.settings);
     let response = match *request.method() {

@@ -32,7 +32,7 @@ use crate::handlers::{Handler, JobSums, render_prometheus};
 use crate::limits::{
     DASHBOARD_QUEUES, JOB_WAIT_MS_MAX, MESSAGE_BYTES_MAX, PAYLOAD_BYTES_MAX, SUBSCRIBERS_MAX,
 };
-use crate::metrics::Transport;
+use crate::metrics::{Metrics, Transport};
 use crate::services::Services;
 use crate::session::WsSession;
 use crate::settings::Settings;
@@ -45,7 +45,9 @@ const PUBLIC_PRINCIPAL: &str = "bunqueue-http";
 pub(crate) struct HttpService {
     pub(super) context: HttpContext,
     pub(crate) settings: Settings,
-    services: Arc<Services>,
+    /// The services of the listener's vhost, if that is on this shard.
+    services: Option<Arc<Services>>,
+    metrics: Arc<Metrics>,
     codec: JobCodec,
     budget: Arc<ResponseBudget>,
     /// The serialized OpenAPI document.
@@ -53,15 +55,15 @@ pub(crate) struct HttpService {
 }
 
 impl HttpService {
-    pub(crate) fn new(context: &HttpContext) -> Self {
+    pub(crate) fn new(context: &HttpContext, services: Option<Arc<Services>>) -> Self {
         // The settings were validated at startup.
         let settings = Settings::read(&context.settings).unwrap_or_default();
-        let services = Services::start(context);
         let document = document(context.anonymous).json().to_string().into();
         Self {
             context: context.clone(),
             settings,
             services,
+            metrics: context.state().get(),
             codec: JobCodec::new(&context.adaptors).configured(&context.settings),
             budget: context.state().get(),
             document,
@@ -73,15 +75,24 @@ impl HttpService {
         let (mut parts, body) = request.into_parts();
         let query = Query::parse(parts.uri.query());
         let matched = find(parts.method.as_str(), parts.uri.path());
+        let vhost = match query.get("vhost").map(Name::declared) {
+            Some(Ok(vhost)) => vhost,
+            Some(Err(error)) => return json(&failure(&format!("Invalid vhost: {error}")), 400),
+            None => self.context.vhost.clone(),
+        };
+        // Without a login, a client must learn nothing of the other vhosts.
+        let is_public = |action| vhost == self.context.vhost && self.is_public(action);
         let client = match &matched {
-            Some(RouteMatch { route, .. }) if self.is_public(route.action) => self.public_client(),
+            Some(RouteMatch { route, .. }) if is_public(route.action) => self.public_client(),
             _ => match self.log_in(&parts.headers, &query).await {
-                Ok(client) => client,
+                Ok(client) => Client { vhost, ..client },
                 Err(error @ (LoginError::Broker(_) | LoginError::Unavailable)) => {
                     return json(&failure(&error.to_string()), 503);
                 }
                 Err(error) => {
-                    self.services.hub.emit("auth:failed", json!({"transport": "http"}));
+                    if let Some(services) = &self.services {
+                        services.hub.emit("auth:failed", json!({"transport": "http"}));
+                    }
                     return json(&failure(&error.explain("Unauthorized")), 401);
                 }
             },
@@ -89,6 +100,9 @@ impl HttpService {
         if let Err(error) = client.check_vhost() {
             return json(&failure(&error.to_string()), 403);
         }
+        let Some(services) = self.services_of(&client.vhost) else {
+            return json(&failure(&format!("Vhost '{}' does not exist", client.vhost)), 404);
+        };
         let Some(matched) = matched else { return json(&failure("Not found"), 404) };
         // These are `GET` requests, but they change jobs.
         if matches!(matched.route.action, Action::Command(Op::Pull) | Action::Socket) {
@@ -112,7 +126,7 @@ impl HttpService {
                 LongPoll::begin(&parts.extensions);
                 match self.track(&parts, &client, connections::Transport::LongPoll) {
                     Ok(tracked) => {
-                        let mut runner = self.runner(client);
+                        let mut runner = self.runner(services, client);
                         if op == Op::Pull {
                             let warnings = pull_warnings(&query);
                             warnings.log(self.context.state());
@@ -124,7 +138,7 @@ impl HttpService {
                 }
             }
             Action::Command(op) => {
-                let mut runner = self.runner(client);
+                let mut runner = self.runner(services, client);
                 runner.end_pull_at(self.context.stopping.clone());
                 runner.set_trace(TraceContext::from_http(&parts.headers));
                 let reply = runner.run(op, fields).await;
@@ -135,11 +149,11 @@ impl HttpService {
                 respond(runner.finish(&reply, error_status))
             }
             Action::Flat(op) => {
-                let mut runner = self.runner(client);
+                let mut runner = self.runner(services, client);
                 let reply = flatten_data(&runner.run(op, fields).await);
                 respond(runner.finish(&reply, error_status))
             }
-            Action::Page(page) => self.page(self.runner(client), page, &matched, &query).await,
+            Action::Page(page) => self.page(self.runner(services, client), page, &matched, &query).await,
             Action::Events => {
                 let header = parts.headers.get("last-event-id").and_then(|id| id.to_str().ok());
                 let after = header.map(leading_number).filter(|id| *id > 0.0).map(|id| id as u64);
@@ -147,9 +161,9 @@ impl HttpService {
                     Ok(tracked) => tracked,
                     Err(error) => return refused(&error),
                 };
-                sse::open(&self.context, &self.services, client, tracked, queue(), after).await
+                sse::open(&services.context(&self.context), &services, client, tracked, queue(), after).await
             }
-            Action::Socket => self.websocket(&mut parts, client, queue()).await,
+            Action::Socket => self.websocket(&mut parts, services, client, queue()).await,
             Action::Describe => text(StatusCode::OK, "application/json", self.document.clone()),
         }
     }
@@ -167,17 +181,27 @@ impl HttpService {
         )
     }
 
-    fn runner(&self, client: Client) -> CommandRunner {
-        CommandRunner::new(
-            client,
-            Handler::new(Arc::clone(&self.services), self.codec.clone()),
-            Arc::clone(&self.budget),
-        )
+    /// Returns the services of a vhost, or `None` if this shard does not have it.
+    fn services_of(&self, vhost: &Name) -> Option<Arc<Services>> {
+        if *vhost == self.context.vhost {
+            return self.services.clone();
+        }
+        self.context.broker.has_vhost(vhost).then(|| Services::select(&self.context, vhost))
+    }
+
+    fn runner(&self, services: Arc<Services>, client: Client) -> CommandRunner {
+        CommandRunner::new(client, Handler::new(services, self.codec.clone()), Arc::clone(&self.budget))
     }
 
     /// Upgrades to a WebSocket with a dedicated broker connection.
-    async fn websocket(&self, parts: &mut Parts, client: Client, queue: Option<String>) -> Response {
-        if self.services.metrics.connections(Transport::WebSocket) >= SUBSCRIBERS_MAX {
+    async fn websocket(
+        &self,
+        parts: &mut Parts,
+        services: Arc<Services>,
+        client: Client,
+        queue: Option<String>,
+    ) -> Response {
+        if self.metrics.connections(Transport::WebSocket) >= SUBSCRIBERS_MAX {
             return json(&failure("Too many WebSocket connections"), 503);
         }
         let Ok(upgrade) = WebSocketUpgrade::from_request_parts(parts, &()).await else {
@@ -187,11 +211,10 @@ impl HttpService {
             Ok(tracked) => tracked,
             Err(error) => return refused(&error),
         };
-        let session =
-            match WsSession::open(self.context.clone(), Arc::clone(&self.services), client, queue).await {
-                Ok(session) => session,
-                Err(error) => return json(&failure(&error.to_string()), 503),
-            };
+        let session = match WsSession::open(services.context(&self.context), services, client, queue).await {
+            Ok(session) => session,
+            Err(error) => return json(&failure(&error.to_string()), 503),
+        };
         upgrade
             .max_message_size(MESSAGE_BYTES_MAX)
             .max_frame_size(MESSAGE_BYTES_MAX)
@@ -311,7 +334,7 @@ impl HttpService {
             _ => match runner.stats().await {
                 Err(error) => json!({"ok": false, "status": "degraded", "error": error.to_string()}),
                 Ok(stats) => match page {
-                    Page::Health => pages::health(&self.services.metrics, &stats),
+                    Page::Health => pages::health(&self.metrics, &stats),
                     Page::Ready => pages::ready(&stats),
                     Page::Stats => pages::stats(&stats),
                     Page::Metrics => pages::metrics(&stats),
@@ -323,7 +346,7 @@ impl HttpService {
                         pages::queue_page(&stats, limit, number("offset").unwrap_or(0))
                     }
                     Page::Prometheus => {
-                        let body = render_prometheus(&self.services.metrics, &stats, &JobSums::new(&stats));
+                        let body = render_prometheus(&self.metrics, &stats, &JobSums::new(&stats));
                         return text(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", body);
                     }
                     _ => pages::heap(&stats),

@@ -18,8 +18,8 @@ const DESCRIPTION: &str = "The bunqueue HTTP API. Most responses have an `ok` fi
 const JSON: &str = "application/json";
 const TEXT: &str = "text/plain";
 const ERROR_RESPONSE: &str = "Refused";
-/// Errors common to all operations: invalid body, authentication, origin, and overload or shutdown.
-const COMMON_ERRORS: &[u16] = &[400, 401, 403, 503];
+/// Errors common to all operations: invalid body, authentication, origin, unknown vhost, and overload or shutdown.
+const COMMON_ERRORS: &[u16] = &[400, 401, 403, 404, 503];
 
 /// Builds the document. If `anonymous` is set, credentials are optional.
 pub(super) fn document(anonymous: bool) -> Document {
@@ -36,8 +36,13 @@ pub(super) fn document(anonymous: bool) -> Document {
 }
 
 fn operation(route: &Route) -> Operation {
-    let mut operation =
-        Operation::new(&id(route), route.summary).error_responses(ERROR_RESPONSE, COMMON_ERRORS);
+    let mut operation = Operation::new(&id(route), route.summary)
+        .query(
+            "vhost",
+            "The vhost, if it is not that of the listener",
+            json!({"type": "string", "minLength": 1}),
+        )
+        .error_responses(ERROR_RESPONSE, COMMON_ERRORS);
     for name in route.path.split(['{', '}']).skip(1).step_by(2) {
         operation = operation.path(name, description(name), path_schema(name, route.action));
     }
