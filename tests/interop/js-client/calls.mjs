@@ -253,6 +253,25 @@ export async function checkCalls(context) {
     },
   );
 
+  await check("`type` is an option of publish, request and reply", async (s) => {
+    const client = s.client({ onWarning: (message) => s.errors.push(message) });
+    const room = await s.collect(client, s.id);
+    await client.publish(s.id, 1, { type: "paid", attributes: { type: "other", subject: "7" } });
+    await client.publish(s.id, 2);
+    await room.has([1, 2]);
+    await client.publish(s.id, 3, { type: "typing", ephemeral: true });
+    await until(() => room.events.map(({ type }) => type), ["paid", "message", "typing"]);
+    assert.equal(room.events[0].subject, "7");
+
+    const queue = { queue: `${s.id}.calls` };
+    await s.server.admin("POST", "queues", { name: queue.queue });
+    const replied = new Promise((resolve) => {
+      client.consume(queue, (request) => resolve(client.reply(request, request.type, { type: "answer" })));
+    });
+    const [reply] = await Promise.all([client.request(queue, 1, { type: "question" }), replied]);
+    assert.deepEqual([reply.data, reply.type], ["question", "answer"]);
+  });
+
   await check("history applies a filter, and subscriptions get the same time and offset", async (s) => {
     const client = s.client({ onWarning: (message) => s.errors.push(message) });
     const rooms = [];

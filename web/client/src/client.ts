@@ -1,7 +1,7 @@
 // The client: its subscriptions, their combined state, and the calls that use plain HTTP requests.
 import { closedError, FramegateError, guard, invalid, isDenial } from "./error.js";
 import { type Call, Http, type Query, TIMEOUT_MS } from "./http.js";
-import { type OptionKind, unknownOptions } from "./options.js";
+import { knownOptions, type OptionKind, unknownOptions } from "./options.js";
 import { Pool } from "./pool.js";
 import { isPattern } from "./positions.js";
 import { type Handler, type Settings, type Source, Subscriber } from "./subscriber.js";
@@ -104,7 +104,7 @@ export class Client {
     handler: (event: CloudEvent<T>, delivery: Delivery) => unknown,
     options: ConsumeOptions = {},
   ): Subscription {
-    const { from, filter, ...names } = source as Source & SubscribeOptions;
+    const { from, filter, ...names } = knownOptions("source", source) as Source & SubscribeOptions;
     if (!names.queue && !names.group) throw invalid("source", source, "{queue} or {topic, group}");
     this.#checkOptions("source", source);
     const { concurrency = 1, retryDelay = 1000, onError } = this.#checkOptions("consume", options);
@@ -212,7 +212,8 @@ export class Client {
   async #read<T>(topic: string, action: "history" | "presence", query: object): Promise<[T?, Headers?]> {
     this.#checkOptions(action, query);
     const [need, path] = route(topic, action);
-    return (await this.#http.call<T>(need, { path, query: query as Query }).catch(unlessMissing("topic"))) ?? [];
+    const call = { path, query: knownOptions(action, query) as Query };
+    return (await this.#http.call<T>(need, call).catch(unlessMissing("topic"))) ?? [];
   }
 
   /** Ends all subscriptions and calls. The client cannot be used again. */
@@ -296,7 +297,7 @@ function randomId(): string {
 }
 
 /** Builds a CloudEvent. Its random id lets the server recognize a retry. */
-function toEvent(data: unknown, { id, attributes }: PublishOptions): Pick<CloudEvent, "id" | "source"> {
+function toEvent(data: unknown, { id, type, attributes }: PublishOptions): Pick<CloudEvent, "id" | "source"> {
   const kind = {}.toString.call(data).slice(8, -1);
   // JSON would silently turn a `Blob`, an `ArrayBuffer` or a `Map` into an empty object.
   if (!/^(Object|Array|Date|String|Number|Boolean|Null|Undefined|Uint8Array)$/.test(kind))
@@ -305,8 +306,8 @@ function toEvent(data: unknown, { id, attributes }: PublishOptions): Pick<CloudE
     specversion: "1.0",
     // The server replaces `~` with the user's name, so that the ids of different users cannot collide.
     source: "/clients/~",
-    type: "message",
     ...attributes,
+    type: type ?? attributes?.type ?? "message",
     id: id ?? (attributes?.id as string | undefined) ?? randomId(),
     ...(kind === "Uint8Array"
       ? { data_base64: btoa([...(data as Uint8Array)].map((byte) => String.fromCharCode(byte)).join("")) }

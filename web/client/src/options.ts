@@ -22,8 +22,8 @@ const NAMES = {
   consume: ["concurrency", "retryDelay", "onError"],
   ack: ["result"],
   nack: ["delay", "requeue", "error"],
-  publish: ["id", "attributes", "timeout", "ephemeral"],
-  request: ["id", "attributes", "timeout"],
+  publish: ["id", "type", "attributes", "timeout", "ephemeral"],
+  request: ["id", "type", "attributes", "timeout"],
   history: ["from", "since", "before", "until", "limit", "reverse", "accept", "filter"],
   presence: ["limit", "after"],
 };
@@ -36,4 +36,9 @@ export function unknownOptions(kind: OptionKind, options: object | undefined): s
   return Object.entries(options ?? {})
     .filter(([name, value]) => value !== undefined && !names.includes(name))
     .map(([name]) => `unknown option "${name}": expected one of ${names.join(", ")}`);
+}
+
+/** Returns the options without the unknown ones, which the server would refuse. */
+export function knownOptions<T extends object>(kind: OptionKind, options: T): T {
+  return Object.fromEntries(Object.entries(options).filter(([name]) => NAMES[kind].includes(name))) as T;
 }

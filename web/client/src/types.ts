@@ -140,7 +140,9 @@ export interface Subscription {
 export interface PublishOptions {
   /** The event's id, by which the server recognizes a repeated publish of this user. Random by default. */
   id?: string;
-  /** CloudEvents attributes, such as `type` or `subject`. */
+  /** The event's type, such as `order.paid`. Default `message`. */
+  type?: string;
+  /** Other CloudEvents attributes, such as `subject`. */
   attributes?: Record<string, string | number | boolean>;
   /** How long to retry a publish, or to wait for a reply. Default 30,000, and at most 300,000. */
   timeout?: number;

@@ -123,6 +123,8 @@ export class WebSocketTransport implements Transport {
           op: "subscribe",
           sub,
           ...source,
+          // Only SSE has this parameter.
+          lease: undefined,
           // In this form, the server refuses an impossible date instead of taking it for an expired cursor.
           from: /^\d+-/.test(`${from}`) ? { time: from } : from === "latest" ? undefined : from,
           ...(subscriber.wantsLastValues && isCursor(from) && { from: "last_per_topic", after: from }),
