@@ -4,7 +4,6 @@ use axum::Router;
 use axum::body::Bytes;
 use axum::extract::Path;
 use axum::routing::{MethodRouter, get};
-use framegate_adaptor_api::Warnings;
 use framegate_broker::policy::{Policy, PolicyKind};
 use framegate_management::Error;
 use framegate_management::identity::Change;
@@ -49,12 +48,8 @@ async fn store(admin: Admin, Path(name): Path<String>, bytes: Bytes, kind: Polic
         let expected = "pattern, definition, priority or apply_to";
         return Err(Error::bad_request(format!("body: unknown field {unknown:?}, expected {expected}")));
     }
-    let policy = Policy::from_json(kind, &name, &members.into())?;
-    let mut warnings = Warnings::default();
-    warnings.check_policy(&name, policy.pattern());
-    let is_new = vhost.put_policy(policy).await?;
-    warnings.log(admin.context.state());
-    Ok(Json::stored(is_new, warnings.attach(vhost.policy(kind, &name)?)))
+    let is_new = vhost.put_policy(Policy::native(kind, &name, &members.into())?).await?;
+    Ok(Json::stored(is_new, vhost.policy(kind, &name)?))
 }
 
 async fn remove(admin: Admin, Path(name): Path<String>, kind: PolicyKind) -> ApiResult {

@@ -15,8 +15,6 @@ use super::tables::present;
 pub(super) const OPERATOR_POLICY: &str = "operator_policy";
 /// The `component` of the parameter that holds a vhost's limits.
 pub(super) const VHOST_LIMITS: &str = "vhost-limits";
-/// Marks a [lenient](Policy::is_lenient) policy, so that an import does not change what it matches.
-pub(super) const LENIENT: &str = "framegate_lenient";
 
 /// The policies and limits of one vhost.
 #[derive(Serialize, Deserialize)]
@@ -66,8 +64,8 @@ impl VhostPolicies {
             let value =
                 ["pattern", "definition", "priority", "apply-to"].map(|key| (key, policy.get(key).cloned()));
             let mut entry = parameter(OPERATOR_POLICY, policy["name"].clone(), present(value).into());
-            if policy[LENIENT] == true {
-                entry[LENIENT] = true.into();
+            for mark in Policy::MARKS.into_iter().filter(|mark| policy[mark] == true) {
+                entry[mark] = true.into();
             }
             entry
         });
@@ -95,8 +93,8 @@ impl ShardCall for ListPolicies {
 fn row(vhost: &str, policy: &Policy) -> Value {
     let mut row = policy.to_json();
     row["vhost"] = vhost.into();
-    if policy.is_lenient() {
-        row[LENIENT] = true.into();
+    for mark in policy.marks() {
+        row[mark] = true.into();
     }
     row
 }

@@ -1,4 +1,4 @@
-//! Warnings about a permission or policy whose regular expression matches other names than it seems to.
+//! Warnings about a permission whose regular expression matches other names than it seems to.
 //!
 //! A stored permission may match any part of a name, as in RabbitMQ, but one in the configuration must match the whole
 //! name. Every suggestion is anchored, so that it means the same in both places.
@@ -38,18 +38,6 @@ impl Warnings {
                     "topic rule '{rule}' has {foreign}, which is not a variable here; write {variable}"
                 ));
             }
-        }
-    }
-
-    /// Warns of a topic pattern, such as `orders.#`, in place of a policy's regular expression.
-    #[doc(hidden)]
-    pub fn check_policy(&mut self, name: &str, pattern: &str) {
-        // `orders.*` is usual in RabbitMQ's policies, and matches the intended names in either reading.
-        if !pattern.contains(['#', '+']) || pattern.contains(char::is_control) {
-            return;
-        }
-        if let Some(mistake) = wildcards(pattern, pattern.trim_start_matches('^').trim_end_matches('$')) {
-            self.push(format_args!("pattern '{pattern}' of policy {name:?} {mistake}"));
         }
     }
 }

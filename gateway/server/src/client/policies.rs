@@ -7,12 +7,10 @@ use serde_json::{Map, Value, json};
 use super::VhostTarget;
 use super::admin::{Admin, ListOptions, path, without_nulls};
 use super::input::{parse_keyword, parse_ms, parse_object, parse_pair};
+use super::output::Columns;
 use super::output::Format::{Left, Pattern, Right};
-use super::output::{Columns, escape};
-use super::reply::decode;
 use crate::config::Unit;
 use crate::exit::{Exit, FatalError};
-use crate::terminal;
 
 const COLUMNS: &Columns<PolicyEntry> = &[
     ("name", |policy| json!(policy.name), Left),
@@ -83,9 +81,6 @@ pub(super) fn policies(args: &PoliciesArgs) -> Result<Exit, FatalError> {
                 "priority": priority,
             });
             let policy = admin.put(&path(&[list, name]), &without_nulls(body))?;
-            for key in decode::<PolicyEntry>(&policy)?.ignored_keys {
-                terminal::warn(format_args!("{} has no effect", escape(&key)));
-            }
             admin.report(&policy, format!("set {noun} {name:?}"))
         }
         Some(Action::Delete { name }) => {

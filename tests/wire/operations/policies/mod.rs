@@ -6,6 +6,7 @@ use harness::amqp_spec::{
     BASIC_ACK, BASIC_CONSUME, BASIC_CONSUME_OK, BASIC_NACK, CONFIRM_SELECT, CONFIRM_SELECT_OK, DURABLE,
     NO_ACK, PERSISTENT, QUEUE_DECLARE_OK,
 };
+use harness::messagex::MessageX;
 use harness::peers::amqp::{Amqp, Field, args};
 use harness::{Gateway, wait_until};
 use serde_json::{Value, json};
@@ -113,21 +114,80 @@ fn the_retention_of_a_topic_changes_by_policy_and_in_place() {
 }
 
 #[test]
-fn a_policy_with_a_topic_pattern_gets_a_warning() {
+fn a_topic_pattern_is_refused_with_the_regular_expression_that_was_meant() {
     let gateway = Gateway::start();
-    for (pattern, intended) in [
-        ("rooms.#", Some(r"'^rooms\..*$'")),
-        ("#", Some("'^.*$'")),
-        ("tele/+/state", Some(r"'^tele\.[^.]+\.state$'")),
-        (r"^rooms\..*$", None),
-        ("rooms.*", None),
-        ("rooms.+", None),
+    let admin = gateway.admin();
+    let policy = |pattern: &str| json!({ "pattern": pattern, "definition": { "max-age": "30D" } });
+    for (pattern, intended, topic) in [
+        ("audit.#", r"^audit\..*$", "audit.eu"),
+        (r"^audit\.#$", r"^audit\..*$", "audit.us.east"),
+        ("audit.>", r"^audit\..*$", "audit.asia"),
+        ("#", "^.*$", "any"),
+        ("*", "^[^.]+$", "word"),
+        ("*.eu", r"^[^.]+\.eu$", "sales.eu"),
+        ("tele/+/state", r"^tele\.[^.]+\.state$", "tele.door.state"),
+        ("a.#|b.*.#", r"^(a\..*|b\.[^.]+\..*)$", "b.c.d"),
     ] {
-        let policy = json!({ "pattern": pattern, "definition": { "max-age": "30D" } });
-        let reply = gateway.admin().send("PUT /policies/keep", &policy).json();
-        assert_eq!(reply["pattern"], pattern, "{reply}");
-        let suggested = reply["warnings"][0].as_str().and_then(|warning| warning.rsplit(' ').next());
-        assert_eq!(suggested, intended, "{reply}");
+        for kind in ["policies", "operator-policies"] {
+            admin.fails(&format!("PUT /{kind}/keep"), policy(pattern), 400, &format!("write '{intended}'"));
+            assert_eq!(admin.get(&format!("/{kind}"))["total"], 0, "{pattern}");
+        }
+        admin.put("/policies/keep", policy(intended));
+        assert_eq!(gateway.http().publish_bytes(topic, b"x").status, 202);
+        assert_eq!(admin.get(&format!("/topics/{topic}"))["policy"], "keep", "{intended}");
+        admin.delete("/policies/keep");
+    }
+    for pattern in ["rooms.*", "rooms.+", r"^rooms\.[#]$", "^q#1$", "^a/.+$"] {
+        admin.put("/policies/keep", policy(pattern));
+    }
+    let arguments = ["policies", "set", "keep", "audit.#", "max-age=30D", "--url"];
+    let url = format!("http://{}", gateway.address("http"));
+    let (_, _, error) = harness::gateway::run(&[&arguments[..], &[&url]].concat(), &[], gateway.home());
+    assert!(error.contains(r"write '^audit\..*$'"), "{error}");
+}
+
+#[test]
+fn a_key_without_effect_is_refused() {
+    let gateway = Gateway::start();
+    for (apply_to, key, value, expected) in [
+        ("all", "ha-mode", json!("all"), "\"ha-mode\" has no effect"),
+        ("queues", "queue-mode", json!("lazy"), "\"queue-mode\" has no effect"),
+        ("topics", "message-ttl", json!(5), "expected one of max-age, max-length, max-length-bytes"),
+        ("classic_queues", "max-age", json!("1D"), "applies to classic_queues"),
+        ("classic_queues", "dead-letter-strategy", json!("at-least-once"), "has no effect"),
+        ("queues", "alternate-exchange", json!("x"), "has no effect"),
+        ("queues", "delivery-limit", json!(65_535), "at most 65534"),
+    ] {
+        let policy = json!({ "pattern": "", "apply_to": apply_to, "definition": { key: value } });
+        gateway.admin().fails("PUT /policies/p", policy, 400, expected);
+    }
+    assert_eq!(gateway.admin().get("/policies")["total"], 0);
+}
+
+#[test]
+fn a_delivery_limit_applies_to_a_classic_queue_after_a_kill_and_an_export() {
+    let gateway = Gateway::start();
+    let mut client = connect(&gateway);
+    for (queue, kind) in [("regular", "policies"), ("operator", "operator-policies")] {
+        client.declare(queue);
+        put_policy(&gateway, &format!("{kind}/p"), &format!("^{queue}$"), json!({ "delivery-limit": 1 }));
+    }
+    let copy = Gateway::start();
+    copy.admin().ok("POST /definitions", &gateway.admin().get("/definitions"));
+
+    for gateway in [gateway.kill_and_restart(), copy] {
+        let mut client = MessageX::connect(&gateway.address("messagex"));
+        for (queue, kind) in [("regular", "policies"), ("operator", "operator-policies")] {
+            client.declare(queue);
+            client.publish(queue, &json!("poison"));
+            for _ in 0..2 {
+                let delivery = client.ok("GET", json!({ "queueName": queue }))["message"].take();
+                client.ok("NACK", json!({ "deliveryTag": delivery["deliveryTag"] }));
+            }
+            assert_eq!(client.get(queue), None, "{queue}");
+            gateway.admin().delete(&format!("/{kind}/p"));
+            assert_eq!(gateway.admin().get(&format!("/queues/{queue}"))["delivery_limit"], Value::Null);
+        }
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use framegate_broker::Name;
+use framegate_broker::policy::Policy;
 use framegate_management::identity::{Change, Directory, GUEST, Source};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -12,7 +13,7 @@ use super::files::origin;
 use super::{SCHEMAS, retries};
 use crate::management::fields::Fields;
 use crate::management::limits::{MAX_CONNECTIONS, MAX_QUEUES, set_user_limit};
-use crate::management::policies::{LENIENT, OPERATOR_POLICY, VHOST_LIMITS};
+use crate::management::policies::{OPERATOR_POLICY, VHOST_LIMITS};
 use crate::management::users::{ParseGrant, parse_permission, parse_topic_permission, parse_user};
 use crate::management::vhosts::parse_vhost;
 
@@ -310,7 +311,9 @@ impl<'a> Document<'a> {
             OPERATOR_POLICY => {
                 let mut policy = entry.object("value")?.0.as_object().cloned().unwrap_or_default();
                 policy.insert("name".to_owned(), name.into());
-                policy.extend(entry.get(LENIENT).map(|mark| (LENIENT.to_owned(), mark.clone())));
+                for mark in Policy::MARKS {
+                    policy.extend(entry.get(mark).map(|value| (mark.to_owned(), value.clone())));
+                }
                 entries.operator_policies.push(policy.into());
                 self.count("operator_policies");
             }

@@ -27,7 +27,6 @@ use crate::client::SESSION_QUEUES;
 use crate::management::bindings::{destination, parse_binding};
 use crate::management::exchanges::parse_exchange;
 use crate::management::fields::Fields;
-use crate::management::policies::LENIENT;
 use crate::management::queues::parse_queue;
 use crate::management::tables::arguments_to_json;
 
@@ -293,7 +292,8 @@ impl<'a> Planner<'a> {
     fn add_policy(&mut self, kind: PolicyKind, entry: Fields<'_>) -> Result<(), String> {
         let policy =
             Policy::from_json(kind, entry.required_text("name")?, entry.0).map_err(|e| e.to_string())?;
-        let policy = if entry.flag(LENIENT)? == Some(true) { policy } else { policy.strict() };
+        Policy::MARKS.into_iter().try_for_each(|mark| entry.flag(mark).map(drop))?;
+        let policy = policy.imported(entry.0);
         self.notes
             .extend(policy.ignored_keys().into_iter().map(|key| format!("the key {key} is not enforced")));
         let existing = self.kept_policies.as_deref().unwrap_or_default();
@@ -301,7 +301,7 @@ impl<'a> Planner<'a> {
         self.ties.add(&policy, self.kept_policies.is_some() && kept.is_none());
         match kept {
             Some(kept) => self.note_if_different(
-                kept.is_lenient() == policy.is_lenient() && kept.clone().strict() == policy.strict(),
+                kept.marks() == policy.marks() && kept.clone().strict() == policy.strict(),
             ),
             None if self.refuses_new_policies => {
                 return Err(

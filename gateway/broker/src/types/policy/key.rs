@@ -89,8 +89,9 @@ impl PolicyKey {
         if self == Self::MaxAge { span_ms(value.as_str()?) } else { value.as_u64() }
     }
 
-    fn is_for_operators(self) -> bool {
-        self.argument().is_some_and(|argument| argument.policies == PolicyUse::Any)
+    pub(super) fn is_allowed(self, kind: PolicyKind) -> bool {
+        kind == PolicyKind::Regular
+            || self.argument().is_some_and(|argument| argument.policies == PolicyUse::Any)
     }
 
     /// Checks a value, and describes the valid ones if it is not. Some ranges are narrower than an argument's.
@@ -127,7 +128,7 @@ pub(super) fn validate(kind: PolicyKind, name: &str, value: &Value) -> Result<()
     if is_hint || name.starts_with(MIRRORING_PREFIX) || IGNORED.contains(&name) {
         return Ok(());
     }
-    let is_allowed = |key: &PolicyKey| kind == PolicyKind::Regular || key.is_for_operators();
+    let is_allowed = |key: &PolicyKey| key.is_allowed(kind);
     let Some(key) = PolicyKey::parse(name).filter(is_allowed) else {
         let allowed: Vec<_> = PolicyKey::ALL.into_iter().filter(is_allowed).map(PolicyKey::as_str).collect();
         let field = if kind == PolicyKind::Regular { "policy key" } else { "operator policy key" };

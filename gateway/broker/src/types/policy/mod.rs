@@ -1,6 +1,7 @@
 //! Policies: named settings that apply to the queues, exchanges and topics whose names match a pattern.
 
 mod key;
+mod pattern;
 mod selection;
 
 use std::sync::Arc;
@@ -26,6 +27,11 @@ pub const DEFINITION_BYTES_MAX: usize = 16 * 1024;
 const QUOTED_CHARS_MAX: usize = 80;
 /// The member that marks a stored policy as [strict](Policy::strict).
 const STRICT: &str = "strict";
+/// The member that has the format of a stored policy. It is absent in format 1.
+const VERSION: &str = "version";
+/// The format in which the delivery limit also applies to classic queues. Only such a policy is stored in it.
+/// Release 0.1.4 reads it as format 1.
+const CLASSIC_LIMIT_VERSION: u64 = 2;
 const DELIVERY_LIMIT: &str = "delivery-limit";
 /// The member in which release 0.1.2 stored a delivery limit above 65,534, with -1 in the definition.
 const LARGE_DELIVERY_LIMIT: &str = "large-delivery-limit";
@@ -136,6 +142,8 @@ pub struct Policy {
     is_strict: bool,
     /// The queue types that a strict policy does not match, indexed by `QueueType`.
     skips: [bool; 3],
+    /// Whether the delivery limit applies to classic queues, which it does not in RabbitMQ.
+    limits_classic: bool,
 }
 
 #[derive(Debug, PartialEq)]
@@ -150,6 +158,10 @@ struct Fields {
 }
 
 impl Policy {
+    /// The members by which an export marks the ways in which a policy differs from one of RabbitMQ.
+    #[doc(hidden)]
+    pub const MARKS: [&str; 2] = ["framegate_lenient", "framegate_limits_classic_queues"];
+
     /// Parses an object with `pattern`, `definition` and, optionally, `priority` and `apply-to` (or
     /// `apply_to`). Other members are ignored, so that an exported policy can be passed as it is.
     ///
@@ -157,6 +169,36 @@ impl Policy {
     /// `Invalid` for a bad name, pattern, key or value.
     pub fn from_json(kind: PolicyKind, name: &str, body: &Value) -> Result<Self, PolicyError> {
         Self::parse(kind, name, body, NamePattern::strict)
+    }
+
+    /// Like [`from_json`](Self::from_json), for a policy that is set through framegate's own interfaces. Its delivery
+    /// limit applies to every queue.
+    ///
+    /// # Errors
+    /// Also `Invalid` for a topic pattern in place of the regular expression, and for a key without effect.
+    pub fn native(kind: PolicyKind, name: &str, body: &Value) -> Result<Self, PolicyError> {
+        if let Some(regex) = body["pattern"].as_str().and_then(pattern::intended_regex) {
+            let expected = format!("a regular expression, not a topic pattern; write '{regex}'");
+            return Err(invalid("pattern", &body["pattern"], &expected));
+        }
+        let policy = Self::from_json(kind, name, body)?.limiting_classic();
+        if let Some(limit) = policy.unreachable_delivery_limit() {
+            return Err(invalid(DELIVERY_LIMIT, &limit.into(), "at most 65534, or -1 for no limit"));
+        }
+        if let Some(key) = policy.ignored_keys().first() {
+            let widest = Self { limits_classic: true, ..policy.clone() };
+            let effective =
+                PolicyKey::ALL.into_iter().filter(|key| key.is_allowed(kind) && widest.has_effect(*key));
+            let advice = match Vec::from_iter(effective.map(PolicyKey::as_str)).join(", ") {
+                keys if keys.is_empty() => "use a regular policy".to_owned(),
+                keys => format!("expected one of {keys}"),
+            };
+            let apply_to = policy.apply_to().as_str();
+            let message =
+                format!("the key {key:?} has no effect in a policy that applies to {apply_to}; {advice}");
+            return Err(PolicyError::Invalid(message));
+        }
+        Ok(policy)
     }
 
     fn parse(
@@ -181,7 +223,7 @@ impl Policy {
         };
         let definition = parse_definition(kind, &body["definition"])?;
         let fields = Arc::new(Fields { kind, name, pattern, may_backtrack, apply_to, priority, definition });
-        Ok(Self { fields, is_strict: false, skips: [false; 3] })
+        Ok(Self { fields, is_strict: false, skips: [false; 3], limits_classic: false })
     }
 
     /// Makes the policy strict, as RabbitMQ's policies are: it does not match a queue whose type does not
@@ -195,13 +237,33 @@ impl Policy {
                 skips[*queue_type as usize] = true;
             }
         }
-        Self { is_strict: true, skips, ..self }
+        Self { is_strict: true, skips, limits_classic: false, ..self }
     }
 
-    /// Returns whether the policy matches a queue type that it would skip if it were [strict](Self::strict).
+    fn limiting_classic(self) -> Self {
+        let limits_classic =
+            self.covers(ObjectClass::ClassicQueue) && self.definition().contains_key(DELIVERY_LIMIT);
+        Self { limits_classic, ..self }
+    }
+
+    /// Returns the [marks](Self::MARKS) with which an import restores what the policy matches and limits.
+    #[doc(hidden)]
     #[must_use]
-    pub fn is_lenient(&self) -> bool {
-        self.skips != self.clone().strict().skips
+    pub fn marks(&self) -> Vec<&'static str> {
+        let is_lenient = self.skips != self.clone().strict().skips;
+        let marks = Self::MARKS.into_iter().zip([is_lenient, self.limits_classic]);
+        marks.filter_map(|(mark, applies)| applies.then_some(mark)).collect()
+    }
+
+    /// Gives an imported policy the behaviour of RabbitMQ, except for the [marks](Self::MARKS) in its `entry`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn imported(self, entry: &Value) -> Self {
+        match Self::MARKS.map(|mark| entry[mark] == true) {
+            [_, true] => self.limiting_classic(),
+            [true, false] => self,
+            [false, false] => self.strict(),
+        }
     }
 
     /// Parses the result of [`to_stored`](Self::to_stored).
@@ -213,13 +275,20 @@ impl Policy {
             definition.insert(DELIVERY_LIMIT.to_owned(), limit);
         }
         let policy = Self::parse(kind, name, &stored, NamePattern::new)?;
-        Ok(if stored[STRICT] == true { policy.strict() } else { policy })
+        match &stored[VERSION] {
+            Value::Null => Ok(if stored[STRICT] == true { policy.strict() } else { policy }),
+            version if *version == CLASSIC_LIMIT_VERSION => Ok(policy.limiting_classic()),
+            version => Err(invalid(VERSION, version, "a format that this release can read")),
+        }
     }
 
     pub(crate) fn to_stored(&self) -> Value {
         let mut stored = self.to_json();
         if self.is_strict {
             stored[STRICT] = true.into();
+        }
+        if self.limits_classic {
+            stored[VERSION] = CLASSIC_LIMIT_VERSION.into();
         }
         stored
     }
@@ -280,14 +349,23 @@ impl Policy {
     /// Returns the keys of the definition that have no effect on any object that the policy can apply to.
     #[must_use]
     pub fn ignored_keys(&self) -> Vec<&str> {
-        let apply_to = self.apply_to();
-        let has_effect = |key: PolicyKey| {
-            ObjectClass::ALL.into_iter().any(|class| self.covers(class) && key.affects(class, apply_to))
-        };
+        let has_effect = |key| self.has_effect(key);
         let names = self.definition().keys().map(String::as_str);
         let is_unreachable =
             |name: &str| name == DELIVERY_LIMIT && self.unreachable_delivery_limit().is_some();
         names.filter(|name| is_unreachable(name) || !PolicyKey::parse(name).is_some_and(has_effect)).collect()
+    }
+
+    /// Returns whether a key would have an effect on some object that the policy can apply to.
+    fn has_effect(&self, key: PolicyKey) -> bool {
+        ObjectClass::ALL.into_iter().any(|class| self.covers(class) && self.affects(key, class))
+    }
+
+    fn affects(&self, key: PolicyKey, class: ObjectClass) -> bool {
+        match (key, class) {
+            (PolicyKey::DeliveryLimit, ObjectClass::ClassicQueue) => self.limits_classic,
+            _ => key.affects(class, self.apply_to()),
+        }
     }
 
     /// Returns whether the policy can apply to objects of this class.
@@ -305,7 +383,7 @@ impl Policy {
 
     /// Returns the value of a key, if it has an effect on objects of this class.
     fn value(&self, key: PolicyKey, class: ObjectClass) -> Option<&Value> {
-        self.definition().get(key.as_str()).filter(|_| key.affects(class, self.apply_to()))
+        self.definition().get(key.as_str()).filter(|_| self.affects(key, class))
     }
 }
 
@@ -369,6 +447,36 @@ mod tests {
             let loaded = Policy::from_stored(PolicyKind::Regular, "p", &stored).unwrap();
             assert_eq!(loaded.to_json()["definition"], entry["definition"]);
             assert_eq!(loaded.ignored_keys(), ["delivery-limit"]);
+        }
+    }
+
+    #[test]
+    fn only_format_2_limits_classic_queues_and_a_later_one_is_refused() {
+        let fixture = include_str!("../../../../../tests/compat/formats/policy.json");
+        let mut stored: Value = serde_json::from_str(fixture).unwrap();
+        let load = |stored: &Value| Policy::from_stored(PolicyKind::Regular, "retries", stored);
+        let limit =
+            |policy: &Policy| policy.value(PolicyKey::DeliveryLimit, ObjectClass::ClassicQueue).cloned();
+        let policy = load(&stored).unwrap();
+        assert_eq!((limit(&policy), policy.to_stored()), (Some(json!(3)), stored.clone()));
+        assert_eq!(Policy::native(PolicyKind::Regular, "retries", &stored), Ok(policy));
+
+        stored[VERSION] = 3.into();
+        assert!(load(&stored).is_err());
+
+        stored.as_object_mut().unwrap().remove(VERSION);
+        let released = load(&stored).unwrap();
+        assert_eq!((limit(&released), released.to_stored()), (None, stored));
+    }
+
+    #[test]
+    fn a_stored_policy_loads_although_it_is_refused_as_native_input() {
+        for stored in [
+            json!({"pattern": "audit.#", "definition": {"max-age": "30D"}}),
+            json!({"pattern": "", "definition": {"ha-mode": "all"}}),
+        ] {
+            assert!(Policy::native(PolicyKind::Regular, "p", &stored).is_err(), "{stored}");
+            assert!(Policy::from_stored(PolicyKind::Regular, "p", &stored).is_ok(), "{stored}");
         }
     }
 

@@ -2,7 +2,7 @@
 //!
 //! A policy that was last written through RabbitMQ's API or an import is selected as in RabbitMQ 4.2: it
 //! skips a queue whose type does not support one of its keys. Any other policy matches regardless of its
-//! keys, and an export marks it with `framegate_lenient`.
+//! keys, and an export [marks](Policy::MARKS) it.
 //!
 //! The `overflow` of an operator policy overrides that of a regular policy, but not a classic queue's own. A
 //! topic counts as a stream if it sets both retention limits, and `max-length` affects a stream only if the

@@ -72,7 +72,7 @@ fn policies_in(definitions: &Value, vhost: &str, is_scoped: bool) -> Result<Vec<
     let mut policies = Vec::new();
     for (kind, entry, body) in entries {
         let policy = Policy::from_json(kind, entry["name"].as_str().unwrap_or_default(), body)?;
-        policies.push(if entry["framegate_lenient"] == true { policy } else { policy.strict() });
+        policies.push(policy.imported(entry));
     }
     Ok(policies)
 }
