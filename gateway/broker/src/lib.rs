@@ -100,6 +100,7 @@ pub use types::definition::{
 pub use types::error::{Access, BrokerError, ErrorCase, Kind};
 pub use types::event::{AMQ_EVENT, ConnectionEvent, EventInfo, EventKind, SettleDetails, SettleVerb};
 pub use types::fence::Fence;
+pub use types::glob::Glob;
 pub use types::group::{
     Distribution, Filter, GroupCounts, GroupInfo, GroupSpec, GroupStart, History, HistoryQuery, KeySource,
     Member, MemberInfo, MemberState, Presence, Retry,

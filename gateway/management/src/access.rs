@@ -5,6 +5,7 @@ use std::sync::Arc;
 use framegate_adaptor_api::http::unwatch_login;
 
 use crate::caller::complete;
+use crate::identity::scopes::account::full_scopes;
 use crate::identity::{
     Change, Directory, Identity, IdentityError, NewToken, Outcome, Permission, Source, User,
 };
@@ -108,9 +109,17 @@ impl Caller {
             && matches!(user.source, Source::Stored)
             && directory.vhost(name).is_none()
             && user.permission(name).is_none()
+            // Topic rules apply only to the vhost `/`.
+            && user.topic_rules.is_none()
         {
-            changes
-                .push(Change::PutPermission { user: user.name.clone(), permission: Permission::full(name) });
+            if user.scopes.is_empty() {
+                changes.push(Change::PutPermission {
+                    user: user.name.clone(),
+                    permission: Permission::full(name),
+                });
+            } else if !self.principal().may_enter(name) {
+                changes.push(Change::AddScopes { user: user.name.clone(), scopes: full_scopes(name) });
+            }
         }
         Ok(matches!(self.change_identity(changes).await?.first(), Some(Outcome::Created)))
     }
@@ -173,6 +182,8 @@ fn describe(change: &Change) -> (&'static str, Option<String>, String) {
         }
         Change::DeleteTopicPermissions { user, vhost, .. } => ("delete topic permissions", Some(vhost), user),
         Change::SetTopicRules { user, .. } => ("set topic rules", None, user),
+        Change::SetScopes { user, .. } | Change::AddScopes { user, .. } => ("set scopes", None, user),
+        Change::SetTokenScopes { name, .. } => ("set token scopes", None, name),
         Change::SetMaxChannels { user, .. } => ("set channel limit", None, user),
         Change::SetVhostMaxConnections { vhost, .. } => ("set connection limit", Some(vhost), vhost),
         Change::DeleteToken { name } => ("delete token", None, name),

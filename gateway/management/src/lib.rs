@@ -21,6 +21,8 @@ pub mod identity;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::identity::revocations::JwtRevocation;
+    pub use crate::identity::scopes::account::{checked_scopes, principal_with_scopes, vhost_of_scope};
+    pub use crate::identity::scopes::{LoginSize, SCOPES_MAX, Scopes, topic_reader};
     pub use crate::identity::topic_rules::{TopicRule, principal_with_rules};
     pub use crate::model::explanation::{Explanation, ExplanationStep};
     pub use crate::model::problem::RecentProblem;

@@ -59,6 +59,23 @@ fn outcomes(gateway: &Gateway, outcome: &str) -> f64 {
 }
 
 #[test]
+fn a_user_name_with_a_dot_is_one_word_of_the_default_scopes() {
+    let service = Receiver::with(|_| body(""));
+    let gateway = start(&service.url(), "");
+    for (user, expected) in
+        [("bob", [true, false]), ("bob.smith", [false, true]), ("bob/smith", [false, false])]
+    {
+        let client = gateway.http().password(user, "hunter2");
+        let topics = ["devices.bob.smith.state", "devices.bob%2Fsmith.state"];
+        assert_eq!(
+            topics.map(|topic| client.publish_json(topic, &json!(1)).status == 202),
+            expected,
+            "{user}"
+        );
+    }
+}
+
+#[test]
 fn every_protocol_asks_once_about_an_unknown_login() {
     let service = Receiver::with(|_| {
         claims(&json!({"sub": 7, "scope": "configure:vhost:* write:vhost:* read:vhost:*"}))

@@ -181,7 +181,9 @@ fn renewal_accepts_exactly_the_tokens_that_lose_no_right() {
         ("read:queue:a.x read:queue:a.y*", "read:queue:a.*", true),
         ("read:queue:a*b*c", "read:queue:a*c write:topic:t tag:monitoring", true),
         ("read:topic:a read:topic:a.*", "read:topic:a.#", true),
-        ("read:topic:a.#", "read:topic:a.* read:topic:a", true),
+        ("read:topic:a.#", "read:topic:a.* read:topic:a", false),
+        ("read:topic:a.b-* read:topic:a.c", "read:topic:a.*", true),
+        ("read:topic:a.*.c", "read:topic:a.*", false),
         ("read:queue:a", "read:queue:a@*", true),
         ("read:vhost:/", "read:queue:* read:topic:# read:exchange:**", true),
         ("read:queue:a read:queue:b", "read:queue:a read:queue:c", false),
@@ -216,7 +218,7 @@ fn hash_in_a_scope_matches_any_number_of_words() {
         ("#.z", &["z", "a.b.z"], &["az", "z.a"]),
         ("a.#.z", &["a.z", "a.b.c.z"], &["az", "a.bz"]),
         ("#", &["a", "a.b"], &[]),
-        ("a.*", &["a.b", "a.b.c"], &["a"]),
+        ("a.*", &["a.b"], &["a", "a.b.c"]),
         ("a.%23", &[], &["a", "a.b"]),
         ("a#", &[], &["a", "ab"]),
     ] {
@@ -252,9 +254,9 @@ fn topic_scope_allows_only_the_keys_of_its_topics() {
         }
         client.call(command, fields).map_err(|failure| assert_eq!(failure.code, "FORBIDDEN", "{key}")).is_ok()
     };
-    let bindings = ["a.b", "a.*", "a.*.#", "b.#", "a.#", "*.b", "#", "c.*"];
+    let bindings = ["a.b", "a.*", "a.*.#", "b.#", "b.*.#", "a.#", "*.b", "#", "c.*"];
     let allowed = bindings.map(|key| is_allowed("QUEUE_BIND", "amq.topic", key));
-    assert_eq!(allowed, [true, true, true, true, false, false, false, false]);
+    assert_eq!(allowed, [true, true, false, true, true, false, false, false, false]);
     assert_eq!(["a.b", "a.c"].map(|key| is_allowed("PUBLISH", "amq.topic", key)), [true, false]);
     assert!(!is_allowed("PUBLISH", "amq.direct", "a.b") && !is_allowed("QUEUE_BIND", "amq.direct", "a.b"));
 }

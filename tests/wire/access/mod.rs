@@ -20,6 +20,7 @@ mod patterns;
 mod pusher;
 mod rabbitmq;
 mod replies;
+mod scopes;
 mod table;
 mod topic_exchange;
 mod topic_rules;

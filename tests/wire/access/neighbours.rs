@@ -162,7 +162,8 @@ fn a_token_for_another_client_id_cannot_open_or_close_a_session_of_its_user() {
     let fixture = Fixture::populated_by(&jwt("ann", &scopes_of("alice"), 3600.0));
     let route = format!("POST /session/close/{}", id(&fixture, "$session"));
     let statuses = ["other", "alice"].map(|client| {
-        let scopes = format!("write:topic:eventmesh.agents/* read:topic:eventmesh.clients/client.{client}");
+        let scopes =
+            format!("write:topic:eventmesh.agents/agent.* read:topic:eventmesh.clients/client.{client}");
         let token = jwt("ann", &scopes, 3600.0);
         let body = json!({"clientId": "alice"});
         ["POST /session/open", &route]

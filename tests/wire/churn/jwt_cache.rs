@@ -59,10 +59,10 @@ fn estimate_covers_the_measured_size_of_each_kind_of_token() {
 #[test]
 fn tokens_with_large_logins_take_at_most_16_mib() {
     let gateway = start();
-    let claims = json!({"scope": scopes("write:topic:N.#.a.#.b.#.c.#", 20)});
+    let claims = json!({"scope": scopes("write:topic:N.#.a.#.b.#.c.#", 60)});
     let before = idle_bytes(&gateway);
     // Together, these logins would take about 24 MiB.
-    use_tokens(&gateway, "user", &claims, 300);
+    use_tokens(&gateway, "user", &claims, 400);
     let growth = idle_bytes(&gateway) - before;
     assert!((12.0 * MIB..16.0 * MIB).contains(&growth), "{growth} bytes");
     assert!((15.5 * MIB..16.0 * MIB).contains(&gateway.metric(CACHE_BYTES)));

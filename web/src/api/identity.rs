@@ -139,6 +139,9 @@ pub(super) struct UserBody {
     connections_max: Option<Option<u32>>,
     #[serde(default, deserialize_with = "nullable")]
     channels_max: Option<Option<u32>>,
+    /// Scopes in place of permissions, such as `read:topic:orders.#`. They replace the current ones, so `[]` removes them.
+    #[serde(default, deserialize_with = "nullable")]
+    scopes: Option<Option<Vec<String>>>,
     #[serde(default)]
     permissions: Vec<PermissionBody>,
     /// Topic rules in place of permissions. The shared rules follow them, so `[]` gives only those.
@@ -147,8 +150,16 @@ pub(super) struct UserBody {
 }
 
 async fn store_user(admin: Admin, Path(name): Path<String>, bytes: Bytes) -> ApiResult {
-    let UserBody { password, password_hash, tags, connections_max, channels_max, permissions, topic_rules } =
-        body(&bytes)?;
+    let UserBody {
+        password,
+        password_hash,
+        tags,
+        connections_max,
+        channels_max,
+        scopes,
+        permissions,
+        topic_rules,
+    } = body(&bytes)?;
     let password = match (password, password_hash) {
         (None, None) => Password::Keep,
         (None, Some(hash)) => Password::Hash(PasswordHash::parse(&hash)?),
@@ -166,7 +177,10 @@ async fn store_user(admin: Admin, Path(name): Path<String>, bytes: Bytes) -> Api
     for rule in topic_rules.iter().flatten().flatten() {
         warnings.check_topic_rule(rule);
     }
+    // One request may replace scopes with topic rules or permissions, so the old scopes go first.
+    changes.extend(scopes.is_some().then(|| Change::SetScopes { user: name.clone(), scopes: Vec::new() }));
     changes.extend(topic_rules.map(|rules| Change::SetTopicRules { user: name.clone(), rules }));
+    changes.extend(scopes.flatten().map(|scopes| Change::SetScopes { user: name.clone(), scopes }));
     for entry in permissions {
         entry.check(&name, &mut warnings);
         changes.push(Change::PutPermission { user: name.clone(), permission: entry.permission(&admin)? });
@@ -268,6 +282,9 @@ pub(super) struct TokenBody {
     name: String,
     #[serde(default)]
     tags: Vec<String>,
+    /// Scopes in place of permissions, such as `read:topic:orders.#`.
+    #[serde(default)]
+    scopes: Vec<String>,
     #[serde(default)]
     permissions: Vec<PermissionBody>,
     #[serde(default)]
@@ -285,9 +302,10 @@ pub(super) struct TokenWithSecret {
 }
 
 async fn create_token(admin: Admin, bytes: Bytes) -> ApiResult {
-    let TokenBody { name, tags, permissions, topic_permissions, expires_in_ms } = body(&bytes)?;
+    let TokenBody { name, tags, scopes, permissions, topic_permissions, expires_in_ms } = body(&bytes)?;
     let mut token = NewToken::new(name.clone());
     token.tags = tags;
+    token.scopes = scopes;
     token.expires_at_ms = expires_in_ms.map(|lifetime| now_ms().saturating_add(lifetime.get()));
     let mut warnings = Warnings::default();
     for entry in permissions {

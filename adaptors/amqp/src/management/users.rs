@@ -6,6 +6,7 @@ use framegate_adaptor_api::Cleanup;
 use framegate_management::identity::{
     Change, Directory, Password, PasswordHash, Permission, TopicPermission, User,
 };
+use serde::Deserialize as _;
 use serde_json::{Value, json};
 
 use super::error::{ApiError, ApiResult, changed, no_content};
@@ -15,6 +16,8 @@ use super::request::Call;
 
 /// The member that holds an Argon2 hash, which RabbitMQ cannot verify and ignores on import.
 const OWN_HASH: &str = "framegate_password_hash";
+/// The member that holds the scopes of a user, which RabbitMQ ignores too.
+const OWN_SCOPES: &str = "framegate_scopes";
 const DEFAULT_ALGORITHM: &str = "rabbit_password_hashing_sha256";
 
 pub(super) async fn whoami(call: Call) -> ApiResult {
@@ -34,8 +37,8 @@ pub(super) async fn get(call: Call) -> ApiResult {
 
 pub(super) async fn put(call: Call) -> ApiResult {
     let name = call.required("user")?;
-    let change = parse_user(name, Fields(&call.json()?))?;
-    let is_new = call.change(vec![change]).await?;
+    let changes = parse_user(name, Fields(&call.json()?))?;
+    let is_new = call.change(changes).await?;
     if is_new {
         call.caller.clean_up(name, false, Cleanup::Nothing).await?;
     }
@@ -50,7 +53,7 @@ pub(super) async fn delete(call: Call) -> ApiResult {
 }
 
 pub(super) async fn without_permissions(call: Call) -> ApiResult {
-    call.list(call.directory()?.users().filter(|user| user.permissions.is_empty()).map(user_row))
+    call.list(call.directory()?.users().filter(|user| user.has_no_access()).map(user_row))
 }
 
 /// Deletes all the users or none. Names that do not exist are skipped.
@@ -86,11 +89,14 @@ pub(super) fn user_row(user: &User) -> Value {
     if let Some(hash) = own {
         row[OWN_HASH] = hash.encode().into();
     }
+    if !user.scopes.is_empty() {
+        row[OWN_SCOPES] = json!(user.scopes);
+    }
     row
 }
 
-/// Reads a user. A password or tags that are absent keep their value.
-pub(super) fn parse_user(name: &str, fields: Fields<'_>) -> Result<Change, String> {
+/// Reads a user. A password, tags or scopes that are absent keep their value.
+pub(super) fn parse_user(name: &str, fields: Fields<'_>) -> Result<Vec<Change>, String> {
     let plain = fields.secret("password")?;
     let hash = fields.secret("password_hash")?;
     let is_given = |text: &&str| !text.is_empty();
@@ -112,7 +118,13 @@ pub(super) fn parse_user(name: &str, fields: Fields<'_>) -> Result<Change, Strin
         (None, None, None) if plain.is_some() || hash.is_some() => Password::None,
         (None, None, None) => Password::Keep,
     };
-    Ok(Change::PutUser { name: name.to_owned(), password, tags: fields.tags("tags")? })
+    let mut changes = vec![Change::PutUser { name: name.to_owned(), password, tags: fields.tags("tags")? }];
+    if let Some(scopes) = fields.get(OWN_SCOPES) {
+        let scopes = Vec::deserialize(scopes)
+            .map_err(|_| format!("invalid {OWN_SCOPES}: expected an array of strings"))?;
+        changes.push(Change::SetScopes { user: name.to_owned(), scopes });
+    }
+    Ok(changes)
 }
 
 /// The users and vhosts whose permissions are listed.

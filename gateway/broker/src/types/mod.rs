@@ -16,6 +16,7 @@ pub(crate) mod feed_event;
 pub(crate) mod fence;
 pub(crate) mod flow;
 pub(crate) mod footprint;
+pub(crate) mod glob;
 pub(crate) mod group;
 pub(crate) mod headers;
 pub(crate) mod history;

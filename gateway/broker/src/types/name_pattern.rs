@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::glob::Glob;
 use super::pcre;
 
 const TEXT_BYTES_MAX: usize = 4096;
@@ -17,10 +18,6 @@ const AUTOMATON_BYTES_MAX: usize = 256 * 1024;
 /// The limit on the instructions of a pattern that needs backtracking.
 const INSTRUCTIONS_MAX: usize = 8192;
 const BACKTRACKS_MAX: usize = 10_000;
-/// Each `#` of a binding key doubles the work of comparing it with globs.
-const HASH_WORDS_MAX: usize = 4;
-/// Stands for a wildcard. No name contains it, so only another wildcard matches it.
-const ANY_TEXT: &str = "\0";
 
 /// A PCRE-style regular expression that is searched for in a name. Cheap to clone.
 ///
@@ -41,8 +38,6 @@ pub struct NamePattern(Arc<Compiled>);
 
 struct Compiled {
     text: Box<str>,
-    /// For a pattern of globs, each glob with [`ANY_TEXT`] in place of its wildcards.
-    globs: Option<Box<[String]>>,
     /// A search leaves only caches behind, so a panic cannot expose a broken state.
     matcher: AssertUnwindSafe<Matcher>,
 }
@@ -51,8 +46,8 @@ enum Matcher {
     All,
     Exact(String),
     Prefix(String),
-    /// The literal parts of each glob. An automaton for many globs would exceed its size limit.
-    Globs(Vec<Vec<String>>),
+    /// An automaton for many globs would exceed its size limit.
+    Globs(Box<[Glob]>),
     /// From a [`Grant`](crate::Grant), whose dialect must not change.
     Lite(regex_lite::Regex),
     Regex(Box<fancy_regex::Regex>),
@@ -102,25 +97,18 @@ impl NamePattern {
         Ok(Self::with_matcher(text, Self::compile(text)?))
     }
 
-    /// Compiles a pattern for the names that equal one of `globs`. A glob is a list of literal parts, with
-    /// any text between two of them. Unlike other patterns, these are [compared](crate::Principal::covers) by
-    /// the names that they match.
+    /// Compiles a pattern for the names that one of `globs` matches. Unlike other patterns, these are
+    /// [compared](crate::Principal::covers) by the names that they match.
     ///
     /// # Errors
     /// The equivalent regular expression is longer than 32 KiB.
-    pub fn from_globs(globs: &[Vec<String>]) -> Result<Self, InvalidPattern> {
-        let mut sorted = BTreeSet::new();
-        let possible = globs.iter().filter(|parts| !parts.iter().any(|part| part.contains(ANY_TEXT)));
-        sorted.extend(possible.map(|parts| parts.join(ANY_TEXT)));
-        let globs: Box<[String]> = sorted.into_iter().collect();
-        let branches: Vec<String> = globs.iter().map(|glob| glob_to_regex(glob)).collect();
+    pub fn from_globs(globs: &[Glob]) -> Result<Self, InvalidPattern> {
+        if globs.iter().any(Glob::matches_all) {
+            return Ok(Self::with_matcher(".*", Matcher::All));
+        }
+        let sorted = BTreeSet::from_iter(globs.iter().filter(|glob| glob.is_possible()));
+        let branches: Vec<String> = sorted.iter().map(|glob| glob.to_regex()).collect();
         let text = match &branches[..] {
-            _ if globs
-                .iter()
-                .any(|glob| glob.starts_with(ANY_TEXT) && glob.replace(ANY_TEXT, "").is_empty()) =>
-            {
-                ".*".to_owned()
-            }
             [] => r"[^\s\S]".to_owned(),
             [only] => format!("^{only}$"),
             _ => format!("^(?:{})$", branches.join("|")),
@@ -128,43 +116,29 @@ impl NamePattern {
         if text.len() > GLOBS_BYTES_MAX {
             return Err(InvalidPattern::new(&text, format!("longer than {GLOBS_BYTES_MAX} bytes")));
         }
-        let parts = globs.iter().map(|glob| glob.split(ANY_TEXT).map(str::to_owned).collect::<Vec<_>>());
-        let matcher = Matcher::without_regex(&text).unwrap_or_else(|| Matcher::Globs(parts.collect()));
-        let matcher = AssertUnwindSafe(matcher);
-        Ok(Self(Arc::new(Compiled { text: text.into(), globs: Some(globs), matcher })))
+        Ok(Self::with_matcher(&text, Matcher::Globs(sorted.into_iter().cloned().collect())))
     }
 
-    /// Returns the literal parts of each glob, if the pattern is made [of globs](Self::from_globs).
-    pub(crate) fn globs(&self) -> Option<impl Iterator<Item = impl Iterator<Item = &str>>> {
-        Some(self.0.globs.as_ref()?.iter().map(|glob| glob.split(ANY_TEXT)))
+    /// Returns the globs of a pattern that is made [of them](Self::from_globs), unless it matches every name.
+    pub(crate) fn globs(&self) -> Option<&[Glob]> {
+        if let Matcher::Globs(globs) = &*self.0.matcher { Some(globs) } else { None }
     }
 
     /// Returns whether this pattern certainly matches every name that `other` does.
     pub(crate) fn covers(&self, other: &Self) -> bool {
-        match (&self.0.globs, &other.0.globs) {
-            _ if self == other || self.matches_all() => true,
-            (Some(_), Some(theirs)) => theirs.iter().all(|glob| self.is_match(glob)),
-            _ => false,
-        }
+        self == other || self.matches_all() || other.globs().is_some_and(|theirs| self.covers_globs(theirs))
     }
 
     /// Returns whether this pattern certainly matches every key that a topic exchange's binding key does.
     pub(crate) fn covers_binding(&self, key: &str) -> bool {
-        if self.matches_all() {
-            return true;
-        }
-        if self.0.globs.is_none() || key.split('.').filter(|word| *word == "#").count() > HASH_WORDS_MAX {
-            return false;
-        }
-        let mut globs: Vec<Vec<&str>> = vec![Vec::new()];
-        for word in key.split('.') {
-            let without = if word == "#" { globs.clone() } else { Vec::new() };
-            for words in &mut globs {
-                words.push(if matches!(word, "*" | "#") { ANY_TEXT } else { word });
-            }
-            globs.extend(without);
-        }
-        globs.iter().all(|words| self.is_match(&words.join(".")))
+        let read_word =
+            |word: &str| if word == "*" { Glob::within_word(["", ""]) } else { Glob::literal(word) };
+        self.matches_all()
+            || Glob::of_topic_pattern(key, read_word).is_some_and(|globs| self.covers_globs(&globs))
+    }
+
+    fn covers_globs(&self, theirs: &[Glob]) -> bool {
+        self.globs().is_some_and(|ours| theirs.iter().all(|glob| ours.iter().any(|own| own.covers(glob))))
     }
 
     /// Returns the equivalent glob of a pattern that only requires a prefix, such as `^rooms\..*$`.
@@ -181,7 +155,7 @@ impl NamePattern {
                 _ => return None,
             }
         };
-        Self::from_globs(&[vec![prefix, String::new()]]).ok()
+        Self::from_globs(&[Glob::with_any_text([&prefix, ""])]).ok()
     }
 
     fn compile(text: &str) -> Result<Matcher, InvalidPattern> {
@@ -210,7 +184,7 @@ impl NamePattern {
     }
 
     fn with_matcher(text: &str, matcher: Matcher) -> Self {
-        Self(Arc::new(Compiled { text: text.into(), globs: None, matcher: AssertUnwindSafe(matcher) }))
+        Self(Arc::new(Compiled { text: text.into(), matcher: AssertUnwindSafe(matcher) }))
     }
 
     /// Returns the pattern as it was given.
@@ -226,7 +200,7 @@ impl NamePattern {
             Matcher::All => true,
             Matcher::Exact(literal) => name == literal,
             Matcher::Prefix(literal) => name.starts_with(literal.as_str()),
-            Matcher::Globs(globs) => globs.iter().any(|parts| glob_matches(parts, name)),
+            Matcher::Globs(globs) => globs.iter().any(|glob| glob.matches(name)),
             Matcher::Lite(regex) => regex.is_match(name),
             Matcher::Regex(regex) => regex.is_match(name).unwrap_or(false),
         }
@@ -276,24 +250,6 @@ impl Matcher {
             }
         }
     }
-}
-
-fn glob_matches(parts: &[String], name: &str) -> bool {
-    let [first, middle @ .., last] = parts else { return parts == [name] };
-    let inner = name.strip_prefix(first.as_str()).and_then(|rest| rest.strip_suffix(last.as_str()));
-    let find = |rest, part: &String| Some(str::split_once(rest, part.as_str())?.1);
-    inner.is_some_and(|inner| middle.iter().try_fold(inner, find).is_some())
-}
-
-fn glob_to_regex(glob: &str) -> String {
-    let mut regex = String::with_capacity(glob.len());
-    for c in glob.chars() {
-        if r"\.+*?()|[]{}^$".contains(c) {
-            regex.push('\\');
-        }
-        regex.push(c);
-    }
-    regex.replace(ANY_TEXT, ".*")
 }
 
 impl From<regex_lite::Regex> for NamePattern {

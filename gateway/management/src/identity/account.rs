@@ -10,6 +10,7 @@ use super::GUEST;
 use super::change::IdentityError;
 use super::model::{Permission, Token, TopicPermission, User};
 use super::password::digest;
+use super::scopes::account::principal_with_scopes;
 use super::topic_rules::{TopicRule, principal_with_rules};
 
 /// The account id of a configured user. Zero is that of a user whom release 0.1.1 has stored.
@@ -53,11 +54,13 @@ impl UserAccount {
 
     pub(super) fn principal(&self) -> &Principal {
         self.principal.get_or_init(|| {
-            let User { name, tags, permissions, topic_permissions, max_connections, .. } = &*self.user;
+            let User { name, tags, scopes, permissions, topic_permissions, max_connections, .. } =
+                &*self.user;
             // Rules that have become too large together with the shared ones allow nothing.
             let with_rules = |own: &Vec<String>| compile_rules(name, tags, own, &self.shared_rules).ok();
             let principal = self.user.topic_rules.as_ref().and_then(with_rules);
-            let principal = principal.unwrap_or_else(|| compile(name, tags, permissions, topic_permissions));
+            let principal =
+                principal.unwrap_or_else(|| compile(name, tags, scopes, permissions, topic_permissions));
             let mut principal = principal.with_account(self.user.created_at_ms);
             if let Some(max) = *max_connections {
                 principal = principal.with_connections_max(max);
@@ -92,8 +95,9 @@ impl TokenAccount {
 
     pub(super) fn principal(&self) -> &Principal {
         self.principal.get_or_init(|| {
-            let Token { name, tags, permissions, topic_permissions, expires_at_ms, .. } = &self.token;
-            let principal = compile(name, tags, permissions, topic_permissions).with_account(self.id());
+            let Token { name, tags, scopes, permissions, topic_permissions, expires_at_ms, .. } = &self.token;
+            let principal =
+                compile(name, tags, scopes, permissions, topic_permissions).with_account(self.id());
             match *expires_at_ms {
                 Some(at) => principal.with_expiry_ms(at),
                 None => principal,
@@ -131,10 +135,16 @@ pub(super) fn compile_rules(
 fn compile(
     name: &str,
     tags: &[String],
+    scopes: &[String],
     permissions: &[Permission],
     topic_permissions: &[TopicPermission],
 ) -> Principal {
     let to_name = |text: &str| Name::new(text).unwrap_or_default();
+    let tags = tags.iter().map(|tag| to_name(tag)).collect();
+    // Release 0.1.4 drops the scopes of an entry that it changes, so no entry has both.
+    if !scopes.is_empty() {
+        return principal_with_scopes(to_name(name), tags, scopes);
+    }
     let pattern = |text: &str| NamePattern::new(text).ok().filter(|_| !text.is_empty());
     let grants = permissions.iter().map(|Permission { vhost, configure, write, read }| {
         VhostGrant::new(to_name(vhost), AccessRules::new(pattern(configure), pattern(write), pattern(read)))
@@ -142,6 +152,5 @@ fn compile(
     let topic_grants = topic_permissions.iter().map(|TopicPermission { vhost, exchange, write, read }| {
         TopicGrant::with_patterns(to_name(vhost), to_name(exchange), pattern(write), pattern(read))
     });
-    Principal::with_grants(to_name(name), tags.iter().map(|tag| to_name(tag)).collect(), grants.collect())
-        .with_topic_grants(topic_grants.collect())
+    Principal::with_grants(to_name(name), tags, grants.collect()).with_topic_grants(topic_grants.collect())
 }

@@ -137,6 +137,27 @@ pub enum Change {
         /// The user's own rules, which the shared ones follow. `None` removes both.
         rules: Option<Vec<String>>,
     },
+    /// Gives a user scopes in place of permissions.
+    SetScopes {
+        /// The user.
+        user: String,
+        /// The new scopes. An empty list removes them.
+        scopes: Vec<String>,
+    },
+    /// Adds to the scopes of a user.
+    AddScopes {
+        /// The user.
+        user: String,
+        /// The further scopes.
+        scopes: Vec<String>,
+    },
+    /// Gives a token scopes in place of permissions.
+    SetTokenScopes {
+        /// The token's name.
+        name: String,
+        /// The new scopes.
+        scopes: Vec<String>,
+    },
 }
 
 /// The password in [`Change::PutUser`].
@@ -176,6 +197,10 @@ pub struct NewToken {
     pub name: String,
     /// Tags such as `monitoring`.
     pub tags: Vec<String>,
+    /// The scopes that the token has in place of permissions. They travel as a [`Change::SetTokenScopes`], which an
+    /// owner of release 0.1.4 refuses. It would ignore this field.
+    #[serde(skip)]
+    pub scopes: Vec<String>,
     /// At most one entry per vhost.
     pub permissions: Vec<Permission>,
     /// At most one entry per exchange.
@@ -210,7 +235,7 @@ pub enum Outcome {
 pub struct Batch {
     pub(super) actor: String,
     pub(super) changes: Vec<Change>,
-    /// A token to create, with the digest of its secret.
+    /// A token to create before the changes, with the digest of its secret.
     pub(super) token: Option<(NewToken, String)>,
 }
 

@@ -55,12 +55,13 @@ impl Configured {
             Password::Hash(hash) => (Some(hash.clone()), None),
             _ => (None, None),
         };
-        let (name, tags) = describe(&principal);
+        let (name, tags, scopes) = describe(&principal);
         let user = User {
             name: name.clone(),
             source: Source::Config,
             tags,
             password,
+            scopes,
             permissions,
             topic_permissions,
             topic_rules: principal.topic_rules().map(<[String]>::to_vec),
@@ -94,14 +95,23 @@ impl Configured {
         permissions: Vec<Permission>,
         topic_permissions: Vec<TopicPermission>,
     ) {
-        let (name, tags) = describe(&principal);
-        let token =
-            Token { name, source: Source::Config, tags, permissions, topic_permissions, ..Token::default() };
+        let (name, tags, scopes) = describe(&principal);
+        let token = Token {
+            name,
+            source: Source::Config,
+            tags,
+            scopes,
+            permissions,
+            topic_permissions,
+            ..Token::default()
+        };
         self.tokens.push(Arc::new(TokenAccount::new(token, &digest(secret), Some(principal))));
         self.requires_login = true;
     }
 }
 
-fn describe(principal: &Principal) -> (String, Vec<String>) {
-    (principal.name().to_string(), principal.tags().iter().map(Name::to_string).collect())
+/// Returns the name, the tags and the scopes.
+fn describe(principal: &Principal) -> (String, Vec<String>, Vec<String>) {
+    let tags = principal.tags().iter().map(Name::to_string).collect();
+    (principal.name().to_string(), tags, principal.scopes().unwrap_or_default().to_vec())
 }

@@ -17,6 +17,7 @@ use super::model::{Permission, Source, Token, TopicPermission, User, Vhost};
 use super::password::PasswordHash;
 use super::records::{Records, TokenRecord, VhostDeletion, VhostRecord};
 use super::revocations::{self, Cutoff};
+use super::scopes::account::{checked_scopes, vhost_of_scope};
 use super::totals::Totals;
 use super::{ADMINISTRATOR, ANY_VHOST, GUEST, JWT_USER_PREFIX};
 
@@ -43,10 +44,10 @@ pub(super) fn apply(directory: &Directory, batch: &Batch, now_ms: u64) -> Result
     if batch.actor == GUEST && !directory.has_credentials() && needs_stored_guest(batch) {
         editor.store_guest()?;
     }
-    let outcomes = batch.changes.iter().map(|change| editor.apply(change)).collect::<Result<_>>()?;
     if let Some((token, digest)) = &batch.token {
         editor.create_token(token, digest, now_ms)?;
     }
+    let outcomes = batch.changes.iter().map(|change| editor.apply(change)).collect::<Result<_>>()?;
     let Editor { mut records, revision, .. } = editor;
     records.settings.requires_login |= !records.users.is_empty() || !records.tokens.is_empty();
     let totals = directory.totals.updated(&directory.configured, &directory.records, &records);
@@ -68,6 +69,7 @@ fn needs_stored_guest(batch: &Batch) -> bool {
             Change::PutUser { .. } => is_needed = true,
             Change::PutPermission { user, .. }
             | Change::PutTopicPermission { user, .. }
+            | Change::SetScopes { user, .. }
             | Change::SetMaxConnections { user, .. }
             | Change::SetMaxChannels { user, .. } => is_needed |= user == GUEST,
             _ => {}
@@ -108,9 +110,15 @@ impl Editor<'_> {
                 Ok(Outcome::Updated)
             }
             Change::SetTopicRules { user, rules } => self.set_topic_rules(user, rules.as_deref()),
+            Change::SetScopes { user, scopes } => self.set_scopes(user, scopes),
+            Change::AddScopes { user, scopes } => {
+                let all = [&self.user(user)?.scopes[..], scopes].concat();
+                self.set_scopes(user, &all)
+            }
+            Change::SetTokenScopes { name, scopes } => self.set_token_scopes(name, scopes),
             Change::PutPermission { user, permission } => {
                 self.check_permission(permission)?;
-                Ok(put_permission(&mut self.user_without_rules(user)?.permissions, permission))
+                Ok(put_permission(&mut self.user_for_permissions(user)?.permissions, permission))
             }
             Change::DeletePermission { user, vhost } => {
                 let removed = remove(&mut self.user(user)?.permissions, |entry| entry.vhost == *vhost);
@@ -118,7 +126,7 @@ impl Editor<'_> {
             }
             Change::PutTopicPermission { user, permission } => {
                 self.check_topic_permission(permission)?;
-                Ok(put_topic_permission(&mut self.user_without_rules(user)?.topic_permissions, permission))
+                Ok(put_topic_permission(&mut self.user_for_permissions(user)?.topic_permissions, permission))
             }
             Change::DeleteTopicPermissions { user, vhost, exchange } => {
                 let removed = remove(&mut self.user(user)?.topic_permissions, |entry| {
@@ -187,7 +195,7 @@ impl Editor<'_> {
     }
 
     /// Returns a stored user who may get permissions.
-    fn user_without_rules(&mut self, name: &str) -> Result<&mut User> {
+    fn user_for_permissions(&mut self, name: &str) -> Result<&mut User> {
         let user = self.user(name)?;
         if user.topic_rules.is_some() {
             let message = format!(
@@ -195,7 +203,55 @@ impl Editor<'_> {
             );
             return Err(IdentityError::Conflict(message));
         }
+        check_no_scopes(user, "permissions")?;
         Ok(user)
+    }
+
+    fn set_scopes(&mut self, name: &str, scopes: &[String]) -> Result<Outcome> {
+        let scopes = self.checked_scopes(name, scopes)?;
+        let user = self.user(name)?;
+        let others = [
+            (!user.permissions.is_empty(), "permissions", "permissions clear"),
+            (!user.topic_permissions.is_empty(), "topic permissions", "topic-permissions clear"),
+            (user.topic_rules.is_some(), "topic rules", "users set-topic-rules --clear"),
+        ];
+        if let Some((_, other, command)) =
+            others.into_iter().find(|(is_set, ..)| *is_set && !scopes.is_empty())
+        {
+            return Err(IdentityError::Conflict(format!(
+                "user {name:?} has {other}, which cannot be combined with scopes; use only one of the two, and remove \
+                 stored {other} with `framegate {command}`"
+            )));
+        }
+        user.scopes = scopes;
+        Ok(Outcome::Updated)
+    }
+
+    fn set_token_scopes(&mut self, name: &str, scopes: &[String]) -> Result<Outcome> {
+        let scopes = self.checked_scopes(name, scopes)?;
+        let mut record =
+            TokenRecord::clone(self.records.tokens.get(name).ok_or_else(|| self.missing_token(name))?);
+        if !record.token.permissions.is_empty() || !record.token.topic_permissions.is_empty() {
+            return Err(IdentityError::Conflict(format!(
+                "the scopes of token {name:?} cannot be combined with permissions or topic permissions; use only one of the two"
+            )));
+        }
+        record.token.scopes = scopes;
+        self.records.tokens.insert(name.into(), Arc::new(record));
+        Ok(Outcome::Updated)
+    }
+
+    fn checked_scopes(&self, name: &str, scopes: &[String]) -> Result<Vec<String>> {
+        let scopes = checked_scopes(name, scopes).map_err(IdentityError::Invalid)?;
+        for scope in &scopes {
+            if let Some(vhost) = vhost_of_scope(name, scope)
+                && let Err(error) = self.check_vhost(&vhost)
+            {
+                let reason = format!("{error}; add it first, or write %40 for an @ in a name");
+                return Err(IdentityError::invalid("scope", scope, reason));
+            }
+        }
+        Ok(scopes)
     }
 
     fn set_topic_rules(&mut self, name: &str, rules: Option<&[String]>) -> Result<Outcome> {
@@ -211,6 +267,9 @@ impl Editor<'_> {
         if rules.is_some() && !(user.permissions.is_empty() && user.topic_permissions.is_empty()) {
             let message = format!("user {name:?} has permissions, which cannot be combined with topic rules");
             return Err(IdentityError::Conflict(message));
+        }
+        if rules.is_some() {
+            check_no_scopes(user, "topic rules")?;
         }
         user.topic_rules = rules.map(<[String]>::to_vec);
         Ok(Outcome::Updated)
@@ -246,7 +305,7 @@ impl Editor<'_> {
     }
 
     fn create_token(&mut self, new: &NewToken, digest: &str, now_ms: u64) -> Result<()> {
-        let NewToken { name, tags, permissions, topic_permissions, expires_at_ms } = new;
+        let NewToken { name, tags, permissions, topic_permissions, expires_at_ms, .. } = new;
         self.check_login_name("token name", name)?;
         if self.has_configured_token(name) {
             return Err(IdentityError::Conflict(format!("token {name:?} exists already")));
@@ -375,23 +434,32 @@ impl Editor<'_> {
         }
         let time_ms = self.now_ms.max(created_at_ms + 1);
         deletions.push(VhostDeletion { name: name.into(), revision: self.revision, time_ms });
-        let mentions = |objects: &[Permission], keys: &[TopicPermission]| {
-            objects.iter().any(|entry| entry.vhost == name) || keys.iter().any(|entry| entry.vhost == name)
-        };
+        // A later vhost of this name must not inherit any access.
+        let is_for_vhost =
+            |account: &str, scope: &String| vhost_of_scope(account, scope).is_some_and(|own| own == name);
+        let mentions =
+            |account: &str, scopes: &[String], objects: &[Permission], keys: &[TopicPermission]| {
+                scopes.iter().any(|scope| is_for_vhost(account, scope))
+                    || objects.iter().any(|entry| entry.vhost == name)
+                    || keys.iter().any(|entry| entry.vhost == name)
+            };
         let strip = |objects: &mut Vec<Permission>, keys: &mut Vec<TopicPermission>| {
             objects.retain(|entry| entry.vhost != name);
             keys.retain(|entry| entry.vhost != name);
         };
         for (key, user) in self.records.users.clone().iter() {
-            if mentions(&user.permissions, &user.topic_permissions) {
+            if mentions(key, &user.scopes, &user.permissions, &user.topic_permissions) {
                 let mut user = User::clone(user);
+                user.scopes.retain(|scope| !is_for_vhost(key, scope));
                 strip(&mut user.permissions, &mut user.topic_permissions);
                 self.records.users.insert(Arc::clone(key), Arc::new(user));
             }
         }
         for (key, record) in self.records.tokens.clone().iter() {
-            if mentions(&record.token.permissions, &record.token.topic_permissions) {
+            if mentions(key, &record.token.scopes, &record.token.permissions, &record.token.topic_permissions)
+            {
                 let mut record = TokenRecord::clone(record);
+                record.token.scopes.retain(|scope| !is_for_vhost(key, scope));
                 strip(&mut record.token.permissions, &mut record.token.topic_permissions);
                 self.records.tokens.insert(Arc::clone(key), Arc::new(record));
             }
@@ -446,6 +514,18 @@ impl Editor<'_> {
         }
         Ok(())
     }
+}
+
+/// Refuses to give `other` rights to a user who has scopes.
+fn check_no_scopes(user: &User, other: &str) -> Result<()> {
+    if user.scopes.is_empty() {
+        return Ok(());
+    }
+    Err(IdentityError::Conflict(format!(
+        "user {:?} has scopes, which cannot be combined with {other}; use only one of the two, and change or remove \
+         stored scopes with `framegate users set-scopes`",
+        user.name
+    )))
 }
 
 /// Sorts `*` last, because the first entry that fits a vhost applies.

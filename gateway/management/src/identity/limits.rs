@@ -12,7 +12,7 @@ pub(super) const VHOSTS_MAX: usize = 10_000;
 pub(super) const VHOST_DELETIONS_MAX: usize = 256;
 /// Internal: the newest deletions of users and tokens that are kept for shards that have yet to apply them.
 pub(super) const ACCOUNT_DELETIONS_MAX: usize = 256;
-/// The permissions and topic permissions of all stored users and tokens together.
+/// The scopes, permissions and topic permissions of all stored users and tokens together.
 pub(super) const PERMISSIONS_MAX: usize = 100_000;
 /// JWT users that are revoked in one vhost at the same time.
 pub(super) const VHOST_REVOCATIONS_MAX: usize = 10_000;
@@ -24,6 +24,10 @@ pub(super) const TAGS_MAX: usize = 32;
 pub(super) const DESCRIPTION_BYTES_MAX: usize = 4096;
 /// The length of all topic rules of one stored user.
 pub(super) const TOPIC_RULES_BYTES_MAX: usize = 16 * 1024;
+/// The length of all scopes of one user or token.
+pub(super) const ACCOUNT_SCOPES_BYTES_MAX: usize = 16 * 1024;
+/// The memory of the compiled scopes of one user or token. Each named vhost repeats the scopes for all vhosts.
+pub(super) const COMPILED_SCOPES_BYTES_MAX: usize = 1024 * 1024;
 /// The length of a password.
 pub(super) const PASSWORD_BYTES_MAX: usize = 4096;
 

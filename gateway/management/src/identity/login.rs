@@ -98,7 +98,10 @@ impl LoginValidator for Validator {
 
     fn current_rights(&self, principal: &Principal) -> Option<Principal> {
         let directory = self.identity.upgrade()?.directory();
-        match self.basis {
+        match &self.basis {
+            Basis::Token { digest } => {
+                directory.token_with_digest(digest).map(|account| account.principal().clone())
+            }
             Basis::User { .. } => {
                 directory.account(principal.name()).map(|account| account.principal().clone())
             }

@@ -19,6 +19,7 @@ mod mosquitto_hash;
 mod password;
 mod records;
 pub(crate) mod revocations;
+pub(crate) mod scopes;
 mod service;
 pub(crate) mod topic_rules;
 mod totals;

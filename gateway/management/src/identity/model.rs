@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::ANY_VHOST;
 use super::password::PasswordHash;
+use super::scopes::account::stored;
 
 /// Where an entry is defined.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,6 +53,9 @@ pub struct User {
     /// Release 0.1.3 ignores them, and so gives the user no access.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) topic_rules: Option<Vec<String>>,
+    /// The scopes that the user has in place of permissions.
+    #[serde(default, skip_serializing_if = "Vec::is_empty", with = "stored")]
+    pub scopes: Vec<String>,
     /// Distinguishes the user from earlier ones of its name. Zero if it is the built-in guest, or was
     /// written by release 0.1.1. All configured users have one fixed value.
     #[serde(default)]
@@ -63,6 +67,12 @@ impl User {
     #[must_use]
     pub fn permission(&self, vhost: &str) -> Option<&Permission> {
         self.permissions.iter().find(|entry| entry.vhost == vhost || entry.vhost == ANY_VHOST)
+    }
+
+    /// Returns whether the user has neither scopes, permissions nor topic rules.
+    #[must_use]
+    pub fn has_no_access(&self) -> bool {
+        self.scopes.is_empty() && self.permissions.is_empty() && self.topic_rules.is_none()
     }
 }
 
@@ -80,6 +90,9 @@ pub struct Token {
     pub permissions: Vec<Permission>,
     /// Restrictions on routing keys.
     pub topic_permissions: Vec<TopicPermission>,
+    /// The scopes that the token has in place of permissions.
+    #[serde(default, skip_serializing_if = "Vec::is_empty", with = "stored")]
+    pub scopes: Vec<String>,
     /// When a stored token was created, in ms since the Unix epoch.
     pub created_at_ms: Option<u64>,
     /// When the token expires, in ms since the Unix epoch.

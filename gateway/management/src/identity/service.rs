@@ -182,8 +182,12 @@ impl Identity {
     /// As for [`apply`](Self::apply).
     pub async fn create_token(&self, actor: &Principal, token: NewToken) -> Result<String, IdentityError> {
         let secret = generate_secret();
+        let mut changes = Vec::new();
+        if !token.scopes.is_empty() {
+            changes.push(Change::SetTokenScopes { name: token.name.clone(), scopes: token.scopes.clone() });
+        }
         let token = Some((token, digest(&secret)));
-        self.submit(Batch { actor: actor.name().to_string(), changes: Vec::new(), token }).await?;
+        self.submit(Batch { actor: actor.name().to_string(), changes, token }).await?;
         Ok(secret)
     }
 

@@ -5,10 +5,11 @@ use super::configured::Configured;
 use super::model::{Token, User};
 use super::password::PasswordHash;
 use super::records::Records;
+use super::scopes::account::has_tag;
 
 #[derive(Clone, Copy, Default)]
 pub(super) struct Totals {
-    /// The permissions and topic permissions of the stored users and tokens.
+    /// The scopes, permissions and topic permissions of the stored users and tokens.
     pub(super) permissions: usize,
     /// The administrators who have a password or a token that does not expire.
     pub(super) administrators: usize,
@@ -46,16 +47,20 @@ impl Totals {
 
     fn of_user(user: &User) -> Self {
         Self {
-            permissions: user.permissions.len() + user.topic_permissions.len(),
-            administrators: usize::from(user.password.is_some() && is_administrator(&user.tags)),
+            permissions: user.scopes.len() + user.permissions.len() + user.topic_permissions.len(),
+            administrators: usize::from(
+                user.password.is_some() && is_administrator(&user.name, &user.tags, &user.scopes),
+            ),
             slow_hashes: usize::from(user.password.as_ref().is_some_and(PasswordHash::is_slow)),
         }
     }
 
     fn of_token(token: &Token) -> Self {
         Self {
-            permissions: token.permissions.len() + token.topic_permissions.len(),
-            administrators: usize::from(token.expires_at_ms.is_none() && is_administrator(&token.tags)),
+            permissions: token.scopes.len() + token.permissions.len() + token.topic_permissions.len(),
+            administrators: usize::from(
+                token.expires_at_ms.is_none() && is_administrator(&token.name, &token.tags, &token.scopes),
+            ),
             slow_hashes: 0,
         }
     }
@@ -71,6 +76,6 @@ impl Totals {
     }
 }
 
-fn is_administrator(tags: &[String]) -> bool {
-    tags.iter().any(|tag| tag == ADMINISTRATOR)
+fn is_administrator(name: &str, tags: &[String], scopes: &[String]) -> bool {
+    tags.iter().any(|tag| tag == ADMINISTRATOR) || has_tag(name, scopes, ADMINISTRATOR)
 }

@@ -22,6 +22,9 @@ pub struct UserEntry {
     pub connections_max: Option<u32>,
     /// The user's channel limit.
     pub channels_max: Option<u32>,
+    /// The scopes that the user has in place of permissions. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub scopes: Vec<String>,
     /// The user's topic rules, followed by the shared ones. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub topic_rules: Vec<String>,
@@ -39,6 +42,7 @@ impl From<&User> for UserEntry {
             has_password: user.password.is_some(),
             connections_max: user.max_connections,
             channels_max: user.max_channels,
+            scopes: user.scopes.clone(),
             topic_rules: user.topic_rules.clone().unwrap_or_default(),
             own_topic_rules: user.topic_rules.clone().filter(|_| user.source == Source::Stored),
         }
@@ -57,6 +61,9 @@ pub struct TokenEntry {
     /// `config` for an entry of the configuration file, and otherwise `stored`.
     #[cfg_attr(feature = "schema", schemars(extend("enum" = ["config", "stored"])))]
     pub source: String,
+    /// The scopes that the token has in place of permissions. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub scopes: Vec<String>,
     /// The token's permissions.
     pub permissions: Vec<Permission>,
     /// The token's topic permissions.
@@ -73,6 +80,7 @@ impl From<&Token> for TokenEntry {
             name: token.name.clone(),
             tags: token.tags.clone(),
             source: token.source.as_str().to_owned(),
+            scopes: token.scopes.clone(),
             permissions: token.permissions.clone(),
             topic_permissions: token.topic_permissions.clone(),
             created_at_ms: token.created_at_ms,

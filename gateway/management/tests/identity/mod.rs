@@ -4,6 +4,7 @@ mod changes;
 mod growth;
 mod logins;
 mod patterns;
+mod scopes;
 mod vhosts;
 
 use std::sync::Arc;

@@ -5,11 +5,13 @@ use framegate_broker::{Grant, Name, NamePattern, Principal, TopicGrant};
 use framegate_management::identity::{
     Configured, JWT_USER_PREFIX, Password, PasswordHash, Permission, TopicPermission,
 };
-use framegate_management::internal::{TopicRule, principal_with_rules};
+use framegate_management::internal::{
+    Scopes, TopicRule, principal_with_rules, principal_with_scopes, topic_reader,
+};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-use super::jwt::{JwtSettings, LoginService, topic_reader};
+use super::jwt::{JwtSettings, LoginService};
 use crate::config::{
     AuthSection, ConfigError, Origins, PermissionSection, TopicPermissionSection, read_secret,
 };
@@ -71,7 +73,9 @@ impl AuthSettings {
                 }
             };
             let entry = Entry { path, origins, objects: &user.permissions, keys: &user.topic_permissions };
-            let mut principal = entry.principal(&user.name, &user.tags)?;
+            let mut principal = entry.principal(&user.name, &user.tags, &user.scopes)?;
+            // A separate entry keeps the digest of the accounts without scopes equal to that of release 0.1.4.
+            users.extend((!user.scopes.is_empty()).then(|| json!([user.name, user.scopes])));
             if let Some(rules) = &user.topic_rules {
                 // A separate entry keeps the digest of other users equal to that of release 0.1.3.
                 users.push(json!([user.name, rules, auth.topic_rules]));
@@ -103,7 +107,8 @@ impl AuthSettings {
             let secret = read_secret(&token.token.0, token.token_file.as_deref(), &file_key, origins)?;
             tokens.push(json!([token.name, secret, token.tags, token.permissions, token.topic_permissions]));
             let entry = Entry { path, origins, objects: &token.permissions, keys: &token.topic_permissions };
-            let principal = entry.principal(&token.name, &token.tags)?;
+            let principal = entry.principal(&token.name, &token.tags, &token.scopes)?;
+            tokens.extend((!token.scopes.is_empty()).then(|| json!([token.name, secret, token.scopes])));
             configured.add_token(principal, &secret, entry.permissions(), entry.topic_permissions());
         }
 
@@ -165,7 +170,13 @@ struct Entry<'a> {
 }
 
 impl Entry<'_> {
-    fn principal(&self, name: &str, tags: &[String]) -> Result<Principal, ConfigError> {
+    fn principal(&self, name: &str, tags: &[String], scopes: &[String]) -> Result<Principal, ConfigError> {
+        let tags = tags.iter().map(|tag| self.name(tag, &self.path)).collect::<Result<_, _>>()?;
+        let name = self.name(name, &self.path)?;
+        if !scopes.is_empty() {
+            let scopes = Vec::from_iter(Scopes::split(scopes, "").map(str::to_owned));
+            return Ok(principal_with_scopes(name, tags, &scopes));
+        }
         let mut grants = Vec::new();
         for (index, permission) in self.objects.iter().enumerate() {
             let key = format!("{}.permissions[{index}]", self.path);
@@ -186,8 +197,7 @@ impl Entry<'_> {
                 self.key_pattern(&permission.read, &key)?,
             ));
         }
-        let tags = tags.iter().map(|tag| self.name(tag, &self.path)).collect::<Result<_, _>>()?;
-        Ok(Principal::new(self.name(name, &self.path)?, tags, grants).with_topic_grants(topic_grants))
+        Ok(Principal::new(name, tags, grants).with_topic_grants(topic_grants))
     }
 
     fn permissions(&self) -> Vec<Permission> {

@@ -1,6 +1,7 @@
 //! `framegate permissions` and `topic-permissions`.
 
 use clap::{ArgGroup, Args, Subcommand};
+use framegate_management::internal::vhost_of_scope;
 use framegate_management::{PermissionEntry, TopicPermissionEntry, UserEntry};
 use serde_json::{Value, json};
 
@@ -22,6 +23,8 @@ const PERMISSIONS: &Columns<PermissionEntry> = &[
     ("write", |entry| json!(entry.write), Pattern),
     ("read", |entry| json!(entry.read), Pattern),
 ];
+const SCOPES: &Columns<UserEntry> =
+    &[("user", |user| json!(user.name), Left), ("scopes", |user| scope_list(&user.scopes), Left)];
 const TOPIC_RULES: &Columns<UserEntry> =
     &[("user", |user| json!(user.name), Left), ("topic rules", |user| json!(user.topic_rules), Left)];
 const TOPIC_PERMISSIONS: &Columns<TopicPermissionEntry> = &[
@@ -91,13 +94,16 @@ impl Grants {
     }
 }
 
-// The tags and permissions with which a user or token is created.
+// The tags, and the scopes or permissions, with which a user or token is created.
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("access").multiple(true).args(["tags", "all", "configure", "write", "read"])))]
 pub(super) struct InitialAccess {
     /// Role in the management APIs. May be repeated.
     #[arg(long = "tag", value_name = "TAG", value_parser = TAGS, ignore_case = true)]
     tags: Vec<String>,
+    /// What the login may do, such as 'read:topic:orders.#'. Append @VHOST for another vhost than /. May be repeated.
+    #[arg(long = "scope", value_name = "SCOPE", conflicts_with_all = ["all", "configure", "write", "read", "vhost"])]
+    scopes: Vec<String>,
     #[command(flatten)]
     grants: Grants,
     /// Vhost to grant access to, or `*` for all [default with a pattern: FRAMEGATE_VHOST, or /].
@@ -107,7 +113,7 @@ pub(super) struct InitialAccess {
 
 impl InitialAccess {
     pub(super) fn is_empty(&self) -> bool {
-        self.tags.is_empty() && self.grants == Grants::default()
+        self.tags.is_empty() && self.scopes.is_empty() && self.grants == Grants::default()
     }
 
     pub(super) fn to_json(&self) -> Value {
@@ -116,8 +122,18 @@ impl InitialAccess {
             permission["vhost"] = selected_vhost(self.vhost.as_deref()).as_deref().unwrap_or("/").into();
             permission
         });
-        json!({ "tags": lowercase(&self.tags), "permissions": permission.as_slice() })
+        let mut access = json!({ "tags": lowercase(&self.tags), "permissions": permission.as_slice() });
+        // During a rolling update, a node of release 0.1.4 refuses this member.
+        if !self.scopes.is_empty() {
+            access["scopes"] = json!(self.scopes);
+        }
+        access
     }
+}
+
+/// Separates scopes with spaces, as `--scope` accepts them.
+pub(super) fn scope_list(scopes: &[String]) -> Value {
+    json!((!scopes.is_empty()).then(|| scopes.join(" ")))
 }
 
 pub(super) fn lowercase(tags: &[String]) -> Vec<String> {
@@ -168,7 +184,7 @@ pub(super) fn permissions(args: &PermissionsArgs) -> Result<Exit, FatalError> {
     let admin = Admin::for_vhost(&args.target)?;
     let list = |user: Option<&str>| {
         admin.list(&with_query("permissions", &[("user", user)]), PERMISSIONS)?;
-        list_topic_rules(&admin, &args.target, user)
+        list_other_access(&admin, &args.target, user)
     };
     match &args.action {
         None => list(None),
@@ -184,18 +200,29 @@ pub(super) fn permissions(args: &PermissionsArgs) -> Result<Exit, FatalError> {
     }
 }
 
-/// Prints the users who have topic rules in place of permissions, and would otherwise appear to have no access.
-fn list_topic_rules(admin: &Admin, target: &VhostTarget, name: Option<&str>) -> Result<Exit, FatalError> {
-    if target.server.json || selected_vhost(target.vhost.as_deref()).is_some_and(|vhost| vhost != "/") {
+/// Prints the users who have scopes or topic rules in place of permissions, and would otherwise appear to have no access.
+fn list_other_access(admin: &Admin, target: &VhostTarget, name: Option<&str>) -> Result<Exit, FatalError> {
+    if target.server.json {
         return Ok(Exit::Success);
     }
-    let response = admin.get("users")?;
-    let mut users: Vec<UserEntry> = decode_all(rows(&response))?;
-    users.retain(|user| !user.topic_rules.is_empty() && name.is_none_or(|name| user.name == name));
-    if users.is_empty() {
-        return Ok(Exit::Success);
+    let selected = selected_vhost(target.vhost.as_deref());
+    let is_selected = |vhost: &str| selected.as_deref().is_none_or(|selected| selected == vhost);
+    let mut with_scopes = Vec::new();
+    let mut with_rules = Vec::new();
+    let users: Vec<UserEntry> = decode_all(rows(&admin.get("users")?))?;
+    for mut user in users.into_iter().filter(|user| name.is_none_or(|name| user.name == name)) {
+        user.scopes.retain(|scope| vhost_of_scope(&user.name, scope).is_none_or(|vhost| is_selected(&vhost)));
+        if !user.scopes.is_empty() {
+            with_scopes.push(user);
+        } else if !user.topic_rules.is_empty() && is_selected("/") {
+            with_rules.push(user);
+        }
     }
-    print_lines(std::iter::once(String::new()).chain(table(&users, TOPIC_RULES)))
+    let tables =
+        [(with_scopes, SCOPES), (with_rules, TOPIC_RULES)].into_iter().filter(|(users, _)| !users.is_empty());
+    print_lines(
+        tables.flat_map(|(users, columns)| std::iter::once(String::new()).chain(table(&users, columns))),
+    )
 }
 
 pub(super) fn topic_permissions(args: &TopicPermissionsArgs) -> Result<Exit, FatalError> {

@@ -11,7 +11,7 @@ use super::api::with_query;
 use super::input::parse_ms;
 use super::output::Format::{Left, Time};
 use super::output::{Columns, escape};
-use super::permissions::InitialAccess;
+use super::permissions::{InitialAccess, scope_list};
 use crate::exit::{Exit, FatalError};
 
 const COLUMNS: &Columns<TokenEntry> = &[
@@ -20,6 +20,7 @@ const COLUMNS: &Columns<TokenEntry> = &[
     ("created", |token| json!(token.created_at_ms), Time),
     ("expires", |token| json!(token.expires_at_ms), Time),
     ("source", |token| json!(token.source), Left),
+    ("scopes", |token| scope_list(&token.scopes), Left),
 ];
 const DETAILS: &Columns<TokenEntry> = &[
     ("permissions", |token| json!(token.permissions), Left),
@@ -38,7 +39,7 @@ pub(crate) struct TokensArgs {
 enum Action {
     /// List the tokens, without their secrets (the default).
     List,
-    /// Show a token with its permissions, but without its secret.
+    /// Show a token with its scopes or permissions, but without its secret.
     Show {
         /// Name of the token.
         name: String,
@@ -80,7 +81,7 @@ pub(super) fn tokens(args: &TokensArgs) -> Result<Exit, FatalError> {
         Some(Action::Create { name, expires, access }) => {
             if access.is_empty() {
                 return Err(FatalError::usage(
-                    "the token would grant nothing; pass --tag, --all, --configure, --write or --read",
+                    "the token would grant nothing; pass --scope, --tag, --all, --configure, --write or --read",
                 ));
             }
             let mut body = access.to_json();

@@ -12,7 +12,7 @@ use super::api::with_query;
 use super::input::parse_limit;
 use super::output::Format::Left;
 use super::output::{Columns, details};
-use super::permissions::{InitialAccess, TAGS, lowercase};
+use super::permissions::{InitialAccess, TAGS, lowercase, scope_list};
 use super::{Target, password};
 use crate::exit::{Exit, FatalError};
 
@@ -21,6 +21,7 @@ const COLUMNS: &Columns<UserEntry> = &[
     ("tags", |user| json!(user.tags), Left),
     ("password", |user| json!(user.has_password), Left),
     ("source", |user| json!(user.source), Left),
+    ("scopes", |user| scope_list(&user.scopes), Left),
 ];
 const DETAILS: &Columns<UserEntry> = &[
     ("maximum connections", |user| json!(user.connections_max), Left),
@@ -49,12 +50,12 @@ pub(crate) struct UsersArgs {
 enum Action {
     /// List the users (the default).
     List,
-    /// Show a user with its tags, limits and topic rules.
+    /// Show a user with its tags, scopes, limits and topic rules.
     Show {
         /// Name of the user.
         name: String,
     },
-    /// Add a user, with optional tags and permissions.
+    /// Add a user, with optional tags, and scopes or permissions.
     Add {
         #[command(flatten)]
         user: NewPassword,
@@ -64,7 +65,7 @@ enum Action {
         #[arg(long, conflicts_with = "new_password_file")]
         no_password: bool,
         /// Give the user these topic rules in place of permissions. With none, only auth.topic_rules applies.
-        #[arg(long, value_name = "RULE", num_args = 0.., conflicts_with_all = ["all", "configure", "write", "read", "vhost"])]
+        #[arg(long, value_name = "RULE", num_args = 0.., conflicts_with_all = ["scopes", "all", "configure", "write", "read", "vhost"])]
         topic_rules: Option<Vec<String>>,
     },
     /// Change the password of a user.
@@ -76,6 +77,14 @@ enum Action {
         /// The new tags; none removes all.
         #[arg(value_parser = TAGS, ignore_case = true)]
         tags: Vec<String>,
+    },
+    /// Replace the scopes of a user.
+    SetScopes {
+        /// Name of the user.
+        name: String,
+        /// Scopes such as 'read:topic:orders.#'; none removes all.
+        #[arg(value_name = "SCOPE")]
+        scopes: Vec<String>,
     },
     /// Replace the topic rules of a user.
     SetTopicRules {
@@ -142,8 +151,8 @@ pub(super) fn users(args: &UsersArgs) -> Result<Exit, FatalError> {
             let response = admin.put(&user, &body)?;
             if access.is_empty() && topic_rules.is_none() {
                 crate::terminal::warn(format!(
-                    "user {name:?} cannot connect until you grant access with `framegate permissions set`, or \
-                     apply auth.topic_rules with `framegate users set-topic-rules`"
+                    "user {name:?} cannot connect until you grant access with `framegate users set-scopes` or \
+                     `framegate permissions set`, or apply auth.topic_rules with `framegate users set-topic-rules`"
                 ));
             }
             admin.report(&response, format!("added user {name:?}"))
@@ -159,6 +168,12 @@ pub(super) fn users(args: &UsersArgs) -> Result<Exit, FatalError> {
             admin.get(&user)?;
             let response = admin.put(&user, &json!({ "tags": lowercase(tags) }))?;
             admin.report(&response, format!("changed the tags of user {name:?}"))
+        }
+        Some(Action::SetScopes { name, scopes }) => {
+            let user = path(&["users", name]);
+            admin.get(&user)?;
+            let response = admin.put(&user, &json!({ "scopes": scopes }))?;
+            admin.report(&response, format!("changed the scopes of user {name:?}"))
         }
         Some(Action::SetTopicRules { name, rules, clear }) => {
             let user = path(&["users", name]);

@@ -78,8 +78,8 @@ fn the_example_shows_defaults_and_every_key() {
     let listener = config.listeners.get("http").expect("the http listener");
     assert_eq!((listener.addr.as_deref(), listener.vhost.as_deref()), (Some("127.0.0.1:8080"), Some("/")));
     keys("", &toml::Value::try_from(&config).expect("toml"), &mut known);
-    // The user with `topic_rules` has an empty list here. The other users show the keys of its elements.
-    known.retain(|key| key != "auth.users.permissions");
+    // An account with `topic_rules` or `scopes` has an empty list here. The others show the keys of its elements.
+    known.retain(|key| key != "auth.users.permissions" && key != "auth.tokens.permissions");
     // Both forms of a secret are shown, each once.
     assert_eq!(documented, known);
     for key in

@@ -209,6 +209,9 @@ pub(crate) struct UserSection {
     #[serde(skip_serializing_if = "SecretText::is_empty")]
     pub(crate) password_hash: SecretText,
     pub(crate) tags: Vec<String>,
+    /// What the login may do, in place of the two kinds of permissions.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) scopes: Vec<String>,
     pub(crate) permissions: Vec<PermissionSection>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) topic_permissions: Vec<TopicPermissionSection>,
@@ -229,6 +232,9 @@ pub(crate) struct TokenSection {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) token_file: Option<PathBuf>,
     pub(crate) tags: Vec<String>,
+    /// What the login may do, in place of the two kinds of permissions.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) scopes: Vec<String>,
     pub(crate) permissions: Vec<PermissionSection>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) topic_permissions: Vec<TopicPermissionSection>,

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use framegate_broker::Name;
+use framegate_management::internal::{checked_scopes, vhost_of_scope};
 
 use super::backend::Backend;
 use super::engines;
@@ -218,7 +219,12 @@ fn check_auth(config: &Config, origins: &Origins) -> Result<(), ConfigError> {
         if !names.insert(&user.name) {
             return Err(origins.error(&format!("{path}.name"), format!("{:?}", user.name), "is a duplicate"));
         }
-        if user.topic_rules.is_none() {
+        if !user.scopes.is_empty() {
+            let has_others = user.topic_rules.is_some()
+                || !user.permissions.is_empty()
+                || !user.topic_permissions.is_empty();
+            check_scopes(config, origins, &path, &user.name, &user.scopes, has_others)?;
+        } else if user.topic_rules.is_none() {
             check_identity(config, origins, &path, &user.name, &user.tags, &user.permissions)?;
         } else if !user.permissions.is_empty() || !user.topic_permissions.is_empty() {
             let detail = "cannot be combined with permissions or topic_permissions";
@@ -231,9 +237,41 @@ fn check_auth(config: &Config, origins: &Origins) -> Result<(), ConfigError> {
     for (index, token) in config.auth.tokens.iter().enumerate() {
         let path = format!("auth.tokens[{index}]");
         check_secret_source(origins, &path, "token", token.token.is_empty(), token.token_file.is_some())?;
-        check_identity(config, origins, &path, &token.name, &token.tags, &token.permissions)?;
+        if token.scopes.is_empty() {
+            check_identity(config, origins, &path, &token.name, &token.tags, &token.permissions)?;
+        } else {
+            let has_others = !token.permissions.is_empty() || !token.topic_permissions.is_empty();
+            check_scopes(config, origins, &path, &token.name, &token.scopes, has_others)?;
+        }
         for (index, permission) in token.topic_permissions.iter().enumerate() {
             check_vhost(config, origins, &format!("{path}.topic_permissions[{index}]"), &permission.vhost)?;
+        }
+    }
+    Ok(())
+}
+
+/// `has_others` says whether the account also has permissions or topic rules.
+fn check_scopes(
+    config: &Config,
+    origins: &Origins,
+    path: &str,
+    name: &str,
+    scopes: &[String],
+    has_others: bool,
+) -> Result<(), ConfigError> {
+    let error = |detail: String| origins.error(&format!("{path}.scopes"), "[..]", detail);
+    if has_others {
+        let detail = "cannot be combined with permissions, topic_permissions or topic_rules; write those as scopes too";
+        return Err(error(detail.to_owned()));
+    }
+    for scope in checked_scopes(name, scopes).map_err(error)? {
+        if vhost_of_scope(name, &scope)
+            .is_some_and(|vhost| !config.vhosts.iter().any(|known| vhost == **known))
+        {
+            let vhosts = &config.vhosts;
+            return Err(error(format!(
+                "{scope:?} must be for @* or one of vhosts = {vhosts:?}; {LIST_THE_VHOST}"
+            )));
         }
     }
     Ok(())
@@ -256,8 +294,7 @@ fn check_identity(
         return Err(origins.error(
             &format!("{path}.permissions"),
             "[]",
-            "grants no access; add a permission, such as { vhost = \"*\", configure = \".*\", write = \
-             \".*\", read = \".*\" }, or a tag",
+            "grants no access; add scopes, such as scopes = [\"read:topic:orders.#\"], a permission or a tag",
         ));
     }
     for (index, permission) in permissions.iter().enumerate() {

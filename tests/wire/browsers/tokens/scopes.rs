@@ -42,7 +42,7 @@ fn open_stream(gateway: &Gateway, token: &str, topics: &str) -> Sse {
 fn scope_with_a_hash_delivers_on_every_protocol() {
     let gateway = start(&(hmac_config("") + "[listeners]\nstomp.addr = '127.0.0.1:0'\n"));
     let reader = scoped("read:topic:users.ann.#");
-    let writer = scoped("write:topic:users.*");
+    let writer = scoped("write:topic:users.#");
     let mut messagex = log_in(&gateway, &reader, "/").unwrap();
     assert_eq!(messagex.fails("CONSUME", json!({"queueName": "users.ann"})), "QUEUE_NOT_FOUND");
     assert_eq!(messagex.fails("CONSUME", json!({"queueName": "users.bob"})), "FORBIDDEN");
@@ -63,7 +63,6 @@ fn scope_with_a_hash_delivers_on_every_protocol() {
     stomp.send("SUBSCRIBE", &[("id", "s"), ("destination", "/topic/users.ann.#"), ("receipt", "1")], b"");
     assert_eq!(stomp.receive().command, "RECEIPT");
 
-    // In a scope, `*` also matches dots.
     for topic in ["users.bob", "users.anna", "users.ann.a.b", "users.ann"] {
         assert_eq!(gateway.http().token(&writer).publish_json(topic, &json!(1)).status, 202, "{topic}");
     }
@@ -87,6 +86,8 @@ fn subscription_that_can_never_deliver_is_refused() {
         ("read:topic:users.ann.#", "users.bob.# users.*", true),
         ("read:topic:users.ann.*", "users.*", false),
         ("read:topic:users.ann.*", "*.*.inbox", true),
+        ("read:topic:users.*", "users.*.inbox", false),
+        ("read:topic:users.a*.inbox", "users.ann.#", true),
         ("read:topic:users.ann", "users.ann.*", false),
         ("read:topic:users.ann", "#.users.#.ann.#", true),
         ("read:topic:*.eu", "orders.*", true),

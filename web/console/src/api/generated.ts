@@ -1009,6 +1009,8 @@ export type Token = {
   tags: string[];
   /** `config` for an entry of the configuration file, and otherwise `stored`. */
   source: "config" | "stored";
+  /** The scopes that the token has in place of permissions. Absent if there are none. */
+  scopes?: string[];
   /** The token's permissions. */
   permissions: TokenPermission[];
   /** The token's topic permissions. */
@@ -1051,6 +1053,8 @@ export type TokenWithSecret = {
   tags: string[];
   /** `config` for an entry of the configuration file, and otherwise `stored`. */
   source: "config" | "stored";
+  /** The scopes that the token has in place of permissions. Absent if there are none. */
+  scopes?: string[];
   /** The token's permissions. */
   permissions: TokenPermission[];
   /** The token's topic permissions. */
@@ -1195,6 +1199,8 @@ export type User = {
   connections_max: number | null;
   /** The user's channel limit. */
   channels_max: number | null;
+  /** The scopes that the user has in place of permissions. Absent if there are none. */
+  scopes?: string[];
   /** The user's topic rules, followed by the shared ones. Absent if there are none. */
   topic_rules?: string[];
   /** The `topic_rules` that a stored user was given, without the shared ones. Absent for other users. */

@@ -256,7 +256,7 @@ impl<'a> Document<'a> {
             self.warn(format_args!("user '{name}': skipped, because the configuration file defines it"));
             return Ok(());
         }
-        self.changes.push(parse_user(name, entry)?);
+        self.changes.extend(parse_user(name, entry)?);
         if name == GUEST {
             self.warn(format_args!("user '{GUEST}': can log in from loopback addresses only"));
         }

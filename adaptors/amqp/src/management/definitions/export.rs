@@ -1,7 +1,7 @@
 //! Exports the definitions of the server or of one vhost.
 //!
 //! The file is for RabbitMQ 4, which ignores the members named `framegate_*`. With them, an import into
-//! framegate keeps passwords, schemas, retry rules, a binding's floats and `"undefined"` strings, the queue types that
+//! framegate keeps passwords, scopes, schemas, retry rules, a binding's floats and `"undefined"` strings, the queue types that
 //! a policy matches, a topic's use of the default retention, and `apply-to: topics`.
 //!
 //! RabbitMQ refuses a void binding argument, arguments of another queue type, policy keys that it lacks,

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use super::{Action, Principal};
+use super::{Action, Principal, Rights};
 use crate::AMQ_TOPIC;
 use crate::types::error::{Access, Kind};
 
@@ -57,21 +57,35 @@ impl Principal {
         self.rights().topic_rules.as_deref()
     }
 
-    /// Returns this login with its user's current topic rules, if they have changed and remove no access.
+    /// Records the scopes from which all of the permissions of a user or token were compiled.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_scopes(mut self, scopes: Arc<[String]>) -> Self {
+        self.rights_mut().scopes = Some(scopes);
+        self
+    }
+
+    /// Returns the [scopes](Self::with_scopes) of a user or token.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn scopes(&self) -> Option<&[String]> {
+        self.rights().scopes.as_deref()
+    }
+
+    /// Returns this login with its account's current topic rules or scopes, if they have changed and remove no access.
     /// The caller must set the [client id](Self::with_client_id) again.
     #[doc(hidden)]
     #[must_use]
     pub fn with_current_rules(&self, vhost: &str) -> Option<Self> {
-        let rules = self.topic_rules()?;
+        let source = if self.scopes().is_some() { Self::scopes } else { Self::topic_rules };
+        let earlier = source(self)?;
         let current = self.current_rights()?;
-        if current.topic_rules()? == rules || !current.covers(self, vhost) {
+        if source(&current)? == earlier || !current.covers(self, vhost) {
             return None;
         }
-        let mut updated = self.clone();
-        let rights = updated.rights_mut();
-        rights.grants.clone_from(&current.rights().grants);
-        rights.topic_grants.clone_from(&current.rights().topic_grants);
-        rights.topic_rules.clone_from(&current.rights().topic_rules);
+        let mut updated = self.clone().with_trust(current.trust());
+        let are_partial = self.rights().are_partial;
+        *updated.rights_mut() = Rights { are_partial, ..current.rights().clone() };
         Some(updated)
     }
 

@@ -9,6 +9,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::info::PresenceInfo;
 use super::key_rules::KeyRule;
 use super::{AccessRules, Identity, Inner, Limits, Principal, Rights, Trust, UserLimits, VhostGrant};
+use crate::types::glob::Glob;
 use crate::types::name::Name;
 use crate::types::name_pattern::{InvalidPattern, NamePattern};
 use crate::types::topic_grant::TopicGrant;
@@ -144,7 +145,7 @@ fn encode_globs(grants: &[VhostGrant]) -> Vec<Vec<Vec<String>>> {
     let mut all = Vec::new();
     for pattern in grants.iter().flat_map(|grant| &grant.rules).flat_map(|rules| rules.0.iter().flatten()) {
         let Some(globs) = pattern.globs() else { continue };
-        let globs: Vec<Vec<String>> = globs.map(|parts| parts.map(str::to_owned).collect()).collect();
+        let globs: Vec<Vec<String>> = globs.iter().map(Glob::encode).collect();
         if !all.contains(&globs) {
             all.push(globs);
         }
@@ -189,8 +190,10 @@ impl<'de> Deserialize<'de> for Principal {
         let name = |text: &String| Name::new(text).map_err(D::Error::custom);
         // Most patterns occur several times. One that does not compile allows nothing.
         let mut compiled = HashMap::new();
-        for pattern in encoded.globs.iter().filter_map(|globs| NamePattern::from_globs(globs).ok()) {
-            compiled.insert(pattern.to_string(), Some(pattern));
+        for globs in &encoded.globs {
+            let globs = Vec::from_iter(globs.iter().map(|parts| Glob::decode(parts)));
+            compiled
+                .extend(NamePattern::from_globs(&globs).map(|pattern| (pattern.to_string(), Some(pattern))));
         }
         let mut decode = |rules: EncodedRules| {
             AccessRules(rules.map(|text| {
@@ -225,7 +228,7 @@ mod tests {
 
     #[test]
     fn key_rule_with_many_globs_reaches_another_node() {
-        let globs: Vec<_> = (0..128).map(|n| vec![format!("rooms.{n:036}."), String::new()]).collect();
+        let globs: Vec<_> = (0..128).map(|n| Glob::with_any_text([&format!("rooms.{n:036}."), ""])).collect();
         let pattern = NamePattern::from_globs(&globs).unwrap();
         let grant = VhostGrant::new(Name::from_static("/"), AccessRules::new(None, None, None));
         let grant = grant.with_key_rule(Access::Read, pattern.clone(), pattern);

@@ -38,6 +38,8 @@ impl Principal {
     #[must_use]
     pub fn with_account(mut self, account: u64) -> Self {
         self.identity_mut().account = account;
+        let rights = self.rights_mut();
+        rights.own = rights.own.take().map(|own| own.with_account(account));
         self
     }
 

@@ -1,5 +1,6 @@
 //! Decides whether the pattern of a subscription can match a topic that a user may read.
 
+use crate::types::glob::{ANY_TEXT, ANY_WORD, Glob};
 use crate::types::name_pattern::NamePattern;
 
 /// One step of a topic pattern or a glob.
@@ -21,7 +22,7 @@ pub(super) fn can_match(readable: &NamePattern, pattern: &str) -> bool {
         return readable.is_match(pattern);
     }
     let pattern = pattern_steps(pattern);
-    readable.globs().is_none_or(|mut globs| globs.any(|glob| overlaps(&pattern, &glob_steps(glob))))
+    readable.globs().is_none_or(|globs| globs.iter().any(|glob| overlaps(&pattern, &glob_steps(glob))))
 }
 
 /// Puts a dot before every word, so that `#` can stand for no word at all.
@@ -37,13 +38,13 @@ fn pattern_steps(pattern: &str) -> Vec<Step> {
     steps
 }
 
-fn glob_steps<'a>(parts: impl Iterator<Item = &'a str>) -> Vec<Step> {
-    let mut steps = vec![Step::Byte(b'.')];
-    for part in parts {
-        steps.extend(part.bytes().map(Step::Byte).chain([Step::Text]));
-    }
-    steps.pop();
-    steps
+fn glob_steps(glob: &Glob) -> Vec<Step> {
+    let step = |byte: &u8| match *byte {
+        ANY_TEXT => Step::Text,
+        ANY_WORD => Step::Word,
+        byte => Step::Byte(byte),
+    };
+    b".".iter().chain(glob.as_bytes()).map(step).collect()
 }
 
 /// Searches the pairs of positions that one name can reach in both.
@@ -61,8 +62,10 @@ fn overlaps(pattern: &[Step], glob: &[Step]) -> bool {
             (Some(Step::Word), Some(Step::Byte(b'.')) | None) | (Some(Step::Text), None) => {
                 open.push((p + 1, g));
             }
-            (None, Some(Step::Text)) => open.push((p, g + 1)),
-            (Some(Step::Word | Step::Text), Some(_)) | (Some(_), Some(Step::Text)) => {
+            (Some(Step::Byte(b'.')) | None, Some(Step::Word)) | (None, Some(Step::Text)) => {
+                open.push((p, g + 1));
+            }
+            (Some(Step::Word | Step::Text), Some(_)) | (Some(_), Some(Step::Word | Step::Text)) => {
                 open.extend([(p + 1, g), (p, g + 1)]);
             }
             _ => {}

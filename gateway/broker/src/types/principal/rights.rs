@@ -22,6 +22,8 @@ pub(super) struct Rights {
     pub(super) own: Option<Principal>,
     /// The source of the permissions, if they were compiled from topic rules.
     pub(super) topic_rules: Option<Arc<[String]>>,
+    /// The source of the permissions, if they were compiled from the scopes of a user or token.
+    pub(super) scopes: Option<Arc<[String]>>,
 }
 
 impl Rights {

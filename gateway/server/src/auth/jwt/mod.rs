@@ -1,17 +1,14 @@
 //! Logins with the claims of a JSON Web Token, or with those that a login service has answered.
 
 mod claims;
-mod grants;
 mod jwks;
 mod key_source;
 mod keys;
 mod limits;
-mod scope;
 mod scopes;
 mod service;
 mod settings;
 mod sign;
-mod size;
 mod token;
 mod user_limits;
 mod verified;
@@ -27,19 +24,17 @@ use framegate_adaptor_api::connections::LogLimit;
 use framegate_adaptor_api::{Authenticator as _, LoginError, TokenFault, now_ms};
 use framegate_broker::{LoginValidator, Name, Principal, Revocation};
 use framegate_management::identity::{Identity, JWT_USER_PREFIX};
+use framegate_management::internal::{LoginSize, Scopes};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use self::claims::Claims;
 use self::jwks::FETCH_INTERVAL_MIN;
 use self::keys::Digest;
-use self::scopes::Scopes;
-pub(super) use self::scopes::topic_reader;
 pub(super) use self::service::LoginService;
 use self::service::Outcomes;
 pub(super) use self::settings::JwtSettings;
 pub(crate) use self::sign::JwtCommand;
-use self::size::LoginSize;
 use self::token::{Token, malformed};
 use self::verified::{Basis, Verified, VerifiedTokens};
 
@@ -172,7 +167,7 @@ impl JwtLogins {
         let section = &settings.section;
         let expires_at_ms = claims.check_times(section, now_ms())?;
         let user = claims.user(&section.user_claim)?;
-        let read_scopes = || Scopes::of(claims, section).map(|scopes| settings.restrict(scopes));
+        let read_scopes = || scopes::collect(claims, section).map(|scopes| settings.restrict(scopes));
         let mut scopes = read_scopes().map_err(|detail| malformed(&detail))?;
         let is_browser = scopes.has_only_browser_scopes();
         let public_topics = Arc::clone(&settings.public_topics);
@@ -203,7 +198,7 @@ impl JwtLogins {
         let has_browser_scopes = scopes.has_browser_scopes();
         let mut principal =
             scopes.principal(user.clone(), &vhosts, size).map_err(|detail| malformed(&detail))?;
-        size.add_claims(claims, section);
+        size.add_details(claims.first(&section.info_claim), claims.first_text(&section.name_claim));
         // The token stays valid, because its issuer may use the claim for another purpose.
         if let Some(info) = claims.first(&section.info_claim)
             && let Err(error) = principal.set_presence_info(info)

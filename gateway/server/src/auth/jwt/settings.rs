@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use framegate_adaptor_api::{LoginError, TokenFault};
 use framegate_management::identity::Identity;
+use framegate_management::internal::Scopes;
 use jsonwebtoken::AlgorithmFamily;
 use serde_json::{Value, json};
 
 use super::claims::shown;
 use super::jwks::Jwks;
 use super::keys::{self, Digest, Key, digest};
-use super::scopes::Scopes;
 use super::token::Token;
 use crate::config::{ConfigError, JwtSection, LoginServiceSection, Origins};
 

@@ -4,13 +4,13 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use framegate_adaptor_api::{CREDENTIAL_BYTES_MAX, now_ms};
+use framegate_management::internal::{LoginSize, Scopes};
 use jsonwebtoken::{Algorithm, AlgorithmFamily, EncodingKey, Header};
 use serde_json::{Map, Value};
 
 use super::claims::Claims;
 use super::keys::{parse_algorithm, read_hmac_secret};
-use super::scopes::Scopes;
-use super::size::LoginSize;
+use super::scopes;
 use crate::client::{RevokeArgs, print_line};
 use crate::config::{Flags, JwtKeySection, JwtSection, Origins, Unit, read_text};
 use crate::exit::{Exit, FatalError};
@@ -42,7 +42,7 @@ pub(crate) struct SignArgs {
     /// Adds or replaces a claim. A value that is not JSON is a string. May be repeated.
     #[arg(long, value_name = "NAME=VALUE", value_parser = claim)]
     claim: Vec<(String, Value)>,
-    /// Configuration file (TOML) [default: FRAMEGATE_CONFIG].
+    /// Configuration file (TOML) [default: FRAMEGATE_CONFIG, or ./framegate.toml].
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// The issuer.
@@ -130,7 +130,7 @@ impl SignArgs {
         let user = claims.user(&section.user_claim);
         let user = user.map_err(|_| format!("the subject {:?} is not a valid user name", self.subject))?;
         let invalid = |detail| format!("the server would refuse the token: {detail}");
-        let scopes = Scopes::of(&claims, section).map_err(invalid)?;
+        let scopes = scopes::collect(&claims, section).map_err(invalid)?;
         if let Some((scope, problem)) = &scopes.ignored {
             terminal::warn(format_args!("the scope {scope:?} grants nothing: {problem}"));
         }

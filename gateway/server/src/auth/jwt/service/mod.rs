@@ -24,6 +24,7 @@ use framegate_adaptor_api::{CREDENTIAL_BYTES_MAX, Credentials, LoginError, Token
 use framegate_broker::lock::LockExt as _;
 use framegate_broker::{Name, Principal};
 use framegate_management::identity::JWT_USER_PREFIX;
+use framegate_management::internal::{LoginSize, Scopes};
 use serde_json::{Map, Value, json};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, timeout};
@@ -35,9 +36,7 @@ use self::limits::{
     LOGIN_WAITING_REQUESTS_MAX,
 };
 use super::claims::Claims;
-use super::scopes::Scopes;
 use super::settings::SERVICE_KEY;
-use super::size::LoginSize;
 use super::verified::{Basis, Verified};
 use super::{JwtLogins, JwtSettings};
 use crate::config::{ConfigError, LoginServiceSection, Origins};

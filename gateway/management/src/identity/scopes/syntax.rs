@@ -4,21 +4,20 @@
 //! `ACCESS:VHOST/NAME[/KEY]`. The *browser scopes* `subscribe:topic:NAME[@VHOST]` and `publish:topic:NAME[@VHOST]`
 //! are `read` and `write` without consumer groups, webhooks and queues.
 //!
+//! In a topic scope whose `NAME` has a dot, `*` stays within its word. Everywhere else, it matches any text.
+//!
 //! framegate's topic scope is a permission on names, not on routing keys. If an exchange or queue that the token may
 //! write to forwards into `amq.topic`, every key passes.
 //!
 //! RabbitMQ's `KEY` restricts every matching exchange except the default one, `amq.direct`, `amq.fanout`, `amq.headers`
 //! and `amq.match`. Its `{vhost}` and partial wildcards select at most 128 of the vhosts that exist at the login.
 
-use framegate_broker::{Access, Kind, Name};
+use std::borrow::Cow;
+
+use framegate_broker::{Access, Glob, Kind, Name};
 use percent_encoding::percent_decode_str;
 
-/// Each `#` doubles the number of a scope's globs.
-const HASH_WORDS_MAX: usize = 4;
 pub(super) const ANY: &str = "*";
-
-/// The literal parts between the wildcards of a name.
-pub(super) type Glob = Vec<String>;
 
 /// A permission. Its names are still percent-encoded.
 pub(super) struct Scope {
@@ -104,32 +103,32 @@ pub(super) fn decode_name(text: &str) -> Option<Name> {
     Name::declared(&percent_decode_str(text).decode_utf8().ok()?).ok()
 }
 
-/// Reads a name whose only wildcard is `*`. It is split before decoding, so that `%2A` is literal.
+/// Splits a name at each `*`. It is split before decoding, so that `%2A` is literal.
+fn literal_parts(name: &str) -> impl Iterator<Item = Cow<'_, str>> {
+    name.split('*').map(|part| percent_decode_str(part).decode_utf8_lossy())
+}
+
+/// Reads a name whose only wildcard is `*`, for any text.
 pub(super) fn glob(name: &str) -> Glob {
-    name.split('*').map(|part| percent_decode_str(part).decode_utf8_lossy().into_owned()).collect()
+    Glob::with_any_text(literal_parts(name))
 }
 
-/// Reads a name in which the word `#` stands for no word at all, or for any text. Returns a glob for each way
-/// in which it can match.
+/// Like [`glob`], for a name in which the word `#` also stands for any number of words.
+pub(super) fn name_globs(name: &str) -> Result<Vec<Glob>, String> {
+    Glob::of_topic_pattern(name, glob).ok_or_else(|| too_many_hashes(name))
+}
+
+/// Like [`name_globs`], but `*` stays within its word, as it does in a subscription. A name without a dot, such as
+/// `*` or `rooms*`, has no words.
 pub(super) fn topic_globs(name: &str) -> Result<Vec<Glob>, String> {
-    if name.split('.').filter(|word| *word == "#").count() > HASH_WORDS_MAX {
-        let name: String = name.chars().take(120).collect();
-        return Err(format!("the scope name {name:?} has more than {HASH_WORDS_MAX} # wildcards"));
+    if !name.contains('.') {
+        return name_globs(name);
     }
-    let mut names: Vec<Vec<&str>> = vec![Vec::new()];
-    for word in name.split('.') {
-        let without = if word == "#" { names.clone() } else { Vec::new() };
-        for words in &mut names {
-            words.push(if word == "#" { ANY } else { word });
-        }
-        names.extend(without);
-    }
-    Ok(names.iter().map(|words| glob(&words.join("."))).collect())
+    Glob::of_topic_pattern(name, |word| Glob::within_word(literal_parts(word)))
+        .ok_or_else(|| too_many_hashes(name))
 }
 
-pub(super) fn matches(glob: &[String], text: &str) -> bool {
-    let [first, middle @ .., last] = glob else { return glob == [text] };
-    let inner = text.strip_prefix(first.as_str()).and_then(|rest| rest.strip_suffix(last.as_str()));
-    let find = |rest, part: &String| Some(str::split_once(rest, part.as_str())?.1);
-    inner.is_some_and(|inner| middle.iter().try_fold(inner, find).is_some())
+fn too_many_hashes(name: &str) -> String {
+    let name: String = name.chars().take(120).collect();
+    format!("the scope name {name:?} has more than {} # wildcards", Glob::HASH_WORDS_MAX)
 }

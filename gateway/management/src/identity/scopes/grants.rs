@@ -1,15 +1,17 @@
 //! Turns scopes into the broker's permissions.
 //!
-//! A token gets the same kind of `Principal` as a stored user. Its scopes become globs instead of regular
-//! expressions, so that the broker can tell whether a renewed token loses a right.
+//! Scopes become globs instead of regular expressions, so that the broker can tell whether a renewed token or a
+//! changed account loses a right.
 
 use std::collections::BTreeSet;
 
-use framegate_broker::{AMQ_TOPIC, Access, AccessRules, Kind, Name, NamePattern, Principal, VhostGrant};
+use framegate_broker::{
+    AMQ_TOPIC, Access, AccessRules, Glob, Kind, Name, NamePattern, Principal, VhostGrant,
+};
 
-use super::scope::{ANY, Form, Glob, Scope, decode_name, glob, matches, topic_globs};
-use super::scopes::{VHOST, encode};
 use super::size::LoginSize;
+use super::syntax::{ANY, Form, Scope, decode_name, glob, name_globs, topic_globs};
+use super::{VHOST, encode};
 
 /// The vhosts that wildcards and `{vhost}` may select, each of which gets its own compiled patterns.
 const VHOSTS_MAX: usize = 128;
@@ -27,7 +29,7 @@ pub(super) fn is_dynamic(scope: &Scope) -> bool {
 pub(super) fn applies(scope: &Scope, vhost: &str) -> bool {
     match scope.form {
         _ if vhost == ANY => scope.vhost == ANY && !is_dynamic(scope),
-        Form::RabbitMq(_) => matches(&glob(&in_vhost(&scope.vhost, vhost)), vhost),
+        Form::RabbitMq(_) => glob(&in_vhost(&scope.vhost, vhost)).matches(vhost),
         Form::Native(_) => scope.vhost == ANY || decode_name(&scope.vhost).is_some_and(|own| own == vhost),
     }
 }
@@ -80,13 +82,16 @@ impl Rights {
         let mut rights = Self::default();
         for scope in scopes.iter().filter(|scope| scope.access == access && applies(scope, vhost)) {
             match &scope.form {
-                Form::Native(kind) => rights.add_native(*kind, &topic_globs(&scope.name)?),
+                Form::Native(kind @ Some(Kind::Topic)) => {
+                    rights.add_native(*kind, &topic_globs(&scope.name)?);
+                }
+                Form::Native(kind) => rights.add_native(*kind, &name_globs(&scope.name)?),
                 Form::RabbitMq(key) => {
                     let key =
                         key.as_ref().filter(|_| access != Access::Configure).map(|key| in_vhost(key, vhost));
                     // A binding with the key `a.#` receives every topic that it matches.
                     let read = |key: String| match access {
-                        Access::Read => topic_globs(&key),
+                        Access::Read => name_globs(&key),
                         _ => Ok(vec![glob(&key)]),
                     };
                     rights.add_rabbitmq(glob(&in_vhost(&scope.name, vhost)), key.map(read).transpose()?);
@@ -114,7 +119,7 @@ impl Rights {
         for list in [&mut self.queues, &mut self.topics, &mut self.exchanges] {
             list.push(name.clone());
         }
-        if let Some(keys) = keys.as_ref().filter(|_| matches(&name, AMQ_TOPIC)) {
+        if let Some(keys) = keys.as_ref().filter(|_| name.matches(AMQ_TOPIC)) {
             // The keys of `amq.topic` are the names of topics.
             self.topics.extend_from_slice(keys);
         }
@@ -133,7 +138,7 @@ impl Rights {
         if self.keys.is_empty() {
             return Ok(grant);
         }
-        if !self.open_topics.is_empty() && self.keys.iter().any(|(name, _)| matches(name, AMQ_TOPIC)) {
+        if !self.open_topics.is_empty() && self.keys.iter().any(|(name, _)| name.matches(AMQ_TOPIC)) {
             self.keys.push((glob(AMQ_TOPIC), self.open_topics));
         }
         self.open_exchanges.extend(UNRESTRICTED.map(glob));

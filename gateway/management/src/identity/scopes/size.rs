@@ -4,11 +4,8 @@
 //! matched without a regex, so a login does not grow when it is used. The constants describe the broker's private
 //! types, and `tests/wire/churn/jwt_cache.rs` compares the result with the allocator's count.
 
-use framegate_broker::{Name, NamePattern, VhostGrant};
-
-use super::claims::Claims;
-use super::scope::Glob;
-use crate::config::JwtSection;
+use framegate_broker::{Glob, Name, NamePattern, VhostGrant};
+use serde_json::Value;
 
 /// A principal without its grants, with its validator.
 const PRINCIPAL_BYTES: usize = 512;
@@ -20,11 +17,13 @@ const PATTERN_BYTES: usize = 128;
 const CAPACITY_MIN: usize = 4;
 
 /// The estimated size of a login, which errs on the high side.
-#[derive(Default)]
-pub(super) struct LoginSize(usize);
+#[derive(Debug, Default)]
+pub struct LoginSize(usize);
 
 impl LoginSize {
-    pub(super) fn bytes(&self) -> usize {
+    /// Returns the estimate.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
         self.0
     }
 
@@ -35,20 +34,16 @@ impl LoginSize {
         self.0 += names.map(|name| SHARED_BYTES + name.len()).sum::<usize>();
     }
 
-    /// Adds a pattern, which keeps each glob three times: in its own text, as a whole and split into parts.
+    /// Adds a pattern, which keeps each glob twice: in its own text, and for matching.
     pub(super) fn add_pattern(&mut self, pattern: &NamePattern, globs: &[Glob]) {
         self.0 += PATTERN_BYTES + pattern.as_str().len();
-        for parts in globs {
-            let text_bytes: usize = parts.iter().map(|part| part.len() + 1).sum();
-            self.0 += size_of::<String>() + text_bytes;
-            self.0 += size_of::<Glob>() + vec_bytes::<String>(parts.len()) + text_bytes;
-        }
+        self.0 += globs.iter().map(|glob| size_of::<Glob>() + glob.as_bytes().len()).sum::<usize>();
     }
 
     /// Adds the presence info, and the display name, which a login's own rights repeat.
-    pub(super) fn add_claims(&mut self, claims: &Claims, section: &JwtSection) {
-        self.0 += claims.first(&section.info_claim).map_or(0, |info| SHARED_BYTES + info.to_string().len());
-        self.0 += claims.first_text(&section.name_claim).map_or(0, |name| 2 * name.len());
+    pub fn add_details(&mut self, info: Option<&Value>, display_name: Option<&str>) {
+        self.0 += info.map_or(0, |info| SHARED_BYTES + info.to_string().len());
+        self.0 += display_name.map_or(0, |name| 2 * name.len());
     }
 }
 
