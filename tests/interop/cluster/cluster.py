@@ -32,16 +32,15 @@ class Cluster:
         """
         placement = dict.fromkeys(on_shard_1, 1)
         certificate = create_certificate(home, {host.address for host in hosts}) if tls else None
-        if not binary:
-            # The faults expect a shard to stay where it is. An older `binary` would refuse the setting.
-            environment = {"FRAMEGATE_CLUSTER__SPREAD_AFTER_MS": "0", **(environment or {})}
+        # The faults expect a shard to stay where it is.
+        environment = {"FRAMEGATE_CLUSTER__SPREAD_AFTER_MS": "0", **(environment or {})}
         binary = binary or Path(os.environ["FRAMEGATE_BIN"])
         self.jetstream = JetStream(home, hosts, 2 if on_shard_1 else 1, store_mib, certificate)
         self.gateways = [
             Gateway(home, f"g{index}", host, binary, self.jetstream, placement, credentials, certificate, environment)
             for index, host in enumerate(hosts[:3])
         ]
-        as_edge = {**(environment or {}), "FRAMEGATE_CLUSTER__EDGE": "true"}
+        as_edge = {**environment, "FRAMEGATE_CLUSTER__EDGE": "true"}
         self.edges = [
             Gateway(home, name, hosts[3], binary, self.jetstream, placement, credentials, certificate, as_edge)
             for name in (["e0"] if edge else [])

@@ -3,67 +3,47 @@
 import argparse
 import contextlib
 import functools
-import itertools
-import math
 import subprocess
 import sys
 import tempfile
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from changes import DIRECTORY_KINDS, Directory, is_accepted
-from clients import VHOSTS, hand_over, retry
+from clients import hand_over
 from cluster import Cluster
-from gateway_node import ADMIN_TOKEN, Gateway
+from gateway_node import ADMIN_TOKEN, HTTP, Gateway
 from harness import Report, check_history, cluster_under_load, run_suite
-from history import Resource
 from pusher_members import ENVIRONMENT, Members
-from wait import until
+from wait import TIMEOUT_S, until
 from workload import Workload
 
 
-def change_directory(directory: Directory, gateway: Gateway) -> None:
-    """Stores a token, a user and a vhost, and deletes those of the round before the last."""
-    for _ in DIRECTORY_KINDS:
-        retry(lambda: next(directory.change_directory(gateway)))
+def check_settings(cluster: Cluster) -> None:
+    """Checks that both releases compute the same digests from the same configuration."""
+    owner = cluster.owner()
+
+    def metric(name: str) -> float:
+        page = HTTP.request("GET", owner.url("/metrics"), timeout=TIMEOUT_S).data.decode()
+        return next(float(line.split()[-1]) for line in page.splitlines() if line.startswith(name))
+
+    until("two standbys", lambda: metric('framegate_cluster_standbys{shard="0"}') == 2)
+    assert metric("framegate_cluster_settings_differing") == 0, f"the standbys' settings differ from {owner.name}'s"
 
 
-def wait_until_applied(gateway: Gateway, vhost: str, resource: Resource) -> None:
-    """Waits, because a standby of the old release learns of a change only when it next reads the log."""
-    exists = math.isinf(resource.deleted)
-    # The outcome of an unconfirmed deletion is unknown.
-    if exists and math.isfinite(resource.deletion_started):
-        return
-    until(
-        f"{gateway.name} to {'accept' if exists else 'refuse'} the {resource.kind} {resource.name} in {vhost}",
-        lambda: retry(is_accepted, gateway, vhost, resource) == exists,
-    )
-
-
-def check_directory(directory: Directory, cluster: Cluster) -> None:
-    """Checks that every gateway accepts what the last round has stored, and refuses what it has deleted."""
-
-    def check(gateway: Gateway, vhost: str) -> None:
-        for resource in directory.changes.log[-2 * len(DIRECTORY_KINDS) :]:
-            wait_until_applied(gateway, vhost, resource)
-
-    with ThreadPoolExecutor() as pool:
-        list(pool.map(check, cluster.gateways, itertools.cycle(VHOSTS)))
-
-
-def replace(cluster: Cluster, workload: Workload, directory: Directory, gateway: Gateway, binary: Path) -> None:
+def replace(cluster: Cluster, workload: Workload, gateway: Gateway, binary: Path) -> None:
     """Restarts a gateway with `binary`, and runs it as a standby, as the owner of one shard, and then of both."""
+
+    def check() -> None:
+        cluster.owners()
+        workload.wait_for_progress()
+        workload.wait_for_probes(cluster.gateways)
+        check_settings(cluster)
+
     gateway.binary = binary
     gateway.restart()
-    cluster.owners()
-    workload.wait_for_progress()
-    hand_over(0, gateway)
-    cluster.owners()
-    change_directory(directory, gateway)
-    check_directory(directory, cluster)
-    hand_over(1, gateway)
-    cluster.owners()
-    workload.wait_for_progress()
+    check()
+    for shard in range(2):
+        hand_over(shard, gateway)
+        check()
 
 
 def back_up(cluster: Cluster, binary: Path, owners: list[Gateway]) -> None:
@@ -78,15 +58,11 @@ def back_up(cluster: Cluster, binary: Path, owners: list[Gateway]) -> None:
 
 
 def run_upgrade(old: Path, new: Path, report: Report) -> None:
-    # The clients that change the directory concurrently find faults of the old release itself.
     with (
-        cluster_under_load(8, changes=False, binary=old, environment=ENVIRONMENT) as (cluster, workload),
+        cluster_under_load(8, binary=old, environment=ENVIRONMENT) as (cluster, workload),
         contextlib.closing(Members(cluster.gateways)) as members,
     ):
-        directory, (first, second, third) = Directory(), cluster.gateways
-        with report.check("the old release stores a token, a user and a vhost"):
-            change_directory(directory, first)
-            check_directory(directory, cluster)
+        first, second, third = cluster.gateways
         for action, gateway, binary in [
             ("upgrade", first, new),
             ("upgrade", second, new),
@@ -95,7 +71,7 @@ def run_upgrade(old: Path, new: Path, report: Report) -> None:
             ("upgrade", second, new),
         ]:
             with report.check(f"{action} {gateway.name}"):
-                replace(cluster, workload, directory, gateway, binary)
+                replace(cluster, workload, gateway, binary)
                 members.check()
             if action == "roll back":
                 with report.check("a backup succeeds whichever release owns shard 0"):
@@ -103,7 +79,6 @@ def run_upgrade(old: Path, new: Path, report: Report) -> None:
                     back_up(cluster, new, [first, second])
         with report.check("nothing confirmed is lost, no stream has a gap and no cron slot ran twice"):
             check_history(cluster, workload)
-            check_directory(directory, cluster)
 
 
 def main() -> int:
