@@ -1,4 +1,4 @@
-"""Creates the objects that 0.1.4 added, and the patterns and rules that later releases read differently as new input."""
+"""Creates the objects that 0.1.4 added, and the patterns that later releases read differently as new input."""
 
 from typing import Any
 

@@ -60,11 +60,12 @@ def write(binary: str, release: tuple[int, ...], config: Path, home: Path, libfa
         with start("2200-01-01 12:00:10", 0) as server:
             checks += writer(server, "log", url).write_all()
             time.sleep(1)  # Adaptors write some records after they reply.
-        # This comes last, because a later revocation would delete an expired one.
-        with start("2020-01-01 12:00:10", 0) as server:
-            if issubclass(writer, AccessWriter):
-                checks += writer(server, "pardoned", url).write_expiring_revocation()
-            if backup:
+        # JetStream has no backup here, and must end in 2200: an earlier clock would tie its log to the real time.
+        if backup:
+            with start("2020-01-01 12:00:10", 0) as server:
+                # This comes last, because a later revocation would delete an expired one.
+                if issubclass(writer, AccessWriter):
+                    checks += writer(server, "pardoned", url).write_expiring_revocation()
                 host, port = server.address("http")
                 subprocess.run([binary, "backup", backup, f"--url=http://{host}:{port}", f"--token={TOKEN}"],
                                check=True, stdout=subprocess.DEVNULL)
