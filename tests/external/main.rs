@@ -1,5 +1,6 @@
-//! Builds docs/examples/syslog outside the checkout from the packaged crates. It also links the line protocol of
-//! docs/guides/plugins.md, the other examples, the harness's plugin for the session store, the codec of docs/operations/engines.md.
+//! Builds docs/examples/syslog outside the checkout from the packaged crates. It also links the other examples, the
+//! harness's plugins, the codec of docs/operations/engines.md, and a plugin that replaces a bundled protocol. The same
+//! build compiles and tests the released programs in tests/compat/documented.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -9,7 +10,6 @@ use std::process::{Child, Command};
 
 use framegate_adaptor_api::DefaultListener;
 use harness::lines::Lines;
-use harness::peers::stomp::Stomp;
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace root").to_owned()
@@ -81,26 +81,16 @@ fn unpack_crates(target: &Path, to: &Path) -> String {
     patch
 }
 
-/// Writes the manifest of a crate that depends on the adaptor API and on `others`, and returns its directory.
-fn write_manifest(project: &Path, name: &str, others: &[&str]) -> PathBuf {
-    let mut manifest = format!(
+/// Writes a crate whose only dependency is the adaptor API.
+fn write_crate(project: &Path, name: &str, source: &str) {
+    let manifest = format!(
         "[package]\nname = \"{name}\"\nversion = \"0.1.0\"\nedition = \"2024\"\n\n\
          [dependencies]\nframegate-adaptor-api = \"0.1\"\n"
     );
-    for other in others {
-        let (name, version) = other.split_once('@').expect("NAME@VERSION");
-        writeln!(manifest, "{name} = {{ version = \"{version}\", default-features = false }}")
-            .expect("write failed");
-    }
     let directory = project.join(name);
     fs::create_dir_all(directory.join("src")).expect("directory");
     fs::write(directory.join("Cargo.toml"), manifest).expect("write failed");
-    directory
-}
-
-/// Writes a crate whose only dependency is the adaptor API.
-fn write_crate(project: &Path, name: &str, source: &str) {
-    fs::write(write_manifest(project, name, &[]).join("src/lib.rs"), source).expect("write failed");
+    fs::write(directory.join("src/lib.rs"), source).expect("write failed");
 }
 
 /// Checks that `binary` accepts the documented codec in both settings, and that `other` does not.
@@ -131,14 +121,26 @@ fn write_external_project(project: &Path, patch: &str) {
         manifest = manifest.replace(&path, packaged);
     }
     let mut main = fs::read_to_string(project.join("src/main.rs")).expect("source");
-    for name in ["lines", "marked", "packets", "resp", "sequence", "stateful"] {
+    for name in ["lines", "marked", "packets", "replacement", "resp", "sequence", "stateful"] {
         writeln!(manifest, "[dependencies.{name}]\npath = '{name}'").expect("write failed");
         writeln!(main, "use {} as _;", name.replace('-', "_")).expect("write failed");
     }
+    // This is not linked into the server, because its protocols have the names of today's examples.
+    manifest.push_str("[dependencies.documented]\npath = 'documented'\n");
+    copy(&root().join("tests/compat/documented"), &project.join("documented"), &[]);
     manifest.push_str(patch);
     fs::write(project.join("Cargo.toml"), manifest).expect("write failed");
     fs::write(project.join("src/main.rs"), main).expect("write failed");
-    write_crate(project, "lines", include_str!("../../docs/examples/lines.rs"));
+    let lines = include_str!("../../docs/examples/lines.rs");
+    write_crate(project, "lines", lines);
+    write_crate(
+        project,
+        "replacement",
+        &lines.replace(
+            r#"name: "lines", tcp: 7000, websocket: 7001"#,
+            r#"name: "stomp", tcp: 61613, websocket: 15674"#,
+        ),
+    );
     write_crate(project, "packets", include_str!("../harness/packets.rs"));
     let [(_, codec)] = &code_blocks("docs/operations/engines.md", "file")[..] else {
         panic!("expected one example")
@@ -188,13 +190,17 @@ fn assert_plugin_delivers(binary: &Path, directory: &Path) {
     let ports: BTreeMap<String, String> = harness::wait_until("the ports file", || {
         serde_json::from_slice(&fs::read(directory.join("ports.json")).ok()?).ok()
     });
-    let mut client = Stomp::open(&ports["stomp"]);
-    client.send("CONNECT", &[("accept-version", "1.2")], b"");
-    client.expect("CONNECTED");
     Lines::open(&ports["lines"]).ok("PUSH q hello");
-    client.send("SUBSCRIBE", &[("id", "1"), ("destination", "/queue/q")], b"");
-    assert_eq!(client.expect("MESSAGE").body, b"hello");
+    // The line protocol has replaced STOMP.
+    let mut client = Lines::open(&ports["stomp"]);
+    client.ok("CONSUME q");
+    assert_eq!(client.line(), "JOB q 1 hello");
     assert_redis_delivers(&ports["redis"]);
+    harness::wait_until("the replacement to be logged", || {
+        fs::read_to_string(directory.join("log"))
+            .ok()
+            .filter(|log| log.contains("replaces a bundled protocol"))
+    });
 }
 
 #[test]
@@ -216,7 +222,10 @@ fn the_documented_plugin_works_with_the_packaged_crates() {
     let project = sources.path().join("mine");
     write_external_project(&project, &unpack_crates(target, sources.path()));
     // This also builds the server.
-    cargo(&project, target, "test --offline --test logger");
+    let report = cargo(&project, target, "test --offline -p my-server -p documented --lib --test logger");
+    for test in ["a_logged_message_reaches_a_subscriber", "manual::compliance::complies"] {
+        assert!(report.contains(&format!("test {test} ... ok")), "{report}");
+    }
     let built = target.join("debug/my-server");
     let size = |path: &Path| fs::metadata(path).map(|file| file.len());
     // If the README's `cargo build` has not run, the server under test stands in for its binary.
