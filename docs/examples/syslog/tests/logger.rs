@@ -17,7 +17,7 @@ protocols.syslog.topic = "logs"
 listeners.http.addr = "127.0.0.1:0"
 listeners.syslog = { addr = "127.0.0.1:0", anonymous_user = "devices" }
 auth.anonymous_read = ["logs"]
-auth.users = [{ name = "devices", permissions = [{ vhost = "/", configure = "^logs$", write = "^logs$" }] }]
+auth.users = [{ name = "devices", scopes = ["write:topic:logs"] }]
 "#;
 
 #[test]
