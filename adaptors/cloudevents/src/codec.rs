@@ -11,7 +11,7 @@ use framegate_adaptor_api::{
 };
 use framegate_broker::{Delivery, FeedEvent, HeaderTable};
 use framegate_frame::Frame;
-use framegate_frame::names::{DATASCHEMA, EMTTL, FRAMEGATEUSER, SOURCE};
+use framegate_frame::names::{DATASCHEMA, FRAMEGATEUSER, SOURCE};
 
 use crate::adaptor::{NAME, NOW_MS};
 use crate::event::{BareData, DataChunks, DataFormat, Event, JsonFormat, Receipt};
@@ -113,12 +113,8 @@ impl Codec {
         let fields = [(NOW_MS, WireField::Number(now_ms))];
         let inbound = self.adaptor.decode(WireRef::default().with_fields(&fields).with_context(event))?;
         for attribute in event.attributes.iter() {
-            match attribute.name {
-                SOURCE | DATASCHEMA if !attribute.value.is_ascii() => self.counters.iri_values.add(1),
-                name @ (EMTTL | "expirytime") if inbound.ttl_ms.is_none() => {
-                    self.warn_ignored(name, "the value is malformed, so the event does not expire");
-                }
-                _ => {}
+            if matches!(attribute.name, SOURCE | DATASCHEMA) && !attribute.value.is_ascii() {
+                self.counters.iri_values.add(1);
             }
         }
         Ok(inbound)

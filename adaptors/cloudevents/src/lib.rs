@@ -29,7 +29,6 @@ mod event;
 mod expiry;
 mod filter;
 mod http;
-mod ignored;
 mod limits;
 mod metrics;
 mod openapi;

@@ -125,15 +125,15 @@ export async function checkJobs(context, transport) {
     assert.deepEqual([takeErrorCodes(s).length, warnings], [5, []]);
   });
 
-  // Only HTTP refuses unknown members.
+  // The proxy cannot rewrite the masked frames of a WebSocket.
   if (transport !== "sse") return;
   await check("a job is settled without a result or error that the server does not know", async (s) => {
     const read = await addJob(s, 1, { backoff: 600_000 });
     s.network.rewrite = (text) => text.replace(/"(result|error)":/, (member) => member.toUpperCase());
     let runs = 0;
     const warnings = work(s, () => (++runs === 1 ? assert.fail("busy") : "done"), { retryDelay: 1 });
-    const refusals = () => warnings.map((warning) => /^the (\w+) .* (invalid \w+)/.exec(warning).slice(1).join());
-    await until(refusals, ["error,invalid nack", "result,invalid ack"]);
+    const refusals = () => warnings.map((warning) => /^the (\w+) .* (unknown member \S+)/.exec(warning).slice(1).join());
+    await until(refusals, ["error,unknown member 'ERROR'", "result,unknown member 'RESULT'"]);
     const job = await read();
     assert.deepEqual([job.state, job.result, errorsOf(job), takeErrorCodes(s)], ["completed", null, [], ["handler"]]);
   });

@@ -30,14 +30,17 @@ def stream(query):
         if query.get("from") == "last_per_topic":
             query["from"] = "latest"
     if "queue" in query:
-        without(query, (*WITH_TOPICS, "group"))
+        without(query, (*WITH_TOPICS, "group", "member", "distribution", "from"))
     else:
         query["topic"] = (query.get("topic") or []) + ["t"]
         if "group" in query:
             query["topic"] = ["t"]
+            without(query, ("slow", "buffer", "since", "rewind"))
             member(query)
         else:
             without(query, WITH_MEMBERS)
+            if "since" in query:
+                query.pop("rewind", None)
     if query.get("ack") != "explicit":
         query.pop("credit", None)
         query.pop("lease", None)
@@ -58,6 +61,20 @@ def member(query):
     query["group"] = f"{query['group']}-{query.get('distribution')}"[:60]
 
 
+def polled(query):
+    """A lease needs explicit acks."""
+    if query.get("ack") == "auto":
+        query.pop("lease", None)
+    if "group" in query:
+        member(query)
+
+
+def history(query):
+    """`since` is an alias."""
+    if "from" in query:
+        query.pop("since", None)
+
+
 def published(query):
     """An ephemeral event cannot be retained."""
     if "ephemeral" in query:
@@ -70,7 +87,26 @@ def addressed(query):
     published(query)
 
 
-TOGETHER = {"stream": stream, "streamHead": stream, "poll": member, "publish": published, "publishBySubject": addressed}
+TOGETHER = {
+    "stream": stream,
+    "streamHead": stream,
+    "poll": polled,
+    "pollQueue": polled,
+    "history": history,
+    "publish": published,
+    "publishBySubject": addressed,
+}
+
+
+def effective(case):
+    """Drops what would have no effect: a type beside an event's own, and the options of another webhook mode."""
+    if case.query and "cloudevents" in str(case.media_type):
+        case.query.pop("type", None)
+    if "subscriptions" in case.path and isinstance(case.body, dict):
+        if case.body.get("mode") != "batched":
+            without(case.body, ("maxBatch", "maxWaitMs"))
+        if case.body.get("mode") != "binary":
+            (case.body.get("protocolsettings") or {}).pop("headerEncoding", None)
 
 
 def plain(value):
@@ -104,6 +140,7 @@ def before_call(context, case, kwargs):
         case.headers["Prefer"] = "wait=0"
     if is_good:
         case.body = plain(case.body)
+        effective(case)
         config = case.body.get("config") if isinstance(case.body, dict) else None
         if isinstance(config, dict) and {"*", "#"} & set(str(config.get("topic"))):
             # A pattern starts at the latest event, and must not match its dead-letter topic.

@@ -56,17 +56,17 @@ fn large_packet_is_accepted_after_login_or_without_auth() {
 #[test]
 fn websocket_input_is_limited_before_authentication() {
     let gateway = Fixture::empty().gateway;
-    let large = json!({"op": "ping", "padding": "x".repeat(LIMIT)});
+    let large = json!({"op": "hello", "client": "x".repeat(LIMIT)});
     let connect =
         |query| Ws::try_connect(&gateway.address("http"), query, "framegate.v1.json").expect("connect");
     let mut socket = connect("");
     socket.send(large.clone());
     assert_eq!(socket.message()["code"], "too_large");
     assert_eq!(socket.receive(), Err(1009));
-    assert_eq!(connect("?access_token=bob").call(large.clone())["op"], "pong");
+    assert_eq!(connect("?access_token=bob").call(large.clone())["op"], "welcome");
     let mut socket = connect("");
     socket.send(json!({"op": "hello", "token": "bob"}));
     socket.send(large);
     socket.message();
-    assert_eq!(socket.message()["op"], "pong");
+    assert_eq!(socket.message()["op"], "welcome");
 }

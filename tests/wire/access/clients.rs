@@ -131,9 +131,15 @@ impl<'a> Client<'a> {
         let headers = self.headers.unwrap_or_default();
         let mut socket = Ws::try_open_with(&self.address(listener), &path, subprotocol, headers)
             .map_err(|error| error.to_string())?;
+        let mut message = message.clone();
+        let unanswered = message.as_object_mut().and_then(|members| members.remove("unanswered"));
         socket.send_text(&message.to_string());
-        if message["unanswered"] == true {
-            socket.send_text(r#"{"op": "ping", "type": "ping"}"#);
+        if unanswered.is_some() {
+            socket.send_text(if subprotocol.is_empty() {
+                r#"{"type": "ping"}"#
+            } else {
+                r#"{"op": "ping"}"#
+            });
         }
         if self.stays {
             let mut code = 0;

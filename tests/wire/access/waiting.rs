@@ -6,7 +6,7 @@ use framegate_adaptor_api::broker::Revocation;
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
-use super::clients::{Client, OPEN_STREAM};
+use super::clients::{Client, OPEN_STREAM, Outcome};
 use super::fixture::{Fixture, all_access, jwt};
 use super::table::{NO_RESPONSE, Row, Waiting, rows};
 use super::topics::{browser_scopes, topic_scopes};
@@ -164,6 +164,43 @@ fn every_download_is_aborted_when_its_token_is_deleted() {
     }
 }
 
+/// Sends a row with each name for a long wait. Our own interfaces refuse a name that they do not take, so the row is
+/// repeated without that name.
+fn send_with_waits(row: &mut Row, client: &Client<'_>, queue: &str) -> Outcome {
+    let route = row.name;
+    let fields = row.fields.clone();
+    let mut waits: Vec<(&str, &str, u32)> = Vec::new();
+    // MessageX has no waits.
+    if row.transport != "stomp" && !row.transport.starts_with("messagex") {
+        waits.extend([("member", "timeout", 60_000), ("member", "timeoutMs", 60_000)]);
+    }
+    if route.contains(" /") && !route.contains("timeout") {
+        let parameters = [("wait", 60), ("timeout", 60_000), ("timeoutMs", 60_000)];
+        waits.extend(parameters.map(|(name, value)| ("query parameter", name, value)));
+    }
+    loop {
+        let mut name = route.to_owned();
+        row.fields = fields.clone();
+        for (kind, wait, value) in &waits {
+            if *kind != "member" {
+                let separator = if name.contains('?') { '&' } else { '?' };
+                name = format!("{name}{separator}{wait}={value}");
+            } else if let Some(fields) = row.fields.as_object_mut() {
+                fields.insert((*wait).to_owned(), json!(value));
+            }
+        }
+        row.name = name.leak();
+        let outcome = row.try_send(client, queue);
+        let (Ok(text) | Err(text)) = &outcome;
+        let Some(refused) =
+            waits.iter().position(|(kind, wait, _)| text.contains(&format!("unknown {kind} '{wait}'")))
+        else {
+            return outcome;
+        };
+        waits.remove(refused);
+    }
+}
+
 /// Finds a row that waits but is not marked so, by asking for a longer wait than the clients' read timeout.
 #[test]
 fn every_other_row_is_answered_at_once() {
@@ -181,16 +218,7 @@ fn every_other_row_is_answered_at_once() {
             }
             drop(queues.call("QUEUE_DECLARE", json!({"name": queue, "durable": false})));
         }
-        // MessageX has no waits, and would refuse the command for an unknown field.
-        let takes_any_field = row.transport != "stomp" && !row.transport.starts_with("messagex");
-        if let Some(fields) = row.fields.as_object_mut().filter(|_| takes_any_field) {
-            fields.extend(["timeout", "timeoutMs"].map(|name| (name.to_owned(), json!(60_000))));
-        }
-        if row.name.contains(" /") && !row.name.contains("timeout") {
-            let separator = if row.name.contains('?') { '&' } else { '?' };
-            row.name = format!("{}{separator}wait=60&timeout=60000&timeoutMs=60000", row.name).leak();
-        }
-        let outcome = row.try_send(&client, &queue);
+        let outcome = send_with_waits(&mut row, &client, &queue);
         let (Ok(text) | Err(text)) = &outcome;
         if text == NO_RESPONSE || text.contains(OPEN_STREAM) {
             failures.push(row.failure(&outcome));

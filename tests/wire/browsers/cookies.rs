@@ -217,7 +217,7 @@ fn a_new_cookie_renews_a_stream() {
             .header("Origin", "https://other.example")
             .header("Cookie", &second)
             .header("Content-Type", "text/plain")
-            .open_bytes(&refresh, body_of(&refresh))
+            .open_bytes(&refresh, b"")
             .status,
         401
     );
@@ -226,7 +226,7 @@ fn a_new_cookie_renews_a_stream() {
             .http()
             .headers(&[APP, ("Cookie", &second)])
             .header("Content-Type", "text/plain")
-            .open_bytes(&refresh, body_of(&refresh))
+            .open_bytes(&refresh, b"")
             .status,
         204
     );

@@ -162,15 +162,9 @@ fn only_the_server_marks_events_of_any_size() {
 }
 
 #[test]
-fn replies_point_out_unknown_parameters_and_a_wrong_content_type() {
+fn a_refusal_points_out_a_wrong_content_type() {
     let gateway = Gateway::start();
     let address = gateway.address("http");
-    for body in [event(1), json!([event(2)])] {
-        let reply = http::Client::new(&address).post_event("/v1/topics/t/events?ephemral=true", &body).json();
-        assert_eq!(reply["warnings"], json!(["unknown parameter 'ephemral' is ignored"]));
-    }
-    let page = http::Client::new(&address).fetch("/v1/topics/t/history?last=2");
-    assert_eq!(page.header("framegate-warning"), Some("unknown parameter 'last' is ignored"));
     let headers = [("Content-Type", "application/json")];
     let refusal =
         http::Client::new(&address).headers(&headers).send_bytes("POST /v1/events", br#"{"subject":"t"}"#);

@@ -90,14 +90,8 @@ fn a_filter_selects_the_events_of_a_page() {
     ] {
         let page = gateway.http().fetch(&format!("/v1/topics/chat/history?{filter}{query}"));
         assert_eq!(harness::client::column(&page.json(), "data"), expected, "{query}");
-        assert_eq!(
-            [page.header("framegate-next"), page.header("framegate-warning")],
-            [next, None],
-            "{query}"
-        );
+        assert_eq!(page.header("framegate-next"), next, "{query}");
     }
-    let page = gateway.http().fetch("/v1/topics/chat/history?group=g");
-    assert!(page.header("framegate-warning").is_some_and(|warning| warning.contains("'group'")));
 }
 
 #[test]

@@ -44,6 +44,7 @@ fn options_of_topics_are_refused_elsewhere() {
         "topic=t&group=g&from=last_per_topic",
         "topic=t&group=g&presence=true",
         "queue=work&presence=true",
+        "queue=work&from=last_per_topic",
         "topic=t.*&presence=true",
         "topic=t&presence=yes",
     ] {
@@ -59,8 +60,4 @@ fn options_of_topics_are_refused_elsewhere() {
         subscribe["sub"] = "s".into();
         assert_eq!(socket.call(subscribe.clone())["status"], 400, "{subscribe}");
     }
-    assert_eq!(site.stream("queue=work&from=last_per_topic", &token).status, 200);
-    harness::wait_until("a warning", || {
-        site.gateway.log().contains("does not apply to this kind").then_some(())
-    });
 }

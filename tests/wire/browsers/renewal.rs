@@ -207,7 +207,8 @@ fn closing_a_stalled_socket_delivers_what_it_has_taken_and_requeues_the_rest() {
     for protocol in ["framegate.v1.json", "cloudevents.json"] {
         let site = Site::start(Options::default());
         let mut publisher = site.messagex();
-        let query = format!("?queue=work&access_token={}", jwt("ann", EVERYTHING));
+        let source = if protocol == "cloudevents.json" { "queue=work&" } else { "" };
+        let query = format!("?{source}access_token={}", jwt("ann", EVERYTHING));
         let mut socket = Ws::try_connect(&site.address, &query, protocol).expect("a socket");
         if protocol == "framegate.v1.json" {
             assert_eq!(socket.call(json!({"op": "subscribe", "sub": "s", "queue": "work"}))["op"], "ok");

@@ -25,7 +25,7 @@ const BACKEND: [(&str, &str); 2] =
     [("Authorization", "Bearer backend"), ("Content-Type", "application/json")];
 
 fn topic_count(gateway: &Gateway) -> Value {
-    gateway.admin().headers(&BACKEND).fetch("/topics?limit=1").json()["total"].clone()
+    gateway.admin().headers(&BACKEND).fetch("/topics?max=1").json()["total"].clone()
 }
 
 /// Returns the data and the cursor of the next event. A loss notice fails the test.

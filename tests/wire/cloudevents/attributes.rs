@@ -7,7 +7,7 @@ use std::time::Duration;
 use harness::http;
 use harness::sse::Sse;
 use harness::websocket::Ws;
-use harness::{Gateway, Options, wait_until};
+use harness::{Gateway, Options};
 use serde_json::{Value, json};
 
 fn event(id: &str, extra: &Value) -> Value {
@@ -232,29 +232,4 @@ fn standard_binding_applies_filters() {
         ws.send_text(&event(id, &json!({})).to_string());
     }
     assert_eq!(ws.message()["id"], "2");
-}
-
-#[test]
-fn options_without_effect_are_logged_once() {
-    let gateway = Gateway::start();
-    let address = gateway.address("http");
-    for query in ["topic=t&member=m&slow=latest_only", "topic=t&member=m", "topic=t&group=g&rewind=1"] {
-        assert_eq!(Sse::open(&address, query, &[]).status, 200);
-    }
-    for path in ["events?group=g&ack=auto&lease=5", "history?group=g&limit=1"] {
-        assert_eq!(http::Client::new(&address).fetch(&format!("/v1/topics/t/{path}")).status, 200);
-    }
-    assert_eq!(http::publish(&address, "t", &event("1", &json!({"emttl": "soon"}))).status, 202);
-    let mut ws = Ws::connect(&address);
-    ws.call(json!({"op": "hello", "heartbeat": 5}));
-    ws.call(json!({"op": "subscribe", "sub": "s", "topic": "t", "distribution": "sticky"}));
-
-    let expected = ["member", "rewind", "lease", "group", "emttl", "heartbeat", "distribution"];
-    let log =
-        wait_until("the last warning", || Some(gateway.log()).filter(|log| log.contains("distribution")));
-    let warnings: Vec<_> = log.lines().filter(|line| line.contains("ignoring option")).collect();
-    assert_eq!(warnings.len(), expected.len(), "{log}");
-    for (warning, option) in warnings.iter().zip(expected) {
-        assert!(warning.contains(option), "{warning}");
-    }
 }

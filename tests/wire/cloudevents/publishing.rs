@@ -93,7 +93,7 @@ fn a_wrong_content_type_is_accepted_with_a_warning() {
         ("", json, complete.as_str(), Some(STRUCTURED.1)),
         ("", json, short, Some(STRUCTURED.1)),
         ("", json, batch.as_str(), Some(BATCH.1)),
-        ("?type=other", STRUCTURED.1, short, Some("type is ignored")),
+        ("?type=piece", STRUCTURED.1, short, None),
         ("?type=t", json, short, None),
         ("", json, r#"{"type":"data"}"#, None),
         ("", "", "{not JSON", None),

@@ -233,9 +233,6 @@ fn pattern_cut_at_an_unescaped_hash_gets_a_warning() {
     assert_eq!(next().json()["subscribed"], true);
     let event = next();
     let warning = "topic 'orders.' ends with a dot; in a URL, write the wildcard # as %23";
-    assert_eq!(
-        (event.name.as_str(), event.json()),
-        ("framegate", json!({"warning": warning, "warnings": [warning]}))
-    );
+    assert_eq!((event.name.as_str(), event.json()), ("framegate", json!({"warnings": [warning]})));
     wait_until("the warning in the log", || gateway.log().contains(warning).then_some(()));
 }

@@ -20,7 +20,7 @@ fn connect(gateway: &Gateway) -> Ws {
 fn welcome_includes_the_limits() {
     let gateway = Gateway::start();
     let mut client = connect(&gateway);
-    let welcome = client.call(json!({"op": "hello", "client": "test/1", "heartbeat": 20}));
+    let welcome = client.call(json!({"op": "hello", "client": "test/1"}));
     assert_eq!(welcome["op"], "welcome");
     for key in ["maxMessage", "maxInflight", "maxSubs"] {
         assert!(welcome["limits"][key].is_u64(), "{welcome}");
@@ -157,7 +157,7 @@ fn a_queue_is_consumed_with_credit_and_explicit_acks() {
     let mut messages = [client.message(), client.message()];
     messages.sort_by_key(|m| m["op"] == "event");
     assert_eq!((&messages[0]["op"], &messages[1]["event"]["data"]), (&json!("ok"), &json!(2)));
-    client.send(json!({"op": "nack", "sub": "s", "ackIds": [second_event["ackId"]], "reason": "again"}));
+    client.send(json!({"op": "nack", "sub": "s", "ackIds": [second_event["ackId"]]}));
     let mut messages = [client.message(), client.message()];
     messages.sort_by_key(|m| m["op"] == "event");
     assert_eq!((&messages[1]["event"]["data"], &messages[1]["attempt"]), (&json!(1), &json!(2)));

@@ -1,4 +1,4 @@
-//! The query parameters `vhost` and `from`, and misspelled parameters.
+//! The query parameters `vhost` and `from`.
 
 use harness::sse::Sse;
 use harness::websocket::Ws;
@@ -16,10 +16,11 @@ fn vhost_selects_the_vhost_of_requests_streams_and_websockets() {
 
     let query = "topic=x&from=earliest&vhost=shop";
     assert_eq!(Sse::open(&address, query, &[]).next_event().json()["id"], id);
-    let connect =
-        |protocol| Ws::try_connect(&address, &format!("?{query}"), protocol).expect("WebSocket upgrade");
-    assert_eq!(connect("cloudevents.json").message()["id"], id);
-    assert_eq!(connect("").call(json!({"op": "history", "topic": "x"}))["events"][0]["id"], id);
+    let connect = |query, protocol| {
+        Ws::try_connect(&address, &format!("?{query}"), protocol).expect("WebSocket upgrade")
+    };
+    assert_eq!(connect(query, "cloudevents.json").message()["id"], id);
+    assert_eq!(connect("vhost=shop", "").call(json!({"op": "history", "topic": "x"}))["events"][0]["id"], id);
 
     assert_eq!(gateway.http().open_bytes("POST /v1/topics/x/events?vhost=nope", b"").status, 404);
     assert_eq!(gateway.http().open_bytes("POST /v1/topics/x/events?vhost=", b"").status, 400);
@@ -71,33 +72,9 @@ fn from_selects_the_start_of_a_stream() {
         ("topic=t", ""),
         ("topic=t.*", "offset:1"),
         ("topic=t&topic=u", "offset:1"),
-        ("queue=q", "lastest"),
     ] {
         let problem = gateway.http().fetch(&format!("/v1/sse?{source}&from={from}")).json();
         assert_eq!(problem["status"], 400, "{source} {from}");
         assert!(problem["detail"].as_str().expect("a string").contains(&format!("{from:?}")), "{problem}");
     }
-}
-
-#[test]
-fn a_misspelled_parameter_is_accepted_and_logged_once() {
-    let gateway = start("");
-    let cases = [
-        ("http GET /v1/sse?topic=t&rewnd=3", r#""rewnd"; did you mean "rewind"?"#),
-        ("http GET /admin/v1/queues?vhots=a", r#""vhots"; did you mean "vhost"?"#),
-        ("http GET /a2a/agents?skills=a", r#""skills"; did you mean "skill"?"#),
-        ("eventmesh-http GET /events/poll?clientId=c&timeout=1", r#""timeout"; did you mean "timeoutMs"?"#),
-        ("bunqueue-http GET /queues?vhost=a", r#""vhost"; this API uses the vhost of its listener"#),
-    ];
-    for (route, warning) in cases {
-        for _ in 0..2 {
-            assert_eq!(
-                gateway.http().open_bytes(&format!("{route}&cachebuster=1&_=2"), b"").status,
-                200,
-                "{route}"
-            );
-        }
-        assert!(gateway.log().contains(warning), "{warning}");
-    }
-    assert_eq!(gateway.log().matches("unknown query parameter").count(), cases.len());
 }

@@ -2,6 +2,9 @@
 //!
 //! `tests/interop/openapi` checks the response schemas with generated requests.
 
+mod refusals;
+mod walk;
+
 use std::collections::BTreeSet;
 
 use harness::http::Response;

@@ -84,12 +84,10 @@ fn a_policy_of_the_admin_api_matches_whatever_its_keys() {
     let gateway = start_with_queues();
     let mixed = policy(0, &json!({"max-length": 2, "delivery-limit": 5}));
     gateway.rabbitmq().ok("PUT /policies/%2F/p", &mixed);
-    // The admin API accepts RabbitMQ's spelling `apply-to`, which its document omits.
-    gateway
-        .admin()
-        .password("guest", "guest")
-        .send_text("PUT /policies/p", &mixed.to_string())
-        .expect_success();
+    let mut native = mixed.clone();
+    native["apply_to"] =
+        native.as_object_mut().and_then(|members| members.remove("apply-to")).expect("a kind");
+    gateway.admin().password("guest", "guest").put("/policies/p", native);
     let gateway = gateway.kill_and_restart();
     assert_eq!(selected(&gateway, "policy"), json!(["p", "p", "p"]));
     gateway.rabbitmq().ok("PUT /policies/%2F/p", &mixed);

@@ -22,7 +22,7 @@ pub(super) fn routes() -> Router {
 
 async fn list(admin: Admin) -> ApiResult {
     let mut exchanges = admin.caller.exchanges(admin.scope()?.as_ref()).await?;
-    let filter = Filter::read(&admin.query, &["name", "kind"])?;
+    let filter = Filter::read(&admin.query)?;
     exchanges.retain(|exchange| filter.exchange(exchange));
     Listing::new("exchanges", &["name"]).respond(&admin.query, exchanges)
 }

@@ -14,15 +14,12 @@ pub(super) struct Filter {
 }
 
 impl Filter {
-    /// Parses the parameters listed in `supported` and ignores the others.
-    pub(super) fn read(query: &Query, supported: &[&str]) -> Result<Self, Error> {
-        let parameter = |key: &str| query.get(key).filter(|_| supported.contains(&key));
-        let flag = |key: &str| if supported.contains(&key) { input::flag(query, key) } else { Ok(false) };
+    pub(super) fn read(query: &Query) -> Result<Self, Error> {
         Ok(Self {
-            name: parameter("name").cloned(),
-            nonempty: flag("nonempty")?,
-            unused: flag("unused")?,
-            kind: parameter("kind").cloned(),
+            name: query.get("name").cloned(),
+            nonempty: input::flag(query, "nonempty")?,
+            unused: input::flag(query, "unused")?,
+            kind: query.get("kind").cloned(),
         })
     }
 
@@ -100,11 +97,10 @@ mod tests {
     fn flags_must_be_booleans() {
         let query = |value: &str| HashMap::from([("nonempty".to_owned(), value.to_owned())]);
         for (value, expected) in [("", true), ("true", true), ("1", true), ("false", false), ("0", false)] {
-            let filter = Filter::read(&query(value), &["nonempty"]).expect("read");
+            let filter = Filter::read(&query(value)).expect("read");
             assert_eq!(filter.nonempty, expected, "{value}");
         }
-        let detail = Filter::read(&query("yes"), &["nonempty"]).expect_err("refused").to_string();
+        let detail = Filter::read(&query("yes")).expect_err("refused").to_string();
         assert_eq!(detail, r#"invalid nonempty "yes": expected true or false"#);
-        assert!(!Filter::read(&query("yes"), &["name"]).expect("ignored").nonempty);
     }
 }

@@ -1,4 +1,4 @@
-//! Request bodies and query parameters. Unknown members are rejected, so that a typo cannot select a default.
+//! Request bodies and query parameters. `deny_unknown_fields` closes a body's schema, against which the router checks it.
 
 use axum::body::Bytes;
 use framegate_adaptor_api::read_object;
@@ -138,6 +138,16 @@ impl ExchangeBody {
             )),
             _ => error.into(),
         })?;
+        let used = kind.arguments();
+        if let Some((unused, _)) =
+            arguments.iter().find(|(name, _)| used.iter().all(|(other, _)| other != name))
+        {
+            return Err(Error::bad_request(format!(
+                "argument {unused:?} has no effect on an exchange of kind {}: expected hash-header or hash-property for \
+                 x-consistent-hash, or x-delayed-type for x-delayed-message; the member alternate sets an alternate exchange",
+                self.kind
+            )));
+        }
         Ok(ExchangeSpec {
             name: name(&self.name)?,
             kind,

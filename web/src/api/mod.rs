@@ -33,17 +33,17 @@ mod topics;
 mod traffic;
 
 use std::collections::HashMap;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{FromRequestParts, Request, State};
 use axum::http::request::Parts;
-use axum::http::{StatusCode, header};
+use axum::http::{Method, StatusCode, header};
 use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use framegate_adaptor_api::http::{JsonBody, KnownParameters};
+use framegate_adaptor_api::http::{self, JsonBody};
 use framegate_adaptor_api::{HttpContext, UnfinishedBudget};
 use framegate_broker::{Name, Reply};
 use framegate_management::{AdminRoutes, Caller, Error, Management, Role, VhostAdmin};
@@ -53,10 +53,7 @@ use serde_json::{Value, json};
 use crate::access::check_site;
 use crate::{assets, manual};
 
-static PARAMETER_NAMES: LazyLock<Vec<&str>> = LazyLock::new(openapi::query_parameters);
-/// The query parameters of all routes, including those of plugins.
-static PARAMETERS: LazyLock<KnownParameters> =
-    LazyLock::new(|| KnownParameters::new("admin API", &PARAMETER_NAMES));
+const PREFIX: &str = "/admin/v1";
 
 type Query = HashMap<String, String>;
 type ApiResult = Result<Json, Error>;
@@ -64,6 +61,7 @@ type ApiResult = Result<Json, Error>;
 /// Returns the routes of the console and the admin API.
 pub fn router(context: &HttpContext) -> Router {
     let shared = Arc::new(context.clone());
+    let check = from_fn_with_state(context.budget.clone(), check_request);
     let api = Router::new()
         .merge(status::routes())
         .merge(problems::routes())
@@ -85,12 +83,12 @@ pub fn router(context: &HttpContext) -> Router {
         .merge(identity::routes())
         .merge(AdminRoutes::build_all(context))
         // Each layer covers the routes above it.
-        .route_layer(from_fn_with_state(context.budget.clone(), charge_body))
+        .route_layer(check.clone())
         .route_layer(from_fn(require_role))
-        .route("/whoami", get(identity::whoami))
+        .route("/whoami", get(identity::whoami).route_layer(check))
         .route_layer(from_fn_with_state(shared, authenticate))
         .route("/openapi.json", get(openapi::serve));
-    Router::new().nest("/admin/v1", api).merge(assets::routes()).merge(manual::routes())
+    Router::new().nest(PREFIX, api).merge(assets::routes()).merge(manual::routes())
 }
 
 /// Rejects cross-site requests, and authenticates before a request body is read.
@@ -102,7 +100,6 @@ async fn authenticate(
 ) -> Result<Response, Error> {
     check_site(&request, context.allows_anonymous())?;
     let client = context.client(request.headers(), query.get("access_token").map(String::as_str)).await?;
-    PARAMETERS.check_query(context.state(), request.uri().query());
     let caller = Management::new(&context).caller(client.principal);
     request.extensions_mut().insert(caller.clone());
     request.extensions_mut().insert(Admin { caller, context, query });
@@ -116,13 +113,30 @@ async fn require_role(request: Request, next: Next) -> Result<Response, Error> {
     Ok(next.run(request).await)
 }
 
-/// Reads the body of an authorized change, and charges its parsed size until the handler has returned.
-async fn charge_body(
+/// Refuses the query parameters and members that the OpenAPI document does not declare for a request. `path` starts
+/// with `/admin/v1`. The router calls this for its own routes.
+///
+/// # Errors
+/// Fails with 400, and names the input.
+pub fn check_input(method: &Method, path: &str, query: Option<&str>, body: &[u8]) -> Result<(), Error> {
+    if query.is_none() && body.is_empty() {
+        return Ok(());
+    }
+    let inputs = openapi::DOCUMENT.inputs(method.as_str(), path);
+    let query = http::Query::parse(query);
+    inputs.check_query(query.iter()).and_then(|()| inputs.check_body(body)).map_err(Error::bad_request)
+}
+
+/// Checks the input of an authorized request. Reads the body of a change, and charges its parsed size until the handler
+/// has returned.
+async fn check_request(
     State(budget): State<UnfinishedBudget>,
     request: Request,
     next: Next,
 ) -> Result<Response, Error> {
+    let path = format!("{PREFIX}{}", request.uri().path());
     if request.method().is_safe() {
+        check_input(request.method(), &path, request.uri().query(), b"")?;
         return Ok(next.run(request).await);
     }
     let (head, body) = request.into_parts();
@@ -135,6 +149,7 @@ async fn charge_body(
         };
         Error::new(status.as_u16(), code, reason)
     })?;
+    check_input(&head.method, &path, head.uri.query(), body.bytes())?;
     Ok(next.run(Request::from_parts(head, Body::from(body.bytes().clone()))).await)
 }
 

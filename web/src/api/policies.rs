@@ -14,8 +14,6 @@ use super::input::{body, nullable};
 use super::paging::Listing;
 use super::{Admin, ApiResult, Json};
 
-const POLICY_MEMBERS: [&str; 5] = ["pattern", "definition", "priority", "apply_to", "apply-to"];
-
 pub(super) fn routes() -> Router {
     Router::new()
         .route("/policies", get(|admin| list(admin, PolicyKind::Regular, "policies")))
@@ -43,11 +41,6 @@ async fn show(admin: Admin, Path(name): Path<String>, kind: PolicyKind) -> ApiRe
 async fn store(admin: Admin, Path(name): Path<String>, bytes: Bytes, kind: PolicyKind) -> ApiResult {
     let vhost = admin.vhost()?;
     let members = body::<Map<String, Value>>(&bytes)?;
-    // The broker ignores unknown members, so a misspelt `apply_to` would widen the policy.
-    if let Some(unknown) = members.keys().find(|member| !POLICY_MEMBERS.contains(&member.as_str())) {
-        let expected = "pattern, definition, priority or apply_to";
-        return Err(Error::bad_request(format!("body: unknown field {unknown:?}, expected {expected}")));
-    }
     let is_new = vhost.put_policy(Policy::native(kind, &name, &members.into())?).await?;
     Ok(Json::stored(is_new, vhost.policy(kind, &name)?))
 }

@@ -21,7 +21,7 @@ pub(super) fn routes() -> Router {
 
 async fn list(admin: Admin) -> ApiResult {
     let mut queues = admin.caller.queues(admin.scope()?.as_ref()).await?;
-    let filter = Filter::read(&admin.query, &["name", "nonempty", "unused"])?;
+    let filter = Filter::read(&admin.query)?;
     queues.retain(|queue| filter.queue(queue));
     Listing::new("queues", &["name"]).respond(&admin.query, queues)
 }

@@ -5,6 +5,7 @@ use axum::body::Bytes;
 use axum::extract::Path;
 use axum::routing::get;
 use framegate_broker::schema::Schema;
+use framegate_management::Error;
 use framegate_management::internal::schema_warnings;
 use serde_json::{Map, Value};
 
@@ -28,6 +29,14 @@ async fn show(admin: Admin, Path(name): Path<String>) -> ApiResult {
 async fn store(admin: Admin, Path(name): Path<String>, bytes: Bytes) -> ApiResult {
     let vhost = admin.vhost()?;
     let members = body::<Map<String, Value>>(&bytes)?;
+    // A schema that was read has these members, and can be sent back. They cannot select another object.
+    for (member, selected) in [("name", name.as_str()), ("vhost", vhost.name())] {
+        if let Some(value) = members.get(member).filter(|value| *value != selected) {
+            return Err(Error::bad_request(format!(
+                "invalid {member} {value}: the URL selects {selected:?}"
+            )));
+        }
+    }
     let schema = Schema::from_json(&name, &members.into())?;
     let mut warnings = schema_warnings(schema.document());
     if schema.applies_to_topics() {

@@ -7,7 +7,7 @@ use axum::Router;
 use axum::routing::get;
 use framegate_management::Error;
 
-use super::input::{flag, integer};
+use super::input::integer;
 use super::{Admin, ApiResult, Json};
 
 const DEFAULT_PAGE: usize = 100;
@@ -19,13 +19,6 @@ pub(super) fn routes() -> Router {
 /// The broker selects the page from its index, so this list has only one order.
 async fn list(admin: Admin) -> ApiResult {
     let query = &admin.query;
-    if let Some(sort) = query.get("sort").filter(|sort| !sort.is_empty()) {
-        let detail = format!("invalid sort {sort:?}: sessions are always sorted by protocol and id");
-        return Err(Error::bad_request(detail));
-    }
-    if flag(query, "all_vhosts")? {
-        return Err(Error::bad_request("invalid all_vhosts: sessions are listed for one vhost at a time"));
-    }
     let search = query.get("search").map_or("", String::as_str);
     let offset = integer(query, "offset")?.unwrap_or(0);
     let max = integer(query, "max")?.unwrap_or(DEFAULT_PAGE);

@@ -38,7 +38,7 @@ async fn list(admin: Admin) -> ApiResult {
     let query = &admin.query;
     let listing = Listing::new("topics", &["name"]);
     let scope = admin.scope()?;
-    let filter = Filter::read(query, &["name", "nonempty", "unused"])?;
+    let filter = Filter::read(query)?;
     let parameter = |name: &str| query.get(name).map(String::as_str).filter(|value| !value.is_empty());
     let order = match parameter("sort") {
         None => Some(TopicOrder::Vhost),

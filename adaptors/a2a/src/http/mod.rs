@@ -21,7 +21,7 @@ use axum::routing::any;
 use bytes::Bytes;
 use framegate_adaptor_api::connections::{HttpPeer, Transport};
 use framegate_adaptor_api::http::cors::{self, Cors};
-use framegate_adaptor_api::http::{KnownParameters, Query, sse};
+use framegate_adaptor_api::http::{Query, sse};
 use framegate_adaptor_api::metadata::TraceContext;
 use framegate_adaptor_api::{Credentials, HttpContext, LoginError, credentials_of, preferred_wait};
 
@@ -30,36 +30,6 @@ use crate::jsonrpc::{Fault, FaultKind, Method as RpcMethod};
 use crate::service::{self, Caller, Gateway, Operation, Output};
 use route::Route;
 use rpc::Target;
-
-/// The query parameters of all routes.
-static PARAMETERS: KnownParameters = KnownParameters::new(
-    "a2a",
-    &[
-        "A2A-Version",
-        "a2a-version",
-        "agent_id",
-        "contextId",
-        "historyLength",
-        "hook",
-        "includeArtifacts",
-        "limit",
-        "mode",
-        "offset",
-        "org_id",
-        "pageSize",
-        "pageToken",
-        "q",
-        "skill",
-        "state",
-        "status",
-        "statusTimestampAfter",
-        "tag",
-        "tenant",
-        "timeout",
-        "unit_id",
-        "via",
-    ],
-);
 
 /// Builds the router for the shared HTTP listener.
 pub(crate) fn router(http: &HttpContext) -> Router {
@@ -85,7 +55,6 @@ async fn handle(State(gateway): State<Arc<Gateway>>, request: Request) -> Respon
 }
 
 async fn serve(gateway: &Arc<Gateway>, route: Option<Route>, request: Request) -> Response<Body> {
-    PARAMETERS.check_query(gateway.http.state(), request.uri().query());
     let mut response = match route {
         _ if request.method() == Method::OPTIONS => {
             cors::preflight("GET, POST, PUT, DELETE, OPTIONS", "*, Authorization", 600)

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use axum::body::Body;
 use axum::http::Response;
-use framegate_adaptor_api::{Client, Warnings};
+use framegate_adaptor_api::{Client, task};
 use framegate_broker::internal::EventRemoval;
 use framegate_broker::limits::{HISTORY_BYTES_MAX, REMOVAL_OFFSETS_MAX};
 use framegate_broker::{
@@ -14,16 +14,12 @@ use serde_json::{Value, json};
 
 use super::problem::Problem;
 use super::query::Query;
-use super::response::{append_warnings, batch_response};
+use super::response::batch_response;
 use crate::codec::Codec;
 use crate::event::Location;
 use crate::limits::{HISTORY_EVENTS_DEFAULT, HISTORY_EVENTS_MAX, HISTORY_SEARCHED_MAX};
 use crate::source::filters;
 use crate::source::group::{START_POSITIONS, parse_start};
-
-pub(crate) const READ_PARAMETERS: &[&str] =
-    &["from", "since", "before", "until", "limit", "reverse", "accept", "filter"];
-pub(crate) const REMOVE_PARAMETERS: &[&str] = &["offset", "notify"];
 
 /// The header with the offset of the next page. The last page has none.
 const NEXT: &str = "framegate-next";
@@ -37,6 +33,7 @@ pub(crate) struct HistoryRequest {
 
 impl HistoryRequest {
     pub(crate) fn read(topic: &str, query: &Query) -> Result<Self, Problem> {
+        query.check_exclusive(&["from", "since"])?;
         let limit = query.number("limit", 1, u64::from(HISTORY_EVENTS_MAX))?;
         let position = |name| {
             query
@@ -84,14 +81,6 @@ pub(crate) async fn read(
     if let Some(next) = history.next {
         response.headers_mut().insert(NEXT, next.0.into());
     }
-    query.warn_unused(codec, |name| READ_PARAMETERS.contains(&name));
-    let mut warnings = Warnings::default();
-    query.warn_unknown(&mut warnings);
-    for name in query.unused_names(|name| READ_PARAMETERS.contains(&name)) {
-        warnings
-            .push(format_args!("the parameter '{name}' is ignored, because it does not apply to a history"));
-    }
-    append_warnings(response.headers_mut(), &warnings);
     Ok(response)
 }
 
@@ -144,17 +133,25 @@ async fn find_matches(
 
 /// Removes the events that the parameter `offset` lists, or else all events.
 pub(crate) async fn remove(client: &Client, topic: &str, query: &Query) -> Result<Value, Problem> {
-    // Ignoring a misspelt `offset` would clear the whole topic.
-    let mut others =
-        query.unknown_names().chain(query.unused_names(|name| REMOVE_PARAMETERS.contains(&name)));
-    if let Some(name) = others.next() {
-        let detail =
-            format!("unknown parameter '{name:.40}': expected offset or notify; nothing was removed");
-        return Err(Problem::new(400, "bad_request", detail));
-    }
     let offsets = query.get("offset").map(|_| read_offsets(query)).transpose()?;
-    let removal = EventRemoval::new(Name::topic(topic)?, offsets, query.flag("notify")?);
-    let removed = client.broker.remove_events(&client.principal, &client.vhost, removal).await?;
+    let topic = Name::topic(topic)?;
+    let (action, object) = match &offsets {
+        Some(offsets) => {
+            let numbers = Vec::from_iter(offsets.iter().map(|offset| offset.0.to_string()));
+            ("delete event", format!("{} of {topic}", numbers.join(",")))
+        }
+        None => ("clear topic", topic.to_string()),
+    };
+    let removal = EventRemoval::new(topic, offsets, query.flag("notify")?);
+    let Client { broker, principal, vhost } = client.clone();
+    // In a task of its own, the removal is logged even if the request is cancelled. The line is the admin API's.
+    let removed = task::run(async move {
+        let user = principal.name().as_str();
+        broker.remove_events(&principal, &vhost, removal).await.inspect(|_| {
+            tracing::info!(user, action, vhost = vhost.as_str(), object, "administrative change");
+        })
+    });
+    let removed = removed.await.map_err(|_| BrokerError::Stopping)??;
     Ok(json!({"removed": removed}))
 }
 

@@ -6,6 +6,7 @@ pub(crate) mod body;
 pub(crate) mod call;
 pub(crate) mod cors;
 pub(crate) mod history;
+pub(crate) mod input;
 mod poll;
 pub(crate) mod problem;
 pub(crate) mod publish;

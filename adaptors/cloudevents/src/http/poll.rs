@@ -37,10 +37,6 @@ impl PollRequest {
     }
 
     pub(crate) fn read_queue(queue: &str, query: &Query) -> Result<Self, Problem> {
-        let topic_only = ["filter", "group", "member", "distribution", "from"];
-        if let Some(name) = topic_only.into_iter().find(|name| query.get(name).is_some()) {
-            return Err(Problem::at(Location::Query(name), "applies to topics, not to queues"));
-        }
         Self::new(Leased::Queue(Name::declared(queue)?), query)
     }
 
@@ -50,6 +46,9 @@ impl PollRequest {
         let lease_s = query.number("lease", 1, DELAY_MAX.as_secs())?.unwrap_or(ACK_WAIT.as_secs());
         let auto_ack = match query.get("ack") {
             None | Some("explicit") => false,
+            Some("auto") if query.get("lease").is_some() => {
+                return Err(Problem::at(Location::Query("lease"), "requires ack=explicit"));
+            }
             Some("auto") => true,
             Some(_) => return Err(query.invalid("ack", "auto or explicit")),
         };
@@ -64,14 +63,6 @@ impl PollRequest {
 
     pub(crate) fn wait(&self) -> Duration {
         Duration::from_millis(self.wait_ms)
-    }
-
-    /// Returns whether the query parameter `name` affects this poll.
-    pub(crate) fn uses(&self, name: &str) -> bool {
-        matches!(
-            name,
-            "max" | "wait" | "ack" | "group" | "member" | "distribution" | "filter" | "from" | "accept"
-        ) || (name == "lease" && !self.auto_ack)
     }
 }
 

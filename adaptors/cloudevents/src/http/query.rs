@@ -2,66 +2,15 @@
 
 use std::ops::Deref;
 
-use framegate_adaptor_api::Warnings;
-use framegate_adaptor_api::http::{self, KnownParameters};
+use framegate_adaptor_api::http;
 use framegate_adaptor_api::payload::Accept;
 use framegate_broker::Name;
 
 use super::problem::Problem;
-use crate::codec::Codec;
 use crate::event::Location;
-use crate::ignored;
 
 /// Substitutes for the `Last-Event-ID` header. Like the header, they are case-insensitive.
 pub(crate) const CURSOR_PARAMETERS: [&str; 3] = ["lastEventId", "last-event-id", "last_event_id"];
-
-/// The query parameters of all routes.
-const PARAMETERS: &[&str] = &[
-    "accept",
-    "access_token",
-    "ack",
-    "after",
-    "before",
-    "buffer",
-    "control",
-    "credit",
-    "distribution",
-    "encoding",
-    "end",
-    "ephemeral",
-    "errors",
-    "event",
-    "filter",
-    "from",
-    "group",
-    "key",
-    "last-event-id",
-    "last_event_id",
-    "lastEventId",
-    "lease",
-    "limit",
-    "live",
-    "max",
-    "member",
-    "mode",
-    "notify",
-    "offset",
-    "pad",
-    "presence",
-    "queue",
-    "retain",
-    "reverse",
-    "rewind",
-    "since",
-    "slow",
-    "stream",
-    "topic",
-    "ttl",
-    "type",
-    "until",
-    "vhost",
-    "wait",
-];
 
 #[derive(Debug)]
 pub(crate) struct Query(pub(crate) http::Query);
@@ -120,38 +69,14 @@ impl Query {
         Problem::at(Location::Query(name), &format!("has invalid value {value:?}: expected {expected}"))
     }
 
-    /// Iterates over the parameter names, with the cursor parameters in their canonical case.
-    fn names(&self) -> impl Iterator<Item = &str> {
-        self.iter().map(|(name, _)| {
-            CURSOR_PARAMETERS.into_iter().find(|known| known.eq_ignore_ascii_case(name)).unwrap_or(name)
-        })
-    }
-
-    /// Iterates over the names that no route knows. Names of one character, such as `_`, are taken for cache busters.
-    pub(crate) fn unknown_names(&self) -> impl Iterator<Item = &str> {
-        self.names().filter(|name| name.len() > 1 && !PARAMETERS.contains(name))
-    }
-
-    /// Adds a warning for the client about each unknown parameter.
-    pub(crate) fn warn_unknown(&self, warnings: &mut Warnings) {
-        for name in self.unknown_names() {
-            ignored::warn_unknown("parameter", name, warnings);
+    /// Refuses more than one of `names`, which set the same thing.
+    pub(crate) fn check_exclusive(&self, names: &[&'static str]) -> Result<(), Problem> {
+        let mut present = names.iter().filter(|name| self.get(name).is_some());
+        match (present.next(), present.next()) {
+            (Some(first), Some(second)) => {
+                Err(Problem::at(Location::Query(second), &format!("cannot be combined with {first}")))
+            }
+            _ => Ok(()),
         }
-    }
-
-    /// Warns about names that resemble a known parameter.
-    pub(crate) fn warn_misspelled(&self, codec: &Codec) {
-        KnownParameters::new("cloudevents", PARAMETERS).check_names(&codec.state, self.names());
-    }
-
-    /// Warns about known parameters that this request does not use.
-    pub(crate) fn warn_unused(&self, codec: &Codec, is_used: impl Fn(&str) -> bool) {
-        ignored::warn_unused(codec, self.unused_names(is_used), |_| false);
-    }
-
-    /// Iterates over the known parameters that this request does not use.
-    pub(crate) fn unused_names(&self, is_used: impl Fn(&str) -> bool) -> impl Iterator<Item = &str> {
-        let is_exempt = |name: &str| matches!(name, "access_token" | "vhost") || !PARAMETERS.contains(&name);
-        self.names().filter(move |name| !is_used(name) && !is_exempt(name))
     }
 }

@@ -7,6 +7,7 @@ use axum::http::{HeaderMap, HeaderValue, Method, Response, header};
 use percent_encoding::percent_decode_str;
 
 use super::cors;
+use super::input::Route;
 use super::problem::Problem;
 
 /// A path and its methods. `{name}` matches one segment. `{*name}` may span several and must be the last
@@ -34,8 +35,16 @@ impl<A: Copy> Resource<A> {
         Some((resource, name))
     }
 
-    pub(crate) fn action(&self, method: &Method) -> Option<A> {
-        self.actions.iter().find(|(name, _)| *name == method.as_str()).map(|(_, action)| *action)
+    pub(crate) fn action(&self, method: &Method) -> Option<(A, Route)> {
+        let (method, action) = self.actions.iter().find(|(name, _)| *name == method.as_str())?;
+        Some((*action, Route { method, path: self.path }))
+    }
+
+    /// Iterates over all methods and paths of a table.
+    pub(crate) fn routes(table: &'static [Self]) -> impl Iterator<Item = Route> {
+        table
+            .iter()
+            .flat_map(|Self { path, actions }| actions.iter().map(|(method, _)| Route { method, path }))
     }
 
     /// Returns the value of the `Allow` header.
@@ -126,7 +135,8 @@ mod tests {
     #[test]
     fn unsupported_method_gets_an_allow_header() {
         let (resource, _) = Resource::find(TABLE, "/v1/topics/t/events").unwrap();
-        assert_eq!((resource.action(&Method::POST), resource.action(&Method::PUT)), (Some(2), None));
+        let action = |method| resource.action(&method).map(|(action, _)| action);
+        assert_eq!((action(Method::POST), action(Method::PUT)), (Some(2), None));
         let error = resource.not_allowed();
         assert_eq!(
             (error.status().as_u16(), &error.headers()["allow"]),

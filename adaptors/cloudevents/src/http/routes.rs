@@ -7,6 +7,7 @@ use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::{Extensions, HeaderMap, HeaderValue, Method, Response, StatusCode, Uri};
 use axum::routing::any;
+use bytes::Bytes;
 use framegate_adaptor_api::connections::{HttpPeer, Tracked, Transport};
 use framegate_adaptor_api::http::{DirectRoute, LongPoll, base_url, extend_timeout};
 use framegate_adaptor_api::sharding::{VhostRoutes, client_stopping};
@@ -14,7 +15,7 @@ use framegate_adaptor_api::{Client, HttpContext};
 use framegate_broker::Name;
 use futures_util::future::BoxFuture;
 
-use super::history;
+use super::input::Route;
 use super::poll::PollRequest;
 use super::problem::Problem;
 use super::publish::route::{publish, read_request};
@@ -24,7 +25,7 @@ use super::resource::{Resource, decoded};
 use super::response::{json_response, typed_response};
 use super::table::{Action, RESOURCES};
 use super::topic_info::{PresenceRequest, presence};
-use super::{Context, acks, body, call, poll, revoke};
+use super::{Context, acks, call, history, poll, revoke};
 use crate::limits::ACKS_BYTES_MAX;
 use crate::settings::Settings;
 use crate::{asyncapi, sse, webhook};
@@ -62,7 +63,7 @@ fn is_mirrored(method: &Method, uri: &Uri) -> bool {
         return true;
     }
     let resource = Resource::find_named(RESOURCES, uri.path().trim_end_matches('/'));
-    resource.is_some_and(|(resource, _)| resource.action(method) == Some(Action::Stream)) && {
+    resource.is_some_and(|(resource, _)| matches!(resource.action(method), Some((Action::Stream, _)))) && {
         let query = Query::parse(uri.query());
         (query.get("queue").is_none() && query.get("group").is_none()) || query.get("ack") != Some("explicit")
     }
@@ -79,11 +80,12 @@ impl DirectRoute for Publishes {
     fn serve(&self, request: Request) -> BoxFuture<'_, Response<Body>> {
         Box::pin(async move {
             let uri = request.uri().clone();
-            let Some((action, name)) = find_publish(uri.path()) else { return not_found(uri.path()) };
+            let Some((action, route, name)) = find_publish(uri.path()) else { return not_found(uri.path()) };
             let query = Query::parse(uri.query());
             let published = async {
                 let client =
-                    authorize(&self.0, action, request.headers(), request.extensions(), &query).await?;
+                    authorize(&self.0, action, route, request.headers(), request.extensions(), &query)
+                        .await?;
                 let target = publish_target(action, &decoded(name)?, &query)?;
                 publish(&self.0, &client, &query, request, target.as_ref()).await
             };
@@ -92,10 +94,11 @@ impl DirectRoute for Publishes {
     }
 }
 
-/// Returns the action and the name in the path, if a `POST` to `path` is a publish.
-fn find_publish(path: &str) -> Option<(Action, &str)> {
+/// Returns the action, the route and the name in the path, if a `POST` to `path` is a publish.
+fn find_publish(path: &str) -> Option<(Action, Route, &str)> {
     let (resource, name) = Resource::find_named(RESOURCES, path.trim_end_matches('/'))?;
-    resource.action(&Method::POST).filter(|action| action.only_publishes()).map(|action| (action, name))
+    let (action, route) = resource.action(&Method::POST)?;
+    action.only_publishes().then_some((action, route, name))
 }
 
 fn not_found(path: &str) -> Response<Body> {
@@ -111,10 +114,10 @@ async fn serve(State(context): State<Arc<Context>>, request: Request) -> Respons
         }
         Some((resource, name)) => match resource.action(request.method()) {
             None => resource.not_allowed(),
-            Some(action) => {
+            Some((action, route)) => {
                 let query = Query::parse(request.uri().query());
                 let in_band = action == Action::Stream && query.get("errors") == Some("inband");
-                match dispatch(&context, action, name, &query, request).await {
+                match dispatch(&context, action, route, name, &query, request).await {
                     Ok(response) => response,
                     Err(problem) if in_band => sse::in_band_error(&problem),
                     Err(problem) => problem.response(),
@@ -124,10 +127,11 @@ async fn serve(State(context): State<Arc<Context>>, request: Request) -> Respons
     }
 }
 
-/// Logs a request in to its vhost, and warns about the parameters that `action` ignores.
+/// Logs a request in to its vhost, and refuses the query parameters that its route does not take.
 async fn authorize(
     context: &Context,
     action: Action,
+    route: Route,
     headers: &HeaderMap,
     extensions: &Extensions,
     query: &Query,
@@ -141,8 +145,6 @@ async fn authorize(
     } else if action == Action::Stream {
         super::access::restrict_subscriber(context, headers, extensions, &mut client);
     }
-    query.warn_misspelled(&context.codec);
-    query.warn_unused(&context.codec, |parameter| may_use(action, parameter));
     if let Some(vhost) = query.vhost()? {
         client.vhost = vhost;
     }
@@ -151,6 +153,7 @@ async fn authorize(
         revoke::authorize(&client)?;
     }
     client.check_vhost()?;
+    route.check_query(query)?;
     Ok(client)
 }
 
@@ -174,13 +177,22 @@ fn publish_target(action: Action, name: &str, query: &Query) -> Result<Option<Ta
 async fn dispatch(
     context: &Context,
     action: Action,
+    route: Route,
     name: &str,
     query: &Query,
-    request: Request,
+    mut request: Request,
 ) -> Result<Response<Body>, Problem> {
     let codec = &context.codec;
-    let client = authorize(context, action, request.headers(), request.extensions(), query).await?;
+    let client = authorize(context, action, route, request.headers(), request.extensions(), query).await?;
     let name = &*decoded(name)?;
+    let body = if action.publishes() {
+        Bytes::new()
+    } else {
+        let (head, body) = request.into_parts();
+        let body = route.read_body(context, &head.headers, body, ACKS_BYTES_MAX).await?;
+        request = Request::from_parts(head, Body::empty());
+        body
+    };
     match action {
         Action::Publish | Action::PublishToQueue | Action::PublishToExchange | Action::PublishBySubject => {
             let target = publish_target(action, name, query)?;
@@ -192,7 +204,6 @@ async fn dispatch(
             } else {
                 PollRequest::read_queue(name, query)?
             };
-            query.warn_unused(codec, |parameter| poll.uses(parameter));
             let codec = codec.with_accept(query.accept()?);
             let stopping = client_stopping(&context.http.stopping);
             if !poll.wait().is_zero() {
@@ -224,11 +235,7 @@ async fn dispatch(
         Action::RemoveHistory => {
             Ok(json_response(StatusCode::OK, &history::remove(&client, name, query).await?))
         }
-        Action::Settle => {
-            let (parts, body) = request.into_parts();
-            let body = body::read(&parts.headers, body, ACKS_BYTES_MAX, &context.http.budget).await?;
-            Ok(json_response(StatusCode::OK, &acks::settle_all(&client, codec, &body).await?))
-        }
+        Action::Settle => Ok(json_response(StatusCode::OK, &acks::settle_all(&client, codec, &body).await?)),
         Action::Stream => {
             let peer = HttpPeer::new("cloudevents", request.headers(), request.extensions());
             let tracked = peer.track_stream(&context.http, &client).await?;
@@ -255,25 +262,6 @@ async fn dispatch(
 fn track_poll(context: &Context, client: &Client, request: &Request) -> Result<Tracked, Problem> {
     let peer = HttpPeer::new("cloudevents", request.headers(), request.extensions());
     Ok(peer.track(context.http.state(), client, Transport::LongPoll)?)
-}
-
-/// Returns whether a query parameter can have an effect on `action`.
-fn may_use(action: Action, parameter: &str) -> bool {
-    match action {
-        Action::Publish => matches!(parameter, "ephemeral" | "retain" | "type"),
-        Action::PublishBySubject => matches!(parameter, "ephemeral" | "retain" | "topic" | "type"),
-        Action::PublishToExchange => matches!(parameter, "key" | "type"),
-        Action::RefreshStream => parameter == "stream",
-        Action::Revoke => parameter == "ttl",
-        Action::Call | Action::CallQueue => matches!(parameter, "accept" | "type"),
-        Action::Presence => matches!(parameter, "limit" | "after"),
-        Action::History => history::READ_PARAMETERS.contains(&parameter),
-        Action::RemoveHistory => history::REMOVE_PARAMETERS.contains(&parameter),
-        // Which parameters these actions use depends on the source, so they are checked after parsing.
-        Action::Poll | Action::PollQueue | Action::Stream | Action::StreamHead => true,
-        Action::PublishToQueue => parameter == "type",
-        Action::Settle | Action::Describe | Action::DescribeChannels => false,
-    }
 }
 
 async fn request_reply(

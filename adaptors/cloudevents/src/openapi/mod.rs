@@ -1,6 +1,7 @@
 //! The OpenAPI document for `/v1`, generated from the route tables.
 //!
-//! The matches are exhaustive, so a route without a description does not compile.
+//! The matches are exhaustive, so a route without a description does not compile. A route takes only the query
+//! parameters and members that it declares here.
 
 mod schemas;
 mod webhook_schemas;
@@ -23,7 +24,7 @@ const EPHEMERAL: &str = "Sends the events only to current subscribers, without s
 const RETAIN: &str = "Makes each event its topic's retained message, or clears that if the event has no data";
 const DESCRIPTION: &str = "CloudEvents 1.0 over HTTP, Server-Sent Events and WebSocket. A topic is created by the first publish or subscription \
     that names it. The query parameter `vhost` overrides the listener's vhost, except for webhook \
-    subscriptions. Errors are problem documents (RFC 9457).";
+    subscriptions. An unknown parameter or member is refused. Errors are problem documents (RFC 9457).";
 /// Errors that any operation can return.
 const COMMON_ERRORS: &[u16] = &[400, 401, 403, 429, 503];
 const EVENT: &str = "application/cloudevents+json";
@@ -258,7 +259,6 @@ fn history() -> Operation {
             "Offset of the next page; absent on the last page",
             json!({"type": "integer"}),
         )
-        .response_header(200, "Framegate-Warning", "Names an ignored parameter", json!({"type": "string"}))
         .error_responses("Refused", COMMON_ERRORS)
         .error_responses("Refused", &[404])
 }
@@ -278,41 +278,49 @@ fn remove_history() -> Operation {
         .error_responses("Refused", &[404])
 }
 
-fn stream(id: &str, summary: &str) -> Operation {
-    let cursor = json!({"type": "string", "maxLength": CURSOR_BYTES_MAX});
-    let end_type = json!({"type": "string", "minLength": 1, "maxLength": END_TYPE_BYTES_MAX});
-    let end = json!({"type": "array", "items": end_type, "maxItems": END_TYPES_MAX});
+/// Adds the parameters that select the events of a stream or a WebSocket.
+fn source(operation: Operation) -> Operation {
     let from = json!({"anyOf": [schemas::start_position(), one_of(&["last_per_topic"]), {"type": "string", "pattern": "^[0-9a-z]+\\.0:[0-9a-z]+$"}]});
-    Operation::new(id, summary)
-        .description(
-            "Name topics (patterns have `*` for one word and `#` for any number) or a queue. `ack`, `credit`, \
-             `member` and `distribution` apply to a queue or group; `slow` and cursors apply to topics.",
-        )
+    operation
         .query("topic", "Names or patterns, at most 100", json!({"type": "array", "items": schemas::name()}))
         .query("queue", "A queue to consume instead of topics", schemas::name())
         .query("group", "A consumer group to join; requires exactly one topic", schemas::name())
         .query("member", "Name of the member", schemas::name())
         .query("distribution", "How events are assigned to members", one_of(&["balanced", "sticky", "filtered"]))
         .query("from", "Start position of a subscription or a new group; a group takes neither a cursor nor `last_per_topic`", from)
+        .query("slow", "Slow consumer policy", one_of(&["disconnect", "drop_oldest", "latest_only"]))
+        .query("buffer", "Maximum backlog in events for `drop_oldest`", number(1, SLOW_EVENTS_MAX.into()))
+        .query("lastEventId", "Alternative to the `Last-Event-ID` header", cursor())
+        .query("since", "A time to start at", time())
+        .query("rewind", "Number of past matching events to start with", number(0, REWIND_MAX.into()))
+        .query("accept", ACCEPT, schemas::accept())
+        .json_query("filter", "Delivers only matching events", filters("Filter"))
+}
+
+fn cursor() -> Value {
+    json!({"type": "string", "maxLength": CURSOR_BYTES_MAX})
+}
+
+fn stream(id: &str, summary: &str) -> Operation {
+    let end_type = json!({"type": "string", "minLength": 1, "maxLength": END_TYPE_BYTES_MAX});
+    let end = json!({"type": "array", "items": end_type, "maxItems": END_TYPES_MAX});
+    source(Operation::new(id, summary))
+        .description(
+            "Name topics (patterns have `*` for one word and `#` for any number) or a queue. `ack`, `credit`, \
+             `member` and `distribution` apply to a queue or group; `slow` and cursors apply to topics.",
+        )
         .query("ack", "`explicit`: each event is settled by `/v1/acks`", one_of(&["auto", "explicit"]))
         .query("credit", "Maximum number of unacknowledged events", number(1, CREDIT_MAX.into()))
         .query("lease", "With `ack=explicit`, seconds until an unsettled event is redelivered", number(1, DELAY_MAX.as_secs()))
-        .query("slow", "Slow consumer policy", one_of(&["disconnect", "drop_oldest", "latest_only"]))
-        .query("buffer", "Maximum backlog in events for `drop_oldest`", number(1, SLOW_EVENTS_MAX.into()))
-        .header("Last-Event-ID", "A cursor, `earliest` or `latest`; browsers send it when they reconnect", cursor.clone())
-        .query("lastEventId", "Alternative to the `Last-Event-ID` header", cursor)
-        .query("since", "A time to start at", time())
-        .query("rewind", "Number of past matching events to start with", number(0, REWIND_MAX.into()))
+        .header("Last-Event-ID", "A cursor, `earliest` or `latest`; browsers send it when they reconnect", cursor())
         .query("event", "Name events by their type", one_of(&["type"]))
         .query("encoding", "`data` sends only each event's data; not with `ack=explicit`", one_of(&["structured", "data"]))
         .query("presence", "Adds join and leave events; requires a topic without wildcards", json!({"type": "boolean"}))
         .query("live", "Announces the end of the replay of topics", json!({"type": "boolean"}))
         .query("control", "`false` leaves out control messages; a loss is then an error", json!({"type": "boolean"}))
         .query("end", "Event types that end a stream of topics", end)
-        .query("accept", ACCEPT, schemas::accept())
         .query("pad", "Bytes of initial padding, for buffering proxies", number(0, PAD_BYTES_MAX as u64))
         .query("errors", "Reports errors as events with status 200, for browsers", one_of(&["inband"]))
-        .json_query("filter", "Delivers only matching events", filters("Filter"))
         .error_responses("Refused", COMMON_ERRORS)
 }
 
@@ -334,10 +342,12 @@ fn revoke() -> Operation {
 }
 
 fn websocket() -> Operation {
-    Operation::new("websocket", "Opens a WebSocket")
+    source(Operation::new("websocket", "Opens a WebSocket"))
         .description(
-            "Subprotocols: `framegate.v1.json` (operations) and `cloudevents.json` (one event per message).",
+            "Subprotocols: `framegate.v1.json` (operations) and `cloudevents.json` (one event per message). \
+             The parameters other than `accept` require `cloudevents.json`.",
         )
+        .query("mode", "The direction of events", one_of(&["both", "publish", "consume"]))
         .response(101, "The connection was upgraded", [])
         .error_responses("Refused", &[400, 403, 426, 503])
 }

@@ -30,7 +30,9 @@ pub(crate) fn patch() -> Value {
     let sink = properties["sink"].clone();
     let mut properties = nullable(properties);
     properties.insert("sink".to_owned(), sink);
-    properties.retain(|name, _| !matches!(name.as_str(), "config" | "deadLetterTopic"));
+    for name in ["config", "deadLetterTopic"] {
+        properties[name] = json!({"readOnly": true, "description": "Cannot be changed."});
+    }
     closed(&[], properties.into())
 }
 

@@ -25,6 +25,32 @@ pub(crate) enum Source {
 }
 
 impl Source {
+    /// Returns an option that `is_set` but has no effect on this source, and the reason.
+    pub(crate) fn find_unused(&self, is_set: impl Fn(&str) -> bool) -> Option<(&'static str, &'static str)> {
+        let (names, reason): (&[_], _) = match self {
+            Self::Topics(..) => (&["member", "distribution"], "requires a group"),
+            Self::Leased(Leased::Group(_)) => {
+                (&["since", "rewind", "after", "slow", "buffer"], "applies to topics, not to groups")
+            }
+            Self::Leased(Leased::Queue(_)) => (
+                &[
+                    "group",
+                    "member",
+                    "distribution",
+                    "filter",
+                    "from",
+                    "since",
+                    "rewind",
+                    "after",
+                    "slow",
+                    "buffer",
+                ],
+                "applies to topics, not to queues",
+            ),
+        };
+        names.iter().find(|name| is_set(name)).map(|name| (*name, reason))
+    }
+
     /// Checks that the source has a topic whose users can be reported.
     pub(crate) fn check_presence(&self) -> Result<(), Problem> {
         match self {
@@ -59,14 +85,19 @@ pub(crate) fn filters(query: &Query) -> Result<Filters, Problem> {
 
 /// Parses the topics, queue or group to consume, and the start position.
 pub(crate) fn source(headers: Option<&HeaderMap>, query: &Query) -> Result<Source, Problem> {
+    let source = parse_source(headers, query)?;
+    if let Some((name, reason)) = source.find_unused(|name| query.get(name).is_some()) {
+        return Err(Problem::at(Location::Query(name), reason));
+    }
+    query.check_exclusive(&["from", "since", "rewind"])?;
+    Ok(source)
+}
+
+fn parse_source(headers: Option<&HeaderMap>, query: &Query) -> Result<Source, Problem> {
     let topics: Vec<&str> = query.all("topic").collect();
     match (query.get("queue"), topics.is_empty()) {
         (Some(_), false) => Err(Problem::at(Location::Query("queue"), "and topic are mutually exclusive")),
-        (Some(queue), true) => {
-            // A queue has no start position, but a malformed one is still an error.
-            resume::from_parameter(query)?;
-            Ok(Source::Leased(Leased::Queue(Name::declared(queue)?)))
-        }
+        (Some(queue), true) => Ok(Source::Leased(Leased::Queue(Name::declared(queue)?))),
         (None, true) => {
             Err(Problem::at(Location::Query("topic"), "is missing: expected a topic, a pattern or a queue"))
         }

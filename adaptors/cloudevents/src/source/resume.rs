@@ -17,7 +17,7 @@ const LAST_PER_TOPIC: &str = "last_per_topic";
 
 /// Returns the requested start position, which defaults to the latest event.
 ///
-/// The precedence is `Last-Event-ID`, its query parameters, `from`, `since` and `rewind`. With a cursor,
+/// `Last-Event-ID` overrides its query parameters, which override `from`, `since` or `rewind`. With a cursor,
 /// `from=last_per_topic` repeats the retained messages if events were lost.
 pub(crate) fn start(headers: Option<&HeaderMap>, query: &Query) -> Result<From, Problem> {
     let from = from_parameter(query)?;
@@ -54,7 +54,7 @@ fn last_value<'a>(query: &'a Query, name: &str) -> Option<&'a str> {
 ///
 /// # Errors
 /// Fails with 400 if the value is malformed.
-pub(crate) fn from_parameter(query: &Query) -> Result<Option<From>, Problem> {
+fn from_parameter(query: &Query) -> Result<Option<From>, Problem> {
     match query.get("from").map(parse_position).transpose()? {
         Some(From::After(text)) if text != LAST_PER_TOPIC && text.parse::<Cursor>().is_err() => {
             Err(Problem::at(
@@ -132,7 +132,7 @@ mod tests {
         assert_eq!(from(Some(""), "last-event-id=q"), after("q"));
         assert_eq!(from(None, "last_event_id=q&rewind=2"), after("q"));
         assert_eq!(from(None, "lastEventId=a&last_event_id=b"), after("a"));
-        assert_eq!(from(None, "since=1970-01-01T00:00:01Z&rewind=2"), Ok(From::Time(1000)));
+        assert_eq!(from(None, "since=1970-01-01T00:00:01Z"), Ok(From::Time(1000)));
         assert_eq!(from(None, "since=1960-01-01T00:00:01Z"), Ok(From::Time(0)));
         assert_eq!(from(None, "rewind=2"), Ok(From::Last(2)));
         assert_eq!(from(None, ""), Ok(From::Latest));

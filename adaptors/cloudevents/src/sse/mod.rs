@@ -32,7 +32,6 @@ use crate::http::Context;
 use crate::http::problem::Problem;
 use crate::http::query::Query;
 use crate::http::response::append_warnings;
-use crate::ignored::applies_to_source;
 use crate::source::{Source, resume};
 
 /// Subscribes and returns the streaming response.
@@ -44,28 +43,12 @@ pub(crate) async fn open(
     query: &Query,
 ) -> Result<Response<Body>, Problem> {
     let request = StreamRequest::read(headers, query)?;
-    query.warn_unused(&context.codec, |name| {
-        matches!(
-            name,
-            "ack"
-                | "control"
-                | "credit"
-                | "encoding"
-                | "end"
-                | "errors"
-                | "event"
-                | "live"
-                | "pad"
-                | "presence"
-        ) || (name == "lease" && request.credit.is_some())
-            || applies_to_source(&request.source, name)
-    });
     let settings = &context.settings;
     let id = tracked.stream_id();
     let codec = context.codec.with_accept(request.accept);
     let lifetime = lifetime(settings, Uuid::new_v4());
     let options = |start| StreamOptions {
-        opening: request.opening(settings, query, start),
+        opening: request.opening(settings, start),
         clocks: Clocks::new(settings.heartbeat(), lifetime, context.http.stopping.clone()),
         id: id.as_str().into(),
         broker: Some(client.broker.clone()),
@@ -117,7 +100,7 @@ pub(crate) async fn open(
         response.extensions_mut().insert(AcksOnWrite);
     }
     if !request.has_control {
-        append_warnings(response.headers_mut(), &request.warnings_for_client(query));
+        append_warnings(response.headers_mut(), &request.warnings());
     }
     // By the missing id, a page that has lost its cookie notices that it now sees only public topics.
     if let Ok(id) = HeaderValue::from_str(&id)

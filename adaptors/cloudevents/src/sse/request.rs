@@ -28,7 +28,7 @@ use crate::http::problem::Problem;
 use crate::http::query::Query;
 use crate::limits::{ACK_WAIT, CREDIT_MAX, DELAY_MAX, PAD_BYTES_MAX, STREAM_PREFETCH};
 use crate::settings::Settings;
-use crate::source::{Leased, Source, filters, source};
+use crate::source::{Source, filters, source};
 
 /// The reconnection delay after an in-band error.
 const ERROR_RETRY_MS: u64 = 30_000;
@@ -75,9 +75,6 @@ impl StreamRequest {
         let pad = query.number("pad", 0, PAD_BYTES_MAX as u64)?.unwrap_or(0) as usize;
         let source = source(Some(headers), query)?;
         let filters = filters(query)?;
-        if matches!(source, Source::Leased(Leased::Queue(_))) && !filters.is_empty() {
-            return Err(Problem::at(Location::Query("filter"), "applies to topics, not to queues"));
-        }
         let credit =
             query.number("credit", 1, CREDIT_MAX.into())?.and_then(|credit| u32::try_from(credit).ok());
         let credit = match query.get("ack") {
@@ -96,7 +93,10 @@ impl StreamRequest {
             }
             Some(_) => return Err(query.invalid("ack", "auto or explicit")),
         };
-        let lease_s = if credit.is_some() { query.number("lease", 1, DELAY_MAX.as_secs())? } else { None };
+        let lease_s = query.number("lease", 1, DELAY_MAX.as_secs())?;
+        if lease_s.is_some() && credit.is_none() {
+            return Err(Problem::at(Location::Query("lease"), "requires ack=explicit"));
+        }
         let lease = lease_s.map_or(ACK_WAIT, Duration::from_secs);
         if is_bare && credit.is_some() {
             let detail = "cannot be data with ack=explicit, because the ack id is an attribute of the event";
@@ -150,18 +150,11 @@ impl StreamRequest {
         warnings
     }
 
-    /// Adds the unknown parameters. Only the client hears of those, because a parameter may be meant for a proxy.
-    pub(crate) fn warnings_for_client(&self, query: &Query) -> Warnings {
-        let mut warnings = self.warnings();
-        query.warn_unknown(&mut warnings);
-        warnings
-    }
-
     /// Returns the first bytes of the stream.
     ///
     /// `start` is sent to a client that has no cursor yet, so that it misses nothing if it is disconnected
     /// before the first event.
-    pub(crate) fn opening(&self, settings: &Settings, query: &Query, start: Option<Cursor>) -> Bytes {
+    pub(crate) fn opening(&self, settings: &Settings, start: Option<Cursor>) -> Bytes {
         let mut out = Vec::new();
         put_opening(&mut out, settings.retry_ms, self.pad);
         if !self.has_control {
@@ -170,9 +163,8 @@ impl StreamRequest {
         if let Some(cursor) = start {
             out.extend_from_slice(&control(Some(&cursor.to_string()), &json!({"subscribed": true})));
         }
-        if let all @ [first, ..] = self.warnings_for_client(query).as_slice() {
-            // Earlier releases sent only `warning`, which clients may still read.
-            out.extend_from_slice(&control(None, &json!({"warning": first, "warnings": all})));
+        if let warnings @ [_, ..] = self.warnings().as_slice() {
+            out.extend_from_slice(&control(None, &json!({"warnings": warnings})));
         }
         out.into()
     }
@@ -221,6 +213,7 @@ mod tests {
 
     use super::*;
     use crate::limits::SLOW_EVENTS_DEFAULT;
+    use crate::source::Leased;
 
     fn parse(query: &str) -> Result<StreamRequest, Problem> {
         StreamRequest::read(&HeaderMap::new(), &Query::parse(Some(query)))

@@ -23,7 +23,7 @@ use crate::http::problem::Problem;
 use crate::http::query::Query;
 use crate::http::resource::Resource;
 use crate::http::response::json_response;
-use crate::http::{Context, access, body};
+use crate::http::{Context, access};
 use crate::limits::WEBHOOK_BYTES_MAX;
 use crate::source::group::{START_POSITIONS, parse_start};
 
@@ -48,7 +48,7 @@ struct Routes {
 
 impl Routes {
     async fn dispatch(&self, request: Request) -> Result<Response, Problem> {
-        let Context { http, codec, .. } = &*self.context;
+        let http = &self.context.http;
         let (head, request_body) = request.into_parts();
         let Some((resource, params)) = Resource::find(RESOURCES, head.uri.path().trim_end_matches('/'))
         else {
@@ -62,26 +62,25 @@ impl Routes {
             let detail = format!("{vhost:?} is not supported: subscriptions use the listener's vhost");
             return Err(Problem::at(Location::Query("vhost"), &detail));
         }
-        let Some(action) = resource.action(&head.method) else { return Ok(resource.not_allowed()) };
+        let Some((action, route)) = resource.action(&head.method) else { return Ok(resource.not_allowed()) };
         self.webhooks.wait_until_loaded().await?;
+        let read_body = async || {
+            route.check_query(&query)?;
+            route.read_body(&self.context, &head.headers, request_body, WEBHOOK_BYTES_MAX).await
+        };
         // The token in the callback URL authenticates the receiver.
         if let (Action::Consent, [id, token]) = (action, params.as_slice()) {
+            read_body().await?;
             return self.consent(id, token, &head.headers).await;
         }
         let client = access::log_in(&self.context, &head.headers, &head.extensions, &query, false).await?;
         client.check_vhost()?;
-        query.warn_misspelled(codec);
-        query.warn_unused(codec, |name| {
-            matches!((action, name), (Action::List, "topic") | (Action::Replay, "from"))
-        });
-
+        let bytes = read_body().await?;
         let json = match action {
-            Action::Create | Action::Replace | Action::Patch => {
-                let bytes = body::read(&head.headers, request_body, WEBHOOK_BYTES_MAX, &http.budget).await?;
-                framegate_broker::json::parse(&bytes).map_err(|error| {
+            Action::Create | Action::Replace | Action::Patch => framegate_broker::json::parse(&bytes)
+                .map_err(|error| {
                     Problem::new(400, "bad_request", format!("the body is not JSON: {error}"))
-                })?
-            }
+                })?,
             _ => Value::Null,
         };
         let record = || self.find(&client, params.first().copied().unwrap_or_default());
@@ -161,13 +160,15 @@ impl Routes {
         Ok(json!({"subscriptions": views}))
     }
 
-    fn read_spec(&self, json: Value) -> Result<Spec, Problem> {
-        Spec::read(json, &self.context.settings.webhooks)
-            .inspect(|spec| spec.warn_ignored(&self.context.codec))
+    /// Reads a definition. `old` is the one that it replaces.
+    fn read_spec(&self, json: Value, old: Option<&Spec>) -> Result<Spec, Problem> {
+        let spec = Spec::read(json, &self.context.settings.webhooks)?;
+        spec.check_effect(old)?;
+        Ok(spec)
     }
 
     async fn create(&self, client: &Client, json: Value) -> Result<Response, Problem> {
-        let mut spec = self.read_spec(json)?;
+        let mut spec = self.read_spec(json, None)?;
         let warnings = check_creator(client, &spec)?;
         let mut generated = None;
         if spec.secret.is_none() {
@@ -221,7 +222,7 @@ impl Routes {
 
     async fn replace(&self, client: &Client, record: &Record, json: Value) -> Result<Value, Problem> {
         let old = &record.spec;
-        let new = self.read_spec(json)?;
+        let new = self.read_spec(json, Some(old))?;
         for (pointer, is_changed) in [
             ("/config", new.config != old.config),
             ("/deadLetterTopic", new.dead_letter_topic != old.dead_letter_topic),

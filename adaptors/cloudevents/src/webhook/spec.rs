@@ -14,7 +14,6 @@ use serde_json::{Value, json};
 
 use super::payload::Mode;
 use super::policy::SCHEDULE_MS;
-use crate::codec::Codec;
 use crate::event::{HeaderEncoding, Location};
 use crate::filter::Filters;
 use crate::http::problem::Problem;
@@ -309,20 +308,27 @@ impl Spec {
         }
     }
 
-    /// Logs members that are set but have no effect.
-    pub(crate) fn warn_ignored(&self, codec: &Codec) {
-        for (name, is_set, mode) in [
-            ("maxBatch", self.batch_max != default_batch(), Mode::Batched),
-            ("maxWaitMs", self.batch_wait_ms > 0, Mode::Batched),
-            ("headerEncoding", self.protocol_settings.header_encoding == HeaderEncoding::None, Mode::Binary),
-        ] {
-            if is_set && self.mode != mode {
-                codec.warn_ignored(name, "it does not apply to the webhook's mode");
-            }
+    /// Refuses a member that would have no effect, unless the stored definition `old` has it already.
+    pub(crate) fn check_effect(&self, old: Option<&Self>) -> Result<(), Problem> {
+        let is_new = |has: fn(&Self) -> bool| has(self) && !old.is_some_and(has);
+        let is_batched = self.mode == Mode::Batched;
+        if !is_batched && is_new(|spec| spec.batch_max != default_batch()) {
+            return Err(invalid_member("maxBatch", "requires the mode batched"));
         }
-        if self.protocol_settings.headers.keys().any(|name| name.eq_ignore_ascii_case("user-agent")) {
-            codec.warn_ignored("User-Agent", "webhook requests always use the server's user agent");
+        if !is_batched && is_new(|spec| spec.batch_wait_ms > 0) {
+            return Err(invalid_member("maxWaitMs", "requires the mode batched"));
         }
+        if self.mode != Mode::Binary
+            && is_new(|spec| spec.protocol_settings.header_encoding == HeaderEncoding::None)
+        {
+            return Err(invalid_member("protocolsettings/headerEncoding", "requires the mode binary"));
+        }
+        if is_new(|spec| {
+            spec.protocol_settings.headers.keys().any(|name| name.eq_ignore_ascii_case("user-agent"))
+        }) {
+            return Err(invalid_member("protocolsettings/headers/User-Agent", "is reserved"));
+        }
+        Ok(())
     }
 
     fn check_numbers(&self) -> Result<(), Problem> {

@@ -20,13 +20,14 @@ use framegate_broker::{
 };
 use tokio::sync::oneshot;
 
+use super::ROUTE;
+use super::op::bad_request;
 use super::publish::Publisher;
 use super::write::{finish, shared_json};
 use crate::codec::Codec;
 use crate::filter::Filters;
 use crate::http::problem::Problem;
 use crate::http::query::Query;
-use crate::ignored::applies_to_source;
 use crate::source::{Leased, Source, filters, source};
 
 const CONSUMER: ConsumerId = ConsumerId(1);
@@ -71,9 +72,9 @@ impl BindingSession {
             }
         };
         let source = source(None, query)?;
-        query.warn_unused(&codec, |name| {
-            matches!(name, "mode" | "topic") || (consumes && applies_to_source(&source, name))
-        });
+        if !consumes && let Some(name) = ROUTE.find_other(query, &["mode", "topic", "queue"]) {
+            return Err(bad_request(format!("query parameter {name} has no effect with mode=publish")));
+        }
         // The broker evaluates the filters of a group member.
         let filters = if let Source::Topics(..) = source { filters(query)? } else { Filters::default() };
         let topic = match &source {

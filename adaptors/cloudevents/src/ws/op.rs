@@ -16,7 +16,6 @@ use crate::http::history::HistoryRequest;
 use crate::http::problem::Problem;
 use crate::http::query::Query;
 use crate::http::topic_info::PresenceRequest;
-use crate::ignored::warn_unknown;
 use crate::limits::{
     ACK_WAIT, CALL_WAIT_DEFAULT, CLIENT_NAME_CHARS_MAX, CREDIT_MAX, DELAY_MAX, OPS_MAX, POLL_WAIT_MAX,
     SUB_NAME_BYTES_MAX, TREE_BYTES_MAX,
@@ -39,7 +38,7 @@ impl Command {
 
 #[derive(Debug)]
 pub(crate) enum Op {
-    Hello { token: Option<Secret>, heartbeat_s: Option<u64>, client: Option<Box<str>> },
+    Hello { token: Option<Secret>, client: Option<Box<str>> },
     Subscribe(Subscribe),
     Control { sub: String, control: Control, report: Option<Box<JobReport>> },
     Publish { topic: Option<String>, json: Bytes, single: bool, is_ephemeral: bool },
@@ -93,9 +92,6 @@ pub(crate) struct Subscribe {
     pub(crate) has_presence: bool,
     /// Whether past events get the member `replayed`.
     pub(crate) marks_replayed: bool,
-    /// The names of the members in the request that apply only to some sources. Used to warn about ignored
-    /// ones.
-    pub(crate) source_options: Vec<&'static str>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -161,7 +157,6 @@ pub(super) struct Members<'a> {
     pub(super) until: Option<String>,
     pub(super) reverse: Option<bool>,
     pub(super) token: Option<String>,
-    pub(super) heartbeat: Option<u64>,
     #[serde(borrow)]
     pub(super) client: Option<&'a RawValue>,
 }
@@ -205,14 +200,12 @@ fn parse_one(object: &RawValue) -> Command {
             return Command::invalid(None, bad_request("invalid id: expected a string or an integer"));
         }
     };
-    let Some(op) = header.op else { return Command::invalid(id, bad_request("op is missing")) };
-    let op = serde_json::from_str(object.get())
-        .map_err(|error| bad_request(format!("{}: {error}", quote(&op))))
-        .and_then(|members| read(&op, members));
+    let Some(op) = &header.op else { return Command::invalid(id, bad_request("op is missing")) };
+    let op = header.check(op).map_err(bad_request).and_then(|()| {
+        let members = serde_json::from_str(object.get());
+        read(op, &header, members.map_err(|error| bad_request(format!("{}: {error}", quote(op))))?)
+    });
     let mut warnings = Warnings::default();
-    if let Some(name) = header.unknown {
-        warn_unknown("member", &name, &mut warnings);
-    }
     if let Ok(Op::Subscribe(Subscribe { source: Source::Topics(patterns, ..), .. })) = &op {
         patterns.iter().for_each(|pattern| warnings.check_pattern(pattern));
     }
@@ -226,7 +219,7 @@ fn is_id(json: &str) -> bool {
     json.len() <= SUB_NAME_BYTES_MAX && (json.starts_with('"') || json.parse::<i64>().is_ok())
 }
 
-fn read(op: &str, mut members: Members<'_>) -> Result<Op, Problem> {
+fn read(op: &str, header: &Header<'_>, mut members: Members<'_>) -> Result<Op, Problem> {
     let sub = members.sub.take();
     let ack_ids = members.ack_ids.take();
     let token = members.token.take();
@@ -246,11 +239,7 @@ fn read(op: &str, mut members: Members<'_>) -> Result<Op, Problem> {
     };
     let control = |control| sub_name().map(|sub| Op::Control { sub, control, report: report.map(Box::new) });
     Ok(match op {
-        "hello" => Op::Hello {
-            token: token.map(Secret),
-            heartbeat_s: members.heartbeat,
-            client: members.client.map(client_name),
-        },
+        "hello" => Op::Hello { token: token.map(Secret), client: members.client.map(client_name) },
         "subscribe" => {
             let filters = filters(members.filters)?;
             let request = Subscribe {
@@ -259,13 +248,15 @@ fn read(op: &str, mut members: Members<'_>) -> Result<Op, Problem> {
                 credit: credit(members.credit.unwrap_or(CREDIT_DEFAULT))?,
                 encoding: encoding(members.encoding.as_deref())?,
                 accept: accept(members.accept.as_deref())?,
-                source_options: source_options(&members),
                 filter_bytes: members.filters.map_or(0, |json| json_tree_bytes(json.get().as_bytes())),
                 has_presence: members.presence.unwrap_or(false),
                 marks_replayed: members.mark_replayed.unwrap_or(false),
                 source: source(members, &filters)?,
                 filters,
             };
+            if let Some((name, reason)) = request.source.find_unused(|name| header.has(name)) {
+                return Err(bad_request(format!("{name} {reason}")));
+            }
             if request.has_presence {
                 request.source.check_presence()?;
             }
@@ -346,18 +337,6 @@ fn read(op: &str, mut members: Members<'_>) -> Result<Op, Problem> {
         "pong" => Op::Pong,
         _ => return Err(Problem::new(400, "unknown_op", format!("unknown operation {}", quote(op)))),
     })
-}
-
-fn source_options(members: &Members<'_>) -> Vec<&'static str> {
-    let options = [
-        ("from", members.from.is_some()),
-        ("since", members.since.is_some()),
-        ("member", members.member.is_some()),
-        ("distribution", members.distribution.is_some()),
-        ("slow", members.slow.is_some()),
-        ("buffer", members.buffer.is_some()),
-    ];
-    options.into_iter().filter_map(|(name, is_present)| is_present.then_some(name)).collect()
 }
 
 /// Refuses a member that is parsed into a tree, if that tree would be too large.

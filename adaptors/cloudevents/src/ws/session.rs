@@ -118,15 +118,12 @@ impl JsonSession {
         out.close(close_code, reason);
     }
 
-    fn welcome(&mut self, ticket: Ticket, heartbeat_s: Option<u64>) {
-        if heartbeat_s.is_some() {
-            self.codec.warn_ignored("heartbeat", "ping_interval_ms sets the WebSocket ping interval");
-        }
+    fn welcome(&mut self, ticket: Ticket) {
         let connection = if let State::Authenticated(login) = &self.state { login.connection.0 } else { 0 };
         let settings = self.publisher.settings();
         let mut members = json!({
             "session": format!("s{connection}"),
-            "heartbeat": heartbeat_s.unwrap_or(settings.heartbeat_s).clamp(1, 3600),
+            "heartbeat": settings.heartbeat_s.clamp(1, 3600),
             "limits": {
                 "maxMessage": settings.event_bytes_max,
                 "maxInflight": INFLIGHT_MAX,
@@ -163,10 +160,10 @@ impl JsonSession {
     fn execute(&mut self, op: Op, mut ticket: Ticket, out: &mut Outbound) {
         let pipeline = &mut self.pipeline;
         match op {
-            Op::Hello { token, heartbeat_s, client } => {
+            Op::Hello { token, client } => {
                 self.client_name = client.or(self.client_name.take());
                 match token {
-                    None => self.welcome(ticket, heartbeat_s),
+                    None => self.welcome(ticket),
                     Some(token) => self.begin_refresh(ticket, token, true, out),
                 }
             }

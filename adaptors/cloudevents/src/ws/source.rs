@@ -48,7 +48,12 @@ pub(super) fn source(members: Members<'_>, filters: &Filters) -> Result<Source, 
             let query = Query::from_options([("slow", members.slow), ("buffer", buffer)]);
             let policy = parse_slow_consumer_policy(&query)?;
             let mut from = members.from.map_or(Ok(Start::Latest), start)?;
-            if let Some(cursor) = members.after.filter(|text| from.is_last_per_topic() && !text.is_empty()) {
+            if let Some(cursor) = members.after.filter(|text| !text.is_empty()) {
+                if !from.is_last_per_topic() {
+                    return Err(bad_request(
+                        "after requires from last_per_topic; otherwise, pass the cursor as from",
+                    ));
+                }
                 from = from.resumed_at(resume::parse_position(&cursor)?);
             }
             let patterns = vec![Name::declared(&topic)?];
@@ -64,7 +69,7 @@ pub(super) fn source(members: Members<'_>, filters: &Filters) -> Result<Source, 
 
 /// The JSON forms of the `from` member.
 #[derive(Deserialize)]
-#[serde(untagged)]
+#[serde(untagged, deny_unknown_fields)]
 enum From {
     Text(String),
     Time { time: String },

@@ -22,7 +22,6 @@ use super::subscription::{Kind, Message, Subscription};
 use super::write::{error, message, notice, send, shared_json};
 use crate::codec::Codec;
 use crate::http::problem::Problem;
-use crate::ignored::{applies_to_source, warn_unused};
 use crate::limits::{ACK_WAIT, CREDIT_MAX, SUBSCRIPTION_BYTES, SUBSCRIPTIONS_MAX, SUBSCRIPTIONS_UNCHARGED};
 use crate::source::{Leased, Source};
 
@@ -71,11 +70,6 @@ impl Subscriptions {
             Err(error) => return pipeline.fail(ticket, error),
         };
         let source = request.source.clone();
-        // Over WebSocket, `since` applies only to `history`, although SSE streams accept it as a query
-        // parameter.
-        warn_unused(&self.codec, request.source_options.iter().copied(), |name| {
-            name != "since" && applies_to_source(&source, name)
-        });
         let consumer = pipeline.next_consumer();
         let entry = Subscription::new(request, consumer, self.ended, ticket.slot, &self.codec, charge);
         let pending = |ticket, step| Pending::Subscribe { ticket, consumer, step };

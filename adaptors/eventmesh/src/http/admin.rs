@@ -61,7 +61,7 @@ async fn handle(state: &HttpState, request: Request) -> HttpResult {
         "ratelimit" => {}
         _ => require_method(&request, &Method::GET)?,
     }
-    let params = QueryParams::parse(&state.context, request.uri());
+    let params = QueryParams::parse(request.uri());
     let body = match path.as_str() {
         "metrics" => counts(&state.counters, &groups(&admin, None).await?),
         "subscriptions" => {

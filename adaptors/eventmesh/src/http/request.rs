@@ -9,7 +9,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, Uri, header};
 use bytes::Bytes;
 use framegate_adaptor_api::connections::{HttpPeer, Tracked, Transport};
-use framegate_adaptor_api::http::{KnownParameters, Query, extend_timeout};
+use framegate_adaptor_api::http::{Query, extend_timeout};
 use framegate_adaptor_api::payload::Accept;
 use framegate_adaptor_api::{
     Client, Credentials, HttpContext, Secret, credentials_of, read_body, read_object,
@@ -20,18 +20,11 @@ use serde::de::DeserializeOwned;
 use super::response::HttpError;
 use crate::convert::parse_accept;
 
-/// The query parameters of all routes.
-static PARAMETERS: KnownParameters = KnownParameters::new(
-    "eventmesh",
-    &["accept", "access_token", "clientId", "lite", "max", "queueCount", "rate", "timeoutMs", "topic"],
-);
-
 /// A decoded query string.
 pub(crate) struct QueryParams(Query);
 
 impl QueryParams {
-    pub(crate) fn parse(context: &HttpContext, uri: &Uri) -> Self {
-        PARAMETERS.check_query(context.state(), uri.query());
+    pub(crate) fn parse(uri: &Uri) -> Self {
         Self(Query::parse(uri.query()))
     }
 
@@ -99,7 +92,7 @@ impl RequestContext {
         request: axum::extract::Request,
     ) -> Result<Self, HttpError> {
         let (head, body) = request.into_parts();
-        let query = QueryParams::parse(context, &head.uri);
+        let query = QueryParams::parse(&head.uri);
         let token = query.get("access_token");
         let credentials = credentials(&head.headers, token);
         let principal = context.authenticator.authenticate(&credentials, context.anonymous).await?;

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::{Path, RawQuery, State};
-use axum::http::{HeaderMap, StatusCode, header};
-use axum::response::Response;
+use axum::body::{Body, to_bytes};
+use axum::extract::{Path, State};
+use axum::http::{HeaderMap, Method, StatusCode, Uri, header};
+use axum::response::{IntoResponse as _, Response};
 use axum::routing::post;
 use framegate_adaptor_api::http::{Query, login_problem};
 use framegate_adaptor_api::{Authenticator, credentials_of, problem};
@@ -14,6 +15,9 @@ use serde_json::json;
 use super::health::json_response;
 use crate::cluster::{HandoverError, hand_over};
 use crate::node::Node;
+
+/// A body is read only to name the member that does not belong there.
+const BODY_BYTES_MAX: usize = 4096;
 
 pub(super) fn routes(node: &Arc<Node>, authenticator: Arc<dyn Authenticator>) -> Router {
     Router::new()
@@ -24,14 +28,15 @@ pub(super) fn routes(node: &Arc<Node>, authenticator: Arc<dyn Authenticator>) ->
 async fn handover(
     State((node, authenticator)): State<(Arc<Node>, Arc<dyn Authenticator>)>,
     Path(shard): Path<String>,
-    RawQuery(query): RawQuery,
+    uri: Uri,
     headers: HeaderMap,
+    body: Body,
 ) -> Response {
     // Browsers send `Origin` with every POST, so this excludes cross-site requests and DNS rebinding alike.
     if headers.contains_key(header::ORIGIN) {
         return problem(StatusCode::FORBIDDEN, "forbidden", "a web page may not start a handover");
     }
-    let query = Query::parse(query.as_deref());
+    let query = Query::parse(uri.query());
     let credentials = credentials_of(&headers, query.get("access_token"));
     let user = match authenticator.authenticate(&credentials, node.allows_anonymous()).await {
         Ok(user) => user,
@@ -40,6 +45,12 @@ async fn handover(
     if !user.has_tag("administrator") {
         let detail = format!("user '{}' needs the tag administrator", user.name());
         return problem(StatusCode::FORBIDDEN, "forbidden", &detail);
+    }
+    let Ok(body) = to_bytes(body, BODY_BYTES_MAX).await else {
+        return problem(StatusCode::BAD_REQUEST, "bad_request", "this route takes no body");
+    };
+    if let Err(error) = framegate_web::check_input(&Method::POST, uri.path(), uri.query(), &body) {
+        return error.into_response();
     }
     let shards = node.config.shards;
     let Some(index) = shard.parse().ok().filter(|index: &u16| *index < shards) else {

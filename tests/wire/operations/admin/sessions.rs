@@ -147,8 +147,8 @@ fn sessions_are_searched_and_paged() {
     assert_eq!(ids(&admin, "?search=b&offset=2"), (json!(["b3"]), json!(3)));
     assert_eq!(ids(&admin, &format!("?offset={}", u64::MAX)), (json!([]), json!(5)));
     admin.fails("GET /sessions?max=1001", Value::Null, 400, "invalid max 1001: expected at most 1000");
-    admin.fails("GET /sessions?sort=ready", Value::Null, 400, "invalid sort \"ready\"");
-    admin.fails("GET /sessions?all_vhosts=true", Value::Null, 400, "one vhost at a time");
+    admin.fails("GET /sessions?sort=ready", Value::Null, 400, "unknown query parameter 'sort'");
+    admin.fails("GET /sessions?all_vhosts=true", Value::Null, 400, "unknown query parameter 'all_vhosts'");
 }
 
 #[test]

@@ -32,7 +32,7 @@ fn policies_and_limits_apply_to_queues() {
     admin.delete("/operator-policies/cap");
     admin.fails("DELETE /operator-policies/cap", Value::Null, 404, "policy \"cap\" does not exist");
     let misspelt = json!({"pattern": "", "definition": {"max-length": 1}, "aply_to": "queues"});
-    admin.fails("PUT /policies/p", misspelt, 400, "unknown field \"aply_to\"");
+    admin.fails("PUT /policies/p", misspelt, 400, "'aply_to'; did you mean 'apply_to'?");
     admin.fails("PUT /policies/p", json!({"pattern": "", "definition": {"max-len": 1}}), 400, "max-len");
 
     let limits = json!({"queues_max": 1, "connections_max": 5});

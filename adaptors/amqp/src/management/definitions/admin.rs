@@ -8,17 +8,34 @@ use axum::{Extension, Router};
 use bytes::Bytes;
 use framegate_adaptor_api::HttpContext;
 use framegate_adaptor_api::http::Query;
-use framegate_adaptor_api::openapi::{Document, Operation};
+use framegate_adaptor_api::openapi::{Document, Operation, closed};
 use framegate_broker::Name;
 use framegate_management::{AdminRoutes, Caller, Error};
 use serde_json::json;
 
 use super::export::export;
+use super::files::SECTIONS;
 use super::import::{Options, import};
 use crate::management::error::json_response;
 use crate::management::fields::parse_object;
 
 pub(crate) const ADMIN_ROUTES: AdminRoutes = AdminRoutes::new(routes, describe);
+
+/// The members, besides the sections, with which RabbitMQ and LavinMQ describe an export.
+const DESCRIPTIONS: [&str; 12] = [
+    "rabbit_version",
+    "rabbitmq_version",
+    "lavinmq_version",
+    "product_name",
+    "product_version",
+    "rabbitmq_definition_format",
+    "original_cluster_name",
+    "original_vhost_name",
+    "explanation",
+    "description",
+    "metadata",
+    "limits",
+];
 
 fn routes(_: &HttpContext) -> Router {
     Router::new().route("/definitions", get(export_definitions).post(import_definitions))
@@ -66,7 +83,9 @@ fn describe(document: &mut Document) {
             )
             .error_responses("Problem", &[400, 401, 403, 404, 503])
     };
-    let definitions = json!({"type": "object"});
+    // The entries of a section follow RabbitMQ's rules, which allow unknown members.
+    let members = SECTIONS.into_iter().chain(DESCRIPTIONS).map(|name| (name, json!({})));
+    let definitions = closed(&[], members.collect());
     let report = json!({
         "type": "object",
         "required": ["dry_run", "counts", "warnings"],

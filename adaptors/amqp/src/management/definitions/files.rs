@@ -12,7 +12,7 @@ use super::{SCHEMAS, retries};
 
 /// The member with which an entry of the merged document names its file and position.
 pub(super) const ORIGIN: &str = "framegate_origin";
-const SECTIONS: [&str; 11] = [
+pub(super) const SECTIONS: [&str; 11] = [
     "vhosts",
     "users",
     "permissions",

@@ -16,20 +16,10 @@ use crate::limits::INSPECTED_BODY_BYTES_MAX;
 /// The default content type of curl, PHP and Python's `urllib`.
 const FORM: &str = "application/x-www-form-urlencoded";
 
-/// Checks a single event. `event_type` is the parameter `type`.
-pub(super) fn find(
-    codec: &Codec,
-    headers: &HeaderMap,
-    event_type: Option<&str>,
-    event: &PreparedEvent,
-) -> Warnings {
+/// Checks a single event.
+pub(super) fn find(codec: &Codec, headers: &HeaderMap, event: &PreparedEvent) -> Warnings {
     let mut warnings = Warnings::default();
     let actual_type = event.attributes.get(TYPE).unwrap_or_default();
-    if event_type.is_some_and(|requested| requested != actual_type) {
-        warnings.push(format_args!(
-            "the parameter type is ignored, because the event has the type {actual_type:?}"
-        ));
-    }
     let body = event.publish.frame.data().trim_ascii_start();
     if body.len() > INSPECTED_BODY_BYTES_MAX || !matches!(body.first(), Some(b'{' | b'[' | b'"')) {
         return warnings;

@@ -20,7 +20,7 @@ use bytes::Bytes;
 use framegate_adaptor_api::payload::has_media_prefix;
 use framegate_broker::external::ExternalPosition;
 use framegate_broker::{Cursor, Dedup, Name, Publish, Published};
-use framegate_frame::names::{BAGGAGE, ID, SOURCE, SPECVERSION, SUBJECT, TYPE};
+use framegate_frame::names::{BAGGAGE, EMTTL, ID, SOURCE, SPECVERSION, SUBJECT, TYPE};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
@@ -218,6 +218,13 @@ fn prepare_at(
             event.attributes.push_formatted(SOURCE, format_args!("/clients/{user}"));
         }
     }
+    if let Some((requested, actual)) =
+        context.event_type.and_then(|requested| Some((requested, event.get(TYPE)?)))
+        && requested != actual
+    {
+        let detail = format!("has no effect, because the event has the type {actual:?}; remove one of them");
+        return Err(Problem::at(Location::Query(TYPE), &detail));
+    }
     let baggage = metadata::apply(headers, &mut event)?;
     validate_data(context, &mut event)?;
     let target = select_target(context, &event, location)?;
@@ -246,7 +253,7 @@ fn prepare_at(
     if let Some(baggage) = baggage {
         event.set_default(BAGGAGE, &baggage);
     }
-    build_publish(context, event, target, dedup)
+    build_publish(context, event, target, dedup, location)
 }
 
 /// With `prefer_json`, validates JSON data.
@@ -289,8 +296,17 @@ fn build_publish(
     event: Event,
     target: Target,
     dedup: Option<Dedup>,
+    location: &dyn Fn(&str) -> Location,
 ) -> Result<PreparedEvent, Problem> {
-    let mut publish = target.publish(context.codec.decode(&event, context.now_ms)?);
+    let inbound = context.codec.decode(&event, context.now_ms)?;
+    if inbound.ttl_ms.is_none() {
+        for (name, expected) in [(EMTTL, "a number of milliseconds"), ("expirytime", "an RFC 3339 time")] {
+            if event.get(name).is_some() {
+                return Err(EventError::new(location(name), format!("is not {expected}")).into());
+            }
+        }
+    }
+    let mut publish = target.publish(inbound);
     publish.dedup = dedup;
     Ok(PreparedEvent { attributes: event.attributes, publish })
 }

@@ -37,11 +37,10 @@ pub(crate) async fn publish(
         Submission::Single(prepared) => prepared,
         // Boxed, so that the future of a single event stays small.
         Submission::Batch(events) => {
-            query.warn_unused(&context.codec, |parameter| parameter != "type");
-            return publish_batch(context, client, query, &headers, target, events).boxed().await;
+            return publish_batch(context, client, &headers, target, events).boxed().await;
         }
     };
-    let mut warnings = mistakes::find(&context.codec, &headers, query.get("type"), &event);
+    let mut warnings = mistakes::find(&context.codec, &headers, &event);
     if let Some(Target::Topic(topic)) = target {
         warnings.check_topic(topic);
     }
@@ -52,8 +51,6 @@ pub(crate) async fn publish(
         client.publish_with_position(publish).await.map_err(|error| publish_error(target, error))?;
     let accepted = Accepted::new(&attributes, &published);
     warnings.log(&context.codec.state);
-    // Misspelled parameters are already in the log.
-    query.warn_unknown(&mut warnings);
     let body = match position {
         None if warnings.as_slice().is_empty() => accepted.encode(),
         None => json!(warnings.attach(accepted)).to_string().into(),
@@ -99,7 +96,6 @@ pub(crate) async fn read_request(
 async fn publish_batch(
     context: &Context,
     client: &Client,
-    query: &Query,
     headers: &HeaderMap,
     target: Option<&Target>,
     events: Vec<Result<PreparedEvent, Problem>>,
@@ -114,7 +110,6 @@ async fn publish_batch(
         warnings.check_topic(topic);
     }
     warnings.log(&context.codec.state);
-    query.warn_unknown(&mut warnings);
     if !warnings.as_slice().is_empty() {
         body["warnings"] = json!(warnings.as_slice());
     }

@@ -81,6 +81,11 @@ impl JsonSession {
             _ if self.allows_anonymous => Credentials::Anonymous,
             (first, None) => {
                 let id = first.and_then(|command| command.id.as_deref());
+                // A `hello` may have a token, and be invalid for another reason.
+                if let Some(Command { op: Err(problem), .. }) = first {
+                    send(&error(id, None, problem), out);
+                    return self.refuse_login(None, LoginError::Required, out);
+                }
                 return self.refuse_login(id, LoginError::Required, out);
             }
         };
@@ -197,7 +202,7 @@ impl JsonSession {
 
     fn confirm_refresh(&mut self, refresh: Refresh) {
         if refresh.is_hello {
-            self.welcome(refresh.ticket, None);
+            self.welcome(refresh.ticket);
         } else {
             self.pipeline.succeed(refresh.ticket, ());
         }
