@@ -181,9 +181,12 @@ fn invalid_commands_are_rejected_by_the_session() {
 
 #[test]
 fn errors_name_the_invalid_argument() {
-    for (argument, value) in
-        [("queueType", json!("ring")), ("x-max-age", json!("1w")), ("unheardOf", json!(1))]
-    {
+    for (argument, value) in [
+        ("queueType", json!("ring")),
+        ("x-max-age", json!("1w")),
+        ("unheardOf", json!(1)),
+        ("x-queue-mode", json!("lazy")),
+    ] {
         let mut peer = Peer::logged_in();
         peer.send("QUEUE_DECLARE", "r", json!({"name": "q", "arguments": {argument: value}}));
         let message = peer.single_message();
@@ -191,9 +194,8 @@ fn errors_name_the_invalid_argument() {
         assert!(message["error"]["message"].as_str().unwrap().contains(&format!("'arguments.{argument}'")));
     }
     let mut peer = Peer::logged_in();
-    let hints =
-        json!({"x-queue-mode": "lazy", "queueVersion": 2, "queueType": "classic", "deliver": "durable"});
-    peer.send("QUEUE_DECLARE", "r", json!({"name": "q", "arguments": hints}));
+    let valid = json!({"queueType": "classic", "deliver": "durable"});
+    peer.send("QUEUE_DECLARE", "r", json!({"name": "q", "arguments": valid}));
     assert_eq!(peer.requests().len(), 1);
 }
 

@@ -187,8 +187,9 @@ async fn a_route_skips_a_job_whose_event_would_exceed_a_block() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_policy_or_session_value_that_exceeds_a_block_is_refused() {
     let (gateway, client) = start(&Minimal::new(SMALL_BLOCK_BYTES), "").await;
-    let put_policy = |bytes| {
-        let policy = json!({"pattern": "", "definition": {"federation-upstream": "x".repeat(bytes)}});
+    let put_policy = |bytes: usize| {
+        // A quote takes two bytes in JSON.
+        let policy = json!({"pattern": "\"".repeat(bytes / 2), "definition": {"max-length": 1}});
         http::Client::new(&http_address(&gateway)).admin().send("PUT /policies/p", &policy)
     };
     let refusal = put_policy(SMALL_BLOCK_BYTES);
