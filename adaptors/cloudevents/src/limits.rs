@@ -126,7 +126,5 @@ pub(crate) const ASYNCAPI_TOPICS_MAX: usize = 1000;
 /// Size of the channels and schemas in the AsyncAPI document, beyond which further channels are omitted.
 pub(crate) const ASYNCAPI_BYTES_MAX: usize = 2 * 1024 * 1024;
 
-/// How long the earlier tokens of a revoked JWT user are refused by default.
-pub(crate) const REVOCATION_TTL_DEFAULT: Duration = Duration::from_secs(30 * 24 * 3600);
-/// The longest time for which the earlier tokens of a revoked JWT user are refused.
+/// The longest `ttl` of a revocation. One without a `ttl` is permanent.
 pub(crate) const REVOCATION_TTL_MAX: Duration = Duration::from_secs(366 * 24 * 3600);

@@ -43,7 +43,8 @@ pub trait Authenticator: Send + Sync + 'static {
     }
 
     /// Closes the connections of a JWT user, such as `jwt:ann`, in `vhost`, and refuses the user's earlier tokens
-    /// there for `ttl`. Returns once that is durable and in effect on every node.
+    /// there for `ttl`, or forever if that is [`Duration::MAX`]. Returns once that is durable and in effect on every
+    /// node.
     ///
     /// The caller must authorize `actor`, which is only logged.
     fn revoke<'a>(

@@ -12,7 +12,7 @@ use framegate_broker::internal::Action;
 use super::Context;
 use super::problem::Problem;
 use super::query::Query;
-use crate::limits::{REVOCATION_TTL_DEFAULT, REVOCATION_TTL_MAX};
+use crate::limits::REVOCATION_TTL_MAX;
 
 pub(super) fn authorize(client: &Client) -> Result<(), Problem> {
     let Client { principal, vhost, .. } = client;
@@ -33,7 +33,7 @@ pub(super) async fn revoke(
 ) -> Result<Response<Body>, Problem> {
     let Client { principal, vhost, .. } = client;
     let ttl_s = query.number("ttl", 1, REVOCATION_TTL_MAX.as_secs())?;
-    let ttl = ttl_s.map_or(REVOCATION_TTL_DEFAULT, Duration::from_secs);
+    let ttl = ttl_s.map_or(Duration::MAX, Duration::from_secs);
     // A caller that revokes itself still gets the result.
     unwatch_login();
     let authenticator = &context.http.authenticator;

@@ -333,7 +333,7 @@ fn revoke() -> Operation {
         .path("user", "`jwt:` followed by the subject", schemas::name())
         .query(
             "ttl",
-            "Seconds to refuse the tokens for; 30 days by default",
+            "Seconds to refuse the tokens for; forever by default",
             number(1, REVOCATION_TTL_MAX.as_secs()),
         )
         .response(204, "The revocation is stored and in effect", [])

@@ -14,10 +14,14 @@ pub(super) const VHOST_DELETIONS_MAX: usize = 256;
 pub(super) const ACCOUNT_DELETIONS_MAX: usize = 256;
 /// The scopes, permissions and topic permissions of all stored users and tokens together.
 pub(super) const PERMISSIONS_MAX: usize = 100_000;
-/// JWT users that are revoked in one vhost at the same time.
+/// JWT users that are revoked with a `ttl` in one vhost at the same time.
 pub(super) const VHOST_REVOCATIONS_MAX: usize = 10_000;
-/// The revocations of JWT users in all vhosts together.
+/// The revocations with a `ttl` in all vhosts together.
 pub(super) const REVOCATIONS_MAX: usize = 100_000;
+/// The memory that one permanent revocation takes in the index and the directory, rounded up.
+pub(super) const PERMANENT_REVOCATION_BYTES: usize = 1024;
+/// The permanent revocations in all vhosts, however large the index is. An edge receives them all in one message.
+pub(super) const PERMANENT_REVOCATIONS_MAX: usize = 262_144;
 /// Tags of one user, token or vhost.
 pub(super) const TAGS_MAX: usize = 32;
 /// The length of a vhost's description.

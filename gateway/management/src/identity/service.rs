@@ -362,6 +362,11 @@ impl Change {
 
 /// Stores the changes since `previous`.
 async fn save(broker: &Broker, previous: &Records, records: &Records) -> Result<(), IdentityError> {
+    super::revocations::check_memory(
+        &previous.revocations,
+        &records.revocations,
+        broker.limits().index_bytes_max,
+    )?;
     let store = broker.kv_store(&system_vhost(), NAMESPACE);
     let mut writes = store.batch();
     let mut revocations = broker.kv_store(&system_vhost(), REVOCATIONS_NAMESPACE).batch();

@@ -13,7 +13,7 @@ use crate::exit::{Exit, FatalError};
 pub(crate) struct RevokeArgs {
     /// Name of the user, such as jwt:ann.
     name: String,
-    /// How long to refuse the earlier tokens, which must exceed their lifetime [default: 30d].
+    /// How long to refuse the earlier tokens, which must exceed their lifetime [default: forever].
     #[arg(long, value_name = "DURATION", value_parser = parse_ms)]
     ttl: Option<u64>,
     #[command(flatten)]

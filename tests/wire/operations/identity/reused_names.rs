@@ -57,7 +57,7 @@ fn reach(gateway: &Gateway, (connect, login): &(Connect, String)) -> (Result<boo
 }
 
 /// Stops the server, and starts it again after `work` has used its data.
-fn with_broker(mut gateway: Gateway, work: impl AsyncFnOnce(&Broker)) -> Gateway {
+pub(super) fn with_broker(mut gateway: Gateway, work: impl AsyncFnOnce(&Broker)) -> Gateway {
     gateway.terminate();
     assert!(gateway.wait().success(), "{}", gateway.log());
     let journal = Journal::open(framegate_storage_journal::Options::new(gateway.home().join("data")));
@@ -72,7 +72,7 @@ fn with_broker(mut gateway: Gateway, work: impl AsyncFnOnce(&Broker)) -> Gateway
     gateway.kill_and_restart()
 }
 
-async fn read(store: &KvStore) -> Entries {
+pub(super) async fn read(store: &KvStore) -> Entries {
     let parse = |entry: KvEntry| (entry.key.to_string(), serde_json::from_slice(&entry.value).expect("JSON"));
     store.scan("", None).await.expect("the entries").into_iter().map(parse).collect()
 }

@@ -1,7 +1,9 @@
 //! Revoking the tokens of a JWT user.
 
+use framegate_broker::{Broker, Name, Principal};
 use jsonwebtoken::get_current_timestamp;
 
+use super::reused_names::{read, with_broker};
 use super::*;
 
 fn token(subject: &str, scope: &str) -> String {
@@ -17,7 +19,10 @@ fn only_earlier_tokens_are_refused_also_after_a_kill() {
         202
     );
     let backend = token("backend", "tag:revoker write:topic:t");
-    assert_eq!(gateway.http().token(&backend).send("POST /v1/users/jwt:ann/revoke", &json!(1)).status, 204);
+    assert_eq!(
+        gateway.http().token(&backend).send("POST /v1/users/jwt:ann/revoke", &Value::Null).status,
+        204
+    );
     let later = token("ann", "publish:topic:t");
     let undated = jwt::token(json!({"scope": "publish:topic:t"}));
     let check = |gateway: &Gateway| {
@@ -44,13 +49,68 @@ fn only_earlier_tokens_are_refused_also_after_a_kill() {
     check(&gateway);
 
     assert_eq!(
-        gateway.http().token(&backend).send("POST /v1/users/jwt:bob/revoke?ttl=1", &json!(1)).status,
+        gateway.http().token(&backend).send("POST /v1/users/jwt:bob/revoke?ttl=1", &Value::Null).status,
         204
     );
     wait_until("the end of the revocation", || {
         (gateway.http().token(&bob).send("POST /v1/topics/t/events?vhost=/", &json!(1)).status == 202)
             .then_some(())
     });
+}
+
+#[test]
+fn revocation_without_a_ttl_is_permanent_even_if_release_0_1_4_stored_it() {
+    const DAY_MS: u64 = 86_400_000;
+    let gateway = start(&jwt::hmac_config());
+    for route in ["POST /v1/users/jwt:ann/revoke", "POST /v1/users/jwt:bob/revoke?ttl=2592000"] {
+        gateway.http().authorization(ROOT).ok(route, &Value::Null);
+    }
+    // Moves the revocations 400 days into the past.
+    let gateway = with_broker(gateway, async |broker: &Broker| {
+        let store = broker.kv_store(&Name::default(), "identity.revocations.1");
+        let mut entries = read(&store).await;
+        let now_ms = get_current_timestamp() * 1000;
+        for (user, days) in [("cy", 30), ("di", 31)] {
+            let cutoff = json!({"issued_before_ms": now_ms, "expires_at_ms": now_ms + days * DAY_MS});
+            entries.insert(format!("revocation/jwt:{user}"), json!({"/": cutoff}));
+        }
+        let mut batch = store.batch();
+        for (key, mut cutoffs) in entries {
+            for cutoff in cutoffs.as_object_mut().expect("vhosts").values_mut() {
+                for time in cutoff.as_object_mut().expect("times").values_mut() {
+                    *time = (time.as_u64().expect("milliseconds") - 400 * DAY_MS).into();
+                }
+            }
+            batch.put(&key, cutoffs.to_string().as_bytes());
+        }
+        store.commit(&Principal::internal(Name::from_static("test")), batch).await.expect("a commit");
+    });
+    // A new revocation removes those that have expired.
+    gateway.http().authorization(ROOT).ok("POST /v1/users/jwt:ed/revoke?ttl=1", &Value::Null);
+    let statuses = ["ann", "bob", "cy", "di"].map(|subject| {
+        let issued = get_current_timestamp() - 401 * DAY_MS / 1000;
+        let token = jwt::token(json!({"sub": subject, "scope": "publish:topic:t", "iat": issued}));
+        gateway.http().token(&token).send("POST /v1/topics/t/events", &json!(1)).status
+    });
+    assert_eq!(statuses, [401, 202, 401, 202]);
+}
+
+#[test]
+fn permanent_revocations_are_limited_by_the_memory_of_the_index() {
+    let gateway = start(&format!("limits.index_bytes_max = 1048576\n{}", jwt::hmac_config()));
+    let root = gateway.http().authorization(ROOT);
+    // Each call waits for the next full second.
+    std::thread::scope(|scope| {
+        for user in 0..128 {
+            let root = &root;
+            scope.spawn(move || root.ok(&format!("POST /v1/users/jwt:{user}/revoke?vhost=/"), &Value::Null));
+        }
+    });
+    let detail = "128 for a vhost and 256 in all; set ttl to the lifetime of your tokens, or raise limits.index_bytes_max";
+    root.fails("POST /v1/users/jwt:ann/revoke?vhost=/", Value::Null, 429, detail);
+    for route in ["POST /v1/users/jwt:ann/revoke?vhost=/&ttl=60", "POST /v1/users/jwt:0/revoke?vhost=/"] {
+        root.ok(route, &Value::Null);
+    }
 }
 
 #[test]
@@ -69,14 +129,16 @@ fn only_a_revoker_revokes_and_only_in_its_vhost() {
         ("tag:revoker write:vhost:/", "jwt:ann/revoke?ttl=99999999", 400),
         ("tag:revoker write:vhost:other", "jwt:ann/revoke?vhost=other", 204),
     ] {
-        let response =
-            gateway.http().token(&token("backend", scope)).send(&format!("POST /v1/users/{path}"), &json!(1));
+        let response = gateway
+            .http()
+            .token(&token("backend", scope))
+            .send(&format!("POST /v1/users/{path}"), &Value::Null);
         assert_eq!(response.status, status, "{path} with {scope}: {}", response.text());
     }
     let refusal = gateway
         .http()
         .token(&token("backend", "tag:revoker"))
-        .send("POST /v1/users/jwt:ann/revoke", &json!(1));
+        .send("POST /v1/users/jwt:ann/revoke", &Value::Null);
     assert!(refusal.text().contains("read, write or configure"), "{}", refusal.text());
     assert_closed(closed, "the token was revoked");
     kept.ok("PING", json!({}));
@@ -112,7 +174,7 @@ fn administrator_revokes_the_whole_token_unless_it_names_a_vhost() {
             gateway
                 .http()
                 .token(actor)
-                .send(&format!("POST /v1/users/jwt:{user}/revoke{query}"), &json!(1))
+                .send(&format!("POST /v1/users/jwt:{user}/revoke{query}"), &Value::Null)
                 .status,
             204,
             "{user}"
@@ -153,7 +215,7 @@ fn token_from_the_future_counts_as_earlier_than_a_revocation() {
             gateway
                 .http()
                 .token("root-secret")
-                .send(&format!("POST /v1/users/jwt:{user}/revoke?vhost=/"), &json!(1))
+                .send(&format!("POST /v1/users/jwt:{user}/revoke?vhost=/"), &Value::Null)
                 .status,
             204
         );

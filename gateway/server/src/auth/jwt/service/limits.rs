@@ -10,8 +10,7 @@ pub(super) const LOGIN_WAIT_MAX: Duration = Duration::from_secs(20);
 pub(super) const LOGIN_WAITING_BYTES_MAX: u32 = 64 << 20;
 /// The HTTP requests that wait for the service, so that they leave room for other clients in `http.requests_max`.
 pub(super) const LOGIN_WAITING_REQUESTS_MAX: usize = 256;
-/// How long a login lasts if the answer has no `exp`. It equals the default duration of a revocation, so that the
-/// webhooks of a revoked user do not resume.
+/// How long a login lasts if the answer has no `exp`.
 pub(super) const LOGIN_LIFETIME: Duration = Duration::from_secs(30 * 24 * 3600);
 /// How long a refusal is repeated without a request, unless `auth.http.cache_ms` is shorter.
 pub(super) const LOGIN_REFUSAL_CACHE_TIME: Duration = Duration::from_secs(2);
