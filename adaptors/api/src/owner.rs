@@ -2,6 +2,9 @@
 //!
 //! An object of a user or token works with the current permissions of that name. The subject of a JWT is in no
 //! directory, so its object stores the token's permissions as a grant. The grant ends when the token would be refused.
+//!
+//! A later account with the name of a deleted one *inherits* its objects. It can manage them, but they stay disabled
+//! until it enables them, because their receivers may belong to somebody else.
 
 use framegate_broker::Principal;
 use serde::ser::SerializeMap as _;
@@ -24,6 +27,9 @@ pub struct Owner {
     /// Stored since 0.1.3. Earlier releases ignore it.
     #[serde(default, deserialize_with = "Grant::read", skip_serializing_if = "Option::is_none")]
     grant: Option<Grant>,
+    /// Tells an owner that is only a name from a stored one that is older than account ids.
+    #[serde(skip)]
+    is_any_account: bool,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -76,7 +82,7 @@ impl Owner {
     /// Returns an owner without a grant. Without an account id, it stands for every user and token of the name.
     #[must_use]
     pub fn named(name: &str, account: Option<u64>) -> Self {
-        Self { user: name.to_owned(), account, grant: None }
+        Self { user: name.to_owned(), account, grant: None, is_any_account: account.is_none() }
     }
 
     /// Returns the name of the user or token.
@@ -116,6 +122,25 @@ impl Owner {
         }
     }
 
+    /// Like [`renew`](Self::renew), and also lets an object run that `login` has inherited.
+    pub fn enable(&mut self, login: &Principal) {
+        if self.is_heir(login) {
+            self.account = Some(login.account());
+        }
+        self.renew(login);
+    }
+
+    /// Returns whether the object waits for a later account of its owner's name to [enable](Self::enable) it.
+    #[must_use]
+    pub fn is_inherited(&self, context: &HttpContext) -> bool {
+        let logins = context.authenticator.principals(&self.user, context.anonymous);
+        logins.into_iter().flatten().any(|login| self.is_heir(&login))
+    }
+
+    fn is_heir(&self, login: &Principal) -> bool {
+        self.is(login) && !self.is_any_account && login.reuses_name_of(self.account)
+    }
+
     /// Returns the owner's logins that satisfy `is_allowed`. If there are none, suspend the object.
     ///
     /// Returns `None` if the authenticator cannot look up users, in which case owners are not restricted.
@@ -132,7 +157,7 @@ impl Owner {
             return Some(vec![grant.login.clone()]);
         }
         let mut logins = context.authenticator.principals(&self.user, context.anonymous)?;
-        logins.retain(|login| self.is(login) && is_allowed(login));
+        logins.retain(|login| self.is(login) && !self.is_heir(login) && is_allowed(login));
         Some(logins)
     }
 
@@ -172,7 +197,7 @@ mod tests {
             [(r#"{"owner": "ann"}"#, None), (r#"{"user": "ann", "account": 7}"#, Some(7))]
         {
             let record: Record = serde_json::from_str(stored).unwrap();
-            assert_eq!(record.owner, Owner::named("ann", account));
+            assert_eq!(record.owner, Owner { is_any_account: false, ..Owner::named("ann", account) });
             assert_eq!(json!(record), json!({"owner": "ann", "account": account, "grant": null}));
             assert_eq!(json!(record.owner)["user"], "ann");
         }

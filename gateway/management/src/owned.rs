@@ -30,8 +30,8 @@ impl ShardCall for CleanUp {
             let objects = service.clean_up(&self.account, self.cleanup).await;
             for object in objects.ok_or_else(|| Error::unavailable(format!("vhost {vhost} is not ready")))? {
                 warnings.push(format!(
-                    "{object} in vhost {vhost} stays with the name {name:?}, and runs for a new account of that name; \
-                     to remove it, delete the account with --purge or ?purge=true"
+                    "{object} in vhost {vhost} stays with the name {name:?}, and is disabled until a new account of that \
+                     name enables it; to remove it, delete the account with --purge or ?purge=true"
                 ));
             }
         }

@@ -80,6 +80,8 @@ impl OwnerAccess {
             let label = &*self.label;
             let reason = if self.owner.grant_expires_at_ms().is_some_and(|at_ms| at_ms <= now_ms()) {
                 "its owner's JWT has expired; use a newer token to POST to its /enable, or to register it again"
+            } else if self.owner.is_inherited(&self.context) {
+                "its owner was deleted; the new owner of the name must POST to its /enable, or register it again"
             } else {
                 "its owner lacks permission"
             };

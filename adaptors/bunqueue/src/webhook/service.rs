@@ -318,16 +318,18 @@ impl Service {
             }
             WebhookCommand::SetEnabled { id, enabled } => {
                 let mut webhook = Webhook { enabled, ..self.find_for_update(principal, &id)? };
-                if let Some(creator) = &mut webhook.creator {
-                    creator.owner.renew(principal);
+                if let Some(creator) = webhook.creator.as_mut().filter(|_| enabled) {
+                    creator.owner.enable(principal);
                 }
-                if enabled && self.webhooks.get(&id).is_some_and(|entry| entry.deliveries.is_none()) {
+                let has_no_login = || self.logins(&webhook).is_some_and(|logins| logins.is_empty());
+                if enabled && (has_no_login() || Sink::parse(&webhook.url, true).is_err()) {
                     return Err("Webhook is suspended: its owner lacks access or its URL is invalid".into());
                 }
                 self.store.put(&webhook).await?;
                 let event = if enabled { "webhook:enabled" } else { "webhook:disabled" };
                 self.emit(&webhook, event, json!({"webhookId": id}));
-                self.webhooks.entry(id).and_modify(|entry| entry.webhook = webhook);
+                let deliveries = self.webhooks.remove(&id).and_then(|entry| entry.deliveries);
+                self.register(webhook, deliveries);
                 Ok(WebhookReply::Updated)
             }
         }
@@ -395,10 +397,14 @@ impl Service {
         }
     }
 
+    /// Returns the owner's logins that may have the webhook, or `None` if they are unknown.
+    fn logins(&self, webhook: &Webhook) -> Option<Vec<Principal>> {
+        let may_read = |login: &Principal| self.read_pattern(login, webhook).is_ok();
+        webhook.creator.as_ref()?.owner.logins(&self.context, &may_read)
+    }
+
     fn register(&mut self, webhook: Webhook, mut deliveries: Option<DeliveryQueue>) {
-        let may_read = |login: &Principal| self.read_pattern(login, &webhook).is_ok();
-        let logins =
-            webhook.creator.as_ref().and_then(|creator| creator.owner.logins(&self.context, &may_read));
+        let logins = self.logins(&webhook);
         if logins.as_ref().is_none_or(|logins| !logins.is_empty()) {
             deliveries = deliveries.or_else(|| self.spawn_delivery(&webhook));
         } else if let Some(running) = deliveries.take() {

@@ -126,8 +126,9 @@ impl Routes {
         let mut view = record.view(self.context.http.broker_now_ms(), revealed);
         // This pause is not stored, so it ends when the permission is restored.
         if record.status == Status::Active && !self.webhooks.is_authorized(record) {
-            view["status"] = "paused".into();
-            view["reason"] = "forbidden".into();
+            let is_inherited = record.owner.is_inherited(&self.context.http);
+            view["status"] = if is_inherited { "disabled" } else { "paused" }.into();
+            view["reason"] = if is_inherited { "inherited" } else { "forbidden" }.into();
         }
         // The status cannot tell the owner of the expiry, because the login that asks also resumes the webhook.
         if let Some(at_ms) = record.owner.grant_expires_at_ms() {
@@ -258,15 +259,16 @@ impl Routes {
     }
 
     async fn enable(&self, client: &Client, record: &Record) -> Result<Value, Problem> {
-        if !self.webhooks.is_authorized(record) {
-            return Err(Problem::new(
-                403,
-                "forbidden",
-                "the subscription's owner lacks permission for its topics",
-            ));
-        }
         let mut updated = record.with_status(Status::Active);
-        updated.owner.renew(&client.principal);
+        updated.owner.enable(&client.principal);
+        if !self.webhooks.is_authorized(&updated) {
+            let detail = if updated.owner.is_inherited(&self.context.http) {
+                "the subscription's owner was deleted, and only the new owner of that name can enable it"
+            } else {
+                "the subscription's owner lacks permission for its topics"
+            };
+            return Err(Problem::new(403, "forbidden", detail));
+        }
         if matches!(record.status, Status::Disabled { .. } | Status::Pending { .. }) {
             (updated.status, updated.allowed_rate) =
                 self.webhooks.dispatcher().handshake(&record.id, &record.spec).await?;

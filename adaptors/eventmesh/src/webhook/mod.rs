@@ -243,7 +243,7 @@ impl Webhooks {
         if let Some(previous) = &previous {
             hook.id.clone_from(&previous.id);
             hook.owner.clone_from(&previous.owner);
-            hook.owner.renew(&client.principal);
+            hook.owner.enable(&client.principal);
             hook.has_heartbeats = previous.has_heartbeats && !previous.is_expired;
             if !matches!(
                 (&previous.format, format),

@@ -2,7 +2,8 @@
 //!
 //! An account id is the time of its creation, with [`Principal::TOKEN_ACCOUNT`] for a token. The sessions and other
 //! data of a missing account pass to the one that is added in its place. Those of a deleted account never do: shard 0
-//! records the deletion, and each shard ends the sessions.
+//! records the deletion, and each shard ends the sessions. Its webhooks and agents stay with the name, but do not run
+//! for a later account until that enables them.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -53,7 +54,18 @@ impl Settings {
         if deletions.len() >= ACCOUNT_DELETIONS_MAX {
             deletions.remove(0);
         }
-        deletions.push(AccountDeletion { name: name.to_owned(), account, time_ms });
+        deletions.push(AccountDeletion { name: name.to_owned(), account, time_ms, frees_name: false });
+    }
+
+    /// Records what [`Directory::reuses_name`] needs, for a change of the directory `before`.
+    pub(super) fn guard_names(&mut self, before: &Directory, now_ms: u64) {
+        self.names_guarded_since_ms.get_or_insert(now_ms);
+        for deletion in &mut self.deleted_accounts {
+            if deletion.time_ms >= now_ms && !before.records.settings.deleted_accounts.contains(deletion) {
+                let configured = CONFIGURED.into_iter().find(|id| is_same_kind(*id, deletion.account));
+                deletion.frees_name = !configured.is_some_and(|id| before.has_account(&deletion.name, id));
+            }
+        }
     }
 
     /// Returns the creation time for a new account, which no earlier deletion of its name covers.
@@ -119,6 +131,23 @@ impl Directory {
         }
         !self.reserves_account(name, account)
             || self.tokens_named(name).iter().any(|token| token.id() == account && token.is_expired(now_ms()))
+    }
+
+    /// Returns whether the account `current` has only the name of the deleted `account`, which created an object.
+    pub(super) fn reuses_name(&self, name: &str, current: u64, account: Option<u64>) -> bool {
+        let settings = &self.records.settings;
+        if account == Some(current) {
+            return false;
+        }
+        // A configured account has no creation time, and may be the new definition of a stored one.
+        if CONFIGURED.contains(&current) {
+            let deletions = settings.deleted_accounts.iter().filter(|deletion| deletion.frees_name);
+            return deletions
+                .filter(|deletion| deletion.name == name)
+                .any(|deletion| account.is_none_or(|account| covers(deletion.account, account)));
+        }
+        settings.names_guarded_since_ms.is_some_and(|since_ms| created_at_ms(current) >= since_ms)
+            && !account.is_some_and(|account| self.replaces_account(name, current, account))
     }
 
     /// Returns whether the account `current` replaces the missing `account`. An older one that a backup has

@@ -56,6 +56,7 @@ pub(super) fn apply(directory: &Directory, batch: &Batch, now_ms: u64) -> Result
     if records != directory.records {
         records.settings.revision = revision;
         records.settings.deleted_vhosts.get_or_insert_default();
+        records.settings.guard_names(directory, now_ms);
     }
     Ok((records, outcomes))
 }

@@ -132,6 +132,11 @@ impl LoginValidator for Validator {
         })
     }
 
+    fn reuses_name_of(&self, principal: &Principal, account: Option<u64>) -> bool {
+        self.directory_of_account()
+            .is_some_and(|directory| directory.reuses_name(principal.name(), principal.account(), account))
+    }
+
     fn reference(&self, principal: &Principal) -> Option<String> {
         let name = principal.name().as_str();
         Some(match &self.basis {

@@ -47,6 +47,9 @@ pub(super) struct Settings {
     /// The last deletion of each user and token name, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) deleted_accounts: Vec<AccountDeletion>,
+    /// The time of the first write by release 0.1.5 or later. An older account runs the webhooks that it has inherited.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) names_guarded_since_ms: Option<u64>,
 }
 
 /// The only thing that makes a shard delete the data of a vhost.
@@ -65,6 +68,9 @@ pub(super) struct AccountDeletion {
     pub(super) account: u64,
     /// Not earlier than any deletion before it, nor than the creation of the account.
     pub(super) time_ms: u64,
+    /// Whether the configuration had no account of this name and kind. Stored since 0.1.5.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) frees_name: bool,
 }
 
 impl Default for Settings {
@@ -76,6 +82,7 @@ impl Default for Settings {
             cluster_name: None,
             deleted_vhosts: None,
             deleted_accounts: Vec::new(),
+            names_guarded_since_ms: None,
         }
     }
 }

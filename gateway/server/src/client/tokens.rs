@@ -67,7 +67,7 @@ enum Action {
     Delete {
         /// Name of the token.
         name: String,
-        /// Also delete its webhooks and agents, which a new token of this name would inherit.
+        /// Also delete its webhooks and agents, which otherwise stay disabled.
         #[arg(long)]
         purge: bool,
     },

@@ -108,7 +108,7 @@ enum Action {
     Delete {
         /// Name of the user.
         name: String,
-        /// Also delete its webhooks and agents, which a new user of this name would inherit.
+        /// Also delete its webhooks and agents, which otherwise stay disabled.
         #[arg(long)]
         purge: bool,
     },

@@ -1,7 +1,9 @@
 //! Webhooks follow the access of their owner.
 
+use framegate_broker::{Broker, Name, Principal};
 use harness::receiver::{Reaction, Receiver};
 
+use super::reused_names::{read, with_broker};
 use super::*;
 
 pub(super) const LOOPBACK_RECEIVERS: &str = "[protocols.bunqueue]\nwebhooks.allow_addresses = ['127.0.0.0/8']\n\
@@ -17,19 +19,18 @@ fn wait_for_log(gateway: &Gateway, text: &str) {
 fn register_receivers(gateway: &Gateway, login: &str) -> [Receiver; 4] {
     let accept = |_: &_| Reaction::Respond(200, String::new(), br#"{"retCode":0}"#.to_vec());
     let [cloudevents, eventmesh, agent, jobs] = [(); 4].map(|()| Receiver::with(accept));
-    for (listener, route, body) in [
-        ("http", "POST /v1/subscriptions", json!({"config": {"topic": "t"}, "sink": cloudevents.url()})),
-        (
-            "eventmesh-http",
-            "POST /eventmesh/subscribe",
-            json!({"url": eventmesh.url(), "consumerGroup": "g", "topics": ["t"]}),
-        ),
-        ("http", "PUT /a2a/agents/bot/card", json!({"url": agent.url()})),
-        ("bunqueue-http", "POST /webhooks", json!({"url": jobs.url(), "events": ["job.pushed"]})),
-    ] {
-        gateway.http_on(listener).authorization(login).ok(route, &body);
-    }
+    let http = |listener| gateway.http_on(listener).authorization(login);
+    http("http").post("/v1/subscriptions", json!({"config": {"topic": "t"}, "sink": cloudevents.url()}));
+    http("bunqueue-http").post("/webhooks", json!({"url": jobs.url(), "events": ["job.pushed"]}));
+    register_repeatable(gateway, login, &eventmesh, &agent);
     [cloudevents, eventmesh, agent, jobs]
+}
+
+/// Registers the receivers that their owner enables by registering them again.
+fn register_repeatable(gateway: &Gateway, login: &str, eventmesh: &Receiver, agent: &Receiver) {
+    let subscription = json!({"url": eventmesh.url(), "consumerGroup": "g", "topics": ["t"]});
+    gateway.http_on("eventmesh-http").authorization(login).post("/eventmesh/subscribe", subscription);
+    gateway.http().authorization(login).put("/a2a/agents/bot/card", json!({"url": agent.url()}));
 }
 
 /// Causes a request to each of [`register_receivers`], and waits for it.
@@ -121,12 +122,12 @@ fn grant_ends_with_its_token_and_only_its_owner_renews_it() {
 }
 
 #[test]
-fn webhooks_of_every_protocol_pause_while_their_owner_is_gone() {
+fn webhooks_of_a_deleted_user_stay_disabled_until_the_new_owner_of_its_name_enables_them() {
     let gateway = start(LOOPBACK_RECEIVERS);
     let user = json!({"password": "secret", "permissions": full_access("/")});
     gateway.admin().authorization(ROOT).ok("PUT /users/ann", &user);
     let [cloudevents, eventmesh, agent, jobs] = register_receivers(&gateway, &basic("ann", "secret"));
-    let push = |queue| {
+    let push = |gateway: &Gateway, queue| {
         gateway
             .http_on("bunqueue-http")
             .authorization(ROOT)
@@ -141,15 +142,39 @@ fn webhooks_of_every_protocol_pause_while_their_owner_is_gone() {
     gateway.http().authorization(ROOT).post("/a2a/tasks", json!({"targetAgent": "bot", "message": "kept"}));
     // Once the webhook service answers, it has also stopped watching jobs.
     gateway.http_on("bunqueue-http").authorization(ROOT).get("/webhooks");
-    push("missed");
-    assert!([&cloudevents, &eventmesh, &agent, &jobs].iter().all(|receiver| receiver.try_post().is_none()));
+    push(&gateway, "missed");
 
     gateway.admin().authorization(ROOT).ok("PUT /users/ann", &user);
+    let gateway = gateway.restart();
+    wait_until("three suspensions", || {
+        (gateway.log().matches("its owner was deleted").count() >= 3).then_some(())
+    });
+    let ann = basic("ann", "secret");
+    let http = |listener| gateway.http_on(listener).authorization(&ann);
+    let webhook = http("http").get("/v1/subscriptions")["subscriptions"][0].take();
+    let path = format!("/v1/subscriptions/{}", webhook["id"].as_str().expect("an id"));
+    let changed = http("http").ok(&format!("PATCH {path}"), &json!({}));
+    assert_eq!([&changed["status"], &changed["reason"]], ["disabled", "inherited"]);
+    gateway.http().authorization(ROOT).fails(
+        &format!("POST {path}/enable"),
+        Value::Null,
+        403,
+        "only the new owner",
+    );
+    let job_webhook = http("bunqueue-http").get("/webhooks")["data"]["webhooks"][0].take();
+    assert_eq!(job_webhook["enabled"], false);
+    push(&gateway, "missed");
+    assert!([&cloudevents, &eventmesh, &agent, &jobs].iter().all(|receiver| receiver.try_post().is_none()));
+
+    assert_eq!(http("http").post(&format!("{path}/enable"), Value::Null)["status"], "active");
+    let id = job_webhook["id"].as_str().expect("an id");
+    http("bunqueue-http").put(&format!("/webhooks/{id}/enabled"), json!({"enabled": true}));
+    register_repeatable(&gateway, &ann, &eventmesh, &agent);
     for receiver in [cloudevents, eventmesh, agent] {
         assert!(String::from_utf8_lossy(&receiver.post().body).contains("kept"));
     }
     let first = wait_until("the job webhook to resume", || {
-        push("later");
+        push(&gateway, "later");
         jobs.try_post()
     });
     assert_eq!(first.json()["queue"], "later");
@@ -264,22 +289,73 @@ fn token_is_another_owner_than_the_user_of_its_name_and_a_later_user_inherits_no
     assert_eq!(unsubscribe(&ann).json()["removed"], true);
 }
 
+/// Creates the token `app`, and returns its credentials.
+fn create_token(gateway: &Gateway) -> String {
+    let token = json!({"name": "app", "permissions": full_access("/")});
+    let token = gateway.admin().authorization(ROOT).post("/tokens", token);
+    format!("Bearer {}", token["token"].as_str().expect("a secret"))
+}
+
+/// Creates the user `ann`, and returns its credentials.
+fn create_user(gateway: &Gateway) -> String {
+    let user = json!({"password": "secret", "permissions": full_access("/")});
+    gateway.admin().authorization(ROOT).put("/users/ann", user);
+    basic("ann", "secret")
+}
+
+fn webhook_status(gateway: &Gateway) -> Value {
+    gateway.http().authorization(ROOT).get("/v1/subscriptions")["subscriptions"][0]["status"].take()
+}
+
 #[test]
-fn webhook_resumes_when_its_token_is_replaced() {
+fn new_secrets_keep_webhooks_running() {
+    for (create, change, body) in [
+        (create_token as fn(&Gateway) -> String, "POST /tokens/app/rotate", Value::Null),
+        (create_user as fn(&Gateway) -> String, "PUT /users/ann", json!({"password": "new"})),
+    ] {
+        let gateway = start(LOOPBACK_RECEIVERS);
+        let receivers = register_receivers(&gateway, &create(&gateway));
+        gateway.admin().authorization(ROOT).ok(change, &body);
+        assert_delivered(&gateway, &receivers, "changed");
+    }
+}
+
+#[test]
+fn token_that_reuses_a_name_runs_no_webhook_unless_it_did_so_before_the_upgrade() {
     let gateway = start(LOOPBACK_RECEIVERS);
-    let receiver = Receiver::start();
-    let create_token = || {
-        let token = json!({"name": "app", "permissions": full_access("/")});
-        let token = gateway.admin().authorization(ROOT).send("POST /tokens", &token).json();
-        format!("Bearer {}", token["token"].as_str().expect("a secret"))
-    };
-    let subscription = json!({"config": {"topic": "private"}, "sink": receiver.url()});
-    gateway.http().authorization(&create_token()).ok("POST /v1/subscriptions", &subscription);
-    gateway.admin().authorization(ROOT).delete("/tokens/app");
-    wait_for_log(&gateway, "suspending webhook");
-    let token = create_token();
-    wait_for_log(&gateway, "resuming webhook");
-    assert!(gateway.http().authorization(&token).fetch("/v1/subscriptions").text().contains("private"));
+    let receivers = register_receivers(&gateway, &create_token(&gateway));
+    let delete = |gateway: &Gateway| gateway.admin().authorization(ROOT).delete("/tokens/app");
+    delete(&gateway);
+    create_token(&gateway);
+    assert_eq!(webhook_status(&gateway), "disabled");
+
+    // Leaves the settings as release 0.1.4 stored them.
+    let gateway = with_broker(gateway, async |broker: &Broker| {
+        let store = broker.kv_store(&Name::default(), "identity");
+        let mut settings = read(&store).await.remove("settings").expect("the settings");
+        settings.as_object_mut().expect("an object").remove("names_guarded_since_ms").expect("a time");
+        settings["deleted_accounts"][0].as_object_mut().expect("a deletion").remove("frees_name");
+        let mut batch = store.batch();
+        batch.put("settings", settings.to_string().as_bytes());
+        store.commit(&Principal::internal(Name::from_static("test")), batch).await.expect("a commit");
+    });
+    gateway.admin().authorization(ROOT).put("/users/bob", json!({"password": "secret"}));
+    assert_delivered(&gateway, &receivers, "upgraded");
+
+    delete(&gateway);
+    let configured = format!("{LOOPBACK_RECEIVERS}[[auth.tokens]]\nname = 'app'\ntoken = 'other'\n{ALL}");
+    reload(&gateway, &with_root(&configured));
+    assert_eq!(webhook_status(&gateway), "disabled");
+}
+
+#[test]
+fn user_who_moves_into_the_configuration_keeps_its_webhooks() {
+    let gateway = start(LOOPBACK_RECEIVERS);
+    let receivers = register_receivers(&gateway, &create_user(&gateway));
+    let configured = format!("{LOOPBACK_RECEIVERS}[[auth.users]]\nname = 'ann'\npassword = 'secret'\n{ALL}");
+    reload(&gateway, &with_root(&configured));
+    gateway.admin().authorization(ROOT).delete("/users/ann");
+    assert_delivered(&gateway, &receivers, "moved");
 }
 
 #[test]

@@ -77,6 +77,13 @@ pub trait LoginValidator: fmt::Debug + Send + Sync {
         0
     }
 
+    /// Returns whether `principal` has only the name of the `account` that created an object, because that account
+    /// was deleted. `None` is the account of an object that recorded none.
+    #[doc(hidden)]
+    fn reuses_name_of(&self, _principal: &Principal, _account: Option<u64>) -> bool {
+        false
+    }
+
     /// Returns a text from which the login can be [restored](crate::Broker::set_login_restorer) after a
     /// restart. It is stored in the log, so it must contain neither a secret nor NUL.
     fn reference(&self, _principal: &Principal) -> Option<String> {
@@ -136,6 +143,14 @@ impl Principal {
         self.validator()
             .and_then(|known| contain(VALIDATOR, || known.predecessor_deleted_ms(self)))
             .unwrap_or(0)
+    }
+
+    /// Returns whether this login [reuses the name](LoginValidator::reuses_name_of) of a deleted account.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn reuses_name_of(&self, account: Option<u64>) -> bool {
+        self.validator()
+            .is_some_and(|known| contain(VALIDATOR, || known.reuses_name_of(self, account)).unwrap_or(true))
     }
 
     /// Returns the login's [reference](LoginValidator::reference), which differs between the tokens of one name.
