@@ -95,17 +95,26 @@ pub fn is_reserved_from_clients(name: &str) -> bool {
 /// ignores them too.
 #[inline]
 pub fn is_user_header(name: &str) -> bool {
-    name.len() >= FRAMEGATEUSER.len() && spells_user_header(name)
+    name.len() >= FRAMEGATEUSER.len() && spells(name, FRAMEGATEUSER)
 }
 
-fn spells_user_header(name: &str) -> bool {
+/// The attributes that untrusted readers do not receive. Tracing libraries fill them with a backend's own data.
+pub const TRACE_DETAILS: [&str; 2] = [BAGGAGE, TRACESTATE];
+
+/// Like [`is_user_header`], for one of [`TRACE_DETAILS`].
+#[inline]
+pub fn is_trace_detail(name: &str) -> bool {
+    TRACE_DETAILS.iter().any(|detail| name.len() >= detail.len() && spells(name, detail))
+}
+
+fn spells(name: &str, attribute: &str) -> bool {
     /// Consumes `word` from the end of `letters`.
     fn strip(letters: &mut impl Iterator<Item = u8>, word: &str) -> bool {
         word.bytes().rev().all(|letter| letters.next() == Some(letter))
     }
     let mut letters =
         name.bytes().rev().filter(u8::is_ascii_alphanumeric).map(|byte| byte.to_ascii_lowercase());
-    let mut is_match = strip(&mut letters, FRAMEGATEUSER);
+    let mut is_match = strip(&mut letters, attribute);
     while is_match && let Some(last) = letters.clone().next() {
         is_match = strip(&mut letters, if last == b'e' { "ce" } else { "cloudevents" });
     }

@@ -260,6 +260,41 @@ fn an_edge_needs_jetstream_and_the_cluster_listener() {
 }
 
 #[test]
+fn an_edge_shows_a_browser_neither_silent_subscribers_nor_baggage() {
+    let config = "[auth.jwt]\nissuer = 'i'\naudience = 'a'\n\
+        keys = [{ algorithm = 'HS256', secret = 'a-secret-for-tests-0123456789abcdef' }]\n";
+    let nats = Nats::single();
+    let [_owner] = start(&nats, config);
+    let edge = Gateway::start_with(edge(&nats, config));
+    edge.wait_until_ready();
+    let log_in = |user: &str, scope: &str| {
+        let sign = ["jwt", "sign", "--config", "framegate.toml", "--sub", user, "--scope", scope];
+        let query = format!("?access_token={}", run(&sign, &[], edge.home()).1.trim());
+        Ws::try_connect(&edge.address("http"), &query, "framegate.v1.json").expect("a WebSocket")
+    };
+    let mut backend = log_in("backend", "read:topic:t write:topic:t");
+    backend.subscribe("s", "t");
+    let watch = json!({"op": "subscribe", "sub": "s", "topic": "t", "presence": true});
+    let [mut ann, mut bob] = ["ann", "bob"].map(|user| log_in(user, "subscribe:topic:t"));
+    assert_eq!(bob.call(watch.clone())["op"], "ok");
+    for page in [bob.message(), bob.call(json!({"op": "presence", "topic": "t"}))] {
+        assert_eq!((&page["users"][0]["user"], &page["users"][1]), (&json!("jwt:bob"), &Value::Null));
+        assert_eq!(page["userCount"], 2);
+    }
+    assert_eq!(ann.call(watch)["op"], "ok");
+    assert_eq!(bob.message()["user"], "jwt:ann");
+
+    let event = json!({"specversion": "1.0", "id": "1", "source": "/", "type": "t", "baggage": "a=1"});
+    backend.send(json!({"op": "publish", "topic": "t", "event": event}));
+    let replies = [backend.message(), backend.message()];
+    assert!(replies.iter().any(|reply| reply["event"]["baggage"] == "a=1"), "{replies:?}");
+    let live = bob.message()["event"].take();
+    for event in [live, bob.call(json!({"op": "history", "topic": "t"}))["events"][0].take()] {
+        assert_eq!((&event["id"], &event["baggage"]), (&json!("1"), &Value::Null));
+    }
+}
+
+#[test]
 fn presence_events_and_info_pass_through_an_edge() {
     let config = "[auth.jwt]\nissuer = 'i'\naudience = 'a'\n\
         keys = [{ algorithm = 'HS256', secret = 'a-secret-for-tests-0123456789abcdef' }]\n";

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use bytes::BytesMut;
 use framegate_broker::HeaderValue;
-use framegate_frame::names::{FRAMEGATEUSER, is_user_header};
+use framegate_frame::names::FRAMEGATEUSER;
 use framegate_frame::{Frame, unescape_bytes};
 
 use crate::codec::{Properties, Table, TableWriter, Value};
@@ -27,13 +27,17 @@ pub(crate) fn read(frame: &Frame, visit: &mut dyn FnMut(&str, HeaderValue<'_>)) 
     }
 }
 
-/// Returns the encoded properties with `user` as the only header that names the publisher.
-pub(crate) fn replace_user(encoded: &[u8], user: Option<&str>) -> Option<Vec<u8>> {
+/// Returns the encoded properties without the removed headers, and with `user` as the publisher.
+pub(crate) fn replace_user(
+    encoded: &[u8],
+    is_removed: fn(&str) -> bool,
+    user: Option<&str>,
+) -> Option<Vec<u8>> {
     let properties = Properties::parse(encoded).ok()?;
     let mut table = BytesMut::new();
     let mut writer = TableWriter::begin(&mut table);
     for entry in properties.headers.iter().flat_map(|headers| headers.iter()) {
-        if !is_user_header(&String::from_utf8_lossy(entry.key)) {
+        if !is_removed(&String::from_utf8_lossy(entry.key)) {
             writer.copy(&entry);
         }
     }

@@ -8,7 +8,7 @@ use bytes::BytesMut;
 use framegate_adaptor_api::metadata::EventHeaders;
 use framegate_adaptor_api::msgpack::replace_lone_surrogates;
 use framegate_broker::{Death, DeathReason, HeaderValue, JSON_HEADER_PREFIX};
-use framegate_frame::names::{FRAMEGATEUSER, is_user_header};
+use framegate_frame::names::FRAMEGATEUSER;
 use framegate_frame::{Frame, unescape_bytes};
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
@@ -60,8 +60,12 @@ fn members_lossy(headers: &str, visit: &mut dyn FnMut(&str, &str)) -> Result<(),
     json::members(&String::from_utf8_lossy(&repaired), |name, raw| visit(&name, raw))
 }
 
-/// Returns the private attribute with `user` as the only header that names the publisher.
-pub(crate) fn replace_user(private: &[u8], user: Option<&str>) -> Option<Vec<u8>> {
+/// Returns the private attribute without the removed headers, and with `user` as the publisher.
+pub(crate) fn replace_user(
+    private: &[u8],
+    is_removed: fn(&str) -> bool,
+    user: Option<&str>,
+) -> Option<Vec<u8>> {
     let mut buffer = BytesMut::new();
     let mut original = "{}";
     let mut object = Object::begin(&mut buffer);
@@ -72,7 +76,7 @@ pub(crate) fn replace_user(private: &[u8], user: Option<&str>) -> Option<Vec<u8>
     parsed.ok()?;
     let mut headers = Object::begin(object.name("headers"));
     let copied = members_lossy(original, &mut |name, raw| {
-        if !is_user_header(name) {
+        if !is_removed(name) {
             headers.raw(name, raw);
         }
     });

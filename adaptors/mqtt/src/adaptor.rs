@@ -308,12 +308,16 @@ pub(crate) fn read_headers(frame: &Frame, visit: &mut dyn FnMut(&str, HeaderValu
     }
 }
 
-/// Returns the private attribute with `user` as the only property that names the publisher.
-pub(crate) fn replace_user(private: &[u8], user: Option<&str>) -> Option<Vec<u8>> {
+/// Returns the private attribute without the removed properties, and with `user` as the publisher.
+pub(crate) fn replace_user(
+    private: &[u8],
+    is_removed: fn(&str) -> bool,
+    user: Option<&str>,
+) -> Option<Vec<u8>> {
     let mut out = BytesMut::new();
     Head::parse(private)
         .ok()?
-        .put(&mut out, |_, value| !matches!(value, Value::Pair(name, _) if names::is_user_header(name)));
+        .put(&mut out, |_, value| !matches!(value, Value::Pair(name, _) if is_removed(name)));
     if let Some(user) = user {
         put_pair(&mut out, names::FRAMEGATEUSER, user);
     }

@@ -190,11 +190,15 @@ pub(crate) fn read_headers(frame: &Frame, visit: &mut dyn FnMut(&str, HeaderValu
     }
 }
 
-/// Returns the header lines with `user` as the only one that names the publisher.
-pub(crate) fn replace_user(lines: &[u8], user: Option<&str>) -> Option<Vec<u8>> {
+/// Returns the header lines without the removed ones, and with `user` as the publisher.
+pub(crate) fn replace_user(
+    lines: &[u8],
+    is_removed: fn(&str) -> bool,
+    user: Option<&str>,
+) -> Option<Vec<u8>> {
     let headers = Headers::parse(lines, Version::V1_2).ok()?;
     let mut out = BytesMut::new();
-    let others = headers.iter().filter(|(name, _)| !names::is_user_header(name));
+    let others = headers.iter().filter(|(name, _)| !is_removed(name));
     for (name, value) in others.chain(user.map(|user| (names::FRAMEGATEUSER, user))) {
         put_header(&mut out, Version::V1_2, name, value);
     }

@@ -25,3 +25,4 @@ mod slow_links;
 mod streams;
 mod tokens;
 mod topics;
+mod trace_details;

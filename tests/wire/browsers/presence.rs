@@ -1,7 +1,9 @@
 //! User names in presence, and join and leave events.
 
 use framegate_adaptor_api::now_ms;
+use harness::client::column;
 use harness::matrix::with_optional_listeners;
+use harness::peers::mqtt::v5;
 use harness::peers::stomp::Stomp;
 use harness::sse::Sse;
 use harness::websocket::Ws;
@@ -210,6 +212,62 @@ fn watchers_get_a_sync_then_joins_and_leaves_and_a_new_sync_after_a_restart() {
     let gateway = gateway.kill_and_restart();
     let sync = next_change(&mut sse(&gateway, &bob, "topic=rooms.a&presence=true"));
     assert_eq!(users(&sync), json!([{"user": "jwt:bob", "name": "Bob", "connections": 1}]));
+}
+
+/// Returns the names in a page or sync, and its count.
+fn listed(page: &Value) -> Value {
+    json!([column(&page["users"], "user"), page["userCount"]])
+}
+
+#[test]
+fn untrusted_readers_learn_only_of_users_who_asked_for_presence() {
+    let gateway = Gateway::start_with(options("anonymous_read = ['rooms.#']"));
+    let browser = |subject| token(subject, "", "subscribe:topic:rooms.*");
+    let _silent = sse(&gateway, &browser("ann"), "topic=rooms.a");
+    let mut stream = sse(&gateway, &browser("bob"), "topic=rooms.a&presence=true");
+    assert_eq!(listed(&next_change(&mut stream)), json!([["jwt:bob"], 2]));
+    let mut socket = websocket(&gateway, &browser("bob"));
+    let watch = json!({"op": "subscribe", "sub": "s", "topic": "rooms.a", "presence": true});
+    assert_eq!(socket.call(watch.clone())["op"], "ok");
+    assert_eq!(listed(&socket.message()), json!([["jwt:bob"], 2]));
+
+    for (scope, expected) in [
+        ("subscribe:topic:rooms.*", json!(["jwt:bob"])),
+        ("subscribe:topic:rooms.* read:topic:other", json!(["jwt:bob"])),
+        ("read:topic:other", json!(["jwt:bob"])),
+        ("subscribe:topic:rooms.* read:topic:rooms.a", json!(["jwt:ann", "jwt:bob"])),
+    ] {
+        let token = token("eve", "", scope);
+        let over_socket = websocket(&gateway, &token).call(json!({"op": "presence", "topic": "rooms.a"}));
+        for page in [presence(&gateway, &token, "rooms.a", ""), over_socket] {
+            assert_eq!(listed(&page), json!([expected, 2]), "{scope}");
+        }
+    }
+    let first = presence(&gateway, &browser("eve"), "rooms.a", "?limit=1");
+    assert_eq!((listed(&first), &first["next"]), (json!([["jwt:bob"], 2]), &Value::Null));
+
+    // The first change that the watchers see is Ann's announcement, although others have come and gone.
+    let mut expect = |change: &str| {
+        assert_eq!(
+            next_change(&mut stream),
+            json!({"presence": change, "topic": "rooms.a", "user": "jwt:ann"})
+        );
+        let message = socket.message();
+        assert_eq!([&message["change"], &message["user"]], [change, "jwt:ann"]);
+    };
+    let mut cy = websocket(&gateway, &browser("cy"));
+    cy.subscribe("s", "rooms.a");
+    assert_eq!(cy.call(json!({"op": "unsubscribe", "sub": "s"}))["op"], "ok");
+    let mut device = v5("").with_login("", &browser("di")).open(&gateway);
+    device.subscribe("rooms/a", 0);
+    let mut ann = websocket(&gateway, &browser("ann"));
+    assert_eq!(ann.call(watch)["op"], "ok");
+    expect("join");
+    assert_eq!(presence(&gateway, &browser("eve"), "rooms.a", "")["users"][0]["connections"], 1);
+    drop(ann);
+    expect("leave");
+    let page = presence(&gateway, BACKEND, "rooms.a", "");
+    assert_eq!(listed(&page), json!([["jwt:ann", "jwt:bob", "jwt:di"], 3]));
 }
 
 #[test]

@@ -129,6 +129,27 @@ fn presence_events_reach_only_readers_who_ask_for_them_and_may_see_the_users() {
 }
 
 #[test]
+fn untrusted_readers_get_no_presence_events() {
+    let listener = "[listeners.mqtt]\naddr = '127.0.0.1:0'\nanonymous_user = 'backend'";
+    let gateway = Gateway::start_with(options(listener));
+    let browser = token("bob", "", "subscribe:topic:# read:topic:other");
+    let mut socket = websocket(&gateway, &browser);
+    let mut devices = [v5("").with_login("", &browser), v5("")].map(|connect| connect.open(&gateway));
+    for topic in ["$presence.rooms.a", "$presence.rooms.*"] {
+        assert_eq!(gateway.http().token(&browser).fetch(&format!("/v1/sse?topic={topic}")).status, 403);
+        assert_eq!(socket.call(json!({"op": "subscribe", "sub": "s", "topic": topic}))["status"], 403);
+        let filter = topic.replace('.', "/").replace('*', "+");
+        for device in &mut devices {
+            assert_eq!(device.try_subscribe(&[(&filter, 0)], &[]).payload, [0x87], "{filter}");
+        }
+    }
+
+    let mut events = sse(&gateway, &browser, "topic=$presence.%23");
+    let _present = ["topic=rooms.a", "topic=other"].map(|query| sse(&gateway, BACKEND, query));
+    expect(&mut events, &["occupied", "join"], "other");
+}
+
+#[test]
 fn not_even_an_administrator_can_publish_a_presence_event() {
     let gateway = Gateway::start_with(options(""));
     let mut events = sse(&gateway, BACKEND, "topic=$presence.%23");

@@ -1,8 +1,9 @@
 // Subscriptions over Server-Sent Events.
 //
-// Browsers allow six connections per origin, so all topic subscriptions with the same filter share one stream. The
-// topics of a stream are fixed, so each change replaces it. If the subscriptions are at different positions, the new
-// stream starts at the end of the log, and waits unread while temporary streams bring each of them up to that cursor.
+// Browsers allow six connections per origin, so all topic subscriptions with the same filter share one stream, and
+// those with presence another. The topics of a stream are fixed, so each change replaces it. If the subscriptions are
+// at different positions, the new stream starts at the end of the log, and waits unread while temporary streams bring
+// each of them up to that cursor.
 // The new stream opens before the old one closes, so that other users see no leave and join.
 import { asError, type FramegateError, isDenial } from "./error.js";
 import type { Http } from "./http.js";
@@ -36,7 +37,9 @@ export class SseTransport implements Transport {
   }
 }
 
-const laneKey = (subscriber: Subscriber) => (subscriber.credit ? subscriber : subscriber.filter);
+// Asking for presence shows the user in every topic of the stream.
+const laneKey = (subscriber: Subscriber) =>
+  subscriber.credit ? subscriber : `${subscriber.wantsPresence} ${subscriber.filter}`;
 
 /** The subscriptions that share a stream. A lane ends with its last subscription. */
 class Lane {

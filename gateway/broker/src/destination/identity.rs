@@ -7,20 +7,16 @@
 //! task messages and job results have no identity.
 
 use framegate_frame::names::{FRAMEGATEUSER, is_user_header};
-use framegate_frame::{Frame, FrameBuilder, FrameError, FrameHead, FrameKind, Limits, Private};
-use framegate_frame::{is_reserved_from_clients, unescape_bytes};
+use framegate_frame::{Frame, FrameError, FrameKind, Private, unescape_bytes};
 
 use crate::shared::Shared;
 use crate::types::callback::contain;
-use crate::types::definition::HeaderValue;
 use crate::types::error::BrokerError;
+use crate::types::headers::editing::{LIMITS, as_attributes, may_contain_name, rebuild};
 use crate::types::headers::{HeaderTable, UserHeaderPlugin, unreadable};
 use crate::types::name::Name;
 use crate::types::principal::Principal;
 use crate::types::request::{JobChange, JobRequest};
-
-/// The broker checks its own size limit afterwards.
-const LIMITS: Limits = Limits::gateway(Limits::GATEWAY_DATA_BYTES_CEILING);
 
 /// Sets the identity of the messages in a job request, and checks that the store can hold the results. A job
 /// whose data is replaced gets a new identity.
@@ -71,15 +67,15 @@ fn replace_identity(headers: &HeaderTable, frame: &mut Frame, user: Option<&str>
     };
     let plugin = UserHeaderPlugin::find(adaptor);
     let mut is_forged = false;
-    if plugin.is_none() || may_contain_name(escaped) {
+    if plugin.is_none() || may_contain_name(escaped, FRAMEGATEUSER) {
         headers.read(frame, &mut |name, _| is_forged |= is_user_header(name));
     }
     if !is_forged && user.is_none() {
         return Ok(());
     }
-    *frame = match plugin.and_then(|replace| replace(&unescape_bytes(escaped).ok()?, user)) {
+    *frame = match plugin.and_then(|replace| replace(&unescape_bytes(escaped).ok()?, is_user_header, user)) {
         Some(private) => rebuild(frame, Some(Private::bytes(adaptor, &private)), &[], user),
-        None if is_forged => rebuild(frame, None, &as_attributes(headers, frame), user),
+        None if is_forged => rebuild(frame, None, &as_attributes(headers, frame, is_set_by_server), user),
         None => rebuild(frame, Some(Private::escaped(adaptor, escaped)), &[], user),
     }?;
     Ok(())
@@ -92,51 +88,10 @@ fn is_set_by_server(name: &str) -> bool {
     is_user_header(name) || name.strip_prefix("framegate").is_some_and(describes_delivery)
 }
 
-/// Returns `false` if no header name in `private` can be an identity, which is much cheaper than parsing it.
-fn may_contain_name(private: &str) -> bool {
-    let mut bytes = private.bytes();
-    FRAMEGATEUSER.bytes().all(|letter| bytes.any(|byte| byte | 0x20 == letter)) || private.contains('\\')
-}
-
-/// Returns the headers that can outlive the private attribute, for an adaptor that cannot edit it.
-fn as_attributes(headers: &HeaderTable, frame: &Frame) -> Vec<(String, String)> {
-    let mut attributes = Vec::new();
-    headers.read(frame, &mut |name, value| {
-        let text = match value {
-            HeaderValue::Text(text) => text.into_owned(),
-            HeaderValue::Bool(flag) => flag.to_string(),
-            HeaderValue::Int(number) => number.to_string(),
-            HeaderValue::Float(number) => number.to_string(),
-            HeaderValue::Null | HeaderValue::Bytes(_) | HeaderValue::Time(_) => return,
-        };
-        if !is_set_by_server(name) && !is_reserved_from_clients(name) && frame.attr(name).is_none() {
-            attributes.push((name.to_owned(), text));
-        }
-    });
-    attributes
-}
-
-/// Copies a frame with another private attribute, and with `added` and `user` after its attributes.
-fn rebuild(
-    frame: &Frame,
-    private: Option<Private<'_>>,
-    added: &[(String, String)],
-    user: Option<&str>,
-) -> Result<Frame, FrameError> {
-    let head = FrameHead::new(frame.kind()).flags(frame.flags()).seq(frame.seq()).private(private);
-    let attributes = frame
-        .attrs()
-        .skip(usize::from(frame.private().is_some()))
-        .chain(added.iter().map(|(name, value)| (name.as_str(), value.as_str())))
-        .chain(user.map(|user| (FRAMEGATEUSER, user)));
-    let mut builder = FrameBuilder::new(head, attributes, frame.data().len(), &LIMITS)?;
-    builder.push(frame.data())?;
-    builder.finish()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::types::definition::HeaderValue;
     use crate::types::headers::HeadersFn;
 
     /// The reader of an adaptor without a [`UserHeaderPlugin`], whose header names are stored backwards.

@@ -37,8 +37,11 @@ use crate::presence::{PresenceGuard, PresenceWatcher};
 use crate::types::cursor::Cursor;
 use crate::types::feed_event::FeedItem;
 use crate::types::fence::{Fence, Wait};
+use crate::types::headers::HeaderTable;
+use crate::types::headers::redaction::Redactor;
 use crate::types::ids::WatchId;
 use crate::types::message::SharedEvent;
+use crate::types::name::Name;
 use crate::types::principal::Principal;
 
 /// The number of consecutive, fully filtered batches after which the task yields.
@@ -75,6 +78,8 @@ pub struct Subscription {
     policy: SlowConsumerPolicy,
     /// The per-topic permission check, or `None` if every topic is readable.
     authorizer: Option<Box<TopicAuthorizer>>,
+    /// `None` if the subscriber receives every event unchanged.
+    redactor: Option<Box<Redactor>>,
     /// Counts the events returned.
     counter: Option<Arc<AtomicU64>>,
     /// Lists the subscriber as present until the subscription ends.
@@ -148,6 +153,7 @@ impl Subscription {
             joined_at: (head, live_from),
             policy: SlowConsumerPolicy::default(),
             authorizer: authorizer.map(Box::new),
+            redactor: None,
             counter: None,
             presence_guard: PresenceGuard::default(),
             fence: Fence::default(),
@@ -163,6 +169,15 @@ impl Subscription {
         self
     }
 
+    /// Makes the subscription omit what `principal` must not receive.
+    pub(crate) fn redacted_for(mut self, principal: &Principal, vhost: &Name, headers: &HeaderTable) -> Self {
+        // After a renewal, a pattern may also match the topics of new browser scopes.
+        if self.authorizer.is_some() || !principal.always_reads_as_service() {
+            self.redactor = Some(Box::new(Redactor::new(principal, vhost, headers)));
+        }
+        self
+    }
+
     pub(crate) fn with_counter(mut self, counter: Option<Arc<AtomicU64>>) -> Self {
         self.counter = counter;
         self
@@ -173,7 +188,8 @@ impl Subscription {
         self
     }
 
-    /// Starts watching who subscribes to the topics that this subscription names without wildcards.
+    /// Starts watching who subscribes to the topics that this subscription names without wildcards. This also
+    /// shows its user to untrusted readers.
     #[must_use]
     pub fn watch_presence(&self) -> PresenceWatcher {
         match self.replay.watch_presence() {
@@ -224,7 +240,7 @@ impl Subscription {
             }
             if !self.ready.is_empty() {
                 self.drain_ready(items, max);
-                return self.count(&items[before..]);
+                return self.hand_over(&mut items[before..]);
             }
             self.cursor = self.cursor_at(self.position);
             if self.policy.is_lossy() && matches!(self.phase, Phase::Live) && self.skip_backlog() {
@@ -233,7 +249,7 @@ impl Subscription {
             match &mut self.phase {
                 Phase::Live => match self.poll_ring(context, items, max) {
                     RingPoll::Ready if self.retain_authorized(items, before) => {
-                        return self.count(&items[before..]);
+                        return self.hand_over(&mut items[before..]);
                     }
                     RingPoll::Ready if filtered_batches < FILTERED_BATCHES_MAX => filtered_batches += 1,
                     RingPoll::Ready => {
@@ -330,6 +346,9 @@ impl Subscription {
     ///
     /// The new principal must have every right of the previous one. Otherwise, end the subscription.
     pub fn set_principal(&mut self, principal: &Principal) {
+        if let Some(redactor) = &mut self.redactor {
+            redactor.principal = principal.clone();
+        }
         if let Some(authorizer) = &mut self.authorizer {
             authorizer.set_principal(principal);
             if let Phase::Replaying(replaying) = &mut self.phase {
@@ -350,8 +369,15 @@ impl Subscription {
         matches!(&self.phase, Phase::Replaying(replaying) if replaying.page.is_some())
     }
 
-    /// Counts the items that a successful poll returns.
-    fn count(&self, items: &[FeedItem]) -> Poll<bool> {
+    /// Redacts and counts the items that a successful poll returns.
+    fn hand_over(&self, items: &mut [FeedItem]) -> Poll<bool> {
+        if let Some(redactor) = &self.redactor {
+            for item in &mut *items {
+                if let FeedItem::Event(event) = item {
+                    redactor.redact_event(event);
+                }
+            }
+        }
         if let Some(counter) = &self.counter {
             let events = items.iter().filter(|item| matches!(item, FeedItem::Event(_))).count();
             counter.fetch_add(events as u64, Ordering::Relaxed);

@@ -20,6 +20,8 @@ use crate::types::blocking::BlockedReason;
 use crate::types::error::BrokerError;
 use crate::types::event::ConnectionEvent;
 use crate::types::fence::Fence;
+use crate::types::headers::HeaderTable;
+use crate::types::headers::redaction::Redactor;
 use crate::types::ids::{ConnectionId, RequestId};
 use crate::types::internal::is_relay;
 use crate::types::kv::WriteBatch;
@@ -119,6 +121,8 @@ impl Connection {
             vhost: vhost.clone(),
             id,
             meter,
+            headers: executor.shared().headers.clone(),
+            window: Arc::clone(&window),
             remote,
         };
         let slots = Arc::new(Semaphore::new(PENDING_BATCHES_MAX));
@@ -461,6 +465,8 @@ pub struct Outbox {
     vhost: Name,
     id: ConnectionId,
     meter: Arc<Meter>,
+    headers: HeaderTable,
+    window: Arc<Window>,
     remote: Option<Remote>,
 }
 
@@ -484,11 +490,11 @@ impl Outbox {
         self.fence.is_open().then(|| self.take_held())
     }
 
-    /// Filters lists and counts deliveries on the receiving task, which keeps both off the shard's thread.
+    /// Filters lists, and counts and redacts deliveries, on the receiving task, which keeps that off the shard's thread.
     fn take_held(&mut self) -> Vec<Effect> {
         let mut effects = std::mem::take(&mut self.held);
         if let Some(remote) = &self.remote {
-            // The owner's outbox has done both.
+            // The owner's outbox has done all that.
             remote.received(self.id, &effects);
             return effects;
         }
@@ -503,6 +509,14 @@ impl Outbox {
                 }
                 _ => {}
             }
+        }
+        if let Some(redactor) = Redactor::if_needed(&principal, &self.vhost, &self.headers) {
+            let redact = |effect: &mut Effect| match effect {
+                Effect::Delivery(delivery) => redactor.redact_delivery(delivery),
+                Effect::Reply(_, Ok(reply)) => redactor.redact_reply(reply),
+                _ => 0,
+            };
+            self.window.omit(effects.iter_mut().map(redact).sum());
         }
         effects
     }

@@ -51,6 +51,7 @@ use crate::types::event::{AMQ_EVENT, ConnectionEvent, EventKind};
 use crate::types::external::{ExternalPosition, TopicSink};
 use crate::types::fence::{ClaimEnd, Fence};
 use crate::types::headers::HeaderTable;
+use crate::types::headers::redaction::Redactor;
 use crate::types::ids::ConnectionId;
 use crate::types::message::Keys;
 use crate::types::name::Name;
@@ -285,6 +286,9 @@ impl Broker {
         })?;
         metered.count_reply(&reply);
         destination::filter_list(principal, vhost, &mut reply);
+        if let Some(redactor) = Redactor::if_needed(principal, vhost, self.headers()) {
+            redactor.redact_reply(&mut reply);
+        }
         Ok((reply, positions))
     }
 
@@ -320,7 +324,7 @@ impl Broker {
             subscription.with_presence_guard(self.join_presence(principal, vhost, topics))
         };
         subscription.start_retained_messages().await?;
-        Ok(subscription.with_counter(counter))
+        Ok(subscription.redacted_for(principal, vhost, self.headers()).with_counter(counter))
     }
 
     async fn start_subscription(

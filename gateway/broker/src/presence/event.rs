@@ -32,9 +32,10 @@ impl PresentUser {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct UserPage {
-    /// Empty for an [anonymous reader](crate::Principal::anonymous_reader).
+    /// Empty for an [anonymous reader](crate::Principal::anonymous_reader). Another untrusted reader gets only the
+    /// users who [watch](crate::Subscription::watch_presence) the topic.
     pub users: Vec<PresentUser>,
-    /// The number of users on all pages.
+    /// The number of all users, including those who are hidden from the reader.
     pub total: usize,
     /// The user after whom the next page starts, unless this page is the last.
     pub next: Option<Name>,

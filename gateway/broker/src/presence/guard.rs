@@ -1,13 +1,14 @@
 //! A subscription's place in the rooms of its topics.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use smallvec::SmallVec;
 
 use super::event::PresentUser;
+use super::room::View;
 use super::rooms::{Registry, Rooms};
 use super::watcher::PresenceWatcher;
-use crate::limits::PRESENCE_USERS_MAX;
 use crate::types::fence::Fence;
 use crate::types::name::Name;
 use crate::types::presence_key;
@@ -21,10 +22,11 @@ const ANONYMOUS: &str = "anonymous";
 pub(crate) struct PresenceGuard {
     rooms: Option<Arc<Rooms>>,
     /// Sorted and distinct.
-    topics: SmallVec<[Name; 1]>,
+    topics: SmallVec<[(Name, View); 1]>,
     /// Empty if the client is not listed.
     user: Name,
-    sees_names: bool,
+    since_ms: u64,
+    is_announced: AtomicBool,
 }
 
 impl Registry {
@@ -44,7 +46,6 @@ impl Registry {
         topics.sort();
         topics.dedup();
         let rooms = self.rooms(vhost, fence);
-        let sees_names = principal.may(Action::SeePresence, vhost);
         let is_listed = principal.may(Action::AppearInPresence, vhost) && *principal.name() != ANONYMOUS;
         let user = if is_listed { principal.name().clone() } else { Name::default() };
         let joining = (!user.is_empty()).then(|| PresentUser {
@@ -58,25 +59,32 @@ impl Registry {
         for topic in &topics {
             rooms.join(topic, joining.as_ref());
         }
-        let mut topics = SmallVec::from_vec(topics);
+        let with_view = |topic: &Name| (topic.clone(), View::of(principal, topic, vhost));
+        let mut topics: SmallVec<_> = topics.iter().map(with_view).collect();
         topics.shrink_to_fit();
-        PresenceGuard { rooms: Some(rooms), topics, user, sees_names }
+        PresenceGuard { rooms: Some(rooms), topics, user, since_ms: now_ms, is_announced: false.into() }
     }
 }
 
 impl PresenceGuard {
-    /// Starts watching the rooms.
+    /// Announces the user, and starts watching the rooms.
     pub(crate) fn watch(&self) -> PresenceWatcher {
-        let users_max = if self.sees_names { PRESENCE_USERS_MAX } else { 0 };
-        PresenceWatcher::new(self.rooms.clone(), &self.topics, users_max)
+        if let Some(rooms) = &self.rooms
+            && !self.is_announced.swap(true, Ordering::Relaxed)
+        {
+            for (topic, _) in &self.topics {
+                rooms.announce(topic, &self.user, self.since_ms);
+            }
+        }
+        PresenceWatcher::new(self.rooms.clone(), &self.topics)
     }
 }
 
 impl Drop for PresenceGuard {
     fn drop(&mut self) {
         if let Some(rooms) = &self.rooms {
-            for topic in &self.topics {
-                rooms.leave(topic, &self.user);
+            for (topic, _) in &self.topics {
+                rooms.leave(topic, &self.user, *self.is_announced.get_mut());
             }
         }
     }

@@ -17,6 +17,7 @@ pub(super) struct Leave {
     pub(super) topic: Name,
     /// Empty if the client is not listed.
     pub(super) user: Name,
+    pub(super) is_announced: bool,
 }
 
 #[derive(Default)]
@@ -73,8 +74,8 @@ impl DelayedLeaves {
             queues.scheduled.shrink_to_fit();
         }
         drop(queues);
-        for (_, Leave { rooms, topic, user }) in due {
-            rooms.complete_leave(&topic, &user);
+        for (_, Leave { rooms, topic, user, is_announced }) in due {
+            rooms.complete_leave(&topic, &user, is_announced);
         }
         next_ms
     }

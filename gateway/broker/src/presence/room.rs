@@ -3,26 +3,83 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use super::changes::Changes;
-use super::event::{PresentUser, UserPage};
-use crate::limits::PRESENCE_PAGE_INFO_BYTES_MAX;
+use super::changes::{Changes, Waiting};
+use super::event::{PresenceChange, PresentUser, UserPage};
+use crate::limits::{PRESENCE_PAGE_INFO_BYTES_MAX, PRESENCE_USERS_MAX};
 use crate::types::name::Name;
+use crate::types::principal::{Action, Principal};
 
 /// The number of users above which a sorted array becomes a tree.
 const FEW_MAX: usize = 32;
 
-/// The users of a topic name, and their changes while anybody watches them.
+/// Which users of a room a reader learns of.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum View {
+    All,
+    Announced,
+    /// Only their number.
+    Count,
+}
+
+impl View {
+    pub(super) fn of(principal: &Principal, topic: &str, vhost: &str) -> Self {
+        if !principal.may(Action::SeePresence, vhost) {
+            Self::Count
+        } else if principal.may(Action::ReadAsService(topic), vhost) {
+            Self::All
+        } else {
+            Self::Announced
+        }
+    }
+}
+
+/// The subscribers of a topic name.
 #[derive(Default)]
 pub(super) struct Room {
-    pub(super) users: Users,
-    /// Includes the subscriptions of anonymous clients, which `users` omits, and those whose leave is pending.
+    pub(super) all: Roster,
+    /// Counts only the subscriptions that watch the room.
+    pub(super) announced: Option<Box<Roster>>,
+    /// Includes the subscriptions of anonymous clients, which no roster lists, and those whose leave is pending.
     pub(super) subscriptions: u32,
-    pub(super) changes: Option<Box<Changes>>,
 }
 
 impl Room {
-    pub(super) fn is_unused(&self) -> bool {
-        self.subscriptions == 0 && self.changes.is_none()
+    pub(super) fn roster(&mut self, view: View) -> &mut Roster {
+        match view {
+            View::All | View::Count => &mut self.all,
+            View::Announced => self.announced.get_or_insert_default(),
+        }
+    }
+
+    /// Returns at most `limit` users that sort after `after`. The total includes those whom the view hides.
+    pub(super) fn page(&self, view: View, after: Option<&str>, limit: usize) -> UserPage {
+        let roster = match view {
+            View::All => Some(&self.all),
+            View::Announced => self.announced.as_deref(),
+            View::Count => None,
+        };
+        let page = roster.map(|roster| roster.users.page(after, limit.min(PRESENCE_USERS_MAX)));
+        UserPage { total: self.all.users.len(), ..page.unwrap_or_default() }
+    }
+
+    /// Frees what is no longer needed. Returns whether that is the whole room.
+    pub(super) fn tidy(&mut self) -> bool {
+        self.announced.take_if(|roster| roster.users.len() == 0 && roster.changes.is_none());
+        self.subscriptions == 0 && self.all.changes.is_none() && self.announced.is_none()
+    }
+}
+
+/// A list of users, and its changes while anybody watches it.
+#[derive(Default)]
+pub(super) struct Roster {
+    pub(super) users: Users,
+    pub(super) changes: Option<Box<Changes>>,
+}
+
+impl Roster {
+    /// Records a change, and returns the watchers that the caller must notify.
+    pub(super) fn report(&mut self, change: PresenceChange) -> Option<Waiting> {
+        Some(self.changes.as_mut()?.push(change))
     }
 }
 
@@ -88,7 +145,7 @@ impl Users {
         }
     }
 
-    fn get_mut(&mut self, user: &Name) -> Option<&mut PresentUser> {
+    pub(super) fn get_mut(&mut self, user: &Name) -> Option<&mut PresentUser> {
         match self {
             Self::Few(users) => position(users, user).and_then(|index| users.get_mut(index)),
             Self::Many(users) => users.get_mut(user),
@@ -96,7 +153,7 @@ impl Users {
     }
 
     /// Returns at most `limit` users that sort after `after`. A limit of 0 returns only their number.
-    pub(super) fn page(&self, after: Option<&str>, limit: usize) -> UserPage {
+    fn page(&self, after: Option<&str>, limit: usize) -> UserPage {
         let page = |rest: &mut dyn Iterator<Item = &PresentUser>| {
             let mut users = Vec::new();
             let mut info_bytes = 0;

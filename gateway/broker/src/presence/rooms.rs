@@ -10,8 +10,7 @@ use super::backlog::{Backlog, Transition};
 use super::changes::{Changes, Waiting};
 use super::event::{PresenceChange, PresentUser, UserPage};
 use super::leaves::{DelayedLeaves, Leave};
-use super::room::Room;
-use crate::limits::PRESENCE_USERS_MAX;
+use super::room::{Room, View};
 use crate::lock::LockExt as _;
 use crate::types::error::{Access, Kind};
 use crate::types::fence::{Fence, Wait};
@@ -75,8 +74,8 @@ impl Registry {
         else {
             return UserPage::default();
         };
-        let limit = if principal.may(Action::SeePresence, vhost) { limit.min(PRESENCE_USERS_MAX) } else { 0 };
-        rooms.stripe(topic).locked().get(topic).map(|room| room.users.page(after, limit)).unwrap_or_default()
+        let view = View::of(principal, topic, vhost);
+        rooms.stripe(topic).locked().get(topic).map(|room| room.page(view, after, limit)).unwrap_or_default()
     }
 }
 
@@ -101,26 +100,42 @@ impl Rooms {
             if room.subscriptions == 1 {
                 self.backlog.push(&self.vhost, topic, || Transition::Occupied);
             }
-            let joined = user.filter(|user| room.users.add(user))?;
+            let joined = user.filter(|user| room.all.users.add(user))?;
             self.backlog.push(&self.vhost, topic, || Transition::Join(joined.clone()));
-            Some(room.changes.as_mut()?.push(PresenceChange::Join(joined.clone())))
+            room.all.report(PresenceChange::Join(joined.clone()))
+        }));
+    }
+
+    /// Shows a subscription of `user`, which started at `since_ms`, to untrusted readers.
+    pub(super) fn announce(&self, topic: &Name, user: &Name, since_ms: u64) {
+        notify(self.edit(topic, |room| {
+            let present = room.all.users.get_mut(user)?.clone();
+            let joined = PresentUser { connections: 1, pending_leaves: 0, since_ms, ..present };
+            let roster = room.roster(View::Announced);
+            roster.users.add(&joined).then(|| roster.report(PresenceChange::Join(joined)))?
         }));
     }
 
     /// Removes a subscription, at once or after the leave delay. `user` is empty if it is not listed.
-    pub(super) fn leave(self: &Arc<Self>, topic: &Name, user: &Name) {
-        self.edit(topic, |room| room.users.disconnect(user));
-        let leave = || Leave { rooms: Arc::clone(self), topic: topic.clone(), user: user.clone() };
+    pub(super) fn leave(self: &Arc<Self>, topic: &Name, user: &Name, is_announced: bool) {
+        self.edit(topic, |room| {
+            room.all.users.disconnect(user);
+            if is_announced {
+                room.roster(View::Announced).users.disconnect(user);
+            }
+        });
+        let leave =
+            || Leave { rooms: Arc::clone(self), topic: topic.clone(), user: user.clone(), is_announced };
         if self.leaves.upgrade().is_some_and(|leaves| leaves.delay_ms() > 0 && leaves.try_push(leave())) {
             self.backlog.wake_publisher();
         } else {
-            self.complete_leave(topic, user);
+            self.complete_leave(topic, user, is_announced);
         }
     }
 
-    pub(super) fn complete_leave(&self, topic: &Name, user: &Name) {
-        notify(self.edit(topic, |room| {
-            let left = room.users.remove(user);
+    pub(super) fn complete_leave(&self, topic: &Name, user: &Name, is_announced: bool) {
+        let waiting = self.edit(topic, |room| {
+            let left = room.all.users.remove(user);
             if let Some(left) = &left {
                 self.backlog.push(&self.vhost, topic, || Transition::Leave(left.clone()));
             }
@@ -128,8 +143,16 @@ impl Rooms {
             if room.subscriptions == 0 {
                 self.backlog.push(&self.vhost, topic, || Transition::Vacated);
             }
-            Some(room.changes.as_mut()?.push(PresenceChange::Leave(left?)))
-        }));
+            let announced = room.announced.as_mut().filter(|_| is_announced);
+            [
+                left.and_then(|left| room.all.report(PresenceChange::Leave(left))),
+                announced.and_then(|roster| {
+                    let left = roster.users.remove(user)?;
+                    roster.report(PresenceChange::Leave(left))
+                }),
+            ]
+        });
+        waiting.into_iter().for_each(notify);
     }
 
     /// Returns what a new watcher must wait for while subscribers are still rejoining.
@@ -143,9 +166,9 @@ impl Rooms {
     }
 
     /// Adds a watcher to a room, and returns its position in the room's changes.
-    pub(super) fn watch(&self, topic: &Name) -> u64 {
+    pub(super) fn watch(&self, topic: &Name, view: View) -> u64 {
         let create = || Box::new(Changes::new(Arc::clone(&self.buffered)));
-        self.edit(topic, |room| room.changes.get_or_insert_with(create).add_watcher())
+        self.edit(topic, |room| room.roster(view).changes.get_or_insert_with(create).add_watcher())
     }
 
     /// Runs `edit` on a room, which is created before and removed afterwards as necessary.
@@ -153,7 +176,7 @@ impl Rooms {
         let mut rooms = self.stripe(topic).locked();
         let room = rooms.entry(topic.clone()).or_default();
         let result = edit(room);
-        if room.is_unused() {
+        if room.tidy() {
             rooms.remove(topic);
             let remaining = rooms.len();
             if remaining < rooms.capacity() / 8 {

@@ -9,8 +9,10 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker, ready};
 
 use super::event::{PresenceChange, PresenceEvent};
+use super::room::View;
 use super::rooms::Rooms;
 use crate::invariant::Invariant as _;
+use crate::limits::PRESENCE_USERS_MAX;
 use crate::lock::LockExt as _;
 use crate::types::fence::Wait;
 use crate::types::name::Name;
@@ -20,6 +22,7 @@ use crate::types::name::Name;
 ///
 /// The first event of each topic is a [`Sync`](PresenceChange::Sync). A watcher that falls behind gets another
 /// one in place of the changes that it has missed. An anonymous reader gets only those, without names.
+/// Another untrusted reader learns only of the users who watch the topic too.
 pub struct PresenceWatcher(Source);
 
 enum Source {
@@ -38,14 +41,13 @@ struct RoomWatcher {
     rooms: Option<Arc<Rooms>>,
     topics: Box<[Watched]>,
     signal: Arc<Signal>,
-    /// The number of users in a sync. 0 also hides joins and leaves.
-    users_max: usize,
     /// Set while the watcher waits for the fence to open, or for subscribers to rejoin after a takeover.
     fence_wait: Option<Wait>,
 }
 
 struct Watched {
     topic: Name,
+    view: View,
     /// The sequence number of the next change to read.
     position: u64,
     is_synced: bool,
@@ -79,14 +81,15 @@ impl Signal {
 }
 
 impl PresenceWatcher {
-    pub(super) fn new(rooms: Option<Arc<Rooms>>, topics: &[Name], users_max: usize) -> Self {
-        let watch = |topic: &Name| {
-            Some(Watched { topic: topic.clone(), position: rooms.as_ref()?.watch(topic), is_synced: false })
+    pub(super) fn new(rooms: Option<Arc<Rooms>>, topics: &[(Name, View)]) -> Self {
+        let watch = |&(ref topic, view): &(Name, View)| {
+            let position = rooms.as_ref()?.watch(topic, view);
+            Some(Watched { topic: topic.clone(), view, position, is_synced: false })
         };
         let topics: Box<[_]> = topics.iter().filter_map(watch).collect();
         let signal = Arc::new(Signal(Mutex::new(((0..topics.len()).collect(), None))));
         let fence_wait = rooms.as_deref().and_then(Rooms::wait_until_complete);
-        Self(Source::Local(RoomWatcher { rooms, topics, signal, users_max, fence_wait }))
+        Self(Source::Local(RoomWatcher { rooms, topics, signal, fence_wait }))
     }
 
     pub(crate) fn remote(source: Box<dyn RemotePresence>) -> Self {
@@ -120,15 +123,17 @@ impl RoomWatcher {
         }
         loop {
             let index = ready!(self.signal.poll_index(context));
-            let Watched { topic, position, is_synced } = &mut self.topics[index];
+            let Watched { topic, view, position, is_synced } = &mut self.topics[index];
             let read = rooms.edit(topic, |room| {
-                let changes = room.changes.as_mut().invariant("a watched room has a change buffer")?;
-                let change = if *is_synced && self.users_max > 0 { changes.read(position) } else { None };
-                let change = change.unwrap_or_else(|| {
+                let changes = room.roster(*view).changes.as_mut();
+                let changes = changes.invariant("a watched room has a change buffer")?;
+                let change = if *is_synced && *view != View::Count { changes.read(position) } else { None };
+                if change.is_none() {
                     changes.skip(position);
-                    PresenceChange::Sync(room.users.page(None, self.users_max))
-                });
-                Some((change, changes.wait(&self.signal, index, *position)))
+                }
+                let is_waiting = changes.wait(&self.signal, index, *position);
+                let sync = || PresenceChange::Sync(room.page(*view, None, PRESENCE_USERS_MAX));
+                Some((change.unwrap_or_else(sync), is_waiting))
             });
             let Some((change, is_waiting)) = read else { continue };
             *is_synced = true;
@@ -143,9 +148,9 @@ impl RoomWatcher {
 impl Drop for RoomWatcher {
     fn drop(&mut self) {
         let Some(rooms) = &self.rooms else { return };
-        for Watched { topic, position, .. } in &self.topics {
+        for Watched { topic, view, position, .. } in &self.topics {
             rooms.edit(topic, |room| {
-                room.changes.take_if(|changes| changes.remove_watcher(&self.signal, *position));
+                room.roster(*view).changes.take_if(|changes| changes.remove_watcher(&self.signal, *position));
             });
         }
     }

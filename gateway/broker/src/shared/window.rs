@@ -14,6 +14,8 @@ const SHRUNK_BYTES: i64 = 64 * 1024;
 #[derive(Debug)]
 pub(crate) struct Window {
     available: AtomicI64,
+    /// The bytes that were taken for deliveries which have shrunk since, so that the driver will not release them.
+    omitted: AtomicI64,
     size: i64,
     paused: AtomicBool,
     budget: Option<Arc<UnreadBudget>>,
@@ -22,7 +24,13 @@ pub(crate) struct Window {
 impl Window {
     pub(crate) fn new(bytes: usize) -> Self {
         let size = signed(bytes);
-        Self { available: AtomicI64::new(size), size, paused: AtomicBool::new(false), budget: None }
+        Self {
+            available: AtomicI64::new(size),
+            omitted: AtomicI64::new(0),
+            size,
+            paused: AtomicBool::new(false),
+            budget: None,
+        }
     }
 
     /// Creates a window whose bytes count towards `budget`.
@@ -62,11 +70,17 @@ impl Window {
         self.charge(before, before.saturating_sub(signed(bytes)));
     }
 
+    /// Adds bytes to the next [`release`](Self::release).
+    pub(crate) fn omit(&self, bytes: isize) {
+        self.omitted.fetch_add(bytes as i64, Ordering::Relaxed);
+    }
+
     /// Releases bytes. Returns `true` if the caller must notify the shard to resume deliveries.
     pub(crate) fn release(&self, bytes: usize) -> bool {
-        let before = self.available.fetch_add(signed(bytes), Ordering::SeqCst);
-        self.charge(before, before.saturating_add(signed(bytes)));
-        before + signed(bytes) > 0 && self.paused.swap(false, Ordering::SeqCst)
+        let bytes = signed(bytes).saturating_add(self.omitted.swap(0, Ordering::Relaxed));
+        let before = self.available.fetch_add(bytes, Ordering::SeqCst);
+        self.charge(before, before.saturating_add(bytes));
+        before + bytes > 0 && self.paused.swap(false, Ordering::SeqCst)
     }
 }
 

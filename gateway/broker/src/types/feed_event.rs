@@ -1,7 +1,7 @@
 //! Feed events, which are shared between subscribers and encoded once per output format.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use bytes::Bytes;
 use framegate_frame::{Frame, Limits};
@@ -42,6 +42,10 @@ pub struct FeedEvent {
     is_withdrawn: AtomicBool,
     /// The cached encodings, by format name.
     encodings: Mutex<SmallVec<[(&'static str, Bytes); 2]>>,
+    /// The copy for untrusted readers, once one has asked. It is `None` if they may read this event as it is.
+    redacted: OnceLock<Option<SharedEvent>>,
+    /// For such a copy, the event that the ring buffers hold, and that is charged for it.
+    original: Weak<Self>,
     charge: Charge,
 }
 
@@ -91,6 +95,8 @@ impl FeedEvent {
             is_ephemeral: false,
             is_withdrawn: AtomicBool::new(false),
             encodings: Mutex::default(),
+            redacted: OnceLock::new(),
+            original: Weak::new(),
             charge,
         }
     }
@@ -133,9 +139,29 @@ impl FeedEvent {
             Ok(buffer) => (buffer.capacity(), buffer.freeze()),
             Err(shared) => (shared.len(), shared),
         };
-        self.charge.change((capacity + ALLOCATION_BYTES) as u64);
+        self.original
+            .upgrade()
+            .as_deref()
+            .unwrap_or(self)
+            .charge
+            .change((capacity + ALLOCATION_BYTES) as u64);
         encodings.push((format, bytes.clone()));
         bytes
+    }
+
+    /// Returns the copy for untrusted readers, unless `redact` finds nothing to remove. Only the first call runs it.
+    pub(crate) fn redacted(
+        self: &Arc<Self>,
+        redact: impl FnOnce(&Frame) -> Option<Frame>,
+    ) -> Option<&SharedEvent> {
+        let create = || {
+            let frame = redact(&self.frame)?;
+            let Self { topic, kept, cursor, envelope, origin, .. } = &**self;
+            let copy = Self::new(topic.clone(), *kept, *cursor, envelope.clone(), frame, origin.clone());
+            self.charge.change(copy.memory_bytes() as u64);
+            Some(Arc::new(Self { is_ephemeral: self.is_ephemeral, original: Arc::downgrade(self), ..copy }))
+        };
+        self.redacted.get_or_init(create).as_ref()
     }
 
     /// Returns the memory of the event, with its frame and its cached encodings.

@@ -1,5 +1,8 @@
 //! Access to message headers through the adaptor that encoded them, so that they are stored only once.
 
+pub(crate) mod editing;
+pub(crate) mod redaction;
+
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::LazyLock;
@@ -65,15 +68,15 @@ impl HeaderTable {
     }
 }
 
-/// Returns an adaptor's private attribute without the headers for which
-/// [`is_user_header`](framegate_frame::names::is_user_header) holds, and with the header `framegateuser` if a
-/// user is given. Returns `None` if the attribute is malformed.
-pub type UserHeaderFn = fn(&[u8], Option<&str>) -> Option<Vec<u8>>;
+/// Returns an adaptor's private attribute without the headers whose names the function selects, and with the header
+/// `framegateuser` if a user is given. Returns `None` if the attribute is malformed.
+pub type UserHeaderFn = fn(&[u8], fn(&str) -> bool, Option<&str>) -> Option<Vec<u8>>;
 
-/// Lets the broker set the publisher's identity among the headers in an adaptor's private attribute.
+/// Lets the broker edit the headers in an adaptor's private attribute: it sets the publisher's identity, and removes
+/// `baggage` and `tracestate` for untrusted readers.
 ///
 /// The attribute must hold header names as plain text, apart from escapes that start with a backslash. Without
-/// this plugin, the identity is only an attribute, and a message with a forged one loses its private attribute.
+/// this plugin, the identity is only an attribute, and a message that must lose a header loses its private attribute.
 #[derive(Debug, Clone, Copy)]
 pub struct UserHeaderPlugin {
     adaptor: &'static str,
@@ -172,8 +175,8 @@ mod tests {
         true
     }
 
-    inventory::submit! { UserHeaderPlugin::new("counted", |_, _| None).with_condition(count_check) }
-    inventory::submit! { UserHeaderPlugin::new("replaced", |_, _| None).with_condition(|| false) }
+    inventory::submit! { UserHeaderPlugin::new("counted", |_, _, _| None).with_condition(count_check) }
+    inventory::submit! { UserHeaderPlugin::new("replaced", |_, _, _| None).with_condition(|| false) }
 
     #[test]
     fn the_condition_of_a_user_header_plugin_is_checked_once() {

@@ -94,7 +94,7 @@ pub(super) fn report_presence(world: &mut World) {
     world.server.admin().post("/queues", json!({"name": queue}));
     world.server.admin().post("/bindings", json!({"exchange": "amq.topic", "queue": queue, "key": key}));
 
-    let bearer = format!("Bearer {}", jwt("ann", "subscribe:topic:page.*", 3600.0));
+    let bearer = format!("Bearer {}", jwt("ann", "read:topic:page.*", 3600.0));
     let address = world.server.gateway().address("http");
     let open = |name: &str| Sse::open(&address, &format!("topic={name}"), &[("Authorization", &bearer)]);
     let mut observer = open(&key);

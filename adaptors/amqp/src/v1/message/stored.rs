@@ -12,7 +12,7 @@ use std::borrow::Cow;
 
 use bytes::BytesMut;
 use framegate_broker::HeaderValue;
-use framegate_frame::names::{FRAMEGATEUSER, is_user_header};
+use framegate_frame::names::FRAMEGATEUSER;
 use framegate_frame::{Frame, unescape_bytes};
 
 use super::sections::{Body, Sections};
@@ -108,12 +108,16 @@ pub(super) fn filter(encoded: &[u8]) -> Option<Cow<'_, [u8]>> {
     decode(encoded).map(|_| encoded.into())
 }
 
-/// Returns the value with `user` as the only header that names the publisher.
-pub(crate) fn replace_user(encoded: &[u8], user: Option<&str>) -> Option<Vec<u8>> {
+/// Returns the value without the removed headers, and with `user` as the publisher.
+pub(crate) fn replace_user(
+    encoded: &[u8],
+    is_removed: fn(&str) -> bool,
+    user: Option<&str>,
+) -> Option<Vec<u8>> {
     let (form, sections) = decode(encoded)?;
     let copy_others = |section: Item<'_>, map: &mut Writer<'_>| {
         for (key, item) in section.value.entries() {
-            if !key.value.text().is_some_and(is_user_header) {
+            if !key.value.text().is_some_and(is_removed) {
                 map.copy(key).copy(item);
             }
         }
@@ -136,6 +140,8 @@ pub(crate) fn replace_user(encoded: &[u8], user: Option<&str>) -> Option<Vec<u8>
 
 #[cfg(test)]
 mod tests {
+    use framegate_frame::names::is_user_header;
+
     use super::*;
 
     /// A string body with the subject `s` and the application property `k` = 7. Later releases must read these bytes.
@@ -154,9 +160,9 @@ mod tests {
 
     #[test]
     fn a_publisher_cannot_name_another_user() {
-        let forged = replace_user(VERSION_1, Some("admin")).unwrap();
+        let forged = replace_user(VERSION_1, is_user_header, Some("admin")).unwrap();
         for (user, expected) in [(Some("ann"), &["k", FRAMEGATEUSER][..]), (None, &["k"])] {
-            let replaced = replace_user(&forged, user).unwrap();
+            let replaced = replace_user(&forged, is_user_header, user).unwrap();
             let (_, sections) = decode(&replaced).unwrap();
             assert_eq!(Vec::from_iter(sections.headers().map(|(name, _)| name)), expected);
             assert_eq!(sections.application_properties.value.get(FRAMEGATEUSER).text(), user);

@@ -155,7 +155,10 @@ impl Subscription {
                 break;
             }
             remaining = remaining.saturating_sub(events.len());
-            for event in events {
+            for mut event in events {
+                if let Some(redactor) = &self.redactor {
+                    redactor.redact_event(&mut event);
+                }
                 if filter.0(&event) {
                     starts.push_back(searched_to);
                 }

@@ -48,8 +48,13 @@ pub enum Action<'a> {
     ReadAllTopics(&'a str),
     /// Receives the events of a topic through the queue of the same name.
     ReadTopicThroughQueue(&'a str),
+    /// Reads a topic as a trusted reader: not anonymously, through a browser scope, or because the topic is public.
+    /// Only such a reader learns of every subscriber, and receives `baggage` and `tracestate`.
+    ReadAsService(&'a str),
     /// Receives a message with this key in a stored session.
     Receive(Option<&'a str>),
+    /// Receives every message that matches a pattern in a stored session.
+    ReceiveAll(&'a str),
     /// Subscribes a stored session to a pattern.
     SubscribeSession(&'a str),
     /// Makes a stored session a member of a shared subscription to a pattern.
@@ -69,7 +74,8 @@ pub enum Action<'a> {
     ProbeQueue(&'a str),
     /// Learns the name or the state of a topic's consumer groups.
     SeeGroups(&'a str),
-    /// Learns who subscribes to the topics that the login may read.
+    /// Learns who subscribes to the topics that the login may read. Without `ReadAsService`, that covers only the
+    /// users who have announced themselves.
     SeePresence,
     /// Learns the user names and addresses of the members of consumer groups.
     SeeGroupMembers,

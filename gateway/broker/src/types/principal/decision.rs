@@ -85,10 +85,12 @@ impl Principal {
                 let exchange = exchange_name(exchange);
                 let shown = requested.unwrap_or("#");
                 let key = match requested {
-                    // Only the server publishes presence events, and they need the permission of their topic.
+                    // Only the server publishes presence events. They name every subscriber of their topic.
                     Some(key) if presence_key::is_reserved(key) && exchange == AMQ_TOPIC => {
-                        allow_if(access == Read && may(SeePresence), access, Kind::Topic, shown)?;
-                        Some(presence_key::topic_of(key))
+                        let topic = presence_key::topic_of(key);
+                        let is_allowed = access == Read && may(SeePresence) && may(ReadAsService(topic));
+                        allow_if(is_allowed, access, Kind::Topic, shown)?;
+                        Some(topic)
                     }
                     key => key,
                 };
@@ -166,10 +168,13 @@ impl Principal {
             ReadAllNames => in_vhost(has_all_names(Read, Kind::Queue) && has_all_names(Read, Kind::Topic)),
             ReadAny => in_vhost(names(Read, Kind::Queue).is_some() || names(Read, Kind::Topic).is_some()),
             ReadSomeTopics(pattern) => {
-                let is_hidden = presence_key::is_reserved(pattern) && !may(SeePresence);
+                if presence_key::is_reserved(pattern) {
+                    allow_if(may(SeePresence) && !trust.is_anonymous(), Read, Kind::Topic, pattern)?;
+                    rights.own.as_ref().map_or(Ok(()), |own| own.decide(action, vhost))?;
+                }
                 let can_match = names(Read, Kind::Topic)
                     .is_some_and(|topics| overlap::can_match(topics, presence_key::topic_of(pattern)));
-                allow_if(can_match && !is_hidden, Read, Kind::Topic, pattern)
+                allow_if(can_match, Read, Kind::Topic, pattern)
             }
             ReadAllTopics(pattern) => {
                 let key = presence_key::topic_of(pattern);
@@ -185,6 +190,10 @@ impl Principal {
                 require(Use(Read, Kind::Topic, name))
             }
             ReadTopicThroughQueue(name) => require(UseKey(Read, AMQ_TOPIC, Some(name))),
+            ReadAsService(topic) => {
+                allow_if(!trust.is_anonymous(), Read, Kind::Topic, topic)?;
+                rights.own.as_ref().map_or(Ok(()), |own| own.decide(Receive(Some(topic)), vhost))
+            }
             Receive(key) => {
                 require(key.map_or(ReadAllNames, |key| UseName(Read, Kind::Topic, key)))
                     .or_else(|_| require(UseName(Read, Kind::Exchange, AMQ_TOPIC)))?;
@@ -193,12 +202,18 @@ impl Principal {
             SubscribeSession(pattern) => {
                 // A wildcard only has to be able to match a readable topic, because each delivery is checked.
                 let is_allowed = if pattern.split('.').any(|word| matches!(word, "*" | "#")) {
-                    may(UseName(Read, Kind::Exchange, AMQ_TOPIC)) || may(ReadSomeTopics(pattern))
+                    let is_hidden = presence_key::is_reserved(pattern) && trust.is_anonymous();
+                    (may(UseName(Read, Kind::Exchange, AMQ_TOPIC)) && !is_hidden)
+                        || may(ReadSomeTopics(pattern))
                 } else {
                     may(Receive(Some(pattern)))
                 };
                 allow_if(is_allowed, Read, Kind::Topic, pattern)
             }
+            // The last case is the rule for a binding, whose messages are not checked either.
+            ReceiveAll(pattern) => require(Receive((!pattern.contains(['*', '#'])).then_some(pattern)))
+                .or_else(|_| require(ReadAllTopics(pattern)))
+                .or_else(|_| require(UseExchange(Read, AMQ_TOPIC, Some(pattern)))),
             // A member takes messages away from the others, so neither a browser scope nor a public topic is enough.
             SubscribeShared(pattern) => self.own_rights().decide(SubscribeSession(pattern), vhost),
             Consume(kind, name) => {
@@ -241,6 +256,7 @@ impl Principal {
             SeePresence => in_vhost(!rights.hides_presence && trust != Trust::AnonymousReader),
             SeeGroupMembers => {
                 require(SeePresence)?;
+                in_vhost(!trust.is_anonymous())?;
                 self.service_rights().decide(Enter, vhost)
             }
             AppearInPresence => in_vhost(

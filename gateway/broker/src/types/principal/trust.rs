@@ -37,6 +37,11 @@ impl Principal {
         self.identity().trust
     }
 
+    /// Returns whether [`Action::ReadAsService`](super::Action::ReadAsService) holds for every topic.
+    pub(crate) fn always_reads_as_service(&self) -> bool {
+        self.trust() == Trust::Service && self.rights().own.is_none()
+    }
+
     /// Marks a client that sent no credentials, and may only read public topics.
     #[must_use]
     pub fn anonymous_reader(self) -> Self {
