@@ -93,7 +93,7 @@ impl Fixture {
     }
 
     /// The server's options, optionally without one of the users.
-    pub(super) fn options(removed_user: Option<&str>) -> Options {
+    pub(crate) fn options(removed_user: Option<&str>) -> Options {
         Self::options_with_jwt(removed_user, "")
     }
 

@@ -1,5 +1,6 @@
 //! What other logins of a name, and changed permissions, do to a session and its will.
 
+use harness::client::column;
 use harness::matrix::with_optional_listeners;
 use harness::peers::mqtt::*;
 use harness::{Gateway, Options, wait_until};
@@ -33,10 +34,10 @@ fn device(id: &str, token: &Value) -> Connect {
 }
 
 #[test]
-fn anonymous_session_passes_to_the_first_user_who_resumes_it() {
+fn anonymous_session_passes_to_the_first_user_who_may_read_all_its_subscriptions() {
     let gateway = start("");
     for connect in [v3("a"), v3("b").with_login("guest", "guest"), v3("clean")] {
-        subscriber(&gateway, &connect.stored(), "#", 1).disconnect();
+        subscriber(&gateway, &connect.stored(), "own/t", 1).disconnect();
     }
     ["secret", "own/t"].iter().for_each(|topic| v3("").open(&gateway).publish(&message(topic, "x")));
     let gateway = restart(gateway, USERS);
@@ -49,6 +50,63 @@ fn anonymous_session_passes_to_the_first_user_who_resumes_it() {
     let gateway = gateway.kill_and_restart();
     assert_eq!(login("a", "ann").code(&gateway), 5);
     login("a", "names").resume(&gateway);
+}
+
+#[test]
+fn login_that_may_not_read_all_subscriptions_gets_a_session_beside_the_anonymous_one() {
+    for (key, value) in
+        [("FRAMEGATE_AUTH__ALLOW_ANONYMOUS", "true"), ("FRAMEGATE_LISTENERS__MQTT__ANONYMOUS_USER", "bob")]
+    {
+        let gateway = Gateway::start_with(Fixture::options(None).env(key, value));
+        let publish = |gateway: &Gateway, topic: &str| {
+            v5("").with_login("", "root").open(gateway).publish(&message(topic, topic).with_qos(2));
+        };
+        let device = v5("d").stored();
+        let mut online = subscriber(&gateway, &device, "bob/news", 1);
+        online.subscribe("bob/orders/#", 1);
+        let mut silent = v5("silent").stored().open(&gateway);
+        let token = jwt("eve", "subscribe:topic:bob.news subscribe:topic:bob.orders.1", 3600.0);
+        let page = device.clone().with_login("", &token);
+        for connect in [v5("d"), v5("silent")] {
+            connect.with_login("", &token).open(&gateway).disconnect();
+        }
+        online.ping();
+        silent.ping();
+        online.disconnect();
+        publish(&gateway, "bob/orders/2");
+
+        let mut client = page.open(&gateway);
+        assert!(!client.connack.session_present);
+        client.subscribe("bob/news", 2);
+        publish(&gateway, "bob/news");
+        // The unfinished exchange is stored under the separate session, and must not reach the device.
+        let unfinished = client.expect(PUBLISH);
+        client.ack(PUBREC, unfinished.id);
+        client.expect(PUBREL);
+        drop(client);
+
+        let gateway = gateway.kill_and_restart();
+        let mut client = page.resume(&gateway);
+        assert_eq!(client.expect(PUBREL).id, unfinished.id);
+        let mut online = device.resume(&gateway);
+        assert_eq!([online.take().topic, online.take().topic], ["bob/orders/2", "bob/news"]);
+        client.ping();
+        let sessions = gateway.admin().token("root").get("/sessions");
+        assert_eq!(column(&sessions["sessions"], "id"), json!(["d", "d (jwt:eve)", "silent"]));
+
+        let successor = jwt("ann", "subscribe:topic:bob.news subscribe:topic:bob.orders.#", 3600.0);
+        device.clone().with_login("", &successor).resume(&gateway);
+        page.resume(&gateway);
+    }
+}
+
+#[test]
+fn separate_sessions_count_towards_the_limit() {
+    let gateway = start_with_anonymous_user("[protocols.mqtt]\nsessions_max = 2");
+    subscriber(&gateway, &v3("d").stored(), "t", 1).disconnect();
+    v3("other").stored().with_login("", "root").open(&gateway).disconnect();
+    assert_eq!(v3("d").stored().with_login("names", "names").code(&gateway), 3);
+    v3("d").stored().resume(&gateway);
 }
 
 /// Starts a server whose MQTT clients may connect without credentials, as the user `dev`.

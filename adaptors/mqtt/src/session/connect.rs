@@ -117,6 +117,7 @@ impl MqttSession {
         spec.arrival = Some(self.arrival);
         // `deliver` counts forbidden messages, and must release the packet id of one that was sent with QoS 2.
         spec.checks_read_permission = true;
+        spec.may_be_separate = true;
         spec.will = connect.will.as_ref().map(|will| self.convert_will(will)).transpose()?;
         out.login = Some(self.login(&connect)?);
         self.state = State::Connecting(Box::new(Handshake {
@@ -235,10 +236,13 @@ impl MqttSession {
 
     /// Handles the opened session, or a page of its stored keys.
     pub(super) fn continue_handshake(&mut self, reply: Reply, out: &mut Outbound) -> Result<(), Fault> {
+        if let Reply::SeparateSession { id, .. } = &reply {
+            self.separate_id = Some(id.as_str().into());
+        }
+        let prefix = self.key_prefix();
         let State::Connecting(handshake) = &mut self.state else { return Ok(()) };
-        let prefix = SessionSpec::key_prefix(&self.client_id);
         let page: Vec<KvEntry> = match reply {
-            Reply::Session(resumed @ Some(_)) => {
+            Reply::Session(resumed @ Some(_)) | Reply::SeparateSession { resumed: resumed @ Some(_), .. } => {
                 handshake.resumed = resumed;
                 Vec::new()
             }
@@ -286,6 +290,10 @@ impl MqttSession {
     }
 
     pub(super) fn stored_key(&self, kind: Stored, id: impl std::fmt::Display) -> String {
-        format!("{}{}{id}", SessionSpec::key_prefix(&self.client_id), char::from(kind as u8))
+        format!("{}{}{id}", self.key_prefix(), char::from(kind as u8))
+    }
+
+    fn key_prefix(&self) -> String {
+        SessionSpec::key_prefix(self.separate_id.as_ref().unwrap_or(&self.client_id))
     }
 }

@@ -97,6 +97,8 @@ pub(crate) struct MqttSession {
     state: State,
     writer: Writer,
     client_id: Box<str>,
+    /// The id of the stored session, if an anonymous client has that of `client_id`.
+    separate_id: Option<Box<str>>,
     /// Empty until the client has logged in.
     vhost: Name,
     /// The user, unless it may read every topic.
@@ -144,6 +146,7 @@ impl MqttSession {
             state: State::New,
             writer: Writer::new(Version::V3_1_1),
             client_id: Box::default(),
+            separate_id: None,
             vhost: Name::default(),
             restricted: None,
             expiry_seconds: 0,

@@ -66,6 +66,10 @@ impl Claims {
         self.due.insert(name);
     }
 
+    pub(crate) fn has_claimed(&self, connection: ConnectionId, name: &ScopedKey) -> bool {
+        self.by_connection.get(&connection).is_some_and(|names| names.contains(name))
+    }
+
     pub(crate) fn require_takeover(&mut self, connection: ConnectionId, error: BrokerError) {
         self.over_limit.insert(connection, error);
     }

@@ -19,7 +19,8 @@ pub enum SessionRequest {
     /// Takes a session from the connection that holds it, or resumes or creates it. The reply is
     /// [`Reply::Session`](crate::Reply::Session), or `ClaimedByOtherUser` if another user created it.
     /// Another [account](crate::Principal::with_account) of the same name is another user, but the session of a
-    /// deleted one is replaced. Any login may resume an anonymous session.
+    /// deleted one is replaced. A login takes over an anonymous session only if it may read all its subscriptions;
+    /// see [`SessionSpec::may_be_separate`].
     Open(Box<SessionSpec>),
     /// Adds subscriptions, or replaces their options, all or none. The reply is `Reply::Done`, once they are
     /// durable and route messages.
@@ -67,6 +68,9 @@ pub struct SessionSpec {
     /// example to finish an exchange that began before the user lost a permission. By default, the broker discards
     /// the session's copy of a message if the user may read none of its keys. It always filters shared subscriptions.
     pub checks_read_permission: bool,
+    /// Whether a login that must not take over the anonymous session of this id gets one of its own, instead of a
+    /// refusal. The reply is then [`Reply::SeparateSession`](crate::Reply::SeparateSession).
+    pub may_be_separate: bool,
 }
 
 impl SessionSpec {
@@ -87,6 +91,7 @@ impl SessionSpec {
             arrival: None,
             abandoned_id: None,
             checks_read_permission: false,
+            may_be_separate: false,
         }
     }
 

@@ -14,10 +14,10 @@ pub(super) fn handle(shard: &mut Shard, StoreCommand { connection, step }: Store
     let Some(peer) = shard.outboxes.peer(connection) else { return };
     match step {
         StoreStep::Read(request) => kv::read(shard, request),
-        StoreStep::Claim(request, opening) => {
+        StoreStep::Claim(mut request, opening) => {
             if let Some((principal, spec)) = opening
                 && let Err(error) =
-                    session::admission::check_takeover(shard, &request.name, &principal, *spec)
+                    session::admission::check_takeover(shard, &mut request.name, &principal, *spec)
             {
                 let _ = request.reply.send(Err(error));
             } else if let Some(peer) = shard.outboxes.peer(connection) {

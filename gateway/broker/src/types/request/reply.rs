@@ -84,6 +84,13 @@ pub enum Reply {
     Entries(Vec<KvEntry>),
     /// A session is open. `None` means that it is new.
     Session(Option<Box<ResumedSession>>),
+    /// A session is open [under another id](crate::SessionSpec::may_be_separate) than the requested one.
+    SeparateSession {
+        /// The id, which the [prefix of the session's keys](crate::SessionSpec::key_prefix) needs.
+        id: String,
+        /// `None` means that the session is new.
+        resumed: Option<Box<ResumedSession>>,
+    },
     /// The commit of an [abandoned](crate::SessionSpec::abandoned_id) connection took effect, except that a retained
     /// message stayed as a later connection had left it.
     Superseded,

@@ -7,9 +7,12 @@ use crate::shard::sessions::{PendingWill, Session};
 use crate::types::error::BrokerError;
 use crate::types::ids::QueueId;
 use crate::types::kv::ScopedKey;
-use crate::types::principal::{Action, Principal};
+use crate::types::principal::{Action, Principal, Trust};
 use crate::types::read_filter::ReadFilter;
 use crate::types::session::SessionSpec;
+
+/// Leaves room for the protocol's own keys within the store's limit of 1 KiB.
+const SEPARATE_ID_BYTES_MAX: usize = 1000;
 
 /// What a login that has passed the checks will open.
 pub(super) struct Admitted {
@@ -24,14 +27,18 @@ pub(super) struct Admitted {
 enum Right {
     Resume,
     Replace,
+    /// The session is anonymous, and stays with its client.
+    LeaveAlone,
     Refused,
 }
 
-/// A session is reserved for its owner. Without an owner, any login may take its id, but only the messages of an
-/// anonymous session pass to that login.
+/// A session is reserved for its owner. If that is gone, any login may take its id, but not its messages.
 fn right_to(shard: &Shard, session: &Session, principal: &Principal) -> Right {
-    if session.belongs_to(principal) || (session.trust.is_anonymous() && !session.is_disowned()) {
+    if session.belongs_to(principal) {
         return Right::Resume;
+    }
+    if session.trust.is_anonymous() && !session.is_disowned() {
+        return right_to_anonymous(session, principal);
     }
     let is_ownerless = shard
         .ctx
@@ -41,7 +48,7 @@ fn right_to(shard: &Shard, session: &Session, principal: &Principal) -> Right {
         .as_ref()
         .is_some_and(|test| test(&session.user, session.account));
     if is_ownerless && session.has_built_in_user() {
-        Right::Resume
+        right_to_anonymous(session, principal)
     } else if is_ownerless
         || session.is_disowned()
         || principal.succeeds_deleted(&session.user, session.account)
@@ -52,17 +59,44 @@ fn right_to(shard: &Shard, session: &Session, principal: &Principal) -> Right {
     }
 }
 
-/// Makes the checks before the claim if the session has a client or belongs to another user. A refused login must
-/// neither disconnect that client nor hold a claim that keeps the owner out.
+/// Lets a device keep its session when it gets a login, and keeps other logins from discarding its messages.
+fn right_to_anonymous(session: &Session, principal: &Principal) -> Right {
+    let subscriptions = session.subscriptions();
+    let reads_all = subscriptions.iter().all(|subscription| {
+        let reader = if subscription.group.is_empty() { principal } else { principal.own_rights() };
+        reader.may(Action::ReceiveAll(&subscription.pattern), &session.key.vhost)
+    });
+    // Otherwise any browser could lock out a device that only publishes.
+    let is_related = !subscriptions.is_empty() || principal.trust() == Trust::Service;
+    if reads_all && is_related { Right::Resume } else { Right::LeaveAlone }
+}
+
+/// Returns the key of the session that a login has beside the anonymous one under `key`.
+pub(super) fn separate_key(key: &ScopedKey, principal: &Principal, spec: &SessionSpec) -> Option<ScopedKey> {
+    let id = spec.may_be_separate.then(|| format!("{} ({})", key.key, principal.name()))?;
+    (id.len() <= SEPARATE_ID_BYTES_MAX && !id.contains('\0')).then(|| key.sibling(id))
+}
+
+/// Changes `key` to that of a separate session, if the login needs one or has one.
+///
+/// Then makes the checks before the claim, if the session has a client or belongs to another user. A refused login
+/// must neither disconnect that client nor hold a claim that keeps the owner out.
 pub(crate) fn check_takeover(
     shard: &mut Shard,
-    key: &ScopedKey,
+    key: &mut ScopedKey,
     principal: &Principal,
     mut spec: SessionSpec,
 ) -> Result<(), BrokerError> {
-    let session = shard.sessions.find(key).and_then(|queue| shard.sessions.get(queue));
-    if session.is_some_and(|session| {
-        session.connection.is_some() || right_to(shard, session, principal) == Right::Refused
+    let find = |key: &ScopedKey| shard.sessions.find(key).and_then(|queue| shard.sessions.get(queue));
+    if let Some(separate) = separate_key(key, principal, &spec)
+        && (find(&separate).is_some_and(|session| session.belongs_to(principal))
+            || find(key).is_some_and(|session| right_to(shard, session, principal) == Right::LeaveAlone))
+    {
+        *key = separate;
+    }
+    if find(key).is_some_and(|session| {
+        session.connection.is_some()
+            || matches!(right_to(shard, session, principal), Right::Refused | Right::LeaveAlone)
     }) {
         check(shard, key, principal, &mut spec)?;
     }
@@ -79,7 +113,8 @@ pub(super) fn check(
     let existing = shard.sessions.find(key);
     let session = existing.and_then(|queue| shard.sessions.get(queue));
     let right = session.map(|session| right_to(shard, session, principal));
-    if right == Some(Right::Refused) {
+    // An anonymous client that has taken the id of a separate session must not keep its login out.
+    if right == Some(Right::Refused) || (right == Some(Right::LeaveAlone) && *key.key == spec.id) {
         return Err(BrokerError::ClaimedByOtherUser { name: key.key.escape_debug().take(80).collect() });
     }
     // A session without an expiry ends with the connection that is taken over.

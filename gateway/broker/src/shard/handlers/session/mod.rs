@@ -73,7 +73,15 @@ pub(super) fn handle(
             let key = ScopedKey { vhost, namespace, key: spec.id.as_str().into() };
             // The login may have been renewed while the request waited for its claim.
             let current = shard.outboxes.connection_reader(connection);
-            open(shard, connection, key, current.as_deref().unwrap_or(principal), *spec)
+            let principal = current.as_deref().unwrap_or(principal);
+            match admission::separate_key(&key, principal, &spec) {
+                Some(separate) if shard.claims.has_claimed(connection, &separate) => {
+                    let id = separate.key.to_string();
+                    let opened = open(shard, connection, separate, principal, *spec);
+                    opened.map(|resumed| Reply::SeparateSession { id, resumed })
+                }
+                _ => open(shard, connection, key, principal, *spec).map(Reply::Session),
+            }
         }
         (SessionRequest::Open(_), Some(_)) => Err(invalid("already has a session")),
         (_, None) => Err(invalid("has no session")),
@@ -121,7 +129,7 @@ fn open(
     key: ScopedKey,
     principal: &Principal,
     mut spec: SessionSpec,
-) -> Result<Reply, BrokerError> {
+) -> Result<Option<Box<ResumedSession>>, BrokerError> {
     if let Some(queue) = shard.sessions.find(&key) {
         run_due(shard, queue);
     }
@@ -167,7 +175,7 @@ fn open(
         will::store(shard, queue, will);
     }
     shard.sessions.schedule(queue, &mut shard.ctx);
-    Ok(Reply::Session(resumed.and_then(|queue| describe_resumed(shard, queue))))
+    Ok(resumed.and_then(|queue| describe_resumed(shard, queue)))
 }
 
 /// Applies and stores the read permissions of a connection's new login, as `open` does for its first one.
