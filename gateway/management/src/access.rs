@@ -154,7 +154,8 @@ impl Caller {
         Ok((entry.ok_or_else(|| unknown("token", name))?, secret))
     }
 
-    pub(crate) fn directory(&self) -> Result<Arc<Directory>, Error> {
+    /// Returns the current users, tokens and vhosts.
+    pub fn directory(&self) -> Result<Arc<Directory>, Error> {
         self.require(Role::Administrator)?;
         Ok(self.identity()?.directory())
     }

@@ -20,6 +20,7 @@ pub mod identity;
 /// Items that only framegate's own crates use. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::identity::anchors::anchored;
     pub use crate::identity::revocations::JwtRevocation;
     pub use crate::identity::scopes::account::{checked_scopes, principal_with_scopes, vhost_of_scope};
     pub use crate::identity::scopes::{LoginSize, SCOPES_MAX, Scopes, topic_reader};

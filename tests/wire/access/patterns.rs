@@ -1,8 +1,90 @@
-//! Stored patterns allow the names that they allow in RabbitMQ.
+//! New patterns match whole names, and stored ones allow the names that they allow in RabbitMQ.
 
 use framegate_broker::NamePattern;
-use harness::Gateway;
+use harness::{Gateway, Options};
 use serde_json::json;
+
+fn start() -> Gateway {
+    let config = "auth.allow_anonymous = true\nlisteners.amqp-http.addr = '127.0.0.1:0'\n";
+    Gateway::start_with(Options::default().config(config))
+}
+
+#[test]
+fn a_new_pattern_is_stored_with_anchors() {
+    let gateway = start();
+    for (index, (pattern, stored, allowed, refused)) in [
+        ("orders", "^orders$", "orders", "payroll.orders orders.eu"),
+        ("^orders", "^orders$", "orders", "orders-old"),
+        ("orders$", "^orders$", "orders", "payroll.orders"),
+        (r"orders\..*", r"^orders\..*", "orders.eu", "payroll.orders.eu"),
+        (r"a\.*", r"^a\.*$", "a", "ab"),
+        (r"^(a|b)\..*$", r"^(a|b)\..*$", "a.x b.x", "ca.x"),
+        ("a|b", "^(?:a|b)$", "a b", "ax xb"),
+        ("^a|b$", "^(?:^a|b$)$", "a b", "ax xb"),
+        ("^a[(]?|b[)]?$", "^(?:^a[(]?|b[)]?$)$", "a b", "ax xb"),
+        ("^a[](]?|b[])]?$", "^(?:^a[](]?|b[])]?$)$", "a b", "ax xb"),
+        ("(?i)orders", "^(?:(?i)orders)$", "Orders", "old-orders"),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let permissions = json!([{"configure": "", "write": pattern, "read": ".*"}]);
+        let keys = json!([{"exchange": "other", "write": pattern, "read": ""}]);
+        let token =
+            json!({"name": format!("t{index}"), "permissions": permissions, "topic_permissions": keys});
+        let token = gateway.admin().post("/tokens", token);
+        assert_eq!([&token["permissions"][0]["write"], &token["topic_permissions"][0]["write"]], [stored; 2]);
+        let client = gateway.http().token(token["token"].as_str().unwrap());
+        for (topics, status) in [(allowed, 202), (refused, 403)] {
+            for topic in topics.split(' ') {
+                assert_eq!(client.publish_json(topic, &json!(1)).status, status, "{pattern} on {topic}");
+            }
+        }
+    }
+    for (pattern, reason) in [
+        (r"^orders\.", r"write '^orders\..*$' for the names that start with it"),
+        (r"^(?!amq\.)", r"'^(?!amq\.).*$'"),
+        ("tmp-", "'^tmp-.*$'"),
+        ("a)|(b", "invalid read pattern"),
+    ] {
+        let permissions = json!([{"configure": "", "write": "", "read": pattern}]);
+        gateway.admin().fails("PUT /users/ann", json!({"permissions": permissions}), 400, reason);
+    }
+}
+
+#[test]
+fn a_pattern_from_rabbitmq_keeps_its_meaning_until_it_is_changed() {
+    let gateway = start();
+    let admin = gateway.admin();
+    let rabbitmq = gateway.http_on("amqp-http").password("root", "root");
+    admin.put("/users/root", json!({"password": "root", "tags": ["administrator"]}));
+    admin.put("/users/ann", json!({"password": "ann"}));
+    let mut permission = json!({"configure": "^tmp-", "write": "orders", "read": ""});
+    rabbitmq.put("/api/permissions/%2F/ann", permission.clone());
+    rabbitmq
+        .put("/api/topic-permissions/%2F/ann", json!({"exchange": "amq.topic", "write": "ord", "read": ""}));
+    let publish = |topic| gateway.http().password("ann", "ann").publish_json(topic, &json!(1)).status;
+    assert_eq!(publish("payroll.orders"), 202);
+
+    permission["read"] = json!("news");
+    let saved = admin.put("/users/ann/permissions", permission.clone());
+    assert!(
+        saved["warnings"].to_string().contains("still matches any part of a name; write '^orders$'"),
+        "{saved}"
+    );
+    admin.put("/users/ann", json!({"permissions": [permission]}));
+    admin.put("/users/ann/topic-permissions/amq.topic", json!({"write": "ord", "read": "news"}));
+    let export = rabbitmq.get("/api/definitions");
+    let expected =
+        json!({"user": "ann", "vhost": "/", "configure": "^tmp-", "write": "orders", "read": "^news$"});
+    assert_eq!(export["permissions"], json!([expected]));
+    rabbitmq.post("/api/definitions", export);
+    assert_eq!(publish("payroll.orders"), 202);
+
+    permission["write"] = json!("orders|records");
+    admin.put("/users/ann/permissions", permission);
+    assert_eq!(["orders", "payroll.orders"].map(publish), [202, 403]);
+}
 
 #[test]
 fn syntax_that_rust_reads_differently_has_the_meaning_of_pcre() {

@@ -96,12 +96,46 @@ fn a_user_that_is_added_at_run_time_gets_its_own_and_the_shared_rules() {
     assert_eq!(may_write(&gateway), [false, true, true]);
 
     let permissions = json!([{"configure": "", "write": ".*", "read": ""}]);
-    admin.fails("PUT /users/plug7", json!({"topic_rules": ["write a/#"]}), 400, "with dots between words");
+    admin.fails("PUT /users/plug7", json!({"topic_rules": ["write a/#"]}), 400, "as in 'a.#'");
     admin.fails("PUT /users/plug7", json!({"permissions": permissions}), 409, "users set-topic-rules");
     admin.put("/users/plug8", json!({"permissions": permissions}));
     admin.fails("PUT /users/plug8", json!({"topic_rules": []}), 409, "cannot be combined");
     cli(&gateway, &["users", "set-topic-rules", "plug7", "--clear"]);
     assert_eq!(login.code(&gateway), 0x87);
+}
+
+#[test]
+fn a_new_rule_that_would_match_nothing_is_refused_with_the_right_form() {
+    let config = "listeners.mqtt.addr = '127.0.0.1:0'\nauth.allow_anonymous = true\n";
+    let gateway = Gateway::start_with(Options::default().config(config));
+    for (rule, remedy) in [
+        ("deny tele/door/front", "as in 'tele.door.front'"),
+        ("deny tele/+/state", "as in 'tele.*.state'"),
+        ("deny tele.>", "as in 'tele.#'"),
+        ("deny home.%u.#", "write {username}"),
+        ("read home/%c", "write {client_id}"),
+    ] {
+        gateway.admin().fails("PUT /users/plug", json!({"topic_rules": [rule, "read #"]}), 400, remedy);
+        for setting in [
+            "auth.topic_rules = ['RULE']",
+            "auth.users = [{ name = 'a', password = 'a', topic_rules = ['RULE'] }]",
+        ] {
+            let refusal = reload(&gateway, &format!("{config}{}", setting.replace("RULE", rule)));
+            assert!(refusal.contains(remedy), "{refusal}");
+        }
+    }
+
+    // A dot in an MQTT topic is a slash in a rule, which is how `import mosquitto` writes it too.
+    std::fs::write(gateway.home().join("acl"), "pattern deny 10.0.0.1/key\n").expect("an ACL");
+    std::fs::write(gateway.home().join("m.conf"), "allow_anonymous true\nlistener 0\nacl_file acl\n")
+        .expect("a file");
+    let (_, imported, errors) = run(&["import", "mosquitto", "m.conf"], &[], gateway.home());
+    let rule = "deny 10[/]0[/]0[/]1.key";
+    assert!(imported.contains(rule), "{imported}{errors}");
+    gateway.admin().put("/users/plug", json!({"password": "plug", "topic_rules": [rule, "write #"]}));
+    let mut device = mqtt::v5("").with_login("plug", "plug").open(&gateway);
+    let topics = ["10.0.0.1/key", "10.0.0.1/state"];
+    assert_eq!(topics.map(|topic| device.try_publish(&mqtt::message(topic, "1")).is_ok()), [false, true]);
 }
 
 #[test]

@@ -86,7 +86,7 @@ fn a_revocation_applies_to_the_queues_that_the_user_has_declared() {
         .token("root")
         .put("/users/bob/permissions", json!({"configure": ".*", "write": ".*", "read": ".*"}));
     assert_eq!(server.amqp("bob", |client| client.send_declare(1, "pay", DURABLE, &[])), "50.11");
-    for (readable, expected) in [("^news", None), ("^pay", Some("^news"))] {
+    for (readable, expected) in [("news.*", None), ("pay.*", Some("news.*"))] {
         server
             .0
             .admin()

@@ -167,7 +167,7 @@ fn a_webhook_is_suspended_when_its_owner_loses_the_topic() {
         .0
         .admin()
         .token("root")
-        .put("/users/bob/topic-permissions/amq.topic", json!({"write": "", "read": "^news"}));
+        .put("/users/bob/topic-permissions/amq.topic", json!({"write": "", "read": "^news.*"}));
     wait_until("the webhook to be suspended", || server.0.log().contains("suspend").then_some(()));
     assert_eq!(
         ["pay.x", "news.x"].map(|topic| server
@@ -208,7 +208,7 @@ fn variables_are_expanded_for_configured_and_stored_users() {
         !is_refused(&server.amqp("a.n", |client| client.publish(1, "amq.topic", key, 0, NO_PROPERTIES, b"")))
     };
     for (pattern, allowed, refused) in
-        [(r"^{vhost}{username}\.", "/a/n.x", "/a.n.x"), (r"^(?!{username}\.)", "ann.x", "a/n.x")]
+        [(r"^{vhost}{username}\..*", "/a/n.x", "/a.n.x"), (r"^(?!{username}\.).*", "ann.x", "a/n.x")]
     {
         server
             .0

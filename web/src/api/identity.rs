@@ -8,6 +8,7 @@ use framegate_adaptor_api::{Cleanup, Warnings, now_ms};
 use framegate_management::identity::{
     self, Change, NewToken, Outcome, Password, PasswordHash, Permission, TopicPermission,
 };
+use framegate_management::internal::anchored;
 use framegate_management::{Error, Role, TokenEntry};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -103,13 +104,51 @@ pub(super) struct PermissionBody {
 }
 
 impl PermissionBody {
-    fn check(&self, owner: &str, warnings: &mut Warnings) {
-        warnings.check_permissions(owner, &[&self.configure, &self.write, &self.read], true);
+    /// `stored` are the current permissions of `owner`.
+    fn permission(
+        self,
+        admin: &Admin,
+        owner: &str,
+        stored: &[Permission],
+        warnings: &mut Warnings,
+    ) -> Result<Permission, Error> {
+        let vhost = vhost_or_default(self.vhost, admin)?;
+        let stored = stored.iter().find(|entry| entry.vhost == vhost);
+        let configure = pattern(self.configure, owner, stored.map(|entry| &entry.configure), warnings)?;
+        let write = pattern(self.write, owner, stored.map(|entry| &entry.write), warnings)?;
+        let read = pattern(self.read, owner, stored.map(|entry| &entry.read), warnings)?;
+        Ok(Permission::new(vhost, configure, write, read))
     }
+}
 
-    fn permission(self, admin: &Admin) -> Result<Permission, Error> {
-        Ok(Permission::new(vhost_or_default(self.vhost, admin)?, self.configure, self.write, self.read))
+/// Anchors a new pattern. One that is sent back as it is `stored` keeps its meaning, so that a form or script which
+/// changes another field takes no access away.
+fn pattern(
+    text: String,
+    owner: &str,
+    stored: Option<&String>,
+    warnings: &mut Warnings,
+) -> Result<String, Error> {
+    if stored != Some(&text) {
+        warnings.check_permissions(owner, &[&text]);
+        return Ok(anchored(&text)?);
     }
+    if let Some(whole) = anchored(&text).ok().filter(|whole| *whole != text) {
+        let [text, whole] = [&text, &whole].map(|pattern| pattern.replace(char::is_control, "?"));
+        warnings.push(format_args!(
+            "permission '{text}' of {owner:?} is unchanged, and still matches any part of a name; write '{whole}'"
+        ));
+    }
+    Ok(text)
+}
+
+/// Returns the current permissions and topic permissions of a user, who may not exist yet.
+fn stored_permissions(admin: &Admin, user: &str) -> Result<(Vec<Permission>, Vec<TopicPermission>), Error> {
+    let directory = admin.caller.directory()?;
+    Ok(directory
+        .user(user)
+        .map(|user| (user.permissions.clone(), user.topic_permissions.clone()))
+        .unwrap_or_default())
 }
 
 fn vhost_or_default(vhost: Option<String>, admin: &Admin) -> Result<String, Error> {
@@ -174,16 +213,14 @@ async fn store_user(admin: Admin, Path(name): Path<String>, bytes: Bytes) -> Api
     changes.extend(connections_max.map(|max| Change::SetMaxConnections { user: name.clone(), max }));
     changes.extend(channels_max.map(|max| Change::SetMaxChannels { user: name.clone(), max }));
     let mut warnings = Warnings::default();
-    for rule in topic_rules.iter().flatten().flatten() {
-        warnings.check_topic_rule(rule);
-    }
     // One request may replace scopes with topic rules or permissions, so the old scopes go first.
     changes.extend(scopes.is_some().then(|| Change::SetScopes { user: name.clone(), scopes: Vec::new() }));
     changes.extend(topic_rules.map(|rules| Change::SetTopicRules { user: name.clone(), rules }));
     changes.extend(scopes.flatten().map(|scopes| Change::SetScopes { user: name.clone(), scopes }));
+    let (stored, _) = stored_permissions(&admin, &name)?;
     for entry in permissions {
-        entry.check(&name, &mut warnings);
-        changes.push(Change::PutPermission { user: name.clone(), permission: entry.permission(&admin)? });
+        let permission = entry.permission(&admin, &name, &stored, &mut warnings)?;
+        changes.push(Change::PutPermission { user: name.clone(), permission });
     }
     let is_new = apply(&admin, changes).await?;
     let user = admin.caller.user(&name)?;
@@ -213,8 +250,8 @@ fn is_selected(admin: &Admin, user: &str, vhost: &str) -> bool {
 async fn store_permission(admin: Admin, Path(user): Path<String>, bytes: Bytes) -> ApiResult {
     let patterns = body::<PermissionBody>(&bytes)?;
     let mut warnings = Warnings::default();
-    patterns.check(&user, &mut warnings);
-    let permission = patterns.permission(&admin)?;
+    let (stored, _) = stored_permissions(&admin, &user)?;
+    let permission = patterns.permission(&admin, &user, &stored, &mut warnings)?;
     let mut entry = json!(permission);
     entry["user"] = json!(user);
     let is_new = apply(&admin, vec![Change::PutPermission { user, permission }]).await?;
@@ -247,8 +284,12 @@ async fn store_topic_permission(
 ) -> ApiResult {
     let KeyPatterns { write, read } = body(&bytes)?;
     let mut warnings = Warnings::default();
-    warnings.check_permissions(&user, &[&write, &read], true);
-    let permission = TopicPermission::new(admin.vhost_name()?.as_str(), exchange, write, read);
+    let vhost = admin.vhost_name()?.to_string();
+    let (_, stored) = stored_permissions(&admin, &user)?;
+    let stored = stored.iter().find(|entry| entry.vhost == vhost && entry.exchange == exchange);
+    let write = pattern(write, &user, stored.map(|entry| &entry.write), &mut warnings)?;
+    let read = pattern(read, &user, stored.map(|entry| &entry.read), &mut warnings)?;
+    let permission = TopicPermission::new(vhost, exchange, write, read);
     let mut entry = json!(permission);
     entry["user"] = json!(user);
     let is_new = apply(&admin, vec![Change::PutTopicPermission { user, permission }]).await?;
@@ -303,17 +344,18 @@ pub(super) struct TokenWithSecret {
 
 async fn create_token(admin: Admin, bytes: Bytes) -> ApiResult {
     let TokenBody { name, tags, scopes, permissions, topic_permissions, expires_in_ms } = body(&bytes)?;
+    admin.caller.require(Role::Administrator)?;
     let mut token = NewToken::new(name.clone());
     token.tags = tags;
     token.scopes = scopes;
     token.expires_at_ms = expires_in_ms.map(|lifetime| now_ms().saturating_add(lifetime.get()));
     let mut warnings = Warnings::default();
     for entry in permissions {
-        entry.check(&name, &mut warnings);
-        token.permissions.push(entry.permission(&admin)?);
+        token.permissions.push(entry.permission(&admin, &name, &[], &mut warnings)?);
     }
     for TopicPermissionBody { vhost, exchange, write, read } in topic_permissions {
-        warnings.check_permissions(&name, &[&write, &read], true);
+        let write = pattern(write, &name, None, &mut warnings)?;
+        let read = pattern(read, &name, None, &mut warnings)?;
         let vhost = vhost_or_default(vhost, &admin)?;
         token.topic_permissions.push(TopicPermission::new(vhost, exchange, write, read));
     }

@@ -67,5 +67,6 @@ fn rule(line: &Line) -> Result<String, String> {
         return Err(line.invalid("a topic without framegate's variables"));
     }
     check_filter(text).map_err(|fault| line.message(fault.message))?;
-    Ok(format!("{access} {}", swapped(text)))
+    // A dot of MQTT is a slash here, and the server takes a plain slash for a mistake unless dots outnumber it.
+    Ok(format!("{access} {}", swapped(text).replace('/', "[/]")))
 }

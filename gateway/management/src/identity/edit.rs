@@ -18,6 +18,7 @@ use super::password::PasswordHash;
 use super::records::{Records, TokenRecord, VhostDeletion, VhostRecord};
 use super::revocations::{self, Cutoff};
 use super::scopes::account::{checked_scopes, vhost_of_scope};
+use super::topic_rules::TopicRule;
 use super::totals::Totals;
 use super::{ADMINISTRATOR, ANY_VHOST, GUEST, JWT_USER_PREFIX};
 
@@ -261,6 +262,12 @@ impl Editor<'_> {
                 let message =
                     format!("the topic rules of user {name:?} are longer than {TOPIC_RULES_BYTES_MAX} bytes");
                 return Err(IdentityError::Invalid(message));
+            }
+            // A client may send back the rules that an earlier release has stored.
+            let stored = self.user(name)?.topic_rules.as_deref().unwrap_or_default();
+            for rule in rules.iter().filter(|rule| !stored.contains(rule)) {
+                TopicRule::parse_new(rule)
+                    .map_err(|reason| IdentityError::invalid("topic rule", rule, reason))?;
             }
             compile_rules(name, &[], rules, &self.configured.shared_rules)?;
         }

@@ -6,6 +6,7 @@
 //! change, each shard checks its connections against the new directory.
 
 mod account;
+pub(crate) mod anchors;
 mod change;
 mod configured;
 mod deletions;

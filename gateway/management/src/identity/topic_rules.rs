@@ -2,12 +2,15 @@
 //!
 //! The rules compile to ordinary permission patterns, so every protocol enforces them in the usual way.
 
+use framegate_adaptor_api::Warnings;
 use framegate_broker::{
     AMQ_TOPIC, Access, AccessRules, Name, NamePattern, Principal, TopicGrant, VhostGrant,
 };
 
 const USERNAME: &str = "{username}";
 const CLIENT_ID: &str = "{client_id}";
+/// A slash that is part of a word, where a plain one would be taken for the separator of MQTT.
+const SLASH: &str = "[/]";
 /// Unlike `.*`, this also matches line breaks, which must not get a name past a `deny`.
 const ANY_TEXT: &str = r"[\s\S]*";
 
@@ -28,8 +31,28 @@ pub struct TopicRule {
 }
 
 impl TopicRule {
+    /// Reads a rule that is not stored yet, and refuses one that is written for MQTT, Mosquitto or NATS. Such a rule
+    /// would match none of the topics that it seems to, and a `deny` would deny nothing.
+    pub fn parse_new(text: &str) -> Result<Self, String> {
+        let pattern = text.split_once(' ').map_or("", |(_, pattern)| pattern.trim_ascii());
+        for (foreign, variable) in [("%u", USERNAME), ("%c", CLIENT_ID)] {
+            if pattern.split(['.', '/']).any(|word| word.trim_ascii() == foreign) {
+                return Err(format!("{foreign} is not a variable here; write {variable}"));
+            }
+        }
+        let mut mistakes = Warnings::default();
+        mistakes.check_pattern(&pattern.replace(SLASH, "_"));
+        match mistakes.as_slice().first() {
+            Some(mistake) if pattern.contains('/') => {
+                Err(format!("{mistake}; write {SLASH} for a slash within a word"))
+            }
+            Some(mistake) => Err(mistake.clone()),
+            None => Ok(Self::parse(text)?),
+        }
+    }
+
     /// Reads `ACCESS PATTERN`, or `ACCESS` alone.
-    pub fn parse(text: &str) -> Result<Self, &'static str> {
+    pub(super) fn parse(text: &str) -> Result<Self, &'static str> {
         let (access, pattern) = match text.split_once(' ') {
             Some((access, pattern)) => (access, Some(pattern.trim_ascii())),
             None => (text, None),
@@ -50,7 +73,11 @@ impl TopicRule {
                 "must have a pattern such as sensors.*.room.#, with dots between words and # only at the end",
             );
         }
-        Ok(Self { text: text.to_owned(), effect, pattern: pattern.map(str::to_owned) })
+        Ok(Self {
+            text: text.to_owned(),
+            effect,
+            pattern: pattern.map(|pattern| pattern.replace(SLASH, "/")),
+        })
     }
 
     pub(super) fn text(&self) -> &str {

@@ -131,7 +131,9 @@ impl AuthSettings {
 fn parse_rules(rules: &[String], key: &str, origins: &Origins) -> Result<Vec<TopicRule>, ConfigError> {
     rules
         .iter()
-        .map(|rule| TopicRule::parse(rule).map_err(|detail| origins.error(key, format!("{rule:?}"), detail)))
+        .map(|rule| {
+            TopicRule::parse_new(rule).map_err(|detail| origins.error(key, format!("{rule:?}"), detail))
+        })
         .collect()
 }
 

@@ -74,13 +74,13 @@ struct Grants {
     /// Allow everything in the vhost.
     #[arg(long, conflicts_with_all = ["configure", "write", "read"])]
     all: bool,
-    /// Regular expression of the names to declare and delete, such as '^app\..*$'.
+    /// Regular expression of the whole names to declare and delete, such as 'app\..*'.
     #[arg(long, value_name = "PATTERN")]
     configure: Option<String>,
-    /// Regular expression of the names to publish to.
+    /// Regular expression of the whole names to publish to.
     #[arg(long, value_name = "PATTERN")]
     write: Option<String>,
-    /// Regular expression of the names to consume from.
+    /// Regular expression of the whole names to consume from.
     #[arg(long, value_name = "PATTERN")]
     read: Option<String>,
 }
@@ -163,10 +163,10 @@ enum TopicAction {
         user: String,
         /// Name of the exchange, such as amq.topic.
         exchange: String,
-        /// Regular expression of the routing keys to publish with; "" allows none.
+        /// Regular expression of the whole routing keys to publish with; "" allows none.
         #[arg(long, value_name = "PATTERN")]
         write: String,
-        /// Regular expression of the binding keys to bind with; "" allows none.
+        /// Regular expression of the whole binding keys to bind with; "" allows none.
         #[arg(long, value_name = "PATTERN")]
         read: String,
     },

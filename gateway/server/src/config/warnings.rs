@@ -4,7 +4,7 @@ use framegate_adaptor_api::Warnings;
 
 use super::sections::Config;
 
-/// Returns the warnings about permissions and topic patterns that match other names than they seem to.
+/// Returns the warnings about permissions that are written as topic patterns.
 pub(super) fn misleading_patterns(config: &Config) -> Vec<String> {
     let auth = &config.auth;
     let mut warnings = Warnings::default();
@@ -12,15 +12,11 @@ pub(super) fn misleading_patterns(config: &Config) -> Vec<String> {
     let tokens = auth.tokens.iter().map(|token| (&token.name, &token.permissions, &token.topic_permissions));
     for (name, permissions, topic_permissions) in users.chain(tokens) {
         for entry in permissions {
-            warnings.check_permissions(name, &[&entry.configure, &entry.write, &entry.read], false);
+            warnings.check_permissions(name, &[&entry.configure, &entry.write, &entry.read]);
         }
         for entry in topic_permissions {
-            warnings.check_permissions(name, &[&entry.write, &entry.read], false);
+            warnings.check_permissions(name, &[&entry.write, &entry.read]);
         }
-    }
-    let own_rules = auth.users.iter().filter_map(|user| user.topic_rules.as_ref()).flatten();
-    for rule in own_rules.chain(&auth.topic_rules) {
-        warnings.check_topic_rule(rule);
     }
     warnings.as_slice().to_vec()
 }

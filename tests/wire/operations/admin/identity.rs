@@ -22,9 +22,9 @@ fn user_is_created_granted_a_new_vhost_and_deleted() {
     // The request runs on shard 1, and shard 0 stores the user.
     let (status, user) = admin.call("PUT /users/ann?vhost=billing", &json!({"password": "ann-secret"}));
     assert_eq!((status, &user["source"], &user["has_password"]), (201, &json!("stored"), &json!(true)));
-    let patterns = json!({"configure": "^ann", "write": ".*", "read": "^ann"});
+    let patterns = json!({"configure": "^ann.*", "write": ".*", "read": "^ann.*"});
     admin.put("/users/ann/permissions?vhost=shop", patterns);
-    admin.put("/users/ann/topic-permissions/amq.topic?vhost=shop", json!({"write": "^eu", "read": ""}));
+    admin.put("/users/ann/topic-permissions/amq.topic?vhost=shop", json!({"write": "^eu.*", "read": ""}));
     let updated = admin.put("/users/ann", json!({"tags": ["monitoring"], "connections_max": 3}));
     assert_eq!([&updated["tags"], &updated["connections_max"]], [&json!(["monitoring"]), &json!(3)]);
 

@@ -260,11 +260,8 @@ fn likely_mistakes_are_accepted_with_one_warning() {
     let user =
         |settings: &str| format!("auth.users = [{{ name = 'ann', tags = ['management'], {settings} }}]");
     for (file, warning) in [
-        (user("password = 'p', permissions = [{ read = '^orders' }]"), r"'^orders\..*$'"),
-        (user("password = 'p', topic_permissions = [{ write = 'tele/.*' }]"), r"'^tele\..*$'"),
-        (user("password = 'p', topic_rules = ['deny tele/door', 'read #']"), "'tele.door'"),
-        (user("password = 'p', topic_rules = ['read home.%u.#']"), "write {username}"),
-        (user("password = 'p', topic_rules = []") + "\nauth.topic_rules = ['read tele/+']", "'tele.*'"),
+        (user("password = 'p', permissions = [{ read = 'orders.#' }]"), r"'^orders\..*$'"),
+        (user("password = 'p', topic_permissions = [{ write = 'tele/#' }]"), r"'^tele\..*$'"),
         (tls("http", &expired), "expired at 2020-12-31T23:59:59Z"),
         (tls("http", &valid), ""),
     ] {

@@ -91,17 +91,17 @@ fn a_stored_user_has_the_permissions_that_were_set() {
     assert_eq!(admin.json("users set-max-connections app 5")["connections_max"], 5);
     admin.fails("permissions set app", 2, "--all");
     admin.prints(
-        "permissions set app --vhost shop --configure ^orders --write ^orders",
-        "app shop ^orders ^orders \"\"",
+        "permissions set app --vhost shop --configure orders --write orders",
+        "app shop ^orders$ ^orders$ \"\"",
     );
     assert_eq!(admin.json("permissions list app --vhost /")["permissions"], json!([]));
-    admin.ok("topic-permissions set app amq.topic --vhost shop --write ^eu --read ^eu");
-    admin.prints("topic-permissions", "app shop amq.topic ^eu ^eu");
+    admin.ok("topic-permissions set app amq.topic --vhost shop --write eu --read eu");
+    admin.prints("topic-permissions", "app shop amq.topic ^eu$ ^eu$");
     admin.ok("topic-permissions clear app amq.topic --vhost shop");
 
     let app = admin.login("app", "second").env("FRAMEGATE_VHOST", "shop");
     app.ok("pub orders 1");
-    app.fails("pub invoices 1", 1, "403");
+    app.fails("pub payroll.orders 1", 1, "403");
     admin.ok("permissions clear app --vhost shop");
     app.fails("pub orders 1", 1, "403");
     admin.ok("users delete app");
@@ -178,10 +178,10 @@ fn a_misleading_pattern_is_stored_with_a_warning() {
     let gateway = Gateway::start_with(Options::default().config("auth.allow_anonymous = true"));
     let cli = Cli::new(&gateway);
     for (line, intended) in [
-        ("users add ann --no-password --write ^orders", r"'^orders\..*$'"),
+        ("users add ann --no-password --write orders.#", r"'^orders\..*$'"),
         ("tokens add app --read orders.*", r"'^orders\.[^.]+$'"),
         ("permissions add ann --configure orders.#", r"'^orders\..*$'"),
-        ("topic-permissions add ann amq.topic --write tele/.* --read .*", r"'^tele\..*$'"),
+        ("topic-permissions add ann amq.topic --write tele/# --read .*", r"'^tele\..*$'"),
         ("retained list tele/#", "'tele.#'"),
         ("retained add tele/plug ON", "'tele.plug'"),
         ("topics add tele/plug", "'tele.plug'"),
@@ -190,5 +190,5 @@ fn a_misleading_pattern_is_stored_with_a_warning() {
     ] {
         cli.fails(line, 0, intended);
     }
-    cli.prints("permissions show ann", "ann / orders.#");
+    cli.prints("permissions show ann", "ann / ^orders.#$");
 }

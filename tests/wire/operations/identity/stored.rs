@@ -134,7 +134,7 @@ fn changed_password_and_reduced_permission_close_connections() {
     gateway
         .admin()
         .authorization(ROOT)
-        .put("/users/ann/permissions", json!({"configure": "^ann", "write": ".*", "read": ".*"}));
+        .put("/users/ann/permissions", json!({"configure": "^ann.*", "write": ".*", "read": ".*"}));
     assert_closed(client, "the permissions were changed");
     log_in(&gateway, "ann", "second", "/").fails("QUEUE_DECLARE", json!({"name": "bob"}));
 }
