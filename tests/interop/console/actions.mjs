@@ -183,7 +183,7 @@ async function checkAdministration(ui, clients) {
   await check("a new token is shown once, and works until it is deleted", async () => {
     await ui.go("users?tab=tokens");
     await ui.button("New token").click();
-    await ui.fill({ Name: "dashboard" }, ui.dialog);
+    await ui.fill({ Name: "dashboard", Scopes: "read:vhost:/" }, ui.dialog);
     await ui.button("Create", ui.dialog).click();
     const headers = { authorization: `Bearer ${await ui.dialog.locator("pre").innerText()}` };
     const status = async () => (await fetch(`${clients.url}/admin/v1/whoami`, { headers })).status;

@@ -8,6 +8,7 @@ export const QUESTIONS = {
   "how to back up the data": "operations/data.md",
   "run behind nginx": "operations/proxies.md",
   "add a user with a password": "operations/security.md",
+  "scopes of a token": "operations/permissions.md",
   "show who is online": "guides/presence.md",
   "migrate from rabbitmq": "guides/rabbitmq.md",
   "run a job every night": "guides/jobs.md",

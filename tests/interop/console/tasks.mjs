@@ -134,7 +134,8 @@ export async function checkTasks(ui, clients) {
 
   await check("a new user can log in, with the permissions that were entered", async () => {
     await ui.navigate("Users");
-    await ui.act("New user", { Name: "shop", Password: "open sesame", "May configure": "^shop.*" });
+    const access = { "Grant access with": "permissions", "May configure": "^shop.*" };
+    await ui.act("New user", { Name: "shop", Password: "open sesame", ...access });
     await ui.expectRow("Permissions", { Vhost: "/", Configure: "^shop.*", Write: ".*" });
     await assert.rejects(ui.act("Grant access"), /already has permissions/);
     await ui.button("Cancel", ui.dialog).click();

@@ -92,9 +92,9 @@ await check("a page of another site cannot take a job from a server without cred
 await check("creating the first user ends anonymous access and logs the console in", async () => {
   await page.goto(anonymous.url);
   await anonymous.navigate("Users");
-  await anonymous.act("New user", { Name: "first", Password: "secret", Tags: "administrator" });
+  await anonymous.act("New user", { Name: "first", Password: "secret", Scopes: "tag:administrator read:vhost:/" });
   await page.reload();
-  await anonymous.expectRow("Permissions", { Vhost: "/" });
+  await anonymous.expectText("read:vhost:/", anonymous.card("Scopes"));
   await page.getByRole("button", { name: "Log out" }).click();
   await anonymous.button("Log in").waitFor();
 });

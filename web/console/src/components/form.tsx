@@ -18,7 +18,7 @@ export interface Field {
   max?: number;
   /** Shares a row with its neighbour. */
   half?: boolean;
-  /** Shows the field only after the user has chosen this value in the named select. */
+  /** Shows the field only while the named select has this value, by the user's choice or as its `initial`. */
   when?: [name: string, value: string];
 }
 
@@ -115,7 +115,8 @@ export function Fields({ fields }: { fields: Field[] }): JSX.Element {
   const onChange = ({ target }: Event) => {
     if (target instanceof HTMLSelectElement) setChosen({ ...chosen, [target.name]: target.value });
   };
-  const shown = fields.filter(({ when }) => !when || chosen[when[0]] === when[1]);
+  const valueOf = (name: string) => chosen[name] ?? fields.find((field) => field.name === name)?.initial;
+  const shown = fields.filter(({ when }) => !when || valueOf(when[0]) === when[1]);
   return (
     <div class="fields" onChange={onChange}>
       {shown.map((field) => (

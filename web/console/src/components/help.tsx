@@ -27,6 +27,7 @@ export const HELP = {
   routes: ["Routes", "docs/guides/routes.md"],
   schedules: ["Schedules", "docs/guides/jobs.md#schedules"],
   schemas: ["Schemas", "docs/guides/schemas.md"],
+  scopes: ["Scopes", "docs/operations/permissions.md#scopes"],
   sessions: ["MQTT sessions", "docs/protocols/mqtt.md#sessions"],
   subscribing: ["Subscribing over HTTP", "docs/protocols/subscriptions.md"],
   topics: ["Topics", "docs/guides/concepts.md#topics"],

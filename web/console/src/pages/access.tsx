@@ -29,6 +29,20 @@ export const tagsOf = (values: Values): string[] =>
     .split(/[\s,]+/)
     .filter(Boolean);
 
+/** Scopes or topic rules, one on each line. */
+export function Lines({ lines = [] }: { lines?: string[] }): JSX.Element {
+  return <code class="lines">{lines.join("\n")}</code>;
+}
+
+export function scopesField(scopes: string[] = []): Field {
+  const hint =
+    "One on each line, such as read:topic:orders.# or write:queue:emails. Append @VHOST for a vhost other than /. " +
+    "For full access, enter configure:vhost:* write:vhost:* read:vhost:*";
+  return { name: "scopes", label: "Scopes", type: "textarea", initial: scopes.join("\n"), hint };
+}
+
+export const scopesOf = (values: Values): string[] => values.text("scopes").split(/\s+/).filter(Boolean);
+
 /** The patterns of a permission, and for a new one its vhost. */
 export function permissionFields(existing?: Permission): Field[] {
   const vhostField: Field[] = existing
@@ -53,5 +67,21 @@ export function permissionOf(values: Values, existing?: Permission): Omit<Permis
   };
 }
 
-export const PATTERN_HELP =
-  "Permissions are regular expressions over the names of queues, exchanges and topics.";
+/** The access of a new user or token, which has either scopes or permissions. */
+export function accessFields(): Field[] {
+  const options: Field["options"] = [
+    ["scopes", "Scopes"],
+    ["permissions", "Regular expressions, as in RabbitMQ"],
+  ];
+  return [
+    { name: "access", label: "Grant access with", options, initial: "scopes" },
+    { ...scopesField(), required: true, when: ["access", "scopes"] },
+    ...permissionFields().map((field): Field => ({ ...field, when: ["access", "permissions"] })),
+  ];
+}
+
+export function accessOf(values: Values): { scopes: string[] } | { permissions: Omit<Permission, "user">[] } {
+  return values.text("access") === "scopes"
+    ? { scopes: scopesOf(values) }
+    : { permissions: [permissionOf(values)] };
+}

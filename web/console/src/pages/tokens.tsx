@@ -5,7 +5,7 @@ import { type Action, actionColumn } from "../components/action";
 import { deletion } from "../components/common-actions";
 import type { ListProps } from "../components/table";
 import { time } from "../lib/format";
-import { PATTERN_HELP, permissionFields, permissionOf, Tags, tagsField, tagsOf } from "./access";
+import { accessFields, accessOf, Lines, Tags, tagsField, tagsOf } from "./access";
 
 const DAY_MS = 86_400_000;
 
@@ -13,20 +13,19 @@ export const addingToken = (): Action => ({
   label: "New token",
   tone: "primary",
   title: "New token",
-  description: PATTERN_HELP,
   submit: "Create",
   fields: [
     { name: "name", label: "Name", required: true, half: true },
     { name: "days", label: "Valid for (days)", type: "number", min: 1, placeholder: "Unlimited", half: true },
     tagsField(),
-    ...permissionFields(),
+    ...accessFields(),
   ],
   async run(values) {
     const days = values.number("days");
     const body = {
       name: values.text("name"),
       tags: tagsOf(values),
-      permissions: [permissionOf(values)],
+      ...accessOf(values),
       expires_in_ms: days && days * DAY_MS,
     };
     const { token } = await admin<{ token: string }>("POST", "tokens", { body });
@@ -44,10 +43,15 @@ export const TOKEN_LIST: ListProps<Token> = {
     { title: "Name", kind: "name", sort: "name", cell: ({ name }) => name },
     { title: "Tags", kind: "text", cell: (token) => <Tags entry={token} /> },
     {
-      title: "Vhosts",
+      title: "Access",
       kind: "text",
       secondary: true,
-      cell: ({ permissions }) => permissions.map(({ vhost }) => vhost).join(", "),
+      cell: ({ scopes, permissions }) =>
+        permissions.length > 0 ? (
+          `Permissions in ${permissions.map(({ vhost }) => vhost).join(", ")}`
+        ) : (
+          <Lines lines={scopes} />
+        ),
     },
     {
       title: "Expires",

@@ -9,10 +9,22 @@ import { deletion, refuseExisting } from "../components/common-actions";
 import { HELP } from "../components/help";
 import { Card, DetailPage, Facts, Page, Tabs, useTab } from "../components/layout";
 import { Link } from "../components/links";
+import { Empty } from "../components/states";
 import { type Column, List, SubList } from "../components/table";
 import { count, NONE, yesNo } from "../lib/format";
 import { href, navigate } from "../lib/router";
-import { PATTERN_HELP, permissionFields, permissionOf, Tags, tagsField, tagsOf } from "./access";
+import {
+  accessFields,
+  accessOf,
+  Lines,
+  permissionFields,
+  permissionOf,
+  scopesField,
+  scopesOf,
+  Tags,
+  tagsField,
+  tagsOf,
+} from "./access";
 import { addingToken, TOKEN_LIST } from "./tokens";
 import { addingVhost, VHOST_LIST } from "./vhosts";
 
@@ -21,16 +33,17 @@ const limit = (value: number | null): string => (value === null ? "Unlimited" : 
 const COLUMNS: Column<User>[] = [
   { title: "Name", kind: "name", sort: "name", cell: ({ name }) => <Link to={["users", name]} /> },
   { title: "Tags", kind: "text", cell: (user) => <Tags entry={user} /> },
+  { title: "Scopes", kind: "text", secondary: true, cell: ({ scopes }) => <Lines lines={scopes} /> },
   { title: "Password", secondary: true, cell: (user) => yesNo(user.has_password) },
   { title: "Connections", secondary: true, cell: (user) => limit(user.connections_max) },
 ];
 
 /** Saves a user. The session continues if that changes its own password, or ends anonymous access. */
-async function save(name: string, body: { password?: string; tags: string[] }): Promise<void> {
+async function save(name: string, body: { password?: string; tags: string[]; scopes?: string[] }): Promise<void> {
   const put = () => admin<void>("PUT", path`users/${name}`, { body });
   const [current, header] = [session.value, authorization()];
   const isOwn = current.state === "in" && current.identity.name === name && header?.startsWith("Basic ");
-  const isFirst = !header && body.tags.includes("administrator");
+  const isFirst = !header && (body.tags.includes("administrator") || body.scopes?.includes("tag:administrator"));
   return body.password && (isOwn || isFirst) ? replaceLogin(basic(name, body.password), put) : put();
 }
 
@@ -38,20 +51,19 @@ const addingUser = (): Action => ({
   label: "New user",
   tone: "primary",
   title: "New user",
-  description: PATTERN_HELP,
   submit: "Create",
   fields: [
     { name: "name", label: "Name", required: true, half: true },
     { name: "password", label: "Password", type: "password", required: true, half: true },
     tagsField(),
-    ...permissionFields(),
+    ...accessFields(),
   ],
   async run(values) {
     const name = values.text("name");
     const body = {
       password: values.text("password"),
       tags: tagsOf(values),
-      permissions: [permissionOf(values)],
+      ...accessOf(values),
     };
     await refuseExisting(name, path`users/${name}`);
     await save(name, body);
@@ -123,7 +135,8 @@ function granting(user: string, existing?: Permission): Action {
   return {
     label: existing ? "Change" : "Grant access",
     title: existing ? `Permissions in “${existing.vhost}”` : "Grant access to a vhost",
-    description: PATTERN_HELP,
+    description:
+      "Each is a regular expression. A new or changed one must match the whole name of a queue, exchange or topic.",
     submit: "Save",
     fields: permissionFields(existing),
     async run(values) {
@@ -199,6 +212,61 @@ function Permissions({ user }: { user: User }): JSX.Element {
   );
 }
 
+function changingScopes({ name, scopes }: User): Action {
+  return {
+    label: scopes ? "Change scopes" : "Add scopes",
+    title: `Scopes of “${name}”`,
+    description: "Removing a scope closes the user's connections to its vhost.",
+    submit: "Save",
+    fields: [scopesField(scopes)],
+    async run(values) {
+      await admin("PUT", path`users/${name}`, { body: { scopes: scopesOf(values) } });
+      return "Saved the scopes.";
+    },
+  };
+}
+
+function Scopes({ user }: { user: User }): JSX.Element {
+  const changing = user.source === "stored" && <ActionButton action={changingScopes(user)} small />;
+  return (
+    <Card title="Scopes" actions={changing}>
+      {user.scopes ? (
+        <p class="card-body">
+          <Lines lines={user.scopes} />
+        </p>
+      ) : (
+        <Empty title="No scopes" help={HELP.scopes}>
+          Give the user either scopes or permissions.
+        </Empty>
+      )}
+    </Card>
+  );
+}
+
+/** Offers scopes only while the user has no permissions of either kind. */
+function PermissionsOrScopes({ user }: { user: User }): JSX.Element {
+  const params = { user: user.name, vhost: null, max: 1 };
+  const permissions = useResource<{ total: number }>("permissions", params);
+  const topicPermissions = useResource<{ total: number }>("topic-permissions", params);
+  return (
+    <>
+      {permissions.data?.total === 0 && topicPermissions.data?.total === 0 && <Scopes user={user} />}
+      <Permissions user={user} />
+    </>
+  );
+}
+
+/** Scopes, topic rules and permissions cannot be combined, so this shows only the kind that the user has. */
+function Access({ user }: { user: User }): JSX.Element {
+  if (user.scopes) return <Scopes user={user} />;
+  if (!user.topic_rules && !user.own_topic_rules) return <PermissionsOrScopes user={user} />;
+  return (
+    <Card title="Topic rules">
+      <p class="card-body">{user.topic_rules ? <Lines lines={user.topic_rules} /> : "None"}</p>
+    </Card>
+  );
+}
+
 export function UserPage({ name }: { name: string }): JSX.Element {
   const deleting = deletion({
     noun: "user",
@@ -217,7 +285,7 @@ export function UserPage({ name }: { name: string }): JSX.Element {
     >
       {(user) => (
         <>
-          <Permissions user={user} />
+          <Access user={user} />
           <Card title="Settings">
             <Facts
               items={[
