@@ -91,12 +91,36 @@ fn login_that_may_not_read_all_subscriptions_gets_a_session_beside_the_anonymous
         let mut online = device.resume(&gateway);
         assert_eq!([online.take().topic, online.take().topic], ["bob/orders/2", "bob/news"]);
         client.ping();
+        online.disconnect();
         let sessions = gateway.admin().token("root").get("/sessions");
         assert_eq!(column(&sessions["sessions"], "id"), json!(["d", "d (jwt:eve)", "silent"]));
 
         let successor = jwt("ann", "subscribe:topic:bob.news subscribe:topic:bob.orders.#", 3600.0);
-        device.clone().with_login("", &successor).resume(&gateway);
+        let successor = device.clone().with_login("", &successor);
+        let adopted = wait_until("the device's claim to end", || successor.try_open(&gateway).ok());
+        assert!(adopted.connack.session_present);
         page.resume(&gateway);
+    }
+}
+
+#[test]
+fn user_with_topic_rules_adopts_an_anonymous_session_only_if_they_cover_its_wildcards() {
+    let cases = [
+        ("own", "'read cmd.{client_id}.#'", true),
+        ("wide", "'read cmd.#'", true),
+        ("shallow", "'read cmd.shallow', 'read cmd.shallow.*'", false),
+        ("denied", "'deny cmd.denied.secret', 'read cmd.#'", false),
+    ];
+    let gateway = start("");
+    let mut config = USERS.to_owned();
+    for (id, rules, _) in cases {
+        subscriber(&gateway, &v3(id).stored(), &format!("cmd/{id}/#"), 1).disconnect();
+        config += &format!("\n[[auth.users]]\nname = '{id}'\npassword = '{id}'\ntopic_rules = [{rules}]\n");
+    }
+    let gateway = restart(gateway, &config);
+    for (id, _, is_adopted) in cases {
+        let client = v3(id).stored().with_login(id, id).open(&gateway);
+        assert_eq!(client.connack.session_present, is_adopted, "{id}");
     }
 }
 

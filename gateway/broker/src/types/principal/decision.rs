@@ -24,6 +24,10 @@ fn allow_if(is_allowed: bool, access: Access, kind: Kind, name: &str) -> Decisio
     if is_allowed { Ok(()) } else { Err(Refusal(access, kind, name)) }
 }
 
+fn has_no_deny(topic_rules: &[String]) -> bool {
+    !topic_rules.iter().any(|rule| rule.starts_with("deny"))
+}
+
 fn exchange_name(name: &str) -> &str {
     if name.is_empty() { DEFAULT_EXCHANGE } else { name }
 }
@@ -209,6 +213,14 @@ impl Principal {
                     may(Receive(Some(pattern)))
                 };
                 allow_if(is_allowed, Read, Kind::Topic, pattern)
+            }
+            // Without a `deny`, only a wildcard of the rules can match a wildcard that is taken as a word.
+            ReceiveAll(pattern) if self.topic_rules().is_some_and(has_no_deny) => {
+                let shortest = pattern.strip_suffix(".#").unwrap_or(pattern);
+                let long = pattern.replace('#', &["#"; 64].join("."));
+                let keys = [shortest, pattern, long.as_str()];
+                let is_covered = keys.into_iter().all(|key| self.may(Receive(Some(key)), vhost));
+                allow_if(is_covered, Read, Kind::Topic, pattern)
             }
             // The last case is the rule for a binding, whose messages are not checked either.
             ReceiveAll(pattern) => require(Receive((!pattern.contains(['*', '#'])).then_some(pattern)))
