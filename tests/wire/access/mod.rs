@@ -3,6 +3,7 @@
 mod a2a_limits;
 mod a2a_queues;
 mod a2a_tasks;
+mod account_scopes;
 mod ack_ids;
 mod before_login;
 mod browser_scopes;

@@ -10,7 +10,7 @@ pub(super) const DEFAULT_VHOST: Vhost = "/";
 pub(super) const VHOSTS: [Vhost; 2] = [DEFAULT_VHOST, "other"];
 /// The topics that exist in each vhost.
 pub(super) const TOPICS: [Topic; 3] = ["a", "b", "c"];
-/// The topic that the backend consumes. The scopes of a JWT allow publishing to it, unless it has only a tag.
+/// The topic that the backend consumes. Every login with scopes may publish to it, unless it has only a tag.
 pub(super) const MODERATED: Topic = "rooms.one";
 
 /// The kind of the logins that the login service decides.
@@ -49,12 +49,24 @@ impl Protocol {
 /// The permissions of an account in one vhost.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Grant {
-    /// The pattern `.*`.
+    /// The pattern `.*`, or scopes for every topic.
     Everything,
     Topics {
         read: Topics,
         write: Topics,
     },
+}
+
+impl Grant {
+    pub(super) fn includes(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Everything, _) => true,
+            (Self::Topics { .. }, Self::Everything) => false,
+            (Self::Topics { read, write }, Self::Topics { read: other_read, write: other_write }) => {
+                read.is_superset(other_read) && write.is_superset(other_write)
+            }
+        }
+    }
 }
 
 /// The users and tokens that the server knows by name.
@@ -68,16 +80,25 @@ pub(super) enum Account {
     Certificate,
     /// The `anonymous_user` of the MQTT, STOMP and raw TCP listeners.
     AnonymousUser,
+    // These have scopes in place of permissions.
+    StoredServiceUser,
+    StoredBrowserToken,
+    FileBrowserUser,
+    FileServiceToken,
 }
 
 impl Account {
-    pub(super) const ALL: [Self; 6] = [
+    pub(super) const ALL: [Self; 10] = [
         Self::StoredUser,
         Self::StoredToken,
         Self::FileUser,
         Self::FileToken,
         Self::Certificate,
         Self::AnonymousUser,
+        Self::StoredServiceUser,
+        Self::StoredBrowserToken,
+        Self::FileBrowserUser,
+        Self::FileServiceToken,
     ];
 
     pub(super) fn name(self) -> String {
@@ -85,11 +106,26 @@ impl Account {
     }
 
     pub(super) fn is_stored(self) -> bool {
-        matches!(self, Self::StoredUser | Self::StoredToken)
+        matches!(
+            self,
+            Self::StoredUser | Self::StoredToken | Self::StoredServiceUser | Self::StoredBrowserToken
+        )
     }
 
     pub(super) fn is_token(self) -> bool {
-        matches!(self, Self::StoredToken | Self::FileToken)
+        matches!(
+            self,
+            Self::StoredToken | Self::FileToken | Self::StoredBrowserToken | Self::FileServiceToken
+        )
+    }
+
+    /// Returns the kind of the account's scopes, or `None` if it has permissions.
+    pub(super) fn scopes(self) -> Option<Scopes> {
+        match self {
+            Self::StoredServiceUser | Self::FileServiceToken => Some(Scopes::Service),
+            Self::StoredBrowserToken | Self::FileBrowserUser => Some(Scopes::Browser),
+            _ => None,
+        }
     }
 
     pub(super) fn has_secret(self) -> bool {
@@ -105,7 +141,7 @@ pub(super) struct Definition {
     pub(super) grants: BTreeMap<Vhost, Grant>,
 }
 
-/// The kinds of scope in a JWT.
+/// The kinds of scope.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Scopes {
     /// `read:topic:` and `write:topic:`.
@@ -174,6 +210,10 @@ impl Login {
             Self::Jwt(jwt) => Some(jwt),
             Self::Account { .. } | Self::AnonymousReader => None,
         }
+    }
+
+    pub(super) fn scopes(&self) -> Option<Scopes> {
+        self.account().map_or_else(|| self.jwt().map(|jwt| jwt.scopes), Account::scopes)
     }
 
     pub(super) fn kind(&self) -> String {

@@ -2,7 +2,7 @@
 //!
 //! It does no I/O, and shares no code with the server.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::logins::{
     Account, DEFAULT_VHOST, Definition, Grant, IssuedAt, Jwt, Login, Protocol, Scopes, Topic, Topics, VHOSTS,
@@ -55,7 +55,7 @@ pub(super) enum Session {
     Resumed,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Owner {
     Anonymous,
     Account(Account),
@@ -112,7 +112,7 @@ impl Rights {
 
     fn may_publish(&self, login: &Login, target: Target) -> bool {
         // An AMQP user needs `write` on the exchange, whereas a topic's scope applies on every protocol.
-        let needs_exchange = target.protocol.is_amqp() && login.jwt().is_none();
+        let needs_exchange = target.protocol.is_amqp() && login.scopes().is_none();
         self.grants.get(target.vhost).is_some_and(|grant| match grant {
             Grant::Everything => true,
             Grant::Topics { write, .. } => write.contains(target.topic) && !needs_exchange,
@@ -129,6 +129,8 @@ pub(super) struct Model {
     pub(super) public: Topics,
     /// The stored MQTT sessions of the default vhost.
     pub(super) sessions: BTreeMap<usize, Owner>,
+    /// The sessions that logins have beside an anonymous one of the same number.
+    separate_sessions: BTreeSet<(usize, Owner)>,
     revocations: Vec<Revocation>,
 }
 
@@ -136,7 +138,15 @@ impl Model {
     pub(super) fn new(accounts: BTreeMap<Account, Definition>, public: Topics) -> Self {
         let mut logins = vec![Login::AnonymousReader];
         logins.extend(accounts.iter().map(|(&account, it)| Login::Account { account, secret: it.secret }));
-        Self { logins, accounts, keys: vec![0], public, sessions: BTreeMap::new(), revocations: Vec::new() }
+        Self {
+            logins,
+            accounts,
+            keys: vec![0],
+            public,
+            sessions: BTreeMap::new(),
+            separate_sessions: BTreeSet::new(),
+            revocations: Vec::new(),
+        }
     }
 
     pub(super) fn tokens_signed(&self) -> usize {
@@ -162,6 +172,7 @@ impl Model {
                 // The sessions of an account that has left the file stay, without a living owner.
                 if account.is_stored() {
                     self.sessions.retain(|_, owner| *owner != Owner::Account(*account));
+                    self.separate_sessions.retain(|(_, owner)| *owner != Owner::Account(*account));
                 }
             }
             Step::Sign(tokens) => self.logins.extend(tokens.iter().cloned().map(Login::Jwt)),
@@ -175,11 +186,15 @@ impl Model {
             }
             Step::SetKeys(keys) => self.keys.clone_from(keys),
             Step::SetPublicTopics(topics) => self.public.clone_from(topics),
-            Step::OpenSession(login, id) => {
-                if self.open_session(login, *id).is_ok() {
+            Step::OpenSession(login, id) => match self.open_session(login, *id) {
+                Ok(_) if self.is_separate(login, *id) => {
+                    self.separate_sessions.insert((*id, Owner::of(login)));
+                }
+                Ok(_) => {
                     self.sessions.insert(*id, Owner::of(login));
                 }
-            }
+                Err(_) => {}
+            },
             Step::ReloadInvalidFile
             | Step::Restart
             | Step::Kill
@@ -243,7 +258,7 @@ impl Model {
     pub(super) fn outcome(&self, login: &Login, action: Action) -> Outcome {
         let rights = self.rights(login)?;
         let is_anonymous = *login == Login::AnonymousReader;
-        let is_browser = login.jwt().is_some_and(|jwt| jwt.scopes == Scopes::Browser);
+        let is_browser = login.scopes() == Some(Scopes::Browser);
         let is_allowed = match action {
             Action::Publish(target) => rights.may_publish(login, target),
             Action::Subscribe(target) => rights.may_subscribe(target),
@@ -265,8 +280,13 @@ impl Model {
         let [at_login, old] = [opened, before].map(|it| it.rights(login).expect("the login was valid"));
         let grant = new.grants.get(target.vhost);
         let ends = |held: &Rights| {
-            let has_other_grant = grant != held.grants.get(target.vhost) && grant != Some(&Grant::Everything);
-            has_other_grant || (held.is_administrator && !new.is_administrator)
+            let held_grant = held.grants.get(target.vhost);
+            // The server can compare scopes, but not regular expressions.
+            let is_wider = match login.scopes() {
+                Some(_) => grant.zip(held_grant).is_some_and(|(grant, held)| grant.includes(held)),
+                None => grant == Some(&Grant::Everything),
+            };
+            (grant != held_grant && !is_wider) || (held.is_administrator && !new.is_administrator)
         };
         let has_lost_public_topic = login.account().is_none() && !self.public.is_superset(&before.public);
         if ends(&at_login) || !new.may_subscribe(target) {
@@ -283,6 +303,10 @@ impl Model {
     /// vhost.
     pub(super) fn open_session(&self, login: &Login, id: usize) -> Outcome<Session> {
         self.rights(login)?;
+        if self.is_separate(login, id) {
+            let exists = self.separate_sessions.contains(&(id, Owner::of(login)));
+            return Ok(if exists { Session::Resumed } else { Session::New });
+        }
         match self.sessions.get(&id) {
             None => Ok(Session::New),
             Some(owner) if *owner == Owner::of(login) || *owner == Owner::Anonymous => Ok(Session::Resumed),
@@ -290,9 +314,15 @@ impl Model {
             Some(_) => Err(Denial::Forbidden),
         }
     }
+
+    /// The model's sessions have no subscriptions, so only a trusted login takes over an anonymous one.
+    fn is_separate(&self, login: &Login, id: usize) -> bool {
+        self.separate_sessions.contains(&(id, Owner::of(login)))
+            || (login.scopes() == Some(Scopes::Browser) && self.sessions.get(&id) == Some(&Owner::Anonymous))
+    }
 }
 
 /// Returns whether the backend's consumers skip a login's message once its lifetime is over.
 pub(super) fn lifetime_applies(login: &Login) -> bool {
-    login.jwt().is_none_or(|jwt| !matches!(jwt.scopes, Scopes::Browser | Scopes::Mixed))
+    !matches!(login.scopes(), Some(Scopes::Browser | Scopes::Mixed))
 }

@@ -16,18 +16,26 @@ pub(super) const ALL: &[fn(&mut Driver)] = &[
     |driver| rotate(driver, Account::StoredToken),
     |driver| rotate(driver, Account::FileUser),
     |driver| rotate(driver, Account::FileToken),
+    |driver| rotate(driver, Account::StoredBrowserToken),
     |driver| change_grant(driver, Account::StoredUser),
     |driver| change_grant(driver, Account::FileUser),
     |driver| change_grant(driver, Account::FileToken),
     |driver| change_grant(driver, Account::Certificate),
     |driver| change_grant(driver, Account::AnonymousUser),
+    |driver| change_grant(driver, Account::StoredServiceUser),
+    |driver| change_grant(driver, Account::FileBrowserUser),
+    |driver| change_grant(driver, Account::FileServiceToken),
     |driver| demote(driver, Account::StoredUser),
+    |driver| demote(driver, Account::StoredServiceUser),
     |driver| demote(driver, Account::FileToken),
     |driver| delete(driver, Account::StoredUser),
     |driver| delete(driver, Account::StoredToken),
     |driver| delete(driver, Account::FileUser),
     |driver| delete(driver, Account::FileToken),
     |driver| delete(driver, Account::Certificate),
+    |driver| delete(driver, Account::StoredServiceUser),
+    |driver| delete(driver, Account::StoredBrowserToken),
+    |driver| delete(driver, Account::FileBrowserUser),
     revoke_everywhere,
     |driver| revoke(driver, Revoker::Moderator),
     |driver| {
@@ -42,6 +50,7 @@ pub(super) const ALL: &[fn(&mut Driver)] = &[
     |driver| driver.take(Step::Restart),
     |driver| driver.take(Step::Kill),
     give_anonymous_devices_logins,
+    visit_an_anonymous_session_as_a_browser,
     visit_sessions,
     visit_sessions,
     fill_sessions,
@@ -68,7 +77,7 @@ fn definition(rng: &mut StdRng, account: Account, secret: usize) -> Definition {
     let vhosts = if account.has_secret() && rng.random_bool(0.7) { &VHOSTS[..] } else { &[DEFAULT_VHOST] };
     Definition {
         secret: if account.has_secret() { secret } else { 0 },
-        is_administrator: account.has_secret() && rng.random(),
+        is_administrator: account.has_secret() && account.scopes() != Some(Scopes::Browser) && rng.random(),
         grants: vhosts.iter().map(|vhost| (*vhost, grant(rng, 2))).collect(),
     }
 }
@@ -83,10 +92,10 @@ fn login_of(driver: &mut Driver, account: Account) -> Login {
     Login::Account { account, secret: driver.model.accounts[&account].secret }
 }
 
-/// Returns the login of a random account that is not anonymous.
+/// Returns the login of a random account that the server trusts.
 fn any_account(driver: &mut Driver) -> Login {
-    let accounts = Account::ALL.into_iter().filter(|account| *account != Account::AnonymousUser);
-    let account = accounts.choose(&mut driver.rng).expect("an account");
+    let is_trusted = |it: &Account| *it != Account::AnonymousUser && it.scopes() != Some(Scopes::Browser);
+    let account = Account::ALL.into_iter().filter(is_trusted).choose(&mut driver.rng).expect("an account");
     login_of(driver, account)
 }
 
@@ -255,6 +264,16 @@ fn give_anonymous_devices_logins(driver: &mut Driver) {
     }
 }
 
+/// A browser and an anonymous device use the same client id in turn, and each keeps a session of its own.
+fn visit_an_anonymous_session_as_a_browser(driver: &mut Driver) {
+    let anonymous = login_of(driver, Account::AnonymousUser);
+    let browser = login_of(driver, Account::StoredBrowserToken);
+    let session = new_session(driver, &anonymous);
+    for login in [&browser, &anonymous, &browser] {
+        driver.take(Step::OpenSession(login.clone(), session));
+    }
+}
+
 /// Asks for the sessions that earlier scenarios have left, as a stranger and as the owner.
 fn visit_sessions(driver: &mut Driver) {
     let login = sign_for_default_vhost(driver).choose(&mut driver.rng).expect("a token").clone();
@@ -273,13 +292,15 @@ fn visit_sessions(driver: &mut Driver) {
 fn fill_sessions(driver: &mut Driver) {
     let is_browser = |login: &Login| login.jwt().is_some_and(|jwt| jwt.scopes == Scopes::Browser);
     let browser = sign_for_default_vhost(driver).into_iter().find(is_browser).expect("a browser");
-    for untrusted in [browser, login_of(driver, Account::AnonymousUser)] {
+    let accounts = [Account::AnonymousUser, Account::StoredBrowserToken].map(|it| login_of(driver, it));
+    for untrusted in accounts.into_iter().chain([browser]) {
         let device = any_account(driver);
         driver.take(Step::FillSessions { untrusted, device });
     }
 }
 
 fn publish_expiring(driver: &mut Driver) {
-    let logins = sign_for_default_vhost(driver);
+    let mut logins = sign_for_default_vhost(driver);
+    logins.extend([Account::StoredServiceUser, Account::FileBrowserUser].map(|it| login_of(driver, it)));
     driver.take(Step::PublishExpiring(logins));
 }

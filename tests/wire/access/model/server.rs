@@ -58,7 +58,7 @@ pub(super) struct Server {
     settings: String,
     authority: Authority,
     certificate: CertificateFiles,
-    /// The secrets that the server has generated for the stored token, by their number.
+    /// The secrets that the server has generated for the stored tokens, by their number.
     stored_tokens: BTreeMap<usize, String>,
     /// The signed tokens, by their serial number.
     jwts: Vec<String>,
@@ -140,11 +140,11 @@ impl Server {
             Login::Account { account, secret } => match account {
                 Account::AnonymousUser => Credentials::None,
                 Account::Certificate => Credentials::Certificate,
-                Account::StoredToken => Credentials::Token(self.stored_tokens[&secret].clone()),
-                Account::FileToken => Credentials::Token(secret_of(account, secret)),
-                Account::StoredUser | Account::FileUser => {
+                _ if !account.is_token() => {
                     Credentials::Password { user: account.name(), password: secret_of(account, secret) }
                 }
+                _ if account.is_stored() => Credentials::Token(self.stored_tokens[&secret].clone()),
+                _ => Credentials::Token(secret_of(account, secret)),
             },
         }
     }
@@ -157,9 +157,9 @@ impl Server {
             | Step::SetGrant(account, ..)
             | Step::SetAdministrator(account, _)
             | Step::Delete(account) => match account {
-                Account::StoredUser => self.change_stored_user(step),
-                Account::StoredToken => self.change_stored_token(step),
-                _ => self.reload(after),
+                _ if !account.is_stored() => self.reload(after),
+                _ if account.is_token() => self.change_stored_token(*account, step),
+                _ => self.change_stored_user(*account, step, after),
             },
             Step::SetKeys(_) | Step::SetPublicTopics(_) => self.reload(after),
             Step::Sign(tokens) => tokens.iter().for_each(|jwt| self.issue(jwt)),
@@ -195,17 +195,19 @@ impl Server {
         self.jwts.push(secret);
     }
 
-    fn change_stored_user(&self, step: &Step) {
-        let route = "/admin/v1/users/StoredUser";
-        let password = |secret| secret_of(Account::StoredUser, secret);
+    fn change_stored_user(&self, account: Account, step: &Step, after: &Model) {
+        let route = format!("/admin/v1/users/{}", account.name());
         let changes = match step {
-            Step::Create(_, definition) => json!({
-                "password": password(definition.secret),
-                "tags": tags(definition.is_administrator),
-                "permissions": permissions(definition),
-            }),
-            Step::Rotate(_, secret) => json!({"password": password(*secret)}),
-            Step::SetGrant(_, vhost, grant) => json!({"permissions": [permission(vhost, grant)]}),
+            Step::Create(_, definition) => {
+                let mut user = rights(account, definition);
+                user["password"] = secret_of(account, definition.secret).into();
+                user
+            }
+            Step::Rotate(_, secret) => json!({"password": secret_of(account, *secret)}),
+            Step::SetGrant(_, vhost, grant) => match account.scopes() {
+                Some(kind) => json!({"scopes": account_scopes(kind, &after.accounts[&account])}),
+                None => json!({"permissions": [permission(vhost, grant)]}),
+            },
             Step::SetAdministrator(_, has_tag) => json!({"tags": tags(*has_tag)}),
             _ => Value::Null,
         };
@@ -213,22 +215,18 @@ impl Server {
         self.gateway().http().token("root").ok(&format!("{method} {route}"), &changes);
     }
 
-    fn change_stored_token(&mut self, step: &Step) {
+    fn change_stored_token(&mut self, account: Account, step: &Step) {
+        let admin = self.gateway().admin().token("root");
+        let path = format!("/tokens/{}", account.name());
         let (secret, reply) = match step {
-            Step::Create(account, definition) => {
-                let token = json!({
-                    "name": account.name(),
-                    "tags": tags(definition.is_administrator),
-                    "permissions": permissions(definition),
-                });
-                (definition.secret, self.gateway().admin().token("root").ok("POST /tokens", &token))
+            Step::Create(_, definition) => {
+                let mut token = rights(account, definition);
+                token["name"] = account.name().into();
+                (definition.secret, admin.ok("POST /tokens", &token))
             }
-            Step::Rotate(_, secret) => (
-                *secret,
-                self.gateway().admin().token("root").post("/tokens/StoredToken/rotate", Value::Null),
-            ),
+            Step::Rotate(_, secret) => (*secret, admin.post(&format!("{path}/rotate"), Value::Null)),
             Step::Delete(_) => {
-                self.gateway().admin().token("root").delete("/tokens/StoredToken");
+                admin.delete(&path);
                 return;
             }
             _ => panic!("the admin API cannot change the rights of a token"),
@@ -298,6 +296,29 @@ fn permissions(definition: &Definition) -> Vec<Value> {
     definition.grants.iter().map(|(vhost, grant)| permission(vhost, grant)).collect()
 }
 
+fn account_scopes(kind: Scopes, definition: &Definition) -> Vec<String> {
+    let [read, write] = if kind == Scopes::Browser { ["subscribe", "publish"] } else { ["read", "write"] };
+    let mut scopes = vec![format!("{write}:topic:{MODERATED}")];
+    for (vhost, grant) in &definition.grants {
+        let [readable, writable] = match grant {
+            Grant::Everything => [&Topics::from(["#"]); 2].map(Topics::clone),
+            Grant::Topics { read, write } => [read, write].map(Topics::clone),
+        };
+        scopes.extend(readable.iter().map(|topic| format!("{read}:topic:{topic}@{vhost}")));
+        scopes.extend(writable.iter().map(|topic| format!("{write}:topic:{topic}@{vhost}")));
+    }
+    scopes
+}
+
+/// Returns the members that give a stored account its rights.
+fn rights(account: Account, definition: &Definition) -> Value {
+    let tags = tags(definition.is_administrator);
+    match account.scopes() {
+        Some(kind) => json!({"tags": tags, "scopes": account_scopes(kind, definition)}),
+        None => json!({"tags": tags, "permissions": permissions(definition)}),
+    }
+}
+
 fn configuration(settings: &str, model: &Model) -> String {
     let mut text = format!(
         "{settings}[auth]\nanonymous_read = {:?}\n[auth.jwt]\nissuer = 'test'\naudience = 'framegate'\n",
@@ -322,6 +343,9 @@ fn account_table(account: Account, definition: &Definition) -> String {
         format!("[[auth.{table}]]\nname = '{name}'\ntags = {:?}\n", tags(definition.is_administrator));
     if account.has_secret() {
         text += &format!("{secret_key} = '{}'\n", secret_of(account, definition.secret));
+    }
+    if let Some(kind) = account.scopes() {
+        return format!("{text}scopes = {:?}\n", account_scopes(kind, definition));
     }
     for permission in permissions(definition) {
         text += &format!("[[auth.{table}.permissions]]\n");
