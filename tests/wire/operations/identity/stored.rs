@@ -55,6 +55,19 @@ fn stored_guest_is_refused_beyond_loopback_and_to_foreign_pages() {
     }
     assert_eq!(publish(("Origin", "https://other.example")), 403);
 
+    // The same holds behind a proxy that the configuration does not name.
+    let gateway = gateway.kill_and_restart_with(Options::default());
+    for (client, status) in [("127.0.0.2", 202), ("192.0.2.1", 401)] {
+        for header in ["X-Forwarded-For", "X-Real-IP"] {
+            let headers = [("Authorization", guest.as_str()), (header, client)];
+            assert_eq!(
+                gateway.http().headers(&headers).publish_bytes("t", b"x").status,
+                status,
+                "{headers:?}"
+            );
+        }
+    }
+
     // Configured credentials do not lift the guard, but it applies only where `guest` could log in.
     let config = with_root("[http]\ntrusted_proxies = ['127.0.0.1']");
     let gateway = gateway.kill_and_restart_with(Options::default().config(&config));

@@ -16,6 +16,8 @@ use crate::listeners::ProxyList;
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
+/// The address of a forwarded client whose own is not known. It never counts as local.
+pub(super) const UNKNOWN_CLIENT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 /// The length of a client's address in a message.
 const SHOWN_CHARS_MAX: usize = 64;
 
@@ -78,7 +80,7 @@ impl TrustedProxies {
         let mut client = None;
         for hop in elements(headers, &FORWARDED_FOR).rev().take_while(|hop| !hop.is_empty()) {
             // An entry such as `unknown` must not leave the client with the proxy's address, which may be local.
-            let Some(hop) = parse(hop) else { return Some(SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0))) };
+            let Some(hop) = parse(hop) else { return Some(UNKNOWN_CLIENT) };
             client = Some(hop);
             if !self.0.contains(hop) {
                 break;

@@ -11,7 +11,7 @@ mod pages;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use axum::extract::Request;
+use axum::extract::{ConnectInfo, Request};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::Response;
 use framegate_adaptor_api::http::origin::{FORGERY_DETAIL, UnknownPage, may_be_remembered};
@@ -21,7 +21,7 @@ use serde_json::Value;
 
 use self::browser::{AllowList, is_browser};
 use self::cookie::LoginCookie;
-use self::forwarded::TrustedProxies;
+use self::forwarded::{TrustedProxies, UNKNOWN_CLIENT};
 pub(super) use self::logins::AuditedAuthenticator;
 use self::origin_log::OriginLog;
 use self::pages::{DefaultLogins, Pages, Visit};
@@ -132,13 +132,16 @@ impl ListenerPolicy {
     /// Returns why the browser at `peer` must pass the allow list, if it must. Public topics are no reason: they are
     /// meant for everyone, and can only be read.
     fn exposure(&self, peer: Option<SocketAddr>) -> Option<Exposure> {
-        let directory = self.policy.logins.identity.directory();
-        if self.has_anonymous_user || directory.allows_anonymous() {
+        if self.has_anonymous_user || self.policy.logins.identity.directory().allows_anonymous() {
             return Some(Exposure::Anonymous);
         }
-        let has_guest = directory.user(GUEST).is_some_and(|user| user.source == Source::Stored);
-        let is_local = peer.is_none_or(|peer| peer.ip().to_canonical().is_loopback());
-        (has_guest && is_local).then_some(Exposure::Guest)
+        self.admits_guest(peer).then_some(Exposure::Guest)
+    }
+
+    fn admits_guest(&self, peer: Option<SocketAddr>) -> bool {
+        let directory = self.policy.logins.identity.directory();
+        peer.is_none_or(|peer| peer.ip().to_canonical().is_loopback())
+            && directory.user(GUEST).is_some_and(|user| user.source == Source::Stored)
     }
 
     /// Refuses a request that a proxy has carried to a server whose only protection is its loopback address.
@@ -176,6 +179,11 @@ impl ListenerPolicy {
         let replaced_host =
             normalized.map_err(|detail| problem(StatusCode::BAD_REQUEST, "bad_request", &detail))?;
         self.check_forwarding(request.headers())?;
+        // A proxy on this machine must not lend its address to a client that knows the password of `guest`.
+        if forwarded::remote_client(request.headers()).is_some() && self.admits_guest(peer) {
+            peer = Some(UNKNOWN_CLIENT);
+            request.extensions_mut().insert(ConnectInfo(UNKNOWN_CLIENT));
+        }
         // Also check the original `Host`: a browser on the proxy's machine can set `X-Forwarded-Host` itself.
         let hosts =
             || policy.allowed.unlisted(request.headers().get_all(header::HOST).iter().chain(&replaced_host));
