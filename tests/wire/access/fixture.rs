@@ -38,7 +38,6 @@ lines.addr = "127.0.0.1:0"
 redis.addr = "127.0.0.1:0"
 stateful.addr = "127.0.0.1:0"
 [protocols.bunqueue]
-metrics_auth = true
 webhooks.allow_addresses = ["127.0.0.0/8"]
 [protocols.eventmesh]
 hook_addresses = ["127.0.0.0/8"]

@@ -145,7 +145,10 @@ fn the_table_lists_every_command_and_route() {
         ),
         ("bunqueue", command_patterns("adaptors/bunqueue/src/commands/table.rs", r#""(\w+)" =>"#)),
         ("bunqueue-http", job_routes.iter().map(|[method, path]| route(method, path)).collect()),
-        ("messagex", command_patterns("adaptors/messagex/src/commands/table.rs", r#"Op::\w+,\s+"(\w+)""#)),
+        (
+            "messagex",
+            command_patterns("adaptors/messagex/src/commands/table.rs", r#"Op::\w+,\s+"([A-Z_]+)""#),
+        ),
         ("mqtt", command_patterns("adaptors/mqtt/src/session/mod.rs", r"\n +Packet::([A-Z]\w+)")),
         ("pusher", command_patterns("adaptors/pusher/src/session", r#""(pusher:\w+)" =>"#)),
         ("pusher", routes("adaptors/pusher/src/http/mod.rs", ".route(", "")),

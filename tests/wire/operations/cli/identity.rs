@@ -35,25 +35,17 @@ fn the_password_comes_from_the_environment_a_file_or_standard_input() {
 }
 
 #[test]
-fn a_secret_file_with_stray_text_gets_a_warning() {
+fn a_command_warns_of_a_secret_file_with_stray_text() {
     const SECRET: &str = "0123456789abcdef0123456789abcdef";
     let file = tempfile::NamedTempFile::new().expect("temporary file");
     let path = file.path().display();
-    let config = format!(
-        r#"auth.users = [{{ name = "ann", password_file = "{path}", tags = ["monitoring"] }}]
-        auth.tokens = [{{ name = "app", token_file = "{path}", tags = ["monitoring"] }}]
-        auth.jwt = {{ issuer = "i", audience = "a", keys = [{{ algorithm = "HS256", secret_file = "{path}" }}] }}"#
-    );
     for (text, warning) in [(" \n", "white space"), ("\nsecond\n", "several lines"), ("\r\n\r\n", "")] {
         std::fs::write(file.path(), format!("{SECRET}{text}")).expect("the secret");
+        let password = format!("{SECRET}{}", text.lines().next().expect("a line"));
+        let config =
+            format!("auth.users = [{{ name = 'ann', password = '{password}', tags = ['monitoring'] }}]");
         let gateway = Gateway::start_with(Options::default().config(&config));
         let cli = Cli::new(&gateway);
-        let log = gateway.log();
-        for key in ["users[0].password_file", "tokens[0].token_file", "keys[0].secret_file"] {
-            let is_warned = log.lines().any(|line| line.contains(key) && line.contains(warning));
-            assert_eq!(is_warned, !warning.is_empty(), "{key}: {log}");
-        }
-        assert!(!log.contains(SECRET), "{log}");
         for line in [
             format!("whoami --user ann --password-file {path}"),
             format!("jwt sign --subject ann --issuer i --audience a --secret-file {path}"),

@@ -6,15 +6,15 @@
 /// `audit.*` and `audit.+` are left alone: they are usual regular expressions, and match the intended names.
 pub(super) fn intended_regex(pattern: &str) -> Option<String> {
     let body = pattern.trim_start_matches('^').trim_end_matches('$');
-    let is_mqtt = body.contains('/') && body.split('/').any(|level| matches!(level, "+" | "#"));
+    let has_levels = body.contains('/') && body.split('/').any(|level| matches!(level, "+" | "#"));
     // A dot in an MQTT level is a slash in the topic's name.
     let to_word = |level: &str| level.replace('.', "/");
-    let dotted = match is_mqtt {
+    let dotted = match has_levels {
         true => Vec::from_iter(body.split('/').map(to_word)).join("."),
         false => body.replace(r"\.", "."),
     };
     // No regular expression starts with a quantifier.
-    let mut is_topic_pattern = is_mqtt || body.starts_with(['*', '+']);
+    let mut is_topic_pattern = has_levels || body.starts_with(['*', '+']);
     let mut alternatives = Vec::new();
     for alternative in dotted.split('|') {
         let words = alternative.split('.').map(|word| match word.trim_matches(['(', ')', '^', '$']) {
