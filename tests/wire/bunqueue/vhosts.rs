@@ -49,6 +49,18 @@ fn every_route_checks_the_login_in_the_selected_vhost() {
     acme.post("/queues/mail/jobs?vhost=acme", job.clone());
     assert_eq!(acme.send("POST /queues/other/jobs?vhost=acme", &job).json()["ok"], false);
     assert_eq!(acme.send("POST /queues/mail/jobs", &job).status, 403);
+    for (query, job) in [
+        ("?vhots=acme", &job),
+        ("?vhost=%2F&vhost=acme", &job),
+        ("", &json!({"data": "acme", "vhost": "acme"})),
+    ] {
+        let response = home.send(&format!("POST /queues/mail/jobs{query}"), job);
+        assert!(
+            response.status == 400 && response.text().contains("'vhost'"),
+            "{query}: {}",
+            response.text()
+        );
+    }
 
     // A listener's vhost is only the default.
     let bound = |token| gateway.http_on("acme-jobs").token(token);

@@ -12,7 +12,7 @@ use bytes::{Bytes, BytesMut};
 use framegate_adaptor_api::connections::{self, HttpPeer, Tracked};
 use framegate_adaptor_api::http::{LongPoll, Query, begin_removal, extend_timeout, origin};
 use framegate_adaptor_api::metadata::TraceContext;
-use framegate_adaptor_api::{BodyError, Client, HttpContext, LoginError, read_body};
+use framegate_adaptor_api::{BodyError, Client, HttpContext, LoginError, nearest_name, read_body};
 use framegate_broker::{BrokerError, Name, Principal};
 use serde_json::json;
 
@@ -75,10 +75,9 @@ impl HttpService {
         let (mut parts, body) = request.into_parts();
         let query = Query::parse(parts.uri.query());
         let matched = find(parts.method.as_str(), parts.uri.path());
-        let vhost = match query.get("vhost").map(Name::declared) {
-            Some(Ok(vhost)) => vhost,
-            Some(Err(error)) => return json(&failure(&format!("Invalid vhost: {error}")), 400),
-            None => self.context.vhost.clone(),
+        let vhost = match selected_vhost(&query) {
+            Ok(vhost) => vhost.unwrap_or_else(|| self.context.vhost.clone()),
+            Err(error) => return json(&failure(&error), 400),
         };
         // Without a login, a client must learn nothing of the other vhosts.
         let is_public = |action| vhost == self.context.vhost && self.is_public(action);
@@ -112,6 +111,9 @@ impl HttpService {
             }
         }
         let body = self.body(&matched, &parts.headers, body).await;
+        if body.as_ref().is_ok_and(|body| names_other_vhost(body, &client.vhost)) {
+            return json(&failure("Send 'vhost' in the URL, as a query parameter"), 400);
+        }
         let fields = match body.map(|body| command_fields(self.context.state(), &matched, &query, &body)) {
             Ok(Ok(fields)) => fields,
             Ok(Err(error)) => return json(&failure(&error.0), matched.route.error_status),
@@ -363,6 +365,24 @@ impl HttpService {
         };
         text(status, "text/plain;charset=utf-8", body)
     }
+}
+
+/// Reads the parameter `vhost`. bunqueue ignores unknown input, but a mistake in this would mix the jobs of tenants.
+fn selected_vhost(query: &Query) -> Result<Option<Name>, String> {
+    let selected = query.get("vhost");
+    for (name, value) in query.iter() {
+        if name == "vhost" && selected != Some(value) {
+            return Err("Query parameter 'vhost' is repeated, but takes one value".to_owned());
+        }
+        if name != "vhost" && nearest_name(name, ["vhost"]).is_some() {
+            return Err(format!("Unknown query parameter {name:?}; did you mean 'vhost'?"));
+        }
+    }
+    selected.map(Name::declared).transpose().map_err(|error| format!("Invalid vhost: {error}"))
+}
+
+fn names_other_vhost(body: &[u8], vhost: &str) -> bool {
+    parse_fields(body).text("vhost").is_some_and(|named| named != vhost)
 }
 
 fn respond((status, body): (u16, Bytes)) -> Response {
