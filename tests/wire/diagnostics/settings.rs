@@ -34,6 +34,7 @@ fn a_variable_that_resembles_a_key_stops_the_start() {
     for (variable, hint) in [
         ("FRAMEGATE_AUTH_REQUIRE_LOGIN", "did you mean FRAMEGATE_AUTH__REQUIRE_LOGIN?"),
         ("FRAMEGATE_REQUIRE_LOGIN", "did you mean FRAMEGATE_AUTH__REQUIRE_LOGIN?"),
+        ("FRAMEGATE_ALLOWED_ORIGINS", "did you mean FRAMEGATE_HTTP__ALLOWED_ORIGINS?"),
         ("FRAMEGATE_AUTH_JWT_KEYS", "two underscores"),
         ("FRAMEGATE_CLUSTER_SECRET", "FRAMEGATE_CLUSTER__"),
         ("FRAMEGATE_DATADIR", "did you mean FRAMEGATE_DATA_DIR?"),

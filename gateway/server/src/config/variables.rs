@@ -45,7 +45,9 @@ fn advice(name: &str, known: &[String]) -> Option<String> {
     let letters = |name: &str| name.replace('_', "").to_ascii_uppercase();
     let distance = |candidate: &&String| strsim::osa_distance(&letters(candidate), &letters(name));
     let misspelt = known.iter().min_by_key(distance).filter(|closest| distance(closest) <= 1);
-    let lacks_section = || known.iter().find(|candidate| candidate.strip_prefix("AUTH__") == Some(name));
+    // Outside `[auth]`, a key of one word, such as `level`, may well be an application's variable.
+    let is_key = |(section, key): (&str, &str)| key == name && (section == "AUTH" || key.contains('_'));
+    let lacks_section = || known.iter().find(|candidate| candidate.split_once("__").is_some_and(is_key));
     if let Some(meant) = misspelt.or_else(lacks_section) {
         return Some(format!("did you mean {ENV_PREFIX}{meant}?"));
     }
