@@ -22,8 +22,11 @@ pub mod identity;
 pub mod internal {
     pub use crate::identity::anchors::anchored;
     pub use crate::identity::revocations::JwtRevocation;
-    pub use crate::identity::scopes::account::{checked_scopes, principal_with_scopes, vhost_of_scope};
+    pub use crate::identity::scopes::account::{
+        check_selected_vhost, checked_scopes, principal_with_scopes, vhost_of_scope,
+    };
     pub use crate::identity::scopes::{LoginSize, SCOPES_MAX, Scopes, topic_reader};
+    pub use crate::identity::tags::{TAGS, check_tag};
     pub use crate::identity::topic_rules::{TopicRule, principal_with_rules};
     pub use crate::model::explanation::{Explanation, ExplanationStep};
     pub use crate::model::problem::RecentProblem;

@@ -132,6 +132,13 @@ fn scopes_that_would_do_nothing_are_refused_with_the_right_form() {
         ("read:topic:a\u{1b}", form),
         ("read:topic:tele/+/state", "as in 'tele.*.state'"),
         ("read:topic:orders.>", "as in 'orders.#'"),
+        ("read:topic:a,write:topic:b", "spaces, not commas"),
+        (r"read:topic:emails\..*", "neither a regular expression nor a prefix"),
+        ("read:queue:^emails$", "neither a regular expression nor a prefix"),
+        ("read:topic:emails.", "neither a regular expression nor a prefix"),
+        ("read:topic:users.${sub}", "neither a regular expression nor a prefix"),
+        ("read:topic:$presence.rooms.*", "also allows the presence events"),
+        ("tag:admin", r#"did you mean "administrator"?"#),
         ("read:topic:users.{username}", "the only placeholder is {sub}"),
         ("read:topic:#.a.#.b.#.c.#.d.#", "more than 4 # wildcards"),
         ("read:topic:a@shop", r#"vhost "shop" does not exist"#),
@@ -142,7 +149,19 @@ fn scopes_that_would_do_nothing_are_refused_with_the_right_form() {
         admin.fails("PUT /users/ann", json!({"scopes": [scope]}), 400, reason);
         admin.fails("POST /tokens", json!({"name": "ann", "scopes": [scope]}), 400, reason);
     }
+    admin.fails("PUT /users/ann", json!({"tags": ["admin"]}), 400, "administrator");
+    admin.fails("POST /tokens", json!({"name": "ann", "tags": ["monitorng"]}), 400, "monitoring");
     let scopes = ["read:topic:a"];
+    admin.put("/vhosts/other", json!({}));
+    admin.fails("PUT /users/ann?vhost=other", json!({"scopes": scopes}), 400, "append @other");
+    admin.fails("POST /tokens?vhost=other", json!({"name": "ann", "scopes": scopes}), 400, "append @other");
+    let env = [
+        ("FRAMEGATE_URL", &*gateway.address("http")),
+        ("FRAMEGATE_TOKEN", "root"),
+        ("FRAMEGATE_VHOST", "other"),
+    ];
+    let (code, _, errors) = run(&["tokens", "create", "ann", "--scope", scopes[0]], &env, gateway.home());
+    assert!(code == Some(2) && errors.contains("append @other"), "{errors}");
     let permissions = json!([{"configure": "", "write": "", "read": ".*"}]);
     for (route, body) in [
         ("POST /tokens", json!({"name": "ann", "scopes": scopes, "permissions": permissions})),
@@ -226,13 +245,14 @@ fn a_webhook_needs_a_read_scope_for_as_long_as_it_runs() {
     set_scopes("subscribe:topic:rooms.*");
     ann.expect(403, "POST /v1/subscriptions", &webhook);
     set_scopes("read:topic:rooms.* subscribe:topic:news");
-    let id = ann.post("/v1/subscriptions", webhook)["id"].as_str().unwrap().to_owned();
+    ann.post("/v1/subscriptions", webhook);
     root.publish_json("rooms.1", &json!("first")).expect_status(202);
     assert_eq!(receiver.post().json()["data"], "first");
+    let is_suspended = || gateway.admin().token("root").get("/webhooks").to_string().contains("suspended");
+    assert!(!is_suspended());
 
     set_scopes("subscribe:topic:rooms.*");
-    let state = || root.get(&format!("/v1/subscriptions/{id}")).to_string();
-    wait_until("the suspension", || state().contains("suspended").then_some(()));
+    wait_until("the suspension", || is_suspended().then_some(()));
 }
 
 #[test]

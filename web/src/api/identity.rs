@@ -8,7 +8,7 @@ use framegate_adaptor_api::{Cleanup, Warnings, now_ms};
 use framegate_management::identity::{
     self, Change, NewToken, Outcome, Password, PasswordHash, Permission, TopicPermission,
 };
-use framegate_management::internal::anchored;
+use framegate_management::internal::{anchored, check_selected_vhost, check_tag};
 use framegate_management::{Error, Role, TokenEntry};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -151,6 +151,20 @@ fn stored_permissions(admin: &Admin, user: &str) -> Result<(Vec<Permission>, Vec
         .unwrap_or_default())
 }
 
+#[derive(Clone, Copy, Default)]
+struct Access<'a> {
+    tags: &'a [String],
+    scopes: &'a [String],
+}
+
+/// Refuses the tags and scopes that would not grant what they seem to, unless the account already has them.
+fn check_access(admin: &Admin, new: Access<'_>, stored: Access<'_>) -> Result<(), Error> {
+    for tag in new.tags.iter().filter(|tag| !stored.tags.contains(tag)) {
+        check_tag(tag).map_err(|detail| Error::bad_request(format!("invalid tag {tag:?}: {detail}")))?;
+    }
+    check_selected_vhost(new.scopes, stored.scopes, admin.vhost_name()?.as_str()).map_err(Error::bad_request)
+}
+
 fn vhost_or_default(vhost: Option<String>, admin: &Admin) -> Result<String, Error> {
     vhost.map_or_else(|| Ok(admin.vhost_name()?.to_string()), Ok)
 }
@@ -209,6 +223,13 @@ async fn store_user(admin: Admin, Path(name): Path<String>, bytes: Bytes) -> Api
         }
         (Some(_), Some(_)) => return Err(Error::bad_request("expected either password or password_hash")),
     };
+    let new = Access {
+        tags: tags.as_deref().unwrap_or_default(),
+        scopes: scopes.as_ref().and_then(Option::as_deref).unwrap_or_default(),
+    };
+    let directory = admin.caller.directory()?;
+    let stored = directory.user(&name).map(|user| Access { tags: &user.tags, scopes: &user.scopes });
+    check_access(&admin, new, stored.unwrap_or_default())?;
     let mut changes = vec![Change::PutUser { name: name.clone(), password, tags }];
     changes.extend(connections_max.map(|max| Change::SetMaxConnections { user: name.clone(), max }));
     changes.extend(channels_max.map(|max| Change::SetMaxChannels { user: name.clone(), max }));
@@ -345,6 +366,7 @@ pub(super) struct TokenWithSecret {
 async fn create_token(admin: Admin, bytes: Bytes) -> ApiResult {
     let TokenBody { name, tags, scopes, permissions, topic_permissions, expires_in_ms } = body(&bytes)?;
     admin.caller.require(Role::Administrator)?;
+    check_access(&admin, Access { tags: &tags, scopes: &scopes }, Access::default())?;
     let mut token = NewToken::new(name.clone());
     token.tags = tags;
     token.scopes = scopes;

@@ -22,6 +22,7 @@ mod records;
 pub(crate) mod revocations;
 pub(crate) mod scopes;
 mod service;
+pub(crate) mod tags;
 pub(crate) mod topic_rules;
 mod totals;
 mod vhosts;

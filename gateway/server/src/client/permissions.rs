@@ -1,7 +1,7 @@
 //! `framegate permissions` and `topic-permissions`.
 
 use clap::{ArgGroup, Args, Subcommand};
-use framegate_management::internal::vhost_of_scope;
+use framegate_management::internal::{TAGS, check_selected_vhost, vhost_of_scope};
 use framegate_management::{PermissionEntry, TopicPermissionEntry, UserEntry};
 use serde_json::{Value, json};
 
@@ -14,8 +14,6 @@ use super::reply::{decode_all, rows};
 use super::target::selected_vhost;
 use crate::exit::{Exit, FatalError};
 
-/// The tags that grant access to the management APIs.
-pub(super) const TAGS: [&str; 5] = ["administrator", "monitoring", "policymaker", "management", "revoker"];
 const PERMISSIONS: &Columns<PermissionEntry> = &[
     ("user", |entry| json!(entry.user), Left),
     ("vhost", |entry| json!(entry.vhost), Left),
@@ -116,7 +114,8 @@ impl InitialAccess {
         self.tags.is_empty() && self.scopes.is_empty() && self.grants == Grants::default()
     }
 
-    pub(super) fn to_json(&self) -> Value {
+    pub(super) fn to_json(&self) -> Result<Value, FatalError> {
+        check_scopes(&self.scopes)?;
         let permission = (self.vhost.is_some() || self.grants != Grants::default()).then(|| {
             let mut permission = self.grants.to_json();
             permission["vhost"] = selected_vhost(self.vhost.as_deref()).as_deref().unwrap_or("/").into();
@@ -127,8 +126,14 @@ impl InitialAccess {
         if !self.scopes.is_empty() {
             access["scopes"] = json!(self.scopes);
         }
-        access
+        Ok(access)
     }
+}
+
+/// Refuses scopes that would silently miss the vhost of `FRAMEGATE_VHOST`.
+pub(super) fn check_scopes(scopes: &[String]) -> Result<(), FatalError> {
+    let Some(vhost) = selected_vhost(None) else { return Ok(()) };
+    check_selected_vhost(scopes, &[], &vhost).map_err(FatalError::usage)
 }
 
 /// Separates scopes with spaces, as `--scope` accepts them.

@@ -84,7 +84,7 @@ pub(super) fn tokens(args: &TokensArgs) -> Result<Exit, FatalError> {
                     "the token would grant nothing; pass --scope, --tag, --all, --configure, --write or --read",
                 ));
             }
-            let mut body = access.to_json();
+            let mut body = access.to_json()?;
             body["name"] = json!(name);
             body["expires_in_ms"] = json!(expires);
             let response = admin.post("tokens", &without_nulls(body))?;

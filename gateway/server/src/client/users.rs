@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use framegate_management::UserEntry;
+use framegate_management::internal::TAGS;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -12,7 +13,7 @@ use super::api::with_query;
 use super::input::parse_limit;
 use super::output::Format::Left;
 use super::output::{Columns, details};
-use super::permissions::{InitialAccess, TAGS, lowercase, scope_list};
+use super::permissions::{InitialAccess, check_scopes, lowercase, scope_list};
 use super::{Target, password};
 use crate::exit::{Exit, FatalError};
 
@@ -141,7 +142,7 @@ pub(super) fn users(args: &UsersArgs) -> Result<Exit, FatalError> {
                     "user {name:?} already exists; use `users set-password` or `users set-tags`"
                 )));
             }
-            let mut body = access.to_json();
+            let mut body = access.to_json()?;
             if !no_password {
                 body["password"] = password::read_new(new_password_file.as_deref())?.into();
             }
@@ -170,10 +171,12 @@ pub(super) fn users(args: &UsersArgs) -> Result<Exit, FatalError> {
             admin.report(&response, format!("changed the tags of user {name:?}"))
         }
         Some(Action::SetScopes { name, scopes }) => {
+            check_scopes(scopes)?;
             let user = path(&["users", name]);
             admin.get(&user)?;
             let response = admin.put(&user, &json!({ "scopes": scopes }))?;
-            admin.report(&response, format!("changed the scopes of user {name:?}"))
+            let change = if scopes.is_empty() { "removed all" } else { "changed the" };
+            admin.report(&response, format!("{change} scopes of user {name:?}"))
         }
         Some(Action::SetTopicRules { name, rules, clear }) => {
             let user = path(&["users", name]);

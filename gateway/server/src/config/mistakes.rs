@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
-use framegate_adaptor_api::{Warnings, nearest_name};
+use framegate_adaptor_api::Warnings;
 use framegate_broker::routes::Endpoint;
+use framegate_management::internal::check_tag;
 use toml::{Table, Value};
 
 use super::error::ConfigError;
@@ -11,8 +12,6 @@ use super::layers::Origins;
 use super::secrets::{MASK, is_secret};
 use super::sections::Config;
 use super::text::read_text;
-
-const TAGS: [&str; 5] = ["administrator", "monitoring", "policymaker", "management", "revoker"];
 
 /// Checks the settings as they were written, before secrets are masked. Reads the files of secrets.
 pub(super) fn check_texts(settings: &Table, origins: &Origins) -> Result<(), ConfigError> {
@@ -109,20 +108,9 @@ pub(super) fn check(config: &Config, origins: &Origins) -> Result<(), ConfigErro
     Ok(())
 }
 
-/// Refuses a tag that resembles one of the server's. Any other may be meant for a plugin.
 fn check_tags(key: &str, tags: &[String], origins: &Origins) -> Result<(), ConfigError> {
-    for tag in tags.iter().filter(|tag| !TAGS.contains(&tag.as_str())) {
-        let written = tag.to_ascii_lowercase();
-        let abbreviated = || TAGS.into_iter().find(|known| written.len() >= 3 && known.starts_with(&written));
-        if let Some(meant) = nearest_name(tag, TAGS).or_else(abbreviated) {
-            return Err(origins.error(
-                key,
-                format!("{tag:?}"),
-                format!("unknown tag; did you mean {meant:?}?"),
-            ));
-        }
-    }
-    Ok(())
+    tags.iter()
+        .try_for_each(|tag| check_tag(tag).map_err(|detail| origins.error(key, format!("{tag:?}"), detail)))
 }
 
 /// Finds the wildcards of MQTT and NATS, which are ordinary characters here.

@@ -8,6 +8,7 @@ use framegate_broker::{Kind, Name, Principal};
 use super::syntax::{ANY, Form, Scope, decode_name};
 use super::{LoginSize, SCOPES_MAX, Scopes, encode};
 use crate::identity::limits::{ACCOUNT_SCOPES_BYTES_MAX, COMPILED_SCOPES_BYTES_MAX};
+use crate::identity::tags::check_tag;
 
 const EXPECTED: &str = "expected ACCESS:KIND:NAME[@VHOST], ACCESS:vhost:VHOST, subscribe:topic:NAME[@VHOST], \
     publish:topic:NAME[@VHOST] or tag:TAG, such as read:topic:orders.#; ACCESS is read, write or configure, and KIND is \
@@ -54,7 +55,11 @@ fn check(name: &str, text: &str) -> Result<(), String> {
     }
     let mut scopes = Scopes::default();
     scopes.add_template(text, &|_| Some(name))?;
+    scopes.tags.iter().try_for_each(|tag| check_tag(tag))?;
     let Some(scope) = scopes.permissions.first() else { return Ok(()) };
+    if let Some(advice) = other_syntax(&scope.name) {
+        return Err(format!("{advice}; percent-encode a character that is part of the name"));
+    }
     if matches!(scope.form, Form::Native(Some(Kind::Topic))) {
         let mut mistakes = Warnings::default();
         // Unlike in a subscription, `*` may be part of a word.
@@ -71,6 +76,37 @@ fn check(name: &str, text: &str) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// Returns advice if a `NAME` is written in another syntax, so that it would match none of the intended names.
+fn other_syntax(name: &str) -> Option<&'static str> {
+    if name.contains(',') {
+        Some("separate scopes with spaces, not commas")
+    } else if name.starts_with("$presence.") {
+        Some("read:topic:NAME also allows the presence events of NAME")
+    } else if name.contains(['\\', '^', '|', '(', '[']) || name.rfind('$') > Some(0) || name.ends_with('.') {
+        Some(
+            "the name is neither a regular expression nor a prefix, and its wildcards are * and #, as in orders.#",
+        )
+    } else {
+        None
+    }
+}
+
+/// Refuses a new scope without `@VHOST` while `vhost` is selected, because it would grant access to `/` instead.
+pub fn check_selected_vhost(entries: &[String], stored: &[String], vhost: &str) -> Result<(), String> {
+    let names_no_vhost = |scope: &&str| {
+        matches!(scope.split(':').nth(1), Some("topic" | "queue" | "exchange")) && !scope.contains('@')
+    };
+    let mut scopes = entries.iter().flat_map(|entry| entry.split_ascii_whitespace()).filter(names_no_vhost);
+    match scopes.find(|scope| vhost != "/" && !stored.iter().any(|own| own == scope)) {
+        Some(scope) => Err(format!(
+            "scope {:?} names no vhost, but {vhost:?} is selected; append @{}, or @/ for the default vhost",
+            String::from_iter(scope.chars().take(200)),
+            encode(vhost)
+        )),
+        None => Ok(()),
+    }
 }
 
 /// Reads the scopes of the account `name`. They were checked, and any that is invalid allows nothing.
