@@ -175,8 +175,11 @@ fn log_growth_triggers_snapshots_without_the_timer() {
         rig.put(&mut peer, message("q", &body));
         rig.run_until_idle();
         rig.wait_for_snapshot();
-        let snapshots = rig.shared().metrics.snapshots.load(Ordering::Relaxed);
-        assert_eq!(snapshots, published / 4, "after {published} messages");
+        // Unlike a real store, the paused one fails a snapshot whose thread overtakes the release of its last block.
+        let metrics = &rig.shared().metrics;
+        let started =
+            [&metrics.snapshots, &metrics.snapshot_failures].map(|count| count.load(Ordering::Relaxed));
+        assert_eq!(started.iter().sum::<u64>(), published / 4, "after {published} messages");
     }
 }
 
