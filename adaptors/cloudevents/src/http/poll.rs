@@ -138,8 +138,12 @@ mod tests {
         let defaults = parse("group=g").unwrap();
         assert_eq!((defaults.max, defaults.wait_ms, defaults.lease_ms), (POLL_EVENTS_DEFAULT, 0, 30_000));
         assert!(!defaults.auto_ack);
-        let custom = parse("group=g&max=7&wait=20&lease=60&ack=auto&from=earliest").unwrap();
-        assert_eq!((custom.max, custom.wait_ms, custom.lease_ms, custom.auto_ack), (7, 20_000, 60_000, true));
+        let custom = parse("group=g&max=7&wait=20&lease=60&from=earliest").unwrap();
+        assert_eq!(
+            (custom.max, custom.wait_ms, custom.lease_ms, custom.auto_ack),
+            (7, 20_000, 60_000, false)
+        );
+        assert!(parse("group=g&ack=auto").unwrap().auto_ack);
         assert_ne!(custom.source, defaults.source);
         for invalid in [
             "",
@@ -147,6 +151,7 @@ mod tests {
             "group=g&wait=301",
             "group=g&lease=0",
             "group=g&ack=no",
+            "group=g&ack=auto&lease=60",
             "group=g&from=last",
         ] {
             assert_eq!(parse(invalid).unwrap_err().status, 400, "{invalid}");
