@@ -20,7 +20,7 @@ pub(super) fn collect(claims: &Claims, section: &JwtSection) -> Result<Scopes, S
                 _ => {}
             },
             (None, None) if Scopes::is_native(entry) => {
-                scopes.ignore(entry, "it lacks auth.jwt.scope_prefix")
+                scopes.ignore(entry, "it lacks auth.jwt.scope_prefix");
             }
             (None, None) => {}
         }
