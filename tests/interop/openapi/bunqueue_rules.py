@@ -66,6 +66,8 @@ def before_call(context, case, kwargs):
     if isinstance(case.body, dict) and isinstance(case.body.get("url"), str):
         case.body["url"] = os.environ["FRAMEGATE_SINK"]
     if is_good(case):
+        if "vhost" in (case.query or {}):
+            case.query["vhost"] = "/"
         replace_linked_queue_name(case)
         make_sense(case, path, does)
 
