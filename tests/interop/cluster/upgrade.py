@@ -8,6 +8,7 @@ import sys
 import tempfile
 from pathlib import Path
 
+import pages
 from clients import hand_over
 from cluster import Cluster
 from gateway_node import ADMIN_TOKEN, HTTP, Gateway
@@ -37,6 +38,7 @@ def replace(cluster: Cluster, workload: Workload, gateway: Gateway, binary: Path
         workload.wait_for_progress()
         workload.wait_for_probes(cluster.gateways)
         check_settings(cluster)
+        pages.check_pages(cluster.gateways)
 
     gateway.binary = binary
     gateway.restart()
@@ -59,7 +61,7 @@ def back_up(cluster: Cluster, binary: Path, owners: list[Gateway]) -> None:
 
 def run_upgrade(old: Path, new: Path, report: Report) -> None:
     with (
-        cluster_under_load(8, binary=old, environment=ENVIRONMENT) as (cluster, workload),
+        cluster_under_load(8, binary=old, environment=ENVIRONMENT | pages.ENVIRONMENT) as (cluster, workload),
         contextlib.closing(Members(cluster.gateways)) as members,
     ):
         first, second, third = cluster.gateways
