@@ -4,7 +4,7 @@
 //! directory, so its object stores the token's permissions as a grant. The grant ends when the token would be refused.
 //!
 //! A later account with the name of a deleted one *inherits* its objects. It can manage them, but they stay disabled
-//! until it enables them, because their receivers may belong to somebody else.
+//! until it enables them, because their receivers may belong to the former owner.
 
 use framegate_broker::Principal;
 use serde::ser::SerializeMap as _;
