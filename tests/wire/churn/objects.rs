@@ -103,6 +103,7 @@ fn users_who_have_left_leave_no_presence_behind() {
 fn deleted_webhooks_leave_nothing_behind() {
     let gateway = start(options().config(&webhooks::ALLOW_LOOPBACK.replace("timeout_ms = 1000", "")));
     let receiver = Receiver::start();
+    fill_charts(&gateway);
     expire_topics(&gateway, ROUNDS.names());
     ROUNDS.assert_no_growth(&gateway, &mut |names| {
         for name in names {
