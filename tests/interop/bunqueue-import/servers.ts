@@ -1,7 +1,7 @@
 // The two servers, on free ports of loopback, each with files of its own.
 import { spawn, type ChildProcess } from "node:child_process";
 import { existsSync, openSync, readFileSync, rmSync } from "node:fs";
-import { createServer } from "node:net";
+import { connect, createServer } from "node:net";
 import { TcpConnectionPool } from "bunqueue/client";
 import { asking, type Ask } from "./fill";
 
@@ -18,9 +18,10 @@ export async function until<T>(what: string, test: () => T | Promise<T>): Promis
 }
 
 const freePort = () => new Promise<number>((found) => {
-  const socket = createServer().listen(0, "127.0.0.1", () => {
+  const socket = createServer((connection) => connection.end()).listen(0, "127.0.0.1", () => {
     const { port } = socket.address() as { port: number };
-    socket.close(() => found(port));
+    // A connection in TIME_WAIT keeps the system from giving the port to another process.
+    connect(port, "127.0.0.1").resume().on("close", () => socket.close(() => found(port)));
   });
 });
 

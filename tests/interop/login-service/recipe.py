@@ -12,6 +12,7 @@ from urllib.request import urlopen
 import paho.mqtt.client as mqtt
 import pika
 from brokers import WAIT_SECONDS, framegate, running, until
+from ports import reserve_port
 
 PAGE = (Path(__file__).parents[3] / "docs/operations/login-service.md").read_text()
 
@@ -39,8 +40,7 @@ def connect_device(port, password):
 
 def check():
     # The manual's service cannot report a port that the system has chosen.
-    with socket.create_server(("127.0.0.1", 0)) as spare:
-        port = spare.getsockname()[1]
+    port = reserve_port()
     service, config = (block(language).replace("3000", str(port)) for language in ("python", "toml"))
     with (
         tempfile.TemporaryDirectory() as directory,

@@ -5,14 +5,14 @@ import json
 import os
 import re
 import shutil
-import socket
 import subprocess
 import tempfile
 import tomllib
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from pathlib import Path
 
 from brokers import UNUSED, running
+from ports import reserve_port
 
 PACKAGED = Path(os.environ["FRAMEGATE_INTEROP"], "debian/etc/mosquitto")
 
@@ -27,11 +27,7 @@ class Installation:
         shutil.copytree(PACKAGED, self.home, dirs_exist_ok=True)
         shutil.copytree(os.environ["CERTIFICATES"], self.home / "certs", dirs_exist_ok=True)
         # Mosquitto cannot report a port that the system has chosen.
-        with ExitStack() as stack:
-            self.ports = {
-                usual: stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1]
-                for usual in (1883, 1884, 8883, 9001)
-            }
+        self.ports = {usual: reserve_port() for usual in (1883, 1884, 8883, 9001)}
         files = {"mosquitto.conf": self.conf.read_text(), "passwd": "", **files}
         files["mosquitto.conf"] += f"\nuser {getpass.getuser()}\nlog_dest stderr\n"
         for name, text in files.items():

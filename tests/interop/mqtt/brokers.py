@@ -2,13 +2,14 @@
 
 import json
 import os
-import socket
 import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
+
+from ports import reserve_port
 
 WAIT_SECONDS = 60
 UNUSED = ("amqp", "bunqueue", "bunqueue-http", "eventmesh", "eventmesh-http", "messagex")
@@ -58,8 +59,7 @@ def framegate(config: str = "", listeners: Sequence[str] = ()) -> Iterator[Ports
 def mosquitto(config: str = "") -> Iterator[Ports]:
     """Yields ports with the same names as framegate's."""
     # Mosquitto cannot report a port that the system has chosen.
-    with socket.create_server(("127.0.0.1", 0)) as tcp, socket.create_server(("127.0.0.1", 0)) as websocket:
-        ports = {"mqtt": tcp.getsockname()[1], "http": websocket.getsockname()[1]}
+    ports = {"mqtt": reserve_port(), "http": reserve_port()}
     with tempfile.TemporaryDirectory() as directory:
         path, log = Path(directory, "mosquitto.conf"), Path(directory, "log")
         path.write_text(

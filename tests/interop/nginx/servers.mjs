@@ -43,11 +43,12 @@ export async function startFramegate(name, config) {
   return JSON.parse(fs.readFileSync(`${base}.ports`, "utf8"));
 }
 
-// nginx cannot listen on port 0.
+// nginx cannot listen on port 0. A connection in TIME_WAIT keeps the system from giving the port to another process.
 async function freePort() {
-  const probe = net.createServer().listen(0, "127.0.0.1");
+  const probe = net.createServer((connection) => connection.end()).listen(0, "127.0.0.1");
   await once(probe, "listening");
   const { port } = probe.address();
+  await once(net.connect(port, "127.0.0.1").resume(), "close");
   await once(probe.close(), "close");
   return port;
 }

@@ -16,6 +16,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypeVar
 
+from ports import reserve_port
+
 T = TypeVar("T")
 
 RABBITMQ = Path(os.environ["FRAMEGATE_INTEROP"]) / "rabbitmq"
@@ -44,12 +46,6 @@ def wait_for(what: str, probe: Callable[[], T | None]) -> T:
                 return result
         time.sleep(0.1)
     raise AssertionError(f"timed out waiting for {what}")
-
-
-def free_ports(count: int) -> list[int]:
-    with contextlib.ExitStack() as stack:
-        sockets = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
-        return [listener.getsockname()[1] for listener in sockets]
 
 
 @contextlib.contextmanager
@@ -129,7 +125,7 @@ def framegate(config: str = CONFIG) -> Iterator[Broker]:
 @contextlib.contextmanager
 def rabbitmq() -> Iterator[Broker]:
     """Starts a node without waiting for it. Its port mapper and distribution listener are private too."""
-    amqp, http, mapper, distribution = free_ports(4)
+    amqp, http, mapper, distribution = (reserve_port() for _ in range(4))
     with tempfile.TemporaryDirectory() as directory:
         home = Path(directory)
         (home / "enabled_plugins").write_text("[rabbitmq_management].")

@@ -4,7 +4,6 @@ import base64
 import contextlib
 import json
 import os
-import random
 import signal
 import socket
 import subprocess
@@ -17,19 +16,10 @@ from typing import Any
 import pika
 from brokers import CONFIG, OPENER, PASSWORD, RABBITMQ, USER, process, wait_for
 from pika import frame, spec
+from ports import reserve_port
 
 PLUGINS = "[rabbitmq_management,rabbitmq_shovel]."
 FILL_BATCH = 2000
-# Below the ephemeral range, from which another process could get a port while its server is down.
-PORTS = iter(random.sample(range(20_000, 32_000), 12_000))
-
-
-def free_ports(count: int) -> list[int]:
-    ports: list[int] = []
-    while len(ports) < count:
-        with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", next(PORTS))) as listener:
-            ports.append(listener.getsockname()[1])
-    return ports
 
 
 class Node:
@@ -37,7 +27,7 @@ class Node:
 
     def __init__(self, name: str, home: Path) -> None:
         self.name, self.home = name, home
-        self.amqp_port, self.api_port = free_ports(2)
+        self.amqp_port, self.api_port = reserve_port(), reserve_port()
         self.url = f"amqp://{USER}:{PASSWORD}@127.0.0.1:{self.amqp_port}"
         self.command: list[str] = []
         self.env: dict[str, str] = {}
@@ -155,7 +145,7 @@ def running(name: str) -> Iterator[Node]:
 
 def configure_rabbitmq(node: Node) -> None:
     home = node.home
-    mapper, distribution = free_ports(2)
+    mapper, distribution = reserve_port(), reserve_port()
     (home / "enabled_plugins").write_text(PLUGINS)
     (home / "rabbitmq.conf").write_text(
         f"listeners.tcp.1 = 127.0.0.1:{node.amqp_port}\nmanagement.tcp.ip = 127.0.0.1\n"

@@ -10,8 +10,9 @@ from pathlib import Path
 from typing import Any
 
 import pika
-from brokers import DEADLINE_S, OPENER, PASSWORD, RABBITMQ, USER, Broker, free_ports, process, wait_for
+from brokers import DEADLINE_S, OPENER, PASSWORD, RABBITMQ, USER, Broker, process, wait_for
 from celery import Celery
+from ports import reserve_port
 
 RABBITMQADMIN = RABBITMQ / "lib/rabbitmq/plugins/rabbitmq_management-4.2.5/priv/www/cli/rabbitmqadmin"
 
@@ -152,7 +153,7 @@ def flower_reports_queue_lengths(broker: Broker) -> None:
     with Celery(broker=url) as app:
         for _ in range(3):
             app.send_task("add")
-    [port] = free_ports(1)
+    port = reserve_port()
     command = [sys.executable, "-m", "celery", "--broker", url, "flower", "--address=127.0.0.1", f"--port={port}"]
     command.append(f"--broker-api=http://{USER}:{PASSWORD}@127.0.0.1:{broker.http_port}/api/")
 
