@@ -13,7 +13,7 @@
 //! | `properties.timestamp` (ms) | `time` |
 //! | `properties.correlationId` | `emcorrelationid` |
 //! | `properties.replyTo` | `replyto` |
-//! | `persistent`, `properties.deliveryMode` 2 | envelope: persistent |
+//! | `persistent`, or else any `properties.deliveryMode` but 1 | envelope: persistent |
 //! | `properties.priority`, `properties.expiration` | envelope: priority, time to live |
 //! | other properties, all headers, the body's form | `~messagex`: `{"form":..,"properties":{..},"headers":{..}}` |
 //!
@@ -149,7 +149,7 @@ impl<'a> Incoming<'a> {
         builder.push(&data)?;
         let inbound = Inbound {
             frame: builder.finish()?,
-            persistent: self.persistent.unwrap_or(properties.delivery_mode == Some(2)),
+            persistent: self.persistent.unwrap_or(properties.delivery_mode != Some(1)),
             priority: properties.priority,
             ttl_ms: properties.expiration_ms,
             delay_ms: 0,

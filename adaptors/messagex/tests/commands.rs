@@ -120,7 +120,7 @@ fn empty_queue_name_is_generated() {
     peer.send("QUEUE_DECLARE", "r", json!({"name": ""}));
     let (_, request) = peer.request();
     assert!(
-        matches!(&request, Request::Define(Define::Queue(spec)) if spec.name.is_empty() && spec.prefix == "mx.gen-"),
+        matches!(&request, Request::DefineAnyDurability(Define::Queue(spec)) if spec.name.is_empty() && spec.prefix == "mx.gen-"),
         "{request:?}"
     );
 }
@@ -278,9 +278,18 @@ fn publish_response_is_the_confirm() {
             matches!(request, Request::Publish(publish) if publish.exchange.is_empty() && publish.keys[0] == "orders"
                 && publish.persistent && publish.publisher.is_none())
         },
-        &Reply::Published(Published::default()),
-        &json!({"messageId": "m", "routed": false, "queues": 0}),
+        &Reply::Published(Published { queues: 1, routed: true, ..Published::default() }),
+        &json!({"messageId": "m", "routed": true, "queues": 1}),
     );
+}
+
+#[test]
+fn publish_fails_if_its_queue_is_deleted_on_the_way() {
+    let mut peer = Peer::logged_in();
+    peer.send("PUBLISH", "r", json!({"queueName": "orders", "body": 1}));
+    let (id, _) = peer.request();
+    peer.reply(id, Ok(Reply::Published(Published::default())));
+    assert_eq!(peer.single_message()["error"]["code"], "QUEUE_NOT_FOUND");
 }
 
 #[test]
@@ -291,8 +300,8 @@ fn missing_message_id_is_generated() {
     let Request::Publish(publish) = request else { panic!("{request:?}") };
     let generated = publish.frame.attr("id").unwrap().to_owned();
     assert_eq!(generated.len(), 36);
-    assert!(!publish.persistent);
-    peer.reply(id, Ok(Reply::Published(Published::default())));
+    assert!(publish.persistent);
+    peer.reply(id, Ok(Reply::Published(Published { queues: 1, routed: true, ..Published::default() })));
     assert_eq!(peer.success()["messageId"], generated);
 }
 

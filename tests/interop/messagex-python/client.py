@@ -264,6 +264,7 @@ def mandatory():
     client = Client()
     refused("UNROUTABLE", client.call, "PUBLISH", exchangeName="amq.direct", routingKey="nowhere", body=1, mandatory=True)
     assert client.call("PUBLISH", exchangeName="amq.direct", routingKey="nowhere", body=1)["routed"] is False
+    refused("QUEUE_NOT_FOUND", client.call, "PUBLISH", queueName="nowhere", body=1)
 
 
 def reserved():

@@ -179,7 +179,7 @@ fn delivery_limit_dead_letters_a_message() {
     }
     assert!(client.get("limited").is_none());
     assert_eq!(dead_letter(&mut client), (json!("poison"), json!("delivery_limit")));
-    let transient = json!({"name": "t", "arguments": {"queueType": "quorum"}});
+    let transient = json!({"name": "t", "durable": false, "arguments": {"queueType": "quorum"}});
     assert_eq!(client.fails("QUEUE_DECLARE", transient), "PRECONDITION_FAILED");
 }
 

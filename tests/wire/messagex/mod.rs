@@ -1,6 +1,7 @@
 //! The MessageX protocol.
 
 mod commands;
+mod durability;
 mod input;
 mod lines;
 pub(crate) mod sdk;

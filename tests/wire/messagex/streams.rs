@@ -77,7 +77,7 @@ fn stream_supports_inspection_and_deletion_but_not_get_or_purge() {
             "QUEUE_DECLARE",
             json!({"name": "log", "durable": true, "arguments": {"queueType": "stream", "maxAge": "2h"}}),
         ),
-        ("QUEUE_DECLARE", json!({"name": "s", "arguments": {"queueType": "stream"}})),
+        ("QUEUE_DECLARE", json!({"name": "s", "durable": false, "arguments": {"queueType": "stream"}})),
         ("QUEUE_DECLARE", json!({"name": "s", "durable": true, "arguments": {"maxAge": "1h"}})),
     ] {
         assert_eq!(client.fails(command, payload.clone()), "PRECONDITION_FAILED", "{command} {payload}");

@@ -152,8 +152,8 @@ fn only_durable_queues_and_persistent_messages_are_recovered() {
     let gateway = Gateway::start();
     let mut client = MessageX::connect(&gateway.address("messagex"));
     client.declare("durable");
-    client.ok("QUEUE_DECLARE", json!({"name": "volatile"}));
-    client.ok("PUBLISH", json!({"routingKey": "durable", "body": "transient"}));
+    client.ok("QUEUE_DECLARE", json!({"name": "volatile", "durable": false}));
+    client.ok("PUBLISH", json!({"routingKey": "durable", "body": "transient", "persistent": false}));
     client.publish("durable", &json!("persistent"));
     client.publish("volatile", &json!("persistent"));
     let gateway = gateway.kill_and_restart();

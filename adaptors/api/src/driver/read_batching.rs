@@ -92,7 +92,11 @@ impl ReadBatching {
             Request::Credit(Credit::Consumer(_, limit) | Credit::Pool(_, limit)) => self.on_prefetch(*limit),
             // A group may withhold further events until one is settled.
             Request::ConsumeGroup(..) => self.on_prefetch(Some(1)),
-            Request::Define(_) | Request::Cancel(_) | Request::Credit(_) | Request::Report(_) => {
+            Request::Define(_)
+            | Request::DefineAnyDurability(_)
+            | Request::Cancel(_)
+            | Request::Credit(_)
+            | Request::Report(_) => {
                 self.tally.is_urgent = true;
             }
             _ => (self.tally.is_urgent, self.is_interactive) = (true, true),

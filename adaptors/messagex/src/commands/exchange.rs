@@ -7,7 +7,7 @@ use framegate_broker::{
 use serde_json::{Value, json};
 
 use super::arguments::{binding_arguments, exchange_argument_name, exchange_arguments};
-use super::queue::{check_not_reserved, put_list};
+use super::queue::{check_not_reserved, declaration, put_list};
 use super::{Call, sdk};
 use crate::codec::put_success;
 use crate::errors::{Code, Failure, truncated};
@@ -44,13 +44,13 @@ impl Handler {
             Define::Exchange(ExchangeSpec {
                 name,
                 kind,
-                durable: payload.flag(Key::Durable),
+                durable: payload.optional_flag(Key::Durable).unwrap_or(true),
                 auto_delete: payload.flag(Key::AutoDelete),
                 internal: payload.flag(Key::Internal),
                 alternate,
             })
         };
-        self.request(call, Request::Define(define), Continuation::ExchangeDeclared);
+        self.request(call, declaration(payload, define), Continuation::ExchangeDeclared);
         Ok(())
     }
 

@@ -7,7 +7,7 @@ use serde::Serialize;
 use serde_json::json;
 use uuid::Uuid;
 
-use super::{Call, Dialect};
+use super::{Call, Dialect, Op};
 use crate::adaptor::{Incoming, PublishContext};
 use crate::codec::{put_event, put_failure, put_success};
 use crate::errors::{Code, Failure};
@@ -23,6 +23,8 @@ pub(crate) struct Publication {
     message_id: String,
     /// The exchange and routing key of a mandatory publish.
     mandatory: Option<Box<(Name, Name)>>,
+    /// The queue that a publish to the default exchange names.
+    queue: Option<Name>,
     /// The exchange, if the response must name it for an SDK.
     sdk_exchange: Option<Name>,
     /// The broker returned the message as unroutable.
@@ -60,6 +62,7 @@ impl Handler {
             && self.may_write(Kind::Queue, &key);
         let publication = Publication {
             message_id,
+            queue: exchange.is_empty().then(|| key.clone()),
             sdk_exchange: (self.dialect == Dialect::Sdk).then(|| exchange.clone()),
             mandatory: publish.mandatory.then(|| Box::new((exchange, key))),
             was_returned: false,
@@ -67,6 +70,9 @@ impl Handler {
         if uses_queue_permission {
             // Together, these flags address an existing queue or stream instead of the default exchange.
             publish = Publish { create_queue: true, needs_queue: true, mandatory: true, ..publish };
+        } else if publication.queue.is_some() && !publish.mandatory {
+            // With `mandatory`, a stream of that name also counts as a destination.
+            publish = Publish { needs_queue: true, mandatory: true, ..publish };
         }
         self.request(call, Request::Publish(publish), Continuation::Published(publication));
         Ok(())
@@ -175,6 +181,12 @@ impl Handler {
                 );
             }
             return;
+        }
+        // The queue was deleted while the message was on its way.
+        if let Some(queue) = publication.queue.as_ref().filter(|_| !published.routed) {
+            let error =
+                BrokerError::NotFound { kind: Kind::Queue, name: queue.clone(), vhost: self.vhost.clone() };
+            return put_failure(Some(request_id), &self.dialect.translate(Op::Publish, error.into()), out);
         }
         let exchange_name = publication.sdk_exchange.as_ref().map(Name::as_str);
         let confirm = Confirm {

@@ -15,7 +15,7 @@ use crate::handler::{Handler, UnexpectedReply};
 use crate::headers::HeaderJson;
 use crate::output::Output;
 use crate::pending::Continuation;
-use crate::schema::Key;
+use crate::schema::{Key, Payload};
 
 /// The prefix of server-named queues.
 pub(crate) const GENERATED_PREFIX: &str = "mx.gen-";
@@ -31,6 +31,14 @@ pub(super) fn check_not_reserved(kind: &str, name: &str) -> Result<(), Failure> 
     Ok(())
 }
 
+/// Returns the request for a declaration. Without `durable`, it matches an existing object of either kind.
+pub(super) fn declaration(payload: &Payload<'_>, define: Define) -> Request {
+    match (&define, payload.optional_flag(Key::Durable)) {
+        (Define::Queue(_) | Define::Exchange(_), None) => Request::DefineAnyDurability(define),
+        _ => Request::Define(define),
+    }
+}
+
 impl Handler {
     pub(super) fn queue_declare(&mut self, call: &mut Call<'_, '_>) -> Result<(), Failure> {
         let payload = call.payload;
@@ -43,11 +51,13 @@ impl Handler {
             Define::QueuePassive(name)
         } else {
             check_not_reserved("Queue", &name)?;
+            let exclusive = payload.flag(Key::Exclusive);
             let spec = QueueSpec {
                 name,
                 prefix: GENERATED_PREFIX,
-                durable: payload.flag(Key::Durable),
-                exclusive: payload.flag(Key::Exclusive),
+                // An exclusive queue ends with its connection.
+                durable: payload.optional_flag(Key::Durable).unwrap_or(!exclusive),
+                exclusive,
                 auto_delete: payload.flag(Key::AutoDelete),
                 ..QueueSpec::default()
             };
@@ -63,7 +73,7 @@ impl Handler {
             Some(_) => Continuation::Stream(Box::new(Continuation::QueueDeclared)),
             None => Continuation::QueueDeclared,
         };
-        self.request(call, Request::Define(define), continuation);
+        self.request(call, declaration(payload, define), continuation);
         Ok(())
     }
 

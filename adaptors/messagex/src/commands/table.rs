@@ -186,7 +186,7 @@ pub(crate) const COMMANDS: &[Command] = &[
         &[],
         &[
             field(Key::Name, "name", Kind::NameOrEmpty, REQUIRED),
-            field(Key::Durable, "durable", Kind::Flag, DEFAULT_FALSE),
+            field(Key::Durable, "durable", Kind::Flag, OPTIONAL),
             field(Key::Exclusive, "exclusive", Kind::Flag, DEFAULT_FALSE),
             field(Key::AutoDelete, "autoDelete", Kind::Flag, DEFAULT_FALSE),
             PASSIVE,
@@ -225,7 +225,7 @@ pub(crate) const COMMANDS: &[Command] = &[
             field(Key::Name, "name", Kind::Name, REQUIRED),
             // `type` is required unless the declaration is passive.
             field(Key::Type, "type", Kind::Text(255), OPTIONAL),
-            field(Key::Durable, "durable", Kind::Flag, DEFAULT_FALSE),
+            field(Key::Durable, "durable", Kind::Flag, OPTIONAL),
             field(Key::AutoDelete, "autoDelete", Kind::Flag, DEFAULT_FALSE),
             field(Key::Internal, "internal", Kind::Flag, DEFAULT_FALSE),
             PASSIVE,

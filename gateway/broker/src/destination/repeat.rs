@@ -62,8 +62,8 @@ impl RepeatedRoute {
 /// Returns the only routing key of a publish that has no option that affects its permissions or its routing.
 #[inline]
 fn plain_key(publish: &Publish) -> Option<&Name> {
-    let is_plain =
-        !(publish.create_topic || publish.create_queue || publish.needs_queue) && publish.delay_ms == 0;
+    // A repeated route leads to a queue, so it satisfies `needs_queue`.
+    let is_plain = !(publish.create_topic || publish.create_queue) && publish.delay_ms == 0;
     match &publish.keys[..] {
         [key] if is_plain => Some(key),
         _ => None,

@@ -73,12 +73,14 @@ pub(crate) fn authorize(
     check(principal, vhost, &request).map_err(|error| {
         missing_queue(&shared.topology.load(), principal, vhost, &request).unwrap_or(error)
     })?;
-    if let Request::Define(define) = &request {
+    if let Request::Define(define) | Request::DefineAnyDurability(define) = &request {
         let topology = &shared.topology.load();
         check_stream_target(topology, principal.service_rights(), vhost, define)?;
         Forwarding { shared, topology, principal, vhost }.check_define(define)?;
     }
-    if let Request::Define(Define::Queue(spec)) = &mut request {
+    if let Request::Define(Define::Queue(spec)) | Request::DefineAnyDurability(Define::Queue(spec)) =
+        &mut request
+    {
         restrict_queue(principal, vhost, spec);
     }
     Ok(Authorized(request))
@@ -156,7 +158,7 @@ fn check_stream_target(
 fn check(principal: &Principal, vhost: &Name, request: &Request) -> Result<(), BrokerError> {
     // Browser scopes allow no definition and no reply queue.
     if let Some(service) = principal.without_browser_scopes()
-        && matches!(request, Request::Define(_) | Request::Mailbox { .. })
+        && matches!(request, Request::Define(_) | Request::DefineAnyDurability(_) | Request::Mailbox { .. })
     {
         check(service, vhost, request)?;
     }
@@ -176,7 +178,7 @@ fn check(principal: &Principal, vhost: &Name, request: &Request) -> Result<(), B
         | Request::FetchGroup(Fetch { queue: topic, .. }, member) => {
             principal.check_group(topic, &member.group, vhost)
         }
-        Request::Define(define) => match define {
+        Request::Define(define) | Request::DefineAnyDurability(define) => match define {
             Define::Exchange(spec) => {
                 require(Access::Configure, Kind::Exchange, &spec.name)?;
                 match &spec.alternate {

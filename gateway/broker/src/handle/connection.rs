@@ -368,7 +368,10 @@ impl Submitter {
                     self.wait_until_unblocked().await;
                 }
                 let Some((id, request)) = requests.next() else { break };
-                has_definition = matches!(request, Request::Define(_) | Request::Mailbox { .. });
+                has_definition = matches!(
+                    request,
+                    Request::Define(_) | Request::DefineAnyDurability(_) | Request::Mailbox { .. }
+                );
                 let mut task = route::route(shared, &self.principal, &self.vhost, request);
                 if is_large {
                     if let Some(reason) = self.blocked_reason() {

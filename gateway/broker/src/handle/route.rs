@@ -152,7 +152,7 @@ pub(super) fn resolve(shared: &Shared, principal: &Principal, vhost: &Name, mut 
             if is_atomic { check_atomic_size(shared, task) } else { task }
         }
         // Many clients declare a reply address before they publish to it; that must not create or change it.
-        Request::Define(Define::Queue(spec))
+        Request::Define(Define::Queue(spec)) | Request::DefineAnyDurability(Define::Queue(spec))
             if internal::is_internal(&spec.name) && !principal.is_internal() && spec.stream().is_none() =>
         {
             route(shared, principal, vhost, Request::Define(Define::QueuePassive(spec.name)))

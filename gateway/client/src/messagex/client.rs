@@ -52,7 +52,8 @@ impl Client {
         Ok(Self { pool: Pool::connect(address, options, protocol).await? })
     }
 
-    /// Publishes a message and waits for its confirm. The exchange `""` routes to the queue `routing_key`.
+    /// Publishes a message and waits for its confirm. The exchange `""` routes to the queue `routing_key`, and
+    /// fails with `QUEUE_NOT_FOUND` if that is missing.
     ///
     /// Concurrent calls can use different connections, so their messages may arrive in any order.
     pub async fn publish<T: Serialize>(

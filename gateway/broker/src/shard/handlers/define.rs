@@ -48,6 +48,24 @@ pub(super) fn handle(
     reply::send(shard, to, shard.log.last_lsn(), result);
 }
 
+/// Gives a declaration the durability of the queue or exchange that it names, if that exists.
+pub(super) fn adopt_durability(shard: &Shard, vhost: &Name, request: &mut Define) {
+    let topology = shard.topology.current();
+    match request {
+        Define::Queue(spec) => {
+            if let Some(state) = topology.queue(vhost, &spec.name).and_then(|id| shard.log.queue(id)) {
+                spec.durable = state.spec.durable;
+            }
+        }
+        Define::Exchange(spec) => {
+            if let Some(current) = topology.exchange(vhost, &spec.name) {
+                spec.durable = current.durable;
+            }
+        }
+        _ => {}
+    }
+}
+
 fn apply(
     shard: &mut Shard,
     connection: ConnectionId,

@@ -283,6 +283,10 @@ pub(super) fn handle(
         Request::Report(event) => connection::on_event(shard, connection, event),
         Request::Browse(request) => browse::handle(shard, to, connection, vhost, &request),
         Request::Define(request) => define::handle(shard, to, connection, vhost, request),
+        Request::DefineAnyDurability(mut request) => {
+            define::adopt_durability(shard, vhost, &mut request);
+            define::handle(shard, to, connection, vhost, request);
+        }
         Request::Query(Query::History(query)) => topic::read_history(shard, to, vhost, query),
         Request::Query(query) => reply::ungated(shard, to, query::handle(shard, vhost, query)),
         // Routing turns these into other kinds of task.

@@ -62,8 +62,8 @@ impl Model {
             }
             Request::FetchGroup(fetch, member) => return self.fetch_group(id, request_id, fetch, member),
             Request::Job(request) => return self.job(id, request_id, request),
-            // The driver creates no reply queues.
-            Request::Mailbox { .. } => return,
+            // The driver creates no reply queues, and always states a durability.
+            Request::Mailbox { .. } | Request::DefineAnyDurability(_) => return,
         };
         self.remove_idle_consumers();
         let new_consumer = new_consumer.filter(|_| reply == ExpectedReply::Done);

@@ -87,6 +87,9 @@ pub enum Request {
     /// | `DeleteQueue`, `Purge`, `DeleteGroup` | [`Reply::Removed`] |
     /// | `DeleteExchange`, `DeleteTopic`, `Bind`, `Unbind` | [`Reply::Done`] |
     Define(Define),
+    /// Like `Define`, but a declaration's `durable` applies only to a new queue or exchange, so it matches an
+    /// existing one of either kind.
+    DefineAnyDurability(Define),
     /// Queries definitions or statistics. The [`Reply`] variant has the name of the query.
     Query(Query),
     /// Performs a job operation. The reply is [`Reply::Job`].

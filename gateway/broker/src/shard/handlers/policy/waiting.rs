@@ -118,16 +118,19 @@ fn for_each_named(task: &Task, visit: &mut dyn FnMut(&Name, ObjectClass)) {
             JobRequest::Pull(pull) => visit(&pull.queue, ObjectClass::ClassicQueue),
             _ => {}
         },
-        Task::Request(request) => match &**request {
-            Request::Define(Define::Queue(spec)) => match spec.stream() {
-                Some(stream) => visit(&stream.name, topic_class(&stream)),
-                None => visit(&spec.name, queue_class(&spec.properties)),
-            },
-            Request::Define(Define::Exchange(spec)) => visit(&spec.name, ObjectClass::Exchange),
-            Request::Define(Define::Topic(spec)) => visit(&spec.name, topic_class(spec)),
-            Request::Define(Define::Group(spec)) => visit(&spec.topic, ObjectClass::Topic),
-            _ => {}
-        },
+        Task::Request(request) => {
+            let (Request::Define(define) | Request::DefineAnyDurability(define)) = &**request else { return };
+            match define {
+                Define::Queue(spec) => match spec.stream() {
+                    Some(stream) => visit(&stream.name, topic_class(&stream)),
+                    None => visit(&spec.name, queue_class(&spec.properties)),
+                },
+                Define::Exchange(spec) => visit(&spec.name, ObjectClass::Exchange),
+                Define::Topic(spec) => visit(&spec.name, topic_class(spec)),
+                Define::Group(spec) => visit(&spec.topic, ObjectClass::Topic),
+                _ => {}
+            }
+        }
         _ => {}
     }
 }
