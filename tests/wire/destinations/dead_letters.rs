@@ -237,7 +237,11 @@ fn a_dead_letter_key_is_checked_against_alternate_exchanges_that_it_may_take_lat
 
 #[test]
 fn a_published_key_is_checked_against_the_alternate_that_a_policy_gives_a_missing_exchange() {
-    let server = start("late");
+    let server = start("amq.topic");
+    // Unlike the admin API's route for policies, an import accepts a missing exchange.
+    let definition = json!({"dead-letter-exchange": "late"});
+    let policy = json!({"vhost": "/", "name": "p", "pattern": "work$", "definition": definition});
+    server.0.admin().token("root").post("/definitions", json!({"policies": [policy]}));
     bind_new_queue(&server, "work");
     assert_eq!(publish_statuses(&server), [202, 202]);
     for (pattern, status) in [("^unrelated$", 202), ("^late$", 403)] {

@@ -78,6 +78,8 @@ fn cycle_after_a_move_is_detected_again() {
     gateway.admin().post("/queues", json!({"name": "dead"}));
     declare(&gateway, "first", "dead", json!({"message_ttl_ms": 1}));
     declare(&gateway, "ping", "pong", json!({"message_ttl_ms": 1}));
+    // `pong` was created with default settings.
+    gateway.admin().delete("/queues/pong");
     declare(&gateway, "pong", "ping", json!({"message_ttl_ms": 1}));
     gateway.admin().post("/queues/first/publish", json!({"data": "x", "persistent": true}));
     gateway.admin().wait_for_ready("dead", 1);

@@ -61,6 +61,7 @@ pub(super) struct QueueBody {
     /// Whether a message is delivered only after it is durable.
     #[serde(default)]
     deliver_durable: bool,
+    /// It must exist. With `""`, `dead_letter_key` names a queue, which is created if it is missing.
     dead_letter_exchange: Option<String>,
     dead_letter_key: Option<String>,
     #[cfg_attr(feature = "schema", schemars(range(min = 1)))]

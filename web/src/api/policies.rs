@@ -41,7 +41,7 @@ async fn show(admin: Admin, Path(name): Path<String>, kind: PolicyKind) -> ApiRe
 async fn store(admin: Admin, Path(name): Path<String>, bytes: Bytes, kind: PolicyKind) -> ApiResult {
     let vhost = admin.vhost()?;
     let members = body::<Map<String, Value>>(&bytes)?;
-    let is_new = vhost.put_policy(Policy::native(kind, &name, &members.into())?).await?;
+    let is_new = vhost.put_policy_with_target(Policy::native(kind, &name, &members.into())?).await?;
     Ok(Json::stored(is_new, vhost.policy(kind, &name)?))
 }
 

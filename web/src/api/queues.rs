@@ -4,7 +4,6 @@ use axum::Router;
 use axum::body::Bytes;
 use axum::extract::Path;
 use axum::routing::{get, post};
-use framegate_adaptor_api::Warnings;
 use framegate_broker::Define;
 
 use super::filter::Filter;
@@ -33,20 +32,7 @@ async fn show(admin: Admin, Path(queue): Path<String>) -> ApiResult {
 async fn declare(admin: Admin, bytes: Bytes) -> ApiResult {
     let vhost = admin.vhost()?;
     let spec = body::<QueueBody>(&bytes)?.spec()?;
-    let mut warnings = Warnings::default();
-    if let Some(name) = &spec.properties.dead_letter_exchange
-        && !name.is_empty()
-        && vhost.exchange(name).await.is_err()
-        && vhost.queue(name).await.is_ok()
-    {
-        warnings.push(format!(
-            "the dead-letter exchange {name:?} does not exist, so dead letters are discarded; to send them to the \
-             queue of that name, use --dead-letter-queue (dead_letter_exchange \"\" and dead_letter_key {name:?})"
-        ));
-    }
-    let queue = vhost.declare_queue(spec).await?;
-    warnings.log(admin.context.state());
-    Ok(Json::created(warnings.attach(queue)))
+    Ok(Json::created(vhost.declare_queue(spec).await?))
 }
 
 async fn remove(admin: Admin, Path(queue): Path<String>) -> ApiResult {

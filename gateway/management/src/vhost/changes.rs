@@ -1,10 +1,10 @@
 //! Changes the definitions, policies and limits of a vhost.
 
 use framegate_broker::policy::{Policy, PolicyError, PolicyKind};
-use framegate_broker::{Access, BindTarget, BindingSpec, Define, Kind, Name, QueueSpec, Reply, Request};
+use framegate_broker::{Access, BindTarget, BindingSpec, Define, Kind, Name, Reply, Request};
 
 use super::VhostAdmin;
-use crate::{Error, Queue, Role};
+use crate::{Error, Role};
 
 impl VhostAdmin {
     /// Declares, deletes, binds, unbinds, purges or repositions an object.
@@ -16,14 +16,6 @@ impl VhostAdmin {
         match entry {
             Some((action, object)) => self.logged(action, &object, change).await,
             None => Ok(change.await?),
-        }
-    }
-
-    /// Declares a queue and returns it.
-    pub async fn declare_queue(&self, spec: QueueSpec) -> Result<Queue, Error> {
-        match self.define(Define::Queue(spec)).await? {
-            Reply::Queue(info) => Ok(self.complete_queue(info).await),
-            other => Err(Error::unexpected(&other)),
         }
     }
 
@@ -46,15 +38,21 @@ impl VhostAdmin {
     ///
     /// A policy needs [`Role::PolicyMaker`], and an operator policy [`Role::Administrator`].
     pub async fn put_policy(&self, policy: Policy) -> Result<bool, Error> {
+        let action = self.authorize_policy(&policy)?;
+        let store = self.policy_store();
+        let name = policy.name().clone();
+        self.logged(action, &name, async move { store.put(policy).await }).await
+    }
+
+    /// Checks that the user may set a policy, and returns the action for the log.
+    pub(super) fn authorize_policy(&self, policy: &Policy) -> Result<&'static str, Error> {
         let (role, action) = match policy.kind() {
             PolicyKind::Regular => (Role::PolicyMaker, "set policy"),
             _ => (Role::Administrator, "set operator policy"),
         };
         self.caller.require(role)?;
-        let store = self.policy_store();
-        let name = policy.name().clone();
-        store.authorize(self.caller.principal(), Some(&policy))?;
-        self.logged(action, &name, async move { store.put(policy).await }).await
+        self.policy_store().authorize(self.caller.principal(), Some(policy))?;
+        Ok(action)
     }
 
     /// Deletes a policy, with the role that [`Self::put_policy`] needs.

@@ -1,6 +1,7 @@
 //! One user's operations in a vhost of this shard.
 
 mod changes;
+mod dead_letters;
 mod history;
 mod jobs;
 mod messages;

@@ -13,7 +13,6 @@ use super::output::Format::{Elapsed, Left, Size};
 use super::output::{Columns, counted, details};
 use super::reply::decode;
 use crate::exit::{Exit, FatalError};
-use crate::terminal;
 
 const RETENTION: &Columns<TopicEntry> = &[
     ("topic", |topic| json!(topic.name), Left),
@@ -61,11 +60,11 @@ pub(crate) struct Queue {
     /// Deliver a message only after it is on disk.
     #[arg(long)]
     deliver_durable: bool,
-    /// Queue that receives rejected and expired messages.
+    /// Queue that receives rejected and expired messages; it is created if it is missing.
     #[arg(long, value_name = "QUEUE", conflicts_with_all = ["dead_letter_exchange", "dead_letter_key"])]
     #[serde(skip)]
     dead_letter_queue: Option<String>,
-    /// Exchange that receives rejected and expired messages; "" is the default exchange.
+    /// Existing exchange that receives rejected and expired messages; "" is the default exchange.
     #[arg(long, value_name = "EXCHANGE")]
     dead_letter_exchange: Option<String>,
     /// Routing key of dead letters [default: their own].
@@ -252,13 +251,6 @@ pub(super) fn declare(target: &VhostTarget, object: &Declared) -> Result<Exit, F
     body["name"] = json!(name);
     let admin = Admin::for_vhost(target)?;
     let response = admin.post(&format!("{kind}s"), &body)?;
-    if let Declared::Queue(Queue { dead_letter_queue: Some(target), .. }) = object
-        && admin.find(&path(&["queues", target])).is_ok_and(|queue| queue.is_none())
-    {
-        terminal::warn(format_args!(
-            "the queue {target:?} does not exist; dead letters are discarded until you declare it"
-        ));
-    }
     admin.report(&response, format!("declared {kind} {name:?}"))
 }
 

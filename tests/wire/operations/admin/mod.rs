@@ -4,6 +4,7 @@ mod asyncapi;
 
 mod clients;
 mod console;
+mod dead_letters;
 mod identity;
 mod inspector;
 mod lists;

@@ -46,9 +46,7 @@ fn a_name_that_the_client_would_write_differently_gets_a_hint() {
 fn one_dead_letter_is_found_and_sent_back_or_deleted() {
     let gateway = Gateway::start();
     let cli = Cli::new(&gateway);
-    cli.ok("declare queue dead");
-    let (_, _, warning) = cli.run("declare queue mistaken --dead-letter-exchange dead");
-    assert!(warning.contains("--dead-letter-queue"), "{warning}");
+    cli.fails("declare queue mistaken --dead-letter-exchange dead", 1, "--dead-letter-queue");
     cli.ok("declare queue orders --dead-letter-queue dead");
     for body in ["cup", "pot", "jug"] {
         cli.ok(&format!("pub --queue orders {body}"));

@@ -20,12 +20,11 @@ const DESCRIPTION: &str = "Inspects and changes a framegate server or cluster, t
     methods need `administrator`.";
 
 /// The replies to which a handler may add `warnings`.
-const WITH_WARNINGS: [&str; 13] = [
+const WITH_WARNINGS: [&str; 12] = [
     "Empty",
     "Permission",
     "Policy",
     "Published",
-    "Queue",
     "RetainedPage",
     "Route",
     "Schema",
