@@ -72,7 +72,7 @@ fn sse_topic(gateway: &Gateway, topic: &str) -> Box<dyn Consumer> {
 
 fn sse_queue(gateway: &Gateway, topic: &str) -> Box<dyn Consumer> {
     let queue = bound_queue(gateway, topic);
-    let sse = Sse::open(&gateway.address("http"), &format!("queue={queue}"), &[]);
+    let sse = Sse::open(&gateway.address("http"), &format!("queue={queue}&ack=auto"), &[]);
     assert_eq!(sse.status, 200);
     Box::new(SseConsumer(sse))
 }
@@ -102,7 +102,7 @@ fn ws_topic(gateway: &Gateway, topic: &str) -> Box<dyn Consumer> {
 fn ws_queue(gateway: &Gateway, topic: &str) -> Box<dyn Consumer> {
     let queue = bound_queue(gateway, topic);
     let mut client = Ws::connect(&gateway.address("http"));
-    let response = client.call(json!({"op": "subscribe", "sub": "s", "queue": queue}));
+    let response = client.call(json!({"op": "subscribe", "sub": "s", "queue": queue, "ack": "auto"}));
     assert_eq!(response["op"], "ok", "{response}");
     Box::new(WsConsumer(client))
 }

@@ -388,7 +388,7 @@ fn browser_scopes_and_their_limits_hold_through_an_edge() {
         let query = format!("?access_token={}", run(&args, &[], owner.home()).1.trim());
         Ws::try_connect(&edge.address("http"), &query, "framegate.v1.json").expect("a WebSocket")
     };
-    let join = |group: &str| json!({"op": "subscribe", "sub": group, "topic": "room", "group": group});
+    let join = |group: &str| json!({"op": "subscribe", "sub": group, "topic": "room", "group": group, "ack": "auto"});
     let mut backend = log_in("backend", "read:topic:room configure:topic:room");
     assert_eq!(backend.call(join("archive"))["op"], "ok");
 

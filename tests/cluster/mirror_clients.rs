@@ -344,7 +344,7 @@ fn idle_consumer_outlives_the_login_that_it_has_replaced() {
     let bearer = create_token(&owner, "ann", ".*");
     wait_until("the token on the standby", || try_stream(&standby, &bearer).ok());
     let mut socket = socket(&standby, ANN);
-    assert_eq!(socket.call(json!({"op": "subscribe", "sub": "s", "queue": "q"}))["op"], "ok");
+    assert_eq!(socket.call(json!({"op": "subscribe", "sub": "s", "queue": "q", "ack": "auto"}))["op"], "ok");
     assert_eq!(socket.call(json!({"op": "refresh", "token": bearer.strip_prefix("Bearer ")}))["op"], "ok");
     owner.admin().token(ADMIN).delete("/users/ann");
     publisher.publish("q", &json!("later"));

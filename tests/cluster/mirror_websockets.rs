@@ -92,7 +92,7 @@ fn publishes_history_and_requests_pass_through_a_standby() {
     for op in [
         json!({"op": "history", "topic": "t", "limit": 3}),
         json!({"op": "history", "topic": "none"}),
-        json!({"op": "subscribe", "sub": "s", "queue": "none"}),
+        json!({"op": "subscribe", "sub": "s", "queue": "none", "ack": "auto"}),
     ] {
         let [mut expected, mut response] = [&mut direct, &mut socket].map(|socket| socket.call(op.clone()));
         expected["id"] = Value::Null;
@@ -123,8 +123,8 @@ fn a_queue_is_consumed_and_settled_through_a_standby() {
     assert_eq!([&second["event"]["data"], &third["event"]["data"]], [1, 2]);
 
     ok(&mut socket, json!({"op": "unsubscribe", "sub": "s"}));
-    let mut binding =
-        Ws::try_connect(&standby.address("http"), "?queue=q", "cloudevents.json").expect("a WebSocket");
+    let mut binding = Ws::try_connect(&standby.address("http"), "?queue=q&ack=auto", "cloudevents.json")
+        .expect("a WebSocket");
     assert_eq!([(); 2].map(|()| binding.message()["data"].take()), [1, 2]);
     client.ok("QUEUE_DELETE", json!({"name": "q"}));
     assert_eq!(binding.receive(), Err(4404));
@@ -138,7 +138,7 @@ fn the_owner_applies_the_filters_of_group_members() {
         let mut socket = connect(&standby);
         let filters = json!([{"prefix": {"id": name}}]);
         let op =
-            json!({"op": "subscribe", "sub": "s", "topic": "t", "group": "g", "member": name, "filters": filters});
+            json!({"op": "subscribe", "sub": "s", "topic": "t", "group": "g", "member": name, "filters": filters, "ack": "auto"});
         ok(&mut socket, op);
         socket
     });
@@ -149,7 +149,7 @@ fn the_owner_applies_the_filters_of_group_members() {
     assert_eq!([1, 1, 0].map(|member| members[member].message()["event"]["id"].take()), ["b1", "b2", "a1"]);
     let presence = ok(&mut socket, json!({"op": "presence", "topic": "t"}));
     assert_eq!([&presence["members"][0]["name"], &presence["members"][1]["name"]], ["a", "b"]);
-    let sticky = json!({"op": "subscribe", "sub": "s", "topic": "t", "group": "g", "distribution": "sticky"});
+    let sticky = json!({"op": "subscribe", "sub": "s", "topic": "t", "group": "g", "distribution": "sticky", "ack": "auto"});
     assert_eq!(socket.call(sticky)["code"], "inequivalent");
 }
 
@@ -181,8 +181,8 @@ fn the_owner_applies_the_permissions_and_identity_of_the_current_token() {
         json!({"op": "request", "topic": "open", "event": event("c")}),
         json!({"op": "history", "topic": "closed"}),
         json!({"op": "presence", "topic": "closed"}),
-        json!({"op": "subscribe", "sub": "s", "queue": "closed"}),
-        json!({"op": "subscribe", "sub": "s", "topic": "closed", "group": "g"}),
+        json!({"op": "subscribe", "sub": "s", "queue": "closed", "ack": "auto"}),
+        json!({"op": "subscribe", "sub": "s", "topic": "closed", "group": "g", "ack": "auto"}),
     ] {
         assert_eq!(bob.call(op.clone())["code"], "forbidden", "{op}");
     }
@@ -226,7 +226,7 @@ fn an_automatic_ack_waits_until_the_gateway_has_the_message() {
     let mut client = log_in(&owner, "/");
     client.declare("q");
     let mut socket = connect(&standby);
-    ok(&mut socket, json!({"op": "subscribe", "sub": "s", "queue": "q"}));
+    ok(&mut socket, json!({"op": "subscribe", "sub": "s", "queue": "q", "ack": "auto"}));
     standby.signal(Signal::SIGSTOP);
     client.publish("q", &json!("in flight"));
     standby.kill();
@@ -245,7 +245,7 @@ fn a_consumer_that_does_not_read_delays_no_other() {
     for _ in 0..MESSAGES {
         client.publish("q", &body);
     }
-    ok(&mut stalled, json!({"op": "subscribe", "sub": "s", "queue": "q"}));
+    ok(&mut stalled, json!({"op": "subscribe", "sub": "s", "queue": "q", "ack": "auto"}));
     wait_until("the first delivery", || {
         (client.ok("QUEUE_GET", json!({"name": "q"}))["messageCount"] != MESSAGES).then_some(())
     });

@@ -20,6 +20,7 @@ use crate::gateways::{hand_over, options, wait_for_owner};
 use crate::nats::Nats;
 
 const CONFIG: &str = "shutdown.grace_ms = 60000\n";
+const ACK: &[u8] = br#"{"outcome":"ack"}"#;
 
 /// Starts the owner `g0`, the standby `g1` and an edge.
 fn cluster(nats: &Nats) -> [Gateway; 3] {
@@ -92,7 +93,8 @@ fn a_stopping_edge_waits_for_requests_whose_acks_are_not_yet_stored() {
     }
     let send = |method: &'static str, path: &'static str| {
         let address = edge.address("http");
-        thread::spawn(move || http::Client::new(&address).send_bytes(&format!("{method} {path}"), b""))
+        let body = if method == "POST" { ACK } else { &[] };
+        thread::spawn(move || http::Client::new(&address).send_bytes(&format!("{method} {path}"), body))
     };
     let waiting = send("GET", "/v1/queues/empty/events?ack=auto&wait=300");
     let list = || owner.admin().fetch("/connections").text();
@@ -129,7 +131,7 @@ fn a_stopping_owner_delivers_a_large_get_through_an_edge() {
     let queue = || http::Client::new(&address).admin().fetch("/queues/q").json();
     wait_until("the message", || (queue()["ready"] == 1).then_some(()));
     let get =
-        thread::spawn(move || http::Client::new(&address).admin().send_bytes("POST /queues/q/get", b""));
+        thread::spawn(move || http::Client::new(&address).admin().send_bytes("POST /queues/q/get", ACK));
     wait_until("the ack", || (owner.metric("framegate_acked_total") >= 1.0).then_some(()));
     owner.terminate();
     let response = get.join().expect("a response");

@@ -18,7 +18,12 @@ const EVENT_BYTES: usize = 60_000;
 /// How long the readers are busy, which is longer than a stop waits for a stalled subscriber.
 const PAUSE: Duration = Duration::from_secs(3);
 /// The sources of the readers, as queries of `/v1/sse`.
-const SOURCES: [&str; 4] = ["queue=sse", "topic=t&group=g&from=earliest", "queue=amqp", "queue=stomp"];
+const SOURCES: [&str; 4] = [
+    "queue=sse&ack=auto",
+    "topic=t&group=g&from=earliest&ack=auto",
+    "queue=amqp&ack=auto",
+    "queue=stomp&ack=auto",
+];
 
 /// Consumers with automatic acks that are behind.
 pub struct SlowReaders {

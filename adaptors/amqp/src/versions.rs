@@ -121,6 +121,10 @@ impl Session for AnyVersion {
         self.session.safe_delivery_size()
     }
 
+    fn takes_acked_deliveries(&self) -> bool {
+        true
+    }
+
     fn drain(&mut self, out: &mut Outbound) {
         self.session.drain(out);
     }

@@ -78,7 +78,7 @@ await check("a page of another site cannot take a job from a server without cred
     .createServer((_, response) => {
       response.setHeader("content-type", "text/html");
       response.end(`<img src="${jobs}" referrerpolicy="no-referrer"><script>
-      const source = new EventSource("https://${direct.http}/v1/sse?queue=q");
+      const source = new EventSource("https://${direct.http}/v1/sse?queue=q&ack=auto");
       source.onerror = source.onmessage = (event) => { document.body.id = event.type; };</script>`);
     })
     .listen(0, "127.0.0.1");

@@ -27,6 +27,7 @@ def stream(query):
         query["from"] = "latest" if "group" in query else "a.0:0"
     if "queue" in query or "group" in query:
         without(query, ("presence", "live", "end"))
+        query.setdefault("ack", "auto")
         if query.get("from") == "last_per_topic":
             query["from"] = "latest"
     if "queue" in query:

@@ -165,7 +165,7 @@ fn attach(gateway: &Gateway, protocol: &str) -> Box<dyn TestAgent> {
         "websocket" => Box::new(WebSocketAgent { agent: Agent::listen(gateway, &queue), delivery: None }),
         _ => {
             let address = gateway.address("http");
-            let requests = Sse::open(&address, &format!("queue={queue}"), &[]);
+            let requests = Sse::open(&address, &format!("queue={queue}&ack=auto"), &[]);
             Box::new(HttpAgent { address, requests, event: Value::Null, replies: 0 })
         }
     }

@@ -24,7 +24,7 @@ fn a_reader_cannot_join_the_private_group_of_a_subscription() {
                     .gateway
                     .http()
                     .token(&reader)
-                    .open(&format!("{route}&group={group}"), &Value::Null)
+                    .open(&format!("{route}&group={group}&ack=auto"), &Value::Null)
                     .status,
                 403,
                 "{route} {group}"
@@ -45,7 +45,7 @@ fn a_reader_cannot_join_the_private_group_of_a_subscription() {
                 .gateway
                 .http()
                 .token(user)
-                .open("GET /v1/sse?topic=alice.topic&group=webhook-senders", &Value::Null)
+                .open("GET /v1/sse?topic=alice.topic&group=webhook-senders&ack=auto", &Value::Null)
                 .status,
             200
         );
@@ -58,7 +58,12 @@ fn a_public_topic_does_not_open_its_groups() {
     let fixture = Fixture::with(Gateway::start_with(options));
     let [visitor, worker] = ["read:topic:other", "read:topic:shared"].map(|scope| jwt("ann", scope, 3600.0));
     let joined = ["alice", &worker, &visitor].map(|user| {
-        fixture.gateway.http().token(user).open("GET /v1/sse?topic=shared&group=g", &Value::Null).status
+        fixture
+            .gateway
+            .http()
+            .token(user)
+            .open("GET /v1/sse?topic=shared&group=g&ack=auto", &Value::Null)
+            .status
     });
     assert_eq!(joined, [200, 200, 403]);
     assert_eq!(
@@ -330,7 +335,7 @@ fn dotted_names_do_not_share_a_private_group() {
             .gateway
             .http()
             .token(&reader)
-            .open(&format!("GET /v1/sse?topic=t&group={group}"), &Value::Null)
+            .open(&format!("GET /v1/sse?topic=t&group={group}&ack=auto"), &Value::Null)
             .status,
         403
     );

@@ -91,7 +91,7 @@ fn no_command_or_route_shows_a_browser_the_name_of_a_group() {
         .gateway
         .http()
         .token("alice")
-        .open("GET /v1/sse?topic=alice.topic&group=archivist", &serde_json::Value::Null);
+        .open("GET /v1/sse?topic=alice.topic&group=archivist&ack=auto", &serde_json::Value::Null);
     assert_eq!(member.status, 200);
     let token = jwt("ann", "subscribe:topic:# publish:topic:#", 3600.0);
     for row in rows().iter().filter(|row| row.waiting == Waiting::AtOnce) {

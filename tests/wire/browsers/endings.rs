@@ -59,9 +59,11 @@ fn an_incomplete_stream_without_control_messages_fails() {
 #[test]
 fn invalid_endings_are_refused() {
     let gateway = Gateway::start();
-    for (query, detail) in
-        [("topic=t&end=", "end"), ("topic=t&control=maybe", "maybe"), ("topic=t&group=g&end=done", "end")]
-    {
+    for (query, detail) in [
+        ("topic=t&end=", "end"),
+        ("topic=t&control=maybe", "maybe"),
+        ("topic=t&group=g&ack=auto&end=done", "end"),
+    ] {
         gateway.http().fails(&format!("GET /v1/sse?{query}"), Value::Null, 400, detail);
     }
 }

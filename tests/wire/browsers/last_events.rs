@@ -41,10 +41,10 @@ fn options_of_topics_are_refused_elsewhere() {
     let site = Site::start(Options::default());
     let token = jwt("ann", EVERYTHING);
     for query in [
-        "topic=t&group=g&from=last_per_topic",
-        "topic=t&group=g&presence=true",
-        "queue=work&presence=true",
-        "queue=work&from=last_per_topic",
+        "topic=t&group=g&from=last_per_topic&ack=auto",
+        "topic=t&group=g&presence=true&ack=auto",
+        "queue=work&presence=true&ack=auto",
+        "queue=work&from=last_per_topic&ack=auto",
         "topic=t.*&presence=true",
         "topic=t&presence=yes",
     ] {
@@ -58,6 +58,7 @@ fn options_of_topics_are_refused_elsewhere() {
     ] {
         subscribe["op"] = "subscribe".into();
         subscribe["sub"] = "s".into();
+        subscribe["ack"] = "auto".into();
         assert_eq!(socket.call(subscribe.clone())["status"], 400, "{subscribe}");
     }
 }

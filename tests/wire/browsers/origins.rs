@@ -182,7 +182,7 @@ fn a_foreign_page_changes_nothing_with_a_password_unless_it_passed_a_preflight()
         ("http", "POST /v1/acks"),
         ("http", "POST /a2a/tasks"),
         ("http", poll),
-        ("http", "GET /v1/sse?queue=q"),
+        ("http", "GET /v1/sse?queue=q&ack=auto"),
         ("bunqueue-http", "POST /queues/q/pause"),
         ("bunqueue-http", "GET /queues/q/jobs"),
         ("eventmesh-http", "POST /eventmesh/publish/t"),

@@ -16,7 +16,7 @@ const RABBITMQ_GET: &str = r#"{"count": 1, "ackmode": "ack_requeue_false", "enco
 const ROUTES: [[&str; 5]; 5] = [
     ["a", "http", "GET", "/v1/queues/a/events?ack=auto&max=1", ""],
     ["b", "http", "GET", "/v1/queues/b/events?ack=auto&max=1&wait=5", ""],
-    ["c", "http", "POST", "/admin/v1/queues/c/get", ""],
+    ["c", "http", "POST", "/admin/v1/queues/c/get", r#"{"outcome":"ack"}"#],
     ["d", "amqp-http", "POST", "/api/queues/%2F/d/get", RABBITMQ_GET],
     ["e", "http", "GET", "/v1/queues/e/events?max=1&lease=600", ""],
 ];

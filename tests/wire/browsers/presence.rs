@@ -291,7 +291,7 @@ fn presence_shows_the_info_of_a_token_if_it_is_a_small_object() {
 #[test]
 fn anonymous_readers_are_counted_and_see_no_names() {
     let gateway = Gateway::start_with(options("anonymous_read = ['rooms.#']"));
-    let _member = sse(&gateway, BACKEND, "topic=rooms.a&group=workers");
+    let _member = sse(&gateway, BACKEND, "topic=rooms.a&group=workers&ack=auto");
     wait_until("the member", || {
         (presence(&gateway, BACKEND, "rooms.a", "")["members"][0]["user"] == "backend").then_some(())
     });
@@ -314,7 +314,7 @@ fn anonymous_readers_are_counted_and_see_no_names() {
 #[test]
 fn group_members_of_a_public_topic_need_a_scope() {
     let gateway = Gateway::start_with(options("anonymous_read = ['rooms.#']"));
-    let _member = sse(&gateway, BACKEND, "topic=rooms.a&group=workers");
+    let _member = sse(&gateway, BACKEND, "topic=rooms.a&group=workers&ack=auto");
     for (token, members) in [(reader("ann", "Ann"), 1), (token("bob", "Bob", "read:topic:other"), 0)] {
         let over_socket = websocket(&gateway, &token).call(json!({"op": "presence", "topic": "rooms.a"}));
         for answer in [presence(&gateway, &token, "rooms.a", ""), over_socket] {
@@ -328,7 +328,7 @@ fn members_of_a_private_group_are_hidden_from_a_user_who_only_reads() {
     let gateway = Gateway::start_with(options(""));
     let webhook_group = "webhook-01a2bf3f-ca62-7b61-82e5-366a2e52f0d3";
     let _members = [webhook_group, "workers"]
-        .map(|group| sse(&gateway, BACKEND, &format!("topic=rooms.a&group={group}")));
+        .map(|group| sse(&gateway, BACKEND, &format!("topic=rooms.a&group={group}&ack=auto")));
     wait_until("both members", || {
         (presence(&gateway, BACKEND, "rooms.a", "")["members"].as_array().map(Vec::len) == Some(2))
             .then_some(())

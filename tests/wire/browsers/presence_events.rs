@@ -115,7 +115,7 @@ fn presence_events_reach_only_readers_who_ask_for_them_and_may_see_the_users() {
         .post("/bindings", json!({"exchange": "amq.topic", "queue": "all", "key": "#"}));
     let without_events = [
         sse(&gateway, BACKEND, "topic=%23"),
-        sse(&gateway, BACKEND, "queue=all"),
+        sse(&gateway, BACKEND, "queue=all&ack=auto"),
         sse(&gateway, "", "topic=rooms.*&topic=$presence.%23"),
     ];
     let mut reader = sse(&gateway, &token("ann", "", ROOMS), "topic=$presence.%23");

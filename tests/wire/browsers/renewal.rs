@@ -41,11 +41,11 @@ fn expiry_is_announced_and_closes_only_what_was_not_renewed() {
     let prepare = |life_s: u64| {
         let exp = now_ms() / 1000 + life_s;
         let token = jwt_until("ann", EVERYTHING, exp);
-        let renewed = ["topic=news", "queue=work"].map(|source| site.stream(source, &token));
+        let renewed = ["topic=news", "queue=work&ack=auto"].map(|source| site.stream(source, &token));
         renewed.iter().all(|stream| refresh(&site, stream, &lasting).status == 204).then_some(())?;
         let renewed_socket = try_socket(&site, &token, &json!({"op": "refresh", "id": 1, "token": lasting}))?;
         // This one starts with the lasting token, so its warning is for a renewed one.
-        let shortened = site.stream("topic=news&group=g", &lasting);
+        let shortened = site.stream("topic=news&group=g&ack=auto", &lasting);
         (refresh(&site, &shortened, &token).status == 204).then_some(())?;
         let mut expiring = [site.stream("topic=news", &token), shortened];
         let mut socket = try_socket(&site, &token, &json!({"op": "ping", "id": 1}))?;
@@ -182,7 +182,10 @@ fn slow_consumer_with_automatic_acks_loses_nothing_when_its_rights_shrink() {
     let mut publisher = site.messagex();
     let mut socket = site.socket(&jwt("ann", EVERYTHING));
     publisher.declare("work");
-    assert_eq!(socket.call(json!({"op": "subscribe", "sub": "s", "queue": "work"}))["op"], "ok");
+    assert_eq!(
+        socket.call(json!({"op": "subscribe", "sub": "s", "queue": "work", "ack": "auto"}))["op"],
+        "ok"
+    );
     let mut missing: BTreeSet<_> = (0..publish_until_stalled(&mut publisher)).collect();
     socket.send(json!({"op": "refresh", "token": jwt("ann", "read:queue:work")}));
     while !missing.is_empty() {
@@ -197,7 +200,7 @@ fn deliveries_that_wait_for_a_slow_binding_consumer_remain_in_the_queue() {
     let site = Site::start(Options::default());
     let mut publisher = site.messagex();
     publisher.declare("work");
-    let query = format!("?queue=work&access_token={}", jwt("ann", EVERYTHING));
+    let query = format!("?queue=work&ack=auto&access_token={}", jwt("ann", EVERYTHING));
     let _stalled = Ws::try_connect(&site.address, &query, "cloudevents.json").expect("a socket");
     publish_until_stalled(&mut publisher);
 }
@@ -207,11 +210,14 @@ fn closing_a_stalled_socket_delivers_what_it_has_taken_and_requeues_the_rest() {
     for protocol in ["framegate.v1.json", "cloudevents.json"] {
         let site = Site::start(Options::default());
         let mut publisher = site.messagex();
-        let source = if protocol == "cloudevents.json" { "queue=work&" } else { "" };
+        let source = if protocol == "cloudevents.json" { "queue=work&ack=auto&" } else { "" };
         let query = format!("?{source}access_token={}", jwt("ann", EVERYTHING));
         let mut socket = Ws::try_connect(&site.address, &query, protocol).expect("a socket");
         if protocol == "framegate.v1.json" {
-            assert_eq!(socket.call(json!({"op": "subscribe", "sub": "s", "queue": "work"}))["op"], "ok");
+            assert_eq!(
+                socket.call(json!({"op": "subscribe", "sub": "s", "queue": "work", "ack": "auto"}))["op"],
+                "ok"
+            );
         }
         let total = publish_until_stalled(&mut publisher);
         let consumer = &site.http().admin().get("/consumers")["consumers"][0];
@@ -221,7 +227,7 @@ fn closing_a_stalled_socket_delivers_what_it_has_taken_and_requeues_the_rest() {
 
         let number = |message: &Value| message.get("event").unwrap_or(message)["data"]["number"].as_u64();
         let received = socket.into_messages().iter().filter_map(number).max().map_or(0, |last| last + 1);
-        let next = site.stream("queue=work", &jwt("ann", EVERYTHING)).next_event().json();
+        let next = site.stream("queue=work&ack=auto", &jwt("ann", EVERYTHING)).next_event().json();
         let next = number(&next).expect("a number");
         assert!(next <= received, "{protocol}: read {received} of {total}, but the next one is {next}");
     }
@@ -244,9 +250,12 @@ fn unsent_deliveries_do_not_count_against_the_delivery_limit() {
     for ending in ["unsubscribe", "socket", "stream"] {
         let mut publisher = redeclare(&site, json!({"arguments": {"x-delivery-limit": 0}}));
         let mut socket = site.socket(&token);
-        let stream = (ending == "stream").then(|| site.stream("queue=work", &token));
+        let stream = (ending == "stream").then(|| site.stream("queue=work&ack=auto", &token));
         if stream.is_none() {
-            assert_eq!(socket.call(json!({"op": "subscribe", "sub": "s", "queue": "work"}))["op"], "ok");
+            assert_eq!(
+                socket.call(json!({"op": "subscribe", "sub": "s", "queue": "work", "ack": "auto"}))["op"],
+                "ok"
+            );
         }
         publish_until_stalled(&mut publisher);
         if ending == "unsubscribe" {
@@ -272,8 +281,8 @@ fn fewer_rights_end_only_the_consumers_that_need_them() {
     let mut socket = site.socket(&jwt("ann", EVERYTHING));
     for subscribe in [
         json!({"op": "subscribe", "sub": "work", "queue": "work", "ack": "explicit", "credit": 1}),
-        json!({"op": "subscribe", "sub": "queue", "queue": "secret"}),
-        json!({"op": "subscribe", "sub": "group", "topic": "news", "group": "g"}),
+        json!({"op": "subscribe", "sub": "queue", "queue": "secret", "ack": "auto"}),
+        json!({"op": "subscribe", "sub": "group", "topic": "news", "group": "g", "ack": "auto"}),
     ] {
         assert_eq!(socket.call(subscribe)["op"], "ok");
     }
@@ -290,7 +299,7 @@ fn fewer_rights_end_only_the_consumers_that_need_them() {
     assert_eq!(socket.message()["event"]["data"], "second");
     assert_eq!(publisher.ok("QUEUE_GET", json!({"name": "secret"}))["consumerCount"], 0);
     assert_eq!(
-        socket.call(json!({"op": "subscribe", "sub": "queue", "queue": "secret"}))["code"],
+        socket.call(json!({"op": "subscribe", "sub": "queue", "queue": "secret", "ack": "auto"}))["code"],
         "forbidden"
     );
 }

@@ -303,8 +303,8 @@ struct Clients {
 
 impl Clients {
     fn open(site: &Site, token: &str, vhost: &str) -> Self {
-        let queue = (vhost == "/").then_some("queue=work");
-        let sources = ["topic=news", "topic=news&group=g"].into_iter().chain(queue);
+        let queue = (vhost == "/").then_some("queue=work&ack=auto");
+        let sources = ["topic=news", "topic=news&group=g&ack=auto"].into_iter().chain(queue);
         let streams: Vec<_> =
             sources.map(|source| site.stream(&format!("{source}&vhost={vhost}"), token)).collect();
         assert!(streams.iter().all(|stream| stream.status == 200));
@@ -366,7 +366,7 @@ fn storage_failure_is_not_announced_as_a_shutdown() {
     let fault_file = dir.path().join("failing");
     let faults = format!("fail-sync-when={}", fault_file.display());
     let site = Site::start(Options::default().env("FRAMEGATE_FAULTS", &faults));
-    let mut streams = ["topic=news", "queue=work"].map(|source| site.stream(source, ADMIN));
+    let mut streams = ["topic=news", "queue=work&ack=auto"].map(|source| site.stream(source, ADMIN));
     let mut socket = site.socket(ADMIN);
     socket.subscribe("s", "news");
     std::fs::write(&fault_file, "").expect("the fault is enabled");
@@ -476,7 +476,7 @@ fn data_encoding_sends_bodies_bare() {
     for (kind, name) in [("topic", "page"), ("queue", "work")] {
         let source = format!("{kind}={name}");
         let path = format!("/v1/{kind}s/{name}/events");
-        let mut stream = site.stream(&format!("{source}&encoding=data"), ADMIN);
+        let mut stream = site.stream(&format!("{source}&encoding=data&ack=auto"), ADMIN);
         for (media_type, body, expected) in bodies {
             site.http()
                 .header("Content-Type", media_type)
@@ -502,7 +502,9 @@ fn data_encoding_sends_bodies_bare() {
         assert_eq!((event.name.as_str(), event.data.as_str()), ("row", "<tr>"));
     }
     assert_eq!(encoded(), before + 1, "the subscribers share one encoding");
-    for query in ["topic=t&encoding=raw", "queue=work&encoding=data&ack=explicit", "queue=work&live=true"] {
+    for query in
+        ["topic=t&encoding=raw", "queue=work&encoding=data&ack=explicit", "queue=work&ack=auto&live=true"]
+    {
         assert_eq!(site.stream(query, ADMIN).status, 400, "{query}");
     }
 }

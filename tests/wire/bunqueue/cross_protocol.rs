@@ -85,7 +85,7 @@ fn browsers_see_jobs_as_json_and_complete_them() {
     push(&mut jobs, "sse", "a");
     push(&mut jobs, "ws", "b");
     let expected = json!({"n": 7, "text": "\u{e9}"});
-    let mut sse = Sse::open(&gateway.address("http"), "queue=sse", &[]);
+    let mut sse = Sse::open(&gateway.address("http"), "queue=sse&ack=auto", &[]);
     let event = sse.next_event().json();
     assert_eq!((&event["data"], &event["type"]), (&expected, &json!("mail")));
     wait_for_state(&mut jobs, "a", "completed");

@@ -152,7 +152,7 @@ fn websocket_close_code_identifies_the_error() {
     assert_eq!(close_code("topic=open&mode=consume", Some("{}")), 1008);
     let open = Gateway::start();
     let mut missing =
-        Ws::try_connect(&open.address("http"), "?queue=none", "cloudevents.json").expect("connect");
+        Ws::try_connect(&open.address("http"), "?queue=none&ack=auto", "cloudevents.json").expect("connect");
     assert_eq!(missing.receive().expect_err("expected a close frame"), 4404);
     let one_topic_gateway = Gateway::start_with(Options::default().config("[limits]\ntopics_max = 1\n"));
     let subscribe = |topic: &str| {

@@ -29,8 +29,8 @@ fn wait_for_members(gateway: &Gateway, count: usize) {
 fn group_streams_share_events_and_resume() {
     let gateway = Gateway::start();
     let address = gateway.address("http");
-    let mut streams =
-        ["a", "b"].map(|member| Sse::open(&address, &format!("topic=t&group=g&member={member}"), &[]));
+    let mut streams = ["a", "b"]
+        .map(|member| Sse::open(&address, &format!("topic=t&group=g&member={member}&ack=auto"), &[]));
     wait_for_members(&gateway, 2);
     for n in 0..4 {
         gateway.http().publish("t", &event_with(&n.to_string(), &json!({})));
@@ -46,7 +46,7 @@ fn group_streams_share_events_and_resume() {
     wait_for_members(&gateway, 0);
     gateway.http().publish("t", &event_with("later", &json!({})));
     // Events that were in flight when the streams closed may be redelivered first.
-    let mut resumed = Sse::open(&address, "topic=t&group=g&from=earliest", &[]);
+    let mut resumed = Sse::open(&address, "topic=t&group=g&from=earliest&ack=auto", &[]);
     while id_of(&resumed.next_event().json()) != "later" {}
 }
 
@@ -76,7 +76,7 @@ fn sticky_and_filtered_groups_assign_events_consistently() {
     let address = gateway.address("http");
     let (sender, received) = std::sync::mpsc::channel();
     for member in ["a", "b"] {
-        let query = format!("topic=t&group=s&distribution=sticky&member={member}");
+        let query = format!("topic=t&group=s&distribution=sticky&member={member}&ack=auto");
         let mut sse = Sse::open(&address, &query, &[]);
         let sender = sender.clone();
         std::thread::spawn(move || {
@@ -91,7 +91,7 @@ fn sticky_and_filtered_groups_assign_events_consistently() {
     let mut workers = ["red", "blue"].map(|colour| {
         let mut ws = Ws::connect(&address);
         let filters = json!([{"exact": {"colour": colour}}]);
-        let op = json!({"op": "subscribe", "sub": "s", "topic": "t", "mode": "group", "group": "f", "filters": filters});
+        let op = json!({"op": "subscribe", "sub": "s", "topic": "t", "mode": "group", "group": "f", "filters": filters, "ack": "auto"});
         assert_eq!(ws.call(op)["op"], "ok");
         ws
     });
@@ -114,7 +114,7 @@ fn sticky_and_filtered_groups_assign_events_consistently() {
     }
     assert_eq!(owners.len(), 6);
     let other = Ws::connect(&address)
-        .call(json!({"op": "subscribe", "sub": "s", "topic": "t", "group": "f", "distribution": "balanced"}));
+        .call(json!({"op": "subscribe", "sub": "s", "topic": "t", "group": "f", "distribution": "balanced", "ack": "auto"}));
     assert_eq!((&other["code"], &other["status"]), (&json!("inequivalent"), &json!(409)));
 }
 
@@ -136,7 +136,7 @@ fn unacked_events_of_a_closed_websocket_go_to_another_member() {
     assert_eq!((&resumed["event"]["id"], &resumed["attempt"]), (&json!("1"), &json!(2)));
     assert_eq!(second.call(json!({"op": "ack", "sub": "s", "ackIds": [resumed["ackId"]]}))["op"], "ok");
     let mut plain =
-        Ws::try_connect(&address, "?topic=t&group=h&from=earliest&mode=consume", "cloudevents.json")
+        Ws::try_connect(&address, "?topic=t&group=h&from=earliest&mode=consume&ack=auto", "cloudevents.json")
             .expect("connect");
     assert_eq!(plain.message()["id"], "1", "the plain binding can be a member too");
 }

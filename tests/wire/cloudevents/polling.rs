@@ -307,7 +307,7 @@ fn large_events_are_streamed_intact() {
     }
     let polled = poll(&gateway, "t", "group=polled&from=earliest&wait=20");
     assert!(polled[0]["data"] == data && polled[0]["framegateackid"].is_string());
-    for query in ["topic=t&from=earliest", "topic=t&from=earliest&group=streamed"] {
+    for query in ["topic=t&from=earliest", "topic=t&from=earliest&group=streamed&ack=auto"] {
         let mut stream = harness::sse::Sse::open(&address, query, &[]);
         assert!(stream.next_event().json()["data"] == data, "{query}");
         assert_eq!(stream.next_event().json()["data"], 2);

@@ -135,8 +135,8 @@ fn bad_subscriptions_are_refused_with_a_reason() {
     assert_eq!(get("?topic=").status, 400);
     assert_eq!(get("?topic=t&since=yesterday").status, 400);
     assert_eq!(get("?topic=t&rewind=x").status, 400);
-    assert_eq!(get("?queue=none").status, 404);
-    let both = get("?queue=none&topic=t");
+    assert_eq!(get("?queue=none&ack=auto").status, 404);
+    let both = get("?queue=none&topic=t&ack=auto");
     assert_eq!(both.status, 400, "{}", both.text());
     let many = (0..101).map(|n| format!("topic=t{n}")).collect::<Vec<_>>().join("&");
     assert_eq!(get(&format!("?{many}")).status, 400);
@@ -185,7 +185,7 @@ fn head_request_has_no_side_effects() {
     assert_eq!(response.header("cache-control"), Some("no-store, no-transform"));
     let topics = gateway.admin().fetch("/topics");
     assert_eq!((topics.status, topics.text().contains("\"t\"")), (200, false), "{}", topics.text());
-    assert_eq!((head("").status, head("topic=t.*&group=g").status), (400, 400));
+    assert_eq!((head("").status, head("topic=t.*&group=g&ack=auto").status), (400, 400));
     let other = gateway.http().send_bytes("PUT /v1/sse?topic=t", b"");
     assert_eq!((other.status, other.header("allow")), (405, Some("GET, HEAD, OPTIONS")));
 }
@@ -195,7 +195,7 @@ fn queue_stream_acknowledges_written_events() {
     let gateway = Gateway::start();
     let mut client = MessageX::connect(&gateway.address("messagex"));
     client.declare("q");
-    let mut sse = Sse::open(&gateway.address("http"), "queue=q", &[]);
+    let mut sse = Sse::open(&gateway.address("http"), "queue=q&ack=auto", &[]);
     client.publish("q", &json!({"a": 1}));
     let event = sse.next_event().json();
     assert_eq!((&event["data"], &event["type"]), (&json!({"a": 1}), &json!("framegate.message")));

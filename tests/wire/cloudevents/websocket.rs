@@ -96,7 +96,8 @@ fn filtered_events_consume_no_credit() {
     let code = |op: Value| connect(&gateway).call(op)["code"].clone();
     let bad = json!([{"sql": "vip AND"}]);
     assert_eq!(code(json!({"op": "subscribe", "sub": "s", "topic": "t", "filters": bad})), "bad_request");
-    let queue = json!({"op": "subscribe", "sub": "s", "queue": "q", "filters": [{"sql": "TRUE"}]});
+    let queue =
+        json!({"op": "subscribe", "sub": "s", "queue": "q", "ack": "auto", "filters": [{"sql": "TRUE"}]});
     assert_eq!(code(queue), "bad_request");
 }
 
@@ -189,7 +190,7 @@ fn invalid_operations_get_errors_without_closing() {
         response["code"].as_str().expect("code").to_owned()
     };
     assert_eq!(code(json!({"op": "jump"})), "unknown_op");
-    assert_eq!(code(json!({"op": "subscribe", "sub": "s", "queue": "none"})), "not_found");
+    assert_eq!(code(json!({"op": "subscribe", "sub": "s", "queue": "none", "ack": "auto"})), "not_found");
     assert_eq!(code(json!({"op": "subscribe", "sub": "s"})), "bad_request");
     assert_eq!(code(json!({"op": "unsubscribe", "sub": "none"})), "not_found");
     assert_eq!(code(json!({"op": "publish", "topic": "t", "event": {"id": "x"}})), "invalid_event");

@@ -125,14 +125,13 @@ impl Server {
     fn cloudevents_consumers(&self, accept: &'static str) -> Vec<Consumer<'_>> {
         let address = self.0.address("http");
         let mut consumers: Vec<Consumer<'_>> = Vec::new();
-        for source in ["topic=t.*".to_owned(), format!("topic=t.eu&group=sse-{accept}")] {
+        for source in ["topic=t.*".to_owned(), format!("topic=t.eu&group=sse-{accept}&ack=auto")] {
             let mut stream = self.sse(&format!("/v1/sse?{source}&accept={accept}"));
             consumers.push(Box::new(move || stream.next_event().json()));
         }
         for group in [None, Some(format!("ws-{accept}"))] {
             let mut socket = Ws::connect(&address);
-            let op =
-                json!({"op": "subscribe", "sub": "s", "topic": "t.eu", "group": group, "accept": accept});
+            let op = json!({"op": "subscribe", "sub": "s", "topic": "t.eu", "group": group, "accept": accept, "ack": "auto"});
             assert_eq!(socket.call(op)["op"], "ok");
             consumers.push(Box::new(move || socket.message()["event"].take()));
         }
@@ -277,7 +276,7 @@ fn structured_amqp_event_is_unwrapped_before_filters() {
     let server = Server::start("");
     let consumers = server.consumers("original");
     let filter = "%7B%22exact%22:%7B%22type%22:%22order.paid%22,%22framegatetopic%22:%22t.eu%22%7D%7D";
-    let filtered = ["", "&group=filtered"]
+    let filtered = ["", "&group=filtered&ack=auto"]
         .map(|group| server.sse(&format!("/v1/sse?topic=t.eu&event=type&filter={filter}{group}")));
     let multicast =
         json!({"clientId": "m", "topic": "t.eu", "mode": "MULTICAST", "filter": {"type": "order.paid"}});

@@ -176,7 +176,7 @@ fn replies_of_amqp_and_http_consumers_become_results() {
     assert_eq!(*producer.ok("WaitJob", [("id", id)]).get("result"), map([("n", 1.into())]));
 
     producer.ok("PUSH", [("queue", "sse".into()), ("data", 1.into()), ("jobId", "j".into())]);
-    let mut sse = Sse::open(&gateway.address("http"), "queue=sse", &[]);
+    let mut sse = Sse::open(&gateway.address("http"), "queue=sse&ack=auto", &[]);
     let job = sse.next_event().json();
     let reply = json!({"specversion": "1.0", "id": "r", "source": "/s", "type": "t",
         "emcorrelationid": job["emcorrelationid"], "data": [2]});

@@ -169,7 +169,7 @@ fn event_headers_are_omitted_if_they_exceed_a_frame() {
 fn messagex_publishes_events_in_both_modes() {
     let gateway = Gateway::start();
     let (_, mut messagex) = clients(&gateway);
-    let mut sse = Sse::open(&gateway.address("http"), "queue=q", &[]);
+    let mut sse = Sse::open(&gateway.address("http"), "queue=q&ack=auto", &[]);
     let event =
         json!({"specversion": "1.0", "id": "e1", "source": "/shop", "type": "paid", "tier": 2, "data": [1]});
     let headers =

@@ -553,7 +553,7 @@ fn a_routed_event_names_the_topic_that_it_came_from() {
     gateway.http().publish("rooms.b", &forged);
     let gateway = gateway.restart();
     for (query, attribute) in
-        [("topic=archive&from=earliest", "framegatefromtopic"), ("queue=q", "framegatetopic")]
+        [("topic=archive&from=earliest", "framegatefromtopic"), ("queue=q&ack=auto", "framegatetopic")]
     {
         let mut stream = Sse::open(&gateway.address("http"), query, &[]);
         for topic in ["rooms.a", "rooms.b"] {

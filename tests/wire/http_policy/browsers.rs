@@ -33,7 +33,7 @@ fn assert_foreign_origins_are_rejected(config: &str) {
     );
     let routes = [
         PUBLISH,
-        "http GET /v1/sse?queue=q",
+        "http GET /v1/sse?queue=q&ack=auto",
         "http GET /v1/ws",
         "http GET /v1/subscriptions",
         "http GET /a2a/tasks",

@@ -58,7 +58,7 @@ fn subscriptions_and_groups_wait_at_an_unreadable_event() {
     }
     let gateway = gateway.kill_and_restart();
     flip_bit(&gateway);
-    let queries = ["topic=t&lastEventId=earliest", "topic=t&group=g&from=earliest"];
+    let queries = ["topic=t&lastEventId=earliest", "topic=t&group=g&from=earliest&ack=auto"];
     let streams = queries.map(|query| Sse::open(&gateway.address("http"), query, &[]));
     wait_for_alarms(&gateway, 2.0);
     flip_bit(&gateway);

@@ -213,7 +213,12 @@ fn stalled_consumers_share_converted_messagepack() {
     with_capped_server(|gateway| {
         let queues = fan_out_body(gateway, "application/msgpack", &string);
         assert_shared(gateway, |index| {
-            send_request(&gateway.address("http"), "GET", &format!("/v1/sse?queue={}", queues[index]), "")
+            send_request(
+                &gateway.address("http"),
+                "GET",
+                &format!("/v1/sse?queue={}&ack=auto", queues[index]),
+                "",
+            )
         });
     });
     with_capped_server(|gateway| {
@@ -230,7 +235,10 @@ fn stalled_consumers_share_converted_messagepack() {
 #[test]
 fn fan_out_to_stalled_sse_consumers() {
     with_capped_server(|gateway| {
-        stall_event_streams(gateway, fan_out(gateway, 64 * MIB).map(|queue| format!("queue={queue}")));
+        stall_event_streams(
+            gateway,
+            fan_out(gateway, 64 * MIB).map(|queue| format!("queue={queue}&ack=auto")),
+        );
     });
 }
 
@@ -246,7 +254,7 @@ fn replay_to_stalled_sse_subscribers() {
 fn fan_out_to_stalled_websocket_consumers() {
     with_capped_server(|gateway| {
         let _sockets = fan_out(gateway, 64 * MIB).map(|queue| {
-            let path = format!("/v1/ws?queue={queue}");
+            let path = format!("/v1/ws?queue={queue}&ack=auto");
             stall(open_websocket(&gateway.address("http"), &path, Some("cloudevents.json"), None))
         });
     });

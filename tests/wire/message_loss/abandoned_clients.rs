@@ -113,7 +113,10 @@ pub(crate) fn check_half_closes(gateway: &Gateway) {
 }
 
 fn http_request(route: &str) -> String {
-    format!("{route} HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n\r\n")
+    let body = if route.ends_with("/get") { r#"{"outcome":"ack"}"# } else { "" };
+    let headers =
+        format!("Host: localhost\r\nContent-Type: application/json\r\nContent-Length: {}", body.len());
+    format!("{route} HTTP/1.1\r\n{headers}\r\n\r\n{body}")
 }
 
 fn stored_messages(gateway: &Gateway, queue: &str) -> Option<usize> {
@@ -229,7 +232,7 @@ pub(crate) fn check_consumers(gateway: &Gateway, stall: Stall<'_>) {
         for route in [
             "GET /v1/queues/poll/events?ack=auto",
             "GET /v1/queues/long-poll/events?ack=auto&wait=20",
-            "GET /v1/sse?queue=sse",
+            "GET /v1/sse?queue=sse&ack=auto",
             "POST /admin/v1/queues/take/get",
         ] {
             sockets.push(send_and_give_up(gateway, "http", http_request(route).as_bytes()));
@@ -322,7 +325,7 @@ pub(crate) fn check_queues_are_kept(gateway: &Gateway, stall: Stall<'_>) {
                 sockets.push(send_and_give_up(gateway, "stomp", input.as_bytes()));
             }
             for route in [
-                format!("GET /v1/sse?queue={kind}-sse"),
+                format!("GET /v1/sse?queue={kind}-sse&ack=auto"),
                 format!("GET /v1/sse?queue={kind}-explicit-sse&ack=explicit"),
                 format!("GET /v1/queues/{kind}-poll/events?ack=explicit"),
             ] {

@@ -299,7 +299,7 @@ fn websocket_pong_behind_a_close_frame_loses_no_message_acknowledged_after_its_w
     let mut request = format!("ws://{address}/v1/ws").into_client_request().expect("a request");
     request.headers_mut().insert("Authorization", "Basic Z3Vlc3Q6Z3Vlc3Q=".parse().expect("a header"));
     let (mut client, _) = tungstenite::client(request, socket).expect("an upgrade");
-    let subscribe = json!({"op": "subscribe", "id": 1, "sub": "s", "queue": "events"});
+    let subscribe = json!({"op": "subscribe", "id": 1, "sub": "s", "queue": "events", "ack": "auto"});
     client.send(Message::text(subscribe.to_string())).expect("write");
     // These exceed the client's receive buffer, so the rest waits in the server's send buffer.
     fixture.publish(5);

@@ -107,7 +107,7 @@ fn bare_data_streams_withhold_refused_messages() {
     let address = gateway.address("http");
     declare(&mut connect(&gateway), "work", &[]);
     for (kind, name) in [("topic", "page"), ("queue", "work")] {
-        let mut stream = Sse::open(&address, &format!("{kind}={name}&encoding=data"), &[]);
+        let mut stream = Sse::open(&address, &format!("{kind}={name}&encoding=data&ack=auto"), &[]);
         let path = format!("/v1/{kind}s/{name}/events");
         let headers = [("Content-Type", "text/plain")];
         for body in BODIES {

@@ -108,8 +108,8 @@ fn cloudevents_consumers_skip_a_frame_that_is_not_an_event() {
     for ack in ["auto", "explicit"] {
         ws.call(json!({"op": "subscribe", "sub": ack, "queue": ack, "ack": ack}));
     }
-    let _binding = Ws::try_connect(&address, "?queue=binding", "cloudevents.json").expect("connect");
-    let _sse = Sse::open(&address, "queue=sse", &[]);
+    let _binding = Ws::try_connect(&address, "?queue=binding&ack=auto", "cloudevents.json").expect("connect");
+    let _sse = Sse::open(&address, "queue=sse&ack=auto", &[]);
     // A stream chunk frame with the text `hi`, which has no CloudEvent form.
     let chunk = b"\xEF\x01\x02\x00\x00\x00\x00\x07\x00\x01\x00\x00\x00\x02\x00\x03sid\x00\x00\x00\x01shi";
     let path = "/events/lite/publish-bytes?topic=p&lite=l";

@@ -33,6 +33,8 @@ fn a_refusal_names_the_input_and_the_nearest_valid_one() {
         DELETE /admin/v1/topics/t/messages?offset=3 |  | as in /admin/v1/topics/{name}/messages/{offset}
         POST /admin/v1/queues/q/purge?count=1 |  | 'count'; this route takes access_token, vhost
         POST /admin/v1/queues/q/purge | count=1 | this route takes no body
+        POST /admin/v1/queues/q/get |  | outcome is missing
+        POST /admin/v1/queues/q/get | {"count": 1} | outcome is missing
         POST /admin/v1/queues/q/get?count=1 |  | 'count'; send it in the body, as the member 'count'
         POST /admin/v1/queues/q/get | {"count": 1, "count": 5} | member 'count' is repeated
         POST /admin/v1/definitions | {"dry_run": true} | as the query parameter 'dry_run'
@@ -65,6 +67,8 @@ fn a_refusal_names_the_input_and_the_nearest_valid_one() {
         GET /v1/sse?topic=t&member=m |  | member requires a group
         GET /v1/sse?topic=t&group=g&ack=explicit&rewind=1 |  | rewind applies to topics, not to groups
         GET /v1/sse?queue=q&ack=explicit&from=earliest |  | from applies to topics, not to queues
+        GET /v1/sse?queue=q |  | ack is required for a queue or group: ack=explicit keeps
+        GET /v1/sse?topic=t&group=g |  | and ack=auto removes it
         GET /v1/sse?queue=q&ack=auto&lease=5 |  | lease requires ack=explicit
         GET /v1/queues/q/events?ack=auto&lease=5 |  | lease requires ack=explicit
         GET /v1/queues/q/events?ack=auto&limit=1 |  | did you mean 'max'?
@@ -138,6 +142,8 @@ fn a_websocket_refuses_members_and_parameters_without_effect() {
         {"op": "subscribe", "sub": "s", "topic": "t", "distribution": "sticky"} | distribution requires a group
         {"op": "subscribe", "sub": "s", "queue": "q", "ack": "auto", "from": "earliest"} | not to queues
         {"op": "subscribe", "sub": "s", "queue": "q", "akc": "explicit"} | did you mean 'ack'?
+        {"op": "subscribe", "sub": "s", "queue": "q"} | ack is required for a queue or group: "ack":"explicit"
+        {"op": "subscribe", "sub": "s", "topic": "t", "mode": "group", "group": "g"} | and "ack":"auto" removes it
         {"op": "history", "topic": "t", "filters": []} | history: unknown member 'filters'
         {"op": "hello", "heartbeat": 5} | hello: unknown member 'heartbeat'
         {"op": "ping", "other": null} | ping: unknown member 'other'
@@ -153,6 +159,11 @@ fn a_websocket_refuses_members_and_parameters_without_effect() {
     for (query, subprotocol, is_accepted) in [
         ("?accept=json&_=1", "", true),
         ("?topic=t", "", false),
+        ("?queue=q", "cloudevents.json", false),
+        ("?queue=q&ack=explicit", "cloudevents.json", false),
+        ("?topic=t&group=g", "cloudevents.json", false),
+        ("?topic=t&ack=auto", "cloudevents.json", false),
+        ("?queue=q&mode=publish", "cloudevents.json", true),
         ("?topic=t&form=earliest", "cloudevents.json", false),
         ("?topic=t&mode=publish&from=earliest", "cloudevents.json", false),
         ("?topic=t&mode=publish&vhost=%2F&_=1", "cloudevents.json", true),

@@ -54,7 +54,7 @@ fn subscribers_and_routes_do_not_see_the_backlog() {
     gateway.http().publish("a", &event_with(json!({"id": "1"})));
     gateway.http().publish("b", &event_with(json!({"id": "2"})));
     let mut replayed = TopicReader::open(&gateway, "%23");
-    let mut routed = Sse::open(&gateway.address("http"), "queue=all", &[]);
+    let mut routed = Sse::open(&gateway.address("http"), "queue=all&ack=auto", &[]);
     for id in ["1", "2"] {
         assert_eq!([live.next(), replayed.next()], [id, id]);
         assert_eq!(routed.next_event().json()["id"], id);

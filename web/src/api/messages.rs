@@ -123,7 +123,7 @@ async fn move_one(admin: Admin, Path((queue, seq)): Path<(String, String)>, byte
 pub(super) struct GetBody {
     #[cfg_attr(feature = "schema", schemars(range(min = 1, max = framegate_broker::limits::BROWSE_MESSAGES_MAX)))]
     count: Option<u32>,
-    #[cfg_attr(feature = "schema", schemars(extend("enum" = ["ack", "requeue", "reject"])))]
+    #[cfg_attr(feature = "schema", schemars(required, extend("enum" = ["ack", "requeue", "reject"])))]
     outcome: Option<String>,
 }
 
@@ -135,7 +135,11 @@ async fn take(
 ) -> Result<Response, Error> {
     let vhost = admin.vhost()?;
     let GetBody { count, outcome } = if bytes.is_empty() { GetBody::default() } else { body(&bytes)? };
-    let outcome = match outcome.as_deref().unwrap_or("ack") {
+    // There is no default, because every outcome can remove a message before the caller has handled it.
+    let outcome = outcome.ok_or_else(|| {
+        Error::bad_request("outcome is missing: expected ack, which removes the messages, requeue or reject")
+    })?;
+    let outcome = match outcome.as_str() {
         "ack" => Outcome::Ack,
         "requeue" => Outcome::Requeue { delay_ms: 0 },
         "reject" => Outcome::Reject,

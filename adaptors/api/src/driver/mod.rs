@@ -22,6 +22,7 @@ mod deps;
 mod feeds;
 mod fragments;
 pub(crate) mod handshake;
+mod leasing;
 mod lifecycle;
 mod limits;
 pub(crate) mod linger;

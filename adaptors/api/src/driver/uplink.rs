@@ -23,6 +23,7 @@ pub(super) use self::consuming::PeerCheck;
 pub(super) use self::login::LoginKind;
 use self::login::{FailedLogin, LoginAttempt};
 use super::auto_ack::{AutoAck, Stage};
+use super::leasing::{self, Leasing};
 use super::limits::REQUESTS_WAITING_MAX;
 use super::port::{BrokerConnection, Effects, Port};
 use super::read_batching::ReadBatching;
@@ -83,8 +84,7 @@ pub(super) struct Uplink<P: Port> {
     batching: Option<Box<ReadBatching>>,
     /// Created by the first request for deliveries with automatic acks.
     pub(super) auto_ack: Option<Box<AutoAck>>,
-    /// Whether the session has no safe delivery size, so that the broker leases even with automatic acks.
-    pub(super) leases_all: bool,
+    pub(super) leasing: Leasing,
     /// Whether a queued request takes messages, and the peer has yet to be checked for it.
     pub(super) has_unchecked: bool,
     pub(super) check: PeerCheck,
@@ -118,7 +118,7 @@ impl<P: Port> Uplink<P> {
             replies: PendingReplies::default(),
             batching: None,
             auto_ack: None,
-            leases_all: false,
+            leasing: Leasing::BySize,
             has_unchecked: false,
             check: PeerCheck::None,
             kind: LoginKind::New,
@@ -134,6 +134,11 @@ impl<P: Port> Uplink<P> {
     pub(super) fn push(&mut self, mut requests: Vec<(RequestId, Request)>) -> bool {
         if self.current.is_none() {
             return false;
+        }
+        if self.leasing == Leasing::DriverSettles
+            && requests.iter().any(|(_, request)| AutoAck::is_requested_by(request))
+        {
+            requests.insert(0, leasing::lease_all());
         }
         // A requeue waits behind the held acks, or it would repeat messages that the client is about to receive.
         // The acks cannot go early instead, because a close may still discard the output.

@@ -307,6 +307,11 @@ pub trait Session: Send {
 
     /// Receives the next reply, delivery or notification from the broker.
     ///
+    /// By default, a delivery with automatic acks is acknowledged once the output of this call has been sent. If the
+    /// call writes nothing, the message is [undeliverable](framegate_broker::Outcome::Undeliverable), and if it fails,
+    /// the message returns to its queue. A session that writes an error in place of a message, or only some messages
+    /// of a fetch, settles the omitted ones as undeliverable itself, by their tokens.
+    ///
     /// # Errors
     /// An error closes the connection.
     fn effect(&mut self, effect: Effect, out: &mut Outbound) -> Result<(), SessionError>;
@@ -314,21 +319,21 @@ pub trait Session: Send {
     /// Receives the result of [`Outbound::subscribe`].
     ///
     /// # Errors
-    /// An error closes the connection.
+    /// An error closes the connection. By default, a failed subscription does, or its client would wait forever.
     fn subscribed(
         &mut self,
         consumer: ConsumerId,
         result: Result<Subscribed, BrokerError>,
         out: &mut Outbound,
     ) -> Result<(), SessionError> {
-        let _ = (consumer, result, out);
-        Ok(())
+        let _ = (consumer, out);
+        result.map(drop).map_err(|error| SessionError::new(error.to_string()))
     }
 
     /// Receives a subscription's next item. Returning `false` pauses it until [`Outbound::resume_feed`].
     ///
     /// # Errors
-    /// An error closes the connection.
+    /// An error closes the connection. The default fails, because it would drop the item.
     fn feed(
         &mut self,
         consumer: ConsumerId,
@@ -336,7 +341,7 @@ pub trait Session: Send {
         out: &mut Outbound,
     ) -> Result<bool, SessionError> {
         let _ = (consumer, item, out);
-        Ok(true)
+        Err(SessionError::new("the protocol subscribes to a topic, but does not implement Session::feed"))
     }
 
     /// Receives the cursor from which a subscription can resume, after the session has called
@@ -349,7 +354,7 @@ pub trait Session: Send {
     /// Receives the next event that [`Outbound::watch_presence`] asked for, even during a pause.
     ///
     /// # Errors
-    /// An error closes the connection.
+    /// An error closes the connection. The default fails, because it would drop the event.
     fn presence(
         &mut self,
         consumer: ConsumerId,
@@ -357,7 +362,7 @@ pub trait Session: Send {
         out: &mut Outbound,
     ) -> Result<(), SessionError> {
         let _ = (consumer, event, out);
-        Ok(())
+        Err(SessionError::new("the protocol watches presence, but does not implement Session::presence"))
     }
 
     /// Returns whether the session has deferred work, such as a key-value store write or replies that wait
@@ -489,11 +494,19 @@ pub trait Session: Send {
     /// The data size and the attribute size, in bytes, up to which the protocol can carry every event.
     /// Called after each successful login.
     ///
-    /// Implement this if an auto-ack consumer may be unable to carry a message. The broker then leases
-    /// larger messages instead of removing them; see [`ConnectionEvent::SafeDeliverySize`]. If the server
-    /// [has layers](Adaptors::has_layers), no size is safe, so return zeros.
+    /// By default, the broker keeps each message of an auto-ack consumer until [`Self::effect`] has written it. A size
+    /// makes delivery faster, because the broker removes smaller messages at once. The session then settles the
+    /// others; see [`ConnectionEvent::SafeDeliverySize`]. If the server [has layers](Adaptors::has_layers), no size
+    /// is safe.
     fn safe_delivery_size(&self) -> Option<(usize, usize)> {
         None
+    }
+
+    /// Returns whether, without a [safe size](Self::safe_delivery_size), the broker removes every message of an
+    /// auto-ack consumer at once, as the server that the protocol imitates does. Called after each successful login.
+    #[doc(hidden)]
+    fn takes_acked_deliveries(&self) -> bool {
+        false
     }
 }
 

@@ -309,7 +309,11 @@ fn stream(id: &str, summary: &str) -> Operation {
             "Name topics (patterns have `*` for one word and `#` for any number) or a queue. `ack`, `credit`, \
              `member` and `distribution` apply to a queue or group; `slow` and cursors apply to topics.",
         )
-        .query("ack", "`explicit`: each event is settled by `/v1/acks`", one_of(&["auto", "explicit"]))
+        .query(
+            "ack",
+            "Required for a queue or group. `explicit` keeps each event until `/v1/acks` settles it; `auto` removes it once it is sent",
+            one_of(&["auto", "explicit"]),
+        )
         .query("credit", "Maximum number of unacknowledged events", number(1, CREDIT_MAX.into()))
         .query("lease", "With `ack=explicit`, seconds until an unsettled event is redelivered", number(1, DELAY_MAX.as_secs()))
         .header("Last-Event-ID", "A cursor, `earliest` or `latest`; browsers send it when they reconnect", cursor())
@@ -348,6 +352,11 @@ fn websocket() -> Operation {
              The parameters other than `accept` require `cloudevents.json`.",
         )
         .query("mode", "The direction of events", one_of(&["both", "publish", "consume"]))
+        .query(
+            "ack",
+            "Required to consume a queue or group; removes each event once it is sent",
+            one_of(&["auto"]),
+        )
         .response(101, "The connection was upgraded", [])
         .error_responses("Refused", &[400, 403, 426, 503])
 }

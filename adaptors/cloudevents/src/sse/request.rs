@@ -121,6 +121,11 @@ impl StreamRequest {
         }
         let format = Format { is_typed, is_bare };
         let accept = query.accept()?;
+        if matches!(source, Source::Leased(_)) && query.get("ack").is_none() {
+            let detail = "is required for a queue or group: ack=explicit keeps each event until you acknowledge it, \
+                          and ack=auto removes it as soon as it is sent";
+            return Err(Problem::at(Location::Query("ack"), detail));
+        }
         Ok(Self {
             source,
             filters,
@@ -251,8 +256,8 @@ mod tests {
         let invalid = [
             "",
             "topic=",
-            "queue=",
-            "queue=q&topic=t",
+            "queue=&ack=auto",
+            "queue=q&topic=t&ack=auto",
             "topic=t&event=x",
             "topic=t&pad=x",
             "topic=t&errors=out",
@@ -262,11 +267,11 @@ mod tests {
             assert_eq!(parse(query).unwrap_err().status, 400, "{query}");
         }
         for query in [
-            "topic=t&topic=u&group=g",
-            "topic=t.*&group=g",
+            "topic=t&topic=u&group=g&ack=auto",
+            "topic=t.*&group=g&ack=auto",
             "topic=t&ack=explicit",
             "topic=t&group=g&ack=maybe",
-            "topic=t&group=g&credit=5",
+            "topic=t&group=g&credit=5&ack=auto",
             "queue=q&ack=explicit&credit=1001",
             "queue=q&ack=explicit&lease=0",
             "topic=t&slow=never",

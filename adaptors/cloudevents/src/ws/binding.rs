@@ -1,7 +1,7 @@
 //! The standard CloudEvents WebSocket binding, `cloudevents.json`.
 //!
 //! Every message in either direction is one structured event. The URL names the topic or queue. Deliveries
-//! are acknowledged when they are written, and publishes get no response.
+//! are acknowledged when they are written, which the client must ask for with `ack=auto`. Publishes get no response.
 //!
 //! Events are published to the URL's topic or, if the URL names a queue or a pattern, to their `subject`. There
 //! are no control messages, and therefore no loss notices. The response to the upgrade request confirms the subscription.
@@ -25,6 +25,7 @@ use super::op::bad_request;
 use super::publish::Publisher;
 use super::write::{finish, shared_json};
 use crate::codec::Codec;
+use crate::event::Location;
 use crate::filter::Filters;
 use crate::http::problem::Problem;
 use crate::http::query::Query;
@@ -74,6 +75,9 @@ impl BindingSession {
         let source = source(None, query)?;
         if !consumes && let Some(name) = ROUTE.find_other(query, &["mode", "topic", "queue"]) {
             return Err(bad_request(format!("query parameter {name} has no effect with mode=publish")));
+        }
+        if consumes {
+            check_ack(&source, query)?;
         }
         // The broker evaluates the filters of a group member.
         let filters = if let Source::Topics(..) = source { filters(query)? } else { Filters::default() };
@@ -131,6 +135,19 @@ impl BindingSession {
         self.consume(&leased, out);
         Ok(())
     }
+}
+
+/// Requires `ack=auto` for a queue or group, because the binding has no message that acknowledges an event.
+fn check_ack(source: &Source, query: &Query) -> Result<(), Problem> {
+    let detail = match (source, query.get("ack")) {
+        (Source::Topics(..), None) | (Source::Leased(_), Some("auto")) => return Ok(()),
+        (Source::Topics(..), Some(_)) => "applies to queues and groups, not to topics",
+        (Source::Leased(_), _) => {
+            "must be auto for a queue or group, which removes each event as soon as it is sent; \
+             for explicit acks, use the subprotocol framegate.v1.json"
+        }
+    };
+    Err(Problem::at(Location::Query("ack"), detail))
 }
 
 /// Closes the connection with a code that reflects `problem`, because the binding has no error message.

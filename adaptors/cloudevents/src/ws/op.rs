@@ -242,9 +242,10 @@ fn read(op: &str, header: &Header<'_>, mut members: Members<'_>) -> Result<Op, P
         "hello" => Op::Hello { token: token.map(Secret), client: members.client.map(client_name) },
         "subscribe" => {
             let filters = filters(members.filters)?;
+            let ack = ack_mode(members.ack.as_deref(), members.mode.as_deref())?;
             let request = Subscribe {
                 sub: sub_name()?,
-                ack: ack_mode(members.ack.as_deref(), members.mode.as_deref())?,
+                ack: ack.unwrap_or(AckMode::Auto),
                 credit: credit(members.credit.unwrap_or(CREDIT_DEFAULT))?,
                 encoding: encoding(members.encoding.as_deref())?,
                 accept: accept(members.accept.as_deref())?,
@@ -262,6 +263,12 @@ fn read(op: &str, header: &Header<'_>, mut members: Members<'_>) -> Result<Op, P
             }
             if request.marks_replayed && matches!(request.source, Source::Leased(_)) {
                 return Err(bad_request("markReplayed applies to topics, not to queues or groups"));
+            }
+            if ack.is_none() && matches!(request.source, Source::Leased(_)) {
+                return Err(bad_request(
+                    "ack is required for a queue or group: \"ack\":\"explicit\" keeps each event until you \
+                     acknowledge it, and \"ack\":\"auto\" removes it as soon as it is sent",
+                ));
             }
             Op::Subscribe(request)
         }
@@ -357,13 +364,13 @@ fn filters(json: Option<&RawValue>) -> Result<Filters, Problem> {
     Filters::parse(&json).map_err(|error| bad_request(format!("filters{} {}", error.pointer, error.detail)))
 }
 
-/// The default is `explicit` in `pop` mode and `auto` otherwise.
-fn ack_mode(value: Option<&str>, mode: Option<&str>) -> Result<AckMode, Problem> {
+/// Returns the ack mode that the client has chosen. The mode `pop` implies `explicit`.
+fn ack_mode(value: Option<&str>, mode: Option<&str>) -> Result<Option<AckMode>, Problem> {
     match value {
-        None if mode == Some("pop") => Ok(AckMode::Explicit),
-        None | Some("auto") => Ok(AckMode::Auto),
-        Some("explicit") => Ok(AckMode::Explicit),
-        Some("cumulative") => Ok(AckMode::Cumulative),
+        None => Ok((mode == Some("pop")).then_some(AckMode::Explicit)),
+        Some("auto") => Ok(Some(AckMode::Auto)),
+        Some("explicit") => Ok(Some(AckMode::Explicit)),
+        Some("cumulative") => Ok(Some(AckMode::Cumulative)),
         Some(other) => {
             Err(bad_request(format!("invalid ack {}: expected auto, explicit or cumulative", quote(other))))
         }

@@ -347,6 +347,10 @@ impl Session for EventMeshSession {
         self.send_goodbye(out, FAIL, &disconnect.reason);
     }
 
+    fn takes_acked_deliveries(&self) -> bool {
+        true
+    }
+
     fn drain(&mut self, out: &mut Outbound) {
         match std::mem::replace(&mut self.state, State::Closed) {
             State::Closed => return,

@@ -382,6 +382,10 @@ impl Session for StompSession {
         self.context.adaptors.has_layers().then_some((0, 0))
     }
 
+    fn takes_acked_deliveries(&self) -> bool {
+        true
+    }
+
     fn is_byte_stream(&self) -> bool {
         true
     }

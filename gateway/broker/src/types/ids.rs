@@ -59,3 +59,22 @@ id!(
     /// A random, single-use token that settles one delivery from any connection.
     Token(u128)
 );
+
+impl Token {
+    /// The version field of the token as a UUID.
+    const VERSION_MASK: u128 = 0xf << 76;
+    /// Version 8, which UUIDs reserve for custom use. Other tokens have version 4 or 7.
+    const AUTO_ACK_VERSION: u128 = 8 << 76;
+
+    /// Marks the token of a delivery that is leased although its consumer has automatic acks.
+    pub(crate) fn for_auto_ack(self) -> Self {
+        Self((self.0 & !Self::VERSION_MASK) | Self::AUTO_ACK_VERSION)
+    }
+
+    /// Returns whether the consumer has automatic acks, so that its client will not settle the delivery.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_for_auto_ack(self) -> bool {
+        self.0 & Self::VERSION_MASK == Self::AUTO_ACK_VERSION
+    }
+}

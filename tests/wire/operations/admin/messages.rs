@@ -38,13 +38,18 @@ fn dead_letters_are_inspected_with_their_headers_and_replayed() {
     assert_eq!(admin.post("/queues/dead/move", json!({"target": "orders"}))["moved"], 1);
     let requeued = admin.post("/queues/orders/get", json!({"count": 2, "outcome": "requeue"}));
     assert_eq!(column(&requeued["messages"], "data"), json!(["a", "b"]));
-    let taken = admin.post("/queues/orders/get", Value::Null)["messages"][0].take();
+    let taken = admin.post("/queues/orders/get", json!({"outcome": "ack"}))["messages"][0].take();
     assert_eq!([&taken["data"], &taken["redelivered"]], [&json!("a"), &json!(true)]);
     assert_eq!(taken["headers"], first["headers"]);
     assert_eq!(admin.post("/queues/orders/purge", Value::Null)["messages"], 2);
 
     admin.fails("POST /queues/orders/move", json!({"target": "none"}), 404, "'none' does not exist");
-    admin.fails("POST /queues/orders/get", json!({"count": 1001}), 400, "invalid count 1001");
+    admin.fails(
+        "POST /queues/orders/get",
+        json!({"count": 1001, "outcome": "ack"}),
+        400,
+        "invalid count 1001",
+    );
     admin.fails("POST /queues/orders/get", json!({"outcome": "drop"}), 400, "invalid outcome \"drop\"");
 }
 

@@ -71,7 +71,7 @@ fn a_group_is_listed_moved_and_deleted() {
     let members = |count: u64| {
         wait_until("the members", || (cli.json("groups")["groups"][0]["members"] == count).then_some(()));
     };
-    let member = Sse::open(&gateway.address("http"), "topic=t&group=g", &[]);
+    let member = Sse::open(&gateway.address("http"), "topic=t&group=g&ack=auto", &[]);
     members(1);
     drop(member);
     members(0);

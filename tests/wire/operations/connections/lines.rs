@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use framegate_adaptor_api::broker::feed::From as Start;
 use framegate_adaptor_api::broker::{
-    Broker, BrokerError, Consume, ConsumerId, Effect, FeedItem, Lease, Name, Outcome, Position, Principal,
-    Query, QueueInfo, QueueSpec, Reply, Request, RequestId, Retain, SessionRequest, SessionSpec,
+    Broker, BrokerError, Consume, ConsumerId, Effect, FeedItem, Fetch, Lease, Name, Outcome, Position,
+    Principal, Query, QueueInfo, QueueSpec, Reply, Request, RequestId, Retain, SessionRequest, SessionSpec,
     SessionSubscription, Settle, Startup, StoreBatch, Subscribe,
 };
 use framegate_adaptor_api::connections::{
@@ -57,6 +57,8 @@ pub(super) struct Lines {
     unacked: Unacked,
     last_id: u32,
     accepts_fewer_rights: bool,
+    /// Whether the session leaves automatic acks to the driver, as one without optional methods does.
+    has_default_acks: bool,
 }
 
 pub(super) fn open(context: &SessionContext, bug: Bug) -> Box<dyn Session> {
@@ -89,6 +91,23 @@ impl Lines {
             "NARROW" => {
                 self.accepts_fewer_rights = true;
                 out.renew_login(Credentials::token(argument));
+            }
+            "DEFAULT" => self.has_default_acks = true,
+            "FETCH" => {
+                let queue = name?;
+                let fetch = Fetch {
+                    consumer,
+                    queue,
+                    max: 1,
+                    wait_ms: 0,
+                    auto_ack: true,
+                    lease_ms: None,
+                    tokens: false,
+                };
+                out.request(id, Request::Fetch(fetch));
+            }
+            "TOKENS" => {
+                out.request(id, Request::Consume(Consume { tokens: true, ..Consume::new(consumer, name?) }))
             }
             "NAME" => self.name = Some(argument.to_owned()),
             "WILL" => self.will = name,
@@ -206,11 +225,19 @@ impl Session for Lines {
     fn effect(&mut self, effect: Effect, out: &mut Outbound) -> Result<(), SessionError> {
         match self.consumers.filter(effect) {
             Some(Effect::Reply(..)) if self.bug == Bug::ConfirmsRefusals => reply(out, "OK"),
+            Some(Effect::Reply(_, Ok(Reply::Fetched { messages, .. }))) => {
+                for message in messages {
+                    self.effect(Effect::Delivery(message), out)?;
+                }
+            }
             Some(Effect::Reply(_, result)) => reply_with(out, result)?,
             Some(Effect::Delivery(delivery)) => {
                 assert_ne!(self.bug, Bug::PanicsOnDelivery, "this panic is intended");
                 if delivery.frame.data() == b"unacceptable" {
                     return Err(SessionError::new("unacceptable message"));
+                }
+                if delivery.frame.data() == b"inconvertible" {
+                    return Ok(());
                 }
                 if delivery.frame.data() == b"fatal" {
                     out.put(b"MSG incomplete");
@@ -274,6 +301,10 @@ impl Session for Lines {
 
     fn drain(&mut self, out: &mut Outbound) {
         out.close(1001, "stopping");
+    }
+
+    fn takes_acked_deliveries(&self) -> bool {
+        !self.has_default_acks
     }
 
     fn is_byte_stream(&self) -> bool {

@@ -7,4 +7,5 @@ mod driver;
 mod lines;
 mod logging;
 mod plugin;
+mod session_defaults;
 mod websocket;

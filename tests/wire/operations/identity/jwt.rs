@@ -124,7 +124,7 @@ fn browser_token_reaches_only_its_topic() {
         Sse::open(&address, &format!("{query}&{credential}"), &[("Origin", "https://a.example")])
     };
     gateway.admin().authorization(ROOT).post("/queues", json!({"name": "orders.eu"}));
-    for query in ["topic=orders.us", "topic=ordersxeu", "topic=orders.eu.x", "queue=orders.eu"] {
+    for query in ["topic=orders.us", "topic=ordersxeu", "topic=orders.eu.x", "queue=orders.eu&ack=auto"] {
         assert_eq!(open(query).status, 403, "{query}");
     }
     let bearer = format!("Bearer {token}");

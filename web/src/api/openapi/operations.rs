@@ -270,8 +270,8 @@ fn operation(path: &str, (_, id, summary, parameters, body, returns): Row) -> Op
         operation = add(operation, name, description, schema);
     }
     if !body.is_empty() {
-        operation = operation
-            .body(!matches!(body, "Take" | "MoveOne" | "NewVhost" | "TokenRotation"), [(JSON, schema(body))]);
+        operation =
+            operation.body(!matches!(body, "MoveOne" | "NewVhost" | "TokenRotation"), [(JSON, schema(body))]);
     }
     let (statuses, schema): (&[u16], _) = match returns {
         Returns::Ok(name) => (&[200], schema(name)),

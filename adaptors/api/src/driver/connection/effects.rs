@@ -114,8 +114,9 @@ where
                         let reply_start = is_reply(&effect).then_some(self.out.len());
                         let session = &mut *self.session;
                         let registration = self.uplink.auto_ack_registration();
+                        let leasing = self.uplink.leasing;
                         if let Err(error) =
-                            pass_effect(session, &mut self.out, effect, &mut effects, registration)
+                            pass_effect(session, &mut self.out, effect, &mut effects, registration, leasing)
                         {
                             // The rest may include deliveries with automatic acks.
                             self.uplink.return_effects(effects);

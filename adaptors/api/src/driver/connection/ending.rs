@@ -135,7 +135,15 @@ where
             if !is_skipped {
                 let session = &mut *self.session;
                 let registration = self.uplink.auto_ack_registration();
-                result = result.and(pass_effect(session, &mut self.out, effect, &mut effects, registration));
+                let leasing = self.uplink.leasing;
+                result = result.and(pass_effect(
+                    session,
+                    &mut self.out,
+                    effect,
+                    &mut effects,
+                    registration,
+                    leasing,
+                ));
             }
         }
         if is_closed || result.is_err() {

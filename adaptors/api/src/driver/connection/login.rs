@@ -7,6 +7,7 @@ use tokio::time::Instant;
 
 use super::Connection;
 use crate::connections::{LoginStage, Severity};
+use crate::driver::leasing::Leasing;
 use crate::driver::metrics::DriverMetrics;
 use crate::driver::port::Port;
 use crate::driver::transport::Transport;
@@ -61,7 +62,7 @@ where
             if !self.is_live() {
                 return;
             }
-            self.uplink.leases_all = self.session.safe_delivery_size() == Some((0, 0));
+            self.uplink.leasing = Leasing::of(&*self.session);
         }
         let result = finish_login(&mut *self.session, result, &mut self.out);
         match failure {

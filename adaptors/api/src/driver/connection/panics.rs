@@ -10,6 +10,7 @@ use framegate_broker::{Effect, Reply};
 use super::Connection;
 use super::ending::{Cause, Ending};
 use crate::connections::Registration;
+use crate::driver::leasing::Leasing;
 use crate::driver::lifecycle::Phase;
 use crate::driver::port::Port;
 use crate::driver::transport::Transport;
@@ -51,9 +52,10 @@ pub(super) fn pass_effect(
     effect: Effect,
     rest: &mut dyn Iterator<Item = Effect>,
     registration: Option<&Registration>,
+    leasing: Leasing,
 ) -> Result<(), SessionError> {
     let acked = count_acked(&effect);
-    match catch_unwind(AssertUnwindSafe(|| session.effect(effect, out))) {
+    match catch_unwind(AssertUnwindSafe(|| leasing.pass_effect(session, effect, out))) {
         Ok(result) => {
             out.mark_complete();
             result

@@ -9,6 +9,7 @@ use futures_util::stream::StreamExt as _;
 use super::Uplink;
 use crate::connections::Registration;
 use crate::driver::auto_ack::AutoAck;
+use crate::driver::leasing::{self, Leasing};
 use crate::driver::port::{BrokerConnection as _, Port};
 
 impl<P: Port> Uplink<P> {
@@ -26,6 +27,9 @@ impl<P: Port> Uplink<P> {
     /// Notes whether a store request asks for deliveries with automatic acks.
     pub(in crate::driver) fn track_auto_ack(&mut self, request: &StoreRequest) {
         if AutoAck::is_requested_by_store(request) {
+            if self.leasing == Leasing::DriverSettles {
+                self.push(vec![leasing::lease_all()]);
+            }
             let had_auto_ack = self.auto_ack.is_some();
             self.auto_ack.get_or_insert_with(AutoAck::start).is_requested = true;
             if !had_auto_ack {
@@ -81,7 +85,8 @@ impl<P: Port> Uplink<P> {
 
     /// Returns whether the broker acknowledges some of the deliveries itself, so that a close cannot requeue them.
     pub(in crate::driver) fn has_broker_acks(&self) -> bool {
-        !self.leases_all && self.auto_ack.as_ref().is_some_and(|auto_ack| auto_ack.is_requested)
+        self.leasing == Leasing::BySize
+            && self.auto_ack.as_ref().is_some_and(|auto_ack| auto_ack.is_requested)
     }
 
     /// Returns whether the broker may have acknowledged deliveries that are not written yet. If only the session

@@ -331,7 +331,7 @@ fn automatic_ack_waits_until_a_buffered_event_is_written() {
     let mut client = Harness::ready();
     client.send(&json!([
         {"op": "subscribe", "sub": "slow", "topic": "t"},
-        {"op": "subscribe", "sub": "s", "queue": "q"},
+        {"op": "subscribe", "sub": "s", "queue": "q", "ack": "auto"},
     ]));
     let (id, Request::Consume(consume)) = client.request() else { panic!("expected a consumer") };
     client.effect(Effect::Reply(id, Ok(Reply::Done)));
@@ -355,7 +355,7 @@ fn consumer_is_paused_while_its_events_wait_behind_an_earlier_response() {
     let mut client = Harness::ready();
     client.send_text(&format!(r#"{{"op":"publish","id":1,"topic":"t","event":{EVENT}}}"#));
     let (publish, _) = client.request();
-    client.send(&json!({"op": "subscribe", "id": 2, "sub": "s", "queue": "q"}));
+    client.send(&json!({"op": "subscribe", "id": 2, "sub": "s", "queue": "q", "ack": "auto"}));
     let (id, Request::Consume(consume)) = client.request() else { panic!("expected a consume request") };
     client.effect(Effect::Reply(id, Ok(Reply::Done)));
     // Each event has more than 64 bytes.

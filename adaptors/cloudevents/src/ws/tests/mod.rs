@@ -118,7 +118,7 @@ impl Harness {
     }
 
     fn subscribe_queue(&mut self, extra: &Value) -> ConsumerId {
-        let mut op = json!({"op": "subscribe", "id": 1, "sub": "s", "queue": "q"});
+        let mut op = json!({"op": "subscribe", "id": 1, "sub": "s", "queue": "q", "ack": "auto"});
         op.as_object_mut().unwrap().extend(extra.as_object().unwrap().clone());
         self.send(&op);
         let (id, request) = self.request();

@@ -102,7 +102,11 @@ fn invalid_operations_get_errors_without_closing() {
         (json!({"op": "ping", "id": {}}), "bad_request", 400),
         (json!({"op": "subscribe", "id": 1, "sub": "s"}), "bad_request", 400),
         (json!({"op": "subscribe", "id": 1, "topic": "t"}), "bad_request", 400),
-        (json!({"op": "subscribe", "id": 1, "sub": "s", "topic": "t", "queue": "q"}), "bad_request", 400),
+        (
+            json!({"op": "subscribe", "id": 1, "sub": "s", "topic": "t", "queue": "q", "ack": "auto"}),
+            "bad_request",
+            400,
+        ),
         (json!({"op": "subscribe", "id": 1, "sub": "s", "topic": "t", "credit": 1001}), "bad_request", 400),
         (json!({"op": "subscribe", "id": 1, "sub": "s", "topic": "t", "ack": "maybe"}), "bad_request", 400),
         (
@@ -111,7 +115,11 @@ fn invalid_operations_get_errors_without_closing() {
             400,
         ),
         (json!({"op": "subscribe", "id": 1, "sub": "s", "topic": "t", "mode": "group"}), "bad_request", 400),
-        (json!({"op": "subscribe", "id": 1, "sub": "s", "queue": "q", "group": "g"}), "bad_request", 400),
+        (
+            json!({"op": "subscribe", "id": 1, "sub": "s", "queue": "q", "group": "g", "ack": "auto"}),
+            "bad_request",
+            400,
+        ),
         (json!({"op": "subscribe", "id": 1, "sub": "s", "topic": "t", "slow": "never"}), "bad_request", 400),
         (json!({"op": "subscribe", "id": 1, "sub": "s", "topic": "t", "filters": [{}]}), "bad_request", 400),
         (json!({"op": "unsubscribe", "id": 1, "sub": "none"}), "not_found", 404),
@@ -132,7 +140,7 @@ fn invalid_operations_get_errors_without_closing() {
         ),
         (json!({"op": "history", "id": 1, "topic": "t", "limit": 0}), "bad_request", 400),
         (
-            json!({"op": "subscribe", "id": 1, "sub": "r", "queue": "q", "markReplayed": true}),
+            json!({"op": "subscribe", "id": 1, "sub": "r", "queue": "q", "markReplayed": true, "ack": "auto"}),
             "bad_request",
             400,
         ),
