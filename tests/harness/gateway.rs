@@ -343,6 +343,12 @@ impl Gateway {
         self.status_kib("VmHWM:")
     }
 
+    /// The resident pages of mapped files, such as the program, in KiB.
+    #[must_use]
+    pub fn file_rss_kib(&self) -> u64 {
+        self.status_kib("RssFile:")
+    }
+
     fn status_kib(&self, field: &str) -> u64 {
         let status = fs::read_to_string(format!("/proc/{}/status", self.pid())).unwrap_or_default();
         let line = status.lines().find(|l| l.starts_with(field)).unwrap_or_default();

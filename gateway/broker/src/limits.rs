@@ -146,6 +146,9 @@ pub const TOPICS_LISTED_MAX: usize = 10_000;
 /// Internal: the most topics whose statistics the shard reads at once.
 pub(crate) const TOPIC_SLICE_MAX: usize = 1000;
 
+/// Internal: the default of `Limits::ring_bytes_max`.
+pub(crate) const RINGS_BYTES_MAX: usize = 64 * 1024 * 1024;
+
 /// Configurable resource limits.
 ///
 /// # Examples
@@ -177,6 +180,10 @@ pub struct Limits {
     pub cache_bytes_max: usize,
     /// Maximum bytes of bodies read ahead for consumers.
     pub read_ahead_bytes_max: usize,
+    /// Maximum bytes of the events that subscribers have yet to read. Replays may use half as much again.
+    pub ring_bytes_max: usize,
+    /// Maximum bytes of the results that are kept of removed jobs. The newest result is kept whatever its size.
+    pub removed_result_bytes_max: usize,
     /// Maximum bytes in flight to one connection.
     pub window_bytes: usize,
     /// Default retention of a topic by age, in ms.
@@ -246,6 +253,8 @@ impl Default for Limits {
             admission_bytes_max: 32 * 1024 * 1024,
             cache_bytes_max: 48 * 1024 * 1024,
             read_ahead_bytes_max: 16 * 1024 * 1024,
+            ring_bytes_max: RINGS_BYTES_MAX,
+            removed_result_bytes_max: JOB_REMOVED_RESULT_BYTES_MAX,
             window_bytes: 1024 * 1024,
             topic_age_ms_max: 24 * 3600 * 1000,
             topic_bytes_max: 1024 * 1024 * 1024,
@@ -274,7 +283,7 @@ pub const JOB_BACKOFF_MS_MAX: u64 = 3_600_000;
 pub(crate) const JOB_REMOVED_RESULT_MS: u64 = 60_000;
 /// Maximum number of results of removed jobs that are kept per shard.
 pub(crate) const JOB_REMOVED_RESULTS_MAX: usize = 10_000;
-/// Maximum size of the results of removed jobs per shard, including their job ids.
+/// Maximum size of the results of removed jobs per shard, including their job ids. It is lower on a small machine.
 pub(crate) const JOB_REMOVED_RESULT_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Internal: maximum interval between checks for automatic retries of failed jobs.
 pub const JOB_DLQ_CHECK_MS: u64 = 60_000;

@@ -11,7 +11,7 @@ use framegate_storage::ShardStore;
 use tokio::sync::watch;
 
 use crate::auth::{AuthSettings, Logins};
-use crate::config::{AuthSection, Backend, Config, ConfigError, Origins};
+use crate::config::{AuthSection, Backend, Config, ConfigError, Origins, log_budgets};
 use crate::definitions::Definitions;
 use crate::engines::{self, PreparedEngine};
 use crate::exit::{Exit, FatalError};
@@ -117,6 +117,7 @@ impl Setup {
         if self.config.auth.allow_anonymous {
             tracing::warn!("clients without credentials have all rights on every listener (allow_anonymous)");
         }
+        log_budgets(&self.config.limits);
         let mut exclusive = ExclusiveShards::default();
         let started = Box::pin(start_node(self, open_files, cancelled, &mut exclusive)).await;
         if started.is_err() {

@@ -3,3 +3,4 @@
 mod allocations;
 mod budgets;
 mod large_messages;
+mod small_machine;

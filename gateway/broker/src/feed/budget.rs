@@ -3,57 +3,60 @@
 //! A *ring* holds the events that some subscriber of one set of patterns, its *watch*, has yet to read.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use super::watch::Watch;
+use crate::limits::RINGS_BYTES_MAX;
 use crate::lock::LockExt as _;
-use crate::types::feed_event::FeedEvent;
+use crate::types::feed_event::{ChargeTotal, FeedEvent};
 use crate::types::ids::WatchId;
 
-/// The memory of all rings. An event in several rings counts once.
-pub(super) const RINGS_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// The cost of an event's place in one ring, whose table is half full on average.
 const ENTRY_BYTES: i64 = 64;
-/// The memory of all full-size replay pages.
-const PAGES_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// The budget for events that subscribers have yet to read.
 #[derive(Debug)]
 pub(crate) struct RingBudget {
-    /// Signed, because a concurrent release can overtake the charge for an encoding.
-    bytes: Arc<AtomicI64>,
+    total: Arc<ChargeTotal>,
+    /// The memory of all rings. An event in several rings counts once.
+    bytes_max: usize,
     /// The number of entries pushed to any ring, which orders them by age.
     pushed: AtomicU64,
     /// The entries below this number belong to events that have reached all their rings.
     distributed: AtomicU64,
     /// The rings that are not empty. Each key is at most the number of the ring's oldest entry.
     rings: Mutex<BTreeMap<u64, WatchId>>,
+    /// The memory of all full-size replay pages.
     pub(super) pages: Arc<Pool>,
 }
 
 impl Default for RingBudget {
     fn default() -> Self {
-        let pages = Pool::new(PAGES_BYTES_MAX);
-        Self {
-            bytes: Arc::default(),
-            pushed: AtomicU64::new(0),
-            distributed: AtomicU64::new(0),
-            rings: Mutex::default(),
-            pages,
-        }
+        Self::new(RINGS_BYTES_MAX)
     }
 }
 
 impl RingBudget {
+    pub(crate) fn new(bytes_max: usize) -> Self {
+        Self {
+            total: Arc::new(ChargeTotal { bytes: 0.into(), event_bytes_max: bytes_max as u64 / 2 }),
+            bytes_max,
+            pushed: AtomicU64::new(0),
+            distributed: AtomicU64::new(0),
+            rings: Mutex::default(),
+            pages: Pool::new(bytes_max / 2),
+        }
+    }
+
     pub(crate) fn bytes(&self) -> usize {
-        usize::try_from(self.bytes.load(Ordering::Relaxed)).unwrap_or(0)
+        usize::try_from(self.total.bytes.load(Ordering::Relaxed)).unwrap_or(0)
     }
 
     /// Evicts the oldest events of all rings until the budget is met. The cost does not depend on the number
     /// of watches.
     pub(crate) fn enforce<'a>(&self, find: impl Fn(WatchId) -> Option<&'a Watch>) {
-        while self.bytes() > RINGS_BYTES_MAX {
+        while self.bytes() > self.bytes_max {
             let Some((key, id)) = self.rings().pop_first() else { return };
             if let Some(watch) = find(id) {
                 watch.state().ring.evict_listed(key);
@@ -63,8 +66,8 @@ impl RingBudget {
 
     /// Charges a new ring entry, and returns its number.
     pub(super) fn add(&self, event: &FeedEvent) -> u64 {
-        event.hold(&self.bytes);
-        self.bytes.fetch_add(ENTRY_BYTES, Ordering::Relaxed);
+        event.hold(&self.total);
+        self.total.bytes.fetch_add(ENTRY_BYTES, Ordering::Relaxed);
         self.pushed.fetch_add(1, Ordering::Relaxed)
     }
 
@@ -79,7 +82,7 @@ impl RingBudget {
 
     pub(super) fn remove(&self, event: &FeedEvent) {
         event.release();
-        self.bytes.fetch_sub(ENTRY_BYTES, Ordering::Relaxed);
+        self.total.bytes.fetch_sub(ENTRY_BYTES, Ordering::Relaxed);
     }
 
     /// The lock may be taken while a watch is locked, but not the other way round.

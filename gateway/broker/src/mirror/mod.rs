@@ -96,7 +96,8 @@ impl Mirror {
         let broker =
             Follower::new(store).promote_behind(Fence::conditional(is_current), limits, headers, vhosts)?;
         broker.shared().admission.randomize_ids();
-        let feeds = MirroredFeeds::new(broker.shared().hub.clone(), broker.fence().clone());
+        let ring_bytes_max = broker.limits().ring_bytes_max;
+        let feeds = MirroredFeeds::new(broker.shared().hub.clone(), broker.fence().clone(), ring_bytes_max);
         broker.shared().feed_source.get_or_init(|| Arc::new(Arc::clone(&feeds)));
         let requests = Arc::<Requests>::default();
         broker.shared().remote.get_or_init(|| Arc::<Requests>::clone(&requests));

@@ -15,8 +15,6 @@ use crate::types::name::Name;
 
 /// The approximate cost of an allocation beyond its contents, including the header of a shared buffer.
 const ALLOCATION_BYTES: usize = 48;
-/// The most that one event is charged, so that a message larger than the budget can still be delivered.
-const CHARGE_BYTES_MAX: u64 = 32 * 1024 * 1024;
 /// A frame of this size fills much of any buffer that it shares.
 const DETACH_BYTES_MAX: usize = 128 * 1024;
 /// The unit of the number of holders in `Charge::state`. The bits below it hold the size.
@@ -55,17 +53,28 @@ struct Charge {
     /// The number of holders and the size, which change together without a lock. The lock on the encodings
     /// would make the shard wait for an encoder.
     state: AtomicU64,
-    total: OnceLock<Arc<AtomicI64>>,
+    total: OnceLock<Arc<ChargeTotal>>,
+}
+
+/// The memory of the events that the ring buffers of one shard hold.
+#[derive(Debug)]
+pub(crate) struct ChargeTotal {
+    /// Signed, because a concurrent release can overtake the charge for an encoding.
+    pub(crate) bytes: AtomicI64,
+    /// The most that one event is charged, so that a message larger than the budget can still be delivered.
+    pub(crate) event_bytes_max: u64,
 }
 
 impl Charge {
     /// Adds `change` to the state, wrapping, and the resulting difference to the total.
     fn change(&self, change: u64) {
-        let charged = |state: u64| if state < HOLDER { 0 } else { (state % HOLDER).min(CHARGE_BYTES_MAX) };
         let before = self.state.fetch_add(change, Ordering::AcqRel);
+        let Some(total) = self.total.get() else { return };
+        let charged =
+            |state: u64| if state < HOLDER { 0 } else { (state % HOLDER).min(total.event_bytes_max) };
         let difference = charged(before.wrapping_add(change)).cast_signed() - charged(before).cast_signed();
-        if let Some(total) = self.total.get().filter(|_| difference != 0) {
-            total.fetch_add(difference, Ordering::Relaxed);
+        if difference != 0 {
+            total.bytes.fetch_add(difference, Ordering::Relaxed);
         }
     }
 }
@@ -170,7 +179,7 @@ impl FeedEvent {
     }
 
     /// Counts the event's memory in `total` until every such call is matched by [`release`](Self::release).
-    pub(crate) fn hold(&self, total: &Arc<AtomicI64>) {
+    pub(crate) fn hold(&self, total: &Arc<ChargeTotal>) {
         self.charge.total.get_or_init(|| Arc::clone(total));
         self.charge.change(HOLDER);
     }

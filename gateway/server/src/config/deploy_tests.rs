@@ -98,6 +98,7 @@ fn the_example_shows_defaults_and_every_key() {
     let nats = &mut config.storage.jetstream;
     let cluster = &mut config.cluster;
     assert!(nats.max_bytes.take().is_some());
+    assert!(config.limits.memory_bytes.take().is_some());
     for text in [&mut nats.user, &mut cluster.node, &mut cluster.advertise] {
         assert!(text.take().is_some());
     }

@@ -15,7 +15,7 @@ use super::deserialize::deserialize;
 use super::error::{ConfigError, Origin};
 use super::sections::Config;
 use super::text::read_text;
-use super::{client_options, engines, mistakes, secrets, validate, variables, warnings};
+use super::{client_options, engines, memory, mistakes, secrets, validate, variables, warnings};
 
 pub(super) const ENV_PREFIX: &str = "FRAMEGATE_";
 /// Names a file whose settings apply unless another layer sets them. A container image uses it.
@@ -149,10 +149,11 @@ fn merge(
     let mut config = deserialize(&table, &origins)?;
     variables::check_unused(&unused_variables, &config)?;
     mistakes::check_texts(&table, &origins)?;
-    let snapshot_log_bytes = table.get("limits").and_then(|limits| limits.get("snapshot_log_bytes"));
-    if config.storage.backend == Backend::JetStream && snapshot_log_bytes.is_none() {
+    let has_limit = |key: &str| table.get("limits").is_some_and(|limits| limits.get(key).is_some());
+    if config.storage.backend == Backend::JetStream && !has_limit("snapshot_log_bytes") {
         config.limits.snapshot_log_bytes = JETSTREAM_SNAPSHOT_LOG_BYTES;
     }
+    memory::fit_budgets(&mut config, has_limit);
     // Earlier releases had only `head_timeout_ms`, which some configurations raise to keep idle connections open.
     if table.get("http").and_then(|http| http.get("idle_timeout_ms")).is_none() {
         config.http.idle_timeout_ms = config.http.idle_timeout_ms.max(config.http.head_timeout_ms);

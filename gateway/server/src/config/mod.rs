@@ -17,6 +17,7 @@ mod identities;
 mod jetstream;
 mod layers;
 mod listener;
+mod memory;
 mod mistakes;
 mod normalize;
 mod one_or_many;
@@ -40,6 +41,7 @@ pub(crate) use identities::{
 pub(crate) use identities::{SecretText, UserSection};
 pub(crate) use layers::{Flags, Origins, load, load_text};
 pub(crate) use listener::{ClientName, ListenerSection, ProxyProtocolSection, TlsSection};
+pub(crate) use memory::log_budgets;
 pub(crate) use pem::{read_certificates, read_key};
 pub(crate) use secrets::{masked_section, read_secret, secret_file_warning, secret_warning};
 pub(crate) use sections::{Config, HttpSection, LogFormat, LogLevel, SHARDS_MAX, SyncMode};

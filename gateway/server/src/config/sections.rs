@@ -227,6 +227,9 @@ macro_rules! limits_section {
             /// Pending long polls. The default follows the open-file limit.
             #[serde(skip_serializing_if = "Option::is_none")]
             pub(crate) waiters_max: Option<usize>,
+            /// The memory from which the default budgets follow. The default is the cgroup's or the machine's.
+            #[serde(skip_serializing_if = "Option::is_none")]
+            pub(crate) memory_bytes: Option<u64>,
             $($(#[$doc])* pub(crate) $name: $type,)*
             /// Bytes of partially received messages, across all connections.
             pub(crate) unfinished_bytes_max: usize,
@@ -240,6 +243,7 @@ macro_rules! limits_section {
                 Self {
                     connections_max: None,
                     waiters_max: None,
+                    memory_bytes: None,
                     $($name: broker.$name,)*
                     unfinished_bytes_max: UNFINISHED_BYTES_MAX,
                     pacing_latency_ms: PACING_LATENCY_MS,
@@ -310,6 +314,12 @@ limits_section! {
     /// The interval between checks of disk space and index memory.
     #[serde(alias = "check_interval_ms")]
     look_every_ms: u64,
+    /// Bytes of events that the subscribers of one shard have yet to read. It follows the memory, and has no key.
+    #[serde(skip)]
+    ring_bytes_max: usize,
+    /// Bytes of the results of removed jobs on one shard. It follows the memory, and has no key.
+    #[serde(skip)]
+    removed_result_bytes_max: usize,
 }
 
 /// `[http]`: policy of every HTTP listener.

@@ -11,6 +11,7 @@ use super::engines;
 use super::error::ConfigError;
 use super::identities::PermissionSection;
 use super::layers::Origins;
+use super::memory::MEMORY_BYTES_MIN;
 use super::secrets::check_secret_source;
 use super::sections::{Config, SHARDS_MAX};
 
@@ -105,6 +106,9 @@ fn check_ranges(config: &Config, origins: &Origins) -> Result<(), ConfigError> {
     for (key, value) in config.limits.values() {
         let min = u64::from(!matches!(key, "snapshot_every_ms" | "stop_full_ms" | "disk_free_min_bytes"));
         between(&format!("limits.{key}"), value, min, SIZE_MAX)?;
+    }
+    if let Some(bytes) = config.limits.memory_bytes {
+        between("limits.memory_bytes", bytes, MEMORY_BYTES_MIN, SIZE_MAX)?;
     }
     let message = config.limits.message_bytes_max as u64;
     between("limits.message_bytes_max", message, 4096, 129 * 1024 * 1024)?;

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 
 use super::*;
-use crate::feed::budget::RINGS_BYTES_MAX;
 use crate::feed::{RingBudget, SlowConsumerPolicy};
+use crate::limits::RINGS_BYTES_MAX;
 
 fn ring_bytes(feed: &Fixture) -> usize {
     feed.watch.state().ring.budget().bytes()

@@ -137,10 +137,11 @@ impl FeedSource for Arc<MirroredFeeds> {
 }
 
 impl MirroredFeeds {
-    pub(crate) fn new(hub: Hub, fence: Fence) -> Arc<Self> {
+    pub(crate) fn new(hub: Hub, fence: Fence, ring_bytes_max: usize) -> Arc<Self> {
         let table = Mutex::default();
         let has_orders = Notify::new();
-        Arc::new(Self { table, has_orders, budget: Arc::default(), hub, fence })
+        let budget = Arc::new(RingBudget::new(ring_bytes_max));
+        Arc::new(Self { table, has_orders, budget, hub, fence })
     }
 
     pub(crate) fn subscriptions(&self) -> usize {

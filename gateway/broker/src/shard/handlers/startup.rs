@@ -14,6 +14,7 @@ use crate::shard::command::CommandSender;
 use crate::shard::compaction::Compactor;
 use crate::shard::context::Context;
 use crate::shard::failed_channels::FailedChannels;
+use crate::shard::job::Jobs;
 use crate::shard::log::ShardLog;
 use crate::shard::log::recovery::StartError;
 use crate::shard::queue::Queue;
@@ -56,7 +57,7 @@ pub(super) fn recover(
         deferred_reads: Default::default(),
         outboxes: Default::default(),
         groups: Default::default(),
-        jobs: Default::default(),
+        jobs: Jobs::new(&ctx.shared.limits),
         events: Default::default(),
         traces: Default::default(),
         policies: Default::default(),

@@ -36,6 +36,7 @@ pub(crate) use stats::Finish;
 pub(crate) use waits::CompletionWait;
 
 use crate::clock::Now;
+use crate::limits::Limits;
 use crate::shard::ids::AnswerTo;
 use crate::state::{JobEntry, JobLinks};
 use crate::types::ids::{ConnectionId, QueueId, Seq};
@@ -68,6 +69,11 @@ pub(crate) struct Jobs {
 }
 
 impl Jobs {
+    pub(crate) fn new(limits: &Limits) -> Self {
+        let removed_results = removed_results::RemovedResults::new(limits.removed_result_bytes_max);
+        Self { removed_results, ..Self::default() }
+    }
+
     /// Marks a job as active and counts it against its group's concurrency limit.
     pub(crate) fn start_attempt(&mut self, location: Location, attempt: Attempt, now: Now) {
         let (queue, _) = location;

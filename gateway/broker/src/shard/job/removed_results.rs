@@ -4,7 +4,7 @@ use std::collections::{HashMap, VecDeque};
 
 use bytes::Bytes;
 
-use crate::limits::{JOB_REMOVED_RESULT_BYTES_MAX, JOB_REMOVED_RESULT_MS, JOB_REMOVED_RESULTS_MAX};
+use crate::limits::{JOB_REMOVED_RESULT_MS, JOB_REMOVED_RESULTS_MAX};
 use crate::shard::timers::{Timer, Timers};
 use crate::state::JobKey;
 use crate::types::ids::QueueId;
@@ -40,6 +40,7 @@ pub(crate) struct RemovedResults {
     numbers: HashMap<JobKey, u64>,
     /// The size of the job ids and results in `slots`.
     bytes: usize,
+    bytes_max: usize,
     has_timer: bool,
 }
 
@@ -48,6 +49,10 @@ fn result_bytes(value: &RemovedResult) -> usize {
 }
 
 impl RemovedResults {
+    pub(super) fn new(bytes_max: usize) -> Self {
+        Self { bytes_max, ..Self::default() }
+    }
+
     pub(crate) fn insert(&mut self, key: JobKey, value: RemovedResult, now_ms: u64, timers: &mut Timers) {
         let expires_ms = now_ms.saturating_add(JOB_REMOVED_RESULT_MS);
         if let Some(replaced) = self.numbers.insert(key.clone(), self.first + self.slots.len() as u64) {
@@ -55,7 +60,10 @@ impl RemovedResults {
         }
         self.bytes += key.1.len() + result_bytes(&value);
         self.slots.push_back(Slot { key, expires_ms, value: Some(value) });
-        while self.slots.len() > JOB_REMOVED_RESULTS_MAX || self.bytes > JOB_REMOVED_RESULT_BYTES_MAX {
+        // The newest result stays, even if it exceeds the budget of a small machine.
+        while self.slots.len() > JOB_REMOVED_RESULTS_MAX
+            || (self.bytes > self.bytes_max && self.slots.len() > 1)
+        {
             self.evict_oldest();
         }
         if !std::mem::replace(&mut self.has_timer, true) {
@@ -90,7 +98,7 @@ impl RemovedResults {
         }
         match self.slots.front() {
             Some(slot) => timers.add(slot.expires_ms.max(now_ms + SWEEP_INTERVAL_MS), Timer::RemovedResults),
-            None => *self = Self::default(),
+            None => *self = Self::new(self.bytes_max),
         }
     }
 
@@ -114,6 +122,8 @@ impl RemovedResults {
 mod tests {
     use super::*;
 
+    const BYTES_MAX: usize = 1 << 20;
+
     fn key(id: usize) -> JobKey {
         (Name::from_static("/"), id.to_string().into())
     }
@@ -127,18 +137,20 @@ mod tests {
 
     #[test]
     fn oldest_results_are_evicted_by_count_and_by_size() {
-        let mut results = RemovedResults::default();
+        let mut results = RemovedResults::new(BYTES_MAX);
         let mut timers = Timers::default();
         (0..=JOB_REMOVED_RESULTS_MAX).for_each(|id| insert(&mut results, id, 1, 0, &mut timers));
         assert_eq!([0, 1].map(|id| results.get(&key(id), 0).is_some()), [false, true]);
-        (1..=2).for_each(|id| insert(&mut results, id, JOB_REMOVED_RESULT_BYTES_MAX / 2, 0, &mut timers));
+        (1..=2).for_each(|id| insert(&mut results, id, BYTES_MAX / 2, 0, &mut timers));
         assert_eq!([1, 2, 3].map(|id| results.get(&key(id), 0).is_some()), [false, true, false]);
-        assert_eq!(results.bytes, 1 + JOB_REMOVED_RESULT_BYTES_MAX / 2);
+        assert_eq!(results.bytes, 1 + BYTES_MAX / 2);
+        insert(&mut results, 3, 2 * BYTES_MAX, 0, &mut timers);
+        assert_eq!([2, 3].map(|id| results.get(&key(id), 0).is_some()), [false, true]);
     }
 
     #[test]
     fn timer_frees_expired_results() {
-        let mut results = RemovedResults::default();
+        let mut results = RemovedResults::new(BYTES_MAX);
         let mut timers = Timers::default();
         insert(&mut results, 1, 100, 0, &mut timers);
         insert(&mut results, 2, 100, 5000, &mut timers);
