@@ -70,7 +70,7 @@ submit_bundled! {
         .preview(preview::render)
         .private_filter(wire_codec::filter_private)
         .counters(|state| state.get::<Counters>().snapshot(), Counters::HELP)
-        .browser_api(BrowserApi::new(NAME, "/v1/", http::access::EXPOSED_HEADERS))
+        .browser_api(BrowserApi::new(NAME, "/v1/", http::access::EXPOSED_HEADERS).with_stream(sse::ROUTE))
         .vhost_routes(&[http::VHOST_ROUTES])
 }
 

@@ -10,6 +10,7 @@ use framegate_broker::Principal;
 use serde_json::Value;
 
 use super::cors::is_same_origin;
+use super::sse::StreamRoute;
 use super::{host_name, origin_pattern};
 use crate::session::Secret;
 
@@ -252,6 +253,7 @@ pub struct BrowserApi {
     pub exposed_headers: &'static str,
     /// See [`with_own_credentials`](Self::with_own_credentials).
     pub has_own_credentials: bool,
+    stream: Option<StreamRoute>,
 }
 
 inventory::collect!(BrowserApi);
@@ -260,7 +262,7 @@ impl BrowserApi {
     /// Creates the descriptor.
     #[must_use]
     pub const fn new(protocol: &'static str, prefix: &'static str, exposed_headers: &'static str) -> Self {
-        Self { protocol, prefix, exposed_headers, has_own_credentials: false }
+        Self { protocol, prefix, exposed_headers, has_own_credentials: false, stream: None }
     }
 
     /// Declares that no route of the protocol uses the server's anonymous access or the user `guest`.
@@ -271,6 +273,19 @@ impl BrowserApi {
     #[must_use]
     pub const fn with_own_credentials(self) -> Self {
         Self { has_own_credentials: true, ..self }
+    }
+
+    /// Declares the route that serves event streams.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn with_stream(self, route: StreamRoute) -> Self {
+        Self { stream: Some(route), ..self }
+    }
+
+    /// Returns the route that serves event streams at `path`, if an API has declared one.
+    pub(super) fn find_stream(path: &str) -> Option<&'static StreamRoute> {
+        let apis = crate::plugin::table::matching::<Self>(|api| path.starts_with(api.prefix));
+        apis.filter_map(|api| api.stream.as_ref()).find(|route| route.path == path.trim_end_matches('/'))
     }
 
     /// Returns the API of a protocol, if it has one.

@@ -9,7 +9,8 @@ use axum::http::{Extensions, HeaderMap, HeaderValue, Method, Response, StatusCod
 use axum::routing::any;
 use bytes::Bytes;
 use framegate_adaptor_api::connections::{HttpPeer, Tracked, Transport};
-use framegate_adaptor_api::http::{DirectRoute, LongPoll, base_url, extend_timeout};
+use framegate_adaptor_api::http::sse::is_event_source;
+use framegate_adaptor_api::http::{DirectRoute, LongPoll, base_url, extend_timeout, is_retryable};
 use framegate_adaptor_api::sharding::{VhostRoutes, client_stopping};
 use framegate_adaptor_api::{Client, HttpContext};
 use framegate_broker::Name;
@@ -117,8 +118,11 @@ async fn serve(State(context): State<Arc<Context>>, request: Request) -> Respons
             Some((action, route)) => {
                 let query = Query::parse(request.uri().query());
                 let in_band = action == Action::Stream && query.get("errors") == Some("inband");
+                let is_source = in_band && is_event_source(request.headers());
                 match dispatch(&context, action, route, name, &query, request).await {
                     Ok(response) => response,
+                    // The server turns this into a stream, which also keeps the client's position.
+                    Err(problem) if is_source && is_retryable(problem.status) => problem.response(),
                     Err(problem) if in_band => sse::in_band_error(&problem),
                     Err(problem) => problem.response(),
                 }

@@ -4,11 +4,12 @@
 //! a loss notice, followed by the retained events. `last_per_topic` chooses the last events before filters apply.
 
 use axum::http::HeaderMap;
+use framegate_adaptor_api::http;
 use framegate_broker::feed::From;
 use framegate_broker::{Cursor, GroupStart, Name};
 
 use super::group::parse_start;
-use crate::event::{Location, to_unix_ms};
+use crate::event::{Location, format_time, to_unix_ms};
 use crate::http::problem::Problem;
 use crate::http::query::{CURSOR_PARAMETERS, Query};
 use crate::limits::{CURSOR_BYTES_MAX, REWIND_MAX};
@@ -35,16 +36,28 @@ pub(crate) fn start(headers: Option<&HeaderMap>, query: &Query) -> Result<From, 
     if let Some(since) = query.get("since") {
         return parse_time(since).ok_or_else(|| query.invalid("since", "an RFC 3339 timestamp"));
     }
-    let rewind = query.number("rewind", 0, REWIND_MAX.into())?;
-    Ok(match rewind.and_then(|events| u32::try_from(events).ok()) {
-        Some(events) => From::Last(events),
-        None => From::Latest,
-    })
+    Ok(rewind(query)?.unwrap_or(From::Latest))
+}
+
+/// Returns the start that the parameter `rewind` selects.
+pub(crate) fn rewind(query: &Query) -> Result<Option<From>, Problem> {
+    let events = query.number("rewind", 0, REWIND_MAX.into())?;
+    Ok(events.and_then(|events| u32::try_from(events).ok()).map(From::Last))
+}
+
+/// Returns the `Last-Event-ID` for a client that was refused at `time_ms`, if its start would otherwise move past the
+/// events that are published before it returns.
+pub(crate) fn id_since(query: &http::Query, time_ms: u64) -> Option<String> {
+    let has_cursor = CURSOR_PARAMETERS.iter().any(|name| last_value(query, name).is_some());
+    let is_fixed = has_cursor
+        || query.get("from").is_some_and(|from| from != "latest")
+        || ["since", "queue", "group"].iter().any(|name| query.get(name).is_some());
+    (!is_fixed).then(|| format_time(time_ms))
 }
 
 /// Returns the last value of a cursor parameter that is not empty. `EventSource` polyfills append their current
 /// cursor to a URL that may already have one.
-fn last_value<'a>(query: &'a Query, name: &str) -> Option<&'a str> {
+fn last_value<'a>(query: &'a http::Query, name: &str) -> Option<&'a str> {
     let matching = query.iter().filter(|(key, value)| key.eq_ignore_ascii_case(name) && !value.is_empty());
     matching.last().map(|(_, value)| value)
 }
@@ -146,6 +159,19 @@ mod tests {
         assert_eq!(from(None, "lastEventId=earliest&topic=t&lastEventId=new"), after("new"));
         assert_eq!(from(None, "lastEventId=&lasteventid=new"), after("new"));
         assert_eq!(from(None, "lastEventId=old&lastEventId="), after("old"));
+    }
+
+    #[test]
+    fn a_refused_client_gets_an_id_only_if_its_start_would_move() {
+        let id = |query| id_since(&http::Query::parse(Some(query)), 1500);
+        for query in ["", "from=latest", "rewind=3", "lastEventId="] {
+            assert_eq!(from(id(query).as_deref(), query), Ok(From::Time(1500)), "{query}");
+        }
+        for query in
+            ["from=earliest", "from=last_per_topic", "since=x", "last_event_id=c", "queue=q", "group=g"]
+        {
+            assert_eq!(id(query), None, "{query}");
+        }
     }
 
     #[test]

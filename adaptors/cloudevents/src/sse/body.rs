@@ -18,6 +18,10 @@ use tokio::time::{Sleep, sleep};
 use super::encode::{HEARTBEAT, Output, control};
 use crate::expiry::ExpiryWarning;
 
+/// How long a stream goes on sending earlier events once the server stops. A client that is further behind resumes
+/// from its cursor instead.
+const LAST_EVENTS_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// The result of polling a source.
 pub(super) enum Step {
     /// The source has advanced, and may have appended to the output.
@@ -44,6 +48,9 @@ pub(super) trait EventSource: Send + Unpin + 'static {
     /// for complete. A failure may discard written output, which is harmless only if the client resumes from a cursor.
     const FAILS_WITHOUT_CONTROL: bool = true;
 
+    /// Whether the events that were published before a stop are still sent.
+    const SENDS_LAST_EVENTS: bool = false;
+
     /// Acts on the fact that all output has been taken, before the stream may close.
     fn poll_written(&mut self, _context: &mut Context<'_>) -> Poll<()> {
         Poll::Ready(())
@@ -51,6 +58,11 @@ pub(super) trait EventSource: Send + Unpin + 'static {
 
     /// Produces more output. Called when all earlier output has been taken.
     fn poll_step(&mut self, context: &mut Context<'_>, output: &mut Output) -> Poll<Step>;
+
+    /// Returns whether earlier events are being read from the store.
+    fn is_replaying(&self) -> bool {
+        false
+    }
 
     /// Returns the cursor to resume from, if skipped events have moved it since the last one was sent.
     fn take_position(&mut self) -> Option<Cursor> {
@@ -86,6 +98,8 @@ pub(super) struct StreamBody<S> {
     output: Output,
     clocks: Clocks,
     expiry: Option<WarningTimer>,
+    /// Set once the server stops, and limits the time for the last events.
+    stop_timer: Option<Pin<Box<Sleep>>>,
     id: Box<str>,
     broker: Option<Broker>,
     has_control: bool,
@@ -105,6 +119,7 @@ impl<S: EventSource> StreamBody<S> {
             output: Output::default(),
             clocks,
             expiry,
+            stop_timer: None,
             id,
             broker,
             has_control,
@@ -123,6 +138,10 @@ impl<S: EventSource> StreamBody<S> {
             let Some(source) = &mut self.source else { return Poll::Ready(None) };
             if source.poll_written(context).is_ready() {
                 if self.clocks.stopping() {
+                    self.begin_stop();
+                    continue;
+                }
+                if self.stop_timer.as_mut().is_some_and(|timer| timer.as_mut().poll(context).is_ready()) {
                     self.stop();
                     continue;
                 }
@@ -145,8 +164,14 @@ impl<S: EventSource> StreamBody<S> {
                     self.is_failing = false;
                 }
                 Poll::Ready(Step::Lost) => self.close(&CloseNotice::new("lost", "events were lost")),
+                Poll::Pending if self.stop_timer.is_some() => {
+                    if source.is_replaying() {
+                        return Poll::Pending;
+                    }
+                    self.stop();
+                }
                 Poll::Pending => match ready!(self.clocks.poll(context)) {
-                    Tick::Stopping => self.stop(),
+                    Tick::Stopping => self.begin_stop(),
                     Tick::LifetimeOver => self.end_lifetime(),
                     Tick::Heartbeat => {
                         self.push_position();
@@ -178,11 +203,21 @@ impl<S: EventSource> StreamBody<S> {
         }
     }
 
+    fn begin_stop(&mut self) {
+        if S::SENDS_LAST_EVENTS && self.failure().is_none() {
+            self.stop_timer.get_or_insert_with(|| Box::pin(sleep(LAST_EVENTS_TIMEOUT)));
+        } else {
+            self.stop();
+        }
+    }
+
     fn stop(&mut self) {
-        let failure = self.broker.as_ref().and_then(|broker| {
-            CloseNotice::storage_failure(broker).or_else(|| CloseNotice::lost_owner(broker))
-        });
-        self.close(&failure.unwrap_or_else(CloseNotice::draining));
+        self.close(&self.failure().unwrap_or_else(CloseNotice::draining));
+    }
+
+    fn failure(&self) -> Option<CloseNotice> {
+        let broker = self.broker.as_ref()?;
+        CloseNotice::storage_failure(broker).or_else(|| CloseNotice::lost_owner(broker))
     }
 
     fn end_lifetime(&mut self) {

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, Response, StatusCode};
 use framegate_adaptor_api::connections::{Connections, ControlledBody, RenewalError, Tracked};
-use framegate_adaptor_api::http::sse::AcksOnWrite;
+use framegate_adaptor_api::http::sse::{AcksOnWrite, StreamRoute};
 use framegate_adaptor_api::sharding::client_stopping;
 use framegate_adaptor_api::{Client, Clocks, Credentials, LoginError};
 use framegate_broker::feed::From as Start;
@@ -33,6 +33,13 @@ use crate::http::problem::Problem;
 use crate::http::query::Query;
 use crate::http::response::append_warnings;
 use crate::source::{Source, resume};
+
+/// What the server needs in order to queue the requests for streams, and to answer those that it refuses.
+pub(crate) const ROUTE: StreamRoute = StreamRoute {
+    path: "/v1/sse",
+    id_since: resume::id_since,
+    has_control: |query| query.get("control") != Some("false"),
+};
 
 /// Subscribes and returns the streaming response.
 pub(crate) async fn open(
@@ -61,9 +68,26 @@ pub(crate) async fn open(
             if Box::pin(request.ending.has_passed(&client, patterns, from, &codec)).await? {
                 return Ok(no_content());
             }
-            let subscribe = Subscribe { patterns: patterns.clone(), from: from.clone().with_loss_notice() };
-            let filter = request.filters.for_start(from, &codec);
-            let mut subscription = broker.subscribe_filtered(principal, vhost, subscribe, filter).await?;
+            let subscribe = |from: &Start| {
+                let subscribe =
+                    Subscribe { patterns: patterns.clone(), from: from.clone().with_loss_notice() };
+                broker.subscribe_filtered(
+                    principal,
+                    vhost,
+                    subscribe,
+                    request.filters.for_start(from, &codec),
+                )
+            };
+            let mut subscription = subscribe(from).await?;
+            // A client that returns after a refusal is owed both its `rewind` and the events since that refusal.
+            if let Start::Time(_) = from
+                && let Some(rewind) = resume::rewind(query)?
+            {
+                let rewound = subscribe(&rewind).await?;
+                if rewound.cursor().position < subscription.cursor().position {
+                    subscription = rewound;
+                }
+            }
             if !request.has_control && !subscription.resumed_exactly() {
                 let detail = "events after the requested position are no longer stored; from=earliest reads those that remain";
                 return Err(Problem::new(410, "lost", detail));

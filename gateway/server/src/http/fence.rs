@@ -9,6 +9,8 @@ use framegate_broker::Fence;
 use futures_util::StreamExt as _;
 use tokio::time::timeout;
 
+use super::subscribers::with_cors_of;
+
 /// Makes each request, and then its response, wait up to `wait_max` for the fence of shard `index`.
 #[derive(Clone)]
 pub(crate) struct ShardFence {
@@ -39,7 +41,7 @@ impl ShardFence {
             return response;
         }
         if !self.opens().await {
-            return self.unavailable("; the request may have taken effect");
+            return with_cors_of(&response, self.unavailable("; the request may have taken effect"));
         }
         // An event stream gets its events through the fence, and its heartbeats must continue.
         if response.body().size_hint().exact().is_some() || is_event_stream(response.headers()) {
@@ -93,7 +95,10 @@ mod tests {
 
         let mut events = acknowledged();
         events.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
-        assert_eq!(fence.release(events).await.status(), 503);
+        events.headers_mut().insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, HeaderValue::from_static("*"));
+        let refusal = fence.release(events).await;
+        assert_eq!(refusal.status(), 503);
+        assert_eq!(refusal.headers()[header::ACCESS_CONTROL_ALLOW_ORIGIN], "*");
         let refusal = fence.release(Response::new(Body::empty())).await;
         assert_eq!(refusal.status(), 503);
         let problem = axum::body::to_bytes(refusal.into_body(), usize::MAX).await.unwrap();

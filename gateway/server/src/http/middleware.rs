@@ -1,6 +1,7 @@
 //! What happens around every route, in this order: the shard's fence, the listener's policy, its limits and the
 //! watch on the login. Requests pass the same function, whether the router or a direct route serves them.
 
+use std::future::ready;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex};
@@ -52,7 +53,11 @@ impl Middleware {
         if let Some(fence) = &self.fence
             && let Some(refusal) = fence.refusal().await
         {
-            return refusal;
+            // A page can read the refusal only if the policy adds its CORS headers.
+            return match self.policy.admit(&mut request, peer, false) {
+                Ok(admitted) => Box::pin(self.policy.respond(admitted, ready(refusal))).await,
+                Err(_) => refusal,
+            };
         }
         let response = match self.policy.admit(&mut request, peer, matches!(handler, Handler::Routed(_))) {
             Ok(admitted) => {

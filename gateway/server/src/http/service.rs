@@ -11,6 +11,7 @@ use axum::extract::{ConnectInfo, Request};
 use axum::http::header::UPGRADE;
 use axum::response::Response;
 use framegate_adaptor_api::connections::Endpoint;
+use framegate_adaptor_api::http::sse::EventSourceRequest;
 use framegate_adaptor_api::http::{DirectRoute, LongPoll};
 use tower::ServiceExt as _;
 
@@ -114,8 +115,13 @@ impl ConnectionService {
             // A long poll or a forwarded request must not keep a shard that has moved in memory.
             drop(shard);
             self.add_extensions(&mut request);
+            let source = EventSourceRequest::of(&request);
             let Ok(response) = self.routes.router.clone().oneshot(request).await;
-            return response;
+            // Every refusal passes here, whether a limit, a route or another node has caused it.
+            return match source {
+                Some(source) => Box::pin(source.retry_if_refused(response)).await,
+                None => response,
+            };
         };
         let handler = Handler::Direct(route, &self.timer);
         let response = pin!(middleware.run(request, Some(self.endpoint.peer), handler));

@@ -3,8 +3,10 @@
 //! Subscribers leave a tenth of `limits.connections_max` to publishers, health checks and operators. This reserve is
 //! between 8 and 4,096 connections, and never more than half. A WebSocket counts even if it only publishes.
 
-use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::extract::Request;
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::Response;
+use framegate_adaptor_api::http::sse::asks_for_event_stream;
 use framegate_adaptor_api::problem;
 
 use super::event_stream::is_event_stream;
@@ -42,15 +44,24 @@ impl Refusal {
 
     /// Like [`Self::respond`], in place of the route's response.
     pub(super) fn replace(self, replaced: &Response, stats: &ListenerStats) -> Response {
-        let mut response = self.respond(stats);
-        // Without these, a page of another origin could not read the refusal.
-        for (name, value) in replaced.headers() {
-            if name == header::VARY || name.as_str().starts_with("access-control-") {
-                response.headers_mut().append(name, value.clone());
-            }
-        }
-        response
+        with_cors_of(replaced, self.respond(stats))
     }
+}
+
+/// Gives a refusal the CORS headers of the response that it replaces, so that a page of another origin can read it.
+pub(super) fn with_cors_of(replaced: &Response, mut refusal: Response) -> Response {
+    for (name, value) in replaced.headers() {
+        if name == header::VARY || name.as_str().starts_with("access-control-") {
+            refusal.headers_mut().append(name, value.clone());
+        }
+    }
+    refusal
+}
+
+/// Returns whether a request asks for an event stream or a WebSocket.
+pub(super) fn asks_for_stream(request: &Request) -> bool {
+    request.method() == Method::GET
+        && (asks_for_websocket(request.headers()) || asks_for_event_stream(request))
 }
 
 /// Returns whether a request asks for a WebSocket. It must be admitted before its route runs, because hyper

@@ -8,7 +8,8 @@ use tokio::net::{TcpListener, TcpSocket};
 use super::plan::{ListenerKind, ListenerPlan};
 use crate::exit::FatalError;
 
-const BACKLOG: u32 = 1024;
+/// Large enough for a wave of reconnects. The system lowers it to its own limit, which is `net.core.somaxconn` on Linux.
+const BACKLOG: u32 = 65_535;
 
 /// A listener with its socket.
 pub(crate) struct BoundListener {

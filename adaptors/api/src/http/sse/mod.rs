@@ -11,10 +11,13 @@
 //! ```
 
 mod encode;
+mod event_source;
 mod parse;
 mod response;
 
 pub use encode::{Event, put_retry};
+#[doc(hidden)]
+pub use event_source::{EventSourceRequest, StreamRoute, asks_for_event_stream, is_event_source};
 pub use parse::{EventTooLarge, ParsedEvent, Parser};
 #[doc(hidden)]
 pub use response::AcksOnWrite;

@@ -195,6 +195,8 @@ impl<F: Feed> TopicSource<F> {
 }
 
 impl<F: Feed> EventSource for TopicSource<F> {
+    const SENDS_LAST_EVENTS: bool = true;
+
     fn poll_step(&mut self, context: &mut Context<'_>, output: &mut Output) -> Poll<Step> {
         if let Some(Poll::Ready(event)) = self.presence.as_mut().map(|watcher| watcher.poll_next(context)) {
             return Poll::Ready(Step::Write(control(None, &crate::presence::sse_json(&event))));
@@ -220,6 +222,10 @@ impl<F: Feed> EventSource for TopicSource<F> {
         };
         ITEMS.set(items);
         step
+    }
+
+    fn is_replaying(&self) -> bool {
+        !self.feed.is_caught_up()
     }
 
     fn take_position(&mut self) -> Option<Cursor> {

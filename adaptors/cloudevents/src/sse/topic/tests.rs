@@ -204,3 +204,24 @@ async fn shutdown_sends_a_closing_event() {
     assert!(stream.text().await.contains("draining"), "the broker has stopped");
     assert_eq!(stream.next().await, None);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_sends_the_waiting_events_for_a_limited_time() {
+    let count = 3 * STREAM_ITEMS_MAX;
+    for (pause_s, expected) in [(0, count), (3, STREAM_ITEMS_MAX)] {
+        let mut stream = open(None, None);
+        stream.next().await;
+        for n in 1..=count {
+            stream.send(FeedItem::Event(event(n as u64, b"1")));
+        }
+        stream.stop.send(true).unwrap();
+        let mut text = stream.text().await;
+        tokio::time::advance(Duration::from_secs(pause_s)).await;
+        while let Some(bytes) = stream.next().await {
+            text.push_str(std::str::from_utf8(&bytes).unwrap());
+        }
+        let mut events = parse(&text);
+        assert!(events.pop().unwrap().1.contains("draining"));
+        assert_eq!(events.len(), expected);
+    }
+}

@@ -1,5 +1,5 @@
 //! The limits of an HTTP listener: response time, body size, concurrent requests and
-//! concurrent subscribers. Once established, an event stream, WebSocket or long poll no longer counts as a request.
+//! concurrent subscribers. An event stream or WebSocket never counts as a request, and a long poll only until it waits.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -22,10 +22,13 @@ use hyper::body::{Frame, SizeHint};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep_until};
 
+use super::stream_queue::StreamQueue;
 use crate::config::HttpSection;
 use crate::files::OpenFileLimit;
 use crate::http::middleware::Handler;
-use crate::http::subscribers::{Refusal, admit_connection, asks_for_websocket, starts_stream};
+use crate::http::subscribers::{
+    Refusal, admit_connection, asks_for_stream, asks_for_websocket, starts_stream,
+};
 use crate::listeners::{ConnectionSlot, ListenerStats};
 
 pub(in crate::http) struct Limits {
@@ -33,6 +36,7 @@ pub(in crate::http) struct Limits {
     body_bytes_max: usize,
     requests_max: usize,
     requests: Arc<Semaphore>,
+    stream_queue: StreamQueue,
     streams: Pool,
     long_polls: Pool,
     stats: Arc<ListenerStats>,
@@ -42,11 +46,13 @@ impl Limits {
     pub(in crate::http) fn new(section: &HttpSection, stats: &Arc<ListenerStats>) -> Self {
         let clients = OpenFileLimit::current().clients_default();
         let streams_max = section.streams_max.unwrap_or(clients);
+        let timeout = Duration::from_millis(section.request_timeout_ms);
         Self {
-            timeout: Duration::from_millis(section.request_timeout_ms),
+            timeout,
             body_bytes_max: section.body_bytes_max,
             requests_max: section.requests_max,
             requests: Arc::new(Semaphore::new(section.requests_max)),
+            stream_queue: StreamQueue::new(section.requests_max, timeout),
             streams: Pool::new("HTTP streams", streams_max),
             long_polls: Pool::new("HTTP long polls", streams_max.max(clients)),
             stats: Arc::clone(stats),
@@ -88,12 +94,6 @@ impl Limits {
         handler: Handler<'a>,
     ) -> (BoxFuture<'a, Response>, Option<OwnedSemaphorePermit>) {
         let refuse = |response| (std::future::ready(response).boxed(), None);
-        let Some(permit) = self.admit_request(request.headers()) else {
-            self.stats.refusals().record("concurrent HTTP requests", self.requests_max as u64);
-            let detail =
-                format!("the listener's limit of {} concurrent requests is reached", self.requests_max);
-            return refuse(problem(StatusCode::SERVICE_UNAVAILABLE, "overloaded", &detail));
-        };
         let max = self.body_bytes_max;
         if content_length(request.headers()).is_some_and(|bytes| bytes > max as u64) {
             return refuse(too_large(self));
@@ -102,6 +102,18 @@ impl Limits {
         if request.body().size_hint().upper().is_none_or(|bytes| bytes > max as u64) {
             request = request.map(|body| Body::new(Limited::new(body, max)));
         }
+        let handler = match handler {
+            Handler::Routed(next) if asks_for_stream(&request) => {
+                return (self.start_stream(request, next).boxed(), None);
+            }
+            handler => handler,
+        };
+        let Ok(permit) = Arc::clone(&self.requests).try_acquire_owned() else {
+            self.stats.refusals().record("concurrent HTTP requests", self.requests_max as u64);
+            let detail =
+                format!("the listener's limit of {} concurrent requests is reached", self.requests_max);
+            return refuse(problem(StatusCode::SERVICE_UNAVAILABLE, "overloaded", &detail));
+        };
         match handler {
             Handler::Direct(route, _) => {
                 (decoded(max, request, |request| route.serve(request)), Some(permit))
@@ -112,12 +124,15 @@ impl Limits {
         }
     }
 
-    /// Takes a request slot. When many subscribers reconnect at once, they leave a quarter to other requests.
-    fn admit_request(&self, headers: &HeaderMap) -> Option<OwnedSemaphorePermit> {
-        if self.requests.available_permits() <= self.requests_max / 4 && asks_for_stream(headers) {
-            return None;
-        }
-        Arc::clone(&self.requests).try_acquire_owned().ok()
+    /// Runs the route of an event stream or WebSocket when it is its turn.
+    async fn start_stream(self: &Arc<Self>, request: Request, next: Next) -> Response {
+        let turn = self.stream_queue.turn(&request, &self.stats);
+        let permit = match turn.await {
+            Ok(permit) => permit,
+            Err(refusal) => return *refusal,
+        };
+        let route = |request| count_subscriber(self, permit, request, next).boxed();
+        decoded(self.body_bytes_max, request, route).await
     }
 }
 
@@ -214,11 +229,6 @@ async fn count_subscriber(
         }
         (Ok(permit), _) => response.map(|body| Body::new(CountedBody { body, _permit: permit })),
     }
-}
-
-fn asks_for_stream(headers: &HeaderMap) -> bool {
-    asks_for_websocket(headers)
-        || headers.get(header::ACCEPT).is_some_and(|value| value == "text/event-stream")
 }
 
 fn too_large(limits: &Limits) -> Response {
@@ -348,24 +358,28 @@ mod tests {
         assert_eq!(third.status(), StatusCode::OK);
     }
 
-    #[tokio::test]
-    async fn subscribers_that_are_connecting_leave_request_slots() {
-        let router =
-            Router::new().route("/never", get(std::future::pending::<()>)).route("/", post(|| async {}));
-        let section = HttpSection { requests_max: 4, ..section() };
-        let router = apply(router, &section, &Arc::new(ListenerStats::new("toy")));
-        let subscribe = || {
-            let mut request = request("GET", "/never", Body::empty());
-            request.headers_mut().insert(header::ACCEPT, "text/event-stream".parse().expect("a value"));
-            Box::pin(router.clone().oneshot(request))
-        };
-        let mut connecting = [subscribe(), subscribe(), subscribe()];
-        for request in &mut connecting {
-            assert!(futures_util::FutureExt::now_or_never(request).is_none());
+    #[tokio::test(start_paused = true)]
+    async fn streams_wait_for_their_turn_and_leave_the_request_slots() {
+        for (name, value) in [(header::ACCEPT, "text/event-stream"), (header::UPGRADE, "websocket")] {
+            let slow = || tokio::time::sleep(Duration::from_secs(40));
+            let router = with_policy(Router::new().route("/slow", get(slow)).route("/", post(|| async {})));
+            let subscribe = || {
+                let mut request = request("GET", "/slow", Body::empty());
+                request.headers_mut().insert(&name, value.parse().expect("a value"));
+                router.clone().oneshot(request).map(|response| response.expect("response"))
+            };
+            let mut streams = [(); 3].map(|()| Box::pin(subscribe()));
+            assert!(streams.iter_mut().all(|stream| stream.now_or_never().is_none()));
+            let publish =
+                router.clone().oneshot(request("POST", "/", Body::empty())).await.expect("response");
+            assert_eq!(publish.status(), StatusCode::OK);
+
+            // The second starts after 40 s and ends after 80 s. The third would have to wait for more than 60 s.
+            let [first, second, third] = streams;
+            let (first, second, third) = tokio::join!(first, second, third);
+            assert_eq!([first.status(), second.status()], [StatusCode::OK; 2]);
+            assert_eq!(code(third).await, (503, "overloaded".to_owned()));
         }
-        assert_eq!(code(subscribe().await.expect("response")).await, (503, "overloaded".to_owned()));
-        let publish = router.clone().oneshot(request("POST", "/", Body::empty())).await.expect("response");
-        assert_eq!(publish.status(), StatusCode::OK);
     }
 
     #[tokio::test(start_paused = true)]

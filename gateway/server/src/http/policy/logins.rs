@@ -32,6 +32,8 @@ tokio::task_local! {
 /// The client of the current request, and its latest login if that failed.
 struct RequestLogin {
     peer: IpAddr,
+    /// Whether the request starts a stream, and so leaves `http.requests_max` to others.
+    is_stream: bool,
     failure: Option<Box<Failure>>,
 }
 
@@ -100,10 +102,14 @@ impl Failure {
 pub(super) async fn audit(
     stats: &ListenerStats,
     peer: Option<SocketAddr>,
+    is_stream: bool,
     request: impl Future<Output = Response> + Unpin,
 ) -> Response {
-    let login =
-        RequestLogin { peer: peer.map_or(Ipv4Addr::UNSPECIFIED.into(), |peer| peer.ip()), failure: None };
+    let login = RequestLogin {
+        peer: peer.map_or(Ipv4Addr::UNSPECIFIED.into(), |peer| peer.ip()),
+        is_stream,
+        failure: None,
+    };
     let mut scope = pin!(REQUEST.scope(RefCell::new(login), until_revoked(request)));
     let mut response = scope.as_mut().await;
     if let Some(failure) = scope.take_value().and_then(|login| login.into_inner().failure) {
@@ -171,7 +177,7 @@ impl Authenticator for AuditedAuthenticator {
                 protocol: self.protocol,
                 address,
                 client_id: None,
-                is_request: address.is_some(),
+                is_request: REQUEST.try_with(|login| !login.borrow().is_stream).unwrap_or(false),
             };
             let result = client.scope(self.inner.authenticate(credentials, anonymous)).await;
             let result = result.and_then(|principal| self.admit(principal).ok_or(LoginError::Refused));

@@ -7,6 +7,7 @@ pub(super) mod limits;
 mod logins;
 mod origin_log;
 mod pages;
+mod stream_queue;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -26,6 +27,7 @@ pub(super) use self::logins::AuditedAuthenticator;
 use self::origin_log::OriginLog;
 use self::pages::{DefaultLogins, Pages, Visit};
 use super::event_stream::is_event_stream;
+use super::subscribers::asks_for_stream;
 use crate::config::{Config, ConfigError, Origins};
 use crate::listeners::ListenerStats;
 use crate::node::Listener;
@@ -126,6 +128,7 @@ pub(super) struct Admitted {
     has_remembered_password: bool,
     has_origin: bool,
     is_script: bool,
+    is_stream: bool,
 }
 
 impl ListenerPolicy {
@@ -224,6 +227,7 @@ impl ListenerPolicy {
             has_remembered_password: is_page && may_be_remembered(request.headers()),
             has_origin: request.headers().contains_key(header::ORIGIN),
             is_script: request.headers().contains_key(REQUESTED_WITH),
+            is_stream: asks_for_stream(request),
         })
     }
 
@@ -233,7 +237,7 @@ impl ListenerPolicy {
         admitted: Admitted,
         route: impl Future<Output = Response> + Unpin,
     ) -> Response {
-        let mut response = logins::audit(&self.stats, admitted.peer, route).await;
+        let mut response = logins::audit(&self.stats, admitted.peer, admitted.is_stream, route).await;
         if let Some(visit) = admitted.visit {
             visit.decorate(response.headers_mut());
         } else if admitted.is_public {
