@@ -19,6 +19,7 @@ mod passwords;
 mod polls;
 mod presence;
 mod presence_events;
+mod reconnects;
 mod removals;
 mod renewal;
 mod slow_links;

@@ -12,12 +12,13 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, Response, StatusCode};
+use bytes::Bytes;
 use framegate_adaptor_api::connections::{Connections, ControlledBody, RenewalError, Tracked};
-use framegate_adaptor_api::http::sse::{AcksOnWrite, StreamRoute};
+use framegate_adaptor_api::http::sse::{AcksOnWrite, StreamRoute, is_event_source};
 use framegate_adaptor_api::sharding::client_stopping;
 use framegate_adaptor_api::{Client, Clocks, Credentials, LoginError};
 use framegate_broker::feed::From as Start;
-use framegate_broker::{BrokerError, Connection, Name, Outbox, Subscribe};
+use framegate_broker::{BrokerError, Connection, Cursor, Name, Outbox, Subscribe};
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -32,6 +33,7 @@ use crate::http::Context;
 use crate::http::problem::Problem;
 use crate::http::query::Query;
 use crate::http::response::append_warnings;
+use crate::settings::Settings;
 use crate::source::{Source, resume};
 
 /// What the server needs in order to queue the requests for streams, and to answer those that it refuses.
@@ -55,7 +57,7 @@ pub(crate) async fn open(
     let codec = context.codec.with_accept(request.accept);
     let lifetime = lifetime(settings, Uuid::new_v4());
     let options = |start| StreamOptions {
-        opening: request.opening(settings, start),
+        opening: opening(&request, settings, headers, start),
         clocks: Clocks::new(settings.heartbeat(), lifetime, context.http.stopping.clone()),
         id: id.as_str().into(),
         broker: Some(client.broker.clone()),
@@ -133,6 +135,21 @@ pub(crate) async fn open(
         response.headers_mut().insert("framegate-stream", id);
     }
     Ok(tracked.controlled_stream(response.map(|_| body)))
+}
+
+/// Returns the first bytes of a stream. Without control messages, an `EventSource` gets `start` as an id without data,
+/// which some other clients would take for an empty event.
+fn opening(
+    request: &StreamRequest,
+    settings: &Settings,
+    headers: &HeaderMap,
+    start: Option<Cursor>,
+) -> Bytes {
+    let opening = request.opening(settings, start);
+    match start.filter(|_| !request.has_control && is_event_source(headers)) {
+        Some(cursor) => [&opening[..], format!("id: {cursor}\n\n").as_bytes()].concat().into(),
+        None => opening,
+    }
 }
 
 /// Opens the connection that causes a topic stream's broker events, if anything receives those. A stream needs it for
