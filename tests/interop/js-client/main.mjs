@@ -12,6 +12,7 @@ import { checkLogins } from "./logins.mjs";
 import { checkOrigins } from "./origins.mjs";
 import { checkPackage, installPackage } from "./package.mjs";
 import { checkPages, COOKIE } from "./pages.mjs";
+import { checkReconnects } from "./reconnects.mjs";
 import { checkReleased } from "./released.mjs";
 import { checkRooms } from "./rooms.mjs";
 import { ADMIN, LOGINS, Server } from "./server.mjs";
@@ -58,6 +59,7 @@ await Promise.all([
   checkFallback(context),
   checkPages(context),
   checkOrigins(context),
+  checkReconnects(context),
   checkFrameworks(context),
   checkTutorial(context),
 ]);

@@ -81,9 +81,9 @@ export class Server {
     return this;
   }
 
-  async kill() {
+  async kill(signal = "SIGKILL") {
     this.port = undefined;
-    this.#child.kill("SIGKILL");
+    this.#child.kill(signal);
     await once(this.#child, "exit");
   }
 
