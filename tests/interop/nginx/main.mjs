@@ -1,6 +1,7 @@
 // Checks the routes through nginx, then the console and the browser policy in Chromium.
 import assert from "node:assert/strict";
 import { once } from "node:events";
+import fs from "node:fs";
 import http from "node:http";
 import { Console, launch } from "./browser.mjs";
 import { finish } from "./checks.mjs";
@@ -97,6 +98,20 @@ await check("creating the first user ends anonymous access and logs the console 
   await anonymous.expectText("read:vhost:/", anonymous.card("Scopes"));
   await page.getByRole("button", { name: "Log out" }).click();
   await anonymous.button("Log in").waitFor();
+});
+
+await check("an EventSource keeps reconnecting while nginx cannot reach the server", async () => {
+  fs.rmSync(`${home}/nginx.pid`);
+  const url = `${await startNginx({ ...addresses, http: `unix:${home}/stopped:` })}/broker/v1/sse?topic=t`;
+  assert.equal((await fetch(url, { headers: { accept: "text/event-stream" } })).status, 502);
+  const state = await page.evaluate((url) => {
+    const source = new globalThis.EventSource(url);
+    return new Promise((resolve) => {
+      source.onopen = () => (source.onerror = () => resolve(source.readyState));
+      source.onerror = () => resolve("not opened");
+    });
+  }, url);
+  assert.equal(state, 0);
 });
 
 await browser.close();
