@@ -85,6 +85,15 @@ groups:
             Group {{ $labels.group }} of topic {{ $labels.topic }} in vhost {{ $labels.vhost }}
             is {{ $value | humanizeDuration }} behind.
 
+      - alert: FramegateGroupBeyondRetention
+        expr: framegate_groups_beyond_retention > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: >-
+            {{ $value }} groups or webhooks on {{ $labels.instance }} hold events beyond the default
+            retention, and their backlog can fill the disk. `framegate problems` names them.
+
       - alert: FramegateGroupLostEvents
         expr: increase(framegate_group_lost_total[10m]) > 0
         labels: { severity: warning }

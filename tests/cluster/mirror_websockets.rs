@@ -138,7 +138,7 @@ fn the_owner_applies_the_filters_of_group_members() {
         let mut socket = connect(&standby);
         let filters = json!([{"prefix": {"id": name}}]);
         let op =
-            json!({"op": "subscribe", "sub": "s", "topic": "t", "group": "g", "member": name, "filters": filters, "ack": "auto"});
+            json!({"op": "subscribe", "sub": "s", "topic": "t", "group": name, "member": name, "filters": filters, "ack": "auto"});
         ok(&mut socket, op);
         socket
     });
@@ -149,7 +149,10 @@ fn the_owner_applies_the_filters_of_group_members() {
     assert_eq!([1, 1, 0].map(|member| members[member].message()["event"]["id"].take()), ["b1", "b2", "a1"]);
     let presence = ok(&mut socket, json!({"op": "presence", "topic": "t"}));
     assert_eq!([&presence["members"][0]["name"], &presence["members"][1]["name"]], ["a", "b"]);
-    let sticky = json!({"op": "subscribe", "sub": "s", "topic": "t", "group": "g", "distribution": "sticky", "ack": "auto"});
+    let filters = json!([{"prefix": {"id": "b"}}]);
+    let other = json!({"op": "subscribe", "sub": "s", "topic": "t", "group": "a", "ack": "explicit", "filters": filters});
+    assert_eq!(socket.call(other)["code"], "inequivalent");
+    let sticky = json!({"op": "subscribe", "sub": "s", "topic": "t", "group": "a", "distribution": "sticky", "ack": "auto"});
     assert_eq!(socket.call(sticky)["code"], "inequivalent");
 }
 

@@ -88,6 +88,10 @@ impl Filter for FaultyFilter {
         }
         frame.data() == b"match"
     }
+
+    fn describe(&self) -> String {
+        "match".to_owned()
+    }
 }
 
 impl Drop for FaultyFilter {

@@ -186,9 +186,9 @@ pub struct Limits {
     pub removed_result_bytes_max: usize,
     /// Maximum bytes in flight to one connection.
     pub window_bytes: usize,
-    /// Default retention of a topic by age, in ms.
+    /// Default retention of a topic by age, in ms. It spares the events that a group has not settled.
     pub topic_age_ms_max: u64,
-    /// Default retention of a topic by size, in frame bytes.
+    /// Default retention of a topic by size, in frame bytes. It spares the same events.
     pub topic_bytes_max: u64,
     /// How long an empty topic without groups and subscribers is kept, in ms. Subscribers to patterns do not count.
     pub topic_idle_ms: u64,

@@ -1,6 +1,7 @@
 """What the document of /v1 cannot say: which parameters of a good request go together, and that web hooks here go to this machine."""
 
 import os
+import zlib
 from urllib.parse import urlsplit
 
 import schemathesis
@@ -54,12 +55,13 @@ def stream(query):
 
 
 def member(query):
-    """Filters make a group `filtered`, and it stays as it was made; so each kind has a group of its own. CESQL is for topics."""
+    """Filters make a group `filtered`, and it stays as it was made; so each kind and filter has a group of its own. CESQL is for topics."""
     if "sql" in str(query.get("filter")):
         del query["filter"]
     if "filter" in query:
         query["distribution"] = "filtered"
-    query["group"] = f"{query['group']}-{query.get('distribution')}"[:60]
+    kind = zlib.crc32(ascii((query.get("distribution"), query.get("filter"))).encode())
+    query["group"] = f"{kind:x}-{query['group']}"[:60]
 
 
 def polled(query):

@@ -60,6 +60,7 @@ ALERT_INPUTS = {
         'framegate_queue_oldest_message_age_seconds{queue="celery_delayed_11"}': "0+60x30",
     },
     "FramegateGroupBehind": {"framegate_group_oldest_event_age_seconds": "0+60x30"},
+    "FramegateGroupBeyondRetention": {"framegate_groups_beyond_retention": "1+0x30"},
     "FramegateGroupLostEvents": {"framegate_group_lost_total": "0+1x30"},
     "FramegateRouteBlocked": {"framegate_route_blocked": "1+0x30"},
     "FramegateMessagesDiscarded": {'framegate_messages_removed_total{reason="no_route"}': "0+1x30"},

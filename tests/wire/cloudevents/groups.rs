@@ -91,7 +91,7 @@ fn sticky_and_filtered_groups_assign_events_consistently() {
     let mut workers = ["red", "blue"].map(|colour| {
         let mut ws = Ws::connect(&address);
         let filters = json!([{"exact": {"colour": colour}}]);
-        let op = json!({"op": "subscribe", "sub": "s", "topic": "t", "mode": "group", "group": "f", "filters": filters, "ack": "auto"});
+        let op = json!({"op": "subscribe", "sub": "s", "topic": "t", "mode": "group", "group": colour, "filters": filters, "ack": "auto"});
         assert_eq!(ws.call(op)["op"], "ok");
         ws
     });
@@ -113,9 +113,51 @@ fn sticky_and_filtered_groups_assign_events_consistently() {
         assert_eq!(*owners.entry(key.clone()).or_insert(member), member, "{key} goes to one member");
     }
     assert_eq!(owners.len(), 6);
-    let other = Ws::connect(&address)
-        .call(json!({"op": "subscribe", "sub": "s", "topic": "t", "group": "f", "distribution": "balanced", "ack": "auto"}));
+    let other = Ws::connect(&address).call(
+        json!({"op": "subscribe", "sub": "s", "topic": "t", "group": "red", "distribution": "balanced", "ack": "auto"}),
+    );
     assert_eq!((&other["code"], &other["status"]), (&json!("inequivalent"), &json!(409)));
+}
+
+#[test]
+fn a_group_keeps_its_filter_and_refuses_a_member_with_another() {
+    const RED: &str = r#"{"exact":{"colour":"red","type":"t"}}"#;
+    const BLUE: &str = r#"{"exact":{"colour":"blue"}}"#;
+    let escaped =
+        |filter: &str| filter.bytes().map(|byte| format!("%{byte:02X}")).collect::<Vec<_>>().concat();
+    let poll = |group: &str, filter: &str| {
+        format!("GET /v1/topics/t/events?group={group}&filter={}", escaped(filter))
+    };
+    let gateway = Gateway::start();
+    gateway.http().ok(&format!("{}&wait=0", poll("g", RED)), &Value::Null);
+    gateway.http().ok("GET /v1/topics/t/events?group=all&wait=0", &Value::Null);
+    for colour in ["blue", "red"] {
+        gateway.http().publish("t", &event_with(colour, &json!({"colour": colour}))).expect_status(202);
+    }
+
+    let gateway = gateway.kill_and_restart();
+    let http = gateway.http();
+    let refusal = |current: &str, given: &str| {
+        format!("with filter '{current}', not '{given}'; all members of a group")
+    };
+    let stream = format!("GET /v1/sse?topic=t&group=g&ack=explicit&filter={}", escaped(BLUE));
+    for (request, detail) in [
+        (poll("g", BLUE), refusal(RED, BLUE)),
+        (stream, refusal(RED, BLUE)),
+        ("GET /v1/topics/t/events?group=g".to_owned(), refusal(RED, "none")),
+        (poll("all", BLUE), refusal("none", BLUE)),
+    ] {
+        http.fails(&request, Value::Null, 409, &detail);
+    }
+    let filters = json!([{"exact": {"colour": "blue"}}]);
+    let op = json!({"op": "subscribe", "sub": "s", "topic": "t", "group": "g", "ack": "explicit", "filters": filters});
+    let refused = Ws::connect(&gateway.address("http")).call(op);
+    assert_eq!((&refused["code"], &refused["status"]), (&json!("inequivalent"), &json!(409)));
+    let group = gateway.admin().get("/topics/t/groups/g");
+    assert_eq!((&group["filter"], &group["lag"]), (&json!(RED), &json!(2)));
+
+    let reordered = r#"[{"exact": {"type": "t", "colour": "red"}}]"#;
+    assert_eq!(http.ok(&format!("{}&wait=30", poll("g", reordered)), &Value::Null)[0]["id"], "red");
 }
 
 #[test]

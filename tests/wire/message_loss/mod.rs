@@ -4,6 +4,7 @@ mod abandoned;
 mod abandoned_clients;
 mod abandoned_gets;
 mod amqp;
+mod backlogs;
 mod dropped_children;
 mod failed_publishes;
 mod group_attempts;

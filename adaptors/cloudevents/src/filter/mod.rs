@@ -6,12 +6,13 @@ mod view;
 
 pub use cesql::{Attributes, EvalError, Expression, Failure, ParseError, Value};
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use framegate_adaptor_api::Egress;
 use framegate_broker::feed::{From as Start, StartFilter};
 use serde::{Deserialize, Serialize};
-use serde_json::Value as Json;
+use serde_json::{Value as Json, json};
 
 use crate::codec::Codec;
 use crate::limits::{FILTER_DEPTH_MAX, FILTERS_MAX};
@@ -66,6 +67,16 @@ impl Filters {
         self.0.iter().any(Filter::has_sql)
     }
 
+    /// Returns the filters of a group member as JSON, or an empty text if there are none. The order in which the client
+    /// wrote the filters and their attributes does not affect it.
+    pub(crate) fn describe(&self) -> String {
+        match self.0.as_slice() {
+            [] => String::new(),
+            [filter] => filter.to_json().to_string(),
+            filters => sorted_json(filters).to_string(),
+        }
+    }
+
     pub(crate) fn matches_message(&self, codec: &Codec, message: Egress<'_>) -> bool {
         self.is_empty() || self.matches(&ConsumerView::new(codec, message))
     }
@@ -85,7 +96,31 @@ impl Filters {
     }
 }
 
+fn sorted_json(filters: &[Filter]) -> Json {
+    let mut list: Vec<Json> = filters.iter().map(Filter::to_json).collect();
+    list.sort_by_cached_key(Json::to_string);
+    list.into()
+}
+
 impl Filter {
+    fn to_json(&self) -> Json {
+        match self {
+            Self::Text(comparison, operands) => {
+                let operands: BTreeMap<_, _> = operands.iter().cloned().collect();
+                match comparison {
+                    Comparison::Exact => json!({"exact": operands}),
+                    Comparison::Prefix => json!({"prefix": operands}),
+                    Comparison::Suffix => json!({"suffix": operands}),
+                }
+            }
+            Self::All(filters) => json!({"all": sorted_json(filters)}),
+            Self::Any(filters) => json!({"any": sorted_json(filters)}),
+            Self::Not(filter) => json!({"not": filter.to_json()}),
+            // An expression does not keep its text, which no group needs: its filter cannot use CESQL.
+            Self::Sql(_) => json!({"sql": null}),
+        }
+    }
+
     fn has_sql(&self) -> bool {
         match self {
             Self::Text(..) => false,

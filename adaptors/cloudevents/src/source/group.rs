@@ -1,13 +1,8 @@
 //! Consumer group membership. A group is created when its first member joins.
 //!
 //! A group that is created here has no attempt limit. Its delivery pauses 65,536 events after the oldest unsettled
-//! one. A member's filter implies the distribution `filtered`, and cannot use `sql`.
-//!
-//! A filtered group holds the events of a member that has left for 30 seconds, or longer while that member has a
-//! lease. A slow reader notices the end of its stream late, so the wait lasts at least 3 minutes after a stream or
-//! WebSocket subscription with automatic acks has ended, or after the server has closed one because of its
-//! lifetime, a stop or a failure. After a restart or a takeover, all unmatched events wait for 3 minutes, or for as
-//! little as 30 seconds if they pause the group.
+//! one. A member's filter implies the distribution `filtered`, and cannot use `sql`. The broker stores the first
+//! member's filter with the group, and refuses a member with another one.
 
 use std::any::Any;
 use std::mem::discriminant;
@@ -84,7 +79,8 @@ impl Membership {
 
     /// Returns the request that creates the group, or `None` if it exists.
     ///
-    /// Fails with `Inequivalent` if the existing group has a different distribution.
+    /// Fails with `Inequivalent` if the existing group has a different distribution, which includes one without a
+    /// filter if this member has one.
     pub(crate) fn define_if_missing(
         &self,
         result: Result<Reply, BrokerError>,
@@ -99,6 +95,9 @@ impl Membership {
         };
         let current = &info.spec.distribution;
         match &self.distribution {
+            _ if !self.filters.is_empty() && *current != Distribution::Filtered => {
+                Err(BrokerError::other_group_filter(&self.group, "", &self.filters.describe()))
+            }
             Some(requested) if discriminant(requested) != discriminant(current) => {
                 Err(BrokerError::Inequivalent {
                     kind: Kind::Group,
@@ -160,6 +159,10 @@ impl Filter for MemberFilter {
         let origin = &self.origin;
         let headers = &self.codec.headers;
         self.filters.matches_message(&self.codec, Egress { envelope, frame, origin, headers })
+    }
+
+    fn describe(&self) -> String {
+        self.filters.describe()
     }
 
     fn export(&self) -> Option<String> {

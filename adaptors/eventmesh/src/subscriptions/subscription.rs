@@ -52,6 +52,10 @@ impl Filter for MemberFilter {
     fn matches(&self, _envelope: &Envelope, frame: &Frame) -> bool {
         self.filter.matches(&self.converter.unwrap_event(frame))
     }
+
+    fn describe(&self) -> String {
+        serde_json::to_string(&self.filter).unwrap_or_default()
+    }
 }
 
 impl EventFilter {

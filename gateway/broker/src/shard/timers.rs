@@ -41,8 +41,6 @@ pub(crate) enum Timer {
     DelayedExchange(QueueId, u64),
     /// A consumer group retries failed events.
     Retry(QueueId),
-    /// A consumer group stops waiting for an absent member.
-    Absence(QueueId),
     /// A failed body read is retried.
     Reload(QueueId),
     /// The publishers of a paced queue may continue.
@@ -78,12 +76,7 @@ impl Timer {
     pub(crate) fn uses_service_time(self) -> bool {
         matches!(
             self,
-            Self::Lease(..)
-                | Self::JobTimeout(..)
-                | Self::JobStall(..)
-                | Self::Unused(_)
-                | Self::Sessions
-                | Self::Absence(_)
+            Self::Lease(..) | Self::JobTimeout(..) | Self::JobStall(..) | Self::Unused(_) | Self::Sessions
         )
     }
 
@@ -92,7 +85,6 @@ impl Timer {
             Self::Delayed(queue)
             | Self::DelayedExchange(queue, _)
             | Self::Retry(queue)
-            | Self::Absence(queue)
             | Self::Reload(queue)
             | Self::Pacing(queue)
             | Self::Unused(queue)

@@ -51,6 +51,24 @@ impl Vacant for TopicEntry {
     }
 }
 
+/// Limits on the events of a topic. `u64::MAX` is no limit.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct RetentionLimits {
+    age_ms: u64,
+    bytes: u64,
+    count: u64,
+}
+
+impl RetentionLimits {
+    pub(crate) fn is_too_old(self, entry: &TopicEntry, now_ms: u64) -> bool {
+        entry.time_ms < now_ms.saturating_sub(self.age_ms)
+    }
+
+    pub(crate) fn is_too_large(self, bytes: u64, count: u64) -> bool {
+        bytes > self.bytes || count > self.count
+    }
+}
+
 /// A topic's definition and event index.
 #[derive(Debug, Clone)]
 pub(crate) struct TopicState {
@@ -105,6 +123,34 @@ impl TopicState {
         self.policy.bytes_max(&self.spec).unwrap_or(defaults.topic_bytes_max)
     }
 
+    /// Returns the limits in force, which apply to the events that no group is owed.
+    pub(crate) fn retention(&self, defaults: &Limits) -> RetentionLimits {
+        RetentionLimits {
+            age_ms: self.age_ms_max(defaults),
+            bytes: self.bytes_max(defaults),
+            ..self.own_retention()
+        }
+    }
+
+    /// Returns the limits that were set on the topic or by a policy. Only they remove events that a group is owed.
+    pub(crate) fn own_retention(&self) -> RetentionLimits {
+        RetentionLimits {
+            age_ms: self.policy.age_ms_max(&self.spec).unwrap_or(u64::MAX),
+            bytes: self.policy.bytes_max(&self.spec).unwrap_or(u64::MAX),
+            count: self.policy.count_max.unwrap_or(u64::MAX),
+        }
+    }
+
+    /// Returns whether the default limits would remove the first event at or after `offset` if no group were owed it.
+    pub(crate) fn is_beyond_defaults(&self, offset: u64, defaults: &Limits, now_ms: u64) -> bool {
+        let Some((offset, entry)) = self.entries.at_or_after(offset) else { return false };
+        let is_oldest = self.entries.at_or_after(0).is_some_and(|(oldest, _)| oldest == offset);
+        let exceeds = |limits: RetentionLimits| {
+            limits.is_too_old(entry, now_ms) || (is_oldest && limits.is_too_large(self.bytes, self.count))
+        };
+        exceeds(self.retention(defaults)) && !exceeds(self.own_retention())
+    }
+
     /// Whether the topic was created on first use. Only a declaration can set a retention limit.
     pub(crate) fn is_implicit(&self) -> bool {
         !self.declared && self.spec.age_ms_max.is_none() && self.spec.bytes_max.is_none()
@@ -124,7 +170,7 @@ impl TopicState {
 
     /// Whether the topic exceeds its size limit or its count limit.
     pub(crate) fn is_too_large(&self, defaults: &Limits) -> bool {
-        self.bytes > self.bytes_max(defaults) || self.policy.count_max.is_some_and(|max| self.count > max)
+        self.retention(defaults).is_too_large(self.bytes, self.count)
     }
 
     /// Returns the number of events that were appended since the topic was created.

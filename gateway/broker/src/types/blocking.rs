@@ -50,7 +50,7 @@ impl BlockedReason {
                  in a cluster, raise the size limit of the NATS stream"
             }
             Self::IndexMemory => {
-                "let consumers drain queues, shorten retention, or raise limits.index_bytes_max"
+                "let consumers drain queues and groups, shorten retention, or raise limits.index_bytes_max"
             }
             Self::LogQueue => {
                 "the disk cannot keep up with writes: check framegate_storage_syncs_total and the disk"

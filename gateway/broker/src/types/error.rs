@@ -62,6 +62,16 @@ fn in_vhost(kind: Kind, vhost: &Name) -> String {
     if kind == Kind::Vhost { String::new() } else { format!(" in vhost '{vhost}'") }
 }
 
+const FILTER: &str = "filter";
+
+fn remedy(kind: Kind, argument: &str) -> &'static str {
+    if kind == Kind::Group && argument == FILTER {
+        "; all members of a group have the same filter, so use the group's filter or a group of another name"
+    } else {
+        ""
+    }
+}
+
 /// The reason a request failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -77,7 +87,7 @@ pub enum BrokerError {
         vhost: Name,
     },
     /// The object already exists with different properties.
-    #[error("{} '{name}' exists with {argument} '{current}', not '{given}'", kind.noun())]
+    #[error("{} '{name}' exists with {argument} '{current}', not '{given}'{}", kind.noun(), remedy(*kind, argument))]
     Inequivalent {
         /// The kind of object.
         kind: Kind,
@@ -282,6 +292,21 @@ pub enum ErrorCase<'a> {
 impl BrokerError {
     pub(crate) fn exclusive_queue(name: &Name) -> Self {
         Self::Locked { kind: Kind::Queue, name: name.clone(), reason: EXCLUSIVE_QUEUE }
+    }
+
+    /// Refuses a member whose filter is not its group's. An empty text stands for no filter.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn other_group_filter(group: &Name, current: &str, given: &str) -> Self {
+        let [current, given] =
+            [current, given].map(|text| if text.is_empty() { "none" } else { text }.to_owned());
+        Self::Inequivalent {
+            kind: Kind::Group,
+            name: group.clone(),
+            argument: FILTER.to_owned(),
+            current,
+            given,
+        }
     }
 
     pub(crate) fn too_many_consumers(max: usize) -> Self {

@@ -42,7 +42,7 @@ pub struct GroupSpec {
     pub distribution: Distribution,
     /// The retry policy for failed deliveries.
     pub retry: Retry,
-    /// The topic for events that are rejected, run out of attempts, or reach their topic's age limit unsettled.
+    /// The topic for events that are rejected, run out of attempts, or reach their topic's own age limit unsettled.
     /// Without one they are dropped and counted, as are events that have been dead-lettered before.
     pub dead_letter_topic: Option<Name>,
     /// The maximum age of an event, checked before each attempt. Older events, and events whose own TTL has
@@ -140,8 +140,8 @@ pub enum Distribution {
     /// only its keys move. Per-key order holds while membership is stable and nothing is retried. Events
     /// without a key are distributed round-robin.
     Sticky(KeySource),
-    /// Each event goes to the least loaded member whose filter matches it. An event that matches no filter is
-    /// skipped for the whole group, unless the group has no members or still waits for one to reconnect.
+    /// Each event that matches the group's filter goes to the least loaded member, and the others are skipped. The
+    /// first member's [`Member::filter`] becomes the group's, and a member with another one is refused.
     Filtered,
 }
 
@@ -202,6 +202,10 @@ pub trait Filter: Send + Sync {
     /// Returns whether the member accepts the event.
     fn matches(&self, envelope: &Envelope, frame: &Frame) -> bool;
 
+    /// Returns the filter as a client would write it. A filtered group stores this text, which must not be empty, and
+    /// compares its members' filters by it.
+    fn describe(&self) -> String;
+
     /// Returns a text from which the shard's owner can rebuild the filter of a member on another gateway.
     #[doc(hidden)]
     fn export(&self) -> Option<String> {
@@ -212,6 +216,10 @@ pub trait Filter: Send + Sync {
 impl Filter for DropGuard<dyn Filter> {
     fn matches(&self, envelope: &Envelope, frame: &Frame) -> bool {
         self.get().is_none_or(|filter| filter.matches(envelope, frame))
+    }
+
+    fn describe(&self) -> String {
+        self.get().map(Filter::describe).unwrap_or_default()
     }
 
     fn export(&self) -> Option<String> {
@@ -227,8 +235,8 @@ pub struct Member {
     /// The name shown to operators and used for sticky distribution. A member that reconnects under the same
     /// name gets its keys back. Defaults to the connection and consumer ids.
     pub name: Option<Name>,
-    /// The member's filter in a filtered group. `None` accepts every event. In other groups, it only selects the
-    /// events that are dead-lettered at the topic's age limit.
+    /// The filter of a filtered group, which all its members share. `None` accepts every event. In other groups, it
+    /// only selects the events that are dead-lettered at the topic's age limit.
     pub filter: Option<Arc<dyn Filter>>,
 }
 
@@ -260,6 +268,8 @@ impl fmt::Debug for Member {
 pub struct GroupInfo {
     /// The group's declaration.
     pub spec: GroupSpec,
+    /// The [text](Filter::describe) of the group's filter, if it has one. A mirror does not learn it.
+    pub filter: Option<String>,
     /// Everything below this offset is settled.
     pub floor: Offset,
     /// The number of settled events above the floor.
@@ -286,7 +296,7 @@ pub struct GroupInfo {
 pub struct GroupCounts {
     /// Events removed by topic retention before they were settled.
     pub lost: u64,
-    /// Events that matched no member's filter.
+    /// Events that did not match the group's filter.
     pub skipped: u64,
     /// Events that expired.
     pub expired: u64,

@@ -113,6 +113,8 @@ reasons! {
         "Make the receiver answer with a status from 200 to 299. `framegate webhooks enable` resumes a disabled webhook.";
     StuckConsumer = "stuck_consumer", Stuck,
         "Make the consumer acknowledge its messages, or close its connection to requeue them.";
+    BeyondRetention = "beyond_retention", Stuck,
+        "Make the group's members or the webhook's receiver process the events. If nobody needs them, remove the group with `framegate groups delete`, or the webhook with `framegate webhooks delete`.";
 }
 
 impl Reason {

@@ -386,6 +386,11 @@ pub struct Group {
     pub paused: bool,
     /// The number of members.
     pub members: u64,
+    /// The filter that all members share, as JSON text.
+    pub filter: Option<String>,
+    /// Events that the topic's own retention removed before the group had settled them.
+    #[serde(default)]
+    pub lost: u64,
     /// The topic for events that run out of attempts.
     pub dead_letter_topic: Option<String>,
     /// The age of the oldest unsettled event.
@@ -414,6 +419,8 @@ impl Group {
             waiting: info.waiting,
             paused: info.paused,
             members: info.members.len() as u64,
+            filter: info.filter,
+            lost,
             dead_letter_topic: text(info.spec.dead_letter_topic),
             oldest_age_ms: stats.and_then(|stats| stats.oldest_age_ms),
             counts: stats.map(|stats| stats.traffic.into()).unwrap_or_default(),

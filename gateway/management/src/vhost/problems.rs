@@ -6,7 +6,7 @@ use framegate_adaptor_api::webhook::WebhookStatus;
 use framegate_adaptor_api::{StatusLists, now_ms};
 use framegate_broker::internal::{Place, Reason};
 use framegate_broker::routes::{RouteState, Routes};
-use framegate_broker::{Principal, Publish};
+use framegate_broker::{BACKLOG_TOPIC_PREFIX, GroupStats, Principal, Publish};
 
 use super::VhostAdmin;
 use crate::model::explanation::Explanation;
@@ -15,7 +15,7 @@ use crate::{Consumer, Error, Role};
 
 /// A consumer counts as stuck once it has held a message for this long.
 const STUCK_MS: u64 = 5 * 60 * 1000;
-/// The maximum number of stuck consumers, and of failing webhooks, that are listed.
+/// The maximum number of stuck consumers, of failing webhooks, and of groups beyond the retention, that are listed.
 const STUCK_LISTED_MAX: usize = 32;
 const WEBHOOK_REJECTED_REMEDY: &str = "Find out why the receiver refuses events. A webhook with a dead-letter topic keeps those that it gives up on.";
 
@@ -32,13 +32,19 @@ impl VhostAdmin {
         Ok(Explanation::new(explanation, &by_group(&self.webhooks().await)))
     }
 
-    /// Returns the broker's recent problems, and the routes, webhooks and consumers that are stuck now.
+    /// Returns the broker's recent problems, and the routes, groups, webhooks and consumers that are stuck now.
     pub(crate) async fn problems(&self) -> Result<Vec<RecentProblem>, Error> {
         self.caller.require(Role::Monitor)?;
         let principal = &self.client.principal;
         let vhost = self.name();
         let recorded = self.client.broker.problems(principal, vhost)?;
         let mut problems: Vec<_> = recorded.into_iter().map(RecentProblem::new).collect();
+
+        let now_ms = now_ms();
+        let mut groups = self.summary().await?.groups;
+        groups.retain(|group| group.is_beyond_retention);
+        groups.sort_by_key(|group| std::cmp::Reverse(group.lag));
+        problems.extend(groups.iter().take(STUCK_LISTED_MAX).map(|group| beyond_retention(group, now_ms)));
 
         let webhooks = self.webhooks().await;
         let owners = by_group(&webhooks);
@@ -51,7 +57,6 @@ impl VhostAdmin {
                 }
             }
         }
-        let now_ms = now_ms();
         let failing = webhooks.into_iter().filter_map(|webhook| failing_webhook(vhost, webhook, now_ms));
         problems.extend(failing.take(STUCK_LISTED_MAX));
 
@@ -90,6 +95,18 @@ fn failing_webhook(vhost: &str, webhook: WebhookStatus, now_ms: u64) -> Option<R
     );
     let problem = RecentProblem::current(vhost, Reason::WebhookFailed, Place::Webhook, &webhook.id, now_ms);
     Some(RecentProblem { key: webhook.source, user: webhook.owner, detail: Some(detail), ..problem })
+}
+
+fn beyond_retention(group: &GroupStats, now_ms: u64) -> RecentProblem {
+    let hours = group.oldest_age_ms.unwrap_or(0) / 3_600_000;
+    RecentProblem {
+        key: Some(group.topic.to_string()).filter(|topic| !topic.starts_with(BACKLOG_TOPIC_PREFIX)),
+        detail: Some(format!(
+            "unprocessed events are kept beyond the default retention, and the oldest has waited for {hours} hours"
+        )),
+        count: group.lag,
+        ..RecentProblem::current(&group.vhost, Reason::BeyondRetention, Place::Group, &group.name, now_ms)
+    }
 }
 
 fn stuck_consumer(consumer: Consumer, now_ms: u64) -> Option<RecentProblem> {

@@ -19,6 +19,8 @@ const COLUMNS: &Columns<Group> = &[
     ("unacked", |group| json!(group.unacked), Right),
     ("members", |group| json!(group.members), Right),
     ("paused", |group| json!(group.paused), Right),
+    ("lost", |group| json!(group.lost), Right),
+    ("filter", |group| json!(group.filter), Left),
 ];
 
 #[derive(Debug, Args)]

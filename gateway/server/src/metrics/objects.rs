@@ -70,6 +70,7 @@ pub(super) fn collect_totals(samples: &mut Samples, statistics: &Statistics) {
     let sum = |read: fn(&QueueStats) -> u64| queues.iter().map(read).sum::<u64>();
     let members: u64 = groups.iter().map(|group| u64::from(group.consumers)).sum();
     let lag = groups.iter().map(|group| group.lag).sum();
+    let beyond_retention = groups.iter().filter(|group| group.is_beyond_retention).count() as u64;
     for (name, help, value) in [
         ("queues", "Queues, including job queues", queues.len() as u64),
         ("topics", "Topics, including streams", topic_summaries.iter().map(|summary| summary.topics).sum()),
@@ -79,6 +80,11 @@ pub(super) fn collect_totals(samples: &mut Samples, statistics: &Statistics) {
         ("messages_delayed", "Messages that are not due yet, in all queues", sum(|q| q.delayed)),
         ("consumers", "Push consumers of all queues and groups", sum(|q| q.consumers.into()) + members),
         ("groups_lag_events", "Unsettled events, summed over all consumer groups", lag),
+        (
+            "groups_beyond_retention",
+            "Consumer groups and webhooks for which a topic keeps events beyond the default retention",
+            beyond_retention,
+        ),
     ] {
         samples.gauge(name, help, value);
     }

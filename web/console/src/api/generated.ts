@@ -341,6 +341,10 @@ export type Group = {
   paused: boolean;
   /** The number of members. */
   members: number;
+  /** The filter that all members share, as JSON text. */
+  filter: string | null;
+  /** Events that the topic's own retention removed before the group had settled them. */
+  lost: number;
   /** The topic for events that run out of attempts. */
   dead_letter_topic: string | null;
   /** The age of the oldest unsettled event. */

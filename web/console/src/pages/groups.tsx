@@ -41,6 +41,7 @@ export const GROUP_LIST: ListProps<Group> = {
       secondary: true,
       cell: ({ topic }) => <Link to={["topics", topic]} />,
     },
+    { title: "Filter", kind: "text", secondary: true, cell: ({ filter }) => filter },
     numeric("Lag", "lag"),
     numeric("Unacked", "unacked", { secondary: true }),
     numeric("Members", "members", { secondary: true }),
@@ -114,13 +115,19 @@ export function GroupPage({ topic, name }: { topic: string; name: string }): JSX
               ["Retrying", count(group.waiting)],
               ["Members", count(group.members)],
               ["Oldest event", duration(group.oldest_age_ms)],
+              ["Lost to retention", count(group.lost)],
             ]}
           />
           <HistoryCharts history={history} backlog={{ ready: "Lag", unacked: "Unacked" }} />
           <Consumers params={{ topic, group: name }} />
-          {group.dead_letter_topic && (
+          {(group.filter ?? group.dead_letter_topic) && (
             <Card title="Settings">
-              <Facts items={[["Dead-letter topic", <Link to={["topics", group.dead_letter_topic]} />]]} />
+              <Facts
+                items={[
+                  ["Filter", group.filter && <code>{group.filter}</code>],
+                  ["Dead-letter topic", group.dead_letter_topic && <Link to={["topics", group.dead_letter_topic]} />],
+                ]}
+              />
             </Card>
           )}
         </>

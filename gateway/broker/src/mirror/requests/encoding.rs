@@ -160,7 +160,7 @@ structs! {
     ReportedSettle { settle; report: None }
     GroupSpec { topic, name, start, distribution, retry, dead_letter_topic, ttl_ms, lease_ms }
     Retry { attempts_max, base_ms, max_ms, jitter_percent }
-    GroupInfo { spec, floor, settled_above, gaps, lag, unacked, waiting, paused, counts, members }
+    GroupInfo { spec, floor, settled_above, gaps, lag, unacked, waiting, paused, counts, members; filter: None }
     GroupCounts { lost, skipped, expired, dead_lettered, dropped, dropped_nested, damaged }
     MemberInfo { group, name, connection, consumer, label, user, since_ms, unacked, assigned, state }
     HistoryQuery { topic, from, before, until_ms, max }

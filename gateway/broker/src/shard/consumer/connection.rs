@@ -94,8 +94,6 @@ pub(super) struct ConnectionConsumers {
     pub(super) safe_size: Option<SafeSize>,
     /// Whether every lease is [provisional](LeaseEntry::is_provisional).
     pub(super) acks_on_write: bool,
-    /// Whether it has ever had a push consumer with automatic acks.
-    pub(super) has_auto_acks: bool,
     /// Whether the connection is about to close, and therefore gets no further delivery.
     pub(super) is_stopped: bool,
     /// Whether the server is about to close the connection because it stops.
@@ -117,7 +115,6 @@ impl ConnectionConsumers {
             window,
             safe_size: None,
             acks_on_write: false,
-            has_auto_acks: false,
             is_stopped: false,
             is_draining: false,
             is_gateway_lost: false,

@@ -38,13 +38,6 @@ impl Consumers {
         self.connections.get(&id).is_some_and(|connection| connection.is_draining)
     }
 
-    /// Returns whether the client may still be reading buffered deliveries when its connection ends.
-    pub(crate) fn may_notice_end_late(&self, id: ConnectionId) -> bool {
-        self.connections
-            .get(&id)
-            .is_some_and(|c| c.is_draining || c.is_gateway_lost || c.acks_on_write || c.has_auto_acks)
-    }
-
     /// Returns whether the connection ends because this broker stops, or its client's gateway stops or fails.
     pub(crate) fn is_ended_by_server(&self, id: ConnectionId, ctx: &Context) -> bool {
         ctx.shared.stopping.load(Ordering::Acquire)

@@ -169,7 +169,6 @@ impl Consumers {
             return Err(BrokerError::too_many_consumers(max));
         }
         self.wait_lists.get_or_add(queue).register((id, request.consumer), request)?;
-        connection.has_auto_acks |= request.auto_ack;
         connection.add(queue, request);
         self.forget_orphans(id, Some(request.consumer));
         Ok(())

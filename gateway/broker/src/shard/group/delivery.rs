@@ -9,7 +9,6 @@
 //! | `retries` | waiting for its next attempt |
 //! | `members` | assigned to a member, waiting for credit |
 //! | `refusals` | refused; waiting for a member whose protocol can carry it |
-//! | `absences` | held for a member of a filtered group that may return |
 //! | `dead_letters` | dead-lettered as soon as its body has been read |
 //! | a consumer's leases | delivered and unacknowledged |
 //!
@@ -22,7 +21,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use framegate_frame::Frame;
 
-use super::absences::Absences;
 use super::members::Members;
 use super::refusals::Refusals;
 use super::retry::RetryQueue;
@@ -48,9 +46,7 @@ pub(crate) enum Assignment {
     Assigned,
     /// The event was refused before, and no other member can take it yet.
     Parked,
-    /// The event waits for a member that has left.
-    Held,
-    /// No member's filter matches the event.
+    /// The group's filter does not match the event.
     Unmatched,
 }
 
@@ -64,8 +60,6 @@ pub(crate) struct Group {
     retries: RetryQueue,
     members: Members,
     refusals: Refusals,
-    is_filtered: bool,
-    absences: Absences,
     dead_letters: BTreeMap<u64, DeathReason>,
     /// Offsets below this may have been delivered before the last restart or seek.
     redelivered_below: u64,
@@ -80,7 +74,6 @@ impl Group {
         Self {
             id: stored.id,
             is_load_balanced: stored.spec.distribution == Distribution::LoadBalance,
-            is_filtered: stored.spec.distribution == Distribution::Filtered,
             cursor: stored.floor(),
             redelivered_below: stored.delivered_below,
             reported_lost: stored.counts.lost,
@@ -99,11 +92,7 @@ impl Group {
 
     /// Adds a member and rebalances the assigned events. Returns false if it was already a member.
     pub(crate) fn join(&mut self, key: ConsumerKey, recipient: Recipient, member: Member, now: Now) -> bool {
-        let filter = member.filter.clone();
         let is_new = self.members.insert(key, member, now);
-        if is_new && self.is_filtered {
-            self.requeued.extend(self.absences.on_join(filter.as_deref()));
-        }
         if is_new && !self.is_load_balanced {
             self.members.unassign_all(&mut self.requeued);
             self.requeued.extend(self.refusals.unpark_for(recipient));
@@ -112,36 +101,9 @@ impl Group {
     }
 
     /// Removes a member and makes its assigned events available to the others.
-    pub(crate) fn leave(&mut self, key: ConsumerKey, consumers: &Consumers, ctx: &Context) {
+    pub(crate) fn leave(&mut self, key: ConsumerKey) {
         let Some(member) = self.members.remove(key) else { return };
         self.requeued.extend(member.assigned);
-        if self.is_filtered {
-            self.absences.on_leave(key, member.filter);
-            if consumers.may_notice_end_late(key.0) {
-                self.absences.expect_late_return(ctx);
-            }
-        }
-    }
-
-    /// Gives the members of a recovered group time to reconnect.
-    pub(crate) fn on_restart(&mut self) {
-        if self.is_filtered {
-            self.absences.on_restart();
-        }
-    }
-
-    /// Stops waiting for members that have not returned. Returns whether dispatch is needed.
-    pub(crate) fn expire_absences(
-        &mut self,
-        log: &ShardLog,
-        consumers: &Consumers,
-        ctx: &mut Context,
-    ) -> bool {
-        let is_paused = self.is_filtered
-            && GroupView::new(log.logged(), self.id).is_some_and(|view| self.is_paused(view.group));
-        let released = self.absences.expire(self.id, is_paused, consumers, ctx);
-        self.requeued.extend(&released);
-        !released.is_empty()
     }
 
     /// Records that a member is out of credit. It is reported as slow if that lasts.
@@ -188,7 +150,7 @@ impl Group {
         offset: u64,
         frame: &Frame,
         consumers: &Consumers,
-        ctx: &mut Context,
+        ctx: &Context,
     ) -> Assignment {
         let refused_by = self.refusals.recipients(offset);
         let is_eligible = |key| refused_by.is_none_or(|set| !set.contains(&consumers.recipient(key)));
@@ -201,16 +163,14 @@ impl Group {
             Assignment::Assigned
         } else if self.refusals.park(offset) {
             Assignment::Parked
-        } else if self.absences.hold(self.id, offset, &envelope, frame, consumers, ctx) {
-            Assignment::Held
         } else {
             Assignment::Unmatched
         }
     }
 
-    /// Whether no member wants an event. Filters are not stored, so this is false unless all members are present.
+    /// Whether no member wants an event. Only a member can evaluate its filter, so this is false without one.
     pub(crate) fn is_filtered_out(&self, envelope: &Envelope, frame: &Frame) -> bool {
-        self.absences.is_empty() && !self.members.is_empty() && !self.members.any_accepts(envelope, frame)
+        !self.members.is_empty() && !self.members.any_accepts(envelope, frame)
     }
 
     /// Returns the next offset to deliver to a member.
@@ -331,7 +291,6 @@ impl Group {
         self.refusals.remove(offset);
         self.dead_letters.remove(&offset);
         self.members.discard(offset);
-        self.absences.discard(offset);
         self.withheld() < withheld
     }
 
@@ -344,7 +303,6 @@ impl Group {
         self.refusals.remove_below(floor);
         self.dead_letters = self.dead_letters.split_off(&floor);
         self.members.discard_below(floor);
-        self.absences.discard_below(floor);
         withheld - self.withheld()
     }
 
@@ -414,7 +372,7 @@ impl Group {
         let id = self.id;
         let mut offsets = self.members.checked_offsets();
         offsets.extend(self.retries.checked_offsets().chain(self.refusals.parked()));
-        offsets.extend(self.requeued.iter().chain(self.dead_letters.keys()).chain(self.absences.held()));
+        offsets.extend(self.requeued.iter().chain(self.dead_letters.keys()));
         assert!(
             offsets.iter().all(|offset| stored.is_unsettled(*offset)),
             "group {id} tracks a settled offset"

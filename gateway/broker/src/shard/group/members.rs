@@ -8,12 +8,13 @@ use std::sync::Arc;
 
 use framegate_frame::Frame;
 
-use super::{absences, sticky};
+use super::sticky;
 use crate::clock::Now;
 use crate::limits::{GROUP_ASSIGNED_MAX, SLOW_MEMBER_MS};
 use crate::shard::consumer::Consumers;
 use crate::shard::ids::ConsumerKey;
 use crate::shard::outbox::Outboxes;
+use crate::types::callback::contain;
 use crate::types::group::{Distribution, Filter, Member, MemberInfo, MemberState};
 use crate::types::headers::HeaderTable;
 use crate::types::message::Envelope;
@@ -21,7 +22,7 @@ use crate::types::name::Name;
 
 pub(super) struct Membership {
     name: Option<Name>,
-    pub(super) filter: Option<Arc<dyn Filter>>,
+    filter: Option<Arc<dyn Filter>>,
     /// When the member joined, in broker time.
     joined_ms: u64,
     /// The monotonic time since which the member has been out of credit.
@@ -29,6 +30,14 @@ pub(super) struct Membership {
     pub(super) assigned: BTreeSet<u64>,
     /// The value of `Members::assignments` when this member was last selected.
     last_assignment: u64,
+}
+
+impl Membership {
+    /// Applies the filter. An event that it rejects is skipped for good, so a filter that panics accepts the event.
+    fn accepts(&self, envelope: &Envelope, frame: &Frame) -> bool {
+        let Some(filter) = &self.filter else { return true };
+        contain("group filter", || filter.matches(envelope, frame)).unwrap_or(true)
+    }
 }
 
 /// The members of one group.
@@ -70,7 +79,7 @@ impl Members {
     }
 
     pub(super) fn any_accepts(&self, envelope: &Envelope, frame: &Frame) -> bool {
-        self.by_key.values().any(|member| absences::accepts(member.filter.as_deref(), envelope, frame))
+        self.by_key.values().any(|member| member.accepts(envelope, frame))
     }
 
     /// Whether there are members, and their backlog has space for another event.
@@ -97,10 +106,8 @@ impl Members {
             let weighted = candidates.map(|(key, member)| (sticky::weight(hash, identity(key, member)), key));
             return weighted.max().map(|(_, key)| key);
         }
-        let accepts = |member: &Membership| {
-            *distribution != Distribution::Filtered
-                || absences::accepts(member.filter.as_deref(), envelope, frame)
-        };
+        let accepts =
+            |member: &Membership| *distribution != Distribution::Filtered || member.accepts(envelope, frame);
         candidates
             .filter(|(_, member)| accepts(member))
             .min_by_key(|(key, member)| {

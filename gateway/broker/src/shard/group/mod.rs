@@ -3,7 +3,6 @@
 //! A group has a queue id and the in-memory state of a queue, so it shares the code for consumers, credit,
 //! leases, tokens and pulls. Its messages are the offsets of its topic.
 
-mod absences;
 mod delivery;
 mod members;
 mod refusals;
@@ -20,7 +19,7 @@ use std::collections::{BTreeMap, VecDeque};
 use framegate_storage::Lsn;
 
 use crate::shard::ids::ConsumerKey;
-use crate::state::{GroupState, TopicState};
+use crate::state::{GroupState, State, TopicState};
 use crate::types::ids::{Offset, QueueId, TopicId};
 use crate::types::name::Name;
 
@@ -33,6 +32,9 @@ pub(crate) struct Groups {
     dead_letter_topics: BTreeMap<(Name, Name), usize>,
     /// Topics whose groups are dispatched once the log is durable up to the LSN.
     awaiting_durable: VecDeque<(Lsn, TopicId)>,
+    /// The filter of each filtered group that has had a member. An empty text accepts every event.
+    filters: BTreeMap<QueueId, String>,
+    filter_bytes: u64,
 }
 
 impl Groups {
@@ -47,6 +49,7 @@ impl Groups {
 
     pub(crate) fn remove(&mut self, stored: &GroupState) {
         self.by_id.remove(&stored.id);
+        self.filter_bytes -= self.filters.remove(&stored.id).map_or(0, |filter| filter.len() as u64);
         if let Some(ids) = self.by_topic.get_mut(&stored.topic) {
             ids.retain(|id| *id != stored.id);
             if ids.is_empty() {
@@ -69,6 +72,27 @@ impl Groups {
 
     pub(crate) fn get_mut(&mut self, id: QueueId) -> Option<&mut Group> {
         self.by_id.get_mut(&id)
+    }
+
+    /// Returns the filter of a filtered group, or `None` until its first member has set it.
+    pub(crate) fn filter(&self, id: QueueId) -> Option<&str> {
+        self.filters.get(&id).map(String::as_str)
+    }
+
+    pub(crate) fn set_filter(&mut self, id: QueueId, filter: String) {
+        self.filter_bytes += filter.len() as u64;
+        self.filter_bytes -= self.filters.insert(id, filter).map_or(0, |previous| previous.len() as u64);
+    }
+
+    /// Returns the size of all groups' filters.
+    pub(crate) fn filter_bytes(&self) -> u64 {
+        self.filter_bytes
+    }
+
+    /// Returns the lowest offset of a topic that one of its groups has not settled, or `u64::MAX` without groups.
+    pub(crate) fn owed_from(&self, topic: TopicId, state: &State) -> u64 {
+        let groups = self.of_topic(topic).iter().filter_map(|id| state.group(*id));
+        groups.map(GroupState::floor).min().unwrap_or(u64::MAX)
     }
 
     /// Whether a topic has any groups.

@@ -2,8 +2,6 @@
 //!
 //! They are not part of a queue's definition, because release 0.1.1 would compare them on redeclaration.
 
-use framegate_frame::{Frame, Limits};
-
 use super::{Shard, kv, restrictions};
 use crate::invariant::Invariant as _;
 use crate::shared::{ArgumentRecord, ObjectKind};
@@ -22,17 +20,13 @@ fn key_prefix(kind: ObjectKind) -> &'static str {
 
 /// Reads the stored records. Blocks. A record that cannot be read is skipped, because no message depends on it.
 pub(super) fn recover(shard: &Shard) {
-    let store = shard.log.store();
-    let number = shard.log.claim().shard;
     let values = shard.log.logged().kv.iter().filter(|value| value.key.namespace == NAMESPACE);
     for StoredValue { key, body } in values {
         let object = [ObjectKind::Queue, ObjectKind::Topic].into_iter().find_map(|kind| {
             Some((key.vhost.clone(), kind, Name::stored(key.key.strip_prefix(key_prefix(kind))?).ok()?))
         });
-        let json = store.fetch(number, &[*body]).into_iter().next().and_then(|stored| {
-            let frame = Frame::parse(stored.ok()?, &Limits::GATEWAY).ok()?;
-            String::from_utf8(frame.data().to_vec()).ok()
-        });
+        let json =
+            kv::fetch(&shard.log, *body).and_then(|frame| String::from_utf8(frame.data().to_vec()).ok());
         if json.is_none() {
             tracing::warn!(vhost = ?key.vhost, key = ?key.key, "declared arguments cannot be read");
         }

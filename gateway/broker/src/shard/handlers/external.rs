@@ -81,7 +81,7 @@ pub(super) fn check_groups(shard: &mut Shard, targets: &Targets) -> Result<(), B
         let Some(slowest) = awaited_group(&shard.ctx.shared, &shard.groups, &shard.log, topic) else {
             continue;
         };
-        let excess = excess_offsets(topic, &shard.ctx.shared.limits, shard.ctx.now.wall_ms);
+        let excess = excess_offsets(topic, &shard.ctx.shared.limits, u64::MAX, shard.ctx.now.wall_ms);
         let Some(last) = excess.take(WORK_BATCH_MAX).last() else { continue };
         if last >= slowest.floor() {
             let topic = topic.spec.name.clone();

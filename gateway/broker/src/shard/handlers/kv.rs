@@ -1,12 +1,13 @@
 //! Reads and writes of the plugins' key-value store.
 
-use framegate_storage::{BodyStatus, Lsn, StoredBody};
+use framegate_frame::{Frame, Limits};
+use framegate_storage::{BodyRef, BodyStatus, Lsn, StoredBody};
 
 use super::{Shard, publish};
 use crate::record::{Body, Record};
 use crate::shard::bodies::DeferredRead;
 use crate::shard::command::KvRead;
-use crate::shard::log::frame_len;
+use crate::shard::log::{ShardLog, frame_len};
 use crate::state::OPEN_BLOCK;
 use crate::types::kv::KvWrite;
 
@@ -26,6 +27,12 @@ pub(super) fn write(shard: &mut Shard, KvWrite { key, value }: KvWrite, blob: Op
         shard.claims.record_write(lsn);
     }
     lsn
+}
+
+/// Reads a value while the shard starts. Blocks. Returns `None` if it cannot be read.
+pub(super) fn fetch(log: &ShardLog, body: BodyRef) -> Option<Frame> {
+    let stored = log.store().fetch(log.claim().shard, &[body]).into_iter().next()?;
+    Frame::parse(stored.ok()?, &Limits::GATEWAY).ok()
 }
 
 /// Selects one page of a range and passes it to the reader pool.

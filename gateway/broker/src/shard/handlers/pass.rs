@@ -77,7 +77,7 @@ pub(super) fn run_timers(shard: &mut Shard) {
             Timer::Pull(id) => pulls.push(id),
             Timer::Delayed(queue) => shard.queues.on_delay_timer(queue, &shard.log, &mut shard.ctx),
             Timer::DelayedExchange(queue, seq) => shard.queues.mark_due(queue, seq),
-            Timer::Retry(id) | Timer::Absence(id) => group::on_retry_timer(shard, id),
+            Timer::Retry(id) => group::on_retry_timer(shard, id),
             Timer::Reload(queue) => bodies::resume(shard, queue),
             Timer::Pacing(queue) => {
                 let load = request::queue_load(shard, queue);

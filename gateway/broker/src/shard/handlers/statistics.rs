@@ -215,6 +215,11 @@ fn group_stats(shard: &Shard, group: &GroupState) -> Option<GroupStats> {
         unacked: queue.leased(),
         consumers: shard.consumers.active_count(group.id),
         oldest_age_ms: event_age_ms(shard, topic, group.floor()),
+        is_beyond_retention: topic.is_beyond_defaults(
+            group.floor(),
+            &shard.ctx.shared.limits,
+            shard.ctx.now.wall_ms,
+        ),
         idle_ms: queue.activity.idle_ms(&shard.ctx),
         traffic: queue.activity.traffic(),
     })

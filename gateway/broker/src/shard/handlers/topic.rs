@@ -14,9 +14,9 @@ use crate::shard::bodies::DeferredRead;
 use crate::shard::command::{PageRequest, ReplyTo};
 use crate::shard::ids::AnswerTo;
 use crate::shard::log::ShardLog;
-use crate::shard::topic::{PageSelection, PendingSubscription, Scan};
+use crate::shard::topic::{Kept, PageSelection, PendingSubscription, Scan};
 use crate::shared::ObjectKind;
-use crate::state::TopicState;
+use crate::state::{GroupState, TopicState};
 use crate::types::definition::TopicSpec;
 use crate::types::error::{BrokerError, Kind};
 use crate::types::group::HistoryQuery;
@@ -176,10 +176,12 @@ pub(super) fn apply_retention(shard: &mut Shard) {
             || shard.topology.is_subscribed_by_name(&topic.vhost, &topic.spec.name)
     };
     let shared = std::sync::Arc::clone(&shard.ctx.shared);
-    let keep_from = |log: &ShardLog, topic: &TopicState| {
-        external::awaited_group(&shared, &shard.groups, log, topic).map_or(u64::MAX, |group| group.floor())
+    let kept = |log: &ShardLog, topic: &TopicState| Kept {
+        owed_from: shard.groups.owed_from(topic.id, log.logged()),
+        awaited_from: external::awaited_group(&shared, &shard.groups, log, topic)
+            .map_or(u64::MAX, GroupState::floor),
     };
-    let plan = shard.topics.plan_retention(&mut shard.log, in_use, keep_from, &mut shard.ctx);
+    let plan = shard.topics.plan_retention(&mut shard.log, in_use, kept, &mut shard.ctx);
     // Deletions come first, because an idle topic may be about to receive dead letters.
     for topic in plan.delete {
         remove(shard, topic);

@@ -29,7 +29,7 @@ pub(crate) use self::matching::{STEPS_MAX, TOPICS_VISITED};
 use self::page_client::PageClient;
 pub(crate) use self::replay::PageSelection;
 use self::replay::{PageScan, ReplayPlanner};
-pub(crate) use self::retention::excess_offsets;
+pub(crate) use self::retention::{Kept, excess_offsets};
 use self::retention::{Retention, RetentionPlan};
 use self::start::{StartPosition, StartSearch};
 use crate::destination::AuthorizedSubscribe;
@@ -329,10 +329,10 @@ impl Topics {
         &mut self,
         log: &mut ShardLog,
         in_use: impl Fn(&TopicState) -> bool,
-        keep_from: impl Fn(&ShardLog, &TopicState) -> u64,
+        kept: impl Fn(&ShardLog, &TopicState) -> Kept,
         ctx: &mut Context,
     ) -> RetentionPlan {
-        self.retention.plan(log, in_use, keep_from, ctx)
+        self.retention.plan(log, in_use, kept, ctx)
     }
 
     pub(crate) fn retention(&mut self) -> &mut Retention {

@@ -1,5 +1,9 @@
 //! Applies the age, size and count limits of topics, and finds implicit topics that are no longer used.
 //!
+//! The server's default limits spare the events that a consumer group is *owed*: those from the lowest offset that
+//! one of the topic's groups has not settled. Like a queue's messages, they are bounded by the disk alarm and by the
+//! memory alarm of the index. Limits that were set on the topic or by a policy apply to every event.
+//!
 //! An *implicit* topic was created on first use rather than declared.
 //!
 //! A *sweep* runs every second, and visits a bounded number of topics: those that have changed, those whose
@@ -24,6 +28,15 @@ const BATCH_TOPICS_MAX: usize = 1024;
 const SWEEP_EVENTS_MAX: usize = 16 * WORK_BATCH_MAX;
 /// After deleting this many topics, a sweep expects to find more among the next empty ones.
 const CATCH_UP_DELETIONS_MIN: usize = BATCH_TOPICS_MAX / 8;
+
+/// The offsets from which a topic's groups keep its events. `u64::MAX` keeps none.
+#[derive(Clone, Copy)]
+pub(crate) struct Kept {
+    /// The default limits do not apply from this offset.
+    pub(crate) owed_from: u64,
+    /// No limit applies from this offset.
+    pub(crate) awaited_from: u64,
+}
 
 #[derive(Default)]
 pub(crate) struct RetentionPlan {
@@ -67,12 +80,12 @@ impl Retention {
     }
 
     /// Selects one batch of excess events per topic and the idle topics to delete, and schedules the next
-    /// sweep. `keep_from` returns the offset from which a topic's events stay regardless of its limits.
+    /// sweep.
     pub(super) fn plan(
         &mut self,
         log: &mut ShardLog,
         in_use: impl Fn(&TopicState) -> bool,
-        keep_from: impl Fn(&ShardLog, &TopicState) -> u64,
+        kept: impl Fn(&ShardLog, &TopicState) -> Kept,
         ctx: &mut Context,
     ) -> RetentionPlan {
         let limits = &ctx.shared.limits;
@@ -93,18 +106,22 @@ impl Retention {
             self.empty.remove(&id);
             self.forbid_eviction(topic);
 
-            let kept = keep_from(log, topic);
-            let mut excess = excess_offsets(topic, limits, now.wall_ms).take_while(|offset| *offset < kept);
+            let Kept { owed_from, awaited_from } = kept(log, topic);
+            let mut excess = excess_offsets(topic, limits, owed_from, now.wall_ms)
+                .take_while(|offset| *offset < awaited_from);
             if let Some((index, last)) = excess.by_ref().take(WORK_BATCH_MAX).enumerate().last() {
                 // The truncation is a change, so the next sweep visits the topic again.
                 plan.truncate.push((id, Offset(last + 1)));
                 events += index + 1;
                 has_more |= excess.next().is_some();
             } else {
-                // A topic that a group keeps above its limits is due in every sweep.
+                // Settlements are not reported, so a topic that a group keeps above its limits is due in every
+                // regular sweep. If it were due at once, many such topics would keep the sweeps catching up.
                 let expiry_ms = oldest.time_ms.saturating_add(topic.age_ms_max(limits));
-                let kept_until_ms = if topic.is_too_large(limits) { 0 } else { expiry_ms };
-                self.visit_at(id, kept_until_ms.max(now.wall_ms).saturating_add(1));
+                let is_kept = topic.is_too_large(limits) || expiry_ms < now.wall_ms;
+                let due_ms =
+                    if is_kept { now.wall_ms + INTERVAL_MS / 2 } else { expiry_ms.saturating_add(1) };
+                self.visit_at(id, due_ms);
             }
         }
         has_more |= !ids.is_empty() || plan.delete.len() >= CATCH_UP_DELETIONS_MIN;
@@ -202,15 +219,21 @@ impl Retention {
     }
 }
 
-/// Returns the offsets to remove from the start of a topic so that it is within its limits.
-pub(crate) fn excess_offsets(topic: &TopicState, limits: &Limits, now_ms: u64) -> impl Iterator<Item = u64> {
-    let oldest_ms = now_ms.saturating_sub(topic.age_ms_max(limits));
-    let bytes_max = topic.bytes_max(limits);
-    let count_max = topic.policy.count_max.unwrap_or(u64::MAX);
+/// Returns the offsets to remove from the start of a topic so that it is within its limits. From `owed_from` on, only
+/// the topic's own limits count.
+pub(crate) fn excess_offsets(
+    topic: &TopicState,
+    defaults: &Limits,
+    owed_from: u64,
+    now_ms: u64,
+) -> impl Iterator<Item = u64> {
+    let in_force = topic.retention(defaults);
+    let own = topic.own_retention();
     let mut bytes = topic.bytes;
     let mut count = topic.count;
-    let excess = topic.entries.iter().take_while(move |(_, entry)| {
-        let is_excess = entry.time_ms < oldest_ms || bytes > bytes_max || count > count_max;
+    let excess = topic.entries.iter().take_while(move |(offset, entry)| {
+        let limits = if *offset < owed_from { in_force } else { own };
+        let is_excess = limits.is_too_old(entry, now_ms) || limits.is_too_large(bytes, count);
         bytes -= u64::from(entry.len);
         count -= 1;
         is_excess

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use framegate_storage::ShardId;
 use framegate_storage_memory::MemoryStore;
 
+use super::groups;
 use super::rig::{Peer, Rig, consumer, message, name, queue, seq, settlement};
 use super::store::Store;
 use crate::clock::Now;
@@ -111,6 +112,33 @@ fn full_index_blocks_publishers_until_consumers_drain_it() {
     rig.call(&mut worker, Request::Settle(settlement(1, &leased, Outcome::Ack))).expect("settle failed");
     report_free_space(&mut rig, None);
     assert_eq!((blocked_notices(&mut peer), rig.shared().gate.blocked_reason()), (vec![false], None));
+}
+
+#[test]
+fn backlog_of_a_group_counts_in_the_index_until_the_group_is_deleted() {
+    let (mut rig, mut peer) =
+        setup(Limits { index_bytes_max: 100_000, topic_bytes_max: 1, ..Limits::default() });
+    groups::declare(&mut rig, &mut peer, groups::group("g"));
+    let mut published = 0;
+    while rig.shared().gate.blocked_reason().is_none() {
+        rig.send(&mut peer, (0..100).map(|_| groups::event("a")).collect());
+        published += 100;
+        rig.wait(1000);
+        rig.run_until_idle();
+        report_free_space(&mut rig, None);
+        assert!(published < 10_000, "the index has no limit");
+    }
+    assert_eq!(rig.shared().gate.blocked_reason(), Some(BlockedReason::IndexMemory));
+    let mut operator = rig.connect();
+    assert_eq!(groups::info(&mut rig, &mut operator, "g").lag, published);
+    let delete = Define::DeleteGroup { topic: name("orders"), group: name("g") };
+    rig.call(&mut operator, Request::Define(delete)).expect("delete failed");
+    for _ in 0..10 {
+        rig.wait(1000);
+        rig.run_until_idle();
+    }
+    report_free_space(&mut rig, None);
+    assert_eq!(rig.shared().gate.blocked_reason(), None);
 }
 
 #[test]

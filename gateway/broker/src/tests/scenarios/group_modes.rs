@@ -1,20 +1,20 @@
 //! Event distribution in sticky and filtered groups.
 //!
-//! A sticky group sends all events with one key to the same member. A filtered group sends each event to a
-//! member whose filter matches it.
+//! A sticky group sends all events with one key to the same member. A filtered group delivers only the events
+//! that match its filter.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use framegate_frame::{Frame, FrameKind, Limits};
 
-use super::groups::{declare, event, group, info, join, member, publish, settle, take, texts};
+use super::groups::{declare, group, info, join, member, publish, settle, take, texts};
 use super::rig::{Peer, Rig, name, text};
-use crate::types::event::ConnectionEvent;
+use crate::types::error::BrokerError;
 use crate::types::group::{Distribution, Filter, GroupSpec, KeySource, Member};
 use crate::types::ids::ConsumerId;
 use crate::types::message::{Delivery, Envelope};
-use crate::types::request::{Consume, Outcome, Publish, Request};
+use crate::types::request::{Define, Outcome, Publish, Request};
 
 fn keyed_event(key: usize) -> Request {
     let key = format!("key-{key}");
@@ -120,150 +120,80 @@ impl Filter for StartsWith {
         frame.data().starts_with(self.0.as_bytes())
     }
 
-    fn export(&self) -> Option<String> {
-        Some(self.0.to_owned())
+    fn describe(&self) -> String {
+        format!("{}*", self.0)
     }
 }
 
+fn with_prefix(prefix: Option<&'static str>) -> Member {
+    let filter = prefix.map(|prefix| Arc::new(StartsWith(prefix)) as Arc<dyn Filter>);
+    Member { filter, ..Member::of(name("g")) }
+}
+
 fn join_with_prefix(rig: &mut Rig, peer: &mut Peer, id: u32, prefix: &'static str) {
-    let filter: Arc<dyn Filter> = Arc::new(StartsWith(prefix));
-    let filtered = Member { filter: Some(filter), ..Member::of(name("g")) };
-    rig.call(peer, Request::ConsumeGroup(member(id, None), filtered)).expect("join failed");
+    rig.call(peer, Request::ConsumeGroup(member(id, None), with_prefix(Some(prefix)))).expect("join failed");
+}
+
+fn filtered_group() -> GroupSpec {
+    GroupSpec { distribution: Distribution::Filtered, ..group("g") }
 }
 
 #[test]
-fn filtered_group_delivers_matches_and_permanently_skips_the_rest() {
+fn filtered_group_shares_the_matches_and_permanently_skips_the_rest() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
-    declare(&mut rig, &mut peer, GroupSpec { distribution: Distribution::Filtered, ..group("g") });
+    declare(&mut rig, &mut peer, filtered_group());
     publish(&mut rig, &mut peer, &["a1", "c1"]);
     rig.run_until_idle();
     assert_eq!(info(&mut rig, &mut peer, "g").lag, 2, "nothing is skipped without members");
     join_with_prefix(&mut rig, &mut peer, 1, "a");
-    join_with_prefix(&mut rig, &mut peer, 2, "b");
+    rig.run_until_idle();
+    join_with_prefix(&mut rig, &mut peer, 2, "a");
     publish(&mut rig, &mut peer, &["b1", "a2", "x"]);
     rig.run_until_idle();
     let received = peer.deliveries();
-    let mut pairs: Vec<_> = received.iter().map(|delivery| (delivery.consumer.0, text(delivery))).collect();
-    pairs.sort();
-    assert_eq!(pairs, [(1, "a1".into()), (1, "a2".into()), (2, "b1".into())]);
+    let pairs: Vec<_> = received.iter().map(|delivery| (delivery.consumer.0, text(delivery))).collect();
+    assert_eq!(pairs, [(1, "a1".into()), (2, "a2".into())]);
     settle(&mut rig, &mut peer, 1, &[0], Outcome::Ack);
     let status = info(&mut rig, &mut peer, "g");
-    assert_eq!((status.counts.skipped, status.lag, status.floor.0), (2, 2, 2));
+    assert_eq!((status.counts.skipped, status.lag, status.floor.0), (3, 1, 3));
     rig.assert_log_matches_state();
-    // Skipped events stay skipped after a restart, even for a member without a filter.
-    rig = Rig::on(&rig.store, rig.now);
-    let mut peer = rig.connect();
-    join(&mut rig, &mut peer, "g", member(3, None));
-    let mut rest = texts(&take(&mut rig, &mut peer, 2));
-    rest.sort();
-    assert_eq!(rest, ["a2", "b1"]);
 }
 
 #[test]
-fn event_matching_several_filters_goes_to_the_least_loaded_member() {
+fn filtered_group_keeps_its_first_filter_until_it_is_deleted() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
-    declare(&mut rig, &mut peer, GroupSpec { distribution: Distribution::Filtered, ..group("g") });
+    declare(&mut rig, &mut peer, filtered_group());
+    // Like a stored group of release 0.1.4, it starts without a filter.
+    rig = Rig::on(&rig.store, rig.now);
+    peer = rig.connect();
+    assert_eq!(info(&mut rig, &mut peer, "g").filter, None);
     join_with_prefix(&mut rig, &mut peer, 1, "a");
-    join_with_prefix(&mut rig, &mut peer, 2, "");
-    rig.send(&mut peer, (0..10).map(|_| event("b")).chain((0..20).map(|_| event("a"))).collect());
-    rig.run_until_idle();
-    let received = peer.deliveries();
-    let count_for =
-        |consumer| received.iter().filter(|delivery| delivery.consumer == ConsumerId(consumer)).count();
-    assert_eq!((count_for(1), count_for(2)), (15, 15));
-}
+    rig.call(&mut peer, Request::Cancel(ConsumerId(1))).expect("cancel failed");
+    publish(&mut rig, &mut peer, &["a1", "b1"]);
+    for restarts in [false, true] {
+        if restarts {
+            rig = Rig::on(&rig.store, rig.now);
+            peer = rig.connect();
+        }
+        for (prefix, given) in [(Some("b"), "b*"), (None, "")] {
+            let refusal =
+                rig.call(&mut peer, Request::ConsumeGroup(member(2, None), with_prefix(prefix))).err();
+            assert_eq!(refusal, Some(BrokerError::other_group_filter(&name("g"), "a*", given)));
+        }
+        rig.wait(3_600_000);
+        let status = info(&mut rig, &mut peer, "g");
+        assert_eq!((status.filter.as_deref(), status.lag), (Some("a*"), 2));
+    }
+    join_with_prefix(&mut rig, &mut peer, 3, "a");
+    assert_eq!(texts(&take(&mut rig, &mut peer, 1)), ["a1"]);
 
-#[test]
-fn filtered_group_keeps_the_events_of_a_member_that_reconnects() {
-    let mut rig = Rig::new();
-    let mut a = rig.connect();
-    let mut b = rig.connect();
-    declare(&mut rig, &mut a, GroupSpec { distribution: Distribution::Filtered, ..group("g") });
-    join_with_prefix(&mut rig, &mut a, 1, "a");
-    join_with_prefix(&mut rig, &mut b, 1, "b");
-    publish(&mut rig, &mut a, &["b1"]);
-    assert_eq!(texts(&take(&mut rig, &mut b, 1)), ["b1"]);
-    rig.disconnect(b);
-    publish(&mut rig, &mut a, &["b2", "x", "a1"]);
-    assert_eq!(texts(&take(&mut rig, &mut a, 1)), ["a1"]);
-    assert_eq!(info(&mut rig, &mut a, "g").counts.skipped, 1);
-    let mut b = rig.connect();
-    join_with_prefix(&mut rig, &mut b, 1, "b");
-    assert_eq!(texts(&take(&mut rig, &mut b, 2)), ["b1", "b2"]);
-
-    // After a restart, the wait starts with the first member.
+    let delete = Define::DeleteGroup { topic: name("orders"), group: name("g") };
+    rig.call(&mut peer, Request::Define(delete)).expect("delete failed");
+    declare(&mut rig, &mut peer, filtered_group());
     rig.assert_log_matches_state();
     rig = Rig::on(&rig.store, rig.now);
-    rig.wait(60_000);
-    let mut a = rig.connect();
-    let mut b = rig.connect();
-    join_with_prefix(&mut rig, &mut a, 1, "a");
-    assert_eq!(texts(&take(&mut rig, &mut a, 1)), ["a1"]);
-    for _ in 0..5 {
-        rig.wait(30_000);
-        rig.run_until_idle();
-    }
-    rig.wait(29_000);
-    join_with_prefix(&mut rig, &mut b, 1, "b");
-    assert_eq!(texts(&take(&mut rig, &mut b, 2)), ["b1", "b2"]);
-
-    rig.disconnect(b);
-    rig.run_until_idle();
-    rig.wait(30_000);
-    publish(&mut rig, &mut a, &["b3", "a2"]);
-    assert_eq!(texts(&take(&mut rig, &mut a, 1)), ["a2"]);
-    assert_eq!(info(&mut rig, &mut a, "g").counts.skipped, 4);
-}
-
-#[test]
-fn filtered_group_waits_for_a_member_that_still_holds_a_lease() {
-    let mut rig = Rig::new();
-    let mut a = rig.connect();
-    let mut b = rig.connect();
-    declare(&mut rig, &mut a, GroupSpec { distribution: Distribution::Filtered, ..group("g") });
-    join_with_prefix(&mut rig, &mut a, 1, "a");
-    join_with_prefix(&mut rig, &mut b, 1, "b");
-    publish(&mut rig, &mut a, &["b1"]);
-    assert_eq!(texts(&take(&mut rig, &mut b, 1)), ["b1"]);
-    rig.call(&mut b, Request::Cancel(ConsumerId(1))).expect("cancel failed");
-    for _ in 0..3 {
-        publish(&mut rig, &mut a, &["b2", "a"]);
-        assert_eq!(texts(&take(&mut rig, &mut a, 1)), ["a"]);
-        rig.wait(30_000);
-    }
-    assert_eq!(info(&mut rig, &mut a, "g").counts.skipped, 0);
-    join_with_prefix(&mut rig, &mut b, 2, "b");
-    assert_eq!(texts(&take(&mut rig, &mut b, 3)), ["b2"; 3]);
-}
-
-#[test]
-fn filtered_group_waits_three_minutes_for_a_member_that_may_still_be_reading() {
-    let reports = [ConnectionEvent::Draining, ConnectionEvent::GatewayLost, ConnectionEvent::AcksOnWrite];
-    for report in reports.map(Some).into_iter().chain([None]) {
-        let mut rig = Rig::new();
-        let mut a = rig.connect();
-        let mut b = rig.connect();
-        let mut visitor = rig.connect();
-        declare(&mut rig, &mut a, GroupSpec { distribution: Distribution::Filtered, ..group("g") });
-        join_with_prefix(&mut rig, &mut a, 1, "a");
-        let consume = Consume { auto_ack: report.is_none(), ..member(1, None) };
-        let filtered = Member { filter: Some(Arc::new(StartsWith("b"))), ..Member::of(name("g")) };
-        rig.call(&mut b, Request::ConsumeGroup(consume, filtered)).expect("join failed");
-        if let Some(report) = report {
-            rig.send(&mut b, vec![Request::Report(report)]);
-        }
-        rig.run_until_idle();
-        rig.disconnect(b);
-        join_with_prefix(&mut rig, &mut visitor, 1, "b");
-        rig.disconnect(visitor);
-        publish(&mut rig, &mut a, &["b"]);
-        for (ms, skipped) in [(0, 0), (179_000, 0), (2000, 1)] {
-            rig.wait(ms);
-            publish(&mut rig, &mut a, &["a"]);
-            assert_eq!(texts(&take(&mut rig, &mut a, 1)), ["a"]);
-            assert_eq!(info(&mut rig, &mut a, "g").counts.skipped, skipped);
-        }
-    }
+    peer = rig.connect();
+    join_with_prefix(&mut rig, &mut peer, 1, "b");
 }

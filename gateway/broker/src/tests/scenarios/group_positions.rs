@@ -3,7 +3,9 @@
 //! A group's *floor* is its lowest unsettled offset, and its *lag* is the number of unsettled events.
 
 use super::groups::{declare, event, group, info, join, member, publish, settle, take, texts};
+use super::maintenance::start;
 use super::rig::{Peer, Rig, frame, name, seq, text};
+use crate::limits::Limits;
 use crate::shard::command::Command;
 use crate::types::definition::TopicSpec;
 use crate::types::group::{GroupSpec, GroupStart, HistoryQuery, Member};
@@ -93,6 +95,65 @@ fn group_counts_events_lost_to_retention_and_continues() {
     settle(&mut rig, &mut peer, 1, &[0, 2], Outcome::Requeue { delay_ms: 0 });
     assert_eq!(texts(&take(&mut rig, &mut peer, 1)), ["d"], "removed events are not redelivered");
     rig.assert_log_matches_state();
+}
+
+/// Returns the number of events that the topic keeps after `ms` have passed.
+fn events_after(rig: &mut Rig, ms: u64) -> u64 {
+    rig.wait(ms);
+    rig.run_until_idle();
+    rig.shard.logged().topics().next().expect("topic not found").count
+}
+
+#[test]
+fn default_retention_removes_only_what_every_group_has_settled() {
+    let by_age = Limits { topic_age_ms_max: 500, ..Limits::default() };
+    let by_size = Limits { topic_bytes_max: 1, ..Limits::default() };
+    for limits in [by_age, by_size] {
+        let mut rig = start(limits.clone());
+        let mut peer = rig.connect();
+        declare(&mut rig, &mut peer, group("g"));
+        declare(&mut rig, &mut peer, GroupSpec { dead_letter_topic: Some(name("dead")), ..group("absent") });
+        publish(&mut rig, &mut peer, &["acked", "retried", "waiting"]);
+        join(&mut rig, &mut peer, "g", member(1, None));
+        assert_eq!(take(&mut rig, &mut peer, 3).len(), 3);
+        settle(&mut rig, &mut peer, 1, &[0], Outcome::Ack);
+        settle(&mut rig, &mut peer, 1, &[1], Outcome::Requeue { delay_ms: 60_000 });
+        assert_eq!(events_after(&mut rig, 2000), 3);
+
+        rig = Rig::start(&rig.store, rig.now, limits);
+        assert_eq!(events_after(&mut rig, 30 * 86_400_000), 3);
+        let mut peer = rig.connect();
+        let delete =
+            |group| Request::Define(Define::DeleteGroup { topic: name("orders"), group: name(group) });
+        assert_eq!(info(&mut rig, &mut peer, "absent").lag, 3);
+        rig.call(&mut peer, delete("absent")).expect("delete failed");
+        assert_eq!(events_after(&mut rig, 1000), 2);
+
+        join(&mut rig, &mut peer, "g", member(1, None));
+        let mut owed = texts(&take(&mut rig, &mut peer, 2));
+        owed.sort();
+        assert_eq!(owed, ["retried", "waiting"]);
+        settle(&mut rig, &mut peer, 1, &[1, 2], Outcome::Ack);
+        assert_eq!(events_after(&mut rig, 1000), 0);
+        assert_eq!(info(&mut rig, &mut peer, "g").counts.lost, 0);
+    }
+}
+
+#[test]
+fn one_limit_of_a_topic_does_not_make_the_other_default_apply_to_a_group() {
+    let limits = Limits { topic_age_ms_max: 500, topic_bytes_max: 1, ..Limits::default() };
+    for (age_ms_max, bytes_max) in [(Some(60_000), None), (None, Some(1 << 20))] {
+        let mut rig = start(limits.clone());
+        let mut peer = rig.connect();
+        let spec = TopicSpec { name: name("orders"), age_ms_max, bytes_max };
+        rig.call(&mut peer, Request::Define(Define::Topic(spec))).expect("declare failed");
+        declare(&mut rig, &mut peer, group("g"));
+        publish(&mut rig, &mut peer, &["a", "b"]);
+        assert_eq!(events_after(&mut rig, 2000), 2);
+        let lost = if age_ms_max.is_some() { 2 } else { 0 };
+        assert_eq!(events_after(&mut rig, 60_000), 2 - lost);
+        assert_eq!(info(&mut rig, &mut peer, "g").counts.lost, lost);
+    }
 }
 
 #[test]

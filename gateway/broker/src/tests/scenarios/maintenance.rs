@@ -21,7 +21,7 @@ use crate::types::group::{Distribution, GroupSpec, GroupStart, HistoryQuery, Key
 use crate::types::ids::{Offset, QueueId, Seq, TopicId};
 use crate::types::request::{Define, Outcome, Publish, Query, Reply, Request};
 
-fn start(limits: Limits) -> Rig {
+pub(super) fn start(limits: Limits) -> Rig {
     let mut rig = Rig::start(&MemoryStore::paused(), Now { wall_ms: 1_000_000, mono_ms: 10 }, limits);
     rig.run_until_idle();
     rig

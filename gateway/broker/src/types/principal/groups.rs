@@ -20,7 +20,7 @@ impl PrivateGroups {
     }
 }
 
-pub(super) fn is_private(group: &str) -> bool {
+pub(crate) fn is_private(group: &str) -> bool {
     inventory::iter::<PrivateGroups>.into_iter().any(|private| (private.contains)(group))
 }
 

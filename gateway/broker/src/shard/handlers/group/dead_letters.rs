@@ -90,10 +90,10 @@ fn expire_below(shard: &mut Shard, id: QueueId, end: u64, budget: &mut usize) ->
     loop {
         let GroupView { group, topic } = GroupView::new(shard.log.logged(), id)?;
         let offset = group.floor();
-        // A topic that is over its size limits cannot wait for reads, and loses the events.
+        // A topic that is over its own size limits cannot wait for reads, and loses the events.
         if offset >= end
             || group.spec.dead_letter_topic.is_none()
-            || topic.is_too_large(&shard.ctx.shared.limits)
+            || topic.own_retention().is_too_large(topic.bytes, topic.count)
         {
             return None;
         }

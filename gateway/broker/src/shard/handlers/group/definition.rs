@@ -2,6 +2,7 @@
 
 use framegate_storage::Lsn;
 
+use super::filter;
 use super::query::info_reply;
 use crate::limits::GROUPS_MAX;
 use crate::record::Record;
@@ -57,10 +58,8 @@ pub(crate) fn recover(shard: &mut Shard) {
     let ids: Vec<_> = shard.log.logged().groups().map(|group| group.id).collect();
     for id in ids {
         activate(shard, id, Lsn(0));
-        if let Some(group) = shard.groups.get_mut(id) {
-            group.on_restart();
-        }
     }
+    filter::recover(shard);
 }
 
 /// Creates a group's in-memory state and schedules its stored retries.
@@ -101,6 +100,7 @@ pub(crate) fn on_topic_deleted(shard: &mut Shard, topic: TopicId) {
 
 fn deactivate(shard: &mut Shard, id: QueueId) {
     define::unregister(shard, id);
+    filter::delete(shard, id);
     if let Some(stored) = shard.log.logged().group(id) {
         shard.groups.remove(stored);
     }

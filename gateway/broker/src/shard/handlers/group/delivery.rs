@@ -1,9 +1,9 @@
 //! Assigns and delivers a group's events to its members.
 //!
-//! Events that expire or match no filter are settled without a delivery, with one record per batch.
+//! Events that expire or do not match the group's filter are settled without a delivery, with one record per batch.
 //!
 //! In a load-balanced group, any member takes the next event. Other groups first *assign* each event to a
-//! member, by key or by filter. An event that a member refused, because its protocol cannot carry it, is
+//! member, by key or by load. An event that a member refused, because its protocol cannot carry it, is
 //! *parked* until another member can take it.
 
 use framegate_storage::Lsn;
@@ -97,15 +97,10 @@ fn assign_events(shard: &mut Shard, id: QueueId) {
         if view.is_expired(offset, shard.ctx.now) {
             expired.push(Seq(offset));
         } else if let Some(frame) = shard.bodies.frame(id, offset) {
-            match group.assign(view, offset, frame, &shard.consumers, &mut shard.ctx) {
+            match group.assign(view, offset, frame, &shard.consumers, &shard.ctx) {
                 Assignment::Assigned => {}
                 // Parked events may fill the whole batch.
                 Assignment::Parked => shard.queues.mark_dirty(id),
-                Assignment::Held => {
-                    // Its body must not use up the read-ahead of the events behind it.
-                    shard.bodies.remove(id, Seq(offset));
-                    shard.queues.mark_dirty(id);
-                }
                 Assignment::Unmatched => unmatched.push(Seq(offset)),
             }
         } else {

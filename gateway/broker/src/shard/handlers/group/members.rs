@@ -3,6 +3,7 @@
 use framegate_storage::Lsn;
 
 use super::definition::find;
+use super::filter;
 use crate::shard::handlers::{Shard, consume, pull, reply};
 use crate::shard::ids::{AnswerTo, ConsumerKey};
 use crate::shard::queue::Recipient;
@@ -20,7 +21,7 @@ pub(crate) fn consume(
     mut request: Consume,
     member: Member,
 ) -> Result<Reply, BrokerError> {
-    let id = find(shard, vhost, &request.queue, &member.group)?;
+    let id = admit(shard, vhost, &request.queue, &member)?;
     request.lease_ms = request.lease_ms.or(default_lease_ms(shard, id));
     let key = (connection, request.consumer);
     let reply = consume::start(shard, connection, id, &request)?;
@@ -37,13 +38,20 @@ pub(crate) fn fetch(
     mut request: Fetch,
     member: Member,
 ) {
-    match find(shard, vhost, &request.queue, &member.group) {
+    match admit(shard, vhost, &request.queue, &member) {
         Ok(id) => {
             request.lease_ms = request.lease_ms.or(default_lease_ms(shard, id));
             pull::start(shard, to, connection, id, request, Some(member));
         }
         Err(error) => reply::send(shard, to, Lsn(0), Err(error)),
     }
+}
+
+/// Returns the group that a member asks for, if the member's filter fits it.
+fn admit(shard: &mut Shard, vhost: &Name, topic: &Name, member: &Member) -> Result<QueueId, BrokerError> {
+    let id = find(shard, vhost, topic, &member.group)?;
+    filter::check_or_set(shard, id, member)?;
+    Ok(id)
 }
 
 fn default_lease_ms(shard: &Shard, id: QueueId) -> Option<u64> {
@@ -69,7 +77,7 @@ pub(crate) fn forget_recipient(shard: &mut Shard, id: QueueId, recipient: Recipi
 /// Removes a member and schedules dispatch. Does nothing if `id` is an ordinary queue.
 pub(crate) fn leave(shard: &mut Shard, id: QueueId, connection: ConnectionId, consumer: ConsumerId) {
     if let Some(group) = shard.groups.get_mut(id) {
-        group.leave((connection, consumer), &shard.consumers, &shard.ctx);
+        group.leave((connection, consumer));
         shard.queues.mark_dirty(id);
     }
 }

@@ -4,6 +4,7 @@ mod bodies;
 mod dead_letters;
 mod definition;
 mod delivery;
+mod filter;
 mod members;
 mod query;
 mod settlement;

@@ -47,6 +47,7 @@ fn group_info(shard: &Shard, id: QueueId) -> Option<GroupInfo> {
     let group = shard.groups.get(id)?;
     Some(GroupInfo {
         spec: stored.spec.clone(),
+        filter: shard.groups.filter(id).filter(|filter| !filter.is_empty()).map(str::to_owned),
         floor: Offset(stored.floor()),
         settled_above: stored.settled().len(),
         gaps: stored.settled().run_count() as u64,

@@ -95,14 +95,11 @@ pub(crate) fn refuse(shard: &mut Shard, id: QueueId, seqs: &SeqSet, recipient: R
     shard.queues.mark_dirty(id);
 }
 
-/// Makes the events ready whose retry delay, or wait for an absent member, has passed.
+/// Makes the events ready whose retry delay has passed.
 pub(crate) fn on_retry_timer(shard: &mut Shard, id: QueueId) {
     let (Some(group), Some(queue)) = (shard.groups.get_mut(id), shard.queues.get_mut(id)) else { return };
     if let Some(released) = group.release_due_retries(&mut shard.ctx) {
         queue.end_withholding(released);
-        shard.queues.mark_dirty(id);
-    }
-    if group.expire_absences(&shard.log, &shard.consumers, &mut shard.ctx) {
         shard.queues.mark_dirty(id);
     }
 }

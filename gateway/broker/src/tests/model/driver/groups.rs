@@ -222,7 +222,9 @@ fn spec(number: u64, start: GroupStart, mismatch: bool) -> GroupSpec {
 
 fn member(group: Name, filter: u64) -> Member {
     let filters: [(&str, &str); 3] = [("colour", "red"), ("size", "big"), ("size", "small")];
-    let selected = filters.get((filter % 4) as usize);
+    // Most members of the filtered group agree, or it would refuse nearly all of them.
+    let index = if group == "filtered" && !filter.is_multiple_of(5) { 0 } else { filter % 4 };
+    let selected = filters.get(index as usize);
     let filter =
         selected.map(|(attribute, value)| Arc::new(AttributeFilter { attribute, value }) as Arc<dyn Filter>);
     Member { filter, ..Member::of(group) }
@@ -237,6 +239,10 @@ struct AttributeFilter {
 impl Filter for AttributeFilter {
     fn matches(&self, _: &Envelope, frame: &Frame) -> bool {
         frame.attr(self.attribute) == Some(self.value)
+    }
+
+    fn describe(&self) -> String {
+        format!("{}={}", self.attribute, self.value)
     }
 }
 

@@ -77,6 +77,8 @@ pub(crate) struct Group {
     pub(crate) settled: BTreeSet<u64>,
     pub(crate) failed: BTreeMap<u64, RetryWindow>,
     pub(crate) counts: GroupCounts,
+    /// The filter of a filtered group's first member. It is empty if that member had none.
+    filter: Option<String>,
     /// No offset at or above this has ever been delivered, expired or skipped.
     high_water_mark: u64,
     /// One past the highest offset delivered since the last restart.
@@ -113,6 +115,7 @@ impl Group {
             settled: BTreeSet::new(),
             failed: BTreeMap::new(),
             counts: GroupCounts::default(),
+            filter: None,
             high_water_mark: floor,
             delivered_below: 0,
             leases: BTreeMap::new(),
@@ -353,12 +356,23 @@ impl Model {
         let Some(group) = self.state.groups.get(&key) else { return ExpectedReply::Error("not found") };
         let instance_id = group.instance_id;
         let lease_ms = group.spec.lease_ms;
+        if !self.shares_filter(&key, member) {
+            return ExpectedReply::Error("inequivalent");
+        }
         let consume = Consume { lease_ms: consume.lease_ms.or(lease_ms), ..consume.clone() };
         let reply = self.start_consumer(id, &consume, instance_id);
         if reply == ExpectedReply::Done {
             self.join_group(&key, (id, consume.consumer), member);
         }
         reply
+    }
+
+    /// Returns whether a member has its group's filter, which the first member of a filtered group sets.
+    fn shares_filter(&mut self, key: &GroupKey, member: &Member) -> bool {
+        let filtered = self.group_mut(key).filter(|group| group.spec.distribution == Distribution::Filtered);
+        let Some(group) = filtered else { return true };
+        let given = member.filter.as_ref().map(|filter| filter.describe()).unwrap_or_default();
+        *group.filter.get_or_insert_with(|| given.clone()) == given
     }
 
     fn join_group(&mut self, key: &GroupKey, member_key: MemberKey, member: &Member) {
@@ -386,6 +400,10 @@ impl Model {
         };
         let instance_id = group.instance_id;
         let lease_ms = group.spec.lease_ms;
+        if !self.shares_filter(&key, member) {
+            let reply = super::ExpectedEffect::Reply(request, ExpectedReply::Error("inequivalent"), None);
+            return self.expect(id, Gate::Immediate, reply);
+        }
         let fetch = Fetch { lease_ms: fetch.lease_ms.or(lease_ms), ..fetch.clone() };
         if self.start_pull(id, request, &fetch, instance_id) {
             self.join_group(&key, (id, fetch.consumer), member);
