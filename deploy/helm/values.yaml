@@ -16,22 +16,30 @@ edge:
     type: ClusterIP
     annotations: {}
 
-# An existing Secret with the keys cluster-secret, admin-password, tls.crt and tls.key, which
-# deploy/cluster/create-secrets generates. All of its keys are mounted in /etc/framegate/secrets.
+# An existing Secret with the keys cluster-secret, admin-password, tls.crt and tls.key, and nats-password for the
+# chart's NATS. deploy/cluster/create-secrets generates them. All keys are mounted in /etc/framegate/secrets.
 secretName: framegate
 
 jetstream:
-  # Run NATS with `sync_interval: always`. List each server, so that a gateway can avoid one that hangs. These are
-  # the addresses of the NATS chart's pods, for a release named nats.
-  servers:
-    - nats://nats-0.nats-headless:4222
-    - nats://nats-1.nats-headless:4222
-    - nats://nats-2.nats-headless:4222
+  # Your own NATS servers, such as nats://nats-0.nats-headless:4222. Run them with `sync_interval: always`, and list
+  # each one, so that a gateway can avoid one that hangs. If the list is empty, the chart runs NATS.
+  servers: []
   # Clusters that share a NATS account need different names.
   name: framegate
   replicas: 3
   # More keys of [storage.jetstream], such as `credentials_file: /etc/framegate/secrets/nats.creds`.
   options: {}
+
+# The chart's NATS, which runs unless jetstream.servers is set. It has jetstream.replicas servers, and at least three.
+nats:
+  image: nats:2.15.3
+  # The size and class of each server's volume, which are fixed at installation. An empty class selects the default.
+  storage: 10Gi
+  storageClassName: ""
+  resources:
+    requests:
+      cpu: 250m
+      memory: 256Mi
 
 cluster:
   leaseMs: 2000
@@ -73,7 +81,7 @@ listeners:
 # refer to secrets with password_file and token_file.
 extraConfig: ""
 
-# More environment variables, volumes and mounts for every pod, in the format of Kubernetes.
+# More environment variables, volumes and mounts for every gateway, in the format of Kubernetes.
 extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []
@@ -82,12 +90,14 @@ service:
   type: ClusterIP
   annotations: {}
 
+# With limits.memory, a gateway fits its memory budgets to that limit instead of the node's memory.
 resources:
   requests:
     cpu: 500m
     memory: 256Mi
 
 podAnnotations: {}
+affinity: {}
+# These two also apply to NATS.
 nodeSelector: {}
 tolerations: []
-affinity: {}

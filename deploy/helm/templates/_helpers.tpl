@@ -1,6 +1,6 @@
 {{/* Edges have their own name, because the selector of an installed StatefulSet cannot be narrowed. */}}
 {{- define "framegate.selector" -}}
-app.kubernetes.io/name: {{ .Chart.Name }}{{ if .isEdge }}-edge{{ end }}
+app.kubernetes.io/name: {{ .Chart.Name }}{{ if .isEdge }}-edge{{ else if .isNats }}-nats{{ end }}
 app.kubernetes.io/instance: {{ .Release.Name }}
 {{- end }}
 

@@ -1,33 +1,39 @@
+{{/* The settings that the pods of gateways and of NATS share. */}}
+{{- define "framegate.podSettings" -}}
+# Service links would add FRAMEGATE_* variables, which the server reads as configuration.
+enableServiceLinks: false
+automountServiceAccountToken: false
+imagePullSecrets: {{- toYaml .Values.imagePullSecrets | nindent 2 }}
+nodeSelector: {{- toYaml .Values.nodeSelector | nindent 2 }}
+tolerations: {{- toYaml .Values.tolerations | nindent 2 }}
+topologySpreadConstraints:
+  - maxSkew: 1
+    topologyKey: kubernetes.io/hostname
+    whenUnsatisfiable: ScheduleAnyway
+    labelSelector:
+      matchLabels: {{- include "framegate.selector" . | nindent 8 }}
+securityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  seccompProfile: { type: RuntimeDefault }
+{{- end }}
+
 {{/* The pod template of a gateway, or of an edge gateway if .isEdge is set. */}}
 {{- define "framegate.pod" -}}
 metadata:
   labels: {{- include "framegate.labels" . | nindent 4 }}
+    {{- include "framegate.natsLabel" . | nindent 4 }}
   annotations:
     checksum/config: {{ include (print .Template.BasePath "/configmap.yaml") . | sha256sum }}
     {{- with .Values.podAnnotations }}
     {{- toYaml . | nindent 4 }}
     {{- end }}
 spec:
-  # Service links would add FRAMEGATE_* variables, which the server reads as configuration.
-  enableServiceLinks: false
-  automountServiceAccountToken: false
+  {{- include "framegate.podSettings" . | nindent 2 }}
   terminationGracePeriodSeconds: {{ add .Values.shutdown.drainSeconds .Values.shutdown.stopSeconds }}
-  imagePullSecrets: {{- toYaml .Values.imagePullSecrets | nindent 4 }}
-  nodeSelector: {{- toYaml .Values.nodeSelector | nindent 4 }}
-  tolerations: {{- toYaml .Values.tolerations | nindent 4 }}
   affinity: {{- toYaml .Values.affinity | nindent 4 }}
-  topologySpreadConstraints:
-    - maxSkew: 1
-      topologyKey: kubernetes.io/hostname
-      whenUnsatisfiable: ScheduleAnyway
-      labelSelector:
-        matchLabels: {{- include "framegate.selector" . | nindent 10 }}
-  securityContext:
-    runAsNonRoot: true
-    runAsUser: 10001
-    runAsGroup: 10001
-    fsGroup: 10001
-    seccompProfile: { type: RuntimeDefault }
   containers:
     - name: framegate
       image: {{ required "image is required: build deploy/Dockerfile and pass --set image=NAME:TAG" .Values.image | quote }}
@@ -46,6 +52,11 @@ spec:
         {{- else }}
         - name: FRAMEGATE_CLUSTER__ADVERTISE
           value: $(FRAMEGATE_CLUSTER__NODE).{{ .Release.Name }}-peers.{{ .Release.Namespace }}.svc:7400
+        {{- end }}
+        {{- if not .Values.jetstream.servers }}
+        {{- /* Not in the ConfigMap, which running gateways also get when Kubernetes refuses an update of their pods. */}}
+        - name: FRAMEGATE_STORAGE__JETSTREAM__SERVERS
+          value: '[{{ range include "framegate.natsHosts" . | fromJsonArray }}"nats://{{ . }}:4222", {{ end }}]'
         {{- end }}
         {{- with .Values.shutdown.drainSeconds }}
         - name: FRAMEGATE_SHUTDOWN__DRAIN_MS

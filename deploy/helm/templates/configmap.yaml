@@ -20,7 +20,12 @@ data:
     backend = "jetstream"
 
     [storage.jetstream]
-    servers = {{ toJson .Values.jetstream.servers }}
+    {{- with .Values.jetstream.servers }}
+    servers = {{ toJson . }}
+    {{- else }}
+    user = "framegate"
+    password_file = "/etc/framegate/secrets/nats-password"
+    {{- end }}
     name = {{ toJson .Values.jetstream.name }}
     replicas = {{ int .Values.jetstream.replicas }}
     {{- range $key, $value := .Values.jetstream.options }}

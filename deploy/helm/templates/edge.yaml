@@ -10,6 +10,7 @@ spec:
   replicas: {{ .Values.edge.replicas }}
   selector:
     matchLabels: {{- include "framegate.selector" $edge | nindent 6 }}
+      {{- include "framegate.natsLabel" . | nindent 6 }}
   template: {{- include "framegate.pod" $edge | nindent 4 }}
 ---
 apiVersion: v1

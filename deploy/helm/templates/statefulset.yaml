@@ -12,4 +12,5 @@ spec:
   minReadySeconds: 30
   selector:
     matchLabels: {{- include "framegate.selector" . | nindent 6 }}
+      {{- include "framegate.natsLabel" . | nindent 6 }}
   template: {{- include "framegate.pod" . | nindent 4 }}

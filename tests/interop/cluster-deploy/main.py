@@ -1,6 +1,7 @@
 """Checks deploy/helm and deploy/cluster with the real tools and the server's own validation."""
 
 import contextlib
+import http.server
 import itertools
 import json
 import os
@@ -11,6 +12,7 @@ import socket
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 import tomllib
 import unittest
@@ -25,6 +27,8 @@ CHART = [DEPLOY / "helm", "--set=image=framegate:test"]
 LOCAL = DEPLOY / "cluster/local"
 OLDEST_HELM = Path(os.environ["FRAMEGATE_INTEROP"]) / "oldest/bin/helm"
 TIMEOUT_S = 120
+OUTSIDE_NATS = "--set=jetstream.servers={nats://a:4222}"
+DEFAULT_PORTS = [4222, 6222, 8222, 7400, 8080, 5672, 5678, 6789, 6790, 10000, 10105]
 # The indexes that select their ports in the local cluster.
 EDGE, BALANCER = 3, 4
 
@@ -46,6 +50,71 @@ def documented(language, text):
 def listener_ports(config):
     addresses = {name: listener["addr"] for name, listener in config["listeners"].items()}
     return {name: int(address.removeprefix("0.0.0.0:")) for name, address in addresses.items() if address != "off"}
+
+
+def manifests_of(*options: str) -> dict[tuple[str, str], dict]:
+    """Returns the objects of the release fg by their kind and name."""
+    manifests = yaml.safe_load_all(run("helm", "template", "fg", *CHART, "--namespace=shop", *options))
+    return {(manifest["kind"], manifest["metadata"]["name"]): manifest for manifest in manifests}
+
+
+def expand(text: str, environment: dict[str, str]) -> str:
+    """Replaces each $(NAME), as Kubernetes does."""
+    return re.sub(r"\$\((\w+)\)", lambda match: environment[match[1]], text)
+
+
+def environment_of(container: dict, pod_name: str, secrets: Path) -> dict[str, str]:
+    environment: dict[str, str] = {}
+    for variable in container["env"]:
+        source = variable.get("valueFrom", {})
+        if "secretKeyRef" in source:
+            value = (secrets / source["secretKeyRef"]["key"]).read_text()
+        elif "fieldRef" in source:
+            value = {"metadata.name": pod_name}[source["fieldRef"]["fieldPath"]]
+        else:
+            value = expand(variable["value"], environment)
+        environment[variable["name"]] = value
+    return environment
+
+
+def ports_are_free(offset: int) -> bool:
+    with contextlib.suppress(OSError):
+        for port in DEFAULT_PORTS:
+            for node in range(BALANCER + 1):
+                socket.create_server(("127.0.0.1", port + 100 * node + offset)).close()
+        return True
+    return False
+
+
+def fetch(request: urllib.request.Request) -> str:
+    """Retries, because a busy machine can cause a failover at any time."""
+    deadline = time.monotonic() + TIMEOUT_S
+    while True:
+        try:
+            with urllib.request.urlopen(request, timeout=TIMEOUT_S) as response:
+                return response.read().decode()
+        except OSError:
+            if time.monotonic() > deadline:
+                raise
+            time.sleep(0.1)
+
+
+class KubernetesApi(http.server.BaseHTTPRequestHandler):
+    """Answers Helm's `lookup` with the ConfigMap of an installed release."""
+
+    config_map: dict
+
+    def do_GET(self) -> None:
+        resource = {"name": "configmaps", "kind": "ConfigMap", "namespaced": True}
+        replies = {
+            "/api/v1": {"kind": "APIResourceList", "groupVersion": "v1", "resources": [resource]},
+            "/api/v1/namespaces/shop/configmaps/fg": self.config_map,
+        }
+        reply = replies.get(self.path.split("?")[0])
+        self.send_response_only(200 if reply else 404)
+        self.send_header("Content-Type", "application/json")
+        self.end_headers()
+        self.wfile.write(json.dumps(reply).encode())
 
 
 class Containers(unittest.TestCase):
@@ -77,11 +146,7 @@ class Containers(unittest.TestCase):
             (self.home / "config" / name).write_text(self.relocate(text))
         pod = objects[workload]["spec"]["template"]["spec"]
         [container] = pod["containers"]
-        environment = {}
-        for variable in container["env"]:
-            value = variable.get("value") or {"metadata.name": "fg-0"}[variable["valueFrom"]["fieldRef"]["fieldPath"]]
-            environment[variable["name"]] = re.sub(r"\$\((\w+)\)", lambda match: environment[match[1]], value)
-        config = self.effective_config(container["args"], environment)
+        config = self.effective_config(container["args"], environment_of(container, "fg-0", self.home / "secrets"))
         # Releasing a shard can take another 10 s.
         shutdown_ms = config["shutdown"]["drain_ms"] + config["shutdown"]["grace_ms"] + 10_000
         self.assertGreater(pod["terminationGracePeriodSeconds"] * 1000, shutdown_ms)
@@ -98,9 +163,87 @@ class Containers(unittest.TestCase):
         self.assertEqual(config["storage"]["backend"], "jetstream")
         self.assertEqual(config["cluster"]["advertise"], "fg-0.fg-peers.shop.svc:7400")
         self.assertEqual(config["shutdown"]["drain_ms"], 10_000)
-        self.assertEqual(len(set(config["storage"]["jetstream"]["servers"])), 3)
+        servers = [f"nats://fg-nats-{index}.fg-nats.shop.svc:4222" for index in range(3)]
+        self.assertEqual(config["storage"]["jetstream"]["servers"], servers)
         self.assertFalse(config["auth"]["allow_anonymous"])
         self.assertEqual(container["readinessProbe"]["httpGet"]["scheme"], "HTTP")
+
+    def test_default_nats_forms_a_cluster_that_syncs_and_requires_the_password(self) -> None:
+        # NATS would read this as a number if it were not quoted.
+        (self.home / "secrets/nats-password").write_text("12e34" + (self.home / "secrets/nats-password").read_text())
+        _, config = self.render_chart()
+        objects = manifests_of()
+        text = objects["ConfigMap", "fg-nats"]["data"]["nats.conf"]
+        self.assertIn((DEPLOY / "cluster/nats.conf").read_text().split("\n", 1)[1], text)
+        [container] = objects["StatefulSet", "fg-nats"]["spec"]["template"]["spec"]["containers"]
+        self.assertEqual(container["image"], "nats:" + run(os.environ["NATS_SERVER"], "-v").split(" v")[1].strip())
+        offset = next(filter(ports_are_free, range(13000, 14000)))
+
+        def on_loopback(text: str, own: int) -> str:
+            def address(match: re.Match[str]) -> str:
+                return f"127.0.0.1:{int(match[2]) + 100 * int(match[1] or own) + offset}"
+
+            text = re.sub(r"(?:fg-nats-(\d)\.fg-nats\.shop\.svc|0\.0\.0\.0):(\d+)", address, text)
+            return re.sub("=(/etc/nats|/data)", f"={self.home}/n{own}", text)
+
+        for node in range(3):
+            (self.home / f"n{node}").mkdir()
+            (self.home / f"n{node}/nats.conf").write_text(on_loopback(text, node))
+            environment = environment_of(container, f"fg-nats-{node}", self.home / "secrets")
+            args = [on_loopback(expand(argument, environment), node) for argument in container["args"]]
+            env = {name: on_loopback(value, node) for name, value in environment.items()}
+            command = [os.environ["NATS_SERVER"], *args, f"--log={self.home}/n{node}/log"]
+            self.addCleanup(self.enterContext(subprocess.Popen(command, env=env)).kill)
+        jetstream = config["storage"]["jetstream"]
+        login = {"user": jetstream["user"], "pass": Path(jetstream["password_file"]).read_text()}
+        for node in range(3):
+            monitor = f"http://127.0.0.1:{8222 + 100 * node + offset}"
+            for probe in ["startupProbe", "livenessProbe"]:
+                fetch(urllib.request.Request(monitor + container[probe]["httpGet"]["path"]))
+            state = json.loads(fetch(urllib.request.Request(f"{monitor}/jsz")))
+            self.assertEqual((state["config"]["sync_always"], state["meta_cluster"]["cluster_size"]), (True, 3))
+            for credentials, answer in [(login, "+OK"), ({}, "-ERR 'Authorization Violation'")]:
+                address = ("127.0.0.1", 4222 + 100 * node + offset)
+                with socket.create_connection(address, TIMEOUT_S) as client, client.makefile() as lines:
+                    lines.readline()
+                    client.sendall(f"CONNECT {json.dumps(credentials | {'verbose': True})}\r\n".encode())
+                    self.assertEqual(lines.readline().strip(), answer)
+
+    def test_nats_values_reach_its_pods(self) -> None:
+        values = "nats.storage=50Gi,nats.storageClassName=fast,jetstream.replicas=5,nodeSelector.pool=a"
+        spec = manifests_of(f"--set={values}")["StatefulSet", "fg-nats"]["spec"]
+        claim = spec["volumeClaimTemplates"][0]["spec"]
+        self.assertEqual((claim["resources"]["requests"]["storage"], claim["storageClassName"]), ("50Gi", "fast"))
+        self.assertEqual((spec["replicas"], spec["template"]["spec"]["nodeSelector"]), (5, {"pool": "a"}))
+
+    def test_outside_servers_replace_nats_and_keep_the_selectors_of_earlier_releases(self) -> None:
+        bundled = manifests_of("--set=edge.replicas=1")
+        outside = manifests_of("--set=edge.replicas=1", OUTSIDE_NATS)
+        self.assertEqual({name for _, name in bundled.keys() - outside.keys()}, {"fg-nats"})
+        self.assertNotIn("fg-nats", {name for _, name in outside})
+        for workload, name in [(("StatefulSet", "fg"), "framegate"), (("Deployment", "fg-edge"), "framegate-edge")]:
+            labels = {"app.kubernetes.io/name": name, "app.kubernetes.io/instance": "fg"}
+            self.assertEqual(outside[workload]["spec"]["selector"], {"matchLabels": labels})
+            # Kubernetes refuses to change a selector.
+            self.assertNotEqual(bundled[workload]["spec"]["selector"], {"matchLabels": labels})
+
+    def test_upgrade_does_not_switch_to_an_empty_nats(self) -> None:
+        api = self.enterContext(http.server.ThreadingHTTPServer(("127.0.0.1", 0), KubernetesApi))
+        threading.Thread(target=api.serve_forever).start()
+        self.addCleanup(api.shutdown)
+        kubeconfig = {
+            "clusters": [{"name": "test", "cluster": {"server": f"http://127.0.0.1:{api.server_port}"}}],
+            "contexts": [{"name": "test", "context": {"cluster": "test"}}],
+            "current-context": "test",
+        }
+        (self.home / "kubeconfig").write_text(json.dumps(kubeconfig))
+        upgrade = [OLDEST_HELM, "template", "fg", *CHART, "--namespace=shop", "--is-upgrade", "--dry-run=server"]
+        upgrade.append(f"--kubeconfig={self.home}/kubeconfig")
+        KubernetesApi.config_map = manifests_of()["ConfigMap", "fg"]
+        run(*upgrade)
+        KubernetesApi.config_map = manifests_of(OUTSIDE_NATS)["ConfigMap", "fg"]
+        run(*upgrade, OUTSIDE_NATS)
+        self.assertIn('set jetstream.servers = ["nats://a:4222"]', run(*upgrade, code=1))
 
     def test_chart_values_reach_the_server(self):
         shutil.copy(self.home / "secrets/tls.crt", self.home / "secrets/ca.crt")
@@ -128,14 +271,15 @@ class Containers(unittest.TestCase):
         for probe in ["startupProbe", "livenessProbe", "readinessProbe"]:
             self.assertEqual([container[probe]["httpGet"][key] for key in ["port", "scheme"]], ["health", "HTTP"])
 
-    def test_volumes_variables_and_affinity_reach_every_pod(self):
+    def test_volumes_variables_and_affinity_reach_every_gateway(self):
         volume = {"name": "public", "secret": {"secretName": "public"}}
         variable = {"name": "FRAMEGATE_LOG__FORMAT", "value": "json"}
         affinity = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [{"topologyKey": "zone"}]}}
         values = {"extraVolumes": [volume], "extraEnv": [variable], "affinity": affinity, "edge.replicas": 1}
         options = [f"--set-json={key}={json.dumps(value)}" for key, value in values.items()]
         manifests = yaml.safe_load_all(run("helm", "template", *CHART, *options))
-        pods = [m["spec"]["template"]["spec"] for m in manifests if "template" in m.get("spec", {})]
+        gateways = [m for m in manifests if not m["metadata"]["name"].endswith("-nats")]
+        pods = [m["spec"]["template"]["spec"] for m in gateways if "template" in m.get("spec", {})]
         found = [(pod["volumes"][-1], pod["containers"][0]["env"][-1], pod["affinity"]) for pod in pods]
         self.assertEqual(found, [(volume, variable, affinity)] * 2)
 
@@ -156,7 +300,7 @@ class Containers(unittest.TestCase):
         self.assertEqual(len(with_edges), len(without) + len(edges))
         self.assertEqual((edges["Deployment"]["replicas"], edges["Service"]["type"]), (20, "LoadBalancer"))
         pods = {m["metadata"]["name"]: m["spec"]["template"] for m in with_edges if "template" in m.get("spec", {})}
-        resources = [pod["spec"]["containers"][0]["resources"] for pod in pods.values()]
+        resources = [pods[name]["spec"]["containers"][0]["resources"] for name in ["fg", "fg-edge"]]
         self.assertEqual(resources, [{"requests": {"cpu": "500m", "memory": "256Mi"}}] * 2)
         for manifest in with_edges:
             if selector := manifest.get("spec", {}).get("selector"):
@@ -214,35 +358,15 @@ class Containers(unittest.TestCase):
 
 
 class LocalCluster(unittest.TestCase):
-    DEFAULT_PORTS = [4222, 6222, 8222, 7400, 8080, 5672, 5678, 6789, 6790, 10000, 10105]
-
     def setUp(self):
         self.home = Path(self.enterContext(tempfile.TemporaryDirectory()))
         # Below the ephemeral range, so that no other socket takes a port in the meantime.
-        self.offset = next(filter(self.ports_are_free, range(12000, 13000)))
+        self.offset = next(filter(ports_are_free, range(12000, 13000)))
         self.command = [LOCAL, "--dir", self.home, "--port-offset", str(self.offset)]
 
-    def ports_are_free(self, offset):
-        with contextlib.suppress(OSError):
-            for port in self.DEFAULT_PORTS:
-                for node in range(BALANCER + 1):
-                    socket.create_server(("127.0.0.1", port + 100 * node + offset)).close()
-            return True
-        return False
-
     def request(self, node, port, path, body=None):
-        """Retries, because a busy machine can cause a failover at any time."""
         url = f"http://127.0.0.1:{port + 100 * node + self.offset}{path}"
-        request = urllib.request.Request(url, body, {"Content-Type": "application/json", "Idempotency-Key": "1"})
-        deadline = time.monotonic() + TIMEOUT_S
-        while True:
-            try:
-                with urllib.request.urlopen(request, timeout=TIMEOUT_S) as response:
-                    return response.read().decode()
-            except OSError:
-                if time.monotonic() > deadline:
-                    raise
-                time.sleep(0.1)
+        return fetch(urllib.request.Request(url, body, {"Content-Type": "application/json", "Idempotency-Key": "1"}))
 
     def check_load_balancer(self, pids):
         with socket.create_connection(("127.0.0.1", 5672 + 100 * BALANCER + self.offset), TIMEOUT_S) as amqp:
@@ -282,12 +406,12 @@ class LocalCluster(unittest.TestCase):
             finally:
                 script.terminate()
         self.assertEqual(script.returncode, 0)
-        self.assertTrue(self.ports_are_free(self.offset))
+        self.assertTrue(ports_are_free(self.offset))
 
     def test_port_conflict_stops_all_nodes(self):
         with socket.create_server(("127.0.0.1", 4322 + self.offset)):
             self.assertRegex(run(*self.command, code=2), "(?s)n1 exited.*address already in use")
-        self.assertTrue(self.ports_are_free(self.offset))
+        self.assertTrue(ports_are_free(self.offset))
 
     def test_invalid_arguments_are_named(self):
         self.assertIn('invalid --port-offset "x"', run(*self.command, "--port-offset", "x", code=2))
