@@ -108,7 +108,7 @@ impl Topics {
     pub(crate) fn start(log: &mut ShardLog, commands: CommandSender, ctx: &mut Context) -> Self {
         Self {
             watches: BTreeMap::new(),
-            ring_budget: Arc::default(),
+            ring_budget: Arc::new(RingBudget::new(ctx.shared.limits.ring_bytes_max)),
             gated: VecDeque::new(),
             cursors: Cursors::start_run(log, ctx),
             deletions: Deletions::new(log),
