@@ -68,6 +68,17 @@ fn budget_evicts_the_oldest_events_and_looks_at_no_other_ring() {
 }
 
 #[test]
+fn small_budget_keeps_the_newest_event_that_exceeds_it() {
+    let budget = Arc::new(RingBudget::new(FRAME_BYTES / 4));
+    let watches = stalled_watches(1, &budget);
+    for position in 1..=3 {
+        watches[0].push(Arc::new(event(position, false)));
+        budget.enforce(|id| Some(&*watches[id.0 as usize]));
+        assert_eq!(watches[0].state().ring.first(), position - 1);
+    }
+}
+
+#[test]
 fn eviction_by_the_budget_replays_retained_events_and_reports_live_only_ones() {
     let budget = Arc::new(RingBudget::default());
     let mut watches = stalled_watches(100, &budget);
