@@ -78,6 +78,6 @@ inventory::submit! { wire_codec::JSON_CODEC }
 inventory::submit! { FilterPlugin::new(filter::route::compile) }
 inventory::submit! { MemberFilterPlugin::new(source::group::restore_filter) }
 inventory::submit! { ReplyPrefix::new(http::call::REPLY_PREFIX) }
-inventory::submit! { PrivateGroups::new(webhook::is_webhook_group) }
+inventory::submit! { PrivateGroups::new(webhook::is_webhook_group).with_dead_letters() }
 // Hides the secrets in records that have not been migrated yet.
 inventory::submit! { InternalQueue::private(webhook::LEGACY_QUEUE) }

@@ -118,6 +118,10 @@ pub(crate) const WEBHOOK_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) const WEBHOOK_HISTORY_MAX: usize = 100;
 /// How long a replaced webhook secret still signs requests.
 pub(crate) const WEBHOOK_ROTATION: Duration = Duration::from_secs(24 * 3600);
+/// Internal: the dead letters that a resend moves at once.
+pub(crate) const WEBHOOK_RESEND_BATCH: u32 = 100;
+/// Internal: the wait before subscriptions are loaded again after an error.
+pub(crate) const WEBHOOK_LOAD_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Internal: how long a request waits for subscriptions to be loaded or written.
 pub(crate) const WEBHOOK_STORE_TIMEOUT: Duration = Duration::from_secs(15);
 

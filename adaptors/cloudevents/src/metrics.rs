@@ -24,7 +24,7 @@ pub(crate) struct Counters {
     pub(crate) webhook_delivered: Counter,
     /// Events scheduled for another attempt.
     pub(crate) webhook_retried: Counter,
-    /// Events that were dead-lettered or dropped.
+    /// Events that became dead letters.
     pub(crate) webhook_rejected: Counter,
     /// Events that did not match a webhook's filters.
     pub(crate) webhook_filtered: Counter,

@@ -86,6 +86,10 @@ pub const REPLAY_TOPICS_MAX: usize = 1000;
 pub const GROUP_GAP_MAX: u64 = 65_536;
 /// Maximum number of consumer groups per vhost.
 pub const GROUPS_MAX: usize = 10_000;
+/// How long a consumer group keeps its own dead letters.
+pub(crate) const DEAD_LETTERS_AGE_MS_MAX: u64 = 30 * 86_400_000;
+/// The size of the dead letters that a consumer group keeps. Beyond it, the oldest are removed.
+pub(crate) const DEAD_LETTERS_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 /// Internal: maximum number of events in a sticky or filtered group that are assigned but waiting for credit.
 pub const GROUP_ASSIGNED_MAX: usize = 1024;
 /// Time at its prefetch limit after which a group member is reported as slow.

@@ -191,7 +191,7 @@ async function checkContent(ui, clients) {
 
   await check("a webhook whose receiver refuses its events is shown as failing", async () => {
     const sink = (await clients.admin("GET", "webhooks")).webhooks[0].url.replace("/hook", "/wrong");
-    const subscription = { sink, handshake: false, config: { topic: MARKUP } };
+    const subscription = { sink, handshake: false, config: { topic: MARKUP }, retry: { maxAttempts: 1 } };
     const { id } = await clients.http("POST", "v1/subscriptions", subscription);
     await clients.publish(MARKUP, "refused", 1);
     await ui.go("webhooks");
@@ -199,7 +199,11 @@ async function checkContent(ui, clients) {
     await assertLayout(ui, "webhooks-failing");
     await ui.link(sink).click();
     await ui.expectText("The latest request failed: HTTP status 400");
+    await ui.expectRow("Dead letters", { Reason: "delivery_limit", Attempts: "1" });
     await assertLayout(ui, "webhook-failing");
+    await clients.http("POST", `v1/subscriptions/${id}/pause`);
+    await ui.act("Resend dead letters");
+    await ui.expectText("Dead letters that are pending again: 1.");
     await clients.http("DELETE", `v1/subscriptions/${id}`);
   });
 

@@ -66,7 +66,8 @@ fn rejected_batch_is_resent_as_single_events() {
         let bad = String::from_utf8_lossy(&post.body).contains("bad");
         Reaction::status(if bad { 400 } else { 204 })
     });
-    let settings = json!({"mode": "batched", "maxBatch": 3, "maxWaitMs": 60000, "deadLetterTopic": "dead"});
+    let settings = json!({"mode": "batched", "maxBatch": 3, "maxWaitMs": 60000, "deadLetterTopic": "dead",
+        "retry": {"clientErrors": "reject"}});
     subscribe(&gateway, &receiver, "t", &settings);
     for id in ["good1", "bad", "good2"] {
         gateway.http().publish("t", &event_with(json!({"id": id})));

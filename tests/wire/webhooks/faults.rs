@@ -109,7 +109,7 @@ fn a_redirect_is_not_followed() {
         let location = format!("Location: {}", redirect_target.url());
         let receiver = Receiver::with(move |_| Reaction::with(status, &location));
         let topic = format!("t{status}");
-        subscribe(&gateway, &receiver, &topic, &json!({"deadLetterTopic": "dead"}));
+        subscribe(&gateway, &receiver, &topic, &json!({"retry": fast_retries(1), "deadLetterTopic": "dead"}));
         gateway.http().publish(&topic, &event_with(json!({"id": status.to_string()})));
         let _ = receiver.post();
     }
@@ -211,12 +211,13 @@ fn dead_letters_survive_the_limit_on_topics() {
         });
     };
     let receivers = [(); 2].map(|()| Receiver::with(|_| Reaction::status(400)));
-    subscribe(&gateway, &receivers[0], "t", &json!({"deadLetterTopic": "first"}));
+    subscribe(&gateway, &receivers[0], "t", &json!({"retry": fast_retries(1), "deadLetterTopic": "first"}));
     gateway.http().publish("t", &event_with(json!({"id": "e"})));
     wait_for_dead_letter("first");
 
     // The reserve is used up, so this webhook keeps its event until there is room.
-    let members = json!({"config": {"topic": "t", "from": "earliest"}, "deadLetterTopic": "second"});
+    let members = json!({"config": {"topic": "t", "from": "earliest"}, "retry": fast_retries(1),
+        "deadLetterTopic": "second"});
     subscribe(&gateway, &receivers[1], "t", &members);
     wait_until("the refusal", || gateway.log().contains("topics per vhost").then_some(()));
     assert!(request("DELETE", "/admin/v1/topics/first").status < 300);

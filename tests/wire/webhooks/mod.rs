@@ -1,6 +1,7 @@
 //! Delivery of events to webhooks.
 
 mod batches;
+mod dead_letters;
 mod faults;
 mod patterns;
 pub(crate) mod subscriptions;

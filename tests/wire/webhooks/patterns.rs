@@ -69,7 +69,12 @@ fn subscribers_and_routes_do_not_see_the_backlog() {
 fn a_dead_letter_names_its_topic() {
     let gateway = start();
     let receiver = Receiver::with(|_| Reaction::status(400));
-    subscribe(&gateway, &receiver, "rooms.*", &json!({"deadLetterTopic": "dead"}));
+    subscribe(
+        &gateway,
+        &receiver,
+        "rooms.*",
+        &json!({"retry": {"maxAttempts": 1}, "deadLetterTopic": "dead"}),
+    );
     gateway.http().publish("rooms.a", &event_with(json!({"id": "1"})));
     let mut dead = Sse::open(&gateway.address("http"), "topic=dead&from=earliest", &[]);
     assert_eq!(dead.next_event().json()["framegatefromtopic"], "rooms.a");

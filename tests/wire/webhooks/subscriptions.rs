@@ -268,12 +268,13 @@ fn retries_with_the_same_id_and_then_dead_letters() {
 }
 
 #[test]
-fn client_errors_are_final_unless_configured_otherwise() {
+fn client_errors_are_final_if_so_configured() {
     let gateway = start();
+    let retry = json!({"scheduleMs": [3_600_000], "clientErrors": "reject"});
     for status in [302, 400, 401, 403, 415, 422] {
         let receiver = Receiver::with(move |_| Reaction::status(status));
         let topic = format!("t{status}");
-        subscribe(&gateway, &receiver, &topic, &json!({"retry": fast_retries(5), "deadLetterTopic": "dead"}));
+        subscribe(&gateway, &receiver, &topic, &json!({"retry": retry, "deadLetterTopic": "dead"}));
         gateway.http().publish(&topic, &event_with(json!({"id": status.to_string()})));
         let _ = receiver.post();
     }
@@ -281,13 +282,6 @@ fn client_errors_are_final_unless_configured_otherwise() {
     let mut ids: Vec<String> = (0..6).map(|_| dead.next()).collect();
     ids.sort();
     assert_eq!(ids, ["302", "400", "401", "403", "415", "422"]);
-    let receiver = Receiver::with(|_| Reaction::status(400));
-    let retry = json!({"maxAttempts": 3, "scheduleMs": [1], "clientErrors": "retry"});
-    subscribe(&gateway, &receiver, "stubborn", &json!({"retry": retry}));
-    gateway.http().publish("stubborn", &event_with(json!({"id": "x"})));
-    for _ in 0..3 {
-        let _ = receiver.post();
-    }
 }
 
 #[test]
@@ -321,32 +315,6 @@ fn every_matching_event_that_reaches_the_age_limit_is_dead_lettered() {
     for id in ids {
         assert_eq!(dead.next(), id);
     }
-}
-
-#[test]
-fn status_410_disables_the_subscription_and_keeps_its_events() {
-    let gateway = start();
-    let receiver = Receiver::with(|_| Reaction::status(410));
-    let created = subscribe(&gateway, &receiver, "t", &json!({}));
-    let path = subscription_path(&created);
-    gateway.http().publish("t", &event_with(json!({"id": "e1"})));
-    let _ = receiver.post();
-    wait_until("the disabled status", || (subscription_status(&gateway, &path) == "disabled").then_some(()));
-    let subscription = gateway.http().fetch(&format!("/v1/subscriptions{path}")).json();
-    assert_eq!(subscription["reason"], "gone");
-    gateway.http().publish("t", &event_with(json!({"id": "e2"})));
-    let gateway = gateway.restart();
-    assert_eq!(subscription_status(&gateway, &path), "disabled");
-    // Pausing must not bypass the new handshake.
-    assert_eq!(gateway.http().send(&format!("POST /v1/subscriptions{path}/pause"), &Value::Null).status, 409);
-    receiver.react(|_| Reaction::status(204));
-    assert_eq!(
-        gateway.http().send(&format!("POST /v1/subscriptions{path}/enable"), &Value::Null).json()["status"],
-        "active"
-    );
-    let mut ids = [receiver.post().json()["id"].clone(), receiver.post().json()["id"].clone()];
-    ids.sort_by_key(Value::to_string);
-    assert_eq!(ids, ["e1", "e2"]);
 }
 
 #[test]

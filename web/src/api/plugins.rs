@@ -42,7 +42,7 @@ async fn webhooks(admin: Admin) -> ApiResult {
         let backlog = format!("{BACKLOG_TOPIC_PREFIX}{}", webhook.id);
         let find = |topic: &str| groups.get(&(topic, webhook.group.as_deref()?)).copied();
         if let Some(group) = webhook.source.as_deref().and_then(find).or_else(|| find(&backlog)) {
-            webhook.pending = Some(group.lag);
+            webhook.pending = Some(group.lag + webhook.pending.unwrap_or(0));
             webhook.failed = Some(group.failed);
             webhook.delivered.get_or_insert(group.counts.acked);
         }

@@ -24,12 +24,16 @@ pub struct WebhookStatus {
     pub group: Option<String>,
     /// `active`, `paused`, `suspended` by the server, or a state of the protocol.
     pub state: String,
-    /// Events that have not been delivered yet.
+    /// Events that have not been delivered yet. The admin API adds those of `group`.
     pub pending: Option<u64>,
     /// Events that were delivered since the shard started.
     pub delivered: Option<u64>,
     /// Events that could not be delivered since the group was created, or else since the shard started.
     pub failed: Option<u64>,
+    /// Events that wait to be resent or discarded, or `None` if the protocol keeps none.
+    pub dead_letters: Option<u64>,
+    /// Dead letters that their age and size limits have removed.
+    pub dead_letters_evicted: Option<u64>,
     /// Why the latest request failed.
     pub error: Option<String>,
 }

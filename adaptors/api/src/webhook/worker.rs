@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use framegate_broker::internal::RemovalWatcher;
 use framegate_broker::{
-    BrokerError, Connection, Consume, ConsumerId, Define, Delivery, Effect, Filter, GroupSpec, Lease, Member,
-    Outbox, Outcome, Position, Request, RequestId, Settle,
+    BrokerError, Connection, Consume, ConsumerId, DeathReason, Define, Delivery, Effect, Filter, GroupSpec,
+    Lease, Member, Outbox, Outcome, Position, Request, RequestId, Settle,
 };
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::watch;
@@ -25,9 +25,12 @@ use super::throttle::Throttle;
 use crate::Client;
 
 const CONSUMER: ConsumerId = ConsumerId(1);
+const SECOND_CONSUMER: ConsumerId = ConsumerId(2);
 const DEFINE: RequestId = RequestId(1);
 const CONSUME: RequestId = RequestId(2);
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
+/// The events that a disabled worker handles at once.
+const DISABLED_PREFETCH: u32 = 256;
 /// The shortest time between two warnings about the failed requests of one webhook.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -53,6 +56,11 @@ pub trait Handler: Send + Sync {
     /// Returns whether an event is too old to be retried.
     fn is_expired(&self, _delivery: &Delivery) -> bool {
         false
+    }
+
+    /// Returns how to settle an event that gets no further attempt.
+    fn give_up(&self, _reason: DeathReason) -> Outcome {
+        Outcome::Reject
     }
 
     /// Observes the start of a request.
@@ -85,6 +93,7 @@ pub struct Report<'a> {
 #[must_use]
 pub struct Worker<H> {
     group: GroupSpec,
+    second_group: Option<GroupSpec>,
     endpoint: Endpoint,
     policy: RetryPolicy,
     handler: H,
@@ -95,6 +104,7 @@ pub struct Worker<H> {
     accepts_existing_group: bool,
     /// Whether deliveries count against the flow-control window until they are settled.
     limits_bytes: bool,
+    is_disabled: bool,
 }
 
 impl<H: Handler> Worker<H> {
@@ -102,6 +112,7 @@ impl<H: Handler> Worker<H> {
     pub fn new(group: GroupSpec, endpoint: Endpoint, policy: RetryPolicy, handler: H) -> Self {
         Self {
             group,
+            second_group: None,
             endpoint,
             policy,
             handler,
@@ -111,6 +122,7 @@ impl<H: Handler> Worker<H> {
             access: None,
             accepts_existing_group: false,
             limits_bytes: false,
+            is_disabled: false,
         }
     }
 
@@ -146,6 +158,16 @@ impl<H: Handler> Worker<H> {
     /// Joins an existing group even if the broker rejects this worker's definition of it.
     pub fn accept_existing_group(self) -> Self {
         Self { accepts_existing_group: true, ..self }
+    }
+
+    /// Also delivers the events of a second group, within the same limits on requests.
+    pub fn also_consume(self, group: GroupSpec) -> Self {
+        Self { second_group: Some(group), ..self }
+    }
+
+    /// Sends no request, and [gives up](Handler::give_up) on each event instead.
+    pub fn disabled(self) -> Self {
+        Self { is_disabled: true, concurrency: DISABLED_PREFETCH, batching: None, ..self }
     }
 
     /// Delivers events until the broker stops, or until `cancel` is set or its sender is dropped.
@@ -216,13 +238,16 @@ impl<H: Handler> Worker<H> {
     fn join_requests(&self) -> Vec<(RequestId, Request)> {
         let prefetch =
             self.concurrency.saturating_mul(self.batching.map_or(1, |batching| batching.events_max));
-        let consume =
-            Consume { prefetch: Some(prefetch), ..Consume::new(CONSUMER, self.group.topic.clone()) };
-        let member = Member { filter: self.handler.filter(), ..Member::of(self.group.name.clone()) };
-        vec![
-            (DEFINE, Request::Define(Define::Group(self.group.clone()))),
-            (CONSUME, Request::ConsumeGroup(consume, member)),
-        ]
+        let join = |(consumer, group): (ConsumerId, &GroupSpec)| {
+            let consume = Consume { prefetch: Some(prefetch), ..Consume::new(consumer, group.topic.clone()) };
+            let member = Member { filter: self.handler.filter(), ..Member::of(group.name.clone()) };
+            [
+                (DEFINE, Request::Define(Define::Group(group.clone()))),
+                (CONSUME, Request::ConsumeGroup(consume, member)),
+            ]
+        };
+        let second = self.second_group.as_ref().map(|group| (SECOND_CONSUMER, group));
+        [(CONSUMER, &self.group)].into_iter().chain(second).flat_map(join).collect()
     }
 
     async fn send(&self, mut deliveries: Vec<Delivery>) -> Completion {
@@ -350,6 +375,7 @@ impl<H: Handler> Session<'_, H> {
 
     async fn on_effects(&mut self, effects: Vec<Effect>) -> Result<Option<Exit>, BrokerError> {
         let mut filtered = Vec::new();
+        let mut abandoned = Vec::new();
         let mut exit = None;
         for effect in effects {
             if let Effect::Delivery(delivery) = &effect
@@ -361,7 +387,11 @@ impl<H: Handler> Session<'_, H> {
                 Effect::Reply(DEFINE, Err(_)) if self.worker.accepts_existing_group => {}
                 Effect::Reply(DEFINE | CONSUME, Err(error)) => return Err(error),
                 Effect::Delivery(delivery) if self.worker.handler.accepts(&delivery) => {
-                    self.backlog.push(delivery);
+                    if self.worker.is_disabled {
+                        abandoned.push(delivery);
+                    } else {
+                        self.backlog.push(delivery);
+                    }
                 }
                 Effect::Delivery(delivery) => filtered.push(delivery),
                 Effect::Cancelled { .. } if self.state == State::Running => exit = Some(Exit::Rejoin),
@@ -374,6 +404,9 @@ impl<H: Handler> Session<'_, H> {
             return Ok(Some(Exit::Rejoin));
         }
         self.settle(&filtered, std::iter::repeat(Outcome::Ack)).await?;
+        let outcomes: Vec<_> =
+            abandoned.iter().map(|_| self.worker.handler.give_up(DeathReason::Disabled)).collect();
+        self.settle(&abandoned, outcomes).await?;
         Ok(exit)
     }
 
@@ -423,11 +456,12 @@ impl<H: Handler> Session<'_, H> {
         let retry_after = attempt.retry_after.filter(|delay| self.throttle.is_none() && !delay.is_zero());
         let outcome = |delivery: &Delivery| match attempt.verdict {
             Verdict::Delivered => Outcome::Ack,
-            Verdict::Reject => Outcome::Reject,
+            Verdict::Reject => handler.give_up(DeathReason::Rejected),
             Verdict::Gone => requeue(Some(Duration::ZERO)),
-            Verdict::Retry if policy.is_exhausted(delivery.attempt) || handler.is_expired(delivery) => {
-                Outcome::Reject
+            Verdict::Retry if policy.is_exhausted(delivery.attempt) => {
+                handler.give_up(DeathReason::DeliveryLimit)
             }
+            Verdict::Retry if handler.is_expired(delivery) => handler.give_up(DeathReason::Expired),
             Verdict::Retry => requeue(policy.delay(delivery.attempt, *jitter).max(retry_after)),
         };
         deliveries.iter().map(outcome).collect()
@@ -447,13 +481,15 @@ impl<H: Handler> Session<'_, H> {
             let Position::Queue(seq) = delivery.position else { continue };
             if let Some((_, Request::Settle(last))) = requests.last_mut()
                 && last.outcome == outcome
-                && let Lease::Positions(_, seqs) = &mut last.lease
+                && let Lease::Positions(consumer, seqs) = &mut last.lease
+                && *consumer == delivery.consumer
             {
                 seqs.push(seq);
                 continue;
             }
             self.last_request.0 += 1;
-            let settle = Settle { lease: Lease::Positions(CONSUMER, vec![seq]), outcome, answer: false };
+            let settle =
+                Settle { lease: Lease::Positions(delivery.consumer, vec![seq]), outcome, answer: false };
             requests.push((self.last_request, Request::Settle(settle)));
         }
         if self.worker.limits_bytes {

@@ -1,10 +1,11 @@
 //! OpenAPI operations of the webhook routes.
 
-use framegate_adaptor_api::openapi::{Document, Operation, closed, schema};
+use framegate_adaptor_api::openapi::{Document, Operation, closed, number, one_of, schema, time};
 use serde_json::{Value, json};
 
 use super::schemas::{name, start_position};
-use super::{COMMON_ERRORS, JSON};
+use super::{COMMON_ERRORS, JSON, with_default};
+use crate::limits::{HISTORY_EVENTS_DEFAULT, HISTORY_EVENTS_MAX};
 use crate::webhook::table::{Action, RESOURCES};
 
 pub(crate) fn describe(document: &mut Document) {
@@ -49,10 +50,11 @@ fn operation(action: Action, method: &str) -> Operation {
             .body(true, [(JSON, schema("SubscriptionPatch"))])
             .response(200, "The updated subscription", view())
             .error_responses("Refused", &[409, 413, 422]),
-        Action::Delete => {
-            subscription_operation("deleteSubscription", "Deletes a subscription and its consumer group")
-                .response(204, "Deleted", [])
-        }
+        Action::Delete => subscription_operation(
+            "deleteSubscription",
+            "Deletes a subscription with its pending events and dead letters",
+        )
+        .response(204, "Deleted", []),
         Action::Deliveries => subscription_operation(
             "listDeliveries",
             "Lists recent attempts since server startup, newest first",
@@ -69,11 +71,24 @@ fn operation(action: Action, method: &str) -> Operation {
         Action::Enable => subscription_operation("enableSubscription", "Resumes delivery")
             .response(200, "The updated subscription", view())
             .error_responses("Refused", &[409, 422]),
-        Action::Replay => {
-            subscription_operation("replaySubscription", "Restarts delivery from a position in the topic")
-                .required_query("from", "The start position", start_position())
-                .response(202, "The position was reset", [])
-        }
+        Action::Replay => subscription_operation(
+            "replaySubscription",
+            "Sends the events from a position on again, and skips none",
+        )
+        .required_query("from", "The start position", start_position())
+        .response(202, "The events are pending", []),
+        Action::ListDeadLetters => list_dead_letters(),
+        Action::ResendDeadLetters => subscription_operation(
+            "resendDeadLetters",
+            "Sends all dead letters again, to this subscription only",
+        )
+        .response(202, "The number of events that are pending again", [(JSON, count_of("resent"))])
+        .error_responses("Refused", &[409]),
+        Action::DiscardDeadLetters => subscription_operation(
+            "discardDeadLetters",
+            "Removes all dead letters",
+        )
+        .response(200, "The number of removed events", [(JSON, count_of("removed"))]),
         Action::Consent => {
             let id = if method == "GET" { "consentByGet" } else { "consent" };
             subscription_operation(id, "Completes a deferred handshake")
@@ -94,6 +109,41 @@ fn subscription_operation(id: &str, summary: &str) -> Operation {
 
 fn list_of(name: &str, schema: Value) -> Value {
     closed(&[name], json!({name: {"type": "array", "items": schema}}))
+}
+
+fn count_of(name: &str) -> Value {
+    closed(&[name], json!({name: {"type": "integer", "minimum": 0}}))
+}
+
+fn list_dead_letters() -> Operation {
+    let count = |description: &str| json!({"type": "integer", "minimum": 0, "description": description});
+    let dead_letter = json!({
+        "offset": count("The position among the dead letters."),
+        "time": time(),
+        "webhook": {"type": "string"},
+        "reason": one_of(&["delivery_limit", "rejected", "expired", "undeliverable", "disabled"]),
+        "attempts": count("The failed attempts."),
+        "event": {"type": "object", "description": "The CloudEvent. Absent if that format cannot represent it."},
+    });
+    let dead_letter = closed(&["offset", "time", "webhook", "reason", "attempts"], dead_letter);
+    let page = json!({
+        "count": count("The dead letters on all pages."),
+        "evicted": count("The dead letters that the age and size limits have removed."),
+        "deadLetters": {"type": "array", "items": dead_letter},
+        "next": count("The offset of the next page, if there is one."),
+    });
+    let max = with_default(number(1, HISTORY_EVENTS_MAX.into()), HISTORY_EVENTS_DEFAULT);
+    subscription_operation(
+        "listDeadLetters",
+        "Lists the events that the subscription has given up on, oldest first",
+    )
+    .query("from", "Start position; `latest` selects the newest dead letters", start_position())
+    .query("limit", "Maximum number of dead letters", max)
+    .response(
+        200,
+        "A page of dead letters",
+        [(JSON, closed(&["count", "evicted", "deadLetters"], page))],
+    )
 }
 
 fn attempt() -> Value {

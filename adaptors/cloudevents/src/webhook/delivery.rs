@@ -2,7 +2,7 @@
 //!
 //! While an event waits for a retry, at most 65,536 later ones are sent. After five consecutive failures, delivery
 //! pauses for 5 seconds, doubling up to 5 minutes, which uses no attempts. Changing or pausing a subscription uses
-//! one attempt of each fetched event. An event that reaches the topic's age limit is dead-lettered. While no worker
+//! one attempt of each fetched event. An event that reaches the topic's age limit goes to the `deadLetterTopic`. While no worker
 //! runs, the broker does not know the subscription's filters, and also dead-letters events that they exclude.
 //!
 //! A retried batch keeps its `webhook-id` unless other events have joined it.
@@ -21,7 +21,7 @@ use framegate_adaptor_api::{Client, Egress, now_ms, task};
 use framegate_broker::external::patterns_overlap;
 use framegate_broker::internal::Action;
 use framegate_broker::{
-    Delivery, Envelope, Filter, GroupStart, HeaderTable, Name, Origin, Outcome, Principal,
+    DeathReason, Delivery, Envelope, Filter, GroupStart, HeaderTable, Name, Origin, Outcome, Principal,
 };
 use framegate_frame::{Frame, FrameKind, names};
 use serde_json::{Value, json};
@@ -132,11 +132,13 @@ impl Dispatcher {
         })
     }
 
-    /// Starts a worker, which stops when the returned sender is dropped.
+    /// Starts a worker, which stops when the returned sender is dropped. With `has_resent`, it also delivers the dead
+    /// letters that are resent.
     pub(super) fn spawn_worker(
         &self,
         record: Arc<Record>,
         history: Arc<History>,
+        has_resent: bool,
         disable: Disable,
     ) -> Result<watch::Sender<bool>, Problem> {
         let spec = &record.spec;
@@ -169,9 +171,16 @@ impl Dispatcher {
             let linger = Duration::from_millis(spec.batch_wait_ms);
             worker = worker.batching(Batching::new(spec.batch_max, WEBHOOK_BATCH_BYTES, linger, combine));
         }
+        if has_resent {
+            worker = worker.also_consume(record.resent_group()?);
+        }
+        if let Status::Disabled { .. } = record.status {
+            worker = worker.disabled();
+        }
         let name = Name::new(record.owner.name())?;
+        let reads_private_topic = spec.config.is_pattern() || has_resent;
         let principal =
-            if spec.config.is_pattern() { Principal::internal(name) } else { Principal::unrestricted(name) };
+            if reads_private_topic { Principal::internal(name) } else { Principal::unrestricted(name) };
         let principal = principal.with_account(record.owner.account().unwrap_or(0));
         let client = Client { broker: http.broker.clone(), principal, vhost: http.vhost.clone() };
         let (cancel, cancelled) = watch::channel(false);
@@ -207,6 +216,12 @@ fn record_error(context: &Context, error: &SendError) -> String {
     error.to_string()
 }
 
+/// Returns whether a login may read a topic by which an event matches `pattern`. It has several with AMQP's `CC`.
+pub(super) fn may_read(login: &Principal, vhost: &Name, pattern: &str, event: &Envelope) -> bool {
+    let mut topics = event.keys.iter().filter(|topic| patterns_overlap(pattern, topic));
+    topics.any(|topic| login.may(Action::KeepWebhook(topic), vhost))
+}
+
 struct SubscriptionHandler {
     context: Arc<Context>,
     codec: Arc<Codec>,
@@ -217,13 +232,12 @@ struct SubscriptionHandler {
 }
 
 impl SubscriptionHandler {
-    /// Returns whether the owner may read a topic by which an event matches the pattern. It has several with AMQP's `CC`.
     fn may_read(&self, delivery: &Delivery) -> bool {
         let http = &self.context.http;
         let pattern = &self.record.spec.config.topic;
-        delivery.envelope.keys.iter().filter(|topic| patterns_overlap(pattern, topic)).any(|topic| {
-            self.record.owner.is_authorized(http, &|login| login.may(Action::KeepWebhook(topic), &http.vhost))
-        })
+        self.record
+            .owner
+            .is_authorized(http, &|login| may_read(login, &http.vhost, pattern, &delivery.envelope))
     }
 
     fn log_attempt(&self, report: &Report<'_>) {
@@ -276,6 +290,11 @@ impl Handler for SubscriptionHandler {
         self.record.spec.retry.age_ms_max.is_some_and(|max| age_ms > max)
     }
 
+    fn give_up(&self, reason: DeathReason) -> Outcome {
+        self.context.codec.counters.webhook_rejected.add(1);
+        Outcome::GiveUp(reason)
+    }
+
     fn on_request(&self) {
         self.context.codec.counters.webhook_attempts.add(1);
     }
@@ -287,7 +306,7 @@ impl Handler for SubscriptionHandler {
         for outcome in report.outcomes {
             match outcome {
                 Outcome::Ack => counters.webhook_delivered.add(1),
-                Outcome::Reject => counters.webhook_rejected.add(1),
+                Outcome::GiveUp(_) => {}
                 _ => counters.webhook_retried.add(1),
             }
         }

@@ -6,7 +6,10 @@
 //!
 //! A subscription to a pattern has its group on a private *backlog* topic, which is bound to the pattern. The worker
 //! checks the owner's permission on the topic of each event.
+//!
+//! The broker keeps the events that a worker gives up on as `dead_letters`.
 
+mod dead_letters;
 mod delivery;
 mod handshake;
 mod history;

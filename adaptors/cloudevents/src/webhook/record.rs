@@ -2,11 +2,12 @@
 
 use framegate_adaptor_api::webhook::Secret;
 use framegate_adaptor_api::{Owner, store};
+use framegate_broker::internal::DeadLetterStore;
 use framegate_broker::{BACKLOG_TOPIC_PREFIX, BrokerError, GroupSpec, GroupStart, Name, Retry};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::spec::{Credential, Spec};
+use super::spec::{ClientErrors, Credential, Spec};
 use crate::event::format_time;
 use crate::limits::WEBHOOK_ROTATION;
 
@@ -21,7 +22,7 @@ pub(crate) enum Status {
     Active,
     /// Paused by the owner. Events accumulate.
     Paused,
-    /// Disabled by the server. Events accumulate.
+    /// Disabled by the server. Events become dead letters.
     Disabled {
         /// `gone` or `failing`.
         reason: String,
@@ -74,7 +75,13 @@ pub(crate) struct Record {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) previous: Option<PreviousSecret>,
     pub(crate) spec: Spec,
+    /// [`FORMAT`], or 0 if a release up to 0.1.4 wrote the record. Those releases ignore this field.
+    #[serde(default)]
+    pub(crate) format: u32,
 }
+
+/// From format 1 on, `retry.clientErrors` is `reject` only if the owner chose that.
+pub(crate) const FORMAT: u32 = 1;
 
 /// The queue in which version 0.1.0 stored subscriptions.
 pub(crate) const LEGACY_QUEUE: &str = "framegate.webhooks";
@@ -90,6 +97,14 @@ impl store::Record for Record {
 }
 
 impl Record {
+    /// Converts a stored record to the current format. Format 0 does not tell a choice from its default, `reject`.
+    pub(crate) fn upgraded(mut self) -> Self {
+        if self.format == 0 {
+            self.spec.retry.client_errors = ClientErrors::Retry;
+        }
+        Self { format: FORMAT, ..self }
+    }
+
     /// Returns the next version with a new status.
     pub(crate) fn with_status(&self, status: Status) -> Self {
         Self { status, version: self.version + 1, ..self.clone() }
@@ -128,6 +143,16 @@ impl Record {
         }
     }
 
+    pub(crate) fn group_name(&self) -> Result<Name, BrokerError> {
+        Name::declared(&format!("{GROUP_PREFIX}{}", self.id))
+    }
+
+    /// Returns the consumer group that tracks the deliveries of resent dead letters.
+    pub(crate) fn resent_group(&self) -> Result<GroupSpec, BrokerError> {
+        let group = self.group(GroupStart::Earliest)?;
+        Ok(GroupSpec { topic: DeadLetterStore::of(&group.name)?.resent, dead_letter_topic: None, ..group })
+    }
+
     /// Returns the consumer group that tracks deliveries.
     pub(crate) fn group(&self, start: GroupStart) -> Result<GroupSpec, BrokerError> {
         let dead_letter_topic = self.spec.dead_letter_topic.as_deref().map(Name::topic).transpose()?;
@@ -137,7 +162,7 @@ impl Record {
             // The group only counts attempts. The worker enforces the limit.
             retry: Retry { attempts_max: 0, base_ms: 1000, max_ms: 16_000, jitter_percent: 20 },
             dead_letter_topic,
-            ..GroupSpec::new(topic, Name::declared(&format!("{GROUP_PREFIX}{}", self.id))?)
+            ..GroupSpec::new(topic, self.group_name()?)
         })
     }
 
@@ -197,6 +222,7 @@ mod tests {
             allowed_rate: Some(30),
             previous: None,
             spec: Spec::read(spec, &WebhookSettings::default()).unwrap(),
+            format: FORMAT,
         }
     }
 
@@ -210,6 +236,17 @@ mod tests {
         assert_eq!(record.view(0, None)["secrets"], 1);
         assert_eq!(record.view(0, Secret::parse(OLD).ok().as_ref())["secret"], OLD);
         assert_eq!(record.rate(), Some(30));
+    }
+
+    #[test]
+    fn only_a_record_of_format_1_keeps_rejecting_client_errors() {
+        let text = include_str!("../../../../tests/compat/formats/webhook.json");
+        let mut stored: Value = serde_json::from_str(text).unwrap();
+        let load = |stored: &Value| serde_json::from_value::<Record>(stored.clone()).unwrap().upgraded();
+        assert_eq!(load(&stored).spec.retry.client_errors, ClientErrors::Reject);
+        assert_eq!(serde_json::to_value(load(&stored)).unwrap(), stored);
+        stored.as_object_mut().unwrap().shift_remove("format");
+        assert_eq!(load(&stored).spec.retry.client_errors, ClientErrors::Retry);
     }
 
     #[test]

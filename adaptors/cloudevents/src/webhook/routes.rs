@@ -9,20 +9,22 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::any;
 use framegate_adaptor_api::webhook::Secret;
 use framegate_adaptor_api::{Client, Owner, Warnings, now_ms};
-use framegate_broker::Name;
+use framegate_broker::{FeedEvent, Name};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use super::record::{Record, Status};
+use super::delivery::may_read;
+use super::record::{FORMAT, Record, Status};
 use super::service::{Change, Webhooks, not_found};
 use super::spec::Spec;
 use super::table::{Action, RESOURCES};
 use super::{handshake, merge};
 use crate::event::{Location, format_time};
+use crate::http::history::HistoryRequest;
 use crate::http::problem::Problem;
 use crate::http::query::Query;
 use crate::http::resource::Resource;
-use crate::http::response::json_response;
+use crate::http::response::{json_response, typed_response};
 use crate::http::{Context, access};
 use crate::limits::WEBHOOK_BYTES_MAX;
 use crate::source::group::{START_POSITIONS, parse_start};
@@ -87,7 +89,13 @@ impl Routes {
         // An owner who has lost a permission may only read and delete the subscription.
         if matches!(
             action,
-            Action::Deliveries | Action::Test | Action::Pause | Action::Enable | Action::Replay
+            Action::Deliveries
+                | Action::Test
+                | Action::Pause
+                | Action::Enable
+                | Action::Replay
+                | Action::ListDeadLetters
+                | Action::ResendDeadLetters
         ) && !client.principal.has_tag("administrator")
         {
             record()?.spec.check_permissions(&client.principal, &client.vhost)?;
@@ -107,6 +115,18 @@ impl Routes {
             Action::Pause => self.pause(&*record()?).await?,
             Action::Enable => self.enable(&client, &*record()?).await?,
             Action::Replay => return self.replay(&*record()?, &query).await,
+            Action::ListDeadLetters => return self.list_dead_letters(&client, &*record()?, &query).await,
+            Action::ResendDeadLetters => {
+                let resent = self.webhooks.resend(&*record()?).await?;
+                return Ok(json_response(StatusCode::ACCEPTED, &json!({"resent": resent})));
+            }
+            Action::DiscardDeadLetters => {
+                let record = record()?;
+                let removed = self.webhooks.dead_letters(&record)?.discard().await?;
+                let user = client.principal.name().as_str();
+                tracing::info!(user, webhook = record.id, removed, "dead letters discarded");
+                json!({"removed": removed})
+            }
             Action::Consent => return Err(not_found()),
         };
         Ok(json_response(StatusCode::OK, &body))
@@ -194,6 +214,7 @@ impl Routes {
             allowed_rate,
             previous: None,
             spec,
+            format: FORMAT,
         };
         let mut view = self.view(&record, generated.as_ref());
         warnings.log(self.context.http.state());
@@ -296,8 +317,29 @@ impl Routes {
     async fn replay(&self, record: &Record, query: &Query) -> Result<Response, Problem> {
         let from =
             query.get("from").and_then(parse_start).ok_or_else(|| query.invalid("from", START_POSITIONS))?;
-        self.webhooks.seek(record, from).await?;
+        self.webhooks.replay(record, from).await?;
         Ok(StatusCode::ACCEPTED.into_response())
+    }
+
+    async fn list_dead_letters(
+        &self,
+        client: &Client,
+        record: &Record,
+        query: &Query,
+    ) -> Result<Response, Problem> {
+        let page = HistoryRequest::read(&record.topic()?, query)?.query;
+        let codec = self.context.codec.with_accept(record.spec.accept()?);
+        // The owner of a pattern may have lost access to some of its topics.
+        let is_visible = |event: &FeedEvent| {
+            !record.spec.config.is_pattern()
+                || client.principal.has_tag("administrator")
+                || may_read(&client.principal, &client.vhost, &record.spec.config.topic, &event.envelope)
+        };
+        let dead_letters = self.webhooks.dead_letters(record)?;
+        let page = dead_letters.read(page.from, page.max, &codec, is_visible).await?;
+        let body =
+            serde_json::to_vec(&page).map_err(|error| Problem::new(500, "internal", error.to_string()))?;
+        Ok(typed_response("application/json", body))
     }
 
     /// Stores a new version and returns its API representation.

@@ -5,7 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use framegate_adaptor_api::store::RecordStore;
 use framegate_adaptor_api::webhook::WebhookStatus;
-use framegate_adaptor_api::{Cleanup, HttpContext, OwnedObjects, OwnedServices, StatusLists, now_ms, task};
+use framegate_adaptor_api::{Cleanup, Client, OwnedObjects, OwnedServices, StatusLists, now_ms, task};
+use framegate_broker::internal::DeadLetterStore;
 use framegate_broker::lock::LockExt as _;
 use framegate_broker::{
     AMQ_TOPIC, Arguments, BindTarget, BindingSpec, BrokerError, Define, GroupStart, Name, Principal, Request,
@@ -13,15 +14,16 @@ use framegate_broker::{
 use futures_util::future::BoxFuture;
 use serde_json::{Value, json};
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
+use super::dead_letters::{Counts, DeadLetters, count_all};
 use super::delivery::Dispatcher;
 use super::history::History;
-use super::record::{Record, Status};
+use super::record::{Record, Status, is_webhook_group};
 use crate::adaptor::NAME;
 use crate::http::Context;
 use crate::http::problem::Problem;
-use crate::limits::WEBHOOK_STORE_TIMEOUT;
+use crate::limits::{WEBHOOK_LOAD_RETRY_DELAY, WEBHOOK_STORE_TIMEOUT};
 
 pub(super) enum Change {
     /// Counts against the limit of the login.
@@ -34,6 +36,8 @@ pub(super) enum Change {
 struct Entry {
     record: Arc<Record>,
     history: Arc<History>,
+    /// Whether a dead letter has been resent. The topic for those exists only from then on.
+    has_resent: bool,
     /// Dropping this stops the worker once its requests in flight have completed.
     _worker: Option<watch::Sender<bool>>,
 }
@@ -63,23 +67,35 @@ impl Webhooks {
         let weak = Arc::downgrade(&service);
         let http = &service.context.http;
         http.state().get::<StatusLists>().provide(&http.vhost, StatusLists::WEBHOOKS, NAME, move || {
-            let describe =
-                |service: Arc<Self>| service.list().iter().map(|record| service.status(record)).collect();
-            std::future::ready(weak.upgrade().map(describe).unwrap_or_default())
+            let service = weak.upgrade();
+            async move {
+                let Some(service) = service.filter(|service| !service.entries().is_empty()) else {
+                    return Vec::new();
+                };
+                let stores = count_all(&service.client()).await.ok();
+                service.list().iter().map(|record| service.status(record, stores.as_ref())).collect()
+            }
         });
         OwnedServices::register(http, &service);
         service
     }
 
     /// Returns a subscription's row for the admin API.
-    fn status(&self, record: &Record) -> Value {
+    fn status(&self, record: &Record, stores: Option<&HashMap<Name, Counts>>) -> Value {
         let is_suspended = record.status == Status::Active && !self.is_authorized(record);
         let state = if is_suspended { "suspended" } else { record.status.name() };
         let mut status = WebhookStatus::new(NAME, &record.id, &record.spec.sink, state);
         status.owner = Some(record.owner.name().to_owned());
         status.account = record.owner.account();
         status.source = Some(record.spec.config.topic.clone());
-        status.group = record.group(GroupStart::Earliest).ok().map(|group| group.name.to_string());
+        let group = record.group_name().ok();
+        status.group = group.as_ref().map(Name::to_string);
+        if let Some((stores, group)) = stores.zip(group) {
+            let counts = stores.get(&group).copied().unwrap_or_default();
+            status.pending = counts.resent;
+            status.dead_letters = Some(counts.dead);
+            status.dead_letters_evicted = Some(counts.evicted);
+        }
         let history = self.history(&record.id);
         status.delivered = Some(history.delivered());
         status.error = history.last_error();
@@ -89,11 +105,34 @@ impl Webhooks {
     async fn load(self: Arc<Self>) {
         let Ok(records) = self.store.load().await else { return };
         let _guard = self.write_lock.lock().await;
+        let mut stores = loop {
+            match count_all(&self.client()).await {
+                Ok(stores) => break stores,
+                Err(BrokerError::Stopping | BrokerError::StorageFailed) => return,
+                // The vhost may not exist.
+                Err(BrokerError::NotFound { .. } | BrokerError::Forbidden { .. }) => break HashMap::new(),
+                Err(error) => {
+                    tracing::warn!(%error, "failed to count the dead letters of webhooks; retrying");
+                }
+            }
+            sleep(WEBHOOK_LOAD_RETRY_DELAY).await;
+        };
         for record in records {
+            let counts = record.group_name().ok().and_then(|group| stores.remove(&group));
             if record.status != Status::Deleting {
-                self.install(record);
+                self.install(
+                    Arc::new(record.upgraded()),
+                    counts.is_some_and(|counts| counts.resent.is_some()),
+                );
             } else if let Err(problem) = self.finish_delete(&record).await {
                 tracing::warn!(webhook = record.id, error = problem.detail, "failed to delete webhook");
+            }
+        }
+        // A node of 0.1.4 deletes a subscription without its dead letters.
+        stores.retain(|group, _| is_webhook_group(group));
+        for group in stores.keys() {
+            if let Err(error) = self.delete_dead_letters(group).await {
+                tracing::warn!(%group, %error, "failed to delete the dead letters of a deleted webhook");
             }
         }
         self.is_loaded.send_replace(true);
@@ -152,10 +191,40 @@ impl Webhooks {
         timeout(WEBHOOK_STORE_TIMEOUT, commit).await.map_err(|_| unavailable())?
     }
 
-    /// Restarts delivery from a position in the topic.
-    pub(super) async fn seek(&self, record: &Record, to: GroupStart) -> Result<(), Problem> {
-        let group = record.group(to)?;
-        Ok(self.define(Define::SeekGroup { topic: group.topic, group: group.name, to }).await?)
+    /// Sends the events from a position in the topic on again. Earlier events that are still owed stay so.
+    pub(super) async fn replay(&self, record: &Record, from: GroupStart) -> Result<(), Problem> {
+        let group = record.group(from)?;
+        Ok(self.define(Define::ReplayGroup { topic: group.topic, group: group.name, from }).await?)
+    }
+
+    pub(super) fn dead_letters(&self, record: &Record) -> Result<DeadLetters, BrokerError> {
+        DeadLetters::new(self.client(), record)
+    }
+
+    /// Makes a subscription's dead letters pending again, and returns their number.
+    pub(super) async fn resend(self: &Arc<Self>, record: &Record) -> Result<u64, Problem> {
+        if let Status::Disabled { .. } = record.status {
+            let detail = "the subscription is disabled; enable it before you resend its dead letters";
+            return Err(Problem::new(409, "disabled", detail));
+        }
+        let dead_letters = self.dead_letters(record)?;
+        // Counting first leaves out the events that fail again meanwhile.
+        let total = dead_letters.count().await?;
+        if total == 0 {
+            return Ok(0);
+        }
+        self.define(Define::Group(record.resent_group()?)).await?;
+        self.consume_resent(&record.id);
+        // In its own task, the move is completed even if the client disconnects.
+        let resend = task::run(async move { dead_letters.resend(total).await });
+        Ok(resend.await.map_err(|_| unavailable())??)
+    }
+
+    /// Replaces a subscription's worker, unless it consumes the resent events already.
+    fn consume_resent(self: &Arc<Self>, id: &str) {
+        if let Some(entry) = self.entries().get_mut(id).filter(|entry| !entry.has_resent) {
+            *entry = self.new_entry(Arc::clone(&entry.record), Arc::clone(&entry.history), true);
+        }
     }
 
     async fn create(self: &Arc<Self>, record: Record, login: &Principal) -> Result<(), Problem> {
@@ -170,7 +239,7 @@ impl Webhooks {
             let _ = self.finish_delete(&record).await;
             return Err(problem);
         }
-        self.install(record);
+        self.install(Arc::new(record), false);
         Ok(())
     }
 
@@ -202,7 +271,7 @@ impl Webhooks {
             });
         }
         self.store.put(&record).await?;
-        self.install(record);
+        self.install(Arc::new(record), false);
         Ok(())
     }
 
@@ -217,6 +286,7 @@ impl Webhooks {
 
     async fn finish_delete(&self, record: &Record) -> Result<(), Problem> {
         self.delete_group(record).await?;
+        self.delete_dead_letters(&record.group_name()?).await?;
         Ok(self.store.delete(record).await?)
     }
 
@@ -227,6 +297,17 @@ impl Webhooks {
         } else {
             Define::DeleteGroup { topic: group.topic, group: group.name }
         };
+        self.delete_if_present(deletion).await
+    }
+
+    async fn delete_dead_letters(&self, group: &Name) -> Result<(), BrokerError> {
+        let store = DeadLetterStore::of(group)?;
+        // In this order, a worker that is still stopping cannot create the dead topic again.
+        self.delete_if_present(Define::DeleteTopic(store.resent)).await?;
+        self.delete_if_present(Define::DeleteTopic(store.dead)).await
+    }
+
+    async fn delete_if_present(&self, deletion: Define) -> Result<(), BrokerError> {
         match self.define(deletion).await {
             Err(BrokerError::NotFound { .. }) => Ok(()),
             result => result,
@@ -244,19 +325,26 @@ impl Webhooks {
     }
 
     /// Makes a stored version current and replaces the subscription's worker.
-    fn install(self: &Arc<Self>, record: Record) {
-        let history = self.history(&record.id);
-        let record = Arc::new(record);
-        let worker = self.start_worker(&record, &history);
-        self.entries().insert(record.id.clone(), Entry { record, history, _worker: worker });
+    fn install(self: &Arc<Self>, record: Arc<Record>, has_resent: bool) {
+        let mut entries = self.entries();
+        let old = entries.get(&record.id);
+        let history = old.map(|entry| Arc::clone(&entry.history)).unwrap_or_default();
+        let has_resent = has_resent || old.is_some_and(|entry| entry.has_resent);
+        entries.insert(record.id.clone(), self.new_entry(record, history, has_resent));
+    }
+
+    fn new_entry(self: &Arc<Self>, record: Arc<Record>, history: Arc<History>, has_resent: bool) -> Entry {
+        let worker = self.start_worker(&record, &history, has_resent);
+        Entry { record, history, has_resent, _worker: worker }
     }
 
     fn start_worker(
         self: &Arc<Self>,
         record: &Arc<Record>,
         history: &Arc<History>,
+        has_resent: bool,
     ) -> Option<watch::Sender<bool>> {
-        if record.status != Status::Active {
+        if !matches!(record.status, Status::Active | Status::Disabled { .. }) {
             return None;
         }
         let service = Arc::downgrade(self);
@@ -265,7 +353,7 @@ impl Webhooks {
                 task::spawn(service.disable(record, reason));
             }
         });
-        match self.dispatcher.spawn_worker(Arc::clone(record), Arc::clone(history), disable) {
+        match self.dispatcher.spawn_worker(Arc::clone(record), Arc::clone(history), has_resent, disable) {
             Ok(cancel) => Some(cancel),
             Err(problem) => {
                 tracing::warn!(
@@ -278,13 +366,17 @@ impl Webhooks {
         }
     }
 
-    /// Creates, changes or deletes a group with the server's permissions, because a subscription's owner
-    /// needs only read permission on the topic.
     async fn define(&self, define: Define) -> Result<(), BrokerError> {
-        let HttpContext { broker, vhost, .. } = &self.context.http;
+        self.client().call(Request::Define(define)).await.map(drop)
+    }
+
+    /// Returns a client with the server's permissions, because a subscription's owner needs only read permission on
+    /// the topic.
+    fn client(&self) -> Client {
+        let http = &self.context.http;
         // With a protocol, the call counts as a client's, which must leave the store's reserve.
         let principal = Principal::internal(Name::from_static("framegate.webhooks")).with_protocol("webhook");
-        broker.call(&principal, vhost, Request::Define(define)).await.map(drop)
+        Client { broker: http.broker.clone(), principal, vhost: http.vhost.clone() }
     }
 
     fn entries(&self) -> MutexGuard<'_, HashMap<String, Entry>> {

@@ -159,8 +159,8 @@ pub(crate) struct Retry {
 #[serde(rename_all = "lowercase")]
 pub(crate) enum ClientErrors {
     /// Dead-letters the event immediately.
-    #[default]
     Reject,
+    #[default]
     Retry,
 }
 
@@ -170,7 +170,7 @@ impl Default for Retry {
             attempts_max: SCHEDULE_MS.len() as u32 + 1,
             schedule_ms: SCHEDULE_MS.to_vec(),
             age_ms_max: None,
-            client_errors: ClientErrors::Reject,
+            client_errors: ClientErrors::default(),
         }
     }
 }

@@ -16,8 +16,11 @@ pub(crate) enum Action {
     Test,
     Pause,
     Enable,
-    /// Restarts delivery from a position in the topic.
+    /// Sends the topic's events from a position on again.
     Replay,
+    ListDeadLetters,
+    ResendDeadLetters,
+    DiscardDeadLetters,
     /// Completes a deferred handshake.
     Consent,
 }
@@ -38,6 +41,14 @@ pub(crate) const RESOURCES: &[Resource<Action>] = &[
     Resource { path: "/v1/subscriptions/{id}/pause", actions: &[("POST", Action::Pause)] },
     Resource { path: "/v1/subscriptions/{id}/enable", actions: &[("POST", Action::Enable)] },
     Resource { path: "/v1/subscriptions/{id}/replay", actions: &[("POST", Action::Replay)] },
+    Resource {
+        path: "/v1/subscriptions/{id}/dead-letters",
+        actions: &[("GET", Action::ListDeadLetters), ("DELETE", Action::DiscardDeadLetters)],
+    },
+    Resource {
+        path: "/v1/subscriptions/{id}/dead-letters/resend",
+        actions: &[("POST", Action::ResendDeadLetters)],
+    },
     Resource {
         path: "/v1/subscriptions/{id}/consent/{token}",
         actions: &[("GET", Action::Consent), ("POST", Action::Consent)],

@@ -237,9 +237,9 @@ fn check(principal: &Principal, vhost: &Name, request: &Request) -> Result<(), B
                     None => Ok(()),
                 }
             }
-            Define::DeleteGroup { topic, .. } | Define::SeekGroup { topic, .. } => {
-                require(Access::Configure, Kind::Topic, topic)
-            }
+            Define::DeleteGroup { topic, .. }
+            | Define::SeekGroup { topic, .. }
+            | Define::ReplayGroup { topic, .. } => require(Access::Configure, Kind::Topic, topic),
             Define::ExchangePassive(name) => require_visible(Kind::Exchange, name),
             Define::QueuePassive(name) => principal.authorize(Action::ProbeQueue(name), vhost),
         },

@@ -291,7 +291,8 @@ fn decode_death(f: &mut Fields<'_>) -> Result<Death, DecodeError> {
 
 pub(crate) fn reason_code(reason: DeathReason) -> u8 {
     match reason {
-        DeathReason::Rejected => 1,
+        // 0.1.4 refuses an unknown code.
+        DeathReason::Rejected | DeathReason::Disabled => 1,
         DeathReason::Expired => 2,
         DeathReason::MaxLen => 3,
         DeathReason::DeliveryLimit => 4,

@@ -177,6 +177,8 @@ pub enum DeathReason {
     DeliveryLimit,
     /// No consumer's protocol could carry the message.
     Undeliverable,
+    /// The server has disabled the consumer. A stored [`Death`] has `Rejected` instead.
+    Disabled,
 }
 
 impl DeathReason {
@@ -189,6 +191,7 @@ impl DeathReason {
             Self::MaxLen => "maxlen",
             Self::DeliveryLimit => "delivery_limit",
             Self::Undeliverable => "undeliverable",
+            Self::Disabled => "disabled",
         }
     }
 }

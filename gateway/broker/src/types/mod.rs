@@ -6,6 +6,7 @@ pub(crate) mod blocking;
 pub(crate) mod callback;
 pub(crate) mod churn;
 pub(crate) mod cursor;
+pub(crate) mod dead_letter_store;
 pub(crate) mod definition;
 pub(crate) mod error;
 pub(crate) mod event;

@@ -111,6 +111,8 @@ reasons! {
         "Make the route's target available, or correct its URL and login. The messages wait in its source.";
     WebhookFailed = "webhook_failed", Stuck,
         "Make the receiver answer with a status from 200 to 299. `framegate webhooks enable` resumes a disabled webhook.";
+    WebhookDeadLetters = "webhook_dead_letters", Stuck,
+        "Repair the receiver, and run `framegate webhooks resend`. `framegate webhooks discard` removes the dead letters.";
     StuckConsumer = "stuck_consumer", Stuck,
         "Make the consumer acknowledge its messages, or close its connection to requeue them.";
     BeyondRetention = "beyond_retention", Stuck,

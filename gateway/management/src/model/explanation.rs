@@ -96,7 +96,9 @@ impl ExplanationStep {
     fn for_webhook(mut self, webhook: &WebhookStatus) -> Self {
         if self.outcome == "receives" && webhook.state != "active" {
             "stops".clone_into(&mut self.outcome);
-            self.detail = format!("is {}, so the event waits", webhook.state);
+            let is_kept = webhook.state == "disabled" && webhook.dead_letters.is_some();
+            let fate = if is_kept { "becomes a dead letter" } else { "waits" };
+            self.detail = format!("is {}, so the event {fate}", webhook.state);
         }
         if let Some(error) = &webhook.error {
             self.detail += &format!("; its last request failed: {error}");

@@ -105,6 +105,9 @@ fn describe(define: &Define) -> Option<(&'static str, String)> {
         Define::Group(spec) => ("declare group", format!("{} of {}", spec.name, spec.topic)),
         Define::DeleteGroup { topic, group } => ("delete group", format!("{group} of {topic}")),
         Define::SeekGroup { topic, group, to } => ("seek group", format!("{group} of {topic} to {to:?}")),
+        Define::ReplayGroup { topic, group, from } => {
+            ("replay group", format!("{group} of {topic} from {from:?}"))
+        }
     })
 }
 

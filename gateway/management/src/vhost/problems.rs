@@ -18,6 +18,8 @@ const STUCK_MS: u64 = 5 * 60 * 1000;
 /// The maximum number of stuck consumers, of failing webhooks, and of groups beyond the retention, that are listed.
 const STUCK_LISTED_MAX: usize = 32;
 const WEBHOOK_REJECTED_REMEDY: &str = "Find out why the receiver refuses events. A webhook with a dead-letter topic keeps those that it gives up on.";
+const WEBHOOK_RETENTION_REMEDY: &str =
+    "Repair the receiver and resend its dead letters sooner, or raise a retention that was set on the topic.";
 
 impl VhostAdmin {
     /// Returns what would happen if `user` published a message, and changes nothing.
@@ -54,9 +56,13 @@ impl VhostAdmin {
                 problem.destination.clone_from(&webhook.id);
                 if problem.reason == Reason::Rejected.as_str() {
                     WEBHOOK_REJECTED_REMEDY.clone_into(&mut problem.remedy);
+                } else if problem.reason == Reason::Retention.as_str() {
+                    WEBHOOK_RETENTION_REMEDY.clone_into(&mut problem.remedy);
                 }
             }
         }
+        let keeping = webhooks.iter().filter_map(|webhook| dead_letters(vhost, webhook, now_ms));
+        problems.extend(keeping.take(STUCK_LISTED_MAX));
         let failing = webhooks.into_iter().filter_map(|webhook| failing_webhook(vhost, webhook, now_ms));
         problems.extend(failing.take(STUCK_LISTED_MAX));
 
@@ -107,6 +113,13 @@ fn beyond_retention(group: &GroupStats, now_ms: u64) -> RecentProblem {
         count: group.lag,
         ..RecentProblem::current(&group.vhost, Reason::BeyondRetention, Place::Group, &group.name, now_ms)
     }
+}
+
+fn dead_letters(vhost: &str, webhook: &WebhookStatus, now_ms: u64) -> Option<RecentProblem> {
+    let count = webhook.dead_letters.filter(|count| *count > 0)?;
+    let problem =
+        RecentProblem::current(vhost, Reason::WebhookDeadLetters, Place::Webhook, &webhook.id, now_ms);
+    Some(RecentProblem { key: webhook.source.clone(), user: webhook.owner.clone(), count, ..problem })
 }
 
 fn stuck_consumer(consumer: Consumer, now_ms: u64) -> Option<RecentProblem> {

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::admin::{Admin, without_nulls};
 use super::api::{segment, with_query};
 use super::output::Format::{Left, Right};
-use super::output::{Columns, details, escape, field};
+use super::output::{Columns, counted, details, escape, field, table};
 use super::reply::{decode, rows};
 use super::{Api, VhostTarget};
 use crate::exit::{Exit, FatalError};
@@ -20,10 +20,23 @@ const WEBHOOKS: &Columns<Webhook> = &[
     ("pending", |webhook| json!(webhook.pending), Right),
     ("delivered", |webhook| json!(webhook.delivered), Right),
     ("failed", |webhook| json!(webhook.failed), Right),
+    ("dead letters", |webhook| json!(webhook.dead_letters), Right),
     ("error", |webhook| json!(webhook.error), Left),
 ];
-const DETAILS: &Columns<Webhook> =
-    &[("protocol", |webhook| json!(webhook.protocol), Left), ("owner", |webhook| json!(webhook.owner), Left)];
+const DETAILS: &Columns<Webhook> = &[
+    ("protocol", |webhook| json!(webhook.protocol), Left),
+    ("owner", |webhook| json!(webhook.owner), Left),
+    ("evicted", |webhook| json!(webhook.dead_letters_evicted), Right),
+];
+const DEAD_LETTERS: &Columns<DeadLetter> = &[
+    ("offset", |letter| json!(letter.offset), Right),
+    ("time", |letter| json!(letter.time), Left),
+    ("reason", |letter| json!(letter.reason), Left),
+    ("attempts", |letter| json!(letter.attempts), Right),
+    ("topic", |letter| json!(letter.event.framegatetopic), Left),
+    ("type", |letter| json!(letter.event.r#type), Left),
+    ("id", |letter| json!(letter.event.id), Left),
+];
 
 #[derive(Debug, Args)]
 pub(crate) struct WebhooksArgs {
@@ -46,7 +59,7 @@ enum Action {
         /// URL of the receiver.
         #[arg(value_name = "URL")]
         sink: String,
-        /// Topic for the events that cannot be delivered.
+        /// Publish the events that cannot be delivered to this topic, instead of keeping them with the webhook.
         #[arg(long, value_name = "TOPIC")]
         dead_letter_topic: Option<String>,
         /// Do not ask the receiver for its consent with OPTIONS; the server must allow that.
@@ -57,7 +70,19 @@ enum Action {
     Test(Id),
     /// Resume a webhook that is paused or disabled.
     Enable(Id),
-    /// Delete a webhook with its backlog.
+    /// List the events that a webhook has given up on, oldest first.
+    DeadLetters {
+        /// Id of the webhook.
+        id: String,
+        /// Where to start: `earliest`, `latest`, `offset:N` or an RFC 3339 time.
+        #[arg(long, value_name = "POSITION")]
+        from: Option<String>,
+    },
+    /// Send all dead letters of a webhook to its receiver again.
+    Resend(Id),
+    /// Remove all dead letters of a webhook.
+    Discard(Id),
+    /// Delete a webhook with its backlog and dead letters.
     Delete(Id),
 }
 
@@ -78,7 +103,45 @@ struct Webhook {
     pending: Option<u64>,
     delivered: Option<u64>,
     failed: Option<u64>,
+    dead_letters: Option<u64>,
+    dead_letters_evicted: Option<u64>,
     error: Option<String>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct DeadLetterPage {
+    count: u64,
+    evicted: u64,
+    dead_letters: Vec<DeadLetter>,
+    next: Option<u64>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct DeadLetter {
+    offset: u64,
+    time: String,
+    reason: String,
+    attempts: u64,
+    #[serde(default)]
+    event: Event,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Event {
+    id: Option<String>,
+    r#type: Option<String>,
+    framegatetopic: Option<String>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Resent {
+    resent: u64,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Removed {
+    removed: u64,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -124,11 +187,39 @@ pub(super) fn webhooks(args: &WebhooksArgs) -> Result<Exit, FatalError> {
             api.read_body(api.post(&format!("/v1/subscriptions/{}/enable", segment(id))).send_empty())?;
             admin.report(&json!({ "id": id }), format!("enabled webhook {id:?}"))
         }
+        Some(Action::DeadLetters { id, from }) => {
+            let path = with_query(&dead_letters_path(id), &[("from", from.as_deref())]);
+            admin.show(&api.read_reply(api.get(&path).call())?, format_dead_letters)
+        }
+        Some(Action::Resend(Id { id })) => {
+            let reply =
+                api.read_reply(api.post(&format!("{}/resend", dead_letters_path(id))).send_empty())?;
+            admin.show(&reply, |reply: &Resent| {
+                vec![format!("resending {}", counted(reply.resent, "dead letter"))]
+            })
+        }
+        Some(Action::Discard(Id { id })) => {
+            let reply = api.read_reply(api.delete(&dead_letters_path(id)).call())?;
+            admin.show(&reply, |reply: &Removed| {
+                vec![format!("removed {}", counted(reply.removed, "dead letter"))]
+            })
+        }
         Some(Action::Delete(Id { id })) => {
             api.read_body(api.delete(&format!("/v1/subscriptions/{}", segment(id))).call())?;
             admin.report(&json!({ "id": id }), format!("deleted webhook {id:?}"))
         }
     }
+}
+
+fn dead_letters_path(id: &str) -> String {
+    format!("/v1/subscriptions/{}/dead-letters", segment(id))
+}
+
+fn format_dead_letters(page: &DeadLetterPage) -> Vec<String> {
+    let mut lines = table(&page.dead_letters, DEAD_LETTERS);
+    lines.push(format!("{}, {} evicted", counted(page.count, "dead letter"), page.evicted));
+    lines.extend(page.next.map(|next| format!("for the next page, add --from offset:{next}")));
+    lines
 }
 
 /// Fails unless the receiver accepts the event.

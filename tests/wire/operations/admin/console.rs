@@ -204,7 +204,8 @@ fn webhooks_of_all_protocols_report_their_failures_until_they_recover() {
     let (gateway, admin, _) = start_secured();
     let receiver = Receiver::with(|_| Reaction::status(415));
     let url = receiver.url();
-    let subscription = json!({"config": {"topic": "a"}, "sink": url, "types": ["framegate.plain"]});
+    let subscription = json!({"config": {"topic": "a"}, "sink": url, "types": ["framegate.plain"],
+        "retry": {"maxAttempts": 1}});
     gateway.http().token(TOKEN).post("/v1/subscriptions", subscription);
     gateway
         .http_on("bunqueue-http")

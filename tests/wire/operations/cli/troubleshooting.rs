@@ -2,7 +2,7 @@
 
 use harness::peers::mqtt::{self, CORRELATION_DATA, RESPONSE_TOPIC};
 use harness::receiver::{Reaction, Receiver};
-use harness::{Gateway, Options};
+use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
 use super::{Cli, column};
@@ -101,7 +101,7 @@ fn sub_stops_at_the_end_of_the_history_and_starts_some_time_ago() {
 }
 
 #[test]
-fn a_webhook_is_added_tested_enabled_and_deleted() {
+fn a_webhook_is_added_tested_enabled_resent_and_deleted() {
     let config = "[protocols.cloudevents.webhooks]\nplain_http = true\nallow_addresses = ['127.0.0.1']\n";
     let gateway = Gateway::start_with(Options::default().config(config));
     let cli = Cli::new(&gateway);
@@ -115,6 +115,18 @@ fn a_webhook_is_added_tested_enabled_and_deleted() {
     assert_eq!(cli.json("explain news")["outcome"], "stored");
     cli.ok(&format!("webhooks enable {id}"));
     assert_eq!(cli.json("explain news")["outcome"], "delivered");
+
+    let retry = json!({"retry": {"maxAttempts": 1}});
+    gateway.http().ok(&format!("PATCH /v1/subscriptions/{id}"), &retry);
+    receiver.react(|_| Reaction::status(401));
+    gateway.http().publish_json("news", &json!(1));
+    for (command, output) in [("resend", "resending 1 dead letter"), ("discard", "removed 1 dead letter")] {
+        wait_until("a dead letter", || {
+            cli.ok(&format!("webhooks dead-letters {id}")).contains("delivery_limit").then_some(())
+        });
+        cli.prints(&format!("webhooks {command} {id}"), output);
+    }
+    cli.prints(&format!("webhooks dead-letters {id} --from latest"), "0 dead letters, 0 evicted");
     cli.ok(&format!("webhooks delete {id}"));
     assert_eq!(cli.json("webhooks")["total"], 0);
 }

@@ -1241,4 +1241,6 @@ export type Webhook = {
   pending: number | null;
   delivered: number | null;
   failed: number | null;
+  dead_letters: number | null;
+  dead_letters_evicted: number | null;
 };

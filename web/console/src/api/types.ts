@@ -41,3 +41,15 @@ export interface WebhookAttempt {
   status?: number;
   error?: string;
 }
+
+export interface WebhookDeadLetter {
+  offset: number;
+  time: string;
+  reason: string;
+  attempts: number;
+  event?: { id: string; type: string; framegatetopic?: string };
+}
+
+export interface WebhookDeadLetters {
+  deadLetters: WebhookDeadLetter[];
+}

@@ -3,7 +3,7 @@ import type { JSX } from "preact";
 import { path, request } from "../api/client";
 import { POLL_MS, usePolling, useRow } from "../api/resource";
 import { useIdentity, vhost } from "../api/session";
-import type { Webhook, WebhookAttempt } from "../api/types";
+import type { Webhook, WebhookAttempt, WebhookDeadLetter, WebhookDeadLetters } from "../api/types";
 import { type Action, Actions } from "../components/action";
 import { HelpLink } from "../components/help";
 import { Card, DetailPage, Facts, Page, Stats, Status } from "../components/layout";
@@ -30,6 +30,7 @@ const COLUMNS: Column<Webhook>[] = [
   numeric("Pending", "pending", { secondary: true }),
   numeric("Delivered", "delivered", { secondary: true }),
   numeric("Failed", "failed", { secondary: true }),
+  numeric("Dead letters", "dead_letters", { secondary: true }),
 ];
 
 export function WebhooksPage(): JSX.Element {
@@ -47,7 +48,31 @@ export function WebhooksPage(): JSX.Element {
   );
 }
 
-function actions({ id, url, state }: Webhook): Action[] {
+function deadLetterActions({ id, url }: Webhook): Action[] {
+  const resending: Action = {
+    label: "Resend dead letters",
+    title: "Resend all dead letters?",
+    description: `Only ${url} will receive them again.`,
+    async run() {
+      const { resent } = await request<{ resent: number }>("POST", path`v1/subscriptions/${id}/dead-letters/resend`);
+      return `Dead letters that are pending again: ${count(resent)}.`;
+    },
+  };
+  const discarding: Action = {
+    label: "Discard dead letters",
+    tone: "danger",
+    title: "Discard all dead letters?",
+    description: "They cannot be resent afterwards.",
+    async run() {
+      await request("DELETE", path`v1/subscriptions/${id}/dead-letters`);
+      return "Discarded the dead letters.";
+    },
+  };
+  return [resending, discarding];
+}
+
+function actions(webhook: Webhook): Action[] {
+  const { id, url, state } = webhook;
   const isActive = state === "active";
   const toggling: Action = {
     label: isActive ? "Pause" : "Resume",
@@ -60,14 +85,14 @@ function actions({ id, url, state }: Webhook): Action[] {
     label: "Delete",
     tone: "danger",
     title: "Delete this webhook?",
-    description: `${url} will receive no more events, not even the pending ones.`,
+    description: `${url} will receive no more events, not even the pending ones. Its dead letters are removed.`,
     async run() {
       await request("DELETE", path`v1/subscriptions/${id}`);
       navigate(href(["webhooks"]));
       return "Deleted the webhook.";
     },
   };
-  return [toggling, deleting];
+  return [toggling, ...(webhook.dead_letters ? deadLetterActions(webhook) : []), deleting];
 }
 
 const ATTEMPT_COLUMNS: Column<WebhookAttempt>[] = [
@@ -104,6 +129,37 @@ function Attempts({ id }: { id: string }): JSX.Element {
   );
 }
 
+const DEAD_LETTER_COLUMNS: Column<WebhookDeadLetter>[] = [
+  { title: "Time", cell: (letter) => time(letter.time) },
+  { title: "Event", kind: "text", cell: ({ event }) => event?.id },
+  { title: "Type", kind: "text", secondary: true, cell: ({ event }) => event?.type },
+  { title: "Topic", kind: "text", secondary: true, cell: ({ event }) => event?.framegatetopic },
+  { title: "Reason", cell: ({ reason }) => reason },
+  numeric("Attempts", "attempts", { secondary: true }),
+];
+
+function DeadLetters({ id }: { id: string }): JSX.Element {
+  const target = path`v1/subscriptions/${id}/dead-letters`;
+  const params = { from: "latest", limit: 20 };
+  const resource = usePolling<WebhookDeadLetters>(target, params, POLL_MS, (signal) =>
+    request("GET", target, { params, signal }),
+  );
+  return (
+    <Card title="Latest dead letters">
+      <Loaded resource={resource}>
+        {({ deadLetters }) => (
+          <Table
+            label="Dead letters"
+            columns={DEAD_LETTER_COLUMNS}
+            rows={[...deadLetters].reverse()}
+            rowKey={({ offset }) => String(offset)}
+          />
+        )}
+      </Loaded>
+    </Card>
+  );
+}
+
 export function WebhookPage({ id }: { id: string }): JSX.Element {
   const resource = useRow<Webhook>("webhooks", "id", id);
   const identity = useIdentity();
@@ -133,6 +189,8 @@ export function WebhookPage({ id }: { id: string }): JSX.Element {
               ["Pending", count(webhook.pending)],
               ["Delivered", count(webhook.delivered)],
               ["Failed", count(webhook.failed)],
+              ["Dead letters", count(webhook.dead_letters)],
+              ["Evicted dead letters", count(webhook.dead_letters_evicted)],
             ]}
           />
           <Card title="Settings">
@@ -145,6 +203,7 @@ export function WebhookPage({ id }: { id: string }): JSX.Element {
               ]}
             />
           </Card>
+          {isManaged && Boolean(webhook.dead_letters) && <DeadLetters id={id} />}
           {isManaged && <Attempts id={id} />}
         </>
       )}

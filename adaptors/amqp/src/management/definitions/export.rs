@@ -11,7 +11,7 @@
 use std::collections::HashSet;
 
 use framegate_broker::schema::Schema;
-use framegate_broker::{Name, QueueType, TopicSpec};
+use framegate_broker::{BACKLOG_TOPIC_PREFIX, Name, QueueType, TopicSpec};
 use framegate_management::{Caller, Error, Management, Role, ShardCall, ShardService};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -138,7 +138,7 @@ struct VhostExport {
 
 impl VhostExport {
     /// Omits what an import could not declare: exclusive and server-named queues, built-in exchanges, and
-    /// their bindings. Topics that a publish created are omitted too.
+    /// their bindings. Topics that a publish created are omitted too, as are those of webhooks.
     async fn read(shard: &Management, vhost: &Name) -> Result<Self, Error> {
         let objects = Objects::read(shard, vhost).await?;
         let policies = VhostPolicies::read(shard, vhost)?;
@@ -155,6 +155,7 @@ impl VhostExport {
         let store = shard.broker().policies(vhost);
         for topic in &objects.topics {
             if let Some(spec) = store.declared_retention(&topic.name)
+                && !topic.name.starts_with(BACKLOG_TOPIC_PREFIX)
                 && names.insert(topic.name.as_str())
             {
                 let age = spec.age_ms_max.or(Some(topic.age_ms_max));

@@ -283,7 +283,9 @@ impl<'a> Emitter<'a> {
             (Some(SettleVerb::Nack), _) | (None, Outcome::Requeue { .. } | Outcome::Undeliverable) => {
                 EventKind::MessageNacked
             }
-            (Some(SettleVerb::Reject), _) | (None, Outcome::Reject) => EventKind::MessageRejected,
+            (Some(SettleVerb::Reject), _) | (None, Outcome::Reject | Outcome::GiveUp(_)) => {
+                EventKind::MessageRejected
+            }
             (None, Outcome::Extend { .. }) => return,
         };
         let Some(state) = self.queue_for(kind, queue) else { return };

@@ -183,7 +183,7 @@ fn park(shard: &mut Shard, id: QueueId, seq: Seq, reason: DeathReason, accepted:
 /// Removes messages that have no dead-letter target. Undeliverable ones are requeued instead.
 fn discard(shard: &mut Shard, queue: QueueId, seqs: &SeqSet, reason: DeathReason) {
     let counted_as = match reason {
-        DeathReason::Rejected => RemovalReason::Rejected,
+        DeathReason::Rejected | DeathReason::Disabled => RemovalReason::Rejected,
         DeathReason::Expired => RemovalReason::Expired,
         DeathReason::MaxLen => RemovalReason::MaxLength,
         DeathReason::DeliveryLimit => RemovalReason::DeliveryLimit,

@@ -1,7 +1,7 @@
 //! Removes events from a topic's history at a client's request.
 //!
-//! The topic's retained message and the backlogs of webhooks are other views of the same events, so their copies go
-//! too. A copy in a queue or in another topic has been delivered, and stays.
+//! The topic's retained message, and the backlogs and dead letters of webhooks, are other views of the same events, so their
+//! copies go too. A copy in a queue or in another topic has been delivered, and stays.
 
 use framegate_storage::Lsn;
 use serde_json::{Value, json};
@@ -47,7 +47,18 @@ fn try_remove(shard: &mut Shard, vhost: &Name, request: &EventRemoval) -> Result
         }
         None => json!({"topic": name.as_str(), "before": state.entries.next()}),
     };
-    let copies = find_backlog_copies(shard, state, &offsets);
+    let mut copies = find_backlog_copies(shard, state, &offsets);
+    let sources = copies.iter().map(|(backlog, offsets)| (*backlog, offsets)).chain([(id, &offsets)]);
+    let dead_letters: Vec<_> = sources
+        .flat_map(|(source, offsets)| {
+            group::find_stored_copies(shard, source, |origin, envelope| match request.offsets {
+                Some(_) => origin.id == source.0 && offsets.contains(Seq(origin.seq)),
+                // A dead letter may have outlived its original.
+                None => source == id || envelope.key() == name.as_str(),
+            })
+        })
+        .collect();
+    copies.extend(dead_letters);
     let retained = session::retained::find(shard, vhost, name).filter(|(value, time_ms)| {
         // Earlier releases did not store the time of a retained message.
         let is_copy =
@@ -59,8 +70,8 @@ fn try_remove(shard: &mut Shard, vhost: &Name, request: &EventRemoval) -> Result
         shard.compactor.mark_for_erasure([value.body].into_iter(), &shard.log);
         session::retained::delete(shard, value.key);
     }
-    for (backlog, offsets) in copies {
-        remove_offsets(shard, backlog, &offsets);
+    for (other, offsets) in copies {
+        remove_offsets(shard, other, &offsets);
     }
     let count = remove_offsets(shard, id, &offsets);
     let earlier_marks = shard.log.logged().to_erase.clone();

@@ -222,13 +222,14 @@ pub(super) fn hand_on(shard: &mut Shard, queue: QueueId, kind: QueueKind, seqs: 
     }
 }
 
-/// Fails messages that a consumer will not process.
-pub(super) fn reject(shard: &mut Shard, queue: QueueId, seqs: SeqSet) {
+/// Fails messages that a consumer will not process. Only a group records the consumer's own `reason`.
+pub(super) fn reject(shard: &mut Shard, queue: QueueId, seqs: SeqSet, reason: DeathReason) {
     Metrics::add(&shard.ctx.shared.metrics.rejected, seqs.len());
     trace::on_failed(shard, queue, &seqs, "rejected");
     let seqs = match shard.log.kind(queue) {
         Plain | Job => job::on_rejected(shard, queue, seqs),
-        Session | Group => seqs,
+        Session => seqs,
+        Group => return group::dead_letter(shard, queue, &seqs, reason),
     };
     dead_letter(shard, queue, &seqs, DeathReason::Rejected);
 }
@@ -295,7 +296,9 @@ pub(super) fn unlock(shard: &mut Shard, queue: QueueId, seqs: &SeqSet) {
 pub(super) fn pass_to_members(shard: &mut Shard, queue: QueueId, key: ConsumerKey, seqs: &SeqSet) -> bool {
     let stays = match shard.log.kind(queue) {
         Plain | Job | Session => false,
-        Group => shard.log.logged().group(queue).is_some_and(|group| group.spec.dead_letter_topic.is_none()),
+        Group => shard.log.logged().group(queue).is_some_and(|group| {
+            group.spec.dead_letter_topic.is_none() && group::store_of(&group.spec).is_none()
+        }),
     };
     if stays {
         shard.consumers.note_refusal(key.0);

@@ -387,7 +387,7 @@ pub(super) fn distribute(
 }
 
 /// Appends a message to the target topics, and queues it for live subscribers.
-fn publish_to_topics(
+pub(super) fn publish_to_topics(
     shard: &mut Shard,
     vhost: &Name,
     mut envelope: Envelope,

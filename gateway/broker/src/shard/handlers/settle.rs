@@ -68,7 +68,8 @@ fn apply_outcome(shard: &mut Shard, key: ConsumerKey, queue: QueueId, seqs: SeqS
             Metrics::add(&shard.ctx.shared.metrics.acked, seqs.len());
             lifecycle::acknowledge(shard, queue, shard.log.kind(queue), seqs);
         }
-        Outcome::Reject => lifecycle::reject(shard, queue, seqs),
+        Outcome::Reject => lifecycle::reject(shard, queue, seqs, DeathReason::Rejected),
+        Outcome::GiveUp(reason) => lifecycle::reject(shard, queue, seqs, reason),
         Outcome::Requeue { delay_ms } => lifecycle::requeue(shard, queue, &seqs, delay_ms),
         Outcome::Undeliverable => undeliverable::handle(shard, key, queue, &seqs),
         Outcome::Extend { .. } => {}

@@ -56,11 +56,14 @@ pub(super) fn find_or_create(shard: &mut Shard, vhost: &Name, name: &Name) -> Re
 pub(super) fn find_or_create_for_dead_letter(
     shard: &mut Shard,
     vhost: &Name,
-    name: &Name,
+    spec: TopicSpec,
 ) -> Result<TopicId, BrokerError> {
-    match find_or_create(shard, vhost, name) {
+    if find(shard, vhost, &spec.name).is_some() {
+        return find_or_create(shard, vhost, &spec.name);
+    }
+    match create(shard, vhost, spec.clone()) {
         Err(BrokerError::Limit { .. }) if topic_limit::has_dead_letter_reserve(shard, vhost) => {
-            insert(shard, vhost, TopicSpec { name: name.clone(), age_ms_max: None, bytes_max: None })
+            insert(shard, vhost, spec)
         }
         result => result,
     }

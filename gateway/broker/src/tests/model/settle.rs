@@ -20,7 +20,7 @@ use crate::types::request::{Outcome, Settle};
 /// Returns why a message is removed from a queue that has no dead-letter exchange.
 fn discard_reason(reason: DeathReason) -> RemovalReason {
     match reason {
-        DeathReason::Rejected => RemovalReason::Rejected,
+        DeathReason::Rejected | DeathReason::Disabled => RemovalReason::Rejected,
         DeathReason::Expired => RemovalReason::Expired,
         DeathReason::MaxLen => RemovalReason::MaxLength,
         DeathReason::DeliveryLimit => RemovalReason::DeliveryLimit,
@@ -74,7 +74,7 @@ impl Model {
         let kind = match settle.outcome {
             Outcome::Ack => Some(EventKind::MessageAcked),
             Outcome::Requeue { .. } | Outcome::Undeliverable => Some(EventKind::MessageNacked),
-            Outcome::Reject => Some(EventKind::MessageRejected),
+            Outcome::Reject | Outcome::GiveUp(_) => Some(EventKind::MessageRejected),
             Outcome::Extend { .. } => None,
         };
         if let (Some(kind), Some(lease), true) = (kind, lease.and_then(|m| m.lease()), event_count > 0) {
@@ -96,7 +96,7 @@ impl Model {
         };
         match outcome {
             Outcome::Ack => self.complete_job(&id, None, None),
-            Outcome::Reject => self.reject_job(&id),
+            Outcome::Reject | Outcome::GiveUp(_) => self.reject_job(&id),
             _ => {
                 self.forget_attempt(&id);
                 return false;
@@ -123,7 +123,7 @@ impl Model {
                     delay = delay_ms;
                     failed.push(message.uid);
                 }
-                Outcome::Reject => dead.push(message.uid),
+                Outcome::Reject | Outcome::GiveUp(_) => dead.push(message.uid),
                 Outcome::Undeliverable if !has_dead_letter_exchange => dead.push(message.uid),
                 Outcome::Undeliverable => {
                     message.undeliverable = (message.undeliverable + 1) % UNDELIVERABLE_MAX;
@@ -145,7 +145,7 @@ impl Model {
             Outcome::Ack => "acked",
             Outcome::Requeue { delay_ms: 0 } => "requeued",
             Outcome::Requeue { .. } => "requeued with a delay",
-            Outcome::Reject => "rejected",
+            Outcome::Reject | Outcome::GiveUp(_) => "rejected",
             Outcome::Undeliverable => "undeliverable",
             Outcome::Extend { .. } => "extended",
         };

@@ -8,6 +8,7 @@ use super::Principal;
 #[non_exhaustive]
 pub struct PrivateGroups {
     contains: fn(&str) -> bool,
+    has_dead_letter_store: bool,
 }
 
 inventory::collect!(PrivateGroups);
@@ -16,8 +17,20 @@ impl PrivateGroups {
     /// `contains` returns whether the group of that name is private.
     #[must_use]
     pub const fn new(contains: fn(&str) -> bool) -> Self {
-        Self { contains }
+        Self { contains, has_dead_letter_store: false }
     }
+
+    /// Makes each group keep the dead letters that have no other place. The plugin deletes the topics that hold them.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn with_dead_letters(self) -> Self {
+        Self { has_dead_letter_store: true, ..self }
+    }
+}
+
+pub(crate) fn has_dead_letter_store(group: &str) -> bool {
+    let mut registered = inventory::iter::<PrivateGroups>.into_iter();
+    registered.any(|private| private.has_dead_letter_store && (private.contains)(group))
 }
 
 pub(crate) fn is_private(group: &str) -> bool {

@@ -25,6 +25,7 @@ use std::sync::Arc;
 pub use self::action::Action;
 pub use self::grant::{AccessRules, Grant, VhostGrant};
 pub use self::groups::PrivateGroups;
+pub(crate) use self::groups::has_dead_letter_store;
 pub(crate) use self::groups::is_private as is_private_group;
 use self::identity::Identity;
 use self::limits::Limits;

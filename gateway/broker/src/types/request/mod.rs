@@ -28,7 +28,7 @@ use crate::types::definition::{BindingSpec, ExchangeSpec, QueueSpec, TopicSpec};
 use crate::types::event::{ConnectionEvent, SettleDetails};
 use crate::types::group::{GroupSpec, GroupStart, HistoryQuery, Member};
 use crate::types::ids::{ConsumerId, PoolId, Seq, Token};
-use crate::types::message::{Dedup, Keys};
+use crate::types::message::{DeathReason, Dedup, Keys};
 use crate::types::name::Name;
 
 /// A request to the broker. The requests of a batch are processed in order.
@@ -83,7 +83,7 @@ pub enum Request {
     /// | `Queue`, `QueuePassive` | [`Reply::Queue`] |
     /// | `Exchange`, `ExchangePassive` | [`Reply::Exchange`] |
     /// | `Topic` | [`Reply::Topic`] |
-    /// | `Group`, `SeekGroup` | [`Reply::Group`] |
+    /// | `Group`, `SeekGroup`, `ReplayGroup` | [`Reply::Group`] |
     /// | `DeleteQueue`, `Purge`, `DeleteGroup` | [`Reply::Removed`] |
     /// | `DeleteExchange`, `DeleteTopic`, `Bind`, `Unbind` | [`Reply::Done`] |
     Define(Define),
@@ -380,6 +380,8 @@ pub enum Outcome {
     },
     /// Dead-letters the message, or drops it if the queue has no dead-letter exchange.
     Reject,
+    /// Like `Reject`. A consumer group records this reason on the dead letter.
+    GiveUp(DeathReason),
     /// The consumer's protocol cannot carry the message. It is dead-lettered after the third attempt. Without
     /// a dead-letter target it stays in its queue and is skipped for this consumer.
     Undeliverable,
@@ -444,6 +446,15 @@ pub enum Define {
         group: Name,
         /// The new position.
         to: GroupStart,
+    },
+    /// Like `SeekGroup`, but the unsettled events before the position are still delivered.
+    ReplayGroup {
+        /// The topic name.
+        topic: Name,
+        /// The group name.
+        group: Name,
+        /// The first event to deliver again.
+        from: GroupStart,
     },
 }
 

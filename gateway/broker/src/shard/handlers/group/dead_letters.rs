@@ -1,8 +1,10 @@
 //! Moves a group's failed events to its dead-letter topic.
 //!
-//! An event that is itself a dead letter (a *nested* one) is dropped rather than moved again.
+//! An event that is itself a dead letter (a *nested* one) is dropped rather than moved again. A group with a
+//! [store](super::dead_letter_store) keeps such an event there, and all others if it has no dead-letter topic.
 
 use super::bodies::load_bodies;
+use super::dead_letter_store::{self, store_of};
 use super::settlement::settle;
 use crate::invariant::Invariant as _;
 use crate::metrics::Metrics;
@@ -11,6 +13,7 @@ use crate::shard::group::{Group, GroupView};
 use crate::shard::handlers::{Shard, publish, topic};
 use crate::shard::queue::death_history::record_death;
 use crate::types::backlog::{is_backlog, with_source_topic};
+use crate::types::definition::TopicSpec;
 use crate::types::error::BrokerError;
 use crate::types::ids::{Offset, QueueId, Seq, TopicId};
 use crate::types::message::DeathReason;
@@ -41,19 +44,27 @@ pub(super) fn flush_dead_letters(shard: &mut Shard, id: QueueId) {
     if pending.is_empty() {
         return;
     }
+    let store = shard.log.logged().group(id).and_then(|group| store_of(&group.spec));
     let mut moved = SeqSet::default();
     let mut nested = SeqSet::default();
     let mut dropped = SeqSet::default();
     let mut needs_bodies = false;
     for (offset, reason) in pending {
         let Some(view) = GroupView::new(shard.log.logged(), id) else { return };
-        if shard.groups.is_dead_letter(view.topic, offset) {
+        let is_nested = shard.groups.is_dead_letter(view.topic, offset);
+        let has_topic = view.group.spec.dead_letter_topic.is_some();
+        let store = store.as_ref().filter(|_| is_nested || !has_topic);
+        if is_nested && store.is_none() {
             nested.push(Seq(offset));
-        } else if view.group.spec.dead_letter_topic.is_some() && !shard.bodies.contains(id, offset) {
+        } else if (has_topic || store.is_some()) && !shard.bodies.contains(id, offset) {
             needs_bodies = true;
             continue;
         } else {
-            match publish_copy(shard, id, offset, reason) {
+            let copied = match store {
+                Some(store) => dead_letter_store::append(shard, id, offset, reason, store),
+                None => publish_copy(shard, id, offset, reason),
+            };
+            match copied {
                 Some(Ok(())) => _ = moved.push(Seq(offset)),
                 Some(Err(error)) => retry_later(shard, id, offset, &error),
                 None => _ = dropped.push(Seq(offset)),
@@ -66,6 +77,9 @@ pub(super) fn flush_dead_letters(shard: &mut Shard, id: QueueId) {
     settle(shard, id, &moved, Settled::DeadLettered);
     settle(shard, id, &nested, Settled::DroppedNested);
     settle(shard, id, &dropped, Settled::Dropped);
+    if let Some(store) = &store {
+        dead_letter_store::trim(shard, id, store);
+    }
     if needs_bodies {
         load_bodies(shard, id, None);
     }
@@ -152,12 +166,14 @@ fn publish_copy(
         frame = named;
         body = None;
     }
-    record_death(&mut envelope, &group_name, reason, shard.ctx.now.wall_ms);
+    let stored_reason = if reason == DeathReason::Disabled { DeathReason::Rejected } else { reason };
+    record_death(&mut envelope, &group_name, stored_reason, shard.ctx.now.wall_ms);
     envelope.exchange = Name::from_static(crate::AMQ_TOPIC);
     envelope.keys = smallvec::smallvec![target_name.clone()];
     envelope.attempts = group.attempts(offset).saturating_add(1);
 
-    let target = match topic::find_or_create_for_dead_letter(shard, &vhost, &target_name) {
+    let spec = TopicSpec { name: target_name, age_ms_max: None, bytes_max: None };
+    let target = match topic::find_or_create_for_dead_letter(shard, &vhost, spec) {
         Ok(target) => target,
         Err(error) => return Some(Err(error)),
     };

@@ -5,10 +5,11 @@ use framegate_storage::Lsn;
 use super::filter;
 use super::query::info_reply;
 use crate::limits::GROUPS_MAX;
-use crate::record::Record;
+use crate::record::{Record, SeqSet, Settled};
 use crate::shard::group::GroupView;
 use crate::shard::handlers::{Shard, consume, define, not_found, quota, settle, topic};
 use crate::shard::topic::offset_at;
+use crate::types::dead_letter_store::DeadLetterStore;
 use crate::types::error::{BrokerError, Kind};
 use crate::types::group::{GroupSpec, GroupStart};
 use crate::types::ids::{ConnectionId, Offset, QueueId, TopicId};
@@ -38,19 +39,33 @@ pub(crate) fn declare(
         }
         return Ok(info_reply(shard, id));
     }
-    if shard.log.logged().groups().filter(|group| group.vhost == *vhost).count() >= GROUPS_MAX {
+    // The groups of a dead-letter store are part of the group that they serve.
+    let is_counted = |spec: &GroupSpec| !DeadLetterStore::contains(&spec.topic);
+    let others = shard.log.logged().groups().filter(|group| group.vhost == *vhost && is_counted(&group.spec));
+    if others.count() >= GROUPS_MAX && is_counted(&spec) {
         return Err(BrokerError::Limit { what: "groups per vhost", max: GROUPS_MAX as u64 });
     }
     quota::admit_group(shard, connection)?;
 
     let topic = topic::find_or_create(shard, vhost, &spec.topic)?;
+    let id = insert(shard, vhost, topic, spec)?;
+    Ok(info_reply(shard, id))
+}
+
+/// Creates a group of an existing topic, without checking any limit.
+pub(super) fn insert(
+    shard: &mut Shard,
+    vhost: &Name,
+    topic: TopicId,
+    spec: GroupSpec,
+) -> Result<QueueId, BrokerError> {
     let floor = shard.log.logged().topic(topic).map_or(0, |topic| offset_at(topic, spec.start));
     let id = shard.log.logged().next_group().ok_or(define::IDS_EXHAUSTED)?;
     let spec = Box::new(GroupSpec { start: GroupStart::Offset(Offset(floor)), ..spec });
     let lsn = shard.log.append_synced(Record::DefineGroup { id, topic, vhost: vhost.clone(), spec, floor });
     // Older events may already be durable, but delivery waits until the group itself is.
     activate(shard, id, lsn);
-    Ok(info_reply(shard, id))
+    Ok(id)
 }
 
 /// Builds the in-memory state of all stored groups.
@@ -129,5 +144,30 @@ pub(crate) fn seek(
         shard.consumers.remove_if_idle(holder);
     }
     shard.queues.mark_dirty(id);
+    Ok(info_reply(shard, id))
+}
+
+/// Makes the events from `position` on unsettled, and leaves the earlier ones as they are. Like [`seek`], it revokes
+/// all leases, and each unsettled event starts again with its first attempt.
+pub(crate) fn replay(
+    shard: &mut Shard,
+    vhost: &Name,
+    topic: &Name,
+    name: &Name,
+    position: GroupStart,
+) -> Result<Reply, BrokerError> {
+    let id = find(shard, vhost, topic, name)?;
+    let Some(view) = GroupView::new(shard.log.logged(), id) else { return Ok(Reply::Done) };
+    let from = offset_at(view.topic, position);
+    let floor = from.min(view.group.floor());
+    let mut offsets = SeqSet::default();
+    for (first, len) in view.group.settled().to_seqs().runs().iter().filter(|(first, _)| *first < from) {
+        offsets.push_run(*first, (*len).min(from - first));
+    }
+    // Both records are in one block, and 0.1.4 can read them.
+    seek(shard, vhost, topic, name, GroupStart::Offset(Offset(floor)))?;
+    if !offsets.is_empty() {
+        shard.log.append(Record::SettleGroup { id, outcome: Settled::Acked, offsets });
+    }
     Ok(info_reply(shard, id))
 }

@@ -1,6 +1,7 @@
 //! Handles consumer groups: their definitions, members, deliveries and settlements.
 
 mod bodies;
+mod dead_letter_store;
 mod dead_letters;
 mod definition;
 mod delivery;
@@ -11,8 +12,9 @@ mod settlement;
 mod topic_events;
 
 pub(crate) use bodies::on_bodies_discarded;
+pub(crate) use dead_letter_store::{find_stored_copies, store_of};
 pub(crate) use dead_letters::{dead_letter, dead_letter_expired};
-pub(crate) use definition::{declare, delete, on_topic_deleted, recover, seek};
+pub(crate) use definition::{declare, delete, on_topic_deleted, recover, replay, seek};
 pub(crate) use delivery::{dispatch, write_delivery_mark};
 pub(crate) use members::{consume, fetch, forget_recipient, join, leave};
 #[cfg(test)]

@@ -75,6 +75,7 @@ impl Model {
                 self.dead_letter_events(key, offsets, DeathReason::Rejected);
                 self.record_coverage("rejected in a group");
             }
+            Outcome::GiveUp(reason) => self.dead_letter_events(key, offsets, reason),
             Outcome::Requeue { delay_ms: 0 } => self.fail_group_deliveries(key, offsets, None),
             Outcome::Requeue { delay_ms } => self.fail_group_deliveries(key, offsets, Some(delay_ms)),
             Outcome::Undeliverable if group.spec.dead_letter_topic.is_none() => {
