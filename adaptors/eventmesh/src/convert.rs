@@ -51,9 +51,23 @@ impl Converter {
 
     /// Returns the frame as the consumer receives it in `format`.
     pub(crate) fn convert<'f>(&self, format: Format, frame: &'f Frame) -> Cow<'f, Frame> {
+        let accept = self.accept_for(format, frame);
         match format {
-            Format::Mesh => self.payloads.convert(frame, self.accept),
-            Format::CloudEvents => self.payloads.to_event(frame, self.accept),
+            Format::Mesh => self.payloads.convert(frame, accept),
+            Format::CloudEvents => self.payloads.to_event(frame, accept),
+        }
+    }
+
+    /// Returns the key under which broadcast subscribers share the encoding of `frame`.
+    pub(crate) fn cache_key(&self, format: Format, frame: &Frame) -> &'static str {
+        format.cache_key(self.payloads.wants_json(self.accept_for(format, frame)))
+    }
+
+    /// The server's preference for JSON does not change a MeshMessage that is delivered as one.
+    fn accept_for(&self, format: Format, frame: &Frame) -> Accept {
+        match (self.accept, format, Format::of_origin(frame)) {
+            (Accept::Default, Format::Mesh, Format::Mesh) => Accept::Original,
+            (accept, ..) => accept,
         }
     }
 

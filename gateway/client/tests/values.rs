@@ -60,12 +60,9 @@ async fn deeply_nested_data_fails_to_decode_but_the_job_is_returned() {
 #[tokio::test(start_paused = true)]
 async fn large_integers_are_sent_as_floats_unless_that_would_change_them() {
     let (_mock, client, mut peer) = Mock::bunqueue(Options::new()).await;
-    let error = client.push("q", &NewJob::new("n", 1_u64 << 53)).await.unwrap_err();
-    assert!(error.to_string().contains("invalid integer 9007199254740992"), "{error}");
-
-    let job = NewJob::new("n", (u32::MAX, 1_u64 << 32, i32::MIN, -3_000_000_000_i64));
+    let job = NewJob::new("n", (u32::MAX, 1_u64 << 32, i32::MIN, -3_000_000_000_i64, 1_u64 << 53, i64::MIN));
     let (_, request) = tokio::join!(client.push("q", &job), peer.answer("PUSH", json!({ "id": "a" })));
-    assert_eq!(request["data"], json!([u32::MAX, 4_294_967_296.0, i32::MIN, -3e9]));
+    assert_eq!(request["data"], json!([u32::MAX, 4_294_967_296.0, i32::MIN, -3e9, 1_u64 << 53, i64::MIN]));
 }
 
 #[tokio::test(start_paused = true)]

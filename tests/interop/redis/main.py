@@ -14,8 +14,6 @@ from typing import Any
 HOME = Path(sys.argv[1])
 TIMEOUT_S = 60
 CONFIG = f"""
-conversion.prefer_json = true
-
 [listeners]
 http.addr = "127.0.0.1:0"
 redis.addr = "127.0.0.1:0"

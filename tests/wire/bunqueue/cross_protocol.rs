@@ -32,13 +32,8 @@ fn wait_for_state(client: &mut Bunqueue, id: &str, state: &str) {
     });
 }
 
-/// Returns the encoded data of the job that `push` creates.
-fn encoded_job_data() -> Vec<u8> {
-    harness::bunqueue::encode(&map([("n", 7.into()), ("text", "\u{e9}".into())]))
-}
-
 #[test]
-fn amqp_completes_and_fails_jobs_and_gets_their_bytes() {
+fn amqp_completes_and_fails_jobs_and_gets_their_data_as_json() {
     let gateway = Gateway::start();
     let mut jobs = connect(&gateway);
     push(&mut jobs, "q", "done");
@@ -47,8 +42,8 @@ fn amqp_completes_and_fails_jobs_and_gets_their_bytes() {
     amqp.declare("q");
     amqp.consume("q", "c", 0);
     let (tag, _, content) = amqp.delivery();
-    assert_eq!(content.body, encoded_job_data(), "byte for byte");
-    assert_eq!(content.text(property::CONTENT_TYPE).as_deref(), Some("application/msgpack"));
+    assert_eq!(content.body, r#"{"n":7,"text":"é"}"#.as_bytes());
+    assert_eq!(content.text(property::CONTENT_TYPE).as_deref(), Some("application/json"));
     assert_eq!(content.text(property::TYPE).as_deref(), Some("mail"), "the name is the type");
     wait_for_state(&mut jobs, "done", "active");
     amqp.ack(tag, false);
@@ -69,7 +64,7 @@ fn messagex_completes_and_fails_jobs() {
     let mut messagex = MessageX::connect(&gateway.address("messagex"));
     messagex.consume("q", 10);
     let delivery = messagex.delivery();
-    assert_eq!((&delivery["encoding"], &delivery["properties"]["type"]), (&json!("base64"), &json!("mail")));
+    assert_eq!((&delivery["body"]["n"], &delivery["properties"]["type"]), (&json!(7), &json!("mail")));
     messagex.ack(&delivery);
     wait_for_state(&mut jobs, "done", "completed");
     push(&mut jobs, "q", "failed");

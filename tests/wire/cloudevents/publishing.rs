@@ -87,9 +87,8 @@ fn a_wrong_content_type_is_accepted_with_a_warning() {
     let batch = format!("[{complete}]");
     let short = r#"{"type":"piece","data":1}"#;
     for (query, content_type, body, advice) in [
-        ("", "", r#"{"a":1}"#, Some("Content-Type: application/json")),
-        ("", "", r#""word ""#, Some("Content-Type: application/json")),
-        ("?type=t", "application/x-www-form-urlencoded", "[1]", Some("Content-Type: application/json")),
+        ("", "", r#"{"a":1}"#, None),
+        ("?type=t", "application/x-www-form-urlencoded", "[1]", None),
         ("", json, complete.as_str(), Some(STRUCTURED.1)),
         ("", json, short, Some(STRUCTURED.1)),
         ("", json, batch.as_str(), Some(BATCH.1)),

@@ -32,7 +32,6 @@ const CONFIG: &str = r#"
 cloudevents.webhooks = { plain_http = true, allow_addresses = ["127.0.0.1"] }
 eventmesh.hook_addresses = ["127.0.0.1"]
 "#;
-const PREFER_JSON: &str = "[conversion]\nprefer_json = true\n";
 
 /// Returns the next event of a consumer.
 type Consumer<'a> = Box<dyn FnMut() -> Value + 'a>;
@@ -333,7 +332,7 @@ fn compressed_data_is_decoded_over_http_and_otherwise_labelled() {
 
 #[test]
 fn prefer_json_detects_untyped_bodies_and_rejects_invalid_json() {
-    let server = Server::start(PREFER_JSON);
+    let server = Server::start("");
     let mut stream = server.sse("/v1/sse?topic=t");
     let form = ("Content-Type", "application/x-www-form-urlencoded");
     for (headers, body) in [(&[form][..], "[1]"), (&[], "[1]"), (&[JSON], "\u{feff}[1]")] {
@@ -346,7 +345,8 @@ fn prefer_json_detects_untyped_bodies_and_rejects_invalid_json() {
     );
     server.mesh("g", "json").publish(&mesh_message("t", "hello"));
     assert_eq!(stream.next_event().json()["data"], "hello");
-    assert_eq!(Server::start("").0.http().headers(&[JSON]).publish_bytes("t", b"[1,]").status, 202);
+    let server = Server::start("[conversion]\nprefer_json = false\n");
+    assert_eq!(server.0.http().headers(&[JSON]).publish_bytes("t", b"[1,]").status, 202);
 }
 
 #[test]

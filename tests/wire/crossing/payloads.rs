@@ -77,8 +77,8 @@ fn assert_json(content: &Content, expected: &str) {
 }
 
 #[test]
-fn jobs_stay_messagepack_unless_the_consumer_asks_for_json() {
-    let gateway = Gateway::start();
+fn without_prefer_json_jobs_stay_messagepack_unless_the_consumer_asks_for_json() {
+    let gateway = Gateway::start_with(Options::default().config("[conversion]\nprefer_json = false\n"));
     let (mut amqp, mut messagex) = clients(&gateway);
     for id in ["j1", "j2", "j3", "j4"] {
         push_job(&gateway, id);
@@ -94,7 +94,7 @@ fn jobs_stay_messagepack_unless_the_consumer_asks_for_json() {
 
 #[test]
 fn prefer_json_converts_between_protocols_but_not_within_amqp() {
-    let gateway = Gateway::start_with(Options::default().config("[conversion]\nprefer_json = true\n"));
+    let gateway = Gateway::start();
     let (mut amqp, mut messagex) = clients(&gateway);
     for (properties, body) in
         [(args().short(0), &b"[1]"[..]), (args().short(CONTENT_TYPE).text(MSGPACK), b"\x91\x01")]

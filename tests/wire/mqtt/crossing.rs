@@ -97,7 +97,7 @@ fn payload_that_is_marked_as_utf_8_is_text_unless_it_is_json() {
         (&b"ON"[..], 1, "data", json!("ON")),
         (&b"{\"t\":21}"[..], 1, "data", json!({"t": 21})),
         (&b"\xff"[..], 1, "data_base64", json!("/w==")),
-        (&b"ON"[..], 0, "data_base64", json!("T04=")),
+        (&b"ON"[..], 0, "data", json!("ON")),
     ] {
         client.publish(&message("t", payload).with_number(PAYLOAD_FORMAT, format));
         assert_eq!(events.next_event().json()[field], expected);
@@ -111,7 +111,7 @@ fn payload_that_is_marked_as_utf_8_is_text_unless_it_is_json() {
 #[test]
 fn prefer_json_converts_only_between_mqtt_and_other_protocols() {
     const PACKED: &[u8] = b"\x81\xa1t\x15";
-    let gateway = start("conversion.prefer_json = true");
+    let gateway = start("");
     let mut events = Sse::open(&gateway.address("http"), "topic=t", &[]);
     let mut client = subscriber(&gateway, &v5(""), "t", 1);
     for sent in [

@@ -46,7 +46,7 @@ fn data(events: &[Event]) -> Vec<Value> {
 
 #[test]
 fn last_values_include_thousands_of_retained_messages_after_a_kill() {
-    let gateway = start("conversion.prefer_json = true");
+    let gateway = start("");
     // More names than the server examines for one page.
     let names: Vec<_> = numbers(10_000..14_200).iter().map(|number| format!("n{number}")).collect();
     let mut device = v5("").open(&gateway);
@@ -81,7 +81,7 @@ fn last_values_include_thousands_of_retained_messages_after_a_kill() {
 
 #[test]
 fn subscriber_that_missed_a_value_receives_the_last_values_again() {
-    let gateway = start("conversion.prefer_json = true");
+    let gateway = start("");
     let mut device = v3("").open(&gateway);
     device.publish(&message("sensors/lamp", "ON").retained());
     let mut page = open(&gateway, "topic=sensors.*", &[]);
@@ -109,7 +109,7 @@ fn subscriber_that_missed_a_value_receives_the_last_values_again() {
 
 #[test]
 fn resuming_after_a_loss_neither_skips_nor_repeats_a_stored_event() {
-    let gateway = start("conversion.prefer_json = true\nprotocols.mqtt.history_topics = ['home/stored/#']");
+    let gateway = start("protocols.mqtt.history_topics = ['home/stored/#']");
     let mut device = v3("").open(&gateway);
     let mut page = open(&gateway, "topic=home.%23", &[]);
     assert!(until_live(&mut page).is_empty());

@@ -230,3 +230,19 @@ fn the_timestamp_of_an_amqp_message_is_a_header_unless_the_publisher_set_one() {
         assert_eq!(Vec::from_iter(values), [expected]);
     }
 }
+
+#[test]
+fn message_of_another_stomp_client_is_converted_only_on_request() {
+    let (gateway, mut sender, _) = start();
+    for (accept, body) in [(&[][..], &b"\x91\x01"[..]), (&[("accept", "application/json")], b"[1]")] {
+        let destination = format!("/queue/q{}", accept.len());
+        sender.call(
+            "SEND",
+            &[("destination", &destination), ("content-type", "application/msgpack")],
+            b"\x91\x01",
+        );
+        let mut client = Stomp::connect(&gateway);
+        subscribe(&mut client, &destination, accept);
+        assert_eq!(client.expect("MESSAGE").body, body);
+    }
+}

@@ -1,7 +1,7 @@
 //! Appends MessagePack values to a buffer, byte for byte as JavaScript's `msgpackr` encodes them.
 //!
 //! Maps use map16 unless they need map32. Integers that exceed 32 bits use float64, because JavaScript
-//! clients decode 64-bit integers as `BigInt` and then drop the connection.
+//! clients decode 64-bit integers as `BigInt`, and drop the connection if a field of the protocol is one.
 
 use std::io;
 use std::ops::Range;

@@ -19,20 +19,13 @@ const MERGED_MEMBERS_MAX: usize = 0xFFFF;
 
 /// Appends the value of a JSON text. Returns false, with nothing appended, if it is invalid or nested too
 /// deeply.
+///
+/// A number is encoded as JavaScript would encode it, except that an integer from 2^53 keeps up to 64 bits.
 pub fn from_json(json: &[u8], buffer: &mut BytesMut) -> bool {
-    pack::<false>(json, buffer)
-}
-
-/// Like [`from_json`], but integers beyond 2^53 keep up to 64 bits instead of being rounded.
-pub(crate) fn from_json_exact(json: &[u8], buffer: &mut BytesMut) -> bool {
-    pack::<true>(json, buffer)
-}
-
-fn pack<const EXACT: bool>(json: &[u8], buffer: &mut BytesMut) -> bool {
     let start = buffer.len();
     let json = replace_lone_surrogates(json);
     let mut parser = serde_json::Deserializer::from_slice(&json);
-    let is_valid = Packer::<EXACT>(buffer).deserialize(&mut parser).and_then(|()| parser.end()).is_ok();
+    let is_valid = Packer(buffer).deserialize(&mut parser).and_then(|()| parser.end()).is_ok();
     if !is_valid {
         buffer.truncate(start);
     }
@@ -41,7 +34,7 @@ fn pack<const EXACT: bool>(json: &[u8], buffer: &mut BytesMut) -> bool {
 
 /// Appends a JSON value.
 pub fn put_json(buffer: &mut BytesMut, value: &Value) {
-    let packed = Packer::<false>(buffer).deserialize(value);
+    let packed = Packer(buffer).deserialize(value);
     debug_assert!(packed.is_ok(), "every JSON value has a MessagePack form");
 }
 
@@ -68,10 +61,10 @@ pub fn replace_lone_surrogates(json: &[u8]) -> Cow<'_, [u8]> {
     replaced
 }
 
-/// Appends the value that it visits. Unless `EXACT` is set, every number is a double, as in JavaScript.
-struct Packer<'b, const EXACT: bool>(&'b mut BytesMut);
+/// Appends the value that it visits.
+struct Packer<'b>(&'b mut BytesMut);
 
-impl<'de, const EXACT: bool> DeserializeSeed<'de> for Packer<'_, EXACT> {
+impl<'de> DeserializeSeed<'de> for Packer<'_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
@@ -79,7 +72,7 @@ impl<'de, const EXACT: bool> DeserializeSeed<'de> for Packer<'_, EXACT> {
     }
 }
 
-impl<'de, const EXACT: bool> Visitor<'de> for Packer<'_, EXACT> {
+impl<'de> Visitor<'de> for Packer<'_> {
     type Value = ();
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -97,7 +90,7 @@ impl<'de, const EXACT: bool> Visitor<'de> for Packer<'_, EXACT> {
     }
 
     fn visit_i64<E: serde::de::Error>(self, number: i64) -> Result<(), E> {
-        if EXACT && number.unsigned_abs() > SAFE_INTEGER_MAX {
+        if number.unsigned_abs() > SAFE_INTEGER_MAX {
             put_big_int(self.0, number);
             return Ok(());
         }
@@ -105,7 +98,7 @@ impl<'de, const EXACT: bool> Visitor<'de> for Packer<'_, EXACT> {
     }
 
     fn visit_u64<E: serde::de::Error>(self, number: u64) -> Result<(), E> {
-        if EXACT && number > SAFE_INTEGER_MAX {
+        if number > SAFE_INTEGER_MAX {
             put_big_int(self.0, number);
             return Ok(());
         }
@@ -126,7 +119,7 @@ impl<'de, const EXACT: bool> Visitor<'de> for Packer<'_, EXACT> {
         let start = self.0.len();
         let mut count = 0;
         self.0.put_u8(0);
-        while elements.next_element_seed(Packer::<EXACT>(self.0))?.is_some() {
+        while elements.next_element_seed(Packer(self.0))?.is_some() {
             count += 1;
         }
         let mut header = BytesMut::new();
@@ -142,11 +135,11 @@ impl<'de, const EXACT: bool> Visitor<'de> for Packer<'_, EXACT> {
         loop {
             let buffer = map.buffer();
             let key_start = buffer.len();
-            if object.next_key_seed(Packer::<EXACT>(buffer))?.is_none() {
+            if object.next_key_seed(Packer(buffer))?.is_none() {
                 break;
             }
             let value_start = buffer.len();
-            object.next_value_seed(Packer::<EXACT>(buffer))?;
+            object.next_value_seed(Packer(buffer))?;
             if members.len() <= MERGED_MEMBERS_MAX {
                 members.push([key_start, value_start, buffer.len()].map(|offset| offset as u32));
             }

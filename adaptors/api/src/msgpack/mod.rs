@@ -23,7 +23,6 @@ pub use encode::{
     MapWriter, put_array_header, put_bool, put_bytes, put_bytes_header, put_float, put_int, put_map_header,
     put_nil, put_number, put_string_array, put_string_header, put_text,
 };
-pub(crate) use from_json::from_json_exact;
 pub use from_json::{from_json, put_json, replace_lone_surrogates};
 pub use to_json::{to_json, to_json_lossy, to_json_value};
 

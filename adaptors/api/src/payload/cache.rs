@@ -22,7 +22,7 @@ pub(super) enum Conversion {
     RelabelNonEvent,
     PreferJson,
     LosslessJson,
-    MessagePack { exact: bool },
+    MessagePack,
     Encoding(&'static str),
 }
 

@@ -129,8 +129,7 @@ impl Converter {
     /// Converts the data to one MessagePack value: the bytes appended to `header`, followed by the result.
     ///
     /// JSON becomes the equivalent value, text a string, and anything else binary. Both parts are empty if
-    /// there is no data. Integers beyond 2^53 keep 64 bits only if the consumer wants JSON, because
-    /// JavaScript decodes them as `BigInt`.
+    /// there is no data.
     #[must_use]
     pub fn to_msgpack(&self, frame: &Frame, accept: Accept, header: &mut BytesMut) -> Bytes {
         let wants_json = self.wants_json(accept);
@@ -146,9 +145,8 @@ impl Converter {
             }
             _ if data.is_empty() && is_absent() => return Bytes::new(),
             MediaClass::Json => {
-                let conversion = Conversion::MessagePack { exact: wants_json };
                 if let Some(value) =
-                    self.shared.cache.bytes(frame.as_bytes(), conversion, || pack(data, wants_json))
+                    self.shared.cache.bytes(frame.as_bytes(), Conversion::MessagePack, || pack(data))
                 {
                     return value;
                 }
@@ -219,13 +217,8 @@ fn msgpack_source_class(frame: &Frame, wants_json: bool) -> MediaClass {
     }
 }
 
-/// Converts JSON to MessagePack. With `exact`, integers beyond 2^53 are not rounded.
-fn pack(json: &[u8], exact: bool) -> Option<Bytes> {
+/// Converts JSON to MessagePack.
+fn pack(json: &[u8]) -> Option<Bytes> {
     let mut buffer = BytesMut::with_capacity(json.len() + 5);
-    let is_valid = if exact {
-        msgpack::from_json_exact(strip_byte_order_mark(json), &mut buffer)
-    } else {
-        msgpack::from_json(json, &mut buffer)
-    };
-    is_valid.then(|| buffer.freeze())
+    msgpack::from_json(strip_byte_order_mark(json), &mut buffer).then(|| buffer.freeze())
 }

@@ -39,7 +39,7 @@ fn media_types_are_classified_by_type_suffix_and_charset() {
 }
 
 #[test]
-fn json_is_opt_in_and_a_consumer_can_opt_out() {
+fn consumer_overrides_the_preference_for_json() {
     let mut preferring = Converter::default();
     preferring.set_prefer_json(true);
     for (original, expected) in [
@@ -119,7 +119,7 @@ fn messagepack_value_depends_on_the_media_type() {
 #[test]
 fn numbers_survive_a_round_trip_through_messagepack() {
     let round_trip = |text: &str| {
-        let job = frame(MSGPACK, &packed(&frame(JSON, text.as_bytes()), Accept::Json));
+        let job = frame(MSGPACK, &packed(&frame(JSON, text.as_bytes()), Accept::Original));
         String::from_utf8(Converter::default().convert(&job, Accept::Json).data().to_vec()).unwrap()
     };
     let edges =

@@ -5,9 +5,12 @@
 use serde_json::Value;
 
 use super::{Item, Raw, Token, to_json_value};
-use crate::limits::JSON_TREE_VALUES_MAX;
+use crate::limits::{JSON_TREE_VALUES_MAX, SAFE_INTEGER_MAX};
 
-/// Returns the length of `JSON.stringify(value)` in UTF-16 code units, or `None` if the value has a `BigInt`.
+/// Returns the length of `JSON.stringify(value)` in UTF-16 code units.
+///
+/// Returns `None` if the value has a 64-bit integer that a float would represent. bunqueue refuses it too, and a
+/// JavaScript worker would get a `BigInt` where it expects a number.
 pub(crate) fn json_units(raw: Raw<'_>) -> Option<u64> {
     let mut units = 0_u64;
     // For each open container: the number of values that remain, and whether it is a map.
@@ -20,7 +23,7 @@ pub(crate) fn json_units(raw: Raw<'_>) -> Option<u64> {
         }
         let token_units = match token {
             Token::Scalar(scalar) => match scalar.item() {
-                Item::BigInt(_) => return None,
+                Item::BigInt(number) if number.abs() <= SAFE_INTEGER_MAX as f64 => return None,
                 // JSON omits a map entry whose value is `undefined`. Its key is still counted, which is a
                 // harmless overestimate.
                 Item::Undefined if containers.last().is_some_and(|(_, is_map)| *is_map) && !is_key => 0,
@@ -28,7 +31,7 @@ pub(crate) fn json_units(raw: Raw<'_>) -> Option<u64> {
                 Item::Undefined | Item::Nil => 4,
                 Item::Bool(flag) => 5 - u64::from(flag),
                 Item::Int(number) => decimal_units(number),
-                Item::Float(number) => float_units(number),
+                Item::Float(number) | Item::BigInt(number) => float_units(number),
                 Item::Text(text) => text_units(text),
                 Item::InvalidText(bytes) => bytes.len() as u64 + 2,
                 // A quoted ISO 8601 timestamp with milliseconds.
@@ -126,6 +129,7 @@ mod tests {
             "false",
             "0",
             "1.5",
+            "[9007199254740992,-1234567890123456789]",
             "[1,[2,[3]],{}]",
             "\"😀\"",
         ] {

@@ -191,7 +191,7 @@ pub(crate) fn updated_data<'a>(fields: &Fields<'a>) -> Result<&'a [u8], CommandE
 fn check_data(bytes: &[u8], raw: Option<Raw<'_>>) -> Result<(), CommandError> {
     let Some(raw) = raw else { return Ok(()) };
     let may_be_large = bytes.len() as u64 > DATA_UNITS_MAX / UNITS_PER_BYTE;
-    // Only 64-bit integers cannot be serialized, and most data does not contain their marker bytes.
+    // Only 64-bit integers can be refused, and most data does not contain their marker bytes.
     // A fold without an early exit can be vectorized.
     let may_have_bigint = bytes.iter().fold(false, |any, byte| any | matches!(byte, 0xCF | 0xD3));
     if may_be_large || may_have_bigint {

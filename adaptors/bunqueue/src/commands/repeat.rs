@@ -43,7 +43,7 @@ pub(crate) fn repeat(
     let time = |name: &str| match fields.item(name) {
         None => Ok(None),
         Some(Item::Int(ms)) => Ok(Some(u64::try_from(ms).unwrap_or(0))),
-        Some(Item::Float(ms)) if ms.is_finite() => Ok(Some(ms.max(0.0) as u64)),
+        Some(Item::Float(ms) | Item::BigInt(ms)) if ms.is_finite() => Ok(Some(ms.max(0.0) as u64)),
         Some(_) => Err(CommandError::from(format!("repeat.{name} must be a finite timestamp"))),
     };
     let from_ms = time("startDate")?;

@@ -104,7 +104,7 @@ fn check_types(fields: &[Field], body: &Fields<'_>) -> Result<(), CommandError> 
         let Some(member) = body.item(field.name) else { continue };
         let expected = match (field.kind, member) {
             (Kind::String | Kind::Format(_), Item::Text(_))
-            | (Kind::Number, Item::Int(_) | Item::Float(_))
+            | (Kind::Number, Item::Int(_) | Item::BigInt(_) | Item::Float(_))
             | (Kind::List, Item::List(_))
             | (Kind::Object(_), Item::Map(_)) => continue,
             (Kind::String | Kind::Format(_), _) => "a string",

@@ -229,7 +229,7 @@ impl Dispatcher {
         let FeedItem::Event(event) = item else { return true };
         let format = self.format(&event.frame);
         let seq = self.pushes.next_seq();
-        let body = event.encoded(format.cache_key(self.converter.wants_json()), |event| {
+        let body = event.encoded(self.converter.cache_key(format, &event.frame), |event| {
             self.converter.encode(format, &event.envelope, &event.frame, &event.origin).unwrap_or_default()
         });
         // A broadcast has no lease to return, so an event that cannot be sent is skipped and reported.

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use framegate_adaptor_api::broker::{
     ConsumerId, Delivery, FeedEvent, Lease, Outcome, Position, Request, RequestId, Seq, Settle,
 };
+use framegate_adaptor_api::payload::Accept;
 use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Outbound, SessionContext, Unacked};
 
 use super::streams::OFFSET;
 use super::subscriptions::{AckMode, Source, Subscription, Subscriptions};
 use crate::codec::{Headers, Version, invalid, put_header};
-use crate::destination;
+use crate::{NAME, destination};
 
 /// The id of the settlements and reports that no command waits for.
 pub(super) const OWN_SETTLEMENT: RequestId = RequestId(u64::MAX);
@@ -124,7 +125,13 @@ impl Deliveries {
         &Delivered { tag, redelivered, source_header }: &Delivered,
         out: &mut Outbound,
     ) -> Result<(), AdaptError> {
-        let frame = self.context.adaptors.converter().convert(message.frame, subscription.accept);
+        // The server's preference for JSON does not change what one STOMP client sends to another.
+        let is_native = message.frame.private().is_some_and(|(adaptor, _)| adaptor == NAME);
+        let accept = match subscription.accept {
+            Accept::Default if is_native => Accept::Original,
+            accept => accept,
+        };
+        let frame = self.context.adaptors.converter().convert(message.frame, accept);
         let buffer = out.buffer();
         let mut version = self.version;
         let id = format!("{}{tag}", self.id_prefix);

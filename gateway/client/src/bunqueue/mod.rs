@@ -4,8 +4,8 @@
 //!
 //! A job runs again if its acknowledgement is lost, so handlers should be idempotent.
 //!
-//! Data and results can be any serde type, nested up to 128 levels. Integers from 2^53 are refused, because
-//! JavaScript would round them.
+//! Data and results can be any serde type, nested up to 128 levels. Integers keep up to 64 bits, but the
+//! bunqueue server refuses job data with an integer from 2^53.
 
 mod client;
 mod job;

@@ -1,8 +1,8 @@
 //! Adapts `rmp-serde` to the MessagePack that JavaScript uses, and splits values without decoding them.
 //!
 //! JavaScript writes `undefined` as an extension and integers beyond 32 bits as floats. It reads 64-bit
-//! integers as `BigInt`, which bunqueue rejects. Job data stays encoded until the caller asks for it, so one
-//! job with unexpected data does not fail a whole reply.
+//! integers as `BigInt`, so they are used only where a float would round. Job data stays encoded until the caller
+//! asks for it, so one job with unexpected data does not fail a whole reply.
 
 use rmp::Marker;
 use serde::Serialize;
@@ -104,24 +104,22 @@ fn for_each_token(
     Ok(())
 }
 
-/// Appends `value`, with structs as maps and large integers as floats.
+/// Appends `value`, with structs as maps and large integers as floats where that is exact.
 pub(super) fn encode<T: Serialize + ?Sized>(value: &T, out: &mut Vec<u8>) -> Result<()> {
     let encoded = rmp_serde::to_vec_named(value).map_err(Error::encode)?;
     for_each_token(&encoded, |token| {
         let integer = match (token.marker, token.payload.try_into()) {
-            (Marker::U64, Ok(bytes)) => i128::from(u64::from_be_bytes(bytes)),
-            (Marker::I64, Ok(bytes)) => i128::from(i64::from_be_bytes(bytes)),
-            _ => {
-                out.extend_from_slice(token.bytes);
-                return Ok(());
-            }
+            (Marker::U64, Ok(bytes)) => Some(i128::from(u64::from_be_bytes(bytes))),
+            (Marker::I64, Ok(bytes)) => Some(i128::from(i64::from_be_bytes(bytes))),
+            _ => None,
         };
-        if integer.unsigned_abs() > u128::from(SAFE_INTEGER_MAX) {
-            return Err(format!(
-                "invalid integer {integer}: expected a magnitude of at most {SAFE_INTEGER_MAX}"
-            ));
+        if let Some(integer) =
+            integer.filter(|integer| integer.unsigned_abs() <= u128::from(SAFE_INTEGER_MAX))
+        {
+            return rmp::encode::write_f64(out, integer as f64).map_err(|error| error.to_string());
         }
-        rmp::encode::write_f64(out, integer as f64).map_err(|error| error.to_string())
+        out.extend_from_slice(token.bytes);
+        Ok(())
     })
     .map_err(Error::encode)
 }

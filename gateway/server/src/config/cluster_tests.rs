@@ -55,14 +55,14 @@ fn environment_overrides_cluster_keys_and_secrets_are_masked() {
         ("FRAMEGATE_STORAGE__JETSTREAM__SERVERS", "['n0', 'tls://[::1]:4443']"),
         ("FRAMEGATE_STORAGE__JETSTREAM__USER", "u"),
         ("FRAMEGATE_STORAGE__JETSTREAM__PASSWORD", "hunter2"),
-        ("FRAMEGATE_CONVERSION__PREFER_JSON", "true"),
+        ("FRAMEGATE_CONVERSION__PREFER_JSON", "false"),
     ];
     let config = parse("vhosts = ['/', 'billing', 'EU-west']", &env).expect("valid");
     assert_eq!(["/", "billing", "EU-west"].map(|vhost| config.shard_of(vhost)), [0, 1, 3]);
     assert_eq!(config.vhosts_of(1), ["billing"]);
     assert_eq!(config.shard_limits().cache_bytes_max, config.limits.cache_bytes_max / 4);
     assert_eq!(config.cluster.node_name(), "7");
-    assert!(config.conversion.prefer_json);
+    assert!(!config.conversion.prefer_json);
     assert!(!format!("{config:?} {}", config.to_toml().expect("TOML")).contains("hunter2"));
 }
 

@@ -149,11 +149,17 @@ impl Config {
 }
 
 /// `[conversion]`: how payloads are represented when they cross protocols.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct ConversionSection {
     /// Delivers MessagePack and untyped payloads to other protocols as JSON where possible.
     pub(crate) prefer_json: bool,
+}
+
+impl Default for ConversionSection {
+    fn default() -> Self {
+        Self { prefer_json: true }
+    }
 }
 
 /// `[definitions]`: the users, vhosts and topology that are imported at startup.

@@ -23,7 +23,7 @@ fn inspect(admin: &Client, object: &str) -> Value {
 fn preview_matches_what_a_subscriber_receives() {
     // Unlike a packaged server, this binary has the example plugins that the test's own registry lists.
     let options = Options { binary: Some(harness::gateway::binary()), ..Options::default() };
-    let gateway = Gateway::start_with(options.config("[conversion]\nprefer_json = true\n"));
+    let gateway = Gateway::start_with(options);
     let admin = gateway.admin();
     let mut events = Sse::open(&gateway.address("http"), "topic=t", &[]);
     // The MessagePack form of {"a":1}.

@@ -113,11 +113,12 @@ fn each_line_of_the_input_becomes_an_event() {
 fn jobs_are_added_retried_and_removed() {
     let gateway = Gateway::start();
     let cli = Cli::new(&gateway);
-    let added =
-        cli.stdin("\u{feff}{\"to\":\"ann\"}\r\n").ok("jobs add mail - --name send --delay 1d --attempts 1");
+    let added = cli
+        .stdin("\u{feff}{\"to\":9007199254740993}\r\n")
+        .ok("jobs add mail - --name send --delay 1d --attempts 1");
     let id = added.trim();
     cli.prints("jobs list mail --state Delayed", &format!("{id} send delayed"));
-    cli.prints(&format!("jobs show {id}"), r#"data {"to":"ann"}"#);
+    cli.prints(&format!("jobs show {id}"), r#"data {"to":9007199254740993}"#);
     cli.fails(&format!("jobs add mail 1 --id {id}"), 1, "already exists");
     cli.fails("jobs add mail {to:ann}", 2, "{to:ann}");
     cli.ok(&format!("jobs promote {id}"));

@@ -10,18 +10,14 @@ use serde::de::IgnoredAny;
 
 use super::PreparedEvent;
 use super::header::PLAIN_TYPE;
-use crate::codec::Codec;
 use crate::limits::INSPECTED_BODY_BYTES_MAX;
 
-/// The default content type of curl, PHP and Python's `urllib`.
-const FORM: &str = "application/x-www-form-urlencoded";
-
 /// Checks a single event.
-pub(super) fn find(codec: &Codec, headers: &HeaderMap, event: &PreparedEvent) -> Warnings {
+pub(super) fn find(headers: &HeaderMap, event: &PreparedEvent) -> Warnings {
     let mut warnings = Warnings::default();
     let actual_type = event.attributes.get(TYPE).unwrap_or_default();
     let body = event.publish.frame.data().trim_ascii_start();
-    if body.len() > INSPECTED_BODY_BYTES_MAX || !matches!(body.first(), Some(b'{' | b'[' | b'"')) {
+    if body.len() > INSPECTED_BODY_BYTES_MAX || !matches!(body.first(), Some(b'{' | b'[')) {
         return warnings;
     }
     let content_type = headers.get(CONTENT_TYPE).map(|value| value.as_bytes()).unwrap_or_default();
@@ -37,14 +33,6 @@ pub(super) fn find(codec: &Codec, headers: &HeaderMap, event: &PreparedEvent) ->
             "the body looks like a CloudEvent, but became the data of a {PLAIN_TYPE} event; send it with \
              Content-Type: application/{format}+json, or add ?type=TYPE if it is data"
         ));
-    } else if (content_type.is_empty() || has_media_prefix(content_type, FORM))
-        && !codec.prefers_json()
-        && serde_json::from_slice::<IgnoredAny>(body).is_ok()
-    {
-        warnings.push(
-            "the body is JSON, but subscribers receive it as a string or as data_base64; send it with \
-             Content-Type: application/json",
-        );
     }
     warnings
 }

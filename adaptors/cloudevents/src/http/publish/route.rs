@@ -40,7 +40,7 @@ pub(crate) async fn publish(
             return publish_batch(context, client, &headers, target, events).boxed().await;
         }
     };
-    let mut warnings = mistakes::find(&context.codec, &headers, &event);
+    let mut warnings = mistakes::find(&headers, &event);
     if let Some(Target::Topic(topic)) = target {
         warnings.check_topic(topic);
     }
