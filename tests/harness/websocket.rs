@@ -118,6 +118,15 @@ impl Ws {
         }
     }
 
+    /// Sends a close frame, and waits until the server has ended the connection.
+    ///
+    /// # Panics
+    /// Panics on a transport error.
+    pub fn close(mut self) {
+        self.socket.close(None).expect("a close frame");
+        while self.socket.read().is_ok() {}
+    }
+
     /// Returns the complete JSON messages that arrive before the connection closes or breaks.
     #[must_use]
     pub fn into_messages(mut self) -> Vec<Value> {

@@ -8,6 +8,7 @@ mod edge_cases;
 mod events;
 mod http;
 pub(crate) mod limits;
+mod lost_workers;
 mod releases;
 mod replay;
 mod stats;

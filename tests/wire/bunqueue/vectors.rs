@@ -148,7 +148,12 @@ fn pull_ack_fail() {
         "pull_expired_ttl" => wait_for_state(replay, "ttl1", "unknown"),
         _ => {}
     };
-    replay(include_str!("../../vectors/bunqueue/04-pull-ack-fail.json"), before_entry, replaced_error);
+    let deviation = |name: &str| match name {
+        // The disconnect is a stall, which uses an attempt and makes the job due again.
+        "job_after_disconnect" => Some(Deviation::Except(&["attempts", "stallCount", "runAt"])),
+        name => replaced_error(name),
+    };
+    replay(include_str!("../../vectors/bunqueue/04-pull-ack-fail.json"), before_entry, deviation);
 }
 
 #[test]

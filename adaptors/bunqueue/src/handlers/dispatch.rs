@@ -160,6 +160,7 @@ pub(super) fn complete(
         JobReply::History(history) => stats::reply_history(req_id, pending, &history, out),
         JobReply::DeadFigures(snapshot) => stats::reply_dlq_stats(req_id, pending, &snapshot, out),
         JobReply::Waited(result) => query::reply_wait(req_id, result, out),
+        JobReply::Failed(error) => query::reply_failed(req_id, error.as_deref(), out),
         JobReply::Done if pending.op == Op::AddLog => {
             put_data(req_id, out, |map| map.bool("added", true));
         }

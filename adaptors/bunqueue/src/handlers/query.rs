@@ -82,6 +82,15 @@ pub(super) fn reply_wait(req_id: &ReqId, outcome: Option<Option<Bytes>>, out: &m
     });
 }
 
+/// Replies to a wait over HTTP for a job that has failed. A discarded job has no error, and a worker may give none.
+pub(super) fn reply_failed(req_id: &ReqId, error: Option<&str>, out: &mut Outbound) {
+    put_ok(req_id, out, |map| {
+        map.bool("completed", false);
+        map.bool("failed", true);
+        map.text("error", error.unwrap_or("job failed"));
+    });
+}
+
 fn put_logs(req_id: &ReqId, pending: &Pending, job: Option<&Job>, out: &mut Outbound) {
     let logs = job.map_or(&[][..], |job| &job.logs[..]);
     // bunqueue calls JavaScript's `slice(start, end + 1)`.

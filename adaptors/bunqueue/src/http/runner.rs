@@ -200,7 +200,10 @@ impl CommandRunner {
                     () = stop => Ok(Reply::Job(JobReply::Pulled(Vec::new()))),
                 }
             }
-            JobRequest::Wait(..) => self.wait(request).await,
+            // Unlike bunqueue's clients over TCP, an HTTP client gets no event that tells it of a failure.
+            JobRequest::Wait(ref id, wait_ms) => {
+                self.wait(Request::Job(Box::new(JobRequest::WaitOutcome(JobId::clone(id), wait_ms)))).await
+            }
             _ => self.client.call(request).await,
         }
     }

@@ -177,7 +177,7 @@ pub(crate) const ROUTES: &[Route] = &[
     route("POST", "/jobs/{id}/move-to-delayed", Action::Command(Op::MoveToDelayed), &[DELAY.required(), TOKEN], "Delays a job").error_status(400),
     route("POST", "/jobs/{id}/extend-lock", Action::Command(Op::ExtendLock), &[LOCK_DURATION, TOKEN], "Extends a lock").error_status(400),
     route("POST", "/jobs/{id}/heartbeat", Action::Command(Op::JobHeartbeat), &[TOKEN, LOCK_DURATION], "Records a job heartbeat").error_status(400),
-    route("POST", "/jobs/{id}/wait", Action::Command(Op::WaitJob), WAIT, "Waits until a job is completed"),
+    route("POST", "/jobs/{id}/wait", Action::Command(Op::WaitJob), WAIT, "Waits until a job has completed or failed"),
     route("PUT", "/jobs/{id}/data", Action::Command(Op::Update), &[body("data", Kind::Any, "The new data")], "Changes a job's data").error_status(400).with_body(),
     route("PUT", "/jobs/{id}/priority", Action::Command(Op::ChangePriority), PRIORITY, "Changes a job's priority").error_status(400),
     route("PUT", "/jobs/{id}/delay", Action::Command(Op::ChangeDelay), &[DELAY.required()], "Changes a job's delay").error_status(400),

@@ -6,8 +6,8 @@
 //! {"cmd":"Unsubscribe","events":[..]}          Removes the given patterns, or all of them.
 //! ```
 //!
-//! Until its first Subscribe, a client receives job events in their TCP form. As with TCP, its active jobs
-//! are requeued when the connection closes.
+//! Until its first Subscribe, a client receives job events in their TCP form. Its active jobs are requeued
+//! after a close frame, and stall if the connection ends without one.
 
 use std::borrow::Cow;
 use std::future::poll_fn;
@@ -47,6 +47,14 @@ pub(crate) struct WsSession {
     patterns: Option<Vec<String>>,
     presence: Presence,
     stopping: watch::Receiver<bool>,
+}
+
+/// How a connection ends, unless it times out.
+#[derive(PartialEq, Eq)]
+enum End {
+    /// The client or the server sent a close frame.
+    Closed,
+    Lost,
 }
 
 impl Drop for WsSession {
@@ -102,6 +110,14 @@ impl WsSession {
 
     /// Returns the reason if the client timed out.
     async fn run(mut self, socket: &mut WebSocket, tracked: &Tracked) -> Result<(), &'static str> {
+        let end = self.exchange(socket, tracked).await;
+        if end != Ok(End::Closed) {
+            self.connection.report(ConnectionEvent::Lost);
+        }
+        end.map(drop)
+    }
+
+    async fn exchange(&mut self, socket: &mut WebSocket, tracked: &Tracked) -> Result<End, &'static str> {
         let mut out = Outbound::joined();
         let mut last_received = Instant::now();
         let mut next_ping = last_received + PING_INTERVAL;
@@ -116,7 +132,8 @@ impl WsSession {
                             tracked.add_bytes_in(json.len());
                             self.on_message(&json, &mut out).await;
                         }
-                        Some(Ok(Message::Close(_)) | Err(_)) | None => return Ok(()),
+                        Some(Ok(Message::Close(_))) => return Ok(End::Closed),
+                        Some(Err(_)) | None => return Ok(End::Lost),
                         Some(Ok(_)) => {}
                     }
                 }
@@ -155,14 +172,14 @@ impl WsSession {
                 // Disconnecting a client that has stopped reading releases its jobs.
                 let sent = timeout(SEND_TIMEOUT, socket.send(message)).await;
                 if sent.map_err(|_| "the client stopped reading")?.is_err() {
-                    return Ok(());
+                    return Ok(End::Lost);
                 }
             }
         }
         self.connection.report(ConnectionEvent::Draining);
         let close = CloseFrame { code: close_code::AWAY, reason: "the server is stopping".into() };
         let _ = timeout(SEND_TIMEOUT, socket.send(Message::Close(Some(close)))).await;
-        Ok(())
+        Ok(End::Closed)
     }
 
     /// Transcodes the message directly to MessagePack, because a JSON tree can be many times its size.

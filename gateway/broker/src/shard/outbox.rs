@@ -76,6 +76,8 @@ struct ConnectionOutbox {
     /// Only publishers receive flow control notifications.
     has_published: bool,
     close_reason: Option<Box<str>>,
+    /// Whether the connection ends without a clean close.
+    is_lost: bool,
 }
 
 impl ConnectionOutbox {
@@ -145,6 +147,7 @@ impl Outboxes {
             starting: Vec::new(),
             has_published: false,
             close_reason: None,
+            is_lost: false,
         };
         self.connections.insert(id, Box::new(outbox));
     }
@@ -176,6 +179,16 @@ impl Outboxes {
     pub(crate) fn set_close_reason(&mut self, id: ConnectionId, reason: String) {
         if let Some(outbox) = self.connections.get_mut(&id) {
             outbox.close_reason = Some(reason.into());
+        }
+    }
+
+    pub(crate) fn is_lost(&self, id: ConnectionId) -> bool {
+        self.connections.get(&id).is_some_and(|outbox| outbox.is_lost)
+    }
+
+    pub(crate) fn set_lost(&mut self, id: ConnectionId) {
+        if let Some(outbox) = self.connections.get_mut(&id) {
+            outbox.is_lost = true;
         }
     }
 

@@ -105,10 +105,14 @@ pub enum ConnectionEvent {
         /// Whether deliveries are enabled.
         active: bool,
     },
-    /// The connection is about to end because of an error.
+    /// The connection is about to end because of an error. Its jobs stall, as after [`Lost`](Self::Lost).
     Failed(String),
     /// The connection is about to close. The reason is included in the `connection.close` event.
     Closing(String),
+    /// The client has gone without closing the connection as its protocol provides, as it does when it crashes. The
+    /// jobs that it holds stall when the connection ends, unless a stop or a gateway's failure is the cause.
+    #[doc(hidden)]
+    Lost,
     /// The protocol can carry every event up to these sizes, but may be unable to carry other messages.
     ///
     /// From now on, larger messages, dead letters and frames that are not events are leased even to the

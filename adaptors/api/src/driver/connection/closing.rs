@@ -433,6 +433,13 @@ where
         self.feeds.end_all();
         self.uplink.cancel_login();
         self.uplink.report(reason.to_event());
+        // A client that closes cleanly sends a close frame, or a packet at which its session closes.
+        if matches!(reason, CloseReason::Peer)
+            && !self.transport.has_peer_closed()
+            && self.uplink.principal().is_some()
+        {
+            self.uplink.report(ConnectionEvent::Lost);
+        }
         let end = reason.to_end();
         // A failed login has its own line.
         let is_warning = reason.is_warning() && !self.uplink.has_failed_login();

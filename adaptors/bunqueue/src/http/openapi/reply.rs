@@ -56,7 +56,9 @@ pub(super) fn reply(op: Op) -> Value {
         Op::GetResult => json!({"id": text(), "result?": {}}),
         Op::GetChildrenValues => data(json!({"values": map_of(json!({}))})),
         Op::GetProgress => json!({"progress": progress(), "message": or_null(text())}),
-        Op::WaitJob => json!({"completed": flag(), "result?": {}}),
+        Op::WaitJob => {
+            json!({"completed": flag(), "result?": {}, "failed?": {"const": true}, "error?": text()})
+        }
         Op::GetLogs => {
             let level = one_of(&["info", "warn", "error"]);
             let line = object(json!({"timestamp": count(), "level": level, "message": text()}));

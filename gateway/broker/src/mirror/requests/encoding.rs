@@ -201,7 +201,7 @@ enums! {
         7 AcksOnWrite, 8 Draining, 9 GatewayLost, 10 StopsAtFailedPublish { channel_mask },
         11 ClosesAtFailedPublish { last_id };
         Self::Routed(_) | Self::JobReport(_) | Self::PullsUnanswered(_) | Self::DetachLeases
-            | Self::ContinuesAtForbiddenPublish { .. }
+            | Self::ContinuesAtForbiddenPublish { .. } | Self::Lost
     }
     JobReport { 0 Result(json), 1 Error(error) }
     Answer { 0 None, 1 Watermark, 2 Reply }

@@ -458,6 +458,14 @@ impl RemoteShard for Requests {
                     // The deliveries that are on their way are leased, so the session need not wait for them.
                     return client.push(vec![Effect::Reply(ConnectionEvent::DRAINED, Ok(Reply::Done))]);
                 }
+                // Release 0.1.4 cannot decode this event, and a failure has the same effect on a consumer's jobs.
+                ConnectionEvent::Lost => {
+                    if client.session.is_some() {
+                        let failed = ConnectionEvent::Failed("the connection was lost".to_owned());
+                        link.report(id, &ToOwner::Report(failed));
+                    }
+                    return;
+                }
                 event => {
                     if client.session.is_none() && client.owner_id.is_none() {
                         // The owner, or its interest in broker events, may be newer than the connection.

@@ -71,7 +71,9 @@ pub(super) fn on_event(shard: &mut Shard, id: ConnectionId, event: ConnectionEve
         ConnectionEvent::Failed(error) => {
             shard.emit().connection_failed(id, &error);
             shard.outboxes.set_close_reason(id, error);
+            shard.outboxes.set_lost(id);
         }
+        ConnectionEvent::Lost => shard.outboxes.set_lost(id),
         ConnectionEvent::Closing(reason) => {
             if shard.outboxes.close_reason(id).is_none() {
                 shard.outboxes.set_close_reason(id, reason);
@@ -144,6 +146,10 @@ pub(super) fn close(shard: &mut Shard, id: ConnectionId) {
     shard.failed_channels.remove_connection(id);
     for pull in shard.consumers.find_pulls(|pull| pull.key.0 == id) {
         pull::reply_empty(shard, pull);
+    }
+    if shard.outboxes.is_lost(id) && !shard.consumers.is_ended_by_server(id, &shard.ctx) {
+        shard.consumers.stop_deliveries(id);
+        job::on_connection_lost(shard, id);
     }
     // Cancel every consumer before requeueing, so that an auto-delete queue is deleted with all its messages.
     // Merging the leases keeps messages in order if they exceed a delivery limit and are dead-lettered.

@@ -125,7 +125,8 @@ pub(crate) fn authorize(
         | JobRequest::Get(id)
         | JobRequest::Peek(id)
         | JobRequest::Children(id)
-        | JobRequest::Wait(id, _) => check_job(Access::Read, id),
+        | JobRequest::Wait(id, _)
+        | JobRequest::WaitOutcome(id, _) => check_job(Access::Read, id),
         JobRequest::Counts(queue)
         | JobRequest::Priorities(queue)
         | JobRequest::KeyHolder(queue, _)

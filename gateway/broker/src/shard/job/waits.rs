@@ -1,4 +1,4 @@
-//! Clients that wait for a job to complete.
+//! Clients that wait for a job to finish.
 
 use std::collections::HashMap;
 
@@ -8,11 +8,12 @@ use crate::state::{JobEntry, JobKey};
 use crate::types::error::BrokerError;
 use crate::types::principal::Principal;
 
-/// A pending `JobRequest::Wait`.
+/// A pending `JobRequest::Wait` or `JobRequest::WaitOutcome`.
 pub(crate) struct CompletionWait {
     pub(crate) to: AnswerTo,
     pub(crate) job: JobKey,
     pub(crate) principal: Principal,
+    pub(crate) ends_at_failure: bool,
 }
 
 /// Pending waits, indexed by wait id and by job.
@@ -42,6 +43,18 @@ impl CompletionWaits {
         }
         let ids = self.by_job.remove(&job_key(entry)).unwrap_or_default();
         ids.iter().filter_map(|id| self.by_id.remove(id)).collect()
+    }
+
+    /// Removes and returns the waits that a job's failure ends.
+    pub(crate) fn take_for_failed_job(&mut self, entry: &JobEntry) -> Vec<CompletionWait> {
+        let key = job_key(entry);
+        let Some(ids) = self.by_job.get_mut(&key) else { return Vec::new() };
+        let ends = |id: &mut u64| self.by_id.get(id).is_some_and(|wait| wait.ends_at_failure);
+        let ended: Vec<u64> = ids.extract_if(.., ends).collect();
+        if ids.is_empty() {
+            self.by_job.remove(&key);
+        }
+        ended.iter().filter_map(|id| self.by_id.remove(id)).collect()
     }
 
     /// Returns the ids of the waits whose reply destination matches `predicate`.

@@ -68,6 +68,8 @@ pub enum JobReply {
     /// The reply to `JobRequest::Wait`: `None` if the wait timed out, and otherwise the completed job's
     /// result, which may itself be absent.
     Waited(Option<Option<Bytes>>),
+    /// The reply to `JobRequest::WaitOutcome` for a failed job, with the error of its last attempt.
+    Failed(Option<Arc<str>>),
     /// The request succeeded.
     Done,
     /// An event in a watched queue. Any number of these arrive under the id of the `Watch` request.

@@ -209,6 +209,8 @@ pub enum JobRequest {
     /// Waits up to this many milliseconds for a job to complete. Replies with `JobReply::Waited`. A job that
     /// was removed on completion is still found for up to a minute.
     Wait(JobId, u64),
+    /// Like `Wait`, but a job that fails for good also ends the wait, with `JobReply::Failed`.
+    WaitOutcome(JobId, u64),
     /// Replaces the connection's job event subscription. `None` unsubscribes.
     Watch(Option<JobWatch>),
     /// Trims a queue's retained events to this many. Replies with `JobReply::Count`.

@@ -127,7 +127,8 @@ fn complete(
     }
     resolve_dependents(shard, entry);
     emit(shard, entry, JobEventKind::Completed(entry.job.result.clone()));
-    reply_to_waits(shard, entry);
+    let waits = shard.jobs.waits.take_for_job(entry);
+    reply_to_waits(shard, entry, waits, || JobReply::Waited(Some(entry.job.result.clone())));
     vacated
 }
 
@@ -184,13 +185,14 @@ pub(super) fn trim_completed(shard: &mut Shard, vhost: &Name) {
     }
 }
 
-/// Replies when a job completes, or after `timeout_ms`.
-pub(super) fn wait_for_completion(
+/// Replies when a job completes, or after `timeout_ms`. With `ends_at_failure`, also when it fails for good.
+pub(super) fn wait_for_job(
     shard: &mut Shard,
     to: AnswerTo,
     vhost: &Name,
     id: JobId,
     timeout_ms: u64,
+    ends_at_failure: bool,
     principal: &Principal,
 ) {
     let Some(entry) = shard.log.logged().jobs.get(vhost, &id) else {
@@ -202,7 +204,10 @@ pub(super) fn wait_for_completion(
     if entry.job.phase == JobPhase::Completed {
         return Response::immediate(JobReply::Waited(Some(entry.job.result))).send(shard, to);
     }
-    let wait = CompletionWait { to, job: (vhost.clone(), id), principal: principal.clone() };
+    if ends_at_failure && entry.job.phase == JobPhase::Failed {
+        return Response::immediate(JobReply::Failed(lifecycle::last_error(&entry.job))).send(shard, to);
+    }
+    let wait = CompletionWait { to, job: (vhost.clone(), id), principal: principal.clone(), ends_at_failure };
     let deadline_ms = shard.ctx.now.mono_ms.saturating_add(timeout_ms);
     match shard.jobs.waits.insert(wait, shard.ctx.shared.limits.waiters_max) {
         Ok(wait_id) => shard.ctx.timers.add(deadline_ms, Timer::JobWait(wait_id)),
@@ -222,14 +227,19 @@ fn removed_result(
     Ok(removed.result.clone())
 }
 
-/// Sends a completed job's result to the clients that wait for it.
-fn reply_to_waits(shard: &mut Shard, entry: &JobEntry) {
+/// Sends a finished job's outcome to the clients that wait for it.
+pub(super) fn reply_to_waits(
+    shard: &mut Shard,
+    entry: &JobEntry,
+    waits: Vec<CompletionWait>,
+    outcome: impl Fn() -> JobReply,
+) {
     let gate = shard.log.last_lsn();
-    for wait in shard.jobs.waits.take_for_job(entry) {
+    for wait in waits {
         // The id may have been reused in another queue since the wait began.
         let allowed =
             wait.principal.authorize(Action::UseUnnamedQueue(Access::Read, &entry.job.queue), &entry.vhost);
-        let result = allowed.map(|()| Reply::Job(JobReply::Waited(Some(entry.job.result.clone()))));
+        let result = allowed.map(|()| Reply::Job(outcome()));
         reply::send(shard, wait.to, gate, result);
     }
 }

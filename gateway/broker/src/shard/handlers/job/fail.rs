@@ -2,6 +2,7 @@
 //!
 //! A job is *released* once its lease has ended. A *flow* is a tree of parent and child jobs.
 
+use super::complete::reply_to_waits;
 use super::dlq::move_to_dlq;
 use super::events::{emit, emit_with_frame, frame_if_watched, notify};
 use super::flows::{ParentFailure, on_child_failed};
@@ -187,8 +188,10 @@ fn finish_failed(shard: &mut Shard, entry: &JobEntry, mut job: Job, remove: bool
         move_to_dlq(shard, entry, &job);
         notify(shard, entry, JobNotification::Dead(dlq::failure_reason(&job)));
     }
-    let links = links?;
     let error = lifecycle::last_error(&job);
+    let waits = shard.jobs.waits.take_for_failed_job(entry);
+    reply_to_waits(shard, entry, waits, || JobReply::Failed(error.clone()));
+    let links = links?;
     if let Some((parent, _)) = &links.parent {
         notify(shard, entry, JobNotification::ChildDied(JobId::clone(parent), error.clone()));
     }

@@ -71,7 +71,7 @@ pub(super) fn convert_to_job(shard: &mut Shard, location: Location) -> Option<Jo
 }
 
 /// Converts the plain messages among `seqs` if a route feeds this job queue and it has no dead-letter exchange,
-/// so that a rejection does not discard them. Otherwise, a rejection works as in an ordinary queue.
+/// so that a rejection or a stall uses one of their attempts. Otherwise, both work as in an ordinary queue.
 pub(super) fn convert_routed(shard: &mut Shard, queue: QueueId, seqs: &SeqSet) {
     let converts = shard.log.logged().queue(queue).is_some_and(|state| {
         state.id == queue
@@ -104,7 +104,10 @@ pub(super) fn convert_referenced(shard: &mut Shard, vhost: &Name, request: &JobR
         }
     };
     match request {
-        JobRequest::Change(id, ..) | JobRequest::Log { id, .. } | JobRequest::Wait(id, _) => convert(id),
+        JobRequest::Change(id, ..)
+        | JobRequest::Log { id, .. }
+        | JobRequest::Wait(id, _)
+        | JobRequest::WaitOutcome(id, _) => convert(id),
         JobRequest::Adopt { child, parent } => [child, parent].into_iter().for_each(convert),
         JobRequest::Push(jobs) | JobRequest::PushFlow(jobs) => {
             for job in jobs {

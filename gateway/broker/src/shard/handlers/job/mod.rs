@@ -50,7 +50,7 @@ pub(crate) use reports::{admit_report, apply_report};
 pub(crate) use request::{check_verdicts, handle_request};
 pub(crate) use results::{accept_reply, frame_for_consumer};
 pub(crate) use schedules::{on_schedule_timer, realign_schedules, start_schedules};
-pub(crate) use stalls::{on_leases_expired, on_stall_timer};
+pub(crate) use stalls::{on_connection_lost, on_leases_expired, on_stall_timer};
 pub(crate) use stats::{count_acked_messages, count_jobs, flush_history, on_history_timer};
 pub(crate) use storage::remove_orphans;
 pub(crate) use throttle::{count_group_delivery, has_token, may_deliver, next_message};

@@ -10,7 +10,7 @@ use super::change::{
     append_log, cancel_removed, change_job, clear_log, purge_failed, retry_finished, set_progress,
 };
 use super::children::{attach_child, detach_child, remove_pending_children};
-use super::complete::{ack_jobs, wait_for_completion};
+use super::complete::{ack_jobs, wait_for_job};
 use super::dedup::{key_holder, release_key, release_key_of};
 use super::events::set_watch;
 use super::fail::fail_job;
@@ -74,7 +74,8 @@ pub(crate) fn handle_request(
         JobRequest::Push(jobs) => push_batch(shard, connection, vhost, jobs, blobs, principal),
         JobRequest::PushFlow(jobs) => push_flow(shard, connection, vhost, jobs, blobs, principal),
         JobRequest::Restore(jobs) => restore_jobs(shard, connection, vhost, jobs),
-        JobRequest::Wait(id, ms) => return wait_for_completion(shard, to, vhost, id, ms, principal),
+        JobRequest::Wait(id, ms) => return wait_for_job(shard, to, vhost, id, ms, false, principal),
+        JobRequest::WaitOutcome(id, ms) => return wait_for_job(shard, to, vhost, id, ms, true, principal),
 
         // Workers.
         JobRequest::Pull(request) => return start_pull(shard, to, connection, vhost, request, principal),

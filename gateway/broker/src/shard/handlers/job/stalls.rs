@@ -1,23 +1,23 @@
-//! Stalled jobs, whose lock expired or whose worker stopped sending heartbeats.
+//! Stalled jobs, whose lock expired, or whose worker stopped sending heartbeats or lost its connection.
 //!
 //! Missed heartbeats never stall a locked job, so a job cannot run twice while its lock is valid.
 //!
 //! After a graceful stop or a handover, a worker keeps the jobs that it pulled. After a crash, it keeps only
-//! the locked ones. Consumers of other protocols never stall. At a stop, they get half of the grace period to
-//! settle their jobs.
+//! the locked ones. Consumers of other protocols get half of a stop's grace period to settle their jobs.
 
 use super::events::{emit, notify};
 use super::fail::{fail_permanently, requeue_with_backoff};
 use super::locks::{release_job, settle_released};
+use super::messages::convert_routed;
 use super::storage::requeue_job;
 use crate::invariant::Invariant as _;
 use crate::record::SeqSet;
-use crate::shard::handlers::{Shard, settle};
+use crate::shard::handlers::{Shard, settle, trace};
 use crate::shard::job::lifecycle::Failure;
 use crate::shard::job::{Attempt, Location, lifecycle};
 use crate::shard::timers::Timer;
 use crate::state::JobEntry;
-use crate::types::ids::{QueueId, Seq};
+use crate::types::ids::{ConnectionId, QueueId, Seq};
 use crate::types::job::{Job, JobReason};
 use crate::types::request::{JobEventKind, JobNotification};
 
@@ -55,6 +55,7 @@ pub(crate) fn on_stall_timer(shard: &mut Shard, queue: QueueId, seq: u64, starte
 /// Stalls the jobs among messages whose leases expired. They are retried without a backoff. Returns the other
 /// messages.
 pub(crate) fn on_leases_expired(shard: &mut Shard, queue: QueueId, seqs: SeqSet) -> SeqSet {
+    convert_routed(shard, queue, &seqs);
     settle_released(shard, queue, seqs, |shard, entry, attempt| {
         shard.jobs.attempts.retire_token(attempt);
         notify(shard, &entry, JobNotification::LockOver);
@@ -69,6 +70,38 @@ pub(crate) fn on_leases_expired(shard: &mut Shard, queue: QueueId, seqs: SeqSet)
         };
         fail_stalled(shard, &entry, job, failure, None);
     })
+}
+
+/// Stalls the jobs of a lost connection, so that a job that kills its worker runs out of attempts. They are retried
+/// without a backoff. A job whose lock outlives the connection stalls when that lock expires.
+pub(crate) fn on_connection_lost(shard: &mut Shard, connection: ConnectionId) {
+    for key in shard.consumers.keys(connection) {
+        let Some(queue) = shard.consumers.queue_of(key) else { continue };
+        let counted =
+            shard.consumers.leases(key).filter(|(_, lease)| !lease.is_provisional && !lease.is_uncounted);
+        let counted = SeqSet::from_unsorted(counted.map(|(seq, _)| Seq(*seq)).collect());
+        convert_routed(shard, queue, &counted);
+        let stalls = |seq: &Seq| {
+            shard.log.logged().jobs.is_job(queue, seq.0)
+                && !shard.jobs.attempts.outlives_connection((queue, *seq), false)
+        };
+        let stalled: Vec<Seq> = counted.iter().filter(stalls).collect();
+        if !stalled.is_empty()
+            && let Some((queue, seqs)) = settle::release(shard, key, stalled)
+        {
+            trace::on_failed(shard, queue, &seqs, "abandoned");
+            settle_released(shard, queue, seqs, |shard, entry, attempt| stall_lost(shard, &entry, attempt));
+        }
+    }
+}
+
+fn stall_lost(shard: &mut Shard, entry: &JobEntry, attempt: Option<Attempt>) {
+    let mut job = entry.job.clone();
+    if count_stall(shard, entry, &mut job, attempt) {
+        return requeue_job(shard, entry, job, shard.ctx.now.wall_ms);
+    }
+    let failure = Failure::new(JobReason::Stalled, "Job stalled: the connection to its worker was lost");
+    fail_stalled(shard, entry, job, failure, None);
 }
 
 /// Records a stall in `job` and emits the event. Returns whether the job may be retried.

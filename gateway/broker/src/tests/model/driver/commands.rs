@@ -154,6 +154,8 @@ pub(super) enum ModelCommand {
     MakeDurable(u64),
     /// Drops a connection and opens a new one.
     Disconnect(u64),
+    /// A disconnect without a clean close.
+    LoseConnection(u64),
     /// Restarts after a clean shutdown.
     Stop,
     Kill,
@@ -253,7 +255,7 @@ impl ModelCommand {
             Self::Wait(_) => "wait",
             Self::WaitDue(_) => "wait for a deadline",
             Self::MakeDurable(_) => "make durable",
-            Self::Disconnect(_) => "disconnect",
+            Self::Disconnect(_) | Self::LoseConnection(_) => "disconnect",
             Self::Stop => "stop",
             Self::Kill => "kill",
             Self::PowerFailure => "power failure",
@@ -500,7 +502,8 @@ impl Generator {
                 0 => u64::MAX,
                 _ => 1 + self.below(3),
             }),
-            201..=202 => ModelCommand::Disconnect(peer),
+            201 => ModelCommand::Disconnect(peer),
+            202 => ModelCommand::LoseConnection(peer),
             203 if self.one_in(2) => ModelCommand::Stop,
             204 if self.one_in(2) => ModelCommand::Kill,
             205 if self.one_in(2) => ModelCommand::PowerFailure,

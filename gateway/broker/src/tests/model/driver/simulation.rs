@@ -16,9 +16,11 @@ use super::routes::ROUTES;
 use crate::clock::Now;
 use crate::feed::{From, Subscribe, Subscription};
 use crate::limits::Limits;
+use crate::shard::command::Command;
 use crate::tests::scenarios::rig::{Peer, Rig, name};
 use crate::tests::scenarios::store::Store;
 use crate::types::definition::QueueSpec;
+use crate::types::event::ConnectionEvent;
 use crate::types::ids::{ConnectionId, ConsumerId, Offset, PoolId, QueueId};
 use crate::types::message::Delivery;
 use crate::types::name::Name;
@@ -355,6 +357,13 @@ impl Simulation {
                 return self.perform_feed(command);
             }
             ModelCommand::Disconnect(peer) => {
+                self.reconnect(*peer as usize);
+                return Ok(());
+            }
+            ModelCommand::LoseConnection(peer) => {
+                let id = self.peers[*peer as usize].id;
+                self.rig.shard.handle(Command::ConnectionEvent(id, ConnectionEvent::Lost), self.rig.now);
+                self.model.lose_worker(id);
                 self.reconnect(*peer as usize);
                 return Ok(());
             }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::outcomes::{Failure, record_failure, update_envelope};
-use super::{Body, JobResult, Model, ModelJob, ready_state, record_state};
+use super::{Body, CompletedJob, JobResult, Model, ModelJob, ready_state, record_state};
 use crate::types::flow::{ChildFailurePolicy, ChildOutcome, JobDependencies, NewDependencies};
 use crate::types::ids::ConnectionId;
 use crate::types::job::{JobId, JobPhase, JobReason, JobState};
@@ -299,7 +299,10 @@ impl Model {
         let queue = entry.job.queue.clone();
         let links = self.links_of(id);
         let error = entry.job.failures.last().and_then(|failure| failure.error.clone());
+        let writes = self.writes;
         self.finish_failed(id, started_ms, remove);
+        let reply = JobReply::Failed(error.clone());
+        self.completed.push(CompletedJob { id: JobId::clone(id), reply, is_logged: self.writes > writes });
         self.on_child_failed(id, &queue, &links, error);
     }
 

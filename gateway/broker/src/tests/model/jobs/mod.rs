@@ -134,20 +134,22 @@ impl Jobs {
     }
 }
 
-/// A client that waits for a job to complete.
+/// A client that waits for a job to finish.
 #[derive(Debug, Clone)]
 pub(crate) struct JobWait {
     connection: ConnectionId,
     request: RequestId,
     id: JobId,
     deadline_ms: u64,
+    ends_at_failure: bool,
 }
 
-/// A completed job whose waiters have not been notified.
+/// A completed or failed job whose waiters have not been notified.
 pub(crate) struct CompletedJob {
     id: JobId,
-    result: Option<bytes::Bytes>,
-    /// Whether the completion wrote a record.
+    /// The reply to its waits.
+    reply: JobReply,
+    /// Whether the outcome wrote a record.
     is_logged: bool,
 }
 
@@ -214,7 +216,8 @@ impl Model {
         let writes = self.writes;
         let result = match request {
             JobRequest::Pull(pull) => return self.pull_jobs(id, request_id, pull),
-            JobRequest::Wait(job, ms) => return self.wait_for_job(id, request_id, job, *ms),
+            JobRequest::Wait(job, ms) => return self.wait_for_job(id, request_id, job, *ms, false),
+            JobRequest::WaitOutcome(job, ms) => return self.wait_for_job(id, request_id, job, *ms, true),
             request => self.apply_job_request(id, request),
         };
         // A request that wrote nothing need not wait for durability.

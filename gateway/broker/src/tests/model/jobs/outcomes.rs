@@ -141,17 +141,20 @@ impl Model {
         self.resolve_dependents(id, &queue, result.as_ref());
         self.expect_job_event(&queue, Some(id), &JobEventKind::Completed(result.clone()));
         self.record_coverage("job completed");
-        self.completed.push(CompletedJob { id: JobId::clone(id), result, is_logged: self.writes > writes });
+        let reply = JobReply::Waited(Some(result));
+        self.completed.push(CompletedJob { id: JobId::clone(id), reply, is_logged: self.writes > writes });
     }
 
-    /// Expects a reply for each wait on a job that has just completed.
+    /// Expects a reply for each wait on a job that has just completed or failed.
     pub(crate) fn resolve_job_waits(&mut self) {
-        for CompletedJob { id, result, is_logged } in std::mem::take(&mut self.completed) {
-            let (resolved, others) =
-                std::mem::take(&mut self.job_waits).into_iter().partition(|wait| wait.id == id);
+        for CompletedJob { id, reply, is_logged } in std::mem::take(&mut self.completed) {
+            let has_failed = matches!(reply, JobReply::Failed(_));
+            let (resolved, others) = std::mem::take(&mut self.job_waits)
+                .into_iter()
+                .partition(|wait| wait.id == id && (wait.ends_at_failure || !has_failed));
             self.job_waits = others;
             for JobWait { connection, request, .. } in resolved {
-                let reply = ExpectedReply::Job(format!("{:?}", JobReply::Waited(Some(result.clone()))));
+                let reply = ExpectedReply::Job(format!("{reply:?}"));
                 let pass = self.pass();
                 let group = self.allocate_uid();
                 let gate = if is_logged { Gate::Logged(pass) } else { Gate::Unlogged(pass) };
@@ -358,7 +361,14 @@ impl Model {
         Ok(JobReply::Done)
     }
 
-    pub(super) fn wait_for_job(&mut self, id: ConnectionId, request: RequestId, job: &JobId, ms: u64) {
+    pub(super) fn wait_for_job(
+        &mut self,
+        id: ConnectionId,
+        request: RequestId,
+        job: &JobId,
+        ms: u64,
+        ends_at_failure: bool,
+    ) {
         let reply = match self.state.jobs.all.get(job).map(|entry| &entry.job) {
             None => {
                 match self.recent.results.get(job).filter(|removed| self.now.mono_ms < removed.expires_ms) {
@@ -371,11 +381,21 @@ impl Model {
             Some(job) if job.phase == JobPhase::Completed => {
                 ExpectedReply::Job(format!("{:?}", JobReply::Waited(Some(job.result.clone()))))
             }
+            Some(job) if ends_at_failure && job.phase == JobPhase::Failed => {
+                let error = job.failures.last().and_then(|failure| failure.error.clone());
+                ExpectedReply::Job(format!("{:?}", JobReply::Failed(error)))
+            }
             Some(_) => {
                 let connection = id;
                 let id = JobId::clone(job);
                 let deadline_ms = self.now.mono_ms + ms;
-                return self.job_waits.push(JobWait { connection, request, id, deadline_ms });
+                return self.job_waits.push(JobWait {
+                    connection,
+                    request,
+                    id,
+                    deadline_ms,
+                    ends_at_failure,
+                });
             }
         };
         self.expect(id, Gate::Immediate, ExpectedEffect::Reply(request, reply, None));

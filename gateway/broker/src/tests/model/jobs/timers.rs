@@ -124,36 +124,64 @@ impl Model {
 
     /// Handles an expired lock. The job is requeued immediately or fails permanently.
     fn on_lock_expired(&mut self, id: &JobId) {
-        let now_ms = self.now.wall_ms;
         self.recent.retired_tokens.extend(self.token_of(id));
+        if self.stall_without_backoff(id) {
+            return self.record_coverage("lock expired");
+        }
+        let job = &self.state.jobs.all[id].job;
+        let failure = match job.attempts >= job.terms.max_attempts {
+            true => {
+                let error = format!("Lock expired at max attempts ({})", job.attempts);
+                Failure::new(JobReason::Attempts, &error)
+            }
+            false => Failure::new(JobReason::Stalled, "Job stalled"),
+        };
+        self.fail_stalled(id, failure);
+        self.record_coverage("lock expired on the last attempt");
+    }
+
+    /// Stalls the jobs of a connection that is about to end without a clean close, unless they outlive it.
+    pub(crate) fn lose_worker(&mut self, connection: ConnectionId) {
+        for (id, _) in self.held_jobs(|lease| lease.connection == connection) {
+            let attempt = self.state.jobs.all[&id].attempt.as_ref();
+            if attempt.is_some_and(|attempt| attempt.outlives_connection) {
+                continue;
+            }
+            if !self.stall_without_backoff(&id) {
+                let error = "Job stalled: the connection to its worker was lost";
+                self.fail_stalled(&id, Failure::new(JobReason::Stalled, error));
+            }
+            self.record_coverage("worker lost");
+        }
+    }
+
+    /// Counts a stall, and requeues the job if it may run again. Returns whether it did.
+    fn stall_without_backoff(&mut self, id: &JobId) -> bool {
+        let now_ms = self.now.wall_ms;
         let started_ms = self.release_job(id);
         let stalls_max = self.policy_of(id).stalls_max;
-        let Some(entry) = self.job_mut(id) else { return };
+        let entry = self.job_mut(id).expect("a stalled job exists");
         entry.job.attempts += 1;
         entry.job.stalls += 1;
         if let Some(started_ms) = started_ms {
             record_state(&mut entry.job, JobState::Active, started_ms);
         }
         entry.job.heartbeat_ms = now_ms;
-        let is_last_attempt = entry.job.attempts >= entry.job.terms.max_attempts;
         let queue = entry.job.queue.clone();
         let count = entry.job.stalls;
-        let attempts = entry.job.attempts;
-        let will_retry = !is_last_attempt && count < stalls_max;
+        let will_retry = entry.job.attempts < entry.job.terms.max_attempts && count < stalls_max;
         self.expect_job_event(&queue, Some(id), &JobEventKind::Stalled { count, goes_on: will_retry });
         if will_retry {
             self.queue_job(id, now_ms);
-            return self.record_coverage("lock expired");
         }
-        let failure = match is_last_attempt {
-            true => {
-                let error = format!("Lock expired at max attempts ({attempts})");
-                Failure::new(JobReason::Attempts, &error)
-            }
-            false => Failure::new(JobReason::Stalled, "Job stalled"),
-        };
+        will_retry
+    }
+
+    fn fail_stalled(&mut self, id: &JobId, failure: Failure) {
+        let now_ms = self.now.wall_ms;
         let Some(entry) = self.job_mut(id) else { return };
         record_failure(&mut entry.job, &failure, None, false, now_ms);
+        let queue = entry.job.queue.clone();
         let remove = entry.job.terms.remove_on_fail;
         self.fail_permanently(id, None, remove);
         self.expect_job_event(
@@ -161,7 +189,6 @@ impl Model {
             Some(id),
             &JobEventKind::Failed { error: failure.error, is_final: true },
         );
-        self.record_coverage("lock expired on the last attempt");
     }
 
     /// Handles missed heartbeats. The job is requeued after a backoff or fails permanently.
