@@ -226,8 +226,9 @@ impl ConnectionConsumers {
     ) -> Option<(DeliveryMode, Option<Token>)> {
         let consumer = self.consumers.get_mut(&key.1)?;
         let mut mode = mode.unwrap_or(consumer.mode);
-        let is_provisional = mode.auto_ack || self.acks_on_write;
-        if mode.auto_ack {
+        let is_auto_ack = mode.auto_ack;
+        let is_provisional = is_auto_ack || self.acks_on_write;
+        if is_auto_ack {
             if self.safe_size.is_none_or(|size| size.covers(&message.envelope, &message.frame)) {
                 return Some((mode, None));
             }
@@ -239,6 +240,7 @@ impl ConnectionConsumers {
             QueueKind::Job => Token(ctx.ids.uuid_v7(ctx.now.wall_ms).as_u128()),
             QueueKind::Plain | QueueKind::Session | QueueKind::Group => Token(ctx.ids.uuid_v4().as_u128()),
         });
+        let token = token.map(|token| if is_auto_ack { token.for_auto_ack() } else { token });
         let deadline_ms = mode.lease_ms.map_or(0, |lease_ms| lease_deadline(lease_ms, ctx));
         let lease =
             LeaseEntry { since_ms: ctx.now.mono_ms, deadline_ms, token, is_provisional, is_uncounted: false };
