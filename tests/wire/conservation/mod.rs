@@ -2,7 +2,7 @@
 //!
 //! Each step acts on the server and records in the [ledger] what the documented rules make of it. After each
 //! step, every queue, topic and group must hold exactly what the ledger says, and the queues must have counted
-//! exactly the messages that they have discarded.
+//! exactly the messages that they have discarded. [`defaults`] is the mode with default settings.
 //!
 //! | Variable | Meaning |
 //! |---|---|
@@ -12,6 +12,7 @@
 //! | `CONSERVATION_BINARY` | The server to test. It must link `docs/examples/lines.rs` and `harness/stateful.rs`. |
 
 mod consumers;
+mod defaults;
 mod ledger;
 mod publishers;
 pub(crate) mod server;
