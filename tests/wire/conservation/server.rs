@@ -28,7 +28,6 @@ pub(super) const GROUP: &str = Login::GROUP;
 
 /// Small segments and frequent snapshots let kills and backups coincide with compaction.
 const CONFIG: &str = r#"
-conversion.prefer_json = true
 storage.segment_bytes = 65536
 limits.snapshot_every_ms = 200
 [http]
