@@ -206,7 +206,10 @@ enums! {
     JobReport { 0 Result(json), 1 Error(error) }
     Answer { 0 None, 1 Watermark, 2 Reply }
     Lease { 0 Positions(consumer, positions), 1 Token(token) }
-    Outcome { 0 Ack, 1 Requeue { delay_ms }, 2 Reject, 3 Undeliverable, 4 Extend { lease_ms } }
+    Outcome {
+        0 Ack, 1 Requeue { delay_ms }, 2 Reject, 3 Undeliverable, 4 Extend { lease_ms };
+        Outcome::GiveUp(_)
+    }
     Position { 0 Queue(seq), 1 Topic(topic, offset) }
     CancelReason { 0 QueueDeleted, 1 Interrupted }
     GroupStart { 0 Earliest, 1 Latest, 2 Offset(offset), 3 Time(time_ms) }
