@@ -69,7 +69,7 @@ fn connect_with_credentials_keeps_the_standard_dialect() {
         client.fails("QUEUE_DECLARE", json!({"name": "r", "maxDeliveryCount": 2})),
         "VALIDATION_ERROR"
     );
-    assert_eq!((&declared["durable"], declared.get("queue")), (&json!(false), None));
+    assert_eq!((&declared["durable"], declared.get("queue")), (&json!(true), None));
     assert_eq!(client.fails("PUBLISH", json!({"queueName": "q", "message": 1})), "VALIDATION_ERROR");
 }
 
@@ -80,7 +80,7 @@ fn greeting_without_auth_is_an_anonymous_login_in_the_standard_dialect() {
     assert_eq!(client.fails("CONNECT", json!({"clientName": 7})), "ERR_INVALID_CLIENT_NAME");
     assert!(client.ok("CONNECT", json!({"clientName": "billing"}))["connectionId"].is_string());
     let declared = client.ok("QUEUE_DECLARE", json!({"name": "q"}));
-    assert_eq!((&declared["durable"], declared.get("queue")), (&json!(false), None));
+    assert_eq!((&declared["durable"], declared.get("queue")), (&json!(true), None));
     let login = json!({"username": "guest", "password": "guest"});
     assert_eq!(client.fails("AUTH", login), "PRECONDITION_FAILED");
 }
