@@ -34,6 +34,7 @@ pub mod internal {
     pub use crate::runtime::time_slice::{TIME_SLICE, share_core};
     pub use crate::types::dead_letter_store::{DeadLetter, DeadLetterStore};
     pub use crate::types::explanation::{Explanation, Step, StepKind, StepOutcome, Verdict};
+    pub use crate::types::group::DeliveryOrder;
     pub use crate::types::history::{EventRemoval, RemovalWatcher};
     pub use crate::types::job_report::JobReport;
     pub use crate::types::principal::{Action, Trust};

@@ -81,9 +81,11 @@ pub const CACHE_COPY_BELOW_BYTES: usize = 4096;
 pub const DEATHS_MAX: usize = 16;
 /// Internal: maximum number of topics merged by position during replay. Wider patterns replay from the recent journal.
 pub const REPLAY_TOPICS_MAX: usize = 1000;
-/// Maximum distance between a group's oldest unsettled offset and the next one delivered. At the limit, new
-/// deliveries wait until the oldest event is settled.
+/// Maximum distance between a group's oldest unsettled offset that has not failed, and the next one delivered. At the
+/// limit, new deliveries wait until that event is settled or fails.
 pub const GROUP_GAP_MAX: u64 = 65_536;
+/// Maximum number of a group's failed events that are exempt from `GROUP_GAP_MAX`. It bounds the memory of retries.
+pub const GROUP_FAILED_MAX: usize = 500_000;
 /// Maximum number of consumer groups per vhost.
 pub const GROUPS_MAX: usize = 10_000;
 /// How long a consumer group keeps its own dead letters.

@@ -2,6 +2,7 @@
 
 mod batches;
 mod dead_letters;
+mod fairness;
 mod faults;
 mod patterns;
 pub(crate) mod subscriptions;

@@ -38,6 +38,8 @@ pub(super) struct UnsentDeliveries {
     /// Events of rejected batches, which are resent individually to find the one at fault.
     singles: VecDeque<Delivery>,
     pending: VecDeque<(Delivery, Instant)>,
+    /// The group's newest event, which was fetched to overtake the others.
+    pub(super) newest: Option<Delivery>,
 }
 
 pub(super) enum NextBatch {
@@ -55,10 +57,29 @@ impl UnsentDeliveries {
         self.singles.extend(batch);
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.singles.is_empty() && self.pending.is_empty()
+    }
+
+    /// Returns whether an event waits for its first attempt.
+    pub(super) fn has_untried(&self) -> bool {
+        self.newest.is_some() || self.last_untried().is_some()
+    }
+
+    /// Takes out the newest event that waits for its first attempt.
+    pub(super) fn take_untried(&mut self) -> Option<Delivery> {
+        self.newest.take().or_else(|| Some(self.pending.remove(self.last_untried()?)?.0))
+    }
+
+    fn last_untried(&self) -> Option<usize> {
+        self.pending.iter().rposition(|(delivery, _)| delivery.attempt == 1)
+    }
+
     /// Takes the selected deliveries out.
     pub(super) fn extract(&mut self, is_selected: impl Fn(&Delivery) -> bool) -> Vec<Delivery> {
         let (mut selected, others): (Vec<_>, Vec<_>) = self.singles.drain(..).partition(&is_selected);
         self.singles = others.into();
+        selected.extend(self.newest.take_if(|delivery| is_selected(delivery)));
         for (delivery, since) in std::mem::take(&mut self.pending) {
             if is_selected(&delivery) {
                 selected.push(delivery);

@@ -69,6 +69,11 @@ pub struct Attempt {
 }
 
 impl Attempt {
+    /// Returns whether the request failed because the receiver is down or overloaded, and not because of its events.
+    pub(super) fn is_unavailable(&self) -> bool {
+        matches!(self.status, Err(_) | Ok(429 | 502..=504))
+    }
+
     /// Returns why the request failed, or `None` if the receiver accepted it.
     #[must_use]
     pub fn error(&self) -> Option<String> {

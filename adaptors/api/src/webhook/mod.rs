@@ -17,6 +17,7 @@ mod error;
 mod owner;
 mod retry;
 mod retry_after;
+mod schedule;
 mod signature;
 mod sink;
 mod ssrf;

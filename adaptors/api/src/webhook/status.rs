@@ -36,6 +36,8 @@ pub struct WebhookStatus {
     pub dead_letters_evicted: Option<u64>,
     /// Why the latest request failed.
     pub error: Option<String>,
+    /// The time of the next attempt in Unix milliseconds, while the sender pauses for an unavailable receiver.
+    pub next_attempt_ms: Option<u64>,
 }
 
 impl WebhookStatus {

@@ -7,25 +7,28 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use framegate_broker::internal::RemovalWatcher;
+use framegate_broker::internal::{DeliveryOrder, RemovalWatcher};
 use framegate_broker::{
-    BrokerError, Connection, Consume, ConsumerId, DeathReason, Define, Delivery, Effect, Filter, GroupSpec,
-    Lease, Member, Outbox, Outcome, Position, Request, RequestId, Settle,
+    BrokerError, Connection, Consume, ConsumerId, DeathReason, Define, Delivery, Effect, Fetch, Filter,
+    GroupSpec, Lease, Member, Outbox, Outcome, Position, Reply, Request, RequestId, Settle,
 };
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::batch::{Batching, NextBatch, UnsentDeliveries};
+use super::batch::Batching;
 use super::endpoint::{Attempt, Endpoint, Payload, random};
 use super::owner::OwnerAccess;
 use super::retry::{RetryPolicy, Verdict};
+use super::schedule::{End, Schedule, Step};
 use super::signature::Signature;
 use super::throttle::Throttle;
 use crate::Client;
 
 const CONSUMER: ConsumerId = ConsumerId(1);
 const SECOND_CONSUMER: ConsumerId = ConsumerId(2);
+/// Holds the lease of the event that overtakes the others.
+const NEWEST: ConsumerId = ConsumerId(3);
 const DEFINE: RequestId = RequestId(1);
 const CONSUME: RequestId = RequestId(2);
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
@@ -66,6 +69,9 @@ pub trait Handler: Send + Sync {
     /// Observes the start of a request.
     fn on_request(&self) {}
 
+    /// Observes the time until the next attempt while the sender is paused, and `None` when it no longer is.
+    fn on_pause(&self, _remaining: Option<Duration>) {}
+
     /// Observes a completed request. `Break` stops the worker once the requests in flight have completed.
     fn on_report(&self, _report: &Report<'_>) -> ControlFlow<()> {
         ControlFlow::Continue(())
@@ -81,7 +87,7 @@ pub struct Report<'a> {
     pub attempt: &'a Attempt,
     /// The events in the request.
     pub deliveries: &'a [Delivery],
-    /// How each event is settled. Empty if a rejected batch is resent as single events.
+    /// How each event is settled. Empty if a failed batch is resent as single events.
     pub outcomes: &'a [Outcome],
     /// Whether the request failed and the throttle now delays further requests.
     pub is_throttled: bool,
@@ -136,7 +142,7 @@ impl<H: Handler> Worker<H> {
         Self { batching: Some(batching), ..self }
     }
 
-    /// Paces requests, and sends only one at a time while the receiver fails.
+    /// Paces requests, pauses them while the receiver is unavailable, and lets new events overtake failing ones.
     ///
     /// With a throttle, `Retry-After` delays all requests. Without one, it delays only the failed event.
     pub fn throttle(self, throttle: Throttle) -> Self {
@@ -183,6 +189,7 @@ impl<H: Handler> Worker<H> {
     ) {
         let client = Client { principal: client.principal.with_protocol("webhook"), ..client };
         let mut throttle = self.throttle.take();
+        let order = if throttle.is_some() { DeliveryOrder::RetriesLast } else { DeliveryOrder::Oldest };
         loop {
             if let Some(access) = &self.access {
                 tokio::select! {
@@ -202,16 +209,17 @@ impl<H: Handler> Worker<H> {
                 let (connection, outbox) =
                     client.broker.connect_internal(&client.principal, &client.vhost, &label)?;
                 let removals = client.broker.watch_removals();
-                connection.submit(self.join_requests()).await?;
+                connection.submit(self.join_requests(order)).await?;
                 let session = Session {
                     worker: &self,
                     label: &label,
                     warned_at: None,
                     connection,
                     last_request: CONSUME,
-                    backlog: UnsentDeliveries::default(),
+                    fetch: None,
+                    schedule: Schedule::new(throttle.as_mut(), self.batching, self.concurrency),
+                    next_attempt: None,
                     removals,
-                    throttle: throttle.as_mut(),
                     state: State::Running,
                 };
                 session.run(outbox, &mut cancel, &mut shutdown).await
@@ -235,12 +243,12 @@ impl<H: Handler> Worker<H> {
 
     /// Returns the requests that define and join the group. The group is defined on every join, because
     /// deleting its topic also deletes it.
-    fn join_requests(&self) -> Vec<(RequestId, Request)> {
+    fn join_requests(&self, order: DeliveryOrder) -> Vec<(RequestId, Request)> {
         let prefetch =
             self.concurrency.saturating_mul(self.batching.map_or(1, |batching| batching.events_max));
         let join = |(consumer, group): (ConsumerId, &GroupSpec)| {
             let consume = Consume { prefetch: Some(prefetch), ..Consume::new(consumer, group.topic.clone()) };
-            let member = Member { filter: self.handler.filter(), ..Member::of(group.name.clone()) };
+            let member = self.member(group, order);
             [
                 (DEFINE, Request::Define(Define::Group(group.clone()))),
                 (CONSUME, Request::ConsumeGroup(consume, member)),
@@ -250,7 +258,11 @@ impl<H: Handler> Worker<H> {
         [(CONSUMER, &self.group)].into_iter().chain(second).flat_map(join).collect()
     }
 
-    async fn send(&self, mut deliveries: Vec<Delivery>) -> Completion {
+    fn member(&self, group: &GroupSpec, order: DeliveryOrder) -> Member {
+        Member { filter: self.handler.filter(), order, ..Member::of(group.name.clone()) }
+    }
+
+    async fn send(&self, end: End, mut deliveries: Vec<Delivery>) -> Completion {
         let mut payloads = Vec::with_capacity(deliveries.len());
         let unencodable = deliveries
             .extract_if(.., |delivery| {
@@ -261,15 +273,18 @@ impl<H: Handler> Worker<H> {
             Some(batching) if !payloads.is_empty() => Some((batching.combine)(&deliveries, &payloads)),
             _ => payloads.pop(),
         };
-        let Some(payload) = payload else { return Completion { deliveries, unencodable, request: None } };
+        let Some(payload) = payload else {
+            return Completion { end, deliveries, unencodable, request: None };
+        };
         self.handler.on_request();
         let attempt = self.endpoint.attempt(&payload, &self.handler.signature(), &self.policy).await;
-        Completion { deliveries, unencodable, request: Some((payload.id, attempt)) }
+        Completion { end, deliveries, unencodable, request: Some((payload.id, attempt)) }
     }
 }
 
 /// The result of sending one batch.
 struct Completion {
+    end: End,
     deliveries: Vec<Delivery>,
     unencodable: Vec<Delivery>,
     /// The payload id and the result, unless no event could be encoded.
@@ -298,9 +313,12 @@ struct Session<'a, H> {
     warned_at: Option<Instant>,
     connection: Connection,
     last_request: RequestId,
-    backlog: UnsentDeliveries,
+    /// The latest fetch of the newest event.
+    fetch: Option<RequestId>,
+    schedule: Schedule<'a>,
+    /// The time that the handler last got from `on_pause`.
+    next_attempt: Option<Instant>,
     removals: RemovalWatcher,
-    throttle: Option<&'a mut Throttle>,
     state: State,
 }
 
@@ -315,10 +333,17 @@ impl<H: Handler> Session<'_, H> {
         loop {
             self.drop_removed().await?;
             let wake_at = loop {
-                match self.next_batch(in_flight.len()) {
-                    NextBatch::Ready(batch) => in_flight.push(self.worker.send(batch)),
-                    NextBatch::WaitUntil(deadline) => break Some(deadline),
-                    NextBatch::Empty => break None,
+                if self.state != State::Running {
+                    break None;
+                }
+                let now = Instant::now();
+                match self.schedule.next(now) {
+                    Step::Send(end, batch) => in_flight.push(self.worker.send(end, batch)),
+                    Step::FetchNewest => self.fetch_newest().await?,
+                    Step::Wait(deadline) => {
+                        self.report_pause(now);
+                        break deadline;
+                    }
                 }
             };
             if self.state == State::Draining && in_flight.is_empty() {
@@ -343,34 +368,50 @@ impl<H: Handler> Session<'_, H> {
     /// Drops the waiting events that a client has removed from their topic.
     async fn drop_removed(&mut self) -> Result<(), BrokerError> {
         while let Some(is_removed) = self.removals.next_removal() {
-            let removed = self.backlog.extract(is_removed);
+            let removed = self.schedule.backlog.extract(is_removed);
             self.settle(&removed, std::iter::repeat(Outcome::Ack)).await?;
         }
         Ok(())
     }
 
-    fn failing_since(&self) -> Option<Instant> {
-        self.throttle.as_ref()?.failing_since()
+    fn report_pause(&mut self, now: Instant) {
+        let next_attempt = self.schedule.next_attempt(now);
+        if std::mem::replace(&mut self.next_attempt, next_attempt) != next_attempt {
+            self.worker.handler.on_pause(next_attempt.map(|at| at - now));
+        }
     }
 
-    fn blocked_until(&self, now: Instant) -> Option<Instant> {
-        self.throttle.as_ref()?.blocked_until(now)
+    async fn fetch_newest(&mut self) -> Result<(), BrokerError> {
+        let fetch = Fetch {
+            consumer: NEWEST,
+            queue: self.worker.group.topic.clone(),
+            max: 1,
+            wait_ms: 0,
+            auto_ack: false,
+            lease_ms: None,
+            tokens: false,
+        };
+        let member = self.worker.member(&self.worker.group, DeliveryOrder::Newest);
+        self.last_request.0 += 1;
+        self.fetch = Some(self.last_request);
+        self.connection.submit(vec![(self.last_request, Request::FetchGroup(fetch, member))]).await
     }
 
-    fn next_batch(&mut self, in_flight: usize) -> NextBatch {
-        let limit = if self.failing_since().is_some() { 1 } else { self.worker.concurrency as usize };
-        if self.state != State::Running || in_flight >= limit {
-            return NextBatch::Empty;
+    /// Schedules the newest event, or returns it if the handler does not accept it. A refused fetch counts as empty.
+    fn on_fetched(&mut self, reply: Result<Reply, BrokerError>) -> Option<Delivery> {
+        let mut delivery = match reply {
+            Ok(Reply::Fetched { mut messages, .. }) => messages.pop(),
+            _ => None,
+        };
+        if let Some(delivery) = &delivery
+            && !self.worker.limits_bytes
+        {
+            self.connection.written(delivery.window_bytes());
         }
-        let now = Instant::now();
-        if let Some(deadline) = self.blocked_until(now) {
-            return NextBatch::WaitUntil(deadline);
-        }
-        let next = self.backlog.next_batch(self.worker.batching.as_ref(), now);
-        if let (NextBatch::Ready(_), Some(throttle)) = (&next, &mut self.throttle) {
-            throttle.on_request(now);
-        }
-        next
+        let is_drained = delivery.is_none();
+        let accepted = delivery.take_if(|delivery| self.worker.handler.accepts(delivery));
+        self.schedule.on_fetched(accepted, is_drained, Instant::now());
+        delivery
     }
 
     async fn on_effects(&mut self, effects: Vec<Effect>) -> Result<Option<Exit>, BrokerError> {
@@ -390,9 +431,10 @@ impl<H: Handler> Session<'_, H> {
                     if self.worker.is_disabled {
                         abandoned.push(delivery);
                     } else {
-                        self.backlog.push(delivery);
+                        self.schedule.backlog.push(delivery);
                     }
                 }
+                Effect::Reply(id, reply) if self.fetch == Some(id) => filtered.extend(self.on_fetched(reply)),
                 Effect::Delivery(delivery) => filtered.push(delivery),
                 Effect::Cancelled { .. } if self.state == State::Running => exit = Some(Exit::Rejoin),
                 Effect::Cancelled { .. } => exit = Some(Exit::Finished),
@@ -411,49 +453,59 @@ impl<H: Handler> Session<'_, H> {
     }
 
     async fn on_completion(&mut self, completion: Completion) -> Result<(), BrokerError> {
-        let Completion { deliveries, unencodable, request } = completion;
+        let Completion { end, deliveries, unencodable, request } = completion;
+        let now = Instant::now();
+        self.schedule.on_sent(end, request.as_ref().map(|(_, attempt)| attempt), now);
         self.settle(&unencodable, std::iter::repeat(Outcome::Undeliverable)).await?;
         let Some((id, attempt)) = request else { return Ok(()) };
 
-        let now = Instant::now();
         if let Some(error) = attempt.error()
             && self.warned_at.is_none_or(|at| now - at >= WARNING_INTERVAL)
         {
             self.warned_at = Some(now);
             tracing::warn!(webhook = self.label, error, verdict = ?attempt.verdict, "webhook request failed");
         }
-        // A receiver that rejects an event is still healthy.
-        let has_failed = matches!(attempt.verdict, Verdict::Retry | Verdict::Gone);
-        match &mut self.throttle {
-            Some(throttle) if has_failed => throttle.on_failure(now, attempt.retry_after),
-            Some(throttle) => throttle.on_success(),
-            None => {}
-        }
-        let must_split = attempt.verdict == Verdict::Reject && deliveries.len() > 1;
+        let failing_since = self.schedule.throttle().and_then(Throttle::failing_since);
+        let must_split = self.must_split(&attempt, &deliveries);
         let outcomes = if must_split { Vec::new() } else { self.outcomes(&attempt, &deliveries) };
         let report = Report {
             id: &id,
             attempt: &attempt,
             deliveries: &deliveries,
             outcomes: &outcomes,
-            is_throttled: has_failed && self.blocked_until(now).is_some(),
-            failing_for: self.failing_since().map_or(Duration::ZERO, |since| now - since),
+            is_throttled: attempt.is_unavailable() && self.schedule.next_attempt(now).is_some(),
+            failing_for: failing_since.map_or(Duration::ZERO, |since| now - since),
         };
         if self.worker.handler.on_report(&report).is_break() && self.state == State::Running {
             self.state = State::Draining;
         }
         if must_split {
-            self.backlog.resend_individually(deliveries);
+            self.schedule.backlog.resend_individually(deliveries);
             return Ok(());
         }
         self.settle(&deliveries, outcomes).await
+    }
+
+    /// Returns whether to resend a failed batch as single events, so that one of them cannot hold up the others.
+    fn must_split(&self, attempt: &Attempt, deliveries: &[Delivery]) -> bool {
+        // A server error may pass, so the batch gets a second attempt as a whole.
+        let gets_second_attempt = matches!(attempt.status, Ok(500..))
+            && deliveries.iter().all(|delivery| delivery.attempt == 1)
+            && !self.worker.policy.is_exhausted(1);
+        deliveries.len() > 1
+            && match attempt.verdict {
+                Verdict::Reject => true,
+                Verdict::Retry => !attempt.is_unavailable() && !gets_second_attempt,
+                Verdict::Delivered | Verdict::Gone => false,
+            }
     }
 
     fn outcomes(&self, attempt: &Attempt, deliveries: &[Delivery]) -> Vec<Outcome> {
         let Worker { policy, handler, .. } = self.worker;
         // The events of a batch share one jitter value, so that they are redelivered together.
         let jitter = std::cell::LazyCell::new(random);
-        let retry_after = attempt.retry_after.filter(|delay| self.throttle.is_none() && !delay.is_zero());
+        let retry_after =
+            attempt.retry_after.filter(|delay| self.schedule.throttle().is_none() && !delay.is_zero());
         let outcome = |delivery: &Delivery| match attempt.verdict {
             Verdict::Delivered => Outcome::Ack,
             Verdict::Reject => handler.give_up(DeathReason::Rejected),

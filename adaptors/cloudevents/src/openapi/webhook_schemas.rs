@@ -46,6 +46,8 @@ pub(crate) fn view() -> Value {
         "status": one_of(&["pending", "active", "paused", "disabled", "deleting"]),
         "reason": {"type": "string"},
         "lastError": {"type": "string", "description": "Why the latest request failed, if it did."},
+        "nextAttemptAt": {"type": "string", "format": "date-time",
+            "description": "The time of the next attempt. Present only while the sender is paused."},
         "warnings": {"type": "array", "items": {"type": "string"}},
         "disabledAt": time(),
         "owner": {"type": "string"},

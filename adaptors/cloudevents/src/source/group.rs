@@ -123,7 +123,7 @@ impl Membership {
         let filter = (!self.filters.is_empty()).then(|| {
             member_filter(Name::default(), self.topic.clone(), self.filters.clone(), Arc::clone(codec))
         });
-        Member { group: self.group.clone(), name: self.member.clone(), filter }
+        Member { name: self.member.clone(), filter, ..Member::of(self.group.clone()) }
     }
 
     fn spec(&self) -> GroupSpec {

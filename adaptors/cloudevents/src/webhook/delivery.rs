@@ -1,11 +1,11 @@
 //! Outbound requests of a subscription: the handshake, test events and the delivery worker.
 //!
-//! While an event waits for a retry, at most 65,536 later ones are sent. After five consecutive failures, delivery
-//! pauses for 5 seconds, doubling up to 5 minutes, which uses no attempts. Changing or pausing a subscription uses
-//! one attempt of each fetched event. An event that reaches the topic's age limit goes to the `deadLetterTopic`. While no worker
-//! runs, the broker does not know the subscription's filters, and also dead-letters events that they exclude.
+//! Changing or pausing a subscription uses one attempt of each fetched event.
 //!
-//! A retried batch keeps its `webhook-id` unless other events have joined it.
+//! An event that reaches the topic's age limit goes to the `deadLetterTopic`. While no worker runs, the broker does not
+//! know the subscription's filters, and also dead-letters events that they exclude.
+//!
+//! A retried batch keeps its `webhook-id` unless other events have joined it, or it is split.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -297,6 +297,10 @@ impl Handler for SubscriptionHandler {
 
     fn on_request(&self) {
         self.context.codec.counters.webhook_attempts.add(1);
+    }
+
+    fn on_pause(&self, remaining: Option<Duration>) {
+        self.history.set_pause(remaining);
     }
 
     fn on_report(&self, report: &Report<'_>) -> ControlFlow<()> {

@@ -3,7 +3,9 @@
 use std::collections::VecDeque;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
+use framegate_adaptor_api::now_ms;
 use framegate_broker::lock::LockExt as _;
 use serde_json::{Value, json};
 
@@ -30,6 +32,8 @@ pub(crate) struct Attempt {
 pub(crate) struct History {
     attempts: Mutex<VecDeque<Attempt>>,
     delivered: AtomicU64,
+    /// The time of a paused sender's next attempt in Unix milliseconds, or 0.
+    next_attempt_ms: AtomicU64,
 }
 
 impl History {
@@ -47,6 +51,16 @@ impl History {
     /// Returns the number of events that the receiver has accepted. The group's acks include filtered events.
     pub(crate) fn delivered(&self) -> u64 {
         self.delivered.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_pause(&self, remaining: Option<Duration>) {
+        let at_ms = remaining.map_or(0, |remaining| now_ms().saturating_add(remaining.as_millis() as u64));
+        self.next_attempt_ms.store(at_ms, Ordering::Relaxed);
+    }
+
+    /// Returns the time of the next attempt if the sender is paused.
+    pub(crate) fn next_attempt_ms(&self) -> Option<u64> {
+        Some(self.next_attempt_ms.load(Ordering::Relaxed)).filter(|at_ms| *at_ms > now_ms())
     }
 
     /// Returns why the latest attempt failed, if it did.

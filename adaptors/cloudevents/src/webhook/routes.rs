@@ -161,8 +161,12 @@ impl Routes {
             );
             view["warnings"] = json!([warning]);
         }
-        if let Some(error) = self.webhooks.history(&record.id).last_error() {
+        let history = self.webhooks.history(&record.id);
+        if let Some(error) = history.last_error() {
             view["lastError"] = error.into();
+        }
+        if let Some(at_ms) = history.next_attempt_ms().filter(|_| view["status"] == "active") {
+            view["nextAttemptAt"] = format_time(at_ms).into();
         }
         view
     }
@@ -344,9 +348,8 @@ impl Routes {
 
     /// Stores a new version and returns its API representation.
     async fn update(&self, record: Record) -> Result<Value, Problem> {
-        let view = self.view(&record, None);
-        self.webhooks.apply(Change::Update(record)).await?;
-        Ok(view)
+        self.webhooks.apply(Change::Update(record.clone())).await?;
+        Ok(self.view(&record, None))
     }
 }
 

@@ -99,6 +99,7 @@ impl Webhooks {
         let history = self.history(&record.id);
         status.delivered = Some(history.delivered());
         status.error = history.last_error();
+        status.next_attempt_ms = history.next_attempt_ms().filter(|_| state == "active");
         json!(status)
     }
 
@@ -334,6 +335,7 @@ impl Webhooks {
     }
 
     fn new_entry(self: &Arc<Self>, record: Arc<Record>, history: Arc<History>, has_resent: bool) -> Entry {
+        history.set_pause(None);
         let worker = self.start_worker(&record, &history, has_resent);
         Entry { record, history, has_resent, _worker: worker }
     }

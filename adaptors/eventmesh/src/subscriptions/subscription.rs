@@ -211,7 +211,7 @@ impl Subscription {
             .filter
             .clone()
             .map(|filter| Arc::new(MemberFilter { filter, converter: converter.clone() }) as Arc<dyn Filter>);
-        Ok(Member { group, name: Some(Name::declared(&self.client_key.client)?), filter })
+        Ok(Member { name: Some(Name::declared(&self.client_key.client)?), filter, ..Member::of(group) })
     }
 }
 

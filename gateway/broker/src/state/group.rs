@@ -87,6 +87,11 @@ impl GroupState {
         self.failed.iter().map(|(offset, failed)| (*offset, *failed))
     }
 
+    /// Returns the number of unsettled events that have failed.
+    pub(crate) fn failed_count(&self) -> usize {
+        self.failed.len()
+    }
+
     /// Settles ranges of offsets, given as `(first, length)`, and advances the floor.
     pub(super) fn settle(&mut self, runs: &[(u64, u64)], outcome: Settled) {
         let mut added = 0;

@@ -88,6 +88,12 @@ impl RangeSet {
         self.runs.range(..=number).next_back().map_or(number, |(_, end)| number.max(*end))
     }
 
+    /// Returns the last number at or before `number` that is not in the set.
+    pub(crate) fn previous_free(&self, number: u64) -> Option<u64> {
+        let run = self.runs.range(..=number).next_back().filter(|(_, end)| **end > number);
+        run.map_or(Some(number), |(first, _)| first.checked_sub(1))
+    }
+
     /// Returns the number of elements.
     pub(crate) fn len(&self) -> u64 {
         self.count
@@ -141,6 +147,7 @@ mod tests {
                 for n in 0..70 {
                     assert_eq!(runs.contains(n), model.contains(&n));
                     assert_eq!(Some(runs.next_free(n)), (n..).find(|m| !model.contains(m)));
+                    assert_eq!(runs.previous_free(n), (0..=n).rev().find(|m| !model.contains(m)));
                 }
             }
         }

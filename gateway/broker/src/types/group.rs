@@ -227,6 +227,18 @@ impl Filter for DropGuard<dyn Filter> {
     }
 }
 
+/// Which ready event a member of a load-balanced group receives next.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum DeliveryOrder {
+    /// The oldest one.
+    #[default]
+    Oldest,
+    /// The oldest one, except that delayed retries wait until no other event is ready.
+    RetriesLast,
+    /// The newest one that has not been delivered yet.
+    Newest,
+}
+
 /// A consumer's membership in a group.
 #[derive(Clone, Default)]
 pub struct Member {
@@ -238,13 +250,16 @@ pub struct Member {
     /// The filter of a filtered group, which all its members share. `None` accepts every event. In other groups, it
     /// only selects the events that are dead-lettered at the topic's age limit.
     pub filter: Option<Arc<dyn Filter>>,
+    /// The order of the member's events. Only members on the shard's own node can choose it.
+    #[doc(hidden)]
+    pub order: DeliveryOrder,
 }
 
 impl Member {
     /// Creates an unnamed member without a filter.
     #[must_use]
     pub fn of(group: Name) -> Self {
-        Self { group, name: None, filter: None }
+        Self { group, ..Self::default() }
     }
 
     /// Makes the filter safe to drop on the shard.
@@ -259,6 +274,7 @@ impl fmt::Debug for Member {
             .field("group", &self.group)
             .field("name", &self.name)
             .field("filter", &self.filter.is_some())
+            .field("order", &self.order)
             .finish()
     }
 }

@@ -20,6 +20,8 @@ const STUCK_LISTED_MAX: usize = 32;
 const WEBHOOK_REJECTED_REMEDY: &str = "Find out why the receiver refuses events. A webhook with a dead-letter topic keeps those that it gives up on.";
 const WEBHOOK_RETENTION_REMEDY: &str =
     "Repair the receiver and resend its dead letters sooner, or raise a retention that was set on the topic.";
+const WEBHOOK_PAUSED_REMEDY: &str =
+    "Make the receiver available. Delivery resumes by itself, or at once with `framegate webhooks enable`.";
 
 impl VhostAdmin {
     /// Returns what would happen if `user` published a message, and changes nothing.
@@ -63,7 +65,7 @@ impl VhostAdmin {
         }
         let keeping = webhooks.iter().filter_map(|webhook| dead_letters(vhost, webhook, now_ms));
         problems.extend(keeping.take(STUCK_LISTED_MAX));
-        let failing = webhooks.into_iter().filter_map(|webhook| failing_webhook(vhost, webhook, now_ms));
+        let failing = webhooks.iter().filter_map(|webhook| failing_webhook(vhost, webhook, now_ms));
         problems.extend(failing.take(STUCK_LISTED_MAX));
 
         // A broker outside a server has no routes.
@@ -75,6 +77,9 @@ impl VhostAdmin {
         }
 
         let mut consumers = self.consumers().await?;
+        // A webhook holds events while it waits for its receiver, and is listed above if that fails.
+        consumers
+            .retain(|consumer| consumer.group.as_deref().is_none_or(|group| !owners.contains_key(group)));
         consumers.sort_by_key(|consumer| std::cmp::Reverse(consumer.oldest_unacked_ms));
         let stuck = consumers.into_iter().filter_map(|consumer| stuck_consumer(consumer, now_ms));
         problems.extend(stuck.take(STUCK_LISTED_MAX));
@@ -94,13 +99,24 @@ fn by_group(webhooks: &[WebhookStatus]) -> HashMap<&str, &WebhookStatus> {
 }
 
 /// The URL is left out, because its path may be secret.
-fn failing_webhook(vhost: &str, webhook: WebhookStatus, now_ms: u64) -> Option<RecentProblem> {
-    let detail = format!(
-        "the {} webhook is {}, and its last request failed: {}",
-        webhook.protocol, webhook.state, webhook.error?
-    );
-    let problem = RecentProblem::current(vhost, Reason::WebhookFailed, Place::Webhook, &webhook.id, now_ms);
-    Some(RecentProblem { key: webhook.source, user: webhook.owner, detail: Some(detail), ..problem })
+fn failing_webhook(vhost: &str, webhook: &WebhookStatus, now_ms: u64) -> Option<RecentProblem> {
+    let WebhookStatus { protocol, state, error, .. } = webhook;
+    let mut problem =
+        RecentProblem::current(vhost, Reason::WebhookFailed, Place::Webhook, &webhook.id, now_ms);
+    let detail = if let Some(at_ms) = webhook.next_attempt_ms {
+        WEBHOOK_PAUSED_REMEDY.clone_into(&mut problem.remedy);
+        let seconds = at_ms.saturating_sub(now_ms).div_ceil(1000);
+        let cause = error.as_deref().unwrap_or("it sent Retry-After");
+        format!("the {protocol} webhook waits for its receiver ({cause}); the next attempt is in {seconds} s")
+    } else {
+        format!("the {protocol} webhook is {state}, and its last request failed: {}", error.as_ref()?)
+    };
+    Some(RecentProblem {
+        key: webhook.source.clone(),
+        user: webhook.owner.clone(),
+        detail: Some(detail),
+        ..problem
+    })
 }
 
 fn beyond_retention(group: &GroupStats, now_ms: u64) -> RecentProblem {

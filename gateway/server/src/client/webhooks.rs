@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::admin::{Admin, without_nulls};
 use super::api::{segment, with_query};
-use super::output::Format::{Left, Right};
+use super::output::Format::{Left, Right, Time};
 use super::output::{Columns, counted, details, escape, field, table};
 use super::reply::{decode, rows};
 use super::{Api, VhostTarget};
@@ -21,6 +21,7 @@ const WEBHOOKS: &Columns<Webhook> = &[
     ("delivered", |webhook| json!(webhook.delivered), Right),
     ("failed", |webhook| json!(webhook.failed), Right),
     ("dead letters", |webhook| json!(webhook.dead_letters), Right),
+    ("next attempt", |webhook| json!(webhook.next_attempt_ms), Time),
     ("error", |webhook| json!(webhook.error), Left),
 ];
 const DETAILS: &Columns<Webhook> = &[
@@ -105,6 +106,7 @@ struct Webhook {
     failed: Option<u64>,
     dead_letters: Option<u64>,
     dead_letters_evicted: Option<u64>,
+    next_attempt_ms: Option<u64>,
     error: Option<String>,
 }
 

@@ -1243,4 +1243,5 @@ export type Webhook = {
   failed: number | null;
   dead_letters: number | null;
   dead_letters_evicted: number | null;
+  next_attempt_ms: number | null;
 };

@@ -27,6 +27,7 @@ const COLUMNS: Column<Webhook>[] = [
   { title: "Source", kind: "text", sort: "source", secondary: true, cell: ({ source }) => source },
   { title: "Protocol", sort: "protocol", secondary: true, cell: ({ protocol }) => protocol },
   { title: "State", sort: "state", cell: status },
+  { title: "Next attempt", secondary: true, cell: (webhook) => time(webhook.next_attempt_ms) },
   numeric("Pending", "pending", { secondary: true }),
   numeric("Delivered", "delivered", { secondary: true }),
   numeric("Failed", "failed", { secondary: true }),
@@ -182,6 +183,14 @@ export function WebhookPage({ id }: { id: string }): JSX.Element {
             <p class="notice bad" role="alert">
               <span>The latest request failed: {webhook.error}</span>
               <HelpLink />
+            </p>
+          )}
+          {webhook.next_attempt_ms !== null && (
+            <p class="notice warn" role="status">
+              <span>
+                Sending is paused because the receiver is unavailable. The next attempt is at{" "}
+                {time(webhook.next_attempt_ms)}.
+              </span>
             </p>
           )}
           <Stats

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::shared::UserQuery;
 use crate::types::callback::{DropGuard, contain};
 use crate::types::error::BrokerError;
-use crate::types::group::{Filter, GroupSpec, HistoryQuery, Member};
+use crate::types::group::{DeliveryOrder, Filter, GroupSpec, HistoryQuery, Member};
 use crate::types::ids::{ConsumerId, RequestId};
 use crate::types::job_report::JobReport;
 use crate::types::name::Name;
@@ -75,7 +75,7 @@ impl Call {
                 None => Self::Atomic(parts.into_iter().map(publish).collect::<Option<_>>()?),
             },
             Request::Consume(consume) => Self::Consume(consume),
-            Request::ConsumeGroup(consume, Member { group, name, filter }) => {
+            Request::ConsumeGroup(consume, Member { group, name, filter, order: DeliveryOrder::Oldest }) => {
                 let filter = match filter {
                     Some(filter) => {
                         let filter = DropGuard::new(filter);
@@ -115,7 +115,7 @@ impl Call {
             Self::Consume(consume) => Request::Consume(consume),
             Self::ConsumeGroup { consume, group, name, filter } => {
                 let filter = filter.map(|text| restore_filter(&text, context)).transpose()?;
-                Request::ConsumeGroup(consume, Member { group, name, filter })
+                Request::ConsumeGroup(consume, Member { name, filter, ..Member::of(group) })
             }
             Self::Mailbox(consumer, prefix) => Request::Mailbox { consumer, prefix },
             Self::Credit(consumer, prefetch) => Request::Credit(Credit::Consumer(consumer, prefetch)),

@@ -4,9 +4,10 @@
 //!
 //! | Stored in | State |
 //! |---|---|
-//! | at or above `cursor`, not in `retries` | not delivered since startup or the last seek |
+//! | `cursor` | not delivered since startup or the last seek |
 //! | `requeued` | ready again |
 //! | `retries` | waiting for its next attempt |
+//! | `due` | ready again after a delay |
 //! | `members` | assigned to a member, waiting for credit |
 //! | `refusals` | refused; waiting for a member whose protocol can carry it |
 //! | `dead_letters` | dead-lettered as soon as its body has been read |
@@ -21,6 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use framegate_frame::Frame;
 
+use super::cursor::Cursor;
 use super::members::Members;
 use super::refusals::Refusals;
 use super::retry::RetryQueue;
@@ -33,13 +35,15 @@ use crate::shard::ids::ConsumerKey;
 use crate::shard::log::ShardLog;
 use crate::shard::queue::Recipient;
 use crate::state::GroupState;
-use crate::types::group::{Distribution, Member};
+use crate::types::group::{DeliveryOrder, Distribution, Member};
 use crate::types::ids::Offset;
 use crate::types::ids::QueueId;
 use crate::types::message::{DeathReason, Envelope};
 
 /// How many events beyond the cursor are cached on arrival, or read ahead at once.
 const READ_AHEAD_MAX: u64 = 4096;
+/// How many events are read at once for a member that takes the newest first.
+const READ_BACK_MAX: usize = 64;
 
 /// The result of offering an event to the members of a sticky or filtered group.
 pub(crate) enum Assignment {
@@ -55,10 +59,13 @@ pub(crate) enum Assignment {
 pub(crate) struct Group {
     id: QueueId,
     is_load_balanced: bool,
-    cursor: u64,
+    cursor: Cursor,
     requeued: BTreeSet<u64>,
     retries: RetryQueue,
+    due: BTreeSet<u64>,
     members: Members,
+    /// The members that do not take the oldest event first.
+    orders: BTreeMap<ConsumerKey, DeliveryOrder>,
     refusals: Refusals,
     dead_letters: BTreeMap<u64, DeathReason>,
     /// Offsets below this may have been delivered before the last restart or seek.
@@ -74,7 +81,7 @@ impl Group {
         Self {
             id: stored.id,
             is_load_balanced: stored.spec.distribution == Distribution::LoadBalance,
-            cursor: stored.floor(),
+            cursor: Cursor::at(stored.floor()),
             redelivered_below: stored.delivered_below,
             reported_lost: stored.counts.lost,
             ..Self::default()
@@ -92,6 +99,9 @@ impl Group {
 
     /// Adds a member and rebalances the assigned events. Returns false if it was already a member.
     pub(crate) fn join(&mut self, key: ConsumerKey, recipient: Recipient, member: Member, now: Now) -> bool {
+        if member.order != DeliveryOrder::Oldest {
+            self.orders.insert(key, member.order);
+        }
         let is_new = self.members.insert(key, member, now);
         if is_new && !self.is_load_balanced {
             self.members.unassign_all(&mut self.requeued);
@@ -103,6 +113,7 @@ impl Group {
     /// Removes a member and makes its assigned events available to the others.
     pub(crate) fn leave(&mut self, key: ConsumerKey) {
         let Some(member) = self.members.remove(key) else { return };
+        self.orders.remove(&key);
         self.requeued.extend(member.assigned);
     }
 
@@ -115,32 +126,35 @@ impl Group {
         self.members.mark_unblocked(key);
     }
 
-    /// Returns the next ready, unassigned offset. New events are not ready until they are durable, nor while
-    /// they are too far ahead of the group's oldest unsettled event.
+    /// Returns the lowest ready, unassigned offset.
     pub(crate) fn next_ready(&self, log: &ShardLog) -> Option<u64> {
-        let GroupView { group, topic } = GroupView::new(log.logged(), self.id)?;
-        if let Some(offset) = self.requeued.first() {
-            return Some(*offset);
-        }
-        let mut offset = group.next_unsettled(self.cursor);
-        while self.retries.contains(offset) {
-            offset = group.next_unsettled(offset + 1);
-        }
-        if offset >= self.refusals.floor(group) + GROUP_GAP_MAX {
-            return None;
-        }
-        (topic.entries.get(offset)?.lsn <= log.durable_lsn().0).then_some(offset)
+        let view = GroupView::new(log.logged(), self.id)?;
+        let new = self.cursor.oldest(view.group);
+        let again = self.ready_again().next().filter(|offset| *offset < new);
+        again.or_else(|| self.admits(new, view, log).then_some(new))
     }
 
-    /// Removes the offset that `next_ready` returned from the ready events. Returns whether the cursor
+    /// Iterates over the requeued and due offsets, lowest first.
+    fn ready_again(&self) -> impl Iterator<Item = u64> {
+        self.requeued.union(&self.due).copied()
+    }
+
+    /// Whether a new event is durable, and not too far ahead of the group's oldest unsettled event.
+    fn admits(&self, offset: u64, view: GroupView<'_>, log: &ShardLog) -> bool {
+        offset < self.refusals.floor(view.group) + GROUP_GAP_MAX
+            && view.topic.entries.get(offset).is_some_and(|entry| entry.lsn <= log.durable_lsn().0)
+    }
+
+    /// Removes the offset that `next_ready` returned from the ready events. Returns whether delivery
     /// advanced.
     pub(crate) fn take_ready(&mut self, offset: u64) -> bool {
-        if self.requeued.remove(&offset) {
-            return false;
+        let is_new = !self.requeued.remove(&offset) && !self.due.remove(&offset);
+        if is_new {
+            self.cursor.advance_to(offset + 1);
         }
-        self.cursor = offset + 1;
-        self.high_water_mark = self.high_water_mark.max(self.cursor);
-        true
+        let is_highest = offset >= self.high_water_mark;
+        self.high_water_mark = self.high_water_mark.max(offset + 1);
+        is_new || is_highest
     }
 
     /// Assigns the offset that `next_ready` returned. The caller also takes it with `take_ready`.
@@ -178,7 +192,17 @@ impl Group {
         if !self.is_load_balanced {
             return self.members.next_assigned(key);
         }
-        let ready = self.next_ready(log);
+        let view = GroupView::new(log.logged(), self.id)?;
+        let ready = match self.orders.get(&key) {
+            None | Some(DeliveryOrder::Oldest) => self.next_ready(log),
+            Some(DeliveryOrder::RetriesLast) => self
+                .requeued
+                .first()
+                .copied()
+                .or_else(|| Some(self.cursor.oldest(view.group)).filter(|new| self.admits(*new, view, log)))
+                .or_else(|| self.due.first().copied()),
+            Some(DeliveryOrder::Newest) => return self.cursor.newest(view, log.durable_lsn().0),
+        };
         if self.refusals.is_empty() {
             return ready;
         }
@@ -187,17 +211,21 @@ impl Group {
 
     /// Whether `next_for` returns the same offset for every member.
     pub(crate) fn members_share_next(&self) -> bool {
-        self.is_load_balanced && self.refusals.is_empty()
+        self.is_load_balanced && self.refusals.is_empty() && self.orders.is_empty()
     }
 
     /// Removes the offset that `next_for` returned from the ready events. Returns whether the cursor
     /// advanced.
     pub(crate) fn take_for(&mut self, key: ConsumerKey, offset: u64) -> bool {
-        if self.is_load_balanced {
-            return !self.refusals.unpark(offset) && self.take_ready(offset);
+        if !self.is_load_balanced {
+            self.members.unassign(key, offset);
+            false
+        } else if self.orders.get(&key) == Some(&DeliveryOrder::Newest) {
+            self.cursor.skip(offset, offset + 1);
+            false
+        } else {
+            !self.refusals.unpark(offset) && self.take_ready(offset)
         }
-        self.members.unassign(key, offset);
-        false
     }
 
     /// Makes an offset whose lease has ended ready again.
@@ -232,15 +260,32 @@ impl Group {
         self.refusals.remove(offset);
     }
 
-    /// Exempts refused events from the limit on how far delivery may run ahead of the oldest unsettled event.
-    pub(crate) fn advance_past_refusals(&mut self, stored: &GroupState) {
+    /// Exempts refused and failed events from the limit on how far delivery may run ahead of the oldest unsettled
+    /// event.
+    pub(crate) fn advance_past_failures(&mut self, stored: &GroupState) {
         self.refusals.advance_floor(stored);
+        self.cursor.pass_skipped(stored);
+    }
+
+    /// Schedules the stored retries. Returns how many are withheld.
+    pub(crate) fn restore_retries(&mut self, stored: &GroupState, ctx: &mut Context) -> u64 {
+        for (offset, retry) in stored.failed().filter(|(_, retry)| retry.due_ms != 0) {
+            // Including the settled offsets that follow joins the skipped ones into few ranges.
+            self.cursor.skip(offset, stored.next_unsettled(offset + 1));
+            if retry.due_ms > ctx.now.wall_ms {
+                self.retry_at(offset, retry.due_ms, ctx);
+            } else {
+                self.due.insert(offset);
+            }
+        }
+        self.retries.len()
     }
 
     /// Withholds an offset until the broker time `due_ms`. Returns false if it was already waiting.
     pub(crate) fn retry_at(&mut self, offset: u64, due_ms: u64, ctx: &mut Context) -> bool {
         let deadline_ms = ctx.now.mono_ms.saturating_add(due_ms.saturating_sub(ctx.now.wall_ms));
         let is_new = self.retries.insert(offset, deadline_ms);
+        self.cursor.skip(offset, offset + 1);
         self.retries.arm_timer(self.id, &mut ctx.timers);
         is_new
     }
@@ -255,9 +300,8 @@ impl Group {
             && let Some(offset) = self.retries.pop_due(ctx.now)
         {
             released += 1;
-            // The cursor will reach the other offsets by itself.
-            if offset < self.cursor {
-                self.requeue(offset);
+            if !(self.is_load_balanced && self.refusals.park(offset)) {
+                self.due.insert(offset);
             }
         }
         self.retries.arm_timer(self.id, &mut ctx.timers);
@@ -288,6 +332,7 @@ impl Group {
         let withheld = self.withheld();
         self.requeued.remove(&offset);
         self.retries.remove(offset);
+        self.due.remove(&offset);
         self.refusals.remove(offset);
         self.dead_letters.remove(&offset);
         self.members.discard(offset);
@@ -297,9 +342,10 @@ impl Group {
     /// Drops all offsets below `floor`. Returns how many of them were withheld.
     pub(crate) fn discard_below(&mut self, floor: u64) -> u64 {
         let withheld = self.withheld();
-        self.cursor = self.cursor.max(floor);
+        self.cursor.advance_to(floor);
         self.requeued = self.requeued.split_off(&floor);
         self.retries.remove_below(floor);
+        self.due = self.due.split_off(&floor);
         self.refusals.remove_below(floor);
         self.dead_letters = self.dead_letters.split_off(&floor);
         self.members.discard_below(floor);
@@ -311,7 +357,7 @@ impl Group {
         self.redelivered_below = self.delivery_mark();
         self.refusals = Refusals::default();
         self.discard_below(u64::MAX);
-        self.cursor = floor;
+        self.cursor = Cursor::at(floor);
     }
 
     /// Returns the number of events lost to retention since the last call.
@@ -331,12 +377,13 @@ impl Group {
 
     /// Whether new events are held back because an event far behind the cursor is still unsettled.
     pub(crate) fn is_paused(&self, stored: &GroupState) -> bool {
-        stored.next_unsettled(self.cursor) >= self.refusals.floor(stored) + GROUP_GAP_MAX
+        self.cursor.oldest(stored) >= self.refusals.floor(stored) + GROUP_GAP_MAX
     }
 
     /// Whether a new event will be delivered soon enough to keep its frame in memory.
     pub(crate) fn should_cache(&self, offset: u64) -> bool {
-        !self.members.is_empty() && offset < self.cursor.saturating_add(READ_AHEAD_MAX)
+        (!self.members.is_empty() && offset < self.cursor.position().saturating_add(READ_AHEAD_MAX))
+            || self.orders.values().any(|order| *order == DeliveryOrder::Newest)
     }
 
     /// Returns the offsets whose bodies are needed next, most urgent first. Each member's first event comes
@@ -346,20 +393,28 @@ impl Group {
         stored: &GroupState,
         blocked_on: Option<u64>,
     ) -> impl Iterator<Item = u64> {
-        // Parked events are read on demand only, so that they do not use up the read-ahead budget.
-        let parked =
-            blocked_on.filter(|offset| self.is_load_balanced && self.refusals.recipients(*offset).is_some());
-        let first = stored.next_unsettled(self.cursor);
+        // Parked events, and those that a member takes out of order, are read on demand only, so that they do not
+        // use up the read-ahead budget.
+        let demanded = blocked_on.filter(|offset| {
+            self.is_load_balanced && (!self.orders.is_empty() || self.refusals.recipients(*offset).is_some())
+        });
+        let first = self.cursor.oldest(stored);
         let undelivered =
             std::iter::successors(Some(first), |offset| Some(stored.next_unsettled(offset + 1)));
-        self.dead_letters
-            .keys()
-            .copied()
-            .chain(parked)
-            .chain(self.members.first_assigned())
-            .chain(self.requeued.iter().copied())
+        // A member that demands a new event takes all new ones before it retries any.
+        let again_max = if demanded >= Some(first) { 0 } else { READ_AHEAD_MAX as usize };
+        let upcoming = self
+            .members
+            .first_assigned()
+            .chain(self.ready_again().take_while(move |offset| *offset < first).take(again_max))
             .chain(self.members.remaining_assigned())
-            .chain(undelivered.take(READ_AHEAD_MAX as usize))
+            .chain(undelivered.take(READ_AHEAD_MAX as usize));
+        let newest = demanded.filter(|offset| *offset >= first + READ_AHEAD_MAX);
+        let before_newest =
+            newest.into_iter().flat_map(move |offset| self.cursor.below(offset, stored).take(READ_BACK_MAX));
+        let upcoming = newest.is_none().then_some(upcoming).into_iter().flatten();
+        let others = before_newest.chain(upcoming).filter(move |offset| Some(*offset) != demanded);
+        self.dead_letters.keys().copied().chain(demanded).chain(others)
     }
 
     fn withheld(&self) -> u64 {
@@ -373,6 +428,7 @@ impl Group {
         let mut offsets = self.members.checked_offsets();
         offsets.extend(self.retries.checked_offsets().chain(self.refusals.parked()));
         offsets.extend(self.requeued.iter().chain(self.dead_letters.keys()));
+        offsets.extend(&self.due);
         assert!(
             offsets.iter().all(|offset| stored.is_unsettled(*offset)),
             "group {id} tracks a settled offset"

@@ -3,6 +3,7 @@
 //! A group has a queue id and the in-memory state of a queue, so it shares the code for consumers, credit,
 //! leases, tokens and pulls. Its messages are the offsets of its topic.
 
+mod cursor;
 mod delivery;
 mod members;
 mod refusals;

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::limits::GROUP_GAP_MAX;
+use crate::limits::{GROUP_FAILED_MAX, GROUP_GAP_MAX};
 use crate::shard::queue::Recipient;
 use crate::state::GroupState;
 
@@ -16,7 +16,7 @@ pub(super) struct Refusals {
     by_offset: BTreeMap<u64, BTreeSet<Recipient>>,
     /// Parked offsets, grouped by who refused them, so that a lookup does not visit every offset.
     parked: BTreeMap<BTreeSet<Recipient>, BTreeSet<u64>>,
-    /// Every unsettled offset below this has been refused at some time.
+    /// Every unsettled offset below this has been refused at some time, or has failed.
     floor: u64,
 }
 
@@ -87,19 +87,23 @@ impl Refusals {
     }
 
     /// Returns the offset from which `GROUP_GAP_MAX` is measured. Measuring from the group's lowest unsettled
-    /// offset would let one refused event pause the group.
+    /// offset would let one refused or failed event pause the group.
     pub(super) fn floor(&self, stored: &GroupState) -> u64 {
         self.floor.max(stored.floor())
     }
 
-    /// Moves the floor past settled and refused offsets. It stops at `GROUP_GAP_MAX` refusals, which bounds
-    /// their memory.
+    /// Moves the floor past settled, refused and failed offsets. It stops at `GROUP_GAP_MAX` refusals or
+    /// `GROUP_FAILED_MAX` failed events, which bounds their memory.
     pub(super) fn advance_floor(&mut self, stored: &GroupState) {
-        if (self.is_empty() && self.floor <= stored.floor()) || self.by_offset.len() as u64 >= GROUP_GAP_MAX {
+        let failed = stored.failed_count();
+        if (self.is_empty() && failed == 0 && self.floor <= stored.floor())
+            || self.by_offset.len() as u64 >= GROUP_GAP_MAX
+            || failed >= GROUP_FAILED_MAX
+        {
             return;
         }
         self.floor = stored.next_unsettled(self.floor);
-        while self.by_offset.contains_key(&self.floor) {
+        while self.by_offset.contains_key(&self.floor) || stored.attempts(self.floor) > 0 {
             self.floor = stored.next_unsettled(self.floor + 1);
         }
     }

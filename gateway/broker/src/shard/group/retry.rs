@@ -61,10 +61,6 @@ impl RetryQueue {
         self.by_offset.len() as u64
     }
 
-    pub(super) fn contains(&self, offset: u64) -> bool {
-        self.by_offset.contains_key(&offset)
-    }
-
     /// Returns whether the offset was newly inserted.
     pub(super) fn insert(&mut self, offset: u64, due_ms: u64) -> bool {
         self.by_offset.insert(offset, due_ms).is_none() && self.by_deadline.insert((due_ms, offset))

@@ -18,6 +18,7 @@ mod flows;
 mod golden;
 mod golden_script;
 mod group_modes;
+mod group_orders;
 mod group_positions;
 mod group_refusals;
 mod groups;

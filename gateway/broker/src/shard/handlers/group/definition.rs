@@ -84,11 +84,7 @@ fn activate(shard: &mut Shard, id: QueueId, definition_lsn: Lsn) {
         return;
     };
     queue.activity.start(&shard.ctx);
-    let group = shard.groups.insert(stored);
-    let now_ms = shard.ctx.now.wall_ms;
-    for (offset, failure) in stored.failed().filter(|(_, failure)| failure.due_ms > now_ms) {
-        queue.withhold(group.retry_at(offset, failure.due_ms, &mut shard.ctx).into());
-    }
+    queue.withhold(shard.groups.insert(stored).restore_retries(stored, &mut shard.ctx));
 }
 
 /// Deletes a group. The reply is the number of events that it had not settled.

@@ -30,7 +30,7 @@ pub(crate) fn dispatch(shard: &mut Shard, id: QueueId) {
     let (Some(stored), Some(group)) = (shard.log.logged().group(id), shard.groups.get_mut(id)) else {
         return;
     };
-    group.advance_past_refusals(stored);
+    group.advance_past_failures(stored);
     let is_load_balanced = group.is_load_balanced();
     let share_next = group.members_share_next();
     if !is_load_balanced {

@@ -1,0 +1,200 @@
+//! Decides which request a worker sends next, and when.
+//!
+//! Events are sent oldest first. While those requests fail, one of the concurrent requests is kept for the newest
+//! event that has had no attempt, so that it does not wait behind them. If the receiver is unavailable, these are the
+//! only requests during the throttle's pause, and at most one is sent each second.
+//!
+//! A worker with one request at a time promises order, so none of its events overtakes. Neither do those of a worker
+//! without a throttle.
+
+use std::time::Duration;
+
+use framegate_broker::Delivery;
+use tokio::time::Instant;
+
+use super::batch::{Batching, NextBatch, UnsentDeliveries};
+use super::endpoint::Attempt;
+use super::retry::Verdict;
+use super::throttle::Throttle;
+
+/// The time between requests for the newest event to an unavailable receiver, and between fetches that find none.
+const NEWEST_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The end of the backlog from which a request takes its events.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum End {
+    Oldest,
+    Newest,
+}
+
+/// What the worker does next.
+pub(super) enum Step {
+    Send(End, Vec<Delivery>),
+    /// Fetch the group's newest event, and pass it to [`Schedule::on_fetched`].
+    FetchNewest,
+    /// Wait for an event or a response, or until this time.
+    Wait(Option<Instant>),
+}
+
+/// The state of the newest end of the backlog.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Newest {
+    Idle,
+    Fetching,
+    Sending,
+}
+
+pub(super) struct Schedule<'a> {
+    pub(super) backlog: UnsentDeliveries,
+    throttle: Option<&'a mut Throttle>,
+    batching: Option<Batching>,
+    concurrency: u32,
+    oldest_in_flight: u32,
+    is_oldest_failing: bool,
+    newest: Newest,
+    /// The ends take turns, so that neither uses up a rate limit.
+    last_sent: End,
+    next_fetch: Instant,
+    /// When an unavailable receiver may get the newest event again.
+    next_probe: Instant,
+}
+
+impl<'a> Schedule<'a> {
+    pub(super) fn new(
+        throttle: Option<&'a mut Throttle>,
+        batching: Option<Batching>,
+        concurrency: u32,
+    ) -> Self {
+        let now = Instant::now();
+        Self {
+            backlog: UnsentDeliveries::default(),
+            throttle,
+            batching,
+            concurrency,
+            oldest_in_flight: 0,
+            is_oldest_failing: false,
+            newest: Newest::Idle,
+            last_sent: End::Oldest,
+            next_fetch: now,
+            next_probe: now,
+        }
+    }
+
+    pub(super) fn throttle(&self) -> Option<&Throttle> {
+        self.throttle.as_deref()
+    }
+
+    pub(super) fn next(&mut self, now: Instant) -> Step {
+        if let Some(deadline) = self.throttle().and_then(|throttle| throttle.blocked_until(now)) {
+            return Step::Wait(Some(deadline));
+        }
+        let ends = match self.last_sent {
+            End::Oldest => [End::Newest, End::Oldest],
+            End::Newest => [End::Oldest, End::Newest],
+        };
+        let mut wake_at = None;
+        for end in ends {
+            let step = match end {
+                End::Oldest => self.next_oldest(now),
+                End::Newest => self.next_newest(now),
+            };
+            match step {
+                Step::Wait(deadline) => wake_at = wake_at.into_iter().chain(deadline).min(),
+                Step::FetchNewest => return step,
+                Step::Send(..) => {
+                    self.last_sent = end;
+                    if let Some(throttle) = &mut self.throttle {
+                        throttle.on_request(now);
+                    }
+                    return step;
+                }
+            }
+        }
+        Step::Wait(wake_at)
+    }
+
+    /// Takes the result of a fetch: the event to send, if any, and whether the group had no new event.
+    pub(super) fn on_fetched(&mut self, delivery: Option<Delivery>, is_drained: bool, now: Instant) {
+        self.newest = Newest::Idle;
+        self.backlog.newest = delivery;
+        if is_drained {
+            self.is_oldest_failing = false;
+            self.next_fetch = now + NEWEST_INTERVAL;
+        }
+    }
+
+    /// Ends a [`Step::Send`]. It has no attempt if none of its events could be encoded.
+    pub(super) fn on_sent(&mut self, end: End, attempt: Option<&Attempt>, now: Instant) {
+        match end {
+            End::Oldest => self.oldest_in_flight -= 1,
+            End::Newest => self.newest = Newest::Idle,
+        }
+        let Some(attempt) = attempt else { return };
+        if end == End::Oldest {
+            self.is_oldest_failing = attempt.verdict != Verdict::Delivered;
+        }
+        if let Some(throttle) = &mut self.throttle {
+            throttle.on_attempt(attempt, now);
+        }
+    }
+
+    /// Returns the earliest time of the next request if the sender is paused.
+    pub(super) fn next_attempt(&self, now: Instant) -> Option<Instant> {
+        let throttle = self.throttle()?;
+        let end = throttle.paused_until(now)?;
+        let will_probe = self.is_overtaking() && self.newest != Newest::Sending && self.backlog.has_untried();
+        let next = if will_probe && self.next_probe > now { end.min(self.next_probe) } else { end };
+        Some(next).max(throttle.blocked_until(now))
+    }
+
+    fn is_unavailable(&self) -> bool {
+        self.throttle().is_some_and(Throttle::is_unavailable)
+    }
+
+    fn is_overtaking(&self) -> bool {
+        self.concurrency > 1 && self.throttle.is_some() && (self.is_oldest_failing || self.is_unavailable())
+    }
+
+    fn next_oldest(&mut self, now: Instant) -> Step {
+        if let Some(end) = self.throttle().and_then(|throttle| throttle.paused_until(now)) {
+            return Step::Wait(Some(end));
+        }
+        let is_shared = self.is_overtaking() || self.newest != Newest::Idle || self.backlog.newest.is_some();
+        let limit = if self.is_unavailable() { 1 } else { self.concurrency - u32::from(is_shared) };
+        if self.oldest_in_flight >= limit {
+            return Step::Wait(None);
+        }
+        match self.backlog.next_batch(self.batching.as_ref(), now) {
+            NextBatch::Ready(batch) => {
+                self.oldest_in_flight += 1;
+                Step::Send(End::Oldest, batch)
+            }
+            NextBatch::WaitUntil(deadline) => Step::Wait(Some(deadline)),
+            NextBatch::Empty => Step::Wait(None),
+        }
+    }
+
+    fn next_newest(&mut self, now: Instant) -> Step {
+        if self.newest != Newest::Idle || self.oldest_in_flight >= self.concurrency {
+            return Step::Wait(None);
+        }
+        // A worker that holds no events gets each new one without fetching it.
+        let is_busy = self.oldest_in_flight > 0 || !self.backlog.is_empty();
+        let wants_fetch = self.is_overtaking() && is_busy && self.backlog.newest.is_none();
+        if wants_fetch && self.next_fetch <= now {
+            self.newest = Newest::Fetching;
+            return Step::FetchNewest;
+        }
+        let fetch_at = wants_fetch.then_some(self.next_fetch);
+        // The events that the worker holds need not overtake, unless an unavailable receiver holds them up.
+        let is_probe = self.is_overtaking() && self.is_unavailable();
+        if is_probe && self.next_probe > now {
+            return Step::Wait(fetch_at.into_iter().chain([self.next_probe]).min());
+        }
+        let delivery = if is_probe { self.backlog.take_untried() } else { self.backlog.newest.take() };
+        let Some(delivery) = delivery else { return Step::Wait(fetch_at) };
+        self.newest = Newest::Sending;
+        self.next_probe = now + NEWEST_INTERVAL;
+        Step::Send(End::Newest, vec![delivery])
+    }
+}
