@@ -117,6 +117,24 @@ fn modes_distribute_events_and_groups_are_shared_with_tcp() {
 }
 
 #[test]
+fn multicast_subscriber_may_change_its_filter() {
+    let gateway = Gateway::start();
+    let http = gateway.http_on("eventmesh-http");
+    for kind in ["first", "second"] {
+        let body = json!({"clientId": "m", "topic": "t", "mode": "MULTICAST", "filter": {"type": kind}});
+        http.ok("POST /events/subscribe", &body);
+        let mut wanted = event(kind);
+        wanted["type"] = json!(kind);
+        for event in [event("other"), wanted] {
+            eventmesh::publish(&http, "t", &event);
+        }
+        let deliveries = poll(&gateway, "clientId=m&timeoutMs=30000");
+        assert_eq!(ids(&deliveries), [kind]);
+        assert_eq!(ack(&gateway, &deliveries[0]), 200);
+    }
+}
+
+#[test]
 fn stream_follows_subscriptions_and_requeues_on_close() {
     let gateway = Gateway::start();
     subscribe(&gateway, "c", "a", "LOAD_BALANCE");
