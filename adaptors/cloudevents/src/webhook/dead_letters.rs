@@ -7,8 +7,8 @@ use std::collections::HashMap;
 use framegate_adaptor_api::{Client, Egress};
 use framegate_broker::internal::{DeadLetter, DeadLetterStore, EventRemoval};
 use framegate_broker::{
-    BrokerError, ConsumerId, FeedEvent, Fetch, GroupInfo, GroupStart, HistoryQuery, Lease, Member, Name,
-    Outcome, Query, Reply, Request, Settle,
+    BrokerError, ConsumerId, Envelope, FeedEvent, Fetch, GroupInfo, GroupStart, HistoryQuery, Lease, Member,
+    Name, Outcome, Query, Reply, Request, Settle,
 };
 use futures_util::future::try_join_all;
 use serde::Serialize;
@@ -120,7 +120,9 @@ impl DeadLetters {
 
     fn entry(&self, event: &FeedEvent, codec: &Codec) -> Option<Entry<'_>> {
         let letter = DeadLetter::read(&self.client.vhost, &event.envelope)?;
-        let json = codec.split_json(Egress { origin: &letter.origin, ..codec.feed_event(event) });
+        let envelope = Envelope { time_ms: letter.accepted_ms, ..event.envelope.clone() };
+        let original = Egress { envelope: &envelope, origin: &letter.origin, ..codec.feed_event(event) };
+        let json = codec.split_json(original);
         Some(Entry {
             offset: event.origin.seq,
             time: format_time(event.envelope.time_ms),

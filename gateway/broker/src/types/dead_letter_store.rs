@@ -52,6 +52,8 @@ pub struct DeadLetter {
     pub reason: Name,
     /// Where the group first read the event. Generated ids derive from it, so a resent event keeps its id.
     pub origin: Origin,
+    /// When the broker accepted the original event, in Unix milliseconds.
+    pub accepted_ms: u64,
 }
 
 impl DeadLetter {
@@ -65,18 +67,18 @@ impl DeadLetter {
             id: death.ttl_ms?.try_into().ok()?,
             seq: death.count,
         };
-        Some(Self { reason: death.exchange.clone(), origin })
+        Some(Self { reason: death.exchange.clone(), origin, accepted_ms: death.time_ms })
     }
 
     /// Returns the entry that [`read`](Self::read) decodes.
-    pub(crate) fn entry(group: &Name, reason: DeathReason, origin: &Origin, now_ms: u64) -> Death {
+    pub(crate) fn entry(group: &Name, reason: DeathReason, origin: &Origin, accepted_ms: u64) -> Death {
         Death {
             queue: group.clone(),
             reason,
             exchange: Name::from_static(reason.as_str()),
             keys: smallvec![origin.name.clone()],
             count: origin.seq,
-            time_ms: now_ms,
+            time_ms: accepted_ms,
             ttl_ms: Some(origin.id.into()),
         }
     }

@@ -24,13 +24,15 @@ pub(crate) fn store_of(group: &GroupSpec) -> Option<DeadLetterStore> {
     has_dead_letter_store(&group.name).then(|| DeadLetterStore::of(&group.name).ok())?
 }
 
-/// Returns the origin of a topic's event, which for a copy in a store is that of the original.
+/// Returns the origin of a topic's event. A copy in a store gets the origin and the time of its original, so that it is
+/// delivered unchanged.
 #[inline]
-pub(super) fn origin_of(topic: &TopicState, offset: u64, envelope: &Envelope) -> Origin {
+pub(super) fn restore_origin(topic: &TopicState, offset: u64, envelope: &mut Envelope) -> Origin {
     if !envelope.deaths.is_empty()
         && DeadLetterStore::contains(&topic.spec.name)
         && let Some(letter) = DeadLetter::read(&topic.vhost, envelope)
     {
+        envelope.time_ms = letter.accepted_ms;
         return letter.origin;
     }
     Origin { vhost: topic.vhost.clone(), name: topic.spec.name.clone(), id: topic.id.0, seq: offset }
@@ -50,8 +52,8 @@ pub(super) fn append(
     let spec = group.spec.clone();
     let body = Body::At(source.entries.get(offset)?.body());
     let frame = shard.bodies.frame(id, offset)?.clone();
-    let original = source.envelope(Offset(offset));
-    let origin = origin_of(source, offset, &original);
+    let mut original = source.envelope(Offset(offset));
+    let origin = restore_origin(source, offset, &mut original);
     // A disabled consumer gives up on an event without trying it.
     let attempts = group.attempts(offset).saturating_add((reason != DeathReason::Disabled).into());
     let envelope = Envelope {
@@ -60,7 +62,7 @@ pub(super) fn append(
         publisher: original.publisher,
         persistent: true,
         attempts,
-        deaths: vec![DeadLetter::entry(&spec.name, reason, &origin, shard.ctx.now.wall_ms)],
+        deaths: vec![DeadLetter::entry(&spec.name, reason, &origin, original.time_ms)],
         ..Envelope::default()
     };
 
@@ -126,8 +128,9 @@ pub(crate) fn find_stored_copies(
     });
     let copies_in = |topic: &TopicState| {
         let offsets = topic.entries.iter().map(|(offset, _)| offset).filter(|offset| {
-            let envelope = topic.envelope(Offset(*offset));
-            is_selected(&origin_of(topic, *offset, &envelope), &envelope)
+            let mut envelope = topic.envelope(Offset(*offset));
+            let origin = restore_origin(topic, *offset, &mut envelope);
+            is_selected(&origin, &envelope)
         });
         (topic.id, SeqSet::from_unsorted(offsets.map(Seq).collect()))
     };

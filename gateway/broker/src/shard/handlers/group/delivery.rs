@@ -9,7 +9,7 @@
 use framegate_storage::Lsn;
 
 use super::bodies::load_bodies;
-use super::dead_letter_store::origin_of;
+use super::dead_letter_store::restore_origin;
 use super::dead_letters::flush_dead_letters;
 use super::settlement::settle;
 use crate::invariant::Invariant as _;
@@ -176,8 +176,8 @@ fn deliver(
     let frame = shard.bodies.frame(id, offset)?.clone();
     let frame = memory::charge_delivery(&shard.ctx.shared, &shard.log, id, offset, frame);
     let GroupView { group, topic } = GroupView::new(shard.log.logged(), id)?;
-    let envelope = Envelope { attempts: group.attempts(offset), ..topic.envelope(Offset(offset)) };
-    let origin = origin_of(topic, offset, &envelope);
+    let mut envelope = Envelope { attempts: group.attempts(offset), ..topic.envelope(Offset(offset)) };
+    let origin = restore_origin(topic, offset, &mut envelope);
     let seen_before = shard.groups.get(id)?.is_redelivery(offset);
     let mut delivery = new_delivery(key.1, envelope, frame, origin, seen_before);
     let is_pull = mode.is_some();
