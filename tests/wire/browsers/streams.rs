@@ -244,8 +244,12 @@ fn a_stop_waits_for_the_http1_reader_of_a_poll_with_automatic_acks() {
     let poll = begin_large_poll(&site, ADMIN);
     let options = r#"{"count": 1, "ackmode": "ack_requeue_false", "encoding": "auto"}"#;
     let lite = "GET /events/lite/poll?topic=p&lite=l&timeoutMs=0";
-    let gets = [("POST /admin/v1/queues/q/get", ""), ("POST /api/queues/%2F/q/get", options), (lite, "")]
-        .map(|(route, body)| begin_large_response(&site, route, ADMIN, body));
+    let gets = [
+        ("POST /admin/v1/queues/q/get", r#"{"outcome": "ack"}"#),
+        ("POST /api/queues/%2F/q/get", options),
+        (lite, ""),
+    ]
+    .map(|(route, body)| begin_large_response(&site, route, ADMIN, body));
 
     site.gateway.terminate();
     // A stop closes other stalled connections within two seconds. The reader cannot observe that without reading.
