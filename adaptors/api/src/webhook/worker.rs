@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use framegate_broker::internal::{DeliveryOrder, RemovalWatcher};
+use framegate_broker::internal::{DeadLetter, DeliveryOrder, RemovalWatcher};
 use framegate_broker::{
     BrokerError, Connection, Consume, ConsumerId, DeathReason, Define, Delivery, Effect, Fetch, Filter,
     GroupSpec, Lease, Member, Outbox, Outcome, Position, Reply, Request, RequestId, Settle,
@@ -418,7 +418,10 @@ impl<H: Handler> Session<'_, H> {
         let mut filtered = Vec::new();
         let mut abandoned = Vec::new();
         let mut exit = None;
-        for effect in effects {
+        for mut effect in effects {
+            if let Effect::Delivery(Delivery { origin, envelope, .. }) = &mut effect {
+                DeadLetter::restore(origin, envelope);
+            }
             if let Effect::Delivery(delivery) = &effect
                 && !self.worker.limits_bytes
             {

@@ -70,6 +70,18 @@ impl DeadLetter {
         Some(Self { reason: death.exchange.clone(), origin, accepted_ms: death.time_ms })
     }
 
+    /// Gives a copy in a store the origin and the time of its original, so that it is sent unchanged. Other events stay
+    /// as they are. The broker cannot do this for a delivery, because it identifies the lease by the origin.
+    pub fn restore(origin: &mut Origin, envelope: &mut Envelope) {
+        if !envelope.deaths.is_empty()
+            && DeadLetterStore::contains(&origin.name)
+            && let Some(letter) = Self::read(&origin.vhost, envelope)
+        {
+            *origin = letter.origin;
+            envelope.time_ms = letter.accepted_ms;
+        }
+    }
+
     /// Returns the entry that [`read`](Self::read) decodes.
     pub(crate) fn entry(group: &Name, reason: DeathReason, origin: &Origin, accepted_ms: u64) -> Death {
         Death {

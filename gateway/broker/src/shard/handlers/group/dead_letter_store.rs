@@ -24,18 +24,13 @@ pub(crate) fn store_of(group: &GroupSpec) -> Option<DeadLetterStore> {
     has_dead_letter_store(&group.name).then(|| DeadLetterStore::of(&group.name).ok())?
 }
 
-/// Returns the origin of a topic's event. A copy in a store gets the origin and the time of its original, so that it is
-/// delivered unchanged.
-#[inline]
-pub(super) fn restore_origin(topic: &TopicState, offset: u64, envelope: &mut Envelope) -> Origin {
-    if !envelope.deaths.is_empty()
-        && DeadLetterStore::contains(&topic.spec.name)
-        && let Some(letter) = DeadLetter::read(&topic.vhost, envelope)
-    {
-        envelope.time_ms = letter.accepted_ms;
-        return letter.origin;
-    }
-    Origin { vhost: topic.vhost.clone(), name: topic.spec.name.clone(), id: topic.id.0, seq: offset }
+/// Returns the origin and the envelope of a topic's event, or of its original if it is a copy in a store.
+fn original_of(topic: &TopicState, offset: u64) -> (Origin, Envelope) {
+    let mut origin =
+        Origin { vhost: topic.vhost.clone(), name: topic.spec.name.clone(), id: topic.id.0, seq: offset };
+    let mut envelope = topic.envelope(Offset(offset));
+    DeadLetter::restore(&mut origin, &mut envelope);
+    (origin, envelope)
 }
 
 /// Copies an event, whose body is cached, to the store: to its resent topic if the event is a dead letter, and otherwise
@@ -52,8 +47,7 @@ pub(super) fn append(
     let spec = group.spec.clone();
     let body = Body::At(source.entries.get(offset)?.body());
     let frame = shard.bodies.frame(id, offset)?.clone();
-    let mut original = source.envelope(Offset(offset));
-    let origin = restore_origin(source, offset, &mut original);
+    let (origin, original) = original_of(source, offset);
     // A disabled consumer gives up on an event without trying it.
     let attempts = group.attempts(offset).saturating_add((reason != DeathReason::Disabled).into());
     let envelope = Envelope {
@@ -128,8 +122,7 @@ pub(crate) fn find_stored_copies(
     });
     let copies_in = |topic: &TopicState| {
         let offsets = topic.entries.iter().map(|(offset, _)| offset).filter(|offset| {
-            let mut envelope = topic.envelope(Offset(*offset));
-            let origin = restore_origin(topic, *offset, &mut envelope);
+            let (origin, envelope) = original_of(topic, *offset);
             is_selected(&origin, &envelope)
         });
         (topic.id, SeqSet::from_unsorted(offsets.map(Seq).collect()))

@@ -9,7 +9,6 @@
 use framegate_storage::Lsn;
 
 use super::bodies::load_bodies;
-use super::dead_letter_store::restore_origin;
 use super::dead_letters::flush_dead_letters;
 use super::settlement::settle;
 use crate::invariant::Invariant as _;
@@ -21,7 +20,7 @@ use crate::shard::handlers::{Shard, memory, pull, reply, trace};
 use crate::shard::ids::{ConsumerKey, PullId};
 use crate::shard::log::QueueKind;
 use crate::types::ids::{Offset, QueueId, Seq};
-use crate::types::message::{Delivery, Envelope};
+use crate::types::message::{Delivery, Envelope, Origin};
 use crate::types::request::{Effect, Reply};
 
 /// Delivers one batch of ready events to the members that can receive them.
@@ -176,8 +175,9 @@ fn deliver(
     let frame = shard.bodies.frame(id, offset)?.clone();
     let frame = memory::charge_delivery(&shard.ctx.shared, &shard.log, id, offset, frame);
     let GroupView { group, topic } = GroupView::new(shard.log.logged(), id)?;
-    let mut envelope = Envelope { attempts: group.attempts(offset), ..topic.envelope(Offset(offset)) };
-    let origin = restore_origin(topic, offset, &mut envelope);
+    let envelope = Envelope { attempts: group.attempts(offset), ..topic.envelope(Offset(offset)) };
+    let origin =
+        Origin { vhost: topic.vhost.clone(), name: topic.spec.name.clone(), id: group.topic.0, seq: offset };
     let seen_before = shard.groups.get(id)?.is_redelivery(offset);
     let mut delivery = new_delivery(key.1, envelope, frame, origin, seen_before);
     let is_pull = mode.is_some();
