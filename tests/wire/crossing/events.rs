@@ -331,7 +331,7 @@ fn compressed_data_is_decoded_over_http_and_otherwise_labelled() {
 }
 
 #[test]
-fn prefer_json_detects_untyped_bodies_and_rejects_invalid_json() {
+fn untyped_bodies_are_detected_and_invalid_json_is_kept() {
     let server = Server::start("");
     let mut stream = server.sse("/v1/sse?topic=t");
     let form = ("Content-Type", "application/x-www-form-urlencoded");
@@ -339,14 +339,10 @@ fn prefer_json_detects_untyped_bodies_and_rejects_invalid_json() {
         assert_eq!(server.0.http().headers(headers).publish_bytes("t", body.as_bytes()).status, 202);
         assert_eq!(stream.next_event().json()["data"], json!([1]));
     }
-    assert_members(
-        &server.0.http().headers(&[JSON]).publish_bytes("t", b"[1,]").json(),
-        &json!({"status": 400, "code": "invalid_json"}),
-    );
+    assert_eq!(server.0.http().headers(&[JSON]).publish_bytes("t", b"[1,]").status, 202);
+    assert_eq!(stream.next_event().json()["data_base64"], "WzEsXQ==");
     server.mesh("g", "json").publish(&mesh_message("t", "hello"));
     assert_eq!(stream.next_event().json()["data"], "hello");
-    let server = Server::start("[conversion]\nprefer_json = false\n");
-    assert_eq!(server.0.http().headers(&[JSON]).publish_bytes("t", b"[1,]").status, 202);
 }
 
 #[test]

@@ -68,7 +68,7 @@ pub(crate) enum BatchError {
     TooMany { events: usize, max: usize },
 }
 
-pub(super) fn bom_len(text: &[u8]) -> usize {
+fn bom_len(text: &[u8]) -> usize {
     if text.starts_with(b"\xEF\xBB\xBF") { 3 } else { 0 }
 }
 

@@ -2,17 +2,12 @@
 
 use bytes::Bytes;
 use framegate_adaptor_api::metadata::TOPIC;
-use framegate_adaptor_api::payload::MediaClass;
 use framegate_frame::is_reserved_from_clients;
-use framegate_frame::names::{
-    CONTENTENCODING, DATACONTENTTYPE, EMTTL, SOURCE, SPECVERSION, TYPE, is_user_header,
-};
-use serde_json::value::RawValue;
+use framegate_frame::names::{DATACONTENTTYPE, EMTTL, SOURCE, SPECVERSION, TYPE, is_user_header};
 
 use super::EventError;
 use super::attribute_list::{Attribute, AttributeList};
 use super::error::{Location, Violations};
-use super::json_read::bom_len;
 use super::rules::{REQUIRED, check_name, check_value};
 
 /// The JSON type of an attribute value.
@@ -101,19 +96,6 @@ impl Event {
         if self.get(name).is_none() {
             self.attributes.push(name, value, Scalar::Text);
         }
-    }
-
-    /// Checks that bytes labelled as JSON are JSON, and removes their byte order mark.
-    pub(crate) fn validate_json_data(&mut self) -> serde_json::Result<()> {
-        if self.content_type().map(MediaClass::of) == Some(MediaClass::Json)
-            && self.get(CONTENTENCODING).is_none()
-            && let Data::Binary(bytes) = &mut self.data
-            && !bytes.is_empty()
-        {
-            *bytes = bytes.slice(bom_len(bytes)..);
-            serde_json::from_slice::<&RawValue>(bytes)?;
-        }
-        Ok(())
     }
 
     pub(crate) fn content_type(&self) -> Option<&str> {

@@ -226,7 +226,6 @@ fn prepare_at(
         return Err(Problem::at(Location::Query(TYPE), &detail));
     }
     let baggage = metadata::apply(headers, &mut event)?;
-    validate_data(context, &mut event)?;
     let target = select_target(context, &event, location)?;
     let key = headers.get(IDEMPOTENCY_KEY);
     let deduplicates = !prefers(headers, "dedupe", "none");
@@ -254,20 +253,6 @@ fn prepare_at(
         event.set_default(BAGGAGE, &baggage);
     }
     build_publish(context, event, target, dedup, location)
-}
-
-/// With `prefer_json`, validates JSON data.
-fn validate_data(context: &PublishContext<'_>, event: &mut Event) -> Result<(), Problem> {
-    if context.codec.prefers_json() {
-        event.validate_json_data().map_err(|error| {
-            Problem::new(
-                400,
-                "invalid_json",
-                format!("the data has a JSON content type but is not JSON: {error}"),
-            )
-        })?;
-    }
-    Ok(())
 }
 
 fn select_target(
