@@ -139,7 +139,7 @@ fn last_failure_ends_a_wait_over_http_but_not_over_tcp() {
         assert_eq!(http_wait.join().unwrap(), failure("last"));
     });
 
-    gateway.admin().post("/jobs/j/retry", json!({}));
+    gateway.admin().post("/jobs/j/retry", Value::Null);
     pull(None);
     worker.ok("ACK", [("id", "j".into())]);
     assert_eq!(*worker.reply(&tcp_wait).get("completed"), true.into());

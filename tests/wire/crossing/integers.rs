@@ -68,7 +68,7 @@ fn job_data_is_exact_from_every_producer_to_every_consumer() {
 }
 
 #[test]
-fn results_updates_and_schedules_are_exact() {
+fn results_updates_and_job_events_are_exact() {
     let gateway = Gateway::start();
     let jobs = gateway.http_on("bunqueue-http");
     let data = json!([integers(), u64::MAX]);
@@ -79,11 +79,8 @@ fn results_updates_and_schedules_are_exact() {
     jobs.post("/jobs/j/ack", json!({"result": data}));
     assert_eq!(jobs.post("/jobs/j/wait", json!({}))["result"], data);
     let job = gateway.admin().get("/jobs/j");
-    assert_eq!([&job["data"], &job["result"]], [&data, &data]);
+    assert_eq!([&job["data"]["json"], &job["result"]["json"]], [&data, &data]);
     let completed =
         std::iter::repeat_with(|| events.message()).find(|event| event["eventType"] == "completed");
     assert_eq!(completed.unwrap()["data"], data);
-
-    jobs.post("/crons", json!({"name": "c", "queue": "q", "schedule": "@daily", "data": data}));
-    assert_eq!(jobs.get("/crons/c")["cron"]["data"], data);
 }

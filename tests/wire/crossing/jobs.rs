@@ -76,13 +76,13 @@ fn event_is_a_listed_job_with_attributes_and_progress() {
 }
 
 #[test]
-fn untyped_json_is_an_object_only_if_the_worker_accepts_json() {
+fn untyped_json_is_an_object_unless_the_worker_accepts_the_original() {
     let (gateway, mut worker) = start("");
     let mut amqp = Amqp::connect(&gateway.address("amqp"));
     amqp.declare("q");
     let body = r#"{"x":0.9452706955539223}"#;
     for (accept, data) in
-        [(Value::Nil, body.into()), ("json".into(), map([("x", 0.945_270_695_553_922_3.into())]))]
+        [(Value::Nil, map([("x", 0.945_270_695_553_922_3.into())])), ("*/*".into(), body.into())]
     {
         amqp.publish(1, "", "q", 0, &args().short(0).0, body.as_bytes());
         let pulled =

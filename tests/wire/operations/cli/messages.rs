@@ -125,7 +125,7 @@ fn jobs_are_added_retried_and_removed() {
 
     let mut worker = Bunqueue::connect(&gateway.address("bunqueue"));
     let pulled = worker.ok("PULL", [("queue", "mail".into())]);
-    assert_eq!(pulled.get("job").get("data").get("to").text(), "ann");
+    assert_eq!(*pulled.get("job").get("data").get("to"), harness::bunqueue::Value::Big((1 << 53) + 1));
     worker.ok("FAIL", [("id", id.into()), ("error", "no mailbox".into())]);
     cli.prints(&format!("jobs show {id}"), "error no mailbox");
     assert_eq!(cli.json(&format!("jobs retry {id}"))["state"], "waiting");
