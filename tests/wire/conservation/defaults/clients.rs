@@ -1,4 +1,4 @@
-//! Publishers and consumers on our own interfaces. They pass no option that they can leave out.
+//! Publishers and consumers on our own interfaces. They pass no option that makes them safer.
 
 use harness::Gateway;
 use harness::messagex::MessageX;
@@ -71,8 +71,9 @@ pub(super) fn subscribe_carelessly(gateway: &Gateway, place: &Place) {
 }
 
 fn work_over_sse(gateway: &Gateway, place: &Place) -> Id {
-    let mut stream =
-        Sse::of(gateway.http().open(&format!("{}&ack=explicit", sse_route(place)), &Value::Null));
+    // The leases outlast the stream, so the default credit would leave nothing for the next worker.
+    let route = format!("{}&ack=explicit&credit=2", sse_route(place));
+    let mut stream = Sse::of(gateway.http().open(&route, &Value::Null));
     let [first, _] = [stream.next_event(), stream.next_event()];
     acknowledge(gateway, &first.json())
 }
