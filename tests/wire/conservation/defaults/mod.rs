@@ -57,7 +57,8 @@ impl Backlog {
             Kind::Group => gateway.admin().get(&format!("/topics/{TOPIC}/groups/{GROUP}"))["lag"].as_u64(),
             _ => gateway.admin().get(&format!("/queues/{}", self.place.name))["ready"].as_u64(),
         };
-        let (held, expected) = (held.expect("a count"), self.waiting.len() as u64);
+        let held = held.expect("a count");
+        let expected = self.waiting.len() as u64;
         assert!(held >= expected, "{} holds {held} of {expected} messages", self.place);
     }
 

@@ -18,9 +18,9 @@ fn policy(exchange: &str, key: &str) -> Value {
 fn a_missing_dead_letter_queue_is_created_and_keeps_its_messages() {
     let gateway = Gateway::start();
     let admin = gateway.admin();
-    admin.post("/queues", queue("work", "", "rejected"));
-    admin.post("/queues/work/publish", json!({"data": "poison"}));
-    admin.post("/queues/work/get", json!({"count": 1, "outcome": "reject"}));
+    admin.post("/queues", queue("tasks", "", "rejected"));
+    admin.post("/queues/tasks/publish", json!({"data": "poison"}));
+    admin.post("/queues/tasks/get", json!({"count": 1, "outcome": "reject"}));
     admin.wait_for_ready("rejected", 1);
 
     admin.post("/queues", json!({"name": "full"}));
@@ -49,23 +49,23 @@ fn a_missing_dead_letter_queue_is_created_and_keeps_its_messages() {
 fn a_refused_declaration_or_policy_creates_nothing() {
     let gateway = Gateway::start_with(Options::default().config(
         "[[auth.tokens]]\nname = 'ann'\ntoken = 'ann'\ntags = ['administrator']\n\
-         permissions = [{ configure = '^(work|other)$', write = '.*', read = '.*' }]\n\
+         permissions = [{ configure = '^(tasks|other)$', write = '.*', read = '.*' }]\n\
          [[auth.tokens]]\nname = 'root'\ntoken = 'root'\ntags = ['administrator']\n\
          permissions = [{ configure = '.*', write = '.*', read = '.*' }]\n",
     ));
     let admin = gateway.admin().token("ann");
-    admin.post("/queues", json!({"name": "work"}));
+    admin.post("/queues", json!({"name": "tasks"}));
     for (route, body, status, detail) in [
         ("POST /queues", queue("other", "dlx", "k"), 400, "\"dlx\" does not exist"),
         ("PUT /policies/cap", policy("dlx", "k"), 400, "\"dlx\" does not exist"),
         ("POST /queues", queue("other", "", "dead"), 403, "dead"),
         ("PUT /policies/cap", policy("", "dead"), 403, "dead"),
         ("POST /queues", queue("forbidden", "", "other"), 403, "forbidden"),
-        ("POST /queues", queue("work", "", "other"), 409, "dead-letter-exchange"),
+        ("POST /queues", queue("tasks", "", "other"), 409, "dead-letter-exchange"),
     ] {
         admin.fails(route, body, status, detail);
     }
-    assert_eq!(column(&admin.get("/queues")["queues"], "name"), json!(["work"]));
+    assert_eq!(column(&admin.get("/queues")["queues"], "name"), json!(["tasks"]));
     assert_eq!(admin.get("/policies")["policies"], json!([]));
 
     // A target that exists needs no permission to configure it.
