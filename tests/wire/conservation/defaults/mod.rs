@@ -76,7 +76,7 @@ impl Backlog {
 /// The events move while they are counted, so one reading that accounts for all of them is enough.
 fn audit_webhook(gateway: &Gateway, webhook: &Webhook, events: &BTreeSet<Id>) {
     wait_until("every event of a webhook to be accepted, pending or a dead letter", || {
-        let pending = webhook.pending(gateway);
+        let pending = webhook.status(gateway)["pending"].as_u64().expect("a count") as usize;
         let ended = &webhook.dead_letters(gateway) | &webhook.accepted();
         (events.difference(&ended).count() <= pending).then_some(())
     });
@@ -117,11 +117,13 @@ fn default_settings_keep_every_confirmed_message_until_it_is_handled() {
         group.lose_workers(gateway);
         for (webhook, before) in webhooks.iter().zip(requests) {
             wait_until("an attempt of a webhook", || (webhook.requests() > before).then_some(()));
-            if rng.random_ratio(1, 3) {
+            if health == Health::Gone {
+                wait_until("a disabled webhook", || {
+                    (webhook.status(gateway)["state"] == "disabled").then_some(())
+                });
+            } else if rng.random_ratio(1, 3) {
                 webhook.act(gateway, "replay?from=latest");
             }
-            // Attempts right after the restart must not start a pause that outlasts the next round.
-            webhook.act(gateway, "pause");
         }
 
         server = server.restart_after(DAYS_PER_ROUND, rng.random());
@@ -132,12 +134,17 @@ fn default_settings_keep_every_confirmed_message_until_it_is_handled() {
         }
     }
 
+    // Every retry is due after the last outage.
+    for webhook in &webhooks {
+        webhook.act(&server.gateway, "pause");
+        webhook.set_health(Health::Good, 0);
+    }
+    server = server.restart_after(DAYS_PER_ROUND, true);
     let gateway = &server.gateway;
     queue.drain(gateway);
     group.drain(gateway);
     for webhook in &webhooks {
         assert!(!webhook.dead_letters(gateway).is_empty());
-        webhook.set_health(Health::Good, 0);
         webhook.act(gateway, "enable");
         wait_until("every event of a webhook", || {
             webhook.act(gateway, "dead-letters/resend");

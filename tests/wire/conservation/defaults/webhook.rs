@@ -13,7 +13,7 @@ use crate::conservation::ledger::Id;
 
 const GONE: u16 = 410;
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Health {
     Good,
     /// Accepts half of the requests, and always fails for every fifth event.
@@ -67,11 +67,11 @@ impl Webhook {
         self.accepted.lock().expect("a lock").clone()
     }
 
-    /// Returns how many events wait for an attempt.
-    pub(super) fn pending(&self, gateway: &Gateway) -> usize {
+    /// Returns its row in the admin API's list.
+    pub(super) fn status(&self, gateway: &Gateway) -> Value {
         let list = gateway.admin().get("/webhooks");
         let row = list["webhooks"].as_array().expect("a list").iter().find(|row| row["id"] == self.id);
-        row.expect("the webhook")["pending"].as_u64().expect("a count") as usize
+        row.expect("the webhook").clone()
     }
 
     pub(super) fn dead_letters(&self, gateway: &Gateway) -> BTreeSet<Id> {
