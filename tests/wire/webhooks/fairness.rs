@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use framegate_adaptor_api::now_ms;
@@ -32,7 +33,10 @@ fn publish_bad(gateway: &Gateway, topic: &str, numbers: Range<u32>) {
 }
 
 fn publish_good(gateway: &Gateway, topic: &str) {
-    gateway.http().publish(topic, &event_with(json!({"id": "good"}))).expect_status(202);
+    // The server drops an event with the id of a recent one.
+    static NUMBER: AtomicU32 = AtomicU32::new(0);
+    let id = format!("good-{}", NUMBER.fetch_add(1, Ordering::Relaxed));
+    gateway.http().publish(topic, &event_with(json!({"id": id}))).expect_status(202);
 }
 
 /// Returns the number of failed requests before the next one that the receiver accepts.
