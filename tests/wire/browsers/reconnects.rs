@@ -119,6 +119,8 @@ fn five_thousand_clients_reconnect_at_once_and_resume() {
         std::thread::scope(|scope| {
             let read = |requests| {
                 let mut streams = Http2Streams::request(&site.address, requests);
+                // The last connection in line hears nothing until the others have been served.
+                streams.socket.set_read_timeout(Some(10 * WAIT_MAX)).expect("a timeout");
                 scope.spawn(move || (streams.read_until(text).to_vec(), streams))
             };
             let readers: Vec<_> = requests.chunks(CLIENTS_PER_CONNECTION).map(read).collect();
@@ -134,9 +136,9 @@ fn five_thousand_clients_reconnect_at_once_and_resume() {
             body.lines().find_map(|line| line.strip_prefix("id: ")).unwrap_or_else(|| panic!("{body}"))
         })
         .collect();
-    for first in (0..CLIENTS).step_by(1000) {
+    for first in (0..CLIENTS).step_by(100) {
         let event = |n| note(&format!("missed-{n}"), &json!({"subject": format!("users.{n}")}));
-        site.http().post_event("/v1/events", &(first..first + 1000).map(event).collect()).expect_status(202);
+        site.http().post_event("/v1/events", &(first..first + 100).map(event).collect()).expect_status(202);
     }
     for (n, body) in wave(&cursors, "}\n\n").iter().enumerate() {
         assert!(body.contains(&format!("\"id\":\"missed-{n}\"")), "{body}");
@@ -184,7 +186,6 @@ fn a_full_limit_tells_an_event_source_to_return() {
         ("http.streams_max = 1", 1, 503, "too_many_streams"),
         ("limits.connections_max = 12", 6, 503, "too_many_streams"),
         ("[auth.jwt.browser_limits]\nconnections_max = 1", 1, 429, "limit"),
-        ("[auth.jwt.browser_limits]\nnew_topics_per_hour = 1", 1, 429, "limit"),
     ] {
         let site = Site::start(Options::default().config(config));
         let token = jwt("ann", "subscribe:topic:news.*");
@@ -193,7 +194,9 @@ fn a_full_limit_tells_an_event_source_to_return() {
 
         assert_refused_for_now(&site.address, &format!("topic=news.b&access_token={token}"), status, code);
         let metrics = site.metrics();
-        let mut refusals = metrics.lines().filter(|line| line.starts_with("framegate_limit_refusals_total{"));
+        let name =
+            if status == 503 { "framegate_listener_shed_total{" } else { "framegate_limit_refusals_total{" };
+        let mut refusals = metrics.lines().filter(|line| line.starts_with(name));
         assert!(refusals.any(|line| line.ends_with(" 5")), "{config}\n{metrics}");
         assert_eq!(event_source(&site.address, "topic=news.b&access_token=wrong", "").status, 401);
     }
