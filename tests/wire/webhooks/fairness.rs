@@ -103,8 +103,9 @@ fn a_hundred_thousand_failing_events_do_not_delay_a_good_one() {
     publish_good(&gateway, "t.1");
     let failures = failures_before_good(&receiver);
     assert!(failures < 10, "{failures} events forgot their delay");
+    // This includes the event's entries in two topics, and its deduplication key.
     let bytes_each = (heap_bytes(&gateway) - empty_bytes) / f64::from(BAD);
-    assert!(empty_bytes > 0.0 && bytes_each < 300.0, "each waiting retry takes {bytes_each} bytes");
+    assert!(empty_bytes > 0.0 && bytes_each < 500.0, "each waiting event takes {bytes_each} bytes");
     wait_until("all bad events to be pending", || {
         (gateway.admin().get("/webhooks")["webhooks"][0]["pending"] == BAD).then_some(())
     });
