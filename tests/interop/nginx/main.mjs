@@ -104,6 +104,8 @@ await check("an EventSource keeps reconnecting while nginx cannot reach the serv
   fs.rmSync(`${home}/nginx.pid`);
   const url = `${await startNginx({ ...addresses, http: `unix:${home}/stopped:` })}/broker/v1/sse?topic=t`;
   assert.equal((await fetch(url, { headers: { accept: "text/event-stream" } })).status, 502);
+  // The console's content security policy would block the request, so it comes from the proxy's error page.
+  assert.equal((await page.goto(url)).status(), 502);
   const state = await page.evaluate((url) => {
     const source = new globalThis.EventSource(url);
     return new Promise((resolve) => {
