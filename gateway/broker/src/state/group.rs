@@ -14,6 +14,9 @@ use crate::types::group::{GroupCounts, GroupSpec};
 use crate::types::ids::{QueueId, TopicId};
 use crate::types::name::Name;
 
+/// The memory of a failed event: its [`RetryState`], its timer in the shard, and the gap that it leaves in the settled ranges.
+const FAILED_EVENT_BYTES: u64 = 192;
+
 /// The retry state of an unsettled event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct RetryState {
@@ -90,6 +93,11 @@ impl GroupState {
     /// Returns the number of unsettled events that have failed.
     pub(crate) fn failed_count(&self) -> usize {
         self.failed.len()
+    }
+
+    /// Returns the memory of the events that wait for a retry, in bytes.
+    pub(super) fn index_bytes(&self) -> u64 {
+        self.failed.len() as u64 * FAILED_EVENT_BYTES
     }
 
     /// Settles ranges of offsets, given as `(first, length)`, and advances the floor.

@@ -130,7 +130,7 @@ impl State {
     /// Returns the memory used by the indexes, in bytes. Bodies are not included.
     pub(crate) fn index_bytes(&self) -> u64 {
         let queues = self.queues().map(QueueState::index_bytes);
-        queues.sum::<u64>()
+        queues.chain(self.groups().map(GroupState::index_bytes)).sum::<u64>()
             + self.all_topic_totals().memory_bytes
             + self.jobs.stored_bytes()
             + self.kv.memory_bytes()

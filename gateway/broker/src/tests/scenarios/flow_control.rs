@@ -142,6 +142,26 @@ fn backlog_of_a_group_counts_in_the_index_until_the_group_is_deleted() {
 }
 
 #[test]
+fn waiting_retries_of_a_group_count_in_the_index_until_they_are_settled() {
+    let (mut rig, mut peer) = setup(Limits { index_bytes_max: 100_000, ..Limits::default() });
+    groups::declare(&mut rig, &mut peer, groups::group("g"));
+    let mut worker = rig.connect_with_window(1 << 30);
+    groups::join(&mut rig, &mut worker, "g", groups::member(1, None));
+    rig.send(&mut peer, (0..600).map(|_| groups::event("a")).collect());
+    let offsets: Vec<u64> = (0..600).collect();
+    for (outcome, expected) in
+        [(Outcome::Requeue { delay_ms: 1000 }, Some(BlockedReason::IndexMemory)), (Outcome::Ack, None)]
+    {
+        rig.wait(1000);
+        rig.run_until_idle();
+        assert_eq!(groups::take(&mut rig, &mut worker, offsets.len()).len(), offsets.len());
+        groups::settle(&mut rig, &mut worker, 1, &offsets, outcome);
+        report_free_space(&mut rig, None);
+        assert_eq!(rig.shared().gate.blocked_reason(), expected);
+    }
+}
+
+#[test]
 fn write_backlog_blocks_publishers_until_it_halves() {
     let (mut rig, mut peer) = setup(Limits { log_queue_bytes_max: 10_000, ..Limits::default() });
     let body = "x".repeat(4000);
