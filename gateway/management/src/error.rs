@@ -5,8 +5,12 @@ use axum::response::{IntoResponse, Response};
 use framegate_adaptor_api::LoginError;
 use framegate_adaptor_api::http::{engine_problem, problem_with_reason};
 use framegate_broker::routes::RouteError;
-use framegate_broker::{BrokerError, JobError, Reply};
+use framegate_broker::{BrokerError, JobError, Kind, Reply};
 use serde::{Deserialize, Serialize};
+
+/// The prefixes of the queue arguments that a policy can set.
+const POLICY_ARGUMENTS: [&str; 6] =
+    ["x-dead-letter-", "x-delivery-limit", "x-expires", "x-max-length", "x-message-ttl", "x-overflow"];
 
 /// A failed management operation: an HTTP status, a stable code and a message for the user.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -113,7 +117,12 @@ impl From<BrokerError> for Error {
             }
             _ => (409, "refused"),
         };
-        let message = error.to_string();
+        let mut message = error.to_string();
+        if let BrokerError::Inequivalent { kind: Kind::Queue, argument, .. } = &error
+            && POLICY_ARGUMENTS.iter().any(|prefix| argument.starts_with(*prefix))
+        {
+            message.push_str("; to change an existing queue, use a policy: `framegate policies set`");
+        }
         Self { cause: Some(Box::new(error)), ..Self::new(status, code, message) }
     }
 }

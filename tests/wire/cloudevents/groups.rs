@@ -155,6 +155,12 @@ fn a_group_keeps_its_filter_and_refuses_a_member_with_another() {
     assert_eq!((&refused["code"], &refused["status"]), (&json!("inequivalent"), &json!(409)));
     let group = gateway.admin().get("/topics/t/groups/g");
     assert_eq!((&group["filter"], &group["lag"]), (&json!(RED), &json!(2)));
+    let explanation = gateway.admin().post("/topics/t/explain", json!({"data": "x"}));
+    let steps = explanation["steps"].as_array().expect("steps");
+    assert!(
+        steps.iter().any(|step| step["name"] == "g" && step["detail"].to_string().contains("filter")),
+        "{explanation}"
+    );
 
     let reordered = r#"[{"exact": {"type": "t", "colour": "red"}}]"#;
     assert_eq!(http.ok(&format!("{}&wait=30", poll("g", reordered)), &Value::Null)[0]["id"], "red");

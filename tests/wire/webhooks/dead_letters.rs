@@ -92,6 +92,7 @@ fn dead_letters_survive_a_kill_and_are_resent_unchanged_to_their_webhook_only() 
 
         publish(&gateway, "last", source);
         assert_eq!(other.post().json()["id"], source);
+        assert!(!gateway.admin().get("/groups").to_string().contains(".webhook-"));
         assert!(!gateway.admin().get("/definitions").to_string().contains("webhook-"));
         for path in [path, other_path] {
             gateway.http().expect(204, &format!("DELETE {path}"), &Value::Null);
@@ -242,6 +243,14 @@ fn a_replay_skips_no_event_that_is_owed() {
             })
         };
         let last = format!("offset:{}", wait_for_retry() + 2);
+        gateway.http().fails(&format!("POST {path}/replay"), Value::Null, 400, "is required");
+        if source == topic {
+            let admin = gateway.admin();
+            let name = admin.get("/groups")["groups"][0]["name"].take();
+            let group = format!("/topics/{topic}/groups/{}", name.as_str().expect("a name"));
+            admin.fails(&format!("DELETE {group}"), Value::Null, 409, "framegate webhooks delete");
+            admin.fails(&format!("POST {group}/seek"), json!({"to": "latest"}), 409, "/replay");
+        }
         for (from, expected) in [("latest", &["owed"][..]), (last.as_str(), &["owed", "replayed"][..])] {
             gateway.http().expect(202, &format!("POST {path}/replay?from={from}"), &Value::Null);
             let mut ids = Vec::from_iter(expected.iter().map(|_| receiver.post().json()["id"].take()));

@@ -14,6 +14,7 @@ use axum::body::Bytes;
 use axum::extract::Path;
 use axum::routing::{get, post};
 use framegate_adaptor_api::Warnings;
+use framegate_broker::internal::DeadLetterStore;
 use framegate_broker::limits::TOPICS_LISTED_MAX;
 use framegate_broker::{Define, GroupStart, Offset};
 use framegate_management::{Error, Group, Topic, TopicList, TopicOrder, TopicQuery};
@@ -132,6 +133,8 @@ async fn remove(admin: Admin, Path(topic): Path<String>) -> ApiResult {
 async fn groups(admin: Admin) -> ApiResult {
     let mut groups = admin.caller.groups(admin.scope()?.as_ref()).await?;
     groups.retain(|group| admin.selects("topic", Some(&group.topic)));
+    // The list of webhooks already counts the dead letters that are being sent again.
+    groups.retain(|group| !DeadLetterStore::contains(&group.topic));
     Listing::new("groups", &["topic", "name"]).respond(&admin.query, groups)
 }
 

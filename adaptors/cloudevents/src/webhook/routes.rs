@@ -319,8 +319,13 @@ impl Routes {
     }
 
     async fn replay(&self, record: &Record, query: &Query) -> Result<Response, Problem> {
-        let from =
-            query.get("from").and_then(parse_start).ok_or_else(|| query.invalid("from", START_POSITIONS))?;
+        let Some(from) = query.get("from") else {
+            return Err(Problem::at(
+                Location::Query("from"),
+                &format!("is required: expected {START_POSITIONS}"),
+            ));
+        };
+        let from = parse_start(from).ok_or_else(|| query.invalid("from", START_POSITIONS))?;
         self.webhooks.replay(record, from).await?;
         Ok(StatusCode::ACCEPTED.into_response())
     }

@@ -84,7 +84,7 @@ reasons! {
     MaxLength = "max_length", Discarded,
         "Add consumers, raise the length limit, or refuse new messages with the overflow reject-publish.";
     Rejected = "rejected", Discarded,
-        "Give the queue a dead-letter queue, or the group a dead-letter topic, to keep rejected messages.";
+        "Give the queue a dead-letter queue to keep rejected messages. A member of a consumer group must publish an event elsewhere before it rejects the event.";
     DeliveryLimit = "delivery_limit", Discarded,
         "Find out why the consumer fails. A dead-letter queue keeps the messages that exceed the limit.";
     NoRoute = "no_route", Discarded,

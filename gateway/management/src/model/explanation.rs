@@ -6,6 +6,8 @@ use framegate_adaptor_api::webhook::WebhookStatus;
 use framegate_broker::internal::{self, StepKind, StepOutcome, Verdict};
 use serde::{Deserialize, Serialize};
 
+use crate::Group;
+
 /// What would happen to a message if it were published now.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -67,6 +69,22 @@ impl Explanation {
             suggestion: explanation.suggestion,
             steps,
             truncated: explanation.is_truncated,
+        }
+    }
+
+    /// Shows the filter of each receiving group, because the broker can evaluate it only while the group has a member.
+    pub(crate) fn add_filters(&mut self, groups: &[Group]) {
+        let mut topic = String::new();
+        for step in &mut self.steps {
+            if step.kind == "topic" {
+                topic.clone_from(&step.name);
+            } else if step.kind == "group" && step.outcome == "receives" {
+                let group = groups.iter().find(|group| group.topic == topic && group.name == step.name);
+                if let Some(filter) = group.and_then(|group| group.filter.as_deref()) {
+                    step.detail.push_str("; it skips the event unless its filter matches: ");
+                    step.detail.push_str(filter);
+                }
+            }
         }
     }
 }

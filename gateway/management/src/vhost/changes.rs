@@ -1,7 +1,9 @@
 //! Changes the definitions, policies and limits of a vhost.
 
 use framegate_broker::policy::{Policy, PolicyError, PolicyKind};
-use framegate_broker::{Access, BindTarget, BindingSpec, Define, Kind, Name, Reply, Request};
+use framegate_broker::{
+    Access, BACKLOG_TOPIC_PREFIX, BindTarget, BindingSpec, Define, Kind, Name, Reply, Request,
+};
 
 use super::VhostAdmin;
 use crate::{Error, Role};
@@ -10,6 +12,9 @@ impl VhostAdmin {
     /// Declares, deletes, binds, unbinds, purges or repositions an object.
     pub async fn define(&self, define: Define) -> Result<Reply, Error> {
         self.caller.require(Role::Operator)?;
+        if let Define::DeleteGroup { topic, group } | Define::SeekGroup { topic, group, .. } = &define {
+            Box::pin(self.refuse_webhook_group(topic, group)).await?;
+        }
         let client = self.client.clone();
         let entry = describe(&define);
         let change = Box::pin(async move { client.call(Request::Define(define)).await });
@@ -17,6 +22,24 @@ impl VhostAdmin {
             Some((action, object)) => self.logged(action, &object, change).await,
             None => Ok(change.await?),
         }
+    }
+
+    /// Fails for the private group of an existing webhook, which records the events that the webhook is owed.
+    async fn refuse_webhook_group(&self, topic: &Name, group: &Name) -> Result<(), Error> {
+        let Some(id) = group.as_str().strip_prefix("webhook-") else { return Ok(()) };
+        let is_backlog = topic.starts_with(BACKLOG_TOPIC_PREFIX);
+        let is_in_use = self.webhooks().await.iter().any(|webhook| {
+            webhook.id == id && (is_backlog || webhook.source.as_deref() == Some(topic.as_str()))
+        });
+        if !is_in_use {
+            return Ok(());
+        }
+        // A caller who may not see the group learns nothing about the webhook.
+        self.group(topic, group).await?;
+        Err(Error::conflict(format!(
+            "group '{group}' belongs to a webhook; delete the webhook with `framegate webhooks delete`, \
+             or send events again with POST /v1/subscriptions/{id}/replay"
+        )))
     }
 
     /// Changes a topic's retention. `None` keeps a limit, and `Some(None)` restores the server's default.

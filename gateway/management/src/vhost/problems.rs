@@ -33,7 +33,11 @@ impl VhostAdmin {
         self.caller.require(Role::Administrator)?;
         let routes = self.caller.management().state().get::<Routes>();
         let explanation = routes.explain(user, self.name(), publish).await?;
-        Ok(Explanation::new(explanation, &by_group(&self.webhooks().await)))
+        let mut explanation = Explanation::new(explanation, &by_group(&self.webhooks().await));
+        if explanation.steps.iter().any(|step| step.kind == "group") {
+            explanation.add_filters(&Box::pin(self.groups(None)).await?);
+        }
+        Ok(explanation)
     }
 
     /// Returns the broker's recent problems, and the routes, groups, webhooks and consumers that are stuck now.
@@ -86,7 +90,7 @@ impl VhostAdmin {
         Ok(problems)
     }
 
-    async fn webhooks(&self) -> Vec<WebhookStatus> {
+    pub(super) async fn webhooks(&self) -> Vec<WebhookStatus> {
         let lists = self.caller.management().state().get::<StatusLists>();
         let rows = lists.read(self.name(), StatusLists::WEBHOOKS).await;
         rows.into_iter().filter_map(|row| serde_json::from_value(row).ok()).collect()
@@ -120,12 +124,14 @@ fn failing_webhook(vhost: &str, webhook: &WebhookStatus, now_ms: u64) -> Option<
 }
 
 fn beyond_retention(group: &GroupStats, now_ms: u64) -> RecentProblem {
-    let hours = group.oldest_age_ms.unwrap_or(0) / 3_600_000;
+    let age = match group.oldest_age_ms.unwrap_or(0) / 3_600_000 {
+        0 => String::new(),
+        1 => ", and the oldest has waited for an hour".to_owned(),
+        hours => format!(", and the oldest has waited for {hours} hours"),
+    };
     RecentProblem {
         key: Some(group.topic.to_string()).filter(|topic| !topic.starts_with(BACKLOG_TOPIC_PREFIX)),
-        detail: Some(format!(
-            "unprocessed events are kept beyond the default retention, and the oldest has waited for {hours} hours"
-        )),
+        detail: Some(format!("unprocessed events are kept beyond the default retention{age}")),
         count: group.lag,
         ..RecentProblem::current(&group.vhost, Reason::BeyondRetention, Place::Group, &group.name, now_ms)
     }

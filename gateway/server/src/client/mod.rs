@@ -87,7 +87,7 @@ pub(crate) enum ClientCommand {
     Bindings(list::NounArgs<bindings::Action, bindings::Filter>),
     /// Create a queue, exchange or topic, unless it exists with the same settings.
     Declare(declare::DeclareArgs),
-    /// Change the retention of a topic.
+    /// Change the retention of a topic. Unlike the defaults, these limits also remove unprocessed events.
     Retention(declare::RetentionArgs),
     /// Bind a queue or an exchange to an exchange.
     Bind(bindings::BindArgs),

@@ -48,6 +48,7 @@ fn one_dead_letter_is_found_and_sent_back_or_deleted() {
     let cli = Cli::new(&gateway);
     cli.fails("declare queue mistaken --dead-letter-exchange dead", 1, "--dead-letter-queue");
     cli.ok("declare queue orders --dead-letter-queue dead");
+    cli.fails("declare queue orders", 1, "use a policy");
     for body in ["cup", "pot", "jug"] {
         cli.ok(&format!("pub --queue orders {body}"));
     }
