@@ -84,8 +84,8 @@ fn foreign_data_is_converted_by_content_type() {
     assert_eq!(&foreign(Some("application/octet-stream"), b"hi")[..], b"\xC4\x02hi");
     assert_eq!(&foreign(Some("application/msgpack"), b"\xA2hi")[..], b"\xA2hi");
     assert_eq!(&foreign(Some("application/msgpack"), b"\xC1")[..], b"\xC4\x01\xC1");
-    // Integers beyond 53 bits lose precision, as in JavaScript.
-    assert_eq!(foreign(Some("application/json"), b"12345678901234567890")[0], 0xCB);
+    let exact = [&[0xCF][..], &12_345_678_901_234_567_890_u64.to_be_bytes()].concat();
+    assert_eq!(foreign(Some("application/json"), b"12345678901234567890"), exact);
 }
 
 #[test]

@@ -134,6 +134,10 @@ impl FakeSession {
 }
 
 impl Session for FakeSession {
+    fn takes_acked_deliveries(&self) -> bool {
+        true
+    }
+
     fn input_refused(&mut self, notice: &CloseNotice, out: &mut Outbound) {
         if notice.code == "protocol_error" {
             out.put(notice.detail.as_bytes());
