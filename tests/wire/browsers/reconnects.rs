@@ -284,7 +284,8 @@ fn an_event_source_that_is_refused_before_its_first_event_misses_none() {
         ("&from=earliest", &["older", "old", "1", "2"]),
     ]);
     // The id is a time in milliseconds, which must be later than that of the last event.
-    std::thread::sleep(std::time::Duration::from_millis(20));
+    let published = std::time::Instant::now();
+    harness::wait::wait_until("a later time", || (published.elapsed().as_millis() >= 20).then_some(()));
     let refuse = |option: &&str| {
         let query = format!("topic=news&access_token={token}{option}");
         let client = http::Client::new(&site.address).header("Accept", "text/event-stream");

@@ -14,7 +14,7 @@ fn integers() -> Value {
 }
 
 fn packed_integers() -> Packed {
-    let integers: Vec<i64> = serde_json::from_value(integers()).unwrap();
+    let integers: Vec<i64> = serde_json::from_value(integers()).expect("integers");
     Packed::List(integers.into_iter().map(|integer| Packed::Big(integer.into())).collect())
 }
 
@@ -22,7 +22,7 @@ fn call_job_websocket(gateway: &Gateway, mut command: Value) -> Value {
     let mut socket = Ws::try_open(&gateway.address("bunqueue-http"), "/ws", "").expect("a socket");
     command["reqId"] = "r".into();
     socket.send_text(&command.to_string());
-    std::iter::repeat_with(|| socket.message()).find(|message| message["reqId"] == "r").unwrap()
+    std::iter::repeat_with(|| socket.message()).find(|message| message["reqId"] == "r").expect("a reply")
 }
 
 #[test]

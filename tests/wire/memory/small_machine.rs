@@ -37,8 +37,8 @@ fn assert_within_budgets(gateway: &Gateway) {
 
 fn amqp(gateway: &Gateway) -> Amqp {
     let mut client = Amqp::connect(&gateway.address("amqp"));
-    client.socket().set_read_timeout(TIMEOUT).unwrap();
-    client.socket().set_write_timeout(TIMEOUT).unwrap();
+    client.socket().set_read_timeout(TIMEOUT).expect("a timeout");
+    client.socket().set_write_timeout(TIMEOUT).expect("a timeout");
     client
 }
 
@@ -71,7 +71,7 @@ fn stalled_event_streams() {
     let address = gateway.address("http");
     let subscribe = |index: usize| {
         let mut socket = TcpStream::connect(&address).unwrap();
-        socket.set_read_timeout(TIMEOUT).unwrap();
+        socket.set_read_timeout(TIMEOUT).expect("a timeout");
         write!(socket, "GET /v1/sse?topic=t{} HTTP/1.1\r\nHost: {address}\r\n\r\n", index % 10).unwrap();
         let mut status = [0; 12];
         socket.read_exact(&mut status).unwrap();

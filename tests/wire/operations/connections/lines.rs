@@ -107,7 +107,7 @@ impl Lines {
                 out.request(id, Request::Fetch(fetch));
             }
             "TOKENS" => {
-                out.request(id, Request::Consume(Consume { tokens: true, ..Consume::new(consumer, name?) }))
+                out.request(id, Request::Consume(Consume { tokens: true, ..Consume::new(consumer, name?) }));
             }
             "NAME" => self.name = Some(argument.to_owned()),
             "WILL" => self.will = name,

@@ -27,7 +27,7 @@ async fn start(bodies: &[&str]) -> (Server, Client) {
 /// Waits until `q` has this many ready messages, and none that is leased.
 async fn wait_for_ready(server: &Server, count: u64) {
     let wait = async {
-        while !server.queue("q").await.is_some_and(|queue| (queue.ready, queue.unacked) == (count, 0)) {
+        while server.queue("q").await.is_none_or(|queue| (queue.ready, queue.unacked) != (count, 0)) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
