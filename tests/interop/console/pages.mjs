@@ -203,7 +203,8 @@ async function checkContent(ui, clients) {
     await assertLayout(ui, "webhook-failing");
     await clients.http("POST", `v1/subscriptions/${id}/pause`);
     await ui.act("Resend dead letters");
-    await ui.expectText("Dead letters that are pending again: 1.");
+    await ui.expectText("Dead letters that are pending again: 1.", ui.page.locator("body"));
+    await ui.expectValue("Pending", "1");
     await clients.http("DELETE", `v1/subscriptions/${id}`);
   });
 
