@@ -66,7 +66,6 @@ export async function checkJobs(context, transport) {
     cycle.self = cycle;
     const cases = [
       [cycle, /circular/],
-      [1n, /BigInt/],
       [() => {}, /a function is not JSON/],
       ["€".repeat(100_000), /it has 300002 bytes; the limit is 261120/],
     ];
@@ -118,7 +117,7 @@ export async function checkJobs(context, transport) {
   await check("an ordinary queue retries without a limit, and its handler may return anything", async (s) => {
     await s.publish(await s.queue(), 1);
     let attempt;
-    const handler = ({ framegateattempt }) => ((attempt = framegateattempt) < 6 ? assert.fail("busy") : 1n);
+    const handler = ({ framegateattempt }) => ((attempt = framegateattempt) < 6 ? assert.fail("busy") : Symbol("not JSON"));
     const warnings = work(s, handler, { retryDelay: 1 });
     const unacked = async () => (await s.server.admin("GET", `queues/${s.id}`)).unacked;
     await until(async () => [attempt, await unacked()], [6, 0]);

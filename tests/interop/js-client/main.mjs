@@ -7,6 +7,7 @@ import { checkEndings } from "./endings.mjs";
 import { checkFallback } from "./fallback.mjs";
 import { checkFaults, checkRenewal } from "./faults.mjs";
 import { checkFrameworks } from "./frameworks.mjs";
+import { checkIntegers } from "./integers.mjs";
 import { checkJobs, checkLongJob } from "./jobs.mjs";
 import { checkLogins } from "./logins.mjs";
 import { checkOrigins } from "./origins.mjs";
@@ -42,6 +43,7 @@ async function checkApi() {
     await checkEndings(context, transport);
     await checkLogins(context, transport);
     await checkConsumers(context, transport);
+    await checkIntegers(context, transport);
   }
   await checkCalls(context);
   await checkPackage(context);

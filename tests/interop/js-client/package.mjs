@@ -116,10 +116,10 @@ export async function checkPackage({ home, root, server, site }) {
     const globals = { module: {}, fetch, WebSocket, AbortController, setTimeout, clearTimeout, queueMicrotask };
     vm.runInNewContext(fs.readFileSync(`${installed}/dist/client.cjs`, "utf8"), globals);
     const client = new globals.module.exports.Client({ url: server.url, token: ADMIN });
-    await client.publish("hermes", 1);
+    await client.publish("hermes", 9007199254740993n);
     const event = await new Promise((resolve) => client.subscribe("hermes", resolve, { from: "earliest" }));
     client.close();
-    assert.equal(event.data, 1);
+    assert.equal(event.data, 9007199254740993n);
   });
 
   await check("a program exits once it has closed its clients", async () => {

@@ -28,7 +28,9 @@ export const LOGINS = `
 
 /** Signs a token. No two are equal. */
 export function sign(sub, scopes, { seconds = 3600, secret = SECRET, bits = 256, ...claims } = {}) {
-  const encode = (value) => Buffer.from(JSON.stringify(value)).toString("base64url");
+  const tagBigInt = (_, value) => (typeof value === "bigint" ? `${value}n` : value);
+  const toJson = (value) => JSON.stringify(value, tagBigInt).replace(/"(\d+)n"/g, "$1");
+  const encode = (value) => Buffer.from(toJson(value)).toString("base64url");
   const exp = Math.ceil(Date.now() / 1000) + seconds;
   const payload = { iss: "tests", aud: "framegate", sub, exp, jti: randomUUID(), scope: scopes.join(" "), ...claims };
   const text = `${encode({ alg: `HS${bits}`, typ: "JWT" })}.${encode(payload)}`;

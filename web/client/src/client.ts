@@ -1,6 +1,7 @@
 // The client: its subscriptions, their combined state, and the calls that use plain HTTP requests.
 import { closedError, FramegateError, guard, invalid, isDenial } from "./error.js";
 import { type Call, Http, type Query, TIMEOUT_MS } from "./http.js";
+import { stringify } from "./json.js";
 import { knownOptions, type OptionKind, unknownOptions } from "./options.js";
 import { Pool } from "./pool.js";
 import { isPattern } from "./positions.js";
@@ -300,7 +301,7 @@ function randomId(): string {
 function toEvent(data: unknown, { id, type, attributes }: PublishOptions): Pick<CloudEvent, "id" | "source"> {
   const kind = {}.toString.call(data).slice(8, -1);
   // JSON would silently turn a `Blob`, an `ArrayBuffer` or a `Map` into an empty object.
-  if (!/^(Object|Array|Date|String|Number|Boolean|Null|Undefined|Uint8Array)$/.test(kind))
+  if (!/^(Object|Array|Date|String|Number|BigInt|Boolean|Null|Undefined|Uint8Array)$/.test(kind))
     throw invalid("data", kind, "JSON or a Uint8Array");
   const event = {
     specversion: "1.0",
@@ -318,7 +319,7 @@ function toEvent(data: unknown, { id, type, attributes }: PublishOptions): Pick<
 
 function encode(event: object, headers?: Call["headers"]): Pick<Call, "body" | "headers"> {
   return {
-    body: JSON.stringify(event),
+    body: stringify(event),
     headers: { ...headers, "content-type": "application/cloudevents+json" },
   };
 }

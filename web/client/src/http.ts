@@ -1,5 +1,6 @@
 // HTTP requests, with their credentials, timeouts and retries.
 import { asError, type FramegateError, fromProblem, guard, invalid, isDenial, timeoutError } from "./error.js";
+import { parse } from "./json.js";
 import { Backoff, Timers } from "./timers.js";
 import { type Need, type Token, Tokens } from "./tokens.js";
 import type { ClientOptions } from "./types.js";
@@ -144,7 +145,7 @@ export class Http {
           if (this.closedBy) throw this.closedBy;
           const response = await this.fetch(call, (token = await getToken()), controller.signal);
           wasGranted = true;
-          const reply = await response.json();
+          const reply = parse<T & object>(await response.text());
           this.reportWarnings(reply);
           return [reply, response.headers];
         };

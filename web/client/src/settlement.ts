@@ -1,5 +1,6 @@
 // Acknowledges or returns a delivery, together with a job's result or error.
 import { asError } from "./error.js";
+import { parse, stringify } from "./json.js";
 
 /** The server's limit of 256 KiB, less some room for the rest of an HTTP request's body. */
 const RESULT_BYTES_MAX = 255 * 1024;
@@ -45,11 +46,11 @@ export async function sendOutcome(
 
 /** Checks a result before it is sent, because a WebSocket cannot repeat an acknowledgement that the broker refused. */
 function toResult(value: unknown): unknown {
-  const json = JSON.stringify(value) as string | undefined;
+  const json = stringify(value) as string | undefined;
   if (!json) throw new Error(`a ${typeof value} is not JSON`);
   const { size } = new Blob([json]);
   if (size > RESULT_BYTES_MAX) throw new Error(`it has ${size} bytes; the limit is ${RESULT_BYTES_MAX}`);
-  return JSON.parse(json);
+  return parse(json);
 }
 
 /** The cut may split a surrogate pair, and the server refuses half of one. */

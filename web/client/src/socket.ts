@@ -1,6 +1,7 @@
 // One WebSocket with the subprotocol `framegate.v1.json`, which is the server's default.
 import { asError, type FramegateError, fromProblem, type Problem, timeoutError } from "./error.js";
 import type { Http } from "./http.js";
+import { parse, stringify } from "./json.js";
 import { Link } from "./link.js";
 import type { Token, Tokens } from "./tokens.js";
 import type { ClientOptions, CloudEvent, PresenceChange, Published } from "./types.js";
@@ -85,7 +86,7 @@ export class Socket extends Link {
   }
 
   send(operation: object): void {
-    if (!this.failure) this.#socket.send(JSON.stringify(operation));
+    if (!this.failure) this.#socket.send(stringify(operation));
   }
 
   #onMessage(data: string): void {
@@ -96,7 +97,7 @@ export class Socket extends Link {
     this.#pingTimer = setTimeout(() => this.send({ op: "ping" }), this.http.timers.silenceMs / 3);
     let message: Message;
     try {
-      message = JSON.parse(data);
+      message = parse(data);
     } catch (cause) {
       return this.close(asError(cause));
     }

@@ -7,6 +7,7 @@
 // The new stream opens before the old one closes, so that other users see no leave and join.
 import { asError, type FramegateError, isDenial } from "./error.js";
 import type { Http } from "./http.js";
+import { stringify } from "./json.js";
 import { isAfter, isCursor, matches, type Start } from "./positions.js";
 import { type Message, Stream } from "./stream.js";
 import type { Subscriber, Transport } from "./subscriber.js";
@@ -199,7 +200,7 @@ class Lane {
       if (!event) return;
       subscriber.onDelivery(event, (op, details) => {
         const id = event.framegateackid;
-        const body = JSON.stringify({ [`${op}s`]: [op === "ack" && !details ? id : { ...details, id }] });
+        const body = stringify({ [`${op}s`]: [op === "ack" && !details ? id : { ...details, id }] });
         return this.#http.call({ ...source }, { path: "acks", body });
       });
     } else if (event && matches(source.topic!, topic ?? event.framegatetopic)) {

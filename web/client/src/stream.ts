@@ -1,6 +1,7 @@
 // One Server-Sent Events response. It is read with `fetch`, which keeps the token out of the URL.
 import { asError, type FramegateError, type Problem } from "./error.js";
 import type { Query } from "./http.js";
+import { parse } from "./json.js";
 import { Link } from "./link.js";
 import type { Token } from "./tokens.js";
 import type { CloudEvent, PresenceChange } from "./types.js";
@@ -52,8 +53,8 @@ export class Stream extends Link {
       else if (line.startsWith("event:")) name = line.slice(6).trim();
       else if (line.startsWith(": topic ")) topic = JSON.parse(line.slice(8));
       else if (!line && data) {
-        if (name !== "framegate") return { id, topic, event: JSON.parse(data) };
-        const control: Control = JSON.parse(data);
+        if (name !== "framegate") return { id, topic, event: parse(data) };
+        const control: Control = parse(data);
         this.http.reportWarnings(control);
         if (control.closing) {
           this.onClosing(control);

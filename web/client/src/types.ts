@@ -45,6 +45,7 @@ export interface CloudEvent<T = unknown> {
   subject?: string;
   time?: string;
   datacontenttype?: string;
+  /** An integer beyond `Number.MAX_SAFE_INTEGER`, of either sign, is a `bigint`. */
   data?: T;
   data_base64?: string;
   /** The topic or routing key with which the event was published. */
