@@ -1,6 +1,6 @@
 //! Cache channels, required sign-in, the leave delay and the reload of apps.
 
-use harness::pusher::{Pusher, data, trigger, webhook_events};
+use harness::pusher::{Pusher, api, data, trigger, webhook_events};
 use harness::receiver::Receiver;
 use harness::wait_until;
 use nix::sys::signal::Signal;
@@ -26,6 +26,27 @@ fn a_cache_channel_sends_its_last_event_or_reports_a_miss() {
         assert_eq!(second.expect("price")["data"], "2");
         trigger(&gateway, channel, "price", "3");
         assert_eq!(second.expect("price")["data"], "3");
+    }
+}
+
+#[test]
+fn an_excluded_socket_gets_the_cached_event_but_no_live_one() {
+    let gateway = start("");
+    let mut client = Pusher::connect(&gateway);
+    let socket_id = client.socket_id.clone();
+    let trigger_others = |channel: &str, price: &str| {
+        let body = json!({"name": "price", "channels": [channel], "data": price, "socket_id": socket_id});
+        assert_eq!(api(&gateway, "POST", "/events", &[], &body.to_string()).status, 200);
+    };
+    trigger_others("cache-full", "cached");
+    client.subscribe("cache-full");
+    assert_eq!(client.expect("price")["data"], "cached");
+    client.subscribe("cache-empty");
+    client.expect("pusher:cache_miss");
+    for channel in ["cache-full", "cache-empty"] {
+        trigger_others(channel, "excluded");
+        trigger(&gateway, channel, "price", "live");
+        assert_eq!(client.expect("price")["data"], "live");
     }
 }
 

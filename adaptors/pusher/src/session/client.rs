@@ -46,7 +46,7 @@ struct Subscription {
     /// Set once the broker has started the subscription, unless it is to a user's own channel.
     id: Option<SubscriptionId>,
     is_confirmed: bool,
-    /// Set in a cache channel until the first event arrives.
+    /// Set in a cache channel until the first event arrives or the replay ends.
     awaits_cached: bool,
     _charge: Option<SubscriptionCharge>,
 }
@@ -334,18 +334,19 @@ impl Client {
         self.membership.is_declined().then_some("the shard has a new owner")
     }
 
-    /// Returns the start of the message for an event that has arrived.
-    pub(super) fn begin_event(&mut self, consumer: ConsumerId) -> Option<&str> {
+    /// Returns the start of the message for an event that has arrived, and whether it is the channel's cached event.
+    pub(super) fn begin_event(&mut self, consumer: ConsumerId) -> Option<(&str, bool)> {
         let index = self.index_of(consumer)?;
         let subscription = &mut self.subscriptions[index];
-        subscription.awaits_cached = false;
-        Some(&subscription.event_opening)
+        let is_cached = std::mem::take(&mut subscription.awaits_cached);
+        Some((&subscription.event_opening, is_cached))
     }
 
     /// Reports a cache miss if a cache channel had no event to replay.
-    pub(super) fn finish_replay(&self, consumer: ConsumerId) {
-        let subscription = self.index_of(consumer).map(|index| &self.subscriptions[index]);
-        if let Some(Subscription { channel, awaits_cached: true, .. }) = subscription {
+    pub(super) fn finish_replay(&mut self, consumer: ConsumerId) {
+        let Some(index) = self.index_of(consumer) else { return };
+        if std::mem::take(&mut self.subscriptions[index].awaits_cached) {
+            let channel = &self.subscriptions[index].channel;
             self.socket
                 .notify(consumer, Notice::Event(channel_event("pusher:cache_miss", &channel.name, "{}")));
             let report = || self.membership.report_cache_miss(&self.scope, &channel.name);

@@ -17,19 +17,16 @@ pub(super) fn opening(channel: &Channel) -> String {
     format!(r#"{{"channel":{},"#, json!(channel.name.as_str()))
 }
 
-pub(super) fn deliver(
-    item: &FeedItem,
-    opening: &str,
-    socket: &Socket,
-    adaptors: &Adaptors,
-    out: &mut Outbound,
-) {
+/// Returns whether an event is meant for all sockets but this one.
+pub(super) fn excludes(item: &FeedItem, socket: &Socket) -> bool {
+    let FeedItem::Event(event) = item else { return false };
+    event.frame.attr(SOCKET_ATTRIBUTE).is_some_and(|excluded| excluded == socket.id)
+}
+
+pub(super) fn deliver(item: &FeedItem, opening: &str, adaptors: &Adaptors, out: &mut Outbound) {
     let FeedItem::Event(event) = item else {
         return ClientError::from("the client fell behind, and has missed events".to_owned()).report(out);
     };
-    if event.frame.attr(SOCKET_ATTRIBUTE).is_some_and(|excluded| excluded == socket.id) {
-        return;
-    }
     let rest = event.encoded(NAME, |event| {
         encode(event, adaptors).unwrap_or_else(|error| {
             out.log_error(format_args!("an event of the topic '{}' was skipped: {error}", event.topic));

@@ -144,14 +144,18 @@ impl Session for PusherSession {
         item: &FeedItem,
         out: &mut Outbound,
     ) -> Result<bool, SessionError> {
-        if let Some(opening) = self.client.as_mut().and_then(|client| client.begin_event(consumer)) {
-            delivery::deliver(item, opening, &self.socket, &self.context.adaptors, out);
+        // The cached event is the channel's state, which the socket that caused it needs too.
+        if let Some((opening, is_cached)) =
+            self.client.as_mut().and_then(|client| client.begin_event(consumer))
+            && (is_cached || !delivery::excludes(item, &self.socket))
+        {
+            delivery::deliver(item, opening, &self.context.adaptors, out);
         }
         Ok(true)
     }
 
     fn feed_caught_up(&mut self, consumer: ConsumerId) {
-        if let Some(client) = &self.client {
+        if let Some(client) = &mut self.client {
             client.finish_replay(consumer);
         }
     }
