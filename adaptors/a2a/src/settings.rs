@@ -122,7 +122,8 @@ impl Settings {
     pub(crate) fn sink(&self, url: &str) -> Result<Sink, String> {
         let sink = Sink::parse(url, self.plain_http).map_err(str::to_owned)?;
         if let Some(address) = sink.address() {
-            self.address_filter().check(address).map_err(|error| error.to_string())?;
+            let explain = |error| format!("{error}; list it in protocols.a2a.allow_addresses");
+            self.address_filter().check(address).map_err(explain)?;
         }
         Ok(sink)
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use framegate_adaptor_api::webhook::{AddressFilter, IpNetwork, Sink};
+use framegate_adaptor_api::webhook::{AddressFilter, AddressRefused, IpNetwork, Sink};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -71,6 +71,11 @@ impl Default for WebhookSettings {
             disable_after_s: 5 * 86_400,
         }
     }
+}
+
+/// Describes a refused address, with the setting that allows it.
+pub(crate) fn explain_refusal(refused: AddressRefused) -> String {
+    format!("{refused}; list it in protocols.cloudevents.webhooks.allow_addresses")
 }
 
 impl WebhookSettings {

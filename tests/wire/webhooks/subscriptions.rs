@@ -522,11 +522,13 @@ fn loopback_and_malformed_sinks_are_rejected_by_default() {
             "{sink}"
         );
     }
+    let remedy = "is not allowed: it is loopback; list it in protocols.cloudevents.webhooks.allow_addresses";
+    gateway.http().fails("POST /v1/subscriptions", body(&format!("https://127.0.0.1:{port}/")), 400, remedy);
     // A host name is checked when it is resolved.
     let response =
         gateway.http().send("POST /v1/subscriptions", &body(&format!("https://localhost:{port}/")));
     assert_eq!(response.status, 422);
-    assert!(response.text().contains("is not allowed: it is loopback"), "{}", response.text());
+    assert!(response.text().contains(remedy), "{}", response.text());
     assert!(receiver.requests().is_empty(), "the receiver was contacted");
     assert_eq!(gateway.metric("framegate_cloudevents_webhook_refused_addresses_total"), 1.0);
 }

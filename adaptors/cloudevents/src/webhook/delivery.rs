@@ -41,6 +41,7 @@ use crate::filter::Filters;
 use crate::http::Context;
 use crate::http::problem::Problem;
 use crate::limits::{WEBHOOK_BATCH_BYTES, WEBHOOK_HANDSHAKE_TIMEOUT};
+use crate::settings::explain_refusal;
 use crate::source::group::member_filter;
 
 /// Called with the reason when a worker's subscription must be disabled.
@@ -210,10 +211,9 @@ fn signature(context: &Context, record: &Record) -> Signature {
 
 /// Counts a blocked address and returns the message for the subscription's owner.
 fn record_error(context: &Context, error: &SendError) -> String {
-    if let SendError::Refused(_) = error {
-        context.codec.counters.webhook_refused_addresses.add(1);
-    }
-    error.to_string()
+    let SendError::Refused(refused) = error else { return error.to_string() };
+    context.codec.counters.webhook_refused_addresses.add(1);
+    explain_refusal(*refused)
 }
 
 /// Returns whether a login may read a topic by which an event matches `pattern`. It has several with AMQP's `CC`.

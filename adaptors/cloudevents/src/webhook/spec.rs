@@ -21,7 +21,7 @@ use crate::limits::{
     WEBHOOK_ATTEMPTS_MAX, WEBHOOK_BATCH_MAX, WEBHOOK_BATCH_WAIT_MAX, WEBHOOK_HEADER_BYTES_MAX,
     WEBHOOK_HEADERS_MAX, WEBHOOK_INFLIGHT_DEFAULT, WEBHOOK_INFLIGHT_MAX, WEBHOOK_TYPES_MAX, WEBHOOK_WAIT_MAX,
 };
-use crate::settings::WebhookSettings;
+use crate::settings::{WebhookSettings, explain_refusal};
 use crate::source::group::{START_POSITIONS, parse_start};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -250,7 +250,7 @@ impl Spec {
             settings
                 .address_filter()
                 .check(address)
-                .map_err(|error| invalid_member("sink", &error.to_string()))?;
+                .map_err(|error| invalid_member("sink", &explain_refusal(error)))?;
         }
         if let Some(topic) = &self.dead_letter_topic {
             Name::topic(topic).map_err(|error| invalid_member("deadLetterTopic", &error.to_string()))?;

@@ -105,7 +105,7 @@ fn differences(listener: &Listener) -> impl Iterator<Item = &'static str> {
         listener.tls.as_ref().is_some_and(|tls| tls.get("client_authority_file").is_some());
     let differences = [
         (
-            listener.has_default_address && listener.has_users(),
+            listener.has_default_address,
             "the file has no listener, so only local clients can connect, as in Mosquitto 2; Mosquitto 1.6 listens on \
              all addresses, for which addr must be 0.0.0.0:1883",
         ),

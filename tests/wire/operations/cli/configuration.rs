@@ -271,3 +271,15 @@ fn likely_mistakes_are_accepted_with_one_warning() {
         assert!(stderr.contains(warning), "{file}: {stderr}");
     }
 }
+
+#[test]
+fn importing_a_mosquitto_file_without_a_listener_warns_that_the_server_is_local() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    for (listener, is_local) in [("", true), ("listener 1883\n", false)] {
+        std::fs::write(dir.path().join("m.conf"), format!("{listener}allow_anonymous true\n"))
+            .expect("a file");
+        let (code, _, errors) = run(&["import", "mosquitto", "m.conf"], &[], dir.path());
+        let warns = errors.contains("only local clients can connect") && errors.contains("0.0.0.0:1883");
+        assert_eq!((code, warns), (Some(0), is_local), "{errors}");
+    }
+}
