@@ -84,3 +84,17 @@ fn results_updates_and_job_events_are_exact() {
         std::iter::repeat_with(|| events.message()).find(|event| event["eventType"] == "completed");
     assert_eq!(completed.unwrap()["data"], data);
 }
+
+#[test]
+fn the_admin_api_shows_the_result_of_a_job_with_json_data() {
+    let gateway = Gateway::start();
+    let jobs = gateway.http_on("bunqueue-http");
+    // In MessagePack, 49 is the byte of the digit 1.
+    for result in [json!(49), integers()] {
+        let job = gateway.admin().post("/job-queues/q/jobs", json!({"data": 1}));
+        let id = job["id"].as_str().expect("an id");
+        assert_eq!(jobs.get("/queues/q/jobs")["job"]["id"], id);
+        jobs.post(&format!("/jobs/{id}/ack"), json!({"result": result}));
+        assert_eq!(gateway.admin().get(&format!("/jobs/{id}"))["result"]["json"], result);
+    }
+}

@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use framegate_adaptor_api::payload::MediaClass;
+use framegate_adaptor_api::payload::{MSGPACK, MediaClass};
 use framegate_adaptor_api::readable;
 use framegate_broker::{JobId, JobInfo, JobQueueStats, JobReason, JobState};
 use serde::Serialize;
@@ -188,7 +188,7 @@ impl<'a> JobDetails<'a> {
             summary: JobSummary::new(info),
             media_type,
             data: JobData::new(media_type, frame.data()),
-            result: job.result.as_deref().map(|result| JobData::new(media_type, result)),
+            result: job.result.as_deref().map(|result| JobData::of_result(media_type, result)),
             progress: job.progress,
             progress_text: job.progress_message.as_deref(),
             stalls: job.stalls,
@@ -232,6 +232,12 @@ impl<'a> JobData<'a> {
             Ok(text) => Self { text: Some(text), ..size },
             Err(_) => Self { base64: Some(STANDARD.encode(data)), ..size },
         }
+    }
+
+    /// The bundled job protocol stores every result as MessagePack, whatever the `media_type` of the job's data.
+    fn of_result(media_type: &str, result: &'a [u8]) -> Self {
+        let packed = Self::new(MSGPACK, result);
+        if packed.json.is_some() { packed } else { Self::new(media_type, result) }
     }
 }
 

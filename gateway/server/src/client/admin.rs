@@ -1,14 +1,16 @@
 //! Calls the admin API, and prints its responses as text or JSON.
 
 use clap::Args;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use serde_json::value::RawValue;
 use ureq::RequestBuilder;
 use ureq::typestate::WithBody;
 
 use super::api::{segment, with_query};
-use super::output::{Column, Columns, Format, details, print_lines, table};
-use super::reply::{Model, Paging, decode, decode_all, find_row, rows};
+use super::output::{Column, Columns, Format, details, one_line, print_lines, table};
+use super::reply::{Model, Paging, decode, decode_all, find_row, invalid_response, rows};
 use super::{Api, Target, VhostTarget};
 use crate::exit::{Exit, FatalError};
 
@@ -72,6 +74,19 @@ impl Admin {
 
     pub(super) fn get(&self, path: &str) -> Result<Value, FatalError> {
         self.api.get_json(&full(path))
+    }
+
+    /// Fetches and prints an object without a `Value`, which rounds long decimals and integers above 64 bits.
+    pub(super) fn show_exactly<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        format: impl FnOnce(&T) -> Vec<String>,
+    ) -> Result<Exit, FatalError> {
+        let response: Box<RawValue> = self.api.read_json(self.api.get(&full(path)).call())?;
+        if self.json {
+            return print_lines([one_line(&response)]);
+        }
+        print_lines(format(&serde_json::from_str(response.get()).map_err(invalid_response)?))
     }
 
     /// Like [`Self::get`], but returns `None` for status 404.

@@ -12,7 +12,7 @@ use super::admin::{Admin, path, without_nulls};
 use super::api::with_query;
 use super::input::{parse_keyword, parse_ms, read_json};
 use super::output::Format::{Left, Right, Time};
-use super::output::{Columns, counted, details, escape, field, table, text};
+use super::output::{Columns, counted, details, escape, field, one_line, table, text};
 use super::reply::{decode, decode_all};
 use crate::exit::{Exit, FatalError};
 
@@ -181,7 +181,7 @@ pub(super) fn jobs(args: &JobsArgs) -> Result<Exit, FatalError> {
             let query = [("state", state.as_deref()), ("search", search.as_deref())];
             list(&admin, &with_query(&path(&["job-queues", queue, "jobs"]), &query), *offset, *max)
         }
-        Some(Action::Show(Job { id })) => admin.show(&admin.get(&path(&["jobs", id]))?, format_job),
+        Some(Action::Show(Job { id })) => admin.show_exactly(&path(&["jobs", id]), format_job),
         Some(Action::Add(job)) => {
             // The API ignores a duplicate, which would discard the new data without notice.
             if let Some(id) = &job.id
@@ -249,6 +249,7 @@ struct JobQueue {
 
 /// A job. Lists omit the members from `progress` on.
 #[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
 struct JobEntry {
     id: String,
     queue: String,
@@ -279,14 +280,14 @@ struct JobEntry {
 struct Payload {
     bytes: u64,
     #[serde(deserialize_with = "present")]
-    json: Option<Value>,
+    json: Option<Box<RawValue>>,
     text: Option<String>,
     base64: Option<String>,
 }
 
 /// Tells the payload `null` from a missing member.
-fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Value>, D::Error> {
-    Value::deserialize(deserializer).map(Some)
+fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Box<RawValue>>, D::Error> {
+    Box::deserialize(deserializer).map(Some)
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -325,7 +326,7 @@ fn format_job(job: &JobEntry) -> Vec<String> {
 
 fn format_payload(payload: &Payload) -> String {
     match payload {
-        Payload { json: Some(json), .. } => escape(&json.to_string()),
+        Payload { json: Some(json), .. } => escape(&one_line(json)),
         Payload { text: Some(plain), .. } => escape(plain),
         Payload { base64: Some(base64), .. } => format!("{} (base64)", escape(base64)),
         Payload { bytes, .. } => format!("{bytes} bytes, too large to show"),

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytesize::ByteSize;
 use console::measure_text_width;
 use serde_json::Value;
+use serde_json::value::RawValue;
 
 use crate::exit::{Exit, FatalError};
 pub(super) use crate::terminal::escape;
@@ -147,6 +148,11 @@ pub(super) fn print_lines(lines: impl IntoIterator<Item = String>) -> Result<Exi
         }
     }
     Ok(Exit::Success)
+}
+
+/// Removes the line breaks and the indentation of JSON. Its strings cannot contain either.
+pub(super) fn one_line(json: &RawValue) -> String {
+    json.get().split(['\r', '\n']).map(str::trim_ascii).collect()
 }
 
 #[cfg(test)]

@@ -3,6 +3,8 @@
 //! The models are those of `framegate_management`. Where the server's own type is private or cannot be deserialized,
 //! a command declares a struct with the members that it prints.
 
+use std::fmt::Display;
+
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -21,7 +23,11 @@ impl<T: Default + Serialize + DeserializeOwned> Model for T {}
 pub(super) fn decode<T: Model>(reply: &Value) -> Result<T, FatalError> {
     serde_json::to_value(T::default())
         .and_then(|defaults| serde_json::from_value(with_defaults(reply, defaults)))
-        .map_err(|error| FatalError::failed(format!("invalid response from the server: {error}")))
+        .map_err(invalid_response)
+}
+
+pub(super) fn invalid_response(error: impl Display) -> FatalError {
+    FatalError::failed(format!("invalid response from the server: {error}"))
 }
 
 fn with_defaults(reply: &Value, defaults: Value) -> Value {
