@@ -4,12 +4,18 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
 use std::thread;
 
+use harness::amqp_spec::CONNECTION_OPEN_OK;
 use harness::gateway::run;
 use harness::login::Login;
 use harness::matrix::with_optional_listeners;
+use harness::messagex::MessageX;
+use harness::peers::amqp::Amqp;
 use harness::peers::amqp::v1::Amqp10;
 use harness::peers::mqtt::{self, v3, v5};
+use harness::peers::stomp::Stomp;
 use harness::receiver::{Reaction, Receiver};
+use harness::sse::Sse;
+use harness::websocket::Ws;
 use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
@@ -82,8 +88,9 @@ fn every_protocol_asks_once_about_an_unknown_login() {
     });
     let gateway = start(&service.url(), "token = 'ours'");
     let login = Login { gateway: &gateway, user: "ann" };
-    let token = |protocol| json!({"protocol": protocol, "token": "ann", "address": "127.0.0.1"});
-    let password = |protocol| json!({"protocol": protocol, "username": "ann", "password": "ann", "address": "127.0.0.1"});
+    let token =
+        |protocol| json!({"protocol": protocol, "token": "ann", "vhost": "/", "address": "127.0.0.1"});
+    let password = |protocol| json!({"protocol": protocol, "username": "ann", "password": "ann", "vhost": "/", "address": "127.0.0.1"});
     let mut with_id = password("mqtt");
     with_id["client_id"] = "a/b.c".into();
     let clients: [(&dyn Fn(), Value); 7] = [
@@ -193,22 +200,108 @@ fn a_login_survives_a_connection_that_the_service_closes() {
     assert_eq!(service.requests().len(), 5, "a login has two attempts");
 }
 
+/// Logs in to a vhost, and returns whether the server admits the client.
+type TryVhost<'a> = &'a dyn Fn(&str) -> bool;
+
+/// Starts a server with the vhost `shop`, and a service that grants every vhost but accepts only logins to that one.
+fn start_with_shop(settings: &str) -> (Gateway, Receiver) {
+    let service = Receiver::with(|request| match request.json()["vhost"].as_str() {
+        Some("shop") => claims(&json!({"sub": "ann", "scope": "tag:monitoring write:vhost:* read:vhost:*"})),
+        _ => Reaction::status(401),
+    });
+    let config = format!(
+        "vhosts = ['/', 'shop']\nprotocols.amqp.login_refusal_delay_ms = 0\nlisteners.amqp-http.addr = '127.0.0.1:0'\n{}",
+        config(&service.url(), settings)
+    );
+    (Gateway::start_with(with_optional_listeners(Options::default().config(&config))), service)
+}
+
 #[test]
-fn an_amqp10_login_asks_once_unless_it_is_revoked_before_it_opens() {
-    let mut answers = vec![claims(&json!({"scope": "read:vhost:shop"})); 2];
-    let service = Receiver::with(move |_| answers.pop().unwrap_or(Reaction::status(401)));
-    // Without access to the default vhost, a client has no connection that a revocation could close.
-    let url = service.url();
-    let config = format!("vhosts = ['/', 'shop']\n{LOCAL_LOGINS}[auth.http]\nurl = '{url}'\ncache_ms = 0");
-    let gateway = Gateway::start_with(Options::default().config(&config));
+fn an_answer_applies_only_to_the_vhost_of_its_request() {
+    let (gateway, service) = start_with_shop("");
+    let gets = |listener: &str, path: String| {
+        let status = gateway.http_on(listener).password("ann", "ann").fetch(&path).status;
+        assert!([200, 401].contains(&status), "{path}: {status}");
+        status == 200
+    };
+    let clients: [(&str, TryVhost<'_>); 7] = [
+        ("amqp", &|vhost| {
+            let reply = Amqp::login_as(&gateway.address("amqp"), vhost, b"\0ann\0ann").method();
+            let is_open = reply.id == CONNECTION_OPEN_OK;
+            assert!(
+                is_open || reply.summary().starts_with("connection 403 ACCESS_REFUSED - Login was refused")
+            );
+            is_open
+        }),
+        ("mqtt", &|vhost| v5("plug").with_login(&format!("{vhost}:ann"), "ann").code(&gateway) == 0),
+        ("stomp", &|vhost| {
+            let mut client = Stomp::open(&gateway.address("stomp"));
+            client.send("CONNECT", &[("accept-version", "1.2"), ("host", vhost), ("passcode", "ann")], b"");
+            client.receive().command == "CONNECTED"
+        }),
+        ("messagex", &|vhost| {
+            let mut client = MessageX::connect(&gateway.address("messagex"));
+            client.call("AUTH", json!({"token": "ann", "vhost": vhost})).is_ok()
+        }),
+        ("cloudevents", &|vhost| {
+            let route = format!("POST /v1/topics/t/events?vhost={vhost}");
+            gateway.http().token("ann").send(&route, &json!(1)).status == 202
+        }),
+        ("bunqueue", &|vhost| gets("bunqueue-http", format!("/queues/q/counts?vhost={vhost}"))),
+        ("admin", &|vhost| gets("http", format!("/admin/v1/queues?vhost={vhost}"))),
+    ];
+    for (protocol, is_admitted) in clients {
+        assert_eq!(["shop", "/", "shop"].map(is_admitted), [true, false, true], "{protocol}");
+        for vhost in ["shop", "/"] {
+            let question = service.post().json();
+            assert_eq!([&question["protocol"], &question["vhost"]], [protocol, vhost]);
+        }
+        assert!(service.try_post().is_none(), "{protocol}");
+    }
+    assert!(gets("amqp-http", "/api/exchanges/shop".to_owned()));
+}
+
+#[test]
+fn a_renewal_asks_about_the_vhost_of_its_connection() {
+    let (gateway, _service) = start_with_shop("");
+    let address = gateway.address("http");
+    let stream = Sse::open(&address, "topic=t&vhost=shop&access_token=first", &[]);
+    let refresh =
+        format!("POST /v1/sse/refresh?stream={}", stream.header("framegate-stream").expect("an id"));
+    gateway.http().token("second").send(&refresh, &Value::Null).expect_status(204);
+
+    let mut socket = Ws::try_connect(&address, "?vhost=shop&access_token=first", "framegate.v1.json")
+        .expect("a WebSocket");
+    socket.send(json!({"op": "refresh", "id": 1, "token": "third"}));
+    let reply = std::iter::repeat_with(|| socket.message()).find(|message| message["id"] == 1);
+    assert_eq!(reply.expect("a reply")["op"], "ok");
+}
+
+#[test]
+fn an_amqp_login_asks_once_without_a_cache() {
+    let (gateway, service) = start_with_shop("cache_ms = 0");
     Amqp10::login(&gateway, "ann", "vhost:shop").expect("accepted");
     assert_eq!(service.requests().len(), 1);
+    Amqp::login_as(&gateway.address("amqp"), "shop", b"\0ann\0ann").expect_method(CONNECTION_OPEN_OK);
+    assert_eq!(service.requests().len(), 2);
+    assert!(Amqp10::login(&gateway, "ann", "vhost:/").is_err());
+    assert_eq!(service.requests().len(), 3);
+}
 
+#[test]
+fn an_amqp_user_who_is_deleted_after_sasl_cannot_open_a_vhost() {
+    let service = Receiver::with(|_| Reaction::status(401));
+    let gateway = Gateway::start_with(
+        Options::default().config(&format!("vhosts = ['/', 'shop']\n{}", config(&service.url(), ""))),
+    );
+    let admin = gateway.admin().token("root");
+    // Without access to the default vhost, a client has no connection that the deletion could close.
+    admin.put("/users/bob", json!({"password": "bob", "scopes": ["read:vhost:shop"]}));
     let mut client = Amqp10::raw(&gateway.address("amqp"));
     client.authenticate("bob").expect("accepted");
-    gateway.http().token("root").send("POST /v1/users/jwt:bob/revoke", &Value::Null).expect_status(204);
-    let error = client.open("vhost:shop").expect_err("refused");
-    assert!(error.contains("unauthorized-access"), "{error}");
+    admin.delete("/users/bob");
+    client.open("vhost:shop").expect_err("refused");
+    assert_eq!(service.post().json()["username"], "bob", "the login was checked again");
 }
 
 #[test]

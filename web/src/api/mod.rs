@@ -99,7 +99,8 @@ async fn authenticate(
     next: Next,
 ) -> Result<Response, Error> {
     check_site(&request, context.allows_anonymous())?;
-    let client = context.client(request.headers(), query.get("access_token").map(String::as_str)).await?;
+    let [vhost, token] = ["vhost", "access_token"].map(|name| query.get(name).map(String::as_str));
+    let client = context.client_for(vhost, request.headers(), token).await?;
     let caller = Management::new(&context).caller(client.principal);
     request.extensions_mut().insert(caller.clone());
     request.extensions_mut().insert(Admin { caller, context, query });

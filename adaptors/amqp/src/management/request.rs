@@ -50,7 +50,8 @@ impl Call {
         if !head.headers.contains_key(header::AUTHORIZATION) {
             return Err(ApiError::unauthorized("credentials are required"));
         }
-        let client = context.client(&head.headers, None).await.map_err(Error::from)?;
+        let vhost = parameters.iter().find(|(name, _)| *name == "vhost").map(|(_, vhost)| vhost.as_str());
+        let client = context.client_for(vhost, &head.headers, None).await.map_err(Error::from)?;
         let caller = Management::new(&context).caller(client.principal);
         caller.require(role)?;
         let query = Query::parse(head.uri.query());

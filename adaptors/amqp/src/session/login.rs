@@ -18,23 +18,25 @@ impl AmqpSession {
     pub(super) fn on_login(&mut self, result: Result<Welcome, LoginError>, out: &mut Outbound) {
         match std::mem::replace(&mut self.state, State::Closed) {
             State::LoggingIn(credentials, mechanism) => match result {
-                // A user without access to the default vhost may still open another one.
+                // A user without access to the default vhost may still open another one. A login service decides then.
                 Ok(_) | Err(LoginError::Broker(_)) => {
                     self.credentials = Some(credentials);
                     handshake::put_tune(&self.settings, out);
                     self.state = State::AwaitingTuneOk;
                 }
                 Err(error) => {
-                    self.state =
-                        State::Refusing { failure: Box::new(refusal(&error, &mechanism)), until: None };
+                    self.refuse(
+                        &error,
+                        &format!("Login was refused using authentication mechanism {mechanism}"),
+                    );
                 }
             },
             State::Opening => match result {
                 Ok(welcome) => self.open_vhost(welcome, out),
-                Err(error) => {
+                Err(LoginError::Broker(error)) => {
                     self.state = State::Opening;
                     let failure = match error {
-                        LoginError::Broker(error @ BrokerError::Limit { what, max }) => {
+                        BrokerError::Limit { what, max } => {
                             let reason = match what {
                                 VHOST_CONNECTIONS => format!("connection limit ({max}) is reached"),
                                 _ => error.to_string(),
@@ -46,15 +48,20 @@ impl AmqpSession {
                                 format!("access to vhost '{vhost}' refused: {reason}"),
                             )
                         }
-                        LoginError::Broker(error) => self.dispatcher.connection.failure(error, OPEN),
-                        error => Failure::new(code(&error, Code::NotAllowed), OPEN, error.to_string()),
+                        error => self.dispatcher.connection.failure(error, OPEN),
                     };
                     self.send_close(&failure, out);
                 }
+                Err(error) => self.refuse(&error, "Login was refused"),
             },
             // Shutdown began during the login.
             state => self.state = state,
         }
+    }
+
+    /// Refuses the credentials after a delay.
+    fn refuse(&mut self, error: &LoginError, text: &str) {
+        self.state = State::Refusing { failure: Box::new(refusal(error, text)), until: None };
     }
 
     /// Completes `connection.update-secret`.
@@ -98,10 +105,9 @@ impl AmqpSession {
     }
 }
 
-fn refusal(error: &LoginError, mechanism: &str) -> Failure {
-    let text = format!("Login was refused using authentication mechanism {mechanism}");
+fn refusal(error: &LoginError, text: &str) -> Failure {
     let text = match error {
-        LoginError::Token(..) | LoginError::Unavailable => error.explain(&text),
+        LoginError::Token(..) | LoginError::Unavailable => error.explain(text),
         _ => format!("{text}. For details see the broker logfile."),
     };
     Failure::new(code(error, Code::AccessRefused), MethodId::NONE, text)

@@ -13,6 +13,7 @@ use super::messages::Order;
 use super::remote::Gateway;
 use super::stream::OpenStream;
 use super::{ClientId, ConnectionDetails, ConnectionStatus, Disconnect, Endpoint, Transport};
+use crate::session::login_client::LoginClient;
 
 /// Bits of `Entry::signals`.
 pub(super) const CLOSE: u8 = 1;
@@ -57,6 +58,18 @@ pub(super) struct State {
 }
 
 impl Entry {
+    /// Describes the client for its next login, with the vhost of its current one.
+    pub(super) fn login_client(&self) -> LoginClient {
+        let state = self.state();
+        LoginClient {
+            protocol: self.endpoint.protocol,
+            address: Some(self.endpoint.peer.ip()),
+            client_id: state.client_id.as_deref().map(str::to_owned),
+            vhost: state.login.as_ref().map(|(_, vhost)| vhost.clone()),
+            ..LoginClient::default()
+        }
+    }
+
     pub(super) fn new(id: ClientId, endpoint: Endpoint, transport: Transport) -> Self {
         Self {
             id,

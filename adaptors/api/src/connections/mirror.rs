@@ -255,7 +255,9 @@ impl Connections {
         if !host.update_users().await {
             return Outcome::Unavailable;
         }
-        match host.authenticate(&credentials).await.map(|principal| self.renew_stream(stream, &principal)) {
+        let Some(client) = self.stream_client(stream) else { return Outcome::UnknownStream };
+        let login = client.scope(host.authenticate(&credentials)).await;
+        match login.map(|principal| self.renew_stream(stream, &principal)) {
             Ok(Ok(())) => Outcome::Done,
             Ok(Err(RenewalError::UnknownStream)) => Outcome::UnknownStream,
             Ok(Err(RenewalError::RightsLost)) => Outcome::RightsLost,

@@ -124,12 +124,7 @@ impl Registration {
     }
 
     pub(crate) fn login_client(&self) -> LoginClient {
-        LoginClient {
-            protocol: self.protocol(),
-            address: Some(self.entry.endpoint.peer.ip()),
-            client_id: self.entry.state().client_id.as_deref().map(str::to_owned),
-            is_request: false,
-        }
+        self.entry.login_client()
     }
 
     pub(crate) fn set_broker_connection(&self, id: ConnectionId) {

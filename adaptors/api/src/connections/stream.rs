@@ -15,6 +15,7 @@ use http_body::Frame;
 use super::entry::Entry;
 use super::{ClientId, ConnectionHandle, Connections, Disconnect, LoginStage, Registration};
 use crate::Credentials;
+use crate::session::login_client::LoginClient;
 
 type PolledFrame = Poll<Option<Result<Frame<Bytes>, axum::Error>>>;
 
@@ -90,6 +91,13 @@ impl Connections {
             }
             gateway.renew(id, credentials).await
         })
+    }
+
+    /// Describes the client of a stream, for the login that renews it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn stream_client(&self, id: &str) -> Option<LoginClient> {
+        self.stream_entry(id).ok().map(|entry| entry.login_client())
     }
 
     fn stream_entry(&self, id: &str) -> Result<Arc<Entry>, RenewalError> {

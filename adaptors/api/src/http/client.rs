@@ -15,6 +15,7 @@ use crate::plugin::state::ServerState;
 use crate::plugin::views::Views;
 use crate::session::auth::Authenticator;
 use crate::session::budget::UnfinishedBudget;
+use crate::session::login_client::LoginClient;
 use crate::session::{Credentials, LoginError, Secret};
 
 /// The dependencies of a plugin's HTTP routes. Cheap to clone.
@@ -75,6 +76,18 @@ impl HttpContext {
     /// # Errors
     /// `Refused` for invalid credentials, `Required` for missing ones.
     pub async fn client(&self, headers: &HeaderMap, query_token: Option<&str>) -> Result<Client, LoginError> {
+        self.client_for(None, headers, query_token).await
+    }
+
+    /// Like [`client`](Self::client), and tells a login service which `vhost` the request names. The route still
+    /// validates the name and selects that vhost.
+    #[doc(hidden)]
+    pub async fn client_for(
+        &self,
+        vhost: Option<&str>,
+        headers: &HeaderMap,
+        query_token: Option<&str>,
+    ) -> Result<Client, LoginError> {
         let known = match authorization(headers) {
             Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => {
                 self.authenticator.authenticate_now(Some(token.trim()), self.anonymous)
@@ -86,7 +99,9 @@ impl HttpContext {
             Some(principal) => principal,
             None => {
                 let credentials = credentials_of(headers, query_token);
-                self.authenticator.authenticate(&credentials, self.anonymous).await?
+                let vhost = vhost.and_then(|name| Name::new(name).ok()).unwrap_or_else(|| self.vhost.clone());
+                let login = self.authenticator.authenticate(&credentials, self.anonymous);
+                LoginClient::in_vhost(vhost).scope(login).await?
             }
         };
         Ok(Client { broker: self.broker.clone(), principal, vhost: self.vhost.clone() })

@@ -2,6 +2,8 @@
 
 use std::net::IpAddr;
 
+use framegate_broker::Name;
+
 tokio::task_local! {
     static CLIENT: LoginClient;
 }
@@ -15,11 +17,21 @@ pub struct LoginClient {
     pub address: Option<IpAddr>,
     /// The client id, in a protocol that has one.
     pub client_id: Option<String>,
+    /// The vhost that the client wants to use.
+    pub vhost: Option<Name>,
+    /// Whether the client has yet to name its vhost, and will then log in again.
+    pub is_provisional: bool,
     /// Whether the login is that of an HTTP request, which occupies its listener while it waits.
     pub is_request: bool,
 }
 
 impl LoginClient {
+    /// Names only the vhost. The authenticator of an HTTP route adds the rest.
+    #[must_use]
+    pub fn in_vhost(vhost: Name) -> Self {
+        Self { vhost: Some(vhost), ..Self::default() }
+    }
+
     /// Runs a login, during which [`current`](Self::current) returns this client.
     pub fn scope<F: Future>(self, login: F) -> impl Future<Output = F::Output> {
         CLIENT.scope(self, login)

@@ -199,6 +199,7 @@ pub trait Session: Send {
     /// Returns whether the session may still request a login that names a vhost. It must not use the broker
     /// while this is true. It must already be false when the session requests its last login. With several shards, an
     /// earlier login only checks the credentials, and a request after it closes the connection with a warning.
+    /// An earlier login that fails with [`LoginError::Broker`] does not refuse the client: its last login decides.
     ///
     /// Without this method, a stream protocol reaches only the vhosts on its listener's shard; see
     /// [`sharding`](crate::sharding).

@@ -239,7 +239,7 @@ impl HttpService {
     /// Authenticates a request. If anonymous access is allowed, an unknown token falls back to it.
     async fn log_in(&self, headers: &HeaderMap, query: &Query) -> Result<Client, LoginError> {
         let token = query.get("access_token");
-        match self.context.client(headers, token).await {
+        match self.context.client_for(query.get("vhost"), headers, token).await {
             Err(error) if error.is_unverified() && self.context.allows_anonymous() => {
                 self.context.client(&HeaderMap::new(), None).await
             }

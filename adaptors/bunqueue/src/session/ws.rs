@@ -16,6 +16,7 @@ use std::sync::Arc;
 use axum::extract::ws::{CloseFrame, Message, WebSocket};
 use bytes::{Bytes, BytesMut};
 use framegate_adaptor_api::connections::Tracked;
+use framegate_adaptor_api::internal::LoginClient;
 use framegate_adaptor_api::sharding::client_stopping;
 use framegate_adaptor_api::{Client, Credentials, HttpContext, Outbound, Secret, close_code};
 use framegate_broker::{BrokerError, Connection, ConnectionEvent, Effect, JobInfo, JobReply, Outbox, Reply};
@@ -215,8 +216,10 @@ impl WsSession {
             "Auth" => {
                 // The upgrade request has authenticated the client, so the token is only verified.
                 let token = Credentials::Token(Secret(fields.text("token").unwrap_or_default().to_owned()));
+                let client = LoginClient::in_vhost(self.client.vhost.clone());
                 if !self.context.allows_anonymous()
-                    && let Err(error) = self.context.authenticator.authenticate(&token, false).await
+                    && let Err(error) =
+                        client.scope(self.context.authenticator.authenticate(&token, false)).await
                 {
                     self.presence.emit_auth_failure();
                     return Err(error.explain("Invalid token").into());

@@ -11,12 +11,13 @@ use super::query::Query;
 pub(crate) const EXPOSED_HEADERS: &str = "x-framegate-resume, framegate-next, framegate-stream, retry-after, location, www-authenticate, allow, accept-post";
 
 /// Logs in with the request's credentials, or else its cookie. A request with neither becomes an anonymous
-/// reader if it only reads topics (`is_read`).
+/// reader if it only reads topics (`is_read`). `vhost` is the one that the login is for, if not the listener's.
 pub(crate) async fn log_in(
     context: &Context,
     headers: &HeaderMap,
     extensions: &Extensions,
     query: &Query,
+    vhost: Option<&str>,
     is_read: bool,
 ) -> Result<Client, Problem> {
     let http = &context.http;
@@ -27,11 +28,11 @@ pub(crate) async fn log_in(
     let token = query.get("access_token");
     let has_credentials = token.is_some() || headers.contains_key(header::AUTHORIZATION);
     Ok(match extensions.get::<DefaultLogin>().filter(|_| !has_credentials) {
-        Some(DefaultLogin::Cookie(cookie)) => http.client(headers, Some(&cookie.0)).await?,
+        Some(DefaultLogin::Cookie(cookie)) => http.client_for(vhost, headers, Some(&cookie.0)).await?,
         Some(DefaultLogin::Reader(reader)) if is_read => {
             Client { broker: http.broker.clone(), principal: reader.clone(), vhost: http.vhost.clone() }
         }
-        _ => http.client(headers, token).await?,
+        _ => http.client_for(vhost, headers, token).await?,
     })
 }
 

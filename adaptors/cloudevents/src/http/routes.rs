@@ -8,7 +8,7 @@ use axum::extract::{Request, State};
 use axum::http::{Extensions, HeaderMap, HeaderValue, Method, Response, StatusCode, Uri};
 use axum::routing::any;
 use bytes::Bytes;
-use framegate_adaptor_api::connections::{HttpPeer, Tracked, Transport};
+use framegate_adaptor_api::connections::{Connections, HttpPeer, Tracked, Transport};
 use framegate_adaptor_api::http::sse::is_event_source;
 use framegate_adaptor_api::http::{DirectRoute, LongPoll, base_url, extend_timeout, is_retryable};
 use framegate_adaptor_api::sharding::{VhostRoutes, client_stopping};
@@ -141,7 +141,12 @@ async fn authorize(
     query: &Query,
 ) -> Result<Client, Problem> {
     let is_read = matches!(action, Action::Stream | Action::StreamHead | Action::History | Action::Presence);
-    let mut client = super::access::log_in(context, headers, extensions, query, is_read).await?;
+    // The login of a refresh is for its stream, whichever vhost the request names.
+    let stream = query.get("stream").filter(|_| action == Action::RefreshStream);
+    let stream_vhost =
+        stream.and_then(|id| context.http.state().get::<Connections>().stream_client(id)?.vhost);
+    let vhost = stream_vhost.as_ref().map(Name::as_str).or(query.get("vhost"));
+    let mut client = super::access::log_in(context, headers, extensions, query, vhost, is_read).await?;
     if matches!(action, Action::Poll | Action::PollQueue)
         || (action == Action::Stream && query.get("queue").or(query.get("group")).is_some())
     {

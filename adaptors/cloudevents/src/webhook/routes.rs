@@ -75,7 +75,8 @@ impl Routes {
             read_body().await?;
             return self.consent(id, token, &head.headers).await;
         }
-        let client = access::log_in(&self.context, &head.headers, &head.extensions, &query, false).await?;
+        let client =
+            access::log_in(&self.context, &head.headers, &head.extensions, &query, None, false).await?;
         client.check_vhost()?;
         let bytes = read_body().await?;
         let json = match action {

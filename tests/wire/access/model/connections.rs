@@ -263,6 +263,10 @@ fn amqp_reply(client: &mut Amqp, expected: MethodId) -> Outcome {
             reply if reply.id == expected => return Ok(()),
             reply if reply.id == BASIC_DELIVER => drop(client.content()),
             reply if is_denial(&reply) => return Err(Denial::Forbidden),
+            // The login service decides once the client has named its vhost.
+            reply if expected == CONNECTION_OPEN_OK && reply.summary().starts_with("connection 403") => {
+                return Err(Denial::Refused);
+            }
             reply => panic!("unexpected AMQP method {}", reply.summary()),
         }
     }
@@ -306,7 +310,12 @@ fn connect_amqp10(server: &Server, credentials: &Credentials, vhost: Vhost) -> O
         assert_eq!(outcome, "sasl-outcome Ubyte(1)");
         Denial::Refused
     })?;
-    amqp10_outcome(client.open(&format!("vhost:{vhost}"))).map(|()| client)
+    match client.open(&format!("vhost:{vhost}")) {
+        Err(error) if error.contains("login refused") || error.contains("JWT refused") => {
+            Err(Denial::Refused)
+        }
+        opened => amqp10_outcome(opened).map(|()| client),
+    }
 }
 
 fn amqp10_outcome<T>(reply: Result<T, String>) -> Outcome {

@@ -11,6 +11,7 @@ use super::{Authenticated, Event, Uplink};
 use crate::connections::LoginStage;
 use crate::driver::port::{BrokerConnection as _, Port};
 use crate::driver::replies::PendingReplies;
+use crate::session::login_client::LoginClient;
 use crate::session::{Credentials, Login, LoginError, Welcome};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -35,7 +36,7 @@ pub(super) struct LoginAttempt {
 }
 
 /// The result of a provisional login. The login that names the vhost reuses it, because a one-time password cannot be
-/// checked twice.
+/// checked twice. A login service, which may decide by the vhost, gives no such result.
 pub(super) struct Verified {
     credentials: Credentials,
     principal: Principal,
@@ -158,13 +159,26 @@ impl<P: Port> Uplink<P> {
         });
         let mut principal = match verified {
             Some(verified) => std::future::ready(Ok(verified.principal)).boxed(),
-            None => self.registration.login_client().scope(self.port.authenticate(login.credentials)).boxed(),
+            None => {
+                let client = self.login_client(vhost.as_ref().unwrap_or(&self.vhost));
+                client.scope(self.port.authenticate(login.credentials)).boxed()
+            }
         };
         // The check before a takeover needs this answer.
         if let Some(answered) = client_id.as_ref().and_then(|_| self.registration.ask_gateway()) {
             principal = answered.then(|()| principal).boxed();
         }
         LoginAttempt { user, vhost, client_id, principal, is_announced: false, provisional }
+    }
+
+    /// A renewal stays in the connection's vhost, whichever one is `requested`.
+    fn login_client(&self, requested: &Name) -> LoginClient {
+        let current = self.principal().map(|(_, vhost)| vhost).filter(|_| self.kind != LoginKind::New);
+        LoginClient {
+            vhost: Some(current.unwrap_or(requested).clone()),
+            is_provisional: self.is_provisional(),
+            ..self.registration.login_client()
+        }
     }
 
     fn finish_login(&mut self, attempt: LoginAttempt, result: Result<Principal, LoginError>) -> Event {

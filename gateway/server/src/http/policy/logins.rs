@@ -173,10 +173,13 @@ impl Authenticator for AuditedAuthenticator {
     ) -> Pin<Box<dyn Future<Output = Result<Principal, LoginError>> + Send + 'a>> {
         Box::pin(async move {
             let address = REQUEST.try_with(|login| login.borrow().peer).ok();
+            let selected = LoginClient::current().and_then(|client| client.vhost);
             let client = LoginClient {
                 protocol: self.protocol,
                 address,
                 client_id: None,
+                vhost: Some(selected.unwrap_or_else(|| self.vhost.clone())),
+                is_provisional: false,
                 is_request: REQUEST.try_with(|login| !login.borrow().is_stream).unwrap_or(false),
             };
             let result = client.scope(self.inner.authenticate(credentials, anonymous)).await;

@@ -1,7 +1,7 @@
 //! `[auth.http]`: asks the user's own service about a login that the server does not know.
 //!
-//! The answer has the claims of a JWT, and is treated as one from then on. A service may decide by the client id or the
-//! address, so two logins share an answer only if their whole requests are equal.
+//! The answer has the claims of a JWT, and is treated as one from then on. A service may decide by the vhost, the client id
+//! or the address, so two logins share an answer only if their whole requests are equal.
 
 mod answer;
 mod endpoint;
@@ -22,7 +22,7 @@ use framegate_adaptor_api::connections::LogLimit;
 use framegate_adaptor_api::internal::LoginClient;
 use framegate_adaptor_api::{CREDENTIAL_BYTES_MAX, Credentials, LoginError, TokenFault, now_ms, task};
 use framegate_broker::lock::LockExt as _;
-use framegate_broker::{Name, Principal};
+use framegate_broker::{BrokerError, Name, Principal};
 use framegate_management::identity::JWT_USER_PREFIX;
 use framegate_management::internal::{LoginSize, Scopes};
 use serde_json::{Map, Value, json};
@@ -138,6 +138,10 @@ impl LoginService {
     ) -> Result<Principal, LoginError> {
         let client = LoginClient::current().unwrap_or_default();
         let question = self.question(credentials, &client).ok_or(LoginError::Refused)?;
+        if client.is_provisional {
+            // The session continues as for a user without access to the default vhost, and its last login asks.
+            return Err(BrokerError::NotSupported { what: "a login that names no vhost" }.into());
+        }
         let basis = Basis::new(&self.rules, &logins.identity);
         if let Some(principal) = logins.verified.get(&question.hash, &basis, now_ms()) {
             return Ok(principal);
@@ -169,6 +173,9 @@ impl LoginService {
             }
             _ => return None,
         };
+        if let Some(vhost) = &client.vhost {
+            body["vhost"] = vhost.as_str().into();
+        }
         if let Some(id) = &client.client_id {
             body["client_id"] = id.as_str().into();
         }
