@@ -3,5 +3,6 @@
 mod clients;
 mod explain;
 mod problems;
+mod refused_copies;
 mod search;
 mod settings;

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use super::{
-    Shard, bodies, define, delayed_exchange, enqueue, lifecycle, overflow, publish, quota, restrictions,
-    undeliverable,
+    Shard, bodies, define, delayed_exchange, enqueue, lifecycle, overflow, problems, publish, quota,
+    restrictions, undeliverable,
 };
 use crate::metrics::Metrics;
 use crate::record::{Record, SeqSet};
@@ -393,9 +393,22 @@ fn send(
     }
     let is_done = match accepted {
         Some(accepted) => store_in_remaining(shard, dead_letter, targets, accepted),
-        None => store(shard, dead_letter, &targets).len() < targets.queues.len() || has_other_target,
+        None => store_once(shard, dead_letter, &targets, has_other_target),
     };
     Ok(if is_done { RemovalReason::DeadLettered } else { RemovalReason::TargetFull })
+}
+
+/// Stores a dead letter in the targets that have room. Returns whether there was one.
+fn store_once(shard: &mut Shard, dead_letter: DeadLetter, targets: &Targets, has_other_target: bool) -> bool {
+    let key = dead_letter.envelope.keys.first().cloned().unwrap_or_default();
+    let frame = dead_letter.frame.clone();
+    let rejected_by = store(shard, dead_letter, targets);
+    let is_stored = rejected_by.len() < targets.queues.len() || has_other_target;
+    // Otherwise its source reports it as `target_full`.
+    if is_stored {
+        problems::on_own_message_refused(shard, &rejected_by, "a dead letter", &key, frame.as_ref());
+    }
+    is_stored
 }
 
 /// Stores a dead letter in the targets that lack it. Returns whether all of them now have it.

@@ -6,7 +6,7 @@
 use framegate_frame::Frame;
 use framegate_storage::{BodyRef, Lsn};
 
-use super::{Shard, bodies, dead_letter, define, enqueue, lifecycle, publish, quota};
+use super::{Shard, bodies, dead_letter, define, enqueue, lifecycle, problems, publish, quota};
 use crate::invariant::Invariant as _;
 use crate::limits::WORK_BATCH_MAX;
 use crate::record::{Body, SeqSet};
@@ -127,11 +127,14 @@ fn route_message(shard: &mut Shard, queue: QueueId, seq: Seq, frame: &Frame) -> 
         reason = dead_letter::send_kept(shard, dead_letter, is_queue_only)?;
     } else if let Some(targets) = publish::route(shard, &vhost, &envelope, frame) {
         quota::admit_copies(shard, &targets, &envelope, body.is_none().then(|| frame_len(frame)), 0)?;
+        let key = envelope.keys.first().cloned().unwrap_or_default();
         let outer = shard.traces.enter((queue, seq));
         let outcome = publish::distribute(shard, &vhost, envelope, frame, body, &targets);
         shard.traces.leave(outer);
         if outcome.is_stored() || !targets.watches.is_empty() {
             reason = RemovalReason::Moved;
+            let what = if is_will { "a will" } else { "a delayed message" };
+            problems::on_own_message_refused(shard, &outcome.rejected_by, what, &key, Some(frame));
         } else if !outcome.rejected_by.is_empty() {
             reason = RemovalReason::TargetFull;
         }

@@ -153,7 +153,7 @@ fn announce(shard: &mut Shard, vhost: &Name, topic: &Name, notice: &Value) {
         ..Envelope::default()
     };
     let targets = publish::route(shard, vhost, &envelope, &frame).unwrap_or_default();
-    if !publish::distribute(shard, vhost, envelope, &frame, None, &targets).rejected_by.is_empty() {
+    if !publish::distribute_own(shard, vhost, envelope, &frame, None, &targets, "the notice of a removal") {
         shard.ctx.shared.messages.count_dropped_event();
     }
 }

@@ -122,7 +122,7 @@ fn try_publish(shard: &mut Shard, event: &RoomEvent) -> bool {
         ..Envelope::default()
     };
     quota::admit_copies(shard, &targets, &envelope, Some(frame_len(&frame)), 0).is_ok()
-        && publish::distribute(shard, &event.vhost, envelope, &frame, None, &targets).rejected_by.is_empty()
+        && publish::distribute_own(shard, &event.vhost, envelope, &frame, None, &targets, "a presence event")
 }
 
 fn build_frame(event: &RoomEvent, ctx: &mut Context) -> Option<Frame> {

@@ -1,5 +1,7 @@
 //! Describes the shard's refusals and discards for its list of problems and its counters.
 
+use framegate_frame::Frame;
+
 use super::{Shard, session_queue_label};
 use crate::record::{SeqSet, Settled};
 use crate::state::{GroupState, QueueState};
@@ -18,6 +20,29 @@ pub(super) fn on_refused(shard: &Shard, vhost: &Name, error: &BrokerError, subje
         let topology = shard.topology.current();
         shard.ctx.shared.problems.record_refusal(vhost, (error, subject), client, topology, now_ms(shard));
     });
+}
+
+/// Records that full queues have refused a message of the broker itself, which has no publisher to tell. `what` names
+/// the kind of message.
+pub(super) fn on_own_message_refused(
+    shard: &mut Shard,
+    queues: &[QueueId],
+    what: &str,
+    key: &str,
+    frame: Option<&Frame>,
+) {
+    for &id in queues {
+        let is_logged = shard.ctx.should_warn(Reason::QueueFull.as_str());
+        let Some(state) = shard.log.queue(id) else { continue };
+        let vhost = &state.vhost;
+        let (place, queue) = locate(state);
+        let detail = format!("the full queue refused {what}");
+        if is_logged {
+            tracing::warn!(?vhost, ?queue, "{detail}");
+        }
+        let incident = Incident::new(vhost, Reason::QueueFull, place, &queue);
+        record(shard, &Incident { detail: &detail, ..incident.of_message(key, frame) });
+    }
 }
 
 /// Records that the publish in progress has reached nothing.

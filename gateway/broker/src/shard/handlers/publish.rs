@@ -312,7 +312,25 @@ pub(super) fn route(shard: &Shard, vhost: &Name, envelope: &Envelope, frame: &Fr
     Some(targets)
 }
 
+/// Distributes a message of the broker itself, and reports the queues that refuse it. `what` names the kind of
+/// message. Returns whether all queues have accepted it.
+pub(super) fn distribute_own(
+    shard: &mut Shard,
+    vhost: &Name,
+    envelope: Envelope,
+    frame: &Frame,
+    body: Option<Body>,
+    targets: &Targets,
+    what: &str,
+) -> bool {
+    let key = envelope.keys.first().cloned().unwrap_or_default();
+    let rejected_by = distribute(shard, vhost, envelope, frame, body, targets).rejected_by;
+    problems::on_own_message_refused(shard, &rejected_by, what, &key, Some(frame));
+    rejected_by.is_empty()
+}
+
 /// Adds a message to each target that still exists. All copies share one stored body.
+#[must_use = "a full queue may have refused the message"]
 pub(super) fn distribute(
     shard: &mut Shard,
     vhost: &Name,
@@ -436,6 +454,14 @@ pub(super) fn publish_to_topics(
 /// Publishes the broker events that were emitted since the last call.
 pub(super) fn flush_events(shard: &mut Shard) {
     while let Some(event) = shard.events.pop_pending() {
-        distribute(shard, &event.vhost, event.envelope, &event.frame, None, &event.targets);
+        distribute_own(
+            shard,
+            &event.vhost,
+            event.envelope,
+            &event.frame,
+            None,
+            &event.targets,
+            "a broker event",
+        );
     }
 }

@@ -183,7 +183,7 @@ fn publish_copy(
         targets.topics.insert(0, target);
     }
     let outer = shard.traces.enter((id, Seq(offset)));
-    publish::distribute(shard, &vhost, envelope, &frame, body, &targets);
+    publish::distribute_own(shard, &vhost, envelope, &frame, body, &targets, "a dead letter");
     shard.traces.leave(outer);
     shard.traces.on_dead_lettered((id, Seq(offset)), Some(reason.as_str()), &shard.ctx);
     Metrics::add(&shard.ctx.shared.metrics.dead_lettered, 1);

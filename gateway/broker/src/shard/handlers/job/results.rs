@@ -79,9 +79,8 @@ fn try_send_reply(
     if targets.is_empty() && worker.may(Action::SendToSessions(&to.address), vhost) {
         topology.route_reply_to_sessions(vhost, &to.address, &mut targets);
     }
-    let is_accepted =
-        publish::distribute(shard, vhost, envelope, &frame, None, &targets).rejected_by.is_empty();
-    if is_accepted { Ok(()) } else { Err("the reply queue is full".to_owned()) }
+    publish::distribute_own(shard, vhost, envelope, &frame, None, &targets, "the result of a job");
+    Ok(())
 }
 
 /// Allows what the worker could publish itself, by name or through the default exchange.

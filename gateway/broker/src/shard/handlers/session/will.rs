@@ -187,7 +187,9 @@ fn send(
     add_in_pass(&shard.ctx.shared.metrics.published, 1);
     match content {
         Content::Frame(frame, _) if must_wait => delayed_exchange::route_later(shard, vhost, envelope, frame),
-        Content::Frame(frame, _) => _ = publish::distribute(shard, vhost, envelope, frame, None, &targets),
+        Content::Frame(frame, _) => {
+            publish::distribute_own(shard, vhost, envelope, frame, None, &targets, "a will");
+        }
         Content::Stored(body) => delayed_exchange::route_stored(shard, vhost, envelope, body),
     }
 }
