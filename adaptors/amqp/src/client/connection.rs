@@ -24,6 +24,9 @@ const CHANNEL: u16 = 1;
 const READ_BYTES: usize = 64 * 1024;
 /// A peer that is silent for this many heartbeat intervals is dead.
 const SILENT_INTERVALS_MAX: u32 = 3;
+/// How RabbitMQ and framegate start to explain that they will never accept a message. The reply code does not tell,
+/// because temporary limits have the same.
+const FINAL_REFUSALS: [&str; 3] = ["message size", "invalid expiration", "payload does not match schema"];
 
 /// Why a connection or its channel has ended.
 pub(super) struct Closed {
@@ -37,6 +40,12 @@ impl Closed {
     /// unavailable.
     pub(super) fn is_refusal(&self) -> bool {
         self.code != 0 || ["NOT_ALLOWED", "ACCESS_REFUSED"].iter().any(|name| self.reason.starts_with(name))
+    }
+
+    /// Returns whether the broker has closed the channel because it will never accept a message.
+    pub(super) fn is_final_refusal(&self) -> bool {
+        let text = self.reason.strip_prefix("PRECONDITION_FAILED - ").unwrap_or_default();
+        FINAL_REFUSALS.iter().any(|start| text.starts_with(start))
     }
 }
 
@@ -261,13 +270,18 @@ impl Connection {
         if has_progressed { Poll::Ready(Ok(())) } else { Poll::Pending }
     }
 
+    /// Returns how long the broker may take to send a heartbeat or a confirm.
+    pub(super) fn timeout(&self) -> Duration {
+        self.heartbeat * SILENT_INTERVALS_MAX
+    }
+
     /// Sends a heartbeat when one is due, and fails if the broker has been silent for too long.
     pub(super) fn keep_alive(&mut self) -> Result<(), Closed> {
         if self.last_heartbeat.elapsed() >= self.heartbeat / 2 && self.output.is_empty() {
             self.last_heartbeat = Instant::now();
             self.output.put_slice(&HEARTBEAT);
         }
-        if self.last_read.elapsed() > self.heartbeat * SILENT_INTERVALS_MAX {
+        if self.last_read.elapsed() > self.timeout() {
             return Err("the broker sends no heartbeats".to_owned().into());
         }
         Ok(())

@@ -2,12 +2,14 @@
 //!
 //! `url` finds the broker, `connection` speaks the protocol with it, `end` renews it, and `endpoints` prepares
 //! a source or target. `pump` moves the messages between the two, and `window` holds those that are not confirmed.
-//! `refused_message` tests a blocked target, `original` renames what it would refuse, and `vhost_token`
-//! recognizes a vhost behind different URLs. `stream` takes over from `pump` if the source is a stream.
+//! `confirm_timer` notices a missing confirm, `refused_message` tests a blocked target, and `original` renames what the
+//! target would refuse. `vhost_token` recognizes a vhost behind different URLs. `stream` takes over from `pump` if the
+//! source is a stream.
 //!
 //! A relay is an ordinary consumer of its source. A remote broker therefore deletes an auto-delete queue, with its
 //! messages, when the relay disconnects. The relay also trusts the source to have verified each `user-id`.
 
+mod confirm_timer;
 mod connection;
 mod end;
 mod endpoints;

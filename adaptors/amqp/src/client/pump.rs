@@ -5,8 +5,8 @@
 //!
 //! # Order and retries
 //!
-//! First arrivals keep their order, except for messages that the target refused or that a half-open
-//! connection held. A source broker that crashes repeats the messages whose acknowledgements it had not
+//! A message that the target has refused or not answered is sent again with all that follow it, so the last copies are
+//! in order. Only messages that a half-open connection held can arrive late. A source broker that crashes repeats the messages whose acknowledgements it had not
 //! written. RabbitMQ's quorum queues put a returned message behind those that returned earlier, so an
 //! interruption while the relay takes one message at a time can delay that message by up to a prefetch.
 //!
@@ -14,6 +14,9 @@
 //! targets an exchange. A retry can leave copies in a topic engine, and in a remote broker's other bound
 //! queues or `reject-publish-dlx` target. The delay between retries therefore grows to 30 seconds, or to 10
 //! minutes for a remote exchange. It is at most half of the time that the route has been blocked.
+//!
+//! A message that the target will never accept is rejected at the source, which dead-letters or discards it. With
+//! `until_empty`, it blocks the route instead, because a move must leave in the source what it cannot carry.
 //!
 //! A relay waits for bindings for one minute after its target exchange, vhost or permission was missing, or
 //! after a queue that blocked it was unbound or deleted. Meanwhile it sends one message at a time, and
@@ -24,8 +27,8 @@
 //! # Limits
 //!
 //! A relay takes no message above 512 MiB, and pauses reading at 8 MiB. It holds about 9 MiB plus a few
-//! copies of its largest message, outside the memory budget of clients. Properties above the target's frame
-//! limit, or above 1 MiB, block the route.
+//! copies of its largest message, outside the memory budget of clients. Properties must fit the target's frame
+//! limit, and 1 MiB.
 //!
 //! With `until_empty`, a source that has other consumers counts as empty after 35 seconds. With
 //! `only_existing`, up to a prefetch of later messages return to the source as redelivered.
@@ -40,6 +43,7 @@ use framegate_broker::routes::relay::{
 };
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
+use super::confirm_timer::{Awaited, ConfirmTimer};
 use super::connection::{BODY_BYTES_MAX, Closed, Connection, Input};
 use super::end::End;
 use super::endpoints::{
@@ -48,7 +52,7 @@ use super::endpoints::{
 use super::original::{adapt, repair_name};
 use super::window::{Message, Window};
 use super::{refused_message, stream, vhost_token};
-use crate::codec::{Method, Short, properties_bytes_max};
+use crate::codec::{Method, Properties, Short, properties_bytes_max};
 
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The longest delay before a refused message is retried. Each attempt can leave a copy in a remote
@@ -114,6 +118,9 @@ struct Pump {
     is_source_a_stream: bool,
     queue: SourceState,
     window: Window,
+    confirm_timer: ConfirmTimer,
+    /// Why the target will never accept the latest rejected message.
+    rejection: String,
     stored: Stored,
     /// How many messages to take one at a time, because they returned to the source while the route was
     /// blocked, or before it had forwarded any. Another interruption then counts against the delivery limit of only one.
@@ -141,6 +148,8 @@ pub(super) async fn run(relay: Relay) -> bool {
         is_source_a_stream: false,
         queue: SourceState::default(),
         window: Window::default(),
+        confirm_timer: ConfirmTimer::default(),
+        rejection: String::new(),
         stored: Stored::Nothing,
         single_prefetch_remaining: 0,
         returned: 0,
@@ -255,13 +264,37 @@ impl Pump {
         if self.relay.ack_holds.is_held() {
             return;
         }
-        let leased = self.window.leased();
-        let (Some(delivery_tag), Some(source)) = (self.window.take_confirmed(), &mut self.source.connection)
-        else {
-            return;
-        };
+        loop {
+            let leased = self.window.leased();
+            if let Some(delivery_tag) = self.window.take_confirmed() {
+                self.settle(
+                    &Method::BasicAck { delivery_tag, multiple: true },
+                    leased - self.window.leased(),
+                );
+            }
+            let Some(message) = self.window.take_rejected() else { return };
+            self.settle(&Method::BasicReject { delivery_tag: message.tag, requeue: false }, 1);
+            self.report_rejected(&message);
+        }
+    }
+
+    fn report_rejected(&mut self, message: &Message) {
+        let id = Properties::parse(&message.properties).ok().and_then(|properties| properties.message_id);
+        let id = String::from_utf8_lossy(id.map_or(&[][..], |id| id.0));
+        let reason = self.rejection.as_str();
+        self.relay.report_rejected(&String::from_utf8_lossy(&message.key), &id, reason);
+        if self.warnings.acquire().is_some() {
+            let vhost = self.relay.vhost.as_str();
+            let route = self.relay.name.as_str();
+            tracing::warn!(vhost, route, reason, "rejected a message that the target will never accept");
+        }
+    }
+
+    /// Sends the source an acknowledgement or a rejection that covers `count` messages.
+    fn settle(&mut self, settlement: &Method<'_>, count: usize) {
+        let Some(source) = &mut self.source.connection else { return };
         if let Some(remaining) = &mut self.queue.remaining {
-            *remaining = remaining.saturating_sub(leased - self.window.leased());
+            *remaining = remaining.saturating_sub(count);
         }
         self.single_prefetch_remaining = self.single_prefetch_remaining.saturating_sub(1);
         if self.single_prefetch_remaining == 0 && self.queue.prefetch < self.relay.prefetch {
@@ -271,7 +304,7 @@ impl Pump {
             source.send(&Method::BasicCancel { consumer_tag: consumer_tag(1), nowait: false });
             self.queue.prefetch = self.relay.prefetch;
         }
-        source.send(&Method::BasicAck { delivery_tag, multiple: true });
+        source.send(settlement);
         self.source.retry_delay = Duration::ZERO;
         self.queue.has_acknowledged = true;
     }
@@ -439,6 +472,10 @@ impl Pump {
                     "{} bytes of properties do not fit a frame; raise its frame limit",
                     properties.len()
                 );
+                if self.reject(&reason) {
+                    // The relay's sequence numbers now differ from the target's.
+                    return self.renew_connection();
+                }
                 return self.block(reason);
             }
             let (exchange, routing_key) = if keeps_address {
@@ -472,6 +509,26 @@ impl Pump {
         }
     }
 
+    /// Gives up on the message that the target will never accept, if it is known and the route may lose one.
+    fn reject(&mut self, reason: &str) -> bool {
+        let is_move = self.relay.until_empty && !self.relay.source.is_draining;
+        let is_rejected = !is_move && self.window.reject_only_unanswered();
+        if is_rejected {
+            reason.clone_into(&mut self.rejection);
+        }
+        is_rejected
+    }
+
+    /// Connects to the target again at once, without blocking the route.
+    fn renew_connection(&mut self) {
+        self.window.lose_target();
+        self.returned = 0;
+        if let Some(connection) = std::mem::take(&mut self.target).connection {
+            connection.abandon();
+        }
+        self.acknowledge();
+    }
+
     fn poll_target(&mut self, cx: &mut Context<'_>) -> bool {
         let Poll::Ready(result) = self.target.poll(cx, true) else { return false };
         if let Ok(Some(may_inspect)) = result {
@@ -486,8 +543,11 @@ impl Pump {
     }
 
     fn lose_target(&mut self, closed: Closed) {
+        if closed.is_final_refusal() && self.reject(&closed.reason) {
+            return self.renew_connection();
+        }
         self.window.lose_target();
-        if closed.is_refusal() && !self.relay.target.exchange.is_empty() {
+        if closed.is_refusal() && !closed.is_final_refusal() && !self.relay.target.exchange.is_empty() {
             self.window.expect_bindings();
         }
         self.target.fail(closed.reason);
@@ -496,10 +556,12 @@ impl Pump {
 
     fn read_target(&mut self) -> Result<(), Closed> {
         let Some(connection) = &mut self.target.connection else { return Ok(()) };
+        let first_timeout = connection.timeout();
         while let Some(input) = connection.next()? {
             match input {
                 Input::Method(Method::BasicAck { delivery_tag, multiple }) => {
                     let confirmed = self.window.answer(delivery_tag, multiple, true);
+                    self.confirm_timer.on_confirm(first_timeout);
                     let skipped = confirmed.min(self.returned);
                     self.returned -= skipped;
                     self.counts = (self.counts.0 + confirmed - skipped, self.counts.1 + skipped);
@@ -545,6 +607,17 @@ impl Pump {
         }
     }
 
+    /// Sends the messages again on a new connection if a confirm is overdue. A target that blocks publishers owes none.
+    fn check_confirms(&mut self, elapsed: Duration) {
+        let Some(connection) = &self.target.connection else { return };
+        let sequence = self.window.oldest_unanswered().filter(|_| connection.blocker().is_none());
+        let awaited = sequence.map(|sequence| Awaited { sequence, unsent_bytes: connection.unsent_bytes() });
+        if let Some(timeout) = self.confirm_timer.tick(awaited, elapsed, connection.timeout()) {
+            let seconds = timeout.as_secs();
+            self.lose_target(format!("the broker did not confirm a message within {seconds} s").into());
+        }
+    }
+
     fn tick(&mut self, elapsed: Duration) {
         // A backup may have held back acknowledgements.
         self.acknowledge();
@@ -562,6 +635,7 @@ impl Pump {
         if self.target.connection.is_some() && self.window.is_empty() {
             self.target.error = None;
         }
+        self.check_confirms(elapsed);
         self.renew_target();
         if let Some(Err(closed)) = self.target.connection.as_mut().map(Connection::keep_alive) {
             self.lose_target(closed);

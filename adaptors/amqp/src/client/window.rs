@@ -35,6 +35,8 @@ enum State {
     Unsent,
     Sent,
     Confirmed,
+    /// The target will never accept the message.
+    Rejected,
 }
 
 #[derive(Default)]
@@ -96,6 +98,11 @@ impl Window {
         !self.in_flight.is_empty()
     }
 
+    /// Returns the target's sequence number of the oldest unanswered publish.
+    pub(super) fn oldest_unanswered(&self) -> Option<u64> {
+        self.in_flight.front().map(|(sequence, _)| *sequence)
+    }
+
     pub(super) fn push(&mut self, message: Message) {
         self.bytes += message.bytes();
         let has_arrived =
@@ -124,6 +131,17 @@ impl Window {
             *state = State::Unsent;
             self.published -= 1;
         }
+    }
+
+    /// Gives up on the only unanswered publish, and returns whether there was one. A target that closes its channel does
+    /// not say which of several publishes it has refused. They are then repeated, starting with one alone.
+    pub(super) fn reject_only_unanswered(&mut self) -> bool {
+        let (1, Some(&(_, id))) = (self.in_flight.len(), self.in_flight.front()) else { return false };
+        let index = id.checked_sub(self.removed).map(|index| index as usize);
+        let Some((_, state)) = index.and_then(|index| self.messages.get_mut(index)) else { return false };
+        *state = State::Rejected;
+        self.in_flight.clear();
+        true
     }
 
     /// Retries unroutable messages for a while, because bindings are declared after their exchange. No publish
@@ -196,33 +214,55 @@ impl Window {
         }
         self.paused_for += elapsed;
         if self.paused_for >= self.retry_at {
-            self.is_paused = false;
+            self.repeat_from_first_failure();
             self.retry_at = self.paused_for + (self.paused_for / 2).min(delay_max);
+        }
+    }
+
+    /// Ends a pause. The messages that overtook a failed one are sent again after it, so that an older message never
+    /// arrives last.
+    fn repeat_from_first_failure(&mut self) {
+        self.is_paused = false;
+        let states = self.messages.iter_mut().map(|(_, state)| state);
+        for state in states.skip_while(|state| **state != State::Unsent) {
+            if *state == State::Confirmed {
+                *state = State::Unsent;
+            }
         }
     }
 
     /// Removes the confirmed messages at the front, and returns the last one's delivery tag.
     pub(super) fn take_confirmed(&mut self) -> Option<u64> {
         let mut tag = None;
-        while let Some((_, State::Confirmed)) = self.messages.front()
-            && let Some((message, _)) = self.messages.pop_front()
-        {
-            self.bytes -= message.bytes();
+        while let Some(message) = self.take_first(State::Confirmed) {
             match message.tag {
                 0 => self.confirmed_copy = Some(message),
                 leased => tag = Some(leased),
             }
-            self.removed += 1;
-            self.cursor = self.cursor.saturating_sub(1);
         }
         tag
+    }
+
+    /// Removes the oldest message if the target will never accept it. The copy of a refused message is only dropped,
+    /// because the source delivers its original again.
+    pub(super) fn take_rejected(&mut self) -> Option<Message> {
+        self.take_first(State::Rejected).filter(|message| message.tag != 0)
+    }
+
+    fn take_first(&mut self, expected: State) -> Option<Message> {
+        self.messages.front().filter(|(_, state)| *state == expected)?;
+        let (message, _) = self.messages.pop_front()?;
+        self.bytes -= message.bytes();
+        self.removed += 1;
+        self.cursor = self.cursor.saturating_sub(1);
+        Some(message)
     }
 
     /// Forgets the publishes of a lost connection to the target, so that they are sent again.
     pub(super) fn lose_target(&mut self) {
         self.answer(0, true, false);
         self.published = 0;
-        self.is_paused = false;
+        self.repeat_from_first_failure();
     }
 
     /// Forgets the messages of a lost connection to the source, which will deliver them again. With
@@ -259,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_confirmed_prefix_is_acknowledged_and_only_refused_messages_are_repeated() {
+    fn only_a_confirmed_prefix_is_acknowledged_and_the_rest_is_repeated_in_order() {
         let mut window = window(1..=4);
         assert_eq!(send_all(&mut window), [1, 2, 3, 4]);
         window.answer(3, false, true);
@@ -271,7 +311,21 @@ mod tests {
         window.resume(TICK, Duration::ZERO);
         assert_eq!(send_all(&mut window), [2]);
         window.answer(5, false, true);
-        assert_eq!(window.take_confirmed(), Some(4));
+        assert_eq!(window.take_confirmed(), Some(2));
+        assert_eq!(send_all(&mut window), [3, 4]);
+    }
+
+    #[test]
+    fn a_message_is_rejected_only_if_no_other_may_be_the_cause() {
+        let mut window = window(1..=3);
+        send_all(&mut window);
+        assert!(!window.reject_only_unanswered());
+        window.lose_target();
+        assert_eq!(send_all(&mut window), [1]);
+        assert!(window.reject_only_unanswered());
+        window.lose_target();
+        assert_eq!(window.take_rejected().map(|message| message.tag), Some(1));
+        assert_eq!(send_all(&mut window), [2]);
     }
 
     #[test]

@@ -20,6 +20,7 @@ use crate::handle::Broker;
 pub use crate::shared::{AckHolds, DefaultQueueType};
 use crate::types::internal::{RELAY_AS_PUBLISHED, RELAY_USER, is_relay_queue};
 use crate::types::name::Name;
+use crate::types::problem::{Incident, Place, Reason};
 
 /// The listener name of a relay's connections to this server. No configured listener has it.
 pub const LISTENER: &str = "(route)";
@@ -128,6 +129,17 @@ pub struct Relay {
     /// A message that the target has refused, in the plugin's format. Changes are stored, so that after a
     /// restart the relay can test the target with it before it takes messages from the source.
     pub refused_message: watch::Sender<Option<Vec<u8>>>,
+    pub(super) broker: Broker,
+}
+
+impl Relay {
+    /// Counts a message that the relay has rejected at its source, and lists it as a problem. `detail` must not quote
+    /// a payload.
+    pub fn report_rejected(&self, key: &str, message_id: &str, detail: &str) {
+        let incident = Incident::new(&self.vhost, Reason::RelayRefused, Place::Route, &self.name);
+        self.broker.shared().report(&Incident { key, message_id, detail, ..incident });
+        self.progress.send_modify(|progress| progress.skipped += 1);
+    }
 }
 
 /// Returns the holds on the relays that `broker` runs.

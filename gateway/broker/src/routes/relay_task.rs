@@ -110,6 +110,7 @@ pub(super) fn spawn(
             is_shard_stopping: Arc::new(move || shard_store.is_stopping()),
             progress: progress.clone(),
             refused_message,
+            broker: store.broker().clone(),
         };
         if route.draining && route.bound_queue.is_some() {
             while release_source(plugin, relay.source.clone(), relay.dialer.clone(), false).await.is_err() {

@@ -142,6 +142,10 @@ impl RouteStore {
         }
     }
 
+    pub(super) fn broker(&self) -> &Broker {
+        &self.broker
+    }
+
     fn namespace_of(&self, route: &StoredRoute) -> &KvStore {
         if route.spec.is_relay() { &self.relays } else { &self.definitions }
     }

@@ -1,6 +1,7 @@
 //! Routes to and from exchanges, other vhosts and other brokers. A second framegate is the remote broker.
 
 mod access;
+mod answers;
 mod backlogs;
 mod continuity;
 mod exchanges;

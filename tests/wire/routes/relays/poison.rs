@@ -42,7 +42,7 @@ fn copy_frames(mut from: TcpStream, mut to: &TcpStream, replace: fn() -> Option<
 }
 
 /// Relays ten messages, with the poison at `position`, from a queue with a delivery limit. Returns the source.
-fn relay(gateway: &Gateway, position: usize, replace: fn() -> Option<Vec<u8>>) -> Gateway {
+fn relay(gateway: &Gateway, position: usize, replace: fn() -> Option<Vec<u8>>, until_empty: bool) -> Gateway {
     let source = Gateway::start();
     source.admin().post("/queues", json!({"name": "from", "delivery_limit": 5}));
     let mut messages = numbered(10);
@@ -63,7 +63,10 @@ fn relay(gateway: &Gateway, position: usize, replace: fn() -> Option<Vec<u8>>) -
             });
         }
     });
-    add(gateway, json!({"from": "queue:from", "from_url": from_url, "to": "queue:to"}));
+    add(
+        gateway,
+        json!({"from": "queue:from", "from_url": from_url, "to": "queue:to", "until_empty": until_empty}),
+    );
     source
 }
 
@@ -73,9 +76,9 @@ fn large_properties() -> Option<Vec<u8>> {
 }
 
 #[test]
-fn properties_above_the_frame_limit_block_the_relay_and_stay_in_the_source() {
+fn properties_above_the_frame_limit_block_a_move_and_stay_in_the_source() {
     let gateway = Gateway::start();
-    let source = relay(&gateway, 5, large_properties);
+    let source = relay(&gateway, 5, large_properties, true);
     wait_for_error(&gateway, "bytes of properties do not fit a frame");
     wait_for(&gateway, "forwarded", 5);
     gateway.admin().delete("/routes/r");
@@ -84,10 +87,18 @@ fn properties_above_the_frame_limit_block_the_relay_and_stay_in_the_source() {
 }
 
 #[test]
+fn a_lasting_relay_rejects_a_message_with_properties_above_the_frame_limit() {
+    let gateway = Gateway::start();
+    let _source = relay(&gateway, 5, large_properties, false);
+    assert_eq!(wait_for(&gateway, "forwarded", 9)["skipped"], 1);
+    gateway.admin().wait_for_ready("to", 9);
+}
+
+#[test]
 fn a_higher_frame_limit_lets_larger_properties_pass() {
     let gateway =
         Gateway::start_with(Options::default().config("[protocols.amqp]\nframe_bytes_max = '256KiB'\n"));
-    let _source = relay(&gateway, 3, large_properties);
+    let _source = relay(&gateway, 3, large_properties, false);
     wait_for(&gateway, "forwarded", 10);
     gateway.admin().wait_for_ready("to", 10);
 }
@@ -96,7 +107,7 @@ fn a_higher_frame_limit_lets_larger_properties_pass() {
 fn a_message_that_ends_every_connection_takes_no_other_with_it() {
     for position in [0, 3] {
         let gateway = Gateway::start();
-        let source = relay(&gateway, position, || None);
+        let source = relay(&gateway, position, || None, false);
         let mut bodies = Vec::new();
         wait_until("the last message", || {
             if gateway.admin().get("/routes/r")["forwarded"] != 0 {
