@@ -1,5 +1,6 @@
 //! Items that only framegate's own crates use. They may change in any release.
 
+pub use crate::driver::last_events::LastEventsDeadline;
 pub use crate::plugin::login_packet::LoginPacket;
 pub use crate::plugin::mirror_channel::{MirrorChannel, receive_values, send_values};
 pub use crate::plugin::reload::{Reload, ReloadableKeys, Reloads};

@@ -96,6 +96,8 @@ impl Shutdown {
             Some(error) = next_error(&mut self.tasks) => return self.after_failure(error).await,
             Some(_) = requests.recv() => true,
         };
+        // The rest of the grace period is for the unwritten output and the close.
+        self.node.last_events_deadline().set(started + self.grace * 3 / 4);
         self.begin();
         let reason = tokio::select! {
             biased;

@@ -39,6 +39,7 @@ use self::ending::{Cause, Ending};
 use self::will::Will;
 use super::auto_ack::Stage;
 use super::feeds::{FeedOutcome, Feeds};
+use super::last_events::LastEvents;
 use super::lifecycle::{CloseReason, Phase};
 use super::limits::{OUTPUT_BYTES_MAX, READ_BUFFER_BYTES, SCRATCH_BYTES_MAX};
 use super::metrics::DriverMetrics;
@@ -81,6 +82,7 @@ pub(super) struct Connection<P: Port, W> {
     replayed_logins: u32,
     /// Completes at server shutdown, and then when the flush times out. `None` once the session drains.
     stop: Option<BoxFuture<'static, ()>>,
+    last_events: LastEvents,
     /// Completes when the exhausted budget has space again.
     budget_wait: Option<BoxFuture<'static, ()>>,
     reservation: Reservation,
@@ -143,6 +145,7 @@ where
             retry_input: false,
             replayed_logins: 0,
             stop: Some(stopped.boxed()),
+            last_events: LastEvents::NotDue(context.state().get()),
             budget_wait: None,
             reservation: context.budget.reservation(),
             metrics,
@@ -221,13 +224,15 @@ where
         let mut tick = None;
         let mut unfinished = None;
         let mut transport = None;
+        let mut last_events = None;
         if self.is_live() {
             tick = self.tick_at;
             transport = self.transport.deadline();
             unfinished = self.unfinished_deadline();
+            last_events = self.last_events.until();
         }
         let pause = self.uplink.read_paused_until();
-        [blocked, phase, self.phase.abort_at(), tick, unfinished, transport, pause]
+        [blocked, phase, self.phase.abort_at(), tick, unfinished, transport, pause, last_events]
             .into_iter()
             .flatten()
             .min()

@@ -214,6 +214,11 @@ impl<F: Feed + 'static> Feeds<F> {
         self.active.is_empty()
     }
 
+    /// Returns whether a subscription waits for events that are being read from the store.
+    pub(super) fn is_replaying(&self) -> bool {
+        self.active.iter().any(|active| !active.paused && !active.feed.is_caught_up())
+    }
+
     /// Iterates over the patterns of the active subscriptions.
     pub(super) fn patterns(&self) -> impl Iterator<Item = &Name> {
         self.active.iter().flat_map(|active| active.patterns.iter())

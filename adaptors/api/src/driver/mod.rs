@@ -22,6 +22,7 @@ mod deps;
 mod feeds;
 mod fragments;
 pub(crate) mod handshake;
+pub(crate) mod last_events;
 mod leasing;
 mod lifecycle;
 mod limits;

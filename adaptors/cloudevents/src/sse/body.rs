@@ -4,23 +4,21 @@
 //! buffers at most the result of one poll.
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
 use framegate_adaptor_api::connections::{CloseNotice, ControlledBody, Disconnect};
+use framegate_adaptor_api::internal::LastEventsDeadline;
 use framegate_adaptor_api::{Clocks, Tick, now_ms};
 use framegate_broker::{Broker, Cursor, Principal};
 use http_body::{Body, Frame};
 use serde_json::json;
-use tokio::time::{Sleep, sleep};
+use tokio::time::{Sleep, sleep, sleep_until};
 
 use super::encode::{HEARTBEAT, Output, control};
 use crate::expiry::ExpiryWarning;
-
-/// How long a stream goes on sending earlier events once the server stops. A client that is further behind resumes
-/// from its cursor instead.
-const LAST_EVENTS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The result of polling a source.
 pub(super) enum Step {
@@ -77,6 +75,7 @@ pub(super) struct StreamOptions {
     /// The first bytes of the stream.
     pub(super) opening: Bytes,
     pub(super) clocks: Clocks,
+    pub(super) last_events: Arc<LastEventsDeadline>,
     /// The id with which the client renews its token.
     pub(super) id: Box<str>,
     /// Tells a storage failure from a shutdown.
@@ -98,6 +97,7 @@ pub(super) struct StreamBody<S> {
     output: Output,
     clocks: Clocks,
     expiry: Option<WarningTimer>,
+    last_events: Arc<LastEventsDeadline>,
     /// Set once the server stops, and limits the time for the last events.
     stop_timer: Option<Pin<Box<Sleep>>>,
     id: Box<str>,
@@ -109,7 +109,7 @@ pub(super) struct StreamBody<S> {
 
 impl<S: EventSource> StreamBody<S> {
     pub(super) fn new(source: S, principal: &Principal, options: StreamOptions) -> Self {
-        let StreamOptions { opening, clocks, id, broker, has_control } = options;
+        let StreamOptions { opening, clocks, last_events, id, broker, has_control } = options;
         let source = Some(source);
         let opening = Some(opening);
         let expiry = warning_timer(principal).filter(|_| has_control);
@@ -119,6 +119,7 @@ impl<S: EventSource> StreamBody<S> {
             output: Output::default(),
             clocks,
             expiry,
+            last_events,
             stop_timer: None,
             id,
             broker,
@@ -205,7 +206,7 @@ impl<S: EventSource> StreamBody<S> {
 
     fn begin_stop(&mut self) {
         if S::SENDS_LAST_EVENTS && self.failure().is_none() {
-            self.stop_timer.get_or_insert_with(|| Box::pin(sleep(LAST_EVENTS_TIMEOUT)));
+            self.stop_timer.get_or_insert_with(|| Box::pin(sleep_until(self.last_events.get())));
         } else {
             self.stop();
         }

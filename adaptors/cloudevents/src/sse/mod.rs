@@ -59,6 +59,7 @@ pub(crate) async fn open(
     let options = |start| StreamOptions {
         opening: opening(&request, settings, headers, start),
         clocks: Clocks::new(settings.heartbeat(), lifetime, context.http.stopping.clone()),
+        last_events: context.http.state().get(),
         id: id.as_str().into(),
         broker: Some(client.broker.clone()),
         has_control: request.has_control,

@@ -18,7 +18,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use framegate_adaptor_api::connections::LogLimit;
-use framegate_adaptor_api::internal::Reloads;
+use framegate_adaptor_api::internal::{LastEventsDeadline, Reloads};
 use framegate_adaptor_api::{Adaptors, HttpContext, UnfinishedBudget, Views};
 use framegate_broker::{Broker, Name};
 use tokio::sync::watch;
@@ -103,6 +103,8 @@ impl Node {
     ) -> HttpContext {
         adaptors.state().get_or_init(|| endpoints::list(self));
         adaptors.state().get_or_init(|| self.reloads.clone());
+        let last_events = self.last_events_deadline();
+        adaptors.state().get_or_init(|| last_events);
         HttpContext {
             broker: broker.clone(),
             authenticator: self.users.clone(),
@@ -116,6 +118,11 @@ impl Node {
             listeners: Arc::new(OnceLock::from(self.addresses.clone())),
             views: Views::default(),
         }
+    }
+
+    /// Returns the deadline that the subscribers of all shards and mirrors share.
+    pub(crate) fn last_events_deadline(&self) -> LastEventsDeadline {
+        Arc::unwrap_or_clone(self.adaptors.state().get())
     }
 
     /// Returns a protocol's settings without the keys that only the server knows.

@@ -17,6 +17,7 @@ use super::ending::Cause;
 use super::will::Will;
 use crate::close_code;
 use crate::connections::{ConnectionEnd, Disconnect, DisconnectCause};
+use crate::driver::last_events::LastEvents;
 use crate::driver::lifecycle::{CloseReason, Phase};
 use crate::driver::limits::{
     CLOSING_TIMEOUT, FORCED_CLOSE_TIMEOUT, FORCED_FLUSH_TIMEOUT, HALF_CLOSED_TIMEOUT, LAST_OUTPUT_TIMEOUT,
@@ -268,6 +269,7 @@ where
     /// Tells the session that the server or its broker is stopping.
     pub(super) fn drain(&mut self, now: Instant) {
         self.stop = None;
+        self.last_events = LastEvents::Done;
         self.tick_at = Some(now);
         self.set_flushed();
         // A stop waits for the output, so requeueing its messages would only repeat them. After the peer's close

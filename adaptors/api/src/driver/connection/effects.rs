@@ -11,8 +11,8 @@ use tokio::time::{Instant, sleep};
 
 use super::Connection;
 use super::panics::pass_effect;
-use crate::driver::feeds::FeedOutcome;
-use crate::driver::limits::{CLOSING_TIMEOUT, OUTPUT_BYTES_MAX, ROUNDS_MAX, STOP_FLUSH_TIMEOUT};
+use crate::driver::last_events::LastEvents;
+use crate::driver::limits::{CLOSING_TIMEOUT, OUTPUT_BYTES_MAX, STOP_FLUSH_TIMEOUT};
 use crate::driver::port::Port;
 use crate::driver::transport::Transport;
 use crate::driver::uplink::is_reply;
@@ -26,34 +26,47 @@ where
             if self.may_flush(Instant::now()) && self.request_flush() {
                 self.stop = Some(sleep(CLOSING_TIMEOUT).boxed());
             } else {
-                self.pass_last_events(cx);
-                if !self.is_live() {
-                    return;
-                }
-                self.drain(Instant::now());
-                // The broker may stop before this connection ends, and would store these jobs as active.
-                let consumers = self.out.take_unanswered_pulls();
-                if !consumers.is_empty() {
-                    self.uplink.report(ConnectionEvent::PullsUnanswered(consumers));
-                }
+                self.begin_last_events(Instant::now());
             }
         }
     }
 
-    /// Passes on the events that were published before a stop, because not every protocol can resume. A
-    /// subscriber that is far behind, or whose socket is full, must not delay the stop.
-    fn pass_last_events(&mut self, cx: &mut Context<'_>) {
-        if self.transport.unwritten() > 0 {
-            return;
-        }
-        for _ in 0..ROUNDS_MAX {
-            let room = OUTPUT_BYTES_MAX.saturating_sub(self.transport.unwritten());
-            let result = self.feeds.feed(cx, &mut *self.session, &mut self.out, room);
-            let may_have_more = matches!(result, Ok(FeedOutcome::Delivered));
-            self.apply_output(result.map(drop), Instant::now());
-            if !may_have_more || !self.is_live() {
-                return;
+    /// Delays the drain of a subscriber until it has the events that were published before the stop, because not every
+    /// protocol can resume.
+    fn begin_last_events(&mut self, now: Instant) {
+        let until = match &self.last_events {
+            LastEvents::NotDue(deadline) if !self.feeds.is_empty() => deadline.get(),
+            LastEvents::Sending { until } => *until,
+            _ => return self.finish_stop(now),
+        };
+        self.last_events = LastEvents::Sending { until };
+        self.stop = Some(std::future::pending().boxed());
+    }
+
+    /// Drains the session once those events are written, or their time is up. Returns whether there is progress.
+    pub(super) fn poll_last_events(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
+        let Some(until) = self.last_events.until().filter(|_| self.is_live()) else { return false };
+        if now < until {
+            if self.transport.unwritten() > 0 {
+                return false;
             }
+            if self.encode_events(cx, now) {
+                return true;
+            }
+            if self.feeds.is_replaying() {
+                return false;
+            }
+        }
+        self.finish_stop(now);
+        true
+    }
+
+    fn finish_stop(&mut self, now: Instant) {
+        self.drain(now);
+        // The broker may stop before this connection ends, and would store these jobs as active.
+        let consumers = self.out.take_unanswered_pulls();
+        if !consumers.is_empty() {
+            self.uplink.report(ConnectionEvent::PullsUnanswered(consumers));
         }
     }
 
@@ -135,7 +148,7 @@ where
             self.apply_output(Ok(()), now);
         }
         if is_flushed && self.is_live() {
-            self.drain(now);
+            self.begin_last_events(now);
         }
         busy
     }

@@ -81,6 +81,7 @@ where
                 busy |= self.poll_work(cx, now);
                 busy |= self.poll_woken(now);
                 busy |= self.poll_feeds(cx, now);
+                busy |= self.poll_last_events(cx, now);
                 busy |= self.process_buffered(cx, now);
                 busy |= self.read(cx, now);
                 busy = busy || self.ending.is_some() || self.finish_half_close(now);

@@ -38,14 +38,17 @@ where
         }
         // Unfiltered rounds register the task's own waker, so the filter must not outlive them.
         let filter = self.round_filter.take();
-        if self.feeds.is_empty() {
+        // Only a full round notices that a stop has sent its last event.
+        if self.feeds.is_empty() || self.last_events.until().is_some() {
             return self.run_rounds(cx);
         }
         let filter = filter.unwrap_or_else(WakeFilter::new);
         if filter.poll(cx, |cx| self.run_rounds(cx)).is_ready() {
             return Poll::Ready(());
         }
-        if matches!(self.phase, Phase::Open) && self.ending.is_none() && !self.forward_events(cx) {
+        let may_forward =
+            matches!(self.phase, Phase::Open) && self.ending.is_none() && self.last_events.until().is_none();
+        if may_forward && !self.forward_events(cx) {
             filter.wake();
         }
         self.round_filter = Some(filter);

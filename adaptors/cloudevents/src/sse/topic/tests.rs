@@ -5,6 +5,7 @@ use std::task::ready;
 use std::time::Duration;
 
 use framegate_adaptor_api::Clocks;
+use framegate_adaptor_api::internal::LastEventsDeadline;
 use framegate_broker::{Envelope, Name, Offset, Origin, TopicId};
 use framegate_frame::{Frame as Message, FrameKind, Limits};
 use http_body::Body as _;
@@ -36,13 +37,16 @@ struct Stream {
     body: StreamBody<TopicSource<ChannelFeed>>,
     items: Option<mpsc::UnboundedSender<FeedItem>>,
     stop: watch::Sender<bool>,
+    last_events: Arc<LastEventsDeadline>,
 }
 
 fn open(heartbeat: Option<u64>, lifetime: Option<u64>) -> Stream {
     let (items, receiver) = mpsc::unbounded_channel();
     let (stop, stopping) = watch::channel(false);
+    let last_events = Arc::default();
     let options = StreamOptions {
         opening: Bytes::from_static(b"retry: 3000\n:\n"),
+        last_events: Arc::clone(&last_events),
         id: "1".into(),
         broker: None,
         has_control: true,
@@ -52,7 +56,7 @@ fn open(heartbeat: Option<u64>, lifetime: Option<u64>) -> Stream {
     let source =
         TopicSource::new(ChannelFeed(receiver), "a.0:0".parse().unwrap(), format, Codec::for_tests());
     let user = Principal::unrestricted(Name::from_static("ann"));
-    Stream { body: StreamBody::new(source, &user, options), items: Some(items), stop }
+    Stream { body: StreamBody::new(source, &user, options), items: Some(items), stop, last_events }
 }
 
 impl Stream {
@@ -208,12 +212,13 @@ async fn shutdown_sends_a_closing_event() {
 #[tokio::test(start_paused = true)]
 async fn a_stop_sends_the_waiting_events_for_a_limited_time() {
     let count = 3 * STREAM_ITEMS_MAX;
-    for (pause_s, expected) in [(0, count), (3, STREAM_ITEMS_MAX)] {
+    for (pause_s, expected) in [(0, count), (7, count), (9, STREAM_ITEMS_MAX)] {
         let mut stream = open(None, None);
         stream.next().await;
         for n in 1..=count {
             stream.send(FeedItem::Event(event(n as u64, b"1")));
         }
+        stream.last_events.set(tokio::time::Instant::now() + Duration::from_secs(8));
         stream.stop.send(true).unwrap();
         let mut text = stream.text().await;
         tokio::time::advance(Duration::from_secs(pause_s)).await;
