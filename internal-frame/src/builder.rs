@@ -190,15 +190,45 @@ impl Frame {
         changes: &[(&str, Option<&str>)],
         limits: &Limits,
     ) -> Result<Frame, FrameError> {
+        let mut builder = self.rebuild(data.len(), changes, limits)?;
+        builder.push(data)?;
+        builder.finish()
+    }
+
+    /// Like [`Frame::with_data`], but builds the frame in the buffer of `data`, so that large data is not held twice.
+    ///
+    /// # Errors
+    /// See [`FrameBuilder::new`].
+    #[doc(hidden)]
+    pub fn with_owned_data(
+        &self,
+        mut data: Vec<u8>,
+        changes: &[(&str, Option<&str>)],
+        limits: &Limits,
+    ) -> Result<Frame, FrameError> {
+        let mut builder = self.rebuild(data.len(), changes, limits)?;
+        data.reserve_exact(builder.data_start);
+        let data_bytes = data.len();
+        data.resize(builder.data_start + data_bytes, 0);
+        data.copy_within(..data_bytes, builder.data_start);
+        data[..builder.data_start].copy_from_slice(&builder.buffer);
+        builder.buffer = data;
+        builder.finish()
+    }
+
+    fn rebuild(
+        &self,
+        data_bytes: usize,
+        changes: &[(&str, Option<&str>)],
+        limits: &Limits,
+    ) -> Result<FrameBuilder, FrameError> {
         let is_changed = |name: &str| changes.iter().any(|(changed, _)| *changed == name);
         let unchanged =
             self.attrs().filter(|(name, _)| !name.starts_with(PRIVATE_PREFIX) && !is_changed(name));
         let updated = changes.iter().filter_map(|(name, value)| Some((*name, (*value)?)));
         let private = self.private().map(|(adaptor, text)| Private::escaped(adaptor, text));
         let head = FrameHead::new(self.kind()).private(private);
-        let mut builder = FrameBuilder::new(head, unchanged.chain(updated), data.len(), limits)?;
-        builder.push(data)?;
-        builder.finish()
+        FrameBuilder::new(head, unchanged.chain(updated), data_bytes, limits)
     }
 }
 

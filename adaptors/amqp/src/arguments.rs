@@ -13,6 +13,7 @@ use framegate_broker::{
 use crate::codec::{MethodId, Table, Value};
 use crate::failure::Failure;
 use crate::headers::{self, ADAPTOR};
+use crate::limits::QUEUE_ARGUMENT_VALUES_MAX;
 
 pub(crate) const QUEUE_TYPE: &str = "x-queue-type";
 
@@ -104,6 +105,15 @@ fn invalid_value(argument: &QueueArgument, value: Value<'_>) -> String {
     }
 }
 
+/// Counts the values inside a table or an array, at any depth.
+fn count_nested(value: Value<'_>) -> usize {
+    match value {
+        Value::Table(table) => table.iter().map(|entry| 1 + count_nested(entry.value)).sum(),
+        Value::Array(array) => array.iter().map(|item| 1 + count_nested(item)).sum(),
+        _ => 0,
+    }
+}
+
 /// Validates the declaration of a queue or a stream.
 ///
 /// The vhost's `default_type` applies if the arguments name no type and the flags allow it.
@@ -114,6 +124,11 @@ pub(crate) fn declare_queue(
     table: &Table<'_>,
     ignored: OnIgnored<'_>,
 ) -> Result<Define, Failure> {
+    let count = count_nested(Value::Table(*table));
+    if count > QUEUE_ARGUMENT_VALUES_MAX {
+        let reason = format!("{count} values, but the limit is {QUEUE_ARGUMENT_VALUES_MAX}");
+        return Err(reader.invalid("arguments", reason));
+    }
     let mut arguments = serde_json::Map::new();
     for entry in table.iter() {
         let name = String::from_utf8_lossy(entry.key);

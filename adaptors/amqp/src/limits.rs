@@ -51,6 +51,8 @@ pub(crate) const TX_BYTES_MAX: usize = 32 * 1024 * 1024;
 pub(crate) const TTL_MS_MAX: u64 = 315_360_000_000;
 /// Additional routing keys of one message (CC and BCC together).
 pub(crate) const EXTRA_KEYS_MAX: usize = 1024;
+/// The values in the arguments of a queue, including nested ones. Each takes far more memory than input.
+pub(crate) const QUEUE_ARGUMENT_VALUES_MAX: usize = 10_000;
 /// Values in one stream filter.
 pub(crate) const FILTER_VALUES_MAX: usize = 256;
 /// The sessions of an AMQP 1.0 connection. A lower `amqp.channel_max` applies too.
@@ -63,6 +65,8 @@ pub(crate) const AMQP10_LINK_NAME_BYTES_MAX: usize = 1024;
 pub(crate) const AMQP10_DEPTH_MAX: usize = 32;
 /// The elements of an AMQP 1.0 array whose type takes no space, such as null.
 pub(crate) const AMQP10_EMPTY_ELEMENTS_MAX: u32 = 16;
+/// The encoded arguments of an AMQP 1.0 management request. A frame bounds those of AMQP 0-9-1 to the same size.
+pub(crate) const AMQP10_ARGUMENTS_BYTES_MAX: usize = 128 * 1024;
 /// The shortest idle time-out that an AMQP 1.0 client may ask for.
 pub(crate) const AMQP10_IDLE_TIMEOUT_MIN: Duration = Duration::from_millis(100);
 /// The credit of an AMQP 1.0 publisher. It is renewed when half of it is used.

@@ -86,8 +86,6 @@ pub(crate) const ACKS_BYTES_MAX: usize = 256 * 1024;
 
 /// The body size of a webhook subscription.
 pub(crate) const WEBHOOK_BYTES_MAX: usize = 64 * 1024;
-/// Internal: the memory of the parsed `filters` or `from` of a WebSocket operation.
-pub(crate) const TREE_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Custom headers per webhook.
 pub(crate) const WEBHOOK_HEADERS_MAX: usize = 32;
 /// The size of a webhook's custom header.

@@ -151,10 +151,15 @@ pub(crate) fn put_sdk_deaths(object: &mut Object<'_>, deaths: &[Death], headers:
         DeathReason::DeliveryLimit => "max-delivery-count",
         other => other.as_str(),
     };
-    let mut entries = Vec::<Value>::new();
+    // The publisher's entries stay text, because a tree of them could be a hundred times as large.
+    let mut entries = Vec::<String>::new();
     let mut first_queue = None;
     let _ = json::members(headers.unwrap_or("{}"), |name, raw| match &*name {
-        "x-death" => entries = framegate_broker::json::parse(raw.as_bytes()).unwrap_or_default(),
+        "x-death" => {
+            let list = json::compact(raw);
+            let items = list.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+            entries = Vec::from_iter(items.filter(|items| !items.is_empty()).map(str::to_owned));
+        }
         "x-first-death-queue" => first_queue = json::text(raw),
         _ => {}
     });
@@ -163,8 +168,9 @@ pub(crate) fn put_sdk_deaths(object: &mut Object<'_>, deaths: &[Death], headers:
             i64::try_from(death.time_ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
         let time = time.map(|time| format!("{time:.3}"));
         json!({"queue": death.queue.as_str(), "reason": reason(death), "count": death.count, "time": time})
+            .to_string()
     }));
-    object.field("x-death", &entries);
+    object.raw("x-death", &format!("[{}]", entries.join(",")));
     object.field("x-first-death-reason", reason(first));
     object.field("x-first-death-queue", first_queue.as_deref().unwrap_or(first.queue.as_str()));
     object.field("x-first-death-exchange", first.exchange.as_str());

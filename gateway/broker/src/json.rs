@@ -4,15 +4,27 @@
 //! place of the object, with a new depth limit. The result differs from what other parsers see, and nesting such
 //! objects overflows the stack. New input with that key is refused, and in data that was already accepted the key is
 //! renamed.
+//!
+//! A `Value` can also take a hundred times the size of its text, so check [`tree_bytes`] before parsing a long one.
 
 use std::borrow::Cow;
 
 use serde::Deserialize;
 use serde::de::Error as _;
+use serde_json::Value;
 
 const RESERVED: &str = "$serde_json::private::RawValue";
 /// The length of `RESERVED` with every character as a Unicode escape.
 const ESCAPED_BYTES_MAX: usize = 6 * RESERVED.len();
+
+/// The memory of a parsed filter, header or set of binding arguments, as [`tree_bytes`] estimates it.
+pub const TREE_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// A slot in a vector or map, which may be half empty after it has grown.
+const VALUE_BYTES: usize = 2 * size_of::<Value>();
+/// A member's key, its hash and the allocation of its text.
+const KEY_BYTES: usize = 80;
+/// The smallest allocation of an array or object that is not empty.
+const CONTAINER_BYTES: usize = 4 * size_of::<Value>() + 64;
 
 /// Like `serde_json::from_slice`, for untrusted text.
 ///
@@ -54,6 +66,34 @@ pub fn sanitize(text: &[u8]) -> Cow<'_, [u8]> {
     Cow::Owned(sanitized)
 }
 
+/// Estimates the memory that parsing `text` into a [`Value`] takes, which can be a hundred times its length.
+/// It allocates nothing, and does not validate the text.
+#[must_use]
+pub fn tree_bytes(text: &[u8]) -> usize {
+    let mut total = text.len();
+    let mut in_string = false;
+    let mut is_escaped = false;
+    let mut has_opened = false;
+    for &byte in text {
+        if in_string {
+            in_string = is_escaped || byte != b'"';
+            is_escaped = !is_escaped && byte == b'\\';
+        } else if !byte.is_ascii_whitespace() {
+            if has_opened && !matches!(byte, b']' | b'}') {
+                total += CONTAINER_BYTES;
+            }
+            has_opened = matches!(byte, b'[' | b'{');
+            match byte {
+                b'"' => in_string = true,
+                b',' => total += VALUE_BYTES,
+                b':' => total += KEY_BYTES,
+                _ => {}
+            }
+        }
+    }
+    total
+}
+
 /// Returns the offset of the first character of each reserved key.
 fn reserved_keys(text: &[u8]) -> impl Iterator<Item = usize> {
     // Most texts have neither byte, and `contains` is much faster than `split`.
@@ -88,7 +128,7 @@ mod tests {
             ("$ref", true),
         ] {
             let text = format!(r#"["\"", {{"{key}": "1"}}]"#);
-            assert_eq!(parse::<serde_json::Value>(text.as_bytes()).is_ok(), is_accepted, "{key}");
+            assert_eq!(parse::<Value>(text.as_bytes()).is_ok(), is_accepted, "{key}");
         }
     }
 
@@ -98,5 +138,13 @@ mod tests {
             |prefix: &str| format!(r#"{{"{prefix}{RESERVED}" : {{"{prefix}{RESERVED}":"{RESERVED}"}}}}"#);
         assert_eq!(&*sanitize(text("").as_bytes()), text("_").as_bytes());
         assert!(check(text("_").as_bytes()).is_ok());
+    }
+
+    #[test]
+    fn structure_counts_outside_strings_only() {
+        let overhead = |text: &str| tree_bytes(text.as_bytes()) - text.len();
+        assert_eq!(overhead(r#""[{,:\",""#), 0);
+        assert_eq!(overhead(r#"["\\", [ ], {}]"#), CONTAINER_BYTES + 2 * VALUE_BYTES);
+        assert_eq!(overhead(r#"{"a":[0]}"#), 2 * CONTAINER_BYTES + KEY_BYTES);
     }
 }

@@ -3,4 +3,5 @@
 mod allocations;
 mod budgets;
 mod large_messages;
+mod nested_values;
 mod small_machine;

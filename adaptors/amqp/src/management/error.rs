@@ -4,7 +4,8 @@ use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use framegate_broker::{BrokerError, Name};
 use framegate_management::Error;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::json;
 
 use crate::codec::MethodId;
 use crate::failure::{Code, Failure};
@@ -105,9 +106,9 @@ impl IntoResponse for ApiError {
     }
 }
 
-pub(super) fn json_response(status: StatusCode, body: &Value) -> Response {
+pub(super) fn json_response(status: StatusCode, body: &impl Serialize) -> Response {
     let headers = [(header::CONTENT_TYPE, "application/json"), (header::CACHE_CONTROL, "no-store")];
-    (status, headers, body.to_string()).into_response()
+    (status, headers, serde_json::to_string(body).unwrap_or_default()).into_response()
 }
 
 /// The response to a change: 201 if it created the object, and 204 otherwise.

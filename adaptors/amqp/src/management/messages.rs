@@ -10,13 +10,14 @@ use framegate_adaptor_api::http::LongPoll;
 use framegate_adaptor_api::{Adaptors, Egress, WireRef};
 use framegate_broker::{Delivery, Outcome, Publish};
 use framegate_frame::Limits;
-use serde_json::{Value, json};
+use serde::{Serialize, Serializer};
+use serde_json::json;
 
 use super::error::{ApiError, ApiResult, json_response};
 use super::fields::Fields;
 use super::queues::{QueueOrStream, find};
 use super::request::Call;
-use super::tables::{encode_properties, properties_to_json};
+use super::tables::{encode_properties, list_properties};
 use crate::adaptor::{DecodeContext, DeliveryFormat};
 use crate::codec::{MethodId, Properties, properties_bytes_max};
 use crate::headers::ADAPTOR;
@@ -113,19 +114,37 @@ pub(super) async fn get(call: Call) -> ApiResult {
     // Even a requeue can remove a message, because it counts against the delivery limit.
     LongPoll::cancel_if_abandoned(&call.extensions, call.context.state()).await;
     // A layer may refuse a message, so each is converted before it is settled.
-    let mut rows = Vec::new();
+    let mut rows = Vec::<Row>::new();
     let mut add_row = |delivery: &Delivery| {
         message_row(&call.context.adaptors, delivery, is_quorum, &options).map(|row| rows.push(row)).is_some()
     };
     let leased = admin.lease_messages(&name, options.count, options.outcome, &mut add_row).await;
     let leased = leased.map_err(|error| ApiError::in_vhost(error, &vhost, MethodId::NONE))?;
     for (count, row) in (leased.remaining..).zip(rows.iter_mut().rev()) {
-        row["message_count"] = count.into();
+        row.message_count = count;
     }
     // The list parameters do not apply, because they would hide removed messages.
-    let response = json_response(StatusCode::OK, &rows.into());
+    let response = json_response(StatusCode::OK, &rows);
     admin.settle_messages(&leased).await;
     Ok(response)
+}
+
+/// A message in the response to a get.
+#[derive(Serialize)]
+struct Row {
+    exchange: String,
+    routing_key: String,
+    redelivered: bool,
+    #[serde(serialize_with = "serialize_properties")]
+    properties: BytesMut,
+    payload: String,
+    payload_encoding: &'static str,
+    payload_bytes: usize,
+    message_count: u64,
+}
+
+fn serialize_properties<S: Serializer>(encoded: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_map(list_properties(&Properties::parse(encoded).unwrap_or_default()))
 }
 
 /// Describes a message as `basic.get` would deliver it. Returns `None` if a layer refuses it.
@@ -134,7 +153,7 @@ fn message_row(
     delivery: &Delivery,
     is_quorum: bool,
     options: &GetOptions,
-) -> Option<Value> {
+) -> Option<Row> {
     let Delivery { envelope, frame, origin, .. } = delivery;
     let message = Egress { envelope, frame, origin, headers: adaptors.headers() };
     let delivery_count = is_quorum.then_some(delivery.attempt.saturating_sub(1));
@@ -151,13 +170,14 @@ fn message_row(
         Ok(text) if !options.always_base64 => ("string", text.to_owned()),
         _ => ("base64", STANDARD.encode(shown)),
     };
-    Some(json!({
-        "exchange": envelope.exchange.as_str(),
-        "routing_key": envelope.key(),
-        "redelivered": delivery.redelivered,
-        "properties": properties_to_json(&Properties::parse(&head).unwrap_or_default()),
-        "payload": payload,
-        "payload_encoding": encoding,
-        "payload_bytes": body.len(),
-    }))
+    Some(Row {
+        exchange: envelope.exchange.to_string(),
+        routing_key: envelope.key().to_owned(),
+        redelivered: delivery.redelivered,
+        properties: head,
+        payload,
+        payload_encoding: encoding,
+        payload_bytes: body.len(),
+        message_count: 0,
+    })
 }

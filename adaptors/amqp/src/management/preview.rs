@@ -5,11 +5,10 @@ use std::borrow::Cow;
 use bytes::BytesMut;
 use framegate_adaptor_api::payload::Converter;
 use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Preview, WireMessage};
-use serde_json::Value;
 
-use super::tables::properties_to_json;
+use super::tables::list_properties;
 use crate::adaptor::DeliveryFormat;
-use crate::codec::Properties;
+use crate::codec::{Properties, Value};
 use crate::limits::FRAME_BYTES_MAX;
 use crate::outgoing::QueueHeaders;
 
@@ -28,12 +27,15 @@ pub(crate) fn render(
         ("exchange".to_owned(), message.envelope.exchange.to_string()),
         ("routing_key".to_owned(), message.envelope.key().to_owned()),
     ];
-    for (name, value) in properties_to_json(&Properties::parse(&head).unwrap_or_default()) {
+    for (name, value) in list_properties(&Properties::parse(&head).unwrap_or_default()) {
         match value {
-            Value::Object(table) => {
-                fields.extend(table.into_iter().map(|(key, value)| (format!("{name}.{key}"), text(value))));
+            Value::Table(table) => {
+                for entry in table.iter() {
+                    fields
+                        .push((format!("{name}.{}", String::from_utf8_lossy(entry.key)), text(entry.value)));
+                }
             }
-            value => fields.push((name, text(value))),
+            value => fields.push((name.to_owned(), text(value))),
         }
     }
     let mut preview = Preview::new(WireMessage { head: head.freeze(), body });
@@ -41,9 +43,9 @@ pub(crate) fn render(
     Ok(preview)
 }
 
-fn text(value: Value) -> String {
+fn text(value: Value<'_>) -> String {
     match value {
-        Value::String(text) => text,
-        other => other.to_string(),
+        Value::Str(bytes) | Value::Bytes(bytes) => String::from_utf8_lossy(bytes).into_owned(),
+        other => serde_json::to_string(&other).unwrap_or_default(),
     }
 }

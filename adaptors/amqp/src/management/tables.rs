@@ -3,10 +3,10 @@
 use bytes::{BufMut as _, BytesMut};
 use framegate_broker::Arguments;
 use framegate_management::header_json;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use super::fields::Fields;
-use crate::codec::{Properties, Short, Table};
+use crate::codec::{self, Properties, Short, Table};
 
 /// A field table that was encoded from a JSON object.
 pub(super) struct OwnedTable(BytesMut);
@@ -111,25 +111,29 @@ pub(super) fn encode_properties(fields: Fields<'_>) -> Result<BytesMut, String> 
     Ok(out)
 }
 
-pub(super) fn properties_to_json(properties: &Properties<'_>) -> Map<String, Value> {
-    let text = |short: Option<Short<'_>>| short.map(|short| json!(String::from_utf8_lossy(short.0)));
+/// Lists the properties that are present. The values stay views of the input, as a tree of the headers could be large.
+pub(super) fn list_properties<'a>(
+    properties: &Properties<'a>,
+) -> impl Iterator<Item = (&'static str, codec::Value<'a>)> + use<'a> {
+    let text = |short: Option<Short<'a>>| short.map(|short| codec::Value::Str(short.0));
+    let octet = |number: Option<u8>| number.map(|number| codec::Value::Int(number.into(), b'B'));
     let members = [
         ("content_type", text(properties.content_type)),
         ("content_encoding", text(properties.content_encoding)),
-        ("headers", properties.headers.map(|table| crate::json::to_object(&table).into())),
-        ("delivery_mode", properties.delivery_mode.map(Value::from)),
-        ("priority", properties.priority.map(Value::from)),
+        ("headers", properties.headers.map(codec::Value::Table)),
+        ("delivery_mode", octet(properties.delivery_mode)),
+        ("priority", octet(properties.priority)),
         ("correlation_id", text(properties.correlation_id)),
         ("reply_to", text(properties.reply_to)),
         ("expiration", text(properties.expiration)),
         ("message_id", text(properties.message_id)),
-        ("timestamp", properties.timestamp.map(Value::from)),
+        ("timestamp", properties.timestamp.map(codec::Value::Time)),
         ("type", text(properties.kind)),
         ("user_id", text(properties.user_id)),
         ("app_id", text(properties.app_id)),
         ("cluster_id", text(properties.cluster_id)),
     ];
-    present(members)
+    members.into_iter().filter_map(|(name, value)| Some((name, value?)))
 }
 
 /// Builds an object from the members that have a value.

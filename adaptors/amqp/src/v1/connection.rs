@@ -14,8 +14,8 @@ use framegate_adaptor_api::{
     Credentials, Login, LoginError, Outbound, Progress, Session, SessionContext, SessionError, Subscribed,
     Welcome, close_code,
 };
-use framegate_broker::{BrokerError, ConsumerId, Effect, FeedItem};
-use serde_json::{Map, Value as Json};
+use framegate_broker::{BrokerError, ConsumerId, Effect, FeedItem, json};
+use serde_json::Value as Json;
 
 use super::codec::{
     EMPTY_FRAME, Frame, FrameKind, HEADER, Open, Parsed, Performative, SASL_HEADER, descriptor, next_frame,
@@ -72,7 +72,8 @@ pub(crate) struct Connection {
     /// The name in the client's certificate.
     certificate_name: Option<Box<str>>,
     client_name: Box<str>,
-    client_properties: Map<String, Json>,
+    /// JSON text, because a tree of it could be a hundred times as large.
+    client_properties: Box<str>,
     /// How long to wait for the client's `close`. A stopping server shortens it.
     close_timeout: Duration,
     /// Whether the broker is blocking publishers.
@@ -94,7 +95,7 @@ impl Connection {
             accepts_anonymous: context.anonymous,
             certificate_name,
             client_name: Box::default(),
-            client_properties: Map::new(),
+            client_properties: Box::default(),
             close_timeout: CLOSE_TIMEOUT,
             is_blocked: false,
             now: Duration::ZERO,
@@ -218,13 +219,7 @@ impl Connection {
         }
         let name = open.properties.get("connection_name").text().unwrap_or(open.container_id);
         self.client_name = name[..name.floor_char_boundary(256)].into();
-        let size: usize =
-            open.properties.entries().map(|(key, item)| key.encoded.len() + item.encoded.len()).sum();
-        if size <= PROPERTIES_BYTES_MAX
-            && let Json::Object(properties) = to_json(open.properties)
-        {
-            self.client_properties = properties;
-        }
+        self.client_properties = to_json(open.properties, PROPERTIES_BYTES_MAX).unwrap_or_default().into();
         let context = &mut self.sessions.context;
         context.frame_max = open.frame_max.min(self.settings.frame_max) as usize;
         let vhost = open.hostname.and_then(|host| host.strip_prefix("vhost:")).unwrap_or(&context.vhost);
@@ -442,7 +437,8 @@ impl Session for Connection {
 
     fn describe(&self, details: &mut ConnectionDetails) {
         details.name = Some(self.client_name.to_string()).filter(|name| !name.is_empty());
-        details.properties = self.client_properties.clone();
+        details.properties =
+            serde_json::from_slice(&json::sanitize(self.client_properties.as_bytes())).unwrap_or_default();
         details.consumer_tags.extend(self.sessions.consumer_names());
         let status = SessionStatus {
             state: if self.state == State::Open { "running" } else { "closing" }.to_owned(),

@@ -11,7 +11,6 @@ use futures_util::future::BoxFuture;
 use http_body_util::LengthLimitError;
 
 use super::body::{BodyError, IDLE_TIMEOUT, drain};
-use crate::json::size::json_tree_bytes;
 use crate::session::budget::{Hold, UnfinishedBudget};
 
 /// A request body, and a charge for its parsed form. Keep it until the parsed form is dropped.
@@ -48,7 +47,7 @@ impl JsonBody {
             }
             framegate_broker::json::check(&text)
                 .map_err(|error| (StatusCode::BAD_REQUEST, error.to_string()))?;
-            charge(&mut hold, text.capacity() + json_tree_bytes(&text), budget)?;
+            charge(&mut hold, text.capacity() + framegate_broker::json::tree_bytes(&text), budget)?;
             Ok(Self { bytes: text.into(), _hold: hold })
         })
     }

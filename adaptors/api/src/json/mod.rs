@@ -3,4 +3,3 @@
 pub(crate) mod array;
 pub(crate) mod compact;
 pub(crate) mod object;
-pub(crate) mod size;

@@ -24,6 +24,7 @@ pub use encode::{
     put_nil, put_number, put_string_array, put_string_header, put_text,
 };
 pub use from_json::{from_json, put_json, replace_lone_surrogates};
+pub(crate) use to_json::JSON_EXPANSION_MAX;
 pub use to_json::{to_json, to_json_lossy, to_json_value};
 
 /// JavaScript's `Number.MAX_SAFE_INTEGER`.

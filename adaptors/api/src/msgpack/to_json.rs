@@ -11,6 +11,14 @@ use super::decode::{Item, Raw, Token, Tokens};
 const LOSSLESS_DEPTH_MAX: usize = 64;
 /// Maximum output of a lossless conversion. JSON can be six times as large as MessagePack.
 const LOSSLESS_BYTES_MAX: usize = 128 << 20;
+/// The most JSON that one byte of a lossless conversion becomes, as in `false,`.
+pub(crate) const JSON_EXPANSION_MAX: usize = 6;
+/// From this input size on, the text gets its largest capacity at once.
+const LARGE_BYTES: usize = 256 << 10;
+/// The capacity that a text keeps, so that the head of a frame can be put before it.
+const SPARE_BYTES: usize = 64 << 10;
+/// The number of keys from which a map is checked for duplicates while it is read.
+const MANY_KEYS: usize = 4096;
 
 /// Converts one MessagePack value to JSON text, provided that each of its parts has a JSON form.
 ///
@@ -21,10 +29,7 @@ const LOSSLESS_BYTES_MAX: usize = 128 << 20;
 /// data, other extensions, non-finite numbers, and keys that are duplicated or are not strings.
 #[must_use]
 pub fn to_json(bytes: &[u8]) -> Option<Vec<u8>> {
-    // Start with a power of two, so that doubling the capacity never exceeds the limit.
-    let text =
-        Vec::with_capacity((bytes.len() + bytes.len() / 2).next_power_of_two().min(LOSSLESS_BYTES_MAX));
-    Transcoder { text, mode: Mode::Lossless, bytes_max: LOSSLESS_BYTES_MAX, in_key: false }.run(bytes)
+    Transcoder::run(bytes, Mode::Lossless, LOSSLESS_BYTES_MAX)
 }
 
 /// Converts a value to JSON text like JavaScript's `JSON.stringify`, or returns `None` if it exceeds
@@ -34,9 +39,7 @@ pub fn to_json(bytes: &[u8]) -> Option<Vec<u8>> {
 /// value is `undefined` are omitted.
 #[must_use]
 pub fn to_json_lossy(raw: Raw<'_>, bytes_max: usize) -> Option<String> {
-    let text =
-        Transcoder { text: Vec::new(), mode: Mode::JavaScript, bytes_max, in_key: false }.run(raw.bytes())?;
-    String::from_utf8(text).ok()
+    String::from_utf8(Transcoder::run(raw.bytes(), Mode::JavaScript, bytes_max)?).ok()
 }
 
 /// Like [`to_json_lossy`], but builds a tree. Each node takes about 100 bytes, so bound untrusted input
@@ -130,11 +133,27 @@ fn next_token<'a>(tokens: &mut Tokens<'a>) -> io::Result<Token<'a>> {
     tokens.next().ok_or_else(|| ErrorKind::UnexpectedEof.into())
 }
 
+fn check_unique(keys: &mut [&str]) -> io::Result<()> {
+    keys.sort_unstable();
+    if keys.windows(2).any(|pair| pair[0] == pair[1]) { Err(ErrorKind::InvalidData.into()) } else { Ok(()) }
+}
+
 impl Transcoder {
-    fn run(mut self, bytes: &[u8]) -> Option<Vec<u8>> {
+    fn run(bytes: &[u8], mode: Mode, bytes_max: usize) -> Option<Vec<u8>> {
+        // Growing would hold a large text twice, whereas capacity that is never written takes no memory.
+        let capacity = match bytes.len() {
+            len @ LARGE_BYTES.. => JSON_EXPANSION_MAX * len + SPARE_BYTES,
+            len => (len + len / 2).next_power_of_two(),
+        };
+        let text = Vec::with_capacity(capacity.min(bytes_max));
+        let mut transcoder = Self { text, mode, bytes_max, in_key: false };
         let mut tokens = Tokens(bytes);
-        self.write_value(tokens.next()?, &mut tokens, 0).ok()?;
-        tokens.0.is_empty().then_some(self.text)
+        transcoder.write_value(tokens.next()?, &mut tokens, 0).ok()?;
+        let mut text = transcoder.text;
+        if bytes.len() >= LARGE_BYTES {
+            text.shrink_to(text.len() + SPARE_BYTES);
+        }
+        tokens.0.is_empty().then_some(text)
     }
 
     fn write_value(&mut self, token: Token<'_>, tokens: &mut Tokens<'_>, depth: usize) -> io::Result<()> {
@@ -172,6 +191,10 @@ impl Transcoder {
                 let Token::Scalar(key) = key else { return Err(ErrorKind::InvalidData.into()) };
                 let Item::Text(key) = key.item() else { return Err(ErrorKind::InvalidData.into()) };
                 keys.push(key);
+                // The list takes many times the size of very short keys, of which only few can differ.
+                if keys.len() >= MANY_KEYS && keys.len().is_power_of_two() {
+                    check_unique(&mut keys)?;
+                }
                 serde_json::to_writer(&mut *self, key)?;
             } else {
                 self.write_key(key, tokens, depth)?;
@@ -184,10 +207,7 @@ impl Transcoder {
                 value => self.write_value(value, tokens, depth + 1)?,
             }
         }
-        keys.sort_unstable();
-        if keys.windows(2).any(|pair| pair[0] == pair[1]) {
-            return Err(ErrorKind::InvalidData.into());
-        }
+        check_unique(&mut keys)?;
         self.write_all(b"}")
     }
 

@@ -6,11 +6,13 @@ use framegate_frame::Frame;
 use framegate_frame::names::{DATACONTENTTYPE, ID, JOBID};
 use serde_json::value::RawValue;
 
-use super::cache::LIMITS;
+use super::cache::{LIMITS, SHARED_BYTES_MIN};
 use super::media::{BINARY, FORM, JSON, MediaClass, TEXT, compression, essence};
-use crate::msgpack::{self, Item, Raw};
+use crate::msgpack::{self, Item, JSON_EXPANSION_MAX, Raw};
 
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+/// The JSON that MessagePack of any size may become. Empty binary values grow 14-fold, so a long list of them stays as it is.
+const UNSCALED_BYTES_MAX: usize = 4 << 20;
 
 /// Applies `prefer_json`. Returns `None` if the frame stays as it is.
 pub(super) fn prefer_json(frame: &Frame) -> Option<Frame> {
@@ -19,12 +21,21 @@ pub(super) fn prefer_json(frame: &Frame) -> Option<Frame> {
         return frame.with_attributes(&[(ID, Some(job_id?))], &LIMITS).ok();
     };
     let changes = [(ID, job_id.or(frame.attr(ID))), (DATACONTENTTYPE, Some(media_type))];
-    frame.with_data(&data, &changes, &LIMITS).ok()
+    with_data(frame, data, &changes)
 }
 
 /// Converts MessagePack data, unless JSON cannot represent one of its values.
 pub(super) fn lossless_json(frame: &Frame) -> Option<Frame> {
-    frame.with_data(&msgpack::to_json(frame.data())?, &[(DATACONTENTTYPE, Some(JSON))], &LIMITS).ok()
+    with_data(frame, msgpack::to_json(frame.data())?.into(), &[(DATACONTENTTYPE, Some(JSON))])
+}
+
+fn with_data(frame: &Frame, data: Cow<'_, [u8]>, changes: &[(&str, Option<&str>)]) -> Option<Frame> {
+    match data {
+        Cow::Owned(data) if data.len() >= SHARED_BYTES_MIN => {
+            frame.with_owned_data(data, changes, &LIMITS).ok()
+        }
+        data => frame.with_data(&data, changes, &LIMITS).ok(),
+    }
 }
 
 /// Returns whether a media type is empty or curl's default, and so says nothing about the data.
@@ -61,7 +72,9 @@ fn unpack(value: Raw<'_>) -> Option<(&str, Cow<'_, [u8]>)> {
         Item::Text(text) if !text.is_empty() => (TEXT, text.as_bytes().into()),
         Item::Bytes(bytes) => (BINARY, bytes.into()),
         _ => {
-            let lossy = || msgpack::to_json_lossy(value, LIMITS.data_bytes_max).map(String::into_bytes);
+            let bytes_max =
+                (JSON_EXPANSION_MAX * value.bytes().len()).clamp(UNSCALED_BYTES_MAX, LIMITS.data_bytes_max);
+            let lossy = || msgpack::to_json_lossy(value, bytes_max).map(String::into_bytes);
             (JSON, msgpack::to_json(value.bytes()).or_else(lossy)?.into())
         }
     })

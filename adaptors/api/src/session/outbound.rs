@@ -5,8 +5,8 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use framegate_broker::feed::StartFilter;
 use framegate_broker::{
-    BrokerError, ConsumerId, Lease, Name, Outcome, Publish, Request, RequestId, Settle, SlowConsumerPolicy,
-    StoreRequest, Subscribe, UserPage,
+    BrokerError, ConsumerId, Define, Lease, Name, Outcome, Publish, Request, RequestId, Settle,
+    SlowConsumerPolicy, StoreRequest, Subscribe, UserPage,
 };
 
 use crate::close_code;
@@ -291,6 +291,12 @@ impl Outbound {
     #[doc(hidden)]
     pub fn predict_publish(&self, publish: Publish) -> Result<(), BrokerError> {
         self.account.as_ref().map_or(Ok(()), |account| account.check.predict(publish))
+    }
+
+    /// Refuses a definition that the user may not make with any arguments, before the session converts them.
+    #[doc(hidden)]
+    pub fn check_define(&self, define: Define) -> Result<(), BrokerError> {
+        self.account.as_ref().map_or(Ok(()), |account| account.check.check_define(define))
     }
 
     /// Returns whether a queue or topic that the session has found earlier is gone. It does not ask the shard.

@@ -12,61 +12,55 @@
 //! once the settlement is durable. A group stores the `delay` of a nack, but a queue does not, so a restart or a
 //! failover makes the message ready at once.
 
-use framegate_adaptor_api::{Client, read_object};
+use framegate_adaptor_api::{Client, CompactJson, read_object};
 use framegate_broker::internal::JobReport;
 use framegate_broker::{BrokerError, Lease, Outcome, Settle, Token};
 use futures_util::future::join_all;
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use super::problem::Problem;
 use crate::codec::Codec;
 use crate::limits::{ACK_WAIT, DELAY_MAX, POLL_EVENTS_MAX};
 
-#[derive(Debug, Deserialize)]
+/// The entries stay text at first. As untagged enums, each would be parsed into a tree.
+#[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-#[derive(Default)]
-struct AckRequest {
-    acks: Vec<Ack>,
-    nacks: Vec<Nack>,
-    extends: Vec<Extend>,
+struct AckRequest<'a> {
+    #[serde(borrow)]
+    acks: Vec<&'a RawValue>,
+    #[serde(borrow)]
+    nacks: Vec<&'a RawValue>,
+    #[serde(borrow)]
+    extends: Vec<&'a RawValue>,
 }
 
 #[derive(Debug, Deserialize)]
-#[serde(
-    untagged,
-    deny_unknown_fields,
-    expecting = "invalid ack: expected an id or an object with `id` and `result`"
-)]
-enum Ack {
-    Id(String),
-    Full { id: String, result: Option<Value> },
+#[serde(deny_unknown_fields)]
+struct Ack {
+    id: String,
+    result: Option<CompactJson>,
 }
 
 #[derive(Debug, Deserialize)]
-#[serde(
-    untagged,
-    deny_unknown_fields,
-    expecting = "invalid nack: expected an id or an object with `id`, `delay`, `requeue` and `error`"
-)]
-enum Nack {
-    Id(String),
-    Full {
-        id: String,
-        #[serde(default)]
-        delay: u64,
-        #[serde(default = "default_requeue")]
-        requeue: bool,
-        error: Option<String>,
-    },
+#[serde(deny_unknown_fields)]
+struct Nack {
+    id: String,
+    #[serde(default)]
+    delay: u64,
+    #[serde(default = "default_requeue")]
+    requeue: bool,
+    error: Option<String>,
 }
 
-/// A lease extension of `by` milliseconds. This is an untagged enum, because serde would also accept an array
-/// for a struct.
+/// A lease extension of `by` milliseconds.
 #[derive(Debug, Deserialize)]
-#[serde(untagged, deny_unknown_fields, expecting = "invalid extend: expected an object with `id` and `by`")]
-enum Extend {
-    Full { id: String, by: Option<u64> },
+#[serde(deny_unknown_fields)]
+struct Extend {
+    id: String,
+    by: Option<u64>,
 }
 
 fn default_requeue() -> bool {
@@ -84,37 +78,42 @@ fn bad_request(detail: String) -> Problem {
     Problem::new(400, "bad_request", detail)
 }
 
+/// Reads an object, or a string that stands for the object with only that `id`.
+fn read_id_or_object<T: DeserializeOwned>(entry: &RawValue) -> serde_json::Result<T> {
+    match entry.get() {
+        id if id.starts_with('"') => read_object(format!(r#"{{"id":{id}}}"#).as_bytes()),
+        object => read_object(object.as_bytes()),
+    }
+}
+
 fn read(codec: &Codec, body: &[u8]) -> Result<Vec<Settlement>, Problem> {
-    let body: AckRequest = read_object(body).map_err(|error| bad_request(format!("acks: {error}")))?;
+    let body: AckRequest<'_> = read_object(body).map_err(|error| bad_request(format!("acks: {error}")))?;
     let ms = |name: &str, ms: u64| match u128::from(ms) <= DELAY_MAX.as_millis() {
         true => Ok(ms),
         false => Err(bad_request(format!("invalid {name} {ms}: expected at most 86400000 ms"))),
     };
     let mut settlements = Vec::new();
-    for ack in body.acks {
-        let (id, result) = match ack {
-            Ack::Id(id) => (id, None),
-            Ack::Full { id, result } => (id, result),
-        };
-        let report = result.map(|result| JobReport::Result(result.to_string()));
+    let invalid =
+        |entry: &str, expected: &str| bad_request(format!("acks: invalid {entry}: expected {expected}"));
+    for entry in body.acks {
+        let Ack { id, result } = read_id_or_object(entry)
+            .map_err(|_| invalid("ack", "an id or an object with `id` and `result`"))?;
+        let report = result.map(|result| JobReport::Result(result.into()));
         settlements.push(Settlement { id, outcome: Outcome::Ack, report });
     }
-    for nack in body.nacks {
-        settlements.push(match nack {
-            Nack::Id(id) => Settlement { id, outcome: Outcome::Requeue { delay_ms: 0 }, report: None },
-            Nack::Full { id, requeue: false, delay, error } => {
-                if delay > 0 {
-                    codec.warn_ignored("delay", "requeue is false");
-                }
-                Settlement { id, outcome: Outcome::Reject, report: error.map(JobReport::Error) }
-            }
-            Nack::Full { id, delay, error, .. } => {
-                let outcome = Outcome::Requeue { delay_ms: ms("delay", delay)? };
-                Settlement { id, outcome, report: error.map(JobReport::Error) }
-            }
-        });
+    for entry in body.nacks {
+        let Nack { id, delay, requeue, error } = read_id_or_object(entry)
+            .map_err(|_| invalid("nack", "an id or an object with `id`, `delay`, `requeue` and `error`"))?;
+        if !requeue && delay > 0 {
+            codec.warn_ignored("delay", "requeue is false");
+        }
+        let outcome =
+            if requeue { Outcome::Requeue { delay_ms: ms("delay", delay)? } } else { Outcome::Reject };
+        settlements.push(Settlement { id, outcome, report: error.map(JobReport::Error) });
     }
-    for Extend::Full { id, by } in body.extends {
+    for entry in body.extends {
+        let Extend { id, by } = read_object(entry.get().as_bytes())
+            .map_err(|_| invalid("extend", "an object with `id` and `by`"))?;
         let by = by.unwrap_or(ACK_WAIT.as_millis() as u64).max(1);
         settlements.push(Settlement {
             id,

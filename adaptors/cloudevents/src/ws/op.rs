@@ -6,6 +6,7 @@ use bytes::Bytes;
 use framegate_adaptor_api::payload::Accept;
 use framegate_adaptor_api::{Secret, Warnings, json_tree_bytes, read_array, read_object};
 use framegate_broker::internal::JobReport;
+use framegate_broker::json::TREE_BYTES_MAX;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -18,7 +19,7 @@ use crate::http::query::Query;
 use crate::http::topic_info::PresenceRequest;
 use crate::limits::{
     ACK_WAIT, CALL_WAIT_DEFAULT, CLIENT_NAME_CHARS_MAX, CREDIT_MAX, DELAY_MAX, OPS_MAX, POLL_WAIT_MAX,
-    SUB_NAME_BYTES_MAX, TREE_BYTES_MAX,
+    SUB_NAME_BYTES_MAX,
 };
 use crate::source::Source;
 

@@ -7,6 +7,7 @@
 //! In a topic exchange, `*` matches the empty key. Where that differs from AMQP, the binding gets the argument
 //! `x-literal-match`, which other protocols must give to remove it. Its rules apply whichever protocol publishes.
 
+use framegate_broker::json::{TREE_BYTES_MAX, parse, tree_bytes};
 use framegate_broker::{BindTarget, BindingSpec, Define, Name, Query, Reply, Request};
 use serde_json::{Map, Value, json};
 
@@ -30,8 +31,13 @@ pub(crate) struct Unbinding {
 }
 
 fn criteria(call: &Call<'_, '_>) -> Result<Map<String, Value>, Failure> {
-    framegate_broker::json::parse(call.payload.raw(Key::Arguments).unwrap_or("{}").as_bytes())
-        .map_err(|error| Failure::field("arguments", format!("cannot be read: {error}")))
+    let text = call.payload.raw(Key::Arguments).unwrap_or("{}").as_bytes();
+    let bytes = tree_bytes(text);
+    if bytes > TREE_BYTES_MAX {
+        let reason = format!("has too many values: it needs {bytes} bytes, of at most {TREE_BYTES_MAX}");
+        return Err(Failure::field("arguments", reason));
+    }
+    parse(text).map_err(|error| Failure::field("arguments", format!("cannot be read: {error}")))
 }
 
 impl Handler {

@@ -1,7 +1,7 @@
 //! Publishes the events of the HTTP API. A request is atomic, and is answered once its events are stored.
 
-use framegate_adaptor_api::WireRef;
 use framegate_adaptor_api::broker::{Access, Publish};
+use framegate_adaptor_api::{WireRef, read_array};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
@@ -20,7 +20,8 @@ struct Event<'a> {
     #[serde(borrow)]
     data: &'a RawValue,
     channel: Option<String>,
-    channels: Option<Vec<String>>,
+    #[serde(borrow)]
+    channels: Option<&'a RawValue>,
     socket_id: Option<String>,
     info: Option<String>,
 }
@@ -28,7 +29,7 @@ struct Event<'a> {
 #[derive(Deserialize)]
 struct Batch<'a> {
     #[serde(borrow)]
-    batch: Vec<Event<'a>>,
+    batch: &'a RawValue,
 }
 
 /// A channel that an event goes to, and what the reply says about it.
@@ -54,13 +55,27 @@ pub(super) async fn trigger(caller: &Caller<'_>, body: &[u8]) -> Result<Value, A
 }
 
 pub(super) async fn trigger_batch(caller: &Caller<'_>, body: &[u8]) -> Result<Value, ApiError> {
-    let (targets, publishes) = prepare(caller, &serde_json::from_slice::<Batch<'_>>(body)?.batch)?;
+    let events: Vec<Event<'_>> = read_list(serde_json::from_slice::<Batch<'_>>(body)?.batch)?;
+    let (targets, publishes) = prepare(caller, &events)?;
     caller.client.publish_all(publishes).await?;
     let mut reply = json!({});
     if targets.iter().any(|target| target.info.is_some()) {
         reply["batch"] = targets.iter().map(|target| target.attributes(caller)).collect();
     }
     Ok(reply)
+}
+
+/// Parses a list of channels or events after counting them, because each takes many times the size of its text.
+fn read_list<'a, T: Deserialize<'a>>(list: &'a RawValue) -> Result<Vec<T>, ApiError> {
+    let (items, count) = read_array(list.get().as_bytes(), PUBLISHES_MAX)?;
+    if count > PUBLISHES_MAX {
+        return Err(too_many());
+    }
+    items.into_iter().map(|item| serde_json::from_str(item.get()).map_err(ApiError::from)).collect()
+}
+
+fn too_many() -> ApiError {
+    ApiError::bad_request(format!("a request is limited to {PUBLISHES_MAX} channels or events"))
 }
 
 /// Validates and converts events. Returns a target and a publish for each distinct channel of each event.
@@ -82,15 +97,14 @@ fn prepare(caller: &Caller<'_>, events: &[Event<'_>]) -> Result<(Vec<Target>, Ve
             // The server forwards a request that fails before it publishes.
             return Err(ApiError::bad_request("only the shard's owner can answer info"));
         }
-        let names = event.channels.as_deref().unwrap_or(event.channel.as_slice());
+        let channels: Option<Vec<String>> = event.channels.map(read_list).transpose()?;
+        let names = channels.as_deref().unwrap_or(event.channel.as_slice());
         if names.is_empty() {
             return Err(ApiError::bad_request("an event needs channel or channels"));
         }
         let first = targets.len();
         if first + names.len() > PUBLISHES_MAX {
-            return Err(ApiError::bad_request(format!(
-                "a request is limited to {PUBLISHES_MAX} channels or events"
-            )));
+            return Err(too_many());
         }
         for name in names {
             let channel = caller.channel(name)?;

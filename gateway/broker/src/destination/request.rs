@@ -86,6 +86,22 @@ pub(crate) fn authorize(
     Ok(Authorized(request))
 }
 
+/// Checks a definition whose arguments have not been read yet. It refuses only what no arguments could allow.
+pub(crate) fn check_without_arguments(
+    principal: &Principal,
+    vhost: &Name,
+    define: Define,
+) -> Result<(), BrokerError> {
+    // An argument can make the queue a stream, and the declaration of an internal queue is passive.
+    if let Define::Queue(spec) = &define
+        && (principal.check(Access::Configure, Kind::Topic, &spec.name, vhost).is_ok()
+            || internal::is_internal(&spec.name))
+    {
+        return Ok(());
+    }
+    check(principal, vhost, &Request::Define(define))
+}
+
 /// Checks a removal of events, which needs the same permission as deleting their topic.
 pub(crate) fn authorize_removal(
     principal: &Principal,

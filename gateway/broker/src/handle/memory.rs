@@ -8,7 +8,7 @@ use arc_swap::ArcSwap;
 use framegate_frame::Frame;
 
 use super::Broker;
-use crate::destination::resolve_publish;
+use crate::destination::{check_without_arguments, resolve_publish};
 use crate::runtime::Executor;
 use crate::shard::command::RoutedPublish;
 use crate::shared::Shared;
@@ -18,7 +18,7 @@ use crate::types::event::ConnectionEvent;
 use crate::types::ids::ConnectionId;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
-use crate::types::request::Publish;
+use crate::types::request::{Define, Publish};
 use crate::types::schema::Payload;
 use crate::types::targets::KeptRoute;
 
@@ -111,6 +111,17 @@ impl PublishCheck {
             Err(refusal) if is_certain(&refusal.error) => Err(refusal.error),
             _ => Ok(()),
         }
+    }
+
+    /// Checks the permissions that a definition needs whatever its arguments are. Its submission checks the others.
+    ///
+    /// # Errors
+    /// `Forbidden` if one is missing.
+    #[doc(hidden)]
+    pub fn check_define(&self, define: Define) -> Result<(), BrokerError> {
+        let principal = self.principal.load();
+        check_without_arguments(&principal, &self.vhost, define)
+            .inspect_err(|error| self.executor.shared().report_refusal(&principal, &self.vhost, error, None))
     }
 
     /// Returns whether a queue or topic has this name. Permissions are not checked.

@@ -9,6 +9,7 @@
 use serde_json::{Map, Value};
 
 use super::pattern::words;
+use crate::json::{TREE_BYTES_MAX, sanitize, tree_bytes};
 use crate::types::definition::{Arguments, BindingSpec, HeaderValue};
 use crate::types::error::BrokerError;
 use crate::types::headers::JSON_HEADER_PREFIX;
@@ -55,6 +56,10 @@ pub(super) fn criteria(arguments: &Arguments) -> Result<Option<Arguments>, Broke
 /// Passes a header to `visit` in the form that [`criteria`] have.
 pub(super) fn visit_header(name: &str, value: HeaderValue<'_>, visit: &mut dyn FnMut(&str, HeaderValue<'_>)) {
     match (name.strip_prefix(JSON_HEADER_PREFIX), value) {
+        // JSON with too many values to parse equals only a criterion with the same text.
+        (Some(name), HeaderValue::Text(json)) if tree_bytes(json.as_bytes()) > TREE_BYTES_MAX => {
+            visit(name, HeaderValue::Bytes(json.as_bytes().into()));
+        }
         // This comes before the same header as text, and the first occurrence wins. JSON that is too deep
         // to parse equals no criterion.
         (Some(name), HeaderValue::Text(json)) => {
@@ -79,7 +84,7 @@ fn needs_one_empty_word(pattern: &str) -> bool {
 }
 
 fn parse(json: &str) -> Option<Value> {
-    let mut value = serde_json::from_slice(&crate::json::sanitize(json.as_bytes())).ok()?;
+    let mut value = serde_json::from_slice(&sanitize(json.as_bytes())).ok()?;
     normalize(&mut value);
     Some(value)
 }

@@ -11,6 +11,7 @@ use framegate_adaptor_api::Outbound;
 use framegate_broker::{BindingSpec, BrokerError, Define, Name, Query, Reply, Request};
 
 use self::bindings::Selector;
+use self::request::Refusal;
 use self::response::Response;
 use super::codec::{Item, Writer, descriptor};
 use super::context::{Awaited, Context};
@@ -74,8 +75,11 @@ impl Call {
         out: &mut Outbound,
     ) -> Result<(Self, Progress), Error> {
         let sections = Sections::parse(payload)?;
-        let (stage, progress) = request::parse(&sections, context, out)
-            .unwrap_or_else(|response| (Stage::Finished, Progress::Done(response)));
+        let (stage, progress) = match request::parse(&sections, context, out) {
+            Ok(first_step) => first_step,
+            Err(Refusal::Invalid(response)) => (Stage::Finished, Progress::Done(response)),
+            Err(Refusal::Forbidden(error)) => return Err(context.error(error)),
+        };
         Ok((Self { id: sections.properties.message_id.encoded.into(), stage }, progress))
     }
 

@@ -71,6 +71,16 @@ impl FrameAdaptor for Amqp10 {
             .map_err(|error| AdaptError::invalid("message", error.description))?;
         let (form, data) = stored::split_body(&sections.body);
         let private = stored::encode(&sections, form);
+        let context = message.context::<DecodeContext>();
+        let limits = context.map_or(&Limits::GATEWAY, |context| &context.limits);
+        // The frame would refuse this too, but only after the conversion.
+        if let Some(bytes) =
+            private.as_ref().map(BytesMut::len).filter(|bytes| *bytes > limits.value_bytes_max)
+        {
+            let max = limits.value_bytes_max;
+            let reason = format!("the properties and annotations have {bytes} bytes, but the limit is {max}");
+            return Err(AdaptError::invalid("message", reason));
+        }
 
         let mut encoded = BytesMut::new();
         properties::put(&sections, form, None, &mut encoded);
@@ -79,9 +89,7 @@ impl FrameAdaptor for Amqp10 {
         let default_type = || (form == Form::String).then(|| Short::text(type_of_text(&data)));
         let properties =
             Properties { content_type: properties.content_type.or_else(default_type), ..properties };
-        let context = message.context::<DecodeContext>();
         let incoming = Incoming::new(&properties, &encoded, None, context.map(|context| &context.state))?;
-        let limits = context.map_or(&Limits::GATEWAY, |context| &context.limits);
         let private = private.as_deref().map(|bytes| Private::bytes(ADAPTOR, bytes));
         let mut partial = incoming.begin_as(private, data.len(), limits)?;
         partial.push(&data)?;

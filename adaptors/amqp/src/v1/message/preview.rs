@@ -5,13 +5,15 @@ use std::borrow::Cow;
 use bytes::BytesMut;
 use framegate_adaptor_api::payload::Converter;
 use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Preview, WireMessage};
-use serde_json::Value as Json;
 
 use super::delivery::DeliveryFormat;
 use super::sections::Sections;
 use super::values::to_json;
 use crate::representation::Representation;
 use crate::v1::codec::Value;
+
+/// The inspector would cut a longer value.
+const VALUE_BYTES_MAX: usize = 16 * 1024;
 
 const PROPERTY_NAMES: [&str; 13] = [
     "message-id",
@@ -64,8 +66,9 @@ pub(super) fn render(
 }
 
 fn text(value: Value<'_>) -> String {
-    match to_json(value) {
-        Json::String(text) => text,
-        other => other.to_string(),
+    if let Some(text) = value.text() {
+        return text.to_owned();
     }
+    let json = to_json(value, VALUE_BYTES_MAX).unwrap_or_else(|| "…".to_owned());
+    serde_json::from_str(&json).unwrap_or(json)
 }

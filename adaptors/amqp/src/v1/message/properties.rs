@@ -12,7 +12,7 @@ use super::values::{put_entry, to_header};
 use crate::codec::{Properties, Short, Table, TableWriter};
 use crate::headers::put_value;
 use crate::v1::address::Address;
-use crate::v1::codec::Value;
+use crate::v1::codec::{Item, Value};
 
 /// The `type` of a message whose data is the encoding of a body.
 pub(super) const ENCODED_TYPE: &str = "amqp-1.0";
@@ -33,19 +33,19 @@ pub(crate) fn legacy_properties(message: Egress<'_>) -> Option<BytesMut> {
 }
 
 /// Appends the property flags and values. `user` is the verified publisher.
-pub(super) fn put(sections: &Sections<'_>, form: Form, user: Option<&str>, out: &mut BytesMut) {
+pub(super) fn put<'a>(sections: &Sections<'a>, form: Form, user: Option<&str>, out: &mut BytesMut) {
     let Sections { header, properties, annotations, .. } = sections;
     let mut headers = BytesMut::new();
     let mut table = TableWriter::continuing(&mut headers);
-    let mut id = |header_name: &str, value| match to_text(value) {
+    let mut id = |header_name: &str, item: Item<'a>| match to_text(item) {
         Some(text) => Some(text),
-        None if value == Value::Null => None,
+        None if item.value == Value::Null => None,
         None => {
-            put_value(&mut table, header_name, &to_header(value));
+            put_value(&mut table, header_name, &to_header(item));
             None
         }
     };
-    let message_id = id("x-message-id", properties.message_id.value);
+    let message_id = id("x-message-id", properties.message_id);
     let correlation_id = id("x-correlation-id", properties.correlation_id);
     for (name, item) in sections.headers() {
         match (name, item.value) {
@@ -87,7 +87,7 @@ pub(super) fn put(sections: &Sections<'_>, form: Form, user: Option<&str>, out: 
 }
 
 /// Returns an id as text, if it has a form that fits a short string.
-fn to_text(id: Value<'_>) -> Option<Cow<'_, str>> {
+fn to_text(id: Item<'_>) -> Option<Cow<'_, str>> {
     let text = match to_header(id) {
         HeaderValue::Text(text) => text,
         HeaderValue::Int(number) => number.to_string().into(),

@@ -40,7 +40,11 @@ pub(super) fn split_body<'a>(body: &Body<'a>) -> (Form, Cow<'a, [u8]>) {
         (Some(descriptor::DATA), Value::Binary(bytes)) if !body.has_several => (Form::Data, bytes.into()),
         (Some(descriptor::DATA), _) => {
             let form = if body.has_several { Form::Split } else { Form::Data };
-            (form, Vec::from_iter(data_sections(body)).concat().into())
+            let mut joined = Vec::with_capacity(data_sections(body).map(<[u8]>::len).sum());
+            for data in data_sections(body) {
+                joined.extend_from_slice(data);
+            }
+            (form, joined.into())
         }
         (Some(descriptor::VALUE), Value::String(text)) => (Form::String, text.as_bytes().into()),
         (Some(descriptor::VALUE), Value::Binary(bytes)) => (Form::Binary, bytes.into()),
@@ -99,7 +103,7 @@ pub(super) fn read_headers(frame: &Frame, visit: &mut dyn FnMut(&str, HeaderValu
     let Some(encoded) = of(frame) else { return };
     let Some((_, sections)) = decode(&encoded) else { return };
     for (name, item) in sections.headers() {
-        visit(name, values::to_header(item.value));
+        visit(name, values::to_header(item));
     }
 }
 

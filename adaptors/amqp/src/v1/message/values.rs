@@ -1,7 +1,8 @@
 //! Converts the values of AMQP 1.0 to and from headers, the tables of AMQP 0-9-1, and JSON.
 
-use bytes::BytesMut;
+use bytes::{BufMut as _, BytesMut};
 use framegate_broker::HeaderValue;
+use serde::{Serialize, Serializer};
 use serde_json::Value as Json;
 use uuid::Uuid;
 
@@ -9,10 +10,35 @@ use crate::codec::{self, TableWriter};
 use crate::headers::put_value;
 use crate::v1::codec::{Item, Value, Writer};
 
-/// Converts a value for other protocols. Lists, maps and arrays become JSON text.
-pub(super) fn to_header(value: Value<'_>) -> HeaderValue<'_> {
+/// The most JSON that one byte becomes, as in `\u0001`. Only the elements of an array can take no byte at all.
+const JSON_EXPANSION_MAX: usize = 6;
+/// Space for the JSON of one array of such elements.
+const JSON_SLACK_BYTES: usize = 128;
+
+/// Converts a value for other protocols.
+///
+/// Lists, maps and arrays become JSON text. One whose text would be out of proportion keeps its encoding, as a body does.
+pub(super) fn to_header(item: Item<'_>) -> HeaderValue<'_> {
+    match item.value {
+        Value::List(_) | Value::Map(_) | Value::Array(_) => {
+            match to_json(item.value, JSON_EXPANSION_MAX * item.encoded.len() + JSON_SLACK_BYTES) {
+                Some(json) => HeaderValue::Text(json.into()),
+                None => HeaderValue::Bytes(item.encoded.into()),
+            }
+        }
+        Value::Described(_) => {
+            item.value.described().map_or(HeaderValue::Null, |(_, value)| to_header(Item { value, ..item }))
+        }
+        value => simple_header(value),
+    }
+}
+
+/// Converts a value that contains no others.
+fn simple_header(value: Value<'_>) -> HeaderValue<'_> {
     match value {
-        Value::Null => HeaderValue::Null,
+        Value::Null | Value::List(_) | Value::Map(_) | Value::Array(_) | Value::Described(_) => {
+            HeaderValue::Null
+        }
         Value::Bool(flag) => HeaderValue::Bool(flag),
         Value::Signed(number) => HeaderValue::Int(number),
         Value::Unsigned(number) => i64::try_from(number)
@@ -25,33 +51,35 @@ pub(super) fn to_header(value: Value<'_>) -> HeaderValue<'_> {
         Value::Uuid(bytes) => HeaderValue::Text(Uuid::from_bytes(*bytes).urn().to_string().into()),
         Value::Binary(bytes) | Value::Decimal(bytes) => HeaderValue::Bytes(bytes.into()),
         Value::String(text) | Value::Symbol(text) => HeaderValue::Text(text.into()),
-        Value::List(_) | Value::Map(_) | Value::Array(_) => {
-            HeaderValue::Text(to_json(value).to_string().into())
-        }
-        Value::Described(_) => value.described().map_or(HeaderValue::Null, |(_, inner)| to_header(inner)),
     }
 }
 
-pub(in crate::v1) fn to_json(value: Value<'_>) -> Json {
-    match value {
-        Value::List(items) | Value::Array(items) => items.map(|item| to_json(item.value)).collect(),
-        // A key that is not text is left out. Its JSON text would be escaped again at each level of nesting.
-        Value::Map(_) => {
-            let member =
-                |(key, item): (Item<'_>, Item<'_>)| Some((key.value.text()?.to_owned(), to_json(item.value)));
-            Json::Object(value.entries().filter_map(member).collect())
+/// Writes a value as JSON text, without building a tree. Returns `None` once the text exceeds `bytes_max`.
+pub(in crate::v1) fn to_json(value: Value<'_>, bytes_max: usize) -> Option<String> {
+    let mut json = Vec::<u8>::new().limit(bytes_max).writer();
+    serde_json::to_writer(&mut json, &value).ok()?;
+    String::from_utf8(json.into_inner().into_inner()).ok()
+}
+
+impl Serialize for Value<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match *self {
+            Self::List(items) | Self::Array(items) => serializer.collect_seq(items.map(|item| item.value)),
+            // A key that is not text is left out. Its JSON text would be escaped again at each level of nesting.
+            Self::Map(_) => serializer
+                .collect_map(self.entries().filter_map(|(key, item)| Some((key.value.text()?, item.value)))),
+            Self::Described(_) => self.described().map(|(_, inner)| inner).serialize(serializer),
+            Self::Unsigned(number) => serializer.serialize_u64(number),
+            Self::Timestamp(ms) => serializer.serialize_i64(ms),
+            value => match simple_header(value) {
+                HeaderValue::Null | HeaderValue::Time(_) => serializer.serialize_unit(),
+                HeaderValue::Bool(flag) => serializer.serialize_bool(flag),
+                HeaderValue::Int(number) => serializer.serialize_i64(number),
+                HeaderValue::Float(number) => serializer.serialize_f64(number),
+                HeaderValue::Text(text) => serializer.serialize_str(&text),
+                HeaderValue::Bytes(bytes) => serializer.serialize_str(&String::from_utf8_lossy(&bytes)),
+            },
         }
-        Value::Described(_) => value.described().map_or(Json::Null, |(_, inner)| to_json(inner)),
-        Value::Unsigned(number) => number.into(),
-        Value::Timestamp(ms) => ms.into(),
-        _ => match to_header(value) {
-            HeaderValue::Null | HeaderValue::Time(_) => Json::Null,
-            HeaderValue::Bool(flag) => flag.into(),
-            HeaderValue::Int(number) => number.into(),
-            HeaderValue::Float(number) => number.into(),
-            HeaderValue::Text(text) => text.into(),
-            HeaderValue::Bytes(bytes) => String::from_utf8_lossy(&bytes).into(),
-        },
     }
 }
 
@@ -89,7 +117,7 @@ pub(super) fn put_entry(table: &mut TableWriter<'_>, name: &str, item: Item<'_>)
             }
             array.end();
         }
-        value => put_value(table, name, &to_header(value)),
+        _ => put_value(table, name, &to_header(item)),
     }
 }
 
