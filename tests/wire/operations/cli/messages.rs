@@ -114,12 +114,13 @@ fn jobs_are_added_retried_and_removed() {
     let gateway = Gateway::start();
     let cli = Cli::new(&gateway);
     let added = cli
-        .stdin("\u{feff}{\"to\":[9007199254740993,\r\n  18446744073709551617]}\r\n")
+        .stdin("\u{feff}{\"to\":9007199254740993,\r\n  \"n\":18446744073709551617}\r\n")
         .ok("jobs add mail - --name send --delay 1d --attempts 1");
     let id = added.trim();
     cli.prints("jobs list mail --state Delayed", &format!("{id} send delayed"));
-    cli.prints(&format!("jobs show {id}"), r#"data {"to":[9007199254740993,18446744073709551617]}"#);
-    assert!(cli.ok(&format!("jobs show {id} --json")).contains("[9007199254740993,18446744073709551617]"));
+    let data = r#"{"to":9007199254740993,"n":18446744073709551617}"#;
+    cli.prints(&format!("jobs show {id}"), &format!("data {data}"));
+    assert!(cli.ok(&format!("jobs show {id} --json")).contains(data));
     cli.fails(&format!("jobs add mail 1 --id {id}"), 1, "already exists");
     cli.fails("jobs add mail {to:ann}", 2, "{to:ann}");
     cli.ok(&format!("jobs promote {id}"));
