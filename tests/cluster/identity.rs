@@ -1,5 +1,7 @@
 //! Users and vhosts in a cluster whose shards run on different nodes.
 
+use std::thread;
+
 use harness::messagex::{Failure, MessageX};
 use harness::{Gateway, wait_until};
 use nix::sys::signal::Signal;
@@ -67,6 +69,27 @@ fn changes_reach_every_node_and_survive_a_takeover_and_a_restart() {
     assert_eq!(client.get("q").expect("a message")["body"], "kept");
     first.admin().authorization(ADMIN).delete("/vhosts/shop");
     assert_closed(client, "the vhost was deleted");
+}
+
+#[test]
+fn a_change_that_waits_for_a_shard_does_not_outlast_the_grace_period() {
+    let nats = Nats::single();
+    let nodes: [Gateway; 3] = start(&nats, &format!("shutdown.grace_ms = 6000\n{PLACEMENT}"));
+    move_shard_1(&nodes, None);
+    let [mut first, mut second, third] = nodes;
+    // The lease outlasts the test, so no node applies the change to shard 1.
+    second.kill();
+    // The owner cancels its own clients' requests after a release, but lets forwarded ones finish.
+    let admin = third.admin();
+    let change = thread::spawn(move || admin.try_send("PUT /vhosts/late", &json!({})));
+    wait_until("the change to be stored", || {
+        (first.admin().fetch("/queues?vhost=late").status == 200).then_some(())
+    });
+
+    first.terminate();
+    assert!(first.wait().success(), "{}", first.log());
+    let response = change.join().expect("no panic").expect("a response");
+    assert_eq!(response.status, 503, "{}", response.text());
 }
 
 #[test]

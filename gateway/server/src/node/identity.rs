@@ -308,7 +308,20 @@ impl Cluster for NodeCluster {
             let calls: Vec<_> =
                 (0..node.config.shards).map(|index| apply_on(&node, index, revision, stored_at)).collect();
             let here = wait_for_revision(node.users.identity(), &node.poll_identity, revision);
-            let (applied, here) = join(join_all(calls), timeout(DIRECTORY_AGE_MAX, here)).await;
+            let everywhere = Box::pin(join(join_all(calls), timeout(DIRECTORY_AGE_MAX, here)));
+            let outcome = if node.is_clustered() {
+                // A stopping node can neither call a shard nor follow shard 0, so it would wait in vain, and for
+                // longer than its grace period. It cannot report success, which promises that a revocation applies.
+                until_signalled(&mut node.stopping.clone(), everywhere).await
+            } else {
+                Some(everywhere.await)
+            };
+            let (applied, here) = outcome.ok_or_else(|| {
+                IdentityError::Unavailable(format!(
+                    "the server is shutting down; the change is stored, and applies on every node within {} s",
+                    DIRECTORY_AGE_MAX.as_secs()
+                ))
+            })?;
             if applied.contains(&false) || here.is_err() {
                 tracing::warn!(
                     revision,
