@@ -31,6 +31,13 @@ groups:
         annotations:
           summary: "No standby can take shard {{ $labels.shard }} over if {{ $labels.instance }} fails."
 
+      - alert: FramegateStandbyUnreachable
+        expr: framegate_cluster_standbys_unreachable > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A standby of shard {{ $labels.shard }} does not answer at its cluster.advertise. framegate status names it."
+
       - alert: FramegateNatsReplicaMissing
         expr: framegate_cluster_nats_replicas_current < framegate_cluster_nats_replicas
         for: 5m

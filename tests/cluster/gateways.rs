@@ -1,6 +1,7 @@
 //! Starts gateways that share a log, and waits for their states.
 
 use harness::gateway::run;
+use harness::wait::wait_until_slowly;
 use harness::{Gateway, Options, wait_until};
 
 use crate::nats::Nats;
@@ -45,6 +46,14 @@ pub(crate) fn wait_until_paused(gateway: &Gateway, cause: &str) {
     wait_until(cause, || {
         Some(gateway.http().fetch("/readyz"))
             .filter(|ready| ready.status == 200 && ready.text().contains(cause))
+    });
+}
+
+/// Waits until `framegate status` prints `text`. Lost redundancy is not an alarm, so the command succeeds.
+pub(crate) fn wait_for_status(via: &Gateway, text: &str) {
+    wait_until_slowly(text, || {
+        let (code, output, _) = run(&["status", "--url", &via.address("http")], &[], via.home());
+        (code == Some(0) && output.contains(text)).then_some(())
     });
 }
 

@@ -4,11 +4,10 @@ use std::io::ErrorKind;
 use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
 
-use harness::gateway::run;
 use harness::{Gateway, wait_until};
 
 use crate::fencing::partition::Partition;
-use crate::gateways::{options, wait_until_paused, wait_until_unready, with_short_lease};
+use crate::gateways::{options, wait_for_status, wait_until_paused, wait_until_unready, with_short_lease};
 use crate::lost_gateways::proxy;
 use crate::nats::Nats;
 
@@ -33,14 +32,6 @@ fn a_node_stays_ready_for_as_long_as_its_clients_wait() {
     // The lease outlasts the test, so there is no new owner.
     owner.kill();
     expect_outage("cannot link to node g0", "shard_unavailable");
-}
-
-/// Waits until `framegate status` prints `text`. Lost redundancy is not an alarm, so the command succeeds.
-fn wait_for_status(via: &Gateway, text: &str) {
-    wait_until(text, || {
-        let (code, output, _) = run(&["status", "--url", &via.address("http")], &[], via.home());
-        (code == Some(0) && output.contains(text)).then_some(())
-    });
 }
 
 #[test]
@@ -99,12 +90,10 @@ fn a_standby_or_an_edge_reports_its_own_wrong_addresses() {
     // The port is in use, but not by NATS.
     let mistyped = format!("nats://{}", owner.address("messagex"));
     let servers = format!("{:?}", [&nats.urls()[0], &mistyped]);
-    let [mut correct, edge] = [
-        options(&nats, "g2", "").env("FRAMEGATE_CLUSTER__ADVERTISE", &address),
-        options(&nats, "e0", "").env("FRAMEGATE_CLUSTER__EDGE", "true"),
-    ]
-    .map(|options| Gateway::start_with(options.env("FRAMEGATE_STORAGE__JETSTREAM__SERVERS", &servers)));
+    let node = |name| options(&nats, name, "").env("FRAMEGATE_STORAGE__JETSTREAM__SERVERS", &servers);
+    let mut correct = Gateway::start_with(node("g2").env("FRAMEGATE_CLUSTER__ADVERTISE", &address));
     target.get_or_init(|| correct.address("cluster"));
+    let edge = Gateway::start_with(node("e0").env("FRAMEGATE_CLUSTER__EDGE", "true"));
 
     let missing = format!("this node is not connected to NATS at {mistyped}");
     let misdirected = "its address leads to node g0; check cluster.advertise on g1";

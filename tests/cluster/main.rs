@@ -26,6 +26,7 @@ mod mqtt;
 mod nats;
 mod pusher;
 mod rabbitmq;
+mod reachability;
 mod relays;
 mod rolling;
 mod spreading;

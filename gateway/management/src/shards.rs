@@ -6,7 +6,7 @@ use futures_util::future::{BoxFuture, try_join_all};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::{Error, Management, Node};
+use crate::{Error, Management, Node, UnreachableStandby};
 
 /// A request that runs on the owner of a shard. Register it with [`ShardService`].
 ///
@@ -83,6 +83,11 @@ pub trait Transport: Send + Sync + 'static {
     /// Returns the status of this node.
     fn node_status(&self) -> Node;
 
+    /// Returns the standbys of `shard` that this node, as its owner, cannot reach.
+    fn unreachable_standbys(&self, _shard: u16) -> Vec<UnreachableStandby> {
+        Vec::new()
+    }
+
     /// Passes `request` to [`Management::serve`] on the owner of `shard`, at most once.
     fn call(&self, shard: u16, service: &'static str, request: Vec<u8>) -> Encoded<'_>;
 }
@@ -120,6 +125,10 @@ impl Shards {
     #[must_use]
     pub fn node_status(&self) -> Node {
         self.0.node_status()
+    }
+
+    pub(crate) fn unreachable_standbys(&self, shard: u16) -> Vec<UnreachableStandby> {
+        self.0.unreachable_standbys(shard)
     }
 
     /// Runs a call on the owner of a shard, waiting for an owner during a failover.

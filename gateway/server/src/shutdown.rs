@@ -14,11 +14,13 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use framegate_adaptor_api::task;
+use futures_util::future::{join, join_all};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::task::coop::unconstrained;
 use tokio::time::Instant;
 
+use crate::cluster::probe_standbys;
 use crate::config::Backend;
 use crate::exit::FatalError;
 use crate::listeners::ConnectionLimiter;
@@ -90,9 +92,9 @@ impl Shutdown {
             self.limiter.connections()
         );
         let started = Instant::now();
-        let jobs_stopped = stop_jobs(Arc::clone(&self.node), started + self.grace / 2);
+        let prepared = prepare_release(Arc::clone(&self.node), started + self.grace / 2);
         let is_hurried = tokio::select! {
-            () = jobs_stopped => false,
+            () = prepared => false,
             Some(error) = next_error(&mut self.tasks) => return self.after_failure(error).await,
             Some(_) = requests.recv() => true,
         };
@@ -178,10 +180,12 @@ impl Drop for Shutdown {
     }
 }
 
-/// Stops the jobs of all local shards. Connections are served as usual meanwhile, so that they can settle jobs.
-async fn stop_jobs(node: Arc<Node>, deadline: Instant) {
+/// Stops the jobs of all local shards, and finds out which standbys can take the shards. Connections are served as
+/// usual meanwhile, so that they can settle jobs.
+async fn prepare_release(node: Arc<Node>, deadline: Instant) {
     let shards: Vec<_> = node.shards.local().collect();
-    futures_util::future::join_all(shards.iter().map(|shard| shard.stop_jobs(deadline))).await;
+    let jobs_stopped = join_all(shards.iter().map(|shard| shard.stop_jobs(deadline)));
+    let _ = join(jobs_stopped, tokio::time::timeout_at(deadline, probe_standbys(&node))).await;
 }
 
 /// Waits for a task to fail, or returns `None` once all have ended. Cancel-safe.

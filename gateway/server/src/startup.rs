@@ -231,6 +231,7 @@ async fn start_node(
         stalls: Arc::default(),
         readiness: ReadinessTracker::default(),
         spreading: cluster::Spreading::default(),
+        reachability: cluster::Reachability::default(),
         mirrors: Mirrors::new(config.shards),
         links: credentials.map(|credentials| Links::new(credentials, connections.inbound)),
         span_exporter: SpanExporter::new(&config).map(Arc::new),

@@ -170,12 +170,14 @@ async function checkContent(ui, clients) {
     const json = await clients.admin("GET", "nodes");
     const nats = { replicas: 3, replicas_current: 2, servers: 3, servers_connected: 3 };
     json.nodes.push({ ...json.nodes[0], name: "e0", role: "edge", shards: [] });
-    json.nodes[0].redundancy = [{ shard: 0, standbys: 1, degraded: true, ...nats }];
+    const unreachable = [{ node: "g2", address: "g2:7400", error: "timed out" }];
+    json.nodes[0].redundancy = [{ shard: 0, standbys: 1, unreachable, degraded: true, ...nats }];
     await ui.page.route(/\/v1\/nodes/, (route) => route.fulfill({ json }));
     await ui.go("cluster");
     await ui.expectRow("Nodes", { Node: json.nodes[0].name, State: "degraded" });
     await ui.expectRow("Nodes", { Node: "e0", State: "edge" });
     await ui.expectRow("Redundancy", { Shard: "#0", Standbys: "1", "NATS replicas": "2 of 3" });
+    await ui.expectRow("Redundancy", { Shard: "#0", "Unreachable standbys": "g2 at g2:7400" });
     await ui.page.unrouteAll({ behavior: "ignoreErrors" });
   });
 

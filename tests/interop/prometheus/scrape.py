@@ -33,6 +33,10 @@ ALERT_INPUTS = {
         'framegate_cluster_standbys{shard="0"}': "0+0x30",
         'framegate_cluster_standbys{shard="1"}': "1+0x30",
     },
+    "FramegateStandbyUnreachable": {
+        'framegate_cluster_standbys_unreachable{shard="0"}': "1+0x30",
+        'framegate_cluster_standbys_unreachable{shard="1"}': "0+0x30",
+    },
     "FramegateNatsReplicaMissing": {
         'framegate_cluster_nats_replicas_current{shard="0"}': "2+0x30",
         'framegate_cluster_nats_replicas{shard="0"}': "3+0x30",

@@ -117,6 +117,8 @@ reasons! {
         "Repair the receiver, and run `framegate webhooks resend`. `framegate webhooks discard` removes the dead letters.";
     StuckConsumer = "stuck_consumer", Stuck,
         "Make the consumer acknowledge its messages, or close its connection to requeue them.";
+    StandbyUnreachable = "standby_unreachable", Stuck,
+        "Set cluster.advertise on that node to an address that the other nodes can reach, or open its port in the firewall.";
     BeyondRetention = "beyond_retention", Stuck,
         "Make the group's members or the webhook's receiver process the events. If nobody needs them, remove the group with `framegate groups delete`, or the webhook with `framegate webhooks delete`.";
 }
@@ -166,6 +168,7 @@ pub enum Place {
     Session,
     Route,
     Webhook,
+    Node,
 }
 
 impl Place {
@@ -181,6 +184,7 @@ impl Place {
             Self::Session => "session",
             Self::Route => "route",
             Self::Webhook => "webhook",
+            Self::Node => "node",
         }
     }
 }

@@ -15,7 +15,7 @@ pub use access::{PermissionEntry, TokenEntry, TopicPermissionEntry, UserEntry, V
 pub use client::{Connection, Consumer};
 pub use flow::{Flow, FlowEdge, FlowKind, FlowNode, FlowOmissions};
 pub use history::{History, ProtocolHistory};
-pub use node::{Alarm, Listener, Node, Redundancy};
+pub use node::{Alarm, Listener, Node, Redundancy, UnreachableStandby};
 pub use session::{Session, SessionPage, SessionSubscription, SessionTotals};
 pub use topology::{Binding, Exchange, Group, PolicyEntry, Queue, Topic, header_json};
 pub use traffic::{Counts, Overview, Rates, Totals};

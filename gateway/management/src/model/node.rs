@@ -110,8 +110,11 @@ fn describe(kind: &str) -> String {
 pub struct Redundancy {
     /// The shard's index.
     pub shard: u16,
-    /// The connected nodes that could take the shard over.
+    /// The connected nodes that could take the shard over, except for unreachable ones.
     pub standbys: u64,
+    /// The connected standbys that do not answer at their advertised address.
+    #[serde(default)]
+    pub unreachable: Vec<UnreachableStandby>,
     /// The configured number of replicas of the shard's stream.
     pub replicas: u64,
     /// The replicas that are reachable and keep up.
@@ -120,7 +123,7 @@ pub struct Redundancy {
     pub servers: u64,
     /// The NATS servers to which the owner is connected.
     pub servers_connected: u64,
-    /// Whether a replica or a NATS server is missing, or a cluster has no standby.
+    /// Whether a replica or a NATS server is missing, a standby is unreachable, or a cluster has no standby.
     pub degraded: bool,
 }
 
@@ -129,7 +132,36 @@ impl fmt::Display for Redundancy {
         let Self { standbys, replicas, replicas_current, servers, servers_connected, .. } = self;
         write!(f, "{replicas_current} of {replicas} NATS replicas current, ")?;
         write!(f, "{servers_connected} of {servers} NATS servers connected, ")?;
-        write!(f, "{standbys} {}", if *standbys == 1 { "standby" } else { "standbys" })
+        write!(f, "{standbys} {}", if *standbys == 1 { "standby" } else { "standbys" })?;
+        self.unreachable.iter().try_for_each(|standby| write!(f, "; {standby}"))
+    }
+}
+
+/// A standby that the owner of a shard cannot reach.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct UnreachableStandby {
+    /// The standby's name.
+    pub node: String,
+    /// The address that it advertises.
+    pub address: String,
+    /// Why the latest probe failed.
+    pub error: String,
+}
+
+impl UnreachableStandby {
+    /// Describes a failed probe.
+    #[must_use]
+    pub fn new(node: &str, address: &str, error: String) -> Self {
+        Self { node: node.to_owned(), address: address.to_owned(), error }
+    }
+}
+
+impl fmt::Display for UnreachableStandby {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { node, address, error } = self;
+        write!(f, "node {node:?} is unreachable at {address} (cluster.advertise): {error}")
     }
 }
 

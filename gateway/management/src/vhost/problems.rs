@@ -40,7 +40,8 @@ impl VhostAdmin {
         Ok(explanation)
     }
 
-    /// Returns the broker's recent problems, and the routes, groups, webhooks and consumers that are stuck now.
+    /// Returns the broker's recent problems, the routes, groups, webhooks and consumers that are stuck now, and the
+    /// unreachable standbys of the vhost's shard.
     pub(crate) async fn problems(&self) -> Result<Vec<RecentProblem>, Error> {
         self.caller.require(Role::Monitor)?;
         let principal = &self.client.principal;
@@ -87,6 +88,13 @@ impl VhostAdmin {
         consumers.sort_by_key(|consumer| std::cmp::Reverse(consumer.oldest_unacked_ms));
         let stuck = consumers.into_iter().filter_map(|consumer| stuck_consumer(consumer, now_ms));
         problems.extend(stuck.take(STUCK_LISTED_MAX));
+
+        let management = self.caller.management();
+        for standby in management.shards().unreachable_standbys(management.index()) {
+            let problem =
+                RecentProblem::current(vhost, Reason::StandbyUnreachable, Place::Node, &standby.node, now_ms);
+            problems.push(RecentProblem { detail: Some(standby.to_string()), ..problem });
+        }
         Ok(problems)
     }
 

@@ -136,7 +136,7 @@ fn format_status(status: &Status) -> Vec<String> {
 
 fn format_redundancy(redundancy: &Redundancy) -> String {
     let state = if redundancy.degraded { "degraded" } else { "ok" };
-    field(&format!("redundancy of shard {}", redundancy.shard), &format!("{state}: {redundancy}"))
+    field(&format!("redundancy of shard {}", redundancy.shard), &escape(&format!("{state}: {redundancy}")))
 }
 
 fn format_alarm(alarm: &Alarm) -> String {

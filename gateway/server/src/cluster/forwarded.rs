@@ -106,6 +106,16 @@ impl ClientLinks {
         }
     }
 
+    /// Sends `standby` a heartbeat when polled, and returns whether it is echoed.
+    pub(super) fn ping(&self, standby: &str) -> impl Future<Output = bool> + use<> {
+        let pings = newest(&self.heartbeats.locked(), standby).map(|heartbeat| heartbeat.pings.clone());
+        async move {
+            let Some(pings) = pings else { return false };
+            let (ping, echo) = oneshot::channel();
+            pings.send(ping).await.is_ok() && echo.await.is_ok()
+        }
+    }
+
     /// Returns the way to ping the standby of a link, and when the link was opened.
     fn pings_of(&self, link: NonZeroU64) -> Option<(mpsc::Sender<Ping>, Instant)> {
         let open = self.open.locked();

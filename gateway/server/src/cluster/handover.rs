@@ -9,8 +9,9 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::forwarded::ClientLinks;
+use super::reachability::{self, Target};
 use crate::link::{HANDSHAKE_TIMEOUT, LinkError, Purpose, read_json};
-use crate::node::{Location, Node, Upstream, connect};
+use crate::node::{LocalShard, Location, Node, Upstream, connect};
 
 /// How long an owner waits for the successor's heartbeat link, which is missing just after a takeover.
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(1);
@@ -18,7 +19,7 @@ const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(1);
 /// The nodes that have a heartbeat link to a local shard.
 #[derive(Default)]
 pub(crate) struct Standbys {
-    /// One entry per link, sorted.
+    /// One entry per link, oldest first.
     linked: watch::Sender<Vec<Linked>>,
     /// How often each standby has announced that it is stopping.
     departures: watch::Sender<BTreeMap<String, u64>>,
@@ -29,9 +30,10 @@ pub(crate) struct Standbys {
     pub(super) client_links: ClientLinks,
 }
 
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, PartialEq, Eq)]
 struct Linked {
     name: String,
+    address: Option<String>,
     is_edge: bool,
 }
 
@@ -45,19 +47,31 @@ pub(super) struct Registration<'a>(&'a Standbys, Linked);
 impl Standbys {
     /// Returns the number of nodes that could take the shard, which excludes edges.
     pub(crate) fn count(&self) -> usize {
-        self.linked.borrow().iter().filter(|node| !node.is_edge).count()
+        self.addresses().len()
     }
 
-    pub(super) fn has_edges(&self) -> bool {
-        self.linked.borrow().iter().any(|node| node.is_edge)
+    /// Returns the standbys that can be probed.
+    pub(super) fn targets(&self) -> Vec<Target> {
+        let addresses = self.addresses().into_iter();
+        addresses.filter_map(|(name, address)| Some(Target { name, address: address? })).collect()
     }
 
-    pub(super) fn register(&self, name: String, is_edge: bool) -> Registration<'_> {
-        let node = Linked { name, is_edge };
-        self.linked.send_modify(|linked| {
-            linked.push(node.clone());
-            linked.sort();
-        });
+    /// Returns the address of each standby from its newest link, because an older one may outlast a restart.
+    fn addresses(&self) -> BTreeMap<String, Option<String>> {
+        let mut addresses = BTreeMap::new();
+        for node in self.linked.borrow().iter().filter(|node| !node.is_edge) {
+            addresses.insert(node.name.clone(), node.address.clone());
+        }
+        addresses
+    }
+
+    pub(super) fn has_links(&self) -> bool {
+        !self.linked.borrow().is_empty()
+    }
+
+    pub(super) fn register(&self, name: String, address: Option<String>, is_edge: bool) -> Registration<'_> {
+        let node = Linked { name, address, is_edge };
+        self.linked.send_modify(|linked| linked.push(node.clone()));
         Registration(self, node)
     }
 
@@ -86,24 +100,12 @@ impl Standbys {
         }
     }
 
-    /// Like [`Self::choose`], but first gives the standby time to link. Naming this node pins the shard.
-    pub(super) async fn nominate(&self, node: &Node, name: &str) -> Result<(), String> {
-        if name == node.name && !self.has_successor() {
-            self.pin();
-            return Ok(());
-        }
-        let mut linked = self.linked.subscribe();
-        drop(timeout(REGISTRATION_TIMEOUT, linked.wait_for(|linked| contains(linked, name))).await);
-        self.choose(node, name)
-    }
-
-    /// Starts a handover, unless `name` is not a standby or another one has been chosen.
+    /// Starts a handover, unless `name` is not a standby or another one has been chosen. Call
+    /// [`reachability::check_successor`] first.
     pub(super) fn choose(&self, node: &Node, name: &str) -> Result<(), String> {
-        let linked = self.linked.borrow().clone();
-        let standbys: Vec<&str> =
-            linked.iter().filter(|node| !node.is_edge).map(|node| &*node.name).collect();
-        if !standbys.contains(&name) {
-            let problem = if contains(&linked, name) {
+        let standbys: Vec<String> = self.addresses().into_keys().collect();
+        if !standbys.iter().any(|standby| standby == name) {
+            let problem = if contains(&self.linked.borrow(), name) {
                 "is an edge gateway, which cannot own a shard"
             } else {
                 "is not a connected standby"
@@ -138,11 +140,25 @@ impl Standbys {
 impl Drop for Registration<'_> {
     fn drop(&mut self) {
         self.0.linked.send_modify(|linked| {
-            if let Ok(position) = linked.binary_search(&self.1) {
+            if let Some(position) = linked.iter().position(|node| *node == self.1) {
                 linked.remove(position);
             }
         });
     }
+}
+
+/// Starts the handover that an operator has asked for, once the standby has linked and answered a probe. Naming
+/// this node pins the shard.
+pub(super) async fn nominate(node: &Node, shard: &LocalShard, name: &str) -> Result<(), String> {
+    let standbys = shard.standbys();
+    if name == node.name && !standbys.has_successor() {
+        standbys.pin();
+        return Ok(());
+    }
+    let mut linked = standbys.linked.subscribe();
+    drop(timeout(REGISTRATION_TIMEOUT, linked.wait_for(|linked| contains(linked, name))).await);
+    reachability::check_successor(node, shard, name).await?;
+    standbys.choose(node, name)
 }
 
 pub(crate) enum HandoverError {
@@ -157,7 +173,7 @@ pub(crate) async fn hand_over(node: &Node, index: u16, successor: &str) -> Resul
     let (current_owner, current_epoch) = ready_owner(node, index, Epoch(0)).await?;
     let purpose = Purpose::Handover { successor: successor.to_owned() };
     let answer = match connect(node, index, &purpose).await.map_err(HandoverError::Unavailable)? {
-        Upstream::Local(shard) => shard.standbys().nominate(node, successor).await,
+        Upstream::Local(shard) => nominate(node, &shard, successor).await,
         Upstream::Remote(mut link, _) => {
             let answer =
                 async { Ok::<_, LinkError>(timeout(HANDSHAKE_TIMEOUT, read_json(&mut link.io)).await??) };

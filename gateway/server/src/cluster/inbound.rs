@@ -22,10 +22,11 @@ use tower::ServiceExt as _;
 
 use super::POLLS_PER_LEASE;
 use super::forwarded::{ClientSignals, ECHO_TIME_MAX, PINGS_MAX, Ping, watch_standby};
+use super::reachability::Target;
 use crate::http::{Role, Server, to_link_response};
 use crate::link::{
-    Client, DEPARTURE_ACCEPTED, HANDSHAKE_TIMEOUT, LINK_ENDED, LinkError, Purpose, call, read_frame,
-    write_json,
+    Client, DEPARTURE_ACCEPTED, HANDSHAKE_TIMEOUT, HEARTBEAT_HOLDS_LEASE, HEARTBEAT_UNREACHABLE, LINK_ENDED,
+    LinkError, Purpose, call, read_frame, write_json,
 };
 use crate::listeners::{AcceptedStream, CLUSTER};
 use crate::management::{CALL_TIMEOUT, serve_call};
@@ -67,7 +68,7 @@ async fn serve(node: &Node, mut stream: AcceptedStream) -> Result<(), LinkError>
     };
     responder.reply(&mut stream, Ok(())).await?;
     let _peer = match &preamble.purpose {
-        Purpose::Heartbeat { standby, is_stopping: false } => {
+        Purpose::Heartbeat { standby, is_stopping: false, .. } => {
             Some(links.peers().register(standby, &preamble))
         }
         _ => None,
@@ -77,15 +78,19 @@ async fn serve(node: &Node, mut stream: AcceptedStream) -> Result<(), LinkError>
         Purpose::Client(client) => {
             shard.track_connection(Box::pin(serve_client(node, &shard, stream, client, signals))).await
         }
-        Purpose::Heartbeat { standby, is_stopping: true } => {
+        Purpose::Heartbeat { standby, is_stopping: true, .. } => {
             shard.standbys().announce_departure(standby);
             stream.write_u8(DEPARTURE_ACCEPTED).await?;
             return Ok(stream.flush().await?);
         }
-        Purpose::Heartbeat { standby, is_stopping: false } => {
+        Purpose::Heartbeat { standby, address, is_stopping: false } => {
+            let target = address.clone().map(|address| Target { name: standby.clone(), address });
             let (pings, stalls) = shard.standbys().client_links.receive_pings(standby.clone());
-            let _registration = shard.standbys().register(standby, is_edge);
-            let heartbeats = pin!(send_heartbeats(node, &shard, stream, pings, &stalls));
+            let _registration = shard.standbys().register(standby, address, is_edge);
+            if target.is_some() {
+                node.reachability.request_probes();
+            }
+            let heartbeats = pin!(send_heartbeats(node, &shard, target.as_ref(), stream, pings, &stalls));
             until_signalled(&mut shard.stopped(), heartbeats).await
         }
         Purpose::FailedLogin(login) => {
@@ -104,7 +109,7 @@ async fn serve(node: &Node, mut stream: AcceptedStream) -> Result<(), LinkError>
             until_signalled(&mut shard.draining(), Box::pin(serve_calls(&shard, &service, stream))).await
         }
         Purpose::Spread { successor, owned } => {
-            let answer = super::spreading::answer(node, &shard, &successor, owned);
+            let answer = super::spreading::answer(node, &shard, &successor, owned).await;
             return Ok(write_json(&mut stream, &answer).await?);
         }
         Purpose::Probe => return Ok(()),
@@ -113,7 +118,7 @@ async fn serve(node: &Node, mut stream: AcceptedStream) -> Result<(), LinkError>
             return Ok(());
         }
         Purpose::Handover { successor } => {
-            let answer = shard.standbys().nominate(node, &successor).await;
+            let answer = super::handover::nominate(node, &shard, &successor).await;
             return Ok(write_json(&mut stream, &answer).await?);
         }
     };
@@ -191,11 +196,12 @@ async fn serve_calls(shard: &LocalShard, service: &str, mut stream: AcceptedStre
     }
 }
 
-/// Sends heartbeats, each of which says whether this node holds the lease, until the standby fails to echo
-/// one. A ping causes a heartbeat at once, and is answered at its echo.
+/// Sends heartbeats until the standby fails to echo one. A ping causes a heartbeat at once, and is answered at its
+/// echo.
 async fn send_heartbeats(
     node: &Node,
     shard: &LocalShard,
+    target: Option<&Target>,
     mut stream: AcceptedStream,
     mut pings: mpsc::Receiver<Ping>,
     stalls: &Stalls,
@@ -206,7 +212,11 @@ async fn send_heartbeats(
     stalls.beat(interval);
     loop {
         let sent_at = Instant::now();
-        stream.write_u8(shard.holds_lease().into()).await?;
+        let mut heartbeat = if shard.holds_lease() { HEARTBEAT_HOLDS_LEASE } else { 0 };
+        if target.is_some_and(|target| node.reachability.has_failed(target)) {
+            heartbeat |= HEARTBEAT_UNREACHABLE;
+        }
+        stream.write_u8(heartbeat).await?;
         stream.flush().await?;
         timeout(node.lease(), read_echo(shard, &mut stream)).await??;
         stalls.beat(interval);

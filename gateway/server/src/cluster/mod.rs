@@ -13,6 +13,7 @@ mod isolation;
 mod observer;
 mod ownership;
 mod placement;
+mod reachability;
 pub(crate) mod redundancy;
 mod self_check;
 mod spreading;
@@ -23,9 +24,12 @@ use std::time::Duration;
 pub(crate) use handover::{HandoverError, Standbys, hand_over};
 pub(crate) use inbound::serve_link;
 pub(crate) use ownership::start;
+pub(crate) use reachability::{Reachability, probe_standbys};
 pub(crate) use spreading::Spreading;
 
 /// Polls of the store, and heartbeats on a link, per lease.
 const POLLS_PER_LEASE: u32 = 8;
 /// The interval of polls and retries while no owner is reachable, when clients are waiting.
 const FAILOVER_INTERVAL: Duration = Duration::from_millis(50);
+/// A short lease must still leave enough time for a TLS handshake.
+const CONNECT_TIMEOUT_MIN: Duration = Duration::from_secs(1);

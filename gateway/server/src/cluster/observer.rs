@@ -2,7 +2,8 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
 
 use framegate_storage::{LeaseTimer, Owner, ShardId, ShardStore, StoreError};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -10,13 +11,10 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::placement::PlacementGuard;
-use super::{FAILOVER_INTERVAL, POLLS_PER_LEASE};
-use crate::link::{LinkError, Purpose};
+use super::{CONNECT_TIMEOUT_MIN, FAILOVER_INTERVAL, POLLS_PER_LEASE};
+use crate::link::{HEARTBEAT_HOLDS_LEASE, HEARTBEAT_UNREACHABLE, LinkError, Purpose};
 use crate::node::{LinkStatus, Location, Node, RemoteShard};
 use crate::shutdown::blocking;
-
-/// A short lease must still leave enough time for a TLS handshake.
-const CONNECT_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 /// A shard that was released or whose lease has expired.
 #[derive(Clone)]
@@ -25,6 +23,8 @@ pub(super) struct Vacancy {
     pub(super) since: Instant,
     /// The previous owner refused this node's configuration, so the other nodes probably would too.
     pub(super) was_refused: bool,
+    /// The previous owner could not reach this node at its advertised address.
+    pub(super) was_unreachable: bool,
 }
 
 /// Tracks the owner of one shard while this node is a standby, and reports when the shard is vacant.
@@ -39,6 +39,8 @@ pub(super) struct Observer<'a> {
     timer: LeaseTimer,
     /// Whether the owner refused this node's configuration on the latest heartbeat link.
     was_refused: bool,
+    /// Whether the latest heartbeat said that the owner cannot reach this node.
+    is_unreachable: Arc<AtomicBool>,
     /// Whether the owner was waiting for space at the latest poll.
     was_full: bool,
 }
@@ -61,6 +63,7 @@ impl<'a> Observer<'a> {
             vacancy,
             timer: LeaseTimer::default(),
             was_refused: false,
+            is_unreachable: Arc::default(),
             was_full: false,
         }
     }
@@ -69,9 +72,11 @@ impl<'a> Observer<'a> {
     pub(super) async fn run(mut self) -> Result<Infallible, StoreError> {
         let node = self.node;
         let index = self.index;
+        let address = self.address;
+        let is_unreachable = Arc::clone(&self.is_unreachable);
         let mut owner = self.poll().await?;
         loop {
-            let is_own_claim = owner.node == node.name && owner.address.as_deref() == self.address;
+            let is_own_claim = owner.node == node.name && owner.address.as_deref() == address;
             if owner.released || is_own_claim {
                 node.shards.set(index, Location::Vacant(owner.epoch));
                 owner = self.next_owner(owner).await?;
@@ -82,7 +87,7 @@ impl<'a> Observer<'a> {
             node.shards.set(index, Location::Remote(Arc::clone(&remote), LinkStatus::Connecting));
             owner = tokio::select! {
                 next = self.next_owner(owner) => next?,
-                never = Box::pin(monitor(node, &remote)) => match never {},
+                never = Box::pin(monitor(node, &remote, address, &is_unreachable)) => match never {},
             };
         }
     }
@@ -121,6 +126,7 @@ impl<'a> Observer<'a> {
                         previous: owner,
                         since: now,
                         was_refused: self.was_refused,
+                        was_unreachable: self.is_unreachable.load(Ordering::Relaxed),
                     }));
                 }
             });
@@ -174,13 +180,18 @@ pub(super) async fn read_owner(store: &Arc<dyn ShardStore>) -> Result<Owner, Sto
 }
 
 /// Keeps a heartbeat link to the owner, and records its status.
-async fn monitor(node: &Node, remote: &RemoteShard) -> Infallible {
+async fn monitor(
+    node: &Node,
+    remote: &RemoteShard,
+    own_address: Option<&str>,
+    is_unreachable: &AtomicBool,
+) -> Infallible {
     let shard = remote.index;
     let owner = &remote.owner.node;
     let address = remote.owner.address.as_deref();
     let mut first_failure = Some(Instant::now());
     loop {
-        let Err(error) = receive_heartbeats(node, remote).await;
+        let Err(error) = receive_heartbeats(node, remote, own_address, is_unreachable).await;
         if matches!(node.shards.get(shard), Location::Remote(_, LinkStatus::Up { .. })) {
             first_failure = Some(Instant::now());
         }
@@ -203,16 +214,32 @@ async fn monitor(node: &Node, remote: &RemoteShard) -> Infallible {
     }
 }
 
-async fn receive_heartbeats(node: &Node, remote: &RemoteShard) -> Result<Infallible, LinkError> {
+async fn receive_heartbeats(
+    node: &Node,
+    remote: &RemoteShard,
+    own_address: Option<&str>,
+    is_unreachable: &AtomicBool,
+) -> Result<Infallible, LinkError> {
     let links =
         node.links.as_ref().ok_or_else(|| LinkError::Refused("listeners.cluster is off".to_owned()))?;
     let lease = remote.owner.lease;
-    let purpose = Purpose::Heartbeat { standby: node.name.clone(), is_stopping: false };
+    let address = own_address.map(str::to_owned);
+    let purpose = Purpose::Heartbeat { standby: node.name.clone(), address, is_stopping: false };
     let open = links.open(remote.index, &remote.owner, &purpose);
     let mut link = timeout(lease.max(CONNECT_TIMEOUT_MIN), open).await??;
     loop {
         let heartbeat = timeout(lease, link.io.read_u8()).await??;
-        node.shards.set_status(remote.index, LinkStatus::Up { holds_lease: heartbeat == 1 });
+        let has_probe_failed = heartbeat & HEARTBEAT_UNREACHABLE != 0;
+        if !is_unreachable.swap(has_probe_failed, Ordering::Relaxed) && has_probe_failed {
+            tracing::warn!(
+                shard = remote.index,
+                address = own_address,
+                "node {} cannot reach this node at cluster.advertise; this node takes over only if no other does",
+                remote.owner.node
+            );
+        }
+        let holds_lease = heartbeat & HEARTBEAT_HOLDS_LEASE != 0;
+        node.shards.set_status(remote.index, LinkStatus::Up { holds_lease });
         let mut echo = links.ended().take_report(remote.index);
         echo.push(heartbeat);
         link.io.write_all(&echo).await?;

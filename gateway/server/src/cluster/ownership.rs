@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::observer::{Observer, read_owner};
 use super::placement::PlacementGuard;
 use super::standby::{OwnedShards, Standby, is_recoverable};
-use super::{FAILOVER_INTERVAL, edge, isolation, redundancy, self_check, spreading};
+use super::{FAILOVER_INTERVAL, edge, isolation, reachability, redundancy, self_check, spreading};
 use crate::exit::{Exit, FatalError};
 use crate::listeners::CLUSTER;
 use crate::node::{LocalShard, Location, Node, watch_readiness};
@@ -90,6 +90,7 @@ pub(crate) async fn start(
             result
         });
     }
+    reachability::start(node);
     spreading::start(node);
     Ok(())
 }
@@ -262,16 +263,16 @@ async fn drain_on_request(node: &Node, shard: &LocalShard) {
         tracing::info!(shard = shard.index(), successor, "handing the shard over");
         ownership.set_successor(ShardId(0), successor);
     }
-    if successor.is_some() || shard.standbys().count() > 0 {
+    if successor.is_some() || node.reachability.count_reachable(shard) > 0 {
         let _ = timeout(RELEASE_DRAIN_TIMEOUT, shard.idle()).await;
         return;
     }
-    // No node can take the shard, so its clients get the whole grace period. `abort` would also wait for the
-    // links of edges, which close only after the release.
+    // No reachable node can take the shard, so its clients get the whole grace period. `abort` would also wait
+    // for the links of other nodes, which close only after the release.
     let mut abort = node.abort.clone();
     tokio::select! {
         () = signalled(&mut abort) => {}
-        () = clients_closed(node, shard), if shard.standbys().has_edges() => {}
+        () = clients_closed(node, shard), if shard.standbys().has_links() => {}
     }
 }
 

@@ -1,4 +1,4 @@
-//! Reports missing standbys and NATS replicas, which clients do not notice until the next failure.
+//! Reports missing or unreachable standbys and NATS replicas, which clients do not notice until the next failure.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -18,7 +18,8 @@ pub(crate) fn read(node: &Node, shard: &LocalShard) -> Option<Redundancy> {
     let replication = shard.store().ownership()?.replication(ShardId(0))?;
     let mut redundancy = Redundancy::default();
     redundancy.shard = shard.index();
-    redundancy.standbys = shard.standbys().count() as u64;
+    redundancy.standbys = node.reachability.count_reachable(shard) as u64;
+    redundancy.unreachable = node.reachability.unreachable(shard);
     redundancy.replicas = replication.replicas as u64;
     redundancy.replicas_current = replication.replicas_current as u64;
     redundancy.servers = replication.servers as u64;
@@ -26,6 +27,7 @@ pub(crate) fn read(node: &Node, shard: &LocalShard) -> Option<Redundancy> {
     // A node without a cluster listener is meant to run alone.
     let lacks_standby = node.links.is_some() && redundancy.standbys == 0;
     redundancy.degraded = lacks_standby
+        || !redundancy.unreachable.is_empty()
         || replication.replicas_current < replication.replicas
         || replication.servers_connected < replication.servers;
     Some(redundancy)

@@ -16,6 +16,7 @@ use framegate_storage::{Epoch, Owner};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::reachability::check_successor;
 use crate::link::{HANDSHAKE_TIMEOUT, LinkError, Purpose, read_json};
 use crate::node::{LocalShard, Location, Node, RemoteShard};
 use crate::rolling::check_takeover;
@@ -57,7 +58,10 @@ pub(super) enum Answer {
 }
 
 /// Decides whether `shard` goes to `successor`, which has `owned` shards, and starts the handover if so.
-pub(super) fn answer(node: &Node, shard: &LocalShard, successor: &str, owned: usize) -> Answer {
+pub(super) async fn answer(node: &Node, shard: &LocalShard, successor: &str, owned: usize) -> Answer {
+    if let Err(reason) = check_successor(node, shard, successor).await {
+        return Answer::Declined(reason);
+    }
     let _decision = node.spreading.decision.locked();
     if node.shards.local().any(|shard| shard.standbys().has_successor() || shard.is_draining())
         || node.shards.local().count() < owned.saturating_add(2)

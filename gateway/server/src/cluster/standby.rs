@@ -153,16 +153,20 @@ impl Standby {
 
     /// Returns how long the shard must be vacant before this node, which has `owned` shards, claims it.
     fn delay(&self, vacancy: &Vacancy, owned: u32) -> Duration {
+        // Lets another node win, however many shards it owns.
+        let head_start = self.node.lease() + DELAY_PER_OWNED_SHARD * u32::from(self.node.config.shards);
         if self.index == 0 && self.placement.differs(&vacancy.previous) {
             // Wait longer than any node that still has the old placement, so that such a node wins.
-            return self.node.lease() + DELAY_PER_OWNED_SHARD * u32::from(self.node.config.shards);
+            return head_start;
         }
         let successor = vacancy.previous.successor.as_ref();
         if self.node.links.is_none() || successor == Some(&self.node.name) {
             return Duration::ZERO;
         }
         let defers = successor.is_some() || vacancy.was_refused || self.node.shards.is_leaving();
-        self.node.lease() * u32::from(defers) + DELAY_PER_OWNED_SHARD * owned
+        let delay = self.node.lease() * u32::from(defers) + DELAY_PER_OWNED_SHARD * owned;
+        // An unreachable node claims in the end, because the fault may have been the previous owner's.
+        if vacancy.was_unreachable { delay + head_start } else { delay }
     }
 
     /// Returns whether every reachable owner has accepted this node's configuration. Until then, it must not

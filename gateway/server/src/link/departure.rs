@@ -41,6 +41,6 @@ pub(crate) async fn announce_departure(node: &Node, index: u16) {
 
 async fn send_notice(node: &Node, shard: &RemoteShard) -> Option<u8> {
     let links = node.links.as_ref().filter(|links| links.client_links() > 0)?;
-    let purpose = Purpose::Heartbeat { standby: node.name.clone(), is_stopping: true };
+    let purpose = Purpose::Heartbeat { standby: node.name.clone(), address: None, is_stopping: true };
     links.open(shard.index, &shard.owner, &purpose).await.ok()?.io.read_u8().await.ok()
 }

@@ -19,7 +19,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::listeners::Io;
 
-/// Precedes the id of an ended link on a heartbeat link. An echo is 0 or 1.
+/// Precedes the id of an ended link on a heartbeat link. No echo has this value.
 pub(crate) const LINK_ENDED: u8 = 3;
 /// The ids that may wait for a heartbeat of one shard. The owner takes further links for broken ones.
 const UNREPORTED_MAX: usize = 64 * 1024;

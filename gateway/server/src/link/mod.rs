@@ -57,6 +57,12 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 /// The start of a node's answer to a link for a shard that it does not serve. Release 0.1.3 sends the same text.
 const NOT_SERVED: &str = "it does not serve the shard";
 
+/// The bit of a heartbeat that says that the owner holds its lease.
+pub(crate) const HEARTBEAT_HOLDS_LEASE: u8 = 1;
+/// The bit of a heartbeat that says that the owner cannot reach the standby's address. Release 0.1.4 sends no
+/// address, so it never gets this bit, which it would misread.
+pub(crate) const HEARTBEAT_UNREACHABLE: u8 = 4;
+
 /// The first message of a link.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Preamble {
@@ -94,10 +100,12 @@ impl Preamble {
 pub(crate) enum Purpose {
     /// A client's bytes. On a stream listener, a frame with the input to replay precedes them.
     Client(Client),
-    /// One byte per heartbeat, 1 if the owner holds its lease. The standby echoes it, after a report of the
-    /// links that it has [`ended`].
+    /// One byte per heartbeat, with the bits [`HEARTBEAT_HOLDS_LEASE`] and [`HEARTBEAT_UNREACHABLE`]. The standby
+    /// echoes it, after a report of the links that it has [`ended`].
     Heartbeat {
         standby: String,
+        /// The address that the standby would advertise as an owner. An edge has none.
+        address: Option<String>,
         /// The link only announces that the standby is stopping, and carries one byte:
         /// [`DEPARTURE_ACCEPTED`].
         is_stopping: bool,
@@ -115,7 +123,7 @@ pub(crate) enum Purpose {
     Spread { successor: String, owned: usize },
     /// The bytes of a route's connection to a vhost of the shard.
     Route,
-    /// No data. A node checks that its advertised address leads to itself.
+    /// No data. The sender checks that an advertised address leads to the right node.
     Probe,
 }
 
@@ -312,7 +320,7 @@ impl Links {
         timeout(HANDSHAKE_TIMEOUT, open).await?.inspect_err(|error| self.count_refusal(error))
     }
 
-    /// Checks that `address` leads to the node `name`, which must be this one.
+    /// Checks that `address` leads to the node `name`.
     pub(crate) async fn probe(&self, name: &str, address: &str) -> Result<(), LinkError> {
         let mut own = Owner::default();
         own.node = name.to_owned();

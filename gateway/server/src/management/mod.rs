@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use framegate_adaptor_api::{HttpContext, task};
-use framegate_management::{Error, Management, Shards, Transport};
+use framegate_management::{Error, Management, Shards, Transport, UnreachableStandby};
 use futures_util::future::BoxFuture;
 use tokio::time::{sleep, timeout};
 
@@ -104,6 +104,11 @@ impl Transport for NodeTransport {
     fn node_status(&self) -> framegate_management::Node {
         let stopped = || framegate_management::Node::new(&self.name);
         self.node.upgrade().map_or_else(stopped, |node| status::read(&node))
+    }
+
+    fn unreachable_standbys(&self, index: u16) -> Vec<UnreachableStandby> {
+        let Some(node) = self.node.upgrade() else { return Vec::new() };
+        node.shards.serving(index).map(|shard| node.reachability.unreachable(&shard)).unwrap_or_default()
     }
 
     fn call(

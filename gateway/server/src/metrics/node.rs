@@ -201,8 +201,11 @@ fn collect_cluster(samples: &mut Samples, node: &Node) {
             let help = "1 while this node has a mirror of the shard that is linked to the owner";
             samples.gauge("cluster_mirror_linked", help, node.mirrors.is_linked(index).into());
             if let Location::Local(shard) = &location {
-                let standbys = shard.standbys().count() as u64;
-                samples.gauge("cluster_standbys", "Standbys connected to this owner", standbys);
+                let help = "Standbys that are connected to this owner, except for unreachable ones";
+                samples.gauge("cluster_standbys", help, node.reachability.count_reachable(shard) as u64);
+                let help = "Connected standbys that do not answer at their advertised address";
+                let unreachable = node.reachability.unreachable(shard).len() as u64;
+                samples.gauge("cluster_standbys_unreachable", help, unreachable);
                 if let Some(redundancy) = redundancy::read(node, shard) {
                     let help = "Configured replicas of the shard's stream";
                     samples.gauge("cluster_nats_replicas", help, redundancy.replicas);

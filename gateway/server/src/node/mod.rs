@@ -32,7 +32,7 @@ pub(crate) use self::stalls::{Stalls, watch_stalls};
 pub(crate) use self::table::{LinkStatus, Location, RemoteShard, ShardTable};
 pub(crate) use self::upstream::{Upstream, connect};
 use crate::auth::Logins;
-use crate::cluster::Spreading;
+use crate::cluster::{Reachability, Spreading};
 use crate::config::Config;
 use crate::engines::PreparedEngine;
 use crate::exit::FatalError;
@@ -73,6 +73,7 @@ pub(crate) struct Node {
     pub(crate) stalls: Arc<Stalls>,
     pub(crate) readiness: ReadinessTracker,
     pub(crate) spreading: Spreading,
+    pub(crate) reachability: Reachability,
     /// The stand-ins for the shards of other nodes, which serve this node's subscribers.
     pub(crate) mirrors: Mirrors,
     /// The connections to and from other nodes. `None` without a cluster listener.

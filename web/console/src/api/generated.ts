@@ -820,7 +820,7 @@ export type RecentProblem = {
   vhost: string;
   /** The reason, such as `unroutable`, `expired` or `write_forbidden`. Later versions may add more. */
   reason: string;
-  /** The kind of destination: `exchange`, `queue`, `topic`, `group`, `session`, `route`, `webhook` or `vhost`. */
+  /** The kind of destination: `exchange`, `queue`, `topic`, `group`, `session`, `route`, `webhook`, `vhost` or `node`. */
   kind: string;
   /** The name of the destination, which is empty for the default exchange. */
   destination: string;
@@ -850,8 +850,10 @@ export type RecentProblem = {
 export type Redundancy = {
   /** The shard's index. */
   shard: number;
-  /** The connected nodes that could take the shard over. */
+  /** The connected nodes that could take the shard over, except for unreachable ones. */
   standbys: number;
+  /** The connected standbys that do not answer at their advertised address. */
+  unreachable: UnreachableStandby[];
   /** The configured number of replicas of the shard's stream. */
   replicas: number;
   /** The replicas that are reachable and keep up. */
@@ -860,7 +862,7 @@ export type Redundancy = {
   servers: number;
   /** The NATS servers to which the owner is connected. */
   servers_connected: number;
-  /** Whether a replica or a NATS server is missing, or a cluster has no standby. */
+  /** Whether a replica or a NATS server is missing, a standby is unreachable, or a cluster has no standby. */
   degraded: boolean;
 };
 
@@ -1187,6 +1189,16 @@ export type Totals = {
   unacked: number;
   /** Live topic subscriptions. */
   subscriptions: number;
+};
+
+/** A standby that the owner of a shard cannot reach. */
+export type UnreachableStandby = {
+  /** The standby's name. */
+  node: string;
+  /** The address that it advertises. */
+  address: string;
+  /** Why the latest probe failed. */
+  error: string;
 };
 
 /** A user. */

@@ -67,6 +67,12 @@ const REDUNDANCY_COLUMNS: Column<Redundancy>[] = [
     cell: (row) => (row.degraded ? <Badge tone="warn">degraded</Badge> : <Badge tone="good">healthy</Badge>),
   },
   { title: "Standbys", kind: "number", cell: (row) => count(row.standbys) },
+  {
+    title: "Unreachable standbys",
+    kind: "text",
+    secondary: true,
+    cell: (row) => row.unreachable.map(({ node, address }) => `${node} at ${address}`).join(", ") || "none",
+  },
   { title: "NATS replicas", kind: "number", cell: (row) => `${row.replicas_current} of ${row.replicas}` },
   {
     title: "NATS servers",
