@@ -491,6 +491,20 @@ fn a_removed_event_is_gone_from_an_edge_and_after_a_change_of_owner() {
 }
 
 #[test]
+fn a_removal_is_reported_as_deleted_and_never_as_erased() {
+    let nats = Nats::single();
+    let [owner] = start(&nats, "[limits]\nsnapshot_every_ms = 500\n");
+    for text in ["spam", "kept"] {
+        owner.http().publish_json("room", &json!(text));
+    }
+    assert_eq!(owner.http().delete("/v1/topics/room/history?offset=0")["removed"], 1);
+    let log =
+        wait_until("the deletion", || Some(owner.log()).filter(|log| log.contains("may still hold them")));
+    assert!(log.contains("the storage cannot erase removed events") && !log.contains("erased the"), "{log}");
+    assert_eq!(owner.http().get("/v1/topics/room/history")[0]["data"], "kept");
+}
+
+#[test]
 fn a_worker_reports_the_error_of_a_job_through_an_edge() {
     let nats = Nats::single();
     let [owner] = start(&nats, "");

@@ -85,6 +85,10 @@ pub trait StoreProxy: Send + Sync + 'static {
         self.behind()?.scrub(claim)
     }
 
+    fn can_erase(&self) -> bool {
+        self.behind().is_ok_and(|store| store.can_erase())
+    }
+
     fn release_fallback(&self, claim: &Claim) -> Result<(), StoreError> {
         self.behind()?.release_fallback(claim)
     }
@@ -198,6 +202,10 @@ impl<T: StoreProxy> ShardStore for T {
 
     fn scrub(&self, claim: &Claim) -> Result<(), StoreError> {
         StoreProxy::scrub(self, claim)
+    }
+
+    fn can_erase(&self) -> bool {
+        StoreProxy::can_erase(self)
     }
 
     fn release_fallback(&self, claim: &Claim) -> Result<(), StoreError> {

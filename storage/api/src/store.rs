@@ -157,6 +157,12 @@ pub trait ShardStore: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Returns whether the store's files have no copy of a reclaimed extent after `scrub`. Only then does the broker
+    /// report removed events as erased.
+    fn can_erase(&self) -> bool {
+        false
+    }
+
     /// Declares that nothing below `before` will be read again. Monotonic and idempotent.
     fn trim(&self, claim: &Claim, before: Pos) -> Result<(), StoreError>;
 

@@ -315,6 +315,12 @@ impl ShardStore for JetStreamStore {
         writer.reclaim()
     }
 
+    fn can_erase(&self) -> bool {
+        // A purge leaves messages in the files of NATS. Its secure delete cannot reach the copies that compaction has
+        // already purged, and makes every replica rewrite a file of up to 8 MB for each message.
+        false
+    }
+
     fn scrub(&self, claim: &Claim) -> Result<()> {
         self.writer_of(claim)?.end_extent()
     }

@@ -396,6 +396,10 @@ impl ShardStore for Journal {
         Ok(())
     }
 
+    fn can_erase(&self) -> bool {
+        true
+    }
+
     fn scrub(&self, claim: &Claim) -> Result<(), StoreError> {
         // The open segment may be a recycled file too. Sealing it cuts off its old content.
         self.shared.maintenance.discard_spares();

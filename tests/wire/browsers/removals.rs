@@ -5,7 +5,7 @@ use std::path::Path;
 
 use harness::gateway::run;
 use harness::matrix::with_optional_listeners;
-use harness::peers::mqtt::v5;
+use harness::peers::mqtt::{Connect, PUBACK, PUBLISH, RECEIVE_MAX, message, v3, v5};
 use harness::receiver::{Reaction, Receiver};
 use harness::websocket::Ws;
 use harness::{Gateway, Options, wait_until};
@@ -244,4 +244,128 @@ fn a_backup_made_before_the_erasure_restores_no_removed_event() {
     let gateway = gateway.kill_and_restart_with(Options::default().config(QUICK_ERASURE));
     assert_eq!(history(&gateway), json!([["0", "a"], ["2", "b"]]));
     wait_until("the erasure", || (!has_text(&gateway.home().join("data"), "spam")).then_some(()));
+}
+
+fn start_with_mqtt(config: &str) -> Gateway {
+    let gateway = Gateway::start_with(with_optional_listeners(Options::default().config(config)));
+    gateway.admin().post("/topics", json!({"name": "room"}));
+    gateway
+}
+
+#[test]
+fn a_removal_from_a_burst_takes_exactly_its_own_copies() {
+    let gateway = start_with_mqtt(QUICK_ERASURE);
+    // The references to the bodies fill several batches of a relocation.
+    let devices = Vec::from_iter((0..20).map(|number| v5(&format!("device{number}")).stored()));
+    for device in &devices {
+        let mut client = device.open(&gateway);
+        client.subscribe("room", 1);
+        client.disconnect();
+    }
+    // The events have the same length, and many arrive in the same millisecond.
+    let text = |offset: u16| format!("secret-{offset:03}");
+    let packet = |offset| message("room", text(offset)).retained().with_id(offset + 1).encode(false);
+    let mut publisher = v3("publisher").open(&gateway);
+    publisher.write(&Vec::from_iter((0..200).flat_map(packet)));
+    for id in 1..=200 {
+        publisher.expect_reply(PUBACK, id);
+    }
+    let retained = |gateway: &Gateway| {
+        let mut client = v5("").open(gateway);
+        client.subscribe("room", 0);
+        client.bodies()
+    };
+    let wait_for_erasure = |gateway: &Gateway, offset| {
+        let data = gateway.home().join("data");
+        wait_until("the erasure", || (!has_text(&data, &text(offset))).then_some(()));
+    };
+
+    assert_eq!(remove(&gateway, "?offset=198"), 1);
+    assert_eq!(retained(&gateway), [text(199)]);
+    let gateway = gateway.kill_and_restart();
+    assert_eq!(remove(&gateway, "?offset=196"), 1);
+    // This relocates all the other bodies.
+    wait_for_erasure(&gateway, 196);
+    let gateway = gateway.restart();
+    let offsets = Vec::from_iter((0..196).filter(|offset| offset % 4 != 1).map(|offset| offset.to_string()));
+    assert_eq!(remove(&gateway, &format!("?offset={}", offsets.join(","))), 147);
+    assert_eq!(retained(&gateway), [text(199)]);
+    assert_eq!(remove(&gateway, "?offset=199"), 1);
+    assert_eq!(retained(&gateway), [""; 0]);
+    wait_for_erasure(&gateway, 199);
+
+    let gateway = gateway.kill_and_restart();
+    let kept = Vec::from_iter((1..200).step_by(4).map(text));
+    for device in &devices {
+        assert_eq!(device.resume(&gateway).bodies(), kept);
+    }
+}
+
+#[test]
+fn no_session_sends_or_repeats_a_removed_event() {
+    for query in ["?offset=0,1", ""] {
+        let gateway = start_with_mqtt("");
+        let subscribe = |connect: &Connect, filter| {
+            let mut client = connect.open(&gateway);
+            client.subscribe(filter, 1);
+            client
+        };
+        let slow = |id| v5(id).with_number(RECEIVE_MAX, 1);
+        let [member, lost, late] = ["member", "lost", "late"].map(|id| slow(id).stored());
+        subscribe(&member, "$share/group/room").disconnect();
+        let mut connected =
+            [slow("stored").stored(), slow("clean")].map(|connect| subscribe(&connect, "room"));
+        let mut about_to_fail = vec![subscribe(&lost, "room")];
+        gateway.http().post("/v1/topics/room/events?retain=true", json!("sent"));
+        about_to_fail.push(subscribe(&late, "room"));
+        publish(&gateway, &["waiting"]);
+        for client in &mut about_to_fail {
+            assert_eq!(client.expect(PUBLISH).body(), r#""sent""#);
+        }
+        let unacknowledged = connected.each_mut().map(|client| client.expect(PUBLISH).id);
+
+        assert_eq!(remove(&gateway, query), 2);
+        publish(&gateway, &["a", "b"]);
+        drop(about_to_fail);
+        for (client, id) in connected.iter_mut().zip(unacknowledged) {
+            client.ack(PUBACK, id);
+        }
+        for mut client in connected.into_iter().chain([member, lost, late].map(|each| each.resume(&gateway)))
+        {
+            assert_eq!([client.take().body(), client.take().body()], [r#""a""#, r#""b""#], "{query}");
+        }
+    }
+}
+
+#[test]
+fn routes_and_bridges_skip_a_removed_event_but_a_queue_keeps_its_copy() {
+    let gateway = start_with_mqtt("");
+    let mut remote = start_with_mqtt("");
+    let admin = gateway.admin();
+    admin.post("/queues", json!({"name": "full", "length_max": 1, "overflow": "reject-publish"}));
+    admin.post("/queues", json!({"name": "bound"}));
+    admin.post("/bindings", json!({"exchange": "amq.topic", "queue": "bound", "key": "room"}));
+    admin.post("/routes", json!({"name": "local", "from": "topic:room", "to": "queue:full"}));
+    let url = format!("mqtt://{}", remote.address("mqtt"));
+    admin.post("/routes", json!({"name": "bridge", "from": "topic:room", "to": "topic:room", "to_url": url}));
+    remote.kill();
+    publish(&gateway, &["a", "spam", "b"]);
+    admin.wait_for_ready("full", 1);
+    let wait_for_pending = |route: &str, count: u64| {
+        let path = format!("/routes/{route}");
+        wait_until(&format!("{count} pending in {path}"), || {
+            (admin.get(&path)["pending"] == count).then_some(())
+        });
+    };
+    wait_for_pending("bridge", 3);
+
+    assert_eq!(remove(&gateway, "?offset=1"), 1);
+    wait_for_pending("bridge", 2);
+    for (queue, texts) in [("full", &["a", "b"][..]), ("bound", &["a", "spam", "b"])] {
+        for text in texts {
+            let path = format!("/v1/queues/{queue}/events?max=1&ack=auto");
+            let event = wait_until("an event", || gateway.http().get(&path).get(0).cloned());
+            assert_eq!(event["data"], *text, "{queue}");
+        }
+    }
 }

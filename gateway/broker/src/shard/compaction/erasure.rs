@@ -30,6 +30,19 @@ pub(super) fn mark(marks: &mut RangeSet, segments: &[Extent], bodies: impl Itera
     }
 }
 
+/// Logs that no marked segment is left.
+pub(super) fn report_end(store: &dyn ShardStore) {
+    if store.can_erase() {
+        tracing::info!("erased the removed events from the storage");
+    } else {
+        let storage = store.name();
+        tracing::info!(
+            storage,
+            "deleted the removed events from the storage, whose files may still hold them"
+        );
+    }
+}
+
 pub(super) fn is_marked(marks: &RangeSet, segment: &Extent) -> bool {
     marks.iter().any(|(first, end)| first < segment.end.0 && segment.first.0 < end)
 }

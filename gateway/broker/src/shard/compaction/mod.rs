@@ -30,7 +30,7 @@ use crate::shard::log::pin::Pins;
 use crate::shard::log::segment_usage::LiveBody;
 use crate::shard::log::{ClosedBlock, ShardLog};
 use crate::shard::timers::{Deadline, Timer};
-use crate::shard::worker::{WorkerPool, call_store, fetch_bodies};
+use crate::shard::worker::{WorkerPool, call_store};
 use crate::state::RangeSet;
 use crate::types::blocking::BlockedReason;
 
@@ -94,11 +94,7 @@ impl Compactor {
                 Task::Snapshot(snapshot) => Command::SnapshotWritten(call_store(|| {
                     snapshot.write(&*store, &claim, &mut previous, &mut trimmer)
                 })),
-                Task::Read(batch) => {
-                    let locations: Vec<_> = batch.iter().map(|live| live.body).collect();
-                    let bodies = fetch_bodies(&*store, claim.shard, &locations);
-                    Command::RelocationRead(batch.into_iter().zip(bodies).collect())
-                }
+                Task::Read(batch) => Command::RelocationRead(relocation::read(&batch, &*store, claim.shard)),
             });
         })?;
         Ok(Self {
@@ -195,7 +191,7 @@ impl Compactor {
         if earlier != log.logged().to_erase {
             log.append(Record::Erasure { blocks: earlier.to_seqs() });
             if earlier.len() == 0 {
-                tracing::info!("erased the removed events from the storage");
+                erasure::report_end(&**log.store());
             }
         }
         self.schedule_erasure(log, ctx);

@@ -1,9 +1,11 @@
 //! Copies live bodies to the end of the log. Their messages keep their sequence numbers and attributes.
+//!
+//! The persistent references to a body move together, because the removal of an event finds its copies by that body.
 
 use std::collections::VecDeque;
 
 use framegate_frame::{Frame, Limits};
-use framegate_storage::BodyRef;
+use framegate_storage::{BodyRef, ShardId, ShardStore};
 
 use crate::metrics::Metrics;
 use crate::record::{Body, Record};
@@ -11,6 +13,7 @@ use crate::shard::command::FetchedBody;
 use crate::shard::ids::is_volatile;
 use crate::shard::log::segment_usage::LiveBody;
 use crate::shard::log::{ShardLog, open_block_reference};
+use crate::shard::worker::fetch_bodies;
 use crate::state::{BodyOwner, OPEN_BLOCK};
 use crate::types::ids::{QueueId, Seq};
 
@@ -28,7 +31,31 @@ pub(super) fn next_batch(pending: &mut VecDeque<LiveBody>, log: &ShardLog) -> Ve
             batch.push(live);
         }
     }
+    let last = batch.last().map(|live| live.body);
+    let mut postponed = Vec::new();
+    while let Some(live) = pending.pop_front_if(|live| Some(live.body) == last) {
+        match live.owner {
+            // Each transient message needs a copy of its own, which would exceed the size of a batch.
+            BodyOwner::Queue(queue, seq) if !is_persistent(queue, seq, log) => postponed.push(live),
+            _ => batch.push(live),
+        }
+    }
+    for live in postponed.into_iter().rev() {
+        pending.push_front(live);
+    }
     batch
+}
+
+/// Reads each distinct body of a batch once. Blocks.
+pub(super) fn read(
+    batch: &[LiveBody],
+    store: &dyn ShardStore,
+    shard: ShardId,
+) -> Vec<(LiveBody, FetchedBody)> {
+    let shared = || batch.chunk_by(|a, b| a.body == b.body);
+    let locations: Vec<_> = shared().map(|owners| owners[0].body).collect();
+    let fetched = shared().zip(fetch_bodies(store, shard, &locations));
+    fetched.flat_map(|(owners, bytes)| owners.iter().map(move |live| (*live, bytes.clone()))).collect()
 }
 
 /// Returns where a body is stored now, or `None` if it was removed or its block is not appended yet.
@@ -54,7 +81,8 @@ pub(super) fn rewrite(batch: Vec<(LiveBody, FetchedBody)>, log: &mut ShardLog, m
         // An unreadable body stays in place, and is reported when its delivery is attempted.
         let Some(frame) = bytes.ok().and_then(|bytes| Frame::parse(bytes, &limits).ok()) else { continue };
         let inline = Body::Memory { len: live.body.len };
-        let body = last_copy.filter(|(original, _)| *original == live.body).map_or(inline, |(_, copy)| copy);
+        last_copy.take_if(|(original, _)| *original != live.body);
+        let body = last_copy.map_or(inline, |(_, copy)| copy);
         let record = match live.owner {
             BodyOwner::Queue(queue, seq) if is_persistent(queue, seq, log) => {
                 Record::Move { queue, seq, body }
@@ -70,7 +98,7 @@ pub(super) fn rewrite(batch: Vec<(LiveBody, FetchedBody)>, log: &mut ShardLog, m
         Metrics::add(&metrics.survivors, 1);
         if let Some(copy @ Body::InBlock { len, .. }) = written {
             Metrics::add(&metrics.survivor_bytes, len.into());
-            last_copy = Some((live.body, open_block_reference(copy)));
+            last_copy.get_or_insert((live.body, open_block_reference(copy)));
         }
     }
 }

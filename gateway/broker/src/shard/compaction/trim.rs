@@ -7,7 +7,7 @@ use std::ops::Range;
 use framegate_storage::{Claim, Pos, ShardStore};
 
 use crate::shard::command::SnapshotReport;
-use crate::shard::log::segment_usage::{LiveBody, RELOCATIONS_MAX, sort_by_position};
+use crate::shard::log::segment_usage::select_bodies;
 use crate::state::Frozen;
 
 /// Less space than this causes neither a sweep nor an early snapshot.
@@ -57,16 +57,9 @@ impl Trimmer {
         if oldest.0 >= self.sweep_end {
             return;
         }
-        let bodies = &mut report.to_relocate;
         let blob_bytes_min = store.caps().body_bytes_min;
-        for state in states {
-            state.bodies(&mut |owner, body| {
-                let is_selected = body.block.0 < self.sweep_end && (body.len as usize) < blob_bytes_min;
-                if is_selected && bodies.len() < RELOCATIONS_MAX {
-                    bodies.push(LiveBody { owner, body });
-                }
-            });
-        }
-        sort_by_position(bodies);
+        report.to_relocate = select_bodies(states, |body| {
+            body.block.0 < self.sweep_end && (body.len as usize) < blob_bytes_min
+        });
     }
 }

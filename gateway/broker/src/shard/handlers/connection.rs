@@ -192,6 +192,7 @@ pub(super) fn requeue_leases(shard: &mut Shard, id: QueueId, mut leases: Leases)
     shard.consumers.revoke_tokens(&leases);
     let Some(queue) = shard.queues.get_mut(id) else { return };
     queue.end_leases(leases.len() as u64);
+    queue.end_empty_leases(leases.keys().copied(), &shard.log);
     if !leases.is_empty() {
         expiry::on_leases_ended(shard, id, false);
     }

@@ -1,24 +1,30 @@
 //! Removes events from a topic's history at a client's request.
 //!
-//! The topic's retained message, and the backlogs and dead letters of webhooks, are other views of the same events, so their
-//! copies go too. A copy in a queue or in another topic has been delivered, and stays.
+//! The copies that the broker keeps in order to deliver an event go too: the retained message, the messages that wait
+//! for sessions and routes, and the backlogs and dead letters of webhooks. A copy in a client's queue or in another
+//! topic has been delivered, and stays.
 
-use framegate_storage::Lsn;
+mod originals;
+
+use framegate_storage::{BodyRef, Lsn, Pos};
 use serde_json::{Value, json};
 use smallvec::smallvec;
 
-use super::{Shard, external, group, presence, problems, publish, reply, session, topic};
+use self::originals::Originals;
+use super::{Shard, external, group, lifecycle, presence, problems, publish, reply, session, topic};
 use crate::AMQ_TOPIC;
 use crate::record::SeqSet;
 use crate::routing::Targets;
 use crate::shard::ids::AnswerTo;
-use crate::state::{TopicEntry, TopicState};
+use crate::state::{NO_BLOCK, QueueState, StoredValue, TopicEntry, TopicState};
 use crate::types::backlog::is_backlog;
 use crate::types::error::BrokerError;
 use crate::types::history::{EventRemoval, RemovedEvents};
-use crate::types::ids::{Offset, Seq, TopicId};
+use crate::types::ids::{Offset, QueueId, Seq, TopicId};
+use crate::types::internal::QueueRole;
 use crate::types::message::{Envelope, Keys};
 use crate::types::name::Name;
+use crate::types::removal::RemovalReason;
 use crate::types::request::Reply;
 
 /// The type of the event that announces a removal.
@@ -47,29 +53,37 @@ fn try_remove(shard: &mut Shard, vhost: &Name, request: &EventRemoval) -> Result
         }
         None => json!({"topic": name.as_str(), "before": state.entries.next()}),
     };
+    let mut originals = match request.offsets {
+        Some(_) => Originals::at(state, &offsets, &shard.ctx.shared.limits),
+        None => Originals::all(),
+    };
+    let retained = find_retained_copy(shard, state, &originals);
+    if let Some(value) = &retained {
+        originals.add_body(value.body);
+    }
+    let queued = find_queued_copies(shard, state, &originals);
     let mut copies = find_backlog_copies(shard, state, &offsets);
     let sources = copies.iter().map(|(backlog, offsets)| (*backlog, offsets)).chain([(id, &offsets)]);
     let dead_letters: Vec<_> = sources
         .flat_map(|(source, offsets)| {
-            group::find_stored_copies(shard, source, |origin, envelope| match request.offsets {
-                Some(_) => origin.id == source.0 && offsets.contains(Seq(origin.seq)),
-                // A dead letter may have outlived its original.
-                None => source == id || envelope.key() == name.as_str(),
+            group::find_stored_copies(shard, source, |origin, envelope, body| {
+                // A dead letter may have outlived its original, or that original's copy in a backlog.
+                (origin.id == source.0 && offsets.contains(Seq(origin.seq)))
+                    || if source == id {
+                        request.offsets.is_none()
+                    } else {
+                        envelope.key() == name.as_str() && originals.match_copy(body, Some(envelope.time_ms))
+                    }
             })
         })
         .collect();
     copies.extend(dead_letters);
-    let retained = session::retained::find(shard, vhost, name).filter(|(value, time_ms)| {
-        // Earlier releases did not store the time of a retained message.
-        let is_copy =
-            |entry: &TopicEntry| entry.len == value.body.len && [0, entry.time_ms].contains(time_ms);
-        request.offsets.is_none() || entries(state, &offsets).any(is_copy)
-    });
 
-    if let Some((value, _)) = retained {
+    if let Some(value) = retained {
         shard.compactor.mark_for_erasure([value.body].into_iter(), &shard.log);
         session::retained::delete(shard, value.key);
     }
+    remove_queued(shard, &queued);
     for (other, offsets) in copies {
         remove_offsets(shard, other, &offsets);
     }
@@ -78,6 +92,10 @@ fn try_remove(shard: &mut Shard, vhost: &Name, request: &EventRemoval) -> Result
     shard.compactor.log_erasure(earlier_marks, &mut shard.log, &mut shard.ctx);
     if count > 0 {
         problems::on_events_removed(shard, vhost, name, count);
+        let store = shard.log.store();
+        if store.caps().durable && !store.can_erase() {
+            tracing::info!(storage = store.name(), "the storage cannot erase removed events from its files");
+        }
         if request.notifies {
             announce(shard, vhost, name, &notice);
         }
@@ -112,19 +130,83 @@ fn find_backlog_copies(shard: &Shard, topic: &TopicState, offsets: &SeqSet) -> V
     }
     let topics = targets.topics.iter().filter_map(|id| shard.log.logged().topic(*id));
     let copies_in = |backlog: &TopicState| {
-        let copies = entries(topic, offsets).filter_map(|entry| find_copy(backlog, &topic.spec.name, entry));
+        let copies = entries(topic, offsets).filter_map(|entry| find_copy(backlog, topic, entry));
         (backlog.id, SeqSet::from_unsorted(copies.collect()))
     };
     topics.filter(|other| is_backlog(&other.spec.name)).map(copies_in).collect()
 }
 
-/// A publish appends to its topic first, and then to the backlogs. The copy is therefore the backlog's next event.
-fn find_copy(backlog: &TopicState, topic: &Name, original: &TopicEntry) -> Option<Seq> {
+/// A publish appends to its topic first, and then to the backlogs. The copy is therefore the backlog's next event,
+/// unless that is newer than the topic's next event too.
+fn find_copy(backlog: &TopicState, topic: &TopicState, original: &TopicEntry) -> Option<Seq> {
     let (offset, next) = backlog.entries.at_or_after(backlog.after(Lsn(original.lsn)))?;
-    let is_copy = next.time_ms == original.time_ms
-        && next.len == original.len
-        && backlog.envelope(Offset(offset)).key() == topic.as_str();
+    let successor = topic.entries.at_or_after(topic.after(Lsn(original.lsn)));
+    let is_copy = successor.is_none_or(|(_, successor)| next.lsn < successor.lsn)
+        && next.time_ms == original.time_ms
+        && backlog.envelope(Offset(offset)).key() == topic.spec.name.as_str();
     is_copy.then_some(Seq(offset))
+}
+
+fn find_retained_copy(shard: &Shard, topic: &TopicState, originals: &Originals) -> Option<StoredValue> {
+    let (value, time_ms) = session::retained::find(shard, &topic.vhost, &topic.spec.name)?;
+    // Release 0.1.3 did not store the time, so the newest event that fits stands for the original.
+    let time_ms = Some(time_ms).filter(|time_ms| *time_ms != 0).or_else(|| {
+        let mut newest_first = topic.entries.iter_below(u64::MAX).map(|(_, event)| event);
+        newest_first.find(|event| event.len == value.body.len).map(|event| event.time_ms)
+    });
+    originals.match_copy(value.body, time_ms).then_some(value)
+}
+
+/// A copy of an event in one of the broker's own queues.
+struct QueuedCopy {
+    queue: QueueId,
+    seq: Seq,
+    body: BodyRef,
+}
+
+/// Returns the copies that wait for sessions, shared subscriptions and routes, grouped by queue.
+fn find_queued_copies(shard: &Shard, topic: &TopicState, originals: &Originals) -> Vec<QueuedCopy> {
+    let name = &topic.spec.name;
+    let bound: Vec<_> = shard.topology.current().bound_queues(&topic.vhost, name).collect();
+    let may_have_copies = |queue: &&QueueState| match queue.role {
+        // A session keeps the messages of a subscription that has ended.
+        QueueRole::Session => queue.vhost == topic.vhost,
+        QueueRole::RouteBacklog | QueueRole::LocalRelay => bound.contains(&queue.id),
+        _ => false,
+    };
+    let mut copies = Vec::new();
+    for queue in shard.log.queues().filter(may_have_copies) {
+        for (number, slot) in queue.slots.iter() {
+            let seq = Seq(number);
+            let body = BodyRef { block: Pos(slot.block), offset: slot.offset, len: slot.len };
+            if originals.match_copy(body, Some(slot.time_ms))
+                && let Some(envelope) = queue.envelope(seq)
+                && envelope.keys.contains(name)
+                // A retained message has the time at which it was queued.
+                && (envelope.retained_for().is_none() || originals.match_copy(body, None))
+                && !shard.work.is_purged(queue.id, seq)
+            {
+                copies.push(QueuedCopy { queue: queue.id, seq, body });
+            }
+        }
+    }
+    copies
+}
+
+/// Removes queued copies. Even one that has been sent goes, so that it is not sent again.
+fn remove_queued(shard: &mut Shard, copies: &[QueuedCopy]) {
+    let stored = copies.iter().map(|copy| copy.body).filter(|body| body.block.0 != NO_BLOCK);
+    shard.compactor.mark_for_erasure(stored, &shard.log);
+    for of_queue in copies.chunk_by(|a, b| a.queue == b.queue) {
+        let id = of_queue[0].queue;
+        let seqs = SeqSet::from_unsorted(of_queue.iter().map(|copy| copy.seq).collect());
+        let Some((state, queue)) = shard.log.queue(id).zip(shard.queues.get_mut(id)) else { continue };
+        for seq in seqs.iter() {
+            queue.revoke(state, seq);
+        }
+        lifecycle::remove(shard, id, &seqs, RemovalReason::Deleted);
+        shard.queues.mark_dirty(id);
+    }
 }
 
 /// Removes events from one topic, its groups and the buffers of its subscribers. Returns their number.

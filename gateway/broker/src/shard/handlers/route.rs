@@ -154,8 +154,8 @@ fn apply_actions(
     let is_move = messages.iter().any(|(action, _)| *action == RouteAction::Move);
     for (action, message) in messages {
         let seq = Seq(message.origin.seq);
-        // The job or its queue may have been deleted since the pull.
-        if leased.binary_search(&seq).is_err() {
+        // The job, the event or the queue may have been deleted since the pull.
+        if leased.binary_search(&seq).is_err() || !shard.log.contains(QueueId(message.origin.id), seq.0) {
             break;
         }
         match action {

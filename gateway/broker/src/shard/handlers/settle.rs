@@ -81,6 +81,7 @@ pub(super) fn release(shard: &mut Shard, key: ConsumerKey, seqs: Vec<Seq>) -> Op
     let Released { queue: id, count, pool } = shard.consumers.release(key, &seqs)?;
     if let Some(queue) = shard.queues.get_mut(id) {
         queue.end_leases(count as u64);
+        queue.end_empty_leases(seqs.iter().map(|seq| seq.0), &shard.log);
         if count > 0 && queue.unused_ms_max.is_some() {
             expiry::on_leases_ended(shard, id, key.0 == DETACHED);
         }
@@ -181,7 +182,7 @@ pub(super) fn retry_after(shard: &mut Shard, id: QueueId, seqs: &SeqSet, delay_m
     let seqs = count_failure(shard, id, seqs);
     let Some(queue) = shard.queues.get_mut(id) else { return };
     let due_ms = shard.ctx.now.mono_ms.saturating_add(delay_ms);
-    for seq in seqs.iter() {
+    for seq in seqs.iter().filter(|seq| shard.log.contains(id, seq.0)) {
         queue.delay(seq.0, shard.log.delivery_attrs(id, seq), due_ms, &mut shard.ctx);
     }
 }

@@ -7,7 +7,7 @@ use framegate_storage::{BodyRef, Extent, Pos};
 use crate::state::{BodyOwner, Frozen};
 
 /// The maximum number of bodies to relocate per snapshot.
-pub(crate) const RELOCATIONS_MAX: usize = 256 * 1024;
+const RELOCATIONS_MAX: usize = 256 * 1024;
 
 /// A stored body and the message or event that refers to it.
 #[derive(Debug, Clone, Copy)]
@@ -102,25 +102,38 @@ impl SegmentUsage {
             return Vec::new();
         }
 
-        let mut bodies = Vec::new();
         let mut hint = 0;
-        for state in states {
-            state.bodies(&mut |owner, body| {
-                let Some(index) = find_segment(extents, body.block, hint) else { return };
-                hint = index;
-                if selected[index] && bodies.len() < RELOCATIONS_MAX {
-                    bodies.push(LiveBody { owner, body });
-                }
-            });
-        }
-        sort_by_position(&mut bodies);
-        bodies
+        select_bodies(states, |body| {
+            let Some(index) = find_segment(extents, body.block, hint) else { return false };
+            hint = index;
+            selected[index]
+        })
     }
 }
 
-/// Disk order makes reads sequential and puts references to the same body next to each other.
-pub(crate) fn sort_by_position(bodies: &mut [LiveBody]) {
-    bodies.sort_by_key(|live| (live.body.block, live.body.offset));
+/// Returns as many of the selected bodies as one snapshot may relocate, each with all its references.
+///
+/// They are in disk order, which makes reads sequential and puts references to the same body next to each other.
+pub(crate) fn select_bodies(
+    states: &[&Frozen],
+    mut is_selected: impl FnMut(BodyRef) -> bool,
+) -> Vec<LiveBody> {
+    let position = |live: &LiveBody| (live.body.block, live.body.offset);
+    let mut bodies = Vec::new();
+    for state in states {
+        state.bodies(&mut |owner, body| {
+            let live = LiveBody { owner, body };
+            let fits = |first: &[LiveBody]| first.binary_search_by_key(&position(&live), position).is_ok();
+            if is_selected(body) && bodies.get(..RELOCATIONS_MAX).is_none_or(fits) {
+                bodies.push(live);
+                if bodies.len() == RELOCATIONS_MAX {
+                    bodies.sort_by_key(position);
+                }
+            }
+        });
+    }
+    bodies.sort_by_key(position);
+    bodies
 }
 
 /// Returns the index of the segment that contains `block`, trying `hint` first.

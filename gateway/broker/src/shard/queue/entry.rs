@@ -50,6 +50,8 @@ pub(crate) struct Queue {
     /// Messages up to this one may have been delivered before the restart.
     delivered_before_restart: u64,
     leased: u64,
+    /// The leases whose messages have been removed. They keep their share of the consumer's window until they end.
+    empty_leases: u32,
     withheld: u64,
     /// The number of purged messages that have yet to be removed from the `QueueState`.
     pending_purge: u64,
@@ -96,6 +98,7 @@ impl Queue {
             visible_up_to: u64::MAX,
             delivered_before_restart: state.map_or(0, |state| state.delivered),
             leased: 0,
+            empty_leases: 0,
             withheld: 0,
             pending_purge: 0,
             delayed: TimeIndex::default(),
@@ -190,7 +193,7 @@ impl Queue {
 
     /// Returns the number of stored messages that are not ready.
     pub(crate) fn unavailable(&self) -> u64 {
-        self.leased + self.withheld + self.pending_purge
+        self.leased.saturating_sub(self.empty_leases.into()) + self.withheld + self.pending_purge
     }
 
     pub(crate) fn add_lease(&mut self) {
@@ -199,6 +202,28 @@ impl Queue {
 
     pub(crate) fn end_leases(&mut self, count: u64) {
         self.leased -= count;
+    }
+
+    /// Like [`withdraw`](Self::withdraw), for a stored message in any state. A lease outlasts the message.
+    pub(crate) fn revoke(&mut self, state: &QueueState, seq: Seq) {
+        let attrs = state.delivery_attrs(seq);
+        if self.ready.is_ready(seq.0, attrs)
+            || self.ready.is_delayed(seq.0)
+            || self.awaiting_body.contains_key(&seq.0)
+        {
+            self.withdraw(seq.0, attrs);
+        } else if self.parked(seq).next() != Some(seq) {
+            self.empty_leases += 1;
+        }
+    }
+
+    /// Follows [`end_leases`](Self::end_leases), for those of `seqs` that were [revoked](Self::revoke).
+    #[inline]
+    pub(crate) fn end_empty_leases(&mut self, seqs: impl Iterator<Item = u64>, log: &ShardLog) {
+        if self.empty_leases > 0 {
+            let ended = seqs.filter(|seq| !log.contains(self.id, *seq)).count();
+            self.empty_leases = self.empty_leases.saturating_sub(ended as u32);
+        }
     }
 
     /// Restores the lease of a locked job at startup. Must be called in ascending order of `seq`.
@@ -516,14 +541,14 @@ impl Queue {
     /// Records that the protocol of `recipient` cannot carry these messages.
     pub(crate) fn refuse(&mut self, state: &QueueState, seqs: &SeqSet, recipient: Recipient) {
         let skipped = self.skipped.get_or_insert_default();
-        for seq in seqs.iter() {
+        for seq in seqs.iter().filter(|seq| state.slots.get(seq.0).is_some()) {
             skipped.refuse(seq.0, recipient, state.delivery_attrs(seq), state.times(seq).expires_at_ms);
         }
     }
 
     /// Makes messages ready again, but only for the recipients that have not refused them.
     pub(super) fn requeue_skipped(&mut self, state: &QueueState, seqs: &SeqSet) {
-        for seq in seqs.iter() {
+        for seq in seqs.iter().filter(|seq| state.slots.get(seq.0).is_some()) {
             if !self.skipped.as_mut().is_some_and(|skipped| skipped.hide(&mut self.ready, seq.0)) {
                 self.ready.put_back(seq.0, state.delivery_attrs(seq));
             }
@@ -577,7 +602,8 @@ impl Queue {
             let states = [is_ready, leases.contains(&seq), self.awaiting_body.contains_key(&seq)];
             assert!(states.into_iter().filter(|s| *s).count() <= 1, "{seq} of {id} is in several states");
         }
-        assert_eq!(self.leased + self.withheld, not_ready, "messages not ready in {id}");
+        let leased = self.leased - u64::from(self.empty_leases);
+        assert_eq!(leased + self.withheld, not_ready, "messages not ready in {id}");
         assert_eq!(self.ready.bytes(), ready_bytes, "ready bytes in {id}");
         assert!(self.ready.upcoming(state).all(|seq| state.slots.get(seq).is_some()), "stale order in {id}");
         let properties = state.properties();

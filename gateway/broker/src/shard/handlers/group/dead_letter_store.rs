@@ -1,5 +1,6 @@
 //! Moves events into and within a group's [`DeadLetterStore`].
 
+use framegate_storage::BodyRef;
 use smallvec::smallvec;
 
 use super::definition::{find, insert};
@@ -111,7 +112,7 @@ pub(super) fn trim(shard: &mut Shard, id: QueueId, store: &DeadLetterStore) {
 pub(crate) fn find_stored_copies(
     shard: &Shard,
     source: TopicId,
-    is_selected: impl Fn(&Origin, &Envelope) -> bool,
+    is_selected: impl Fn(&Origin, &Envelope, BodyRef) -> bool,
 ) -> Vec<(TopicId, SeqSet)> {
     let groups = shard.groups.of_topic(source).iter().filter_map(|id| shard.log.logged().group(*id));
     // Removing events from a store does not concern its other topic.
@@ -121,11 +122,11 @@ pub(crate) fn find_stored_copies(
         [store.dead, store.resent].into_iter().filter_map(move |name| topic::find(shard, vhost, &name))
     });
     let copies_in = |topic: &TopicState| {
-        let offsets = topic.entries.iter().map(|(offset, _)| offset).filter(|offset| {
+        let copies = topic.entries.iter().filter(|(offset, entry)| {
             let (origin, envelope) = original_of(topic, *offset);
-            is_selected(&origin, &envelope)
+            is_selected(&origin, &envelope, entry.body())
         });
-        (topic.id, SeqSet::from_unsorted(offsets.map(Seq).collect()))
+        (topic.id, SeqSet::from_unsorted(copies.map(|(offset, _)| Seq(offset)).collect()))
     };
     topics.map(copies_in).collect()
 }

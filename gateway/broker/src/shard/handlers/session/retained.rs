@@ -1,7 +1,7 @@
 //! Retained messages: the last one that a publisher has marked, for each key of `amq.topic`.
 //!
 //! Each is an entry of the key-value store. It is separate from a topic's last event, because publishers choose and
-//! clear it, it outlives the topic's retention, and it needs no topic.
+//! clear it, it outlives the topic's retention, and it needs no topic. If there is an event, both share one body.
 //!
 //! It is durable even if the message is transient, and outlives its publisher's permission. If the budget of
 //! retained messages is used up, or a bound queue rejects the message, the whole publish is refused.
@@ -13,6 +13,7 @@ use framegate_storage::{BodyRef, Lsn, StoredBody};
 
 use super::super::{Shard, kv, memory};
 use super::stored::{self, RetainedKey};
+use crate::destination::Address;
 use crate::record::{Body, Record};
 use crate::shard::command::RoutedPublish;
 use crate::shard::log::frame_len;
@@ -105,10 +106,18 @@ pub(crate) fn reroute(shard: &Shard, vhost: &Name, routed: &mut RoutedPublish) {
 pub(crate) fn apply(shard: &mut Shard, vhost: &Name, routed: &RoutedPublish) -> Lsn {
     let RoutedPublish { publish, blob, retain, .. } = routed;
     let Some(key) = publish.keys.first().filter(|_| *retain != Retain::Unchanged) else { return Lsn(0) };
-    let content = Content::Frame(&publish.frame, blob.as_ref());
+    let content =
+        event_body(shard, key, routed).map_or(Content::Frame(&publish.frame, blob.as_ref()), Content::Stored);
     let before = shard.log.last_lsn();
     change(shard, vhost, *retain, (key, publish.persistent, publish.ttl_ms), content);
     if shard.log.last_lsn() == before { Lsn(0) } else { shard.log.last_lsn() }
+}
+
+/// Returns the body of the event that a publish has just appended to the topic named `key`, if it has.
+fn event_body(shard: &Shard, key: &Name, routed: &RoutedPublish) -> Option<BodyRef> {
+    let mut topics = routed.targets.topics.iter().filter_map(|id| shard.log.logged().topic(*id));
+    let topic = topics.find(|topic| topic.spec.name == *key && routed.address != Address::Ephemeral)?;
+    topic.newest().map(|(_, event)| event.body())
 }
 
 pub(super) fn change(
