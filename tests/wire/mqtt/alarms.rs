@@ -9,7 +9,7 @@ use harness::{Gateway, Options, wait_until};
 use super::{NONE, RESTRICTED_USER, numbers, subscriber};
 
 /// Starts a server, and returns it with a function that raises or clears its disk alarm.
-fn start_with_alarm(config: &str) -> (Gateway, impl Fn(&Gateway, bool) + use<>) {
+pub(super) fn start_with_alarm(config: &str) -> (Gateway, impl Fn(&Gateway, bool) + use<>) {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let faults = format!("low-when={}", dir.path().join("low").display());
     let config = format!("limits.look_every_ms = 10\n{config}");

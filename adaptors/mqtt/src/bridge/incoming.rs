@@ -1,4 +1,4 @@
-//! Reads the remote broker's packets, stores its messages, and acknowledges them once they are durable.
+//! Stores the remote broker's messages, and acknowledges them once they are durable.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,18 +6,19 @@ use std::time::Duration;
 use framegate_adaptor_api::broker::routes::bridge::{Direction, Phase};
 use framegate_adaptor_api::broker::{AMQ_TOPIC, BrokerError, Kind, Name, Publish, Retain, StoreBatch};
 use framegate_adaptor_api::connections::LogLimit;
-use framegate_adaptor_api::tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
+use framegate_adaptor_api::tokio::sync::{mpsc, watch};
 use framegate_adaptor_api::tokio::time::{Instant, sleep, timeout_at};
 use framegate_adaptor_api::{tokio, tracing};
 
 use super::client::{Client, ENDED};
-use super::limits::{BRIDGE_RECEIVED_BYTES_MAX, BRIDGE_RECEIVED_MAX};
+use super::limits::BRIDGE_RECEIVED_MAX;
 use super::link::Routes;
 use super::local::Local;
+use super::reading::{self, Intake, Received};
 use super::socket::PacketReader;
-use super::{Host, Route};
-use crate::codec::client::{self as packets, RawPacket, ServerPacket};
-use crate::codec::{Ack, Fault, Properties, PublishPacket, Version, reason};
+use super::{Host, Route, replay};
+use crate::codec::client::RawPacket;
+use crate::codec::{Fault, Properties, PublishPacket, Version, reason};
 use crate::session::retain_of;
 use crate::{adaptor, topic};
 
@@ -26,67 +27,50 @@ use crate::{adaptor, topic};
 const ROUTE_WAIT: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// A `PUBLISH`, with its share of the memory limit.
-type Received = (RawPacket, OwnedSemaphorePermit);
-
-/// Serves the input of a connection, and returns why it has ended.
+/// Serves the input of a connection until it fails. `Ok` asks for a new connection, on which the remote broker repeats
+/// the messages that found no room.
 pub(super) async fn receive(
     host: &Host,
     leader: &Route,
     routes: watch::Receiver<Routes>,
     client: &Client,
     reader: PacketReader,
-) -> String {
-    let (sender, messages) = mpsc::channel(BRIDGE_RECEIVED_MAX.into());
+) -> Result<(), String> {
+    let (intake, messages) = Intake::new(client, routes.clone(), !leader.remote.is_clean);
     let mut inbox = Inbox {
         host,
         leader,
+        client,
         routes,
         settled_at: Instant::now() + ROUTE_WAIT,
         local: None,
         unrouted_log: LogLimit::default(),
     };
     // Reading goes on while messages are stored, because the outgoing routes need their answers.
-    let result = tokio::select! {
-        result = read(client, reader, sender) => result,
-        result = inbox.store_all(client, messages) => result,
-    };
-    result.err().unwrap_or_else(|| ENDED.to_owned())
+    tokio::select! {
+        result = intake.read(reader) => result,
+        result = inbox.store_all(&intake, messages) => result,
+    }
 }
 
-async fn read(
-    client: &Client,
-    mut reader: PacketReader,
-    messages: mpsc::Sender<Received>,
-) -> Result<(), String> {
-    let memory = Arc::new(Semaphore::new(BRIDGE_RECEIVED_BYTES_MAX as usize));
-    loop {
-        let packet = reader.next().await?;
-        let is_open = match packet.parse(client.version).map_err(|fault| fault.message)? {
-            ServerPacket::Publish => {
-                let bytes = BRIDGE_RECEIVED_BYTES_MAX.min(packet.body.len() as u32);
-                let Ok(permit) = Arc::clone(&memory).acquire_many_owned(bytes).await else { return Ok(()) };
-                messages.send((packet, permit)).await.is_ok()
-            }
-            ServerPacket::Answer(id, verdict) => {
-                client.answer(id, verdict);
-                true
-            }
-            ServerPacket::Release(id) => client.send(packets::ack(Ack::Completed, id)).await.is_ok(),
-            ServerPacket::Disconnect(verdict) => {
-                return Err(format!("the broker has closed the connection: {verdict}"));
-            }
-            ServerPacket::Other => true,
-        };
-        if !is_open {
-            return Ok(());
+/// Returns the local topics of the remote topic `key`, each with the first route that leads to it.
+pub(super) fn targets(routes: &Routes, key: &str) -> Vec<(Arc<Route>, String)> {
+    let mut targets: Vec<(Arc<Route>, String)> = Vec::new();
+    for route in routes.values().filter(|route| route.bridge.direction == Direction::In) {
+        let topics = &route.bridge.topics;
+        if let Some(target) = topics.convert(key).filter(|_| !topic::hides(topics.source(), key))
+            && targets.iter().all(|(_, known)| *known != target)
+        {
+            targets.push((Arc::clone(route), target));
         }
     }
+    targets
 }
 
 /// A message for one local topic.
 struct Transfer {
     route: Arc<Route>,
+    key: String,
     batch: StoreBatch,
     qos: u8,
 }
@@ -94,6 +78,7 @@ struct Transfer {
 struct Inbox<'a> {
     host: &'a Host,
     leader: &'a Route,
+    client: &'a Client,
     routes: watch::Receiver<Routes>,
     /// The time from which the routes count as complete.
     settled_at: Instant,
@@ -105,37 +90,76 @@ struct Inbox<'a> {
 impl Inbox<'_> {
     async fn store_all(
         &mut self,
-        client: &Client,
+        intake: &Intake<'_>,
         mut messages: mpsc::Receiver<Received>,
     ) -> Result<(), String> {
         let mut received = Vec::new();
         while messages.recv_many(&mut received, BRIDGE_RECEIVED_MAX.into()).await > 0 {
+            self.client.replay.begin_storing();
             let mut transfers = Vec::new();
             let mut acks = Vec::new();
-            for (raw, _) in &received {
-                let start = raw.publish(Version::V3_1_1).map_err(|fault| fault.message)?;
+            for message in &received {
+                let start = message.packet.publish(Version::V3_1_1).map_err(|fault| fault.message)?;
                 for (route, key) in self.find_targets(start.topic).await {
-                    match self
-                        .parse(raw, client.version)
-                        .and_then(|packet| convert(self.host, &route, &key, &packet))
-                    {
-                        Ok(batch) => transfers.push(Transfer { route, batch, qos: start.qos }),
+                    let is_outdated = start.retain
+                        && self.is_outdated(&route, &key, start.topic, message.may_be_replay).await?;
+                    if is_outdated && message.may_be_replay {
+                        route.bridge.discard(
+                            &key,
+                            None,
+                            "the topic has a newer retained message on this server",
+                        );
+                        continue;
+                    }
+                    let batch = self.parse(&message.packet, self.client.version).and_then(|packet| {
+                        let packet = PublishPacket { retain: packet.retain && !is_outdated, ..packet };
+                        convert(self.host, &route, &key, &packet)
+                    });
+                    match batch {
+                        Ok(batch) => transfers.push(Transfer { route, key, batch, qos: start.qos }),
                         Err(fault) => route.bridge.discard(&key, None, &fault.message),
                     }
                 }
-                // QoS 2 can come from a session that another client has left. Like QoS 1, it may be repeated.
-                let kind = if start.qos == 1 { Ack::Acknowledged } else { Ack::Received };
-                acks.extend((start.qos > 0).then(|| packets::ack(kind, start.id)));
+                acks.extend(reading::ack(&start));
             }
             self.store(transfers).await;
             received.clear();
             for ack in acks {
-                if client.send(ack).await.is_err() {
+                self.client.send(ack).await.map_err(|_| ENDED)?;
+            }
+            if messages.is_empty() {
+                if !intake.resume().await? {
                     return Ok(());
                 }
+                self.client.replay.end_storing();
             }
         }
-        Ok(())
+        Err(ENDED.to_owned())
+    }
+
+    /// Returns whether a retained message of the remote `topic` is older than a change of the local topic `key`.
+    async fn is_outdated(
+        &self,
+        route: &Route,
+        key: &str,
+        topic: &str,
+        may_be_replay: bool,
+    ) -> Result<bool, String> {
+        let replay = &self.client.replay;
+        if replay.is_over() {
+            return Ok(false);
+        }
+        let routes = self.routes.borrow().clone();
+        let remote_key = topic::swapped(topic);
+        let mut is_two_way = false;
+        for outgoing in routes.values().filter(|other| replay::is_round_trip(other, route, key, &remote_key))
+        {
+            let scanned = Box::pin(replay.scan(self.host, outgoing)).await;
+            scanned
+                .map_err(|error| format!("cannot read the backlog of {:?}: {error}", outgoing.bridge.name))?;
+            is_two_way = true;
+        }
+        Ok(is_two_way && replay.has_newer(key, may_be_replay))
     }
 
     fn parse<'a>(&self, raw: &'a RawPacket, version: Version) -> Result<PublishPacket<'a>, Fault> {
@@ -147,26 +171,17 @@ impl Inbox<'_> {
         raw.publish(version)
     }
 
-    /// Returns the local topics of a remote one, each with the first route that leads to it.
+    /// Like [`targets`], but waits for routes that are starting.
     async fn find_targets(&mut self, topic: &str) -> Vec<(Arc<Route>, String)> {
         let key = topic::swapped(topic);
         loop {
-            let mut targets: Vec<(Arc<Route>, String)> = Vec::new();
-            {
+            let mut targets = {
                 let routes = self.routes.borrow_and_update();
                 if routes.has_changed() {
                     self.settled_at = Instant::now() + ROUTE_WAIT;
                 }
-                for route in routes.values().filter(|route| route.bridge.direction == Direction::In) {
-                    let topics = &route.bridge.topics;
-                    if let Some(target) =
-                        topics.convert(&key).filter(|_| !topic::hides(topics.source(), &key))
-                        && targets.iter().all(|(_, known)| *known != target)
-                    {
-                        targets.push((Arc::clone(route), target));
-                    }
-                }
-            }
+                targets(&routes, &key)
+            };
             if !targets.is_empty() {
                 targets.retain(|(route, _)| route.bridge.phase != Phase::Discarding);
                 return targets;
@@ -189,31 +204,44 @@ impl Inbox<'_> {
 
     /// Returns once each message is durable, or is refused for good.
     async fn store(&mut self, mut transfers: Vec<Transfer>) {
-        let mut is_retry = false;
+        let mut is_blocked = false;
         while !transfers.is_empty() {
+            // A refused message is tried alone, so that no later one overtakes it at every attempt.
+            let rest = transfers.split_off(if is_blocked { 1 } else { transfers.len() });
             let results =
                 self.commit(&transfers).await.unwrap_or_else(|error| vec![Err(error); transfers.len()]);
             let mut results = results.into_iter();
-            transfers.retain(|Transfer { route, qos, .. }| {
-                let bridge = &route.bridge;
+            let mut again: Vec<Transfer> = Vec::new();
+            for transfer in transfers {
+                let bridge = &transfer.route.bridge;
+                let follows_refusal = again.iter().any(|refused| refused.key == transfer.key);
                 match results.next().unwrap_or(Err(BrokerError::Stopping)) {
-                    Err(error) if *qos > 0 && !is_final(&error) => {
-                        bridge.block_locally(error.to_string());
-                        return true;
+                    Err(error) if transfer.qos > 0 && !is_final(&error) => {
+                        // Only the first is tried alone, which unblocks its route.
+                        if again.is_empty() {
+                            bridge.block_locally(error.to_string());
+                        }
+                        again.push(transfer);
+                        continue;
+                    }
+                    Ok(()) if transfer.qos > 0 && follows_refusal => {
+                        again.push(transfer);
+                        continue;
                     }
                     // The broker lists its refusal as a problem.
                     Err(_) => bridge.count(0, 1),
                     Ok(()) => bridge.count(1, 0),
                 }
-                if is_retry {
+                if is_blocked {
                     bridge.unblock();
                 }
-                false
-            });
-            if !transfers.is_empty() {
-                is_retry = true;
+            }
+            is_blocked = !again.is_empty();
+            if is_blocked {
                 sleep(RETRY_DELAY).await;
             }
+            transfers = again;
+            transfers.extend(rest);
         }
     }
 

@@ -8,15 +8,16 @@ use std::time::Duration;
 
 use framegate_adaptor_api::broker::Name;
 use framegate_adaptor_api::broker::lock::LockExt as _;
-use framegate_adaptor_api::broker::routes::bridge::Phase;
+use framegate_adaptor_api::broker::routes::bridge::{Direction, Phase};
 use framegate_adaptor_api::bytes::{Bytes, BytesMut};
 use framegate_adaptor_api::tokio::sync::watch;
 use framegate_adaptor_api::tokio::time::{Instant, sleep, timeout};
-use framegate_adaptor_api::{task, tokio};
+use framegate_adaptor_api::{task, tokio, tracing};
 
 use super::client::{self, CONNECTED, Client, Closed, Connected, DISCONNECTED, ENDED};
 use super::limits::{BRIDGE_CONNECT_TIMEOUT, BRIDGE_RETRY_DELAY_MAX};
 use super::{Host, Route, incoming, subscriptions};
+use crate::codec::Version;
 use crate::codec::client::{DISCONNECT, Publication};
 
 /// The first attempt waits for this long too, so that the routes that start together also subscribe together.
@@ -112,6 +113,25 @@ impl Member {
     pub(super) fn routes(&self) -> Routes {
         self.link.routes.borrow().clone()
     }
+
+    pub(super) fn has_predecessor(&self, route: &Route) -> bool {
+        has_predecessor(&self.link.routes.borrow(), route)
+    }
+
+    /// Waits until the routes that `route` replaces have sent their backlogs, whose messages are older than its own.
+    pub(super) async fn predecessors_drained(&self, route: &Route) {
+        let mut routes = self.link.routes.subscribe();
+        let _ = routes.wait_for(|routes| !has_predecessor(routes, route)).await;
+    }
+}
+
+/// Returns whether a deleted outgoing route still sends the same topics as `route`.
+fn has_predecessor(routes: &Routes, route: &Route) -> bool {
+    routes.range(..route.bridge.id).any(|(_, other)| {
+        !is_running(other)
+            && other.bridge.direction != Direction::In
+            && other.bridge.topics == route.bridge.topics
+    })
 }
 
 impl Drop for Member {
@@ -139,6 +159,7 @@ struct Connector {
 impl Connector {
     async fn run(mut self) {
         let mut delay = RETRY_DELAY_MIN;
+        let mut has_connected = false;
         loop {
             // A new route need not wait for the end of a long pause.
             if timeout(delay, self.routes.changed()).await.is_ok() {
@@ -154,12 +175,22 @@ impl Connector {
             let result = match timeout(BRIDGE_CONNECT_TIMEOUT, connect).await.unwrap_or_else(timed_out) {
                 Ok(connected) => {
                     let connected_at = Instant::now();
+                    let client = Arc::clone(&connected.client);
+                    self.warn_of_lost_session(&leader, &client, has_connected);
+                    has_connected = true;
                     let result = Box::pin(self.serve(&leader, connected)).await;
-                    // A broker that closes every connection at once gets growing pauses too.
-                    if connected_at.elapsed() > BRIDGE_RETRY_DELAY_MAX {
+                    let suspect = client.suspect();
+                    // A broker that closes every connection at once gets growing pauses too, unless the cause is
+                    // a message that its route is about to discard.
+                    if connected_at.elapsed() > BRIDGE_RETRY_DELAY_MAX
+                        || (suspect.is_some() && client.refusal().is_some())
+                    {
                         delay = Duration::ZERO;
                     }
-                    result
+                    result.map_err(|reason| match suspect {
+                        Some(topic) => format!("{reason}; the unanswered message is for {topic:?}"),
+                        None => reason,
+                    })
                 }
                 Err(reason) => Err(reason),
             };
@@ -173,9 +204,26 @@ impl Connector {
         }
     }
 
-    /// Runs a connection until it fails, or until its routes are gone or need other settings.
+    fn warn_of_lost_session(&self, leader: &Route, client: &Client, has_connected: bool) {
+        let had_subscribed = |route: &Arc<Route>| {
+            route.bridge.direction == Direction::In && (has_connected || !route.bridge.is_new)
+        };
+        // The `CONNACK` of 3.1 does not tell.
+        let is_lost = !client.terms.has_session && !leader.remote.is_clean && client.version != Version::V3_1;
+        if is_lost && self.routes.borrow().values().any(had_subscribed) {
+            tracing::warn!(
+                vhost = %leader.bridge.vhost,
+                url = %leader.bridge.url,
+                client_id = leader.remote.client_id,
+                "the remote broker has lost a bridge's session, and any messages that waited in it; check that \
+                 broker's session expiry and persistence"
+            );
+        }
+    }
+
+    /// Runs a connection until it fails, its routes are gone or need other settings, or messages must be sent again.
     async fn serve(&self, route: &Route, connected: Connected) -> Result<(), String> {
-        let Connected { client, reader, writer, output, ping_interval } = connected;
+        let Connected { client, reader, writer, output } = connected;
         let mut write = pin!(writer.write_all(output));
         let mut routes = self.routes.clone();
         let is_outdated =
@@ -183,9 +231,10 @@ impl Connector {
         let result = tokio::select! {
             // The reader knows best why a connection has ended.
             biased;
-            reason = incoming::receive(&self.host, route, self.routes.clone(), &client, reader) => Err(reason),
+            result = incoming::receive(&self.host, route, self.routes.clone(), &client, reader) => result,
             result = &mut write => result.and(Err(ENDED.to_owned())),
-            Closed = client.keep_alive(ping_interval) => Err(ENDED.to_owned()),
+            Closed = client.keep_alive() => Err(ENDED.to_owned()),
+            reason = client.answer_overdue() => Err(reason),
             Closed = self.announce_and_subscribe(route, &client) => Err(ENDED.to_owned()),
             () = async { drop(routes.wait_for(is_outdated).await) } => Ok(()),
         };
@@ -214,7 +263,7 @@ impl Connector {
                 payload: Bytes::from_static(CONNECTED.as_bytes()),
             };
             // If the connection has ended, the subscriptions fail too.
-            let _ = client.publish(&state).await;
+            let _ = client.publish(&state, false).await;
             incoming::store_state(&self.host, route, CONNECTED).await;
         }
         let offer = || {

@@ -5,11 +5,13 @@ use std::collections::BTreeMap;
 use framegate_adaptor_api::broker::routes::bridge::Bridge;
 use framegate_adaptor_api::broker::routes::relay::USER;
 use framegate_adaptor_api::broker::{
-    Broker, BrokerError, Connection, ConsumerId, Delivery, Effect, Fetch, Lease, Name, Outbox, Outcome,
-    Principal, Reply, Request, RequestId, Seq, Settle, StoreBatch,
+    Broker, BrokerError, Browse, Browsed, Connection, ConsumerId, Delivery, Effect, Fetch, Lease, Name,
+    Outbox, Outcome, Principal, Reply, Request, RequestId, Seq, Settle, StoreBatch,
 };
 
 const CONSUMER: ConsumerId = ConsumerId(0);
+const PAGE_MESSAGES_MAX: u32 = 1000;
+const PAGE_BYTES_MAX: u64 = 1 << 20;
 
 /// Dropping the connection returns its unacknowledged messages to the backlog.
 pub(super) struct Local {
@@ -57,6 +59,20 @@ impl Local {
         };
         self.connection.written(messages.iter().map(Delivery::window_bytes).sum());
         Ok(messages)
+    }
+
+    /// Reads a page of a queue without leasing it, and returns whether more follow.
+    pub(super) async fn browse(
+        &mut self,
+        queue: &Name,
+        after: Option<Seq>,
+    ) -> Result<(Vec<Browsed>, bool), BrokerError> {
+        let browse =
+            Browse { queue: queue.clone(), after, max: PAGE_MESSAGES_MAX, bytes_max: PAGE_BYTES_MAX };
+        match self.call(Request::Browse(browse)).await? {
+            Reply::Browsed { messages, more } => Ok((messages, more)),
+            _ => Ok((Vec::new(), false)),
+        }
     }
 
     pub(super) async fn acknowledge(&mut self, positions: Vec<Seq>) -> Result<(), BrokerError> {

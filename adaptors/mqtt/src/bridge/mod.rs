@@ -1,8 +1,10 @@
 //! Bridges: the routes that connect to another MQTT broker as its client.
 //!
 //! The routes with the same broker and client id share one `link`, which keeps a `client` connected. `outgoing` sends a
-//! route's backlog, and `incoming` stores what the remote broker sends. Each side acknowledges a message only after
-//! the other has, so delivery is at least once.
+//! route's backlog. `reading` takes the remote broker's packets, and `incoming` stores its messages. Each side
+//! acknowledges a message only after the other has, so delivery is at least once. After a refusal, either side repeats
+//! the later messages of that topic too, so that they end in order. `replay` keeps old retained messages from
+//! replacing newer ones.
 //!
 //! Two rules prevent an echo. The bridge subscribes with No Local, so the remote broker does not return its messages.
 //! And an incoming message is marked with its broker and topic, so that no route sends it back.
@@ -13,6 +15,9 @@ mod limits;
 mod link;
 mod local;
 mod outgoing;
+mod reading;
+mod replay;
+mod retained;
 mod socket;
 mod subscriptions;
 mod url;
@@ -21,7 +26,8 @@ use std::any::Any;
 use std::sync::Arc;
 
 use framegate_adaptor_api::broker::routes::bridge::{Bridge, BridgePlugin, Direction, Runner};
-use framegate_adaptor_api::broker::{Broker, HeaderTable};
+use framegate_adaptor_api::broker::{Broker, Envelope, HeaderTable, Name};
+use framegate_adaptor_api::frame::Frame;
 use framegate_adaptor_api::host::Bundled;
 use framegate_adaptor_api::payload::Converter;
 use framegate_adaptor_api::{FrameAdaptor, HttpContext, SteadyClock};
@@ -29,7 +35,7 @@ use framegate_adaptor_api::{FrameAdaptor, HttpContext, SteadyClock};
 use self::link::Links;
 pub(crate) use self::url::CLIENT_ID;
 use self::url::{Options, Remote};
-use crate::adaptor::BRIDGE_MARK;
+use crate::adaptor::{self, BRIDGE_MARK, Head};
 use crate::hash::stable_hash;
 use crate::settings::Settings;
 use crate::topic;
@@ -68,6 +74,17 @@ impl Route {
         let server = &self.remote.server;
         let hash = stable_hash(&[server.host.as_bytes(), &server.port.to_be_bytes(), key.as_bytes()]);
         format!("{BRIDGE_MARK}{hash:016x}")
+    }
+
+    /// Returns whether a message of the local topic `key` came from this route's broker.
+    fn is_echo(&self, key: &str, frame: &Frame) -> bool {
+        adaptor::private(frame)
+            .is_some_and(|private| Head::parse(&private).is_ok_and(|head| head.publisher == self.mark(key)))
+    }
+
+    /// Returns the topic that the route's source matches. A message of another protocol can have several.
+    fn key_of<'a>(&self, envelope: &'a Envelope) -> Option<&'a Name> {
+        envelope.keys.iter().find(|key| self.bridge.topics.convert(key).is_some())
     }
 }
 

@@ -1,21 +1,21 @@
 //! Sends the backlog of a route to the remote broker, and removes each message once that has acknowledged it.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use framegate_adaptor_api::broker::routes::relay::USER;
-use framegate_adaptor_api::broker::{BrokerError, Delivery, Name, Principal, Seq, SharedEvent};
+use framegate_adaptor_api::broker::{BrokerError, Delivery, Name, Seq};
 use framegate_adaptor_api::bytes::BytesMut;
 use framegate_adaptor_api::tokio::time::sleep;
 use framegate_adaptor_api::{Egress, tokio};
 
-use super::client::{Answer, Client, Closed};
+use super::client::{Answer, Client};
 use super::limits::{BRIDGE_INFLIGHT_MAX, BRIDGE_RETRY_DELAY_MAX};
 use super::link::{Member, is_running};
 use super::local::Local;
-use super::{Host, Route};
+use super::retained::{self, RetainFlags};
+use super::{Host, Route, replay};
 use crate::adaptor::{self, Head};
-use crate::codec::client::Publication;
+use crate::codec::client::{Publication, Verdict};
 use crate::topic;
 
 const FETCH_WAIT_MS: u64 = 5000;
@@ -29,16 +29,17 @@ enum Failure {
     Local(BrokerError),
 }
 
-impl From<Closed> for Failure {
-    fn from(_: Closed) -> Self {
-        Self::Closed
-    }
-}
-
 impl From<BrokerError> for Failure {
     fn from(error: BrokerError) -> Self {
         Self::Local(error)
     }
+}
+
+/// A message of the local topic `key`.
+struct Item<'a> {
+    key: &'a str,
+    message: Egress<'a>,
+    retain: bool,
 }
 
 /// A message that has been handed to the connection, or left out.
@@ -50,20 +51,55 @@ enum Receipt {
     Sent(Option<Answer>),
 }
 
+/// The size of the next batch. It is 1 after a failure, which singles out a message that causes failures, and
+/// then doubles, which repeats few messages if the broker limits their rate.
+#[derive(Clone, Copy)]
+struct Window(u16);
+
+impl Window {
+    const FULL: Self = Self(BRIDGE_INFLIGHT_MAX);
+
+    fn is_probing(self) -> bool {
+        self.0 == 1
+    }
+
+    fn adjust(&mut self, has_failed: bool) {
+        self.0 = if has_failed { 1 } else { self.0.saturating_mul(2) };
+    }
+}
+
+/// The progress of copying the retained messages that are older than the backlog.
+struct RetainedCopy {
+    /// The backlog has the messages from this time on.
+    until_ms: Option<u64>,
+    after: Name,
+    window: Window,
+}
+
+impl RetainedCopy {
+    fn new() -> Self {
+        Self { until_ms: None, after: Name::default(), window: Window::FULL }
+    }
+}
+
 /// Returns once a deleted route has sent its backlog.
 pub(super) async fn run(host: &Host, route: &Route, backlog: &Name, member: &mut Member) {
     let bridge = &route.bridge;
-    let mut sender = Sender { host, route, backlog, has_sent_retained: false };
+    let mut sender = Sender { host, route, backlog, window: Window::FULL, was_refused: false };
+    let mut copy = Some(RetainedCopy::new());
     let mut delay = RETRY_DELAY_MIN;
     loop {
         let client = member.client().await;
         let handled = bridge.handled();
-        match sender.send_backlog(&client).await {
+        match sender.send_backlog(&client, member, &mut copy).await {
             Ok(()) => return,
             Err(Failure::Closed) => {
                 member.replaced(&client).await;
+                sender.was_refused = client.refusal().is_some();
                 // A broker that has lost the session has probably lost the retained messages too.
-                sender.has_sent_retained &= member.client().await.terms.has_session;
+                if !member.client().await.terms.has_session {
+                    copy.get_or_insert_with(RetainedCopy::new);
+                }
                 continue;
             }
             Err(Failure::Remote(reason)) => bridge.block_at_remote(reason),
@@ -79,160 +115,220 @@ struct Sender<'a> {
     host: &'a Host,
     route: &'a Route,
     backlog: &'a Name,
-    /// Whether the remote broker has the retained messages that are older than the backlog.
-    has_sent_retained: bool,
+    window: Window,
+    /// Whether the previous connection ended with a `DISCONNECT` that a message can have caused.
+    was_refused: bool,
 }
 
 impl Sender<'_> {
-    async fn send_backlog(&mut self, client: &Client) -> Result<(), Failure> {
+    async fn send_backlog(
+        &mut self,
+        client: &Client,
+        member: &Member,
+        copy: &mut Option<RetainedCopy>,
+    ) -> Result<(), Failure> {
         let bridge = &self.route.bridge;
-        let batch_max = bridge.prefetch.unwrap_or(BRIDGE_INFLIGHT_MAX);
+        if member.has_predecessor(self.route) {
+            // The predecessor shows what blocks both.
+            bridge.unblock();
+        }
+        tokio::select! {
+            () = member.predecessors_drained(self.route) => {}
+            () = client.closed() => return Err(Failure::Closed),
+        }
         let mut local = Local::reader(&self.host.broker, bridge)?;
         let mut wait_ms = 0;
         loop {
             let now_ms = self.host.clock.now_ms();
             let messages = tokio::select! {
-                messages = local.fetch(self.backlog, batch_max, wait_ms) => messages?,
+                messages = local.fetch(self.backlog, self.batch_max(self.window), wait_ms) => messages?,
                 () = client.closed() => return Err(Failure::Closed),
             };
             if !is_running(self.route) && messages.is_empty() {
                 return Ok(());
             }
-            if is_running(self.route) && !self.has_sent_retained {
-                self.send_retained(client, messages.first().map_or(now_ms, |first| first.envelope.time_ms))
-                    .await?;
-                self.has_sent_retained = true;
+            if let Some(progress) = copy.as_mut().filter(|_| is_running(self.route)) {
+                progress
+                    .until_ms
+                    .get_or_insert(messages.first().map_or(now_ms, |first| first.envelope.time_ms));
+                if Box::pin(self.copy_retained(client, member, progress)).await? {
+                    *copy = None;
+                }
             }
-            let mut settled = Vec::new();
-            let result = self.send_batch(client, &messages, &mut settled).await;
-            local.acknowledge(settled).await?;
-            result?;
+            if !messages.is_empty() {
+                let (settled, result) = Box::pin(self.send_deliveries(client, member, &messages)).await;
+                self.window.adjust(result.is_err());
+                local.acknowledge(settled).await?;
+                result?;
+            }
             bridge.unblock();
             wait_ms = if is_running(self.route) { FETCH_WAIT_MS } else { 0 };
         }
     }
 
-    /// Sends the retained messages from before `until_ms`. The backlog has the later ones.
-    async fn send_retained(&self, client: &Client, until_ms: u64) -> Result<(), Failure> {
-        if !self.route.options.keeps_retain || !client.terms.can_retain {
-            return Ok(());
-        }
-        let mut after = Name::default();
-        loop {
-            let (page, has_more) = self.retained(self.route.bridge.topics.source(), after).await?;
-            let mut receipts = Vec::new();
-            for event in page.iter().filter(|event| event.envelope.time_ms < until_ms) {
-                let message = Egress::from_event(event, &self.host.headers);
-                receipts.push((message, self.send(client, &event.topic, message, true).await?));
-            }
-            for (message, receipt) in receipts {
-                self.settle(message, receipt).await?;
-            }
-            match page.last().filter(|_| has_more) {
-                Some(last) => after = last.topic.clone(),
-                None => return Ok(()),
-            }
-        }
+    /// With a rate limit, a batch takes a second at most, so that the backlog shrinks steadily.
+    fn batch_max(&self, window: Window) -> u16 {
+        let rate = self.route.remote.rate_limit.and_then(|rate| u16::try_from(rate).ok());
+        window.0.min(self.route.bridge.prefetch.unwrap_or(BRIDGE_INFLIGHT_MAX)).min(rate.unwrap_or(u16::MAX))
     }
 
-    async fn retained(&self, pattern: &Name, after: Name) -> Result<(Vec<SharedEvent>, bool), BrokerError> {
-        let principal = Principal::internal(Name::from_static(USER));
-        let vhost = &self.route.bridge.vhost;
-        self.host
-            .broker
-            .retained_messages(&principal, vhost, pattern, after, BRIDGE_INFLIGHT_MAX.into())
-            .await
+    /// Returns whether the remote broker may still be replaying a retained message for the topic of an item.
+    fn meets_replay(&self, client: &Client, member: &Member, items: &[Item<'_>]) -> bool {
+        if client.replay.is_over() {
+            return false;
+        }
+        let routes = member.routes();
+        items.iter().any(|item| item.retain && replay::is_two_way(&routes, self.route, item.key))
     }
 
-    /// Sends the messages, and adds those that need no further attempt to `settled`.
-    async fn send_batch(
+    /// Continues the copy, and returns whether it is complete.
+    async fn copy_retained(
         &self,
         client: &Client,
-        messages: &[Delivery],
-        settled: &mut Vec<Seq>,
-    ) -> Result<(), Failure> {
-        let mut result = Ok(());
-        let mut receipts = Vec::new();
-        let mut retained = BTreeMap::new();
-        for delivery in messages {
+        member: &Member,
+        copy: &mut RetainedCopy,
+    ) -> Result<bool, Failure> {
+        if !self.route.options.keeps_retain || !client.terms.can_retain {
+            return Ok(true);
+        }
+        let pattern = self.route.bridge.topics.source();
+        loop {
+            let max = self.batch_max(copy.window);
+            let (page, has_more) =
+                retained::page(self.host, self.route, pattern, copy.after.clone(), max).await?;
+            let events: Vec<_> =
+                page.iter().filter(|event| Some(event.envelope.time_ms) < copy.until_ms).collect();
+            let mut items = Vec::new();
+            for event in &events {
+                let message = Egress::from_event(event, &self.host.headers);
+                items.push(Item { key: &event.topic, message, retain: true });
+            }
+            // The remote broker may have newer values, which replace these first.
+            if self.meets_replay(client, member, &items) {
+                if client.replay.wait().await {
+                    continue;
+                }
+                return Ok(false);
+            }
+            let (settled, result) = self.send_batch(client, &items, copy.window.is_probing()).await;
+            copy.window.adjust(result.is_err());
+            let prefix = settled.iter().take_while(|is_settled| **is_settled).count();
+            if let Some(last) = events[..prefix].last() {
+                copy.after = last.topic.clone();
+            }
+            result?;
+            match page.last().filter(|_| has_more) {
+                Some(last) => copy.after = last.topic.clone(),
+                None => return Ok(true),
+            }
+        }
+    }
+
+    /// Sends messages of the backlog, and returns those that need no further attempt.
+    async fn send_deliveries(
+        &self,
+        client: &Client,
+        member: &Member,
+        deliveries: &[Delivery],
+    ) -> (Vec<Seq>, Result<(), Failure>) {
+        let mut flags = RetainFlags::new(self.host, self.route);
+        let mut items = Vec::new();
+        for delivery in deliveries {
             let message = Egress::from_delivery(delivery, &self.host.headers);
-            let topics = &self.route.bridge.topics;
-            // A message of another protocol can have several keys.
-            let Some(key) = delivery.envelope.keys.iter().find(|key| topics.convert(key).is_some()) else {
-                receipts
-                    .push((delivery, Receipt::Unsendable("the route's source does not match it".to_owned())));
-                continue;
-            };
-            let retain = self.is_retained(key, delivery, &mut retained).await;
-            match self.send(client, key, message, retain).await {
-                Ok(receipt) => receipts.push((delivery, receipt)),
-                Err(closed) => {
-                    result = Err(closed.into());
-                    break;
+            items.push(match self.route.key_of(&delivery.envelope) {
+                Some(key) => Item { key, message, retain: flags.is_retained(key, &delivery.frame).await },
+                None => Item { key: delivery.envelope.key(), message, retain: false },
+            });
+        }
+        if self.meets_replay(client, member, &items) && !client.replay.wait().await {
+            for item in items.iter().filter(|item| item.retain) {
+                if !self.route.is_echo(item.key, item.message.frame) {
+                    client.replay.record_sent(item.key);
                 }
             }
         }
-        for (delivery, receipt) in receipts {
-            match self.settle(Egress::from_delivery(delivery, &self.host.headers), receipt).await {
-                Ok(()) => settled.push(Seq(delivery.origin.seq)),
-                Err(failure) => result = result.and(Err(failure)),
+        let (settled, result) = self.send_batch(client, &items, self.window.is_probing()).await;
+        let settled = deliveries.iter().zip(settled).filter(|(_, is_settled)| *is_settled);
+        (settled.map(|(delivery, _)| Seq(delivery.origin.seq)).collect(), result)
+    }
+
+    /// Sends the items, and returns for each one that was sent whether it needs no further attempt.
+    async fn send_batch(
+        &self,
+        client: &Client,
+        items: &[Item<'_>],
+        is_alone: bool,
+    ) -> (Vec<bool>, Result<(), Failure>) {
+        let mut result = Ok(());
+        let mut receipts = Vec::new();
+        for item in items {
+            let receipt = match self.convert(client, item) {
+                Ok(Some(publication)) => client.publish(&publication, is_alone).await.map(Receipt::Sent),
+                Ok(None) => Ok(Receipt::Excluded),
+                Err(reason) => Ok(Receipt::Unsendable(reason)),
+            };
+            let Ok(receipt) = receipt else {
+                result = Err(Failure::Closed);
+                break;
+            };
+            receipts.push(receipt);
+        }
+        let bridge = &self.route.bridge;
+        let mut settled = Vec::new();
+        // The remote topics with a message that must be sent again.
+        let mut unsettled = BTreeSet::new();
+        for (item, receipt) in items.iter().zip(receipts) {
+            let discard = |reason: &str| {
+                bridge.discard(item.key, Some(item.message.frame), reason);
+                true
+            };
+            let target = || bridge.topics.convert(item.key);
+            let accept = |may_repeat: bool| {
+                let is_repeated = may_repeat && !unsettled.is_empty() && unsettled.contains(&target());
+                bridge.count((!is_repeated).into(), 0);
+                !is_repeated
+            };
+            let is_settled = match receipt {
+                Receipt::Excluded => true,
+                Receipt::Unsendable(reason) => discard(&reason),
+                // QoS 0 is repeated only if an older message would otherwise stay retained.
+                Receipt::Sent(None) => accept(item.retain),
+                Receipt::Sent(Some(answer)) => match answer.await {
+                    Ok(verdict) if verdict.is_final() => discard(&describe(&verdict)),
+                    Ok(verdict) if verdict.is_refusal() => {
+                        result = result.and(Err(Failure::Remote(describe(&verdict))));
+                        false
+                    }
+                    Ok(_) => accept(true),
+                    Err(_) => {
+                        result = Err(Failure::Closed);
+                        // A `DISCONNECT` names no message, and one alone could be a coincidence.
+                        let refusal = client.refusal().filter(|_| is_alone && self.was_refused);
+                        refusal.is_some_and(|verdict| discard(&describe(verdict)))
+                    }
+                },
+            };
+            if !is_settled {
+                unsettled.insert(target());
             }
+            settled.push(is_settled);
         }
-        result
+        (settled, result)
     }
 
-    /// Returns whether a message has changed its topic's retained message. Only MQTT keeps that in the message, so
-    /// any other is compared with the current one. `known` caches those.
-    async fn is_retained(
-        &self,
-        key: &Name,
-        message: &Delivery,
-        known: &mut BTreeMap<Name, Option<SharedEvent>>,
-    ) -> bool {
-        if let Some(private) = adaptor::private(&message.frame) {
-            return Head::parse(&private).is_ok_and(|head| head.retain);
-        }
-        if !known.contains_key(key) && topic::has_name(key) {
-            let Ok((mut found, _)) = self.retained(key, Name::default()).await else { return false };
-            known.insert(key.clone(), found.pop());
-        }
-        match known.get(key) {
-            Some(Some(event)) => event.frame.as_bytes() == message.frame.as_bytes(),
-            _ => message.frame.data().is_empty(),
-        }
-    }
-
-    async fn send(
-        &self,
-        client: &Client,
-        key: &str,
-        message: Egress<'_>,
-        retain: bool,
-    ) -> Result<Receipt, Closed> {
-        match self.convert(client, key, message, retain) {
-            Ok(Some(publication)) => client.publish(&publication).await.map(Receipt::Sent),
-            Ok(None) => Ok(Receipt::Excluded),
-            Err(reason) => Ok(Receipt::Unsendable(reason)),
-        }
-    }
-
-    fn convert(
-        &self,
-        client: &Client,
-        key: &str,
-        message: Egress<'_>,
-        retain: bool,
-    ) -> Result<Option<Publication>, String> {
+    fn convert(&self, client: &Client, item: &Item<'_>) -> Result<Option<Publication>, String> {
         let Route { bridge, options, .. } = self.route;
+        let &Item { key, message, retain } = item;
         let envelope = message.envelope;
         let private = adaptor::private(message.frame);
         let head = private.as_deref().and_then(|bytes| Head::parse(bytes).ok());
-        let is_echo = head.as_ref().is_some_and(|head| head.publisher == self.route.mark(key));
-        if is_echo || topic::hides(bridge.topics.source(), key) {
+        if self.route.is_echo(key, message.frame) || topic::hides(bridge.topics.source(), key) {
             return Ok(None);
         }
-        let target = bridge.topics.convert(key).filter(|target| topic::has_name(target));
-        let target = target.ok_or("its topic has no valid MQTT name")?;
+        let target = bridge.topics.convert(key).ok_or("the route's source does not match it")?;
+        if !topic::has_name(&target) {
+            return Err("its topic has no valid MQTT name".to_owned());
+        }
 
         let frame = adaptor::convert_foreign(&self.host.converter, message.frame);
         let mut version = client.version;
@@ -258,27 +354,8 @@ impl Sender<'_> {
         }
         Ok(Some(publication))
     }
+}
 
-    /// Waits for the answer to a message, and counts it. Fails if the message must be sent again.
-    async fn settle(&self, message: Egress<'_>, receipt: Receipt) -> Result<(), Failure> {
-        let bridge = &self.route.bridge;
-        let key = message.envelope.key();
-        match receipt {
-            Receipt::Excluded => {}
-            Receipt::Unsendable(reason) => bridge.discard(key, Some(message.frame), &reason),
-            Receipt::Sent(None) => bridge.count(1, 0),
-            Receipt::Sent(Some(answer)) => {
-                let verdict = answer.await.map_err(|_| Closed)?;
-                let refusal = || format!("the broker refused the message: {verdict}");
-                if verdict.is_final() {
-                    bridge.discard(key, Some(message.frame), &refusal());
-                } else if verdict.is_refusal() {
-                    return Err(Failure::Remote(refusal()));
-                } else {
-                    bridge.count(1, 0);
-                }
-            }
-        }
-        Ok(())
-    }
+fn describe(verdict: &Verdict) -> String {
+    format!("the broker refused the message: {verdict}")
 }

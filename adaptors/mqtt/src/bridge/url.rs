@@ -2,7 +2,7 @@
 
 use framegate_adaptor_api::internal::{BrokerUrl, RemoteServer};
 
-use super::limits::BRIDGE_CLIENT_ID_BYTES_MAX;
+use super::limits::{BRIDGE_CLIENT_ID_BYTES_MAX, BRIDGE_RATE_MAX};
 use crate::codec::{Version, is_disallowed};
 use crate::hash::stable_hash;
 use crate::topic;
@@ -11,7 +11,7 @@ pub(super) const SCHEMES: [(&str, u16); 2] = [("mqtt", 1883), ("mqtts", 8883)];
 /// Stands for the client id in `state_topic`.
 pub(crate) const CLIENT_ID: &str = "{client_id}";
 const PARAMETERS: &str =
-    "qos, retain, client_id, clean_session, keep_alive, version, try_private, state_topic";
+    "qos, retain, client_id, clean_session, keep_alive, rate_limit, version, try_private, state_topic";
 const KEEP_ALIVE_S: u16 = 30;
 
 /// The settings of a connection. It has no `Debug`, because it holds a password.
@@ -22,6 +22,8 @@ pub(super) struct Remote {
     pub(super) client_id: String,
     pub(super) is_clean: bool,
     pub(super) keep_alive_s: u16,
+    /// The most messages that the connection sends per second.
+    pub(super) rate_limit: Option<u32>,
     /// `None` tries 5.0, and then 3.1.1.
     pub(super) version: Option<Version>,
     /// Whether a version before 5.0 first tries to connect as a bridge.
@@ -54,6 +56,7 @@ pub(super) fn parse(url: &str, site: &str) -> Result<(Remote, Options), String> 
         client_id,
         is_clean: false,
         keep_alive_s: KEEP_ALIVE_S,
+        rate_limit: None,
         version: None,
         tries_private: true,
         state_topic: None,
@@ -90,6 +93,11 @@ fn read_parameter(name: &str, value: &str, remote: &mut Remote, options: &mut Op
         "keep_alive" => {
             let seconds = value.parse().ok().filter(|seconds| *seconds > 0);
             remote.keep_alive_s = seconds.ok_or_else(|| invalid("1 to 65535 seconds"))?;
+        }
+        "rate_limit" => {
+            let rate = value.parse().ok().filter(|rate| (1..=BRIDGE_RATE_MAX).contains(rate));
+            let rate = rate.ok_or_else(|| invalid(&format!("1 to {BRIDGE_RATE_MAX} messages per second")))?;
+            remote.rate_limit = Some(rate);
         }
         "version" => {
             remote.version = Some(match value {

@@ -127,13 +127,15 @@ pub(crate) struct RawPacket {
 /// The reason code of a packet, with the server's explanation.
 pub(crate) struct Verdict {
     pub(crate) code: u8,
+    /// The code in the packet, which differs in a `CONNACK` before 5.0.
+    sent_code: u8,
     text: String,
 }
 
 impl Verdict {
     fn new(code: u8, properties: Properties<'_>) -> Self {
         let text = properties.text(property::REASON_STRING).unwrap_or_default();
-        Self { code, text: format!("{text:.200}") }
+        Self { code, sent_code: code, text: format!("{text:.200}") }
     }
 
     pub(crate) fn is_refusal(&self) -> bool {
@@ -142,25 +144,24 @@ impl Verdict {
 
     /// Returns whether the server would refuse the same message again.
     pub(crate) fn is_final(&self) -> bool {
-        use reason::{NOT_AUTHORIZED, PAYLOAD_FORMAT_INVALID, TOPIC_NAME_INVALID};
-        matches!(self.code, NOT_AUTHORIZED | TOPIC_NAME_INVALID | PAYLOAD_FORMAT_INVALID)
+        matches!(
+            self.code,
+            reason::MALFORMED
+                | reason::PROTOCOL_ERROR
+                | reason::NOT_AUTHORIZED
+                | reason::TOPIC_NAME_INVALID
+                | reason::PACKET_TOO_LARGE
+                | reason::PAYLOAD_FORMAT_INVALID
+                | reason::RETAIN_UNSUPPORTED
+                | reason::QOS_UNSUPPORTED
+        )
     }
 }
 
 impl std::fmt::Display for Verdict {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self.code {
-            reason::UNSUPPORTED_VERSION => f.write_str("unsupported protocol version"),
-            reason::CLIENT_ID_INVALID => f.write_str("invalid client id"),
-            reason::BAD_CREDENTIALS => f.write_str("wrong user name or password"),
-            reason::NOT_AUTHORIZED => f.write_str("not authorized"),
-            reason::SERVER_UNAVAILABLE => f.write_str("server unavailable"),
-            reason::SHUTTING_DOWN => f.write_str("server shutting down"),
-            reason::TAKEN_OVER => f.write_str("another client has connected with the same client id"),
-            reason::QUOTA_EXCEEDED => f.write_str("quota exceeded"),
-            code => write!(f, "reason code {code:#04x}"),
-        }?;
-        if self.text.is_empty() { Ok(()) } else { write!(f, " ({:?})", self.text) }
+        write!(f, "{} (reason code {:#04x}", reason::describe(self.code), self.sent_code)?;
+        if self.text.is_empty() { f.write_str(")") } else { write!(f, ", {:?})", self.text) }
     }
 }
 
@@ -178,11 +179,14 @@ pub(crate) struct Terms {
 pub(crate) enum ServerPacket {
     /// See [`RawPacket::publish`].
     Publish,
-    /// A `PUBACK`, `SUBACK` or `UNSUBACK`.
+    /// A `PUBACK` or `UNSUBACK`.
     Answer(u16, Verdict),
+    /// A `SUBACK`.
+    Subscribed(u16, Verdict),
+    Pong,
     Release(u16),
     Disconnect(Verdict),
-    /// A `PINGRESP`, or the rest of an exchange of another client that had the session.
+    /// The rest of an exchange of another client that had the session.
     Other,
 }
 
@@ -196,7 +200,8 @@ impl RawPacket {
         }
         let mut body = Reader(&self.body);
         let has_session = body.byte()? & 1 != 0;
-        let code = match body.byte()? {
+        let sent_code = body.byte()?;
+        let code = match sent_code {
             1 => reason::UNSUPPORTED_VERSION,
             2 => reason::CLIENT_ID_INVALID,
             3 => reason::SERVER_UNAVAILABLE,
@@ -211,7 +216,7 @@ impl RawPacket {
             version.properties(&mut body, ANY_PROPERTY)?
         };
         if code != reason::SUCCESS {
-            return Ok(Err(Verdict::new(code, properties)));
+            return Ok(Err(Verdict { sent_code, ..Verdict::new(code, properties) }));
         }
         let packet_bytes_max = properties.number(property::PACKET_SIZE_MAX);
         Ok(Ok(Terms {
@@ -233,12 +238,18 @@ impl RawPacket {
             3 => ServerPacket::Publish,
             4 => ServerPacket::Answer(body.packet_id()?, outcome(&mut body)?),
             6 => ServerPacket::Release(body.packet_id()?),
-            9 | 11 => {
+            kind @ (9 | 11) => {
                 let id = body.packet_id()?;
                 let properties = version.properties(&mut body, ANY_PROPERTY)?;
-                ServerPacket::Answer(id, Verdict::new(body.byte().unwrap_or(reason::SUCCESS), properties))
+                let verdict = Verdict::new(body.byte().unwrap_or(reason::SUCCESS), properties);
+                if kind == 9 {
+                    ServerPacket::Subscribed(id, verdict)
+                } else {
+                    ServerPacket::Answer(id, verdict)
+                }
             }
-            5 | 7 | 13 => ServerPacket::Other,
+            5 | 7 => ServerPacket::Other,
+            13 => ServerPacket::Pong,
             14 => ServerPacket::Disconnect(outcome(&mut body)?),
             kind => {
                 return Err(Fault::protocol(format_args!("a server cannot send packet type {kind} here")));

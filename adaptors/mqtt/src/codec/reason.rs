@@ -31,7 +31,52 @@ pub(crate) const PACKET_TOO_LARGE: u8 = 0x95;
 pub(crate) const QUOTA_EXCEEDED: u8 = 0x97;
 pub(crate) const ADMINISTRATIVE_ACTION: u8 = 0x98;
 pub(crate) const PAYLOAD_FORMAT_INVALID: u8 = 0x99;
+pub(crate) const RETAIN_UNSUPPORTED: u8 = 0x9A;
+pub(crate) const QOS_UNSUPPORTED: u8 = 0x9B;
 pub(crate) const CONNECT_TIME_EXCEEDED: u8 = 0xA0;
+
+/// Returns the meaning of a code with which a server refuses a packet or closes a connection.
+pub(crate) fn describe(code: u8) -> &'static str {
+    match code {
+        SUCCESS => "normal disconnection",
+        UNSPECIFIED => "unspecified error",
+        MALFORMED => "malformed packet",
+        PROTOCOL_ERROR => "protocol error",
+        0x83 => "implementation specific error",
+        UNSUPPORTED_VERSION => "unsupported protocol version",
+        CLIENT_ID_INVALID => "invalid client id",
+        BAD_CREDENTIALS => "wrong user name or password",
+        NOT_AUTHORIZED => "not authorized",
+        SERVER_UNAVAILABLE => "server unavailable",
+        0x89 => "server busy",
+        0x8A => "banned",
+        SHUTTING_DOWN => "server shutting down",
+        BAD_AUTHENTICATION_METHOD => "bad authentication method",
+        KEEP_ALIVE_TIMEOUT => "keep alive timeout",
+        TAKEN_OVER => "another client has connected with the same client id",
+        TOPIC_FILTER_INVALID => "topic filter invalid",
+        TOPIC_NAME_INVALID => "topic name invalid",
+        0x91 => "packet identifier in use",
+        PACKET_ID_NOT_FOUND => "packet identifier not found",
+        RECEIVE_MAX_EXCEEDED => "receive maximum exceeded",
+        TOPIC_ALIAS_INVALID => "topic alias invalid",
+        PACKET_TOO_LARGE => "packet too large",
+        0x96 => "message rate too high",
+        QUOTA_EXCEEDED => "quota exceeded",
+        ADMINISTRATIVE_ACTION => "administrative action",
+        PAYLOAD_FORMAT_INVALID => "payload format invalid",
+        RETAIN_UNSUPPORTED => "retain not supported",
+        QOS_UNSUPPORTED => "QoS not supported",
+        0x9C => "use another server",
+        0x9D => "server moved",
+        0x9E => "shared subscriptions not supported",
+        0x9F => "connection rate exceeded",
+        CONNECT_TIME_EXCEEDED => "maximum connect time",
+        0xA1 => "subscription identifiers not supported",
+        0xA2 => "wildcard subscriptions not supported",
+        _ => "unknown reason",
+    }
+}
 
 /// Returns the return code of a `CONNACK` in 3.1.1, or `None` if the server only closes the connection.
 pub(crate) fn return_code(code: u8) -> Option<u8> {

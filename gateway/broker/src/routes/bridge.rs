@@ -89,6 +89,8 @@ pub struct Bridge {
     /// The most messages that may be sent but not acknowledged.
     pub prefetch: Option<u16>,
     pub phase: Phase,
+    /// Whether the route was added since the broker started, so that no earlier run can have subscribed for it.
+    pub is_new: bool,
     pub(super) broker: Broker,
     pub(super) progress: watch::Sender<Progress>,
 }
@@ -155,7 +157,7 @@ impl Bridge {
 
 /// Converts the topics of a bridge's source to those of its target, by replacing the words before the first wildcard.
 /// A target without wildcards receives every message.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicMap {
     from: Name,
     to: Name,

@@ -43,6 +43,7 @@ impl Bridges {
             topics: spec.topic_map().ok()?,
             prefetch: spec.prefetch,
             phase,
+            is_new: route.has_new_queue,
             broker: self.broker.clone(),
             progress,
         };

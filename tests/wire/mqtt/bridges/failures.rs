@@ -7,17 +7,10 @@ use harness::gateway::run;
 use harness::matrix::with_optional_listeners;
 use harness::peers::mqtt::*;
 use harness::{Gateway, Options, wait_until};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::super::{RESTRICTED_USER, numbers, start, subscriber};
-use super::{add_in, add_out, url, wait_for, wait_for_error};
-
-fn wait_for_problem(gateway: &Gateway, reason: &str) -> Value {
-    wait_until(&format!("the problem {reason}"), || {
-        let problems = gateway.admin().get("/problems");
-        problems["problems"].as_array()?.iter().find(|problem| problem["reason"] == reason).cloned()
-    })
-}
+use super::{add_in, add_out, url, wait_for, wait_for_error, wait_for_problem};
 
 #[test]
 fn messages_wait_at_both_ends_while_the_site_cannot_connect() {

@@ -1,6 +1,9 @@
-//! Routes to and from another MQTT broker. A second framegate is that broker.
+//! Routes to and from another MQTT broker. That broker is a second framegate, or a mock.
 
 mod failures;
+mod mock;
+mod progress;
+mod seeded;
 mod settings;
 
 use harness::peers::mqtt::*;
@@ -37,6 +40,21 @@ fn wait_for_error(gateway: &Gateway, route: &str, text: &str) {
         let route = gateway.admin().get(&format!("/routes/{route}"));
         (route["error"].as_str()?.contains(text) && route["state"] == "blocked").then_some(())
     });
+}
+
+fn wait_for_problem(gateway: &Gateway, reason: &str) -> Value {
+    wait_until(&format!("the problem {reason}"), || {
+        let problems = gateway.admin().get("/problems");
+        problems["problems"].as_array()?.iter().find(|problem| problem["reason"] == reason).cloned()
+    })
+}
+
+/// Keeps only the last copy of each body, because a bridge repeats messages to restore their order.
+fn last_copies(bodies: Vec<String>) -> Vec<String> {
+    let mut seen = std::collections::HashSet::new();
+    let mut last: Vec<String> = bodies.into_iter().rev().filter(|body| seen.insert(body.clone())).collect();
+    last.reverse();
+    last
 }
 
 /// Returns the topic, payload, QoS and retain flag of the next message.

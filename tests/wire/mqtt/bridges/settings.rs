@@ -21,6 +21,7 @@ fn an_invalid_bridge_is_refused_without_its_password() {
         ("topic:a", "exchange:b", "", "a bridge connects topics"),
         ("topic:a", "topic:b", "/vhost", "expected no path"),
         ("topic:a", "topic:b", "?qos=2", "expected 0 or 1"),
+        ("topic:a", "topic:b", "?rate_limit=0", "1 to 1000000 messages per second"),
         ("topic:a", "topic:b", "?version=4", "5, 3.1.1 or 3.1"),
         ("topic:a", "topic:b", "?client_id=", "1 to 200 bytes"),
         ("topic:a", "topic:b", "?state_topic=a/%2B", "invalid state_topic"),
