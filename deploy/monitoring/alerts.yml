@@ -119,7 +119,7 @@ groups:
       - alert: FramegateMessagesDiscarded
         expr: >-
           increase(framegate_messages_removed_total{reason=~"no_route|target_full|dead_letter_cycle"}[10m])
-          > 0
+          > 0 or increase(framegate_problems_total{reason="relay_refused"}[10m]) > 0
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} discarded messages that no target accepted ({{ $labels.reason }})."
