@@ -25,6 +25,7 @@ pub mod code {
     pub const ACCEPTED: u64 = 0x24;
     pub const REJECTED: u64 = 0x25;
     pub const RELEASED: u64 = 0x26;
+    pub const MODIFIED: u64 = 0x27;
     pub const SOURCE: u64 = 0x28;
     pub const TARGET: u64 = 0x29;
     pub const COORDINATOR: u64 = 0x30;
@@ -380,6 +381,22 @@ pub struct Delivery {
     pub id: u32,
     /// The message.
     pub message: Message,
+    /// The header section.
+    pub header: Value,
+    /// The map of message annotations, or null.
+    pub annotations: Value,
+}
+
+/// Returns the content of a section of a message, or null if it is absent.
+fn section(mut payload: &[u8], code: u64) -> Value {
+    while !payload.is_empty() {
+        if let Value::Described(descriptor, content) = Value::decode(&mut payload)
+            && *descriptor == Value::Ulong(code)
+        {
+            return *content;
+        }
+    }
+    Value::Null
 }
 
 /// A client connection.
@@ -458,7 +475,11 @@ impl Amqp10 {
     /// Opens the connection and begins the session.
     pub fn open(&mut self, hostname: &str) -> Result<(), String> {
         assert_eq!(self.exchange_headers(AMQP_HEADER), AMQP_HEADER);
-        self.perform(code::OPEN, vec![string("tests"), string(hostname), Value::Uint(self.frame_max)]);
+        let mut fields = vec![string("tests"), string(hostname), Value::Uint(self.frame_max)];
+        // Only a client with properties is told why it is refused.
+        fields.resize(9, Value::Null);
+        fields.push(Value::Map(vec![(symbol("product"), string("tests"))]));
+        self.perform(code::OPEN, fields);
         self.wait_for(code::OPEN)?;
         let begin = vec![Value::Null, Value::Uint(0), Value::Uint(self.window), Value::Uint(LARGE_WINDOW)];
         self.perform(code::BEGIN, begin);
@@ -469,6 +490,13 @@ impl Amqp10 {
     /// Sends bytes.
     pub fn bytes(&mut self, bytes: &[u8]) {
         self.socket.write_all(bytes).expect("write");
+    }
+
+    /// Reads until the server closes the socket, and returns what it has sent.
+    pub fn remaining_bytes(&mut self) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        self.socket.read_to_end(&mut bytes).expect("the end of the connection");
+        bytes
     }
 
     /// Sends a frame of any type on any channel.
@@ -580,6 +608,22 @@ impl Amqp10 {
         self.perform(code::FLOW, fields);
     }
 
+    /// Drains new credit of a link on which `received` deliveries have arrived, and returns the messages.
+    pub fn drain(&mut self, handle: u32, received: u32, credit: u32) -> Result<Vec<Message>, String> {
+        let mut fields = self.session_state();
+        fields.extend([handle, received, credit].map(Value::Uint));
+        fields.extend([Value::Null, Value::Bool(true)]);
+        self.perform(code::FLOW, fields);
+        self.wait_for(code::FLOW)?;
+        Ok(self.early.drain(..).map(|frame| Message::decode(&frame.payload)).collect())
+    }
+
+    /// Detaches a link, and waits for the server's `detach`.
+    pub fn detach(&mut self, handle: u32) {
+        self.perform(code::DETACH, vec![Value::Uint(handle), Value::Bool(true)]);
+        assert_eq!(self.error(), "detach : ");
+    }
+
     /// Announces a new session window. With `echo`, the server replies with a `flow`.
     pub fn set_window(&mut self, window: u32, echo: bool) {
         self.window = window;
@@ -649,12 +693,18 @@ impl Amqp10 {
             frame = self.next_transfer()?;
             payload.append(&mut frame.payload);
         }
-        Ok(Delivery { id, message: Message::decode(&payload) })
+        let header = section(&payload, code::HEADER);
+        let annotations = section(&payload, code::MESSAGE_ANNOTATIONS);
+        Ok(Delivery { id, message: Message::decode(&payload), header, annotations })
     }
 
     /// Settles a delivery with an outcome, such as [`code::ACCEPTED`].
     pub fn settle(&mut self, id: u32, outcome: u64) {
-        let state = composite(outcome, Vec::new());
+        self.settle_with(id, composite(outcome, Vec::new()));
+    }
+
+    /// Settles a delivery with an outcome that has fields.
+    pub fn settle_with(&mut self, id: u32, state: Value) {
         let fields = vec![Value::Bool(true), Value::Uint(id), Value::Null, Value::Bool(true), state];
         self.perform(code::DISPOSITION, fields);
     }
@@ -715,7 +765,7 @@ fn publish(gateway: &Gateway, topic: &str, sample: &Sample) {
 
 impl Consumer for Amqp10 {
     fn next(&mut self) -> Sample {
-        let Delivery { id, message } = self.receive().expect("a delivery");
+        let Delivery { id, message, .. } = self.receive().expect("a delivery");
         self.settle(id, code::ACCEPTED);
         Sample { id: message.id, kind: message.kind, content_type: message.content_type, data: message.data }
     }

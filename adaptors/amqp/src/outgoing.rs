@@ -6,6 +6,7 @@
 use bytes::BytesMut;
 use framegate_adaptor_api::Egress;
 use framegate_adaptor_api::metadata::{RECORD_TIMESTAMP, context_headers, visit_unmapped_headers};
+use framegate_broker::Envelope;
 use framegate_frame::{names, unescape_into};
 
 use crate::codec::{Properties, Short, Table, TableWriter};
@@ -34,7 +35,9 @@ pub(crate) struct Changes<'a> {
 
 /// Appends the property flags and values.
 pub(crate) fn put_properties(message: Egress<'_>, changes: Changes<'_>, out: &mut BytesMut) {
-    let is_plain = message.envelope.deaths.is_empty() && changes == Changes::default();
+    let is_plain = message.envelope.deaths.is_empty()
+        && message.envelope.annotations.is_none()
+        && changes == Changes::default();
     match message.frame.private() {
         Some((ADAPTOR, escaped)) if is_plain && message.frame.attr(names::EMMQOFFSET).is_none() => {
             let start = out.len();
@@ -98,15 +101,15 @@ fn put_native(message: Egress<'_>, changes: Changes<'_>, original: &Properties<'
     let deaths = &message.envelope.deaths;
     let queue_headers = changes.queue_headers;
     deaths::put(&mut writer, deaths, original);
+    put_annotations(&mut writer, message.envelope);
     // A dead-letter routing key replaces the message's CC keys.
     let keys_replaced = !deaths.is_empty() && message.envelope.keys.len() == 1;
     let position = [names::EMMQPARTITION, names::EMMQOFFSET, RECORD_TIMESTAMP]
         .map(|name| Some((name, message.frame.attr(name)?)));
     for entry in original.headers.iter().flat_map(|table| table.iter()) {
-        let is_death_header = !deaths.is_empty() && deaths::is_header(entry.key);
         let is_stale_cc = keys_replaced && entry.key == b"CC";
         let is_position = position.iter().flatten().any(|(name, _)| name.as_bytes() == entry.key);
-        if !is_death_header && !is_stale_cc && !is_position && !is_queue_header(entry.key, queue_headers) {
+        if !is_stale_cc && !is_position && !is_replaced(entry.key, message.envelope, queue_headers) {
             writer.copy(&entry);
         }
     }
@@ -133,6 +136,7 @@ fn put_foreign(message: Egress<'_>, changes: Changes<'_>, out: &mut BytesMut) {
     let mut table = BytesMut::new();
     let mut writer = TableWriter::begin(&mut table);
     deaths::put(&mut writer, &envelope.deaths, &Properties::default());
+    put_annotations(&mut writer, envelope);
     for (header, value) in context_headers(frame) {
         writer.text(header, value.as_bytes());
     }
@@ -169,8 +173,7 @@ fn put_foreign(message: Egress<'_>, changes: Changes<'_>, out: &mut BytesMut) {
     properties.priority = envelope.priority.map(|p| u8::try_from(p.max(0)).unwrap_or(u8::MAX));
     properties.user_id = envelope.publisher.as_ref().map(|user| Short::text(user));
     visit_unmapped_headers(frame, message.headers, &mut |name, value| {
-        let is_death_header = !envelope.deaths.is_empty() && deaths::is_header(name.as_bytes());
-        if !is_death_header && !is_queue_header(name.as_bytes(), queue_headers) && name.len() <= 255 {
+        if !is_replaced(name.as_bytes(), envelope, queue_headers) && name.len() <= 255 {
             headers::put_value(&mut writer, name, &value);
         }
     });
@@ -199,8 +202,21 @@ fn parsed(table: &BytesMut) -> Table<'_> {
     Table::parse(table.get(4..).unwrap_or_default()).unwrap_or_default()
 }
 
-fn is_queue_header(key: &[u8], queue_headers: QueueHeaders) -> bool {
-    (queue_headers.delivery_count.is_some() && key == b"x-delivery-count")
+/// Writes the annotations that AMQP 1.0 consumers have added.
+fn put_annotations(writer: &mut TableWriter<'_>, envelope: &Envelope) {
+    if envelope.annotations.is_some() {
+        let headers = v1::annotations::to_headers(envelope);
+        for entry in Table::parse(&headers).unwrap_or_default().iter() {
+            writer.copy(&entry);
+        }
+    }
+}
+
+/// Returns whether the server writes a header of this name in place of the publisher's.
+fn is_replaced(key: &[u8], envelope: &Envelope, queue_headers: QueueHeaders) -> bool {
+    (!envelope.deaths.is_empty() && deaths::is_header(key))
+        || v1::annotations::replaces(envelope, key)
+        || (queue_headers.delivery_count.is_some() && key == b"x-delivery-count")
         || (queue_headers.stream_offset.is_some() && key == b"x-stream-offset")
 }
 

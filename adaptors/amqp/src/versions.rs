@@ -101,6 +101,10 @@ impl Session for AnyVersion {
         self.session.feed(consumer, item, out)
     }
 
+    fn feed_drained(&mut self, consumer: ConsumerId, out: &mut Outbound) {
+        self.session.feed_drained(consumer, out);
+    }
+
     fn woken(&mut self, out: &mut Outbound) -> Result<(), SessionError> {
         self.session.woken(out)
     }

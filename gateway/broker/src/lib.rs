@@ -87,6 +87,7 @@ pub use presence::{PresenceChange, PresenceEvent, PresenceWatcher, PresentUser, 
 pub use routes::Moved;
 pub use schedule::{NewSchedule, PatternError, Schedule, Timing};
 pub use shard::log::recovery::StartError;
+pub use types::annotations::Annotations;
 pub use types::arguments::{
     ARGUMENTS_BYTES_MAX, ArgumentError, ArgumentKind, DeclarationRules, QueueArgument, QueueType, span_ms,
 };

@@ -79,6 +79,10 @@ pub(crate) const EPHEMERAL_BACKLOG_BYTES_MAX: u64 = 1024 * 1024;
 pub const CACHE_COPY_BELOW_BYTES: usize = 4096;
 /// Maximum length of a message's dead-letter history.
 pub const DEATHS_MAX: usize = 16;
+/// Maximum number of annotations that consumers add to a message.
+pub const ANNOTATIONS_MAX: usize = 32;
+/// Maximum size of the names and values of those annotations.
+pub const ANNOTATION_BYTES_MAX: usize = 4 * 1024;
 /// Internal: maximum number of topics merged by position during replay. Wider patterns replay from the recent journal.
 pub const REPLAY_TOPICS_MAX: usize = 1000;
 /// Maximum distance between a group's oldest unsettled offset that has not failed, and the next one delivered. At the

@@ -1,7 +1,7 @@
 //! Durability, flow control and timeouts of deliveries.
 
 use harness::peers::amqp::Amqp;
-use harness::peers::amqp::v1::{Amqp10, Message, Value, code, composite, source, string, symbol};
+use harness::peers::amqp::v1::{Amqp10, Message, Value, code, composite, source, string, symbol, target};
 use harness::{Gateway, Options};
 
 #[test]
@@ -88,6 +88,29 @@ fn an_acknowledgement_timeout_detaches_the_link_and_requeues_its_message() {
     // The session stays open.
     client.consume(source(&queue, None), 1).unwrap();
     assert_eq!(client.receive().unwrap().message.text(), "slow");
+}
+
+#[test]
+fn a_drain_on_a_stream_sends_the_available_events_first() {
+    let gateway = Gateway::start();
+    let mut client = Amqp10::connect(&gateway);
+    let stream = client.declare("log", &[("x-queue-type", string("stream"))]);
+    let sender = client.attach(target(Some(&stream))).unwrap();
+    let events = Vec::from_iter((0..305).map(|number| Message::new(number.to_string())));
+    for event in &events[..299] {
+        client.transfer(sender, event, true);
+    }
+    client.send(sender, &events[299]).unwrap();
+
+    let handle =
+        client.attach(source(&stream, Some(("rabbitmq:stream-offset-spec", symbol("first"))))).unwrap();
+    assert_eq!(client.drain(handle, 0, 200).unwrap(), events[..200]);
+    assert_eq!(client.drain(handle, 200, 200).unwrap(), events[200..300]);
+    assert_eq!(client.drain(handle, 400, 200).unwrap(), []);
+    for event in &events[300..] {
+        client.send(sender, event).unwrap();
+    }
+    assert_eq!(client.drain(handle, 600, 200).unwrap(), events[300..]);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Logins, vhosts, and the problems that refusals cause.
 
 use harness::login::Login;
-use harness::peers::amqp::v1::{AMQP_HEADER, Amqp10, Message, SASL_HEADER, source, target};
+use harness::peers::amqp::v1::{AMQP_HEADER, Amqp10, Message, SASL_HEADER, code, source, string, target};
 use harness::problems::{self, ROOT, includes};
 use harness::{Gateway, Options, wait_until};
 use serde_json::json;
@@ -30,6 +30,13 @@ fn the_hostname_selects_a_vhost() {
     assert!(error.starts_with("detach amqp:not-found: ") && error.contains("vhost '/'"), "{error}");
     let error = login("vhost:missing").map(drop).unwrap_err();
     assert!(error.starts_with("close amqp:not-found: "), "{error}");
+
+    // RabbitMQ's Python client sends no properties, and would reconnect without end after a `close`.
+    let mut client = Amqp10::raw(&gateway.address("amqp"));
+    client.authenticate("guest").unwrap();
+    client.exchange_headers(AMQP_HEADER);
+    client.perform(code::OPEN, vec![string("python"), string("vhost:missing")]);
+    assert_eq!(client.remaining_bytes(), b"");
 }
 
 #[test]

@@ -3,3 +3,5 @@
 mod bad_input;
 mod deliveries;
 mod logins;
+mod management;
+mod outcomes;

@@ -73,7 +73,7 @@ impl Client {
         let version = if session.amqp10 { "AMQP 1-0" } else { "AMQP 0-9-1" };
         let protocol =
             connection.protocol.as_deref().map(|name| if name == ADAPTOR { version } else { name });
-        json!({
+        let mut row = json!({
             "name": name,
             "user_provided_name": connection.name,
             "user": connection.user,
@@ -95,7 +95,11 @@ impl Client {
             "client_properties": connection.properties,
             "recv_oct": connection.bytes_in,
             "send_oct": connection.bytes_out,
-        })
+        });
+        if let Some(id) = &session.container_id {
+            row["container_id"] = id.as_str().into();
+        }
+        row
     }
 
     fn channel_name(&self, number: u16) -> String {

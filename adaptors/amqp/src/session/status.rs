@@ -21,6 +21,9 @@ pub(crate) struct SessionStatus {
     /// Whether the client speaks AMQP 1.0.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) amqp10: bool,
+    /// The `container-id` of an AMQP 1.0 client.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) container_id: Option<String>,
     pub(crate) heartbeat_s: u16,
     pub(crate) frame_max: usize,
     pub(crate) channel_max: u16,
@@ -76,6 +79,7 @@ pub(super) fn describe(session: &AmqpSession, details: &mut ConnectionDetails) {
     let status = SessionStatus {
         state: state.to_owned(),
         amqp10: false,
+        container_id: None,
         heartbeat_s: session.heartbeat_s,
         frame_max: connection.frame_max,
         channel_max: connection.channel_max,

@@ -54,6 +54,8 @@ enum State {
     AwaitingOpen(Credentials),
     Opening {
         idle_timeout: Duration,
+        /// Whether the client's `open` has properties.
+        has_properties: bool,
     },
     Open,
     /// The server has sent `close`. The first tick sets the deadline for the reply.
@@ -71,6 +73,7 @@ pub(crate) struct Connection {
     accepts_anonymous: bool,
     /// The name in the client's certificate.
     certificate_name: Option<Box<str>>,
+    container_id: Box<str>,
     client_name: Box<str>,
     /// JSON text, because a tree of it could be a hundred times as large.
     client_properties: Box<str>,
@@ -94,6 +97,7 @@ impl Connection {
             timers: IdleTimers::default(),
             accepts_anonymous: context.anonymous,
             certificate_name,
+            container_id: Box::default(),
             client_name: Box::default(),
             client_properties: Box::default(),
             close_timeout: CLOSE_TIMEOUT,
@@ -218,13 +222,15 @@ impl Connection {
             return Err(Error::new(error::INVALID_FIELD, text));
         }
         let name = open.properties.get("connection_name").text().unwrap_or(open.container_id);
+        self.container_id = open.container_id[..open.container_id.floor_char_boundary(256)].into();
         self.client_name = name[..name.floor_char_boundary(256)].into();
         self.client_properties = to_json(open.properties, PROPERTIES_BYTES_MAX).unwrap_or_default().into();
         let context = &mut self.sessions.context;
         context.frame_max = open.frame_max.min(self.settings.frame_max) as usize;
         let vhost = open.hostname.and_then(|host| host.strip_prefix("vhost:")).unwrap_or(&context.vhost);
         out.login = Some(Login::new(credentials).with_vhost(vhost));
-        self.state = State::Opening { idle_timeout };
+        let has_properties = open.properties.entries().next().is_some();
+        self.state = State::Opening { idle_timeout, has_properties };
         Ok(())
     }
 
@@ -248,6 +254,12 @@ impl Connection {
             Err(error @ LoginError::Unavailable) => Error::new(error::CONNECTION_FORCED, error.to_string()),
             Err(error) => Error::new(error::UNAUTHORIZED_ACCESS, error.to_string()),
         };
+        // RabbitMQ's Python client, which sends no properties, takes a `close` for a lost connection and reconnects
+        // without end. Like RabbitMQ, the server gives such clients no answer.
+        if matches!(self.state, State::Opening { has_properties: false, .. }) {
+            out.log_error(format_args!("connection refused with {error}"));
+            return self.close(out);
+        }
         self.send_close(&error, out);
     }
 
@@ -345,7 +357,7 @@ impl Session for Connection {
             (State::LoggingIn(_), Err(error)) => {
                 self.state = State::Refusing { code: SaslCode::of(&error), until: None }
             }
-            (&State::Opening { idle_timeout }, result) => self.on_vhost_login(result, idle_timeout, out),
+            (&State::Opening { idle_timeout, .. }, result) => self.on_vhost_login(result, idle_timeout, out),
             // Shutdown began during the login.
             _ => {}
         }
@@ -392,6 +404,13 @@ impl Session for Connection {
             Ok(())
         });
         Ok(wants_more)
+    }
+
+    fn feed_drained(&mut self, consumer: ConsumerId, out: &mut Outbound) {
+        self.while_open(out, |sessions, _| {
+            sessions.on_feed_drained(consumer);
+            Ok(())
+        });
     }
 
     fn unread(&mut self) {
@@ -443,6 +462,7 @@ impl Session for Connection {
         let status = SessionStatus {
             state: if self.state == State::Open { "running" } else { "closing" }.to_owned(),
             amqp10: true,
+            container_id: Some(self.container_id.to_string()),
             heartbeat_s: self.settings.heartbeat_s,
             frame_max: self.sessions.context.frame_max,
             channel_max: handshake::sessions_max(&self.settings),

@@ -87,8 +87,10 @@ pub(super) struct Context {
     pub(super) unfinished: usize,
     /// Whether the client has been sent a message that it will not acknowledge.
     pub(super) has_settled_deliveries: bool,
-    /// Whether a link was attached since the last tick.
-    pub(super) has_new_link: bool,
+    /// How soon the links that were attached since the last tick need a check for acknowledgement timeouts.
+    pub(super) new_ack_interval: Duration,
+    /// Whether a link needs checks for the deletion of its queue.
+    pub(super) watches_queues: bool,
     requests: u64,
     last_consumer: u32,
 }
@@ -116,7 +118,8 @@ impl Context {
             unconfirmed: VecDeque::new(),
             unfinished: 0,
             has_settled_deliveries: false,
-            has_new_link: false,
+            new_ack_interval: Duration::MAX,
+            watches_queues: false,
             requests: 0,
             last_consumer: 0,
         }

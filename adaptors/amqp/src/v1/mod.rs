@@ -8,6 +8,7 @@
 //! [operation](context::Operation).
 
 mod address;
+pub(crate) mod annotations;
 mod codec;
 mod connection;
 mod context;

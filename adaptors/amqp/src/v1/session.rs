@@ -9,7 +9,7 @@ use framegate_broker::{BrokerError, Reply, RequestId};
 use super::codec::{Attach, Begin, Disposition, Flow, Performative, Transfer, descriptor, put_frame};
 use super::context::{Context, LinkId, Task};
 use super::error::{self, Error};
-use super::link::{Attaching, Consumer, Link, Role, Step, outcome_of};
+use super::link::{Attaching, Consumer, Link, Role, Settlement, Step, Unsettled};
 use super::management::{Call, Progress};
 use super::transfers::{Outgoing, Transfers};
 use crate::codec::MethodId;
@@ -76,7 +76,7 @@ impl Session {
             Performative::Attach(attach) => self.on_attach(attach.encoded, context, out),
             Performative::Detach { handle, is_closed } => {
                 let handle = self.attached(handle)?;
-                if self.release_link(handle, context, out) {
+                if self.release_link(handle, Unsettled::Released, context, out) {
                     put_frame(out.buffer(), self.transfers.channel.into(), descriptor::DETACH, |fields| {
                         fields.uint(handle.into()).bool(is_closed);
                     });
@@ -118,10 +118,11 @@ impl Session {
         match attaching.advance(result, &mut self.transfers, context, out) {
             Ok(Step::Await(awaited)) => context.pause_for(self.id(handle), Task::Attach(attaching), awaited),
             Ok(Step::Attached(link)) => {
-                self.links.insert(handle, link);
                 // The link may need earlier checks for deletions and acknowledgement timeouts.
-                context.has_new_link = true;
+                context.new_ack_interval = context.new_ack_interval.min(check_interval(link.ack_timeout()));
+                context.watches_queues |= link.watched_queue().is_some();
                 out.tick = true;
+                self.links.insert(handle, link);
             }
             Err(error) => {
                 attaching.refuse(context, out);
@@ -237,10 +238,10 @@ impl Session {
         if !is_receiver {
             return Ok(());
         }
-        let Some(outcome) = outcome_of(state.value, is_settled, context)? else { return Ok(()) };
+        let Some(settlement) = Settlement::read(state.value, is_settled, out)? else { return Ok(()) };
         while let Some(delivery) = self.transfers.take_unsettled(first, last) {
             if let Some((consumer, _)) = self.consumer(delivery.handle) {
-                consumer.on_outcome(delivery.seq, outcome);
+                consumer.on_outcome(delivery.seq, &settlement);
                 context.mark_changed(self.id(delivery.handle));
             }
         }
@@ -347,14 +348,10 @@ impl Session {
         context: &mut Context,
         out: &mut Outbound,
     ) -> Duration {
-        let timeout_of = |link: &Link| match &link.role {
-            Role::Consumer(consumer) => consumer.ack_timeout(),
-            _ => Duration::ZERO,
-        };
         let mut late = BTreeMap::new();
         for delivery in self.transfers.unsettled.values_mut() {
             let age = now.saturating_sub(*delivery.since.get_or_insert(now));
-            let timeout = self.links.get(&delivery.handle).map(|link| timeout_of(link));
+            let timeout = self.links.get(&delivery.handle).map(|link| link.ack_timeout());
             late.extend(
                 timeout
                     .filter(|timeout| !timeout.is_zero() && age >= *timeout)
@@ -368,12 +365,12 @@ impl Session {
             );
             self.detach(handle, &Error::new(error::PRECONDITION_FAILED, text), context, out);
         }
-        self.links.values().map(|link| check_interval(timeout_of(link))).min().unwrap_or(ACK_CHECK_MAX)
+        self.links.values().map(|link| check_interval(link.ack_timeout())).min().unwrap_or(ACK_CHECK_MAX)
     }
 
     /// Ends a link with an error, unless the server has already done so.
     pub(super) fn detach(&mut self, handle: u8, error: &Error, context: &mut Context, out: &mut Outbound) {
-        if self.release_link(handle, context, out) {
+        if self.release_link(handle, Unsettled::Failed, context, out) {
             self.put_detach(handle, error, out);
         }
     }
@@ -389,13 +386,19 @@ impl Session {
     }
 
     /// Returns whether the link was attached.
-    fn release_link(&mut self, handle: u8, context: &mut Context, out: &mut Outbound) -> bool {
+    fn release_link(
+        &mut self,
+        handle: u8,
+        unsettled: Unsettled,
+        context: &mut Context,
+        out: &mut Outbound,
+    ) -> bool {
         let id = self.id(handle);
         let Some(link) = self.links.get_mut(&handle).filter(|link| !matches!(link.role, Role::Detached))
         else {
             return false;
         };
-        link.release(id, context, out);
+        link.release(id, unsettled, context, out);
         let was_sending = self.transfers.is_sending(handle);
         self.transfers.forget(handle);
         if was_sending {
@@ -407,7 +410,7 @@ impl Session {
     /// Releases all links without telling the client.
     pub(super) fn release(&mut self, context: &mut Context, out: &mut Outbound) {
         for (handle, mut link) in std::mem::take(&mut self.links) {
-            link.release(self.id(handle), context, out);
+            link.release(self.id(handle), Unsettled::Failed, context, out);
         }
         self.transfers.unsettled.clear();
     }

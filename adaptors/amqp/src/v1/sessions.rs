@@ -19,11 +19,18 @@ pub(super) struct Sessions {
     by_channel: BTreeMap<u8, Box<Session>>,
     /// When the acknowledgement timeouts are checked next.
     next_ack_check: Duration,
+    /// When the links are checked next for the deletion of their queues.
+    next_deletion_check: Duration,
 }
 
 impl Sessions {
     pub(super) fn new(context: Context) -> Self {
-        Self { context, by_channel: BTreeMap::new(), next_ack_check: Duration::ZERO }
+        Self {
+            context,
+            by_channel: BTreeMap::new(),
+            next_ack_check: Duration::ZERO,
+            next_deletion_check: Duration::ZERO,
+        }
     }
 
     /// Returns whether reading must wait for the broker.
@@ -155,7 +162,7 @@ impl Sessions {
             }
             // A pull that waited for the disk can outlast its link.
             (_, Ok(Reply::Fetched { messages, .. })) if !messages.is_empty() => {
-                context.request(link, Request::Recover(Some(messages[0].consumer)), out);
+                context.request(link, Request::Release(messages[0].consumer), out);
             }
             _ => {}
         }
@@ -228,6 +235,13 @@ impl Sessions {
         consumer.on_event(event, transfers, context, out)
     }
 
+    /// Notes that a stream has no further event.
+    pub(super) fn on_feed_drained(&mut self, id: ConsumerId) {
+        if let Some((consumer, ..)) = self.consumer(id) {
+            consumer.on_feed_drained();
+        }
+    }
+
     fn on_cancelled(&mut self, id: ConsumerId, reason: CancelReason, out: &mut Outbound) {
         let Some(&link) = self.context.consumers.get(&id) else { return };
         let Some(session) = self.by_channel.get_mut(&link.channel) else { return };
@@ -255,19 +269,27 @@ impl Sessions {
 
     /// Detaches the links whose queue is gone, or whose deliveries have timed out. `now` does not count the time in
     /// which the broker was unavailable. Returns the time until the next check.
+    ///
+    /// Each `attach` causes a call, so the links are visited only when a check is due.
     pub(super) fn check_links(&mut self, now: Duration, out: &mut Outbound) -> Duration {
         let context = &mut self.context;
-        if std::mem::take(&mut context.has_new_link) || now >= self.next_ack_check {
+        let interval = std::mem::replace(&mut context.new_ack_interval, Duration::MAX);
+        self.next_ack_check = self.next_ack_check.min(now.saturating_add(interval));
+        if now >= self.next_ack_check {
             let intervals = self.by_channel.values_mut().map(|session| session.check_acks(now, context, out));
             self.next_ack_check = now + intervals.min().unwrap_or(ACK_CHECK_MAX);
         }
-        let mut wait = self.next_ack_check.saturating_sub(now);
-        for session in self.by_channel.values_mut() {
-            if session.check_deletions(context, out) {
-                wait = wait.min(AMQP10_DELETION_CHECK_INTERVAL);
+        if context.watches_queues && now >= self.next_deletion_check {
+            let mut remains = false;
+            for session in self.by_channel.values_mut() {
+                remains |= session.check_deletions(context, out);
             }
+            context.watches_queues = remains;
+            self.next_deletion_check = now + AMQP10_DELETION_CHECK_INTERVAL;
         }
-        wait
+        let next_deletion_check =
+            if context.watches_queues { self.next_deletion_check } else { Duration::MAX };
+        self.next_ack_check.min(next_deletion_check).saturating_sub(now)
     }
 
     /// Returns the name of each consumer's link.

@@ -123,6 +123,7 @@ fn topic(name: &Name) -> TopicInfo {
         subscribers: 0,
         age_ms_max: 0,
         bytes_max: 0,
+        arguments: serde_json::Map::new(),
     }
 }
 

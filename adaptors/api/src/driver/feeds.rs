@@ -37,6 +37,8 @@ struct Active<F> {
     paused: bool,
     /// Whether the session has been told that the replay is complete.
     is_caught_up: bool,
+    /// Whether the session has resumed the subscription, and has not been told since that no event is left.
+    is_resumed: bool,
     buffered: VecDeque<FeedItem>,
     /// Set if the connection tracks wake-ups.
     waker: Option<Arc<FeedWaker>>,
@@ -89,7 +91,7 @@ impl<F: Feed> Active<F> {
                 Poll::Pending => {
                     SPARE_ITEMS.set(items);
                     self.report_caught_up(session);
-                    return Ok(FeedOutcome::Idle);
+                    return Ok(self.report_drained(session, out));
                 }
             }
         }
@@ -114,6 +116,16 @@ impl<F: Feed> Active<F> {
             self.is_caught_up = true;
             session.feed_caught_up(self.consumer);
         }
+    }
+
+    fn report_drained(&mut self, session: &mut dyn Session, out: &mut Outbound) -> FeedOutcome {
+        if !self.is_resumed || !self.feed.is_caught_up() {
+            return FeedOutcome::Idle;
+        }
+        self.is_resumed = false;
+        let before = (out.len(), out.request_count());
+        session.feed_drained(self.consumer, out);
+        if (out.len(), out.request_count()) == before { FeedOutcome::Idle } else { FeedOutcome::Delivered }
     }
 
     /// Makes a later call of [`Feeds::feed`] visit the subscription.
@@ -242,6 +254,7 @@ impl<F: Feed + 'static> Feeds<F> {
     pub(super) fn resume(&mut self, consumer: ConsumerId) {
         if let Some(active) = self.find(consumer) {
             active.paused = false;
+            active.is_resumed = true;
             active.schedule();
         }
     }
@@ -350,6 +363,7 @@ impl<F: Feed + 'static> Feeds<F> {
                 feed,
                 paused: false,
                 is_caught_up: false,
+                is_resumed: false,
                 buffered,
                 waker,
                 presence: None,

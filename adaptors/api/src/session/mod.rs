@@ -352,6 +352,10 @@ pub trait Session: Send {
     /// Called once for each subscription, when [`feed`](Self::feed) has received all of its past events.
     fn feed_caught_up(&mut self, _consumer: ConsumerId) {}
 
+    /// Called once after [`Outbound::resume_feed`], when [`feed`](Self::feed) has received every available event.
+    #[doc(hidden)]
+    fn feed_drained(&mut self, _consumer: ConsumerId, _out: &mut Outbound) {}
+
     /// Receives the next event that [`Outbound::watch_presence`] asked for, even during a pause.
     ///
     /// # Errors

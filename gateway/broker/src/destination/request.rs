@@ -293,6 +293,8 @@ fn check(principal: &Principal, vhost: &Name, request: &Request) -> Result<(), B
         | Request::Cancel(_)
         | Request::Settle(_)
         | Request::SettleAs(..)
+        | Request::Annotate(..)
+        | Request::Release(_)
         | Request::Report(_)
         | Request::Recover(_) => Ok(()),
         // The shard refuses these unless they come as their own kinds of task.

@@ -5,6 +5,7 @@ use framegate_storage::{BodyRef, Pos, take_varint};
 use super::{
     Body, Record, RecordKind, SeqSet, definition, envelope, flow, group, job, kv, schedule, snapshot,
 };
+use crate::types::annotations::Annotations;
 use crate::types::ids::{Offset, QueueId, Seq, TopicId};
 use crate::types::name::Name;
 
@@ -116,6 +117,11 @@ fn decode_content(
             seq: Seq(f.varint("sequence number")?),
             reason: envelope::reason_from_code(f.byte("reason")?)?,
         },
+        RecordKind::Annotate => Record::Annotate {
+            queue: QueueId(f.varint32("queue")?),
+            annotations: f.annotations()?,
+            seqs: f.seqs()?,
+        },
         RecordKind::Delivered => Record::Delivered {
             queue: QueueId(f.varint32("queue")?),
             upto: Seq(f.varint("delivery watermark")?),
@@ -223,6 +229,16 @@ impl<'a> Fields<'a> {
 
     pub(super) fn name(&mut self, field: &str) -> Result<Name, DecodeError> {
         Name::stored(self.text(field)?).map_err(|e| DecodeError(e.to_string()))
+    }
+
+    fn annotations(&mut self) -> Result<Annotations, DecodeError> {
+        let mut entries = Vec::new();
+        for _ in 0..self.varint("annotation count")? {
+            let name = self.name("annotation name")?;
+            let len = self.varint32("annotation length")? as usize;
+            entries.push((name, self.bytes(len, "annotation")?.into()));
+        }
+        Ok(Annotations::stored(entries))
     }
 
     pub(super) fn seqs(&mut self) -> Result<SeqSet, DecodeError> {

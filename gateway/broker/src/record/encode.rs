@@ -80,6 +80,16 @@ impl Encoder {
                 put_varint(&mut content, seq.0);
                 content.push(envelope::reason_code(*reason));
             }
+            Record::Annotate { queue, seqs, annotations } => {
+                put_varint(&mut content, queue.0.into());
+                put_varint(&mut content, annotations.iter().count() as u64);
+                for (name, value) in annotations.iter() {
+                    envelope::encode_text(&mut content, name);
+                    put_varint(&mut content, value.len() as u64);
+                    content.extend_from_slice(value);
+                }
+                encode_seqs(&mut content, seqs);
+            }
             Record::Delivered { queue, upto } => {
                 put_varint(&mut content, queue.0.into());
                 put_varint(&mut content, upto.0);

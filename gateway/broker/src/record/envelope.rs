@@ -209,6 +209,7 @@ pub(super) fn decode(
         attempts: extras.attempts,
         data_bytes: extras.data_bytes,
         deaths: extras.deaths,
+        annotations: None,
     };
     Ok((seq, envelope))
 }

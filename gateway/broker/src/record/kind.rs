@@ -35,6 +35,7 @@ kinds! {
     AppendRef = 7,
     Retain = 8,
     Park = 113 skip true,
+    Annotate = 120 skip true,
     // A release that skipped it would serve the removed events again.
     Remove = 114,
     Erasure = 115 skip true,
@@ -97,6 +98,7 @@ impl RecordKind {
             Record::Ack { .. } => Self::Ack,
             Record::Return { .. } => Self::Return,
             Record::Park { .. } => Self::Park,
+            Record::Annotate { .. } => Self::Annotate,
             Record::Delivered { .. } => Self::Delivered,
             Record::Append { body: Body::At(_), .. } => Self::AppendRef,
             Record::Append { .. } => Self::Append,

@@ -8,6 +8,7 @@
 //! EnqueueRef  queue, envelope, block, offset in the block, length
 //! Ack         queue, ascending ranges of sequence numbers as (gap after the previous range, length)
 //! Park        queue, sequence number, dead-letter reason u8
+//! Annotate    queue, list of (name, value), sequence numbers as in Ack
 //! Remove      topic, ranges of offsets as in Ack
 //! Erasure     ranges of block positions as in Ack
 //! ```
@@ -53,6 +54,7 @@ pub(crate) use parts::{Joiner, PartMap, body_bytes_max, plan_parts, split_block}
 pub(crate) use seqs::SeqSet;
 pub use snapshot::lost_records;
 
+use crate::types::annotations::Annotations;
 use crate::types::definition::{BindingSpec, ExchangeSpec, QueueSpec, TopicSpec};
 use crate::types::group::{GroupCounts, GroupSpec};
 use crate::types::ids::{Offset, QueueId, Seq, TopicId};
@@ -74,6 +76,8 @@ pub(crate) enum Record {
     Return { queue: QueueId, seqs: SeqSet },
     /// Marks a message as a dead letter that waits for its target.
     Park { queue: QueueId, seq: Seq, reason: DeathReason },
+    /// Replaces the annotations of messages.
+    Annotate { queue: QueueId, seqs: SeqSet, annotations: Annotations },
     /// Records that messages up to and including `upto` may have been delivered.
     Delivered { queue: QueueId, upto: Seq },
     /// Appends an event to a topic.

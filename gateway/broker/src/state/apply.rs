@@ -83,6 +83,13 @@ impl State {
                     }
                 }
             }
+            Record::Annotate { queue, seqs, annotations } => {
+                if let Some(queue) = self.queue_mut(queue) {
+                    for (first, len) in seqs.runs() {
+                        queue.annotate(*first, *len, &annotations);
+                    }
+                }
+            }
             Record::Park { queue, seq, reason } => {
                 if let Some(queue) = self.queue_mut(queue) {
                     queue.park(seq, reason);

@@ -22,7 +22,7 @@ use super::pages::Pages;
 use super::schedules::Schedules;
 use super::table::Table;
 use super::{BodyOwner, GroupState, QueueState, RangeSet, State, TopicState};
-use crate::record::{Body, Encoder, Record};
+use crate::record::{Body, Encoder, Record, SeqSet};
 use crate::types::definition::{BindingSpec, ExchangeSpec};
 use crate::types::ids::{Offset, QueueId, Seq};
 use crate::types::message::Dedup;
@@ -346,8 +346,10 @@ fn queue_page(encoder: &mut Encoder, state: &QueueState, from: u64, next: &mut u
         routes: _,
         route_ids: _,
         envelopes: _,
+        annotations: _,
         has_reply_copies: _,
         has_parked: _,
+        has_released: _,
         has_high_priority: _,
     } = state;
     let queue = *id;
@@ -370,6 +372,9 @@ fn queue_page(encoder: &mut Encoder, state: &QueueState, from: u64, next: &mut u
         let record = Record::Enqueue { queue, seq, envelope, body: Body::At(body) };
         encoder.put(&record, None, *next, &state.spec.name);
         *next = number + 1;
+        if let Some(annotations) = state.annotations(seq).cloned() {
+            Export::put(encoder, &Record::Annotate { queue, seqs: SeqSet::one(seq), annotations });
+        }
         if let Some(reason) = slot.parked_reason() {
             Export::put(encoder, &Record::Park { queue, seq, reason });
         }

@@ -3,6 +3,7 @@
 //! Applying a record is infallible and deterministic, so the same log yields the same state on any machine.
 //! Consumers, leases and timers belong to the shard.
 
+mod annotations;
 mod apply;
 mod bindings;
 mod dedup;

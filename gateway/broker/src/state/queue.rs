@@ -4,10 +4,12 @@ use std::collections::HashMap;
 
 use framegate_storage::{BodyRef, Pos};
 
+use super::annotations::AnnotationTable;
 use super::envelopes::Envelopes;
 use super::pages::{Pages, Vacant};
 use crate::limits::QUORUM_FAILURES_MAX;
 use crate::record::{Body, Extras, reason_code, reason_from_code};
+use crate::types::annotations::Annotations;
 use crate::types::definition::{PriorityMode, QueueProperties, QueueSpec};
 use crate::types::ids::{QueueId, Seq};
 use crate::types::internal::QueueRole;
@@ -51,8 +53,10 @@ pub(crate) struct Slot {
 const PERSISTENT: u8 = 1;
 const TRANSIENT: u8 = 2;
 const FULL_ENVELOPE: u8 = 4;
+/// The message was delivered, and has returned without a failed attempt. This flag is not stored.
+const RELEASED: u8 = 8;
 /// The flags above these bits hold the code of the reason for which the message is parked, or zero.
-const FLAG_BITS: u32 = 3;
+const FLAG_BITS: u32 = 4;
 /// The largest measured payload size. For such a message, the frame length is close enough.
 const PAYLOAD_BYTES_MAX: u32 = (1 << 24) - 1;
 
@@ -60,6 +64,10 @@ impl Slot {
     /// Returns whether the message is absent from the log, in which case its ack is not logged either.
     pub(crate) fn is_transient(&self) -> bool {
         self.flags & TRANSIENT != 0
+    }
+
+    pub(crate) fn was_released(&self) -> bool {
+        self.flags & RELEASED != 0
     }
 
     /// Returns why the message is a dead letter, if it waits in its queue for a target.
@@ -172,10 +180,13 @@ pub(crate) struct QueueState {
     pub(super) routes: Vec<(Name, Keys)>,
     pub(super) route_ids: HashMap<(Name, Keys), u16>,
     pub(super) envelopes: Envelopes,
+    pub(super) annotations: AnnotationTable,
     /// Whether the queue has ever held a reply copy. Other queues need not look for one.
     pub(super) has_reply_copies: bool,
     /// Whether the queue has ever parked a message. A start need not scan other queues.
     pub(super) has_parked: bool,
+    /// Whether a consumer has ever released a message. Deliveries from other queues need not look for the flag.
+    pub(super) has_released: bool,
     /// Whether a quorum queue has ever held a message of high priority. Until then, it is a cheaper FIFO queue.
     pub(super) has_high_priority: bool,
 }
@@ -197,8 +208,10 @@ impl QueueState {
             routes: Vec::new(),
             route_ids: HashMap::new(),
             envelopes: Envelopes::default(),
+            annotations: AnnotationTable::default(),
             has_reply_copies: false,
             has_parked: false,
+            has_released: false,
             has_high_priority: false,
         }
     }
@@ -323,6 +336,7 @@ impl QueueState {
         if slot.flags & FULL_ENVELOPE != 0 {
             let mut envelope = self.envelopes.get(seq.0, &self.spec.name)?;
             envelope.attempts = slot.attempts.into();
+            envelope.annotations = self.annotations(seq).cloned();
             return Some(envelope);
         }
         let (exchange, keys) = self.routes.get(slot.route as usize)?;
@@ -332,12 +346,18 @@ impl QueueState {
             persistent: slot.flags & PERSISTENT != 0,
             time_ms: slot.time_ms,
             attempts: slot.attempts.into(),
+            annotations: self.annotations(seq).cloned(),
             ..Envelope::default()
         })
     }
 
+    #[inline]
+    pub(crate) fn annotations(&self, seq: Seq) -> Option<&Annotations> {
+        self.annotations.get(seq.0)
+    }
+
     pub(crate) fn index_bytes(&self) -> u64 {
-        self.slots.stored_bytes() + self.envelopes.stored_bytes()
+        self.slots.stored_bytes() + self.envelopes.stored_bytes() + self.annotations.stored_bytes()
     }
 
     /// Returns whether the queue has a length or byte limit.
@@ -425,6 +445,18 @@ impl QueueState {
         }
     }
 
+    pub(crate) fn mark_released(&mut self, seq: Seq) {
+        if let Some(slot) = self.slots.get_mut(seq.0) {
+            slot.flags |= RELEASED;
+            self.has_released = true;
+        }
+    }
+
+    #[inline]
+    pub(crate) fn was_released(&self, seq: Seq) -> bool {
+        self.has_released && self.slots.get(seq.0).is_some_and(Slot::was_released)
+    }
+
     /// Points a message at a new body, which may differ in length.
     pub(super) fn move_body(&mut self, seq: Seq, block: u64, offset: u32, len: u32) {
         if let Some(slot) = self.slots.get_mut(seq.0) {
@@ -446,6 +478,7 @@ impl QueueState {
             if slot.flags & FULL_ENVELOPE != 0 {
                 self.envelopes.remove(seq);
             }
+            self.annotations.remove(seq);
         });
         if self.count == 0 && self.routes.len() > IDLE_ROUTES_MAX {
             (self.routes, self.route_ids) = Default::default();
@@ -466,6 +499,16 @@ impl QueueState {
             } else {
                 seq = self.slots.at_or_after(seq + 1).map_or(end, |(next, _)| next);
             }
+        }
+    }
+
+    /// Replaces the annotations of each stored message of a run, skipping gaps of any length.
+    pub(super) fn annotate(&mut self, first: u64, len: u64, annotations: &Annotations) {
+        let end = first.saturating_add(len);
+        let mut next = first;
+        while let Some((seq, _)) = self.slots.at_or_after(next).filter(|(seq, _)| *seq < end) {
+            self.annotations.insert(seq, annotations.clone());
+            next = seq + 1;
         }
     }
 

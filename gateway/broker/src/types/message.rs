@@ -5,6 +5,7 @@ use std::sync::Arc;
 use framegate_frame::Frame;
 use smallvec::SmallVec;
 
+use crate::types::annotations::Annotations;
 use crate::types::ids::{ConsumerId, Offset, Seq, Token, TopicId};
 use crate::types::internal::is_internal;
 use crate::types::job::JobId;
@@ -73,6 +74,8 @@ pub struct Envelope {
     pub data_bytes: u32,
     /// The dead-letter history, newest first, up to `limits::DEATHS_MAX` entries.
     pub deaths: Vec<Death>,
+    /// What consumers have added to the message. Only queues store them, in a record of their own.
+    pub annotations: Option<Annotations>,
 }
 
 impl Envelope {

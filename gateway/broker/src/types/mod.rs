@@ -1,5 +1,6 @@
 //! Plain data types of the broker API: identifiers, definitions, messages, requests and errors.
 
+pub(crate) mod annotations;
 pub(crate) mod arguments;
 pub(crate) mod backlog;
 pub(crate) mod blocking;

@@ -10,21 +10,41 @@ use std::time::Duration;
 use bytes::BytesMut;
 use framegate_adaptor_api::{Egress, Outbound};
 use framegate_broker::{
-    BrokerError, ConnectionEvent, ConsumerId, Credit, Delivery, FeedEvent, Fetch, Lease, Name, Outcome,
-    Position, Reply, Request, RequestId, Seq, Settle,
+    Annotations, BrokerError, ConnectionEvent, ConsumerId, Credit, Delivery, FeedEvent, Fetch, Lease, Name,
+    Outcome, Position, Reply, Request, RequestId, Seq, Settle,
 };
 
-use crate::headers::ADAPTOR;
 use crate::limits::{AMQP10_DRAIN_BATCH_MAX, SETTLE_BATCH_MAX};
 use crate::representation::Representation;
 use crate::session::stream_filter::StreamFilter;
+use crate::v1::annotations;
 use crate::v1::codec::{Descriptor, Fields, Flow, Value, descriptor};
 use crate::v1::context::{Context, LinkId};
 use crate::v1::error::Error;
 use crate::v1::message::DeliveryFormat;
 use crate::v1::transfers::{LinkFlow, Outgoing, Transfers};
 
-const REQUEUE: Outcome = Outcome::Requeue { delay_ms: 0 };
+/// What the state of a `disposition` asks of the broker.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(in crate::v1) struct Settlement {
+    outcome: Outcome,
+    annotations: Option<Annotations>,
+}
+
+impl From<Outcome> for Settlement {
+    fn from(outcome: Outcome) -> Self {
+        Self { outcome, annotations: None }
+    }
+}
+
+/// What becomes of the messages that a link has not settled when it ends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::v1) enum Unsettled {
+    /// They get the default outcome of every source, because the client has detached the link.
+    Released,
+    /// Their deliveries have failed.
+    Failed,
+}
 
 #[derive(Debug)]
 pub(super) enum Source {
@@ -51,6 +71,8 @@ enum Answer {
     NeedsBarrier,
     /// A drain pulls what the queue has.
     NeedsPull,
+    /// A drain waits until the stream has no further event.
+    AwaitsFeed,
     Awaits(RequestId),
     Ready,
 }
@@ -75,40 +97,43 @@ pub(in crate::v1) struct Consumer {
     /// The messages that wait for credit or for the session's window.
     waiting: VecDeque<Outgoing>,
     /// The outcomes that the broker gets at the end of this call.
-    outcomes: Vec<(Outcome, Vec<Seq>)>,
+    outcomes: Vec<(Settlement, Vec<Seq>)>,
     drain: bool,
     echo: bool,
     answer: Answer,
 }
 
-/// Returns what the state of a `disposition` asks of the broker, or `None` if it is not an outcome.
-pub(in crate::v1) fn outcome_of(
-    state: Value<'_>,
-    is_settled: bool,
-    context: &Context,
-) -> Result<Option<Outcome>, Error> {
-    Ok(Some(match state.described() {
-        Some((Descriptor::Known(descriptor::ACCEPTED), _)) => Outcome::Ack,
-        Some((Descriptor::Known(descriptor::REJECTED), _)) => Outcome::Reject,
-        Some((Descriptor::Known(descriptor::RELEASED), _)) => REQUEUE,
-        Some((Descriptor::Known(descriptor::MODIFIED), list)) => {
-            let mut fields = Fields::new("modified", list)?;
-            let is_undeliverable = fields.skip(1).flag("undeliverable-here")?;
-            if fields.any().value.entries().next().is_some() {
-                context.state().warn_ignored(
-                    ADAPTOR,
-                    "the annotations of modified",
-                    "stored messages do not change",
-                );
+impl Settlement {
+    /// Returns `None` if the state is not an outcome.
+    pub(in crate::v1) fn read(
+        state: Value<'_>,
+        is_settled: bool,
+        out: &mut Outbound,
+    ) -> Result<Option<Self>, Error> {
+        Ok(Some(match state.described() {
+            Some((Descriptor::Known(descriptor::ACCEPTED), _)) => Outcome::Ack.into(),
+            Some((Descriptor::Known(descriptor::REJECTED), _)) => Outcome::Reject.into(),
+            Some((Descriptor::Known(descriptor::RELEASED), _)) => Outcome::Release.into(),
+            Some((Descriptor::Known(descriptor::MODIFIED), list)) => {
+                let mut fields = Fields::new("modified", list)?;
+                let outcome = match (fields.flag("delivery-failed")?, fields.flag("undeliverable-here")?) {
+                    (_, true) => Outcome::Reject,
+                    (true, false) => Outcome::Requeue { delay_ms: 0 },
+                    (false, false) => Outcome::Release,
+                };
+                Self { outcome, annotations: annotations::read(fields.any().value, out) }
             }
-            if is_undeliverable { Outcome::Reject } else { REQUEUE }
-        }
-        // The default outcome of every source is `released`.
-        None | Some((Descriptor::Known(descriptor::RECEIVED), _)) => return Ok(is_settled.then_some(REQUEUE)),
-        Some(_) => {
-            return Err(Error::not_implemented("transactions, or other delivery states than the standard's"));
-        }
-    }))
+            // The default outcome of every source is `released`.
+            None | Some((Descriptor::Known(descriptor::RECEIVED), _)) => {
+                return Ok(is_settled.then(|| Outcome::Release.into()));
+            }
+            Some(_) => {
+                return Err(Error::not_implemented(
+                    "transactions, or other delivery states than the standard's",
+                ));
+            }
+        }))
+    }
 }
 
 impl Consumer {
@@ -180,15 +205,15 @@ impl Consumer {
     }
 
     /// Records the outcome of one of the link's unsettled deliveries.
-    pub(in crate::v1) fn on_outcome(&mut self, seq: Seq, outcome: Outcome) {
+    pub(in crate::v1) fn on_outcome(&mut self, seq: Seq, settlement: &Settlement) {
         self.unsettled -= 1;
-        self.push_outcome(seq, outcome);
+        self.push_outcome(seq, settlement);
     }
 
-    fn push_outcome(&mut self, seq: Seq, outcome: Outcome) {
+    fn push_outcome(&mut self, seq: Seq, settlement: &Settlement) {
         match self.outcomes.last_mut() {
-            Some((last, seqs)) if *last == outcome && seqs.len() < SETTLE_BATCH_MAX => seqs.push(seq),
-            _ => self.outcomes.push((outcome, vec![seq])),
+            Some((last, seqs)) if last == settlement && seqs.len() < SETTLE_BATCH_MAX => seqs.push(seq),
+            _ => self.outcomes.push((settlement.clone(), vec![seq])),
         }
     }
 
@@ -215,7 +240,7 @@ impl Consumer {
             lease,
         ) {
             (Some(message), _) => return self.push(message, transfers, context, out),
-            (None, Some(seq)) => self.push_outcome(seq, Outcome::Undeliverable),
+            (None, Some(seq)) => self.push_outcome(seq, &Outcome::Undeliverable.into()),
             (None, None) => {
                 out.log_error("a reply was dropped, because it exceeds the link's max-message-size");
             }
@@ -252,6 +277,13 @@ impl Consumer {
             *is_paused = !self.waiting.is_empty();
         }
         Ok(self.waiting.is_empty())
+    }
+
+    /// Notes that the stream has no further event.
+    pub(in crate::v1) fn on_feed_drained(&mut self) {
+        if self.answer == Answer::AwaitsFeed {
+            self.answer = Answer::Ready;
+        }
     }
 
     /// Returns `None` if the link cannot carry the message.
@@ -306,7 +338,7 @@ impl Consumer {
         self.credit = self.credit.saturating_sub(1);
         self.former_credit = self.former_credit.saturating_sub(1);
         match message.lease {
-            Some(seq) if self.is_settled => self.push_outcome(seq, Outcome::Ack),
+            Some(seq) if self.is_settled => self.push_outcome(seq, &Outcome::Ack.into()),
             Some(_) => self.unsettled += 1,
             None => {}
         }
@@ -331,14 +363,26 @@ impl Consumer {
                 !messages.is_empty() && remaining > 0
             }
             Ok(_) => true,
+            Err(error @ BrokerError::Limit { .. }) => {
+                out.log_error(format_args!("a request of link {} was refused: {error}", self.link.handle));
+                false
+            }
             Err(_) => false,
         };
         if self.answer == Answer::Awaits(id) {
             self.former_credit = 0;
-            // A pull would take the messages of a queue's single active consumer.
-            let may_pull = matches!(self.source, Source::Queue { is_single_active: false, .. });
-            self.answer =
-                if self.drain && may_pull && may_have_more { Answer::NeedsPull } else { Answer::Ready };
+            self.answer = match &mut self.source {
+                // A pull would take the messages of a queue's single active consumer.
+                Source::Queue { is_single_active: false, .. } if self.drain && may_have_more => {
+                    Answer::NeedsPull
+                }
+                Source::Stream { is_paused, .. } if self.drain => {
+                    // Only a subscription that is resumed reports when it has no further event.
+                    *is_paused = true;
+                    Answer::AwaitsFeed
+                }
+                _ => Answer::Ready,
+            };
         }
         Ok(())
     }
@@ -368,7 +412,10 @@ impl Consumer {
             (self.waiting.is_empty() || self.credit == 0) && !transfers.is_sending(self.link.handle);
         match self.answer {
             Answer::NeedsPull if has_sent_all && self.credit > 0 => self.pull(context, out),
-            Answer::NeedsPull | Answer::Ready if has_sent_all => self.put_answer(transfers, context, out),
+            Answer::AwaitsFeed if self.credit > 0 => {}
+            Answer::NeedsPull | Answer::AwaitsFeed | Answer::Ready if has_sent_all => {
+                self.put_answer(transfers, context, out);
+            }
             _ => {}
         }
     }
@@ -397,7 +444,11 @@ impl Consumer {
     }
 
     fn submit_outcomes(&mut self, context: &mut Context, out: &mut Outbound) {
-        for (outcome, seqs) in self.outcomes.drain(..) {
+        for (Settlement { outcome, annotations }, seqs) in self.outcomes.drain(..) {
+            if let Some(annotations) = annotations {
+                let lease = Lease::Positions(self.id, seqs.clone());
+                context.request(self.link, Request::Annotate(lease, annotations), out);
+            }
             context.request(
                 self.link,
                 Request::Settle(Settle::new(Lease::Positions(self.id, seqs), outcome)),
@@ -438,7 +489,7 @@ impl Consumer {
     }
 
     /// Ends the consumer, and requeues what it has not settled.
-    pub(super) fn cancel(mut self, context: &mut Context, out: &mut Outbound) {
+    pub(super) fn cancel(mut self, unsettled: Unsettled, context: &mut Context, out: &mut Outbound) {
         context.consumers.remove(&self.id);
         match self.source {
             Source::Queue { .. } => {
@@ -446,7 +497,11 @@ impl Consumer {
                 context.request(self.link, Request::Credit(Credit::Consumer(self.id, Some(0))), out);
                 self.submit_outcomes(context, out);
                 context.request(self.link, Request::Cancel(self.id), out);
-                context.request(self.link, Request::Recover(Some(self.id)), out);
+                let requeue = match unsettled {
+                    Unsettled::Released => Request::Release(self.id),
+                    Unsettled::Failed => Request::Recover(Some(self.id)),
+                };
+                context.request(self.link, requeue, out);
             }
             Source::Mailbox => _ = context.request(self.link, Request::Cancel(self.id), out),
             Source::Stream { .. } => out.unsubscribe.push(self.id),

@@ -5,11 +5,13 @@ mod consumer;
 mod filters;
 mod publisher;
 
+use std::time::Duration;
+
 use framegate_adaptor_api::{Held, Outbound};
 use framegate_broker::{Define, Name, Request, RequestId};
 
 pub(super) use self::attach::{Attaching, Step};
-pub(super) use self::consumer::{Consumer, outcome_of};
+pub(super) use self::consumer::{Consumer, Settlement, Unsettled};
 pub(super) use self::publisher::Publisher;
 use super::context::{Context, LinkId};
 
@@ -52,11 +54,25 @@ impl Link {
         }
     }
 
+    /// Returns zero if the link has no acknowledgement timeout.
+    pub(super) fn ack_timeout(&self) -> Duration {
+        match &self.role {
+            Role::Consumer(consumer) => consumer.ack_timeout(),
+            _ => Duration::ZERO,
+        }
+    }
+
     /// Requeues the link's deliveries, and frees what else it holds.
-    pub(super) fn release(&mut self, id: LinkId, context: &mut Context, out: &mut Outbound) {
+    pub(super) fn release(
+        &mut self,
+        id: LinkId,
+        unsettled: Unsettled,
+        context: &mut Context,
+        out: &mut Outbound,
+    ) {
         match std::mem::replace(&mut self.role, Role::Detached) {
             Role::Publisher(mut publisher) => publisher.discard_partial(context),
-            Role::Consumer(consumer) => consumer.cancel(context, out),
+            Role::Consumer(consumer) => consumer.cancel(unsettled, context, out),
             Role::Detached => {}
         }
         if let Some(name) = self.temporary_queue.take() {

@@ -74,6 +74,7 @@ impl Response {
                 durable: true,
                 messages: topic.next.0.saturating_sub(topic.first.0),
                 consumers: topic.subscribers,
+                arguments: topic.arguments.clone(),
                 ..Queue::default()
             },
             _ => return Self::text(500, "unexpected broker reply"),

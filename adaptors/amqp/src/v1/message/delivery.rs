@@ -13,8 +13,8 @@ use crate::codec::{self, Properties, Short};
 use crate::deaths;
 use crate::outgoing::{Changes, put_properties};
 use crate::representation::is_foreign_event;
-use crate::v1::address;
 use crate::v1::codec::{Value, Writer, descriptor};
+use crate::v1::{address, annotations};
 
 /// The prefix of attributes in the AMQP binding of CloudEvents.
 const EVENT_PREFIX: &str = "cloudEvents:";
@@ -177,6 +177,7 @@ fn is_replaced(name: &str, envelope: &Envelope, format: DeliveryFormat) -> bool 
     match name {
         "x-exchange" | "x-routing-key" => true,
         "x-stream-offset" => format.stream_offset.is_some(),
+        _ if annotations::replaces(envelope, name.as_bytes()) => true,
         _ => !envelope.deaths.is_empty() && (name == "x-opt-deaths" || deaths::is_header(name.as_bytes())),
     }
 }
@@ -186,6 +187,9 @@ fn put_server_annotations(envelope: &Envelope, format: DeliveryFormat, map: &mut
     map.symbol("x-routing-key").string(envelope.key());
     if let Some(offset) = format.stream_offset {
         map.symbol("x-stream-offset").long(i64::try_from(offset).unwrap_or(i64::MAX));
+    }
+    for (name, item) in annotations::entries(envelope) {
+        map.symbol(name).copy(item);
     }
     let Some((first, last)) = Death::first(&envelope.deaths).zip(envelope.deaths.first()) else { return };
     map.symbol("x-opt-deaths").maps(&envelope.deaths, |entry, death| {

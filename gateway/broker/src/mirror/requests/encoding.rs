@@ -208,7 +208,7 @@ enums! {
     Lease { 0 Positions(consumer, positions), 1 Token(token) }
     Outcome {
         0 Ack, 1 Requeue { delay_ms }, 2 Reject, 3 Undeliverable, 4 Extend { lease_ms };
-        Outcome::GiveUp(_)
+        Outcome::GiveUp(_) | Outcome::Release
     }
     Position { 0 Queue(seq), 1 Topic(topic, offset) }
     CancelReason { 0 QueueDeleted, 1 Interrupted }

@@ -67,6 +67,7 @@ impl SafeSize {
         data_bytes <= self.data_bytes
             && frame.as_bytes().len() - data_bytes <= self.attribute_bytes
             && envelope.deaths.is_empty()
+            && envelope.annotations.is_none()
             && frame.kind() == FrameKind::Event
     }
 }

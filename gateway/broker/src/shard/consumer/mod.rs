@@ -589,7 +589,7 @@ impl Consumers {
             connection.check_pools();
             for (consumer_id, consumer) in &connection.consumers {
                 let list = self.wait_lists.get(consumer.queue).expect("a wait list");
-                assert!(list.consumers.contains(&(*id, *consumer_id)));
+                assert!(list.consumers.iter().any(|key| *key == (*id, *consumer_id)));
                 for (seq, lease) in consumer.leases.entries() {
                     assert!(leased.entry(consumer.queue).or_default().insert(*seq), "leased twice");
                     tokens += usize::from(lease.token.is_some());

@@ -4,18 +4,23 @@
 //! is replaced once it has settled its messages, so that two consumers never work at the same time.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use super::{Consumers, WaitEntry};
 use crate::shard::ids::ConsumerKey;
 use crate::types::ids::QueueId;
+
+/// Orders standby consumers by descending priority, and then by their turn.
+type Rank = (Reverse<i32>, i64);
 
 #[derive(Debug, Default)]
 pub(super) struct SingleActive {
     allows_preemption: bool,
     /// The active consumer with its priority.
     active: Option<(i32, ConsumerKey)>,
-    /// Standby consumers with their priorities, oldest first.
-    standby: Vec<(i32, ConsumerKey)>,
+    standby: BTreeMap<Rank, ConsumerKey>,
+    ranks: BTreeMap<ConsumerKey, Rank>,
+    last_turn: i64,
 }
 
 impl SingleActive {
@@ -27,31 +32,42 @@ impl SingleActive {
         if self.active.is_none() {
             self.active = Some((priority, key));
         } else {
-            self.standby.push((priority, key));
+            self.last_turn += 1;
+            self.stand_by((Reverse(priority), self.last_turn), key);
         }
+    }
+
+    fn stand_by(&mut self, rank: Rank, key: ConsumerKey) {
+        self.standby.insert(rank, key);
+        self.ranks.insert(key, rank);
     }
 
     /// Removes a consumer. Returns the consumer to wake: its successor, or the one that it may have preempted.
     pub(super) fn leave(&mut self, key: ConsumerKey) -> Option<ConsumerKey> {
         let preempted = self.preempted().map(|(_, active)| active);
-        self.standby.retain(|(_, other)| *other != key);
+        if let Some(rank) = self.ranks.remove(&key) {
+            self.standby.remove(&rank);
+        }
         if self.active.take_if(|(_, active)| *active == key).is_some() { self.promote() } else { preempted }
     }
 
     /// Activates and returns the oldest standby consumer of the highest priority. The active one stands by.
     fn promote(&mut self) -> Option<ConsumerKey> {
-        let index = (0..self.standby.len()).min_by_key(|&index| Reverse(self.standby[index].0))?;
-        let next = self.standby.remove(index);
-        if let Some(previous) = self.active.replace(next) {
-            self.standby.insert(0, previous);
+        let ((Reverse(priority), _), next) = self.standby.pop_first()?;
+        self.ranks.remove(&next);
+        if let Some((priority, previous)) = self.active.replace((priority, next)) {
+            // A negative turn puts it ahead of the others of its priority.
+            self.last_turn += 1;
+            self.stand_by((Reverse(priority), -self.last_turn), previous);
         }
-        Some(next.1)
+        Some(next)
     }
 
     /// Returns the active consumer if another one waits to replace it.
     fn preempted(&self) -> Option<(i32, ConsumerKey)> {
         let active = self.active.filter(|_| self.allows_preemption)?;
-        self.standby.iter().any(|(priority, _)| *priority > active.0).then_some(active)
+        let (Reverse(highest), _) = self.standby.keys().next()?;
+        (*highest > active.0).then_some(active)
     }
 
     pub(super) fn is_active(&self, key: ConsumerKey) -> bool {

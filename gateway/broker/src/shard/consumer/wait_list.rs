@@ -1,8 +1,7 @@
 //! The consumers of one queue, and the order in which they receive messages.
 
 use std::cmp::Reverse;
-use std::collections::VecDeque;
-use std::ops::Deref;
+use std::collections::{BTreeSet, VecDeque};
 
 use smallvec::SmallVec;
 
@@ -35,29 +34,40 @@ impl WaitEntry {
     }
 }
 
-/// A sorted set. Most queues have one consumer, for which a tree would be ten times as large.
+/// The number of consumers up to which a list is cheaper than a tree.
+const FEW_MAX: usize = 32;
+
+/// A sorted set, which is in one of its two fields. Most queues have one consumer, for which a tree would be ten
+/// times as large.
 #[derive(Debug, Default)]
-pub(super) struct ConsumerSet(SmallVec<[ConsumerKey; 1]>);
+pub(super) struct ConsumerSet {
+    few: SmallVec<[ConsumerKey; 1]>,
+    many: BTreeSet<ConsumerKey>,
+}
 
 impl ConsumerSet {
     pub(super) fn insert(&mut self, key: ConsumerKey) {
-        if let Err(index) = self.0.binary_search(&key) {
-            self.0.insert(index, key);
+        if self.few.len() >= FEW_MAX || !self.many.is_empty() {
+            self.many.extend(std::mem::take(&mut self.few));
+            self.many.insert(key);
+        } else if let Err(index) = self.few.binary_search(&key) {
+            self.few.insert(index, key);
         }
     }
 
     pub(super) fn remove(&mut self, key: &ConsumerKey) {
-        if let Ok(index) = self.0.binary_search(key) {
-            self.0.remove(index);
+        match self.few.binary_search(key) {
+            Ok(index) => _ = self.few.remove(index),
+            Err(_) => _ = self.many.remove(key),
         }
     }
-}
 
-impl Deref for ConsumerSet {
-    type Target = [ConsumerKey];
+    pub(super) fn is_empty(&self) -> bool {
+        self.few.is_empty() && self.many.is_empty()
+    }
 
-    fn deref(&self) -> &[ConsumerKey] {
-        &self.0
+    pub(super) fn iter(&self) -> impl Iterator<Item = &ConsumerKey> {
+        self.few.iter().chain(&self.many)
     }
 }
 
@@ -68,6 +78,9 @@ pub(super) struct WaitList {
     pub(super) consumers: ConsumerSet,
     /// Sorted. Most queues have one priority, for which a tree would be ten times as large.
     waiters: Vec<(Reverse<i32>, VecDeque<Waiter>)>,
+    /// Consumers that have been cancelled, but may still be among the waiters. They are removed together, because a
+    /// search for each would make the end of many consumers quadratic.
+    cancelled: BTreeSet<ConsumerKey>,
     active_count: u32,
     exclusive: Option<ConsumerKey>,
     single_active: Option<Box<SingleActive>>,
@@ -109,6 +122,9 @@ impl WaitList {
         } else if self.exclusive.is_some() {
             return locked("it has an exclusive consumer");
         }
+        if self.cancelled.contains(&key) {
+            self.remove_cancelled();
+        }
         if let Some(single_active) = &mut self.single_active {
             single_active.join(request.priority, key);
         }
@@ -119,10 +135,22 @@ impl WaitList {
 
     /// Unregisters a push consumer. Returns the standby consumer that takes over, if any.
     pub(super) fn unregister(&mut self, key: ConsumerKey, priority: i32) -> Option<ConsumerKey> {
-        self.remove(WaitEntry::consumer(key, priority));
         self.active_count -= 1;
+        if self.active_count as usize <= FEW_MAX && self.cancelled.is_empty() {
+            self.remove(WaitEntry::consumer(key, priority));
+        } else if self.cancelled.insert(key) && self.cancelled.len() > self.active_count as usize {
+            self.remove_cancelled();
+        }
         self.exclusive.take_if(|exclusive| *exclusive == key);
         self.single_active.as_mut()?.leave(key)
+    }
+
+    fn remove_cancelled(&mut self) {
+        let cancelled = std::mem::take(&mut self.cancelled);
+        self.waiters.retain_mut(|(_, list)| {
+            list.retain(|waiter| !matches!(waiter, Waiter::Consumer(key) if cancelled.contains(key)));
+            !list.is_empty()
+        });
     }
 
     pub(super) fn is_exclusive(&self, key: ConsumerKey) -> bool {
@@ -155,10 +183,15 @@ impl WaitList {
     }
 
     pub(super) fn pop(&mut self) -> Option<WaitEntry> {
-        // An emptied list keeps its allocation, because the waiter is usually put back.
-        self.waiters
-            .iter_mut()
-            .find_map(|(priority, list)| Some(WaitEntry { waiter: list.pop_front()?, priority: priority.0 }))
+        loop {
+            // An emptied list keeps its allocation, because the waiter is usually put back.
+            let entry = self.waiters.iter_mut().find_map(|(priority, list)| {
+                Some(WaitEntry { waiter: list.pop_front()?, priority: priority.0 })
+            })?;
+            if !matches!(entry.waiter, Waiter::Consumer(key) if self.cancelled.contains(&key)) {
+                return Some(entry);
+            }
+        }
     }
 
     pub(super) fn remove(&mut self, entry: WaitEntry) {
@@ -177,5 +210,55 @@ impl WaitList {
             Waiter::Pull(id) => Some(*id),
             Waiter::Consumer(_) => None,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::ids::{ConnectionId, ConsumerId};
+    use crate::types::name::Name;
+
+    fn key(id: u32) -> ConsumerKey {
+        (ConnectionId(1), ConsumerId(id))
+    }
+
+    fn join(list: &mut WaitList, id: u32) {
+        list.register(key(id), &Consume::new(ConsumerId(id), Name::default()))
+            .expect("no exclusive consumer");
+        list.push_back(WaitEntry::consumer(key(id), 0));
+    }
+
+    fn leave(list: &mut WaitList, id: u32) {
+        list.unregister(key(id), 0);
+        list.consumers.remove(&key(id));
+    }
+
+    #[test]
+    fn among_many_consumers_a_cancelled_one_is_not_served_and_a_returning_one_is_served_once() {
+        let mut list = WaitList::default();
+        (0..100).for_each(|id| join(&mut list, id));
+        (0..10).for_each(|id| leave(&mut list, id));
+        join(&mut list, 3);
+        (10..20).for_each(|id| leave(&mut list, id));
+        let served: Vec<_> = std::iter::from_fn(|| list.pop()).map(|entry| entry.waiter).collect();
+        assert_eq!(served, Vec::from_iter((20..100).chain([3]).map(|id| Waiter::Consumer(key(id)))));
+        assert!(list.consumers.iter().copied().eq([3].into_iter().chain(20..100).map(key)));
+    }
+
+    #[test]
+    fn the_end_of_many_consumers_searches_each_entry_a_few_times() {
+        let mut list = WaitList::default();
+        (0..10_000).for_each(|id| join(&mut list, id));
+        let len = |list: &WaitList| list.waiters.iter().map(|(_, waiters)| waiters.len()).sum::<usize>();
+        let mut searched = 0;
+        for id in (0..10_000).rev() {
+            let before = len(&list);
+            leave(&mut list, id);
+            // Only a search shortens the list.
+            searched += if len(&list) < before { before } else { 0 };
+        }
+        assert!(searched < 30_000, "{searched}");
+        assert!(list.is_unused());
     }
 }

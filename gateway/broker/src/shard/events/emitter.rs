@@ -280,7 +280,8 @@ impl<'a> Emitter<'a> {
     ) {
         let kind = match (details.map(|details| details.word), outcome) {
             (Some(SettleVerb::Ack), _) | (None, Outcome::Ack) => EventKind::MessageAcked,
-            (Some(SettleVerb::Nack), _) | (None, Outcome::Requeue { .. } | Outcome::Undeliverable) => {
+            (Some(SettleVerb::Nack), _)
+            | (None, Outcome::Requeue { .. } | Outcome::Release | Outcome::Undeliverable) => {
                 EventKind::MessageNacked
             }
             (Some(SettleVerb::Reject), _) | (None, Outcome::Reject | Outcome::GiveUp(_)) => {
@@ -302,7 +303,10 @@ impl<'a> Emitter<'a> {
             }
             body.field("multiple", details.map_or(count > 1, |details| details.multiple));
             if kind != EventKind::MessageAcked {
-                body.field("requeue", matches!(outcome, Outcome::Requeue { .. } | Outcome::Undeliverable));
+                body.field(
+                    "requeue",
+                    matches!(outcome, Outcome::Requeue { .. } | Outcome::Release | Outcome::Undeliverable),
+                );
             }
             body
         });

@@ -49,7 +49,7 @@ fn select_page(shard: &Shard, to: AnswerTo, id: QueueId, request: &Browse) -> (V
         }
         items.extend(select(shard, to, id, Seq(seq)).map(|item| BrowseItem {
             held: !queue.ready().is_ready(seq, state.delivery_attrs(Seq(seq))),
-            redelivered: queue.was_delivered(seq) || item.envelope.attempts > 0,
+            redelivered: queue.was_delivered(seq) || slot.was_released() || item.envelope.attempts > 0,
             ..item
         }));
     }

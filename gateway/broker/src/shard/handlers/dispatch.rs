@@ -209,7 +209,7 @@ pub(super) fn deliver(
     let (state, queue) = shard.log.queue(id).zip(shard.queues.get(id)).invariant("the queue exists")?;
     let frame = memory::charge_delivery(&shard.ctx.shared, &shard.log, id, seq.0, frame);
     let origin = origin(state, seq.0);
-    let seen_before = queue.was_delivered(seq.0);
+    let seen_before = queue.was_delivered(seq.0) || state.was_released(seq);
     let envelope = state.envelope(seq).invariant("a ready message is stored")?;
     let mut delivery = new_delivery(key.1, envelope, frame, origin, seen_before);
     lease(shard, id, kind, key, mode, &mut delivery)?;

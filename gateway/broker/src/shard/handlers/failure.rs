@@ -39,6 +39,7 @@ pub(super) fn skip(shard: &mut Shard, connection: ConnectionId, id: RequestId, t
         Task::Request(request) => match &**request {
             Request::Cancel(_)
             | Request::Recover(_)
+            | Request::Release(_)
             | Request::Credit(_)
             | Request::Report(_)
             | Request::Settle(Settle { answer: false, .. }) => return false,

@@ -245,6 +245,13 @@ pub(super) fn requeue(shard: &mut Shard, queue: QueueId, seqs: &SeqSet, delay_ms
     }
 }
 
+/// Returns messages that a consumer has received but not tried to process, without counting a failed delivery.
+pub(super) fn release(shard: &mut Shard, queue: QueueId, seqs: &SeqSet) {
+    Metrics::add(&shard.ctx.shared.metrics.requeued, seqs.len());
+    shard.log.mark_released(queue, seqs);
+    take_back(shard, queue, seqs);
+}
+
 /// Returns messages that their consumer never settled. This counts as a failed delivery.
 pub(super) fn abandon(shard: &mut Shard, queue: QueueId, seqs: &SeqSet) {
     trace::on_failed(shard, queue, seqs, "abandoned");

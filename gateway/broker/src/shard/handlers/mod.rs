@@ -6,6 +6,7 @@
 //! A queued message passes through `request`, `publish`, `enqueue`, `dispatch` and `settle`. `lifecycle` lists
 //! each of its transitions.
 
+mod annotations;
 mod arguments;
 mod atomic;
 mod bodies;

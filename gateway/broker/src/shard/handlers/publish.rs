@@ -253,6 +253,7 @@ pub(super) fn build_envelope(publish: &Publish, now_ms: u64) -> Envelope {
         publisher: publish.publisher.clone(),
         attempts: 0,
         deaths: Vec::new(),
+        annotations: None,
     }
 }
 

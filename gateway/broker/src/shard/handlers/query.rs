@@ -8,7 +8,9 @@ use crate::limits::TOPICS_LISTED_MAX;
 use crate::shard::command::Peer;
 use crate::shard::consumer::Consumers;
 use crate::shard::queue::Queue;
+use crate::shared::ObjectKind;
 use crate::state::TopicState;
+use crate::types::arguments::stream_arguments;
 use crate::types::definition::ExchangeSpec;
 use crate::types::error::{BrokerError, Kind};
 use crate::types::ids::{ConnectionId, Offset, QueueId};
@@ -37,7 +39,7 @@ pub(super) fn handle(shard: &Shard, vhost: &Name, query: Query) -> Result<Reply,
             Reply::Bindings(shard.topology.bindings(vhost, exchange.as_deref(), queue.as_ref()))
         }
         Query::Topics => Reply::Topics(topics(shard, vhost)),
-        Query::Topic(name) => Reply::Topic(topic_info(shard, topic::resolve(shard, vhost, &name)?)),
+        Query::Topic(name) => Reply::Topic(topic_details(shard, topic::resolve(shard, vhost, &name)?)),
         Query::Events { after, max } => Reply::Events(shard.events.recent(vhost, after, max as usize)),
         Query::Groups(topic) => group::list(shard, vhost, topic.as_ref())?,
         Query::Group { topic, group } => group::describe(shard, vhost, &topic, &group)?,
@@ -141,7 +143,13 @@ fn topic_info(shard: &Shard, topic: &TopicState) -> TopicInfo {
         subscribers: shard.topology.subscribers(&topic.vhost, &topic.spec.name),
         age_ms_max: topic.age_ms_max(limits),
         bytes_max: topic.bytes_max(limits),
+        arguments: serde_json::Map::new(),
     }
+}
+
+fn topic_details(shard: &Shard, topic: &TopicState) -> TopicInfo {
+    let declared = shard.ctx.shared.arguments.get(&topic.vhost, ObjectKind::Topic, &topic.spec.name);
+    TopicInfo { arguments: stream_arguments(&topic.spec, declared.as_deref()), ..topic_info(shard, topic) }
 }
 
 fn connection_info(consumers: &Consumers, id: ConnectionId, peer: &Peer) -> ConnectionInfo {

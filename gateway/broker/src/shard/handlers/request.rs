@@ -3,9 +3,9 @@
 use std::mem;
 
 use super::{
-    Shard, atomic, bodies, browse, connection, consume, define, external, failure, group, history, job, kv,
-    not_found, overflow, policy, problems, publish, pull, query, reply, route, session, settle, statistics,
-    storage, topic, vhost,
+    Shard, annotations, atomic, bodies, browse, connection, consume, define, external, failure, group,
+    history, job, kv, not_found, overflow, policy, problems, publish, pull, query, reply, route, session,
+    settle, statistics, storage, topic, vhost,
 };
 use crate::destination::Authorized;
 use crate::shard::command::{Batch, Command, Task};
@@ -280,6 +280,13 @@ pub(super) fn handle(
         Request::Settle(request) => settle::handle(shard, to, connection, request, None),
         Request::SettleAs(request, details) => settle::handle(shard, to, connection, request, Some(details)),
         Request::Recover(consumer) => settle::recover(shard, to, connection, consumer),
+        Request::Release(consumer) => settle::release_all(shard, (connection, consumer)),
+        Request::Annotate(lease, added) => {
+            if let Err(error) = annotations::add(shard, connection, lease, &added) {
+                // The error concerns only leases and memory, which no crash restores.
+                reply::ungated(shard, to, Err(error));
+            }
+        }
         Request::Report(event) => connection::on_event(shard, connection, event),
         Request::Browse(request) => browse::handle(shard, to, connection, vhost, &request),
         Request::Define(request) => define::handle(shard, to, connection, vhost, request),

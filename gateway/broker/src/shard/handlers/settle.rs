@@ -71,6 +71,7 @@ fn apply_outcome(shard: &mut Shard, key: ConsumerKey, queue: QueueId, seqs: SeqS
         Outcome::Reject => lifecycle::reject(shard, queue, seqs, DeathReason::Rejected),
         Outcome::GiveUp(reason) => lifecycle::reject(shard, queue, seqs, reason),
         Outcome::Requeue { delay_ms } => lifecycle::requeue(shard, queue, &seqs, delay_ms),
+        Outcome::Release => lifecycle::release(shard, queue, &seqs),
         Outcome::Undeliverable => undeliverable::handle(shard, key, queue, &seqs),
         Outcome::Extend { .. } => {}
     }
@@ -235,6 +236,15 @@ pub(super) fn recover(
         requeue_abandoned(shard, queue, &leases);
     }
     for key in keys {
+        wake_or_remove(shard, key);
+    }
+}
+
+/// Requeues all unsettled messages of a consumer, without counting a failed delivery.
+pub(super) fn release_all(shard: &mut Shard, key: ConsumerKey) {
+    shard.consumers.forget_orphans(key.0, Some(key.1));
+    if let Some((queue, seqs)) = release(shard, key, shard.consumers.leased_seqs(key)) {
+        lifecycle::release(shard, queue, &seqs);
         wake_or_remove(shard, key);
     }
 }

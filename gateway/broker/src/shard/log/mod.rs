@@ -33,6 +33,7 @@ use crate::shared::{Permit, Shared};
 use crate::state::{
     BodyOwner, DeliveryAttrs, GroupState, NO_BLOCK, OPEN_BLOCK, QueueState, State, TopicState, is_group,
 };
+use crate::types::annotations::Annotations;
 use crate::types::ids::{Offset, QueueId, Seq, TopicId};
 use crate::types::internal::QueueRole;
 use crate::types::name::Name;
@@ -283,6 +284,13 @@ impl ShardLog {
         }
     }
 
+    /// Marks messages as redelivered, without a failed attempt. It is not logged.
+    pub(crate) fn mark_released(&mut self, queue: QueueId, seqs: &SeqSet) {
+        if let Some(state) = self.state_mut(queue).queue_mut(queue) {
+            seqs.iter().for_each(|seq| state.mark_released(seq));
+        }
+    }
+
     /// Releases unused memory of the job indexes. This does not change their content.
     pub(crate) fn compact_job_indexes(&mut self) {
         self.logged.jobs.compact();
@@ -296,6 +304,19 @@ impl ShardLog {
         }
         if !unlogged.is_empty() {
             self.apply_unlogged(queue, Record::Return { queue, seqs: unlogged });
+        }
+    }
+
+    /// Replaces the annotations of messages.
+    #[cold]
+    pub(crate) fn annotate(&mut self, queue: QueueId, seqs: &SeqSet, annotations: &Annotations) {
+        let (logged, unlogged) = self.partition_logged(queue, seqs);
+        let record = |seqs| Record::Annotate { queue, seqs, annotations: annotations.clone() };
+        if !logged.is_empty() {
+            self.append(record(logged));
+        }
+        if !unlogged.is_empty() {
+            self.apply_unlogged(queue, record(unlogged));
         }
     }
 

@@ -5,7 +5,7 @@ use framegate_storage::Lsn;
 
 use super::{ShardLog, is_in_open_block};
 use crate::metrics::add_in_pass;
-use crate::record::{Body, Record};
+use crate::record::{Body, Record, SeqSet};
 use crate::state::{BodyOwner, NO_BLOCK, OPEN_BLOCK, RecordLocation};
 use crate::types::ids::{QueueId, Seq};
 use crate::types::message::Envelope;
@@ -84,6 +84,9 @@ impl ShardLog {
         let lsn = self.last_lsn();
         let position = RecordLocation { lsn, block: OPEN_BLOCK, logged: true };
         self.logged.enqueue(location, envelope, written.unwrap_or(body), payload_bytes, position);
+        if let Some(annotations) = &envelope.annotations {
+            self.annotate(location.0, &SeqSet::one(location.1), annotations);
+        }
         (lsn, written)
     }
 
@@ -96,5 +99,8 @@ impl ShardLog {
         payload_bytes: Option<u32>,
     ) {
         self.state_mut(location.0).enqueue(location, envelope, body, payload_bytes, UNLOGGED);
+        if let Some(annotations) = &envelope.annotations {
+            self.annotate(location.0, &SeqSet::one(location.1), annotations);
+        }
     }
 }

@@ -62,8 +62,11 @@ impl Model {
             }
             Request::FetchGroup(fetch, member) => return self.fetch_group(id, request_id, fetch, member),
             Request::Job(request) => return self.job(id, request_id, request),
-            // The driver creates no reply queues, and always states a durability.
-            Request::Mailbox { .. } | Request::DefineAnyDurability(_) => return,
+            // The driver does not make these requests.
+            Request::Mailbox { .. }
+            | Request::DefineAnyDurability(_)
+            | Request::Release(_)
+            | Request::Annotate(..) => return,
         };
         self.remove_idle_consumers();
         let new_consumer = new_consumer.filter(|_| reply == ExpectedReply::Done);
@@ -202,6 +205,7 @@ impl Model {
             data_bytes: 0,
             attempts: 0,
             deaths: Vec::new(),
+            annotations: None,
         };
         if let Some(dedup) = &publish.dedup {
             let entry = self.dedups.iter().rev().find(|entry| entry.key == dedup.key);

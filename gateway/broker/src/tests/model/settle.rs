@@ -73,7 +73,9 @@ impl Model {
         let lease = queue.messages.iter().find(|m| m.uid == uids[0]);
         let kind = match settle.outcome {
             Outcome::Ack => Some(EventKind::MessageAcked),
-            Outcome::Requeue { .. } | Outcome::Undeliverable => Some(EventKind::MessageNacked),
+            Outcome::Requeue { .. } | Outcome::Release | Outcome::Undeliverable => {
+                Some(EventKind::MessageNacked)
+            }
             Outcome::Reject | Outcome::GiveUp(_) => Some(EventKind::MessageRejected),
             Outcome::Extend { .. } => None,
         };
@@ -119,6 +121,7 @@ impl Model {
         for message in queue.messages.iter_mut().filter(|m| selected(m.uid)) {
             match outcome {
                 Outcome::Ack => {}
+                Outcome::Release => unreachable!("the driver releases no message"),
                 Outcome::Requeue { delay_ms } => {
                     delay = delay_ms;
                     failed.push(message.uid);
@@ -143,6 +146,7 @@ impl Model {
         }
         let label = match outcome {
             Outcome::Ack => "acked",
+            Outcome::Release => "released",
             Outcome::Requeue { delay_ms: 0 } => "requeued",
             Outcome::Requeue { .. } => "requeued with a delay",
             Outcome::Reject | Outcome::GiveUp(_) => "rejected",

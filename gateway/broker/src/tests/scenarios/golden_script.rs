@@ -11,6 +11,7 @@ use crate::record::{Body, FeedRecord, PackedJob, Record, SeqSet, Settled};
 use crate::schedule::{NewSchedule, Schedule, Timing};
 use crate::shard::queue::JOB_ARCHIVE_QUEUE;
 use crate::state::{Dependency, JobEntry, JobLinks, OPEN_BLOCK};
+use crate::types::annotations::Annotations;
 use crate::types::definition::{
     BindTarget, BindingSpec, ExchangeKind, ExchangeSpec, HeaderValue, PriorityMode, QueueProperties,
     QueueSpec, TopicSpec,
@@ -467,5 +468,17 @@ pub(super) fn format_2_removed(script: &mut Script) {
     }
     script.log(Record::Remove { topic, offsets: SeqSet::one(Seq(1)) });
     script.log(Record::Erasure { blocks: SeqSet::one(Seq(1 << 32)) });
+    script.end_block();
+}
+
+/// Adds the optional `Annotate` record, which release 0.1.4 skips.
+pub(super) fn format_2_annotated(script: &mut Script) {
+    format_2_removed(script);
+    let work = script.rig.shard.logged().queues().find(|queue| *queue.spec.name == *"work");
+    let work = work.expect("the queue exists");
+    let (seq, _) = work.slots.iter().next().expect("the queue has a message");
+    let mut annotations = Annotations::default();
+    annotations.insert(&name("x-reason"), b"\xa1\x04busy");
+    script.log(Record::Annotate { queue: work.id, seqs: SeqSet::one(Seq(seq)), annotations });
     script.end_block();
 }

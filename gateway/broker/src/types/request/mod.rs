@@ -24,6 +24,7 @@ pub use reply::{
 };
 pub use restored::{RestoredDependency, RestoredJob};
 
+use crate::types::annotations::Annotations;
 use crate::types::definition::{BindingSpec, ExchangeSpec, QueueSpec, TopicSpec};
 use crate::types::event::{ConnectionEvent, SettleDetails};
 use crate::types::group::{GroupSpec, GroupStart, HistoryQuery, Member};
@@ -74,6 +75,11 @@ pub enum Request {
     /// Requeues all unsettled deliveries of the connection, or of one consumer. The reply is
     /// [`Reply::Settled`], and it precedes the redeliveries.
     Recover(Option<ConsumerId>),
+    /// Settles all deliveries of a consumer with [`Outcome::Release`]. There is no reply.
+    Release(ConsumerId),
+    /// Adds annotations to leased messages, for their later deliveries and their dead letters. Only an error gets a
+    /// reply.
+    Annotate(Lease, Annotations),
     /// Reads messages from a queue without consuming them. The reply is [`Reply::Browsed`].
     Browse(Browse),
     /// Declares, deletes, binds or purges an object.
@@ -378,6 +384,8 @@ pub enum Outcome {
         /// The delay before the message is available again.
         delay_ms: u64,
     },
+    /// Like `Requeue`, for a message that the consumer has not tried to process. It counts no failed delivery.
+    Release,
     /// Dead-letters the message, or drops it if the queue has no dead-letter exchange.
     Reject,
     /// Like `Reject`. A consumer group records this reason on the dead letter.

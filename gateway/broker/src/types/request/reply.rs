@@ -193,6 +193,8 @@ pub struct TopicInfo {
     pub age_ms_max: u64,
     /// The maximum total size, in frame bytes.
     pub bytes_max: u64,
+    /// The queue arguments of the topic as a stream, as they were declared. A list of topics leaves them out.
+    pub arguments: serde_json::Map<String, serde_json::Value>,
 }
 
 /// The status of a connection.

@@ -97,6 +97,7 @@ impl Model {
                 self.dead_letter_events(key, &exhausted, DeathReason::Undeliverable);
                 self.fail_group_deliveries(key, &retried, Some(0));
             }
+            Outcome::Release => unreachable!("the driver releases no event"),
             Outcome::Extend { .. } => {}
         }
         Ok(count)
