@@ -10,5 +10,9 @@ INSTALLED = os.environ["FRAMEGATE_INTEROP"]
 JAVA = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", f"{INSTALLED}/classes:{INSTALLED}/jars/*"]
 
 if __name__ == "__main__":
-    compare.CLIENTS = {"jms": [*JAVA, "JmsScenarios"], "java": [*JAVA, "RabbitScenarios"]}
+    compare.CLIENTS = {
+        "jms": [*JAVA, "JmsScenarios"],
+        "spring": [*JAVA, "SpringScenarios"],
+        "java": [*JAVA, "RabbitScenarios"],
+    }
     sys.exit(compare.main(sys.argv[1:]))

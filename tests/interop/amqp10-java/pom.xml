@@ -14,5 +14,7 @@
     <dependency><groupId>org.slf4j</groupId><artifactId>slf4j-nop</artifactId><version>2.0.17</version></dependency>
     <dependency><groupId>org.apache.qpid</groupId><artifactId>qpid-jms-client</artifactId><version>2.7.0</version></dependency>
     <dependency><groupId>com.rabbitmq.client</groupId><artifactId>amqp-client</artifactId><version>1.4.0</version></dependency>
+    <dependency><groupId>org.springframework.boot</groupId><artifactId>spring-boot-autoconfigure</artifactId><version>3.4.5</version></dependency>
+    <dependency><groupId>org.springframework</groupId><artifactId>spring-jms</artifactId><version>6.2.6</version></dependency>
   </dependencies>
 </project>

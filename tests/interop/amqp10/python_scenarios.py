@@ -257,5 +257,12 @@ def wrong_password(test):
     test.expect("refusal", failure(lambda: Client(test, f"amqp://guest:wrong@{ADDRESS}/")), "ConnectionException")
 
 
+@scenario
+def missing_vhost(test):
+    # The client recovers connections by default.
+    connection = rabbit.Environment(uri=f"{URL}/missing").connection()
+    test.expect("refusal", failure(connection.dial), "ConnectionException")
+
+
 if __name__ == "__main__":
     main()
