@@ -117,6 +117,8 @@ reasons! {
         "Repair the receiver, and run `framegate webhooks resend`. `framegate webhooks discard` removes the dead letters.";
     StuckConsumer = "stuck_consumer", Stuck,
         "Make the consumer acknowledge its messages, or close its connection to requeue them.";
+    PublishersBlocked = "publishers_blocked", Stuck,
+        "Let consumers drain the queues and groups, shorten retention, or free disk space. The server's log names the limit.";
     StandbyUnreachable = "standby_unreachable", Stuck,
         "Set cluster.advertise on that node to an address that the other nodes can reach, or open its port in the firewall.";
     BeyondRetention = "beyond_retention", Stuck,

@@ -6,7 +6,7 @@ use framegate_adaptor_api::webhook::WebhookStatus;
 use framegate_adaptor_api::{StatusLists, now_ms};
 use framegate_broker::internal::{Place, Reason};
 use framegate_broker::routes::{RouteState, Routes};
-use framegate_broker::{BACKLOG_TOPIC_PREFIX, GroupStats, Principal, Publish};
+use framegate_broker::{Alarms, BACKLOG_TOPIC_PREFIX, GroupStats, Principal, Publish};
 
 use super::VhostAdmin;
 use crate::model::explanation::Explanation;
@@ -41,7 +41,7 @@ impl VhostAdmin {
     }
 
     /// Returns the broker's recent problems, the routes, groups, webhooks and consumers that are stuck now, and the
-    /// unreachable standbys of the vhost's shard.
+    /// alarms and unreachable standbys of the vhost's shard.
     pub(crate) async fn problems(&self) -> Result<Vec<RecentProblem>, Error> {
         self.caller.require(Role::Monitor)?;
         let principal = &self.client.principal;
@@ -50,6 +50,7 @@ impl VhostAdmin {
         let mut problems: Vec<_> = recorded.into_iter().map(RecentProblem::new).collect();
 
         let now_ms = now_ms();
+        problems.extend(blocked_publishers(vhost, &self.client.broker.alarms(), now_ms));
         let mut groups = self.summary().await?.groups;
         groups.retain(|group| group.is_beyond_retention);
         groups.sort_by_key(|group| std::cmp::Reverse(group.lag));
@@ -129,6 +130,14 @@ fn failing_webhook(vhost: &str, webhook: &WebhookStatus, now_ms: u64) -> Option<
         detail: Some(detail),
         ..problem
     })
+}
+
+/// A write backlog is left out, because it comes and goes with the load. A failed storage has its own remedy.
+fn blocked_publishers(vhost: &str, alarms: &Alarms, now_ms: u64) -> Option<RecentProblem> {
+    let alarm =
+        alarms.active().into_iter().find(|name| ["disk_full", "disk_low", "memory"].contains(name))?;
+    let problem = RecentProblem::current(vhost, Reason::PublishersBlocked, Place::Vhost, vhost, now_ms);
+    Some(RecentProblem { detail: Some(format!("the alarm {alarm} is raised")), ..problem })
 }
 
 fn beyond_retention(group: &GroupStats, now_ms: u64) -> RecentProblem {

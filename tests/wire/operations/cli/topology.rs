@@ -194,6 +194,26 @@ fn status_fails_during_an_alarm_and_health_does_not() {
     let (code, stdout, _) = cli.run("status --json");
     assert!(code == Some(1) && stdout.contains(r#""kind":"disk_low""#), "{stdout}");
     cli.prints("health", "ready");
+    cli.prints("problems", "detail the alarm disk_low is raised");
+}
+
+#[test]
+fn problems_lists_the_memory_alarm_while_it_blocks_publishers() {
+    let config = "[limits]\nindex_bytes_max = 131072\nlook_every_ms = 10\n";
+    let gateway = Gateway::start_with(Options::default().config(config));
+    let cli = Cli::new(&gateway);
+    let details = || column(&cli.json("problems --reason publishers_blocked")["problems"], "detail");
+    gateway.admin().post("/queues", json!({"name": "q"}));
+    assert!(details().is_empty());
+    let event = |id: u32| json!({"specversion": "1.0", "id": id.to_string(), "source": "/", "type": "t"});
+    let mut ids = 0..;
+    wait_until("the alarm", || {
+        let batch = ids.by_ref().take(500).map(event).collect();
+        (gateway.http().post_event("/v1/queues/q/events", &batch).status == 503).then_some(())
+    });
+    wait_until("the problem", || (details() == ["the alarm memory is raised"]).then_some(()));
+    gateway.admin().delete("/queues/q");
+    wait_until("its end", || details().is_empty().then_some(()));
 }
 
 #[test]
