@@ -27,9 +27,11 @@ const VALUE_BYTES: usize = 512 * KIB;
 const TABLE_BYTES: usize = 120 * KIB;
 const TOPIC: &str = "nested";
 const APPLICATION_PROPERTIES: u8 = 0x74;
-const CONFIG: &str = "
-[listeners.amqp-http]
-addr = '127.0.0.1:0'
+const USERS: &str = "
+[[auth.users]]
+name = 'guest'
+password = 'guest'
+permissions = [{ vhost = '/', configure = '.*', write = '.*', read = '.*' }]
 
 [[auth.users]]
 name = 'nobody'
@@ -130,7 +132,7 @@ const PUBLISHERS: [(&str, Format, usize, Publish); 7] = [
 fn start() -> Gateway {
     let options = with_optional_listeners(Options::default())
         .config(&pusher::options("topic_prefix = ''\ndata_bytes_max = 1048576\n").config)
-        .config(CONFIG)
+        .config("[listeners.amqp-http]\naddr = '127.0.0.1:0'\n")
         // The allocator keeps memory for each thread, so their number must not depend on the machine.
         .env("TOKIO_WORKER_THREADS", "2");
     let gateway = Gateway::start_with(options);
@@ -317,7 +319,7 @@ fn messagepack_that_grows_sixfold_is_converted_once() {
 
 #[test]
 fn arguments_are_authorized_and_measured_before_they_are_converted() {
-    let gateway = start();
+    let gateway = Gateway::start_with(Options::default().config(USERS).env("TOKIO_WORKER_THREADS", "2"));
     let value = arrays_of_nulls(330_000);
     for path in ["/queues/new", "/exchanges/new", "/bindings"] {
         for (user, expected) in [("nobody", "amqp:unauthorized-access"), ("guest", "but the limit is 131072")]
