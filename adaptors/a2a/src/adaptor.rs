@@ -14,14 +14,13 @@
 //! | `params._seq`, `params._agentId` | `seq`, `targetagent` |
 
 use std::any::Any;
-use std::collections::HashMap;
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use bytes::{Bytes, BytesMut};
 use framegate_adaptor_api::metadata::{self, DEFAULT_TYPE, header_text, visit_headers};
 use framegate_adaptor_api::payload::JSON;
 use framegate_adaptor_api::{
-    AdaptError, Egress, FrameAdaptor, Inbound, WireMessage, WireRef, encode_with_to_wire,
+    AdaptError, Egress, FrameAdaptor, Inbound, WireMessage, WireRef, encode_with_to_wire, read_members,
 };
 use framegate_broker::HeaderValue as MessageHeader;
 use framegate_frame::{Frame, FrameKind, Limits, names};
@@ -184,9 +183,9 @@ fn decode_jsonrpc(body: &[u8], media_type: Option<&str>) -> Result<Inbound, Adap
     } else {
         JsonRpcMessage::default()
     };
-    let params: HashMap<String, &RawValue> =
-        message.params.and_then(|params| serde_json::from_str(params.get()).ok()).unwrap_or_default();
-    let param = |name: &str| attribute_value(params.get(name)?);
+    let wanted = ["_topic", "org_id", "unit_id", "agent_id", "_agentId", "_seq"];
+    let params = message.params.map(|params| read_members(params, wanted)).unwrap_or_default();
+    let [topic, org_id, unit_id, agent_id, agent, seq] = params.map(|param| param.and_then(attribute_value));
     let kind = match &message.method {
         Some(method) => format!("org.apache.eventmesh.a2a.{}.req", method.replace('/', ".")),
         None if message.result.or(message.error).is_some() => {
@@ -195,11 +194,7 @@ fn decode_jsonrpc(body: &[u8], media_type: Option<&str>) -> Result<Inbound, Adap
         None => NAME.to_owned(),
     };
     let id = message.id.and_then(attribute_value).unwrap_or_else(|| Uuid::new_v4().to_string());
-    let subject = param("_topic").or_else(|| {
-        Some(format!("a2a/v1/discovery/{}/{}/{}", param("org_id")?, param("unit_id")?, param("agent_id")?))
-    });
-    let agent = param("_agentId");
-    let seq = param("_seq");
+    let subject = topic.or_else(|| Some(format!("a2a/v1/discovery/{}/{}/{}", org_id?, unit_id?, agent_id?)));
     let attributes = [
         (names::SPECVERSION, Some("1.0")),
         (names::ID, Some(&*id)),

@@ -152,6 +152,7 @@ pub use {
 #[doc(hidden)]
 pub use {
     json::array::read_array,
+    json::object::read_members,
     nearest::nearest_name,
     plugin::owned::{Cleanup, OwnedObjects, OwnedServices},
     plugin::spelling::SpellingPlugin,

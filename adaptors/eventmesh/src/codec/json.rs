@@ -1,11 +1,11 @@
 //! JSON helpers that avoid building a `Value` tree.
 
 use std::borrow::Cow;
-use std::collections::HashMap;
 use std::fmt;
 
 use bytes::{BufMut as _, BytesMut};
 use framegate_adaptor_api::msgpack::replace_lone_surrogates;
+use framegate_adaptor_api::read_members;
 use framegate_frame::Limits;
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
@@ -34,8 +34,8 @@ pub(crate) fn text_of(value: &RawValue) -> Option<Cow<'_, str>> {
 /// large.
 pub(crate) fn string_member(json: &[u8], name: &str) -> serde_json::Result<Option<String>> {
     let object: &RawValue = serde_json::from_slice(json)?;
-    let members: HashMap<String, &RawValue> = serde_json::from_str(object.get()).unwrap_or_default();
-    Ok(members.get(name).and_then(|value| serde_json::from_str(value.get()).ok()))
+    let [member] = read_members(object, [name]);
+    Ok(member.and_then(|value| serde_json::from_str(value.get()).ok()))
 }
 
 /// The members of a JSON object as strings, in order and without `null` values.

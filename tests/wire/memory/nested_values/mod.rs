@@ -20,9 +20,9 @@ const SEED: u64 = 107;
 const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;
 /// Covers the buffers of new connections, and what the allocator keeps for each thread.
-const CONSTANT_BYTES: usize = 24 * MIB;
-/// Every protocol accepts this size, and a tree of such a value is several times the bound.
-const VALUE_BYTES: usize = 512 * KIB;
+const CONSTANT_BYTES: usize = 16 * MIB;
+/// Every protocol accepts this size, and a tree of such a value exceeds the bound.
+const VALUE_BYTES: usize = 400 * KIB;
 /// A header of AMQP 0-9-1 must fit a frame.
 const TABLE_BYTES: usize = 120 * KIB;
 const TOPIC: &str = "nested";
@@ -95,7 +95,7 @@ const READERS: [(&str, Read); 7] = [
 
 /// The ways to publish a value other than as a JSON payload.
 const PUBLISHERS: [(&str, Format, usize, Publish); 7] = [
-    ("an AMQP 1.0 property", Format::Amqp10, VALUE_BYTES / 2, publish_amqp10_property),
+    ("an AMQP 1.0 property", Format::Amqp10, VALUE_BYTES, publish_amqp10_property),
     ("an AMQP 1.0 body", Format::Amqp10, VALUE_BYTES, |gateway, value| {
         publish_amqp10(gateway, value.to_vec())
     }),
@@ -162,12 +162,15 @@ fn messagex(gateway: &Gateway) -> MessageX {
     MessageX::connect(&gateway.address("messagex"))
 }
 
+/// Waits for a message, and returns its position.
+fn first_message(gateway: &Gateway, queue: &str) -> u64 {
+    let path = format!("/queues/{queue}/messages?data_max=0");
+    wait_until("the message", || gateway.admin().get(&path)["messages"][0]["seq"].as_u64())
+}
+
 fn inspect(gateway: &Gateway, queue: &str) -> Outcome {
-    let admin = gateway.admin();
-    let first = || admin.get(&format!("/queues/{queue}/messages?data_max=0"))["messages"][0]["seq"].as_u64();
-    let seq = wait_until("the message", first);
-    admin.get(&format!("/queues/{queue}/messages/{seq}"));
-    Ok(())
+    let path = format!("GET /queues/{queue}/messages/{}", first_message(gateway, queue));
+    gateway.admin().try_ok(&path, &serde_json::Value::Null).map(drop)
 }
 
 fn publish_amqp(gateway: &Gateway, properties: &[u8], body: &[u8]) {
@@ -196,31 +199,36 @@ fn publish_amqp10_property(gateway: &Gateway, value: &[u8]) -> Outcome {
     )
 }
 
-/// Runs `work`, and fails if the server's peak memory grows by more than the bound for an input of `bytes`.
-fn within_bound<T>(gateway: &Gateway, what: &str, bytes: usize, work: impl FnOnce() -> T) -> T {
+/// Returns the result of `work`, and the bytes by which it has raised the server's peak memory.
+fn measure<T>(gateway: &Gateway, work: impl FnOnce() -> T) -> (T, usize) {
     // This resets the peak to the current size.
     std::fs::write(format!("/proc/{}/clear_refs", gateway.pid()), "5").expect("reset the peak");
     // The pages of the program are loaded as it runs.
     let peak = || gateway.peak_rss_kib().saturating_sub(gateway.file_rss_kib()) as usize * KIB;
     let before = peak();
     let result = work();
-    let growth = peak().saturating_sub(before);
+    (result, peak().saturating_sub(before))
+}
+
+/// Runs `work`, and fails if it takes more memory than the bound for an input of `bytes`.
+fn within_bound<T>(gateway: &Gateway, what: &str, bytes: usize, work: impl FnOnce() -> T) -> T {
+    let (result, growth) = measure(gateway, work);
     println!("{what}: {} KiB took {} KiB", bytes / KIB, growth / KIB);
     assert!(growth < 10 * bytes + CONSTANT_BYTES, "{what}: {bytes} bytes took {growth} bytes");
     result
 }
 
-/// Reads the message over every protocol. Only those with a small packet size may refuse it, and it then stays queued.
+/// Reads the message over every protocol. Only those with a small packet size may refuse it. That is counted, and the
+/// message stays queued.
 fn read_everywhere(gateway: &Gateway, what: &str, bytes: usize) {
+    let refusals = || gateway.metric("framegate_messages_undeliverable_total");
     for (queue, read) in READERS {
         let what = format!("{what}, read by {queue}");
-        if let Err(reason) = within_bound(gateway, &what, bytes, || read(gateway, queue)) {
-            println!("{what}: {reason}");
-            assert!(
-                matches!(queue, "amqp" | "messagex") && reason.contains(char::is_numeric),
-                "{what}: {reason}"
-            );
-            inspect(gateway, queue).expect("the refused message");
+        let before = refusals();
+        if let Err(reply) = within_bound(gateway, &what, bytes, || read(gateway, queue)) {
+            assert!(matches!(queue, "amqp" | "messagex"), "{what}: {reply}");
+            wait_until("the count of the refusal", || (refusals() > before).then_some(()));
+            first_message(gateway, queue);
         }
         gateway.admin().post(&format!("/queues/{queue}/purge"), serde_json::Value::Null);
     }
@@ -281,7 +289,7 @@ fn a_stored_property_of_elements_without_width_keeps_its_encoding() {
     let reason = within_bound(&gateway, "a property above the limit", too_large.len(), publish).unwrap_err();
     assert!(reason.contains("but the limit is 1048576"), "{reason}");
 
-    let value = arrays_of_nulls(250_000);
+    let value = arrays_of_nulls(100_000);
     within_bound(&gateway, "a property", value.len(), || publish_amqp10_property(&gateway, &value)).unwrap();
     let gateway = gateway.kill_and_restart();
     read_everywhere(&gateway, "a stored property", value.len());
@@ -302,11 +310,11 @@ fn a_stored_property_of_elements_without_width_keeps_its_encoding() {
 }
 
 #[test]
-fn messagepack_that_grows_sixfold_is_converted_once() {
+fn messagepack_that_grows_sixfold_is_held_once() {
     let gateway = start();
     let value = Node::False.repeat(Format::MessagePack, 4 * MIB);
     publish_messagepack(&gateway, &value);
-    let body = within_bound(&gateway, "a list of booleans", value.len(), || {
+    let (body, growth) = measure(&gateway, || {
         let mut client = Amqp::connect(&gateway.address("amqp"));
         client.socket().set_read_timeout(Some(std::time::Duration::from_secs(600))).unwrap();
         let consume = args().short(0).text("amqp").text("c").octet(0);
@@ -314,6 +322,7 @@ fn messagepack_that_grows_sixfold_is_converted_once() {
         client.expect_method(BASIC_CONSUME_OK);
         client.delivery().2.body
     });
+    assert!(growth < 10 * value.len(), "{growth} bytes");
     assert!(body == Node::False.repeat(Format::Json, 6 * 4 * MIB));
 }
 
