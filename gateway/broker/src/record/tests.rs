@@ -149,6 +149,14 @@ fn samples() -> Vec<(&'static str, Record)> {
         ("ack", Record::Ack { queue, seqs: seqs.clone() }),
         ("return", Record::Return { queue, seqs }),
         ("park", Record::Park { queue, seq, reason: DeathReason::Expired }),
+        (
+            "annotate",
+            Record::Annotate {
+                queue,
+                seqs: SeqSet::one(seq),
+                annotations: Annotations::stored(vec![(name("x-a"), Box::from(&b"A"[..]))]),
+            },
+        ),
         ("delivered", Record::Delivered { queue, upto: Seq(300) }),
         ("append", Record::Append { topic, offset, envelope: in_topic.clone(), body: in_memory() }),
         ("append-ref", Record::Append { topic, offset, envelope: in_topic, body: at(0) }),

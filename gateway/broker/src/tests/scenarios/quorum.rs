@@ -1,14 +1,17 @@
-//! Poison messages, message priorities and consumer priorities in quorum queues.
+//! Poison messages, annotations, message priorities and consumer priorities in quorum queues.
 
 use serde_json::{Value, json};
 
 use super::rig::{
     Peer, Rig, consumer, dead_letter_to, info, message, name, pull, queue, seq, settlement, text,
 };
+use crate::limits::Limits;
+use crate::types::annotations::Annotations;
 use crate::types::arguments::{DeclarationRules, QueueType};
 use crate::types::definition::{QueueProperties, QueueSpec};
+use crate::types::error::BrokerError;
 use crate::types::ids::{ConsumerId, Seq};
-use crate::types::request::{Consume, Outcome, Publish, Request};
+use crate::types::request::{Consume, Lease, Outcome, Publish, Request};
 
 const REQUEUE: Outcome = Outcome::Requeue { delay_ms: 0 };
 
@@ -39,6 +42,52 @@ fn settle_next(rig: &mut Rig, peer: &mut Peer, outcome: Outcome) -> (String, u32
     let delivery = rig.wait_for_fetch(peer).remove(0);
     rig.call(peer, Request::Settle(settlement(1, &[seq(&delivery)], outcome))).expect("settle failed");
     (text(&delivery), delivery.attempt)
+}
+
+/// Annotates the next message with `value`, and releases it. Returns its earlier annotations.
+fn annotate_next(rig: &mut Rig, peer: &mut Peer, value: &[u8]) -> Option<Annotations> {
+    rig.send(peer, vec![pull(1, "q", 1, 1000, false)]);
+    let delivery = rig.wait_for_fetch(peer).remove(0);
+    let lease = Lease::Positions(ConsumerId(1), vec![seq(&delivery)]);
+    rig.send(peer, vec![Request::Annotate(lease, reason(value)), Request::Release(ConsumerId(1))]);
+    rig.run_until_idle();
+    delivery.envelope.annotations
+}
+
+fn reason(value: &[u8]) -> Annotations {
+    let mut annotations = Annotations::default();
+    assert!(annotations.insert(&name("x-reason"), value));
+    annotations
+}
+
+#[test]
+fn annotations_survive_a_snapshot() {
+    let (mut rig, mut peer) = setup(declaration(&json!({})));
+    rig.put(&mut peer, message("q", "order"));
+    assert_eq!(annotate_next(&mut rig, &mut peer, b"busy"), None);
+    rig.shard.start_snapshot();
+    rig.wait_for_snapshot();
+    let mut peer = restart(&mut rig);
+    assert_eq!(annotate_next(&mut rig, &mut peer, b"late"), Some(reason(b"busy")));
+}
+
+#[test]
+fn annotations_leave_half_of_the_index_to_messages() {
+    let (mut rig, mut peer) = setup(declaration(&json!({})));
+    for _ in 0..200 {
+        rig.put(&mut peer, message("q", "order"));
+    }
+    let limits = Limits { index_bytes_max: 1024 * 1024, ..Limits::default() };
+    let mut rig = Rig::start(&rig.store, rig.now, limits);
+    rig.run_until_idle();
+    let mut peer = rig.connect();
+    let mut seqs = Vec::new();
+    while seqs.len() < 200 {
+        rig.send(&mut peer, vec![pull(1, "q", 200, 1000, false)]);
+        seqs.extend(rig.wait_for_fetch(&mut peer).iter().map(seq));
+    }
+    let request = Request::Annotate(Lease::Positions(ConsumerId(1), seqs), reason(&[0; 4000]));
+    assert!(matches!(rig.call(&mut peer, request), Err(BrokerError::Limit { .. })));
 }
 
 #[test]
