@@ -4,7 +4,7 @@ use std::marker::PhantomData;
 
 use framegate_broker::policy::PolicyKind;
 use framegate_broker::{BrokerError, Kind, Name, Principal, Query, Reply};
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -15,6 +15,9 @@ use crate::{
     Binding, Caller, Consumer, Error, Exchange, Group, Management, Overview, PolicyEntry, Queue, Role,
     ShardCall, ShardService, Topic, VhostAdmin,
 };
+
+/// A read may wait for a sync, so the reads of many vhosts must share one.
+const CONCURRENT_READS_MAX: usize = 64;
 
 /// An object that is listed per vhost.
 trait Listed: Serialize + DeserializeOwned + Send + Sized + 'static {
@@ -49,21 +52,36 @@ impl<T: Listed> ShardCall for List<T> {
     async fn run(self, shard: Management) -> Result<Self::Output, Error> {
         let caller = shard.caller(self.principal);
         if let Some(vhost) = self.vhost {
-            let rows = T::read(&caller.vhost(&Name::new(&vhost)?)?).await?;
+            let rows = read_vhost(&caller, &Name::new(&vhost)?).await?;
             return Ok(vec![(vhost, rows)]);
         }
         let mut lists = Vec::new();
-        for vhost in caller.local_vhosts() {
-            match async { T::read(&caller.vhost(&vhost)?).await }.await {
-                Ok(rows) => lists.push((vhost.to_string(), rows)),
-                // The vhost was deleted meanwhile.
-                Err(error)
-                    if matches!(error.broker(), Some(BrokerError::NotFound { kind: Kind::Vhost, .. })) => {}
-                Err(error) => return Err(error),
+        let local = caller.local_vhosts();
+        for vhosts in local.chunks(CONCURRENT_READS_MAX) {
+            let mut reads = Vec::new();
+            for vhost in vhosts {
+                reads.push(read_vhost::<T>(&caller, vhost));
+            }
+            let results = join_all(reads).await;
+            for (vhost, result) in vhosts.iter().zip(results) {
+                match result {
+                    Ok(rows) => lists.push((vhost.to_string(), rows)),
+                    // The vhost was deleted meanwhile.
+                    Err(error)
+                        if matches!(
+                            error.broker(),
+                            Some(BrokerError::NotFound { kind: Kind::Vhost, .. })
+                        ) => {}
+                    Err(error) => return Err(error),
+                }
             }
         }
         Ok(lists)
     }
+}
+
+async fn read_vhost<T: Listed>(caller: &Caller, vhost: &Name) -> Result<Vec<T>, Error> {
+    T::read(&caller.vhost(vhost)?).await
 }
 
 /// Implements [`Listed`] and registers its service.
@@ -96,14 +114,15 @@ listed! {
     Queue, "list.queues", |vhost| vhost.queues().await;
     Exchange, "list.exchanges", |vhost| vhost.exchanges().await;
     Binding, "list.bindings", |vhost| vhost.bindings(None, None).await;
-    Topic, "list.topics", |vhost| vhost.topics().await;
+    Topic, "list.topics", |vhost| vhost.once_durable(vhost.topics().await).await;
     Group, "list.groups", |vhost| vhost.groups(None).await;
     Consumer, "list.consumers", |vhost| vhost.consumers().await;
-    PolicyEntry, "list.policies", |vhost| Ok(vhost.policies(PolicyKind::Regular));
+    PolicyEntry, "list.policies", |vhost| vhost.once_durable(Ok(vhost.policies(PolicyKind::Regular))).await;
     OperatorPolicy, "list.operator_policies",
-        |vhost| Ok(vhost.policies(PolicyKind::Operator).into_iter().map(OperatorPolicy).collect());
+        |vhost| vhost.once_durable(Ok(vhost.policies(PolicyKind::Operator).into_iter().map(OperatorPolicy).collect())).await;
     RecentProblem, "list.problems", |vhost| vhost.problems().await;
-    SchemaEntry, "list.schemas", |vhost| Ok(vhost.schemas().into_iter().map(SchemaEntry).collect());
+    SchemaEntry, "list.schemas",
+        |vhost| vhost.once_durable(Ok(vhost.schemas().into_iter().map(SchemaEntry).collect())).await;
 }
 
 /// Summarizes one vhost, or every vhost of the shard that the user may enter.

@@ -130,7 +130,7 @@ impl ShardCall for SelectTopics {
         let texts = match self.selection {
             Selection::Range(range) => {
                 let topics = admin.describe_topics(&broker.topic_range(principal, vhost, range).await?);
-                return Ok(TopicList { topics, ..TopicList::default() });
+                return admin.once_durable(Ok(TopicList { topics, ..TopicList::default() })).await;
             }
             Selection::Containing(texts) => texts,
         };
@@ -148,7 +148,8 @@ impl ShardCall for SelectTopics {
             names.sort();
             names.dedup();
         }
-        Ok(TopicList { topics: admin.named_topics(&names).await?, page_of: None, is_partial })
+        let topics = admin.named_topics(&names).await?;
+        admin.once_durable(Ok(TopicList { topics, page_of: None, is_partial })).await
     }
 }
 

@@ -3,3 +3,4 @@
 mod crashes;
 mod flow_kills;
 mod job_kills;
+mod stalled_sync;

@@ -35,7 +35,8 @@ async fn list(admin: Admin, kind: PolicyKind, member: &'static str) -> ApiResult
 }
 
 async fn show(admin: Admin, Path(name): Path<String>, kind: PolicyKind) -> ApiResult {
-    Ok(Json::ok(admin.vhost()?.policy(kind, &name)?))
+    let vhost = admin.vhost()?;
+    Ok(Json::ok(vhost.once_durable(vhost.policy(kind, &name)).await?))
 }
 
 async fn store(admin: Admin, Path(name): Path<String>, bytes: Bytes, kind: PolicyKind) -> ApiResult {
@@ -53,7 +54,8 @@ async fn remove(admin: Admin, Path(name): Path<String>, kind: PolicyKind) -> Api
 async fn limits(admin: Admin) -> ApiResult {
     let vhost = admin.vhost()?;
     let connections_max = admin.caller.vhost_entry(vhost.name())?.connections_max;
-    Ok(Json::ok(json!({ "queues_max": vhost.queues_max(), "connections_max": connections_max })))
+    let queues_max = vhost.once_durable(Ok(vhost.queues_max())).await?;
+    Ok(Json::ok(json!({ "queues_max": queues_max, "connections_max": connections_max })))
 }
 
 /// A change of limits. An absent limit stays, and `null` lifts it.

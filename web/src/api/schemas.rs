@@ -23,7 +23,8 @@ async fn list(admin: Admin) -> ApiResult {
 }
 
 async fn show(admin: Admin, Path(name): Path<String>) -> ApiResult {
-    Ok(Json::ok(admin.vhost()?.schema(&name)?))
+    let vhost = admin.vhost()?;
+    Ok(Json::ok(vhost.once_durable(vhost.schema(&name)).await?))
 }
 
 async fn store(admin: Admin, Path(name): Path<String>, bytes: Bytes) -> ApiResult {

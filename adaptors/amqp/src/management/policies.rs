@@ -46,7 +46,9 @@ impl VhostPolicies {
     pub(super) async fn gather(call: &Call) -> ApiResult<Vec<Self>> {
         let management = call.caller.management();
         if let Some(vhost) = call.scope()? {
-            return Ok(vec![Self::read(management, &vhost)?]);
+            let policies = Self::read(management, &vhost)?;
+            management.broker().wait_until_durable().await?;
+            return Ok(vec![policies]);
         }
         let vhosts = management.shards().call_all(ListPolicies {}).await?.into_iter().flatten();
         let mut vhosts: Vec<Self> = vhosts.filter(|v| call.caller.principal().may_enter(&v.name)).collect();
@@ -86,7 +88,9 @@ impl ShardCall for ListPolicies {
     type Output = Vec<VhostPolicies>;
 
     async fn run(self, shard: Management) -> Result<Self::Output, Error> {
-        shard.broker().vhosts().iter().map(|vhost| VhostPolicies::read(&shard, vhost)).collect()
+        let vhosts = shard.broker().vhosts().iter().map(|vhost| VhostPolicies::read(&shard, vhost)).collect();
+        shard.broker().wait_until_durable().await?;
+        vhosts
     }
 }
 
@@ -125,8 +129,9 @@ fn target(call: &Call) -> ApiResult<(PolicyKind, &str)> {
 pub(super) async fn get(call: Call) -> ApiResult {
     let vhost = call.vhost()?;
     let (kind, name) = target(&call)?;
-    let policy = call.context.broker.policies(&vhost).get(kind, name).ok_or_else(ApiError::not_found)?;
-    call.object(row(&vhost, &policy))
+    let policy = call.context.broker.policies(&vhost).get(kind, name);
+    call.context.broker.wait_until_durable().await?;
+    call.object(row(&vhost, &policy.ok_or_else(ApiError::not_found)?))
 }
 
 pub(super) async fn put(call: Call) -> ApiResult {

@@ -29,9 +29,10 @@ pub(super) struct Counts {
     pub(super) resent: Option<u64>,
 }
 
-/// Returns the counts of all stores, by the name of their group.
+/// Returns the counts of all stores, by the name of their group. Problem reports show them, so this does not wait for
+/// the disk.
 pub(super) async fn count_all(client: &Client) -> Result<HashMap<Name, Counts>, BrokerError> {
-    let Reply::Groups(groups) = client.call(Request::Query(Query::Groups(None))).await? else {
+    let Reply::Groups(groups) = client.broker.monitor(&client.vhost, Query::Groups(None)).await? else {
         return Err(BrokerError::Stopping);
     };
     let mut stores = HashMap::<Name, Counts>::new();

@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 use super::route;
 use crate::destination;
 use crate::runtime::Executor;
-use crate::shard::command::{Command, KvRead};
+use crate::shard::command::{Command, KvRead, Records};
 use crate::types::error::BrokerError;
 use crate::types::kv::{KeyRange, KvEntry, ScopedKey, WriteBatch};
 use crate::types::name::Name;
@@ -18,7 +18,7 @@ use crate::types::request::Reply;
 /// Durable key-value storage for one plugin in one vhost. Clients cannot reach it. Cheap to clone.
 ///
 /// Writes share the log with messages, so a [`WriteBatch`] is atomic with its publishes and
-/// acknowledgements. A write returns once it is durable; a concurrent read may see it earlier. Keys count
+/// acknowledgements. A write returns once it is durable, and so does a read that sees it. Keys count
 /// against the index memory limit, and the plugin must bound what clients make it store.
 ///
 /// # Examples
@@ -129,7 +129,10 @@ impl KvStore {
     async fn read(&self, range: KeyRange) -> Result<Vec<KvEntry>, BrokerError> {
         let (reply, result) = oneshot::channel();
         self.executor.send(Command::KvRead(Box::new(KvRead { range, reply })));
-        self.receive(result).await
+        let entries = self.receive(result).await?;
+        let (reply, durable) = oneshot::channel();
+        self.executor.send(Command::AwaitDurable(Records::Definitions, reply));
+        self.receive(durable).await.map(|_| entries)
     }
 
     async fn receive<T>(&self, reply: oneshot::Receiver<Result<T, BrokerError>>) -> Result<T, BrokerError> {

@@ -4,15 +4,19 @@ use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use tokio::sync::oneshot;
+
 use super::Broker;
+use super::pending_call::PendingCall;
 use crate::histogram::Latencies;
-use crate::shard::command::{Command, MonitorRequest};
+use crate::shard::command::{Command, MonitorRequest, Records};
 use crate::trace::Tracer;
 use crate::types::churn::Churn;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::name::Name;
 use crate::types::principal::Principal;
 use crate::types::refusals::LimitRefusals;
+use crate::types::request::{Query, Reply};
 use crate::types::statistics::{Alarms, ConsumerInfo, QueueStats, Statistics, TopicStats, TopicSummary};
 
 impl Broker {
@@ -123,6 +127,30 @@ impl Broker {
     pub async fn has_messages(&self, vhost: &Name) -> Result<bool, BrokerError> {
         let vhost = vhost.clone();
         self.ask(|reply| Command::Monitor(MonitorRequest::HasMessages { vhost, reply })).await
+    }
+
+    /// Answers a query for a health check or a problem report. Unlike [`call`](Self::call), it does not wait for the
+    /// disk, so a crash can undo what it reports. Permissions are not checked.
+    ///
+    /// # Errors
+    /// `NotFound` if the vhost or the object does not exist.
+    #[doc(hidden)]
+    pub async fn monitor(&self, vhost: &Name, query: Query) -> Result<Reply, BrokerError> {
+        self.shared().served_vhosts.check(vhost)?;
+        let vhost = vhost.clone();
+        self.ask(|reply| Command::Monitor(MonitorRequest::Query { vhost, query, reply })).await
+    }
+
+    /// Waits until a crash can no longer undo the statistics, policies or schemas that the caller has read. Returns at
+    /// once while the disk is full.
+    ///
+    /// # Errors
+    /// `Stopping` or `StorageFailed` if the broker has stopped.
+    #[doc(hidden)]
+    pub async fn wait_until_durable(&self) -> Result<(), BrokerError> {
+        let (reply, response) = oneshot::channel();
+        self.executor.send(Command::AwaitDurable(Records::All, reply));
+        PendingCall::new(&self.executor, response).wait().await.map(drop)
     }
 
     /// Returns the statistics of one queue.

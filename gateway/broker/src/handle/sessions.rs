@@ -40,8 +40,11 @@ impl Broker {
         let search = search.to_owned();
         let user = (!principal.may_monitor()).then(|| Box::new(principal.clone()));
         let range = range.start..range.end.min(range.start.saturating_add(SESSION_PAGE_MAX));
-        self.ask(|reply| Command::Monitor(MonitorRequest::Sessions { vhost, user, search, range, reply }))
-            .await
+        let page = self
+            .ask(|reply| Command::Monitor(MonitorRequest::Sessions { vhost, user, search, range, reply }))
+            .await?;
+        self.wait_until_durable().await?;
+        Ok(page)
     }
 
     /// Returns the totals of each vhost that has had sessions or retained messages. Permissions are not checked.

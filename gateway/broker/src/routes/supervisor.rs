@@ -28,6 +28,7 @@ use crate::types::error::{BrokerError, Kind};
 use crate::types::internal::{LOCAL_RELAY_QUEUE_PREFIX, REMOTE_RELAY_QUEUE_PREFIX};
 use crate::types::name::Name;
 use crate::types::principal::Principal;
+use crate::types::request::{Query, Reply};
 use crate::types::route::Endpoint;
 
 pub(super) type Responder<T> = oneshot::Sender<Result<T, RouteError>>;
@@ -522,7 +523,12 @@ impl Supervisor {
         let error = progress.blocker();
         let Progress { forwarded, skipped, mut pending, .. } = progress;
         if stored.spec.source().is_own {
-            pending = self.store.queue_info(stored).await?.map_or(0, |queue| queue.ready + queue.unacked);
+            // Problem reports list the routes, and must not wait for the disk.
+            pending = match self.broker.monitor(&self.vhost, Query::Queue(stored.queue())).await {
+                Ok(Reply::Queue(queue)) => queue.ready + queue.unacked,
+                Ok(_) | Err(BrokerError::NotFound { .. }) => 0,
+                Err(error) => return Err(error.into()),
+            };
         }
         let state = match error {
             _ if stored.draining => RouteState::Draining,

@@ -33,7 +33,7 @@ use crate::types::name::Name;
 use crate::types::policy::PolicyChange;
 use crate::types::principal::Principal;
 use crate::types::problem::Refusal;
-use crate::types::request::{Answer, Browsed, Effect, JobRequest, Reply, Request, Settle};
+use crate::types::request::{Answer, Browsed, Effect, JobRequest, Query, Reply, Request, Settle};
 use crate::types::route::RouteTask;
 use crate::types::session::{SessionPage, SessionRequest, SessionSpec, SessionTotals};
 use crate::types::session_store::Eviction;
@@ -57,6 +57,8 @@ pub(crate) enum Command {
         permit: Option<Permit>,
         reply: ReplyTo,
     },
+    /// Replies once these records are durable. It follows a read that does not pass through the shard's outboxes.
+    AwaitDurable(Records, ReplyTo),
     /// A caller stopped waiting. `unread` lists the deliveries in a reply that it never read.
     CallCancelled {
         unread: Vec<Token>,
@@ -148,6 +150,14 @@ pub(crate) enum Command {
     Stop(oneshot::Sender<()>),
 }
 
+/// Selects among the records that have been written so far.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Records {
+    All,
+    /// Those of queues, exchanges, bindings, topics, groups and the keys of plugins.
+    Definitions,
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum VhostChange {
     Add,
@@ -193,6 +203,11 @@ pub(crate) enum MonitorRequest {
         search: String,
         range: Range<usize>,
         reply: ReplyTo<SessionPage>,
+    },
+    Query {
+        vhost: Name,
+        query: Query,
+        reply: ReplyTo,
     },
     SessionTotals(ReplyTo<Vec<SessionTotals>>),
     /// Describes what a publish would meet. For the kind of a missing object, only lists the existing names.

@@ -49,7 +49,7 @@ mod policy;
 pub(crate) mod queue;
 mod route_pulls;
 mod sessions;
-mod timers;
+pub(crate) mod timers;
 mod topic;
 mod traces;
 mod work;

@@ -271,9 +271,16 @@ impl Outboxes {
 
     /// Returns `true` if the reply to `to` will be gated. `release_up_to` then reports when the consumer may
     /// start, so that no delivery overtakes that reply.
-    pub(crate) fn defer_consumer_start(&mut self, to: AnswerTo, consumer: ConsumerId) -> bool {
+    pub(crate) fn defer_consumer_start(
+        &mut self,
+        to: AnswerTo,
+        consumer: ConsumerId,
+        has_gate: bool,
+    ) -> bool {
         let AnswerTo::Request(id, request) = to else { return false };
-        let Some(outbox) = self.connections.get_mut(&id).filter(|outbox| !outbox.gated.is_empty()) else {
+        let Some(outbox) =
+            self.connections.get_mut(&id).filter(|outbox| has_gate || !outbox.gated.is_empty())
+        else {
             return false;
         };
         outbox.starting.push((request, consumer));
@@ -346,6 +353,20 @@ impl Outboxes {
         }
     }
 
+    /// Drops the gated replies of cancelled calls, which would pile up while the disk is stalled. A reply with messages
+    /// stays, because they are requeued when it is released.
+    pub(crate) fn drop_cancelled_replies(&mut self) {
+        self.gated_replies.retain(|GatedReply { call, result, .. }| {
+            let is_kept = matches!(result, Ok(Reply::Fetched { .. }))
+                || self.calls.get(call).is_some_and(|reply| !reply.is_closed());
+            if !is_kept {
+                self.calls.remove(call);
+                self.call_readers.remove(call);
+            }
+            is_kept
+        });
+    }
+
     pub(crate) fn note_cancelled_call(&mut self) {
         self.has_cancelled_calls = true;
     }
@@ -416,6 +437,15 @@ impl Outboxes {
         }
         self.call_readers.clear();
         self.gated_replies.clear();
+    }
+
+    /// Removes a call's reply that waits for the log.
+    #[cfg(test)]
+    pub(crate) fn take_gated_reply(&mut self, to: AnswerTo) -> Option<Result<Reply, BrokerError>> {
+        let AnswerTo::Call(call) = to else { return None };
+        let index = self.gated_replies.iter().position(|reply| reply.call == call)?;
+        self.calls.remove(&call);
+        self.gated_replies.remove(index).map(|reply| reply.result)
     }
 
     #[cfg(test)]

@@ -116,6 +116,13 @@ impl VhostAdmin {
         self.policy_store().list(kind).iter().map(|policy| PolicyEntry::new(self.name(), policy)).collect()
     }
 
+    /// Returns the result of a read once a crash can no longer undo it. Only the broker's queries wait by themselves.
+    #[doc(hidden)]
+    pub async fn once_durable<T>(&self, result: Result<T, Error>) -> Result<T, Error> {
+        self.client.broker.wait_until_durable().await?;
+        result
+    }
+
     pub(crate) async fn query(&self, query: Query) -> Result<Reply, Error> {
         Ok(self.client.call(Request::Query(query)).await?)
     }

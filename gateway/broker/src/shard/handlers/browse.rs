@@ -22,7 +22,7 @@ pub(super) fn handle(
             let (items, more) = select_page(shard, to, queue, request);
             read(shard, to, items, more, None);
         }
-        Err(error) => reply::ungated(shard, to, Err(error)),
+        Err(error) => reply::gated(shard, to, Err(error)),
     }
 }
 
@@ -101,7 +101,7 @@ pub(super) fn read(
     if items.iter().all(|item| item.frame.is_ok()) {
         on_read(shard, to, items.into_iter().filter_map(BrowseItem::into_browsed).collect(), more, jobs);
     } else if let Err(error) = shard.bodies.readers().browse(BrowseRead { to, items, more, jobs }) {
-        reply::ungated(shard, to, Err(error));
+        reply::gated(shard, to, Err(error));
     }
 }
 
@@ -114,6 +114,6 @@ pub(super) fn on_read(
 ) {
     match jobs {
         Some(heads) => job::on_bodies_read(shard, to, heads, messages),
-        None => reply::ungated(shard, to, Ok(Reply::Browsed { messages, more })),
+        None => reply::gated(shard, to, Ok(Reply::Browsed { messages, more })),
     }
 }

@@ -56,10 +56,12 @@ pub(super) fn reply_to_start(
     key: ConsumerKey,
     result: Result<Reply, BrokerError>,
 ) {
-    if result.is_ok() && !shard.outboxes.defer_consumer_start(to, key.1) {
+    // The reply reports only that the source exists, so a backlog of writes does not delay the first delivery.
+    let gate = reply::definition_gate(shard);
+    if result.is_ok() && !shard.outboxes.defer_consumer_start(to, key.1, gate > shard.log.durable_lsn()) {
         confirm(shard, key);
     }
-    reply::ungated(shard, to, result);
+    reply::send(shard, to, gate, result);
 }
 
 /// Enables deliveries to a consumer, once the reply to its consume request is being sent.

@@ -26,7 +26,7 @@ use crate::types::request::{Define, Reply};
 pub(super) const IDS_EXHAUSTED: BrokerError =
     BrokerError::Limit { what: "durable queues, topics or groups of the shard", max: GROUP_BIT as u64 };
 
-/// Applies a definition, and replies when the records that it wrote are durable.
+/// Applies a definition, and replies when it is durable.
 pub(super) fn handle(
     shard: &mut Shard,
     to: AnswerTo,
@@ -35,6 +35,13 @@ pub(super) fn handle(
     request: Define,
 ) {
     let before = shard.log.last_lsn();
+    let gate_if_unchanged = match request {
+        // Many clients repeat their declarations before each publish, and must not wait for their earlier messages.
+        Define::Queue(_) | Define::Exchange(_) | Define::Topic(_) | Define::Bind(_) => {
+            reply::definition_gate(shard)
+        }
+        _ => reply::lookup_gate(shard),
+    };
     let result = apply(shard, connection, vhost, request);
     let has_changed = shard.log.last_lsn() != before;
     // The reply need not wait for this record: it precedes every later one that could depend on the queue.
@@ -42,10 +49,10 @@ pub(super) fn handle(
         job::keep_declared_queue(shard, vhost, &queue.name);
     }
     if !has_changed {
-        return reply::ungated(shard, to, result);
+        return reply::send(shard, to, gate_if_unchanged, result);
     }
     shard.log.request_sync();
-    reply::send(shard, to, shard.log.last_lsn(), result);
+    reply::gated(shard, to, result);
 }
 
 /// Gives a declaration the durability of the queue or exchange that it names, if that exists.

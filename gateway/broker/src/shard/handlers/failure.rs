@@ -3,8 +3,6 @@
 //! A session submits requests without waiting for the outcome of a publish, so only the shard can keep a later
 //! ack or purge from taking effect.
 
-use framegate_storage::Lsn;
-
 use super::{Shard, problems, reply, settle};
 use crate::shard::command::Task;
 use crate::shard::ids::AnswerTo;
@@ -23,7 +21,7 @@ pub(super) fn refuse(shard: &mut Shard, to: AnswerTo, vhost: &Name, answer: Answ
 
 /// The part of [`refuse`] that records no problem.
 pub(super) fn tell_client(shard: &mut Shard, to: AnswerTo, answer: Answer, error: BrokerError) {
-    let AnswerTo::Request(connection, id) = to else { return reply::ungated(shard, to, Err(error)) };
+    let AnswerTo::Request(connection, id) = to else { return reply::gated(shard, to, Err(error)) };
     shard.failed_channels.on_failure(connection, id, answer, &error);
     shard.ctx.shared.refusals.observe(&error);
     send_error(shard, connection, id, answer, error);
@@ -72,9 +70,10 @@ fn send_error(
     answer: Answer,
     error: BrokerError,
 ) {
+    let gate = reply::error_gate(shard, &error);
     let effect = match answer {
         Answer::Watermark => Effect::Refused { id, error },
         _ => Effect::Reply(id, Err(error)),
     };
-    shard.outboxes.push_ordered(connection, Lsn(0), effect, &shard.log);
+    shard.outboxes.push_ordered(connection, gate, effect, &shard.log);
 }

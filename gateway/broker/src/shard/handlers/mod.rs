@@ -153,7 +153,7 @@ impl Shard {
     /// Runs a bounded number of the timers that are due.
     pub(crate) fn run_timers(&mut self, now: Now) {
         self.ctx.advance(now);
-        pass::run_timers(self);
+        pass::run_timers(self, |_, _| ());
     }
 
     /// Dispatches messages, hands the open block to the store and flushes effects.

@@ -60,10 +60,12 @@ impl Shard {
     }
 }
 
-pub(super) fn run_timers(shard: &mut Shard) {
+/// Runs due timers. `observe` sees each one before it fires.
+pub(super) fn run_timers(shard: &mut Shard, mut observe: impl FnMut(&Shard, Timer)) {
     let mut pulls = Vec::new();
     for _ in 0..TIMERS_PER_PASS {
         let Some(timer) = shard.ctx.timers.pop_due(shard.ctx.now.mono_ms) else { break };
+        observe(shard, timer);
         match timer {
             Timer::Lease(connection, consumer) => settle::on_lease_timer(shard, (connection, consumer)),
             Timer::JobTimeout(queue, seq, started_ms) => job::on_timeout(shard, queue, seq, started_ms),
@@ -161,5 +163,6 @@ fn end_cancelled_calls(shard: &mut Shard) {
             job::on_wait_timeout(shard, id);
         }
         pull::end_abandoned(shard);
+        shard.outboxes.drop_cancelled_replies();
     }
 }

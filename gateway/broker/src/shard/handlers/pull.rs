@@ -30,7 +30,7 @@ pub(super) fn start(
     let exempt = if shard.route_pulls.contains(connection) { usize::MAX } else { shard.route_pulls.count() };
     let id = match shard.consumers.add_pull(to, connection, queue, &fetch, exempt, &shard.ctx) {
         Ok(id) => id,
-        Err(error) => return reply::ungated(shard, to, Err(error)),
+        Err(error) => return reply::gated(shard, to, Err(error)),
     };
     let first = shard.log.queue(queue).map_or(0, |state| state.slots.first());
     shard.consumers.forget_orphans_from((connection, fetch.consumer), Seq(first));
@@ -106,6 +106,7 @@ pub(super) fn reply_empty(shard: &mut Shard, id: PullId) {
         Some(_) => Reply::Job(JobReply::Pulled(Vec::new())),
         None => Reply::Fetched { messages: Vec::new(), remaining },
     };
+    // Like a delivery, this reports only what the consumer can get now. Polling must not wait for publishers.
     reply::ungated(shard, to, Ok(reply));
 }
 

@@ -8,7 +8,7 @@ use super::{
     settle, statistics, storage, topic, vhost,
 };
 use crate::destination::Authorized;
-use crate::shard::command::{Batch, Command, Task};
+use crate::shard::command::{Batch, Command, Records, Task};
 use crate::shard::ids::{AnswerTo, DETACHED};
 use crate::shard::pacing::QueueLoad;
 use crate::state::is_group;
@@ -38,17 +38,17 @@ pub(super) fn run_command(shard: &mut Shard, command: Command) {
         | Command::ChangeVhost { reply, .. }
         | Command::DeleteSession(_, reply)
         | Command::DisownSessions(_, reply)
+        | Command::AwaitDurable(_, reply)
             if shard.log.has_failed() =>
         {
             let _ = reply.send(Err(BrokerError::StorageFailed));
         }
         Command::Call { vhost, mut task, caller, permit, reply } => {
+            let to = shard.outboxes.register_call(reply);
             if let Err(error) = shard.ctx.shared.served_vhosts.check_not_removed(&vhost) {
-                let _ = reply.send(Err(error));
-                return;
+                return reply::gated(shard, to, Err(error));
             }
             let before = shard.log.last_lsn();
-            let to = shard.outboxes.register_call(reply);
             shard.ctx.caller = caller;
             if let Task::Publish(routed) = &mut *task {
                 publish::handle(shard, to, DETACHED, &vhost, routed);
@@ -58,6 +58,14 @@ pub(super) fn run_command(shard: &mut Shard, command: Command) {
             }
             shard.ctx.caller = None;
             shard.log.hold_permit(permit, before);
+        }
+        Command::AwaitDurable(records, reply) => {
+            let to = shard.outboxes.register_call(reply);
+            let gate = match records {
+                Records::All => reply::lookup_gate(shard),
+                Records::Definitions => reply::definition_gate(shard),
+            };
+            reply::send(shard, to, gate, Ok(Reply::Done));
         }
         Command::CallCancelled { unread } => pull::on_call_cancelled(shard, unread),
         Command::MarkUncounted(leases) => settle::mark_uncounted(shard, leases),
@@ -78,7 +86,7 @@ pub(super) fn run_command(shard: &mut Shard, command: Command) {
             bodies::on_read(shard, queue, bodies, requested_bytes);
         }
         Command::Browsed { to, messages, more, jobs } => browse::on_read(shard, to, messages, more, jobs),
-        Command::History { to, history } => reply::ungated(shard, to, Ok(Reply::History(history))),
+        Command::History { to, history } => reply::gated(shard, to, Ok(Reply::History(history))),
         Command::ChangeVhost { vhost, change, reply } => vhost::handle(shard, &vhost, change, reply),
         Command::Monitor(request) => statistics::handle(shard, request),
         Command::Policy { vhost, change, reply } => policy::handle(shard, &vhost, change, reply),
@@ -188,7 +196,7 @@ pub(super) fn handle_task(
         Task::SettleToken(token, request, principal) => {
             match authorize_token(shard, connection, token, &principal) {
                 Ok(()) => handle(shard, to, connection, vhost, request),
-                Err(error) => reply::ungated(shard, to, Err(error)),
+                Err(error) => reply::gated(shard, to, Err(error)),
             }
         }
         Task::SettleJob(task) => {
@@ -199,7 +207,7 @@ pub(super) fn handle_task(
             };
             match authorized.and_then(|()| job::admit_report(shard, &report)) {
                 Ok(()) => settle::handle_with_report(shard, to, connection, request, None, Some(&report)),
-                Err(error) => reply::ungated(shard, to, Err(error)),
+                Err(error) => reply::gated(shard, to, Err(error)),
             }
         }
         Task::RestrictedRead(request, principal) => {
@@ -214,7 +222,7 @@ pub(super) fn handle_task(
 #[cold]
 fn refuse(shard: &mut Shard, to: AnswerTo, vhost: &Name, error: BrokerError, subject: Option<&Subject>) {
     problems::on_refused(shard, vhost, &error, subject);
-    reply::ungated(shard, to, Err(error));
+    reply::gated(shard, to, Err(error));
 }
 
 /// Checks that a token is the connection's own, or that the user may consume from its queue or group. A refusal
@@ -268,6 +276,7 @@ pub(super) fn handle(
         Request::FetchGroup(fetch, member) => group::fetch(shard, to, connection, vhost, fetch, member),
         Request::Credit(credit) => {
             consume::set_credit(shard, connection, credit);
+            // A consumer and its credit are not stored.
             reply::ungated(shard, to, Ok(Reply::Done));
         }
         Request::Cancel(consumer) if shard.consumers.is_active((connection, consumer)) => {
@@ -295,10 +304,18 @@ pub(super) fn handle(
             define::handle(shard, to, connection, vhost, request);
         }
         Request::Query(Query::History(query)) => topic::read_history(shard, to, vhost, query),
-        Request::Query(query) => reply::ungated(shard, to, query::handle(shard, vhost, query)),
+        // Health checks and monitoring must answer while the disk is stalled. Presence is not stored.
+        Request::Query(
+            query @ (Query::Stats | Query::Connections | Query::Events { .. } | Query::Presence(_)),
+        ) => {
+            reply::ungated(shard, to, query::handle(shard, vhost, query));
+        }
+        Request::Query(query) => {
+            reply::send(shard, to, reply::lookup_gate(shard), query::handle(shard, vhost, query));
+        }
         // Routing turns these into other kinds of task.
         Request::Publish(_) | Request::Atomic(_) | Request::Job(_) => {
-            reply::ungated(shard, to, Err(BrokerError::NotSupported { what: "an unrouted publish" }));
+            reply::gated(shard, to, Err(BrokerError::NotSupported { what: "an unrouted publish" }));
         }
     }
 }

@@ -44,14 +44,14 @@ pub(super) fn handle(
     match task {
         RouteTask::Create(endpoint) => {
             let result = find_or_create(shard, connection, vhost, &endpoint);
-            reply::ungated(shard, to, result.map(|_| Reply::Done));
+            reply::gated(shard, to, result.map(|_| Reply::Done));
         }
         RouteTask::Pull(fetch) => match define::resolve_queue(shard, connection, vhost, &fetch.queue) {
             Ok(queue) => {
                 shard.route_pulls.register(connection, queue);
                 pull::start(shard, to, connection, queue, fetch, None);
             }
-            Err(error) => reply::ungated(shard, to, Err(error)),
+            Err(error) => reply::gated(shard, to, Err(error)),
         },
         RouteTask::Settle { target, messages } => {
             let result = apply_actions(shard, key, &target, messages);
@@ -59,13 +59,13 @@ pub(super) fn handle(
             match result {
                 // Waiting for durability keeps a route from outrunning the disk.
                 Ok((count, gate)) => reply::send(shard, to, gate, Ok(Reply::Settled { count })),
-                Err(error) => reply::ungated(shard, to, Err(error)),
+                Err(error) => reply::gated(shard, to, Err(error)),
             }
         }
         RouteTask::ReadParked { queue, first, max } => {
             match define::resolve_queue(shard, connection, vhost, &queue) {
                 Ok(queue) => browse::read_parked(shard, to, queue, first, max),
-                Err(error) => reply::ungated(shard, to, Err(error)),
+                Err(error) => reply::gated(shard, to, Err(error)),
             }
         }
         RouteTask::MoveParked { target, messages } => {
@@ -83,6 +83,7 @@ pub(super) fn handle(
                 pull::reply_empty(shard, id);
             }
             requeue_leased(shard, key);
+            // Leases are not stored, and a route must be able to stop while the disk is stalled.
             reply::ungated(shard, to, Ok(Reply::Done));
         }
     }
@@ -92,10 +93,9 @@ fn reply_once_durable(shard: &mut Shard, to: AnswerTo, result: Result<u64, Broke
     match result {
         Ok(count) => {
             shard.log.request_sync();
-            let gate = shard.log.last_lsn();
-            reply::send(shard, to, gate, Ok(Reply::Settled { count }));
+            reply::gated(shard, to, Ok(Reply::Settled { count }));
         }
-        Err(error) => reply::ungated(shard, to, Err(error)),
+        Err(error) => reply::gated(shard, to, Err(error)),
     }
 }
 

@@ -31,7 +31,7 @@ pub(super) fn handle(shard: &mut Shard, StoreCommand { connection, step }: Store
             if shard.failed_channels.contains(connection, id)
                 && !matches!(*request, SessionRequest::Open(_) | SessionRequest::Consume(..)) =>
         {
-            reply::ungated(shard, AnswerTo::Request(connection, id), Err(failure::skipped_error(id)));
+            reply::gated(shard, AnswerTo::Request(connection, id), Err(failure::skipped_error(id)));
         }
         StoreStep::Session(id, namespace, principal, request) => {
             let vhost = peer.vhost.clone();

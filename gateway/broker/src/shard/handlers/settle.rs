@@ -3,8 +3,6 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use framegate_storage::Lsn;
-
 use super::{Shard, consume, dead_letter, expiry, lifecycle, poison, reply, undeliverable};
 use crate::metrics::Metrics;
 use crate::record::SeqSet;
@@ -40,7 +38,7 @@ pub(super) fn handle_with_report(
     shard.consumers.settle_orphans(connection, &mut request.lease);
     let (key, seqs) = match shard.consumers.resolve_lease(connection, request.lease) {
         Ok(lease) => lease,
-        Err(error) => return reply::ungated(shard, to, Err(error)),
+        Err(error) => return reply::gated(shard, to, Err(error)),
     };
     let count = seqs.len() as u64;
     if let Outcome::Extend { lease_ms } = request.outcome {
@@ -55,10 +53,14 @@ pub(super) fn handle_with_report(
         wake_or_remove(shard, key);
     }
     if request.answer {
-        // A reply that waits for the log delays all later replies on its connection, so only connectionless
-        // calls wait.
-        let gate = if matches!(to, AnswerTo::Call(_)) { shard.log.last_lsn() } else { Lsn(0) };
-        reply::send(shard, to, gate, Ok(Reply::Settled { count }));
+        let result = Ok(Reply::Settled { count });
+        // Waiting would delay all later replies of a consumer's connection, and a lost ack only repeats a delivery.
+        // A job's result, however, would be lost.
+        if matches!(to, AnswerTo::Request(..)) && report.is_none() {
+            reply::ungated(shard, to, result);
+        } else {
+            reply::gated(shard, to, result);
+        }
     }
 }
 
@@ -222,6 +224,7 @@ pub(super) fn recover(
     shard.consumers.forget_orphans(connection, consumer);
     let keys = consumer.map_or_else(|| shard.consumers.keys(connection), |id| vec![(connection, id)]);
     let count = keys.iter().map(|key| shard.consumers.lease_count(*key) as u64).sum();
+    // Leases are not stored.
     reply::ungated(shard, to, Ok(Reply::Settled { count }));
     // Merging the leases keeps messages in order if they exceed a delivery limit and are dead-lettered.
     let mut by_queue = BTreeMap::<QueueId, Leases>::new();

@@ -1,10 +1,13 @@
 //! Collects statistics for monitoring. The caller filters and sorts them, off the shard's thread.
+//!
+//! These replies have no gate, because metrics, health checks and problem reports must answer while the disk is
+//! stalled. Other callers follow them with `Broker::wait_until_durable`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::atomic::Ordering;
 
-use super::{Shard, not_found, session, survey};
+use super::{Shard, not_found, query, session, survey};
 use crate::limits::{TOPIC_SLICE_MAX, TOPICS_LISTED_MAX};
 use crate::shard::command::{MonitorRequest, TopicSlice};
 use crate::shard::queue::Queue;
@@ -56,6 +59,9 @@ pub(super) fn handle(shard: &Shard, request: MonitorRequest) {
                 Err(missing) => survey::of_names(shard, &vhost, missing),
             };
             let _ = reply.send(Ok(survey));
+        }
+        MonitorRequest::Query { vhost, query, reply } => {
+            drop(reply.send(query::handle(shard, &vhost, query)))
         }
         MonitorRequest::SessionTotals(reply) => drop(reply.send(Ok(session::status::totals(shard)))),
         MonitorRequest::StoredVhosts(reply) => drop(reply.send(Ok(shard.log.logged().stored_vhosts()))),

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use framegate_storage::{Lsn, Report, StoreError};
 
-use super::{Shard, bodies, consume, group, job, memory, publish, pull, session};
+use super::{Shard, bodies, consume, define, group, job, memory, publish, pull, session};
 use crate::record::Record;
 use crate::shard::flow_control::FlowChange;
 use crate::state::is_group;
@@ -102,6 +102,8 @@ fn on_durable(shard: &mut Shard, reported: Lsn) {
 
 /// Sends the replies and confirms that no longer wait for anything.
 pub(super) fn release_effects(shard: &mut Shard) {
+    // A call of this pass may have made a definition that is not logged, and its caller may publish to it at once.
+    define::publish_topology(shard);
     let mut unread = Vec::new();
     for key in shard.outboxes.release_up_to(shard.log.durable_lsn(), &mut unread) {
         consume::confirm(shard, key);

@@ -1,8 +1,9 @@
 //! Gives tests access to the shard's components, and checks the invariants between them.
 
-use framegate_storage::Report;
+use framegate_storage::{Lsn, Report};
 
-use super::{Shard, browse, group, job, query, request, storage, topic};
+use super::{Shard, browse, group, job, pass, query, request, storage, topic};
+use crate::clock::Now;
 use crate::routing::Topology;
 use crate::shard::bodies::BodyCache;
 use crate::shard::command::{FetchedBody, ReplyTo, Task};
@@ -14,6 +15,7 @@ use crate::shard::log::ShardLog;
 use crate::shard::log::segment_usage::LiveBody;
 use crate::shard::outbox::Outboxes;
 use crate::shard::queue::Queues;
+use crate::shard::timers::Timer;
 use crate::shard::topic::Topics;
 use crate::state::{State, is_group};
 use crate::types::error::BrokerError;
@@ -104,6 +106,23 @@ impl Shard {
 
     pub(crate) fn register_call(&mut self, reply: ReplyTo) -> AnswerTo {
         self.outboxes.register_call(reply)
+    }
+
+    pub(crate) fn take_gated_reply(&mut self, to: AnswerTo) -> Option<Result<Reply, BrokerError>> {
+        self.outboxes.take_gated_reply(to)
+    }
+
+    /// Like `run_timers`. Returns the timers in the order in which they fired, each with the last LSN before it.
+    pub(crate) fn run_and_list_timers(&mut self, now: Now) -> Vec<(Lsn, Timer)> {
+        let mut fired = Vec::new();
+        self.ctx.advance(now);
+        pass::run_timers(self, |shard, timer| fired.push((shard.log.last_lsn(), timer)));
+        fired
+    }
+
+    /// Sends the effects so far, without ending the pass.
+    pub(crate) fn flush_effects(&mut self) {
+        self.outboxes.flush();
     }
 
     pub(crate) fn query(&self, vhost: &Name, query: Query) -> Result<Reply, BrokerError> {

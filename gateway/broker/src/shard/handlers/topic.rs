@@ -296,7 +296,7 @@ pub(super) fn continue_scan(shard: &mut Shard) {
 
 pub(super) fn read_history(shard: &mut Shard, to: AnswerTo, vhost: &Name, query: HistoryQuery) {
     if let Err(error) = start_history(shard, to, vhost, query) {
-        reply::ungated(shard, to, Err(error));
+        reply::gated(shard, to, Err(error));
     }
 }
 

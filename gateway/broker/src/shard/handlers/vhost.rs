@@ -17,10 +17,10 @@ pub(super) fn handle(shard: &mut Shard, vhost: &Name, change: VhostChange, reply
         VhostChange::Remove => remove(shard, vhost),
     };
     if change == VhostChange::Remove {
-        // Even if this call wrote nothing, it must wait for an earlier deletion that is not durable yet.
         shard.log.request_sync();
-        reply::send(shard, to, shard.log.last_lsn(), result);
+        reply::gated(shard, to, result);
     } else {
+        // The list of vhosts is stored elsewhere, and a server adds them while it starts.
         reply::ungated(shard, to, result);
     }
 }

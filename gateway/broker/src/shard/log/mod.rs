@@ -93,6 +93,7 @@ pub(crate) struct ShardLog {
     block: OpenBlock,
     open_lsn: Lsn,
     durable_lsn: Lsn,
+    last_definition_lsn: Lsn,
     in_flight: VecDeque<InFlight>,
     in_flight_bytes: u64,
     failed: bool,
@@ -116,6 +117,7 @@ impl ShardLog {
             block: OpenBlock::default(),
             open_lsn: claim.next,
             durable_lsn: Lsn(claim.next.0 - 1),
+            last_definition_lsn: Lsn(0),
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
             failed: false,
@@ -395,6 +397,11 @@ impl ShardLog {
     /// Returns the LSN of the newest record, which may be in the open block.
     pub(crate) fn last_lsn(&self) -> Lsn {
         Lsn(self.open_lsn.0 + u64::from(self.open_records()) - 1)
+    }
+
+    /// Returns the LSN of this run's newest record that defines, changes or deletes an object or a plugin's key.
+    pub(crate) fn last_definition_lsn(&self) -> Lsn {
+        self.last_definition_lsn
     }
 
     /// Returns the LSN at which the open block starts.

@@ -12,6 +12,26 @@ use crate::types::message::Envelope;
 
 const UNLOGGED: RecordLocation = RecordLocation { lsn: Lsn(0), block: NO_BLOCK, logged: false };
 
+fn is_definition(record: &Record) -> bool {
+    match record {
+        Record::DefineQueue { .. }
+        | Record::UpdateQueue { .. }
+        | Record::DeleteQueue { .. }
+        | Record::DefineExchange { .. }
+        | Record::DeleteExchange { .. }
+        | Record::Bind { .. }
+        | Record::Unbind { .. }
+        | Record::DefineTopic { .. }
+        | Record::DeclareTopic { .. }
+        | Record::DeleteTopic { .. }
+        | Record::DefineGroup { .. }
+        | Record::DeleteGroup { .. } => true,
+        // The keys of sessions and retained messages change as often as messages arrive.
+        Record::Put { key, .. } | Record::Delete { key } => !key.is_of_session() && !key.is_retained(),
+        _ => false,
+    }
+}
+
 impl ShardLog {
     /// Appends and applies a record that need not be synced.
     #[inline]
@@ -36,6 +56,9 @@ impl ShardLog {
         self.block.sync |= sync;
         add_in_pass(&self.shared.metrics.records, 1);
         let lsn = self.last_lsn();
+        if is_definition(&record) {
+            self.last_definition_lsn = lsn;
+        }
         let position = RecordLocation { lsn, block: OPEN_BLOCK, logged: true };
         match record {
             Record::Spill { queue, .. } => self.state_mut(queue).apply(record, position),

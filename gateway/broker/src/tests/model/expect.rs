@@ -105,7 +105,24 @@ impl Model {
     pub(super) fn expect(&mut self, id: ConnectionId, gate: Gate, effect_kind: ExpectedEffect) {
         self.resolve_job_waits();
         let order_group = self.allocate_uid();
+        let gate = match &effect_kind {
+            ExpectedEffect::Reply(_, reply @ (ExpectedReply::Error(_) | ExpectedReply::Refused), _)
+                if gate == Gate::Immediate =>
+            {
+                self.read_gate(reply)
+            }
+            _ => gate,
+        };
         self.expect_in(id, gate, order_group, effect_kind);
+    }
+
+    /// Returns the gate of a reply that has written nothing. Errors about the request or the load need not wait.
+    pub(super) fn read_gate(&self, reply: &ExpectedReply) -> Gate {
+        match reply {
+            ExpectedReply::Error("queue full") => Gate::Immediate,
+            ExpectedReply::Error("other") | ExpectedReply::Refused => Gate::Unlogged(self.pass()),
+            _ => Gate::Read(self.pass()),
+        }
     }
 
     /// Expects an effect that may arrive in any order with the others of `order_group`.
@@ -140,6 +157,9 @@ impl Model {
         let (index, expected) = matched.ok_or(mismatch)?;
         if self.earliest_lsn(expected.gate) > self.synced {
             return Err(format!("{:?} arrived before it was durable (synced LSN {})", expected, self.synced));
+        }
+        if matches!(expected.gate, Gate::Read(pass) if self.passes[pass].before > self.durable) {
+            return Err(format!("{expected:?} reports records that are not durable (LSN {})", self.durable));
         }
         if let ExpectedEffect::Confirm(_) = &expected.effect_kind {
             return self.confirm(id, effect);

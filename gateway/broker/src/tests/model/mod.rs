@@ -41,6 +41,7 @@ pub(crate) use expect::{ExpectedEffect, ExpectedReply};
 use group::start_offset;
 pub(crate) use group::{Group, GroupKey, StoredGroup};
 pub(crate) use jobs::{JobWait, Jobs, job_queue};
+pub(crate) use overflow::QueueTimer;
 pub(crate) use queue::{Lease, Message, MessageStatus, PriorDelivery, Queue};
 pub(crate) use routing::Routing;
 pub(crate) use topic::{Event, Subscriber, Topic};
@@ -73,6 +74,9 @@ pub(crate) enum Gate {
     At(u64),
     /// Requires no durability, but may wait for the records of this pass.
     Unlogged(usize),
+    /// Reports state: waits until the records before this pass are written, and may also wait for those of the pass.
+    /// It requests no sync, so a power failure can still undo acks.
+    Read(usize),
 }
 
 /// The state that is checkpointed for restarts. Cloning is cheap.
@@ -144,10 +148,12 @@ pub(crate) struct Model {
     next_retention_ms: u64,
     /// The first offset of each topic in the shard, after the current pass.
     pub(crate) observed_topic_starts: BTreeMap<Name, u64>,
-    /// The number of messages in each of the shard's queues after this pass.
-    pub(crate) observed_queue_lengths: BTreeMap<Name, usize>,
-    /// The queues in which a lease or a delay has ended in this pass.
-    woken_queues: Vec<Name>,
+    /// The messages whose lease or delay has ended in this pass.
+    woken: Vec<overflow::Woken>,
+    /// Dead letters of groups whose target is full, and may make room by delivering.
+    waiting_dead_letters: VecDeque<overflow::GroupDeadLetter>,
+    /// The dead letters of groups that queues have refused in this pass. The shard must report each one.
+    pub(crate) refused_dead_letters: u64,
     /// The events that the sweep of the current pass has taken from groups with a dead-letter topic.
     aged_out: Vec<group::AgedOut>,
     /// The message behind each observed queue id and sequence number. Kept across restarts to detect reuse.
@@ -233,8 +239,9 @@ impl Model {
             next_uid: 0,
             next_retention_ms: 1000,
             observed_topic_starts: BTreeMap::new(),
-            observed_queue_lengths: BTreeMap::new(),
-            woken_queues: Vec::new(),
+            woken: Vec::new(),
+            waiting_dead_letters: VecDeque::new(),
+            refused_dead_letters: 0,
             aged_out: Vec::new(),
             uids_by_seq: HashMap::new(),
             offsets: HashMap::new(),
@@ -306,7 +313,7 @@ impl Model {
     /// Returns the lowest durable LSN at which an effect with this gate may become visible.
     fn earliest_lsn(&self, gate: Gate) -> u64 {
         match gate {
-            Gate::Immediate | Gate::Unlogged(_) => 0,
+            Gate::Immediate | Gate::Unlogged(_) | Gate::Read(_) => 0,
             Gate::Logged(pass) => self.passes[pass].before + 1,
             Gate::AfterEarlier(pass) => self.passes[pass].before,
             Gate::At(lsn) => lsn,
@@ -318,7 +325,9 @@ impl Model {
         match gate {
             Gate::Immediate => 0,
             Gate::At(lsn) => lsn,
-            Gate::Logged(pass) | Gate::AfterEarlier(pass) | Gate::Unlogged(pass) => self.passes[pass].after,
+            Gate::Logged(pass) | Gate::AfterEarlier(pass) | Gate::Unlogged(pass) | Gate::Read(pass) => {
+                self.passes[pass].after
+            }
         }
     }
 
@@ -442,7 +451,7 @@ impl Model {
     /// Performs one step of deferred work, such as routing a delayed message or enforcing length limits.
     /// Returns whether anything changed.
     pub(crate) fn run_deferred(&mut self) -> bool {
-        if self.release_delayed() {
+        if self.enqueue_waiting_dead_letter() || self.release_delayed() {
             return true;
         }
         if self.route_next_event() {
@@ -452,13 +461,7 @@ impl Model {
             self.resolve_job_waits();
             return true;
         }
-        let mut changed = !self.overflow_dead_letters.is_empty();
-        self.route_overflow_dead_letters();
-        for name in self.state.queues.keys().cloned().collect::<Vec<_>>() {
-            changed |= self.drop_overflow(&name);
-            // The new head may have expired.
-            self.expire(&name);
-        }
+        let changed = self.trim_queues();
         self.fail_dropped() || changed
     }
 }

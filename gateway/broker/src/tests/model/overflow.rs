@@ -3,11 +3,47 @@
 use framegate_frame::Frame;
 
 use super::queue::dead_letter_envelope;
-use super::{MessageStatus, Model, Queue};
+use super::{Message, MessageStatus, Model, Queue};
 use crate::types::definition::Overflow;
 use crate::types::ids::{ConnectionId, ConsumerId};
 use crate::types::message::{DeathReason, Envelope};
 use crate::types::name::Name;
+
+/// A timer that makes messages of a queue ready. The order of the timers in one pass is the shard's choice.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum QueueTimer {
+    Lease(ConnectionId, ConsumerId),
+    Delay(Name),
+}
+
+/// A message whose lease or delay has ended.
+#[derive(Clone)]
+pub(super) struct Woken {
+    queue: Name,
+    uid: u64,
+    timer: QueueTimer,
+    /// Its status before the timer.
+    status: MessageStatus,
+}
+
+impl Woken {
+    pub(super) fn new(queue: &Name, message: &Message) -> Self {
+        let timer = message.lease().map_or_else(
+            || QueueTimer::Delay(queue.clone()),
+            |lease| QueueTimer::Lease(lease.connection, lease.consumer),
+        );
+        Self { queue: queue.clone(), uid: message.uid, timer, status: message.status.clone() }
+    }
+}
+
+/// The copy of a group's dead letter for a queue that is bound to the dead-letter topic.
+pub(super) struct GroupDeadLetter {
+    queue: Name,
+    envelope: Envelope,
+    frame: Frame,
+    /// The queue's messages that became ready later in the same pass.
+    later: Vec<Woken>,
+}
 
 impl Model {
     /// Returns whether a queue, or the one that takes its overflow, has a limit whose effect depends on the
@@ -20,19 +56,10 @@ impl Model {
             && (self.has_consumers(queue) || next.is_some_and(|q| is_limited(q) && self.has_consumers(q)))
     }
 
-    /// Returns whether requeueing `count` messages of a consumer may overfill a queue that is still being consumed.
-    pub(crate) fn requeue_races_with_overflow(
-        &self,
-        id: ConnectionId,
-        consumer: ConsumerId,
-        count: u64,
-    ) -> bool {
-        let entry = self.connections.get(&id).and_then(|connection| connection.consumers.get(&consumer));
-        entry.and_then(|entry| self.state.queues.get(&entry.queue)).is_some_and(|queue| {
-            queue.spec.properties.overflow == Overflow::DropHead
-                && self.has_consumers(queue)
-                && (queue.spec.properties.bytes_max.is_some() || queue.would_exceed_limit(count, 0))
-        })
+    /// Returns whether a queue is over its limits, and drops the messages that it cannot deliver.
+    pub(crate) fn has_overfull_queue(&self) -> bool {
+        let mut queues = self.state.queues.values();
+        queues.any(|q| q.spec.properties.overflow == Overflow::DropHead && q.would_exceed_limit(0, 0))
     }
 
     /// Returns whether a queue would reject the message as overflow.
@@ -42,33 +69,89 @@ impl Model {
             && queue.would_exceed_limit(1, frame.data().len() as u64)
     }
 
-    /// Returns whether a group's dead letter has entered a queue that the model sees as full. Within a pass, the shard
-    /// may have stored it before a timer filled the queue, or after a delivery made room.
-    pub(super) fn has_found_room(&self, name: &Name, frame: &Frame) -> bool {
-        let Some(queue) = self.state.queues.get(name) else { return false };
-        self.would_refuse(name, frame)
-            && (self.woken_queues.contains(name) || self.has_ready_consumer(queue))
-            && self.observed_queue_lengths.get(name).is_some_and(|length| *length > queue.messages.len())
+    /// Offers a group's dead letter to a queue. `earlier` has the timers of this pass that fired before it.
+    pub(super) fn offer_dead_letter(
+        &mut self,
+        queue: Name,
+        envelope: &Envelope,
+        frame: &Frame,
+        earlier: &[QueueTimer],
+    ) {
+        let is_later = |woken: &&Woken| woken.queue == queue && !earlier.contains(&woken.timer);
+        let later = self.woken.iter().filter(is_later).cloned().collect();
+        let letter = GroupDeadLetter { queue, envelope: envelope.clone(), frame: frame.clone(), later };
+        let must_wait = self.waiting_dead_letters.iter().any(|waiting| waiting.queue == letter.queue)
+            || self.at_arrival(&letter, |model| {
+                model.would_refuse(&letter.queue, frame)
+                    && model.has_ready_consumer(&model.state.queues[&letter.queue])
+            });
+        if must_wait {
+            self.record_coverage("group's dead letter waited for a delivery");
+            self.waiting_dead_letters.push_back(letter);
+        } else {
+            self.enqueue_dead_letter(&letter);
+        }
+    }
+
+    /// Enqueues or refuses the next dead letter that has waited for deliveries. Returns `false` if there is none.
+    pub(super) fn enqueue_waiting_dead_letter(&mut self) -> bool {
+        let Some(letter) = self.waiting_dead_letters.pop_front() else { return false };
+        self.enqueue_dead_letter(&letter);
+        true
+    }
+
+    fn enqueue_dead_letter(&mut self, letter: &GroupDeadLetter) {
+        let GroupDeadLetter { queue, envelope, frame, .. } = letter;
+        if self.at_arrival(letter, |model| model.would_refuse(queue, frame)) {
+            self.refuse(queue, envelope, frame);
+            self.refused_dead_letters += 1;
+            self.record_coverage("group's dead letter refused");
+        } else if self.state.queues.contains_key(queue) {
+            if self.would_refuse(queue, frame) {
+                self.record_coverage("group's dead letter preceded a timer");
+            }
+            self.enqueue(queue, envelope.clone(), frame);
+        }
+    }
+
+    /// Evaluates `condition` with the target as the dead letter found it, before the later timers of its pass.
+    fn at_arrival(&mut self, letter: &GroupDeadLetter, condition: impl FnOnce(&Self) -> bool) -> bool {
+        let Some(current) = self.state.queues.get(&letter.queue).cloned() else { return false };
+        let messages = self.queue_mut(&letter.queue).into_iter().flat_map(|queue| &mut queue.messages);
+        for message in messages {
+            if let Some(woken) = letter.later.iter().find(|woken| woken.uid == message.uid) {
+                message.status = woken.status.clone();
+            }
+        }
+        let holds = condition(self);
+        self.state.queues.insert(letter.queue.clone(), current);
+        holds
     }
 
     /// Enqueues a message, or returns `false` if the queue is full.
     pub(super) fn try_enqueue(&mut self, name: &Name, envelope: &Envelope, frame: &Frame) -> bool {
-        let Some(queue) = self.state.queues.get(name) else { return true };
-        let overflow = queue.spec.properties.overflow;
-        if !self.would_refuse(name, frame) {
-            self.enqueue(name, envelope.clone(), frame);
-            return true;
+        if self.would_refuse(name, frame) {
+            self.refuse(name, envelope, frame);
+            return false;
         }
+        if self.state.queues.contains_key(name) {
+            self.enqueue(name, envelope.clone(), frame);
+        }
+        true
+    }
+
+    /// Accounts for a message that a full queue has refused.
+    fn refuse(&mut self, name: &Name, envelope: &Envelope, frame: &Frame) {
+        let queue = &self.state.queues[name];
         let spec = queue.spec.clone();
         self.record_coverage("overflow rejected");
         self.record_policy_effect(name, "refused by a policy", |p| p.overflow);
-        if overflow == Overflow::RejectPublishDeadLetter
+        if spec.properties.overflow == Overflow::RejectPublishDeadLetter
             && let Some(dead_letter) =
                 dead_letter_envelope(envelope, &spec, DeathReason::MaxLen, self.now.wall_ms)
         {
             self.overflow_dead_letters.push((dead_letter, frame.clone()));
         }
-        false
     }
 
     /// Enforces length limits after a request. Queues with an available consumer are skipped, because the
@@ -77,6 +160,18 @@ impl Model {
         self.route_overflow_dead_letters();
         // A dead letter may overfill a queue that was already visited.
         while self.drop_overflow_of_idle_queues() {}
+    }
+
+    /// Enforces the length limits of all queues, once their deliveries are known. Returns whether anything changed.
+    pub(crate) fn trim_queues(&mut self) -> bool {
+        let mut changed = !self.overflow_dead_letters.is_empty();
+        self.route_overflow_dead_letters();
+        for name in self.queue_names() {
+            changed |= self.drop_overflow(&name);
+            // The new head may have expired.
+            self.expire(&name);
+        }
+        changed
     }
 
     fn drop_overflow_of_idle_queues(&mut self) -> bool {

@@ -23,7 +23,7 @@ impl Model {
         self.durable = durable;
         self.synced = synced;
         self.now = now;
-        self.woken_queues.clear();
+        self.woken.clear();
     }
 
     /// Ends a pass and saves a checkpoint, dropping those that no crash can return to.

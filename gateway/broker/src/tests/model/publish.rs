@@ -10,7 +10,7 @@ use crate::types::event::EventKind;
 use crate::types::ids::{ConnectionId, ConsumerId, RequestId};
 use crate::types::message::Envelope;
 use crate::types::name::Name;
-use crate::types::request::{Answer, Publish, Request};
+use crate::types::request::{Answer, Define, Publish, Request};
 
 /// The deduplication window.
 const DEDUP_WINDOW_MS: u64 = 10 * 60 * 1000;
@@ -33,19 +33,21 @@ impl Model {
 
     fn dispatch(&mut self, id: ConnectionId, request_id: RequestId, request: &Request) {
         let mut new_consumer = None;
+        // The model does not track which of the earlier records are definitions.
+        let after_definitions = Gate::Unlogged(self.pass());
         let (gate, reply) = match request {
             Request::Publish(publish) => return self.publish(id, request_id, publish),
             Request::Atomic(parts) => return self.atomic(id, request_id, parts),
             Request::Fetch(fetch) => return self.fetch(id, request_id, fetch),
             Request::Consume(consume) => {
                 new_consumer = Some(consume.consumer);
-                (Gate::Immediate, self.consume(id, consume))
+                (after_definitions, self.consume(id, consume))
             }
             Request::Credit(credit) => {
                 self.credit(id, *credit);
                 (Gate::Immediate, ExpectedReply::Done)
             }
-            Request::Cancel(consumer) => (Gate::Immediate, self.cancel(id, *consumer)),
+            Request::Cancel(consumer) => (Gate::At(0), self.cancel(id, *consumer)),
             Request::Settle(settle) | Request::SettleAs(settle, _) => match self.settle(id, settle) {
                 Ok(count) if settle.answer => (Gate::Immediate, ExpectedReply::Settled(count)),
                 Ok(_) => return self.remove_idle_consumers(),
@@ -54,11 +56,18 @@ impl Model {
             Request::Recover(consumer) => {
                 (Gate::Immediate, ExpectedReply::Settled(self.recover(id, *consumer)))
             }
-            Request::Define(define) => self.define(id, define),
+            Request::Define(define) => match (self.define(id, define), define) {
+                (
+                    (Gate::Immediate, reply),
+                    Define::Queue(_) | Define::Exchange(_) | Define::Topic(_) | Define::Bind(_),
+                ) => (after_definitions, reply),
+                ((Gate::Immediate, reply), _) => (self.read_gate(&reply), reply),
+                (expected, _) => expected,
+            },
             Request::Query(_) | Request::Browse(_) | Request::Report(_) => return,
             Request::ConsumeGroup(consume, member) => {
                 new_consumer = Some(consume.consumer);
-                (Gate::Immediate, self.consume_group(id, consume, member))
+                (after_definitions, self.consume_group(id, consume, member))
             }
             Request::FetchGroup(fetch, member) => return self.fetch_group(id, request_id, fetch, member),
             Request::Job(request) => return self.job(id, request_id, request),
@@ -96,8 +105,12 @@ impl Model {
                     }
                 }
             }
-            Err(_) if publish.answer == Answer::Watermark => {
-                self.expect(id, Gate::Immediate, ExpectedEffect::Refused(request));
+            Err(error) if publish.answer == Answer::Watermark => {
+                self.expect(
+                    id,
+                    self.read_gate(&ExpectedReply::Error(error)),
+                    ExpectedEffect::Refused(request),
+                );
             }
             Err(error) => {
                 self.expect(

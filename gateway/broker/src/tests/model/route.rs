@@ -49,7 +49,7 @@ impl Model {
             }
             RouteTask::Create(endpoint) => {
                 self.create_endpoint(id, endpoint);
-                (Gate::Immediate, ExpectedReply::Done)
+                (Gate::Read(self.pass()), ExpectedReply::Done)
             }
             RouteTask::Settle { target, messages } => {
                 let result = self.apply_actions(id, target, messages);

@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use super::overflow::Woken;
 use super::{Message, MessageStatus, Model};
 use crate::types::name::Name;
 use crate::types::removal::RemovalReason;
@@ -67,10 +68,10 @@ impl Model {
             if !self.state.queues.get(name).is_some_and(|q| q.messages.iter().any(is_due)) {
                 continue;
             }
-            self.woken_queues.push(name.clone());
             let Some(queue) = self.state.queues.get_mut(name).map(Rc::make_mut) else { continue };
             let mut failed = Vec::new();
             for message in queue.messages.iter_mut().filter(|m| is_due(m)) {
+                self.woken.push(Woken::new(name, message));
                 let is_leased = message.lease().is_some();
                 *self
                     .coverage

@@ -15,6 +15,7 @@ mod feed_scans;
 mod feeds;
 mod flow_control;
 mod flows;
+mod gates;
 mod golden;
 mod golden_script;
 mod group_modes;

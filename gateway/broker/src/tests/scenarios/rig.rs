@@ -424,6 +424,15 @@ impl Rig {
                     other => peer.buffered.push(other),
                 }
             }
+            self.advance_read(peer);
+        }
+    }
+
+    /// Waits for a body, or else lets the store finish the writes that hold back the reply.
+    fn advance_read(&mut self, peer: &Peer) {
+        if self.shard.outboxes().gated_effects(peer.id).is_some_and(|mut gated| gated.next().is_some()) {
+            self.store.release(usize::MAX);
+        } else {
             self.handle_next_command();
         }
     }
@@ -440,7 +449,7 @@ impl Rig {
                     other => peer.buffered.push(other),
                 }
             }
-            self.handle_next_command();
+            self.advance_read(peer);
         }
     }
 

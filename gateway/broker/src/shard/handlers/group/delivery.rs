@@ -6,8 +6,6 @@
 //! member, by key or by load. An event that a member refused, because its protocol cannot carry it, is
 //! *parked* until another member can take it.
 
-use framegate_storage::Lsn;
-
 use super::bodies::load_bodies;
 use super::dead_letters::flush_dead_letters;
 use super::settlement::settle;
@@ -160,7 +158,8 @@ fn serve_pull(shard: &mut Shard, id: QueueId, pull_id: PullId) {
     settle(shard, id, &SeqSet::from_unsorted(expired), Settled::Expired);
     let remaining = shard.queues.ready_count(id, &shard.log);
     pull::finish(shard, key);
-    reply::send(shard, to, Lsn(0), Ok(Reply::Fetched { messages, remaining }));
+    // A group delivers only durable events.
+    reply::ungated(shard, to, Ok(Reply::Fetched { messages, remaining }));
 }
 
 /// Leases an event to a member, or settles it if the member acknowledges automatically. `mode` overrides the

@@ -1,7 +1,5 @@
 //! Adds consumers and pulls to a group, and removes them.
 
-use framegate_storage::Lsn;
-
 use super::definition::find;
 use super::filter;
 use crate::shard::handlers::{Shard, consume, pull, reply};
@@ -43,7 +41,7 @@ pub(crate) fn fetch(
             request.lease_ms = request.lease_ms.or(default_lease_ms(shard, id));
             pull::start(shard, to, connection, id, request, Some(member));
         }
-        Err(error) => reply::send(shard, to, Lsn(0), Err(error)),
+        Err(error) => reply::gated(shard, to, Err(error)),
     }
 }
 

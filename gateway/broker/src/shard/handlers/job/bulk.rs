@@ -8,7 +8,7 @@ use super::locks::release_job;
 use super::messages::convert_to_job;
 use super::query::job_state;
 use super::queues::find_queue;
-use super::response::Response;
+use super::response::respond;
 use super::settings::reset_settings;
 use super::storage::{remove_job, requeue_job};
 use crate::limits::WORK_BATCH_MAX;
@@ -24,7 +24,7 @@ use crate::types::removal::RemovalReason;
 /// Starts a bulk operation and runs its first batch.
 pub(super) fn start_bulk(shard: &mut Shard, to: AnswerTo, vhost: &Name, name: &Name, spec: BulkSpec) {
     let Some(queue) = find_queue(shard, vhost, name) else {
-        return Response::immediate(spec.reply(0, Vec::new())).send(shard, to);
+        return respond(shard, to, spec.reply(0, Vec::new()));
     };
     let end_seq = shard.log.queue(queue).map_or(0, |state| state.slots.next());
     let operation = BulkOperation::new(to, queue, spec, end_seq);
@@ -49,7 +49,7 @@ pub(crate) fn continue_bulk(shard: &mut Shard, mut operation: BulkOperation) {
     shard.log.request_sync();
     if is_done {
         let (to, reply) = operation.finish(purged);
-        Response::after_writes(shard, reply).send(shard, to);
+        respond(shard, to, reply);
     } else {
         shard.work.push_bulk(operation);
     }

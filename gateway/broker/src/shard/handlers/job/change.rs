@@ -12,7 +12,7 @@ use super::flows::suspend_job;
 use super::locks::release_job;
 use super::query::{find_job, job_state};
 use super::queues::find_queue;
-use super::response::{JobResult, Response};
+use super::response::JobResult;
 use super::storage::{remove_job, replace_data, requeue_job, update_job};
 use crate::limits::JOB_LOG_LINES_MAX;
 use crate::record::Record;
@@ -104,7 +104,7 @@ pub(super) fn change_job(
         }
         _ => return Err(JobError::WrongState { id: JobId::clone(id), state }.into()),
     }
-    Ok(Response::after_writes(shard, JobReply::Done))
+    Ok(JobReply::Done)
 }
 
 /// Removes a completed job as `remove_on_complete` would have, so that new jobs can still depend on it.
@@ -140,21 +140,21 @@ pub(super) fn retry_finished(
     queue: &Name,
     phase: JobPhase,
     id: &JobId,
-) -> Response {
+) -> JobReply {
     let entry = find_in_phase(shard, vhost, queue, phase, id);
     if let Some(entry) = &entry {
         rerun_job(shard, entry, 0);
     }
-    Response::after_writes(shard, JobReply::Count(entry.is_some().into()))
+    JobReply::Count(entry.is_some().into())
 }
 
 /// Removes one job from the dead-letter queue.
-pub(super) fn purge_failed(shard: &mut Shard, vhost: &Name, queue: &Name, id: &JobId) -> Response {
+pub(super) fn purge_failed(shard: &mut Shard, vhost: &Name, queue: &Name, id: &JobId) -> JobReply {
     let entry = find_in_phase(shard, vhost, queue, JobPhase::Failed, id);
     if let Some(entry) = &entry {
         remove_job(shard, entry, RemovalReason::JobDeleted);
     }
-    Response::after_writes(shard, JobReply::Count(entry.is_some().into()))
+    JobReply::Count(entry.is_some().into())
 }
 
 fn find_in_phase(shard: &Shard, vhost: &Name, queue: &Name, phase: JobPhase, id: &JobId) -> Option<JobEntry> {
@@ -181,7 +181,7 @@ pub(super) fn set_progress(
         job.progress_message = message.clone().or(job.progress_message.take());
     });
     emit(shard, &entry, JobEventKind::Progress(progress, message));
-    Ok(Response::after_writes(shard, JobReply::Done))
+    Ok(JobReply::Done)
 }
 
 /// Appends a line to a job's log, dropping the oldest line if the log is full.
@@ -200,13 +200,14 @@ pub(super) fn append_log(
     }
     let line = Some(JobLogLine { at_ms: shard.ctx.now.wall_ms, level, text });
     let record = Record::JobLog { queue, seq, keep: JOB_LOG_LINES_MAX as u32 - 1, line };
-    Ok(Response::after(shard.log.append_synced(record), JobReply::Done))
+    shard.log.append_synced(record);
+    Ok(JobReply::Done)
 }
 
 /// Removes all but the newest `keep` lines of a job's log.
-pub(super) fn clear_log(shard: &mut Shard, vhost: &Name, id: &JobId, keep: u32) -> Response {
-    let Some(((queue, seq), _)) = shard.log.logged().jobs.find(vhost, id) else {
-        return Response::immediate(JobReply::Done);
-    };
-    Response::after(shard.log.append_synced(Record::JobLog { queue, seq, keep, line: None }), JobReply::Done)
+pub(super) fn clear_log(shard: &mut Shard, vhost: &Name, id: &JobId, keep: u32) -> JobReply {
+    if let Some(((queue, seq), _)) = shard.log.logged().jobs.find(vhost, id) {
+        shard.log.append_synced(Record::JobLog { queue, seq, keep, line: None });
+    }
+    JobReply::Done
 }

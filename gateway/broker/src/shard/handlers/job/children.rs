@@ -4,7 +4,7 @@ use super::events::emit;
 use super::fail::fail_ancestors;
 use super::flows::{link_child, linkable_parent, on_child_failed, resume_if_ready, write_link, write_links};
 use super::query::find_job;
-use super::response::{JobResult, Response};
+use super::response::JobResult;
 use super::storage::remove_job;
 use crate::shard::handlers::Shard;
 use crate::shard::job::{flows, lifecycle};
@@ -28,7 +28,7 @@ pub(super) fn attach_child(
     let Some(child) = state.jobs.get(vhost, child_id) else {
         return match listed {
             // The child completed and was removed before this request arrived.
-            Some(link) if link.is_resolved => Ok(Response::immediate(JobReply::Done)),
+            Some(link) if link.is_resolved => Ok(JobReply::Done),
             _ => Err(JobError::NoChild(JobId::clone(child_id)).into()),
         };
     };
@@ -54,7 +54,7 @@ pub(super) fn attach_child(
         let failure = on_child_failed(shard, &child, &links, lifecycle::last_error(&child.job).as_deref());
         fail_ancestors(shard, failure);
     }
-    Ok(Response::after_writes(shard, JobReply::Done))
+    Ok(JobReply::Done)
 }
 
 /// Detaches an unfinished child from the parent that waits for it. The reply is the number of links removed.
@@ -67,7 +67,7 @@ pub(super) fn detach_child(shard: &mut Shard, vhost: &Name, child_id: &JobId) ->
         state.jobs.get(vhost, &parent_id).is_some_and(|parent| parent.job.phase == JobPhase::Dependent);
     let is_awaited = flows::find_link(state, vhost, &parent_id, child_id).is_some_and(|link| link.is_awaited);
     if !is_suspended || !is_awaited || !child.job.phase.is_unfinished() {
-        return Ok(Response::immediate(JobReply::Count(0)));
+        return Ok(JobReply::Count(0));
     }
 
     links.is_changed = true;
@@ -75,11 +75,11 @@ pub(super) fn detach_child(shard: &mut Shard, vhost: &Name, child_id: &JobId) ->
     let parent = (vhost.clone(), parent_id);
     write_link(&mut shard.log, parent.clone(), child_id, None);
     resume_if_ready(shard, &parent);
-    Ok(Response::after_writes(shard, JobReply::Count(1)))
+    Ok(JobReply::Count(1))
 }
 
 /// Removes the children that are neither active nor finished.
-pub(super) fn remove_pending_children(shard: &mut Shard, vhost: &Name, parent: &JobId) -> Response {
+pub(super) fn remove_pending_children(shard: &mut Shard, vhost: &Name, parent: &JobId) -> JobReply {
     for id in flows::removable_children(shard.log.logged(), vhost, parent) {
         if let Some(child) = shard.log.logged().jobs.get(vhost, &id)
             && shard.jobs.attempts.is_pending(&child)
@@ -88,5 +88,5 @@ pub(super) fn remove_pending_children(shard: &mut Shard, vhost: &Name, parent: &
             emit(shard, &child, JobEventKind::Removed);
         }
     }
-    Response::after_writes(shard, JobReply::Done)
+    JobReply::Done
 }

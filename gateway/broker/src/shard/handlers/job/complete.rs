@@ -9,7 +9,7 @@ use super::dedup::expire_key_if_held;
 use super::events::{emit, emit_pushed};
 use super::flows::resolve_dependents;
 use super::locks::{release_attempts, release_job, settle_released};
-use super::response::{JobResult, Response, send_error};
+use super::response::{JobResult, respond, send_error};
 use super::results::send_reply;
 use super::storage::{JobMessage, archive_job, insert_job, new_job_id, remove_job, remove_vacated};
 use crate::record::SeqSet;
@@ -75,7 +75,7 @@ pub(super) fn ack_jobs(
     for (to, result) in replies {
         send_reply(shard, vhost, principal, &to, JobOutcome::Completed(&result));
     }
-    Ok(Response::after_writes(shard, JobReply::Ignored(ignored)))
+    Ok(JobReply::Ignored(ignored))
 }
 
 /// Completes the jobs among messages that a consumer acknowledged. Returns the other messages.
@@ -197,15 +197,15 @@ pub(super) fn wait_for_job(
 ) {
     let Some(entry) = shard.log.logged().jobs.get(vhost, &id) else {
         return match removed_result(shard, vhost, id, principal) {
-            Ok(result) => Response::immediate(JobReply::Waited(Some(result))).send(shard, to),
+            Ok(result) => respond(shard, to, JobReply::Waited(Some(result))),
             Err(error) => send_error(shard, to, error),
         };
     };
     if entry.job.phase == JobPhase::Completed {
-        return Response::immediate(JobReply::Waited(Some(entry.job.result))).send(shard, to);
+        return respond(shard, to, JobReply::Waited(Some(entry.job.result)));
     }
     if ends_at_failure && entry.job.phase == JobPhase::Failed {
-        return Response::immediate(JobReply::Failed(lifecycle::last_error(&entry.job))).send(shard, to);
+        return respond(shard, to, JobReply::Failed(lifecycle::last_error(&entry.job)));
     }
     let wait = CompletionWait { to, job: (vhost.clone(), id), principal: principal.clone(), ends_at_failure };
     let deadline_ms = shard.ctx.now.mono_ms.saturating_add(timeout_ms);
@@ -234,19 +234,21 @@ pub(super) fn reply_to_waits(
     waits: Vec<CompletionWait>,
     outcome: impl Fn() -> JobReply,
 ) {
-    let gate = shard.log.last_lsn();
+    // A removal alone is not synced, and a later query may report this outcome even if nobody waits now.
+    shard.log.request_sync();
     for wait in waits {
         // The id may have been reused in another queue since the wait began.
         let allowed =
             wait.principal.authorize(Action::UseUnnamedQueue(Access::Read, &entry.job.queue), &entry.vhost);
         let result = allowed.map(|()| Reply::Job(outcome()));
-        reply::send(shard, wait.to, gate, result);
+        reply::gated(shard, wait.to, result);
     }
 }
 
 /// Sends an empty reply to a wait that is still pending at its deadline.
 pub(crate) fn on_wait_timeout(shard: &mut Shard, wait_id: u64) {
     if let Some(wait) = shard.jobs.waits.remove(wait_id) {
-        Response::immediate(JobReply::Waited(None)).send(shard, wait.to);
+        // A timeout reports no state, and must not depend on the disk.
+        reply::ungated(shard, wait.to, Ok(Reply::Job(JobReply::Waited(None))));
     }
 }

@@ -3,7 +3,6 @@
 use super::events::emit;
 use super::query::job_state;
 use super::queues::find_queue;
-use super::response::Response;
 use super::storage::{remove_job, update_job};
 use crate::clock::Now;
 use crate::shard::handlers::Shard;
@@ -72,14 +71,14 @@ pub(super) fn key_holder(shard: &Shard, vhost: &Name, queue: &Name, key: &str) -
 }
 
 /// Removes the key from its holder. The reply is the number of keys released.
-pub(super) fn release_key(shard: &mut Shard, holder: Option<JobEntry>) -> Response {
-    let Some(holder) = holder else { return Response::immediate(JobReply::Count(0)) };
-    let gate = update_job(&mut shard.log, &holder, |job| job.terms.unique = None);
-    Response::after(gate, JobReply::Count(1))
+pub(super) fn release_key(shard: &mut Shard, holder: Option<JobEntry>) -> JobReply {
+    let Some(holder) = holder else { return JobReply::Count(0) };
+    update_job(&mut shard.log, &holder, |job| job.terms.unique = None);
+    JobReply::Count(1)
 }
 
 /// Releases a job's key if the job still holds it.
-pub(super) fn release_key_of(shard: &mut Shard, vhost: &Name, id: &JobId) -> Response {
+pub(super) fn release_key_of(shard: &mut Shard, vhost: &Name, id: &JobId) -> JobReply {
     let state = shard.log.logged();
     let holder = state.jobs.get(vhost, id).and_then(|entry| current_holder(state, entry.home, &entry.job));
     release_key(shard, holder.filter(|holder| holder.job.id == *id))

@@ -6,9 +6,9 @@
 use framegate_frame::Frame;
 
 use super::queues::find_queue;
-use super::response::Response;
+use super::response::respond;
 use crate::schedule::Schedule;
-use crate::shard::handlers::Shard;
+use crate::shard::handlers::{Shard, reply};
 use crate::shard::ids::AnswerTo;
 use crate::state::{JobEntry, JobKey};
 use crate::types::ids::{ConnectionId, QueueId, Seq};
@@ -16,7 +16,9 @@ use crate::types::internal::is_internal;
 use crate::types::job::JobId;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
-use crate::types::request::{JobEvent, JobEventKind, JobNotification, JobReply, JobWatch, ScheduleOutcome};
+use crate::types::request::{
+    JobEvent, JobEventKind, JobNotification, JobReply, JobWatch, Reply, ScheduleOutcome,
+};
 
 /// Replaces or removes a connection's watch.
 pub(super) fn set_watch(
@@ -28,7 +30,7 @@ pub(super) fn set_watch(
     principal: &Principal,
 ) {
     shard.jobs.events.unwatch(connection, shard.ctx.now);
-    Response::immediate(JobReply::Done).send(shard, to);
+    respond(shard, to, JobReply::Done);
     if let Some(watch) = watch {
         shard.jobs.events.watch(connection, to, vhost.clone(), watch, principal.clone());
         send_events(shard, connection);
@@ -41,7 +43,7 @@ pub(crate) fn send_events(shard: &mut Shard, connection: ConnectionId) {
         && let Some((to, gate, event)) = shard.jobs.events.next_for(connection, || window.has_space())
     {
         window.take(event.window_bytes());
-        Response::after(gate, JobReply::Event(event)).send(shard, to);
+        reply::send(shard, to, gate, Ok(Reply::Job(JobReply::Event(event))));
     }
 }
 

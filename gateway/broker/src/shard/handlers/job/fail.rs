@@ -8,7 +8,7 @@ use super::events::{emit, emit_with_frame, frame_if_watched, notify};
 use super::flows::{ParentFailure, on_child_failed};
 use super::locks::{release_job, settle_released};
 use super::messages::convert_routed;
-use super::response::{JobResult, Response};
+use super::response::JobResult;
 use super::results::send_reply;
 use super::storage::{remove_job, requeue_job};
 use crate::invariant::Invariant as _;
@@ -44,7 +44,7 @@ pub(super) fn fail_job(
     let current = shard.jobs.attempts.validate_lock(state, vhost, &request.id, request.token)?;
     let Some(entry) = current.and_then(|((queue, seq), _)| state.jobs.at(queue, seq.0)) else {
         // The attempt has already ended. The reply lists the ignored jobs by their index in the request.
-        return Ok(Response::immediate(JobReply::Ignored(vec![0])));
+        return Ok(JobReply::Ignored(vec![0]));
     };
     let JobFail { error, stack, is_final, remove, .. } = request;
     let stack = Some(stack).filter(|lines| !lines.is_empty());
@@ -54,7 +54,7 @@ pub(super) fn fail_job(
     if let Some(to) = reply_to {
         send_reply(shard, vhost, principal, to, JobOutcome::Failed(error.as_deref().unwrap_or("job failed")));
     }
-    Ok(Response::after_writes(shard, JobReply::Ignored(Vec::new())))
+    Ok(JobReply::Ignored(Vec::new()))
 }
 
 /// Fails the jobs among messages that a consumer rejected. Returns the other messages.

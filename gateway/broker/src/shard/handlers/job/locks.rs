@@ -13,7 +13,6 @@ use std::collections::BTreeMap;
 use framegate_storage::Lsn;
 
 use super::fail::arm_timeout;
-use super::response::Response;
 use super::stalls::arm_stall_timer;
 use super::storage::update_job;
 use crate::clock::Now;
@@ -70,8 +69,7 @@ pub(crate) fn clear_locks(shard: &mut Shard, queue: QueueId, seqs: &SeqSet) {
 }
 
 /// Records heartbeats and renews locks. The reply is the number of accepted requests.
-pub(super) fn renew_locks(shard: &mut Shard, vhost: &Name, requests: &[JobExtend]) -> Response {
-    let mut gate = Lsn(0);
+pub(super) fn renew_locks(shard: &mut Shard, vhost: &Name, requests: &[JobExtend]) -> JobReply {
     let mut count = 0;
     for request in requests {
         let Some((location, _)) = shard.log.logged().jobs.find(vhost, &request.id) else { continue };
@@ -80,13 +78,13 @@ pub(super) fn renew_locks(shard: &mut Shard, vhost: &Name, requests: &[JobExtend
         if let Some(lease_ms) = renewal.lease_ms {
             shard.consumers.extend_leases(renewal.attempt.holder, &[location.1], lease_ms, &mut shard.ctx);
             let attempt = for_next_start(shard, renewal.attempt);
-            gate = gate.max(write_lock(&mut shard.log, location, &attempt));
+            write_lock(&mut shard.log, location, &attempt);
             save_reported_times(&mut shard.log, location, &renewal.attempt);
         }
         // A worker that sends a heartbeat has received the job.
         shard.consumers.set_uncounted(renewal.attempt.holder, location.1, renewal.attempt.is_refused);
     }
-    Response::after(gate, JobReply::Count(count))
+    JobReply::Count(count)
 }
 
 /// Ends a job's lease, if it has one, and returns the attempt. The caller then decides the job's next state.

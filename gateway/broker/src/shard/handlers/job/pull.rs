@@ -8,13 +8,13 @@ use super::locks::write_lock;
 use super::messages::convert_to_job;
 use super::query::describe_job;
 use super::queues::{enable_job_order, find_or_create, find_queue};
-use super::response::{Response, send_error};
+use super::response::send_error;
 use super::results::reply_to;
 use super::stalls::arm_stall_timer;
 use super::storage::update_job;
 use crate::destination::{Usage, check_reader_creation};
 use crate::invariant::Invariant as _;
-use crate::shard::handlers::{Shard, pull};
+use crate::shard::handlers::{Shard, pull, reply};
 use crate::shard::ids::AnswerTo;
 use crate::shard::job::{Attempt, Location};
 use crate::types::error::{Access, Kind};
@@ -23,7 +23,7 @@ use crate::types::job_group::JobSource;
 use crate::types::message::{Delivery, Origin, Position};
 use crate::types::name::Name;
 use crate::types::principal::Principal;
-use crate::types::request::{Fetch, JobEventKind, JobPull, JobReply};
+use crate::types::request::{Fetch, JobEventKind, JobPull, JobReply, Reply};
 
 /// Starts a pull. The queue is created if necessary, so that a worker can wait for its first job.
 pub(super) fn start_pull(
@@ -174,5 +174,5 @@ pub(crate) fn reply_to_pull(
         }
         jobs.push(describe_job(shard, entry, delivery.frame, delivery.token));
     }
-    Response::after(gate, JobReply::Pulled(jobs)).send(shard, to);
+    reply::send(shard, to, gate, Ok(Reply::Job(JobReply::Pulled(jobs))));
 }

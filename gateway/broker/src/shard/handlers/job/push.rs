@@ -13,7 +13,7 @@ use super::events::emit_pushed;
 use super::flows::{link_child, linkable_parent, write_links};
 use super::query::describe_job;
 use super::queues::{ensure_archive, ensure_queue};
-use super::response::{JobResult, Response};
+use super::response::JobResult;
 use super::storage::{JobMessage, insert_new_job, new_job_id, remove_job};
 use super::throttle::job_groups;
 use crate::limits::{JOB_BATCH_RECORD_BYTES_MAX, JOB_DEPENDENCIES_MAX};
@@ -60,7 +60,7 @@ pub(super) fn push_batch(
         let body = publish::blob_reference(shard, blobs.get(index).and_then(Option::as_ref));
         ids.push(push_for_client(shard, connection, vhost, job, body, PushMode::Single, principal)?);
     }
-    Ok(Response::after_writes(shard, JobReply::Pushed(ids)))
+    Ok(JobReply::Pushed(ids))
 }
 
 /// Creates the jobs of a flow atomically.
@@ -103,7 +103,7 @@ pub(super) fn push_flow(
             infos.push(describe_job(shard, entry, frame, None));
         }
     }
-    Ok(Response::after_writes(shard, JobReply::Jobs(infos)))
+    Ok(JobReply::Jobs(infos))
 }
 
 /// Checks that every dependency exists or is in the batch, and that every named parent can accept a child.

@@ -6,7 +6,7 @@
 use framegate_frame::Frame;
 
 use super::queues::find_queue;
-use super::response::{Response, send_error};
+use super::response::{respond, send_error};
 use super::stats::count_jobs;
 use crate::shard::command::JobHead;
 use crate::shard::handlers::{Shard, browse};
@@ -133,5 +133,5 @@ pub(crate) fn on_bodies_read(shard: &mut Shard, to: AnswerTo, heads: Vec<JobHead
             jobs.push(to_info(shard.log.logged(), head, message.frame, None));
         }
     }
-    Response::immediate(JobReply::Jobs(jobs)).send(shard, to);
+    respond(shard, to, JobReply::Jobs(jobs));
 }

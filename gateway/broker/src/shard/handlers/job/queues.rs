@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use super::response::Response;
+use super::response::respond;
 use crate::record::{Record, SeqSet};
 use crate::shard::handlers::{Shard, define, lifecycle, quota};
 use crate::shard::ids::IdSet;
@@ -113,7 +113,7 @@ pub(crate) fn remove_archived(shard: &mut Shard, queue: QueueId, reason: Removal
 pub(crate) fn on_queue_deleted(shard: &mut Shard, queue: QueueId) {
     for operation in shard.work.take_bulk(queue) {
         let (to, reply) = operation.finish(0);
-        Response::after_writes(shard, reply).send(shard, to);
+        respond(shard, to, reply);
     }
     shard.jobs.remove_queue(queue);
 }

@@ -22,14 +22,14 @@ use super::push::{push_batch, push_flow};
 use super::query::{get_job, list_dlq, list_jobs, peek_job};
 use super::queues::find_queue;
 use super::quota::admit_request;
-use super::response::{Response, send_error};
+use super::response::{respond, send_error};
 use super::restore::restore_jobs;
 use super::schedules::{list_schedules, remove_schedule, restore_schedule, upsert_schedule};
 use super::settings::{set_paused, set_rate, update_group, update_limits, update_policy};
 use super::stats::{count_by_priority, count_grouped, count_jobs, list_queues, list_workers, vhost_stats};
 use super::throttle::{describe_group, describe_limits};
 use crate::destination::{Forwarding, Validation, Verdicts};
-use crate::shard::handlers::{Shard, problems};
+use crate::shard::handlers::{Shard, problems, reply};
 use crate::shard::ids::AnswerTo;
 use crate::shard::job::bulk::BulkSpec;
 use crate::shard::job::{Finish, authorize, dlq, flows, messages, validate};
@@ -39,7 +39,7 @@ use crate::types::internal::check_publisher;
 use crate::types::job::JobPhase;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
-use crate::types::request::{JobChange, JobReply, JobRequest};
+use crate::types::request::{JobChange, JobReply, JobRequest, Reply};
 
 /// Authorizes, validates and executes a job request. `blobs` has the large bodies that are already stored.
 pub(crate) fn handle_request(
@@ -61,6 +61,7 @@ pub(crate) fn handle_request(
         problems::on_refused(shard, vhost, &error, None);
         return send_error(shard, to, error);
     }
+    let before = shard.log.last_lsn();
     convert_referenced(shard, vhost, &request);
     if let Err(error) = admit_request(shard, vhost, &request) {
         problems::on_refused(shard, vhost, &error, None);
@@ -68,7 +69,6 @@ pub(crate) fn handle_request(
     }
     end_foreign_links(shard, vhost, &request, principal);
     let state = shard.log.logged();
-    let immediate = |reply| Ok(Response::immediate(reply));
     let result = match request {
         // Producers.
         JobRequest::Push(jobs) => push_batch(shard, connection, vhost, jobs, blobs, principal),
@@ -82,19 +82,20 @@ pub(crate) fn handle_request(
         JobRequest::Ack(acks) => ack_jobs(shard, vhost, acks, principal),
         JobRequest::Fail(request) => fail_job(shard, vhost, request, principal),
         // A renewal does not need to survive a power loss, so it is not synced.
-        JobRequest::Extend(requests) => return renew_locks(shard, vhost, &requests).send(shard, to),
+        JobRequest::Extend(requests) => {
+            let renewed = renew_locks(shard, vhost, &requests);
+            return respond(shard, to, renewed);
+        }
         JobRequest::Progress { id, progress, message } => set_progress(shard, vhost, &id, progress, message),
         JobRequest::Log { id, level, text } => append_log(shard, vhost, &id, level, text),
         JobRequest::Register(worker) => {
             let registered = shard.jobs.workers.register(connection, vhost, worker, principal, &shard.ctx);
-            registered.and_then(|worker| immediate(JobReply::Workers(vec![worker])))
+            registered.map(|worker| JobReply::Workers(vec![worker]))
         }
         JobRequest::Beat(id, counts) => {
-            immediate(JobReply::Count(shard.jobs.workers.heartbeat(vhost, id, counts, now).into()))
+            Ok(JobReply::Count(shard.jobs.workers.heartbeat(vhost, id, counts, now).into()))
         }
-        JobRequest::Unregister(id) => {
-            immediate(JobReply::Count(shard.jobs.workers.unregister(vhost, id).into()))
-        }
+        JobRequest::Unregister(id) => Ok(JobReply::Count(shard.jobs.workers.unregister(vhost, id).into())),
 
         // Changes to one job.
         JobRequest::Change(id, _, JobChange::Cancel) if state.jobs.find(vhost, &id).is_none() => {
@@ -136,7 +137,7 @@ pub(crate) fn handle_request(
         }
         JobRequest::Compact => {
             shard.log.compact_job_indexes();
-            immediate(JobReply::Done)
+            Ok(JobReply::Done)
         }
 
         // Queue settings.
@@ -156,61 +157,58 @@ pub(crate) fn handle_request(
         }
         JobRequest::RestoreSchedule(schedule) => restore_schedule(shard, vhost, *schedule),
         JobRequest::Unschedule(name) => Ok(remove_schedule(shard, vhost, name)),
-        JobRequest::Schedules(name) => {
-            immediate(JobReply::Schedules(list_schedules(state, vhost, name, principal)))
-        }
+        JobRequest::Schedules(name) => Ok(JobReply::Schedules(list_schedules(state, vhost, name, principal))),
 
         // Events.
         JobRequest::Watch(watch) => return set_watch(shard, to, connection, vhost, watch, principal),
-        JobRequest::TrimEvents(queue, max) => {
-            immediate(JobReply::Count(shard.jobs.events.trim(vhost, &queue, max)))
-        }
+        JobRequest::TrimEvents(queue, max) => Ok(JobReply::Count(shard.jobs.events.trim(vhost, &queue, max))),
 
         // Queries.
         JobRequest::Get(id) => return get_job(shard, to, vhost, &id),
         JobRequest::List(list) => return list_jobs(shard, to, vhost, &list),
         JobRequest::Dead(list) => return list_dlq(shard, to, vhost, &list),
-        JobRequest::Peek(id) => immediate(JobReply::Job(peek_job(shard, vhost, &id))),
+        JobRequest::Peek(id) => Ok(JobReply::Job(peek_job(shard, vhost, &id))),
         JobRequest::Children(id) => {
-            immediate(JobReply::Children(flows::child_outcomes(state, vhost, &id, principal)))
+            Ok(JobReply::Children(flows::child_outcomes(state, vhost, &id, principal)))
         }
         JobRequest::KeyHolder(queue, key) => {
-            immediate(JobReply::Holder(key_holder(shard, vhost, &queue, &key).map(|entry| entry.job.id)))
+            Ok(JobReply::Holder(key_holder(shard, vhost, &queue, &key).map(|entry| entry.job.id)))
         }
-        JobRequest::Queues => immediate(JobReply::Queues(list_queues(shard, vhost, principal))),
-        JobRequest::Workers => immediate(JobReply::Workers(list_workers(shard, vhost, principal))),
-        JobRequest::Figures => immediate(JobReply::Figures(Box::new(vhost_stats(shard, vhost, principal)))),
-        JobRequest::Counts(queue) => immediate(JobReply::Counts(inspect(shard, vhost, &queue, count_jobs))),
+        JobRequest::Queues => Ok(JobReply::Queues(list_queues(shard, vhost, principal))),
+        JobRequest::Workers => Ok(JobReply::Workers(list_workers(shard, vhost, principal))),
+        // Health checks and metrics read these statistics, and must answer while the disk is stalled.
+        JobRequest::Figures => {
+            let stats = JobReply::Figures(Box::new(vhost_stats(shard, vhost, principal)));
+            return reply::ungated(shard, to, Ok(Reply::Job(stats)));
+        }
+        JobRequest::Counts(queue) => Ok(JobReply::Counts(inspect(shard, vhost, &queue, count_jobs))),
         JobRequest::Priorities(queue) => {
-            immediate(JobReply::Priorities(inspect(shard, vhost, &queue, count_by_priority)))
+            Ok(JobReply::Priorities(inspect(shard, vhost, &queue, count_by_priority)))
         }
-        JobRequest::CountGrouped(queue) => {
-            immediate(JobReply::Count(inspect(shard, vhost, &queue, count_grouped)))
-        }
-        JobRequest::Limits(queue) => {
-            immediate(JobReply::Limits(inspect(shard, vhost, &queue, describe_limits)))
-        }
+        JobRequest::CountGrouped(queue) => Ok(JobReply::Count(inspect(shard, vhost, &queue, count_grouped))),
+        JobRequest::Limits(queue) => Ok(JobReply::Limits(inspect(shard, vhost, &queue, describe_limits))),
         JobRequest::Care(queue) => {
-            immediate(JobReply::Care(inspect(shard, vhost, &queue, |_, id| state.jobs.policy(id))))
+            Ok(JobReply::Care(inspect(shard, vhost, &queue, |_, id| state.jobs.policy(id))))
         }
         JobRequest::Group(queue, group) => {
             let info = inspect(shard, vhost, &queue, |shard, id| describe_group(shard, id, group));
-            immediate(JobReply::Group(info))
+            Ok(JobReply::Group(info))
         }
         JobRequest::DeadFigures(queue) => {
             let stats = inspect(shard, vhost, &queue, |_, id| dlq::summarize(state, id, now));
-            immediate(JobReply::DeadFigures(stats))
+            Ok(JobReply::DeadFigures(stats))
         }
         JobRequest::History(queue, completed) => {
             let finish = if completed { Finish::Completed } else { Finish::Failed };
             let history = inspect(shard, vhost, &queue, |_, id| shard.jobs.stats.history(state, id, finish));
-            immediate(JobReply::History(history))
+            Ok(JobReply::History(history))
         }
     };
-    match result {
-        Ok(response) => response.send_synced(shard, to),
-        Err(error) => send_error(shard, to, error),
+    // Removals alone would not be synced.
+    if shard.log.last_lsn() != before {
+        shard.log.request_sync();
     }
+    reply::gated(shard, to, result.map(Reply::Job));
 }
 
 /// Checks the publisher that a job keeps, and the keys with which it would be dead-lettered, if the request replaces its data.

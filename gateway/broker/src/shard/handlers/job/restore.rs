@@ -6,7 +6,7 @@ use super::dedup::expire_key_if_held;
 use super::dlq::on_dlq_insert;
 use super::flows::{resume_if_ready, write_links};
 use super::queues::{ensure_archive, ensure_queue};
-use super::response::{JobResult, Response};
+use super::response::JobResult;
 use super::storage::{JobMessage, insert_new_job};
 use crate::limits::JOB_DEPENDENCIES_MAX;
 use crate::shard::handlers::Shard;
@@ -44,7 +44,7 @@ pub(super) fn restore_jobs(
         let queue = ensure_queue(shard, connection, vhost, &restored.job.queue)?;
         restore_job(shard, vhost, queue, archive, restored);
     }
-    Ok(Response::after_writes(shard, JobReply::Ignored(skipped)))
+    Ok(JobReply::Ignored(skipped))
 }
 
 /// Stores one job in `queue` if it is queued, and otherwise in `archive`, the vhost's hidden job queue.

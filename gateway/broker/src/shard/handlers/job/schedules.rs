@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::events::notify_schedule_run;
 use super::push::{PushMode, push_job};
 use super::quota::admit_bytes;
-use super::response::{JobResult, Response};
+use super::response::JobResult;
 use crate::limits::{SCHEDULE_FRAME_BYTES_MAX, SCHEDULE_NAME_BYTES_MAX, SCHEDULES_MAX, WORK_BATCH_MAX};
 use crate::record::Record;
 use crate::schedule::{NewSchedule, ParsedTiming, PatternError, Schedule};
@@ -51,9 +51,9 @@ pub(super) fn upsert_schedule(
     let (number, runs) =
         previous.map_or((schedules.next_number(), 0), |previous| (previous.number, previous.runs));
     let schedule = Schedule { name, what: spec, number, next_ms, runs };
-    let gate = shard.jobs.scheduler.upsert(vhost, schedule.clone(), &mut shard.log);
+    shard.jobs.scheduler.upsert(vhost, schedule.clone(), &mut shard.log);
     shard.jobs.scheduler.arm_timer(&mut shard.ctx);
-    Ok(Response::after(gate, JobReply::Schedules(vec![Arc::new(schedule)])))
+    Ok(JobReply::Schedules(vec![Arc::new(schedule)]))
 }
 
 /// Imports a schedule from another server, unless its name is taken.
@@ -61,14 +61,14 @@ pub(super) fn restore_schedule(shard: &mut Shard, vhost: &Name, mut schedule: Sc
     let schedules = &shard.log.logged().schedules;
     let key = (vhost.clone(), Arc::clone(&schedule.name));
     if schedules.get(&key).is_some() {
-        return Ok(Response::immediate(JobReply::Ignored(vec![0])));
+        return Ok(JobReply::Ignored(vec![0]));
     }
     check_schedule(&schedule.name, &schedule.what, schedules.len() + 1, &shard.ctx)?;
     schedule.number = schedules.next_number();
     shard.log.append_synced(Record::Schedule { vhost: vhost.clone(), schedule: Box::new(schedule.clone()) });
     shard.jobs.scheduler.resume(key, &schedule, &mut shard.log, &shard.ctx);
     shard.jobs.scheduler.arm_timer(&mut shard.ctx);
-    Ok(Response::after_writes(shard, JobReply::Ignored(Vec::new())))
+    Ok(JobReply::Ignored(Vec::new()))
 }
 
 /// Checks the limits and parses the timing. `total` is the number of schedules including this one.
@@ -105,11 +105,8 @@ pub(super) fn list_schedules(
     schedules
 }
 
-pub(super) fn remove_schedule(shard: &mut Shard, vhost: &Name, name: Arc<str>) -> Response {
-    match shard.jobs.scheduler.remove((vhost.clone(), name), &mut shard.log) {
-        Some(gate) => Response::after(gate, JobReply::Count(1)),
-        None => Response::immediate(JobReply::Count(0)),
-    }
+pub(super) fn remove_schedule(shard: &mut Shard, vhost: &Name, name: Arc<str>) -> JobReply {
+    JobReply::Count(shard.jobs.scheduler.remove((vhost.clone(), name), &mut shard.log).is_some().into())
 }
 
 /// Resumes the stored schedules after recovery.

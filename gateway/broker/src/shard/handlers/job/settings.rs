@@ -3,11 +3,9 @@
 //! In a queue's policy, *silence* is the time without a heartbeat, a *revival* is an automatic retry from the
 //! dead-letter queue, and the `dead_` fields limit that queue.
 
-use framegate_storage::Lsn;
-
 use super::events::emit_for_queue;
 use super::queues::ensure_queue;
-use super::response::{JobResult, Response};
+use super::response::JobResult;
 use super::stalls::arm_stall_timer;
 use crate::clock::Now;
 use crate::limits::{JOB_GROUP_RULES_MAX, WORK_BATCH_MAX};
@@ -29,14 +27,13 @@ pub(super) fn set_paused(
     paused: bool,
 ) -> JobResult {
     let queue = ensure_queue(shard, connection, vhost, name)?;
-    let mut gate = Lsn(0);
     if shard.log.logged().jobs.is_paused(queue) != paused {
-        gate = shard.log.append_synced(Record::PauseJobs { queue, paused });
+        shard.log.append_synced(Record::PauseJobs { queue, paused });
         shard.queues.mark_dirty(queue);
     }
     let kind = if paused { JobEventKind::Paused } else { JobEventKind::Resumed };
     emit_for_queue(shard, vhost, name, None, kind, None);
-    Ok(Response::after(gate, JobReply::Done))
+    Ok(JobReply::Done)
 }
 
 /// Sets or clears the rate limit. The client gives its expiry in system time.
@@ -71,9 +68,11 @@ pub(super) fn update_limits(
     if rules.rate.is_none() {
         shard.jobs.rate_limits.reset(queue);
     }
-    let gate = if rules == old { Lsn(0) } else { shard.log.append_synced(Record::JobRules { queue, rules }) };
+    if rules != old {
+        shard.log.append_synced(Record::JobRules { queue, rules });
+    }
     shard.queues.mark_dirty(queue);
-    Ok(Response::after(gate, JobReply::Done))
+    Ok(JobReply::Done)
 }
 
 /// Changes the stall and dead-letter policy, and applies it to existing jobs.
@@ -98,16 +97,16 @@ pub(super) fn update_policy(
         dead_max: change.dead_max.unwrap_or(old.dead_max).max(1),
     };
     if policy == old {
-        return Ok(Response::immediate(JobReply::Done));
+        return Ok(JobReply::Done);
     }
-    let gate = shard.log.append_synced(Record::JobQueuePolicy { queue, policy });
+    shard.log.append_synced(Record::JobQueuePolicy { queue, policy });
     for seq in shard.jobs.attempts.in_queue(queue) {
         if let Some(attempt) = shard.jobs.attempts.get((queue, seq)) {
             arm_stall_timer(shard, (queue, seq), &attempt);
         }
     }
     shard.jobs.dlq.schedule(queue, 0, &mut shard.ctx);
-    Ok(Response::after(gate, JobReply::Done))
+    Ok(JobReply::Done)
 }
 
 /// Changes the limits of a job group. The reply is 1 if anything changed, and 0 otherwise.
@@ -134,14 +133,14 @@ pub(super) fn update_group(
         JobGroupChange::Rest(ms) => rules.until_ms = Some(now.wall_ms.saturating_add(ms)),
     }
     if rules == old {
-        return Ok(Response::immediate(JobReply::Count(0)));
+        return Ok(JobReply::Count(0));
     }
     if old == JobGroupRules::default() {
         reserve_group_entry(&mut shard.log, now)?;
     }
-    let gate = shard.log.append_synced(Record::JobGroup { queue, group, rules });
+    shard.log.append_synced(Record::JobGroup { queue, group, rules });
     shard.queues.mark_dirty(queue);
-    Ok(Response::after(gate, JobReply::Count(1)))
+    Ok(JobReply::Count(1))
 }
 
 /// Ensures that another group can have limits. If the table is full, clears a batch of the groups whose only

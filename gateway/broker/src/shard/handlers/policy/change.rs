@@ -42,7 +42,7 @@ pub(crate) fn handle(shard: &mut Shard, vhost: &Name, change: PolicyChange, repl
     match start(shard, vhost, change, to) {
         Ok(Progress::Sweeping(sweep)) => continue_sweep(shard, sweep),
         Ok(Progress::Done { had_policy }) => confirm(shard, to, had_policy),
-        Err(error) => reply::send(shard, to, shard.log.durable_lsn(), Err(error)),
+        Err(error) => reply::gated(shard, to, Err(error)),
     }
 }
 
@@ -53,8 +53,8 @@ enum Progress {
 
 fn confirm(shard: &mut Shard, to: AnswerTo, had_policy: bool) {
     // Even a change without effect waits, because an equal one may not be durable yet.
-    let gate = shard.log.append_synced(Record::Tick);
-    reply::send(shard, to, gate, Ok(if had_policy { Reply::Removed { messages: 0 } } else { Reply::Done }));
+    shard.log.append_synced(Record::Tick);
+    reply::gated(shard, to, Ok(if had_policy { Reply::Removed { messages: 0 } } else { Reply::Done }));
 }
 
 fn start(
@@ -219,7 +219,7 @@ pub(crate) fn remove_vhost(shard: &mut Shard, vhost: &Name) {
     shard.ctx.shared.schemas.edit(vhost, BTreeMap::clear);
     shard.policies.remove_matcher(vhost);
     let Some(sweep) = shard.policies.take_sweep(vhost) else { return };
-    reply::ungated(shard, sweep.to, Err(not_found(Kind::Vhost, vhost, vhost)));
+    reply::gated(shard, sweep.to, Err(not_found(Kind::Vhost, vhost, vhost)));
     for (_, reply) in sweep.queued {
         let _ = reply.send(Err(not_found(Kind::Vhost, vhost, vhost)));
     }

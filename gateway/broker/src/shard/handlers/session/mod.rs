@@ -112,14 +112,20 @@ pub(super) fn handle(
             Ok(Reply::Done)
         }
     };
-    if shard.log.last_lsn() == before {
+    let gate = if shard.log.last_lsn() != before {
+        shard.log.request_sync();
+        shard.log.last_lsn()
+    } else if shard.sessions.of_connection(connection).is_some_and(|queue| !is_volatile(queue)) {
+        reply::lookup_gate(shard)
+    } else {
+        // Nothing of this session is stored.
         return reply::ungated(shard, to, result);
-    }
-    shard.log.request_sync();
-    let gate = shard.log.last_lsn();
+    };
     reply::send(shard, to, gate, result);
     // Clients expect the confirmation of a subscription before its retained messages.
-    shard.outboxes.delay_deliveries(connection, gate);
+    if gate > shard.log.durable_lsn() {
+        shard.outboxes.delay_deliveries(connection, gate);
+    }
 }
 
 /// Resumes or creates a session. The connection has claimed its id, so no other one holds it.
@@ -340,19 +346,19 @@ pub(super) fn delete(shard: &mut Shard, key: &ScopedKey, principal: &Principal, 
         Some((queue, session)) if session.belongs_to(principal) || principal.has_tag("administrator") => {
             shard.claims.evict(key);
             end(shard, queue, RemovalReason::QueueDeleted);
-            return reply::send(shard, to, shard.log.last_lsn(), Ok(Reply::Done));
+            return reply::gated(shard, to, Ok(Reply::Done));
         }
         Some(_) if principal.may_monitor() => principal.forbidden(Access::Configure, kind, &name, vhost),
         _ => super::not_found(kind, &name, vhost),
     };
-    reply::ungated(shard, to, Err(error));
+    reply::gated(shard, to, Err(error));
 }
 
 /// Ends the sessions of deleted accounts without their wills, including those that release 0.1.2 only marked.
 pub(super) fn disown(shard: &mut Shard, is_deleted: &DeletedAccounts, reply: ReplyTo) {
     let to = shard.outboxes.register_call(reply);
     if !shard.log.is_writable() {
-        return reply::ungated(shard, to, Err(BrokerError::Stopping));
+        return reply::gated(shard, to, Err(BrokerError::Stopping));
     }
     let owned = shard
         .sessions
@@ -371,10 +377,11 @@ pub(super) fn disown(shard: &mut Shard, is_deleted: &DeletedAccounts, reply: Rep
         }
     }
     if shard.log.last_lsn() == before {
-        return reply::ungated(shard, to, Ok(Reply::Done));
+        // Only the server asks, also while it starts. An earlier deletion is all that it could be waiting for.
+        return reply::send(shard, to, reply::definition_gate(shard), Ok(Reply::Done));
     }
     shard.log.request_sync();
-    reply::send(shard, to, shard.log.last_lsn(), Ok(Reply::Done));
+    reply::gated(shard, to, Ok(Reply::Done));
 }
 
 /// Ends the sessions of a vhost that is being deleted, without their wills.

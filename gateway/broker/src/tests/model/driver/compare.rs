@@ -31,9 +31,30 @@ enum Observed {
 type Streams = BTreeMap<(ConnectionId, Option<RequestId>), VecDeque<Observed>>;
 
 impl Simulation {
-    /// Validates the effects of this pass, searching for an interleaving that the model accepts. Returns
-    /// whether another pass is needed.
+    /// Validates the effects of this pass. Returns whether another pass is needed.
     pub(super) fn validate_effects(&mut self) -> Result<bool, String> {
+        let mut needs_pass = self.validate_connections(Model::run_deferred)?;
+        for (slot, subscription) in &mut self.subscriptions {
+            for item in self.rig.read(subscription) {
+                let observed = self.model.accept_feed_item(*slot, &item);
+                observed.map_err(|error| {
+                    format!("subscription {slot}: {error}, received {}", describe_item(&item))
+                })?;
+            }
+        }
+        if self.rig.wait_for_read() {
+            self.model.read_ms = self.rig.now.mono_ms;
+            needs_pass = true;
+        }
+        Ok(needs_pass)
+    }
+
+    /// Validates what the connections have received, searching for an interleaving with the steps of `run_deferred`
+    /// that the model accepts. Returns whether another pass is needed.
+    pub(super) fn validate_connections(
+        &mut self,
+        run_deferred: fn(&mut Model) -> bool,
+    ) -> Result<bool, String> {
         let mut needs_pass = false;
         let mut streams = Streams::new();
         for index in 0..self.peers.len() {
@@ -82,23 +103,11 @@ impl Simulation {
                     }
                 }
             }
-            if !progressed && !self.model.run_deferred() {
+            if !progressed && !run_deferred(&mut self.model) {
                 return Err(errors.join("\n"));
             }
         }
-        while self.model.run_deferred() {}
-        for (slot, subscription) in &mut self.subscriptions {
-            for item in self.rig.read(subscription) {
-                let observed = self.model.accept_feed_item(*slot, &item);
-                observed.map_err(|error| {
-                    format!("subscription {slot}: {error}, received {}", describe_item(&item))
-                })?;
-            }
-        }
-        if self.rig.wait_for_read() {
-            self.model.read_ms = self.rig.now.mono_ms;
-            needs_pass = true;
-        }
+        while run_deferred(&mut self.model) {}
         Ok(needs_pass)
     }
 

@@ -4,12 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use framegate_frame::Frame;
+use framegate_storage::Lsn;
 
-use super::super::{GroupKey, Model, StoredGroup};
+use super::super::{GroupKey, Model, QueueTimer, StoredGroup};
 use super::commands::{DeliveryOptions, Generator, Settlement};
 use super::requests::{consume, fetch, pick, settle_request};
 use super::simulation::Simulation;
 use crate::limits::SLOW_MEMBER_MS;
+use crate::shard::timers::Timer;
 use crate::state::{GroupState, TopicEntry};
 use crate::tests::scenarios::rig::name;
 use crate::types::group::{
@@ -264,8 +266,9 @@ impl Simulation {
         self.model.observed_topic_starts = self.rig.shard.logged().topics().map(start).collect();
     }
 
-    /// Checks the dead letters that groups wrote in this pass, and copies them into the model.
-    pub(super) fn reconcile_dead_letters(&mut self) -> Result<(), String> {
+    /// Checks the dead letters that groups wrote in this pass, and copies them into the model. `timers` has the
+    /// timers of the pass, each with the last LSN before it.
+    pub(super) fn reconcile_dead_letters(&mut self, timers: &[(Lsn, Timer)]) -> Result<(), String> {
         let mut dead_letters = Vec::new();
         for topic in DEAD_LETTER_TOPICS.map(name) {
             let shard = &self.rig.shard;
@@ -279,14 +282,17 @@ impl Simulation {
             dead_letters.extend(entries.map(to_dead_letter));
         }
         dead_letters.sort_by_key(|(lsn, ..)| *lsn);
-        let dead_letters =
-            dead_letters.into_iter().map(|(_, topic, envelope, body)| (topic, envelope, body)).collect();
-        let shard = &self.rig.shard;
-        let length =
-            |name: &Name| Some(shard.log().message_count(shard.topology().queue("/", name)?) as usize);
-        let names = self.model.state.queues.keys();
-        self.model.observed_queue_lengths =
-            names.filter_map(|name| Some((name.clone(), length(name)?))).collect();
+        let log = self.rig.shard.log();
+        let of_queue = |(_, timer): &(Lsn, Timer)| match *timer {
+            Timer::Lease(connection, consumer) => Some(QueueTimer::Lease(connection, consumer)),
+            Timer::Delayed(queue) => Some(QueueTimer::Delay(log.queue(queue)?.spec.name.clone())),
+            _ => None,
+        };
+        let before = |lsn: u64| timers.iter().filter(|(last, _)| last.0 < lsn).filter_map(of_queue).collect();
+        let dead_letters = dead_letters
+            .into_iter()
+            .map(|(lsn, topic, envelope, body)| (topic, envelope, body, before(lsn)))
+            .collect();
         let observed = self.observed_groups();
         let mut bodies = BTreeMap::new();
         for (key, group) in &self.model.state.groups {

@@ -19,14 +19,19 @@ use crate::types::ids::{ConnectionId, Offset, Seq};
 use crate::types::request::{Browse, Reply};
 
 impl Simulation {
-    /// Runs a query on the shard only and waits for its reply.
+    /// Runs a query on the shard only and returns its reply, which must be held back until the log is durable.
     pub(super) fn call(&mut self, query: impl FnOnce(&mut Shard, AnswerTo)) -> Result<Reply, BrokerError> {
         let (reply, mut response) = oneshot::channel();
         let shard = &mut self.rig.shard;
         let to = shard.register_call(reply);
+        let before = shard.log().last_lsn();
         query(shard, to);
         loop {
             if let Ok(response) = response.try_recv() {
+                assert!(before <= self.rig.shard.log().durable_lsn(), "{response:?} has no gate");
+                return response;
+            }
+            if let Some(response) = self.rig.shard.take_gated_reply(to) {
                 return response;
             }
             self.rig.handle_next_command();

@@ -368,20 +368,15 @@ pub(super) fn settle(model: &Model, id: ConnectionId, params: &Settlement) -> Op
 }
 
 /// Drops settlements that repeat a position requeued earlier in the batch. A limited queue may redeliver the
-/// message between the two, which would make the position ambiguous. For the same reason, a rejection must not follow
-/// a requeue that can overflow: the model learns only from the deliveries which dead letters come first.
+/// message between the two, which would make the position ambiguous.
 pub(super) fn drop_ambiguous_settlements(
     model: &Model,
     id: ConnectionId,
     mut requests: Vec<Request>,
 ) -> Vec<Request> {
     let mut requeued: Vec<(ConsumerId, Seq)> = Vec::new();
-    let mut may_overflow = false;
     requests.retain(|request| {
         let Request::Settle(settle) = request else { return true };
-        if may_overflow && settle.outcome == Outcome::Reject {
-            return false;
-        }
         let Lease::Positions(consumer, seqs) = &settle.lease else { return true };
         if seqs.iter().any(|seq| requeued.contains(&(*consumer, *seq))) {
             return false;
@@ -389,7 +384,6 @@ pub(super) fn drop_ambiguous_settlements(
         let is_requeue = matches!(settle.outcome, Outcome::Requeue { .. } | Outcome::Undeliverable);
         if is_requeue && model.is_limited_for(id, *consumer) {
             requeued.extend(seqs.iter().map(|seq| (*consumer, *seq)));
-            may_overflow |= model.requeue_races_with_overflow(id, *consumer, requeued.len() as u64);
         }
         true
     });

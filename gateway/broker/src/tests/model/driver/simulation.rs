@@ -24,7 +24,8 @@ use crate::types::event::ConnectionEvent;
 use crate::types::ids::{ConnectionId, ConsumerId, Offset, PoolId, QueueId};
 use crate::types::message::Delivery;
 use crate::types::name::Name;
-use crate::types::request::{Credit, Define, Fetch, Publish, Query, Reply, Request};
+use crate::types::problem::Reason;
+use crate::types::request::{Credit, Define, Fetch, Outcome, Publish, Query, Reply, Request};
 
 /// More passes than this for one command indicate a livelock.
 const PASSES_MAX: usize = 1000;
@@ -78,6 +79,8 @@ pub(super) struct Simulation {
     steps: u64,
     /// The sequence number of the last broker event passed to the model.
     last_event: u64,
+    /// The number of problems with the reason `queue_full` after the last pass.
+    queue_full_problems: u64,
 }
 
 impl Simulation {
@@ -109,6 +112,7 @@ impl Simulation {
             messages: 0,
             steps: 0,
             last_event: 0,
+            queue_full_problems: 0,
         };
         simulation.model.is_constrained = budget.has_small_cache() || budget.has_small_window();
         simulation.after_start()?;
@@ -120,6 +124,7 @@ impl Simulation {
         self.sync_count = 0;
         self.synced_lsn = self.rig.claim.next.0 - 1;
         self.last_event = 0;
+        self.queue_full_problems = 0;
         self.subscriptions.clear();
         self.model.hold_deliveries_until(self.rig.claim.next.0);
         self.begin_pass_at(self.synced_lsn);
@@ -209,12 +214,14 @@ impl Simulation {
     /// Runs passes until the shard is idle.
     fn run_passes(&mut self) -> Result<(), String> {
         for _ in 0..PASSES_MAX {
-            self.rig.pass();
+            self.rig.handle_queued_commands();
+            let timers = self.rig.shard.run_and_list_timers(self.rig.now);
+            self.rig.shard.end_pass();
             self.observe_topic_starts();
             self.model.tick();
             // Validation may handle the results of background reads. Their records belong to the next block.
             let last_lsn = self.rig.shard.log().last_lsn().0;
-            self.reconcile_dead_letters()?;
+            self.reconcile_dead_letters(&timers)?;
             self.adopt_events();
             self.model.adopt_delayed(self.delayed_message_count())?;
             self.adopt_jobs()?;
@@ -222,6 +229,7 @@ impl Simulation {
             // An auto-ack delivery completes a job, which may create its successor.
             self.adopt_jobs()?;
             self.validate_job_events()?;
+            self.check_refusals_reported()?;
             self.resolve_gates();
             self.adopt_groups()?;
             self.model.end(last_lsn);
@@ -231,6 +239,19 @@ impl Simulation {
             self.begin_pass();
         }
         Err(format!("the shard is still busy after {PASSES_MAX} passes"))
+    }
+
+    /// Checks that the shard has counted a problem for each dead letter of a group that a queue refused in this pass.
+    /// Refused publishes count under the same reason.
+    fn check_refusals_reported(&mut self) -> Result<(), String> {
+        let total = self.rig.shared().problems.totals().get(&Reason::QueueFull).copied().unwrap_or(0);
+        let reported = total - std::mem::replace(&mut self.queue_full_problems, total);
+        match std::mem::take(&mut self.model.refused_dead_letters) {
+            refused if refused > reported => {
+                Err(format!("{reported} of {refused} refused dead letters were reported"))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Lets the store report up to `blocks` pending blocks as durable.
@@ -335,7 +356,8 @@ impl Simulation {
             ModelCommand::SettleBatch(peer, settlements) => {
                 let id = self.peers[*peer as usize].id;
                 let all = settlements.iter().filter_map(|s| requests::settle(&self.model, id, s));
-                (*peer, requests::drop_ambiguous_settlements(&self.model, id, all.collect()))
+                let settlements = requests::drop_ambiguous_settlements(&self.model, id, all.collect());
+                return self.settle_in_one_pass(*peer, settlements);
             }
             ModelCommand::Recover { peer, consumer } => {
                 (*peer, vec![Request::Recover(consumer.map(|c| ConsumerId(c as u32)))])
@@ -397,6 +419,24 @@ impl Simulation {
         for (id, request) in ids.iter().zip(&requests) {
             self.model.request(peer.id, *id, request);
         }
+    }
+
+    /// Submits settlements without ending the pass. After a requeue that overfills a queue, the shard delivers what it
+    /// can and drops the rest at once, so the model must see those deliveries before the next settlement.
+    fn settle_in_one_pass(&mut self, peer: u64, settlements: Vec<Request>) -> Result<(), String> {
+        let mut follows_overflow = false;
+        for request in settlements {
+            if self.model.has_overfull_queue() {
+                self.rig.shard.flush_effects();
+                self.validate_connections(Model::trim_queues)?;
+                follows_overflow = true;
+            }
+            if follows_overflow && matches!(&request, Request::Settle(s) if s.outcome == Outcome::Reject) {
+                self.model.record_coverage("rejected after a requeue overflowed");
+            }
+            self.submit(peer, vec![request]);
+        }
+        Ok(())
     }
 
     /// Passes the shard's new broker events to the model.

@@ -8,7 +8,7 @@ use framegate_storage::BodyRef;
 
 use super::{GroupKey, ModelMember};
 use crate::limits::DEATHS_MAX;
-use crate::tests::model::{Gate, Model};
+use crate::tests::model::{Gate, Model, QueueTimer};
 use crate::types::definition::TopicSpec;
 use crate::types::group::{Distribution, GroupCounts};
 use crate::types::message::{Death, DeathReason, Envelope};
@@ -32,17 +32,17 @@ impl StoredGroup {
 
 impl Model {
     /// Checks the events that `arrived` in dead-letter topics, in log order. Each must be a pending dead
-    /// letter whose original is now settled.
+    /// letter whose original is now settled. Each comes with the timers of this pass that preceded it.
     ///
     /// `actual` is the broker's state of each group, and `bodies` has the body locations of the originals, by
     /// group and offset.
     pub(crate) fn reconcile_dead_letters(
         &mut self,
-        arrived: Vec<(Name, Envelope, BodyRef)>,
+        arrived: Vec<(Name, Envelope, BodyRef, Vec<QueueTimer>)>,
         actual: &BTreeMap<GroupKey, StoredGroup>,
         bodies: &BTreeMap<(GroupKey, u64), BodyRef>,
     ) -> Result<(), String> {
-        for (topic, envelope, body) in arrived {
+        for (topic, envelope, body, earlier_timers) in arrived {
             let matching = self.group_keys().into_iter().find_map(|key| {
                 let group = &self.state.groups[&key];
                 let targets_topic = group.spec.dead_letter_topic.as_ref() == Some(&topic);
@@ -78,11 +78,7 @@ impl Model {
                 self.create_topic(TopicSpec { name: topic.clone(), age_ms_max: None, bytes_max: None });
             }
             for queue in self.queues_of(&envelope, &frame) {
-                if self.has_found_room(&queue, &frame) {
-                    self.enqueue(&queue, envelope.clone(), &frame);
-                } else {
-                    self.try_enqueue(&queue, &envelope, &frame);
-                }
+                self.offer_dead_letter(queue, &envelope, &frame, &earlier_timers);
             }
             let mut topics = self.topics_of(&envelope, &frame);
             if !topics.contains(&topic) {

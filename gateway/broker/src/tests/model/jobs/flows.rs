@@ -299,10 +299,9 @@ impl Model {
         let queue = entry.job.queue.clone();
         let links = self.links_of(id);
         let error = entry.job.failures.last().and_then(|failure| failure.error.clone());
-        let writes = self.writes;
         self.finish_failed(id, started_ms, remove);
         let reply = JobReply::Failed(error.clone());
-        self.completed.push(CompletedJob { id: JobId::clone(id), reply, is_logged: self.writes > writes });
+        self.completed.push(CompletedJob { id: JobId::clone(id), reply, pass: self.pass() });
         self.on_child_failed(id, &queue, &links, error);
     }
 

@@ -149,8 +149,8 @@ pub(crate) struct CompletedJob {
     id: JobId,
     /// The reply to its waits.
     reply: JobReply,
-    /// Whether the outcome wrote a record.
-    is_logged: bool,
+    /// The pass in which the job finished.
+    pass: usize,
 }
 
 /// The expected reply, or the name of the expected error.
@@ -220,16 +220,17 @@ impl Model {
             JobRequest::WaitOutcome(job, ms) => return self.wait_for_job(id, request_id, job, *ms, true),
             request => self.apply_job_request(id, request),
         };
-        // A request that wrote nothing need not wait for durability.
+        // A request that wrote nothing requests no sync.
         let is_unlogged =
             writes == self.writes || result.is_err() || matches!(request, JobRequest::Extend(_));
-        let gate = match is_unlogged {
-            true => Gate::Unlogged(self.pass()),
-            false => Gate::Logged(self.pass()),
-        };
         let reply = match result {
             Ok(reply) => ExpectedReply::Job(format!("{reply:?}")),
             Err(error) => ExpectedReply::Error(error),
+        };
+        let gate = match request {
+            JobRequest::Figures => Gate::Immediate,
+            _ if is_unlogged => self.read_gate(&reply),
+            _ => Gate::Logged(self.pass()),
         };
         self.expect(id, gate, ExpectedEffect::Reply(request_id, reply, None));
         self.remove_idle_consumers();

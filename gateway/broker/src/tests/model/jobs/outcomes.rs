@@ -123,7 +123,6 @@ impl Model {
         let queue = entry.job.queue.clone();
         let is_pushed = !entry.job.is_passing;
         let remove = remove && !self.awaits_parent(id);
-        let writes = self.writes;
         let successor = self.successor_of(id);
         self.archive_or_remove(id, remove);
         if remove {
@@ -142,12 +141,12 @@ impl Model {
         self.expect_job_event(&queue, Some(id), &JobEventKind::Completed(result.clone()));
         self.record_coverage("job completed");
         let reply = JobReply::Waited(Some(result));
-        self.completed.push(CompletedJob { id: JobId::clone(id), reply, is_logged: self.writes > writes });
+        self.completed.push(CompletedJob { id: JobId::clone(id), reply, pass: self.pass() });
     }
 
     /// Expects a reply for each wait on a job that has just completed or failed.
     pub(crate) fn resolve_job_waits(&mut self) {
-        for CompletedJob { id, reply, is_logged } in std::mem::take(&mut self.completed) {
+        for CompletedJob { id, reply, pass } in std::mem::take(&mut self.completed) {
             let has_failed = matches!(reply, JobReply::Failed(_));
             let (resolved, others) = std::mem::take(&mut self.job_waits)
                 .into_iter()
@@ -155,10 +154,13 @@ impl Model {
             self.job_waits = others;
             for JobWait { connection, request, .. } in resolved {
                 let reply = ExpectedReply::Job(format!("{reply:?}"));
-                let pass = self.pass();
                 let group = self.allocate_uid();
-                let gate = if is_logged { Gate::Logged(pass) } else { Gate::Unlogged(pass) };
-                self.expect_in(connection, gate, group, ExpectedEffect::Reply(request, reply, None));
+                self.expect_in(
+                    connection,
+                    Gate::Logged(pass),
+                    group,
+                    ExpectedEffect::Reply(request, reply, None),
+                );
                 self.record_coverage("job wait resolved");
             }
         }
@@ -398,7 +400,7 @@ impl Model {
                 });
             }
         };
-        self.expect(id, Gate::Immediate, ExpectedEffect::Reply(request, reply, None));
+        self.expect(id, Gate::Read(self.pass()), ExpectedEffect::Reply(request, reply, None));
     }
 }
 
