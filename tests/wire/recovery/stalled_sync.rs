@@ -78,7 +78,7 @@ fn the_admin_api_waits_for_the_sync_except_for_monitoring() {
             admin.get(path);
         }
         gateway.rabbitmq().get("/aliveness-test/%2F");
-        gateway.metrics();
+        assert!(gateway.metric("framegate_storage_blocks_in_flight") > 0.0);
         let early: Vec<_> =
             reads.iter().filter(|(_, read)| read.is_finished()).map(|(path, _)| path).collect();
         fs::remove_file(&switch).expect("disable fault");
