@@ -5,7 +5,7 @@ use std::path::Path;
 
 use harness::gateway::run;
 use harness::matrix::with_optional_listeners;
-use harness::peers::mqtt::{Connect, PUBACK, PUBLISH, RECEIVE_MAX, message, v3, v5};
+use harness::peers::mqtt::{Connect, PUBACK, PUBCOMP, PUBLISH, PUBREL, RECEIVE_MAX, message, v3, v5};
 use harness::receiver::{Reaction, Receiver};
 use harness::websocket::Ws;
 use harness::{Gateway, Options, wait_until};
@@ -334,6 +334,32 @@ fn no_session_sends_or_repeats_a_removed_event() {
         {
             assert_eq!([client.take().body(), client.take().body()], [r#""a""#, r#""b""#], "{query}");
         }
+    }
+}
+
+#[test]
+fn a_session_releases_the_packet_id_of_a_removed_qos_2_message() {
+    for is_killed in [false, true] {
+        let gateway = start_with_mqtt("");
+        let connect = v5("device").stored();
+        let mut client = connect.open(&gateway);
+        client.subscribe("room", 2);
+        v5("publisher").open(&gateway).publish(&message("room", "spam").with_qos(2));
+        let id = client.expect(PUBLISH).id;
+        client.disconnect();
+
+        assert_eq!(remove(&gateway, "?offset=0"), 1);
+        let gateway = if is_killed { gateway.kill_and_restart() } else { gateway };
+        let mut client = connect.resume(&gateway);
+        assert_eq!(client.expect(PUBREL).id, id);
+        client.ack(PUBCOMP, id);
+        // The answer to this publish shows that the server has handled `PUBCOMP`.
+        client.publish(&message("other", "x").with_qos(1));
+        client.disconnect();
+
+        let mut client = connect.resume(&gateway);
+        publish(&gateway, &["next"]);
+        assert_eq!(client.expect(PUBLISH).body(), r#""next""#);
     }
 }
 

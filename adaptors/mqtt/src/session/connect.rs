@@ -278,6 +278,9 @@ impl MqttSession {
         self.is_stored = resumed.is_some() || self.expiry_seconds > 0;
         self.state = State::Connected;
         out.tick = true;
+        if let Some(resumed) = &resumed {
+            self.release_removed(resumed, &mut released, out);
+        }
         Inflight::sort_by_age(&mut released);
         for id in released {
             self.inflight.restore(id);

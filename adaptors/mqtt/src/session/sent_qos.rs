@@ -5,11 +5,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use framegate_adaptor_api::Outbound;
-use framegate_adaptor_api::broker::{ConsumerId, Envelope, Lease, Outcome, Request, Seq, Settle, StoreBatch};
+use framegate_adaptor_api::broker::{
+    ConsumerId, Envelope, Lease, Outcome, Request, ResumedSession, Seq, Settle, StoreBatch,
+};
 
 use super::connect::Stored;
 use super::inflight::{position_id, settle_delivery};
-use super::subscriptions::MANUAL_ACK;
+use super::subscriptions::{MANUAL_ACK, Options};
 use super::{MqttSession, request};
 
 const WRITES_PER_COMMIT: usize = 1024;
@@ -39,6 +41,34 @@ impl MqttSession {
             let qos =
                 keys.find_map(|key| self.subscriptions.select(MANUAL_ACK, key, retained_for, false).qos);
             self.sent_qos.get_or_insert_default().unrepeated.insert(seq.0, qos.unwrap_or(0));
+        }
+    }
+
+    /// Adds the ids of removed QoS 2 messages to `released`. Without `PUBREL`, the client would take the next message
+    /// with such an id for a duplicate.
+    pub(super) fn release_removed(
+        &mut self,
+        resumed: &ResumedSession,
+        released: &mut Vec<u16>,
+        out: &mut Outbound,
+    ) {
+        let has_qos_2 = resumed.subscriptions.iter().any(|stored| Options(stored.options).qos() == 2);
+        // A later message may have the id by now.
+        let mut in_use: BTreeSet<u16> = resumed.sent.iter().map(|(seq, _)| position_id(seq.0)).collect();
+        in_use.extend(released.iter());
+        for seqs in resumed.removed.chunks(WRITES_PER_COMMIT / 2) {
+            let mut batch = StoreBatch::default();
+            for seq in seqs {
+                let id = position_id(seq.0);
+                let stored_qos = self.forget_stored_qos(MANUAL_ACK, *seq, &mut batch);
+                if stored_qos.map_or(has_qos_2, |qos| qos == 2) && in_use.insert(id) {
+                    batch.put(&self.stored_key(Stored::Released, id), b"");
+                    released.push(id);
+                }
+            }
+            if batch.written_bytes() > 0 {
+                out.commit(request::IGNORED, batch);
+            }
         }
     }
 
@@ -90,14 +120,17 @@ impl MqttSession {
 
     /// Adds the acknowledgement of a message to `batch`, and the removal of its stored QoS.
     pub(super) fn push_ack(&mut self, consumer: ConsumerId, seq: Seq, batch: &mut StoreBatch) {
-        if let Some(qos) = self.stored_qos(consumer, seq.0) {
-            batch.delete(&self.qos_key(seq.0, qos));
-            if let Some(sent) = &mut self.sent_qos {
-                sent.stored.remove(&seq.0);
-            }
-            self.sent_qos.take_if(|sent| sent.is_empty());
-        }
+        self.forget_stored_qos(consumer, seq, batch);
         batch.push(Request::Settle(Settle::new(Lease::Positions(consumer, vec![seq]), Outcome::Ack)));
+    }
+
+    /// Returns the stored QoS of a message, and adds its removal to `batch`.
+    fn forget_stored_qos(&mut self, consumer: ConsumerId, seq: Seq, batch: &mut StoreBatch) -> Option<u8> {
+        let qos = self.stored_qos(consumer, seq.0)?;
+        batch.delete(&self.qos_key(seq.0, qos));
+        self.sent_qos.as_mut()?.stored.remove(&seq.0);
+        self.sent_qos.take_if(|sent| sent.is_empty());
+        Some(qos)
     }
 
     /// Acknowledges a message to the broker.

@@ -136,6 +136,8 @@ pub struct ResumedSession {
     /// The messages of its own queue that an earlier connection may have sent. They will be delivered again, if
     /// the user may still read them.
     pub sent: Vec<(Seq, Envelope)>,
+    /// The positions of messages that an earlier connection may have sent, and whose events have been removed since.
+    pub removed: Vec<Seq>,
 }
 
 /// A message that the broker publishes when a session's connection ends, also after a crash.

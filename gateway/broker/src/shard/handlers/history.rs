@@ -200,6 +200,7 @@ fn remove_queued(shard: &mut Shard, copies: &[QueuedCopy]) {
     for of_queue in copies.chunk_by(|a, b| a.queue == b.queue) {
         let id = of_queue[0].queue;
         let seqs = SeqSet::from_unsorted(of_queue.iter().map(|copy| copy.seq).collect());
+        session::removed::note(shard, id, seqs.iter());
         let Some((state, queue)) = shard.log.queue(id).zip(shard.queues.get_mut(id)) else { continue };
         for seq in seqs.iter() {
             queue.revoke(state, seq);

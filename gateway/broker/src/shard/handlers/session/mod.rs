@@ -10,6 +10,7 @@ pub(super) mod outages;
 mod presence;
 mod readers;
 mod recovery;
+pub(super) mod removed;
 pub(super) mod replay;
 pub(super) mod retained;
 pub(super) mod retained_page;
@@ -37,7 +38,7 @@ use crate::shard::timers::Timer;
 use crate::state::QueueState;
 use crate::types::definition::QueueSpec;
 use crate::types::error::{Access, BrokerError, Kind};
-use crate::types::ids::{ConnectionId, QueueId, RequestId};
+use crate::types::ids::{ConnectionId, QueueId, RequestId, Seq};
 use crate::types::internal::QueueRole;
 use crate::types::kv::ScopedKey;
 use crate::types::message::Envelope;
@@ -172,8 +173,9 @@ fn open(
         session.writer = writer;
         session.checks_read_permission = spec.checks_read_permission;
     }
+    let removed = shard.log.queue(queue).map(removed::list).unwrap_or_default();
     if resumed.is_some() {
-        save(shard, queue);
+        save_with(shard, queue, &[]);
         subscriptions::update_shared_limits(shard, queue);
         will::cancel(shard, queue);
     }
@@ -181,7 +183,7 @@ fn open(
         will::store(shard, queue, will);
     }
     shard.sessions.schedule(queue, &mut shard.ctx);
-    Ok(resumed.and_then(|queue| describe_resumed(shard, queue)))
+    Ok(resumed.and_then(|queue| describe_resumed(shard, queue, removed)))
 }
 
 /// Applies and stores the read permissions of a connection's new login, as `open` does for its first one.
@@ -210,12 +212,13 @@ pub(super) fn renew(shard: &mut Shard, connection: ConnectionId, principal: &Pri
     }
 }
 
-fn describe_resumed(shard: &Shard, queue: QueueId) -> Option<Box<ResumedSession>> {
+fn describe_resumed(shard: &Shard, queue: QueueId, removed: Vec<Seq>) -> Option<Box<ResumedSession>> {
     let (session, state) = shard.sessions.get(queue).zip(shard.log.queue(queue))?;
     let sent = shard.queues.get(queue)?.sent(state);
     Some(Box::new(ResumedSession {
         subscriptions: session.subscriptions().iter().map(Subscription::describe).collect(),
         sent: sent.filter_map(|seq| Some((seq, state.envelope(seq)?))).collect(),
+        removed,
     }))
 }
 
@@ -254,9 +257,16 @@ fn length_limit(state: &QueueState, wanted: Option<u64>) -> Option<u64> {
 
 /// Logs the expiry, the offline time and the length limit of a durable session.
 fn save(shard: &mut Shard, id: QueueId) {
+    let positions = shard.log.queue(id).map(removed::list).unwrap_or_default();
+    save_with(shard, id, &positions);
+}
+
+/// Like [`save`], but replaces the positions of its [`removed`] messages.
+fn save_with(shard: &mut Shard, id: QueueId, positions: &[Seq]) {
     let Some((session, state)) = shard.sessions.get(id).zip(shard.log.queue(id)) else { return };
     let length_max = length_limit(state, session.messages_max);
     let mut spec = stored::session_spec(session, shard.sessions.filter(id), true, length_max);
+    removed::encode(positions, &mut spec);
     if !is_volatile(id) && spec != state.spec {
         stored::share_names(shard, &mut spec);
         shard.log.append(Record::UpdateQueue { id, spec: Box::new(spec) });

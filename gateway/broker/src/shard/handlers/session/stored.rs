@@ -7,6 +7,7 @@
 //! |---|---|---|
 //! | session | queue argument | `[1, namespace, id, user, expiry, offline since]`, optionally with the account, the read filter, and that filter without public topics |
 //! | session of an untrusted login | second queue argument, which release 0.1.3 ignores | `browser`, `anonymous_user` or `anonymous_reader` |
+//! | sent messages that were removed | the queue argument `framegate.removed.1`, which release 0.1.4 ignores | `[position, …]` |
 //! | shared subscription | queue argument | `[1, namespace, "group|pattern"]` |
 //! | subscription | the protocol's namespace | `id|s1|group|pattern|options` |
 //! | unfinished replay | the protocol's namespace | `id|r1|pattern|last retained key or nothing` |
