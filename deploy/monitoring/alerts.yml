@@ -119,10 +119,12 @@ groups:
       - alert: FramegateMessagesDiscarded
         expr: >-
           increase(framegate_messages_removed_total{reason=~"no_route|target_full|dead_letter_cycle"}[10m])
-          > 0 or increase(framegate_problems_total{reason="relay_refused"}[10m]) > 0
+          > 0 or increase(framegate_problems_total{reason=~"relay_refused|bridge_refused"}[10m]) > 0
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} discarded messages that no target accepted ({{ $labels.reason }})."
+          summary: >-
+            {{ $labels.instance }} discarded or set aside messages that no target accepted
+            ({{ $labels.reason }}).
 
       # Remove any of the next three rules if your applications rely on what it reports.
       - alert: FramegateMessagesExpired

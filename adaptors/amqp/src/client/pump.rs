@@ -15,8 +15,8 @@
 //! queues or `reject-publish-dlx` target. The delay between retries therefore grows to 30 seconds, or to 10
 //! minutes for a remote exchange. It is at most half of the time that the route has been blocked.
 //!
-//! A message that the target will never accept is rejected at the source, which dead-letters or discards it. With
-//! `until_empty`, it blocks the route instead, because a move must leave in the source what it cannot carry.
+//! A message that the target will never accept is stored in the queue `ROUTE.refused`, and then acknowledged. It blocks
+//! the route if it cannot be stored, or with `until_empty`, because a move must not finish without it.
 //!
 //! A relay waits for bindings for one minute after its target exchange, vhost or permission was missing, or
 //! after a queue that blocked it was unbound or deleted. Meanwhile it sends one message at a time, and
@@ -37,6 +37,7 @@ use std::future::poll_fn;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use framegate_adaptor_api::{FrameAdaptor as _, WireRef};
 use framegate_broker::rate_limit::LogLimit;
 use framegate_broker::routes::relay::{
     AS_PUBLISHED, ForwardError, Location, NO_REFUSED_MESSAGE, Relay, Task,
@@ -52,7 +53,8 @@ use super::endpoints::{
 use super::original::{adapt, repair_name};
 use super::window::{Message, Window};
 use super::{refused_message, stream, vhost_token};
-use crate::codec::{Method, Properties, Short, properties_bytes_max};
+use crate::adaptor::Amqp;
+use crate::codec::{Method, Short, properties_bytes_max};
 
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The longest delay before a refused message is retried. Each attempt can leave a copy in a remote
@@ -121,6 +123,8 @@ struct Pump {
     confirm_timer: ConfirmTimer,
     /// Why the target will never accept the latest rejected message.
     rejection: String,
+    /// The id of the rejected message that is being stored, and that work.
+    setting_aside: Option<(u64, Task<Result<(), String>>)>,
     stored: Stored,
     /// How many messages to take one at a time, because they returned to the source while the route was
     /// blocked, or before it had forwarded any. Another interruption then counts against the delivery limit of only one.
@@ -150,6 +154,7 @@ pub(super) async fn run(relay: Relay) -> bool {
         window: Window::default(),
         confirm_timer: ConfirmTimer::default(),
         rejection: String::new(),
+        setting_aside: None,
         stored: Stored::Nothing,
         single_prefetch_remaining: 0,
         returned: 0,
@@ -162,9 +167,11 @@ pub(super) async fn run(relay: Relay) -> bool {
             pump.connect();
             pump.consume();
             pump.publish();
+            pump.set_aside();
         }
         poll_fn(|cx| {
-            let mut has_progressed = pump.poll_target(cx) | pump.poll_source(cx);
+            let mut has_progressed =
+                pump.poll_target(cx) | pump.poll_source(cx) | pump.poll_setting_aside(cx);
             if ticks.poll_tick(cx).is_ready() {
                 pump.tick(ticks.period());
                 has_progressed = true;
@@ -264,37 +271,13 @@ impl Pump {
         if self.relay.ack_holds.is_held() {
             return;
         }
-        loop {
-            let leased = self.window.leased();
-            if let Some(delivery_tag) = self.window.take_confirmed() {
-                self.settle(
-                    &Method::BasicAck { delivery_tag, multiple: true },
-                    leased - self.window.leased(),
-                );
-            }
-            let Some(message) = self.window.take_rejected() else { return };
-            self.settle(&Method::BasicReject { delivery_tag: message.tag, requeue: false }, 1);
-            self.report_rejected(&message);
-        }
-    }
-
-    fn report_rejected(&mut self, message: &Message) {
-        let id = Properties::parse(&message.properties).ok().and_then(|properties| properties.message_id);
-        let id = String::from_utf8_lossy(id.map_or(&[][..], |id| id.0));
-        let reason = self.rejection.as_str();
-        self.relay.report_rejected(&String::from_utf8_lossy(&message.key), &id, reason);
-        if self.warnings.acquire().is_some() {
-            let vhost = self.relay.vhost.as_str();
-            let route = self.relay.name.as_str();
-            tracing::warn!(vhost, route, reason, "rejected a message that the target will never accept");
-        }
-    }
-
-    /// Sends the source an acknowledgement or a rejection that covers `count` messages.
-    fn settle(&mut self, settlement: &Method<'_>, count: usize) {
-        let Some(source) = &mut self.source.connection else { return };
+        let leased = self.window.leased();
+        let (Some(delivery_tag), Some(source)) = (self.window.take_confirmed(), &mut self.source.connection)
+        else {
+            return;
+        };
         if let Some(remaining) = &mut self.queue.remaining {
-            *remaining = remaining.saturating_sub(count);
+            *remaining = remaining.saturating_sub(leased - self.window.leased());
         }
         self.single_prefetch_remaining = self.single_prefetch_remaining.saturating_sub(1);
         if self.single_prefetch_remaining == 0 && self.queue.prefetch < self.relay.prefetch {
@@ -304,7 +287,7 @@ impl Pump {
             source.send(&Method::BasicCancel { consumer_tag: consumer_tag(1), nowait: false });
             self.queue.prefetch = self.relay.prefetch;
         }
-        source.send(settlement);
+        source.send(&Method::BasicAck { delivery_tag, multiple: true });
         self.source.retry_delay = Duration::ZERO;
         self.queue.has_acknowledged = true;
     }
@@ -474,7 +457,7 @@ impl Pump {
                 );
                 if self.reject(&reason) {
                     // The relay's sequence numbers now differ from the target's.
-                    return self.renew_connection();
+                    return self.lose_target(reason.into());
                 }
                 return self.block(reason);
             }
@@ -509,7 +492,7 @@ impl Pump {
         }
     }
 
-    /// Gives up on the message that the target will never accept, if it is known and the route may lose one.
+    /// Gives up on the message that the target will never accept, if it is known and the route is not a move.
     fn reject(&mut self, reason: &str) -> bool {
         let is_move = self.relay.until_empty && !self.relay.source.is_draining;
         let is_rejected = !is_move && self.window.reject_only_unanswered();
@@ -519,14 +502,35 @@ impl Pump {
         is_rejected
     }
 
-    /// Connects to the target again at once, without blocking the route.
-    fn renew_connection(&mut self) {
-        self.window.lose_target();
-        self.returned = 0;
-        if let Some(connection) = std::mem::take(&mut self.target).connection {
-            connection.abandon();
+    /// Starts to store the oldest message in the route's own vhost, if the target will never accept it.
+    fn set_aside(&mut self) {
+        let Some((id, message)) = self.window.first_rejected().filter(|_| self.setting_aside.is_none())
+        else {
+            return;
+        };
+        let adapted = adapt(&message.properties, None, None, None);
+        let decoded =
+            Amqp.decode(WireRef::new(adapted.as_deref().unwrap_or(&message.properties), &message.body));
+        let frame = decoded.map(|inbound| inbound.frame).map_err(|error| format!("cannot keep it: {error}"));
+        let key = String::from_utf8_lossy(&message.key).into_owned();
+        let relay = self.relay.clone();
+        let reason = self.rejection.clone();
+        let stored =
+            async move { relay.set_aside(&key, &frame?, &reason).await.map_err(|error| error.to_string()) };
+        self.setting_aside = Some((id, Box::pin(stored)));
+    }
+
+    fn poll_setting_aside(&mut self, cx: &mut Context<'_>) -> bool {
+        let Some((id, stored)) = &mut self.setting_aside else { return false };
+        let Poll::Ready(result) = stored.as_mut().poll(cx) else { return false };
+        self.window.end_rejection(*id, result.is_ok());
+        self.setting_aside = None;
+        if result.is_ok() {
+            self.target.retry_delay = Duration::ZERO;
         }
+        self.target.error = result.err().map(|error| format!("{}; {error}", self.rejection));
         self.acknowledge();
+        true
     }
 
     fn poll_target(&mut self, cx: &mut Context<'_>) -> bool {
@@ -543,8 +547,8 @@ impl Pump {
     }
 
     fn lose_target(&mut self, closed: Closed) {
-        if closed.is_final_refusal() && self.reject(&closed.reason) {
-            return self.renew_connection();
+        if closed.is_final_refusal() {
+            self.reject(&closed.reason);
         }
         self.window.lose_target();
         if closed.is_refusal() && !closed.is_final_refusal() && !self.relay.target.exchange.is_empty() {

@@ -35,7 +35,7 @@ enum State {
     Unsent,
     Sent,
     Confirmed,
-    /// The target will never accept the message.
+    /// The target will never accept the message. Later ones wait until it has been set aside.
     Rejected,
 }
 
@@ -115,10 +115,11 @@ impl Window {
         if self.is_paused || self.in_flight.len() > self.allowance {
             return None;
         }
-        while self.messages.get(self.cursor)?.1 != State::Unsent {
+        while matches!(self.messages.get(self.cursor)?.1, State::Sent | State::Confirmed) {
             self.cursor += 1;
         }
-        let (message, state) = self.messages.get_mut(self.cursor)?;
+        let (message, state) =
+            self.messages.get_mut(self.cursor).filter(|(_, state)| *state == State::Unsent)?;
         *state = State::Sent;
         self.published += 1;
         self.in_flight.push_back((self.published, self.removed + self.cursor as u64));
@@ -234,28 +235,30 @@ impl Window {
     /// Removes the confirmed messages at the front, and returns the last one's delivery tag.
     pub(super) fn take_confirmed(&mut self) -> Option<u64> {
         let mut tag = None;
-        while let Some(message) = self.take_first(State::Confirmed) {
+        while let Some((_, State::Confirmed)) = self.messages.front()
+            && let Some((message, _)) = self.messages.pop_front()
+        {
+            self.bytes -= message.bytes();
             match message.tag {
                 0 => self.confirmed_copy = Some(message),
                 leased => tag = Some(leased),
             }
+            self.removed += 1;
+            self.cursor = self.cursor.saturating_sub(1);
         }
         tag
     }
 
-    /// Removes the oldest message if the target will never accept it. The copy of a refused message is only dropped,
-    /// because the source delivers its original again.
-    pub(super) fn take_rejected(&mut self) -> Option<Message> {
-        self.take_first(State::Rejected).filter(|message| message.tag != 0)
+    /// Returns the oldest message and its id, if the target will never accept it.
+    pub(super) fn first_rejected(&self) -> Option<(u64, &Message)> {
+        self.first().filter(|_| matches!(self.messages.front(), Some((_, State::Rejected))))
     }
 
-    fn take_first(&mut self, expected: State) -> Option<Message> {
-        self.messages.front().filter(|(_, state)| *state == expected)?;
-        let (message, _) = self.messages.pop_front()?;
-        self.bytes -= message.bytes();
-        self.removed += 1;
-        self.cursor = self.cursor.saturating_sub(1);
-        Some(message)
+    /// Counts that message as confirmed if it has been set aside, and otherwise offers it to the target again.
+    pub(super) fn end_rejection(&mut self, id: u64, is_set_aside: bool) {
+        if let Some((_, state)) = self.messages.front_mut().filter(|_| id == self.removed) {
+            *state = if is_set_aside { State::Confirmed } else { State::Unsent };
+        }
     }
 
     /// Forgets the publishes of a lost connection to the target, so that they are sent again.
@@ -324,7 +327,10 @@ mod tests {
         assert_eq!(send_all(&mut window), [1]);
         assert!(window.reject_only_unanswered());
         window.lose_target();
-        assert_eq!(window.take_rejected().map(|message| message.tag), Some(1));
+        assert!(send_all(&mut window).is_empty());
+        let (id, _) = window.first_rejected().unwrap();
+        window.end_rejection(id, true);
+        assert_eq!(window.take_confirmed(), Some(1));
         assert_eq!(send_all(&mut window), [2]);
     }
 

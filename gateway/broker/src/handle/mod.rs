@@ -250,6 +250,26 @@ impl Broker {
         vhost: &Name,
         request: Request,
     ) -> Result<(Reply, Vec<Option<ExternalPosition>>), BrokerError> {
+        self.run_call(principal, vhost, request, false).await
+    }
+
+    /// Like [`call`](Self::call), for a publish that moves a message and so must not wait for an alarm to clear.
+    pub(crate) async fn call_past_alarms(
+        &self,
+        principal: &Principal,
+        vhost: &Name,
+        request: Request,
+    ) -> Result<Reply, BrokerError> {
+        self.run_call(principal, vhost, request, true).await.map(|(reply, _)| reply)
+    }
+
+    async fn run_call(
+        &self,
+        principal: &Principal,
+        vhost: &Name,
+        request: Request,
+        ignores_alarms: bool,
+    ) -> Result<(Reply, Vec<Option<ExternalPosition>>), BrokerError> {
         if let Some(remote) = self.shared().remote.get()
             && matches!(request, Request::Publish(_) | Request::Atomic(_))
         {
@@ -259,7 +279,8 @@ impl Broker {
         self.check_vhost(principal, vhost)?;
         let is_large = blob::is_large(&self.executor, &request);
         let mut task = Box::new(route::route(self.shared(), principal, vhost, request));
-        if route::admission_bytes(&task) > 0
+        if !ignores_alarms
+            && route::admission_bytes(&task) > 0
             && let Some(hold) = self.shared().gate.blocked_reason()
         {
             return Err(BrokerError::Held { hold });

@@ -10,6 +10,8 @@ use std::sync::Arc;
 use framegate_frame::Frame;
 use tokio::sync::watch;
 
+use super::refused_queue::RefusedQueue;
+pub use super::refused_queue::SetAsideError;
 use super::relay::Task;
 use super::status::{ForwardError, Progress};
 use super::url::RemoteUrl;
@@ -92,6 +94,7 @@ pub struct Bridge {
     /// Whether the route was added since the broker started, so that no earlier run can have subscribed for it.
     pub is_new: bool,
     pub(super) broker: Broker,
+    pub(super) refused_queue: RefusedQueue,
     pub(super) progress: watch::Sender<Progress>,
 }
 
@@ -102,6 +105,15 @@ impl Bridge {
             progress.forwarded += forwarded;
             progress.skipped += skipped;
         });
+    }
+
+    /// Stores a message that cannot cross the bridge in the queue `ROUTE.refused`, counts it, and lists it as a
+    /// problem. `detail` must not quote a payload.
+    ///
+    /// # Errors
+    /// Fails if the message was not stored, so that it must not be acknowledged.
+    pub async fn set_aside(&self, key: &str, frame: &Frame, detail: &str) -> Result<(), SetAsideError> {
+        self.refused_queue.add(key, frame, detail).await
     }
 
     /// Counts a message that cannot cross the bridge, and lists it as a problem. `detail` must not quote a payload.

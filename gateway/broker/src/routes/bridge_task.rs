@@ -8,6 +8,7 @@ use tokio::time::sleep;
 use super::bridge::{Bridge, Direction, Phase, Runner};
 use super::error::RouteError;
 use super::forwarder::ForwarderHandle;
+use super::refused_queue::RefusedQueue;
 use super::relay::PLUGIN_FAILED;
 use super::relay_task::contain_task;
 use super::session::Session;
@@ -15,6 +16,7 @@ use super::status::{ForwardError, Progress};
 use super::store::{RouteStore, StoredRoute};
 use crate::handle::Broker;
 use crate::types::name::Name;
+use crate::types::problem::Reason;
 
 const DRAIN_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -45,6 +47,12 @@ impl Bridges {
             phase,
             is_new: route.has_new_queue,
             broker: self.broker.clone(),
+            refused_queue: RefusedQueue {
+                broker: self.broker.clone(),
+                spec: spec.clone(),
+                reason: Reason::BridgeRefused,
+                progress: progress.clone(),
+            },
             progress,
         };
         contain_task(|| (self.runner)(bridge)).await

@@ -17,6 +17,7 @@ mod error;
 mod explain;
 mod filter;
 mod forwarder;
+mod refused_queue;
 #[doc(hidden)]
 #[allow(missing_docs, reason = "internal to the workspace")]
 pub mod relay;

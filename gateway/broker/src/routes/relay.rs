@@ -9,18 +9,19 @@
 use std::pin::Pin;
 use std::sync::Arc;
 
+use framegate_frame::Frame;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 
 pub use super::cycle::check_relays;
 use super::error::RouteError;
+use super::refused_queue::{RefusedQueue, SetAsideError};
 pub use super::status::{ForwardError, Progress};
 use super::url::RemoteUrl;
 use crate::handle::Broker;
 pub use crate::shared::{AckHolds, DefaultQueueType};
 use crate::types::internal::{RELAY_AS_PUBLISHED, RELAY_USER, is_relay_queue};
 use crate::types::name::Name;
-use crate::types::problem::{Incident, Place, Reason};
 
 /// The listener name of a relay's connections to this server. No configured listener has it.
 pub const LISTENER: &str = "(route)";
@@ -129,16 +130,17 @@ pub struct Relay {
     /// A message that the target has refused, in the plugin's format. Changes are stored, so that after a
     /// restart the relay can test the target with it before it takes messages from the source.
     pub refused_message: watch::Sender<Option<Vec<u8>>>,
-    pub(super) broker: Broker,
+    pub(super) refused_queue: RefusedQueue,
 }
 
 impl Relay {
-    /// Counts a message that the relay has rejected at its source, and lists it as a problem. `detail` must not quote
-    /// a payload.
-    pub fn report_rejected(&self, key: &str, message_id: &str, detail: &str) {
-        let incident = Incident::new(&self.vhost, Reason::RelayRefused, Place::Route, &self.name);
-        self.broker.shared().report(&Incident { key, message_id, detail, ..incident });
-        self.progress.send_modify(|progress| progress.skipped += 1);
+    /// Stores a message that the target will never accept in the queue `ROUTE.refused`, counts it, and lists it as a
+    /// problem. `detail` must not quote a payload.
+    ///
+    /// # Errors
+    /// Fails if the message was not stored, so that it must not be acknowledged.
+    pub async fn set_aside(&self, key: &str, frame: &Frame, detail: &str) -> Result<(), SetAsideError> {
+        self.refused_queue.add(key, frame, detail).await
     }
 }
 

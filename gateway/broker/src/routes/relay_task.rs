@@ -21,6 +21,7 @@ use tokio::time::{sleep, timeout};
 use super::bridge_task::Bridges;
 use super::error::RouteError;
 use super::forwarder::ForwarderHandle;
+use super::refused_queue::RefusedQueue;
 use super::relay::{
     Dialer, Location, NO_REFUSED_MESSAGE, PLUGIN_FAILED, Relay, RelayPlugin, Source, Target, Task,
 };
@@ -32,6 +33,7 @@ use super::vhost_tokens::VhostTokens;
 use crate::AMQ_TOPIC;
 use crate::types::callback::contain;
 use crate::types::name::Name;
+use crate::types::problem::Reason;
 use crate::types::route::Endpoint;
 
 const PREFETCH_DEFAULT: u16 = 1000;
@@ -75,6 +77,12 @@ pub(super) fn spawn(
     let rebind = Box::pin(keep_bound(route.clone(), store.clone(), progress.clone()));
     let (refused_message, changes) = watch::channel(None);
     let save_refused_messages = Box::pin(save_refused_messages(route.clone(), store.clone(), changes));
+    let refused_queue = RefusedQueue {
+        broker: store.broker().clone(),
+        spec: route.spec.clone(),
+        reason: Reason::RelayRefused,
+        progress: progress.clone(),
+    };
     let ack_holds = session.shared().ack_holds.clone();
     let id = route.id;
     let locate = vhost_tokens.locator(&route);
@@ -110,7 +118,7 @@ pub(super) fn spawn(
             is_shard_stopping: Arc::new(move || shard_store.is_stopping()),
             progress: progress.clone(),
             refused_message,
-            broker: store.broker().clone(),
+            refused_queue,
         };
         if route.draining && route.bound_queue.is_some() {
             while release_source(plugin, relay.source.clone(), relay.dialer.clone(), false).await.is_err() {

@@ -63,6 +63,11 @@ impl Session {
         Ok(())
     }
 
+    /// Creates a durable queue, unless it exists.
+    pub(super) async fn create_queue(&mut self, name: Name) -> Result<(), BrokerError> {
+        self.call(RouteTask::Create(Endpoint::Queue(name))).await.map(drop)
+    }
+
     /// Leases up to `max` messages. After cancelling the future, call [`close`](Self::close).
     pub(super) async fn pull(&mut self, queue: Name, max: u32) -> Result<Vec<Delivery>, BrokerError> {
         Ok(self.pull_within(queue, max, PULL_WAIT_MS).await?.0)

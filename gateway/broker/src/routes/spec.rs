@@ -226,6 +226,13 @@ impl RouteSpec {
         self.name.clone().unwrap_or_else(|| format!("{}->{}", self.from, self.to))
     }
 
+    /// Returns the name of the queue that keeps what the target will never accept.
+    pub(super) fn refused_queue(&self) -> String {
+        const SUFFIX: &str = ".refused";
+        let name = self.name();
+        format!("{}{SUFFIX}", &name[..name.floor_char_boundary(crate::limits::NAME_BYTES_MAX - SUFFIX.len())])
+    }
+
     pub(super) fn vhost(&self) -> &str {
         self.vhost.as_deref().unwrap_or("/")
     }
@@ -410,6 +417,12 @@ impl RouteSpec {
     ) -> Result<(), BrokerError> {
         let source = self.source();
         let target = self.target();
+        // A route's name must not let its creator write to somebody else's queue.
+        let own_vhost = Name::new(self.vhost())?;
+        let refused = Name::new(&self.refused_queue())?;
+        if shared.topology.load().queue(&own_vhost, &refused).is_some() {
+            principal.check(Access::Write, Kind::Queue, &refused, &own_vhost)?;
+        }
         // The keys of a bridge are the names of its topics, which `authorize` has checked.
         if target.url.is_some() || self.is_bridge() {
             return Ok(());

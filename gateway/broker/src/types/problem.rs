@@ -99,8 +99,8 @@ reasons! {
         "Declare the queue without auto-delete or an expiry if its messages must outlast its consumers.";
     BridgeRefused = "bridge_refused", Discarded,
         "Let the bridge's login publish to this topic at the remote broker, or exclude the message from the route.";
-    RelayRefused = "relay_refused", Discarded,
-        "Raise the limit of the relay's target, or correct the publisher. A dead-letter queue of the source keeps such messages.";
+    RelayRefused = "relay_refused", Hindered,
+        "Raise the limit of the relay's target, or correct the publisher. Then move or purge the messages in the queue ROUTE.refused.";
     Repaired = "repaired", Discarded,
         "The stored message was damaged. Restore it from a backup, or publish it again.";
     Purged = "purged", Removed, "";

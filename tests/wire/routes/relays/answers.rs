@@ -99,39 +99,51 @@ fn the_messages_that_overtook_a_refused_one_are_repeated_after_it() {
     }
 }
 
-#[test]
-fn a_message_that_is_too_large_blocks_a_move_and_is_dead_lettered_by_a_lasting_relay() {
-    for is_pull in [true, false] {
-        let source = Gateway::start();
-        let target = Gateway::start_with(Options::default().config("limits.message_bytes_max = 200000"));
-        let (gateway, remote) = if is_pull { (&target, &source) } else { (&source, &target) };
-        source.admin().post("/queues", json!({"name": "dead"}));
-        source.admin().post("/bindings", json!({"exchange": "amq.fanout", "queue": "dead", "key": ""}));
-        let definition = json!({"dead-letter-exchange": "amq.fanout"});
-        source.admin().put("/policies/dead", json!({"pattern": "^from$", "definition": definition}));
-        let mut messages = numbered(20);
-        for index in [0, 10] {
-            messages.insert(index, message_of(300_000, b'x'));
-        }
-        fill(connect(&source, "/"), "from", &messages);
-        let mut route = json!({"from": "queue:from", "to": "queue:to", "until_empty": true});
-        route[if is_pull { "from_url" } else { "to_url" }] = json!(url(remote));
-        add(gateway, route.clone());
-        wait_for_error(gateway, "message size 300000 is larger");
-        gateway.admin().delete("/routes/r");
-        source.admin().wait_for_ready("from", 22);
+fn start_with_size_limit() -> Gateway {
+    Gateway::start_with(Options::default().config("limits.message_bytes_max = 200000"))
+}
 
-        route["until_empty"] = json!(false);
+#[test]
+fn a_message_that_is_too_large_blocks_a_move_and_a_relay_that_cannot_keep_it() {
+    let large = Gateway::start();
+    let small = start_with_size_limit();
+    fill(connect(&large, "/"), "from", &[message_of(300_000, b'x'), message_of(1, b'x')]);
+    let push = json!({"from": "queue:from", "to": "queue:to", "to_url": url(&small), "until_empty": true});
+    let pull = json!({"from": "queue:from", "from_url": url(&large), "to": "queue:to"});
+    for (gateway, route, error) in [(&large, push, "message size 300000"), (&small, pull, "cannot keep")] {
         add(gateway, route);
-        source.admin().wait_for_ready("dead", 2);
-        let route = wait_for(gateway, "pending", 0);
-        assert_eq!((&route["state"], &route["skipped"]), (&json!("running"), &json!(2)));
-        assert_eq!(first_arrivals(&target, "to"), numbered(20));
-        let problem = problem(gateway, "relay_refused");
-        assert_eq!((&problem["destination"], &problem["count"]), (&json!("r"), &json!(2)));
-        assert!(problem["detail"].to_string().contains("message size 300000"), "{problem}");
-        wait_until("the warning", || gateway.log().contains("will never accept").then_some(()));
+        wait_for_error(gateway, error);
+        gateway.admin().delete("/routes/r");
+        large.admin().wait_for_ready("from", 2);
     }
+}
+
+#[test]
+fn a_message_that_is_too_large_is_set_aside_even_during_an_alarm() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let low = dir.path().join("low");
+    let options = Options::default().env("FRAMEGATE_FAULTS", &format!("low-when={}", low.display()));
+    let gateway = Gateway::start_with(options.config("limits.look_every_ms = 10"));
+    let remote = start_with_size_limit();
+    let mut messages = numbered(20);
+    messages.insert(0, message_of(300_000, b'x'));
+    messages.insert(10, message_of(300_000, b'y'));
+    fill(connect(&gateway, "/"), "from", &messages);
+    fs::write(&low, "").expect("the fault's file");
+    wait_until("the alarm", || (gateway.metric("framegate_held_disk_low") > 0.0).then_some(()));
+    add(&gateway, json!({"from": "queue:from", "to": "queue:to", "to_url": url(&remote)}));
+    wait_for(&gateway, "skipped", 2);
+    assert_eq!(wait_for(&gateway, "pending", 0)["state"], "running");
+    assert_eq!(first_arrivals(&remote, "to"), numbered(20));
+    let problem = problem(&gateway, "relay_refused");
+    assert_eq!((&problem["destination"], &problem["count"]), (&json!("r"), &json!(2)));
+    let detail = problem["detail"].to_string();
+    assert!(detail.contains("'r.refused'") && detail.contains("message size 300000"), "{detail}");
+
+    let gateway = gateway.restart();
+    let kept =
+        Vec::from_iter(contents(connect(&gateway, "/"), "r.refused").into_iter().map(|kept| kept.body));
+    assert!(kept == [vec![b'x'; 300_000], vec![b'y'; 300_000]], "{} messages", kept.len());
 }
 
 #[test]

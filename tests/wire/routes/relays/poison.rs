@@ -87,11 +87,12 @@ fn properties_above_the_frame_limit_block_a_move_and_stay_in_the_source() {
 }
 
 #[test]
-fn a_lasting_relay_rejects_a_message_with_properties_above_the_frame_limit() {
+fn a_lasting_relay_sets_aside_a_message_with_properties_above_the_frame_limit() {
     let gateway = Gateway::start();
     let _source = relay(&gateway, 5, large_properties, false);
     assert_eq!(wait_for(&gateway, "forwarded", 9)["skipped"], 1);
     gateway.admin().wait_for_ready("to", 9);
+    gateway.admin().wait_for_ready("r.refused", 1);
 }
 
 #[test]
