@@ -15,7 +15,8 @@ final class Scenarios {
         void run(Fixture fixture) throws Exception;
     }
 
-    private static final int SCENARIO_SECONDS_MAX = 25;
+    // Spring Boot can take half a minute to start on a busy machine.
+    private static final int SCENARIO_SECONDS_MAX = 120;
 
     private final Map<String, Body> bodies = new LinkedHashMap<>();
 

@@ -93,6 +93,7 @@ public final class SpringScenarios {
                         "spring.jms.listener.session.acknowledge-mode=client",
                         "spring.jms.template.receive-timeout=" + Fixture.WAIT_MS + "ms",
                         "spring.main.banner-mode=off",
+                        "spring.main.log-startup-info=false",
                         "broker.url=" + url,
                         "broker.queue=/queues/" + queue)
                 .run());
