@@ -138,10 +138,11 @@ def observe(broker, options):
                 for topic in topics:
                     client.paho.publish(topic, "QoS 0")
                 client.publish(topics, "retained", retain=True)
-            # Each end marker follows the other messages, and their echoes.
+            # Each end marker follows the other messages of its route, and their echoes.
             for _ in range(2):
                 marker = os.urandom(4).hex()
                 for sender, topic, (watcher, _) in (
+                    (ports, "lamps/end/state", watchers[1]),
                     (ports, "tele/end", watchers[1]),
                     (remote, "global/time", watchers[0]),
                 ):

@@ -6,9 +6,10 @@ use std::time::Duration;
 use framegate_adaptor_api::broker::routes::bridge::{Direction, Phase};
 use framegate_adaptor_api::broker::{AMQ_TOPIC, BrokerError, Kind, Name, Publish, Retain, StoreBatch};
 use framegate_adaptor_api::connections::LogLimit;
+use framegate_adaptor_api::frame::Frame;
 use framegate_adaptor_api::tokio::sync::{mpsc, watch};
 use framegate_adaptor_api::tokio::time::{Instant, sleep, timeout_at};
-use framegate_adaptor_api::{tokio, tracing};
+use framegate_adaptor_api::{Inbound, tokio, tracing};
 
 use super::client::{Client, ENDED};
 use super::limits::BRIDGE_RECEIVED_MAX;
@@ -71,6 +72,7 @@ pub(super) fn targets(routes: &Routes, key: &str) -> Vec<(Arc<Route>, String)> {
 struct Transfer {
     route: Arc<Route>,
     key: String,
+    frame: Frame,
     batch: StoreBatch,
     qos: u8,
 }
@@ -103,21 +105,27 @@ impl Inbox<'_> {
                 for (route, key) in self.find_targets(start.topic).await {
                     let is_outdated = start.retain
                         && self.is_outdated(&route, &key, start.topic, message.may_be_replay).await?;
-                    if is_outdated && message.may_be_replay {
-                        route.bridge.discard(
-                            &key,
-                            None,
-                            "the topic has a newer retained message on this server",
-                        );
-                        continue;
-                    }
-                    let batch = self.parse(&message.packet, self.client.version).and_then(|packet| {
+                    let decoded = self.parse(&message.packet, self.client.version).and_then(|packet| {
                         let packet = PublishPacket { retain: packet.retain && !is_outdated, ..packet };
-                        convert(self.host, &route, &key, &packet)
+                        decode(self.host, &route, &key, &packet)
                     });
+                    let (inbound, retain) = match decoded {
+                        Ok(decoded) => decoded,
+                        Err(fault) => {
+                            route.bridge.discard(&key, None, &fault.message);
+                            continue;
+                        }
+                    };
+                    let frame = inbound.frame.clone();
+                    let batch = if is_outdated && message.may_be_replay {
+                        Err("the topic has a newer retained message on this server".to_owned())
+                    } else {
+                        to_batch(self.host, &key, inbound, retain).map_err(|fault| fault.message)
+                    };
                     match batch {
-                        Ok(batch) => transfers.push(Transfer { route, key, batch, qos: start.qos }),
-                        Err(fault) => route.bridge.discard(&key, None, &fault.message),
+                        Ok(batch) => transfers.push(Transfer { route, key, frame, batch, qos: start.qos }),
+                        Err(detail) if start.qos == 0 => route.bridge.discard(&key, Some(&frame), &detail),
+                        Err(detail) => set_aside(self.host, &route, &key, &frame, &detail).await,
                     }
                 }
                 acks.extend(reading::ack(&start));
@@ -228,6 +236,10 @@ impl Inbox<'_> {
                         again.push(transfer);
                         continue;
                     }
+                    Err(error) if transfer.qos > 0 => {
+                        let Transfer { route, key, frame, .. } = &transfer;
+                        set_aside(self.host, route, key, frame, &error.to_string()).await;
+                    }
                     // The broker lists its refusal as a problem.
                     Err(_) => bridge.count(0, 1),
                     Ok(()) => bridge.count(1, 0),
@@ -268,18 +280,54 @@ fn is_final(error: &BrokerError) -> bool {
     }
 }
 
+/// Returns once a message that its topic will never take is kept in the route's queue for those, or is too large for
+/// that too.
+async fn set_aside(host: &Host, route: &Route, key: &str, frame: &Frame, detail: &str) {
+    let bridge = &route.bridge;
+    let mut is_blocked = false;
+    loop {
+        let alarms = host.broker.alarms();
+        // That queue ignores these alarms, but the remote broker must not fill the disk through it.
+        let reason = if alarms.disk_low || alarms.memory {
+            "an alarm keeps a refused message from being stored".to_owned()
+        } else {
+            match Box::pin(bridge.set_aside(key, frame, detail)).await {
+                Ok(()) => break,
+                Err(error) if error.is_too_large() => {
+                    bridge.discard(key, Some(frame), detail);
+                    break;
+                }
+                Err(error) => error.to_string(),
+            }
+        };
+        bridge.block_locally(reason);
+        is_blocked = true;
+        sleep(RETRY_DELAY).await;
+    }
+    if is_blocked {
+        bridge.unblock();
+    }
+}
+
 /// Converts a message for the local topic `key`.
-fn convert(host: &Host, route: &Route, key: &str, packet: &PublishPacket<'_>) -> Result<StoreBatch, Fault> {
+fn decode(
+    host: &Host,
+    route: &Route,
+    key: &str,
+    packet: &PublishPacket<'_>,
+) -> Result<(Inbound, Retain), Fault> {
+    let packet = PublishPacket { retain: packet.retain && route.options.keeps_retain, ..*packet };
+    let message = adaptor::decode_from(&*host.adaptor, &packet, &route.mark(key));
+    Ok((message.map_err(|error| Fault::new(reason::UNSPECIFIED, error))?, retain_of(&packet)))
+}
+
+fn to_batch(host: &Host, key: &str, message: Inbound, retain: Retain) -> Result<StoreBatch, Fault> {
     let name = topic::swapped(key);
     topic::check_name(&name)?;
     let key = topic::to_key(&name)?;
     if topic::is_reserved(&key) {
         return Err(Fault::invalid(reason::NOT_AUTHORIZED, "topic", &name, "is reserved for the server"));
     }
-    let packet = PublishPacket { retain: packet.retain && route.options.keeps_retain, ..*packet };
-    let message = adaptor::decode_from(&*host.adaptor, &packet, &route.mark(&key));
-    let message = message.map_err(|error| Fault::new(reason::UNSPECIFIED, error))?;
-    let retain = retain_of(&packet);
     let create_topic = host.settings.keeps_history(&key) && retain != Retain::Clear;
     let publish = message.into_publish(Name::from_static(AMQ_TOPIC), key);
     let mut batch = StoreBatch::default();
@@ -293,7 +341,9 @@ pub(super) async fn store_state(host: &Host, route: &Route, state: &str) {
     let Some(topic) = &route.remote.state_topic else { return };
     let properties = Properties::default();
     let packet = PublishPacket { qos: 1, retain: true, topic, id: 0, properties, payload: state.as_bytes() };
-    if let Ok(batch) = convert(host, route, &topic::swapped(topic), &packet)
+    let key = topic::swapped(topic);
+    if let Ok((message, retain)) = decode(host, route, &key, &packet)
+        && let Ok(batch) = to_batch(host, &key, message, retain)
         && let Ok(mut local) = Local::publisher(&host.broker, &route.bridge)
     {
         let _ = local.commit(vec![batch]).await;

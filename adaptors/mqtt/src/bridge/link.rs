@@ -181,7 +181,7 @@ impl Connector {
                     let result = Box::pin(self.serve(&leader, connected)).await;
                     let suspect = client.suspect();
                     // A broker that closes every connection at once gets growing pauses too, unless the cause is
-                    // a message that its route is about to discard.
+                    // a message that its route is about to set aside.
                     if connected_at.elapsed() > BRIDGE_RETRY_DELAY_MAX
                         || (suspect.is_some() && client.refusal().is_some())
                     {

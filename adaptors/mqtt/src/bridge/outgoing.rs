@@ -26,12 +26,12 @@ enum Failure {
     /// The link tells its routes the reason.
     Closed,
     Remote(String),
-    Local(BrokerError),
+    Local(String),
 }
 
 impl From<BrokerError> for Failure {
     fn from(error: BrokerError) -> Self {
-        Self::Local(error)
+        Self::Local(error.to_string())
     }
 }
 
@@ -40,6 +40,8 @@ struct Item<'a> {
     key: &'a str,
     message: Egress<'a>,
     retain: bool,
+    /// Whether a refusal must not lose it. QoS 0 promises nothing, and a copied retained message stays in its topic.
+    must_keep: bool,
 }
 
 /// A message that has been handed to the connection, or left out.
@@ -49,6 +51,14 @@ enum Receipt {
     Unsendable(String),
     /// With QoS 0, there is no answer.
     Sent(Option<Answer>),
+}
+
+/// What becomes of a message after an attempt.
+enum Fate {
+    Settled,
+    Repeated,
+    /// It can never cross, for this reason.
+    Refused(String),
 }
 
 /// The size of the next batch. It is 1 after a failure, which singles out a message that causes failures, and
@@ -103,7 +113,7 @@ pub(super) async fn run(host: &Host, route: &Route, backlog: &Name, member: &mut
                 continue;
             }
             Err(Failure::Remote(reason)) => bridge.block_at_remote(reason),
-            Err(Failure::Local(error)) => bridge.block_locally(error.to_string()),
+            Err(Failure::Local(reason)) => bridge.block_locally(reason),
         }
         delay =
             if bridge.handled() > handled { RETRY_DELAY_MIN } else { BRIDGE_RETRY_DELAY_MAX.min(2 * delay) };
@@ -201,7 +211,7 @@ impl Sender<'_> {
             let mut items = Vec::new();
             for event in &events {
                 let message = Egress::from_event(event, &self.host.headers);
-                items.push(Item { key: &event.topic, message, retain: true });
+                items.push(Item { key: &event.topic, message, retain: true, must_keep: false });
             }
             // The remote broker may have newer values, which replace these first.
             if self.meets_replay(client, member, &items) {
@@ -235,10 +245,11 @@ impl Sender<'_> {
         let mut items = Vec::new();
         for delivery in deliveries {
             let message = Egress::from_delivery(delivery, &self.host.headers);
-            items.push(match self.route.key_of(&delivery.envelope) {
-                Some(key) => Item { key, message, retain: flags.is_retained(key, &delivery.frame).await },
-                None => Item { key: delivery.envelope.key(), message, retain: false },
-            });
+            let (key, retain) = match self.route.key_of(&delivery.envelope) {
+                Some(key) => (key.as_str(), flags.is_retained(key, &delivery.frame).await),
+                None => (delivery.envelope.key(), false),
+            };
+            items.push(Item { key, message, retain, must_keep: delivery.envelope.persistent });
         }
         if self.meets_replay(client, member, &items) && !client.replay.wait().await {
             for item in items.iter().filter(|item| item.retain) {
@@ -278,35 +289,46 @@ impl Sender<'_> {
         // The remote topics with a message that must be sent again.
         let mut unsettled = BTreeSet::new();
         for (item, receipt) in items.iter().zip(receipts) {
-            let discard = |reason: &str| {
-                bridge.discard(item.key, Some(item.message.frame), reason);
-                true
-            };
             let target = || bridge.topics.convert(item.key);
             let accept = |may_repeat: bool| {
                 let is_repeated = may_repeat && !unsettled.is_empty() && unsettled.contains(&target());
                 bridge.count((!is_repeated).into(), 0);
-                !is_repeated
+                if is_repeated { Fate::Repeated } else { Fate::Settled }
             };
-            let is_settled = match receipt {
-                Receipt::Excluded => true,
-                Receipt::Unsendable(reason) => discard(&reason),
+            let fate = match receipt {
+                Receipt::Excluded => Fate::Settled,
+                Receipt::Unsendable(reason) => Fate::Refused(reason),
                 // QoS 0 is repeated only if an older message would otherwise stay retained.
                 Receipt::Sent(None) => accept(item.retain),
                 Receipt::Sent(Some(answer)) => match answer.await {
-                    Ok(verdict) if verdict.is_final() => discard(&describe(&verdict)),
+                    Ok(verdict) if verdict.is_final() => Fate::Refused(describe(&verdict)),
                     Ok(verdict) if verdict.is_refusal() => {
                         result = result.and(Err(Failure::Remote(describe(&verdict))));
-                        false
+                        Fate::Repeated
                     }
                     Ok(_) => accept(true),
                     Err(_) => {
                         result = Err(Failure::Closed);
                         // A `DISCONNECT` names no message, and one alone could be a coincidence.
                         let refusal = client.refusal().filter(|_| is_alone && self.was_refused);
-                        refusal.is_some_and(|verdict| discard(&describe(verdict)))
+                        refusal.map_or(Fate::Repeated, |verdict| Fate::Refused(describe(verdict)))
                     }
                 },
+            };
+            let is_settled = match fate {
+                Fate::Settled => true,
+                Fate::Repeated => false,
+                Fate::Refused(reason) if item.must_keep => {
+                    let kept = Box::pin(bridge.set_aside(item.key, item.message.frame, &reason)).await;
+                    if let Err(error) = &kept {
+                        result = Err(Failure::Local(error.to_string()));
+                    }
+                    kept.is_ok()
+                }
+                Fate::Refused(reason) => {
+                    bridge.discard(item.key, Some(item.message.frame), &reason);
+                    true
+                }
             };
             if !is_settled {
                 unsettled.insert(target());
@@ -318,7 +340,7 @@ impl Sender<'_> {
 
     fn convert(&self, client: &Client, item: &Item<'_>) -> Result<Option<Publication>, String> {
         let Route { bridge, options, .. } = self.route;
-        let &Item { key, message, retain } = item;
+        let &Item { key, message, retain, .. } = item;
         let envelope = message.envelope;
         let private = adaptor::private(message.frame);
         let head = private.as_deref().and_then(|bytes| Head::parse(bytes).ok());

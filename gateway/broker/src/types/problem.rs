@@ -98,7 +98,7 @@ reasons! {
     QueueAutoDeleted = "queue_auto_deleted", Discarded,
         "Declare the queue without auto-delete or an expiry if its messages must outlast its consumers.";
     BridgeRefused = "bridge_refused", Discarded,
-        "Let the bridge's login publish to this topic at the remote broker, or exclude the message from the route.";
+        "Correct the cause, or exclude the topic from the route. Then move or purge the messages in the queue ROUTE.refused.";
     RelayRefused = "relay_refused", Hindered,
         "Raise the limit of the relay's target, or correct the publisher. Then move or purge the messages in the queue ROUTE.refused.";
     Repaired = "repaired", Discarded,

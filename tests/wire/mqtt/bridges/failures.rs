@@ -10,7 +10,7 @@ use harness::{Gateway, Options, wait_until};
 use serde_json::json;
 
 use super::super::{RESTRICTED_USER, numbers, start, subscriber};
-use super::{add_in, add_out, url, wait_for, wait_for_error, wait_for_problem};
+use super::{add_in, add_out, refused, url, wait_for, wait_for_error, wait_for_problem};
 
 #[test]
 fn messages_wait_at_both_ends_while_the_site_cannot_connect() {
@@ -69,6 +69,7 @@ fn a_message_that_can_never_cross_is_listed_and_blocks_no_other() {
     assert_eq!((&problem["destination"], &problem["key"]), (&json!("out"), &json!("up.forbidden")));
     assert!(problem["detail"].to_string().contains("not authorized"), "{problem}");
     assert_eq!(wait_for(&site, "out", "pending", 0)["skipped"], 1);
+    assert_eq!(refused(&site, "out"), ["1"]);
 
     site.admin().put("/schemas/numbers", json!({"pattern": "down.#", "schema": {"type": "number"}}));
     add_in(&site, "down.#", "down.#", &url);
@@ -80,6 +81,7 @@ fn a_message_that_can_never_cross_is_listed_and_blocks_no_other() {
     assert_eq!(at_site.take().body(), "7");
     assert_eq!(wait_for(&site, "in", "forwarded", 1)["skipped"], 2);
     wait_for_problem(&site, "schema_violation");
+    assert_eq!(refused(&site, "in"), ["\"text\""]);
 }
 
 #[test]

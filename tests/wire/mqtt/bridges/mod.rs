@@ -49,6 +49,16 @@ fn wait_for_problem(gateway: &Gateway, reason: &str) -> Value {
     })
 }
 
+/// Returns the sorted bodies of the messages that a route has set aside.
+fn refused(gateway: &Gateway, route: &str) -> Vec<String> {
+    let page = gateway.admin().get(&format!("/queues/{route}.refused/messages"));
+    let messages = page["messages"].as_array().expect("a list").iter();
+    let mut bodies =
+        Vec::from_iter(messages.map(|message| message["data"].as_str().expect("text").to_owned()));
+    bodies.sort();
+    bodies
+}
+
 /// Keeps only the last copy of each body, because a bridge repeats messages to restore their order.
 fn last_copies(bodies: Vec<String>) -> Vec<String> {
     let mut seen = std::collections::HashSet::new();

@@ -8,7 +8,9 @@ use harness::wait_until;
 use super::super::alarms::start_with_alarm;
 use super::super::{expect_log_line, numbers, start, subscriber};
 use super::mock::{Mock, Reaction};
-use super::{add_in, add_out, expected, last_copies, next, wait_for, wait_for_error, wait_for_problem};
+use super::{
+    add_in, add_out, expected, last_copies, next, refused, wait_for, wait_for_error, wait_for_problem,
+};
 
 #[test]
 fn the_backlog_drains_while_an_alarm_blocks_more_incoming_messages_than_the_buffer_holds() {
@@ -98,7 +100,7 @@ fn a_topic_ends_in_order_after_a_temporary_refusal() {
 }
 
 #[test]
-fn a_message_that_the_broker_will_never_accept_is_listed_and_the_others_cross() {
+fn a_message_that_the_broker_will_never_accept_is_set_aside_and_the_others_cross() {
     for (reaction, cause) in [
         (Reaction::Refuse(0x95), "packet too large (reason code 0x95)"),
         (Reaction::Disconnect(0x90), "topic name invalid (reason code 0x90)"),
@@ -117,6 +119,7 @@ fn a_message_that_the_broker_will_never_accept_is_listed_and_the_others_cross() 
         assert_eq!(last_copies(cloud.state().bodies("t/a")), numbers(0..3));
         let problem = wait_for_problem(&site, "bridge_refused");
         assert!(problem["key"] == "t.bad" && problem["detail"].to_string().contains(cause), "{problem}");
+        assert_eq!(refused(&site, "out"), ["x"]);
         wait_for(&site, "out", "state", "running");
     }
 }
@@ -169,6 +172,7 @@ fn a_replayed_retained_message_does_not_replace_a_newer_one() {
         assert_eq!(values(subscriber(&site, &v5(""), "t/#", 1).take_all()), newest, "{version}");
         assert_eq!(values(cloud.state().retained.values().cloned().collect()), newest, "{version}");
         assert_eq!(site.admin().get("/routes/in")["skipped"], 2, "{version}");
+        assert_eq!(refused(&site, "in"), ["old", "old"], "{version}");
 
         cloud.state().deliver(message("t/door", "newest").retained());
         assert_eq!(watcher.take().body(), "newest");

@@ -17,7 +17,7 @@ use rand::{Rng as _, SeedableRng as _};
 use super::super::alarms::start_with_alarm;
 use super::super::subscriber;
 use super::mock::{Mock, Reaction};
-use super::{add_in, add_out, last_copies, wait_for};
+use super::{add_in, add_out, last_copies, refused, wait_for};
 
 const MESSAGES: usize = 60;
 const UP: [&str; 3] = ["t/up/a", "t/up/b", "t/up/c"];
@@ -85,12 +85,14 @@ fn every_confirmed_message_arrives_in_order_or_is_listed_and_the_backlog_drains(
     for round in 0..number("BRIDGE_ROUNDS").unwrap_or(2) {
         cloud.cut();
         let mut plan = HashMap::new();
+        let mut set_aside = Vec::new();
         for (index, reaction) in faults(&mut rng).into_iter().enumerate() {
             let body = format!("{round}.{index}");
             let topic = *UP.choose(&mut rng).expect("a topic");
             device.publish(&message(topic, &body));
             if is_permanent(reaction) {
                 unacceptable += 1;
+                set_aside.push(body.clone());
             } else {
                 up.entry(topic.to_owned()).or_default().push(body.clone());
             }
@@ -131,6 +133,9 @@ fn every_confirmed_message_arrives_in_order_or_is_listed_and_the_backlog_drains(
         }
         assert!(accepted.iter().all(|packet| UP.contains(&&*packet.topic)), "an echo");
         wait_until("the problems", || (listed(&site) == unacceptable).then_some(()));
+        set_aside.sort();
+        assert_eq!(refused(&site, "out"), set_aside, "round {round}");
+        site.admin().delete("/queues/out.refused");
     }
     assert_eq!(wait_for(&site, "out", "state", "running")["skipped"], unacceptable);
     assert_eq!(wait_for(&site, "in", "state", "running")["skipped"], 0);
