@@ -289,6 +289,18 @@ fn an_amqp_login_asks_once_without_a_cache() {
 }
 
 #[test]
+fn an_amqp_refusal_does_not_reveal_which_users_are_the_servers_own() {
+    let service = Receiver::with(|_| Reaction::status(401));
+    let gateway = start(&service.url(), "");
+    gateway.admin().token("root").put("/users/bob", json!({"password": "other"}));
+    for user in ["bob", "unknown"] {
+        let mut client = Amqp10::raw(&gateway.address("amqp"));
+        client.authenticate(user).expect("not refused before the vhost");
+        client.open("vhost:/").expect_err("refused");
+    }
+}
+
+#[test]
 fn an_amqp_user_who_is_deleted_after_sasl_cannot_open_a_vhost() {
     let service = Receiver::with(|_| Reaction::status(401));
     let gateway = Gateway::start_with(

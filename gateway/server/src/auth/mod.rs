@@ -11,8 +11,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use framegate_adaptor_api::internal::LoginClient;
 use framegate_adaptor_api::{Authenticator, Credentials, LoginError, RevokeError, now_ms};
-use framegate_broker::{Principal, Revocation};
+use framegate_broker::{BrokerError, Principal, Revocation};
 use framegate_management::identity::{GUEST, Identity, JWT_USER_PREFIX};
 use framegate_management::internal::JwtRevocation;
 use futures_util::future::BoxFuture;
@@ -142,8 +143,18 @@ impl Logins {
     }
 
     async fn login(&self, credentials: &Credentials, anonymous: bool) -> Result<Principal, LoginError> {
-        if let Some(service) = self.jwt.service().filter(|_| self.is_unknown(credentials)) {
-            return Box::pin(service.login(&self.jwt, credentials)).await;
+        if let Some(service) = self.jwt.service() {
+            let is_unknown = self.is_unknown(credentials);
+            // The service decides by the vhost, so the session's last login asks it. The server's own users wait as
+            // well, because an earlier refusal would reveal their names.
+            if (is_unknown || matches!(credentials, Credentials::Password { .. }))
+                && LoginClient::current().is_some_and(|client| client.is_provisional)
+            {
+                return Err(BrokerError::NotSupported { what: "a login that names no vhost" }.into());
+            }
+            if is_unknown {
+                return Box::pin(service.login(&self.jwt, credentials)).await;
+            }
         }
         match credentials {
             Credentials::Password { password, .. } if self.jwt.recognizes(&password.0) => {

@@ -22,7 +22,7 @@ use framegate_adaptor_api::connections::LogLimit;
 use framegate_adaptor_api::internal::LoginClient;
 use framegate_adaptor_api::{CREDENTIAL_BYTES_MAX, Credentials, LoginError, TokenFault, now_ms, task};
 use framegate_broker::lock::LockExt as _;
-use framegate_broker::{BrokerError, Name, Principal};
+use framegate_broker::{Name, Principal};
 use framegate_management::identity::JWT_USER_PREFIX;
 use framegate_management::internal::{LoginSize, Scopes};
 use serde_json::{Map, Value, json};
@@ -138,10 +138,6 @@ impl LoginService {
     ) -> Result<Principal, LoginError> {
         let client = LoginClient::current().unwrap_or_default();
         let question = self.question(credentials, &client).ok_or(LoginError::Refused)?;
-        if client.is_provisional {
-            // The session continues as for a user without access to the default vhost, and its last login asks.
-            return Err(BrokerError::NotSupported { what: "a login that names no vhost" }.into());
-        }
         let basis = Basis::new(&self.rules, &logins.identity);
         if let Some(principal) = logins.verified.get(&question.hash, &basis, now_ms()) {
             return Ok(principal);
