@@ -61,8 +61,8 @@ fn a_job_result_is_reported_only_after_its_sync() {
 fn the_admin_api_waits_for_the_sync_except_for_monitoring() {
     let (gateway, _dir, switch) = start();
     let admin = &gateway.admin();
-    admin.put("/queues/old", json!({}));
-    admin.put("/queues/source", json!({}));
+    admin.post("/queues", json!({"name": "old"}));
+    admin.post("/queues", json!({"name": "source"}));
     admin.post("/routes", json!({"from": "queue:source", "to": "topic:t"}));
 
     fs::write(&switch, "").expect("enable fault");
