@@ -15,7 +15,8 @@ fn start() -> (Gateway, tempfile::TempDir, PathBuf) {
     let dir = tempfile::tempdir().expect("temporary directory");
     let switch = dir.path().join("switch");
     let faults = format!("block-sync-while={}", switch.display());
-    (Gateway::start_with(Options::default().env("FRAMEGATE_FAULTS", &faults)), dir, switch)
+    let options = Options::default().config("listeners.amqp-http.addr = '127.0.0.1:0'\n");
+    (Gateway::start_with(options.env("FRAMEGATE_FAULTS", &faults)), dir, switch)
 }
 
 fn is_silent(socket: &TcpStream) -> bool {
