@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use harness::bunqueue::{Bunqueue, Value, map};
+use harness::peers::a2a::{Agent, Client};
 use harness::{Gateway, Options, wait_until};
 use serde_json::json;
 
@@ -84,5 +85,27 @@ fn the_admin_api_waits_for_the_sync_except_for_monitoring() {
             reads.iter().filter(|(_, read)| read.is_finished()).map(|(path, _)| path).collect();
         fs::remove_file(&switch).expect("disable fault");
         assert!(early.is_empty(), "{early:?} answered before the sync");
+    });
+}
+
+#[test]
+fn a2a_tasks_are_listed_only_after_the_sync() {
+    let (gateway, _dir, switch) = start();
+    let _agent = Agent::attach(&gateway, "a");
+    let client = Client::new(&gateway, "/a2a/agents/a");
+    let admin = gateway.admin();
+    client.call("ListTasks", &json!({}));
+
+    fs::write(&switch, "").expect("enable fault");
+    std::thread::scope(|scope| {
+        scope.spawn(move || admin.post("/queues", json!({"name": "unsynced"})));
+        wait_until("the write", || {
+            (gateway.metric("framegate_storage_blocks_in_flight") > 0.0).then_some(())
+        });
+        let list = scope.spawn(move || client.call("ListTasks", &json!({})));
+        let idle = TcpStream::connect(gateway.address("http")).expect("a connection");
+        let is_held = is_silent(&idle) && !list.is_finished();
+        fs::remove_file(&switch).expect("disable fault");
+        assert!(is_held, "ListTasks answered before the sync");
     });
 }

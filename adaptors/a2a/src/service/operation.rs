@@ -64,8 +64,8 @@ pub(crate) async fn execute(
     }
     match operation.method {
         Method::Send | Method::Stream => send::send(gateway, caller, agent, operation).await,
-        Method::Get => task::get(gateway, caller, agent, &operation).await,
-        Method::List => list::list(gateway, caller, agent, &operation),
+        Method::Get => once_durable(gateway, task::get(gateway, caller, agent, &operation).await).await,
+        Method::List => once_durable(gateway, list::list(gateway, caller, agent, &operation)).await,
         Method::Cancel => task::cancel(gateway, caller, agent, &operation).await,
         Method::Subscribe => task::subscribe(gateway, caller, agent, &operation),
         Method::PushSet | Method::PushGet | Method::PushList | Method::PushDelete => {
@@ -74,4 +74,10 @@ pub(crate) async fn execute(
         // The HTTP layer serves cards, because they contain the request's URL.
         Method::ExtendedCard => Err(Fault::new(FaultKind::Method, "Method not found")),
     }
+}
+
+/// Holds back what was read from the table of tasks, which runs ahead of the disk.
+async fn once_durable(gateway: &Gateway, read: Result<Output, Fault>) -> Result<Output, Fault> {
+    gateway.http.broker.wait_until_durable().await?;
+    read
 }
