@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use axum::Router;
 use axum::body::Bytes;
 use axum::extract::Path;
-use axum::http::Extensions;
+use axum::http::{Extensions, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{delete, get, post};
 use base64::Engine as _;
@@ -26,6 +26,7 @@ use framegate_frame::{Frame, FrameKind, Limits, is_reserved_from_clients};
 use framegate_management::internal::{Found, MessageSource};
 use framegate_management::{Error, VhostAdmin, header_json};
 use serde::{Deserialize, Serialize};
+use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Map, Value, json};
 
 use super::input::{body, default_true, flag, integer};
@@ -50,11 +51,11 @@ pub(super) fn routes() -> Router {
 }
 
 /// Reads messages without changing their leases, attempts or order.
-async fn peek(admin: Admin, Path(queue): Path<String>) -> ApiResult {
+async fn peek(admin: Admin, Path(queue): Path<String>) -> Result<Response, Error> {
     page(&admin, &MessageSource::Queue(queue_name(&queue)?)).await
 }
 
-async fn peek_topic(admin: Admin, Path(topic): Path<String>) -> ApiResult {
+async fn peek_topic(admin: Admin, Path(topic): Path<String>) -> Result<Response, Error> {
     page(&admin, &MessageSource::Topic(name(&topic)?)).await
 }
 
@@ -67,7 +68,14 @@ pub(super) fn search_text(admin: &Admin) -> Option<&str> {
     admin.query.get("search").map(String::as_str).filter(|text| !text.is_empty())
 }
 
-async fn page(admin: &Admin, source: &MessageSource) -> ApiResult {
+#[derive(Serialize)]
+struct Peeked<'a> {
+    messages: Vec<Message<'a>>,
+    more: bool,
+    next: Option<u64>,
+}
+
+async fn page(admin: &Admin, source: &MessageSource) -> Result<Response, Error> {
     let after = integer(&admin.query, "after")?;
     let max = page_size(admin)?;
     let Found { messages, next, .. } =
@@ -75,7 +83,7 @@ async fn page(admin: &Admin, source: &MessageSource) -> ApiResult {
     let data_max = integer(&admin.query, "data_max")?.unwrap_or(usize::MAX);
     let headers = admin.context.adaptors.headers();
     let messages: Vec<_> = messages.iter().map(|browsed| message(browsed, headers, data_max)).collect();
-    Ok(Json::ok(json!({ "messages": messages, "more": next.is_some(), "next": next })))
+    Ok(Json(StatusCode::OK, Peeked { messages, more: next.is_some(), next }).into_response())
 }
 
 fn position(text: &str) -> Result<Seq, Error> {
@@ -127,6 +135,12 @@ pub(super) struct GetBody {
     outcome: Option<String>,
 }
 
+#[derive(Serialize)]
+struct Taken<'a> {
+    messages: Vec<Message<'a>>,
+    remaining: u64,
+}
+
 async fn take(
     admin: Admin,
     Path(queue): Path<String>,
@@ -153,12 +167,18 @@ async fn take(
     LongPoll::cancel_if_abandoned(&extensions, admin.context.state()).await;
     let leased =
         vhost.lease_messages(&queue_name(&queue)?, count.unwrap_or(1), outcome, &mut |_| true).await?;
-    let describe = |Delivery { redelivered, envelope, frame, origin, .. }| {
-        let browsed = Browsed { seq: Seq(origin.seq), held: false, redelivered, envelope, frame, origin };
-        json!(message(&browsed, admin.context.adaptors.headers(), usize::MAX))
+    let to_browsed = |Delivery { redelivered, envelope, frame, origin, .. }| Browsed {
+        seq: Seq(origin.seq),
+        held: false,
+        redelivered,
+        envelope,
+        frame,
+        origin,
     };
-    let messages: Vec<Value> = leased.messages.iter().cloned().map(describe).collect();
-    let response = Json::ok(json!({ "messages": messages, "remaining": leased.remaining })).into_response();
+    let stored: Vec<Browsed> = leased.messages.iter().cloned().map(to_browsed).collect();
+    let headers = admin.context.adaptors.headers();
+    let messages = stored.iter().map(|browsed| message(browsed, headers, usize::MAX)).collect();
+    let response = Json(StatusCode::OK, Taken { messages, remaining: leased.remaining }).into_response();
     vhost.settle_messages(&leased).await;
     Ok(response)
 }
@@ -292,7 +312,9 @@ pub(super) struct Message<'a> {
     deliver_at_ms: Option<u64>,
     deaths: Vec<Death<'a>>,
     attributes: Map<String, Value>,
-    headers: Map<String, Value>,
+    // JSON text, because a map of short headers takes about 20 times their size, for each message of a page.
+    #[cfg_attr(feature = "schema", schemars(with = "Map<String, Value>"))]
+    headers: Box<RawValue>,
     /// The size of the whole payload.
     bytes: usize,
     /// Whether a part of the payload, attributes or headers is left out.
@@ -354,7 +376,7 @@ pub(super) fn message<'a>(message: &'a Browsed, table: &HeaderTable, data_max: u
         deliver_at_ms: time(envelope.deliver_at_ms),
         deaths,
         attributes,
-        headers,
+        headers: to_raw_value(&headers).unwrap_or_default(),
         bytes: data.bytes,
         truncated: data.truncated || omitted.contains(&true),
         data: data.text,

@@ -353,6 +353,28 @@ fn arguments_are_authorized_and_measured_before_they_are_converted() {
 }
 
 #[test]
+fn a_page_of_messages_with_many_headers_is_not_held_as_a_tree() {
+    const MESSAGES: usize = 16;
+    let gateway = start();
+    let mut table = Vec::new();
+    for index in 0..16_000 {
+        table.extend(args().text(&format!("{index:04}")).octet(b't').octet(1).0);
+    }
+    let properties = args().short(property::HEADERS).long_text(&table).0;
+    for _ in 0..MESSAGES {
+        publish_amqp(&gateway, &properties, b"");
+    }
+
+    // A page ends after 1 MiB.
+    let page = within_bound(&gateway, "a page", MIB, || gateway.admin().get("/queues/http/messages"));
+    assert_eq!(page["messages"][1]["headers"]["15999"], true);
+
+    let take = || gateway.admin().post("/queues/http/get", json!({"count": MESSAGES, "outcome": "ack"}));
+    let taken = within_bound(&gateway, "taken messages", MESSAGES * table.len(), take);
+    assert_eq!(taken["messages"][MESSAGES - 1]["headers"]["15999"], true);
+}
+
+#[test]
 fn the_result_in_an_ack_is_not_parsed_into_a_tree() {
     let gateway = start();
     let deep = (0..8).fold(Node::Zero, |inner, _| Node::List(vec![inner]));
