@@ -132,7 +132,7 @@ inventory::submit! {
     UserHeaderPlugin::new(v1::message::ADAPTOR, v1::message::replace_user)
         .with_condition(|| Bundled::is_active(env!("CARGO_PKG_NAME")))
 }
-inventory::submit! { DeathHeaderPlugin::new(deaths::read) }
+inventory::submit! { DeathHeaderPlugin::new(deaths::read, v1::annotations::visit) }
 inventory::submit! { ReplyPrefix::new(session::REPLY_PREFIX) }
 inventory::submit! { ReplyPrefix::new(arguments::GENERATED_PREFIX) }
 inventory::submit! { client::RELAY }

@@ -97,6 +97,8 @@ fn annotations_reach_redeliveries_and_dead_letters_and_survive_restarts() {
     assert_eq!(*client.receive().unwrap().annotations.get("x-opt-reason"), Value::Null);
     client.detach(handle);
     gateway.admin().wait_for_ready("dead", 2);
+    let found = gateway.admin().get("/queues/dead/messages?search=invalid");
+    assert_eq!(found["messages"][0]["headers"]["x-opt-reason"], "invalid", "{found}");
     let (_, message) = Amqp::connect(&gateway.address("amqp")).get("dead").unwrap();
     let header = b"\x0cx-opt-reasonS\0\0\0\x07invalid";
     assert!(

@@ -347,7 +347,7 @@ pub(super) fn message<'a>(message: &'a Browsed, table: &HeaderTable, data_max: u
         .map(|(name, value)| (name.to_owned(), json!(value)))
         .collect();
     let mut headers = Map::new();
-    table.read(frame, &mut |name, value| {
+    table.read_annotated(frame, envelope, &mut |name, value| {
         headers.entry(name).or_insert_with(|| header_json(&value));
     });
     let data = Excerpt::new(frame.data(), data_max);

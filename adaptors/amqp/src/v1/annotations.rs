@@ -3,11 +3,12 @@
 use bytes::BytesMut;
 use framegate_adaptor_api::Outbound;
 use framegate_broker::limits::ANNOTATION_BYTES_MAX;
-use framegate_broker::{Annotations, Envelope, Name};
+use framegate_broker::{Annotations, Envelope, HeaderValue, Name};
 
 use super::codec::{Item, Value};
 use super::message::to_table;
-use crate::deaths;
+use crate::codec::Table;
+use crate::{deaths, headers};
 
 /// The annotations and headers that the server writes, or that stand for a property.
 const RESERVED: [&str; 7] = [
@@ -61,4 +62,12 @@ pub(crate) fn replaces(envelope: &Envelope, name: &[u8]) -> bool {
 /// Encodes those annotations as a table of AMQP 0-9-1, without its length.
 pub(crate) fn to_headers(envelope: &Envelope) -> BytesMut {
     to_table(entries(envelope))
+}
+
+/// Reports those annotations as headers, for operators who browse a queue.
+pub(crate) fn visit(envelope: &Envelope, visit: &mut dyn FnMut(&str, HeaderValue<'_>)) {
+    let encoded = to_headers(envelope);
+    for entry in Table::parse(&encoded).unwrap_or_default().iter() {
+        visit(&String::from_utf8_lossy(entry.key), headers::typed(&entry.value));
+    }
 }

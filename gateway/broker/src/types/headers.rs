@@ -12,7 +12,7 @@ use framegate_frame::Frame;
 use crate::types::callback::contain;
 use crate::types::definition::{HashProperty, HeaderValue};
 use crate::types::error::BrokerError;
-use crate::types::message::Death;
+use crate::types::message::{Death, Envelope};
 
 /// An adaptor's function that calls a visitor for each header of a frame.
 pub type HeadersFn = fn(&Frame, &mut dyn FnMut(&str, HeaderValue<'_>));
@@ -45,6 +45,19 @@ impl HeaderTable {
                 visit(name, value);
             }
         });
+    }
+
+    /// Like [`Self::read`], but first reports the annotations that consumers have added to a stored message.
+    pub fn read_annotated(
+        &self,
+        frame: &Frame,
+        envelope: &Envelope,
+        visit: &mut dyn FnMut(&str, HeaderValue<'_>),
+    ) {
+        for plugin in inventory::iter::<DeathHeaderPlugin> {
+            (plugin.annotations)(envelope, visit);
+        }
+        self.read(frame, visit);
     }
 
     /// Like [`Self::read_for_routing`], but a reader that panics only ends the list of headers. Checks of a
@@ -110,12 +123,16 @@ impl UserHeaderPlugin {
     }
 }
 
-/// Reads the dead-letter history that another broker has written into the headers of a relayed message.
+type AnnotationsFn = fn(&Envelope, &mut dyn FnMut(&str, HeaderValue<'_>));
+
+/// Reads why a message has failed: the dead-letter history that another broker has written into the headers of a
+/// relayed message, and the annotations that consumers have added.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub struct DeathHeaderPlugin {
     read: fn(&Frame) -> Option<Vec<Death>>,
+    annotations: AnnotationsFn,
 }
 
 inventory::collect!(DeathHeaderPlugin);
@@ -123,8 +140,8 @@ inventory::collect!(DeathHeaderPlugin);
 impl DeathHeaderPlugin {
     /// Creates the descriptor, to be passed to `inventory::submit!`.
     #[must_use]
-    pub const fn new(read: fn(&Frame) -> Option<Vec<Death>>) -> Self {
-        Self { read }
+    pub const fn new(read: fn(&Frame) -> Option<Vec<Death>>, annotations: AnnotationsFn) -> Self {
+        Self { read, annotations }
     }
 
     pub(crate) fn read(frame: &Frame) -> Option<Vec<Death>> {

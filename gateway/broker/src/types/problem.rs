@@ -98,9 +98,9 @@ reasons! {
     QueueAutoDeleted = "queue_auto_deleted", Discarded,
         "Declare the queue without auto-delete or an expiry if its messages must outlast its consumers.";
     BridgeRefused = "bridge_refused", Discarded,
-        "Correct the cause, or exclude the topic from the route. Then move or purge the messages in the queue ROUTE.refused.";
+        "Correct the cause, or exclude the topic from the route. Then publish the kept messages again, or purge their queue.";
     RelayRefused = "relay_refused", Hindered,
-        "Raise the limit of the relay's target, or correct the publisher. Then move or purge the messages in the queue ROUTE.refused.";
+        "Raise the limit of the relay's target, or correct the publisher. Then move the kept messages to the source, or purge their queue.";
     Repaired = "repaired", Discarded,
         "The stored message was damaged. Restore it from a backup, or publish it again.";
     Purged = "purged", Removed, "";

@@ -233,7 +233,7 @@ impl VhostAdmin {
         let death = message.envelope.deaths.first().cloned();
         let target = target.or_else(|| Some(death.as_ref()?.queue.clone())).ok_or_else(|| {
             Error::invalid(format!(
-                "message {} of queue '{queue}' is no dead letter; name a target queue",
+                "message {} of queue '{queue}' is not a dead letter; name a target queue",
                 seq.0
             ))
         })?;

@@ -94,7 +94,7 @@ fn contains(message: &Browsed, lowercase: &str, headers: &HeaderTable) -> bool {
         || message.envelope.keys.iter().any(|key| matches(key))
         || frame.attrs().any(|(name, value)| !name.starts_with('~') && matches(value));
     if !is_match {
-        headers.read(frame, &mut |_, value| {
+        headers.read_annotated(frame, &message.envelope, &mut |_, value| {
             is_match |= match &value {
                 HeaderValue::Text(value) => matches(value),
                 other => matches(&header_json(other).to_string()),

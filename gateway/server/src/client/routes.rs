@@ -119,7 +119,7 @@ struct RelayArgs {
     /// Hold at most N unconfirmed messages [default: 1000, or 100 for an MQTT bridge].
     #[arg(long, value_name = "N")]
     prefetch: Option<u16>,
-    /// Stop once the source queue is empty.
+    /// Stop once the source queue is empty. Only for a relay.
     #[arg(long)]
     until_empty: bool,
 }
