@@ -94,7 +94,7 @@ fn a2a_tasks_are_listed_only_after_the_sync() {
     let _agent = Agent::attach(&gateway, "a");
     let client = Client::new(&gateway, "/a2a/agents/a");
     let admin = gateway.admin();
-    client.call("ListTasks", &json!({}));
+    assert_eq!(client.call("ListTasks", &json!({}))["tasks"], json!([]));
 
     fs::write(&switch, "").expect("enable fault");
     std::thread::scope(|scope| {

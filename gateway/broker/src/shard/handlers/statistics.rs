@@ -61,7 +61,7 @@ pub(super) fn handle(shard: &Shard, request: MonitorRequest) {
             let _ = reply.send(Ok(survey));
         }
         MonitorRequest::Query { vhost, query, reply } => {
-            drop(reply.send(query::handle(shard, &vhost, query)))
+            let _ = reply.send(query::handle(shard, &vhost, query));
         }
         MonitorRequest::SessionTotals(reply) => drop(reply.send(Ok(session::status::totals(shard)))),
         MonitorRequest::StoredVhosts(reply) => drop(reply.send(Ok(shard.log.logged().stored_vhosts()))),
