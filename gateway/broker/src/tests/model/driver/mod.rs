@@ -14,6 +14,7 @@ mod job_checks;
 mod jobs;
 mod policies;
 mod queries;
+mod rare_cases;
 mod requests;
 mod restored;
 mod routes;
@@ -209,7 +210,6 @@ const REQUIRED_COVERAGE: &[&str] = &[
     "group lease expired",
     "group leases requeued",
     "group lost events to retention",
-    "group's dead letter refused",
     "grouped job delivered",
     "head dropped on overflow",
     "event removed by a client",
@@ -271,7 +271,6 @@ const REQUIRED_COVERAGE: &[&str] = &[
     "queued job restored",
     "recover",
     "redelivered",
-    "rejected after a requeue overflowed",
     "rejected in a group",
     "rejected",
     "removed",
