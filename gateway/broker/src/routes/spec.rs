@@ -417,7 +417,7 @@ impl RouteSpec {
     ) -> Result<(), BrokerError> {
         let source = self.source();
         let target = self.target();
-        // A route's name must not let its creator write to somebody else's queue.
+        // A route's name must not let its creator write to another user's queue.
         let own_vhost = Name::new(self.vhost())?;
         let refused = Name::new(&self.refused_queue())?;
         if shared.topology.load().queue(&own_vhost, &refused).is_some() {

@@ -44,7 +44,7 @@ pub(super) fn definition_gate(shard: &Shard) -> Lsn {
     unless_disk_full(shard, shard.log.last_definition_lsn())
 }
 
-/// A full disk lasts until somebody acts. Meanwhile, consumers must be able to start, and operators to list queues.
+/// A full disk lasts until space is freed. Meanwhile, consumers must be able to start, and operators to list queues.
 fn unless_disk_full(shard: &Shard, gate: Lsn) -> Lsn {
     if shard.is_disk_full() { Lsn(0) } else { gate }
 }

@@ -234,7 +234,7 @@ pub(super) fn reply_to_waits(
     waits: Vec<CompletionWait>,
     outcome: impl Fn() -> JobReply,
 ) {
-    // A removal alone is not synced, and a later query may report this outcome even if nobody waits now.
+    // A removal alone is not synced, and a later query may report this outcome even without a waiter now.
     shard.log.request_sync();
     for wait in waits {
         // The id may have been reused in another queue since the wait began.
