@@ -13,7 +13,7 @@ pub fn retry_after(headers: &HeaderMap, now: SystemTime) -> Option<Duration> {
         return Some(Duration::from_secs(text.parse().unwrap_or(u64::MAX)));
     }
     // Some servers send an RFC 2822 date, with a numeric time zone.
-    let email_date = || Some(jiff::fmt::rfc2822::parse(text).ok()?.timestamp().into());
+    let email_date = || jiff::fmt::rfc2822::parse(text).ok()?.timestamp().try_into().ok();
     let date = httpdate::parse_http_date(text).ok().or_else(email_date)?;
     Some(date.duration_since(now).unwrap_or_default())
 }
