@@ -38,7 +38,7 @@ pub(crate) async fn q12_deep_queue(fixture: &mut Fixture) -> String {
             fill_body(n, &mut bytes);
             let frame =
                 Frame::build(FrameKind::Event, [], &bytes, &FrameLimits::GATEWAY).expect("invalid frame");
-            let answer = Answer::Watermark;
+            let answer = Answer::Cumulative;
             let publish = Publish { persistent: true, answer, ..Publish::new(name(""), name("q"), frame) };
             batch.push((RequestId(FIRST_REQUEST + n), Request::Publish(publish)));
         }

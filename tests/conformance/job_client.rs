@@ -34,8 +34,8 @@ pub(crate) fn new_job(id: Option<&str>, delay_ms: u64) -> NewJob {
         frame,
         delay_ms,
         created_ms: None,
-        terms: job_options(),
-        ties: Default::default(),
+        options: job_options(),
+        dependencies: Default::default(),
         group: None,
     }
 }
@@ -65,7 +65,7 @@ pub(crate) async fn pull(client: &mut Client, lock_ms: u64) -> (JobInfo, Token) 
         wait_ms: 60_000,
         lock_ms: Some(lock_ms),
         detach: true,
-        choice: Default::default(),
+        selector: Default::default(),
     };
     match call(client, JobRequest::Pull(pull)).await {
         Ok(JobReply::Pulled(mut jobs)) => {

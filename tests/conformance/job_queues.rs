@@ -47,7 +47,7 @@ pub(crate) async fn q9_job_queue_operations(fixture: &mut Fixture) {
     let mut client = Client::new(&fixture.fresh().await);
     for id in ["done", "dead", "active", "waiting", "waiting-2"] {
         let mut job = new_job(Some(id), 0);
-        job.terms.max_attempts = 1;
+        job.options.max_attempts = 1;
         push(&mut client, job).await;
     }
     push(&mut client, new_job(Some("later"), LONG_MS)).await;
@@ -66,7 +66,7 @@ pub(crate) async fn q9_job_queue_operations(fixture: &mut Fixture) {
         wait_ms: 0,
         lock_ms: Some(LONG_MS),
         detach: true,
-        choice: Default::default(),
+        selector: Default::default(),
     };
     match call(&mut client, JobRequest::Pull(immediate_pull)).await {
         Ok(JobReply::Pulled(jobs)) => assert!(jobs.is_empty(), "the queue is still paused: {jobs:?}"),
@@ -79,7 +79,7 @@ pub(crate) async fn q9_job_queue_operations(fixture: &mut Fixture) {
         (0, 0, 1, 1, 1),
         "{totals:?}"
     );
-    let retry = JobRequest::RetryDead { queue: name("q"), id: None, filter: DlqFilter::default(), max: 10 };
+    let retry = JobRequest::RetryDlq { queue: name("q"), id: None, filter: DlqFilter::default(), max: 10 };
     assert_eq!(count(&mut client, retry).await, 1);
     let clean =
         JobRequest::Clean { queue: name("q"), grace_ms: 0, state: Some(JobState::Completed), max: 10 };

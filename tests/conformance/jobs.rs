@@ -111,7 +111,7 @@ async fn schedule(client: &mut Client, id: &str, every_ms: u64, skips_missed: bo
         queue: name("q"),
         frame: frame(id),
         delay_ms: 0,
-        terms: job_options(),
+        options: job_options(),
         timing: Timing::Every(every_ms),
         runs_max: None,
         skips_missed,

@@ -110,7 +110,7 @@ async fn committed_values_survive_compaction_and_power_cuts() {
         assert!(entries(&store, "").await == Vec::from_iter(model.clone()), "after power cut {round}");
         let metrics = broker.metrics();
         let mut step = 0;
-        while [&metrics.survivors, &metrics.extents_released]
+        while [&metrics.relocated_bodies, &metrics.extents_released]
             .iter()
             .any(|count| count.load(Ordering::Relaxed) < 5)
         {

@@ -95,7 +95,7 @@ async fn deep_queue(fixture: &mut Fixture) -> String {
     for from in (0..total).step_by(BATCH as usize) {
         let batch = (from..from + BATCH).map(|n| {
             let priority = Some(LEVELS[(n % 3) as usize]);
-            (RequestId(FIRST_REQUEST + n), message(priority, &n.to_string(), Answer::Watermark))
+            (RequestId(FIRST_REQUEST + n), message(priority, &n.to_string(), Answer::Cumulative))
         });
         client.connection.submit(batch.collect()).await.expect("submit failed");
         client.pending();

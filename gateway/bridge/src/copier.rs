@@ -86,7 +86,7 @@ impl Copier {
                 Err(error) => error,
             };
             // A commit is atomic, so halving finds the record that is refused, or the part that fits.
-            if end - start > 1 && !is_shutdown(&error) && !matches!(error, BrokerError::Held { .. }) {
+            if end - start > 1 && !is_shutdown(&error) && !matches!(error, BrokerError::Blocked { .. }) {
                 len = (end - start) / 2;
             } else if !(end > start
                 && is_permanent(&error)

@@ -176,7 +176,7 @@ async fn confirms_wait_for_the_engine_in_order_while_deliveries_continue() {
     connection.submit(vec![(RequestId(1), declare), (RequestId(2), consume)]).await.unwrap();
     effects_until(&mut outbox, "reply 2 true").await;
 
-    let watermark = |publish| Request::Publish(Publish { answer: Answer::Watermark, ..publish });
+    let watermark = |publish| Request::Publish(Publish { answer: Answer::Cumulative, ..publish });
     let requests = [
         watermark(event("orders.new", "fails")),
         watermark(event("orders.new", "succeeds")),

@@ -277,8 +277,8 @@ async fn prepare_jobs(bench: &mut Bench, due: &[u64]) -> Result<(), BoxError> {
             frame: body(n),
             delay_ms: remaining_ms(n),
             created_ms: Some(now),
-            terms: options(),
-            ties: Default::default(),
+            options: options(),
+            dependencies: Default::default(),
             group: None,
         });
         let schedules = schedules.into_iter().map(|n| JobRequest::Schedule {
@@ -287,7 +287,7 @@ async fn prepare_jobs(bench: &mut Bench, due: &[u64]) -> Result<(), BoxError> {
                 queue: name("jobs"),
                 frame: body(n),
                 delay_ms: 0,
-                terms: options(),
+                options: options(),
                 timing: Timing::Every(remaining_ms(n)),
                 runs_max: Some(1),
                 skips_missed: false,

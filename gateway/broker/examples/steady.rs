@@ -113,7 +113,7 @@ async fn run(messages: u64, group: u64, body_bytes: usize, dir: &Path) -> Result
         }
         for _ in 0..group {
             let publish = Publish::new(name(""), name("q"), frame.clone());
-            let publish = Publish { persistent: true, answer: Answer::Watermark, ..publish };
+            let publish = Publish { persistent: true, answer: Answer::Cumulative, ..publish };
             batch.push((RequestId(next), Request::Publish(publish)));
             next += 1;
         }

@@ -73,8 +73,8 @@ fn job(frame: &Frame) -> NewJob {
         frame: frame.clone(),
         delay_ms: 0,
         created_ms: None,
-        terms: JobOptions::default(),
-        ties: Default::default(),
+        options: JobOptions::default(),
+        dependencies: Default::default(),
         group: None,
     }
 }
@@ -99,7 +99,7 @@ async fn run(jobs: u64, dir: &Path) -> Result<(f64, f64), BoxError> {
             wait_ms: 1000,
             lock_ms: Some(30_000),
             detach: false,
-            choice: JobSelector::default(),
+            selector: JobSelector::default(),
         };
         let JobReply::Pulled(pulled) = call(&mut client, JobRequest::Pull(pull)).await? else {
             return Err("unexpected reply to a pull".into());

@@ -141,8 +141,8 @@ fn job(number: u64, frame: &Frame) -> NewJob {
         frame: frame.clone(),
         delay_ms,
         created_ms: None,
-        terms: options,
-        ties: Default::default(),
+        options,
+        dependencies: Default::default(),
         group: None,
     }
 }
@@ -188,7 +188,7 @@ async fn run(jobs: u64, dir: &Path) -> Result<f64, BoxError> {
         let queue = name("jobs");
         let lock_ms = Some(30_000);
         let pull =
-            JobPull { consumer, queue, max, wait_ms: 0, lock_ms, detach: true, choice: Default::default() };
+            JobPull { consumer, queue, max, wait_ms: 0, lock_ms, detach: true, selector: Default::default() };
         let JobReply::Pulled(batch) = client.call(JobRequest::Pull(pull)).await? else {
             return Err("unexpected reply to a pull".into());
         };

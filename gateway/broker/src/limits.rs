@@ -220,8 +220,7 @@ pub struct Limits {
     /// largest message.
     pub log_queue_bytes_max: usize,
     /// Interval between checks of free disk space and index size.
-    #[doc(alias = "check_interval_ms")]
-    pub look_every_ms: u64,
+    pub check_interval_ms: u64,
 }
 
 impl Limits {
@@ -276,7 +275,7 @@ impl Default for Limits {
             disk_free_min_bytes: 128 * 1024 * 1024,
             index_bytes_max: 1024 * 1024 * 1024,
             log_queue_bytes_max: 128 * 1024 * 1024,
-            look_every_ms: 1000,
+            check_interval_ms: 1000,
         }
     }
 }

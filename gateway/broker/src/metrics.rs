@@ -2,8 +2,9 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+/// Declares the metrics. Each is exported under the name of its field, or the one after `as`.
 macro_rules! metrics {
-    ($($(#[doc = $doc:literal])* $name:ident),* $(,)?) => {
+    ($($(#[doc = $doc:literal])* $name:ident $(as $exported:literal)?),* $(,)?) => {
         /// Metrics since startup. Fields are monotonic counters unless marked as gauges.
         #[derive(Debug, Default)]
         pub struct Metrics { $($(#[doc = $doc])* pub $name: AtomicU64),* }
@@ -15,7 +16,7 @@ macro_rules! metrics {
             /// Returns the name and value of every metric, in a fixed order.
             #[must_use]
             pub fn snapshot(&self) -> Vec<(&'static str, u64)> {
-                vec![$((stringify!($name), self.$name.load(Ordering::Relaxed))),*]
+                vec![$(([$($exported,)? stringify!($name)][0], self.$name.load(Ordering::Relaxed))),*]
             }
         }
     };
@@ -101,9 +102,9 @@ metrics! {
     /// Failed attempts to release an extent.
     release_failures,
     /// Bodies relocated by compaction.
-    survivors,
+    relocated_bodies as "survivors",
     /// Bytes relocated by compaction.
-    survivor_bytes,
+    relocated_bytes as "survivor_bytes",
     /// Pauses of consumers because their connection's window was used up.
     paused_busy,
     /// Pauses of queues because the next body was not in memory.

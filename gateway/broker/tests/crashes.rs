@@ -94,8 +94,8 @@ async fn recovery_matches_the_log_at_every_crash_point() {
     let mut client = Client::new(&broker);
     run_script(&mut client, &mirror).await;
     let metrics = broker.metrics();
-    // `extents_released` counts deleted segments, and `survivors` counts bodies relocated by compaction.
-    let counts = [&metrics.snapshots, &metrics.extents_released, &metrics.survivors];
+    // `extents_released` counts deleted segments, and `relocated_bodies` counts bodies relocated by compaction.
+    let counts = [&metrics.snapshots, &metrics.extents_released, &metrics.relocated_bodies];
     let counts = counts.map(|counter| counter.load(Ordering::Relaxed));
     let blob_bytes = journal_metrics.body_bytes_written.load(Ordering::Relaxed);
     assert!(blob_bytes > 0, "no body was stored as a blob");

@@ -86,7 +86,7 @@ async fn drain_cost(messages: u64, read_ahead_bytes_max: usize) -> (u64, u64) {
 async fn publish(client: &mut Client, from: u64, count: u64) {
     let publish = |n| {
         let publish = Publish::new(name(""), name("q"), frame(&body(n)));
-        let publish = Publish { persistent: true, answer: Answer::Watermark, ..publish };
+        let publish = Publish { persistent: true, answer: Answer::Cumulative, ..publish };
         (RequestId(FIRST_REQUEST + n), Request::Publish(publish))
     };
     client.connection.submit((from..from + count).map(publish).collect()).await.expect("submit failed");

@@ -50,12 +50,12 @@ async fn call_gets_a_reply_in_every_confirm_mode() {
     let (broker, _store) = start();
     let mut client = Client::new(&broker);
     client.declare("q").await;
-    for answer in [Answer::None, Answer::Watermark, Answer::Reply] {
+    for answer in [Answer::None, Answer::Cumulative, Answer::Reply] {
         let reply = broker.call(&anyone(), &name("/"), transient("q", "m", answer)).await;
         assert!(matches!(reply, Ok(Reply::Published(_))), "{answer:?} {reply:?}");
     }
     broker.refuse_publishes();
-    let reply = broker.call(&anyone(), &name("/"), transient("q", "m", Answer::Watermark)).await;
+    let reply = broker.call(&anyone(), &name("/"), transient("q", "m", Answer::Cumulative)).await;
     assert!(matches!(reply, Err(BrokerError::Stopping)), "{reply:?}");
 }
 
@@ -215,7 +215,7 @@ async fn consume_reply_precedes_the_first_delivery() {
     client.declare("q").await;
     client.put("q", "there").await;
     enabled.store(false, Ordering::Release);
-    client.publish("q", "unsafe", Answer::Watermark).await;
+    client.publish("q", "unsafe", Answer::Cumulative).await;
     let consuming = client.send(Request::Consume(consumer(1, "q", None))).await;
     broker.call(&anyone(), &name("/"), Request::Query(Query::Stats)).await.expect("stats query failed");
     enabled.store(true, Ordering::Release);

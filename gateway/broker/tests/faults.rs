@@ -212,7 +212,7 @@ async fn full_disk_blocks_publishers_but_not_consumers() {
             }
             let refused = Publish::new(name(""), name("q"), frame("does not wait"));
             let answer = broker.call(&anyone(), &name("/"), Request::Publish(refused)).await;
-            assert!(matches!(answer, Err(BrokerError::Held { .. })), "{answer:?}");
+            assert!(matches!(answer, Err(BrokerError::Blocked { .. })), "{answer:?}");
             // Existing messages can still be consumed and settled.
             let mut worker = Client::new(&broker);
             worker.consume(1, "q", Some(5)).await;

@@ -190,7 +190,7 @@ async fn large_job_data_is_stored_in_blobs() {
         wait_ms: 60_000,
         lock_ms: None,
         detach: false,
-        choice: Default::default(),
+        selector: Default::default(),
     };
     let mut pulled = Vec::new();
     while pulled.len() < 3 {
@@ -228,8 +228,8 @@ fn new_job(id: &str) -> NewJob {
         frame: frame_of_size(0),
         delay_ms: 0,
         created_ms: None,
-        terms: options,
-        ties: Default::default(),
+        options,
+        dependencies: Default::default(),
         group: None,
     }
 }

@@ -112,7 +112,7 @@ impl Workload {
             }
             let publish = |n| {
                 let publish = Publish::new(name(""), name("q"), body.clone());
-                let publish = Publish { persistent: true, answer: Answer::Watermark, ..publish };
+                let publish = Publish { persistent: true, answer: Answer::Cumulative, ..publish };
                 (RequestId(FIRST_REQUEST + n), Request::Publish(publish))
             };
             client
@@ -155,10 +155,10 @@ impl Workload {
         let published = metrics.published_bytes.load(Relaxed);
         let written = log.bytes_written.load(Relaxed);
         let snapshots = metrics.snapshots.load(Relaxed);
-        let relocated = metrics.survivors.load(Relaxed);
+        let relocated = metrics.relocated_bodies.load(Relaxed);
         let created = log.segments.load(Relaxed);
         let deleted = log.segments_deleted.load(Relaxed);
-        let relocated_bytes = metrics.survivor_bytes.load(Relaxed);
+        let relocated_bytes = metrics.relocated_bytes.load(Relaxed);
         println!(
             "{} messages, {published} bytes published, {written} written ({:.2} times), {relocated} bodies of {relocated_bytes} \
              bytes relocated, {snapshots} snapshots, {created} segments created, {deleted} deleted, at most {segments} \

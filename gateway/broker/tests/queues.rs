@@ -299,9 +299,9 @@ async fn confirms_come_in_order_and_only_when_durable() {
     let mut client = Client::new(&broker);
     client.declare("q").await;
     flusher.set_enabled(false);
-    let first = client.publish("q", "a", Answer::Watermark).await;
+    let first = client.publish("q", "a", Answer::Cumulative).await;
     let publish = Publish {
-        answer: Answer::Watermark,
+        answer: Answer::Cumulative,
         ..Publish::new(name(""), name("q"), crate::support::frame("transient"))
     };
     let second = client.send(Request::Publish(publish)).await;

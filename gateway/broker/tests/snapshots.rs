@@ -138,7 +138,7 @@ async fn long_lived_messages_are_relocated_with_bounded_write_amplification() {
         let snapshots = metrics.snapshots.load(Ordering::Relaxed);
         force_snapshots(&mut client, &broker, snapshots + 1).await;
     }
-    let moved = metrics.survivor_bytes.load(Ordering::Relaxed);
+    let moved = metrics.relocated_bytes.load(Ordering::Relaxed);
     let published = metrics.published_bytes.load(Ordering::Relaxed);
     assert!(moved > 0, "nothing was moved");
     assert!(moved <= published, "relocated {moved} bytes for {published} published");

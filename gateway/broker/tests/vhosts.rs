@@ -61,8 +61,8 @@ async fn populate(broker: &Broker, vhost: &str) {
         frame: frame("job"),
         delay_ms: 0,
         created_ms: None,
-        terms: Default::default(),
-        ties: Default::default(),
+        options: Default::default(),
+        dependencies: Default::default(),
         group: None,
     };
     for request in [

@@ -108,7 +108,7 @@ impl From<BrokerError> for Error {
             BrokerError::TooLarge { .. } => (413, "too_large"),
             BrokerError::Limit { .. } => (429, "limit"),
             BrokerError::NotSupported { .. } => (501, "not_supported"),
-            BrokerError::Held { .. } => (503, "held"),
+            BrokerError::Blocked { .. } => (503, "held"),
             BrokerError::Stopping => (503, "stopping"),
             BrokerError::StorageFailed => (503, "storage_failed"),
             BrokerError::Engine { failure, .. } => {

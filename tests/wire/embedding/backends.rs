@@ -129,8 +129,8 @@ async fn whatever_exceeds_a_block_is_refused() {
         frame: frame(BLOCK_BYTES),
         delay_ms: 0,
         created_ms: None,
-        terms: JobOptions::default(),
-        ties: NewDependencies::default(),
+        options: JobOptions::default(),
+        dependencies: NewDependencies::default(),
         group: None,
     }]);
     let mut batch = store.batch();

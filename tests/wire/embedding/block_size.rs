@@ -68,8 +68,8 @@ async fn push_job(client: &Client, bytes: usize) -> Result<Reply, BrokerError> {
         frame: frame(bytes),
         delay_ms: 0,
         created_ms: None,
-        terms: JobOptions::default(),
-        ties: NewDependencies::default(),
+        options: JobOptions::default(),
+        dependencies: NewDependencies::default(),
         group: None,
     };
     client.call(Request::Job(Box::new(JobRequest::Push(vec![job])))).await
@@ -90,7 +90,7 @@ async fn compaction_leaves_a_body_that_no_longer_fits_a_block() {
 
     let (gateway, client) =
         restart_with_small_blocks(gateway, &store, "limits.snapshot_every_ms = 100").await;
-    let relocated = &client.broker.metrics().survivors;
+    let relocated = &client.broker.metrics().relocated_bodies;
     wait_until("the relocation", || (relocated.load(Ordering::Relaxed) > 0).then_some(()));
     client.publish(to_queue("small", 100)).await.expect("a confirm");
     assert_eq!(fetch(&client, "large").await.frame.data().len(), BODY_BYTES);
@@ -142,7 +142,7 @@ async fn a_schedule_pushes_no_job_that_exceeds_a_block() {
             queue: name(queue),
             frame: frame(bytes),
             delay_ms: 0,
-            terms: JobOptions::default(),
+            options: JobOptions::default(),
             timing: Timing::Every(100),
             runs_max: None,
             skips_missed: false,

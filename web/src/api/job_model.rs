@@ -99,9 +99,9 @@ impl<'a> JobSummary<'a> {
             queue: job.queue.as_str(),
             kind: info.frame.attr("type"),
             state: state_name(info.state),
-            priority: job.terms.priority,
+            priority: job.options.priority,
             attempts: job.attempts,
-            attempts_max: job.terms.max_attempts,
+            attempts_max: job.options.max_attempts,
             created_ms: job.created_ms,
             run_ms: job.run_ms,
             started_ms: info.active_ms.or(job.started_ms),
@@ -164,7 +164,7 @@ impl<'a> JobDetails<'a> {
     pub(super) fn new(info: &'a JobInfo) -> Self {
         let job = &info.job;
         let frame = &info.frame;
-        let dependencies = info.ties.as_deref();
+        let dependencies = info.dependencies.as_deref();
         let media_type = frame.attr("datacontenttype").unwrap_or_default();
         let steps = job.steps.iter().map(|step| JobStep {
             state: state_name(step.state),

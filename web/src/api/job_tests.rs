@@ -35,8 +35,8 @@ fn new_job(id: &str, delay_ms: u64) -> NewJob {
         frame: frame.expect("a frame"),
         delay_ms,
         created_ms: None,
-        terms: options,
-        ties: Default::default(),
+        options,
+        dependencies: Default::default(),
         group: None,
     }
 }
@@ -49,7 +49,7 @@ async fn pull(context: &HttpContext) -> JobInfo {
         wait_ms: 0,
         lock_ms: Some(60_000),
         detach: true,
-        choice: Default::default(),
+        selector: Default::default(),
     };
     match job_request(context, JobRequest::Pull(pull)).await {
         JobReply::Pulled(mut jobs) => jobs.pop().expect("a job"),

@@ -55,8 +55,8 @@ pub(super) fn unexpected_job_reply(reply: JobReply) -> Error {
 
 /// Lists the queues that have or have had jobs.
 async fn read_queues(vhost: &VhostAdmin) -> Result<Vec<JobQueueStats>, Error> {
-    match job_request(vhost, JobRequest::stats()).await? {
-        JobReply::Figures(stats) => Ok(stats.queues),
+    match job_request(vhost, JobRequest::Stats).await? {
+        JobReply::Stats(stats) => Ok(stats.queues),
         other => Err(unexpected_job_reply(other)),
     }
 }
@@ -94,10 +94,10 @@ async fn list(admin: Admin, Path(queue): Path<String>) -> ApiResult {
     };
     let offset = integer(query, "offset")?.unwrap_or(0);
     let max = integer(query, "max")?.unwrap_or(DEFAULT_PAGE_SIZE);
-    // `held_back` also lists the ready jobs of a paused queue, which operators expect to see.
+    // `include_paused` also lists the ready jobs of a paused queue, which operators expect to see.
     let is_ready = |state: &JobState| matches!(state, JobState::Waiting | JobState::Prioritized);
-    let held_back = states.iter().any(is_ready);
-    let list = JobList { queue: queue_name(&queue)?, states, held_back, offset, max, descending: true };
+    let include_paused = states.iter().any(is_ready);
+    let list = JobList { queue: queue_name(&queue)?, states, include_paused, offset, max, descending: true };
     if let Some(text) = search_text(&admin) {
         return search(&vhost, list, text).await;
     }
@@ -171,8 +171,8 @@ async fn add(admin: Admin, Path(queue): Path<String>, bytes: Bytes) -> ApiResult
         frame: build_frame(&attributes, data.get().as_bytes())?,
         delay_ms,
         created_ms: None,
-        terms: JobOptions { priority, max_attempts, ..defaults },
-        ties: NewDependencies::default(),
+        options: JobOptions { priority, max_attempts, ..defaults },
+        dependencies: NewDependencies::default(),
         group: None,
     };
     let id = vhost.add_job(job).await?;

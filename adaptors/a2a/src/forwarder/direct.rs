@@ -121,7 +121,7 @@ enum Refusal {
 impl From<BrokerError> for Refusal {
     fn from(error: BrokerError) -> Self {
         match error {
-            BrokerError::Held { .. } | BrokerError::Stopping | BrokerError::StorageFailed => Self::Blocked,
+            BrokerError::Blocked { .. } | BrokerError::Stopping | BrokerError::StorageFailed => Self::Blocked,
             _ => Self::Final(error.to_string()),
         }
     }

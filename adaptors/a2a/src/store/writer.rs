@@ -292,7 +292,7 @@ impl Writer {
                     }
                     self.write(session, key).await?;
                 }
-                (Some(commit), Err(BrokerError::Held { .. })) => session.blocked.push(commit),
+                (Some(commit), Err(BrokerError::Blocked { .. })) => session.blocked.push(commit),
                 // The connection has lost its leases, so return the error and reconnect.
                 (None, Err(error)) | (_, Err(error @ BrokerError::UnknownDelivery)) => return Err(error),
                 (Some((key, _)), Err(error)) => {

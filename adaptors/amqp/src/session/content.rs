@@ -170,7 +170,7 @@ impl Channel {
             create_topic: false,
             create_queue: false,
             needs_queue: false,
-            answer: if is_confirmed { Answer::Watermark } else { Answer::None },
+            answer: if is_confirmed { Answer::Cumulative } else { Answer::None },
             refuse_held: false,
             persistent: inbound.persistent,
             priority: inbound.priority,

@@ -71,7 +71,7 @@ fn queue_info(name: &Name) -> QueueInfo {
 fn broker_reply(id: RequestId, request: &Request) -> Vec<Effect> {
     let queue = |name: &Name| Ok(Reply::Queue(queue_info(name)));
     let result = match request {
-        Request::Publish(publish) if publish.answer == framegate_broker::Answer::Watermark => {
+        Request::Publish(publish) if publish.answer == framegate_broker::Answer::Cumulative => {
             return vec![Effect::Confirmed { upto: id }];
         }
         Request::Publish(_) | Request::Settle(_) | Request::SettleAs(..) | Request::Report(_) => {

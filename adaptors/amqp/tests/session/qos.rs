@@ -24,7 +24,7 @@ fn qos_after_a_rejected_publish_gets_the_channel_error() {
             let Request::Publish(publish) = request else { return broker_reply(id, request) };
             let error = BrokerError::Reserved { kind: Kind::Exchange, name: publish.exchange.clone() };
             match publish.answer {
-                Answer::Watermark => vec![Effect::Refused { id, error }],
+                Answer::Cumulative => vec![Effect::Refused { id, error }],
                 _ => vec![Effect::Reply(id, Err(error))],
             }
         });

@@ -77,7 +77,7 @@ impl ReadBatching {
 
     pub(super) fn on_request(&mut self, id: RequestId, request: &Request) {
         match request {
-            Request::Publish(publish) if publish.answer == Answer::Watermark => {
+            Request::Publish(publish) if publish.answer == Answer::Cumulative => {
                 self.tally.publishes = self.tally.publishes.saturating_add(1);
                 self.tally.last_publish = Some(id);
             }
@@ -195,7 +195,7 @@ mod tests {
 
         /// Publishes with up to `window` confirms outstanding, and returns the number of pauses.
         fn publish(&mut self, count: usize, window: u64) -> usize {
-            let request = publish(Answer::Watermark);
+            let request = publish(Answer::Cumulative);
             let mut pauses = 0;
             for _ in 0..count {
                 let upto = RequestId((self.last_id + 1).saturating_sub(window));

@@ -18,7 +18,7 @@ pub(super) struct PendingReplies {
 impl PendingReplies {
     pub(super) fn on_request(&mut self, id: RequestId, request: &Request) {
         match request {
-            Request::Publish(publish) if publish.answer == Answer::Watermark => self.watermark = Some(id),
+            Request::Publish(publish) if publish.answer == Answer::Cumulative => self.watermark = Some(id),
             Request::Publish(publish) if publish.answer == Answer::None => {}
             Request::Settle(settle) | Request::SettleAs(settle, _) if !settle.answer => {}
             Request::Report(_) => {}

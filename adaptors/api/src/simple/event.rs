@@ -194,7 +194,7 @@ impl From<BrokerError> for Failure {
             BrokerError::NotFound { .. } => "not_found",
             BrokerError::TooLarge { .. } => "too_large",
             BrokerError::Limit { .. } | BrokerError::QueueFull { .. } => "limit",
-            BrokerError::Held { .. } => "blocked",
+            BrokerError::Blocked { .. } => "blocked",
             BrokerError::Stopping | BrokerError::StorageFailed | BrokerError::Engine { .. } => "unavailable",
             _ => "failed",
         };

@@ -53,8 +53,8 @@ impl JobCodec {
     /// Returns the frame from which a job's name and attributes are read. For a message from another
     /// protocol, this may be the structured CloudEvent in its data.
     pub(crate) fn message<'a>(&self, info: &'a JobInfo) -> Cow<'a, Frame> {
-        // `is_passing` marks a job that was published as a plain message.
-        if info.job.is_passing && self.converter.wants_json(self.accept) {
+        // `is_plain_message` marks a job that was published as a plain message.
+        if info.job.is_plain_message && self.converter.wants_json(self.accept) {
             self.converter.unwrap_event(&info.frame)
         } else {
             Cow::Borrowed(&info.frame)

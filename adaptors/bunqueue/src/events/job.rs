@@ -56,7 +56,7 @@ pub(super) fn dashboard_events(codec: &JobCodec, event: &JobEvent) -> Vec<Dashbo
         JobEventKind::Duplicated => "job:duplicated",
         JobEventKind::Paused => "job:paused",
         JobEventKind::Resumed => "job:resumed",
-        JobEventKind::Aside(notification) => {
+        JobEventKind::Notification(notification) => {
             let (name, data) = notification_event(queue, id, notification);
             return vec![new_event(name, data)];
         }
@@ -83,7 +83,7 @@ pub(super) fn dashboard_events(codec: &JobCodec, event: &JobEvent) -> Vec<Dashbo
 /// Returns the event name and payload for a notification, which only dashboards receive.
 fn notification_event(queue: &str, id: &str, notification: &JobNotification) -> (&'static str, Value) {
     match notification {
-        JobNotification::Dead(cause) => {
+        JobNotification::DeadLettered(cause) => {
             ("dlq:added", json!({"queue": queue, "jobId": id, "reason": reason(*cause)}))
         }
         JobNotification::ChildDied(parent, error) => {
@@ -100,7 +100,7 @@ fn notification_event(queue: &str, id: &str, notification: &JobNotification) -> 
             ("job:expired", json!({"queue": queue, "jobId": id, "ttl": ttl_ms, "age": age_ms}))
         }
         JobNotification::LockOver => ("job:lock-expired", json!({"jobId": id, "queue": queue})),
-        JobNotification::Revived => ("dlq:auto-retried", json!({"queue": queue, "count": 1})),
+        JobNotification::AutoRetried => ("dlq:auto-retried", json!({"queue": queue, "count": 1})),
         JobNotification::Due(name, due) => match due {
             ScheduleOutcome::Made => ("cron:fired", json!({"name": &**name, "queue": queue})),
             ScheduleOutcome::Unserved => {
@@ -123,8 +123,10 @@ fn tcp_json(codec: &JobCodec, event: &JobEvent) -> Option<String> {
 /// Returns the event's queue if its counts may have changed.
 pub(super) fn changed(event: &JobEvent) -> Option<&Name> {
     match event.kind {
-        JobEventKind::Aside(JobNotification::Expired(..) | JobNotification::Revived) => Some(&event.queue),
-        JobEventKind::Aside(_) => None,
+        JobEventKind::Notification(JobNotification::Expired(..) | JobNotification::AutoRetried) => {
+            Some(&event.queue)
+        }
+        JobEventKind::Notification(_) => None,
         _ => Some(&event.queue),
     }
 }

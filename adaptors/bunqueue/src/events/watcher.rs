@@ -131,7 +131,7 @@ impl Watcher<'_> {
     }
 
     fn emit(&mut self, event: &JobEvent) {
-        if !matches!(event.kind, JobEventKind::Aside(_)) && self.hub.is_new_queue(&event.queue) {
+        if !matches!(event.kind, JobEventKind::Notification(_)) && self.hub.is_new_queue(&event.queue) {
             let data = json!({"queue": event.queue.as_str()});
             self.hub.publish(DashboardEvent::new(
                 "queue:created",
@@ -190,7 +190,7 @@ impl Watcher<'_> {
 
     /// Publishes the periodic statistics events. The first call also marks the hub as ready.
     async fn snapshot(&mut self) -> Result<(), BrokerError> {
-        let JobReply::Figures(stats) = self.call(JobRequest::stats()).await? else { return Ok(()) };
+        let JobReply::Stats(stats) = self.call(JobRequest::Stats).await? else { return Ok(()) };
         if self.snapshots == 0 {
             let schedules = stats.schedules.iter().map(|schedule| Arc::clone(&schedule.name)).collect();
             self.hub.set_known(stats.queues.iter().map(|queue| queue.name.clone()).collect(), schedules);

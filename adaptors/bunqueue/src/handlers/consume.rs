@@ -61,7 +61,7 @@ pub(super) fn pull(call: &mut Call<'_, '_>) -> Result<(), CommandError> {
         wait_ms: pull.wait_ms,
         lock_ms: owner.map(|_| pull.lock_ms),
         detach: pull.detach,
-        choice: job_selector(&pull.group),
+        selector: job_selector(&pull.group),
     };
     call.submit_with(owner.map_or(ReplyContext::None, |_| ReplyContext::Locked), JobRequest::Pull(request));
     Ok(())

@@ -23,8 +23,8 @@ pub(super) fn control_queue(call: &mut Call<'_, '_>) -> Result<(), CommandError>
     let number = |name: &str| fields.text(name).map_or(fields.job_count(name), |_| Some(0));
     let job = |name: &str| Ok::<_, CommandError>(fields.key(name)?.map(|job_id| id(&job_id)));
     let request = match call.op {
-        Op::Pause => JobRequest::pause(queue),
-        Op::Resume => JobRequest::resume(queue),
+        Op::Pause => JobRequest::Pause(queue, true),
+        Op::Resume => JobRequest::Pause(queue, false),
         Op::Drain => JobRequest::Drain(queue),
         Op::Obliterate => JobRequest::Obliterate(queue),
         Op::Clean => {
@@ -58,7 +58,7 @@ pub(super) fn control_queue(call: &mut Call<'_, '_>) -> Result<(), CommandError>
                 retry::start(call, DlqList { queue, filter, offset, max });
                 return Ok(());
             }
-            JobRequest::RetryDead { queue, id, filter, max }
+            JobRequest::RetryDlq { queue, id, filter, max }
         }
         Op::RetryCompleted => JobRequest::RetryCompleted {
             queue,
@@ -67,8 +67,8 @@ pub(super) fn control_queue(call: &mut Call<'_, '_>) -> Result<(), CommandError>
             max: number("count").unwrap_or(u32::MAX),
         },
         Op::PromoteJobs => JobRequest::PromoteAll(queue, fields.job_count("count").unwrap_or(u32::MAX)),
-        Op::RemoveDlqJob => JobRequest::remove_dlq_job(queue, id(&fields.required_key("jobId")?)),
-        _ => JobRequest::purge_dlq(queue),
+        Op::RemoveDlqJob => JobRequest::PurgeDlq { queue, id: Some(id(&fields.required_key("jobId")?)) },
+        _ => JobRequest::PurgeDlq { queue, id: None },
     };
     call.submit_with(ReplyContext::Queue(queue_name.into()), request);
     Ok(())
@@ -117,8 +117,8 @@ pub(super) fn deduplication_key(call: &mut Call<'_, '_>) -> Result<(), CommandEr
         return Err(format!("invalid queue name '{queue_name}'").into());
     };
     let request = match call.op {
-        Op::RemoveDeduplicationKey => JobRequest::release_deduplication_key(queue, key),
-        _ => JobRequest::find_deduplication_key(queue, key),
+        Op::RemoveDeduplicationKey => JobRequest::ReleaseDeduplicationKey(queue, key),
+        _ => JobRequest::FindDeduplicationKey(queue, key),
     };
     call.submit(request);
     Ok(())
@@ -127,7 +127,7 @@ pub(super) fn deduplication_key(call: &mut Call<'_, '_>) -> Result<(), CommandEr
 /// Releases the deduplication key that a job holds.
 pub(super) fn release_job_key(call: &mut Call<'_, '_>) -> Result<(), CommandError> {
     let job_id = id(&call.fields.required_key("id")?);
-    call.submit(JobRequest::release_deduplication_key_of(job_id));
+    call.submit(JobRequest::ReleaseDeduplicationKeyOf(job_id));
     Ok(())
 }
 
@@ -165,7 +165,7 @@ pub(super) fn continue_update(
     let frame = codec.frame(job_name(&job.frame), data, &options, options.is_truthy(LEGACY));
     let frame = match frame {
         // The job was published as a plain message, whose attributes must survive the update.
-        Ok(frame) if job.job.is_passing => {
+        Ok(frame) if job.job.is_plain_message => {
             codec.attributes(&codec.message(job)).copy_to(&frame).map_err(Into::into)
         }
         frame => frame,

@@ -48,7 +48,7 @@ impl Page {
                 JobRequest::List(JobList {
                     queue,
                     states,
-                    held_back: shows_paused,
+                    include_paused: shows_paused,
                     offset: 0,
                     max,
                     descending: false,
@@ -69,7 +69,7 @@ pub(super) fn queue_page(call: &mut Call<'_, '_>) -> Result<(), CommandError> {
     let priorities = Vec::new();
     let lists = Vec::new();
     let page = Page { name, queue, jobs_max, queue_stats: None, priorities, dead: None, lists };
-    call.submit_with(ReplyContext::Page(Box::new(page)), JobRequest::stats());
+    call.submit_with(ReplyContext::Page(Box::new(page)), JobRequest::Stats);
     Ok(())
 }
 
@@ -85,7 +85,7 @@ pub(super) fn continue_page(
     let ReplyContext::Page(mut page) = pending.context else { return };
     let queue = page.queue.clone();
     let next = match reply {
-        JobReply::Figures(job_stats) => {
+        JobReply::Stats(job_stats) => {
             page.queue_stats = job_stats.queues.into_iter().find(|entry| entry.name == queue);
             Some(JobRequest::Priorities(queue))
         }
@@ -93,7 +93,7 @@ pub(super) fn continue_page(
             page.priorities = counts;
             let filter = DlqFilter::default();
             let offset = 0;
-            Some(JobRequest::list_dlq(DlqList { queue, filter, offset, max: DASHBOARD_DLQ_MAX }))
+            Some(JobRequest::ListDlq(DlqList { queue, filter, offset, max: DASHBOARD_DLQ_MAX }))
         }
         JobReply::Jobs(jobs) if page.dead.is_none() => {
             page.dead = Some(jobs);
@@ -311,7 +311,7 @@ fn put_page(codec: &JobCodec, req_id: &ReqId, page: &Page, out: &mut Outbound) {
 fn put_summary(mut entry: MapWriter<'_>, info: &JobInfo) {
     let job = &info.job;
     entry.text("id", &job.id);
-    entry.int("priority", i64::from(job.terms.priority));
+    entry.int("priority", i64::from(job.options.priority));
     entry.int("createdAt", to_i64(job.created_ms));
     entry.int("runAt", to_i64(job.run_ms));
     entry.int("attempts", i64::from(job.attempts));

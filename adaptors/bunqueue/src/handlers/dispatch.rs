@@ -137,10 +137,12 @@ pub(super) fn complete(
         JobReply::Job(job) => query::reply_metadata(req_id, pending, job.as_deref(), out),
         JobReply::Workers(workers) => workers::reply_workers(req_id, pending, &workers, out),
         JobReply::Schedules(list) => schedules::reply_schedules(req_id, pending, &list, out),
-        JobReply::Care(settings) => policy::reply_policy(req_id, pending, &settings, out),
+        JobReply::QueuePolicy(settings) => policy::reply_policy(req_id, pending, &settings, out),
         JobReply::Limits(limits) => limits::reply_limits(req_id, &limits, out),
         JobReply::Priorities(counts) => query::reply_priorities(req_id, pending, &counts, out),
-        JobReply::Holder(id) => put_data(req_id, out, |map| map.text_or_nil("jobId", id.as_deref())),
+        JobReply::DeduplicationKeyOwner(id) => {
+            put_data(req_id, out, |map| map.text_or_nil("jobId", id.as_deref()))
+        }
         JobReply::Counts(counts) => query::reply_counts(req_id, pending, &counts, out),
         JobReply::Count(count) if pending.op == Op::CronDelete => {
             schedules::reply_deleted(req_id, count, out);
@@ -156,9 +158,9 @@ pub(super) fn complete(
         JobReply::Queues(names) => put_ok(req_id, out, |map| {
             put_string_array(map.name("queues"), names.iter().map(|name| name.as_str()));
         }),
-        JobReply::Figures(snapshot) => stats::reply_stats(metrics, req_id, pending, &snapshot, out),
+        JobReply::Stats(snapshot) => stats::reply_stats(metrics, req_id, pending, &snapshot, out),
         JobReply::History(history) => stats::reply_history(req_id, pending, &history, out),
-        JobReply::DeadFigures(snapshot) => stats::reply_dlq_stats(req_id, pending, &snapshot, out),
+        JobReply::DlqStats(snapshot) => stats::reply_dlq_stats(req_id, pending, &snapshot, out),
         JobReply::Waited(result) => query::reply_wait(req_id, result, out),
         JobReply::Failed(error) => query::reply_failed(req_id, error.as_deref(), out),
         JobReply::Done if pending.op == Op::AddLog => {

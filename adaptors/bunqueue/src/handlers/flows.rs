@@ -35,11 +35,11 @@ pub(super) fn reply_flow(codec: &JobCodec, req_id: &ReqId, jobs: &[JobInfo], out
 pub(super) fn relationship(call: &mut Call<'_, '_>) -> Result<(), CommandError> {
     let fields = call.fields;
     let request = match call.op {
-        Op::UpdateParent => JobRequest::set_parent(
-            id(&fields.required_key("childId")?),
-            id(&fields.required_key("parentId")?),
-        ),
-        Op::RemoveChildDependency => JobRequest::remove_parent(id(&fields.required_key("id")?)),
+        Op::UpdateParent => JobRequest::SetParent {
+            child: id(&fields.required_key("childId")?),
+            parent: id(&fields.required_key("parentId")?),
+        },
+        Op::RemoveChildDependency => JobRequest::RemoveParent(id(&fields.required_key("id")?)),
         Op::RemoveUnprocessedChildren => JobRequest::RemoveChildren(id(&fields.required_key("id")?)),
         _ => JobRequest::Children(id(&fields.required_key("id")?)),
     };

@@ -252,7 +252,7 @@ mod tests {
                 wait_ms: 0,
                 lock_ms: None,
                 detach: false,
-                choice: JobSelector::default(),
+                selector: JobSelector::default(),
             };
             let pending = Pending { op: Op::Pull, context: ReplyContext::None, event: None };
             commands.submit(&ReqId::default(), pending, JobRequest::Pull(pull), &mut Outbound::joined());

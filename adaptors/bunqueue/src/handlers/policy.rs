@@ -1,7 +1,4 @@
 //! Commands for a queue's stall detection and dead-letter queue (DLQ) settings.
-//!
-//! The broker's API calls these settings `Care`. In their field names, "silence" is the time without a
-//! heartbeat, a "revival" is an automatic retry from the DLQ, and "dead" refers to DLQ entries.
 
 use framegate_adaptor_api::Outbound;
 use framegate_broker::{JobQueuePolicy, JobQueuePolicyChange, JobRequest};
@@ -19,9 +16,9 @@ pub(super) fn configure(call: &mut Call<'_, '_>) -> Result<(), CommandError> {
         return Err(format!("invalid queue name '{queue_name}'").into());
     };
     let request = match call.op {
-        Op::SetStallConfig => JobRequest::set_queue_policy(queue, parse_stall_config(&config(fields)?)?),
-        Op::SetDlqConfig => JobRequest::set_queue_policy(queue, parse_dlq_config(&config(fields)?)?),
-        _ => JobRequest::queue_policy(queue),
+        Op::SetStallConfig => JobRequest::SetQueuePolicy(queue, parse_stall_config(&config(fields)?)?),
+        Op::SetDlqConfig => JobRequest::SetQueuePolicy(queue, parse_dlq_config(&config(fields)?)?),
+        _ => JobRequest::QueuePolicy(queue),
     };
     call.submit(request);
     Ok(())
@@ -31,16 +28,16 @@ pub(super) fn reply_policy(req_id: &ReqId, pending: &Pending, policy: &JobQueueP
     put_ok(req_id, out, |map| {
         let mut map = map.map("config");
         if pending.op == Op::GetStallConfig {
-            map.bool("enabled", policy.watches_silence);
-            map.int("stallInterval", to_i64(policy.silence_ms));
+            map.bool("enabled", policy.detects_stalls);
+            map.int("stallInterval", to_i64(policy.heartbeat_timeout_ms));
             map.int("maxStalls", policy.stalls_max.into());
             map.int("gracePeriod", to_i64(policy.grace_ms));
         } else {
-            map.bool("autoRetry", policy.revives);
-            map.int("autoRetryInterval", to_i64(policy.revive_ms));
-            map.int("maxAutoRetries", policy.revivals_max.into());
-            map.int_or_nil("maxAge", policy.dead_ms.map(to_i64));
-            map.int("maxEntries", policy.dead_max.into());
+            map.bool("autoRetry", policy.auto_retry);
+            map.int("autoRetryInterval", to_i64(policy.auto_retry_delay_ms));
+            map.int("maxAutoRetries", policy.auto_retries_max.into());
+            map.int_or_nil("maxAge", policy.dlq_retention_ms.map(to_i64));
+            map.int("maxEntries", policy.dlq_capacity.into());
         }
         map.end();
     });
@@ -76,8 +73,8 @@ fn flag(config: &Fields<'_>, name: &str) -> Result<Option<bool>, CommandError> {
 /// Parses the `config` of SetStallConfig.
 pub(crate) fn parse_stall_config(config: &Fields<'_>) -> Result<JobQueuePolicyChange, CommandError> {
     Ok(JobQueuePolicyChange {
-        watches_silence: flag(config, "enabled")?,
-        silence_ms: number(config, "stallInterval")?,
+        detects_stalls: flag(config, "enabled")?,
+        heartbeat_timeout_ms: number(config, "stallInterval")?,
         grace_ms: number(config, "gracePeriod")?,
         stalls_max: count(config, "maxStalls")?,
         ..JobQueuePolicyChange::default()
@@ -88,11 +85,11 @@ pub(crate) fn parse_stall_config(config: &Fields<'_>) -> Result<JobQueuePolicyCh
 pub(crate) fn parse_dlq_config(config: &Fields<'_>) -> Result<JobQueuePolicyChange, CommandError> {
     let is_unlimited = config.raw("maxAge").map(Raw::item) == Some(Item::Nil);
     Ok(JobQueuePolicyChange {
-        revives: flag(config, "autoRetry")?,
-        revive_ms: number(config, "autoRetryInterval")?,
-        revivals_max: count(config, "maxAutoRetries")?,
-        dead_ms: if is_unlimited { Some(None) } else { number(config, "maxAge")?.map(Some) },
-        dead_max: count(config, "maxEntries")?,
+        auto_retry: flag(config, "autoRetry")?,
+        auto_retry_delay_ms: number(config, "autoRetryInterval")?,
+        auto_retries_max: count(config, "maxAutoRetries")?,
+        dlq_retention_ms: if is_unlimited { Some(None) } else { number(config, "maxAge")?.map(Some) },
+        dlq_capacity: count(config, "maxEntries")?,
         ..JobQueuePolicyChange::default()
     })
 }

@@ -117,7 +117,7 @@ pub(crate) fn new_job(
     let queue = queue.clone();
     let delay_ms = job.delay_ms;
     let created_ms = job.timestamp_ms;
-    Ok(NewJob { queue, id, frame, delay_ms, created_ms, terms: options, ties: dependencies, group })
+    Ok(NewJob { queue, id, frame, delay_ms, created_ms, options, dependencies, group })
 }
 
 /// Selects how a job's failure affects its parent. The strictest policy wins.

@@ -141,7 +141,7 @@ pub(super) fn query_queue(call: &mut Call<'_, '_>) -> Result<(), CommandError> {
                     Some((states, false)) if states.is_empty() => 0,
                     _ => number("limit", 100),
                 },
-                held_back: states.as_ref().is_some_and(|(_, paused)| *paused),
+                include_paused: states.as_ref().is_some_and(|(_, paused)| *paused),
                 states: states.map(|(states, _)| states).unwrap_or_default(),
                 offset: number("offset", 0),
                 descending: !is_ascending,
@@ -160,9 +160,9 @@ pub(super) fn query_queue(call: &mut Call<'_, '_>) -> Result<(), CommandError> {
                 .min()
                 .map_or(LIST_JOBS_MAX, |max| u32::try_from(max).unwrap_or(u32::MAX));
             let (filter, max) = dlq_filter(&filter).map_or((DlqFilter::default(), 0), |filter| (filter, max));
-            JobRequest::list_dlq(DlqList { queue, filter, offset: number("offset", 0), max })
+            JobRequest::ListDlq(DlqList { queue, filter, offset: number("offset", 0), max })
         }
-        Op::GetDlqStats => JobRequest::dlq_stats(queue),
+        Op::GetDlqStats => JobRequest::DlqStats(queue),
         Op::GetCountsPerPriority => JobRequest::Priorities(queue),
         _ => JobRequest::Counts(queue),
     };

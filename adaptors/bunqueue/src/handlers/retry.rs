@@ -16,7 +16,7 @@ pub(super) struct RangeRetry {
 pub(super) fn start(call: &mut Call<'_, '_>, mut page: DlqList) {
     // A job that fails again in the meantime must not be retried twice.
     page.filter.until_ms = Some(page.filter.until_ms.unwrap_or(u64::MAX).min(now_ms()));
-    let request = JobRequest::list_dlq(page.clone());
+    let request = JobRequest::ListDlq(page.clone());
     call.submit_with(ReplyContext::Retry(Box::new(RangeRetry { page, retried: 0 })), request);
 }
 
@@ -38,7 +38,7 @@ pub(super) fn advance(
         }
         JobReply::Count(count) => {
             retry.retried += count + in_progress.take_batch_count();
-            requests.extend((retry.page.max > 0).then(|| JobRequest::list_dlq(retry.page.clone())));
+            requests.extend((retry.page.max > 0).then(|| JobRequest::ListDlq(retry.page.clone())));
         }
         _ => {}
     }

@@ -48,7 +48,7 @@ pub(super) fn manage_schedules(call: &mut Call<'_, '_>) -> Result<(), CommandErr
     let request = match call.op {
         Op::CronList => JobRequest::Schedules(None),
         Op::CronGet => JobRequest::Schedules(Some(Arc::from(call.fields.required_text("name")?))),
-        _ => JobRequest::delete_schedule(Arc::from(call.fields.required_text("name")?)),
+        _ => JobRequest::DeleteSchedule(Arc::from(call.fields.required_text("name")?)),
     };
     call.submit(request);
     Ok(())
@@ -106,18 +106,18 @@ pub(crate) fn new_schedule(
     let is_legacy = job.is_legacy;
     let mut job = new_job(codec, &queue, &job, &job_fields)?;
     let is_false = |name: &str| fields.item(name) == Some(Item::Bool(false));
-    if job.terms.unique.is_none() && !is_false("preventOverlap") {
+    if job.options.unique.is_none() && !is_false("preventOverlap") {
         // A job holds this key until it finishes, which prevents overlapping runs.
         let key = Arc::from(format!("cron:{name}"));
         let unique = JobUnique { key, until_ms: None, ttl_ms: None, extend: false, replace: false };
-        job.terms.unique = Some(unique);
+        job.options.unique = Some(unique);
     }
     let runs_max = fields.lenient_int("maxLimit").and_then(|max| u64::try_from(max).ok());
     let spec = NewSchedule {
         queue: job.queue,
         frame: job.frame,
         delay_ms: job.delay_ms,
-        terms: job.terms,
+        options: job.options,
         timing,
         runs_max: runs_max.filter(|max| *max > 0),
         skips_missed: !is_false("skipMissedOnRestart"),
@@ -178,7 +178,7 @@ fn put_schedule(map: &mut MapWriter<'_>, schedule: &Schedule) {
     put_timing(map, schedule);
     map.int_or_nil("maxLimit", spec.runs_max.map(to_i64));
     map.text_or_nil("timezone", zone);
-    map.int("priority", i64::from(spec.terms.priority));
+    map.int("priority", i64::from(spec.options.priority));
 }
 
 /// Returns bunqueue's message for an invalid cron expression.

@@ -91,7 +91,7 @@ pub(super) fn query_stats(call: &mut Call<'_, '_>) -> Result<(), CommandError> {
             JobRequest::TrimEvents(queue, max.unsigned_abs())
         }
         Op::CompactMemory => JobRequest::Compact,
-        _ => JobRequest::stats(),
+        _ => JobRequest::Stats,
     };
     call.submit_with(context, request);
     Ok(())
@@ -176,7 +176,7 @@ pub(super) fn reply_dlq_stats(req_id: &ReqId, pending: &Pending, dead: &DlqStats
             section.int(queue, to_i64(dead.total));
         }
         section.end();
-        stats.int("pendingRetry", to_i64(dead.reviving));
+        stats.int("pendingRetry", to_i64(dead.pending_auto_retries));
         stats.int("expired", to_i64(dead.expired));
         stats.int_or_nil("oldestEntry", dead.times_ms.map(|(first, _)| to_i64(first)));
         stats.int_or_nil("newestEntry", dead.times_ms.map(|(_, last)| to_i64(last)));

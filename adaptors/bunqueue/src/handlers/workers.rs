@@ -40,7 +40,7 @@ pub(super) fn worker(call: &mut Call<'_, '_>) -> Result<(), CommandError> {
             let counts = ["activeJobs", "processed", "failed"].map(|name| count(fields, name));
             let has_counts = counts.iter().any(Option::is_some);
             let counts = has_counts.then(|| counts.map(Option::unwrap_or_default));
-            JobRequest::worker_heartbeat(Arc::from(fields.required_text("id")?), counts)
+            JobRequest::WorkerHeartbeat(Arc::from(fields.required_text("id")?), counts)
         }
         Op::UnregisterWorker => JobRequest::Unregister(Arc::from(fields.required_text("workerId")?)),
         _ => JobRequest::Workers,

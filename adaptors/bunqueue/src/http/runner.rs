@@ -165,8 +165,8 @@ impl CommandRunner {
 
     /// Fetches the statistics of all queues.
     pub(crate) async fn stats(&mut self) -> Result<JobStats, BrokerError> {
-        match self.client.call(Request::Job(Box::new(JobRequest::stats()))).await? {
-            Reply::Job(JobReply::Figures(stats)) => Ok(*stats),
+        match self.client.call(Request::Job(Box::new(JobRequest::Stats))).await? {
+            Reply::Job(JobReply::Stats(stats)) => Ok(*stats),
             _ => Ok(JobStats::default()),
         }
     }
@@ -177,7 +177,7 @@ impl CommandRunner {
             && let Request::Job(request) = request
             && let JobRequest::Push(jobs) = &mut **request
         {
-            for job in jobs.iter_mut().take(TRACED_JOBS_MAX).filter(|job| job.terms.repeat.is_none()) {
+            for job in jobs.iter_mut().take(TRACED_JOBS_MAX).filter(|job| job.options.repeat.is_none()) {
                 job.frame = trace.apply(job.frame.clone());
             }
         }

@@ -83,7 +83,7 @@ impl Batch {
 /// Returns `Ok` for an error that affects only one request, and `Err` for one that aborts the import.
 pub(super) fn check_recoverable(error: BrokerError) -> Result<BrokerError, String> {
     match error {
-        BrokerError::StorageFailed | BrokerError::Stopping | BrokerError::Held { .. } => {
+        BrokerError::StorageFailed | BrokerError::Stopping | BrokerError::Blocked { .. } => {
             Err(error.to_string())
         }
         error => Ok(error),

@@ -76,7 +76,7 @@ pub(super) fn parse_job(
     if matches!(fields.item("tags"), Some(Item::List(tags)) if tags.count() > 0) {
         options.copy_from(fields, &[("tags", "tags")]);
     }
-    let NewJob { frame, terms: mut job_options, ties: dependencies, group, .. } =
+    let NewJob { frame, options: mut job_options, dependencies, group, .. } =
         new_job(codec, &queue, &JobInput::read_unchecked(&options, "jobId")?, &options)?;
     let created_ms = unsigned(fields, "createdAt").unwrap_or(0);
     if let Some(unique) = &mut job_options.unique {
@@ -114,16 +114,16 @@ pub(super) fn parse_job(
         queue,
         phase,
         is_named: fields.text("customId").is_some(),
-        is_passing: false,
-        terms: job_options,
+        is_plain_message: false,
+        options: job_options,
         created_ms,
         run_ms: unsigned(fields, "runAt").unwrap_or(created_ms),
         started_ms: unsigned(fields, "startedAt").filter(|_| !matches!(stored_state, StoredState::Active)),
         finished_ms,
         attempts: count(fields, "attempts"),
         stalls: count(fields, "stallCount"),
-        revivals: count(history, "retryCount"),
-        revived_ms: unsigned(history, "lastRetryAt"),
+        auto_retries: count(history, "retryCount"),
+        auto_retried_ms: unsigned(history, "lastRetryAt"),
         heartbeat_ms: unsigned(fields, "lastHeartbeat").unwrap_or(created_ms),
         progress: match fields.item("progress") {
             Some(Item::Int(number)) => number as f64,
@@ -246,12 +246,12 @@ mod tests {
         let data = codec().data(&parsed.frame).expect("convert");
         assert_eq!((job_name(&parsed.frame), &data[..]), ("welcome", &[5][..]));
         assert_eq!((job.created_ms, job.run_ms), (1_700_000_000_000, 1_700_000_005_000));
-        assert_eq!((job.attempts, job.terms.priority, job.started_ms), (2, 7, Some(1_700_000_001_000)));
+        assert_eq!((job.attempts, job.options.priority, job.started_ms), (2, 7, Some(1_700_000_001_000)));
         let active = parse_job(&codec(), &parse_fields(&buffer), &StoredState::Active).expect("read");
         assert_eq!((active.job.phase, active.job.started_ms), (JobPhase::Queued, None));
-        let unique = job.terms.unique.as_ref().expect("a key");
+        let unique = job.options.unique.as_ref().expect("a key");
         assert_eq!((&*unique.key, unique.until_ms), ("k", Some(1_700_000_060_000)));
-        assert_eq!(job.terms.backoff.growth, framegate_broker::BackoffStrategy::Fixed);
+        assert_eq!(job.options.backoff.growth, framegate_broker::BackoffStrategy::Fixed);
         assert_eq!(job.steps.iter().map(|step| step.state).collect::<Vec<_>>(), [JobState::Delayed]);
         assert_eq!(parsed.parent, Some(("p".into(), None)));
     }

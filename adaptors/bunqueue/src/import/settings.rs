@@ -145,7 +145,7 @@ fn missing_settings(
     let JobReply::Counts(counts) = call_broker(JobRequest::Counts(queue.clone()), broker)? else {
         return Err(ImportError::unexpected());
     };
-    let JobReply::Care(policy) = call_broker(JobRequest::queue_policy(queue.clone()), broker)? else {
+    let JobReply::QueuePolicy(policy) = call_broker(JobRequest::QueuePolicy(queue.clone()), broker)? else {
         return Err(ImportError::unexpected());
     };
     let positive_u32 = |name: &str| positive(fields, name).map(|max| u32::try_from(max).unwrap_or(u32::MAX));
@@ -156,7 +156,7 @@ fn missing_settings(
             fields.map("dead")?.as_ref().map(parse_dlq_config).transpose()?,
         ];
         let changes = changes.into_iter().flatten().filter(|change| !is_default(change));
-        missing.extend(changes.map(|change| JobRequest::set_queue_policy(queue.clone(), change)));
+        missing.extend(changes.map(|change| JobRequest::SetQueuePolicy(queue.clone(), change)));
     }
     if let Some(max) = positive_u32("limit").filter(|_| limits.rate.is_none()) {
         let per_ms = positive(fields, "duration").unwrap_or(1000);
@@ -167,7 +167,7 @@ fn missing_settings(
         missing.push(JobRequest::SetConcurrency(queue.clone(), Some(max)));
     }
     if fields.is_truthy("paused") && !counts.is_paused {
-        missing.push(JobRequest::pause(queue.clone()));
+        missing.push(JobRequest::Pause(queue.clone(), true));
     }
     Ok(missing)
 }
@@ -176,15 +176,15 @@ fn missing_settings(
 fn is_default(change: &JobQueuePolicyChange) -> bool {
     let default = JobQueuePolicy::default();
     let same = JobQueuePolicyChange {
-        watches_silence: change.watches_silence.map(|_| default.watches_silence),
-        silence_ms: change.silence_ms.map(|_| default.silence_ms),
+        detects_stalls: change.detects_stalls.map(|_| default.detects_stalls),
+        heartbeat_timeout_ms: change.heartbeat_timeout_ms.map(|_| default.heartbeat_timeout_ms),
         grace_ms: change.grace_ms.map(|_| default.grace_ms),
         stalls_max: change.stalls_max.map(|_| default.stalls_max),
-        revives: change.revives.map(|_| default.revives),
-        revive_ms: change.revive_ms.map(|_| default.revive_ms),
-        revivals_max: change.revivals_max.map(|_| default.revivals_max),
-        dead_ms: change.dead_ms.map(|_| default.dead_ms),
-        dead_max: change.dead_max.map(|_| default.dead_max),
+        auto_retry: change.auto_retry.map(|_| default.auto_retry),
+        auto_retry_delay_ms: change.auto_retry_delay_ms.map(|_| default.auto_retry_delay_ms),
+        auto_retries_max: change.auto_retries_max.map(|_| default.auto_retries_max),
+        dlq_retention_ms: change.dlq_retention_ms.map(|_| default.dlq_retention_ms),
+        dlq_capacity: change.dlq_capacity.map(|_| default.dlq_capacity),
     };
     same == *change
 }

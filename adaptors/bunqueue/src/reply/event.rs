@@ -54,7 +54,7 @@ fn event_type(event: &JobEvent) -> Option<&'static str> {
         JobEventKind::Duplicated => "duplicated",
         JobEventKind::Paused => "paused",
         JobEventKind::Resumed => "resumed",
-        JobEventKind::Aside(_) => return None,
+        JobEventKind::Notification(_) => return None,
     })
 }
 

@@ -100,17 +100,17 @@ fn encode_job(
     splices: Option<&mut Vec<Splice>>,
 ) {
     let job = &info.job;
-    let job_options = &job.terms;
+    let job_options = &job.options;
     let private = stored_options(&info.frame);
     let options = parse_fields(&private);
     let mut map = MapWriter::begin(buffer);
     map.text("id", &job.id);
     map.text("queue", &job.queue);
     let message = codec.message(info);
-    // A plain message (`is_passing`) or a job that names its publisher has attributes to report. A pushed job's trace
+    // A plain message (`is_plain_message`) or a job that names its publisher has attributes to report. A pushed job's trace
     // context is reported only with `attributes_key`.
     let shows_trace = codec.attributes_key.is_some() && message.attr(names::TRACEPARENT).is_some();
-    let has_attributes = job.is_passing || shows_trace || message.attr(names::FRAMEGATEUSER).is_some();
+    let has_attributes = job.is_plain_message || shows_trace || message.attr(names::FRAMEGATEUSER).is_some();
     let attributes = has_attributes.then(|| codec.attributes(&message));
     map.text("name", job_name(&message));
     put_data(&mut map, info, data, &options, attributes.as_ref(), codec, splices);
@@ -139,9 +139,10 @@ fn encode_job(
             config.end();
         }
     }
-    let dependencies = info.ties.as_deref();
-    let (needs, children) =
-        dependencies.map(|ties| (&ties.needs[..], &ties.children[..])).unwrap_or_default();
+    let dependencies = info.dependencies.as_deref();
+    let (needs, children) = dependencies
+        .map(|dependencies| (&dependencies.needs[..], &dependencies.children[..]))
+        .unwrap_or_default();
     put_string_array(map.name("dependsOn"), needs.iter().map(|id| &**id));
     put_string_array(map.name("childrenIds"), children.iter().map(|id| &**id));
     map.int("childrenCompleted", 0);
@@ -262,7 +263,7 @@ fn put_data(
     splices: Option<&mut Vec<Splice>>,
 ) {
     let name_in_data = codec.is_legacy && options.is_truthy(LEGACY);
-    let changed = info.ties.as_deref().filter(|dependencies| dependencies.is_changed);
+    let changed = info.dependencies.as_deref().filter(|dependencies| dependencies.is_changed);
     let changed_data = codec.attributes_key.as_deref().filter(|_| header.is_empty()).and_then(|key| {
         attributes.and_then(|attributes| attributes.insert_into(&bytes, key)).or_else(|| {
             Some((
@@ -357,10 +358,10 @@ pub(crate) fn put_dlq_entry(buffer: &mut BytesMut, info: &JobInfo, codec: &JobCo
         entry.int("duration", to_i64(duration_ms));
         entry.end();
     }
-    map.int("retryCount", i64::from(job.revivals));
-    map.int_or_nil("lastRetryAt", job.revived_ms.map(to_i64));
-    map.int_or_nil("nextRetryAt", info.care.revival_ms(job).map(to_i64));
-    map.int_or_nil("expiresAt", info.care.removal_ms(job).map(to_i64));
+    map.int("retryCount", i64::from(job.auto_retries));
+    map.int_or_nil("lastRetryAt", job.auto_retried_ms.map(to_i64));
+    map.int_or_nil("nextRetryAt", info.queue_policy.auto_retry_ms(job).map(to_i64));
+    map.int_or_nil("expiresAt", info.queue_policy.removal_ms(job).map(to_i64));
     map.end();
 }
 

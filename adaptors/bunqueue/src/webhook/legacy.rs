@@ -46,7 +46,7 @@ async fn list_jobs(client: &Client, queue: &Name) -> Result<HashMap<JobId, Frame
         let list = JobList {
             queue: queue.clone(),
             states: Vec::new(),
-            held_back: false,
+            include_paused: false,
             offset,
             max: WEBHOOKS_MAX,
             descending: false,

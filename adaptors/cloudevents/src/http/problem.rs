@@ -137,7 +137,7 @@ impl From<BrokerError> for Problem {
             BrokerError::SchemaViolation { .. } => (400, "schema_violation", None),
             BrokerError::Invalid { .. } => (400, "bad_request", None),
             BrokerError::NotSupported { .. } => (501, "not_implemented", None),
-            BrokerError::Held { .. } => (503, "held", Some(5)),
+            BrokerError::Blocked { .. } => (503, "held", Some(5)),
             BrokerError::Stopping => (503, "draining", Some(5)),
             BrokerError::Interrupted => (503, "interrupted", Some(1)),
             BrokerError::StorageFailed => (503, "storage_failed", Some(30)),

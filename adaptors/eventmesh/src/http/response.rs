@@ -52,7 +52,7 @@ impl From<BrokerError> for HttpError {
             BrokerError::Limit { .. } | BrokerError::QueueFull { .. } => StatusCode::TOO_MANY_REQUESTS,
             BrokerError::TooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
             BrokerError::Invalid { .. } | BrokerError::SchemaViolation { .. } => StatusCode::BAD_REQUEST,
-            BrokerError::Held { .. } | BrokerError::Stopping | BrokerError::StorageFailed => {
+            BrokerError::Blocked { .. } | BrokerError::Stopping | BrokerError::StorageFailed => {
                 StatusCode::SERVICE_UNAVAILABLE
             }
             BrokerError::Engine { failure, .. } => engine_problem(*failure).0,

@@ -48,7 +48,7 @@ pub(super) struct Dispatcher {
 /// Returns the text of a broker error for a response.
 pub(super) fn describe(error: &BrokerError) -> String {
     match error {
-        BrokerError::Held { hold } => format!("{OVERLOADED}: {hold}"),
+        BrokerError::Blocked { reason: hold } => format!("{OVERLOADED}: {hold}"),
         error => error.to_string(),
     }
 }

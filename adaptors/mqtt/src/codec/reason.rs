@@ -118,7 +118,7 @@ impl From<BrokerError> for Fault {
         }
         let code = match error {
             BrokerError::Forbidden { .. } | BrokerError::ClaimedByOtherUser { .. } => NOT_AUTHORIZED,
-            BrokerError::Limit { .. } | BrokerError::QueueFull { .. } | BrokerError::Held { .. } => {
+            BrokerError::Limit { .. } | BrokerError::QueueFull { .. } | BrokerError::Blocked { .. } => {
                 QUOTA_EXCEEDED
             }
             BrokerError::TooLarge { .. } => PACKET_TOO_LARGE,

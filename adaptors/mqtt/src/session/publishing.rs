@@ -177,7 +177,7 @@ impl MqttSession {
         } else {
             out.request(
                 self.acks.push(Some(ack)),
-                Request::Publish(Publish { answer: Answer::Watermark, ..publish }),
+                Request::Publish(Publish { answer: Answer::Cumulative, ..publish }),
             );
         }
         Ok(())

@@ -437,7 +437,7 @@ impl Submitter {
         let mut may_refuse = !self.ignores_alarms && shared.sinks.slots().is_empty();
         let permit = loop {
             match shared.admit(bytes, may_refuse).await {
-                Err(BrokerError::Held { hold }) => {
+                Err(BrokerError::Blocked { reason: hold }) => {
                     for (_, task) in &mut tasks {
                         let charged = route::admission_bytes(task) + route::fanout_bytes(task);
                         route::reject_blocked(task, hold);

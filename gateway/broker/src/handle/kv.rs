@@ -110,7 +110,7 @@ impl KvStore {
     /// Commits a batch and returns a [`Reply::Atomic`]. Its publishes need the permissions of `principal`.
     ///
     /// # Errors
-    /// The first refusal of any part, in which case nothing is written; `Held` if the batch publishes while
+    /// The first refusal of any part, in which case nothing is written; `Blocked` if the batch publishes while
     /// publishers are blocked; `Stopping` or `StorageFailed` if the broker has stopped.
     pub async fn commit(&self, principal: &Principal, batch: WriteBatch) -> Result<Reply, BrokerError> {
         self.executor.shared().pass_fence().await?;

@@ -229,7 +229,7 @@ impl Broker {
     /// Dropping the future cancels a pull. Its messages are requeued without counting a delivery attempt.
     ///
     /// # Errors
-    /// The request's own error. A publish fails immediately with `Held` while publishers are blocked.
+    /// The request's own error. A publish fails immediately with `Blocked` while publishers are blocked.
     pub async fn call(
         &self,
         principal: &Principal,
@@ -283,7 +283,7 @@ impl Broker {
             && route::admission_bytes(&task) > 0
             && let Some(hold) = self.shared().gate.blocked_reason()
         {
-            return Err(BrokerError::Held { hold });
+            return Err(BrokerError::Blocked { reason: hold });
         }
         let mut positions = Vec::new();
         if external::has_unsent(&task) {
@@ -491,7 +491,7 @@ impl Broker {
         self.shared().read_alarm.count()
     }
 
-    /// Waits until publishers are not blocked, so that a request refused with `Held` can be retried.
+    /// Waits until publishers are not blocked, so that a request refused with `Blocked` can be retried.
     pub async fn publishers_unblocked(&self) {
         self.shared().gate.wait_until_open().await;
     }

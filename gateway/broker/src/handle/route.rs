@@ -281,7 +281,7 @@ pub(super) fn reject_blocked(task: &mut Task, hold: BlockedReason) {
         _ => false,
     };
     if refused {
-        *task = Task::Refused(BrokerError::Held { hold });
+        *task = Task::Refused(BrokerError::Blocked { reason: hold });
     }
 }
 
@@ -357,7 +357,7 @@ pub(super) async fn route_batch(
     if let Some(hold) = shared.gate.blocked_reason()
         && tasks.iter().chain(&read).any(|task| admission_bytes(task) > 0)
     {
-        return Ok(Task::Refused(BrokerError::Held { hold }));
+        return Ok(Task::Refused(BrokerError::Blocked { reason: hold }));
     }
     let writes = writes.into_iter().map(|write| shared.check_write(write));
     tasks.extend(writes.map(|write| write.map_or_else(Task::Refused, |write| Task::KvWrite(write, None))));

@@ -60,14 +60,14 @@ pub(super) fn encode(out: &mut Vec<u8>, record: &Record) -> bool {
         }
         Record::JobQueuePolicy { queue, policy } => {
             put_varint(out, queue.0.into());
-            out.push(u8::from(policy.watches_silence) | u8::from(policy.revives) << 1);
-            put_varint(out, policy.silence_ms);
+            out.push(u8::from(policy.detects_stalls) | u8::from(policy.auto_retry) << 1);
+            put_varint(out, policy.heartbeat_timeout_ms);
             put_varint(out, policy.grace_ms);
             put_varint(out, policy.stalls_max.into());
-            put_varint(out, policy.revive_ms);
-            put_varint(out, policy.revivals_max.into());
-            encode_optional(out, policy.dead_ms);
-            put_varint(out, policy.dead_max.into());
+            put_varint(out, policy.auto_retry_delay_ms);
+            put_varint(out, policy.auto_retries_max.into());
+            encode_optional(out, policy.dlq_retention_ms);
+            put_varint(out, policy.dlq_capacity.into());
         }
         Record::JobLock { queue, seq, lock } => {
             put_varint(out, queue.0.into());
@@ -139,15 +139,15 @@ pub(super) fn decode(kind: RecordKind, f: &mut Fields<'_>) -> Result<Record, Dec
         let queue = QueueId(f.varint32("queue")?);
         let bits = f.byte("policy flags")?;
         let policy = JobQueuePolicy {
-            watches_silence: bits & 1 != 0,
-            revives: bits & 2 != 0,
-            silence_ms: f.varint("stall timeout")?,
+            detects_stalls: bits & 1 != 0,
+            auto_retry: bits & 2 != 0,
+            heartbeat_timeout_ms: f.varint("stall timeout")?,
             grace_ms: f.varint("grace period")?,
             stalls_max: f.varint32("stall limit")?,
-            revive_ms: f.varint("retry delay")?,
-            revivals_max: f.varint32("retry limit")?,
-            dead_ms: decode_optional(f, "DLQ retention")?,
-            dead_max: f.varint32("DLQ capacity")?,
+            auto_retry_delay_ms: f.varint("retry delay")?,
+            auto_retries_max: f.varint32("retry limit")?,
+            dlq_retention_ms: decode_optional(f, "DLQ retention")?,
+            dlq_capacity: f.varint32("DLQ capacity")?,
         };
         return Ok(Record::JobQueuePolicy { queue, policy });
     }

@@ -97,7 +97,7 @@ pub(super) fn encode_job_state(out: &mut Vec<u8>, job: &Job, max_backoff_ms: Opt
         (RUN, job.run_ms != job.created_ms),
         (ATTEMPTS, job.attempts != 0),
         (STALLS, job.stalls != 0),
-        (DLQ_RETRIES, job.revivals != 0 || job.revived_ms.is_some()),
+        (DLQ_RETRIES, job.auto_retries != 0 || job.auto_retried_ms.is_some()),
         (PROGRESS, has_progress),
         (STACK, job.stack.is_some()),
         (FAILURES, !job.failures.is_empty()),
@@ -105,13 +105,15 @@ pub(super) fn encode_job_state(out: &mut Vec<u8>, job: &Job, max_backoff_ms: Opt
     ]);
     let flags = code(&PHASES, &job.phase) | if log == LogLines::Unchanged { LOG_UNCHANGED } else { 0 };
     out.push(
-        flags | if job.is_named { CLIENT_ID } else { 0 } | if job.is_passing { FROM_MESSAGE } else { 0 },
+        flags
+            | if job.is_named { CLIENT_ID } else { 0 }
+            | if job.is_plain_message { FROM_MESSAGE } else { 0 },
     );
     let max_backoff = max_backoff_ms.map_or(0, |ms| ms.saturating_add(1));
     put_varint(out, mask | u64::from(max_backoff) << MAX_BACKOFF_SHIFT);
     put_varint(out, job.created_ms);
     job.finished_ms.iter().for_each(|at_ms| time(out, *at_ms));
-    encode_options(out, &job.terms);
+    encode_options(out, &job.options);
     job.started_ms.iter().for_each(|at_ms| time(out, *at_ms));
     if mask & HEARTBEAT != 0 {
         time(out, job.heartbeat_ms);
@@ -130,8 +132,8 @@ pub(super) fn encode_job_state(out: &mut Vec<u8>, job: &Job, max_backoff_ms: Opt
         put_varint(out, job.stalls.into());
     }
     if mask & DLQ_RETRIES != 0 {
-        put_varint(out, job.revivals.into());
-        encode_optional(out, job.revived_ms);
+        put_varint(out, job.auto_retries.into());
+        encode_optional(out, job.auto_retried_ms);
     }
     if has_progress {
         out.extend_from_slice(&job.progress.to_bits().to_le_bytes());
@@ -243,7 +245,7 @@ pub(super) fn decode_job_state(
     let run_ms = if has(RUN) { time(f, "due time")? } else { created_ms };
     let attempts = if has(ATTEMPTS) { f.varint32("attempts")? } else { 0 };
     let stalls = if has(STALLS) { f.varint32("stall count")? } else { 0 };
-    let (revivals, revived_ms) = if has(DLQ_RETRIES) {
+    let (auto_retries, auto_retried_ms) = if has(DLQ_RETRIES) {
         (f.varint32("DLQ retry count")?, decode_optional(f, "last DLQ retry time")?)
     } else {
         (0, None)
@@ -270,16 +272,16 @@ pub(super) fn decode_job_state(
         queue,
         phase,
         is_named: flags & CLIENT_ID != 0,
-        is_passing: flags & FROM_MESSAGE != 0,
-        terms: options,
+        is_plain_message: flags & FROM_MESSAGE != 0,
+        options,
         created_ms,
         run_ms,
         started_ms,
         finished_ms,
         attempts,
         stalls,
-        revivals,
-        revived_ms,
+        auto_retries,
+        auto_retried_ms,
         heartbeat_ms,
         progress,
         progress_message,

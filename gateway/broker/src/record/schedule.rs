@@ -96,7 +96,7 @@ fn encode_schedule(out: &mut Vec<u8>, vhost: &str, schedule: &Schedule) {
     out.push(u8::from(template.skips_missed) | u8::from(template.needs_worker) << 1);
     encode_optional(out, template.runs_max);
     encode_timing(out, &template.timing);
-    encode_options(out, &template.terms);
+    encode_options(out, &template.options);
     let frame = template.frame.as_bytes();
     put_varint(out, frame.len() as u64);
     out.extend_from_slice(frame);
@@ -135,7 +135,7 @@ fn decode_template(f: &mut Fields<'_>) -> Result<NewSchedule, DecodeError> {
         Frame::parse(bytes, &Limits::GATEWAY).map_err(|error| DecodeError(format!("frame: {error}")))?;
     let skips_missed = bits & 1 != 0;
     let needs_worker = bits & 2 != 0;
-    Ok(NewSchedule { queue, frame, delay_ms, terms: options, timing, runs_max, skips_missed, needs_worker })
+    Ok(NewSchedule { queue, frame, delay_ms, options, timing, runs_max, skips_missed, needs_worker })
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use crate::shard::command::{self, MonitorRequest};
 use crate::types::callback::contain;
 use crate::types::error::{BrokerError, Kind};
 use crate::types::explanation::StepOutcome::{Passes, Receives, Stops};
-use crate::types::explanation::{Explanation, Step, StepKind, Survey, Verdict};
+use crate::types::explanation::{DryRun, Explanation, Step, StepKind, Verdict};
 use crate::types::ids::{ConsumerId, Seq};
 use crate::types::message::{Delivery, Envelope, Origin, Position};
 use crate::types::name::Name;
@@ -42,7 +42,7 @@ impl Routes {
         let internal = Principal::internal(Name::from_static("explain"));
         let readers = self.call(&internal, vhost, Command::Readers).await?;
         let (broker, _) = self.context.as_ref().ok_or(BrokerError::Stopping)?;
-        let mut run = DryRun { routes: self, broker, vhost, internal, readers, steps: Vec::new() };
+        let mut run = Explainer { routes: self, broker, vhost, internal, readers, steps: Vec::new() };
         let mut explanation = Box::pin(run.publish(principal, publish)).await?;
         explanation.is_truncated = run.steps.len() > EXPLANATION_STEPS_MAX;
         run.steps.truncate(EXPLANATION_STEPS_MAX);
@@ -50,7 +50,7 @@ impl Routes {
     }
 }
 
-struct DryRun<'a> {
+struct Explainer<'a> {
     routes: &'a Routes,
     broker: &'a Broker,
     vhost: &'a Name,
@@ -60,7 +60,7 @@ struct DryRun<'a> {
     steps: Vec<Step>,
 }
 
-impl DryRun<'_> {
+impl Explainer<'_> {
     /// Adds the steps of a client's publish, and returns the rest of its explanation.
     async fn publish(&mut self, principal: &Principal, publish: Publish) -> Result<Explanation, BrokerError> {
         let frame = publish.frame.clone();
@@ -75,12 +75,12 @@ impl DryRun<'_> {
         if !self.check_schemas(principal, &routed) {
             return Ok(conclude(Verdict::Refused, Some(Reason::SchemaViolation), None));
         }
-        let survey = self.survey(Ok(Box::new(routed))).await?;
-        let is_routed = !survey.destinations.is_empty();
-        let is_by_name = survey.envelope.exchange.is_empty();
-        let is_refused = survey.is_refused;
-        let suggestion = similar_key(survey.envelope.key(), &survey.candidates);
-        self.add_survey(survey, &frame, 0).await?;
+        let dry_run = self.dry_run(Ok(Box::new(routed))).await?;
+        let is_routed = !dry_run.destinations.is_empty();
+        let is_by_name = dry_run.envelope.exchange.is_empty();
+        let is_refused = dry_run.is_refused;
+        let suggestion = similar_key(dry_run.envelope.key(), &dry_run.candidates);
+        self.add_dry_run(dry_run, &frame, 0).await?;
         let receivers = || self.steps.iter().filter(|step| step.outcome == Receives);
         Ok(if is_refused {
             conclude(Verdict::Refused, Some(Reason::QueueFull), None)
@@ -107,7 +107,7 @@ impl DryRun<'_> {
         let (kind, name) = match error {
             BrokerError::Forbidden { .. } => (StepKind::Permission, principal.name().as_str()),
             BrokerError::NotFound { kind, name, .. } => {
-                suggestion = similar_key(name, &self.survey(Err(*kind)).await?.candidates);
+                suggestion = similar_key(name, &self.dry_run(Err(*kind)).await?.candidates);
                 (if *kind == Kind::Exchange { StepKind::Exchange } else { StepKind::Queue }, name.as_str())
             }
             _ => (StepKind::Message, ""),
@@ -142,30 +142,30 @@ impl DryRun<'_> {
             && self.steps.iter().all(|step| step.outcome != Stops)
     }
 
-    async fn survey(&self, publish: Result<Box<RoutedPublish>, Kind>) -> Result<Survey, BrokerError> {
+    async fn dry_run(&self, publish: Result<Box<RoutedPublish>, Kind>) -> Result<DryRun, BrokerError> {
         let vhost = self.vhost.clone();
         self.broker
-            .ask(|reply| command::Command::Monitor(MonitorRequest::Survey { vhost, publish, reply }))
+            .ask(|reply| command::Command::Monitor(MonitorRequest::DryRun { vhost, publish, reply }))
             .await
     }
 
-    /// Adds the steps of a survey, each queue followed by the routes that read it.
-    fn add_survey<'s>(
+    /// Adds the steps of a dry run, each queue followed by the routes that read it.
+    fn add_dry_run<'s>(
         &'s mut self,
-        survey: Survey,
+        dry_run: DryRun,
         frame: &'s Frame,
         depth: usize,
     ) -> Pin<Box<dyn Future<Output = Result<(), BrokerError>> + Send + 's>> {
         Box::pin(async move {
-            self.steps.extend(survey.path.into_iter().map(|step| Step { depth, ..step }));
-            for (step, queue) in survey.destinations {
+            self.steps.extend(dry_run.path.into_iter().map(|step| Step { depth, ..step }));
+            for (step, queue) in dry_run.destinations {
                 let route_depth = depth + usize::from(step.is_some());
                 self.steps.extend(step.map(|step| Step { depth, ..step }));
                 for index in 0..self.readers.len() {
                     if Some(&self.readers[index].queue) == queue.as_ref()
                         && self.steps.len() <= EXPLANATION_STEPS_MAX
                     {
-                        self.follow_route(index, &survey.envelope, frame, route_depth).await?;
+                        self.follow_route(index, &dry_run.envelope, frame, route_depth).await?;
                     }
                 }
             }
@@ -208,8 +208,8 @@ impl DryRun<'_> {
             },
         };
         let routed = resolve_publish(self.broker.shared(), &self.internal, self.vhost, publish)?;
-        let survey = self.survey(Ok(Box::new(routed))).await?;
-        self.add_survey(survey, frame, depth + 1).await
+        let dry_run = self.dry_run(Ok(Box::new(routed))).await?;
+        self.add_dry_run(dry_run, frame, depth + 1).await
     }
 
     /// Evaluates a route's filter as its forwarder does.

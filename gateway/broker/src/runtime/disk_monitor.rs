@@ -74,7 +74,8 @@ fn run(store: &dyn ShardStore, shard: ShardId, executor: &Executor, stopped: &Re
         // A shared store can be given a small quota at any time.
         let is_near_limit =
             store.caps().shared || free.is_some_and(|free| free / NEAR_LIMIT_FACTOR < free_min);
-        let interval_ms = shared.limits.look_every_ms / if is_near_limit { NEAR_LIMIT_SPEEDUP } else { 1 };
+        let interval_ms =
+            shared.limits.check_interval_ms / if is_near_limit { NEAR_LIMIT_SPEEDUP } else { 1 };
         if stopped.recv_timeout(Duration::from_millis(interval_ms.max(1))) != Err(RecvTimeoutError::Timeout) {
             return;
         }

@@ -21,7 +21,7 @@ use crate::shared::{Permit, Window, mailbox};
 use crate::state::{JobEntry, RangeSet};
 use crate::types::error::{BrokerError, Kind};
 use crate::types::event::ConnectionEvent;
-use crate::types::explanation::Survey;
+use crate::types::explanation::DryRun;
 use crate::types::group::History;
 use crate::types::history::EventRemoval;
 use crate::types::ids::{ConnectionId, QueueId, RequestId, Seq, Token, WatchId};
@@ -211,10 +211,10 @@ pub(crate) enum MonitorRequest {
     },
     SessionTotals(ReplyTo<Vec<SessionTotals>>),
     /// Describes what a publish would meet. For the kind of a missing object, only lists the existing names.
-    Survey {
+    DryRun {
         vhost: Name,
         publish: Result<Box<RoutedPublish>, Kind>,
-        reply: ReplyTo<Survey>,
+        reply: ReplyTo<DryRun>,
     },
     /// Counts the messages, events and schedules of each vhost, whether it is served or not.
     StoredItems(ReplyTo<BTreeMap<Name, u64>>),

@@ -245,7 +245,7 @@ impl Shared {
 
     /// Waits until `bytes` fit into the admission budget and the store's quota. Zero bytes need no permit.
     ///
-    /// With `may_refuse`, it fails with `Held` instead if the quota blocks publishers meanwhile.
+    /// With `may_refuse`, it fails with `Blocked` instead if the quota blocks publishers meanwhile.
     pub(crate) async fn admit(&self, bytes: usize, may_refuse: bool) -> Result<Option<Permit>, BrokerError> {
         if bytes == 0 {
             return Ok(None);
@@ -260,7 +260,7 @@ impl Shared {
             }
             drop(reserved);
             if let Some(hold) = self.gate.blocked_reason().filter(|_| may_refuse) {
-                return Err(BrokerError::Held { hold });
+                return Err(BrokerError::Blocked { reason: hold });
             }
             // Boxed, so that the future of a connection stays small.
             Box::pin(self.space.wait_for(bytes as u64)).await;

@@ -199,11 +199,10 @@ pub enum BrokerError {
         what: &'static str,
     },
     /// Publishers are temporarily blocked and the request does not wait. Nothing was published.
-    #[error("publishers are held: {hold}")]
-    #[doc(alias = "Blocked")]
-    Held {
+    #[error("publishers are held: {reason}")]
+    Blocked {
         /// Why publishers are blocked.
-        hold: crate::types::blocking::BlockedReason,
+        reason: crate::types::blocking::BlockedReason,
     },
     /// The broker is shutting down and accepts no more publishes.
     #[error("the broker is shutting down")]

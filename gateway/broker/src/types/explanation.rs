@@ -110,7 +110,7 @@ impl Step {
 
 /// What the shard knows about one publish, without the routes that would forward it.
 #[derive(Debug, Default)]
-pub(crate) struct Survey {
+pub(crate) struct DryRun {
     pub(crate) envelope: Envelope,
     /// The exchanges and bindings.
     pub(crate) path: Vec<Step>,

@@ -1,8 +1,7 @@
 //! Job metadata and queue policies.
 //!
 //! A job is a queue message with a lifecycle. A job that fails permanently is *dead* and stays in its queue's
-//! dead-letter queue (DLQ). A *revival* is an automatic retry from the DLQ, and *silence* is time without a
-//! heartbeat. All timestamps are in milliseconds since the Unix epoch.
+//! dead-letter queue (DLQ). All timestamps are in milliseconds since the Unix epoch.
 
 use std::sync::Arc;
 
@@ -29,11 +28,9 @@ pub struct Job {
     pub is_named: bool,
     /// Whether the job is only passing through: it was published as a plain message rather than pushed as a
     /// job. Such a job is removed on completion unless its worker overrides that.
-    #[doc(alias = "is_plain_message")]
-    pub is_passing: bool,
+    pub is_plain_message: bool,
     /// The job's options, which control ordering, retries and removal.
-    #[doc(alias = "options")]
-    pub terms: JobOptions,
+    pub options: JobOptions,
     /// The creation time, which the client may override.
     pub created_ms: u64,
     /// When the job becomes or became ready.
@@ -47,11 +44,9 @@ pub struct Job {
     /// The number of attempts that failed through lock expiry or missed heartbeats.
     pub stalls: u32,
     /// The number of automatic retries from the dead-letter queue (DLQ) since the last manual retry.
-    #[doc(alias = "auto_retries")]
-    pub revivals: u32,
+    pub auto_retries: u32,
     /// The time of the last automatic DLQ retry.
-    #[doc(alias = "auto_retried_ms")]
-    pub revived_ms: Option<u64>,
+    pub auto_retried_ms: Option<u64>,
     /// The time of the last heartbeat or requeue.
     pub heartbeat_ms: u64,
     /// The progress from 0 to 100, or NaN.
@@ -284,44 +279,37 @@ pub struct JobRules {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct JobQueuePolicy {
     /// Whether stall detection is enabled for attempts without a lock.
-    #[doc(alias = "detects_stalls")]
-    pub watches_silence: bool,
+    pub detects_stalls: bool,
     /// The time without a heartbeat after which a job is stalled.
-    #[doc(alias = "heartbeat_timeout_ms")]
-    pub silence_ms: u64,
+    pub heartbeat_timeout_ms: u64,
     /// The period at the start of an attempt during which it cannot stall.
     pub grace_ms: u64,
     /// The number of stalls after which a job fails permanently. At least 1.
     pub stalls_max: u32,
     /// Whether jobs in the DLQ are retried automatically.
-    #[doc(alias = "auto_retry")]
-    pub revives: bool,
+    pub auto_retry: bool,
     /// The delay before the first automatic retry. It doubles with each retry.
-    #[doc(alias = "auto_retry_delay_ms")]
-    pub revive_ms: u64,
+    pub auto_retry_delay_ms: u64,
     /// The maximum number of automatic retries.
-    #[doc(alias = "auto_retries_max")]
-    pub revivals_max: u32,
+    pub auto_retries_max: u32,
     /// How long jobs stay in the DLQ, or `None` for no limit.
-    #[doc(alias = "dlq_retention_ms")]
-    pub dead_ms: Option<u64>,
+    pub dlq_retention_ms: Option<u64>,
     /// The capacity of the DLQ, at least 1. The oldest jobs are evicted first.
-    #[doc(alias = "dlq_capacity")]
-    pub dead_max: u32,
+    pub dlq_capacity: u32,
 }
 
 impl Default for JobQueuePolicy {
     fn default() -> Self {
         Self {
-            watches_silence: true,
-            silence_ms: 30_000,
+            detects_stalls: true,
+            heartbeat_timeout_ms: 30_000,
             grace_ms: 5000,
             stalls_max: 3,
-            revives: false,
-            revive_ms: 3_600_000,
-            revivals_max: 3,
-            dead_ms: Some(7 * 86_400_000),
-            dead_max: 10_000,
+            auto_retry: false,
+            auto_retry_delay_ms: 3_600_000,
+            auto_retries_max: 3,
+            dlq_retention_ms: Some(7 * 86_400_000),
+            dlq_capacity: 10_000,
         }
     }
 }
@@ -329,17 +317,16 @@ impl Default for JobQueuePolicy {
 impl JobQueuePolicy {
     /// Returns when a failed job will be retried automatically, in Unix milliseconds.
     #[must_use]
-    #[doc(alias = "auto_retry_ms")]
-    pub fn revival_ms(&self, job: &Job) -> Option<u64> {
-        let can_retry = self.revives && job.revivals < self.revivals_max;
-        let wait_ms = self.revive_ms.saturating_mul(1 << job.revivals.min(32));
+    pub fn auto_retry_ms(&self, job: &Job) -> Option<u64> {
+        let can_retry = self.auto_retry && job.auto_retries < self.auto_retries_max;
+        let wait_ms = self.auto_retry_delay_ms.saturating_mul(1 << job.auto_retries.min(32));
         job.finished_ms.filter(|_| can_retry).map(|at| at.saturating_add(wait_ms))
     }
 
     /// Returns when a failed job expires from the DLQ, in Unix milliseconds.
     #[must_use]
     pub fn removal_ms(&self, job: &Job) -> Option<u64> {
-        Some(job.finished_ms?.saturating_add(self.dead_ms?))
+        Some(job.finished_ms?.saturating_add(self.dlq_retention_ms?))
     }
 }
 

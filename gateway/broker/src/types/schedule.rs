@@ -33,8 +33,7 @@ pub struct NewSchedule {
     pub delay_ms: u64,
     /// The options of each job. A run whose deduplication key is already held creates no job, but still
     /// counts towards `runs_max`.
-    #[doc(alias = "options")]
-    pub terms: JobOptions,
+    pub options: JobOptions,
     /// The interval or cron expression.
     pub timing: Timing,
     /// The number of runs after which the schedule is deleted. At least 1.

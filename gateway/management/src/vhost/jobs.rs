@@ -44,7 +44,7 @@ impl VhostAdmin {
     pub async fn retry_failed_jobs(&self, queue: &Name) -> Result<u64, Error> {
         self.caller.require(Role::Operator)?;
         self.queue(queue).await?;
-        let request = JobRequest::RetryDead {
+        let request = JobRequest::RetryDlq {
             queue: queue.clone(),
             id: None,
             filter: DlqFilter::default(),
@@ -65,7 +65,7 @@ impl VhostAdmin {
     /// Deletes a job that has failed or has not started.
     pub async fn delete_job(&self, id: &JobId) -> Result<(), Error> {
         let request = match self.locate_job(id).await? {
-            Some((queue, JobState::Failed)) => JobRequest::remove_dlq_job(queue, id.clone()),
+            Some((queue, JobState::Failed)) => JobRequest::PurgeDlq { queue, id: Some(id.clone()) },
             Some((_, state @ JobState::Completed)) => {
                 return Err(BrokerError::Job(JobError::WrongState { id: id.clone(), state }).into());
             }
@@ -88,7 +88,7 @@ impl VhostAdmin {
         let admin = self.clone();
         let schedule = Arc::<str>::from(name);
         let delete = async move {
-            match admin.call_jobs(JobRequest::delete_schedule(Arc::clone(&schedule))).await? {
+            match admin.call_jobs(JobRequest::DeleteSchedule(Arc::clone(&schedule))).await? {
                 JobReply::Count(0) => Err(Error::not_found(format!(
                     "schedule {schedule:?} does not exist in vhost '{}'",
                     admin.name()

@@ -318,8 +318,8 @@ limits_section! {
     /// Unwritten log bytes above which publishers are blocked.
     log_queue_bytes_max: usize,
     /// The interval between checks of disk space and index memory.
-    #[serde(alias = "check_interval_ms")]
-    look_every_ms: u64,
+    #[serde(rename = "look_every_ms", alias = "check_interval_ms")]
+    check_interval_ms: u64,
     /// Bytes of events that the subscribers of one shard have yet to read. It follows the memory, and has no key.
     #[serde(skip)]
     ring_bytes_max: usize,

@@ -372,7 +372,7 @@ async fn panic_counts_no_leased_delivery_as_lost() {
 
 /// Starts a server with a memory alarm, and a client that has a will for the queue `wills`.
 async fn will_during_an_alarm() -> (Server, Client) {
-    let limits = Limits { index_bytes_max: 100_000, look_every_ms: 10, ..Limits::default() };
+    let limits = Limits { index_bytes_max: 100_000, check_interval_ms: 10, ..Limits::default() };
     let server = Server::with_limits(limits, administrator);
     let spec = QueueSpec { name: Name::from_static("wills"), ..QueueSpec::default() };
     server.call(Request::Define(Define::Queue(spec))).await.expect("a queue");

@@ -201,7 +201,7 @@ impl Publisher {
         Ok(Publish {
             // A returned message is `released`, and tells a queue's publisher that the queue is gone.
             mandatory: needs_outcome || self.queue().is_some(),
-            answer: if needs_outcome { Answer::Watermark } else { Answer::None },
+            answer: if needs_outcome { Answer::Cumulative } else { Answer::None },
             delay_by_exchange: true,
             publisher: properties.user_id.map(|_| user.clone()),
             ..inbound.into_publish(exchange, key)

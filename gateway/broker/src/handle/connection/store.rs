@@ -225,7 +225,7 @@ impl Store<'_> {
         // Writes and settlements proceed while publishers are blocked, because they may drain the backlog.
         if let Some(hold) = self.submitter.blocked_reason().filter(|_| publishes) {
             if !route::waits_when_blocked(&request) {
-                return Err(BrokerError::Held { hold });
+                return Err(BrokerError::Blocked { reason: hold });
             }
             self.submitter.wait_until_unblocked().await;
         }

@@ -63,7 +63,7 @@ impl Call {
     pub(super) fn new(request: Request) -> Option<Self> {
         // Cumulative confirms and returned messages are not carried back.
         let publish = |request| match request {
-            Request::Publish(publish) if publish.answer != Answer::Watermark && !publish.mandatory => {
+            Request::Publish(publish) if publish.answer != Answer::Cumulative && !publish.mandatory => {
                 Some(publish)
             }
             _ => None,

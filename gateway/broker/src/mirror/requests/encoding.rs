@@ -204,7 +204,7 @@ enums! {
             | Self::ContinuesAtForbiddenPublish { .. } | Self::Lost
     }
     JobReport { 0 Result(json), 1 Error(error) }
-    Answer { 0 None, 1 Watermark, 2 Reply }
+    Answer { 0 None, 1 Cumulative, 2 Reply }
     Lease { 0 Positions(consumer, positions), 1 Token(token) }
     Outcome {
         0 Ack, 1 Requeue { delay_ms }, 2 Reject, 3 Undeliverable, 4 Extend { lease_ms };

@@ -323,7 +323,7 @@ impl Requests {
             return None;
         }
         let is_cumulative =
-            matches!(&request, Request::Publish(publish) if publish.answer == Answer::Watermark);
+            matches!(&request, Request::Publish(publish) if publish.answer == Answer::Cumulative);
         let mut call = Call::new(request);
         match &mut call {
             Some(Call::Presence(_, query)) => {

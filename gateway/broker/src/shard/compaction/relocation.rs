@@ -95,9 +95,9 @@ pub(super) fn rewrite(batch: Vec<(LiveBody, FetchedBody)>, log: &mut ShardLog, m
             }
         };
         let (_, written) = log.write(record, Some(&frame), false);
-        Metrics::add(&metrics.survivors, 1);
+        Metrics::add(&metrics.relocated_bodies, 1);
         if let Some(copy @ Body::InBlock { len, .. }) = written {
-            Metrics::add(&metrics.survivor_bytes, len.into());
+            Metrics::add(&metrics.relocated_bytes, len.into());
             last_copy.get_or_insert((live.body, open_block_reference(copy)));
         }
     }

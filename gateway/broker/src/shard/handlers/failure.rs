@@ -72,7 +72,7 @@ fn send_error(
 ) {
     let gate = reply::error_gate(shard, &error);
     let effect = match answer {
-        Answer::Watermark => Effect::Refused { id, error },
+        Answer::Cumulative => Effect::Refused { id, error },
         _ => Effect::Reply(id, Err(error)),
     };
     shard.outboxes.push_ordered(connection, gate, effect, &shard.log);

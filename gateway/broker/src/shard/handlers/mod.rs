@@ -17,6 +17,7 @@ mod dead_letter;
 mod define;
 mod delayed_exchange;
 mod dispatch;
+mod dry_run;
 mod enqueue;
 mod ephemeral;
 mod exchange;
@@ -51,7 +52,6 @@ mod settle;
 mod startup;
 mod statistics;
 mod storage;
-mod survey;
 #[cfg(test)]
 mod testing;
 mod topic;

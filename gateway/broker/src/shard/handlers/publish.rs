@@ -1,7 +1,7 @@
 //! Distributes a routed message to its queues, topics and subscribers, and confirms it.
 //!
 //! A *watch* is a set of live topic subscriptions with the same patterns. A *receipt* holds a topic engine's
-//! answer to a publish. `Answer::Watermark` asks for a cumulative confirm.
+//! answer to a publish. `Answer::Cumulative` asks for a cumulative confirm.
 
 use framegate_frame::Frame;
 use framegate_storage::{Lsn, StoredBody};
@@ -89,7 +89,7 @@ pub(super) fn handle(
     {
         let confirm = match answer {
             Answer::None => return,
-            Answer::Watermark => Effect::Confirmed { upto: id },
+            Answer::Cumulative => Effect::Confirmed { upto: id },
             Answer::Reply => Effect::Reply(id, Ok(Reply::Published(outcome.published))),
         };
         if shard.outboxes.push_after_receipt(connection, outcome.gate, confirm, receipt) {
@@ -101,12 +101,12 @@ pub(super) fn handle(
         (Answer::Reply, None) => {
             reply::send(shard, to, outcome.gate, Ok(Reply::Published(outcome.published)));
         }
-        (Answer::Watermark, None) => {
+        (Answer::Cumulative, None) => {
             if let AnswerTo::Request(_, upto) = to {
                 shard.outboxes.push_ordered(connection, outcome.gate, Effect::Confirmed { upto }, &shard.log);
             }
         }
-        (Answer::Reply | Answer::Watermark, Some(&queue)) => {
+        (Answer::Reply | Answer::Cumulative, Some(&queue)) => {
             failure::tell_client(shard, to, answer, overflow::full_error(shard, queue));
         }
         _ => {}

@@ -25,7 +25,7 @@ pub(super) fn error_gate(shard: &Shard, error: &BrokerError) -> Lsn {
         | BrokerError::TooLarge { .. }
         | BrokerError::NotSupported { .. }
         | BrokerError::SchemaViolation { .. }
-        | BrokerError::Held { .. }
+        | BrokerError::Blocked { .. }
         | BrokerError::Limit { .. }
         | BrokerError::QueueFull { .. }
         | BrokerError::Stopping

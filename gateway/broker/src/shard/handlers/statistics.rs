@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::atomic::Ordering;
 
-use super::{Shard, not_found, query, session, survey};
+use super::{Shard, dry_run, not_found, query, session};
 use crate::limits::{TOPIC_SLICE_MAX, TOPICS_LISTED_MAX};
 use crate::shard::command::{MonitorRequest, TopicSlice};
 use crate::shard::queue::Queue;
@@ -53,12 +53,12 @@ pub(super) fn handle(shard: &Shard, request: MonitorRequest) {
         MonitorRequest::Sessions { vhost, user, search, range, reply } => {
             let _ = reply.send(Ok(session::status::list(shard, &vhost, user.as_deref(), &search, range)));
         }
-        MonitorRequest::Survey { vhost, publish, reply } => {
-            let survey = match publish {
-                Ok(routed) => survey::of_publish(shard, &vhost, &routed),
-                Err(missing) => survey::of_names(shard, &vhost, missing),
+        MonitorRequest::DryRun { vhost, publish, reply } => {
+            let dry_run = match publish {
+                Ok(routed) => dry_run::of_publish(shard, &vhost, &routed),
+                Err(missing) => dry_run::of_names(shard, &vhost, missing),
             };
-            let _ = reply.send(Ok(survey));
+            let _ = reply.send(Ok(dry_run));
         }
         MonitorRequest::Query { vhost, query, reply } => {
             let _ = reply.send(query::handle(shard, &vhost, query));

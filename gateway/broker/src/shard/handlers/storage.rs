@@ -158,7 +158,7 @@ pub(super) fn check_resources(shard: &mut Shard, free_bytes: Option<u64>) {
 fn announce(shard: &mut Shard, change: Option<FlowChange>) {
     let Some(FlowChange { raised, blocked }) = change else { return };
     if let Some(hold) = raised {
-        shard.emit().broker_error(&BrokerError::Held { hold });
+        shard.emit().broker_error(&BrokerError::Blocked { reason: hold });
     }
     if let Some(blocked) = blocked {
         shard.outboxes.notify_publishers(blocked);

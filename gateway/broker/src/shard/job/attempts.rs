@@ -156,10 +156,10 @@ impl Attempt {
         }
         let entry = state.jobs.at(queue, seq.0)?;
         let policy = state.jobs.policy(entry.home);
-        let interval_ms = entry.job.terms.stall_ms.unwrap_or(policy.silence_ms);
+        let interval_ms = entry.job.options.stall_ms.unwrap_or(policy.heartbeat_timeout_ms);
         let heartbeat_due_ms = self.silent_from_ms.saturating_add(interval_ms);
         let grace_end_ms = self.timed_from_ms.saturating_add(policy.grace_ms);
-        policy.watches_silence.then(|| heartbeat_due_ms.max(grace_end_ms) + 1)
+        policy.detects_stalls.then(|| heartbeat_due_ms.max(grace_end_ms) + 1)
     }
 }
 

@@ -71,7 +71,7 @@ pub(crate) fn authorize(
         JobRequest::Push(jobs) | JobRequest::PushFlow(jobs) => jobs
             .iter()
             .try_for_each(|job| {
-                let links = &job.ties;
+                let links = &job.dependencies;
                 check_queue(Access::Write, &job.queue)?;
                 links.parent_queue.iter().try_for_each(|queue| check_queue(Access::Write, queue))?;
                 let parent =
@@ -92,7 +92,7 @@ pub(crate) fn authorize(
             check_job(Access::Write, parent)?;
             removable_children(state, vhost, parent).iter().try_for_each(|id| check_job(Access::Write, id))
         }
-        JobRequest::Disown(child) => {
+        JobRequest::RemoveParent(child) => {
             check_job(Access::Write, child)?;
             let parent = links_of(state, vhost, child).and_then(|links| links.parent.as_ref());
             parent.map_or(Ok(()), |(parent, _)| check_job(Access::Write, parent))
@@ -103,7 +103,7 @@ pub(crate) fn authorize(
             let target = state.jobs.get(vhost, id).map(|entry| repeat::update_target(state, entry));
             target.map_or(Ok(()), |entry| check_stored(Access::Write, &entry.job.queue))
         }
-        JobRequest::Adopt { child, parent } => {
+        JobRequest::SetParent { child, parent } => {
             check_job(Access::Write, child)?;
             check_job(Access::Write, parent)?;
             let fails_parent = links_of(state, vhost, child)
@@ -129,15 +129,15 @@ pub(crate) fn authorize(
         | JobRequest::WaitOutcome(id, _) => check_job(Access::Read, id),
         JobRequest::Counts(queue)
         | JobRequest::Priorities(queue)
-        | JobRequest::KeyHolder(queue, _)
+        | JobRequest::FindDeduplicationKey(queue, _)
         | JobRequest::Limits(queue)
         | JobRequest::Group(queue, _)
         | JobRequest::CountGrouped(queue)
-        | JobRequest::Care(queue)
-        | JobRequest::DeadFigures(queue)
+        | JobRequest::QueuePolicy(queue)
+        | JobRequest::DlqStats(queue)
         | JobRequest::History(queue, _)
         | JobRequest::Watch(Some(JobWatch { queue: Some(queue), .. })) => check_queue(Access::Read, queue),
-        JobRequest::Dead(list) => check_queue(Access::Read, &list.queue),
+        JobRequest::ListDlq(list) => check_queue(Access::Read, &list.queue),
         JobRequest::List(list) => check_queue(Access::Read, &list.queue),
         JobRequest::Restore(jobs) => jobs.iter().try_for_each(|restored| {
             check_queue(Access::Configure, &restored.job.queue)?;
@@ -155,20 +155,20 @@ pub(crate) fn authorize(
         JobRequest::RestoreSchedule(schedule) => {
             check_queue(Access::Write, &schedule.what.queue).and(check_schedule(&schedule.name))
         }
-        JobRequest::Unschedule(name) => check_schedule(name),
+        JobRequest::DeleteSchedule(name) => check_schedule(name),
         JobRequest::Register(worker) => {
             let mut queues = worker.queues.iter().filter_map(|queue| Name::stored(queue).ok());
             queues.try_for_each(|queue| check_queue(Access::Read, &queue))?;
             workers.authorize_change(vhost, &worker.id, principal)
         }
-        JobRequest::Beat(id, _) | JobRequest::Unregister(id) => {
+        JobRequest::WorkerHeartbeat(id, _) | JobRequest::Unregister(id) => {
             workers.authorize_change(vhost, id, principal)
         }
         // The replies are filtered by read permission.
         JobRequest::Queues
         | JobRequest::Schedules(_)
         | JobRequest::Watch(_)
-        | JobRequest::Figures
+        | JobRequest::Stats
         | JobRequest::Workers => Ok(()),
         JobRequest::Compact => Ok(()),
         JobRequest::Pause(queue, _)
@@ -176,21 +176,21 @@ pub(crate) fn authorize(
         | JobRequest::Obliterate(queue)
         | JobRequest::Clean { queue, .. }
         | JobRequest::PromoteAll(queue, _)
-        | JobRequest::FreeKey(queue, _)
+        | JobRequest::ReleaseDeduplicationKey(queue, _)
         | JobRequest::TrimEvents(queue, _)
         | JobRequest::SetRate(queue, _)
         | JobRequest::SetConcurrency(queue, _)
         | JobRequest::ChangeGroup(queue, ..)
-        | JobRequest::SetCare(queue, _)
-        | JobRequest::RetryDead { queue, .. }
+        | JobRequest::SetQueuePolicy(queue, _)
+        | JobRequest::RetryDlq { queue, .. }
         | JobRequest::RetryCompleted { queue, .. }
-        | JobRequest::PurgeDead { queue, .. } => {
+        | JobRequest::PurgeDlq { queue, .. } => {
             check_queue(Access::Configure, queue)?;
             if is_locked(queue) { Err(BrokerError::exclusive_queue(queue)) } else { Ok(()) }
         }
-        JobRequest::ClearLog { id, .. } | JobRequest::Change(id, ..) | JobRequest::FreeKeyOf(id) => {
-            check_job(Access::Write, id)
-        }
+        JobRequest::ClearLog { id, .. }
+        | JobRequest::Change(id, ..)
+        | JobRequest::ReleaseDeduplicationKeyOf(id) => check_job(Access::Write, id),
     }
 }
 
@@ -206,7 +206,7 @@ fn check_inherited_errors(
     let queue_of = |id: &JobId| state.jobs.find(vhost, id).map(|(_, queue)| queue);
     let mut readable: Option<HashSet<&JobId>> = None;
     for job in jobs {
-        let links = &job.ties;
+        let links = &job.dependencies;
         if let Some(parent) = &links.parent
             && links.on_death == ChildFailurePolicy::FailsParent
             && !may_read(&job.queue)

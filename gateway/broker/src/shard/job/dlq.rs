@@ -1,6 +1,4 @@
 //! Queries on a queue's dead-letter queue (DLQ), and the timing of the scans that expire and retry its jobs.
-//!
-//! Policy and statistics fields call an automatic retry a *revival*.
 
 use std::collections::BTreeMap;
 
@@ -88,7 +86,7 @@ pub(crate) fn matches_filter(state: &State, entry: &JobEntry, filter: &DlqFilter
     filter.reason.is_none_or(|reason| reason == failure_reason(job))
         && filter.from_ms.is_none_or(|from_ms| failed_ms >= from_ms)
         && filter.until_ms.is_none_or(|until_ms| failed_ms <= until_ms)
-        && (!filter.is_due || has_passed(policy.revival_ms(job), now))
+        && (!filter.is_due || has_passed(policy.auto_retry_ms(job), now))
         && (!filter.is_expired || has_passed(policy.removal_ms(job), now))
 }
 
@@ -103,7 +101,7 @@ pub(crate) fn summarize(state: &State, queue: QueueId, now: Now) -> DlqStats {
             Some((_, count)) => *count += 1,
             None => stats.by_reason.push((reason, 1)),
         }
-        stats.reviving += u64::from(policy.revival_ms(&job).is_some());
+        stats.pending_auto_retries += u64::from(policy.auto_retry_ms(&job).is_some());
         stats.expired += u64::from(has_passed(policy.removal_ms(&job), now));
         let failed_ms = job.finished_ms.unwrap_or(job.created_ms);
         let (first, last) = stats.times_ms.unwrap_or((failed_ms, failed_ms));

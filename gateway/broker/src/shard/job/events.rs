@@ -4,7 +4,7 @@
 //! reads at its own pace. A slow watcher causes no backpressure: it misses the events that the ring has
 //! evicted.
 //!
-//! A *notification* (`JobEventKind::Aside`) is an extra event that only the watchers of a whole vhost
+//! A *notification* (`JobEventKind::Notification`) is an extra event that only the watchers of a whole vhost
 //! receive.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -65,7 +65,7 @@ struct Watcher {
 impl Watcher {
     fn accepts(&self, event: &JobEvent) -> bool {
         match &self.scope.queue {
-            Some(queue) => *queue == event.queue && !matches!(event.kind, JobEventKind::Aside(_)),
+            Some(queue) => *queue == event.queue && !matches!(event.kind, JobEventKind::Notification(_)),
             None => self.principal.check(Access::Read, Kind::Queue, &event.queue, &self.scope.vhost).is_ok(),
         }
     }

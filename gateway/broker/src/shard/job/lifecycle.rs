@@ -1,7 +1,4 @@
 //! Pure functions that create a job and update it as it changes state.
-//!
-//! In a `Job`, `terms` holds the options, `steps` is the timeline, `revivals` counts automatic retries from
-//! the dead-letter queue, and `is_passing` marks a job that was published as a plain message.
 
 use std::sync::Arc;
 
@@ -50,16 +47,16 @@ pub(crate) fn new_job(
         queue,
         phase: JobPhase::Queued,
         is_named: false,
-        is_passing: false,
-        terms: options,
+        is_plain_message: false,
+        options,
         created_ms,
         run_ms: created_ms,
         started_ms: None,
         finished_ms: None,
         attempts: 0,
         stalls: 0,
-        revivals: 0,
-        revived_ms: None,
+        auto_retries: 0,
+        auto_retried_ms: None,
         heartbeat_ms: created_ms,
         progress: 0.0,
         progress_message: None,
@@ -81,7 +78,7 @@ pub(crate) fn from_message(id: JobId, queue: Name, envelope: &Envelope) -> Job {
     };
     let first_step = step(JobState::Waiting, envelope.time_ms);
     let run_ms = envelope.time_ms.max(envelope.deliver_at_ms);
-    Job { is_passing: true, run_ms, ..new_job(id, queue, options, envelope.time_ms, first_step) }
+    Job { is_plain_message: true, run_ms, ..new_job(id, queue, options, envelope.time_ms, first_step) }
 }
 
 /// Builds the envelope of a queued job that becomes ready at `run_ms`.
@@ -160,7 +157,7 @@ pub(crate) fn record_stall(
     job.stalls = job.stalls.saturating_add(1);
     record_attempt(job, attempt);
     job.heartbeat_ms = now_ms;
-    job.attempts < job.terms.max_attempts && job.stalls < policy.stalls_max
+    job.attempts < job.options.max_attempts && job.stalls < policy.stalls_max
 }
 
 /// Adds a failure to the job's timeline and failure history.
@@ -179,7 +176,7 @@ pub(crate) fn record_failure(job: &mut Job, failure: &Failure, started_ms: Optio
     job.failures.push(JobFailure { attempt, started_ms, failed_ms: now_ms, reason: failure.reason, error });
     if let Some(stack) = &failure.stack {
         let lines = stack.iter().map(|line| line.trim()).filter(|line| !line.is_empty());
-        job.stack = Some(lines.take(job.terms.stack_lines_max as usize).map(Arc::from).collect());
+        job.stack = Some(lines.take(job.options.stack_lines_max as usize).map(Arc::from).collect());
     }
 }
 
@@ -189,8 +186,8 @@ pub(crate) fn last_error(job: &Job) -> Option<Arc<str>> {
 
 /// Resets a finished job to run again. `auto_retries` counts automatic retries since the last manual one.
 pub(crate) fn reset(job: &mut Job, auto_retries: u32, now_ms: u64) {
-    job.revivals = auto_retries;
-    job.revived_ms = (auto_retries > 0).then_some(now_ms);
+    job.auto_retries = auto_retries;
+    job.auto_retried_ms = (auto_retries > 0).then_some(now_ms);
     job.attempts = 0;
     job.stalls = 0;
     if job.phase == JobPhase::Completed {
@@ -202,7 +199,7 @@ pub(crate) fn reset(job: &mut Job, auto_retries: u32, now_ms: u64) {
     job.finished_ms = None;
     job.result = None;
     job.heartbeat_ms = now_ms;
-    record_step(job, step(ready_state(job.terms.priority), now_ms));
+    record_step(job, step(ready_state(job.options.priority), now_ms));
 }
 
 /// Trims the timeline, failures and log of an imported job to their limits, keeping the newest entries.
@@ -228,7 +225,7 @@ pub(crate) fn overdue_ms(frame: &Frame) -> u64 {
 /// Returns the delay before the next attempt. Jitter keeps jobs that failed together from retrying together.
 /// A fixed delay varies by 20% either way, and an exponential one by 50%.
 pub(crate) fn backoff_ms(job: &Job, max_ms: Option<u32>, random: u64) -> u64 {
-    let backoff = job.terms.backoff;
+    let backoff = job.options.backoff;
     let jitter = (random % 10_000) as f64 / 10_000.0;
     let base = backoff.delay_ms as f64;
     let delay = match backoff.growth {

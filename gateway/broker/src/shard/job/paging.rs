@@ -30,12 +30,12 @@ const MESSAGES: usize = PHASES.len();
 struct StateSet(u8);
 
 impl StateSet {
-    /// Builds the set for a request. `held_back` adds the ready jobs of a paused queue, which otherwise
+    /// Builds the set for a request. `include_paused` adds the ready jobs of a paused queue, which otherwise
     /// appear only if the request names no states.
     fn new(list: &JobList, is_paused: bool) -> Self {
         let bits = |states: &[JobState]| states.iter().fold(0, |bits, state| bits | 1 << *state as u8);
         let ready: u8 = bits(&[JobState::Waiting, JobState::Prioritized]);
-        Self(match (is_paused, list.held_back) {
+        Self(match (is_paused, list.include_paused) {
             (_, false) if list.states.is_empty() => u8::MAX,
             (true, true) => bits(&list.states) | ready,
             (true, false) => bits(&list.states) & !ready,

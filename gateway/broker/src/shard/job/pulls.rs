@@ -23,6 +23,6 @@ impl PendingPulls {
 
     /// Returns the job groups that a pull accepts, and the limits that it applies to them.
     pub(crate) fn selector(&self, id: PullId) -> JobSelector {
-        self.0.get(&id).map(|pull| pull.choice).unwrap_or_default()
+        self.0.get(&id).map(|pull| pull.selector).unwrap_or_default()
     }
 }

@@ -34,7 +34,7 @@ impl JobRepeat {
 
 /// Returns the broker time at which a job's successor runs, or `None` if it has no successor.
 pub(crate) fn next_run_ms(job: &Job, now_ms: u64, offset: ClockOffset) -> Option<u64> {
-    let repeat = job.terms.repeat.as_deref()?;
+    let repeat = job.options.repeat.as_deref()?;
     // Patterns, start dates and end dates are calendar times.
     let last_ms = repeat.last_ms.map(|ms| offset.to_system(ms));
     let next_ms = JobRepeat { last_ms, ..repeat.clone() }.next_ms(offset.to_system(now_ms))?;
@@ -43,7 +43,7 @@ pub(crate) fn next_run_ms(job: &Job, now_ms: u64, offset: ClockOffset) -> Option
 
 /// Creates the successor of a job that is about to complete.
 pub(crate) fn successor(job: &Job, id: JobId, run_ms: u64, now_ms: u64) -> Job {
-    let mut options = job.terms.clone();
+    let mut options = job.options.clone();
     if let Some(repeat) = &mut options.repeat {
         repeat.count = repeat.count.saturating_add(1);
         repeat.last_ms = Some(run_ms);
@@ -56,7 +56,7 @@ pub(crate) fn successor(job: &Job, id: JobId, run_ms: u64, now_ms: u64) -> Job {
     let next = lifecycle::new_job(id, job.queue.clone(), options, now_ms, first_step);
     Job {
         run_ms,
-        is_passing: job.is_passing,
+        is_plain_message: job.is_plain_message,
         finished_ms: job.finished_ms,
         result: job.result.clone(),
         ..next
@@ -66,7 +66,7 @@ pub(crate) fn successor(job: &Job, id: JobId, run_ms: u64, now_ms: u64) -> Job {
 /// Returns the job that a data update applies to: the successor of a completed repeating job, or else the job
 /// itself.
 pub(crate) fn update_target(state: &State, entry: JobEntry) -> JobEntry {
-    let repeat = entry.job.terms.repeat.as_deref().filter(|_| entry.job.phase == JobPhase::Completed);
+    let repeat = entry.job.options.repeat.as_deref().filter(|_| entry.job.phase == JobPhase::Completed);
     let successor = repeat.and_then(|repeat| state.jobs.get(&entry.vhost, repeat.successor.as_deref()?));
     successor.unwrap_or(entry)
 }

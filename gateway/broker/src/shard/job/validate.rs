@@ -34,25 +34,27 @@ pub(crate) fn check_request(state: &State, vhost: &Name, request: &JobRequest) -
         }
         JobRequest::Log { text, .. } => check_string("log line", Some(text), JOB_TEXT_BYTES_MAX),
         JobRequest::Register(worker) => check_worker(worker),
-        JobRequest::Schedule { what: spec, .. } => check_timing(&spec.timing).and(check_options(&spec.terms)),
+        JobRequest::Schedule { what: spec, .. } => {
+            check_timing(&spec.timing).and(check_options(&spec.options))
+        }
         _ => Ok(()),
     }
 }
 
 fn check_new_jobs(state: &State, vhost: &Name, jobs: &[NewJob]) -> CheckResult {
     check_batch(jobs.len())?;
-    let links = jobs.iter().map(|job| job.ties.needs.len() + job.ties.children.len()).sum();
+    let links = jobs.iter().map(|job| job.dependencies.needs.len() + job.dependencies.children.len()).sum();
     check_size("batch", links, "dependencies and children", JOB_BATCH_LINKS_MAX)?;
     let stored = &state.jobs;
     let mut copied = 0;
     for job in jobs {
-        check_options(&job.terms)?;
-        for id in job.id.iter().chain(&job.ties.parent).chain(&job.ties.children) {
+        check_options(&job.options)?;
+        for id in job.id.iter().chain(&job.dependencies.parent).chain(&job.dependencies.children) {
             // An oversize id is accepted if a stored job already has it.
             check_string("job id", Some(id), JOB_ID_BYTES_MAX)
                 .or_else(|error| stored.find(vhost, id).map(drop).ok_or(error))?;
         }
-        let children = job.ties.children.iter().filter_map(|id| Some(stored.find(vhost, id)?.0));
+        let children = job.dependencies.children.iter().filter_map(|id| Some(stored.find(vhost, id)?.0));
         let completed = children.filter(|location| stored.is_completed(*location));
         copied += completed.map(|location| stored.record_bytes(location)).sum::<usize>();
     }

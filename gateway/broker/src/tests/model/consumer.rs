@@ -94,7 +94,7 @@ impl Waiter {
     }
 
     pub(super) fn selector(&self) -> JobSelector {
-        self.jobs.as_ref().map(|pull| pull.choice).unwrap_or_default()
+        self.jobs.as_ref().map(|pull| pull.selector).unwrap_or_default()
     }
 
     pub(super) fn is_for(&self, queue: &Queue) -> bool {

@@ -87,7 +87,7 @@ impl Model {
             Ok(accepted) => {
                 self.return_unrouted(id, request, publish, &accepted);
                 match publish.answer {
-                    Answer::Watermark if accepted.queue_full => {
+                    Answer::Cumulative if accepted.queue_full => {
                         self.expect(id, Gate::Immediate, ExpectedEffect::Refused(request));
                     }
                     Answer::Reply if accepted.queue_full => {
@@ -95,7 +95,7 @@ impl Model {
                         self.expect(id, Gate::Immediate, ExpectedEffect::Reply(request, error, None));
                     }
                     Answer::None => {}
-                    Answer::Watermark => self.expect(id, accepted.gate, ExpectedEffect::Confirm(request)),
+                    Answer::Cumulative => self.expect(id, accepted.gate, ExpectedEffect::Confirm(request)),
                     Answer::Reply => {
                         self.expect(
                             id,
@@ -105,7 +105,7 @@ impl Model {
                     }
                 }
             }
-            Err(error) if publish.answer == Answer::Watermark => {
+            Err(error) if publish.answer == Answer::Cumulative => {
                 self.expect(
                     id,
                     self.read_gate(&ExpectedReply::Error(error)),

@@ -144,7 +144,7 @@ fn lead_at_a_takeover_does_not_end_a_repeating_job_early() {
     let mut rig = fast_rig();
     let mut peer = rig.connect();
     let mut job = jobs::new_job("a");
-    job.terms.repeat = Some(Box::new(JobRepeat {
+    job.options.repeat = Some(Box::new(JobRepeat {
         timing: Timing::Every(1000),
         count: 0,
         max: None,

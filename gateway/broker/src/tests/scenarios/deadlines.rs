@@ -94,7 +94,7 @@ fn delayed_jobs_and_schedules_fire_once_across_kills() {
                 queue,
                 frame,
                 delay_ms: 0,
-                terms: job_options(),
+                options: job_options(),
                 timing,
                 runs_max,
                 skips_missed: true,
@@ -105,7 +105,7 @@ fn delayed_jobs_and_schedules_fire_once_across_kills() {
             let id = number.to_string();
             JobRequest::Push(vec![NewJob {
                 delay_ms: due_in_ms,
-                terms: job_options(),
+                options: job_options(),
                 frame,
                 ..new_job(&id)
             }])

@@ -23,7 +23,7 @@ fn job_ids(names: &[&str]) -> Vec<JobId> {
 /// Creates a job that waits for its children.
 fn parent(id: &str, children: &[&str]) -> NewJob {
     NewJob {
-        ties: NewDependencies {
+        dependencies: NewDependencies {
             needs: job_ids(children),
             children: job_ids(children),
             ..NewDependencies::default()
@@ -40,7 +40,7 @@ fn child(id: &str, parent_id: &str, failure_policy: ChildFailurePolicy) -> NewJo
         on_death: failure_policy,
         ..NewDependencies::default()
     };
-    NewJob { ties: dependencies, terms: JobOptions { max_attempts: 1, ..options() }, ..new_job(id) }
+    NewJob { dependencies, options: JobOptions { max_attempts: 1, ..options() }, ..new_job(id) }
 }
 
 fn push_flow(rig: &mut Rig, peer: &mut Peer, jobs: Vec<NewJob>) {
@@ -93,7 +93,7 @@ fn parent_becomes_ready_with_the_results_of_its_children() {
     let (mut rig, mut peer) = setup();
     let ephemeral = child("b", "p", ChildFailurePolicy::Unheard);
     let ephemeral =
-        NewJob { terms: JobOptions { remove_on_complete: true, ..ephemeral.terms.clone() }, ..ephemeral };
+        NewJob { options: JobOptions { remove_on_complete: true, ..ephemeral.options.clone() }, ..ephemeral };
     let flow = vec![parent("p", &["a", "b"]), child("a", "p", ChildFailurePolicy::Unheard), ephemeral];
     push_flow(&mut rig, &mut peer, flow);
     assert_eq!(state(&mut rig, &mut peer, "p"), Some(JobState::Dependent));
@@ -107,7 +107,7 @@ fn parent_becomes_ready_with_the_results_of_its_children() {
     assert_eq!(state(&mut rig, &mut peer, "p"), Some(JobState::Waiting));
     assert_eq!(outcomes(&mut rig, &mut peer, "p"), [result("a"), result("b")], "includes the removed child");
     let info = get(&mut rig, &mut peer, "p");
-    let dependencies = info.ties.expect("job has no dependencies");
+    let dependencies = info.dependencies.expect("job has no dependencies");
     assert_eq!(
         (dependencies.needs, dependencies.children, dependencies.is_changed),
         (job_ids(&["a", "b"]), job_ids(&["a", "b"]), false)
@@ -164,13 +164,13 @@ fn failure_propagates_up_a_deep_flow() {
     let dependencies = |parent_id: &str, children: &[&str]| NewDependencies {
         needs: job_ids(children),
         children: job_ids(children),
-        ..child("", parent_id, ChildFailurePolicy::FailsParent).ties
+        ..child("", parent_id, ChildFailurePolicy::FailsParent).dependencies
     };
     let mut flow = vec![parent("0", &["1"])];
     flow.extend((1..500).map(|n| {
         let parent_id = (n - 1).to_string();
         let next = (n + 1).to_string();
-        NewJob { ties: dependencies(&parent_id, &[&next]), ..new_job(&n.to_string()) }
+        NewJob { dependencies: dependencies(&parent_id, &[&next]), ..new_job(&n.to_string()) }
     }));
     flow.push(child("500", "499", ChildFailurePolicy::FailsParent));
     push_flow(&mut rig, &mut peer, flow);
@@ -235,8 +235,10 @@ fn completing_a_child_and_resuming_its_parent_are_atomic() {
     for blocks in 0..6 {
         let (mut rig, mut peer) = setup();
         let ephemeral = child("a", "p", ChildFailurePolicy::Unheard);
-        let ephemeral =
-            NewJob { terms: JobOptions { remove_on_complete: true, ..ephemeral.terms.clone() }, ..ephemeral };
+        let ephemeral = NewJob {
+            options: JobOptions { remove_on_complete: true, ..ephemeral.options.clone() },
+            ..ephemeral
+        };
         push_flow(&mut rig, &mut peer, vec![ephemeral, parent("p", &["a"])]);
         let job = pull(&mut rig, &mut peer).remove(0);
         rig.send(&mut peer, vec![Request::Job(Box::new(JobRequest::Ack(vec![ack("a", job.token)])))]);
@@ -261,7 +263,7 @@ fn late_child_suspends_its_parent() {
     push(&mut rig, &mut peer, vec![new_job("p")]);
     push(&mut rig, &mut peer, vec![child("a", "p", ChildFailurePolicy::Unheard)]);
     assert_eq!(state(&mut rig, &mut peer, "p"), Some(JobState::Dependent));
-    let dependencies = get(&mut rig, &mut peer, "p").ties.expect("job has no dependencies");
+    let dependencies = get(&mut rig, &mut peer, "p").dependencies.expect("job has no dependencies");
     assert_eq!((dependencies.children, dependencies.is_changed), (job_ids(&["a"]), true));
     assert_eq!(process_ready_jobs(&mut rig, &mut peer, &[]), ["a"]);
     assert_eq!(process_ready_jobs(&mut rig, &mut peer, &[]), ["p"]);
@@ -278,8 +280,12 @@ fn parent_can_be_pushed_after_its_children_finish() {
     let (mut rig, mut peer) = setup();
     let early = |id: &str, failure_policy| {
         let early = child(id, "pending", failure_policy);
-        let options = JobOptions { remove_on_complete: true, ..early.terms };
-        NewJob { ties: NewDependencies { parent_queue: None, ..early.ties }, terms: options, ..new_job(id) }
+        let options = JobOptions { remove_on_complete: true, ..early.options };
+        NewJob {
+            dependencies: NewDependencies { parent_queue: None, ..early.dependencies },
+            options,
+            ..new_job(id)
+        }
     };
     let early = vec![early("a", ChildFailurePolicy::Unheard), early("b", ChildFailurePolicy::Excused)];
     push(&mut rig, &mut peer, early);
@@ -291,13 +297,13 @@ fn parent_can_be_pushed_after_its_children_finish() {
         "the failed child is not attached yet"
     );
     for id in ["a", "b"] {
-        let adopt = JobRequest::Adopt { child: id.into(), parent: "p".into() };
+        let adopt = JobRequest::SetParent { child: id.into(), parent: "p".into() };
         call(&mut rig, &mut peer, adopt).expect("attach failed");
     }
     let ignored_failure = ("b".to_owned(), ChildOutcome::Excused("boom".into()));
     assert_eq!(outcomes(&mut rig, &mut peer, "p"), [result("a"), ignored_failure]);
     assert_eq!(
-        get(&mut rig, &mut peer, "a").ties.and_then(|dependencies| dependencies.parent),
+        get(&mut rig, &mut peer, "a").dependencies.and_then(|dependencies| dependencies.parent),
         Some("p".into())
     );
     assert_eq!(process_ready_jobs(&mut rig, &mut peer, &[]), ["p"]);
@@ -313,11 +319,12 @@ fn parent_does_not_wait_for_a_detached_child() {
         parent("p", &["a", "b"]),
     ];
     push_flow(&mut rig, &mut peer, flow);
-    let detach = |rig: &mut Rig, peer: &mut Peer, id: &str| call(rig, peer, JobRequest::Disown(id.into()));
+    let detach =
+        |rig: &mut Rig, peer: &mut Peer, id: &str| call(rig, peer, JobRequest::RemoveParent(id.into()));
     assert!(matches!(detach(&mut rig, &mut peer, "a"), Ok(JobReply::Count(1))));
     assert_eq!(state(&mut rig, &mut peer, "p"), Some(JobState::Dependent));
     assert_eq!(
-        get(&mut rig, &mut peer, "p").ties.expect("job has no dependencies").children,
+        get(&mut rig, &mut peer, "p").dependencies.expect("job has no dependencies").children,
         job_ids(&["b"])
     );
     assert!(matches!(detach(&mut rig, &mut peer, "b"), Ok(JobReply::Count(1))));
@@ -401,15 +408,15 @@ fn snapshot_preserves_a_flow() {
 
 /// Creates a job in another queue that lists children without waiting for them.
 fn listing_parent(id: &str, children: &[&str]) -> NewJob {
-    let ties = NewDependencies { children: job_ids(children), ..NewDependencies::default() };
-    NewJob { queue: name("parents"), ties, ..new_job(id) }
+    let dependencies = NewDependencies { children: job_ids(children), ..NewDependencies::default() };
+    NewJob { queue: name("parents"), dependencies, ..new_job(id) }
 }
 
 #[test]
 fn a_finished_parent_omits_the_result_of_a_later_job_with_its_childs_id() {
     let (mut rig, mut peer) = setup();
     let children = ["kept", "reused", "unlinked"];
-    let job = |id| NewJob { terms: JobOptions { max_attempts: 20, ..options() }, ..new_job(id) };
+    let job = |id| NewJob { options: JobOptions { max_attempts: 20, ..options() }, ..new_job(id) };
     push(&mut rig, &mut peer, children.map(job).into());
     push(&mut rig, &mut peer, vec![listing_parent("pending", &children)]);
     // These attempts displace the start of the child's timeline.
@@ -423,8 +430,8 @@ fn a_finished_parent_omits_the_result_of_a_later_job_with_its_childs_id() {
     call(&mut rig, &mut peer, discard).expect("discard failed");
 
     rig.wait(1);
-    let ties = NewDependencies { parent: Some("pending".into()), ..NewDependencies::default() };
-    push(&mut rig, &mut peer, vec![new_job("reused"), NewJob { ties, ..new_job("unlinked") }]);
+    let dependencies = NewDependencies { parent: Some("pending".into()), ..NewDependencies::default() };
+    push(&mut rig, &mut peer, vec![new_job("reused"), NewJob { dependencies, ..new_job("unlinked") }]);
     assert_eq!(process_ready_jobs(&mut rig, &mut peer, &[]), ["reused", "unlinked"]);
     assert_eq!(outcomes(&mut rig, &mut peer, "pending"), [result("kept")]);
 }

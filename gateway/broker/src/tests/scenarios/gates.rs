@@ -75,7 +75,7 @@ fn a_reply_waits_for_the_change_that_it_reports() {
     let complete = job(JobRequest::Ack(vec![ack("j", None)]));
     let publish = Request::Publish(message("plain", "a"));
     let delete_topic = Request::Define(Define::DeleteTopic(name("t")));
-    let pause = job(JobRequest::pause(name("q")));
+    let pause = job(JobRequest::Pause(name("q"), true));
     let browse = Browse { queue: name("plain"), after: None, max: 1, bytes_max: u64::MAX };
     let history =
         HistoryQuery { topic: name("t"), from: GroupStart::Earliest, before: None, until_ms: None, max: 1 };
@@ -90,7 +90,7 @@ fn a_reply_waits_for_the_change_that_it_reports() {
         (&complete, job(JobRequest::Children("j".into()))),
         (&complete, job(JobRequest::Queues)),
         (&complete, job(JobRequest::Schedules(None))),
-        (&complete, job(JobRequest::dlq_stats(name("q")))),
+        (&complete, job(JobRequest::DlqStats(name("q")))),
         (&complete, complete.clone()),
         (&complete, history.clone()),
         (&pause, pause.clone()),
@@ -123,7 +123,7 @@ fn monitoring_and_the_message_path_do_not_wait_for_the_messages_of_others() {
     let requests = [
         Request::Query(Query::Stats),
         Request::Query(Query::Connections),
-        job(JobRequest::stats()),
+        job(JobRequest::Stats),
         declare("plain"),
         Request::Consume(consumer(1, "old", None)),
         pull(1, "old", 1, 0, false),
@@ -151,8 +151,8 @@ fn consumers_start_and_queues_are_listed_on_a_full_disk() {
 fn a_reported_completion_survives_a_power_failure_even_if_the_job_is_removed() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
-    let terms = JobOptions { remove_on_complete: true, ..jobs::options() };
-    jobs::push(&mut rig, &mut peer, vec![NewJob { terms, ..new_job("j") }]);
+    let options = JobOptions { remove_on_complete: true, ..jobs::options() };
+    jobs::push(&mut rig, &mut peer, vec![NewJob { options, ..new_job("j") }]);
     rig.call(&mut peer, Request::Consume(consumer(1, "q", None))).expect("consume failed");
     let delivery = rig.wait_for_deliveries(&mut peer).remove(0);
     rig.call(&mut peer, Request::Settle(settlement(1, &[seq(&delivery)], Outcome::Ack))).expect("ack failed");

@@ -185,16 +185,16 @@ fn queued_job(id: &str) -> Job {
         queue: name("jobs"),
         phase: JobPhase::Queued,
         is_named: true,
-        is_passing: false,
-        terms: options(Some("key")),
+        is_plain_message: false,
+        options: options(Some("key")),
         created_ms: NOW_MS,
         run_ms: NOW_MS + 5000,
         started_ms: None,
         finished_ms: None,
         attempts: 0,
         stalls: 0,
-        revivals: 0,
-        revived_ms: None,
+        auto_retries: 0,
+        auto_retried_ms: None,
         heartbeat_ms: 0,
         progress: 0.0,
         progress_message: None,
@@ -215,7 +215,7 @@ fn completed_job(id: &str) -> Job {
     };
     Job {
         phase: JobPhase::Completed,
-        terms: options(None),
+        options: options(None),
         started_ms: Some(NOW_MS + 1),
         finished_ms: Some(NOW_MS + 2),
         attempts: 1,
@@ -243,7 +243,7 @@ fn schedule(label: &str, timing: Timing) -> Record {
         queue: name("jobs"),
         frame: frame("every day"),
         delay_ms: 5,
-        terms: options(None),
+        options: options(None),
         timing,
         runs_max: Some(100),
         skips_missed: true,
@@ -368,7 +368,7 @@ pub(super) fn format_1(script: &mut Script) {
     script.log(Record::JobRules { queue: jobs, rules: JobRules { rate: Some(rate), concurrency: Some(4) } });
     script.log(Record::JobQueuePolicy {
         queue: jobs,
-        policy: JobQueuePolicy { revives: true, ..JobQueuePolicy::default() },
+        policy: JobQueuePolicy { auto_retry: true, ..JobQueuePolicy::default() },
     });
     script.log(Record::PauseJobs { queue: jobs, paused: true });
     let lock = JobLock { token: Token(77), started_ms: NOW_MS, renewed_ms: NOW_MS + 1, lock_ms: 30_000 };

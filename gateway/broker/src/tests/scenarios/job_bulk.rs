@@ -124,7 +124,7 @@ fn list_filters_by_state_and_pages_in_order() {
         let list = JobList {
             queue: name("q"),
             states: states.to_vec(),
-            held_back: false,
+            include_paused: false,
             offset,
             max: 2,
             descending,
@@ -155,7 +155,7 @@ fn transient_queue_refuses_job_requests() {
         wait_ms: 0,
         lock_ms: None,
         detach: false,
-        choice: Default::default(),
+        selector: Default::default(),
     };
     assert!(matches!(
         call(&mut rig, &mut peer, JobRequest::Pull(pull)),
@@ -169,7 +169,7 @@ fn job_of_a_transient_message_is_lost_on_restart() {
     push(
         &mut rig,
         &mut peer,
-        vec![NewJob { terms: JobOptions { priority: 9, ..options() }, ..new_job("stays") }],
+        vec![NewJob { options: JobOptions { priority: 9, ..options() }, ..new_job("stays") }],
     );
     let transient = Publish { persistent: false, ..Publish::new(name(""), name("q"), frame("passing")) };
     rig.put(&mut peer, transient);
@@ -255,7 +255,7 @@ fn transient_queue_can_be_counted_and_drained() {
     push(
         &mut rig,
         &mut peer,
-        vec![NewJob { terms: JobOptions { priority: 7, ..options() }, ..new_job("other") }],
+        vec![NewJob { options: JobOptions { priority: 7, ..options() }, ..new_job("other") }],
     );
     for text in ["a", "b"] {
         rig.put(&mut peer, message("volatile", text));

@@ -22,7 +22,8 @@ fn push_jobs(rig: &mut Rig, peer: &mut Peer, ids: &[&str]) {
 fn pull_request(max: u32, wait_ms: u64, choice: JobSelector) -> Request {
     let consumer = ConsumerId(7);
     let queue = name("q");
-    let pull = JobPull { consumer, queue, max, wait_ms, lock_ms: Some(30_000), detach: false, choice };
+    let pull =
+        JobPull { consumer, queue, max, wait_ms, lock_ms: Some(30_000), detach: false, selector: choice };
     Request::Job(Box::new(JobRequest::Pull(pull)))
 }
 
@@ -63,7 +64,7 @@ fn pulled_ids(peer: &mut Peer) -> Vec<String> {
 fn groups_are_served_round_robin_after_ungrouped_jobs() {
     let (mut rig, mut peer) = setup();
     push_jobs(&mut rig, &mut peer, &["a1", "a2", "a3", "b1", "b2", "-1"]);
-    let prioritized = NewJob { terms: JobOptions { priority: 2, ..options() }, ..job("b0") };
+    let prioritized = NewJob { options: JobOptions { priority: 2, ..options() }, ..job("b0") };
     push(&mut rig, &mut peer, vec![prioritized]);
     let received = pull(&mut rig, &mut peer, 10, JobSelector::default());
     assert_eq!(ids(&received), ["-1", "a1", "b1", "a2", "b2", "a3", "b0"], "the lowest priority goes first");

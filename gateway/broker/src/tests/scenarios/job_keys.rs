@@ -8,12 +8,12 @@ use crate::types::request::{JobReply, JobRequest, NewJob};
 /// Creates a job with the deduplication key `k`.
 pub(super) fn keyed(id: &str) -> NewJob {
     let unique = JobUnique { key: "k".into(), until_ms: None, ttl_ms: None, extend: false, replace: false };
-    NewJob { terms: JobOptions { unique: Some(unique), ..options() }, ..new_job(id) }
+    NewJob { options: JobOptions { unique: Some(unique), ..options() }, ..new_job(id) }
 }
 
 /// Releases a job's deduplication key. Returns 1 if it held one, and 0 otherwise.
 fn release_key(rig: &mut Rig, peer: &mut Peer, id: &str) -> u64 {
-    match call(rig, peer, JobRequest::FreeKeyOf(id.into())) {
+    match call(rig, peer, JobRequest::ReleaseDeduplicationKeyOf(id.into())) {
         Ok(JobReply::Count(count)) => count,
         other => panic!("unexpected result: {other:?}"),
     }
@@ -28,8 +28,8 @@ fn released_key_can_be_taken_by_another_job() {
     assert_eq!(release_key(&mut rig, &mut peer, "a"), 1);
     assert_eq!(release_key(&mut rig, &mut peer, "a"), 0);
     push(&mut rig, &mut peer, vec![keyed("c")]);
-    let Ok(JobReply::Holder(holder)) =
-        call(&mut rig, &mut peer, JobRequest::KeyHolder(name("q"), "k".into()))
+    let Ok(JobReply::DeduplicationKeyOwner(holder)) =
+        call(&mut rig, &mut peer, JobRequest::FindDeduplicationKey(name("q"), "k".into()))
     else {
         panic!("unexpected reply");
     };
@@ -49,8 +49,8 @@ fn released_key_can_be_taken_by_another_job() {
 
 /// Returns the id of the job that holds the key `k`.
 pub(super) fn holder(rig: &mut Rig, peer: &mut Peer) -> Option<String> {
-    match call(rig, peer, JobRequest::KeyHolder(name("q"), "k".into())) {
-        Ok(JobReply::Holder(holder)) => holder.map(|id| id.to_string()),
+    match call(rig, peer, JobRequest::FindDeduplicationKey(name("q"), "k".into())) {
+        Ok(JobReply::DeduplicationKeyOwner(holder)) => holder.map(|id| id.to_string()),
         other => panic!("unexpected result: {other:?}"),
     }
 }
@@ -61,7 +61,7 @@ fn replaced_job_never_regains_its_key() {
     push(&mut rig, &mut peer, vec![keyed("a")]);
     let token = pull(&mut rig, &mut peer)[0].token;
     let mut replacing = keyed("b");
-    replacing.terms.unique = replacing.terms.unique.map(|unique| JobUnique { replace: true, ..unique });
+    replacing.options.unique = replacing.options.unique.map(|unique| JobUnique { replace: true, ..unique });
     push(&mut rig, &mut peer, vec![replacing]);
     // Rewriting the first job must not take the key from the second.
     let progress = JobRequest::Progress { id: "a".into(), progress: 1.0, message: None };
@@ -81,13 +81,13 @@ fn replaced_job_never_regains_its_key() {
 fn expired_key_has_no_holder() {
     let (mut rig, mut peer) = setup();
     let mut job = keyed("a");
-    job.terms.unique = job.terms.unique.map(|unique| JobUnique { ttl_ms: Some(100), ..unique });
+    job.options.unique = job.options.unique.map(|unique| JobUnique { ttl_ms: Some(100), ..unique });
     push(&mut rig, &mut peer, vec![job]);
     rig.wait(99);
     assert_eq!(holder(&mut rig, &mut peer).as_deref(), Some("a"));
     rig.wait(1);
     assert_eq!(holder(&mut rig, &mut peer), None);
-    let free = JobRequest::FreeKey(name("q"), "k".into());
+    let free = JobRequest::ReleaseDeduplicationKey(name("q"), "k".into());
     assert!(matches!(call(&mut rig, &mut peer, free), Ok(JobReply::Count(0))));
     assert_replay_matches(&mut rig);
 }

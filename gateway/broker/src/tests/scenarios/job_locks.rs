@@ -40,13 +40,14 @@ fn extend(rig: &mut Rig, peer: &mut Peer, id: &str, token: Option<Token>, lock_m
 fn abandoned_pull_returns_its_job_without_using_an_attempt() {
     for lock_ms in [None, Some(30_000)] {
         let (mut rig, mut peer) = setup();
-        let job = NewJob { terms: JobOptions { max_attempts: 1, ..options() }, ..new_job("a") };
+        let job = NewJob { options: JobOptions { max_attempts: 1, ..options() }, ..new_job("a") };
         push(&mut rig, &mut peer, vec![job]);
         let mut worker = rig.connect();
         let consumer = ConsumerId(1);
         let queue = name("q");
         let choice = JobSelector::default();
-        let request = JobPull { consumer, queue, max: 1, wait_ms: 0, lock_ms, detach: true, choice };
+        let request =
+            JobPull { consumer, queue, max: 1, wait_ms: 0, lock_ms, detach: true, selector: choice };
         call(&mut rig, &mut worker, JobRequest::Pull(request)).expect("pull failed");
         assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Active));
 
@@ -71,7 +72,8 @@ fn unanswered_pull_returns_its_job_while_an_answered_one_stays_active() {
         let queue = name("q");
         let choice = JobSelector::default();
         let lock_ms = Some(30_000);
-        let request = JobPull { consumer, queue, max: 1, wait_ms: 0, lock_ms, detach: true, choice };
+        let request =
+            JobPull { consumer, queue, max: 1, wait_ms: 0, lock_ms, detach: true, selector: choice };
         call(&mut rig, &mut worker, JobRequest::Pull(request)).expect("pull failed");
     }
     let event = ConnectionEvent::PullsUnanswered(vec![ConsumerId(2)]);
@@ -90,8 +92,8 @@ fn pull_uncounted(
     lock_ms: Option<u64>,
     timeout_ms: Option<u64>,
 ) -> Option<Token> {
-    let terms = JobOptions { max_attempts: 1, timeout_ms, ..options() };
-    push(rig, peer, vec![NewJob { terms, ..new_job("a") }]);
+    let options = JobOptions { max_attempts: 1, timeout_ms, ..options() };
+    push(rig, peer, vec![NewJob { options, ..new_job("a") }]);
     let info = pull_with(rig, peer, 1, lock_ms).remove(0);
     let started_ms = info.active_ms.expect("the job is active");
     let lease = SentLease::Job { vhost: name("/"), id: info.job.id, started_ms };
@@ -120,14 +122,21 @@ fn uncounted_job_uses_no_attempt_when_it_stalls_or_times_out() {
 #[test]
 fn detached_job_of_a_lost_gateway_uses_no_attempt() {
     let (mut rig, mut peer) = setup();
-    let job = NewJob { terms: JobOptions { max_attempts: 1, ..options() }, ..new_job("a") };
+    let job = NewJob { options: JobOptions { max_attempts: 1, ..options() }, ..new_job("a") };
     push(&mut rig, &mut peer, vec![job]);
     let mut worker = rig.connect();
     let consumer = ConsumerId(1);
     let queue = name("q");
     let choice = JobSelector::default();
-    let request =
-        JobPull { consumer, queue, max: 1, wait_ms: 0, lock_ms: Some(30_000), detach: true, choice };
+    let request = JobPull {
+        consumer,
+        queue,
+        max: 1,
+        wait_ms: 0,
+        lock_ms: Some(30_000),
+        detach: true,
+        selector: choice,
+    };
     call(&mut rig, &mut worker, JobRequest::Pull(request)).expect("pull failed");
     rig.shard.handle(Command::ConnectionEvent(worker.id, ConnectionEvent::GatewayLost), rig.now);
     rig.disconnect(worker);
@@ -201,8 +210,8 @@ fn restart_counts_no_earlier_outage_towards_a_lock() {
 #[test]
 fn outage_postpones_a_timeout_but_no_reported_time() {
     let (mut rig, mut peer) = setup();
-    let terms = JobOptions { timeout_ms: Some(5000), ..options() };
-    push(&mut rig, &mut peer, vec![NewJob { terms, ..new_job("a") }]);
+    let options = JobOptions { timeout_ms: Some(5000), ..options() };
+    push(&mut rig, &mut peer, vec![NewJob { options, ..new_job("a") }]);
     let pulled = pull(&mut rig, &mut peer).remove(0);
     rig.suffer_outage(10_000, 10_000);
     let (mut rig, mut peer) = kill_and_restart(rig, 1000);
@@ -239,7 +248,7 @@ fn lock_that_expired_during_downtime_counts_as_an_attempt() {
     push(
         &mut rig,
         &mut peer,
-        vec![NewJob { terms: JobOptions { max_attempts: 1, ..options() }, ..new_job("a") }],
+        vec![NewJob { options: JobOptions { max_attempts: 1, ..options() }, ..new_job("a") }],
     );
     pull(&mut rig, &mut peer);
     let (mut rig, mut peer) = kill_and_restart(rig, 60_000);
@@ -297,7 +306,7 @@ fn pull_reply_waits_for_the_lock_record() {
         wait_ms: 0,
         lock_ms: Some(1000),
         detach: false,
-        choice: Default::default(),
+        selector: Default::default(),
     };
     rig.send(&mut peer, vec![Request::Job(Box::new(JobRequest::Pull(pull)))]);
     rig.pass();
@@ -313,7 +322,7 @@ fn pull_reply_waits_for_the_lock_record() {
 fn attempt_times_out_on_time_across_a_kill() {
     let (mut rig, mut peer) = setup();
     let slow = JobOptions { timeout_ms: Some(5000), ..options() };
-    push(&mut rig, &mut peer, vec![NewJob { terms: slow, ..new_job("a") }]);
+    push(&mut rig, &mut peer, vec![NewJob { options: slow, ..new_job("a") }]);
     pull(&mut rig, &mut peer);
     let (mut rig, mut peer) = kill_and_restart(rig, 4999);
     assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Active));

@@ -37,7 +37,7 @@ fn list(rig: &mut Rig, peer: &mut Peer, offset: u32, descending: bool) -> Vec<Jo
     let list = JobList {
         queue: name("q"),
         states: vec![JobState::Waiting],
-        held_back: false,
+        include_paused: false,
         offset,
         max: 2,
         descending,

@@ -9,8 +9,8 @@ use crate::types::request::{JobChange, JobReply, JobRequest, NewJob, Outcome, Re
 
 fn lifo(id: &str, priority: i32) -> NewJob {
     let mut job = new_job(id);
-    job.terms.newest_first = true;
-    job.terms.priority = priority;
+    job.options.newest_first = true;
+    job.options.priority = priority;
     job
 }
 
@@ -18,7 +18,7 @@ fn lifo(id: &str, priority: i32) -> NewJob {
 fn lifo_jobs_precede_others_of_the_same_priority() {
     let (mut rig, mut peer) = setup();
     let mut high = new_job("high");
-    high.terms.priority = 5;
+    high.options.priority = 5;
     let jobs =
         vec![new_job("a"), lifo("b", 0), high, lifo("c", 0), new_job("d"), lifo("low", -1), lifo("top", 5)];
     push(&mut rig, &mut peer, jobs);
@@ -74,7 +74,7 @@ fn priority_change_can_enable_lifo() {
         panic!("job b not found");
     };
     let (job, job_state) = *job;
-    assert!(job.terms.newest_first && job_state == JobState::Waiting);
+    assert!(job.options.newest_first && job_state == JobState::Waiting);
     assert_eq!(ids(&pull(&mut rig, &mut peer)), ["b", "a"]);
     assert_replay_matches(&mut rig);
 }
@@ -103,7 +103,8 @@ fn job_requeued_with_a_delay_can_be_cancelled() {
 #[test]
 fn removing_the_head_expires_the_jobs_behind_it() {
     let (mut rig, mut peer) = setup();
-    let expiring = |id: &str| NewJob { terms: JobOptions { ttl_ms: Some(100), ..options() }, ..new_job(id) };
+    let expiring =
+        |id: &str| NewJob { options: JobOptions { ttl_ms: Some(100), ..options() }, ..new_job(id) };
     for change in [JobChange::Cancel, JobChange::Discard, JobChange::Delay(60_000)] {
         push(&mut rig, &mut peer, vec![new_job("head"), expiring("brief")]);
         rig.wait(100);
@@ -148,7 +149,7 @@ fn declared_queue_honours_job_options_and_can_be_declared_again() {
         let declare = |priority| queue("q", QueueProperties { priority, ..QueueProperties::default() });
         rig.call(&mut peer, declare(priority)).expect("declare failed");
         let with_priority = |priority: i32| NewJob {
-            terms: JobOptions { priority, ..options() },
+            options: JobOptions { priority, ..options() },
             ..new_job(&priority.to_string())
         };
         let grouped =

@@ -22,7 +22,7 @@ fn list(states: &[JobState], descending: bool, offset: usize, max: u32) -> JobRe
     let queue = name("q");
     let states = states.to_vec();
     let offset = offset as u32;
-    JobRequest::List(JobList { queue, states, held_back: false, offset, max, descending })
+    JobRequest::List(JobList { queue, states, include_paused: false, offset, max, descending })
 }
 
 #[test]
@@ -53,8 +53,8 @@ fn every_page_is_a_slice_of_the_whole_list() {
         // The jobs of a round share a timestamp, and the order of their ids is not that of their arrival.
         let job = |i: u64| {
             let mut job = new_job(&format!("{}-{round}", i * 7 % 16));
-            job.terms.priority = i32::from(i.is_multiple_of(5));
-            job.terms.max_attempts = 1;
+            job.options.priority = i32::from(i.is_multiple_of(5));
+            job.options.max_attempts = 1;
             job.delay_ms = if i.is_multiple_of(6) { 60_000 } else { 0 };
             job
         };
@@ -84,7 +84,7 @@ fn every_page_is_a_slice_of_the_whole_list() {
         }
     }
     let dead = |offset, max| {
-        JobRequest::Dead(DlqList { queue: name("q"), filter: DlqFilter::default(), offset, max })
+        JobRequest::ListDlq(DlqList { queue: name("q"), filter: DlqFilter::default(), offset, max })
     };
     let all = ids(&mut rig, &mut peer, dead(0, 1000));
     assert!(all.len() >= 12, "{all:?}");

@@ -1,7 +1,4 @@
 //! Stall detection, and the limits and automatic retries of the dead-letter queue.
-//!
-//! In the policy's field names, *silence* is time without a heartbeat, *dead* refers to the dead-letter queue
-//! (DLQ), and a *revival* is an automatic retry from it. `SetCare` and `Care` set and get the policy.
 
 use super::jobs::{
     ack, assert_replay_matches, call, counts, fail, get, ids, new_job, pull, pull_with, push, setup, state,
@@ -13,25 +10,30 @@ use crate::types::job::{JobQueuePolicy, JobReason, JobState};
 use crate::types::request::{DlqFilter, JobExtend, JobQueuePolicyChange, JobReply, JobRequest, NewJob};
 
 fn set_policy(rig: &mut Rig, peer: &mut Peer, change: JobQueuePolicyChange) {
-    call(rig, peer, JobRequest::SetCare(name("q"), change)).expect("update failed");
+    call(rig, peer, JobRequest::SetQueuePolicy(name("q"), change)).expect("update failed");
 }
 
 fn policy(rig: &mut Rig, peer: &mut Peer) -> JobQueuePolicy {
-    match call(rig, peer, JobRequest::Care(name("q"))) {
-        Ok(JobReply::Care(policy)) => policy,
+    match call(rig, peer, JobRequest::QueuePolicy(name("q"))) {
+        Ok(JobReply::QueuePolicy(policy)) => policy,
         other => panic!("unexpected result: {other:?}"),
     }
 }
 
-fn stall_policy(silence_ms: u64, stalls_max: u32) -> JobQueuePolicyChange {
-    let silence_ms = Some(silence_ms);
+fn stall_policy(heartbeat_timeout_ms: u64, stalls_max: u32) -> JobQueuePolicyChange {
+    let heartbeat_timeout_ms = Some(heartbeat_timeout_ms);
     let stalls_max = Some(stalls_max);
-    JobQueuePolicyChange { silence_ms, stalls_max, grace_ms: Some(0), ..JobQueuePolicyChange::default() }
+    JobQueuePolicyChange {
+        heartbeat_timeout_ms,
+        stalls_max,
+        grace_ms: Some(0),
+        ..JobQueuePolicyChange::default()
+    }
 }
 
 fn single_attempt(id: &str) -> NewJob {
     let mut job = new_job(id);
-    job.terms.max_attempts = 1;
+    job.options.max_attempts = 1;
     job
 }
 
@@ -88,7 +90,7 @@ fn locked_job_ignores_missed_heartbeats() {
 fn stall_policy_changes_apply_to_active_jobs_and_respect_overrides() {
     let (mut rig, mut peer) = setup();
     let mut custom = new_job("own");
-    custom.terms.stall_ms = Some(5000);
+    custom.options.stall_ms = Some(5000);
     push(&mut rig, &mut peer, vec![new_job("a"), custom]);
     assert_eq!(pull_with(&mut rig, &mut peer, 1, None).len(), 2);
     set_policy(&mut rig, &mut peer, JobQueuePolicyChange { grace_ms: Some(300), ..stall_policy(100, 1) });
@@ -100,7 +102,7 @@ fn stall_policy_changes_apply_to_active_jobs_and_respect_overrides() {
     set_policy(
         &mut rig,
         &mut peer,
-        JobQueuePolicyChange { watches_silence: Some(false), ..JobQueuePolicyChange::default() },
+        JobQueuePolicyChange { detects_stalls: Some(false), ..JobQueuePolicyChange::default() },
     );
     advance(&mut rig, 10_000);
     assert_eq!(state(&mut rig, &mut peer, "own"), Some(JobState::Active), "stall detection is off");
@@ -114,7 +116,7 @@ fn full_dlq_evicts_the_oldest_job() {
     set_policy(
         &mut rig,
         &mut peer,
-        JobQueuePolicyChange { dead_max: Some(2), ..JobQueuePolicyChange::default() },
+        JobQueuePolicyChange { dlq_capacity: Some(2), ..JobQueuePolicyChange::default() },
     );
     advance(&mut rig, 1);
     assert_eq!(state(&mut rig, &mut peer, "a"), None);
@@ -131,7 +133,7 @@ fn dlq_jobs_expire_across_a_restart() {
     set_policy(
         &mut rig,
         &mut peer,
-        JobQueuePolicyChange { dead_ms: Some(Some(1000)), ..JobQueuePolicyChange::default() },
+        JobQueuePolicyChange { dlq_retention_ms: Some(Some(1000)), ..JobQueuePolicyChange::default() },
     );
     fill_dlq(&mut rig, &mut peer, &["a"]);
     advance(&mut rig, 500);
@@ -145,7 +147,7 @@ fn dlq_jobs_expire_across_a_restart() {
     let mut rig = Rig::on(store, now);
     let mut peer = rig.connect();
     advance(&mut rig, 10);
-    assert_eq!(policy(&mut rig, &mut peer).dead_ms, Some(1000), "a setting survives a restart");
+    assert_eq!(policy(&mut rig, &mut peer).dlq_retention_ms, Some(1000), "a setting survives a restart");
     assert_eq!(state(&mut rig, &mut peer, "a"), None);
     assert_eq!(state(&mut rig, &mut peer, "b"), Some(JobState::Failed));
     advance(&mut rig, 1000);
@@ -156,7 +158,7 @@ fn dlq_jobs_expire_across_a_restart() {
     set_policy(
         &mut rig,
         &mut peer,
-        JobQueuePolicyChange { dead_ms: Some(None), ..JobQueuePolicyChange::default() },
+        JobQueuePolicyChange { dlq_retention_ms: Some(None), ..JobQueuePolicyChange::default() },
     );
     fill_dlq(&mut rig, &mut peer, &["c"]);
     advance(&mut rig, 30 * 86_400_000);
@@ -167,9 +169,9 @@ fn dlq_jobs_expire_across_a_restart() {
 fn dlq_auto_retry_backs_off_and_stops_at_its_limit() {
     let (mut rig, mut peer) = setup();
     let change = JobQueuePolicyChange {
-        revives: Some(true),
-        revive_ms: Some(1000),
-        revivals_max: Some(2),
+        auto_retry: Some(true),
+        auto_retry_delay_ms: Some(1000),
+        auto_retries_max: Some(2),
         ..JobQueuePolicyChange::default()
     };
     set_policy(&mut rig, &mut peer, change);
@@ -185,7 +187,7 @@ fn dlq_auto_retry_backs_off_and_stops_at_its_limit() {
         rig.run_until_idle();
     };
     fail_now(&mut rig, &mut peer);
-    assert_eq!(get(&mut rig, &mut peer, "a").job.revivals, 1);
+    assert_eq!(get(&mut rig, &mut peer, "a").job.auto_retries, 1);
     advance(&mut rig, 1000);
     advance(&mut rig, 999);
     assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Failed), "the backoff should double");
@@ -193,14 +195,10 @@ fn dlq_auto_retry_backs_off_and_stops_at_its_limit() {
     fail_now(&mut rig, &mut peer);
     advance(&mut rig, 100_000);
     assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Failed), "at most two automatic retries");
-    let retry = JobRequest::RetryDead {
-        queue: name("q"),
-        id: Some("a".into()),
-        filter: DlqFilter::default(),
-        max: 1,
-    };
+    let retry =
+        JobRequest::RetryDlq { queue: name("q"), id: Some("a".into()), filter: DlqFilter::default(), max: 1 };
     call(&mut rig, &mut peer, retry).expect("retry failed");
     fail_now(&mut rig, &mut peer);
-    assert_eq!(get(&mut rig, &mut peer, "a").job.revivals, 0, "a manual retry resets the count");
+    assert_eq!(get(&mut rig, &mut peer, "a").job.auto_retries, 0, "a manual retry resets the count");
     assert_replay_matches(&mut rig);
 }

@@ -24,7 +24,7 @@ fn every_second(max: Option<u64>) -> Option<Box<JobRepeat>> {
 fn successor_is_stored_atomically_with_the_completion() {
     let (mut rig, mut peer) = setup();
     let options = JobOptions { repeat: every_second(Some(1)), remove_on_complete: true, ..options() };
-    push(&mut rig, &mut peer, vec![NewJob { terms: options, ..new_job("a") }]);
+    push(&mut rig, &mut peer, vec![NewJob { options, ..new_job("a") }]);
     let jobs = pull(&mut rig, &mut peer);
     call(&mut rig, &mut peer, JobRequest::Ack(vec![ack("a", jobs[0].token)])).expect("ack failed");
     assert_replay_matches(&mut rig);
@@ -55,11 +55,11 @@ fn successor_is_stored_atomically_with_the_completion() {
 fn successor_does_not_regain_a_replaced_key() {
     let (mut rig, mut peer) = setup();
     let mut repeating = keyed("a");
-    repeating.terms.repeat = every_second(None);
+    repeating.options.repeat = every_second(None);
     push(&mut rig, &mut peer, vec![repeating]);
     let token = pull(&mut rig, &mut peer)[0].token;
     let mut replacing = keyed("b");
-    replacing.terms.unique = replacing.terms.unique.map(|unique| JobUnique { replace: true, ..unique });
+    replacing.options.unique = replacing.options.unique.map(|unique| JobUnique { replace: true, ..unique });
     push(&mut rig, &mut peer, vec![replacing]);
     call(&mut rig, &mut peer, JobRequest::Ack(vec![ack("a", token)])).expect("ack failed");
     assert_eq!(holder(&mut rig, &mut peer).as_deref(), Some("b"));
@@ -72,11 +72,11 @@ fn successor_counts_as_pushed() {
     push(
         &mut rig,
         &mut peer,
-        vec![NewJob { terms: JobOptions { repeat: every_second(None), ..options() }, ..new_job("a") }],
+        vec![NewJob { options: JobOptions { repeat: every_second(None), ..options() }, ..new_job("a") }],
     );
     let token = pull(&mut rig, &mut peer)[0].token;
     call(&mut rig, &mut peer, JobRequest::Ack(vec![ack("a", token)])).expect("ack failed");
-    let Ok(JobReply::Figures(stats)) = call(&mut rig, &mut peer, JobRequest::Figures) else {
+    let Ok(JobReply::Stats(stats)) = call(&mut rig, &mut peer, JobRequest::Stats) else {
         panic!("expected statistics")
     };
     assert_eq!((stats.totals.pushed, stats.queues[0].pushed), (2, 2));

@@ -36,16 +36,16 @@ fn imported(id: &str, phase: JobPhase) -> RestoredJob {
         queue: name("q"),
         phase,
         is_named: true,
-        is_passing: false,
-        terms: JobOptions { max_attempts: 5, ..options() },
+        is_plain_message: false,
+        options: JobOptions { max_attempts: 5, ..options() },
         created_ms: 600_000,
         run_ms: 600_000,
         started_ms: has_ended.then_some(700_000),
         finished_ms: has_ended.then_some(700_500),
         attempts: 2,
         stalls: 1,
-        revivals: 1,
-        revived_ms: Some(650_000),
+        auto_retries: 1,
+        auto_retried_ms: Some(650_000),
         heartbeat_ms: 700_100,
         progress: 40.0,
         progress_message: Some("almost".into()),
@@ -149,7 +149,7 @@ fn imported_jobs_continue_from_their_state() {
     // Two of the five attempts failed before the import.
     call(&mut rig, &mut peer, fail("parent", pulled[0].token)).expect("failure report refused");
     assert_eq!(get(&mut rig, &mut peer, "parent").job.attempts, 3);
-    let retry = JobRequest::RetryDead {
+    let retry = JobRequest::RetryDlq {
         queue: name("q"),
         id: Some("dead".into()),
         filter: DlqFilter::default(),
@@ -178,13 +178,13 @@ fn imported_job_does_not_take_a_held_key() {
     let (mut rig, mut peer) = setup();
     let unique = JobUnique { key: "k".into(), until_ms: None, ttl_ms: None, extend: false, replace: false };
     let mut local = new_job("own");
-    local.terms.unique = Some(unique.clone());
+    local.options.unique = Some(unique.clone());
     push(&mut rig, &mut peer, vec![local]);
     let mut second = imported("second", JobPhase::Queued);
-    second.job.terms.unique = Some(unique);
+    second.job.options.unique = Some(unique);
     assert_eq!(restore(&mut rig, &mut peer, vec![second]), [0; 0]);
-    let holder = call(&mut rig, &mut peer, JobRequest::KeyHolder(name("q"), "k".into()));
-    assert!(matches!(holder, Ok(JobReply::Holder(Some(id))) if &*id == "own"));
+    let holder = call(&mut rig, &mut peer, JobRequest::FindDeduplicationKey(name("q"), "k".into()));
+    assert!(matches!(holder, Ok(JobReply::DeduplicationKeyOwner(Some(id))) if &*id == "own"));
     assert_eq!(ids(&pull(&mut rig, &mut peer)), ["own", "second"]);
 }
 
@@ -209,7 +209,7 @@ fn schedule(id: &str, next_ms: u64, skips_missed: bool) -> Schedule {
         queue: name("q"),
         frame: frame("tick"),
         delay_ms: 0,
-        terms: options(),
+        options: options(),
         timing: Timing::Every(100_000),
         runs_max: None,
         skips_missed,

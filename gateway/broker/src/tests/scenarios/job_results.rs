@@ -22,8 +22,8 @@ fn start() -> (Rig, Peer) {
 #[test]
 fn result_of_a_removed_job_expires_after_a_minute() {
     let (mut rig, mut peer) = start();
-    let terms = JobOptions { remove_on_complete: true, ..options() };
-    push(&mut rig, &mut peer, vec![NewJob { terms, ..new_job("a") }]);
+    let options = JobOptions { remove_on_complete: true, ..options() };
+    push(&mut rig, &mut peer, vec![NewJob { options, ..new_job("a") }]);
     let token = pull(&mut rig, &mut peer)[0].token;
     call(&mut rig, &mut peer, JobRequest::Ack(vec![ack("a", token)])).expect("completed");
     rig.wait(59_999);
@@ -39,7 +39,7 @@ fn maximum_backoff_may_exceed_the_default() {
     let backoff = JobBackoff { delay_ms: 10 * HOUR_MS, growth: BackoffStrategy::Fixed };
     let frame = frame("a").with_attributes(&[(JOB_MAX_BACKOFF_ATTRIBUTE, Some("7200000"))], &Limits::GATEWAY);
     let job =
-        NewJob { frame: frame.expect("valid"), terms: JobOptions { backoff, ..options() }, ..new_job("a") };
+        NewJob { frame: frame.expect("valid"), options: JobOptions { backoff, ..options() }, ..new_job("a") };
     push(&mut rig, &mut peer, vec![job]);
     let token = pull(&mut rig, &mut peer)[0].token;
     call(&mut rig, &mut peer, fail("a", token)).expect("failed");
@@ -63,8 +63,8 @@ fn maximum_backoff_changes_only_the_unused_bits_of_the_presence_mask() {
 #[test]
 fn timeout_of_more_than_a_day_is_exact() {
     let (mut rig, mut peer) = start();
-    let terms = JobOptions { timeout_ms: Some(50 * HOUR_MS), max_attempts: 1, ..options() };
-    push(&mut rig, &mut peer, vec![NewJob { terms, ..new_job("a") }]);
+    let options = JobOptions { timeout_ms: Some(50 * HOUR_MS), max_attempts: 1, ..options() };
+    push(&mut rig, &mut peer, vec![NewJob { options, ..new_job("a") }]);
     pull_with(&mut rig, &mut peer, 1, Some(100 * HOUR_MS));
     for ms in [24 * HOUR_MS, 24 * HOUR_MS, 2 * HOUR_MS - 1] {
         rig.wait(ms);

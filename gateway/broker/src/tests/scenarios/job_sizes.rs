@@ -64,10 +64,10 @@ fn propagated_failure_is_bounded_and_keeps_its_cause() {
     let (mut rig, mut peer) = setup();
     let link = |n: u64| {
         let mut job = new_job(&n.to_string());
-        job.terms.max_attempts = 1;
-        job.ties.on_death = ChildFailurePolicy::FailsParent;
-        job.ties.parent = Some((n + 1).to_string().into());
-        job.ties.needs.extend(n.checked_sub(1).map(|child| child.to_string().into()));
+        job.options.max_attempts = 1;
+        job.dependencies.on_death = ChildFailurePolicy::FailsParent;
+        job.dependencies.parent = Some((n + 1).to_string().into());
+        job.dependencies.needs.extend(n.checked_sub(1).map(|child| child.to_string().into()));
         job
     };
     call(&mut rig, &mut peer, JobRequest::PushFlow((0..DEPTH).map(link).collect())).expect("push failed");
@@ -83,7 +83,9 @@ fn propagated_failure_is_bounded_and_keeps_its_cause() {
 fn a_result_is_copied_to_parents_only_and_within_a_limit() {
     let (mut rig, mut peer) = setup();
     let many = |prefix: &str, dependencies: NewDependencies| -> Vec<NewJob> {
-        (0..100).map(|n| NewJob { ties: dependencies.clone(), ..new_job(&format!("{prefix}{n}")) }).collect()
+        (0..100)
+            .map(|n| NewJob { dependencies: dependencies.clone(), ..new_job(&format!("{prefix}{n}")) })
+            .collect()
     };
     let parents_of = |id: &str| {
         many("parent", NewDependencies { children: vec![id.into()], ..NewDependencies::default() })

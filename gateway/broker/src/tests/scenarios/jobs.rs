@@ -32,8 +32,8 @@ pub(super) fn new_job(id: &str) -> NewJob {
         frame: frame(id),
         delay_ms: 0,
         created_ms: None,
-        terms: options(),
-        ties: Default::default(),
+        options: options(),
+        dependencies: Default::default(),
         group: None,
     }
 }
@@ -54,8 +54,15 @@ pub(super) fn push(rig: &mut Rig, peer: &mut Peer, jobs: Vec<NewJob>) {
 pub(super) fn pull_with(rig: &mut Rig, peer: &mut Peer, holder: u32, lock_ms: Option<u64>) -> Vec<JobInfo> {
     let consumer = ConsumerId(holder);
     let queue = name("q");
-    let pull =
-        JobPull { consumer, queue, max: 10, wait_ms: 0, lock_ms, detach: false, choice: Default::default() };
+    let pull = JobPull {
+        consumer,
+        queue,
+        max: 10,
+        wait_ms: 0,
+        lock_ms,
+        detach: false,
+        selector: Default::default(),
+    };
     match call(rig, peer, JobRequest::Pull(pull)) {
         Ok(JobReply::Pulled(jobs)) => jobs,
         other => panic!("unexpected result: {other:?}"),
@@ -137,7 +144,7 @@ fn job_is_delivered_once_durable_and_retained_once_completed() {
         wait_ms: 0,
         lock_ms: Some(1000),
         detach: false,
-        choice: Default::default(),
+        selector: Default::default(),
     };
     rig.send(&mut peer, vec![Request::Job(Box::new(JobRequest::Pull(pull_now)))]);
     rig.pass();
@@ -168,7 +175,7 @@ fn priorities_and_delays_decide_the_order() {
     let (mut rig, mut peer) = setup();
     let job_with = |id: &str, priority, delay_ms| NewJob {
         delay_ms,
-        terms: JobOptions { priority, ..options() },
+        options: JobOptions { priority, ..options() },
         ..new_job(id)
     };
     push(
@@ -199,7 +206,7 @@ fn failed_job_backs_off_and_moves_to_the_dlq_after_its_last_attempt() {
     push(
         &mut rig,
         &mut peer,
-        vec![NewJob { terms: JobOptions { max_attempts: 2, ..options() }, ..new_job("a") }],
+        vec![NewJob { options: JobOptions { max_attempts: 2, ..options() }, ..new_job("a") }],
     );
     let token = pull(&mut rig, &mut peer)[0].token;
     assert!(call(&mut rig, &mut peer, fail("a", token)).is_ok());
@@ -217,7 +224,7 @@ fn failed_job_backs_off_and_moves_to_the_dlq_after_its_last_attempt() {
     assert_eq!(reasons, [JobReason::Explicit, JobReason::Attempts]);
     assert_eq!(dead.job.stack.as_deref().map(<[_]>::len), Some(1), "blank lines are left out");
     assert_replay_matches(&mut rig);
-    let retry = JobRequest::RetryDead { queue: name("q"), id: None, filter: DlqFilter::default(), max: 10 };
+    let retry = JobRequest::RetryDlq { queue: name("q"), id: None, filter: DlqFilter::default(), max: 10 };
     assert!(matches!(call(&mut rig, &mut peer, retry), Ok(JobReply::Count(1))));
     let first = pull(&mut rig, &mut peer);
     assert_eq!((ids(&first), first[0].job.attempts), (vec!["a"], 0));
@@ -250,7 +257,7 @@ fn data_update_keeps_the_position_and_the_lock() {
 fn confirmed_removal_survives_a_power_cut() {
     let (mut rig, mut peer) = setup();
     let options = JobOptions { remove_on_complete: true, ..options() };
-    push(&mut rig, &mut peer, vec![NewJob { terms: options, ..new_job("a") }, new_job("b")]);
+    push(&mut rig, &mut peer, vec![NewJob { options, ..new_job("a") }, new_job("b")]);
     let jobs = pull(&mut rig, &mut peer);
     call(&mut rig, &mut peer, JobRequest::Ack(vec![ack("a", jobs[0].token)])).expect("ack failed");
     let store = rig.store.clone();
@@ -292,7 +299,7 @@ fn lock_expiry_counts_as_an_attempt() {
     push(
         &mut rig,
         &mut peer,
-        vec![NewJob { terms: JobOptions { max_attempts: 2, ..options() }, ..new_job("a") }],
+        vec![NewJob { options: JobOptions { max_attempts: 2, ..options() }, ..new_job("a") }],
     );
     let first = pull_with(&mut rig, &mut peer, 1, Some(100));
     rig.wait(60);
@@ -322,7 +329,7 @@ fn lock_expiry_counts_as_an_attempt() {
 fn timed_out_attempt_fails_and_its_late_ack_is_ignored() {
     let (mut rig, mut peer) = setup();
     let timed = JobOptions { timeout_ms: Some(100), max_attempts: 1, ..options() };
-    push(&mut rig, &mut peer, vec![NewJob { terms: timed, ..new_job("a") }]);
+    push(&mut rig, &mut peer, vec![NewJob { options: timed, ..new_job("a") }]);
     let token = pull(&mut rig, &mut peer)[0].token;
     rig.wait(100);
     rig.run_until_idle();
@@ -472,7 +479,7 @@ fn duplicate_key_returns_or_replaces_its_holder() {
     let (mut rig, mut peer) = setup();
     let keyed = |id: &str, replace| {
         let unique = JobUnique { key: "k".into(), until_ms: None, ttl_ms: None, extend: false, replace };
-        NewJob { terms: JobOptions { unique: Some(unique), ..options() }, ..new_job(id) }
+        NewJob { options: JobOptions { unique: Some(unique), ..options() }, ..new_job(id) }
     };
     let pushed = |rig: &mut Rig, peer: &mut Peer, job| match call(rig, peer, JobRequest::Push(vec![job])) {
         Ok(JobReply::Pushed(ids)) => ids[0].to_string(),

@@ -110,9 +110,9 @@ fn overflow_rejection_follows_the_confirm_mode() {
     let ids = rig.send(
         &mut peer,
         vec![
-            Request::Publish(Publish { answer: Answer::Watermark, mandatory: true, ..message("q", "b") }),
+            Request::Publish(Publish { answer: Answer::Cumulative, mandatory: true, ..message("q", "b") }),
             Request::Publish(Publish { answer: Answer::Reply, ..message("q", "c") }),
-            Request::Publish(Publish { answer: Answer::Watermark, ..message("dead", "safe") }),
+            Request::Publish(Publish { answer: Answer::Cumulative, ..message("dead", "safe") }),
             publish("d"),
         ],
     );

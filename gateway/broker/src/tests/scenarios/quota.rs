@@ -357,8 +357,8 @@ fn attempt_whose_data_is_refused_does_not_count() {
     let log = || JobRequest::Log { id: "a".into(), level: 0, text: "line".into() };
     for (ending, is_log) in [("expiry", false), ("expiry", true), ("disconnect", false), ("restart", false)] {
         let (mut rig, mut peer) = start();
-        let terms = JobOptions { max_attempts: 1, remove_on_fail: true, ..options() };
-        push(&mut rig, &mut peer, vec![NewJob { terms, ..new_job("a") }]);
+        let options = JobOptions { max_attempts: 1, remove_on_fail: true, ..options() };
+        push(&mut rig, &mut peer, vec![NewJob { options, ..new_job("a") }]);
         let mut worker = rig.connect();
         let token = pull(&mut rig, &mut worker)[0].token;
         set_room(&rig, 0);
@@ -396,7 +396,7 @@ fn quota_refuses_job_data_but_not_the_requests_that_free_space() {
     let log = JobRequest::Log { id: "b".into(), level: 0, text: "line".into() };
     let progress = JobRequest::Progress { id: "b".into(), progress: 1.0, message: Some("busy".into()) };
     for request in [JobRequest::Ack(vec![ack_of(1)]), log, progress] {
-        assert!(matches!(call(&mut rig, &mut peer, request), Err(BrokerError::Held { .. })));
+        assert!(matches!(call(&mut rig, &mut peer, request), Err(BrokerError::Blocked { .. })));
     }
     assert_eq!(state(&mut rig, &mut peer, "b"), Some(JobState::Active));
 

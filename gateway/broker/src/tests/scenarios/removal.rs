@@ -328,8 +328,8 @@ fn queue_with_a_message_that_is_not_ready_is_not_empty() {
             jobs::pull(rig, peer);
         },
         |Scenario { rig, peer }| {
-            let terms = JobOptions { max_attempts: 1, ..jobs::options() };
-            jobs::push(rig, peer, vec![NewJob { terms, ..jobs::new_job("failed") }]);
+            let options = JobOptions { max_attempts: 1, ..jobs::options() };
+            jobs::push(rig, peer, vec![NewJob { options, ..jobs::new_job("failed") }]);
             let token = jobs::pull(rig, peer)[0].token;
             jobs::call(rig, peer, jobs::fail("failed", token)).expect("the report was refused");
         },

@@ -22,7 +22,7 @@ fn first_delivery_follows_a_consume_reply_queued_behind_a_confirm() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     declare_queues(&mut rig, &mut peer, &["q"]);
-    let publish = Publish { answer: Answer::Watermark, ..message("q", "a") };
+    let publish = Publish { answer: Answer::Cumulative, ..message("q", "a") };
     rig.send(&mut peer, vec![Request::Publish(publish), Request::Consume(consumer(1, "q", None))]);
     rig.pass();
     rig.pass();
@@ -39,7 +39,7 @@ fn one_confirm_covers_a_whole_block() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     declare_queues(&mut rig, &mut peer, &["q"]);
-    let publish = || Request::Publish(Publish { answer: Answer::Watermark, ..message("q", "a") });
+    let publish = || Request::Publish(Publish { answer: Answer::Cumulative, ..message("q", "a") });
     let ids = rig.send(&mut peer, (0..100).map(|_| publish()).collect());
     rig.run_until_idle();
     let effects = peer.effects();
@@ -52,7 +52,7 @@ fn one_confirm_covers_the_transient_publishes_of_a_pass() {
     let mut peer = rig.connect();
     declare_queues(&mut rig, &mut peer, &["q"]);
     let transient =
-        || Request::Publish(Publish { answer: Answer::Watermark, persistent: false, ..message("q", "a") });
+        || Request::Publish(Publish { answer: Answer::Cumulative, persistent: false, ..message("q", "a") });
     let ids = rig.send(&mut peer, (0..50).map(|_| transient()).collect());
     rig.run_until_idle();
     let effects = peer.effects();

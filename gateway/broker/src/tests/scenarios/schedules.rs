@@ -21,7 +21,7 @@ fn every(ms: u64) -> NewSchedule {
         queue: name("q"),
         frame: frame("tick"),
         delay_ms: 0,
-        terms: options(),
+        options: options(),
         timing: Timing::Every(ms),
         runs_max: None,
         skips_missed: true,
@@ -155,9 +155,10 @@ fn removed_schedule_creates_no_jobs() {
     let (mut rig, mut peer) = setup();
     upsert(&mut rig, &mut peer, "s", every(1000));
     wait(&mut rig, 1000);
-    let removed = call(&mut rig, &mut peer, JobRequest::Unschedule("s".into())).expect("removal failed");
+    let removed = call(&mut rig, &mut peer, JobRequest::DeleteSchedule("s".into())).expect("removal failed");
     assert!(matches!(removed, JobReply::Count(1)));
-    let repeated = call(&mut rig, &mut peer, JobRequest::Unschedule("s".into())).expect("unschedule failed");
+    let repeated =
+        call(&mut rig, &mut peer, JobRequest::DeleteSchedule("s".into())).expect("unschedule failed");
     assert!(matches!(repeated, JobReply::Count(0)));
     let (mut rig, mut peer) = kill_and_restart(rig, 5000);
     wait(&mut rig, 5000);
@@ -169,7 +170,7 @@ fn run_creates_no_job_while_the_previous_job_holds_the_key() {
     let (mut rig, mut peer) = setup();
     let unique = JobUnique { key: "k".into(), until_ms: None, ttl_ms: None, extend: false, replace: false };
     let exclusive = JobOptions { unique: Some(unique), ..options() };
-    upsert(&mut rig, &mut peer, "s", NewSchedule { terms: exclusive, ..every(1000) });
+    upsert(&mut rig, &mut peer, "s", NewSchedule { options: exclusive, ..every(1000) });
     wait(&mut rig, 1000);
     wait(&mut rig, 1000);
     let jobs = pull(&mut rig, &mut peer);
@@ -249,7 +250,7 @@ fn snapshot_preserves_schedules() {
         runs_max: Some(7),
         skips_missed: false,
         needs_worker: true,
-        terms: JobOptions { priority: -3, remove_on_fail: true, newest_first: true, ..options() },
+        options: JobOptions { priority: -3, remove_on_fail: true, newest_first: true, ..options() },
         ..every(1)
     };
     upsert(&mut rig, &mut peer, "b", weekdays);

@@ -1,8 +1,6 @@
 //! Replies, errors and events of the job API.
 //!
-//! Several names use older terms: *care* is a queue's stall and dead-letter policy, *figures* are statistics,
-//! *ties* are a job's dependencies, and an *aside* is a notification. A *watch* is a subscription to job
-//! events.
+//! A *watch* is a subscription to job events.
 
 use std::sync::Arc;
 
@@ -42,21 +40,17 @@ pub enum JobReply {
     /// A queue's rate and concurrency limits.
     Limits(JobLimits),
     /// A queue's stall and dead-letter settings.
-    #[doc(alias = "QueuePolicy")]
-    Care(JobQueuePolicy),
+    QueuePolicy(JobQueuePolicy),
     /// Job counts by priority.
     Priorities(Vec<(i32, u64)>),
     /// Statistics for all queues.
-    #[doc(alias = "Stats")]
-    Figures(Box<JobStats>),
+    Stats(Box<JobStats>),
     /// Per-minute counts of finished jobs.
     History(JobHistory),
     /// Statistics for a dead-letter queue.
-    #[doc(alias = "DlqStats")]
-    DeadFigures(DlqStats),
+    DlqStats(DlqStats),
     /// The job that holds a deduplication key.
-    #[doc(alias = "DeduplicationKeyOwner")]
-    Holder(Option<JobId>),
+    DeduplicationKeyOwner(Option<JobId>),
     /// Registered workers.
     Workers(Vec<JobWorker>),
     /// The requested schedules.
@@ -101,13 +95,11 @@ pub struct JobInfo {
     /// The time of the last heartbeat, in Unix milliseconds.
     pub heartbeat_ms: Option<u64>,
     /// The queue's stall and dead-letter settings.
-    #[doc(alias = "queue_policy")]
-    pub care: JobQueuePolicy,
+    pub queue_policy: JobQueuePolicy,
     /// The lock token. Set only in the reply to a pull.
     pub token: Option<Token>,
     /// The job's parent, children and dependencies, if any.
-    #[doc(alias = "dependencies")]
-    pub ties: Option<Box<JobDependencies>>,
+    pub dependencies: Option<Box<JobDependencies>>,
     /// The job's message.
     pub frame: Frame,
 }
@@ -271,7 +263,9 @@ impl JobEvent {
             JobEventKind::Completed(result) => result.as_ref().map_or(0, Bytes::len),
             JobEventKind::Failed { error: text, .. }
             | JobEventKind::Progress(_, text)
-            | JobEventKind::Aside(JobNotification::ChildDied(_, text)) => text.as_deref().map_or(0, str::len),
+            | JobEventKind::Notification(JobNotification::ChildDied(_, text)) => {
+                text.as_deref().map_or(0, str::len)
+            }
             _ => 0,
         };
         self.frame.as_ref().map_or(0, |frame| frame.as_bytes().len()) + result + 128
@@ -318,16 +312,14 @@ pub enum JobEventKind {
     /// The queue was resumed.
     Resumed,
     /// A notification that only watchers of all queues receive.
-    #[doc(alias = "Notification")]
-    Aside(JobNotification),
+    Notification(JobNotification),
 }
 
 /// A supplementary job event, for dashboards.
 #[derive(Debug, Clone)]
 pub enum JobNotification {
     /// The job was moved to the dead-letter queue.
-    #[doc(alias = "DeadLettered")]
-    Dead(JobReason),
+    DeadLettered(JobReason),
     /// The job failed permanently. Carries its parent's id and the error.
     ChildDied(JobId, Option<Arc<str>>),
     /// All of the job's children have completed. Carries their number.
@@ -337,8 +329,7 @@ pub enum JobNotification {
     /// The job's lock expired.
     LockOver,
     /// The job was retried automatically from the dead-letter queue.
-    #[doc(alias = "AutoRetried")]
-    Revived,
+    AutoRetried,
     /// The named schedule fired.
     Due(Arc<str>, ScheduleOutcome),
 }

@@ -102,8 +102,7 @@ pub struct DlqStats {
     /// The non-zero counts by failure reason.
     pub by_reason: Vec<(JobReason, u64)>,
     /// The number of jobs with a pending automatic retry.
-    #[doc(alias = "pending_auto_retries")]
-    pub reviving: u64,
+    pub pending_auto_retries: u64,
     /// The number of jobs past their retention.
     pub expired: u64,
     /// The oldest and newest failure times, in Unix milliseconds.

@@ -1,8 +1,4 @@
 //! Requests of the job API. Job data, results and strings are opaque to the broker.
-//!
-//! Several names use older terms: *care* is a queue's stall and dead-letter policy, *figures* are statistics,
-//! a job's *terms* are its options and its *ties* are its dependencies. A *dead* job is one in the
-//! dead-letter queue, and a *revival* is an automatic retry from there.
 
 use std::sync::Arc;
 
@@ -19,8 +15,6 @@ use crate::types::name::Name;
 use crate::types::schedule::{NewSchedule, Schedule};
 
 /// A job request. The requests of a batch are processed in order.
-///
-/// Variants with older names have constructors that use the standard terms, such as [`Self::worker_heartbeat`].
 #[derive(Debug, Clone)]
 pub enum JobRequest {
     /// Creates jobs. Replies with `JobReply::Pushed` once they are durable.
@@ -82,11 +76,9 @@ pub enum JobRequest {
     /// Sets or clears a queue's concurrency limit.
     SetConcurrency(Name, Option<u32>),
     /// Updates a queue's stall and dead-letter settings.
-    #[doc(alias = "SetQueuePolicy")]
-    SetCare(Name, JobQueuePolicyChange),
-    /// Gets a queue's stall and dead-letter settings. Replies with `JobReply::Care`.
-    #[doc(alias = "QueuePolicy")]
-    Care(Name),
+    SetQueuePolicy(Name, JobQueuePolicyChange),
+    /// Gets a queue's stall and dead-letter settings. Replies with `JobReply::QueuePolicy`.
+    QueuePolicy(Name),
     /// Gets a queue's limits. Replies with `JobReply::Limits`.
     Limits(Name),
     /// Removes a queue's queued jobs. Replies with `JobReply::Count`.
@@ -107,8 +99,7 @@ pub enum JobRequest {
     /// Gets the outcomes of a job's dependencies. Replies with `JobReply::Children`.
     Children(JobId),
     /// Makes one job the child of another.
-    #[doc(alias = "SetParent")]
-    Adopt {
+    SetParent {
         /// The child's id.
         child: JobId,
         /// The parent's id.
@@ -116,8 +107,7 @@ pub enum JobRequest {
     },
     /// Detaches an unfinished job from its parent. Replies with a `JobReply::Count` of 0 if no parent was
     /// waiting for it.
-    #[doc(alias = "RemoveParent")]
-    Disown(JobId),
+    RemoveParent(JobId),
     /// Removes a job's unstarted children.
     RemoveChildren(JobId),
     /// Updates a job group's limits. Replies with a `JobReply::Count` of 0 if nothing changed.
@@ -129,8 +119,7 @@ pub enum JobRequest {
     /// Modifies one job. Requeueing, delaying, discarding or suspending a locked job requires its lock token.
     Change(JobId, Option<Token>, JobChange),
     /// Retries jobs from the dead-letter queue. Replies with `JobReply::Count`.
-    #[doc(alias = "RetryDlq")]
-    RetryDead {
+    RetryDlq {
         /// The queue.
         queue: Name,
         /// Restricts the request to one job.
@@ -141,11 +130,9 @@ pub enum JobRequest {
         max: u32,
     },
     /// Lists a dead-letter queue. Replies with `JobReply::Jobs`.
-    #[doc(alias = "ListDlq")]
-    Dead(DlqList),
-    /// Gets statistics for a dead-letter queue. Replies with `JobReply::DeadFigures`.
-    #[doc(alias = "DlqStats")]
-    DeadFigures(Name),
+    ListDlq(DlqList),
+    /// Gets statistics for a dead-letter queue. Replies with `JobReply::DlqStats`.
+    DlqStats(Name),
     /// Requeues completed jobs. Replies with `JobReply::Count`.
     RetryCompleted {
         /// The queue.
@@ -161,22 +148,18 @@ pub enum JobRequest {
     PromoteAll(Name, u32),
     /// Counts queued jobs by priority, excluding active ones. Replies with `JobReply::Priorities`.
     Priorities(Name),
-    /// Finds the job that holds a deduplication key. Replies with `JobReply::Holder`.
-    #[doc(alias = "FindDeduplicationKey")]
-    KeyHolder(Name, Arc<str>),
+    /// Finds the job that holds a deduplication key. Replies with `JobReply::DeduplicationKeyOwner`.
+    FindDeduplicationKey(Name, Arc<str>),
     /// Releases a deduplication key. Replies with `JobReply::Count`.
-    #[doc(alias = "ReleaseDeduplicationKey")]
-    FreeKey(Name, Arc<str>),
+    ReleaseDeduplicationKey(Name, Arc<str>),
     /// Releases a job's deduplication key. Replies with a `JobReply::Count` of 0 if it holds none.
-    #[doc(alias = "ReleaseDeduplicationKeyOf")]
-    FreeKeyOf(JobId),
+    ReleaseDeduplicationKeyOf(JobId),
     /// Registers a worker until its connection closes or it sends no heartbeat for `limits::JOB_WORKER_MS`.
     /// Replies with that worker in `JobReply::Workers`.
     Register(JobWorker),
     /// Records a worker heartbeat, optionally with its active, completed and failed counts. Replies with a
     /// `JobReply::Count` of 0 for an unknown worker.
-    #[doc(alias = "WorkerHeartbeat")]
-    Beat(Arc<str>, Option<[u64; 3]>),
+    WorkerHeartbeat(Arc<str>, Option<[u64; 3]>),
     /// Unregisters a worker. Replies with a `JobReply::Count` of 0 for an unknown worker.
     Unregister(Arc<str>),
     /// Lists the vhost's workers. Replies with `JobReply::Workers`.
@@ -196,11 +179,9 @@ pub enum JobRequest {
     /// Lists all schedules in creation order, or only the named one. Replies with `JobReply::Schedules`.
     Schedules(Option<Arc<str>>),
     /// Deletes a schedule. Replies with a `JobReply::Count` of 0 if it does not exist.
-    #[doc(alias = "DeleteSchedule")]
-    Unschedule(Arc<str>),
+    DeleteSchedule(Arc<str>),
     /// Removes jobs from the dead-letter queue. Replies with `JobReply::Count`.
-    #[doc(alias = "PurgeDlq")]
-    PurgeDead {
+    PurgeDlq {
         /// The queue.
         queue: Name,
         /// Restricts the request to one job.
@@ -215,9 +196,8 @@ pub enum JobRequest {
     Watch(Option<JobWatch>),
     /// Trims a queue's retained events to this many. Replies with `JobReply::Count`.
     TrimEvents(Name, u64),
-    /// Gets statistics for all queues. Replies with `JobReply::Figures`.
-    #[doc(alias = "Stats")]
-    Figures,
+    /// Gets statistics for all queues. Replies with `JobReply::Stats`.
+    Stats,
     /// Gets per-minute counts of completed (`true`) or failed (`false`) jobs. Replies with
     /// `JobReply::History`.
     History(Name, bool),
@@ -230,30 +210,23 @@ pub enum JobRequest {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct JobQueuePolicyChange {
     /// Enables or disables stall detection.
-    #[doc(alias = "detects_stalls")]
-    pub watches_silence: Option<bool>,
+    pub detects_stalls: Option<bool>,
     /// The heartbeat timeout.
-    #[doc(alias = "heartbeat_timeout_ms")]
-    pub silence_ms: Option<u64>,
+    pub heartbeat_timeout_ms: Option<u64>,
     /// The grace period at the start of an attempt.
     pub grace_ms: Option<u64>,
     /// The maximum number of stalls.
     pub stalls_max: Option<u32>,
     /// Enables or disables automatic retries from the dead-letter queue.
-    #[doc(alias = "auto_retry")]
-    pub revives: Option<bool>,
+    pub auto_retry: Option<bool>,
     /// The delay before the first automatic retry.
-    #[doc(alias = "auto_retry_delay_ms")]
-    pub revive_ms: Option<u64>,
+    pub auto_retry_delay_ms: Option<u64>,
     /// The maximum number of automatic retries.
-    #[doc(alias = "auto_retries_max")]
-    pub revivals_max: Option<u32>,
+    pub auto_retries_max: Option<u32>,
     /// The retention of failed jobs. `Some(None)` removes the limit.
-    #[doc(alias = "dlq_retention_ms")]
-    pub dead_ms: Option<Option<u64>>,
+    pub dlq_retention_ms: Option<Option<u64>>,
     /// The capacity of the dead-letter queue.
-    #[doc(alias = "dlq_capacity")]
-    pub dead_max: Option<u32>,
+    pub dlq_capacity: Option<u32>,
 }
 
 /// A modification of one job.
@@ -306,11 +279,9 @@ pub struct NewJob {
     /// Overrides the creation time, in Unix milliseconds.
     pub created_ms: Option<u64>,
     /// The ordering, retry and removal options.
-    #[doc(alias = "options")]
-    pub terms: JobOptions,
+    pub options: JobOptions,
     /// The parent, children and dependencies.
-    #[doc(alias = "dependencies")]
-    pub ties: NewDependencies,
+    pub dependencies: NewDependencies,
     /// The job group.
     pub group: Option<NewGroup>,
 }
@@ -332,8 +303,7 @@ pub struct JobPull {
     /// Whether the jobs stay active after the connection closes.
     pub detach: bool,
     /// The eligible groups and their limits.
-    #[doc(alias = "selector")]
-    pub choice: JobSelector,
+    pub selector: JobSelector,
 }
 
 /// A query for a page of jobs.
@@ -344,8 +314,7 @@ pub struct JobList {
     /// The states to include. An empty list includes all.
     pub states: Vec<JobState>,
     /// Whether to include the ready jobs of a paused queue, which otherwise appear only if `states` is empty.
-    #[doc(alias = "include_paused")]
-    pub held_back: bool,
+    pub include_paused: bool,
     /// The number of matching jobs to skip.
     pub offset: u32,
     /// The page size.
@@ -418,4 +387,12 @@ pub struct JobWorker {
     pub seen_ms: u64,
     /// The active, completed and failed job counts reported by the worker.
     pub counts: [u64; 3],
+}
+
+impl JobRequest {
+    /// Retries one job of a dead-letter queue.
+    #[must_use]
+    pub fn retry_dlq_job(queue: Name, id: JobId) -> Self {
+        Self::RetryDlq { queue, id: Some(id), filter: DlqFilter::default(), max: 1 }
+    }
 }

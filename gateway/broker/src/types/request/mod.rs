@@ -1,6 +1,5 @@
 //! Requests that sessions submit to the broker, and their replies.
 
-mod job_constructors;
 mod job_reply;
 mod job_stats;
 mod jobs;
@@ -109,7 +108,7 @@ pub enum Answer {
     #[default]
     None,
     /// A cumulative `Effect::Confirmed`, which also covers the connection's earlier publishes.
-    Watermark,
+    Cumulative,
     /// An individual `Reply::Published`, or an error, under the request id.
     Reply,
 }
@@ -150,7 +149,7 @@ pub struct Publish {
     pub needs_queue: bool,
     /// How the publish is confirmed.
     pub answer: Answer,
-    /// Whether to fail with `BrokerError::Held` while publishers are blocked. Otherwise the publish waits,
+    /// Whether to fail with `BrokerError::Blocked` while publishers are blocked. Otherwise the publish waits,
     /// and so do the connection's later requests.
     pub refuse_held: bool,
     /// Whether the message survives a restart in a durable queue.

@@ -241,12 +241,12 @@ pub struct Stats {
 pub enum Effect {
     /// The reply to a request.
     Reply(RequestId, Result<Reply, BrokerError>),
-    /// Confirms every `Answer::Watermark` publish up to and including `upto`, except those already refused.
+    /// Confirms every `Answer::Cumulative` publish up to and including `upto`, except those already refused.
     Confirmed {
         /// The highest confirmed request id.
         upto: RequestId,
     },
-    /// A publish with `Answer::Watermark` was refused.
+    /// A publish with `Answer::Cumulative` was refused.
     Refused {
         /// The request id.
         id: RequestId,

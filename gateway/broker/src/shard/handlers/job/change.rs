@@ -84,8 +84,8 @@ pub(super) fn change_job(
         JobChange::Discard if is_queued => discard_job(shard, &entry),
         JobChange::Priority { priority, newest_first } if is_ready || state == JobState::Delayed => {
             let mut job = entry.job.clone();
-            job.terms.priority = priority;
-            job.terms.newest_first = newest_first.unwrap_or(job.terms.newest_first);
+            job.options.priority = priority;
+            job.options.newest_first = newest_first.unwrap_or(job.options.newest_first);
             requeue_job(shard, &entry, job, entry.job.run_ms);
         }
         JobChange::AwaitChildren if state == JobState::Active => {

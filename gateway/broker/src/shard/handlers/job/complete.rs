@@ -106,12 +106,12 @@ fn complete(
 ) -> Option<Location> {
     let successor = prepare_successor(shard, entry);
     lifecycle::record_completion(&mut entry.job, attempt, result, shard.ctx.now.wall_ms);
-    if let (Some((next, _)), Some(series)) = (&successor, &mut entry.job.terms.repeat) {
+    if let (Some((next, _)), Some(series)) = (&successor, &mut entry.job.options.repeat) {
         series.successor = Some(JobId::clone(&next.id));
     }
 
-    // A job that was published as a plain message (`is_passing`) is removed by default.
-    let remove = remove.unwrap_or(entry.job.terms.remove_on_complete || entry.job.is_passing);
+    // A job that was published as a plain message (`is_plain_message`) is removed by default.
+    let remove = remove.unwrap_or(entry.job.options.remove_on_complete || entry.job.is_plain_message);
     // Keep a child whose parent has not been pushed yet, so that the parent finds it completed.
     let vacated = if remove && !flows::awaits_parent(shard.log.logged(), entry) {
         remove_job(shard, entry, RemovalReason::Acked);
@@ -134,7 +134,7 @@ fn complete(
 
 /// Keeps the result of a removed job for late waits. The publisher of a plain message has no id to wait for.
 fn retain_result(shard: &mut Shard, entry: &JobEntry) {
-    if entry.job.is_passing {
+    if entry.job.is_plain_message {
         return;
     }
     let value =
@@ -154,7 +154,7 @@ fn prepare_successor(shard: &mut Shard, entry: &JobEntry) -> Option<(Job, JobMes
     message.envelope.deliver_at_ms = run_ms;
     message.envelope.attempts = 0;
     message.envelope.time_ms = now_ms;
-    message.envelope.expires_at_ms = lifecycle::expires_at_ms(&entry.job.terms, now_ms);
+    message.envelope.expires_at_ms = lifecycle::expires_at_ms(&entry.job.options, now_ms);
     Some((repeat::successor(&entry.job, new_job_id(&mut shard.ctx), run_ms, now_ms), message))
 }
 

@@ -47,7 +47,7 @@ pub(super) fn deduplicate(
         }
         let until_ms = shard.ctx.now.wall_ms.saturating_add(ttl_ms);
         update_job(&mut shard.log, &holder, |job| {
-            if let Some(unique) = &mut job.terms.unique {
+            if let Some(unique) = &mut job.options.unique {
                 unique.until_ms = Some(until_ms);
                 unique.ttl_ms = Some(ttl_ms);
             }
@@ -73,7 +73,7 @@ pub(super) fn key_holder(shard: &Shard, vhost: &Name, queue: &Name, key: &str) -
 /// Removes the key from its holder. The reply is the number of keys released.
 pub(super) fn release_key(shard: &mut Shard, holder: Option<JobEntry>) -> JobReply {
     let Some(holder) = holder else { return JobReply::Count(0) };
-    update_job(&mut shard.log, &holder, |job| job.terms.unique = None);
+    update_job(&mut shard.log, &holder, |job| job.options.unique = None);
     JobReply::Count(1)
 }
 
@@ -85,15 +85,15 @@ pub(super) fn release_key_of(shard: &mut Shard, vhost: &Name, id: &JobId) -> Job
 }
 
 fn current_holder(state: &State, queue: QueueId, job: &Job) -> Option<JobEntry> {
-    state.jobs.key_holder(queue, &job.terms.unique.as_ref()?.key)
+    state.jobs.key_holder(queue, &job.options.unique.as_ref()?.key)
 }
 
 fn is_key_expired(job: &Job, now: Now) -> bool {
-    job.terms.unique.as_ref().and_then(|unique| unique.until_ms).is_some_and(|ms| ms <= now.wall_ms)
+    job.options.unique.as_ref().and_then(|unique| unique.until_ms).is_some_and(|ms| ms <= now.wall_ms)
 }
 
 fn expire_key(job: &mut Job) {
-    if let Some(unique) = &mut job.terms.unique {
+    if let Some(unique) = &mut job.options.unique {
         unique.until_ms = Some(0);
     }
 }

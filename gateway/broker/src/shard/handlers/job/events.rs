@@ -1,7 +1,7 @@
 //! Emits job events and notifications, and sends them to watchers.
 //!
 //! A *watch* is a connection's subscription to the job events of one queue or of a whole vhost. A
-//! *notification* (`JobEventKind::Aside`) is an extra event that only the watchers of a whole vhost receive.
+//! *notification* (`JobEventKind::Notification`) is an extra event that only the watchers of a whole vhost receive.
 
 use framegate_frame::Frame;
 
@@ -103,7 +103,7 @@ pub(super) fn frame_if_watched(shard: &Shard, entry: &JobEntry) -> Option<Frame>
 /// Emits a notification about a job.
 pub(super) fn notify(shard: &mut Shard, entry: &JobEntry, notification: JobNotification) {
     if shard.jobs.events.is_vhost_watched(&entry.vhost, shard.ctx.now) {
-        emit(shard, entry, JobEventKind::Aside(notification));
+        emit(shard, entry, JobEventKind::Notification(notification));
     }
 }
 
@@ -114,7 +114,7 @@ pub(super) fn notify_schedule_run(
     outcome: ScheduleOutcome,
 ) {
     if shard.jobs.events.is_vhost_watched(vhost, shard.ctx.now) {
-        let kind = JobEventKind::Aside(JobNotification::Due(schedule.name.clone(), outcome));
+        let kind = JobEventKind::Notification(JobNotification::Due(schedule.name.clone(), outcome));
         emit_for_queue(shard, vhost, &schedule.what.queue, None, kind, None);
     }
 }
@@ -145,6 +145,6 @@ pub(crate) fn on_expired(shard: &mut Shard, queue: QueueId, seqs: &[Seq]) {
     for seq in seqs {
         let Some(entry) = shard.log.logged().jobs.at(queue, seq.0) else { continue };
         let age_ms = shard.ctx.now.wall_ms.saturating_sub(entry.job.created_ms);
-        notify(shard, &entry, JobNotification::Expired(entry.job.terms.ttl_ms.unwrap_or(0), age_ms));
+        notify(shard, &entry, JobNotification::Expired(entry.job.options.ttl_ms.unwrap_or(0), age_ms));
     }
 }

@@ -77,7 +77,7 @@ pub(crate) fn on_timeout(shard: &mut Shard, queue: QueueId, seq: u64, started_ms
     let Some(entry) = shard.log.logged().jobs.at(queue, seq).invariant("an attempt has a job") else {
         return;
     };
-    let long_timeout_ms = entry.job.terms.timeout_ms.filter(|ms| *ms > TIMEOUT_TIMER_MS_MAX);
+    let long_timeout_ms = entry.job.options.timeout_ms.filter(|ms| *ms > TIMEOUT_TIMER_MS_MAX);
     let now = shard.ctx.served();
     let remaining_ms =
         long_timeout_ms.map_or(0, |ms| attempt.timed_from_ms.saturating_add(ms).saturating_sub(now.wall_ms));
@@ -93,7 +93,7 @@ pub(crate) fn on_timeout(shard: &mut Shard, queue: QueueId, seq: u64, started_ms
 }
 
 fn allows_retry(job: &Job, failure: &Failure) -> bool {
-    !failure.is_final && job.attempts.saturating_add(1) < job.terms.max_attempts
+    !failure.is_final && job.attempts.saturating_add(1) < job.options.max_attempts
 }
 
 /// Releases a job and records the failure. Then retries the job, or fails it permanently.
@@ -140,7 +140,7 @@ pub(super) fn requeue_with_backoff(shard: &mut Shard, entry: &JobEntry, job: Job
 /// Finishes a released job whose last failure has been recorded, and emits its `Failed` event.
 pub(super) fn fail_permanently(shard: &mut Shard, entry: &JobEntry, job: Job, failure: Failure) {
     let frame = frame_if_watched(shard, entry);
-    let remove = failure.remove.unwrap_or(job.terms.remove_on_fail);
+    let remove = failure.remove.unwrap_or(job.options.remove_on_fail);
     let parent = finish_failed(shard, entry, job, remove);
     fail_ancestors(shard, parent);
     emit_with_frame(shard, entry, JobEventKind::Failed { error: failure.error, is_final: true }, frame);
@@ -170,7 +170,7 @@ pub(super) fn fail_ancestors(shard: &mut Shard, mut next: Option<ParentFailure>)
         let mut job = Job { started_ms: None, ..parent.job.clone() };
         lifecycle::record_failure(&mut job, &failure, None, shard.ctx.now.wall_ms);
         let frame = frame_if_watched(shard, &parent);
-        next = finish_failed(shard, &parent, job, parent.job.terms.remove_on_fail);
+        next = finish_failed(shard, &parent, job, parent.job.options.remove_on_fail);
         emit_with_frame(shard, &parent, JobEventKind::Failed { error: failure.error, is_final: true }, frame);
     }
 }
@@ -186,7 +186,7 @@ fn finish_failed(shard: &mut Shard, entry: &JobEntry, mut job: Job, remove: bool
         remove_job(shard, entry, RemovalReason::Rejected);
     } else {
         move_to_dlq(shard, entry, &job);
-        notify(shard, entry, JobNotification::Dead(dlq::failure_reason(&job)));
+        notify(shard, entry, JobNotification::DeadLettered(dlq::failure_reason(&job)));
     }
     let error = lifecycle::last_error(&job);
     let waits = shard.jobs.waits.take_for_failed_job(entry);

@@ -138,7 +138,8 @@ pub(super) fn resume_if_ready(shard: &mut Shard, key: &JobKey) {
     let mut job = entry.job.clone();
     let now_ms = shard.ctx.now.wall_ms;
     let run_ms = job.run_ms;
-    let state = if run_ms > now_ms { JobState::Delayed } else { lifecycle::ready_state(job.terms.priority) };
+    let state =
+        if run_ms > now_ms { JobState::Delayed } else { lifecycle::ready_state(job.options.priority) };
     lifecycle::record_step(&mut job, lifecycle::step(state, now_ms));
     requeue_job(shard, &entry, job, run_ms);
 }

@@ -219,7 +219,7 @@ pub(crate) fn save_attempts(shard: &mut Shard) {
     }
     for ((queue, seq), attempt) in shard.jobs.attempts.iter() {
         let jobs = &shard.log.logged().jobs;
-        let lock = for_next_start(shard, *attempt).lock_for_restart(jobs.policy(queue).silence_ms);
+        let lock = for_next_start(shard, *attempt).lock_for_restart(jobs.policy(queue).heartbeat_timeout_ms);
         if lock.is_some() && !attempt.is_refused && lock != jobs.lock_of(queue, seq.0).copied() {
             shard.log.append(Record::JobLock { queue, seq, lock });
             save_reported_times(&mut shard.log, (queue, seq), attempt);
@@ -288,7 +288,7 @@ fn recover_attempt(
     }
     shard.jobs.start_attempt((id, seq), attempt, now);
     arm_stall_timer(shard, (id, seq), &attempt);
-    if let Some(timeout_ms) = job.and_then(|job| job.terms.timeout_ms) {
+    if let Some(timeout_ms) = job.and_then(|job| job.options.timeout_ms) {
         let due_ms = monotonic_deadline(attempt.timed_from_ms, timeout_ms, now);
         arm_timeout(shard, (id, seq), attempt.started_ms, due_ms);
     }

@@ -108,10 +108,15 @@ pub(super) fn convert_referenced(shard: &mut Shard, vhost: &Name, request: &JobR
         | JobRequest::Log { id, .. }
         | JobRequest::Wait(id, _)
         | JobRequest::WaitOutcome(id, _) => convert(id),
-        JobRequest::Adopt { child, parent } => [child, parent].into_iter().for_each(convert),
+        JobRequest::SetParent { child, parent } => [child, parent].into_iter().for_each(convert),
         JobRequest::Push(jobs) | JobRequest::PushFlow(jobs) => {
             for job in jobs {
-                let links = job.ties.parent.iter().chain(&job.ties.needs).chain(&job.ties.children);
+                let links = job
+                    .dependencies
+                    .parent
+                    .iter()
+                    .chain(&job.dependencies.needs)
+                    .chain(&job.dependencies.children);
                 job.id.iter().chain(links).for_each(&mut convert);
             }
         }

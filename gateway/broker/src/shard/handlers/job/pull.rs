@@ -60,7 +60,7 @@ pub(super) fn start_pull(
         lease_ms: request.lock_ms,
         tokens: request.lock_ms.is_some(),
     };
-    if let JobSource::Group(_) = request.choice.from
+    if let JobSource::Group(_) = request.selector.from
         && let Some(queue) = shard.queues.get_mut(id)
     {
         // Plain dispatch would offer this pull jobs from outside its group.
@@ -128,7 +128,7 @@ fn start_attempt(
     let needs_entry = has_timeout || shard.jobs.events.is_queue_watched(vhost, name, now);
     let entry = if needs_entry { jobs.at(queue, seq.0) } else { None };
     // A relay does not run the job, and would forward it even after the attempt had failed.
-    if let Some(timeout_ms) = entry.as_ref().and_then(|entry| entry.job.terms.timeout_ms)
+    if let Some(timeout_ms) = entry.as_ref().and_then(|entry| entry.job.options.timeout_ms)
         && !shard.outboxes.peer(connection).is_some_and(|peer| peer.is_relay)
     {
         let due_ms = shard.ctx.served().mono_ms.saturating_add(timeout_ms);
@@ -161,7 +161,7 @@ pub(crate) fn reply_to_pull(
             continue;
         };
         // A job that was published as a message may be a request. Store where to send its result.
-        if entry.job.is_passing
+        if entry.job.is_plain_message
             && entry.reply_to.is_none()
             && let Some(to) = reply_to(&delivery.frame)
         {

@@ -1,7 +1,6 @@
 //! Creates jobs, individually or as a flow.
 //!
-//! A *flow* is a tree of parent and child jobs that is created atomically. In a `NewJob`, `terms` holds the
-//! options, `ties` the links to other jobs, and `ties.needs` the jobs to wait for.
+//! A *flow* is a tree of parent and child jobs that is created atomically.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -108,14 +107,14 @@ pub(super) fn push_flow(
 
 /// Checks that every dependency exists or is in the batch, and that every named parent can accept a child.
 fn check_links(shard: &Shard, vhost: &Name, jobs: &[NewJob], mode: PushMode) -> Result<(), BrokerError> {
-    if jobs.iter().all(|job| job.ties == NewDependencies::default()) {
+    if jobs.iter().all(|job| job.dependencies == NewDependencies::default()) {
         return Ok(());
     }
     let batch: HashSet<&JobId> = jobs.iter().filter_map(|job| job.id.as_ref()).collect();
     let exists =
         |id: &JobId| batch.contains(id) || shard.jobs.dependencies.exists(shard.log.logged(), vhost, id);
     for (index, job) in jobs.iter().enumerate() {
-        let links = &job.ties;
+        let links = &job.dependencies;
         if links.needs.len().max(links.children.len()) > JOB_DEPENDENCIES_MAX {
             return Err(flows::TOO_MANY_DEPENDENCIES);
         }
@@ -166,8 +165,8 @@ pub(super) fn push_job(
         remove_job(shard, &existing, RemovalReason::JobReplaced);
     }
     let queue = ensure_queue(shard, connection, vhost, &new.queue)?;
-    if let Some(unique) = &mut new.terms.unique {
-        if let Some(holder) = deduplicate(shard, queue, unique, &new.ties.needs)? {
+    if let Some(unique) = &mut new.options.unique {
+        if let Some(holder) = deduplicate(shard, queue, unique, &new.dependencies.needs)? {
             return Ok(holder);
         }
         unique.until_ms = unique.ttl_ms.map(|ttl_ms| shard.ctx.now.wall_ms.saturating_add(ttl_ms));
@@ -189,7 +188,7 @@ fn store_new(
     body: Option<Body>,
     mode: PushMode,
 ) -> Result<JobId, BrokerError> {
-    let links = shard.jobs.dependencies.resolve_links(shard.log.logged(), vhost, &new.ties);
+    let links = shard.jobs.dependencies.resolve_links(shard.log.logged(), vhost, &new.dependencies);
     let is_dependent = links.as_ref().is_some_and(|links| links.awaited() > 0);
     let target = if is_dependent { ensure_archive(shard, vhost)? } else { queue };
 
@@ -198,7 +197,7 @@ fn store_new(
     let overdue_ms = lifecycle::overdue_ms(&new.frame);
     let run_ms = created_ms.saturating_add(new.delay_ms).saturating_sub(overdue_ms);
     let group = new.group.as_ref().map(|group| JobGroup::named(&group.name));
-    let mut envelope = lifecycle::envelope(&new.queue, &new.terms, group, created_ms, run_ms, now_ms);
+    let mut envelope = lifecycle::envelope(&new.queue, &new.options, group, created_ms, run_ms, now_ms);
     if overdue_ms > 0 {
         // Ready jobs are ordered by due time. Zero would mean the time of arrival.
         envelope.deliver_at_ms = run_ms.max(1);
@@ -215,12 +214,12 @@ fn store_new(
     } else if run_ms > now_ms {
         (JobPhase::Queued, JobState::Delayed)
     } else {
-        (JobPhase::Queued, lifecycle::ready_state(new.terms.priority))
+        (JobPhase::Queued, lifecycle::ready_state(new.options.priority))
     };
 
     let is_named = new.id.is_some() && mode == PushMode::Single;
     let id = new.id.unwrap_or_else(|| new_job_id(&mut shard.ctx));
-    let mut job = lifecycle::new_job(id, new.queue, new.terms, created_ms, lifecycle::step(state, now_ms));
+    let mut job = lifecycle::new_job(id, new.queue, new.options, created_ms, lifecycle::step(state, now_ms));
     job.phase = phase;
     job.is_named = is_named;
     job.run_ms = run_ms;
@@ -233,7 +232,7 @@ fn store_new(
     }
 
     if mode == PushMode::Single {
-        if let (Some(parent), Some(_)) = (&new.ties.parent, &new.ties.parent_queue)
+        if let (Some(parent), Some(_)) = (&new.dependencies.parent, &new.dependencies.parent_queue)
             && let Some(parent) = shard.log.logged().jobs.get(vhost, parent)
         {
             link_child(shard, &parent, &entry.job.id);

@@ -1,7 +1,7 @@
 //! Looks up and lists jobs. Bodies that are not cached are read by the reader pool before the reply is sent.
 //!
 //! A *plain message* was published to the queue and has no job entry. Queries present it as a job with
-//! `is_passing` set.
+//! `is_plain_message` set.
 
 use framegate_frame::Frame;
 
@@ -33,10 +33,13 @@ fn view_job(shard: &Shard, vhost: &Name, id: &JobId) -> Result<JobEntry, JobErro
 pub(super) fn job_state(shard: &Shard, entry: &JobEntry) -> JobState {
     let state = shard.log.logged();
     let (queue, seq) = entry.location;
-    if entry.job.is_passing && !state.jobs.is_job(queue, seq.0) {
+    if entry.job.is_plain_message && !state.jobs.is_job(queue, seq.0) {
         return messages::job_state(state, &shard.queues, entry.location);
     }
-    shard.jobs.attempts.job_state(&shard.queues, entry.job.phase, entry.location, || entry.job.terms.priority)
+    shard
+        .jobs
+        .attempts
+        .job_state(&shard.queues, entry.job.phase, entry.location, || entry.job.options.priority)
 }
 
 /// Describes a job whose frame is in memory.
@@ -64,8 +67,8 @@ fn to_info(state: &State, head: JobHead, frame: Frame, token: Option<Token>) -> 
         active_ms: head.active_ms,
         heartbeat_ms: head.heartbeat_ms,
         token,
-        care: state.jobs.policy(head.entry.home),
-        ties: flows::describe_links(state, &head.entry),
+        queue_policy: state.jobs.policy(head.entry.home),
+        dependencies: flows::describe_links(state, &head.entry),
         job: head.entry.job,
         frame,
     }
@@ -96,7 +99,7 @@ pub(super) fn list_jobs(shard: &mut Shard, to: AnswerTo, vhost: &Name, list: &Jo
         };
         let counts = count_jobs(shard, queue);
         let has_only_jobs_leased = || source.attempts.in_queue(queue).len() as u64 >= counts.active;
-        if !list.held_back && list.states == [JobState::Active] && has_only_jobs_leased() {
+        if !list.include_paused && list.states == [JobState::Active] && has_only_jobs_leased() {
             return source.active_page(queue, list);
         }
         shard.jobs.pages.read_page(source, queue, list, counts)

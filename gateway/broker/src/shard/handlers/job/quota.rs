@@ -27,7 +27,7 @@ pub(super) fn admit_request(
     if let JobRequest::Fail(failure) = request
         && find_attempt(shard, vhost, &failure.id, failure.token).is_some_and(|attempt| attempt.is_refused)
     {
-        return Err(BrokerError::Held { hold: BlockedReason::DiskLow });
+        return Err(BrokerError::Blocked { reason: BlockedReason::DiskLow });
     }
     let bytes: usize = match request {
         JobRequest::Ack(acks) => acks.iter().map(|ack| stored_result_bytes(shard, vhost, ack)).sum(),
@@ -76,7 +76,7 @@ pub(super) fn admit_bytes(shard: &mut Shard, bytes: usize) -> Result<(), BrokerE
     }
     // Snapshots end the earlier charges.
     shard.compactor.on_low_disk(&shard.log, &mut shard.ctx);
-    Err(BrokerError::Held { hold: BlockedReason::DiskLow })
+    Err(BrokerError::Blocked { reason: BlockedReason::DiskLow })
 }
 
 /// Returns the size of an acknowledgement's result, or 0 if the result is removed with its job.
@@ -84,7 +84,7 @@ fn stored_result_bytes(shard: &Shard, vhost: &Name, ack: &JobAck) -> usize {
     let Some(result) = &ack.result else { return 0 };
     let state = shard.log.logged();
     let Some(entry) = state.jobs.get(vhost, &ack.id) else { return 0 };
-    let is_removed = ack.remove.unwrap_or(entry.job.terms.remove_on_complete || entry.job.is_passing);
+    let is_removed = ack.remove.unwrap_or(entry.job.options.remove_on_complete || entry.job.is_plain_message);
     // A parent or a reply keeps a copy.
     let has_parent = links_of(state, vhost, &ack.id).is_some_and(|links| links.parent.is_some());
     if is_removed && !has_parent && entry.reply_to.is_none() { 0 } else { result.len() }

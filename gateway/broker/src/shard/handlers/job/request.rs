@@ -1,7 +1,4 @@
 //! Routes each job request to its handler.
-//!
-//! Some request names are not self-explanatory: `Care` is a queue's stall and dead-letter policy, `Dead` its
-//! dead-letter queue, `Figures` statistics, and `Beat` a worker's heartbeat.
 
 use framegate_storage::StoredBody;
 
@@ -92,7 +89,7 @@ pub(crate) fn handle_request(
             let registered = shard.jobs.workers.register(connection, vhost, worker, principal, &shard.ctx);
             registered.map(|worker| JobReply::Workers(vec![worker]))
         }
-        JobRequest::Beat(id, counts) => {
+        JobRequest::WorkerHeartbeat(id, counts) => {
             Ok(JobReply::Count(shard.jobs.workers.heartbeat(vhost, id, counts, now).into()))
         }
         JobRequest::Unregister(id) => Ok(JobReply::Count(shard.jobs.workers.unregister(vhost, id).into())),
@@ -103,18 +100,20 @@ pub(crate) fn handle_request(
         }
         JobRequest::Change(id, token, change) => change_job(shard, vhost, &id, token, change, blobs),
         JobRequest::ClearLog { id, keep } => Ok(clear_log(shard, vhost, &id, keep)),
-        JobRequest::Adopt { child, parent } => attach_child(shard, vhost, &child, &parent),
-        JobRequest::Disown(child) => detach_child(shard, vhost, &child),
+        JobRequest::SetParent { child, parent } => attach_child(shard, vhost, &child, &parent),
+        JobRequest::RemoveParent(child) => detach_child(shard, vhost, &child),
         JobRequest::RemoveChildren(parent) => Ok(remove_pending_children(shard, vhost, &parent)),
-        JobRequest::FreeKey(queue, key) => Ok(release_key(shard, key_holder(shard, vhost, &queue, &key))),
-        JobRequest::FreeKeyOf(id) => Ok(release_key_of(shard, vhost, &id)),
-        JobRequest::RetryDead { queue, id: Some(id), .. } => {
+        JobRequest::ReleaseDeduplicationKey(queue, key) => {
+            Ok(release_key(shard, key_holder(shard, vhost, &queue, &key)))
+        }
+        JobRequest::ReleaseDeduplicationKeyOf(id) => Ok(release_key_of(shard, vhost, &id)),
+        JobRequest::RetryDlq { queue, id: Some(id), .. } => {
             Ok(retry_finished(shard, vhost, &queue, JobPhase::Failed, &id))
         }
         JobRequest::RetryCompleted { queue, id: Some(id), .. } => {
             Ok(retry_finished(shard, vhost, &queue, JobPhase::Completed, &id))
         }
-        JobRequest::PurgeDead { queue, id: Some(id) } => Ok(purge_failed(shard, vhost, &queue, &id)),
+        JobRequest::PurgeDlq { queue, id: Some(id) } => Ok(purge_failed(shard, vhost, &queue, &id)),
 
         // Bulk operations.
         JobRequest::Drain(queue) => return start_bulk(shard, to, vhost, &queue, BulkSpec::drain()),
@@ -126,13 +125,13 @@ pub(crate) fn handle_request(
             let cutoff_ms = now.wall_ms.saturating_sub(grace_ms);
             return start_bulk(shard, to, vhost, &queue, BulkSpec::clean(state, cutoff_ms, max));
         }
-        JobRequest::RetryDead { queue, id: None, max, filter } => {
+        JobRequest::RetryDlq { queue, id: None, max, filter } => {
             return start_bulk(shard, to, vhost, &queue, BulkSpec::retry_failed(filter, max));
         }
         JobRequest::RetryCompleted { queue, id: None, until_ms, max } => {
             return start_bulk(shard, to, vhost, &queue, BulkSpec::retry_completed(until_ms, max));
         }
-        JobRequest::PurgeDead { queue, id: None } => {
+        JobRequest::PurgeDlq { queue, id: None } => {
             return start_bulk(shard, to, vhost, &queue, BulkSpec::purge_dlq());
         }
         JobRequest::Compact => {
@@ -146,7 +145,7 @@ pub(crate) fn handle_request(
         JobRequest::SetConcurrency(queue, max) => {
             update_limits(shard, connection, vhost, &queue, |rules| rules.concurrency = max)
         }
-        JobRequest::SetCare(queue, change) => update_policy(shard, connection, vhost, &queue, &change),
+        JobRequest::SetQueuePolicy(queue, change) => update_policy(shard, connection, vhost, &queue, &change),
         JobRequest::ChangeGroup(queue, group, change) => {
             update_group(shard, connection, vhost, &queue, group, change)
         }
@@ -156,7 +155,7 @@ pub(crate) fn handle_request(
             upsert_schedule(shard, vhost, name, *spec, at_once)
         }
         JobRequest::RestoreSchedule(schedule) => restore_schedule(shard, vhost, *schedule),
-        JobRequest::Unschedule(name) => Ok(remove_schedule(shard, vhost, name)),
+        JobRequest::DeleteSchedule(name) => Ok(remove_schedule(shard, vhost, name)),
         JobRequest::Schedules(name) => Ok(JobReply::Schedules(list_schedules(state, vhost, name, principal))),
 
         // Events.
@@ -166,19 +165,19 @@ pub(crate) fn handle_request(
         // Queries.
         JobRequest::Get(id) => return get_job(shard, to, vhost, &id),
         JobRequest::List(list) => return list_jobs(shard, to, vhost, &list),
-        JobRequest::Dead(list) => return list_dlq(shard, to, vhost, &list),
+        JobRequest::ListDlq(list) => return list_dlq(shard, to, vhost, &list),
         JobRequest::Peek(id) => Ok(JobReply::Job(peek_job(shard, vhost, &id))),
         JobRequest::Children(id) => {
             Ok(JobReply::Children(flows::child_outcomes(state, vhost, &id, principal)))
         }
-        JobRequest::KeyHolder(queue, key) => {
-            Ok(JobReply::Holder(key_holder(shard, vhost, &queue, &key).map(|entry| entry.job.id)))
-        }
+        JobRequest::FindDeduplicationKey(queue, key) => Ok(JobReply::DeduplicationKeyOwner(
+            key_holder(shard, vhost, &queue, &key).map(|entry| entry.job.id),
+        )),
         JobRequest::Queues => Ok(JobReply::Queues(list_queues(shard, vhost, principal))),
         JobRequest::Workers => Ok(JobReply::Workers(list_workers(shard, vhost, principal))),
         // Health checks and metrics read these statistics, and must answer while the disk is stalled.
-        JobRequest::Figures => {
-            let stats = JobReply::Figures(Box::new(vhost_stats(shard, vhost, principal)));
+        JobRequest::Stats => {
+            let stats = JobReply::Stats(Box::new(vhost_stats(shard, vhost, principal)));
             return reply::ungated(shard, to, Ok(Reply::Job(stats)));
         }
         JobRequest::Counts(queue) => Ok(JobReply::Counts(inspect(shard, vhost, &queue, count_jobs))),
@@ -187,16 +186,16 @@ pub(crate) fn handle_request(
         }
         JobRequest::CountGrouped(queue) => Ok(JobReply::Count(inspect(shard, vhost, &queue, count_grouped))),
         JobRequest::Limits(queue) => Ok(JobReply::Limits(inspect(shard, vhost, &queue, describe_limits))),
-        JobRequest::Care(queue) => {
-            Ok(JobReply::Care(inspect(shard, vhost, &queue, |_, id| state.jobs.policy(id))))
+        JobRequest::QueuePolicy(queue) => {
+            Ok(JobReply::QueuePolicy(inspect(shard, vhost, &queue, |_, id| state.jobs.policy(id))))
         }
         JobRequest::Group(queue, group) => {
             let info = inspect(shard, vhost, &queue, |shard, id| describe_group(shard, id, group));
             Ok(JobReply::Group(info))
         }
-        JobRequest::DeadFigures(queue) => {
+        JobRequest::DlqStats(queue) => {
             let stats = inspect(shard, vhost, &queue, |_, id| dlq::summarize(state, id, now));
-            Ok(JobReply::DeadFigures(stats))
+            Ok(JobReply::DlqStats(stats))
         }
         JobRequest::History(queue, completed) => {
             let finish = if completed { Finish::Completed } else { Finish::Failed };

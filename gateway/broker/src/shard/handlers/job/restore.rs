@@ -58,7 +58,8 @@ fn restore_job(shard: &mut Shard, vhost: &Name, queue: QueueId, archive: QueueId
         expire_key_if_held(shard.log.logged(), queue, &mut job);
     }
     let group = group.map(|group| JobGroup::named(&group));
-    let mut envelope = lifecycle::envelope(&job.queue, &job.terms, group, job.created_ms, job.run_ms, now_ms);
+    let mut envelope =
+        lifecycle::envelope(&job.queue, &job.options, group, job.created_ms, job.run_ms, now_ms);
     let target = if phase == JobPhase::Queued { queue } else { archive };
     if target == archive {
         envelope.deliver_at_ms = 0;

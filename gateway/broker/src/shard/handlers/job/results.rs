@@ -1,7 +1,7 @@
 //! Request-reply between jobs and messages. A worker's result is sent as the reply to a request message, and
 //! a consumer's reply is stored as the result of a job.
 //!
-//! A job is either *pushed* with a job request, or published as a plain message (`is_passing`).
+//! A job is either *pushed* with a job request, or published as a plain message (`is_plain_message`).
 //!
 //! The reply is written atomically with the ack. No reply is sent after a stall or a timeout, without a
 //! result, or if the worker may not write to the address. The job is settled even if its reply has no
@@ -117,7 +117,8 @@ fn reply_frame(to: &ReplyTo, outcome: JobOutcome<'_>, bytes_max: usize) -> Resul
 
 /// Adds a pushed job's id and reply address to its frame, for a consumer that does not see job entries.
 pub(crate) fn frame_for_consumer(shard: &Shard, queue: QueueId, seq: Seq, frame: Frame) -> Frame {
-    let Some(entry) = shard.log.logged().jobs.at(queue, seq.0).filter(|entry| !entry.job.is_passing) else {
+    let Some(entry) = shard.log.logged().jobs.at(queue, seq.0).filter(|entry| !entry.job.is_plain_message)
+    else {
         return frame;
     };
     let id = Some(&*entry.job.id);

@@ -175,8 +175,8 @@ fn run_schedule(shard: &mut Shard, vhost: &Name, schedule: &Schedule) -> (Option
         frame: spec.frame.clone(),
         delay_ms: spec.delay_ms,
         created_ms: None,
-        terms: spec.terms.clone(),
-        ties: NewDependencies::default(),
+        options: spec.options.clone(),
+        dependencies: NewDependencies::default(),
         group: None,
     };
     // The block size may have been lowered since the schedule was stored.

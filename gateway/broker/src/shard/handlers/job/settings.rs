@@ -1,7 +1,4 @@
 //! Changes the settings of a job queue and its groups. Each request creates the queue if it does not exist.
-//!
-//! In a queue's policy, *silence* is the time without a heartbeat, a *revival* is an automatic retry from the
-//! dead-letter queue, and the `dead_` fields limit that queue.
 
 use super::events::emit_for_queue;
 use super::queues::ensure_queue;
@@ -86,15 +83,15 @@ pub(super) fn update_policy(
     let queue = ensure_queue(shard, connection, vhost, name)?;
     let old = shard.log.logged().jobs.policy(queue);
     let policy = JobQueuePolicy {
-        watches_silence: change.watches_silence.unwrap_or(old.watches_silence),
-        silence_ms: change.silence_ms.unwrap_or(old.silence_ms),
+        detects_stalls: change.detects_stalls.unwrap_or(old.detects_stalls),
+        heartbeat_timeout_ms: change.heartbeat_timeout_ms.unwrap_or(old.heartbeat_timeout_ms),
         grace_ms: change.grace_ms.unwrap_or(old.grace_ms),
         stalls_max: change.stalls_max.unwrap_or(old.stalls_max).max(1),
-        revives: change.revives.unwrap_or(old.revives),
-        revive_ms: change.revive_ms.unwrap_or(old.revive_ms),
-        revivals_max: change.revivals_max.unwrap_or(old.revivals_max),
-        dead_ms: change.dead_ms.unwrap_or(old.dead_ms),
-        dead_max: change.dead_max.unwrap_or(old.dead_max).max(1),
+        auto_retry: change.auto_retry.unwrap_or(old.auto_retry),
+        auto_retry_delay_ms: change.auto_retry_delay_ms.unwrap_or(old.auto_retry_delay_ms),
+        auto_retries_max: change.auto_retries_max.unwrap_or(old.auto_retries_max),
+        dlq_retention_ms: change.dlq_retention_ms.unwrap_or(old.dlq_retention_ms),
+        dlq_capacity: change.dlq_capacity.unwrap_or(old.dlq_capacity).max(1),
     };
     if policy == old {
         return Ok(JobReply::Done);

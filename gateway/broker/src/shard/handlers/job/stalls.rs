@@ -63,7 +63,7 @@ pub(crate) fn on_leases_expired(shard: &mut Shard, queue: QueueId, seqs: SeqSet)
         if count_stall(shard, &entry, &mut job, attempt) {
             return requeue_job(shard, &entry, job, shard.ctx.now.wall_ms);
         }
-        let failure = if job.attempts >= job.terms.max_attempts {
+        let failure = if job.attempts >= job.options.max_attempts {
             Failure::new(JobReason::Attempts, format!("Lock expired at max attempts ({})", job.attempts))
         } else {
             Failure::new(JobReason::Stalled, "Job stalled")

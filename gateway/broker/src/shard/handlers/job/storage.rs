@@ -126,8 +126,8 @@ pub(super) fn relocate(shard: &mut Shard, entry: &JobEntry, job: &Job, target: Q
     };
     let is_queued = job.phase == JobPhase::Queued;
     let envelope = &mut message.envelope;
-    envelope.priority = Some(job.terms.priority).filter(|priority| *priority != 0);
-    envelope.newest_first = job.terms.newest_first;
+    envelope.priority = Some(job.options.priority).filter(|priority| *priority != 0);
+    envelope.newest_first = job.options.newest_first;
     // The envelope keeps its original arrival time, so even an immediate retry needs a due time.
     envelope.deliver_at_ms = if is_queued { job.run_ms.max(shard.ctx.now.wall_ms) } else { 0 };
     envelope.attempts = 0;
@@ -135,8 +135,8 @@ pub(super) fn relocate(shard: &mut Shard, entry: &JobEntry, job: &Job, target: Q
         envelope.expires_at_ms = 0;
         envelope.ttl_ms = None;
     } else if entry.job.phase == JobPhase::Dependent {
-        envelope.expires_at_ms = lifecycle::expires_at_ms(&job.terms, job.created_ms);
-        envelope.ttl_ms = job.terms.ttl_ms;
+        envelope.expires_at_ms = lifecycle::expires_at_ms(&job.options, job.created_ms);
+        envelope.ttl_ms = job.options.ttl_ms;
     }
     let (source, seq) = entry.location;
     shard.queues.withdraw(source, seq, &shard.log);

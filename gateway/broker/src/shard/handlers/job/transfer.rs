@@ -36,7 +36,7 @@ pub(crate) fn transfer(
     message.envelope = Envelope {
         newest_first: message.envelope.newest_first,
         job_group: message.envelope.job_group,
-        expires_at_ms: lifecycle::expires_at_ms(&entry.job.terms, entry.job.created_ms),
+        expires_at_ms: lifecycle::expires_at_ms(&entry.job.options, entry.job.created_ms),
         ..envelope
     };
     expire_key_if_held(shard.log.logged(), target, &mut entry.job);

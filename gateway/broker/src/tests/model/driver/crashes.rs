@@ -49,7 +49,7 @@ fn shard_matches_the_model_after_journal_crashes() {
                 let metrics = &simulation.rig.shared().metrics;
                 snapshots += metrics.snapshots.load(Ordering::Relaxed);
                 released += metrics.extents_released.load(Ordering::Relaxed);
-                relocated += metrics.survivors.load(Ordering::Relaxed);
+                relocated += metrics.relocated_bodies.load(Ordering::Relaxed);
             }
             simulation.step(&command).unwrap_or_else(|error| {
                 panic!(

@@ -80,8 +80,8 @@ impl JobCommand {
             };
             let new = self.new_job(model, message, index);
             let options =
-                JobOptions { unique: None, max_attempts: 1 + (index % 2) as u32, ..new.terms.clone() };
-            NewJob { id: Some(id(index)), ties: dependencies, terms: options, ..new }
+                JobOptions { unique: None, max_attempts: 1 + (index % 2) as u32, ..new.options.clone() };
+            NewJob { id: Some(id(index)), dependencies, options, ..new }
         };
         let jobs = (0..count).map(job);
         if self.one_in(2, 1) { jobs.rev().collect() } else { jobs.collect() }

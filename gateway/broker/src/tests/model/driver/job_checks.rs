@@ -91,13 +91,13 @@ impl Simulation {
                 .collect();
             // A plain message becomes a job only when its pull is validated.
             let is_known = |id: &JobId| self.model.state.jobs.all.contains_key(id);
-            // Ignore jobs made from plain messages (`is_passing`), which the model creates when it validates
+            // Ignore jobs made from plain messages (`is_plain_message`), which the model creates when it validates
             // the pull.
-            created.retain(|entry| !entry.job.is_passing && !is_known(&entry.job.id));
+            created.retain(|entry| !entry.job.is_plain_message && !is_known(&entry.job.id));
             created.sort_by_key(|entry| entry.location.1);
             // An auto-ack delivery of the same pass can add a successor, which the model creates only when it
             // validates that delivery. `compare_jobs` finds one that the model never creates.
-            if created.iter().skip(placeholders.len()).all(|entry| entry.job.terms.repeat.is_some()) {
+            if created.iter().skip(placeholders.len()).all(|entry| entry.job.options.repeat.is_some()) {
                 created.truncate(placeholders.len());
             }
             if created.len() != placeholders.len() {
@@ -138,7 +138,7 @@ impl Simulation {
         let effects = self.watcher.as_mut().map(Peer::effects).unwrap_or_default();
         for effect in effects {
             if let Effect::Reply(_, Ok(Reply::Job(JobReply::Event(event)))) = effect
-                && !matches!(event.kind, JobEventKind::Aside(_))
+                && !matches!(event.kind, JobEventKind::Notification(_))
             {
                 self.model.accept_job_event(&event)?;
             }
@@ -170,7 +170,7 @@ impl Simulation {
         let list = JobList {
             queue: queue.clone(),
             states: Vec::new(),
-            held_back: false,
+            include_paused: false,
             offset: 0,
             max: u32::MAX,
             descending: false,
@@ -194,7 +194,7 @@ impl Simulation {
         for info in &jobs {
             let modelled =
                 self.model.state.jobs.all.get(&info.job.id).ok_or(format!("unknown job {info:?}"))?;
-            let JobInfo { job, state, frame, ties: dependencies, .. } = info;
+            let JobInfo { job, state, frame, dependencies, .. } = info;
             let expected_dependencies = self.model.describe_links(&job.id);
             if dependencies.as_deref() != expected_dependencies.as_ref() {
                 return Err(format!(

@@ -57,20 +57,20 @@ const OPERATIONS: &[(u64, JobOp)] = &[
     (1, JobOp::Drain),
     (1, JobOp::Obliterate),
     (2, JobOp::Clean),
-    (3, JobOp::RetryDead),
+    (3, JobOp::RetryDlq),
     (3, JobOp::RetryCompleted),
     (2, JobOp::PromoteAll),
-    (1, JobOp::PurgeDead),
-    (2, JobOp::FreeKey),
+    (1, JobOp::PurgeDlq),
+    (2, JobOp::ReleaseDeduplicationKey),
     (1, JobOp::FreeKeyOf),
     (2, JobOp::Wait),
     (1, JobOp::WaitOutcome),
     (2, JobOp::Worker),
     (3, JobOp::Schedule),
-    (1, JobOp::Unschedule),
+    (1, JobOp::DeleteSchedule),
     (10, JobOp::Flow),
-    (3, JobOp::Adopt),
-    (2, JobOp::Disown),
+    (3, JobOp::SetParent),
+    (2, JobOp::RemoveParent),
     (1, JobOp::RemoveChildren),
     (3, JobOp::AwaitChildren),
     (5, JobOp::Group),
@@ -106,20 +106,20 @@ pub(super) enum JobOp {
     Drain,
     Obliterate,
     Clean,
-    RetryDead,
+    RetryDlq,
     RetryCompleted,
     PromoteAll,
-    PurgeDead,
-    FreeKey,
+    PurgeDlq,
+    ReleaseDeduplicationKey,
     FreeKeyOf,
     Wait,
     WaitOutcome,
     Worker,
     Schedule,
-    Unschedule,
+    DeleteSchedule,
     Flow,
-    Adopt,
-    Disown,
+    SetParent,
+    RemoveParent,
     RemoveChildren,
     AwaitChildren,
     Group,
@@ -274,8 +274,8 @@ impl JobCommand {
             frame: frame(&format!("w{message}.{index}")),
             delay_ms: if (n / 3).is_multiple_of(5) { n % 1500 } else { 0 },
             created_ms: None,
-            terms: options,
-            ties: dependencies,
+            options,
+            dependencies,
             group,
         }
     }
@@ -326,7 +326,7 @@ impl JobCommand {
                 wait_ms: if self.one_in(3, 0) { n % 900 } else { 0 },
                 lock_ms: (!self.one_in(4, 2)).then_some(60 + n / 2 % 1500),
                 detach: self.one_in(5, 4),
-                choice: self.selector(),
+                selector: self.selector(),
             }),
             JobOp::Ack => JobRequest::Ack(
                 (0..1 + n % 2)
@@ -379,18 +379,20 @@ impl JobCommand {
             JobOp::Concurrency => {
                 JobRequest::SetConcurrency(queue, (!self.one_in(2, 4)).then_some((n % 4) as u32))
             }
-            JobOp::Policy => JobRequest::SetCare(
+            JobOp::Policy => JobRequest::SetQueuePolicy(
                 queue,
                 JobQueuePolicyChange {
-                    watches_silence: self.one_in(4, 0).then(|| self.one_in(2, 1)),
-                    silence_ms: self.one_in(2, 1).then_some(pick_ms(&[300, 1000, 30_000])),
+                    detects_stalls: self.one_in(4, 0).then(|| self.one_in(2, 1)),
+                    heartbeat_timeout_ms: self.one_in(2, 1).then_some(pick_ms(&[300, 1000, 30_000])),
                     grace_ms: self.one_in(2, 2).then_some(pick_ms(&[0, 200, 5000])),
                     stalls_max: self.one_in(3, 3).then_some((n % 4) as u32),
-                    revives: self.one_in(2, 4).then(|| !self.one_in(3, 5)),
-                    revive_ms: self.one_in(2, 5).then_some(pick_ms(&[400, 2000])),
-                    revivals_max: self.one_in(3, 6).then_some((n % 3) as u32),
-                    dead_ms: self.one_in(3, 7).then(|| self.one_in(2, 3).then_some(pick_ms(&[900, 9000]))),
-                    dead_max: self.one_in(3, 8).then_some((n % 5) as u32),
+                    auto_retry: self.one_in(2, 4).then(|| !self.one_in(3, 5)),
+                    auto_retry_delay_ms: self.one_in(2, 5).then_some(pick_ms(&[400, 2000])),
+                    auto_retries_max: self.one_in(3, 6).then_some((n % 3) as u32),
+                    dlq_retention_ms: self
+                        .one_in(3, 7)
+                        .then(|| self.one_in(2, 3).then_some(pick_ms(&[900, 9000]))),
+                    dlq_capacity: self.one_in(3, 8).then_some((n % 5) as u32),
                 },
             ),
             JobOp::Drain => JobRequest::Drain(queue),
@@ -400,7 +402,7 @@ impl JobCommand {
                 let state = states.get((n / 7 % 5) as usize).copied();
                 JobRequest::Clean { queue, grace_ms: pick_ms(&[0, 100, 1000]), state, max }
             }
-            JobOp::RetryDead => {
+            JobOp::RetryDlq => {
                 let (failed_id, _) = self.pick(model, 0, |entry| entry.job.phase == JobPhase::Failed);
                 let reasons = [JobReason::Attempts, JobReason::Stalled, JobReason::Discarded];
                 let filter = DlqFilter {
@@ -408,7 +410,7 @@ impl JobCommand {
                     until_ms: self.one_in(3, 3).then(|| model.now.wall_ms.saturating_sub(200)),
                     ..DlqFilter::default()
                 };
-                JobRequest::RetryDead { queue, id: id.map(|_| failed_id), filter, max }
+                JobRequest::RetryDlq { queue, id: id.map(|_| failed_id), filter, max }
             }
             JobOp::RetryCompleted => {
                 let (completed_id, _) = self.pick(model, 0, |entry| entry.job.phase == JobPhase::Completed);
@@ -416,9 +418,11 @@ impl JobCommand {
                 JobRequest::RetryCompleted { queue, id: id.map(|_| completed_id), until_ms, max }
             }
             JobOp::PromoteAll => JobRequest::PromoteAll(queue, max),
-            JobOp::PurgeDead => JobRequest::PurgeDead { queue, id },
-            JobOp::FreeKey => JobRequest::FreeKey(queue, Arc::from(pick(&KEYS, n))),
-            JobOp::FreeKeyOf => JobRequest::FreeKeyOf(job_id),
+            JobOp::PurgeDlq => JobRequest::PurgeDlq { queue, id },
+            JobOp::ReleaseDeduplicationKey => {
+                JobRequest::ReleaseDeduplicationKey(queue, Arc::from(pick(&KEYS, n)))
+            }
+            JobOp::FreeKeyOf => JobRequest::ReleaseDeduplicationKeyOf(job_id),
             JobOp::Wait => JobRequest::Wait(self.pick_active(model, 0).0, n % 2000),
             JobOp::WaitOutcome => JobRequest::WaitOutcome(self.pick_active(model, 0).0, n % 2000),
             JobOp::Worker => self.worker(),
@@ -427,11 +431,13 @@ impl JobCommand {
                 what: Box::new(self.schedule(message)),
                 at_once: self.one_in(2, 6),
             },
-            JobOp::Unschedule => JobRequest::Unschedule(Arc::from(pick(&SCHEDULES, self.job))),
+            JobOp::DeleteSchedule => JobRequest::DeleteSchedule(Arc::from(pick(&SCHEDULES, self.job))),
             JobOp::Flow => JobRequest::PushFlow(self.flow(model, message)),
-            JobOp::Adopt => JobRequest::Adopt { child: job_id, parent: self.pick_id(model, 1, |_| true) },
-            JobOp::Disown => {
-                JobRequest::Disown(self.pick_id(model, 0, |entry| model.has_parent(&entry.job.id)))
+            JobOp::SetParent => {
+                JobRequest::SetParent { child: job_id, parent: self.pick_id(model, 1, |_| true) }
+            }
+            JobOp::RemoveParent => {
+                JobRequest::RemoveParent(self.pick_id(model, 0, |entry| model.has_parent(&entry.job.id)))
             }
             JobOp::RemoveChildren => JobRequest::RemoveChildren(job_id),
             JobOp::AwaitChildren => {
@@ -440,7 +446,7 @@ impl JobCommand {
             }
             JobOp::Group => JobRequest::ChangeGroup(queue, self.pick_group(), self.group_change()),
             JobOp::Query => match n % 18 {
-                15 => JobRequest::Figures,
+                15 => JobRequest::Stats,
                 16 | 17 => JobRequest::History(queue, self.one_in(2, 1)),
                 9 => JobRequest::Group(queue, self.pick_group()),
                 10 => JobRequest::CountGrouped(queue),
@@ -449,19 +455,19 @@ impl JobCommand {
                 ),
                 0 => JobRequest::Counts(queue),
                 1 => JobRequest::Queues,
-                2 => JobRequest::Care(queue),
+                2 => JobRequest::QueuePolicy(queue),
                 3 => JobRequest::Limits(queue),
                 4 => JobRequest::Priorities(queue),
-                5 => JobRequest::KeyHolder(queue, Arc::from(pick(&KEYS, n / 9))),
+                5 => JobRequest::FindDeduplicationKey(queue, Arc::from(pick(&KEYS, n / 9))),
                 6 => JobRequest::Schedules(self.one_in(2, 1).then(|| Arc::from(pick(&SCHEDULES, n / 9)))),
                 7 => JobRequest::Workers,
-                14 => JobRequest::DeadFigures(queue),
+                14 => JobRequest::DlqStats(queue),
                 _ => JobRequest::Peek(job_id),
             },
             JobOp::List => JobRequest::List(JobList {
                 queue,
                 states: Vec::new(),
-                held_back: false,
+                include_paused: false,
                 offset: 0,
                 max: u32::MAX,
                 descending: false,
@@ -471,13 +477,13 @@ impl JobCommand {
 
     /// Generates a job that takes over the key of an active repeating job, if there is one.
     fn key_takeover(&self, model: &Model, message: u64) -> NewJob {
-        let repeats = |entry: &ModelJob| entry.attempt.is_some() && entry.job.terms.repeat.is_some();
-        let (id, _) = self.pick(model, 0, |entry| repeats(entry) && entry.job.terms.unique.is_some());
+        let repeats = |entry: &ModelJob| entry.attempt.is_some() && entry.job.options.repeat.is_some();
+        let (id, _) = self.pick(model, 0, |entry| repeats(entry) && entry.job.options.unique.is_some());
         let mut new = self.new_job(model, message, 0);
         if let Some(entry) = model.state.jobs.all.get(&id) {
             new.queue = entry.job.queue.clone();
-            let unique = entry.job.terms.unique.clone();
-            new.terms.unique = unique.map(|unique| JobUnique { until_ms: None, replace: true, ..unique });
+            let unique = entry.job.options.unique.clone();
+            new.options.unique = unique.map(|unique| JobUnique { until_ms: None, replace: true, ..unique });
         }
         new
     }
@@ -492,7 +498,7 @@ impl JobCommand {
         let id: Arc<str> = Arc::from(pick(&["ann", "bob"], self.job));
         match self.number % 5 {
             0 => JobRequest::Unregister(id),
-            1 | 2 => JobRequest::Beat(id, self.one_in(2, 1).then_some([1, 2, self.number])),
+            1 | 2 => JobRequest::WorkerHeartbeat(id, self.one_in(2, 1).then_some([1, 2, self.number])),
             _ => JobRequest::Register(JobWorker {
                 name: Arc::clone(&id),
                 id,
@@ -519,7 +525,7 @@ impl JobCommand {
             queue: name(pick(&QUEUES[..6], self.queue)),
             frame: self.message(message),
             delay_ms: if self.one_in(4, 1) { 100 } else { 0 },
-            terms: self.options(1),
+            options: self.options(1),
             timing,
             // Only slow schedules may run forever.
             runs_max: (every_ms < 20_000 || self.one_in(2, 2)).then_some(1 + self.number % 6),

@@ -312,7 +312,7 @@ pub(super) fn publish(model: &Model, params: &Message, number: u64) -> Publish {
     }
     publish.persistent = !params.flags.is_multiple_of(3);
     publish.mandatory = (params.flags / 3).is_multiple_of(3);
-    publish.answer = [Answer::None, Answer::Watermark, Answer::Watermark, Answer::Reply]
+    publish.answer = [Answer::None, Answer::Cumulative, Answer::Cumulative, Answer::Reply]
         [((params.flags / 9) % 4) as usize];
     publish.priority = (params.flags / 36).is_multiple_of(5).then_some((params.flags / 180 % 10) as i32);
     publish.publisher = (params.flags / 1800).is_multiple_of(9).then(|| name("user"));

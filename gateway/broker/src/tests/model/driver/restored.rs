@@ -18,7 +18,8 @@ impl JobCommand {
     pub(super) fn restored_job(&self, model: &Model, message: u64, remaining: u64) -> RestoredJob {
         // Derive a different number for each job of the request.
         let random = self.number / (remaining + 3);
-        let NewJob { queue, frame, terms: mut options, group, .. } = self.new_job(model, message, remaining);
+        let NewJob { queue, frame, mut options, group, .. } =
+            self.new_job(model, message, remaining);
         let now_ms = model.now.wall_ms;
         let age_ms = random % 5000;
         // The job must not have expired before it is imported.
@@ -42,7 +43,7 @@ impl JobCommand {
             started_ms: ended_ms,
             finished_ms: ended_ms,
             attempts: 1,
-            revivals: (random % 2) as u32,
+            auto_retries: (random % 2) as u32,
             result: (phase == JobPhase::Completed && self.one_in(2, 2)).then(|| "result".into()),
             failures: vec![failure],
             ..initial_job(&id, &queue, &options, now_ms - age_ms)

@@ -61,7 +61,7 @@ fn snapshots_match_the_state_and_relocation_preserves_bodies() {
                 relocate_some(&mut simulation, index % 3);
                 make_all_durable(&mut simulation);
                 let metrics = &simulation.rig.shared().metrics;
-                relocated += metrics.survivors.load(std::sync::atomic::Ordering::Relaxed);
+                relocated += metrics.relocated_bodies.load(std::sync::atomic::Ordering::Relaxed);
             }
             let shard = &simulation.rig.shard;
             let replayed_hash =

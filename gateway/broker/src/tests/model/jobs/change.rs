@@ -77,8 +77,8 @@ impl Model {
             }
             JobChange::Priority { priority, newest_first } if is_waiting || state == JobState::Delayed => {
                 let Some(entry) = self.job_mut(id) else { return Err("unknown job") };
-                entry.job.terms.priority = *priority;
-                entry.job.terms.newest_first = newest_first.unwrap_or(entry.job.terms.newest_first);
+                entry.job.options.priority = *priority;
+                entry.job.options.newest_first = newest_first.unwrap_or(entry.job.options.newest_first);
                 self.queue_job(id, job.job.run_ms);
             }
             JobChange::AwaitChildren if state == JobState::Active => {

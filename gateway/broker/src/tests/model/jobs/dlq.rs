@@ -37,7 +37,8 @@ impl Model {
         DlqStats {
             total: dead.len() as u64,
             by_reason,
-            reviving: dead.iter().filter(|entry| auto_retry_ms(&policy, entry).is_some()).count() as u64,
+            pending_auto_retries: dead.iter().filter(|entry| auto_retry_ms(&policy, entry).is_some()).count()
+                as u64,
             expired: dead
                 .iter()
                 .filter(|entry| dlq_expiry_ms(&policy, entry).is_some_and(|at_ms| at_ms <= self.now.wall_ms))

@@ -122,7 +122,7 @@ impl Model {
             let frame = self.frame_of(entry);
             info.job == entry.job
                 && info.state == self.job_state(entry)
-                && info.ties.as_deref() == self.describe_links(id).as_ref()
+                && info.dependencies.as_deref() == self.describe_links(id).as_ref()
                 && frame.is_some_and(|frame| frame.as_bytes() == info.frame.as_bytes())
         };
         match &self.shard_reply {
@@ -143,7 +143,7 @@ impl Model {
             let in_batch = jobs.iter().any(|job| job.id.as_ref() == Some(id));
             in_batch || self.state.jobs.all.contains_key(id) || self.recent.removed.contains(id)
         };
-        for links in jobs.iter().map(|job| &job.ties) {
+        for links in jobs.iter().map(|job| &job.dependencies) {
             if !links.needs.iter().all(is_known) {
                 return Err("unknown dependency");
             }
@@ -351,7 +351,7 @@ impl Model {
             if entry.job.phase != JobPhase::Dependent || !self.waits_for(&id, dropped) {
                 continue;
             }
-            let remove = entry.job.terms.remove_on_fail;
+            let remove = entry.job.options.remove_on_fail;
             let queue = entry.job.queue.clone();
             let error = format!("Dependency {dropped} failed: {}", reason.as_str());
             let failure = Failure::new(JobReason::Discarded, &error);
@@ -378,7 +378,7 @@ impl Model {
         let Some(entry) = self.state.jobs.all.get(parent).filter(|parent| parent.is_pending()) else {
             return;
         };
-        let remove = entry.job.terms.remove_on_fail;
+        let remove = entry.job.options.remove_on_fail;
         let parent_queue = entry.job.queue.clone();
         let authorized = [Some(queue), named_queue.as_ref(), links.authorized_queue.as_ref()];
         if self.links_of(parent).link_to(id).is_none() && !authorized.contains(&Some(&parent_queue)) {

@@ -206,7 +206,7 @@ impl Model {
             (JobPhase::Dependent, ..) => JobState::Dependent,
             (_, Some(_), _) => JobState::Active,
             (_, _, Some(MessageStatus::Delayed(_))) => JobState::Delayed,
-            _ if entry.job.terms.priority > 0 => JobState::Prioritized,
+            _ if entry.job.options.priority > 0 => JobState::Prioritized,
             _ => JobState::Waiting,
         }
     }
@@ -228,7 +228,7 @@ impl Model {
             Err(error) => ExpectedReply::Error(error),
         };
         let gate = match request {
-            JobRequest::Figures => Gate::Immediate,
+            JobRequest::Stats => Gate::Immediate,
             _ if is_unlogged => self.read_gate(&reply),
             _ => Gate::Logged(self.pass()),
         };
@@ -244,8 +244,8 @@ impl Model {
             JobRequest::RestoreSchedule(schedule) => Ok(self.restore_schedule(schedule)),
             JobRequest::PushFlow(jobs) => self.push_flow(id, jobs),
             JobRequest::Children(id) => self.children(id),
-            JobRequest::Adopt { child, parent } => self.attach_child(child, parent),
-            JobRequest::Disown(child) => self.detach_child(child),
+            JobRequest::SetParent { child, parent } => self.attach_child(child, parent),
+            JobRequest::RemoveParent(child) => self.detach_child(child),
             JobRequest::RemoveChildren(parent) => self.remove_children(parent),
             JobRequest::ChangeGroup(queue, group, change) => self.change_group(id, queue, *group, *change),
             JobRequest::Group(queue, group) => Ok(JobReply::Group(self.group_info(queue, *group))),
@@ -262,10 +262,10 @@ impl Model {
             JobRequest::SetConcurrency(queue, max) => {
                 self.update_limits(id, queue, |rules| rules.concurrency = *max)
             }
-            JobRequest::SetCare(queue, change) => self.update_policy(id, queue, change),
+            JobRequest::SetQueuePolicy(queue, change) => self.update_policy(id, queue, change),
             JobRequest::Schedule { name, what: spec, at_once } => self.schedule(name, spec, *at_once),
             JobRequest::Register(worker) => self.register(id, worker),
-            JobRequest::Unschedule(name) => {
+            JobRequest::DeleteSchedule(name) => {
                 let removed = self.jobs_mut().schedules.remove(name);
                 self.writes += u64::from(removed.is_some());
                 Ok(JobReply::Count(u64::from(removed.is_some())))
@@ -334,5 +334,5 @@ fn record_step(job: &mut Job, step: JobStep) {
 
 /// Returns the state that clients see for a ready job.
 fn ready_state(job: &Job) -> JobState {
-    if job.terms.priority > 0 { JobState::Prioritized } else { JobState::Waiting }
+    if job.options.priority > 0 { JobState::Prioritized } else { JobState::Waiting }
 }

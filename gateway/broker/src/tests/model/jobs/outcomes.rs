@@ -119,9 +119,9 @@ impl Model {
             record_state(&mut entry.job, JobState::Active, started_ms);
         }
         record_state(&mut entry.job, JobState::Completed, now_ms);
-        let remove = remove.unwrap_or(entry.job.terms.remove_on_complete || entry.job.is_passing);
+        let remove = remove.unwrap_or(entry.job.options.remove_on_complete || entry.job.is_plain_message);
         let queue = entry.job.queue.clone();
-        let is_pushed = !entry.job.is_passing;
+        let is_pushed = !entry.job.is_plain_message;
         let remove = remove && !self.awaits_parent(id);
         let successor = self.successor_of(id);
         self.archive_or_remove(id, remove);
@@ -186,7 +186,7 @@ impl Model {
         let started_ms = self.release_job(id);
         let Some(entry) = self.job_mut(id) else { return };
         entry.job.attempts += 1;
-        let will_retry = !failure.is_final && entry.job.attempts < entry.job.terms.max_attempts;
+        let will_retry = !failure.is_final && entry.job.attempts < entry.job.options.max_attempts;
         let queue = entry.job.queue.clone();
         record_failure(&mut entry.job, &failure, started_ms, will_retry, now_ms);
         if will_retry {
@@ -206,7 +206,7 @@ impl Model {
             self.recent.retired_tokens.extend(token);
             self.record_coverage("attempt failed");
         } else {
-            let remove = failure.remove.unwrap_or(entry.job.terms.remove_on_fail);
+            let remove = failure.remove.unwrap_or(entry.job.options.remove_on_fail);
             self.fail_permanently(id, started_ms, remove);
             self.expect_job_event(
                 &queue,
@@ -219,7 +219,7 @@ impl Model {
     /// Returns the minimum and maximum delay before a job's next attempt.
     pub(super) fn backoff(&self, id: &JobId) -> (u64, u64) {
         let entry = &self.state.jobs.all[id];
-        let frame = self.frame_of(entry).filter(|_| !entry.job.is_passing);
+        let frame = self.frame_of(entry).filter(|_| !entry.job.is_plain_message);
         let max_ms = frame.and_then(|frame| frame.attr(JOB_MAX_BACKOFF_ATTRIBUTE)?.parse().ok());
         backoff(&entry.job, max_ms.unwrap_or(JOB_BACKOFF_MS_MAX))
     }
@@ -235,7 +235,7 @@ impl Model {
     pub(super) fn finish_failed(&mut self, id: &JobId, started_ms: Option<u64>, remove: bool) {
         let now_ms = self.now.wall_ms;
         let Some(entry) = self.job_mut(id) else { return };
-        if let (true, false, Body::Queued(uid)) = (entry.job.is_passing, remove, &entry.body) {
+        if let (true, false, Body::Queued(uid)) = (entry.job.is_plain_message, remove, &entry.body) {
             let queue = entry.job.queue.clone();
             let uid = *uid;
             let spec = self.state.queues.get(&queue).map(|queue| &queue.spec);
@@ -301,7 +301,7 @@ impl Model {
         let Some(entry) = self.job_mut(id) else { return };
         if entry.job.phase == JobPhase::Dependent {
             // The TTL kept running while the job waited for its dependencies.
-            let ttl_ms = entry.job.terms.ttl_ms;
+            let ttl_ms = entry.job.options.ttl_ms;
             envelope.expires_at_ms = ttl_ms.map_or(0, |ttl| entry.job.created_ms + ttl);
             envelope.ttl_ms = ttl_ms;
         }
@@ -406,8 +406,8 @@ impl Model {
 
 /// Updates the envelope of a job whose message moves.
 pub(super) fn update_envelope(envelope: &mut Envelope, job: &Job, deliver_at_ms: u64) {
-    envelope.priority = Some(job.terms.priority).filter(|priority| *priority != 0);
-    envelope.newest_first = job.terms.newest_first;
+    envelope.priority = Some(job.options.priority).filter(|priority| *priority != 0);
+    envelope.newest_first = job.options.newest_first;
     envelope.deliver_at_ms = deliver_at_ms;
     envelope.attempts = 0;
 }
@@ -442,15 +442,15 @@ pub(super) fn record_failure(
     }
     if !failure.stack.is_empty() {
         let lines = failure.stack.iter().map(|line| line.trim()).filter(|line| !line.is_empty());
-        job.stack = Some(lines.take(job.terms.stack_lines_max as usize).map(Arc::from).collect());
+        job.stack = Some(lines.take(job.options.stack_lines_max as usize).map(Arc::from).collect());
     }
 }
 
 /// Returns the minimum and maximum delay before the next attempt. The jitter is 20% for a fixed backoff and
 /// 50% for an exponential one.
 fn backoff(job: &Job, max_ms: u64) -> (u64, u64) {
-    let delay = job.terms.backoff.delay_ms as f64;
-    let (min, max) = match job.terms.backoff.growth {
+    let delay = job.options.backoff.delay_ms as f64;
+    let (min, max) = match job.options.backoff.growth {
         BackoffStrategy::Fixed => (delay * 0.8, delay * 1.2),
         _ => {
             let scaled = delay * f64::from(1 << job.attempts.min(30));

@@ -101,7 +101,7 @@ impl Model {
         if let Some(queue) =
             self.state.queues.get(&pull.queue).filter(|_| !waiter.source_deleted && may_have_more)
             && queue.ready_before(self.pass()) > 0
-            && self.must_deliver_for(queue, &pull.choice)
+            && self.must_deliver_for(queue, &pull.selector)
         {
             self.roll_back(savepoint);
             return Err("the pull omitted ready jobs".to_owned());
@@ -131,9 +131,9 @@ impl Model {
         if !self.limits_allow_delivery(queue) {
             return Err("delivery exceeds the queue's limits".to_owned());
         }
-        let index = self.find_next(queue, &pull.choice, &info.frame)?;
+        let index = self.find_next(queue, &pull.selector, &info.frame)?;
         let message = queue.messages[index].clone();
-        let group_usage = self.usage_after(queue, index, &pull.choice)?;
+        let group_usage = self.usage_after(queue, index, &pull.selector)?;
         let is_grouped = queue.group_of(&message).is_some();
         if info.token.is_some() != pull.lock_ms.is_some() {
             return Err(format!("unexpected token {:?}", info.token));
@@ -193,7 +193,7 @@ impl Model {
             ..JobOptions::default()
         };
         let mut job =
-            Job { is_passing: true, ..super::push::initial_job(id, queue, &options, envelope.time_ms) };
+            Job { is_plain_message: true, ..super::push::initial_job(id, queue, &options, envelope.time_ms) };
         job.run_ms = job.run_ms.max(envelope.deliver_at_ms);
         record_state(&mut job, JobState::Waiting, envelope.time_ms);
         let entry = ModelJob { job, body: Body::Queued(uid), attempt: None, lock: None, retry_range: None };

@@ -31,16 +31,16 @@ pub(crate) fn initial_job(id: &JobId, queue: &Name, options: &JobOptions, create
         queue: queue.clone(),
         phase: JobPhase::Queued,
         is_named: false,
-        is_passing: false,
-        terms: options.clone(),
+        is_plain_message: false,
+        options: options.clone(),
         created_ms,
         run_ms: created_ms,
         started_ms: None,
         finished_ms: None,
         attempts: 0,
         stalls: 0,
-        revivals: 0,
-        revived_ms: None,
+        auto_retries: 0,
+        auto_retried_ms: None,
         heartbeat_ms: created_ms,
         progress: 0.0,
         progress_message: None,
@@ -55,12 +55,12 @@ pub(crate) fn initial_job(id: &JobId, queue: &Name, options: &JobOptions, create
 /// Builds the envelope of a new job.
 pub(super) fn envelope_of(job: &Job, job_group: Option<JobGroup>, now_ms: u64) -> Envelope {
     let is_queued = job.phase == JobPhase::Queued;
-    let ttl_ms = job.terms.ttl_ms;
+    let ttl_ms = job.options.ttl_ms;
     Envelope {
         keys: smallvec::smallvec![job.queue.clone()],
         persistent: true,
-        priority: Some(job.terms.priority).filter(|priority| *priority != 0),
-        newest_first: job.terms.newest_first,
+        priority: Some(job.options.priority).filter(|priority| *priority != 0),
+        newest_first: job.options.newest_first,
         job_group,
         deliver_at_ms: if is_queued && job.run_ms > now_ms { job.run_ms } else { 0 },
         expires_at_ms: ttl_ms.filter(|_| is_queued).map_or(0, |ttl| job.created_ms + ttl),
@@ -124,9 +124,9 @@ impl Model {
         }
         self.ensure_job_queue(connection, &new.queue)?;
         let now_ms = self.now.wall_ms;
-        let mut options = new.terms.clone();
+        let mut options = new.options.clone();
         if let Some(unique) = &mut options.unique {
-            if let Some(holder) = self.deduplicate(&new.queue, unique, &new.ties.needs)? {
+            if let Some(holder) = self.deduplicate(&new.queue, unique, &new.dependencies.needs)? {
                 return Ok(holder);
             }
             unique.until_ms = unique.ttl_ms.map(|ttl| now_ms + ttl);
@@ -135,7 +135,7 @@ impl Model {
             self.record_coverage("job group full");
             return Err("group full");
         }
-        let links = self.resolve_links(&new.ties);
+        let links = self.resolve_links(&new.dependencies);
         let is_suspended = links.as_ref().is_some_and(Links::has_pending_dependencies);
         let created_ms = new.created_ms.unwrap_or(now_ms);
         let overdue_ms = new.frame.attr(JOB_OVERDUE_ATTRIBUTE).map(|ms| ms.parse::<u64>().expect("a number"));
@@ -191,7 +191,7 @@ impl Model {
     /// Returns the unfinished job that holds a deduplication key, even if the key's TTL has elapsed.
     pub(super) fn last_key_holder(&self, queue: &Name, key: &str) -> Option<JobId> {
         let has_key = |job: &Job| {
-            let unique = job.terms.unique.as_ref().filter(|unique| unique.until_ms != Some(0));
+            let unique = job.options.unique.as_ref().filter(|unique| unique.until_ms != Some(0));
             unique.is_some_and(|unique| &*unique.key == key)
         };
         let mut jobs = self.state.jobs.all.values().map(|entry| &entry.job);
@@ -202,7 +202,7 @@ impl Model {
     /// Like `last_key_holder`, but returns `None` if the key's TTL has elapsed.
     pub(super) fn key_holder(&self, queue: &Name, key: &str) -> Option<JobId> {
         let holder = self.last_key_holder(queue, key)?;
-        let unique = self.state.jobs.all[&holder].job.terms.unique.as_ref();
+        let unique = self.state.jobs.all[&holder].job.options.unique.as_ref();
         let until_ms = unique.and_then(|unique| unique.until_ms);
         until_ms.is_none_or(|until| until > self.now.wall_ms).then_some(holder)
     }
@@ -217,7 +217,7 @@ impl Model {
         let Some(id) = self.last_key_holder(queue, &new.key) else { return Ok(None) };
         let now_ms = self.now.wall_ms;
         let holder = &self.state.jobs.all[&id];
-        let until_ms = holder.job.terms.unique.as_ref().and_then(|unique| unique.until_ms);
+        let until_ms = holder.job.options.unique.as_ref().and_then(|unique| unique.until_ms);
         let is_active = holder.attempt.is_some();
         let is_expired = until_ms.is_some_and(|until| until <= now_ms);
         if new.replace && !is_expired && !is_active {
@@ -238,7 +238,7 @@ impl Model {
                 return Err("key held");
             }
             self.record_job_write();
-            if let Some(unique) = self.job_mut(&id).and_then(|entry| entry.job.terms.unique.as_mut()) {
+            if let Some(unique) = self.job_mut(&id).and_then(|entry| entry.job.options.unique.as_mut()) {
                 unique.until_ms = Some(now_ms + ttl_ms);
                 unique.ttl_ms = Some(ttl_ms);
             }
@@ -251,7 +251,7 @@ impl Model {
     /// Expires a job's key because another job has taken it.
     pub(super) fn expire_key(&mut self, id: &JobId) {
         self.record_job_write();
-        if let Some(unique) = self.job_mut(id).and_then(|entry| entry.job.terms.unique.as_mut()) {
+        if let Some(unique) = self.job_mut(id).and_then(|entry| entry.job.options.unique.as_mut()) {
             unique.until_ms = Some(0);
         }
     }
@@ -260,7 +260,7 @@ impl Model {
     pub(super) fn free_key(&mut self, id: &JobId) {
         self.record_job_write();
         if let Some(entry) = self.job_mut(id) {
-            entry.job.terms.unique = None;
+            entry.job.options.unique = None;
         }
     }
 }

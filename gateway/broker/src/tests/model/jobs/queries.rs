@@ -24,7 +24,7 @@ impl Model {
             }
             JobRequest::Counts(queue) => Ok(JobReply::Counts(self.count_jobs(queue))),
             JobRequest::Queues => self.job_queues(),
-            JobRequest::Figures => self.check_job_stats(),
+            JobRequest::Stats => self.check_job_stats(),
             JobRequest::History(queue, completed) => {
                 let history = self.history(queue, *completed);
                 if history.minutes.len() > 1 {
@@ -32,18 +32,20 @@ impl Model {
                 }
                 Ok(JobReply::History(history))
             }
-            JobRequest::Care(queue) => Ok(JobReply::Care(self.settings_of(queue).policy)),
+            JobRequest::QueuePolicy(queue) => Ok(JobReply::QueuePolicy(self.settings_of(queue).policy)),
             JobRequest::Limits(queue) => Ok(JobReply::Limits(self.limits_of(queue))),
             JobRequest::Priorities(queue) => Ok(JobReply::Priorities(self.priorities(queue))),
-            JobRequest::KeyHolder(queue, key) => Ok(JobReply::Holder(self.key_holder(queue, key))),
-            JobRequest::FreeKey(queue, key) => {
+            JobRequest::FindDeduplicationKey(queue, key) => {
+                Ok(JobReply::DeduplicationKeyOwner(self.key_holder(queue, key)))
+            }
+            JobRequest::ReleaseDeduplicationKey(queue, key) => {
                 let holder = self.key_holder(queue, key);
                 holder.iter().for_each(|id| self.free_key(id));
                 count(holder.iter().count())
             }
-            JobRequest::FreeKeyOf(id) => {
+            JobRequest::ReleaseDeduplicationKeyOf(id) => {
                 let job = self.state.jobs.all.get(id).map(|entry| &entry.job);
-                let key = job.and_then(|job| Some((&job.queue, &job.terms.unique.as_ref()?.key)));
+                let key = job.and_then(|job| Some((&job.queue, &job.options.unique.as_ref()?.key)));
                 let holds_key =
                     key.is_some_and(|(queue, key)| self.last_key_holder(queue, key).as_ref() == Some(id));
                 if holds_key {
@@ -102,7 +104,7 @@ impl Model {
                 self.record_coverage(if jobs.is_empty() { "nothing cleaned" } else { "cleaned" });
                 Ok(JobReply::Removed(jobs))
             }
-            JobRequest::RetryDead { queue, id, filter, max } => {
+            JobRequest::RetryDlq { queue, id, filter, max } => {
                 let mut failed = self.dlq_jobs(queue);
                 failed.retain(|failed| match id {
                     Some(id) => id == failed,
@@ -121,7 +123,7 @@ impl Model {
                 completed.truncate(*max as usize);
                 self.retry_jobs(&completed)
             }
-            JobRequest::DeadFigures(queue) => Ok(JobReply::DeadFigures(self.dlq_stats(queue))),
+            JobRequest::DlqStats(queue) => Ok(JobReply::DlqStats(self.dlq_stats(queue))),
             JobRequest::PromoteAll(queue, max) => {
                 let mut jobs = self.queued_jobs(queue, |state| state == JobState::Delayed);
                 jobs.truncate(*max as usize);
@@ -138,7 +140,7 @@ impl Model {
                 jobs.iter().for_each(|id| self.queue_job(id, now_ms));
                 count(jobs.len())
             }
-            JobRequest::PurgeDead { queue, id } => {
+            JobRequest::PurgeDlq { queue, id } => {
                 let mut jobs = self.dlq_jobs(queue);
                 jobs.retain(|failed| id.as_ref().is_none_or(|id| id == failed));
                 jobs.iter().for_each(|id| self.remove_job(id));
@@ -152,7 +154,7 @@ impl Model {
                 matching.sort_by_key(|schedule| schedule.number);
                 Ok(JobReply::Schedules(matching.into_iter().map(Arc::new).collect()))
             }
-            JobRequest::Beat(id, counts) => {
+            JobRequest::WorkerHeartbeat(id, counts) => {
                 let now_ms = self.now.wall_ms;
                 self.expire_workers();
                 let existing = self.workers.get_mut(id);

@@ -44,12 +44,12 @@ impl Model {
     pub(super) fn successor_of(&self, id: &JobId) -> Option<Successor> {
         let now_ms = self.now.wall_ms;
         let entry = self.state.jobs.all.get(id)?;
-        let repeat = entry.job.terms.repeat.as_deref()?;
+        let repeat = entry.job.options.repeat.as_deref()?;
         let run_ms = next_ms(repeat, now_ms)?;
         let Body::Queued(uid) = entry.body else { return None };
         let message =
             self.state.queues.get(&entry.job.queue)?.messages.iter().find(|message| message.uid == uid)?;
-        let mut options = entry.job.terms.clone();
+        let mut options = entry.job.options.clone();
         let repeat =
             JobRepeat { count: repeat.count + 1, last_ms: Some(run_ms), successor: None, ..repeat.clone() };
         options.repeat = Some(Box::new(repeat));
@@ -69,15 +69,15 @@ impl Model {
     pub(super) fn push_successor(&mut self, id: &JobId, Successor { mut job, envelope, frame }: Successor) {
         let now_ms = self.now.wall_ms;
         job.id = self.placeholder_id();
-        let key = job.terms.unique.as_ref().map(|unique| &unique.key);
+        let key = job.options.unique.as_ref().map(|unique| &unique.key);
         let is_held = key.is_some_and(|key| self.last_key_holder(&job.queue, key).is_some());
         if is_held {
             self.record_coverage("successor yielded its key");
         }
-        if let Some(unique) = &mut job.terms.unique {
+        if let Some(unique) = &mut job.options.unique {
             unique.until_ms = if is_held { Some(0) } else { unique.ttl_ms.map(|ttl| now_ms + ttl) };
         }
-        if let Some(repeat) = self.job_mut(id).and_then(|entry| entry.job.terms.repeat.as_mut()) {
+        if let Some(repeat) = self.job_mut(id).and_then(|entry| entry.job.options.repeat.as_mut()) {
             repeat.successor = Some(JobId::clone(&job.id));
         }
         self.expect_job_event(&job.queue, Some(&job.id), &JobEventKind::Pushed);
@@ -89,16 +89,16 @@ impl Model {
     pub(super) fn update_target(&self, id: &JobId) -> JobId {
         let all = &self.state.jobs.all;
         let finished = all.get(id).filter(|entry| !entry.job.phase.is_unfinished());
-        let next = finished.and_then(|entry| entry.job.terms.repeat.as_ref()?.successor.clone());
+        let next = finished.and_then(|entry| entry.job.options.repeat.as_ref()?.successor.clone());
         next.filter(|next| all.contains_key(next)).unwrap_or_else(|| JobId::clone(id))
     }
 
     /// Replaces a successor's placeholder id with the id that the broker generated.
     pub(super) fn rename_successor(&mut self, placeholder: &JobId, id: &JobId) {
         for entry in self.jobs_mut().all.values_mut() {
-            let repeat = entry.job.terms.repeat.as_ref();
+            let repeat = entry.job.options.repeat.as_ref();
             if repeat.is_some_and(|repeat| repeat.successor.as_ref() == Some(placeholder))
-                && let Some(repeat) = &mut Rc::make_mut(entry).job.terms.repeat
+                && let Some(repeat) = &mut Rc::make_mut(entry).job.options.repeat
             {
                 repeat.successor = Some(JobId::clone(id));
             }

@@ -34,7 +34,7 @@ impl Model {
         let id = &restored.job.id;
         let queue = job.queue.clone();
         let phase = job.phase;
-        if let Some(unique) = job.terms.unique.as_mut().filter(|_| phase.is_unfinished())
+        if let Some(unique) = job.options.unique.as_mut().filter(|_| phase.is_unfinished())
             && self.last_key_holder(&queue, &unique.key).is_some()
         {
             // Another job holds the deduplication key, so mark this job's key as taken over.

@@ -71,8 +71,8 @@ impl Model {
                     frame: spec.frame.clone(),
                     delay_ms: spec.delay_ms,
                     created_ms: None,
-                    terms: spec.terms.clone(),
-                    ties: Default::default(),
+                    options: spec.options.clone(),
+                    dependencies: Default::default(),
                     group: None,
                 };
                 runs += u64::from(self.push_job(DETACHED, &job, None, false).is_ok());

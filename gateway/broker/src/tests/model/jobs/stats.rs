@@ -129,7 +129,7 @@ impl Model {
 
     /// Checks a statistics reply, except for the rates, which have their own test.
     pub(super) fn check_job_stats(&mut self) -> JobResult {
-        let Some(JobReply::Figures(actual)) = self.shard_reply.clone() else {
+        let Some(JobReply::Stats(actual)) = self.shard_reply.clone() else {
             return Err("expected a statistics reply");
         };
         let names: Vec<Name> = actual.queues.iter().map(|queue| queue.name.clone()).collect();
@@ -148,6 +148,6 @@ impl Model {
             ..*actual
         };
         self.record_coverage("job statistics queried");
-        Ok(JobReply::Figures(Box::new(stats)))
+        Ok(JobReply::Stats(Box::new(stats)))
     }
 }

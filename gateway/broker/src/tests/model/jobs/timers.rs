@@ -68,12 +68,14 @@ impl Model {
                         lease.deadline_ms.map(|at_ms| (at_ms + now.wall_ms).saturating_sub(now.mono_ms));
                     add(lock, TimerKind::Lock, holder, order);
                     let Some(attempt) = &job.attempt else { continue };
-                    let timeout = job.job.terms.timeout_ms.map(|ms| attempt.timed_from_ms + ms);
+                    let timeout = job.job.options.timeout_ms.map(|ms| attempt.timed_from_ms + ms);
                     add(timeout, TimerKind::Timeout, no_holder, order);
-                    let silence_ms = job.job.terms.stall_ms.unwrap_or(policy.silence_ms);
-                    let stall_ms =
-                        (attempt.heartbeat_ms + silence_ms).max(attempt.started_ms + policy.grace_ms) + 1;
-                    let may_stall = attempt.may_stall && policy.watches_silence;
+                    let heartbeat_timeout_ms =
+                        job.job.options.stall_ms.unwrap_or(policy.heartbeat_timeout_ms);
+                    let stall_ms = (attempt.heartbeat_ms + heartbeat_timeout_ms)
+                        .max(attempt.started_ms + policy.grace_ms)
+                        + 1;
+                    let may_stall = attempt.may_stall && policy.detects_stalls;
                     add(may_stall.then_some(stall_ms), TimerKind::Heartbeat, no_holder, order);
                 }
             }
@@ -129,7 +131,7 @@ impl Model {
             return self.record_coverage("lock expired");
         }
         let job = &self.state.jobs.all[id].job;
-        let failure = match job.attempts >= job.terms.max_attempts {
+        let failure = match job.attempts >= job.options.max_attempts {
             true => {
                 let error = format!("Lock expired at max attempts ({})", job.attempts);
                 Failure::new(JobReason::Attempts, &error)
@@ -169,7 +171,7 @@ impl Model {
         entry.job.heartbeat_ms = now_ms;
         let queue = entry.job.queue.clone();
         let count = entry.job.stalls;
-        let will_retry = entry.job.attempts < entry.job.terms.max_attempts && count < stalls_max;
+        let will_retry = entry.job.attempts < entry.job.options.max_attempts && count < stalls_max;
         self.expect_job_event(&queue, Some(id), &JobEventKind::Stalled { count, goes_on: will_retry });
         if will_retry {
             self.queue_job(id, now_ms);
@@ -182,7 +184,7 @@ impl Model {
         let Some(entry) = self.job_mut(id) else { return };
         record_failure(&mut entry.job, &failure, None, false, now_ms);
         let queue = entry.job.queue.clone();
-        let remove = entry.job.terms.remove_on_fail;
+        let remove = entry.job.options.remove_on_fail;
         self.fail_permanently(id, None, remove);
         self.expect_job_event(
             &queue,
@@ -202,7 +204,7 @@ impl Model {
         entry.job.heartbeat_ms = now_ms;
         let queue = entry.job.queue.clone();
         let count = entry.job.stalls;
-        let will_retry = entry.job.attempts < entry.job.terms.max_attempts && count < stalls_max;
+        let will_retry = entry.job.attempts < entry.job.options.max_attempts && count < stalls_max;
         self.expect_job_event(&queue, Some(id), &JobEventKind::Stalled { count, goes_on: will_retry });
         self.record_coverage("heartbeat missed");
         let Some(entry) = self.job_mut(id) else { return };
@@ -216,7 +218,7 @@ impl Model {
         }
         let failure = Failure::new(JobReason::Stalled, &format!("Job stalled {count} times"));
         record_failure(&mut entry.job, &failure, started_ms, false, now_ms);
-        let remove = entry.job.terms.remove_on_fail;
+        let remove = entry.job.options.remove_on_fail;
         self.fail_permanently(id, None, remove);
         self.expect_job_event(
             &queue,
@@ -238,17 +240,17 @@ impl Model {
             self.remove_job(id);
             self.record_coverage("DLQ job expired");
         } else {
-            self.rerun_job(id, job.job.revivals + 1);
+            self.rerun_job(id, job.job.auto_retries + 1);
             self.record_coverage("DLQ job retried");
         }
     }
 
-    /// Queues a finished job again. `revivals` is the number of automatic retries since the last manual one,
+    /// Queues a finished job again. `auto_retries` is the number of automatic retries since the last manual one,
     /// and is 0 for a manual retry.
-    pub(super) fn rerun_job(&mut self, id: &JobId, revivals: u32) {
+    pub(super) fn rerun_job(&mut self, id: &JobId, auto_retries: u32) {
         let now_ms = self.now.wall_ms;
         let key_holder = self.state.jobs.all.get(id).and_then(|entry| {
-            let unique = entry.job.terms.unique.as_ref()?;
+            let unique = entry.job.options.unique.as_ref()?;
             self.last_key_holder(&entry.job.queue, &unique.key)
         });
         if key_holder.is_some() {
@@ -256,8 +258,8 @@ impl Model {
         }
         let Some(entry) = self.job_mut(id) else { return };
         let job = &mut entry.job;
-        job.revivals = revivals;
-        job.revived_ms = (revivals > 0).then_some(now_ms);
+        job.auto_retries = auto_retries;
+        job.auto_retried_ms = (auto_retries > 0).then_some(now_ms);
         job.attempts = 0;
         job.stalls = 0;
         if job.phase == JobPhase::Completed {
@@ -277,7 +279,7 @@ impl Model {
     /// Evicts the oldest failed job if the dead-letter queue is too long.
     pub(super) fn enforce_dlq_limit(&mut self, queue: &Name) {
         let failed = self.dlq_jobs(queue);
-        if failed.len() > self.settings_of(queue).policy.dead_max as usize {
+        if failed.len() > self.settings_of(queue).policy.dlq_capacity as usize {
             self.remove_job(&failed[0]);
             self.record_coverage("DLQ overflowed");
         }
@@ -323,21 +325,21 @@ impl Model {
         self.ensure_job_queue(id, queue)?;
         let old = self.settings_of(queue).policy;
         let policy = JobQueuePolicy {
-            watches_silence: change.watches_silence.unwrap_or(old.watches_silence),
-            silence_ms: change.silence_ms.unwrap_or(old.silence_ms),
+            detects_stalls: change.detects_stalls.unwrap_or(old.detects_stalls),
+            heartbeat_timeout_ms: change.heartbeat_timeout_ms.unwrap_or(old.heartbeat_timeout_ms),
             grace_ms: change.grace_ms.unwrap_or(old.grace_ms),
             stalls_max: change.stalls_max.unwrap_or(old.stalls_max).max(1),
-            revives: change.revives.unwrap_or(old.revives),
-            revive_ms: change.revive_ms.unwrap_or(old.revive_ms),
-            revivals_max: change.revivals_max.unwrap_or(old.revivals_max),
-            dead_ms: change.dead_ms.unwrap_or(old.dead_ms),
-            dead_max: change.dead_max.unwrap_or(old.dead_max).max(1),
+            auto_retry: change.auto_retry.unwrap_or(old.auto_retry),
+            auto_retry_delay_ms: change.auto_retry_delay_ms.unwrap_or(old.auto_retry_delay_ms),
+            auto_retries_max: change.auto_retries_max.unwrap_or(old.auto_retries_max),
+            dlq_retention_ms: change.dlq_retention_ms.unwrap_or(old.dlq_retention_ms),
+            dlq_capacity: change.dlq_capacity.unwrap_or(old.dlq_capacity).max(1),
         };
         if policy != old {
             self.record_job_write();
             self.jobs_mut().queues.entry(queue.clone()).or_default().policy = policy;
             let failed = self.dlq_jobs(queue);
-            let excess = failed.len().saturating_sub(policy.dead_max as usize);
+            let excess = failed.len().saturating_sub(policy.dlq_capacity as usize);
             failed[..excess].iter().for_each(|id| self.remove_job(id));
         }
         Ok(JobReply::Done)
@@ -404,11 +406,15 @@ impl Model {
 
 /// Returns when a failed job is retried automatically.
 pub(super) fn auto_retry_ms(policy: &JobQueuePolicy, entry: &ModelJob) -> Option<u64> {
-    let may_retry = policy.revives && entry.job.revivals < policy.revivals_max;
-    entry.job.finished_ms.filter(|_| may_retry).map(|at_ms| at_ms + (policy.revive_ms << entry.job.revivals))
+    let may_retry = policy.auto_retry && entry.job.auto_retries < policy.auto_retries_max;
+    entry
+        .job
+        .finished_ms
+        .filter(|_| may_retry)
+        .map(|at_ms| at_ms + (policy.auto_retry_delay_ms << entry.job.auto_retries))
 }
 
 /// Returns when a failed job expires.
 pub(super) fn dlq_expiry_ms(policy: &JobQueuePolicy, entry: &ModelJob) -> Option<u64> {
-    Some(entry.job.finished_ms? + policy.dead_ms?)
+    Some(entry.job.finished_ms? + policy.dlq_retention_ms?)
 }

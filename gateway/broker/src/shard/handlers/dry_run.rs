@@ -13,23 +13,23 @@ use crate::types::backlog::is_backlog;
 use crate::types::definition::{BindTarget, BindingSpec, ExchangeKind};
 use crate::types::error::Kind;
 use crate::types::explanation::StepOutcome::{Passes, Receives, Stops};
-use crate::types::explanation::{Step, StepKind, Survey};
+use crate::types::explanation::{DryRun, Step, StepKind};
 use crate::types::headers;
 use crate::types::ids::{QueueId, TopicId};
 use crate::types::internal::{QueueRole, is_private};
 use crate::types::message::Envelope;
 use crate::types::name::Name;
 
-pub(super) fn of_publish(shard: &Shard, vhost: &Name, routed: &RoutedPublish) -> Survey {
+pub(super) fn of_publish(shard: &Shard, vhost: &Name, routed: &RoutedPublish) -> DryRun {
     let RoutedPublish { publish, targets, creation, .. } = routed;
     let envelope = publish::build_envelope(publish, shard.ctx.now.wall_ms);
     let frame = &publish.frame;
     let key = envelope.key();
     let mut targets = targets.clone();
-    let mut survey = Survey::default();
-    trace_path(shard, vhost, &envelope, frame, &mut survey);
+    let mut dry_run = DryRun::default();
+    trace_path(shard, vhost, &envelope, frame, &mut dry_run);
 
-    let mut add = |step| survey.destinations.push((Some(step), None));
+    let mut add = |step| dry_run.destinations.push((Some(step), None));
     if creation.is_topic() && shard.topology.current().topic(vhost, key).is_none() {
         add(Step::new(StepKind::Topic, key, Receives, "is created by the publish"));
     }
@@ -54,18 +54,18 @@ pub(super) fn of_publish(shard: &Shard, vhost: &Name, routed: &RoutedPublish) ->
     let mut queues: Vec<_> =
         targets.queues.iter().filter_map(|id| describe_queue(shard, *id, frame)).collect();
     let is_full = |step: &Option<Step>| step.as_ref().is_some_and(|step| step.outcome == Stops);
-    survey.is_refused = queues.iter().any(|(step, _)| is_full(step));
-    if survey.is_refused && creation.is_topic() {
+    dry_run.is_refused = queues.iter().any(|(step, _)| is_full(step));
+    if dry_run.is_refused && creation.is_topic() {
         // An event is refused as a whole.
-        survey.destinations.clear();
+        dry_run.destinations.clear();
         queues.retain(|(step, _)| is_full(step));
     }
-    survey.destinations.extend(queues);
-    Survey { envelope, ..survey }
+    dry_run.destinations.extend(queues);
+    DryRun { envelope, ..dry_run }
 }
 
 /// Lists the names of the queues or exchanges, one of which a publisher may have meant.
-pub(super) fn of_names(shard: &Shard, vhost: &Name, kind: Kind) -> Survey {
+pub(super) fn of_names(shard: &Shard, vhost: &Name, kind: Kind) -> DryRun {
     let candidates = if kind == Kind::Exchange {
         shard.topology.exchanges(vhost).into_iter().map(|spec| spec.name.clone()).collect()
     } else {
@@ -73,13 +73,13 @@ pub(super) fn of_names(shard: &Shard, vhost: &Name, kind: Kind) -> Survey {
             shard.log.queues().filter(|queue| queue.vhost == *vhost && queue.role == QueueRole::Client);
         queues.map(|queue| queue.spec.name.clone()).take(EXPLANATION_NAMES_MAX).collect()
     };
-    Survey { candidates, ..Survey::default() }
+    DryRun { candidates, ..DryRun::default() }
 }
 
 /// Adds the exchanges and bindings that a message passes, and the keys that would take it elsewhere.
-fn trace_path(shard: &Shard, vhost: &Name, envelope: &Envelope, frame: &Frame, survey: &mut Survey) {
+fn trace_path(shard: &Shard, vhost: &Name, envelope: &Envelope, frame: &Frame, dry_run: &mut DryRun) {
     if envelope.exchange.is_empty() {
-        survey.candidates = of_names(shard, vhost, Kind::Queue).candidates;
+        dry_run.candidates = of_names(shard, vhost, Kind::Queue).candidates;
         return;
     }
     let input = RoutingInput {
@@ -109,19 +109,19 @@ fn trace_path(shard: &Shard, vhost: &Name, envelope: &Envelope, frame: &Frame, s
         };
         // To the publisher of an event, `amq.topic` is no step of its own.
         if exchange != AMQ_TOPIC || envelope.exchange != AMQ_TOPIC {
-            survey.path.push(Step::new(StepKind::Exchange, &exchange, outcome, detail));
+            dry_run.path.push(Step::new(StepKind::Exchange, &exchange, outcome, detail));
         }
         let matching =
             bindings.iter().filter_map(|order| topology.bindings_from(vhost, &exchange, *order).next());
-        survey.path.extend(matching.filter_map(describe_binding).take(EXPLANATION_STEPS_MAX + 1));
+        dry_run.path.extend(matching.filter_map(describe_binding).take(EXPLANATION_STEPS_MAX + 1));
         if !matches!(kind, ExchangeKind::Fanout | ExchangeKind::Headers | ExchangeKind::ConsistentHash(_)) {
             let keys = topology.bindings_from(vhost, &exchange, 0).map(|binding| binding.key.clone());
-            survey
+            dry_run
                 .candidates
-                .extend(keys.take(EXPLANATION_NAMES_MAX.saturating_sub(survey.candidates.len())));
+                .extend(keys.take(EXPLANATION_NAMES_MAX.saturating_sub(dry_run.candidates.len())));
         }
         if exchange == AMQ_TOPIC {
-            survey.candidates.extend(subscribed_names(shard, vhost));
+            dry_run.candidates.extend(subscribed_names(shard, vhost));
         }
     }
 }
