@@ -16,7 +16,7 @@ type Layers<'a> = &'a [&'a str];
 #[rustfmt::skip]
 const BROKER: Layers<'_> = &[
     "json", "lock", "shared_map", "invariant", "limits", "metrics", "histogram", "clock", "rate_limit",
-    "types", "schedule", "routing", "presence", "feed", "trace", "record", "state", "shared", "destination",
+    "access types", "schedule", "topology", "presence", "feed", "trace", "record", "state", "shared", "destination",
     "shard", "runtime", "handle", "mirror", "external", "policy", "schema", "routes", "inspect", "migrate",
     "backup", "compat", "tests",
 ];

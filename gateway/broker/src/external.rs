@@ -9,7 +9,7 @@
 //!
 //! Declare the topics with [`Follower::set_external_topics`](crate::Follower::set_external_topics).
 
-pub use crate::routing::patterns_overlap;
+pub use crate::topology::patterns_overlap;
 pub use crate::types::external::{
     EngineFailure, ExternalMessage, ExternalPosition, ExternalTopics, MessageSource, SendCallback,
     SendResult, TopicSink, parent_topic,

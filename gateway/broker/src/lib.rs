@@ -10,7 +10,8 @@
 //! | modules | responsibility |
 //! |---|---|
 //! | `invariant`, `limits`, `metrics`, `histogram`, `clock`, `rate_limit`, `types` | configuration, time and plain data |
-//! | `schedule`, `routing`, `feed` | cron patterns, exchange matching and subscriber buffers |
+//! | `access` | logins and their permissions; it and `types` import each other |
+//! | `schedule`, `topology`, `feed` | cron patterns, exchange matching and subscriber buffers |
 //! | `trace` | the spans of sampled messages |
 //! | `record`, `state` | the log format, and the state that records produce |
 //! | `shared` | what client tasks share with the shard |
@@ -19,6 +20,7 @@
 //! | `runtime` | the threads that run the shard |
 //! | `handle`, `external`, `policy`, `schema`, `routes`, `inspect`, `migrate`, `backup`, `compat` | the entry points |
 
+mod access;
 pub mod backup;
 mod clock;
 mod compat;
@@ -31,13 +33,13 @@ mod inspect;
 /// Items that only framegate's own crates use. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::access::{Action, Trust};
     pub use crate::runtime::time_slice::{TIME_SLICE, share_core};
     pub use crate::types::dead_letter_store::{DeadLetter, DeadLetterStore};
     pub use crate::types::explanation::{Explanation, Step, StepKind, StepOutcome, Verdict};
     pub use crate::types::group::DeliveryOrder;
     pub use crate::types::history::{EventRemoval, RemovalWatcher};
     pub use crate::types::job_report::JobReport;
-    pub use crate::types::principal::{Action, Trust};
     pub use crate::types::problem::{Losses, Place, Problem, Reason};
 }
 mod invariant;
@@ -54,7 +56,6 @@ mod presence;
 pub mod rate_limit;
 mod record;
 pub mod routes;
-mod routing;
 mod runtime;
 mod schedule;
 pub mod schema;
@@ -65,10 +66,16 @@ pub mod shared_map;
 mod state;
 #[cfg(test)]
 mod tests;
+mod topology;
 #[doc(hidden)]
 pub mod trace;
 mod types;
 
+pub use access::name_pattern::{InvalidPattern, NamePattern};
+pub use access::topic_grant::TopicGrant;
+pub use access::{
+    AccessRules, Grant, LoginValidator, Principal, PrivateGroups, Revocation, UserLimits, VhostGrant,
+};
 #[doc(hidden)]
 pub use clock::CalendarClock;
 pub use compat::*;
@@ -126,11 +133,7 @@ pub use types::message::{
     Death, DeathReason, Dedup, Delivery, Envelope, Keys, Origin, Position, SharedEvent,
 };
 pub use types::name::Name;
-pub use types::name_pattern::{InvalidPattern, NamePattern};
 pub use types::presence_key::PRESENCE_PREFIX;
-pub use types::principal::{
-    AccessRules, Grant, LoginValidator, Principal, PrivateGroups, Revocation, UserLimits, VhostGrant,
-};
 pub use types::refusals::LimitRefusals;
 pub use types::removal::MessageCounters;
 pub use types::reply_address::ReplyPrefix;
@@ -142,11 +145,10 @@ pub use types::session_store::{Eviction, StoreBatch, StoreRequest};
 pub use types::statistics::{
     Alarms, ConsumerInfo, GroupStats, QueueStats, Statistics, TopicStats, TopicSummary, Traffic,
 };
-pub use types::topic_grant::TopicGrant;
 pub use types::transfer::{Transfer, TransferPath};
 #[cfg(feature = "measure")]
 #[doc(hidden)]
-pub use {feed::measure as measure_feed, routing::measure as measure_routing};
+pub use {feed::measure as measure_feed, topology::measure as measure_topology};
 
 pub use types::flow::{ChildEnd, ChildFailurePolicy, ChildOutcome, JobDependencies, NewDependencies};
 pub use types::job::{

@@ -6,12 +6,12 @@
 //! allows. A reply queue needs some `write` permission.
 
 use crate::AMQ_TOPIC;
+use crate::access::{Action, Principal};
 use crate::types::arguments::{DEAD_LETTERS_TO_QUEUE, NO_TOPIC_EVENTS, POLICY_EXEMPT};
 use crate::types::definition::QueueSpec;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::internal::{RESERVED_PREFIX, is_remote_relay_queue};
 use crate::types::name::Name;
-use crate::types::principal::{Action, Principal};
 use crate::types::reply_address::has_reply_prefix;
 
 /// What the shard creates for a publish if nothing has the name of its first key.

@@ -37,14 +37,14 @@ use std::slice;
 use smallvec::SmallVec;
 
 use crate::AMQ_TOPIC;
-use crate::routing::{Targets, Topology};
+use crate::access::Principal;
 use crate::shared::{Hop, Shared};
+use crate::topology::{Targets, Topology};
 use crate::types::definition::BindTarget;
 use crate::types::error::{Access, BrokerError};
 use crate::types::ids::QueueId;
 use crate::types::name::Name;
 use crate::types::policy::{ObjectClass, Policy};
-use crate::types::principal::Principal;
 use crate::types::properties::QueueProperties;
 use crate::types::request::{Define, JobRequest};
 use crate::types::route::Endpoint;

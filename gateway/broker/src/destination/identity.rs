@@ -9,13 +9,13 @@
 use framegate_frame::names::{FRAMEGATEUSER, is_user_header};
 use framegate_frame::{Frame, FrameError, FrameKind, Private, unescape_bytes};
 
+use crate::access::Principal;
 use crate::shared::Shared;
 use crate::types::callback::contain;
 use crate::types::error::BrokerError;
 use crate::types::headers::editing::{LIMITS, as_attributes, may_contain_name, rebuild};
 use crate::types::headers::{HeaderTable, UserHeaderPlugin, unreadable};
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 use crate::types::request::{JobChange, JobRequest};
 
 /// Sets the identity of the messages in a job request, and checks that the store can hold the results. A job

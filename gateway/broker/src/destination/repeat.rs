@@ -4,12 +4,12 @@ use super::creation::Creation;
 use super::identity::identify;
 use super::publish::{Address, RoutedPublish};
 use crate::AMQ_TOPIC;
-use crate::routing::Targets;
+use crate::access::Principal;
 use crate::shared::Shared;
+use crate::topology::Targets;
 use crate::types::ids::QueueId;
 use crate::types::internal::check_publisher;
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 use crate::types::request::Publish;
 
 /// An authorized route to a single queue, which depends only on the exchange and the routing key. It is valid

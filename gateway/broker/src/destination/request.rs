@@ -4,15 +4,15 @@ use super::Authorized;
 use super::creation::restrict_queue;
 use super::forwarding::Forwarding;
 use crate::AMQ_TOPIC;
+use crate::access::{Action, HIDDEN_NAME, Principal};
 use crate::limits::REMOVAL_OFFSETS_MAX;
-use crate::routing::{Topology, is_predeclared};
 use crate::shared::Shared;
+use crate::topology::{Topology, is_predeclared};
 use crate::types::definition::BindTarget;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::history::EventRemoval;
 use crate::types::internal;
 use crate::types::name::Name;
-use crate::types::principal::{Action, HIDDEN_NAME, Principal};
 use crate::types::request::{Consume, Define, Fetch, Query, Reply, Request};
 
 fn is_visible(principal: &Principal, kind: Kind, name: &str, vhost: &str) -> bool {
@@ -305,10 +305,10 @@ fn check(principal: &Principal, vhost: &Name, request: &Request) -> Result<(), B
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::access::name_pattern::NamePattern;
+    use crate::access::{AccessRules, Grant, VhostGrant};
     use crate::types::arguments::{DeclarationRules, QueueType};
     use crate::types::definition::QueueSpec;
-    use crate::types::name_pattern::NamePattern;
-    use crate::types::principal::{AccessRules, Grant, VhostGrant};
 
     #[test]
     fn a_stream_with_declared_arguments_needs_the_permission_on_topics() {

@@ -6,10 +6,10 @@
 
 use super::Authorized;
 use super::forwarding::Forwarding;
+use crate::access::{Action, Principal};
 use crate::shared::Shared;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::name::Name;
-use crate::types::principal::{Action, Principal};
 use crate::types::route::{Endpoint, RouteTask};
 
 /// Checks that the user may add or delete a route that reads from or writes to a topic or queue.

@@ -2,11 +2,11 @@
 
 use super::creation::{Usage, check_reader_creation};
 use crate::AMQ_TOPIC;
+use crate::access::{Action, Principal};
 use crate::feed::{Subscribe, TopicAuthorizer};
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::name::Name;
 use crate::types::presence_key;
-use crate::types::principal::{Action, Principal};
 
 const PATTERNS_MAX: usize = 100;
 

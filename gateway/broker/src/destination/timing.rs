@@ -3,10 +3,10 @@
 use std::num::NonZeroU32;
 
 use crate::AMQ_TOPIC;
-use crate::routing::Topology;
+use crate::access::{Action, Principal};
 use crate::shared::Shared;
+use crate::topology::Topology;
 use crate::types::name::Name;
-use crate::types::principal::{Action, Principal};
 use crate::types::request::Publish;
 
 /// Removes the lifetime and the delay of a publish, unless its login may set them. Returns the removed lifetime in

@@ -9,14 +9,14 @@ use smallvec::SmallVec;
 
 use super::publish::RoutedPublish;
 use crate::AMQ_TOPIC;
-use crate::routing::{RoutingInput, Targets, Topology, pattern_matches};
+use crate::access::{Action, Principal};
 use crate::shared::Shared;
+use crate::topology::{RoutingInput, Targets, Topology, pattern_matches};
 use crate::types::callback::contain;
 use crate::types::definition::HeaderValue;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::internal::{OUTBOUND_QUEUE_PREFIX, QueueRole};
 use crate::types::name::Name;
-use crate::types::principal::{Action, Principal};
 use crate::types::problem::{Refusal, Subject};
 use crate::types::request::{JobChange, JobRequest, Publish};
 use crate::types::schema::{Payload, Schema, Violation};

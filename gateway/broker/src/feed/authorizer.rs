@@ -3,9 +3,9 @@
 //! A permission that matches the text of a pattern says nothing about the topics the pattern matches, so each
 //! event's topic is checked.
 
+use crate::access::Principal;
 use crate::types::error::{Access, Kind};
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 
 /// Checks a user's read permission for each topic.
 #[derive(Clone)]

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::routing::pattern_matches;
+use crate::topology::pattern_matches;
 use crate::types::name::Name;
 
 /// The maximum number of names in a table. Beyond this, the older half is merged into one catch-all entry.

@@ -3,9 +3,9 @@
 use std::pin::Pin;
 
 use super::{Subscribe, Subscription, TopicAuthorizer};
+use crate::access::Principal;
 use crate::types::error::BrokerError;
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 
 pub(crate) type SubscribeFuture = Pin<Box<dyn Future<Output = Result<Subscription, BrokerError>> + Send>>;
 

@@ -33,6 +33,7 @@ use super::runs::Runs;
 use super::slow::{SlowConsumerPolicy, latest_per_topic};
 use super::waiters::Slot;
 use super::watch::Watch;
+use crate::access::Principal;
 use crate::presence::{PresenceGuard, PresenceWatcher};
 use crate::types::cursor::Cursor;
 use crate::types::feed_event::FeedItem;
@@ -42,7 +43,6 @@ use crate::types::headers::redaction::Redactor;
 use crate::types::ids::WatchId;
 use crate::types::message::SharedEvent;
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 
 /// The number of consecutive, fully filtered batches after which the task yields.
 const FILTERED_BATCHES_MAX: usize = 16;

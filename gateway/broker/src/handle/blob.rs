@@ -4,12 +4,12 @@ use framegate_frame::Frame;
 use framegate_storage::StoredBody;
 use tokio::sync::oneshot;
 
+use crate::access::Principal;
 use crate::runtime::Executor;
 use crate::shard::command::{BlobWrite, Command, RoutedPublish, Task};
 use crate::shard::ids::is_volatile;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 use crate::types::request::{JobChange, JobRequest, Request};
 use crate::types::session::Retain;
 

@@ -11,6 +11,7 @@ use tokio::sync::{Semaphore, oneshot};
 use super::external::EngineWait;
 use super::transfers::Metered;
 use super::{ShutdownGuard, blob, external, route};
+use crate::access::Principal;
 use crate::destination;
 use crate::limits::{BATCH_FANOUT_BYTES_MAX, FENCED_REQUESTS_MAX, PASS_REQUESTS_MAX, PENDING_BATCHES_MAX};
 use crate::runtime::Executor;
@@ -26,7 +27,6 @@ use crate::types::ids::{ConnectionId, RequestId};
 use crate::types::internal::is_relay;
 use crate::types::kv::WriteBatch;
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 use crate::types::request::{Effect, Request};
 use crate::types::route::RouteTask;
 

@@ -6,11 +6,11 @@
 use std::pin::Pin;
 
 use super::Broker;
+use crate::access::Principal;
 use crate::feed::{From, StartFilter, Subscribe, Subscription};
 use crate::limits::FILTERED_START_EVENTS_MAX;
 use crate::types::error::BrokerError;
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 
 /// The factor by which each window is larger than the previous one.
 const WINDOW_GROWTH: u32 = 4;

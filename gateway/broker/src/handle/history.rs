@@ -4,12 +4,12 @@ use tokio::sync::oneshot;
 
 use super::Broker;
 use super::pending_call::PendingCall;
+use crate::access::Principal;
 use crate::destination::authorize_removal;
 use crate::shard::command::{Command, Task};
 use crate::types::error::BrokerError;
 use crate::types::history::{EventRemoval, RemovalWatcher};
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 use crate::types::request::Reply;
 
 impl Broker {

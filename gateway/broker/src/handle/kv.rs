@@ -6,13 +6,13 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 
 use super::route;
+use crate::access::Principal;
 use crate::destination;
 use crate::runtime::Executor;
 use crate::shard::command::{Command, KvRead, Records};
 use crate::types::error::BrokerError;
 use crate::types::kv::{KeyRange, KvEntry, ScopedKey, WriteBatch};
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 use crate::types::request::Reply;
 
 /// Durable key-value storage for one plugin in one vhost. Clients cannot reach it. Cheap to clone.

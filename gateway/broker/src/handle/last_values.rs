@@ -3,11 +3,11 @@
 use std::pin::Pin;
 
 use super::Broker;
+use crate::access::Principal;
 use crate::feed::{From, Subscribe, Subscription};
 use crate::types::cursor::Cursor;
 use crate::types::error::BrokerError;
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 
 impl Broker {
     /// Continues after `cursor`. After a loss notice, the retained messages precede the remaining history, because

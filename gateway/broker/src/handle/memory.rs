@@ -8,6 +8,7 @@ use arc_swap::ArcSwap;
 use framegate_frame::Frame;
 
 use super::Broker;
+use crate::access::Principal;
 use crate::destination::{check_without_arguments, resolve_publish};
 use crate::runtime::Executor;
 use crate::shard::command::RoutedPublish;
@@ -17,7 +18,6 @@ use crate::types::error::{BrokerError, Kind};
 use crate::types::event::ConnectionEvent;
 use crate::types::ids::ConnectionId;
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 use crate::types::request::{Define, Publish};
 use crate::types::schema::Payload;
 use crate::types::targets::KeptRoute;

@@ -8,13 +8,13 @@ use tokio::sync::oneshot;
 
 use super::Broker;
 use super::pending_call::PendingCall;
+use crate::access::Principal;
 use crate::histogram::Latencies;
 use crate::shard::command::{Command, MonitorRequest, Records};
 use crate::trace::Tracer;
 use crate::types::churn::Churn;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 use crate::types::refusals::LimitRefusals;
 use crate::types::request::{Query, Reply};
 use crate::types::statistics::{Alarms, ConsumerInfo, QueueStats, Statistics, TopicStats, TopicSummary};

@@ -1,6 +1,7 @@
 //! The handle through which policies are read and changed.
 
 use super::Broker;
+use crate::access::Principal;
 use crate::destination::{Forwarding, resolve_publish};
 use crate::shard::command::Command;
 use crate::shared::{ObjectKind, PolicyTable};
@@ -8,7 +9,6 @@ use crate::types::definition::TopicSpec;
 use crate::types::error::BrokerError;
 use crate::types::name::Name;
 use crate::types::policy::{Applied, Policy, PolicyChange, PolicyError, PolicyKind, invalid};
-use crate::types::principal::Principal;
 use crate::types::request::{Publish, Reply};
 
 /// The policies and limits of one vhost. Cheap to clone.

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use super::{Broker, PublishCheck};
+use crate::access::Principal;
 use crate::clock::system_time_ms;
 use crate::presence::{PresenceGuard, UserPage};
 use crate::shared::UserQuery;
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 
 impl Broker {
     /// Returns the users who subscribe to `topic` by its exact name and sort after `after`: at most `limit`,

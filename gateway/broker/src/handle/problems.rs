@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::{Broker, PublishCheck};
+use crate::access::Principal;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 use crate::types::problem::{Losses, Place, Problem, Reason, Subject};
 
 #[doc(hidden)]

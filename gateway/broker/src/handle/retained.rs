@@ -5,6 +5,7 @@ use std::sync::Arc;
 use framegate_storage::Lsn;
 
 use super::Broker;
+use crate::access::Principal;
 use crate::destination::AuthorizedSubscribe;
 use crate::feed::{From, PageQuery, RetainedQuery, Subscribe};
 use crate::limits::{HISTORY_BYTES_MAX, HISTORY_EVENTS_MAX};
@@ -13,7 +14,6 @@ use crate::types::error::BrokerError;
 use crate::types::ids::WatchId;
 use crate::types::message::SharedEvent;
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 
 impl Broker {
     /// Returns the next retained messages whose names match `pattern` and sort after `after`, and whether more may

@@ -8,13 +8,14 @@ use std::mem;
 use framegate_frame::Frame;
 
 use super::{blob, external};
+use crate::access::Principal;
 use crate::clock::system_time_ms;
 use crate::destination::{self, Forwarding, RepeatedRoute, RoutedPublish, Validation};
 use crate::limits::{FANOUT_BYTES_PER_QUEUE, PASS_REQUESTS_MAX};
-use crate::routing::Targets;
 use crate::runtime::Executor;
 use crate::shard::command::Task;
 use crate::shared::Shared;
+use crate::topology::Targets;
 use crate::trace::{Destination, Operation, Share, error_type};
 use crate::types::blocking::BlockedReason;
 use crate::types::error::BrokerError;
@@ -24,7 +25,6 @@ use crate::types::internal;
 use crate::types::job_report::JobReport;
 use crate::types::kv::WriteBatch;
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 use crate::types::problem::Refusal;
 use crate::types::request::{Answer, Define, JobRequest, Lease, NewJob, Publish, Request, Settle};
 

@@ -4,13 +4,13 @@ use std::ops::Range;
 
 use super::Broker;
 use super::connection::store::namespace;
+use crate::access::Principal;
 use crate::limits::SESSION_PAGE_MAX;
 use crate::lock::LockExt as _;
 use crate::shard::command::{Command, DeletedAccounts, MonitorRequest};
 use crate::types::error::BrokerError;
 use crate::types::kv::ScopedKey;
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 use crate::types::session::{SessionPage, SessionTotals};
 
 impl Broker {

@@ -4,11 +4,11 @@ use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 use super::Broker;
+use crate::access::Principal;
 use crate::limits::TOPIC_SLICE_MAX;
 use crate::shard::command::{Command, MonitorRequest, TopicSlice};
 use crate::types::error::{BrokerError, Kind};
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 use crate::types::statistics::TopicStats;
 
 /// A name costs the shard much less than statistics do.

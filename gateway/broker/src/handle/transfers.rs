@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use super::Broker;
+use crate::access::{Action, Principal};
 use crate::shard::command::{RoutedPublish, Task};
 use crate::shared::{KeyHint, Meter, Path, Tally};
 use crate::types::error::{Access, Kind};
@@ -13,7 +14,6 @@ use crate::types::ids::ConnectionId;
 use crate::types::internal::SESSION_QUEUE;
 use crate::types::message::Delivery;
 use crate::types::name::Name;
-use crate::types::principal::{Action, Principal};
 use crate::types::request::{Effect, JobReply, JobRequest, Reply, Request};
 use crate::types::transfer::{Transfer, TransferPath};
 

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use crate::types::principal::Principal;
+use crate::access::Principal;
 
 /// The number of principals at which the cache is emptied.
 const PRINCIPALS_MAX: usize = 256;

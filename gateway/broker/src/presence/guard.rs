@@ -9,10 +9,10 @@ use super::event::PresentUser;
 use super::room::View;
 use super::rooms::{Registry, Rooms};
 use super::watcher::PresenceWatcher;
+use crate::access::{Action, Principal};
 use crate::types::fence::Fence;
 use crate::types::name::Name;
 use crate::types::presence_key;
-use crate::types::principal::{Action, Principal};
 
 /// The login name of clients without credentials.
 const ANONYMOUS: &str = "anonymous";

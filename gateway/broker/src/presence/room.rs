@@ -5,9 +5,9 @@ use std::ops::Bound;
 
 use super::changes::{Changes, Waiting};
 use super::event::{PresenceChange, PresentUser, UserPage};
+use crate::access::{Action, Principal};
 use crate::limits::{PRESENCE_PAGE_INFO_BYTES_MAX, PRESENCE_USERS_MAX};
 use crate::types::name::Name;
-use crate::types::principal::{Action, Principal};
 
 /// The number of users above which a sorted array becomes a tree.
 const FEW_MAX: usize = 32;

@@ -11,11 +11,11 @@ use super::changes::{Changes, Waiting};
 use super::event::{PresenceChange, PresentUser, UserPage};
 use super::leaves::{DelayedLeaves, Leave};
 use super::room::{Room, View};
+use crate::access::{Action, Principal};
 use crate::lock::LockExt as _;
 use crate::types::error::{Access, Kind};
 use crate::types::fence::{Fence, Wait};
 use crate::types::name::Name;
-use crate::types::principal::{Action, Principal};
 
 /// The number of tables among which a vhost's rooms are divided. It keeps locks free and resizing short.
 const STRIPES: usize = 128;

@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
 use super::{EventPublisher, PresenceChange, PresenceGuard, PresenceWatcher, Registry, UserPage};
+use crate::access::Principal;
 use crate::limits::{
     PRESENCE_BACKLOG_BYTES_MAX, PRESENCE_CHANGES_MAX, PRESENCE_CHANGES_TOTAL_MAX, PRESENCE_USERS_MAX,
 };
 use crate::types::fence::Fence;
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 
 fn name(text: &str) -> Name {
     Name::new(text).unwrap()

@@ -16,7 +16,7 @@ use super::relay::Task;
 use super::status::{ForwardError, Progress};
 use super::url::RemoteUrl;
 use crate::handle::Broker;
-use crate::routing::pattern_matches;
+use crate::topology::pattern_matches;
 use crate::types::name::Name;
 use crate::types::problem::{Incident, Place, Reason};
 

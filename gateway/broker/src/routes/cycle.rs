@@ -11,7 +11,7 @@ use super::spec::{End, RouteSpec};
 use super::url::RemoteUrl;
 use crate::AMQ_TOPIC;
 use crate::limits::ROUTE_DEAD_LETTER_ROUNDS_MAX;
-use crate::routing::{RoutingInput, Targets, Topology, pattern_matches};
+use crate::topology::{RoutingInput, Targets, Topology, pattern_matches};
 use crate::types::headers::{self, HeaderTable};
 use crate::types::ids::QueueId;
 use crate::types::message::{Death, DeathReason};

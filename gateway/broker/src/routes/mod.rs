@@ -44,10 +44,10 @@ use self::relay_task::Transports;
 use self::spec::End;
 use self::store::RouteStore;
 use self::supervisor::{Command, Obsolete, Responder, Startup, Supervisor};
+use crate::access::Principal;
 use crate::handle::Broker;
 use crate::types::error::{BrokerError, Kind};
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 
 pub use crate::types::route::Endpoint;
 pub use error::RouteError;

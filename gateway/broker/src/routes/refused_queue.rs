@@ -6,10 +6,10 @@ use tokio::sync::watch;
 use super::session::Session;
 use super::spec::RouteSpec;
 use super::status::Progress;
+use crate::access::Principal;
 use crate::handle::Broker;
 use crate::types::error::BrokerError;
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 use crate::types::problem::{Incident, Place, Reason};
 use crate::types::request::{Answer, Publish, Request};
 

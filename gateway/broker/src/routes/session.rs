@@ -1,13 +1,13 @@
 //! A route's connection to the broker, with one request in flight at a time.
 
 use super::spec::{End, RouteSpec};
+use crate::access::Principal;
 use crate::handle::{Broker, Connection, Outbox};
 use crate::shared::Shared;
 use crate::types::error::BrokerError;
 use crate::types::ids::{RequestId, Seq};
 use crate::types::message::Delivery;
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 use crate::types::request::{Browsed, Effect, Fetch, Reply};
 use crate::types::route::{Endpoint, ROUTE_CONSUMER, ROUTE_LABEL_PREFIX, RouteAction, RouteTask};
 

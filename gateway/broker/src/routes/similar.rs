@@ -1,6 +1,6 @@
 //! Finds the routing key that a publisher probably meant.
 
-use crate::routing::pattern_matches;
+use crate::topology::pattern_matches;
 use crate::types::name::Name;
 
 /// Returns a key that is spelt almost like `key`, and that matches one of the `patterns` which `key` does not match.

@@ -11,13 +11,13 @@ use super::error::RouteError;
 use super::filter;
 use super::relay::{PLUGIN_FAILED, RelayPlugin};
 use super::url::RemoteUrl;
+use crate::access::Principal;
 use crate::limits::ROUTES_MAX;
-use crate::routing::{Topology, pattern_matches};
 use crate::shared::Shared;
+use crate::topology::{Topology, pattern_matches};
 use crate::types::callback::contain;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 use crate::types::route::Endpoint;
 use crate::{AMQ_TOPIC, destination};
 

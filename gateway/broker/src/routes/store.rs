@@ -13,12 +13,12 @@ use super::error::RouteError;
 use super::spec::RouteSpec;
 use super::status::RouteOrigin;
 use super::url::RemoteUrl;
+use crate::access::Principal;
 use crate::handle::{Broker, KvStore};
 use crate::types::definition::{BindTarget, BindingSpec, QueueSpec};
 use crate::types::error::BrokerError;
 use crate::types::internal::ROUTE_BACKLOG_PREFIX;
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 use crate::types::request::{Define, Query, QueueInfo, Reply, Request};
 
 const NAMESPACE: &str = "routes";

@@ -21,13 +21,13 @@ use super::spec::{RouteSpec, TOO_MANY_ROUTES};
 use super::status::{Progress, RouteInfo, RouteOrigin, RouteState};
 use super::store::{RELAY_ID_BASE, RouteStore, StoredRoute};
 use super::vhost_tokens::VhostTokens;
+use crate::access::Principal;
 use crate::handle::Broker;
 use crate::limits::ROUTES_MAX;
 use crate::shared::RouteLink;
 use crate::types::error::{BrokerError, Kind};
 use crate::types::internal::{LOCAL_RELAY_QUEUE_PREFIX, REMOTE_RELAY_QUEUE_PREFIX};
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 use crate::types::request::{Query, Reply};
 use crate::types::route::Endpoint;
 

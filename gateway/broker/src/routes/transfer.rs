@@ -3,12 +3,12 @@
 use tokio::sync::oneshot;
 
 use super::session::Session;
+use crate::access::Principal;
 use crate::handle::Broker;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::ids::Seq;
 use crate::types::message::{Envelope, Origin};
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 use crate::types::request::Browsed;
 use crate::types::route::{Endpoint, RouteAction};
 

@@ -6,10 +6,10 @@ use std::sync::atomic::Ordering;
 
 use super::ids::{DETACHED, IdGenerator};
 use super::timers::{Timer, Timers};
+use crate::access::Principal;
 use crate::clock::{ClockOffset, Now};
 use crate::shared::Shared;
 use crate::types::ids::ConnectionId;
-use crate::types::principal::Principal;
 
 const WARNING_INTERVAL_MS: u64 = 1000;
 

@@ -20,12 +20,12 @@ use super::command::{Peer, ReplyTo};
 use super::flow_control::FlowControl;
 use super::ids::{AnswerTo, ConsumerKey, DETACHED, IdMap};
 use super::log::ShardLog;
+use crate::access::Principal;
 use crate::shared::mailbox;
 use crate::types::error::BrokerError;
 use crate::types::external::Receipt;
 use crate::types::ids::{ConnectionId, ConsumerId, RequestId, Token};
 use crate::types::message::Delivery;
-use crate::types::principal::Principal;
 use crate::types::request::{Effect, Reply};
 
 /// Bounds the memory that a small batch wastes when it follows a large one.

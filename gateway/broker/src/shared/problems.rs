@@ -9,13 +9,13 @@ use std::sync::Mutex;
 use foldhash::HashMap;
 
 use super::Shared;
+use crate::access::Principal;
 use crate::clock::system_time_ms;
 use crate::limits::{PROBLEM_TEXT_BYTES_MAX, PROBLEMS_MAX, PROBLEMS_PER_REASON_MAX};
 use crate::lock::LockExt as _;
-use crate::routing::Topology;
+use crate::topology::Topology;
 use crate::types::error::BrokerError;
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 use crate::types::problem::{Culprit, Fate, Incident, Losses, Place, Problem, Reason, Subject, classify};
 use crate::types::reply_address::{ANONYMOUS_ADDRESS, is_secret_address};
 
@@ -279,7 +279,7 @@ impl Shared {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::routing::TopologyEditor;
+    use crate::topology::TopologyEditor;
 
     struct Log {
         log: ProblemLog,

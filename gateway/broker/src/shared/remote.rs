@@ -8,6 +8,7 @@ use arc_swap::ArcSwap;
 use foldhash::HashMap;
 
 use super::mailbox;
+use crate::access::Principal;
 use crate::lock::LockExt as _;
 use crate::presence::UserPage;
 use crate::types::error::BrokerError;
@@ -15,7 +16,6 @@ use crate::types::event::ConnectionEvent;
 use crate::types::external::ExternalPosition;
 use crate::types::ids::{ConnectionId, RequestId};
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 use crate::types::request::{Effect, Reply, Request};
 
 /// Describes a client to operators.

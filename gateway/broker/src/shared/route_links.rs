@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use crate::AMQ_TOPIC;
 use crate::lock::LockExt as _;
-use crate::routing::Topology;
+use crate::topology::Topology;
 use crate::types::ids::QueueId;
 use crate::types::name::Name;
 use crate::types::route::Endpoint;

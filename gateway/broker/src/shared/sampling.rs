@@ -3,9 +3,9 @@
 use framegate_frame::Frame;
 
 use super::Shared;
+use crate::access::Principal;
 use crate::trace::{MessageTrace, Share, TraceParent};
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 
 impl Shared {
     /// Returns whether tracing is on and the message has a sampled `traceparent`.

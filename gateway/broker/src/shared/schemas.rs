@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
 
+use crate::access::Principal;
 use crate::rate_limit::LogLimit;
 use crate::shared_map::SharedMap;
 use crate::types::error::BrokerError;
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 use crate::types::schema::{Schema, SchemaCounters, Violation};
 
 type SchemaSet = BTreeMap<Name, Schema>;

@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use crate::access::Principal;
 use crate::limits::{RATE_LIMITED_USERS_MAX, USER_PUBLISH_BURST_S};
 use crate::rate_limit::{KeyedRateLimiter, RateLimiter};
 use crate::types::error::BrokerError;
-use crate::types::principal::Principal;
 
 /// The remaining allowances by user name, so that a new token or connection does not reset them.
 pub(crate) struct UserRates {
@@ -52,8 +52,8 @@ mod tests {
     use std::num::NonZeroU32;
 
     use super::*;
+    use crate::access::UserLimits;
     use crate::types::name::Name;
-    use crate::types::principal::UserLimits;
 
     #[test]
     fn an_allowance_refills_and_then_follows_a_changed_limit() {

@@ -1,9 +1,9 @@
 //! Names with wildcards, to which scopes compile.
 
 /// The wildcard for any text. Globs sort as their bytes do, and that order is part of a stored pattern's text.
-pub(super) const ANY_TEXT: u8 = 0;
+pub(crate) const ANY_TEXT: u8 = 0;
 /// The wildcard for any text without a dot. UTF-8 never has this byte.
-pub(super) const ANY_WORD: u8 = 0xff;
+pub(crate) const ANY_WORD: u8 = 0xff;
 /// Replaces a literal NUL, which no name contains. UTF-8 never has this byte either.
 const IMPOSSIBLE: u8 = 0xfe;
 /// Stands for [`ANY_WORD`] in an encoded glob. Release 0.1.4 skips such a glob, and uses the pattern's text instead.
@@ -45,7 +45,7 @@ impl Glob {
         Some(ways.into_iter().map(|words| Self::join(words, b'.')).collect())
     }
 
-    pub(super) fn literal(text: &str) -> Self {
+    pub(crate) fn literal(text: &str) -> Self {
         Self(text.bytes().map(|byte| if byte == 0 { IMPOSSIBLE } else { byte }).collect())
     }
 
@@ -66,7 +66,7 @@ impl Glob {
     }
 
     /// Returns whether this glob certainly matches every name that `other` does.
-    pub(super) fn covers(&self, other: &Self) -> bool {
+    pub(crate) fn covers(&self, other: &Self) -> bool {
         self.matches_bytes(&other.0)
     }
 
@@ -76,7 +76,7 @@ impl Glob {
         !self.0.is_empty() && self.0.iter().all(|byte| *byte == ANY_TEXT)
     }
 
-    pub(super) fn is_possible(&self) -> bool {
+    pub(crate) fn is_possible(&self) -> bool {
         !self.0.contains(&IMPOSSIBLE)
     }
 
@@ -118,7 +118,7 @@ impl Glob {
         }
     }
 
-    pub(super) fn to_regex(&self) -> String {
+    pub(crate) fn to_regex(&self) -> String {
         let escape = |part: &String| {
             let mut regex = String::with_capacity(part.len());
             for c in part.chars() {
@@ -133,7 +133,7 @@ impl Glob {
     }
 
     /// Returns the stored form: the parts between the wildcards for any text.
-    pub(super) fn encode(&self) -> Vec<String> {
+    pub(crate) fn encode(&self) -> Vec<String> {
         let encode_part = |part: &[u8]| {
             Vec::from_iter(part.split(|byte| *byte == ANY_WORD).map(String::from_utf8_lossy))
                 .join(ENCODED_WORD)
@@ -141,7 +141,7 @@ impl Glob {
         self.0.split(|byte| *byte == ANY_TEXT).map(encode_part).collect()
     }
 
-    pub(super) fn decode(parts: &[String]) -> Self {
+    pub(crate) fn decode(parts: &[String]) -> Self {
         Self::join(parts.iter().map(|part| Self::within_word(part.split(ENCODED_WORD))), ANY_TEXT)
     }
 }

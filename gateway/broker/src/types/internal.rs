@@ -1,8 +1,8 @@
 //! Internal queues: queues in which plugins store their own state, and which clients cannot reach.
 
+use crate::access::Principal;
 use crate::types::error::{Access, BrokerError};
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 
 /// Reserves a queue name, in every vhost, for [`Principal::internal`](crate::Principal::internal).
 ///

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use regex_lite::Regex;
 
-use crate::types::name_pattern::NamePattern;
+use crate::access::name_pattern::NamePattern;
 use crate::types::presence_key;
 
 /// The number of filters that stay compiled.

@@ -1,9 +1,9 @@
 //! Events withheld by slow-consumer policies and read permissions.
 
 use super::*;
+use crate::access::{Grant, Principal};
 use crate::feed::slow::latest_per_topic;
 use crate::feed::{SlowConsumerPolicy, TopicAuthorizer};
-use crate::types::principal::{Grant, Principal};
 
 fn topic_event(topic: &'static str, position: u64) -> SharedEvent {
     let FeedEvent { kept, cursor, frame, origin, .. } = event(position, true);

@@ -10,6 +10,7 @@ use tokio::sync::{Notify, oneshot};
 
 use super::handle::{PresenceInbox, RemoteSubscriptionHandle};
 use super::messages::{Change, Item, Joined, Notice, Order, PageOrder, Position};
+use crate::access::Principal;
 use crate::feed::{
     Cursor, FeedSource, From, Hub, Page, Plan, RingBudget, Run, Runs, Subscribe, SubscribeFuture,
     Subscription, SubscriptionParts, TopicAuthorizer, Watch,
@@ -18,14 +19,13 @@ use crate::invariant::Invariant as _;
 use crate::lock::LockExt as _;
 use crate::mirror::wire::{Reader, Writer};
 use crate::mirror::{Channel, error};
-use crate::routing::WatchIndex;
+use crate::topology::WatchIndex;
 use crate::types::error::BrokerError;
 use crate::types::fence::Fence;
 use crate::types::history::RemovedEvents;
 use crate::types::ids::{TopicId, WatchId};
 use crate::types::message::SharedEvent;
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 
 /// A message ends with the order that takes it to this size.
 const MESSAGE_BYTES: usize = 64 * 1024;

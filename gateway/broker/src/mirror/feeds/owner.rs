@@ -14,6 +14,7 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::messages::{Change, Joined, Notice, Order, Output, PageOrder, Position};
 use super::ready::{Key, ReadyQueue};
+use crate::access::Principal;
 use crate::destination::AuthorizedSubscribe;
 use crate::feed::{
     Cursor, FeedItem, From, Page, PageQuery, Plan, Replay, RetainedQuery, Start, Subscribe, Subscription,
@@ -24,13 +25,12 @@ use crate::mirror::principals::Principals;
 use crate::mirror::wire::Reader;
 use crate::mirror::{Channel, error};
 use crate::presence::{PresenceGuard, PresenceWatcher};
-use crate::routing::WatchIndex;
 use crate::shard::command::Command;
+use crate::topology::WatchIndex;
 use crate::types::error::BrokerError;
 use crate::types::history::RemovedEvents;
 use crate::types::ids::WatchId;
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 
 /// How often idle cursors are renewed, and the plans of finished replays are freed.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);

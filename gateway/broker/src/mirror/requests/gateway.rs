@@ -15,6 +15,7 @@ use super::link::Link;
 use super::message::{ToGateway, ToOwner};
 use super::publish_queue::PublishQueue;
 use super::{MESSAGE_BYTES, effect_bytes};
+use crate::access::Principal;
 use crate::clock::CalendarClock;
 use crate::lock::LockExt as _;
 use crate::mirror::Channel;
@@ -24,7 +25,6 @@ use crate::types::error::BrokerError;
 use crate::types::event::ConnectionEvent;
 use crate::types::ids::{ConnectionId, ConsumerId, RequestId};
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 use crate::types::request::{Answer, CancelReason, Effect, Reply, Request};
 
 /// Makes the owner lease every delivery until the session has encoded it. An automatic ack at the owner would lose

@@ -21,6 +21,7 @@ use super::encoding::{decode, encode};
 use super::message::{PublishBatch, ToGateway, ToOwner, UserPages};
 use super::publish_server::{self, AdmitPublishes};
 use super::{EFFECTS_UNREAD_BYTES_MAX, MESSAGE_BYTES, effect_bytes};
+use crate::access::{AccessRules, Principal, Revocation, VhostGrant};
 use crate::handle::{Broker, Connection, Outbox};
 use crate::mirror::Channel;
 use crate::shared::{LARGE_BYTES_MIN, RemotePeer, UserQuery, mailbox};
@@ -29,7 +30,6 @@ use crate::types::event::ConnectionEvent;
 use crate::types::fence::Fence;
 use crate::types::ids::{ConnectionId, RequestId};
 use crate::types::name::Name;
-use crate::types::principal::{AccessRules, Principal, Revocation, VhostGrant};
 use crate::types::request::{Effect, Reply};
 
 /// How often the owner sends its time, so that a mirror follows a correction of the owner's clock.

@@ -20,12 +20,12 @@ use super::MESSAGE_BYTES;
 use super::call::Call;
 use super::encoding::encode;
 use super::message::{PublishBatch, PublishResult, PublisherLogin, ToOwner};
+use crate::access::Principal;
 use crate::lock::LockExt as _;
 use crate::shared::CallResult;
 use crate::types::error::BrokerError;
 use crate::types::ids::{ConnectionId, RequestId};
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 use crate::types::request::Request;
 
 /// The limit on unanswered publishes, which also bounds their memory on the owner.

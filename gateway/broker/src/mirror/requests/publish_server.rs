@@ -17,12 +17,12 @@ use tokio::time::{Instant, sleep};
 use super::call::Call;
 use super::encoding::encode;
 use super::message::{PublishBatch, PublishResult, PublisherLogin, ToGateway};
+use crate::access::Principal;
 use crate::handle::Broker;
 use crate::mirror::principals::Principals;
 use crate::shared::mailbox;
 use crate::types::ids::{ConnectionId, RequestId};
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 
 /// After this time without a result, the gateway may send its next batch, so that slow publishes delay no others.
 const RESPONSE_DELAY_MAX: Duration = Duration::from_millis(5);

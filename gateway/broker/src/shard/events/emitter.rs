@@ -4,8 +4,8 @@ use framegate_frame::{Frame, names};
 
 use super::Events;
 use super::body::EventBody;
+use crate::access::Principal;
 use crate::record::SeqSet;
-use crate::routing::{Targets, TopologyEditor};
 use crate::shard::bodies::BodyCache;
 use crate::shard::context::Context;
 use crate::shard::group::Groups;
@@ -13,13 +13,13 @@ use crate::shard::ids::{ConsumerKey, DETACHED};
 use crate::shard::log::ShardLog;
 use crate::shard::outbox::Outboxes;
 use crate::state::QueueState;
+use crate::topology::{Targets, TopologyEditor};
 use crate::types::definition::{BindTarget, BindingSpec, ExchangeSpec};
 use crate::types::error::BrokerError;
 use crate::types::event::{AMQ_EVENT, EventKind, SettleDetails, SettleVerb};
 use crate::types::ids::{ConnectionId, QueueId, Seq};
 use crate::types::message::{Delivery, Envelope, Keys};
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 use crate::types::request::{Outcome, Publish};
 
 /// Borrows what is needed to describe and route events. Each method is cheap if no binding can match.

@@ -15,8 +15,8 @@ use framegate_frame::{Frame, FrameKind, Limits, names};
 
 use crate::limits::{EVENTS_KEPT_MAX, EVENTS_PAGE_MAX};
 use crate::metrics::Metrics;
-use crate::routing::Targets;
 use crate::shard::context::Context;
+use crate::topology::Targets;
 use crate::types::event::{AMQ_EVENT, EventInfo, EventKind};
 use crate::types::message::Envelope;
 use crate::types::name::Name;

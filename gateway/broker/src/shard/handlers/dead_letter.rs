@@ -14,11 +14,11 @@ use super::{
 };
 use crate::metrics::Metrics;
 use crate::record::{Record, SeqSet};
-use crate::routing::{RoutingInput, Targets, Topology};
 use crate::shard::ids::is_volatile;
 use crate::shard::queue::death_history::{is_cycle, is_death_header, visit_death_headers};
 use crate::shard::queue::{AcceptedTargets, DeadLetter, SavedRoute};
 use crate::state::{QueueState, TopicState};
+use crate::topology::{RoutingInput, Targets, Topology};
 use crate::types::arguments::{DEAD_LETTERS_TO_QUEUE, RETAINS_EXHAUSTED};
 use crate::types::definition::{HeaderValue, QueueProperties};
 use crate::types::error::BrokerError;

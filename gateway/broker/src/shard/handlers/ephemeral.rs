@@ -9,7 +9,7 @@ use super::publish::{PublishOutcome, build_envelope};
 use super::{Shard, enqueue, overflow, session, trace};
 use crate::limits::{EPHEMERAL_BACKLOG_BYTES_MAX, EPHEMERAL_BACKLOG_MAX};
 use crate::metrics::add_in_pass;
-use crate::routing::Targets;
+use crate::topology::Targets;
 use crate::types::ids::QueueId;
 use crate::types::name::Name;
 use crate::types::request::Publish;

@@ -2,9 +2,9 @@
 
 use super::{Shard, define, memory, not_found, policy, query, quota, topic};
 use crate::record::Record;
-use crate::routing::{Removed, Topology, is_predeclared};
 use crate::shard::ids::is_volatile;
 use crate::shared::ObjectKind;
+use crate::topology::{Removed, Topology, is_predeclared};
 use crate::types::definition::{BindTarget, BindingSpec, ExchangeSpec};
 use crate::types::error::{BrokerError, Kind};
 use crate::types::footprint;

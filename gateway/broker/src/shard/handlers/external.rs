@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use super::{Shard, define, group, storage};
 use crate::limits::WORK_BATCH_MAX;
-use crate::routing::Targets;
 use crate::shard::group::Groups;
 use crate::shard::ids::DETACHED;
 use crate::shard::log::ShardLog;
 use crate::shard::topic::excess_offsets;
 use crate::shared::Shared;
 use crate::state::{GroupState, TopicState};
+use crate::topology::Targets;
 use crate::types::definition::{QueueProperties, QueueSpec};
 use crate::types::error::BrokerError;
 use crate::types::ids::Offset;

@@ -68,7 +68,6 @@ use framegate_storage::{Claim, Lsn, ShardStore};
 pub(crate) use self::session::status::session_queue_label;
 use crate::clock::{ClockOffset, Now};
 use crate::record::Record;
-use crate::routing::TopologyEditor;
 use crate::shard::bodies::{BlobWriter, BodyCache, DeferredReads, PayloadSizes};
 use crate::shard::claims::Claims;
 use crate::shard::command::{Command, CommandSender};
@@ -93,6 +92,7 @@ use crate::shard::topic::Topics;
 use crate::shard::traces::Traces;
 use crate::shard::work::WorkQueue;
 use crate::shared::Shared;
+use crate::topology::TopologyEditor;
 use crate::types::error::{BrokerError, Kind};
 use crate::types::name::Name;
 

@@ -14,11 +14,11 @@ use super::{
 use crate::destination::{Address, Creation, new_queue};
 use crate::metrics::{Metrics, add_in_pass};
 use crate::record::{Body, Record};
-use crate::routing::{RoutingInput, Targets};
 use crate::shard::command::RoutedPublish;
 use crate::shard::ids::{AnswerTo, IdMap};
 use crate::shard::log::frame_len;
 use crate::shard::queue::death_history::{hide_moves, is_cycle, record_move};
+use crate::topology::{RoutingInput, Targets};
 use crate::types::error::BrokerError;
 use crate::types::external::{MessageSource, Receipt};
 use crate::types::headers;

@@ -10,14 +10,14 @@
 //! not fit, so a change of owner loses them.
 
 use super::Shard;
-use crate::routing::Targets;
+use crate::access::Principal;
 use crate::shard::ids::{DETACHED, is_volatile};
 use crate::shared::SETTLEMENT_BYTES;
+use crate::topology::Targets;
 use crate::types::error::BrokerError;
 use crate::types::ids::{ConnectionId, QueueId};
 use crate::types::message::{Death, Envelope};
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 use crate::types::properties::QueueProperties;
 
 /// An estimate of a history entry without its names.

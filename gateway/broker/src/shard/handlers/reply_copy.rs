@@ -7,17 +7,17 @@
 use std::sync::Arc;
 
 use super::{Shard, restrictions, topic};
+use crate::access::{Action, Principal};
 use crate::destination::{Address, Creation};
-use crate::routing::Targets;
 use crate::shard::command::RoutedPublish;
 use crate::shard::consumer::Waiter;
 use crate::shard::ids::{AnswerTo, is_volatile};
 use crate::shard::queue::death_history::mark_reply_copy;
 use crate::state::QueueState;
+use crate::topology::Targets;
 use crate::types::arguments::NO_TOPIC_EVENTS;
 use crate::types::ids::{QueueId, Seq};
 use crate::types::message::Envelope;
-use crate::types::principal::{Action, Principal};
 
 /// Decides whether a publish that looks like a reply goes to the queue that its routing key names. Routing adds
 /// that queue as the last target. This function removes it again if it is a job queue, if a declared topic has

@@ -7,6 +7,7 @@ use super::{
     history, job, kv, not_found, overflow, policy, problems, publish, pull, query, reply, route, session,
     settle, statistics, storage, topic, vhost,
 };
+use crate::access::{Action, Principal};
 use crate::destination::Authorized;
 use crate::shard::command::{Batch, Command, Records, Task};
 use crate::shard::ids::{AnswerTo, DETACHED};
@@ -15,7 +16,6 @@ use crate::state::is_group;
 use crate::types::error::{BrokerError, Kind};
 use crate::types::ids::{ConnectionId, QueueId, Token};
 use crate::types::name::Name;
-use crate::types::principal::{Action, Principal};
 use crate::types::problem::Subject;
 use crate::types::request::{Lease, Query, Reply, Request};
 

@@ -15,10 +15,10 @@ use super::{
 use crate::AMQ_TOPIC;
 use crate::metrics::Metrics;
 use crate::record::{Body, SeqSet};
-use crate::routing::Targets;
 use crate::shard::ids::{AnswerTo, ConsumerKey, IdMap};
 use crate::shard::log::frame_len;
 use crate::shard::queue::death_history::{record_move, unmark_reply_copy};
+use crate::topology::Targets;
 use crate::types::arguments::DeclarationRules;
 use crate::types::backlog::with_source_topic;
 use crate::types::definition::{QueueProperties, QueueSpec};

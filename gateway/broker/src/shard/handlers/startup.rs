@@ -7,7 +7,6 @@ use framegate_storage::Lsn;
 use super::{Shard, arguments, connection, define, external, group, job, policy, session};
 use crate::clock::ClockOffset;
 use crate::record::Record;
-use crate::routing::TopologyEditor;
 use crate::shard::bodies::{BlobWriter, BodyCache, PayloadSizes};
 use crate::shard::claims::Claims;
 use crate::shard::command::CommandSender;
@@ -20,6 +19,7 @@ use crate::shard::log::recovery::StartError;
 use crate::shard::queue::Queue;
 use crate::shard::topic::Topics;
 use crate::state::State;
+use crate::topology::TopologyEditor;
 use crate::types::name::Name;
 
 /// Builds a shard on a recovered log. `last_write_ms` is the timestamp of the log's newest block, and `skew_ms`

@@ -3,8 +3,8 @@
 use framegate_storage::{Lsn, Report};
 
 use super::{Shard, browse, group, job, pass, query, request, storage, topic};
+use crate::access::Principal;
 use crate::clock::Now;
-use crate::routing::Topology;
 use crate::shard::bodies::BodyCache;
 use crate::shard::command::{FetchedBody, ReplyTo, Task};
 use crate::shard::consumer::Consumers;
@@ -18,12 +18,12 @@ use crate::shard::queue::Queues;
 use crate::shard::timers::Timer;
 use crate::shard::topic::Topics;
 use crate::state::{State, is_group};
+use crate::topology::Topology;
 use crate::types::error::BrokerError;
 use crate::types::group::HistoryQuery;
 use crate::types::ids::{ConnectionId, Seq};
 use crate::types::job::JobId;
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 use crate::types::request::{Browse, JobRequest, Query, Reply};
 
 impl Shard {

@@ -10,6 +10,7 @@
 //! skipped event counts as lag, and later events are delivered until 65,536 skipped ones have accumulated.
 
 use super::{Shard, lifecycle, poison, problems, reply_copy, trace};
+use crate::access::Action;
 use crate::record::SeqSet;
 use crate::shard::consumer::Waiter;
 use crate::shard::ids::ConsumerKey;
@@ -19,7 +20,6 @@ use crate::types::ids::{ConnectionId, QueueId};
 use crate::types::internal::SESSION_QUEUE;
 use crate::types::message::DeathReason;
 use crate::types::name::Name;
-use crate::types::principal::Action;
 
 /// Handles messages that a consumer settled as undeliverable.
 pub(super) fn handle(shard: &mut Shard, key: ConsumerKey, id: QueueId, seqs: &SeqSet) {

@@ -18,12 +18,12 @@ use std::sync::Arc;
 use super::flows::{find_link, is_placeholder, links_of, removable_children};
 use super::workers::WorkerRegistry;
 use super::{messages, repeat};
+use crate::access::{Action, Principal};
 use crate::state::State;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::flow::ChildFailurePolicy;
 use crate::types::job::JobId;
 use crate::types::name::Name;
-use crate::types::principal::{Action, Principal};
 use crate::types::request::{JobChange, JobRequest, JobWatch, NewJob};
 
 /// Checks every queue, job, schedule and worker that the request names or would change. `is_locked`

@@ -12,13 +12,13 @@ use std::sync::Arc;
 
 use framegate_storage::Lsn;
 
+use crate::access::Principal;
 use crate::clock::Now;
 use crate::limits::{EVENTS_KEPT_MAX, JOB_DETACHED_WATCHES_MAX, JOB_EVENT_BYTES_MAX, JOB_WATCH_RESUME_MS};
 use crate::shard::ids::AnswerTo;
 use crate::types::error::{Access, Kind};
 use crate::types::ids::ConnectionId;
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 use crate::types::request::{JobEvent, JobEventKind, JobWatch};
 
 /// The events of one vhost, oldest first, each with the LSN that must be durable before it is sent.

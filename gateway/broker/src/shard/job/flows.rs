@@ -4,13 +4,13 @@
 //! of parent and child jobs.
 
 use super::recent::RecentSet;
+use crate::access::Principal;
 use crate::limits::{JOB_DEPENDENCIES_MAX, JOB_STEPS_MAX};
 use crate::state::{Dependency, JobEntry, JobKey, JobLinks, State};
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::flow::{ChildEnd, ChildFailurePolicy, ChildOutcome, JobDependencies, NewDependencies};
 use crate::types::job::{JobId, JobPhase};
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 
 /// The prefix of the error that a parent inherits from a failed child.
 const CHILD_ERROR_PREFIX: &str = "Child job ";

@@ -3,10 +3,10 @@
 use std::collections::HashMap;
 
 use super::flows::job_key;
+use crate::access::Principal;
 use crate::shard::ids::AnswerTo;
 use crate::state::{JobEntry, JobKey};
 use crate::types::error::BrokerError;
-use crate::types::principal::Principal;
 
 /// A pending `JobRequest::Wait` or `JobRequest::WaitOutcome`.
 pub(crate) struct CompletionWait {

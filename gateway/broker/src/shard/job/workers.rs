@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::access::{Action, Principal};
 use crate::clock::Now;
 use crate::limits::{JOB_WORKER_MS, JOB_WORKER_SEEN_MS, JOB_WORKERS_BYTES_MAX, JOB_WORKERS_MAX};
 use crate::shard::context::Context;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::ids::ConnectionId;
 use crate::types::name::Name;
-use crate::types::principal::{Action, Principal};
 use crate::types::request::JobWorker;
 
 struct Registration {

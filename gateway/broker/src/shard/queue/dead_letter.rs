@@ -6,11 +6,11 @@ use framegate_frame::Frame;
 
 use super::death_history::record_death;
 use crate::record::Body;
-use crate::routing::{Targets, Topology};
 use crate::shard::bodies::BodyCache;
 use crate::shard::ids::is_volatile;
 use crate::shard::log::{ShardLog, frame_len, is_in_open_block};
 use crate::state::QueueState;
+use crate::topology::{Targets, Topology};
 use crate::types::ids::{QueueId, Seq};
 use crate::types::message::{DeathReason, Envelope};
 use crate::types::name::Name;

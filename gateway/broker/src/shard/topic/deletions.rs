@@ -6,9 +6,9 @@
 use framegate_storage::Lsn;
 
 use crate::feed::{LossKey, LossTable, PageQuery};
-use crate::routing::pattern_matches;
 use crate::shard::log::ShardLog;
 use crate::state::TopicState;
+use crate::topology::pattern_matches;
 use crate::types::name::Name;
 
 pub(super) struct Deletions {

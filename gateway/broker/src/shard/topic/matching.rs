@@ -3,8 +3,8 @@
 //! Only names that start with a pattern's literal prefix are looked at.
 
 use crate::feed::TopicAuthorizer;
-use crate::routing::pattern_matches;
 use crate::state::{State, TopicState};
+use crate::topology::pattern_matches;
 use crate::types::name::Name;
 
 /// The work of one call. A step is a look at a topic's name, or a comparison with a further pattern.

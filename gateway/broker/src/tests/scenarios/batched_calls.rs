@@ -10,6 +10,7 @@ use framegate_storage::{Lsn, Report, StoreError};
 use tokio::sync::oneshot;
 
 use super::rig::{Rig, frame, message, name, queue};
+use crate::access::Principal;
 use crate::clock::Clock;
 use crate::feed::{From, Subscribe, Subscription};
 use crate::handle::route_request;
@@ -18,7 +19,6 @@ use crate::runtime::Executor;
 use crate::runtime::executor::{PassOutcome, ShardDriver};
 use crate::shard::command::{Command, CommandSender};
 use crate::types::error::BrokerError;
-use crate::types::principal::Principal;
 use crate::types::request::{Publish, Reply, Request};
 
 #[derive(Default)]

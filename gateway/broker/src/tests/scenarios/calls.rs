@@ -6,6 +6,7 @@ use tokio::sync::oneshot;
 use super::groups::{declare, event, group, info, publish};
 use super::rig::{Peer, Rig, message, name, queue, text};
 use super::store::Store;
+use crate::access::Principal;
 use crate::clock::Now;
 use crate::destination::Authorized;
 use crate::shard::command::{Command, Task};
@@ -14,7 +15,6 @@ use crate::types::error::BrokerError;
 use crate::types::group::Member;
 use crate::types::ids::{ConsumerId, Token};
 use crate::types::message::{Delivery, SentLease};
-use crate::types::principal::Principal;
 use crate::types::request::{Fetch, Lease, Outcome, Reply, Request, Settle};
 
 type ReplyReceiver = oneshot::Receiver<Result<Reply, BrokerError>>;

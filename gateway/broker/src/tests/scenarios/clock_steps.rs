@@ -5,6 +5,7 @@
 
 use super::jobs;
 use super::rig::{Rig, frame, info, message, name, queue};
+use crate::access::Principal;
 use crate::clock::{ClockOffset, Now, system_time_ms};
 use crate::destination::resolve_external;
 use crate::limits::Limits;
@@ -12,7 +13,6 @@ use crate::schedule::Timing;
 use crate::types::definition::QueueProperties;
 use crate::types::external::ExternalMessage;
 use crate::types::job::{JobRepeat, JobState};
-use crate::types::principal::Principal;
 use crate::types::request::{JobRequest, NewJob, Publish};
 
 const STEP_MS: u64 = 365 * 86_400_000;

@@ -8,13 +8,13 @@ use bytes::Bytes;
 use framegate_frame::{Frame, Limits};
 
 use super::rig::{Peer, Rig, frame, name};
+use crate::access::{Grant, Principal};
 use crate::destination::AuthorizedSubscribe;
 use crate::feed::{Cursor, FeedItem, From, SlowConsumerPolicy, Subscribe, Subscription};
 use crate::record::{FeedRecord, Record};
 use crate::shard::command::Command;
 use crate::shard::{STEPS_MAX, TOPICS_VISITED};
 use crate::types::definition::TopicSpec;
-use crate::types::principal::{Grant, Principal};
 use crate::types::request::{Define, Publish, Request};
 
 /// More topics than one pass looks at.

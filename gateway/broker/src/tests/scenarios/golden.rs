@@ -18,6 +18,7 @@ use framegate_storage_journal::{Journal, Options};
 use super::golden_script::{self, Script};
 use super::rig::{Rig, name};
 use super::store::Store;
+use crate::access::Principal;
 use crate::clock::Now;
 use crate::handle::{Broker, Startup};
 use crate::limits::Limits;
@@ -25,7 +26,6 @@ use crate::record::{Joiner, RecordKind};
 use crate::shard::log::recovery::{load, load_log};
 use crate::state::State;
 use crate::types::headers::HeaderTable;
-use crate::types::principal::Principal;
 use crate::types::request::{Query, Reply, Request};
 
 /// A journal's directory and the script that produced it.

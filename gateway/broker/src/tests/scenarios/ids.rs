@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 
 use super::groups::{declare, event, group, join, member};
 use super::rig::{Peer, Rig, consumer, info, message, name, queue, seq, text};
+use crate::access::Principal;
 use crate::shard::ids::AnswerTo;
 use crate::shard::log::recovery::load_pages;
 use crate::state::{Export, limit_ids};
 use crate::types::definition::QueueProperties;
 use crate::types::error::BrokerError;
 use crate::types::ids::{Offset, RequestId};
-use crate::types::principal::Principal;
 use crate::types::request::{Answer, Define, Publish, Reply, Request};
 
 fn delete(rig: &mut Rig, peer: &mut Peer, queue: &str) {

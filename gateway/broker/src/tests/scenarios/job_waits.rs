@@ -6,12 +6,12 @@ use tokio::sync::oneshot;
 
 use super::jobs::{new_job, push};
 use super::rig::{Rig, name};
+use crate::access::Principal;
 use crate::clock::Now;
 use crate::handle::route_request;
 use crate::limits::Limits;
 use crate::shard::command::Command;
 use crate::types::error::BrokerError;
-use crate::types::principal::Principal;
 use crate::types::request::{JobRequest, Request};
 
 #[test]

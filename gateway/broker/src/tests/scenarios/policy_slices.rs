@@ -5,13 +5,13 @@ use tokio::sync::oneshot;
 
 use super::jobs::new_job;
 use super::rig::{Peer, Rig, info, message, name, queue};
+use crate::access::Principal;
 use crate::handle::route_request;
 use crate::shard::command::{Command, VhostChange};
 use crate::shared::ObjectKind;
 use crate::types::definition::{QueueProperties, QueueSpec};
 use crate::types::error::BrokerError;
 use crate::types::policy::{Policy, PolicyChange, PolicyKind};
-use crate::types::principal::Principal;
 use crate::types::request::{Define, JobRequest, NewJob, Publish, Reply, Request};
 
 type Answer = oneshot::Receiver<Result<Reply, BrokerError>>;

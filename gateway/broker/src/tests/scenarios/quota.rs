@@ -7,6 +7,7 @@ use framegate_storage::{ShardId, Usage};
 use super::jobs::{ack, call, fail, get, new_job, options, pull, push, state};
 use super::rig::{self, Peer, Rig, dead_letter_to, frame, info, message, name, queue, seq, settlement};
 use super::store::Store;
+use crate::access::Principal;
 use crate::destination::Authorized;
 use crate::feed::{From, Subscribe};
 use crate::shard::command::{Command, Task};
@@ -18,7 +19,6 @@ use crate::types::definition::{
 use crate::types::error::BrokerError;
 use crate::types::group::GroupSpec;
 use crate::types::job::{JobOptions, JobState};
-use crate::types::principal::Principal;
 use crate::types::request::{Define, JobAck, JobExtend, JobRequest, NewJob, Outcome, Publish, Request};
 
 const QUOTA: u64 = 1 << 20;

@@ -11,6 +11,7 @@ use framegate_storage_memory::MemoryStore;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::store::Store;
+use crate::access::Principal;
 use crate::clock::Now;
 use crate::destination::{Authorized, AuthorizedSubscribe};
 use crate::feed::{FeedItem, Subscribe, Subscription};
@@ -27,7 +28,6 @@ use crate::types::headers::HeaderTable;
 use crate::types::ids::{ConnectionId, ConsumerId, RequestId, Seq};
 use crate::types::message::{DeathReason, Delivery, Position};
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 use crate::types::request::{
     Browsed, Consume, Define, Effect, Fetch, Lease, Outcome, Publish, Query, QueueInfo, Reply, Request,
     Settle,

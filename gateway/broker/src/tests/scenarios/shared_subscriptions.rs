@@ -1,6 +1,7 @@
 //! The memory and the work per pass of shared subscriptions whose members have different read permissions.
 
 use super::rig::{Peer, Rig, consumer, frame, name, seq, settlement, text};
+use crate::access::Principal;
 use crate::destination::Authorized;
 use crate::limits::WORK_BATCH_MAX;
 use crate::shard::command::{Command, StoreCommand, StoreStep};
@@ -8,7 +9,6 @@ use crate::types::ids::RequestId;
 use crate::types::internal::SESSION_QUEUE;
 use crate::types::message::Delivery;
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 use crate::types::request::{Effect, Outcome, Publish, Request};
 use crate::types::session::{SessionRequest, SessionSpec, SessionSubscription};
 use crate::types::session_store::NAMESPACE_PREFIX;

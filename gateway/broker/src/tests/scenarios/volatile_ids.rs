@@ -2,12 +2,12 @@
 //! the new queue.
 
 use super::rig::{Peer, Rig, consumer, info, message, name, queue, seq, settlement, text};
+use crate::access::Principal;
 use crate::handle::route_request;
 use crate::shard::ids::AnswerTo;
 use crate::types::definition::{QueueProperties, QueueSpec};
 use crate::types::error::BrokerError;
 use crate::types::ids::{ConnectionId, RequestId};
-use crate::types::principal::Principal;
 use crate::types::request::{Answer, Consume, Define, Outcome, Publish, Request};
 
 fn declare(rig: &mut Rig, peer: &mut Peer, queue: &str) -> Result<(), BrokerError> {

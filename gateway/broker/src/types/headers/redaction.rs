@@ -10,12 +10,12 @@ use framegate_frame::{Frame, FrameError, Private, unescape_bytes};
 
 use super::editing::{LIMITS, as_attributes, may_contain_name, rebuild};
 use super::{HeaderTable, UserHeaderPlugin};
+use crate::access::{Action, Principal};
 use crate::invariant::Invariant as _;
 use crate::types::callback::contain;
 use crate::types::internal::SESSION_QUEUE;
 use crate::types::message::{Delivery, SharedEvent};
 use crate::types::name::Name;
-use crate::types::principal::{Action, Principal};
 use crate::types::request::{JobReply, Reply};
 
 /// Redacts messages for one login.

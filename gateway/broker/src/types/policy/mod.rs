@@ -11,9 +11,9 @@ use serde_json::{Map, Value, json};
 use self::key::PolicyKey;
 pub use self::selection::Applied;
 pub(crate) use self::selection::{ObjectClass, PolicySet, Selection, TopicLimits};
+use crate::access::name_pattern::{InvalidPattern, NamePattern};
 use crate::types::error::BrokerError;
 use crate::types::name::Name;
-use crate::types::name_pattern::{InvalidPattern, NamePattern};
 use crate::types::schema::Schema;
 
 /// The maximum number of policies in a vhost, including operator policies.

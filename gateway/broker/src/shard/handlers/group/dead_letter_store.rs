@@ -4,13 +4,14 @@ use framegate_storage::BodyRef;
 use smallvec::smallvec;
 
 use super::definition::{find, insert};
+use crate::access::has_dead_letter_store;
 use crate::limits::{DEAD_LETTERS_AGE_MS_MAX, DEAD_LETTERS_BYTES_MAX};
 use crate::metrics::Metrics;
 use crate::record::{Body, SeqSet};
-use crate::routing::Targets;
 use crate::shard::group::GroupView;
 use crate::shard::handlers::{Shard, publish, topic};
 use crate::state::TopicState;
+use crate::topology::Targets;
 use crate::types::dead_letter_store::{DeadLetter, DeadLetterStore};
 use crate::types::definition::TopicSpec;
 use crate::types::error::BrokerError;
@@ -18,7 +19,6 @@ use crate::types::group::{GroupSpec, GroupStart};
 use crate::types::ids::{Offset, QueueId, Seq, TopicId};
 use crate::types::message::{DeathReason, Envelope, Origin};
 use crate::types::name::Name;
-use crate::types::principal::has_dead_letter_store;
 
 /// Returns the topics in which a group keeps the dead letters that have no other place.
 pub(crate) fn store_of(group: &GroupSpec) -> Option<DeadLetterStore> {

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::access::is_private_group;
 use crate::shard::handlers::{Shard, kv, memory};
 use crate::state::GroupState;
 use crate::types::callback::contain;
@@ -18,7 +19,6 @@ use crate::types::group::{Distribution, Member};
 use crate::types::ids::QueueId;
 use crate::types::kv::{KvWrite, ScopedKey, WriteBatch};
 use crate::types::name::Name;
-use crate::types::principal::is_private_group;
 
 const NAMESPACE: &str = "framegate.group-filter";
 const VERSION: u32 = 1;

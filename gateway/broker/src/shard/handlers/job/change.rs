@@ -14,6 +14,7 @@ use super::query::{find_job, job_state};
 use super::queues::find_queue;
 use super::response::JobResult;
 use super::storage::{remove_job, replace_data, requeue_job, update_job};
+use crate::access::{Action, Principal};
 use crate::limits::JOB_LOG_LINES_MAX;
 use crate::record::Record;
 use crate::shard::handlers::{Shard, publish};
@@ -25,7 +26,6 @@ use crate::types::ids::Token;
 use crate::types::job::{Job, JobId, JobLogLine, JobPhase, JobState};
 use crate::types::job_message::JOB_COMPLETED_TYPE;
 use crate::types::name::Name;
-use crate::types::principal::{Action, Principal};
 use crate::types::removal::RemovalReason;
 use crate::types::request::{JobChange, JobError, JobEventKind, JobReply};
 

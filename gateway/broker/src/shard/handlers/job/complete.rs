@@ -12,6 +12,7 @@ use super::locks::{release_attempts, release_job, settle_released};
 use super::response::{JobResult, respond, send_error};
 use super::results::send_reply;
 use super::storage::{JobMessage, archive_job, insert_job, new_job_id, remove_job, remove_vacated};
+use crate::access::{Action, Principal};
 use crate::record::SeqSet;
 use crate::shard::handlers::{self, Shard, reply};
 use crate::shard::ids::AnswerTo;
@@ -24,7 +25,6 @@ use crate::types::ids::QueueId;
 use crate::types::job::{Job, JobId, JobPhase};
 use crate::types::job_message::JobOutcome;
 use crate::types::name::Name;
-use crate::types::principal::{Action, Principal};
 use crate::types::removal::RemovalReason;
 use crate::types::request::{JobAck, JobError, JobEventKind, JobReply, Reply};
 

@@ -7,6 +7,7 @@ use framegate_frame::Frame;
 
 use super::queues::find_queue;
 use super::response::respond;
+use crate::access::Principal;
 use crate::schedule::Schedule;
 use crate::shard::handlers::{Shard, reply};
 use crate::shard::ids::AnswerTo;
@@ -15,7 +16,6 @@ use crate::types::ids::{ConnectionId, QueueId, Seq};
 use crate::types::internal::is_internal;
 use crate::types::job::JobId;
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 use crate::types::request::{
     JobEvent, JobEventKind, JobNotification, JobReply, JobWatch, Reply, ScheduleOutcome,
 };

@@ -11,6 +11,7 @@ use super::messages::convert_routed;
 use super::response::JobResult;
 use super::results::send_reply;
 use super::storage::{remove_job, requeue_job};
+use crate::access::Principal;
 use crate::invariant::Invariant as _;
 use crate::record::SeqSet;
 use crate::shard::handlers::{Shard, settle, trace};
@@ -23,7 +24,6 @@ use crate::types::ids::{QueueId, Seq};
 use crate::types::job::{Job, JobFailure, JobId, JobPhase, JobReason, JobState, JobStep};
 use crate::types::job_message::{JobOutcome, MaxBackoff};
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 use crate::types::removal::RemovalReason;
 use crate::types::request::{JobEventKind, JobFail, JobNotification, JobReply};
 

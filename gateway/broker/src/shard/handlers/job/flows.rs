@@ -10,6 +10,7 @@
 use super::events::notify_if_children_done;
 use super::queues::ensure_archive;
 use super::storage::{relocate, remove_vacated, requeue_job};
+use crate::access::{Action, Principal};
 use crate::limits::JOB_DEPENDENCIES_MAX;
 use crate::record::Record;
 use crate::shard::handlers::Shard;
@@ -22,7 +23,6 @@ use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::flow::{ChildFailurePolicy, ChildOutcome};
 use crate::types::job::{Job, JobId, JobPhase, JobReason, JobState};
 use crate::types::name::Name;
-use crate::types::principal::{Action, Principal};
 use crate::types::request::{JobError, JobRequest};
 
 /// A parent that has to fail because its child did.

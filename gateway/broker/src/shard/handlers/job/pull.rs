@@ -12,6 +12,7 @@ use super::response::send_error;
 use super::results::reply_to;
 use super::stalls::arm_stall_timer;
 use super::storage::update_job;
+use crate::access::Principal;
 use crate::destination::{Usage, check_reader_creation};
 use crate::invariant::Invariant as _;
 use crate::shard::handlers::{Shard, pull, reply};
@@ -22,7 +23,6 @@ use crate::types::ids::{ConnectionId, QueueId, Seq};
 use crate::types::job_group::JobSource;
 use crate::types::message::{Delivery, Origin, Position};
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 use crate::types::request::{Fetch, JobEventKind, JobPull, JobReply, Reply};
 
 /// Starts a pull. The queue is created if necessary, so that a worker can wait for its first job.

@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 
 use super::response::respond;
+use crate::access::Action;
 use crate::record::{Record, SeqSet};
 use crate::shard::handlers::{Shard, define, lifecycle, quota};
 use crate::shard::ids::IdSet;
@@ -19,7 +20,6 @@ use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::ids::{ConnectionId, QueueId, Seq};
 use crate::types::job::{JobPhase, JobQueuePolicy};
 use crate::types::name::Name;
-use crate::types::principal::Action;
 use crate::types::properties::{PriorityMode, QueueProperties};
 use crate::types::removal::RemovalReason;
 

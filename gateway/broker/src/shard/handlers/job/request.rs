@@ -25,6 +25,7 @@ use super::schedules::{list_schedules, remove_schedule, restore_schedule, upsert
 use super::settings::{set_paused, set_rate, update_group, update_limits, update_policy};
 use super::stats::{count_by_priority, count_grouped, count_jobs, list_queues, list_workers, vhost_stats};
 use super::throttle::{describe_group, describe_limits};
+use crate::access::Principal;
 use crate::destination::{Forwarding, Validation, Verdicts};
 use crate::shard::handlers::{Shard, problems, reply};
 use crate::shard::ids::AnswerTo;
@@ -35,7 +36,6 @@ use crate::types::ids::{ConnectionId, QueueId};
 use crate::types::internal::check_publisher;
 use crate::types::job::JobPhase;
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 use crate::types::request::{JobChange, JobReply, JobRequest, Reply};
 
 /// Authorizes, validates and executes a job request. `blobs` has the large bodies that are already stored.

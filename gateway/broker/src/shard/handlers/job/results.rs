@@ -17,11 +17,12 @@ use framegate_storage::Lsn;
 use super::complete::trim_completed;
 use super::query::job_state;
 use super::storage::update_job;
+use crate::access::{Action, Principal};
 use crate::destination::Forwarding;
 use crate::limits::JOB_RESULT_BYTES_MAX;
 use crate::record::ReplyTo;
-use crate::routing::Topology;
 use crate::shard::handlers::{Shard, publish};
+use crate::topology::Topology;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::ids::{QueueId, Seq};
 use crate::types::job::JobState;
@@ -30,7 +31,6 @@ use crate::types::job_message::{
 };
 use crate::types::message::Envelope;
 use crate::types::name::Name;
-use crate::types::principal::{Action, Principal};
 
 /// Returns where to answer a message, if it is a request.
 pub(super) fn reply_to(frame: &Frame) -> Option<Box<ReplyTo>> {

@@ -9,6 +9,7 @@ use super::events::notify_schedule_run;
 use super::push::{PushMode, push_job};
 use super::quota::admit_bytes;
 use super::response::JobResult;
+use crate::access::Principal;
 use crate::limits::{SCHEDULE_FRAME_BYTES_MAX, SCHEDULE_NAME_BYTES_MAX, SCHEDULES_MAX, WORK_BATCH_MAX};
 use crate::record::Record;
 use crate::schedule::{NewSchedule, ParsedTiming, PatternError, Schedule};
@@ -19,7 +20,6 @@ use crate::state::State;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::flow::NewDependencies;
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 use crate::types::request::{JobError, JobReply, NewJob, ScheduleOutcome};
 
 /// How long a stored schedule is postponed if its timing cannot be evaluated.

@@ -4,6 +4,7 @@ use std::collections::HashSet;
 
 use super::schedules::list_schedules;
 use super::throttle::job_groups;
+use crate::access::Principal;
 use crate::record::SeqSet;
 use crate::shard::handlers::Shard;
 use crate::shard::job::Finish;
@@ -13,7 +14,6 @@ use crate::types::error::{Access, Kind};
 use crate::types::ids::QueueId;
 use crate::types::job::JobPhase;
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 use crate::types::request::{JobCounts, JobQueueStats, JobStats, JobWorker};
 
 /// Counts a queue's jobs by state. Messages from other protocols count as jobs, which they become when

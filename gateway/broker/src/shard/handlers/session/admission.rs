@@ -2,12 +2,12 @@
 
 use super::super::{Shard, memory, quota};
 use super::will;
+use crate::access::{Action, Principal, Trust};
 use crate::lock::LockExt as _;
 use crate::shard::sessions::{PendingWill, Session};
 use crate::types::error::BrokerError;
 use crate::types::ids::QueueId;
 use crate::types::kv::ScopedKey;
-use crate::types::principal::{Action, Principal, Trust};
 use crate::types::read_filter::ReadFilter;
 use crate::types::session::SessionSpec;
 

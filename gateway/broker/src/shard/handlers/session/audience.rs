@@ -5,15 +5,15 @@
 
 use super::super::{Shard, lifecycle};
 use super::backlog;
+use crate::access::Principal;
 use crate::record::SeqSet;
-use crate::routing::Targets;
 use crate::shard::consumer::Waiter;
 use crate::shard::ids::ConsumerKey;
 use crate::shard::log::QueueKind;
+use crate::topology::Targets;
 use crate::types::ids::{QueueId, Seq};
 use crate::types::internal::QueueRole;
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 use crate::types::request::Publish;
 use crate::types::session::SessionSubscription;
 

@@ -1,9 +1,9 @@
 //! Lists a connected session in the presence of the topics to which it subscribes by their exact names.
 
 use super::super::Shard;
+use crate::access::Principal;
 use crate::types::ids::QueueId;
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 
 /// Joins the topic of a subscription that is not shared, unless the pattern has a wildcard.
 pub(super) fn join(shard: &mut Shard, queue: QueueId, pattern: &Name, principal: &Principal) {

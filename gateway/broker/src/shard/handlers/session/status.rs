@@ -5,13 +5,13 @@ use std::ops::Range;
 
 use super::super::Shard;
 use super::stored::{self, QueueOwner};
+use crate::access::Principal;
 use crate::shard::queue::Queue;
 use crate::shard::sessions::Subscription;
 use crate::state::QueueState;
 use crate::types::ids::QueueId;
 use crate::types::internal::QueueRole;
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 use crate::types::session::{SessionInfo, SessionPage, SessionTotals};
 use crate::types::session_store::NAMESPACE_PREFIX;
 

@@ -23,6 +23,7 @@ use framegate_storage::Lsn;
 use serde_json::json;
 
 use super::super::{Shard, kv};
+use crate::access::Trust;
 use crate::invariant::Invariant as _;
 use crate::shard::sessions::{PendingWill, Replay, Session, StoredLogin};
 use crate::state::QueueState;
@@ -30,7 +31,6 @@ use crate::types::definition::{QueueProperties, QueueSpec};
 use crate::types::internal::SESSION_QUEUE;
 use crate::types::kv::{KeyRange, KvWrite, ScopedKey};
 use crate::types::name::Name;
-use crate::types::principal::Trust;
 use crate::types::read_filter::ReadFilter;
 use crate::types::session::{Retain, SessionSubscription};
 

@@ -8,8 +8,8 @@
 use super::super::{Shard, lifecycle};
 use super::readers;
 use crate::record::SeqSet;
-use crate::routing::Targets;
 use crate::shard::sessions::Scan;
+use crate::topology::Targets;
 use crate::types::ids::{ConnectionId, QueueId, Seq};
 use crate::types::internal::QueueRole;
 use crate::types::message::DeathReason;

@@ -10,19 +10,19 @@ use super::super::{Shard, delayed_exchange, kv, publish, quota, session_store};
 use super::retained::{self, Content};
 use super::stored;
 use crate::AMQ_TOPIC;
+use crate::access::{Action, Principal, Revocation};
 use crate::metrics::add_in_pass;
-use crate::routing::Targets;
 use crate::shard::log::frame_len;
 use crate::shard::sessions::{PendingWill, StoredLogin};
 use crate::shared::SETTLEMENT_BYTES;
 use crate::state::OPEN_BLOCK;
+use crate::topology::Targets;
 use crate::types::callback::contain;
 use crate::types::error::BrokerError;
 use crate::types::ids::QueueId;
 use crate::types::kv::{KvWrite, ScopedKey};
 use crate::types::message::Envelope;
 use crate::types::name::Name;
-use crate::types::principal::{Action, Principal, Revocation};
 use crate::types::session::{Retain, Will};
 
 /// Checks that a will fits the budget of sessions.

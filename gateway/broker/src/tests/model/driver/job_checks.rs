@@ -8,11 +8,11 @@ use super::super::MessageStatus;
 use super::super::jobs::ModelJob;
 use super::jobs::{JobCommand, JobOp};
 use super::simulation::Simulation;
+use crate::access::Principal;
 use crate::tests::scenarios::rig::{Peer, name};
 use crate::types::ids::{ConnectionId, RequestId};
 use crate::types::job::{JobId, JobPhase, JobState};
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 use crate::types::request::{
     Effect, JobEventKind, JobInfo, JobList, JobReply, JobRequest, JobWatch, Reply, Request,
 };

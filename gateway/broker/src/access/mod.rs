@@ -14,9 +14,12 @@ mod identity;
 mod info;
 mod key_rules;
 mod limits;
+pub(crate) mod name_pattern;
 mod overlap;
+mod pcre;
 mod rights;
 mod session;
+pub(crate) mod topic_grant;
 mod trust;
 mod validator;
 
@@ -34,9 +37,9 @@ use self::rights::Rights;
 use self::session::SessionClient;
 pub use self::trust::Trust;
 pub use self::validator::{LoginValidator, Revocation};
+use crate::access::name_pattern::NamePattern;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::name::Name;
-use crate::types::name_pattern::NamePattern;
 use crate::types::problem::Culprit;
 
 /// An authenticated user.

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::glob::Glob;
 use super::pcre;
+use crate::types::glob::Glob;
 
 const TEXT_BYTES_MAX: usize = 4096;
 /// The limit on the text of a pattern of globs. It leaves room for the scopes that fill a JWT.

@@ -1,9 +1,9 @@
 //! A user's permissions in one vhost.
 
 use super::key_rules::KeyRule;
+use crate::access::name_pattern::NamePattern;
 use crate::types::error::{Access, Kind};
 use crate::types::name::Name;
-use crate::types::name_pattern::NamePattern;
 
 /// A user's permissions in a vhost. Each pattern is applied to an object's name, and `None` denies all
 /// access.

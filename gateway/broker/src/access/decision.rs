@@ -5,10 +5,11 @@
 
 use super::{Action, HIDDEN_NAME, Principal, Trust, groups, overlap};
 use crate::AMQ_TOPIC;
+use crate::access::topic_grant;
 use crate::types::backlog::is_backlog;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::name::Name;
-use crate::types::{internal, presence_key, topic_grant};
+use crate::types::{internal, presence_key};
 
 /// The name under which permission patterns match the default exchange.
 const DEFAULT_EXCHANGE: &str = "amq.default";

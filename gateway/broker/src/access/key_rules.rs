@@ -2,8 +2,8 @@
 
 use super::grant::VhostGrant;
 use crate::AMQ_TOPIC;
+use crate::access::name_pattern::NamePattern;
 use crate::types::error::{Access, Kind};
-use crate::types::name_pattern::NamePattern;
 
 #[derive(Debug, Clone)]
 pub(super) struct KeyRule {

@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 
 use super::headers::HeaderSource;
 use super::pattern::tests::{OBSERVED, naive_text, text};
-use super::topology::PREDECLARED;
+use super::snapshot::PREDECLARED;
 use super::{Targets, Topology, TopologyEditor, is_predeclared};
 use crate::types::definition::{Arguments, BindTarget, BindingSpec, ExchangeKind, ExchangeSpec, HeaderValue};
 use crate::types::error::BrokerError;

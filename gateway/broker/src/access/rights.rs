@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use super::{AccessRules, Principal, VhostGrant};
+use crate::access::name_pattern::NamePattern;
+use crate::access::topic_grant::TopicGrant;
 use crate::types::error::{Access, Kind};
 use crate::types::name::Name;
-use crate::types::name_pattern::NamePattern;
-use crate::types::topic_grant::TopicGrant;
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Rights {

@@ -14,7 +14,7 @@ use super::entries::{Destination, Entry};
 use super::footprints::Footprints;
 use super::pattern::pattern_matches;
 use super::route::Matches;
-use super::topology::{Exchange, ForwardingExchange, Table, Topology, Vhost};
+use super::snapshot::{Exchange, ForwardingExchange, Table, Topology, Vhost};
 use super::watches::Watches;
 use super::{consistent_hash, headers};
 use crate::types::definition::{BindTarget, BindingSpec, ExchangeKind, ExchangeSpec};

@@ -11,11 +11,11 @@ use std::sync::{Arc, Mutex};
 use regex_lite::Regex;
 
 use crate::AMQ_TOPIC;
+use crate::access::AccessRules;
+use crate::access::name_pattern::NamePattern;
 use crate::lock::LockExt as _;
 use crate::types::error::Access;
 use crate::types::name::Name;
-use crate::types::name_pattern::NamePattern;
-use crate::types::principal::AccessRules;
 
 const USERNAME: &str = "{username}";
 const VHOST: &str = "{vhost}";

@@ -9,10 +9,10 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::info::PresenceInfo;
 use super::key_rules::KeyRule;
 use super::{AccessRules, Identity, Inner, Limits, Principal, Rights, Trust, UserLimits, VhostGrant};
+use crate::access::name_pattern::{InvalidPattern, NamePattern};
+use crate::access::topic_grant::TopicGrant;
 use crate::types::glob::Glob;
 use crate::types::name::Name;
-use crate::types::name_pattern::{InvalidPattern, NamePattern};
-use crate::types::topic_grant::TopicGrant;
 
 type EncodedRules = [Option<String>; 3];
 

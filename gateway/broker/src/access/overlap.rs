@@ -1,7 +1,7 @@
 //! Decides whether the pattern of a subscription can match a topic that a user may read.
 
+use crate::access::name_pattern::NamePattern;
 use crate::types::glob::{ANY_TEXT, ANY_WORD, Glob};
-use crate::types::name_pattern::NamePattern;
 
 /// One step of a topic pattern or a glob.
 #[derive(Clone, Copy, PartialEq)]
