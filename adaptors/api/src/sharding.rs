@@ -105,7 +105,7 @@ impl VhostRoutes {
         Self { direct: Some(direct), ..self }
     }
 
-    /// Selects the requests that a gateway serves itself instead of forwarding them to the shard's owner. Their
+    /// Selects the requests that a node serves itself instead of forwarding them to the shard's owner. Their
     /// broker has no data, and only passes topic subscriptions and connections on to the owner.
     #[doc(hidden)]
     #[must_use]
@@ -134,7 +134,7 @@ impl VhostRoutes {
         self.channel
     }
 
-    /// Selects the requests to the [shortcut](Self::with_direct) that a gateway parses itself, and passes to the
+    /// Selects the requests to the [shortcut](Self::with_direct) that a node parses itself, and passes to the
     /// shard's owner in batches. Their only effect must be one call to the broker, which publishes.
     #[doc(hidden)]
     #[must_use]

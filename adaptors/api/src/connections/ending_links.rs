@@ -1,6 +1,6 @@
 //! The links of forwarded clients whose input has ended, although their readers cannot see that yet.
 //!
-//! The end may still be on its way from the client's gateway, or the server may withhold it to find its cause.
+//! The end may still be on its way from the client's node, or the server may withhold it to find its cause.
 
 use std::collections::HashSet;
 use std::num::NonZeroU64;
@@ -12,13 +12,13 @@ use futures_util::future::BoxFuture;
 
 use super::{Connections, Endpoint};
 
-type GatewayQuery = Box<dyn Fn(NonZeroU64) -> BoxFuture<'static, ()> + Send + Sync>;
+type NodeQuery = Box<dyn Fn(NonZeroU64) -> BoxFuture<'static, ()> + Send + Sync>;
 
 #[derive(Default)]
 pub(super) struct EndingLinks {
     links: Mutex<HashSet<NonZeroU64>>,
     /// The query only creates a future, so a panic in it cannot expose a broken state.
-    query: AssertUnwindSafe<OnceLock<GatewayQuery>>,
+    query: AssertUnwindSafe<OnceLock<NodeQuery>>,
 }
 
 struct Mark(Arc<Connections>, NonZeroU64);
@@ -38,10 +38,10 @@ impl Connections {
         Mark(self, link)
     }
 
-    /// Sets how to wait until the gateway of a link has reported whether its client has left. Only the first call
+    /// Sets how to wait until the node of a link has reported whether its client has left. Only the first call
     /// has an effect.
     #[doc(hidden)]
-    pub fn set_gateway_query(
+    pub fn set_node_query(
         &self,
         query: impl Fn(NonZeroU64) -> BoxFuture<'static, ()> + Send + Sync + 'static,
     ) {
@@ -49,7 +49,7 @@ impl Connections {
     }
 
     /// For a forwarded client after a stall, returns the wait until [`Self::is_link_ending`] is up to date.
-    pub(crate) fn ask_gateway(&self, endpoint: &Endpoint) -> Option<BoxFuture<'static, ()>> {
+    pub(crate) fn ask_node(&self, endpoint: &Endpoint) -> Option<BoxFuture<'static, ()>> {
         let link = endpoint.link.filter(|link| self.has_stalled(Some(*link)))?;
         Some(self.ending_links.query.get()?(link))
     }

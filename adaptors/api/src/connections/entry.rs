@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 
 use super::http::HttpDetails;
 use super::messages::Order;
-use super::remote::Gateway;
+use super::remote::Node;
 use super::stream::OpenStream;
 use super::{ClientId, ConnectionDetails, ConnectionStatus, Disconnect, Endpoint, Transport};
 use crate::session::login_client::LoginClient;
@@ -29,7 +29,7 @@ pub(super) struct Entry {
     pub(super) bytes_in: AtomicU64,
     pub(super) bytes_out: AtomicU64,
     /// Where the connection is, if a mirror serves it.
-    pub(super) gateway: Option<Arc<Gateway>>,
+    pub(super) node: Option<Arc<Node>>,
     /// What the task has yet to handle. It lets the task skip the lock on every ordinary poll.
     signals: AtomicU8,
     state: Mutex<State>,
@@ -78,7 +78,7 @@ impl Entry {
             connected_at_ms: crate::now_ms(),
             bytes_in: AtomicU64::new(0),
             bytes_out: AtomicU64::new(0),
-            gateway: None,
+            node: None,
             signals: AtomicU8::new(0),
             state: Mutex::default(),
         }
@@ -93,13 +93,13 @@ impl Entry {
         let (principal, vhost) = state.login.clone().unzip();
         ConnectionStatus {
             id: self.id,
-            broker_connection: match &self.gateway {
-                Some(gateway) => state.broker_connection.and_then(|id| gateway.connections.get(id)),
+            broker_connection: match &self.node {
+                Some(node) => state.broker_connection.and_then(|id| node.connections.get(id)),
                 None => state.broker_connection,
             },
             endpoint: self.endpoint,
             transport: self.transport,
-            node: self.gateway.as_ref().map(|gateway| gateway.name.clone()),
+            node: self.node.as_ref().map(|node| node.name.clone()),
             principal,
             vhost,
             connected_at_ms: self.connected_at_ms,
@@ -115,8 +115,8 @@ impl Entry {
         if state.has_ended || state.disconnect.is_some() {
             return false;
         }
-        if let Some(gateway) = &self.gateway {
-            gateway.order(Order::Close {
+        if let Some(node) = &self.node {
+            node.order(Order::Close {
                 id: self.id,
                 cause: disconnect.cause,
                 reason: disconnect.reason.clone(),
@@ -149,8 +149,8 @@ impl Entry {
         } else if !state.has_ended {
             state.inquiries.retain(|inquiry| !inquiry.is_closed());
             state.inquiries.push(sender);
-            match &self.gateway {
-                Some(gateway) => gateway.request_details(self.id),
+            match &self.node {
+                Some(node) => node.request_details(self.id),
                 None => self.signal(DESCRIBE, state),
             }
         }

@@ -4,7 +4,7 @@
 //! polls and own WebSockets with [`HttpPeer::track`]. A registered connection is closed when its credentials
 //! are revoked or expire, and counts towards the connection limits of its user and its vhost.
 //!
-//! In a cluster, the registry of a shard's owner also lists the subscribers that other gateways serve.
+//! In a cluster, the registry of a shard's owner also lists the subscribers that other nodes serve.
 //!
 //! ```
 //! use framegate_adaptor_api::ServerState;

@@ -40,7 +40,7 @@ impl CloseNotice {
         Self::new("draining", "the server is stopping")
     }
 
-    /// Returns the notice that replaces [`draining`](Self::draining) on a gateway that serves the clients of
+    /// Returns the notice that replaces [`draining`](Self::draining) on a node that serves the clients of
     /// another node's shard, and keeps running.
     #[must_use]
     pub fn lost_owner(broker: &Broker) -> Option<Self> {

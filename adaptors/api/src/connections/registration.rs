@@ -144,7 +144,7 @@ impl Registration {
         Some(self.registry.timeout_check.get()?(self.entry.endpoint.link?, id))
     }
 
-    /// Returns whether the client is connected through another gateway.
+    /// Returns whether the client is connected through another node.
     pub(crate) fn is_forwarded(&self) -> bool {
         self.entry.endpoint.link.is_some()
     }
@@ -153,8 +153,8 @@ impl Registration {
         self.registry.has_stalled(self.entry.endpoint.link)
     }
 
-    pub(crate) fn ask_gateway(&self) -> Option<BoxFuture<'static, ()>> {
-        self.registry.ask_gateway(&self.entry.endpoint)
+    pub(crate) fn ask_node(&self) -> Option<BoxFuture<'static, ()>> {
+        self.registry.ask_node(&self.entry.endpoint)
     }
 
     pub(crate) fn is_link_ending(&self) -> bool {

@@ -19,7 +19,7 @@ use super::entry::{Entry, State};
 use super::log::ConnectionLog;
 use super::losses::Losses;
 use super::mirror::Unreported;
-use super::remote::Gateway;
+use super::remote::Node;
 use super::{ClientId, ConnectionStatus, Disconnect, Endpoint, Transport};
 
 /// How long a listing waits for sessions to describe themselves. They answer even while output is blocked.
@@ -70,7 +70,7 @@ pub(super) struct Table {
     vhosts: Counts,
     last_id: u64,
     /// The mirrors whose clients are listed here, from the oldest channel to the newest.
-    pub(super) gateways: Vec<Arc<Gateway>>,
+    pub(super) nodes: Vec<Arc<Node>>,
     /// Set if this is the registry of a mirror.
     pub(super) unreported: Option<Unreported>,
 }
@@ -90,7 +90,7 @@ impl Connections {
             users: Counts::default(),
             vhosts: Counts::default(),
             last_id: index.into(),
-            gateways: Vec::new(),
+            nodes: Vec::new(),
             unreported: None,
         };
         Self {
@@ -383,9 +383,9 @@ pub(super) async fn describe(entries: Vec<Arc<Entry>>) -> Vec<ConnectionStatus> 
     let inquiries: Vec<_> = entries.iter().map(|entry| (entry.status(), entry.inquire())).collect();
     let mut statuses = Vec::with_capacity(inquiries.len());
     for (entry, (mut status, inquiry)) in entries.iter().zip(inquiries) {
-        let answer = match &entry.gateway {
-            Some(gateway) => {
-                let answer = gateway.wait_for_details(inquiry, asked_at, deadline).await;
+        let answer = match &entry.node {
+            Some(node) => {
+                let answer = node.wait_for_details(inquiry, asked_at, deadline).await;
                 // The answer has also updated the byte counts.
                 let ConnectionStatus { bytes_in, bytes_out, broker_connection, .. } = entry.status();
                 status = ConnectionStatus { bytes_in, bytes_out, broker_connection, ..status };

@@ -1,6 +1,6 @@
 //! The clients of mirrors in the owner's registry.
 //!
-//! Each has an entry that counts towards the limits, and passes orders on to its gateway.
+//! Each has an entry that counts towards the limits, and passes orders on to its node.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -25,11 +25,11 @@ use super::{
 use crate::plugin::mirror_channel::{receive_values, send_values};
 use crate::{Credentials, ProtocolPlugin};
 
-/// How long a silent gateway may delay a list, a sample or a change of users.
+/// How long a silent node may delay a list, a sample or a change of users.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
-/// How long the renewal of a stream waits for its gateway.
+/// How long the renewal of a stream waits for its node.
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(10);
-/// The unanswered questions to one gateway. Further ones fail.
+/// The unanswered questions to one node. Further ones fail.
 const QUESTIONS_MAX: usize = 4096;
 /// The clients that one order asks to describe.
 const DESCRIBE_MAX: usize = 1024;
@@ -37,19 +37,19 @@ const DESCRIBE_MAX: usize = 1024;
 const UNKNOWN: &str = "unknown";
 
 /// The owner's end of one channel to a mirror.
-pub(super) struct Gateway {
+pub(super) struct Node {
     pub(super) name: Name,
     /// Translates the broker connections of the mirror to those of this node.
     pub(super) connections: RemoteConnections,
-    /// Greater for a later channel. A gateway may reconnect before its previous channel has ended.
+    /// Greater for a later channel. A node may reconnect before its previous channel has ended.
     serial: u64,
     clients: AtomicUsize,
     has_orders: Notify,
-    state: Mutex<GatewayState>,
+    state: Mutex<NodeState>,
 }
 
 #[derive(Default)]
-struct GatewayState {
+struct NodeState {
     /// The orders that have not been sent.
     orders: Vec<Order>,
     to_describe: BTreeSet<ClientId>,
@@ -59,7 +59,7 @@ struct GatewayState {
     has_ended: bool,
 }
 
-impl Gateway {
+impl Node {
     pub(super) fn order(&self, order: Order) {
         self.state.locked().orders.push(order);
         self.has_orders.notify_one();
@@ -70,7 +70,7 @@ impl Gateway {
         self.has_orders.notify_one();
     }
 
-    /// Waits for the details of a client for as long as the gateway keeps sending some.
+    /// Waits for the details of a client for as long as the node keeps sending some.
     pub(super) async fn wait_for_details(
         &self,
         mut inquiry: oneshot::Receiver<ConnectionDetails>,
@@ -127,28 +127,28 @@ impl Gateway {
 }
 
 impl Connections {
-    /// Lists the clients of the mirror on `gateway` until the channel ends or the future is dropped.
+    /// Lists the clients of the mirror on `node` until the channel ends or the future is dropped.
     /// `listeners` are the names of this node's listeners.
     #[doc(hidden)]
     pub fn serve_mirror<'a>(
         &'a self,
         broker: &'a Broker,
-        gateway: &'a str,
+        node: &'a str,
         listeners: &'a [&'static str],
         Channel { mut incoming, outgoing, .. }: Channel,
     ) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            let link = Link { registry: self, broker, listeners, gateway: self.add_gateway(gateway, broker) };
+            let link = Link { registry: self, broker, listeners, node: self.add_node(node, broker) };
             let reports = async {
                 while let Some(reports) = receive_values::<Report>(&mut incoming).await {
                     if let Err(error) = reports.into_iter().try_for_each(|report| link.apply(report)) {
-                        return tracing::warn!(gateway, %error, "malformed message about clients");
+                        return tracing::warn!(node, %error, "malformed message about clients");
                     }
                 }
             };
             tokio::select! {
                 () = reports => {}
-                _ = link.gateway.send_orders(&outgoing) => {}
+                _ = link.node.send_orders(&outgoing) => {}
             }
         })
     }
@@ -167,39 +167,39 @@ impl Connections {
         Box::pin(self.ask_all(Question::Traffic))
     }
 
-    /// Asks every gateway, and waits for those that have clients.
+    /// Asks every node, and waits for those that have clients.
     async fn ask_all(&self, question: Question) {
-        let gateways = self.table().gateways.clone();
+        let nodes = self.table().nodes.clone();
         let deadline = Instant::now() + SILENCE_MAX;
-        let answers: Vec<_> = gateways.iter().map(|gateway| gateway.ask(question.clone())).collect();
-        for (gateway, answer) in gateways.iter().zip(answers) {
-            if gateway.clients.load(Ordering::Relaxed) > 0 {
+        let answers: Vec<_> = nodes.iter().map(|node| node.ask(question.clone())).collect();
+        for (node, answer) in nodes.iter().zip(answers) {
+            if node.clients.load(Ordering::Relaxed) > 0 {
                 let _ = timeout_at(deadline, answer).await;
             }
         }
     }
 
-    fn add_gateway(&self, name: &str, broker: &Broker) -> Arc<Gateway> {
-        let gateways = &mut self.table().gateways;
-        let gateway = Arc::new(Gateway {
+    fn add_node(&self, name: &str, broker: &Broker) -> Arc<Node> {
+        let nodes = &mut self.table().nodes;
+        let node = Arc::new(Node {
             name: Name::new(name).unwrap_or_default(),
             connections: remote_connections(broker),
-            serial: gateways.last().map_or(0, |last| last.serial + 1),
+            serial: nodes.last().map_or(0, |last| last.serial + 1),
             clients: AtomicUsize::new(0),
             has_orders: Notify::new(),
             state: Mutex::default(),
         });
-        gateways.push(Arc::clone(&gateway));
-        gateway
+        nodes.push(Arc::clone(&node));
+        node
     }
 }
 
-/// Applies the reports of one gateway, and removes its clients when dropped.
+/// Applies the reports of one node, and removes its clients when dropped.
 struct Link<'a> {
     registry: &'a Connections,
     broker: &'a Broker,
     listeners: &'a [&'static str],
-    gateway: Arc<Gateway>,
+    node: Arc<Node>,
 }
 
 impl Link<'_> {
@@ -219,7 +219,7 @@ impl Link<'_> {
                 self.broker.count_remote_deliveries(vhost, protocol_name(&protocol), patterns, events);
             }
             Report::Answered(number, outcome) => {
-                let asker = self.gateway.state.locked().questions.remove(&number);
+                let asker = self.node.state.locked().questions.remove(&number);
                 let _ = asker.map(|asker| asker.send(outcome));
             }
         }
@@ -227,11 +227,11 @@ impl Link<'_> {
     }
 
     fn holds(&self, entry: &Entry) -> bool {
-        entry.gateway.as_ref().is_some_and(|gateway| Arc::ptr_eq(gateway, &self.gateway))
+        entry.node.as_ref().is_some_and(|node| Arc::ptr_eq(node, &self.node))
     }
 
     fn join(&self, client: &RemoteClient) -> Result<(), BrokerError> {
-        // The gateway authorizes and revokes its clients, so this principal needs no permissions.
+        // The node authorizes and revokes its clients, so this principal needs no permissions.
         let mut principal = Principal::new(Name::new(&client.user)?, names(&client.tags)?, Vec::new())
             .with_account(client.account);
         if let Some(max) = client.connections_max {
@@ -248,7 +248,7 @@ impl Link<'_> {
             refusal = Some(Refusal { is_of_vhost: what == VHOST_CONNECTIONS, max });
         }
         if let Some(ticket) = client.ticket {
-            self.gateway.order(Order::Admit { id: client.id, ticket, refusal });
+            self.node.order(Order::Admit { id: client.id, ticket, refusal });
         }
         Ok(())
     }
@@ -256,15 +256,15 @@ impl Link<'_> {
     fn log_in(&self, client: &RemoteClient, principal: &Principal, vhost: &Name) -> Result<(), BrokerError> {
         let vhost_max = self.registry.vhost_max(principal, vhost);
         let mut table = self.registry.table();
-        let is_older = |gateway: &Arc<Gateway>| gateway.serial < self.gateway.serial;
+        let is_older = |node: &Arc<Node>| node.serial < self.node.serial;
         let entry = match table.entries.get(&client.id) {
             Some(entry) if self.holds(entry) => Arc::clone(entry),
-            Some(entry) if !entry.gateway.as_ref().is_some_and(is_older) => return Ok(()),
+            Some(entry) if !entry.node.as_ref().is_some_and(is_older) => return Ok(()),
             _ => {
                 remove(&mut table, client.id);
                 let entry = Arc::new(self.entry(client));
                 table.entries.insert(client.id, Arc::clone(&entry));
-                self.gateway.clients.fetch_add(1, Ordering::Relaxed);
+                self.node.clients.fetch_add(1, Ordering::Relaxed);
                 entry
             }
         };
@@ -284,12 +284,12 @@ impl Link<'_> {
         let mut entry =
             Entry::new(client.id, endpoint.with_local(client.local).with_tls(client.tls), client.transport);
         entry.connected_at_ms = client.connected_at_ms;
-        entry.gateway = Some(Arc::clone(&self.gateway));
+        entry.node = Some(Arc::clone(&self.node));
         entry
     }
 
     fn describe(&self, description: &Description) {
-        self.gateway.state.locked().described_at = Some(Instant::now());
+        self.node.state.locked().described_at = Some(Instant::now());
         let Some(entry) = self.registry.entry(description.id).filter(|entry| self.holds(entry)) else {
             return;
         };
@@ -302,9 +302,9 @@ impl Link<'_> {
 
 impl Drop for Link<'_> {
     fn drop(&mut self) {
-        *self.gateway.state.locked() = GatewayState { has_ended: true, ..GatewayState::default() };
+        *self.node.state.locked() = NodeState { has_ended: true, ..NodeState::default() };
         let mut table = self.registry.table();
-        table.gateways.retain(|gateway| !Arc::ptr_eq(gateway, &self.gateway));
+        table.nodes.retain(|node| !Arc::ptr_eq(node, &self.node));
         let ids: Vec<_> =
             table.entries.values().filter(|entry| self.holds(entry)).map(|entry| entry.id).collect();
         ids.into_iter().for_each(|id| remove(&mut table, id));
@@ -314,8 +314,8 @@ impl Drop for Link<'_> {
 fn remove(table: &mut Table, id: ClientId) {
     let Some(entry) = table.entries.remove(&id) else { return };
     table.log_out(&entry);
-    if let Some(gateway) = &entry.gateway {
-        gateway.clients.fetch_sub(1, Ordering::Relaxed);
+    if let Some(node) = &entry.node {
+        node.clients.fetch_sub(1, Ordering::Relaxed);
     }
     let mut state = entry.state();
     state.has_ended = true;

@@ -44,7 +44,7 @@ pub enum RenewalError {
     /// The new credentials are no longer valid.
     #[error(transparent)]
     Revoked(Revocation),
-    /// Another gateway serves the stream, and has not confirmed the renewal.
+    /// Another node serves the stream, and has not confirmed the renewal.
     #[error("the gateway that serves the stream cannot renew it now; try again later")]
     Unavailable,
 }
@@ -85,11 +85,11 @@ impl Connections {
     ) -> BoxFuture<'a, Result<(), RenewalError>> {
         Box::pin(async move {
             let entry = self.stream_entry(id)?;
-            let Some(gateway) = &entry.gateway else { return self.renew_stream(id, principal) };
+            let Some(node) = &entry.node else { return self.renew_stream(id, principal) };
             if entry.state().login.as_ref().is_none_or(|(user, _)| user.name() != principal.name()) {
                 return Err(RenewalError::UnknownStream);
             }
-            gateway.renew(id, credentials).await
+            node.renew(id, credentials).await
         })
     }
 

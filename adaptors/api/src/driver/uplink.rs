@@ -380,7 +380,7 @@ impl<P: Port> Uplink<P> {
     }
 
     /// Holds back the last requests and the disconnect until the server has checked whether a timeout is the fault
-    /// of the client's gateway. Returns `false` if the client has none.
+    /// of the client's node. Returns `false` if the client has none.
     pub(super) fn check_timeout(&mut self) -> bool {
         let Some(current) = &self.current else { return false };
         let Some(check) = self.registration.timeout_check(current.connection.id()) else { return false };

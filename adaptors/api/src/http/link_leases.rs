@@ -1,6 +1,6 @@
-//! Remembers the leases that the owner of a shard has put into responses for another gateway.
+//! Remembers the leases that the owner of a shard has put into responses for another node.
 //!
-//! These leases outlive their request, and a write to the link does not show that the client has them. If the gateway
+//! These leases outlive their request, and a write to the link does not show that the client has them. If the node
 //! or the link fails, the server passes them to [`Broker::excuse_leases`](framegate_broker::Broker::excuse_leases).
 
 use std::collections::VecDeque;

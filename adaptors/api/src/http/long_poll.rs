@@ -95,8 +95,7 @@ impl LongPoll {
         let input = extensions.get().map(|Self(input)| Arc::clone(input));
         let forwarded = extensions.get::<Endpoint>().filter(|endpoint| endpoint.link.is_some());
         let forwarded = forwarded.map(|endpoint| (*endpoint, state.get::<Connections>()));
-        let answered =
-            forwarded.as_ref().and_then(|(endpoint, connections)| connections.ask_gateway(endpoint));
+        let answered = forwarded.as_ref().and_then(|(endpoint, connections)| connections.ask_node(endpoint));
         Box::pin(async move {
             if let Some(answered) = answered {
                 answered.await;

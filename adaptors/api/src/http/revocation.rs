@@ -158,7 +158,7 @@ pub fn unwatch_login() {
 }
 
 /// Ties fetched messages to the response of the current request. If the request fails or is cancelled, or the server
-/// aborts its response, those that are still leased are requeued without counting a delivery attempt. If a gateway
+/// aborts its response, those that are still leased are requeued without counting a delivery attempt. If a node
 /// fails while it forwards the response, their expiry counts no attempt either.
 ///
 /// A route calls this before its next `.await`. Only deliveries with a token are covered.

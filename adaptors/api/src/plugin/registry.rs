@@ -125,7 +125,7 @@ type WrapAdaptor = fn(Arc<dyn FrameAdaptor>, &ServerState) -> Arc<dyn FrameAdapt
 /// A layer sees messages as protocols convert them. It does not see a job's result or error, the records of a topic
 /// engine, or the stored frames that the admin API shows to operators.
 ///
-/// In a cluster, every gateway needs the layer, because a shard's owner converts the messages of forwarded clients.
+/// In a cluster, every node needs the layer, because a shard's owner converts the messages of forwarded clients.
 pub struct AdaptorLayer {
     name: &'static str,
     wrap: WrapAdaptor,

@@ -110,7 +110,7 @@ impl ServerState {
 
     /// Returns the time in ms since the Unix epoch, for comparison with a deadline that a client supplies.
     ///
-    /// This is the system time, unless the server took its shard over with a clock that is ahead. On a gateway
+    /// This is the system time, unless the server took its shard over with a clock that is ahead. On a node
     /// that does not own the shard, it is the owner's time.
     #[must_use]
     pub fn calendar_now_ms(&self) -> u64 {

@@ -182,7 +182,7 @@ pub trait Session: Send {
         let _ = name;
     }
 
-    /// Receives the time at which a TCP connection reached its gateway, for the session's
+    /// Receives the time at which a TCP connection reached its node, for the session's
     /// [`SessionSpec`](crate::broker::SessionSpec). Called before `open`, if that time is known.
     fn arrived(&mut self, arrival: Arrival) {
         let _ = arrival;

@@ -345,7 +345,7 @@ impl Outbound {
     }
 
     /// Announces the [`present_users`](Self::present_users) call that follows a successful reply to the next
-    /// presence query, so that a gateway that does not own the shard can fetch the page with that reply.
+    /// presence query, so that a node that does not own the shard can fetch the page with that reply.
     #[doc(hidden)]
     pub fn prefetch_present_users(&self, after: Option<&str>, limit: usize) {
         if let Some(account) = &self.account {

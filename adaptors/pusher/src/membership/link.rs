@@ -15,13 +15,13 @@ use framegate_adaptor_api::{HttpContext, tokio};
 
 use super::messages::{Order, Report, Scope};
 use super::outbox::Outbox;
-use super::registry::GatewayId;
+use super::registry::NodeId;
 use super::roster::Roster;
 use super::{Membership, Uplink};
 use crate::NAME;
 use crate::limits::RELINK_DELAY;
 
-/// The owner writes to an idle link this often, because only a write reveals that the gateway's host has restarted.
+/// The owner writes to an idle link this often, because only a write reveals that the node's host has restarted.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 /// With this many bytes of answers, the owner sends them before it applies the next report.
 const FLUSH_BYTES: usize = 256 * 1024;
@@ -37,7 +37,7 @@ pub(crate) const MIRROR_CHANNEL: MirrorChannel = MirrorChannel {
     },
 };
 
-/// Runs the gateway's end.
+/// Runs the node's end.
 async fn run(membership: Arc<Membership>, Channel { mut incoming, outgoing, .. }: Channel) {
     let link = OwnerLink { membership, outbox: Arc::new(Outbox::new()) };
     let (reports, delay) = link.open();
@@ -53,14 +53,14 @@ async fn run(membership: Arc<Membership>, Channel { mut incoming, outgoing, .. }
     }
 }
 
-/// A gateway's link to the owner.
+/// A node's link to the owner.
 struct OwnerLink {
     membership: Arc<Membership>,
     outbox: Arc<Outbox<Report>>,
 }
 
 impl OwnerLink {
-    /// Returns the reports of the existing subscriptions, and the time that other gateways have to send theirs.
+    /// Returns the reports of the existing subscriptions, and the time that other nodes have to send theirs.
     fn open(&self) -> (Vec<(Scope, Report)>, Duration) {
         self.membership.is_declined.store(false, Ordering::Release);
         let mut state = self.membership.state.locked();
@@ -103,22 +103,22 @@ impl Drop for OwnerLink {
 async fn serve(context: &HttpContext, Channel { mut incoming, outgoing, .. }: Channel) {
     let membership = context.state().get::<Membership>();
     let outbox = Arc::new(Outbox::new());
-    let id = membership.state.locked().owner.add_gateway(Arc::clone(&outbox));
-    let link = GatewayLink { context, membership, id, outbox, outgoing };
+    let id = membership.state.locked().owner.add_node(Arc::clone(&outbox));
+    let link = NodeLink { context, membership, id, outbox, outgoing };
     link.serve(&mut incoming).await;
 }
 
-/// The owner's link to a gateway. Dropping it removes the gateway's subscriptions.
-struct GatewayLink<'a> {
+/// The owner's link to a node. Dropping it removes the node's subscriptions.
+struct NodeLink<'a> {
     context: &'a HttpContext,
     membership: Arc<Membership>,
-    id: GatewayId,
+    id: NodeId,
     outbox: Arc<Outbox<Order>>,
     outgoing: mpsc::Sender<Bytes>,
 }
 
-impl GatewayLink<'_> {
-    /// Reads no reports while orders wait to be sent, which limits the answers that a gateway can cause.
+impl NodeLink<'_> {
+    /// Reads no reports while orders wait to be sent, which limits the answers that a node can cause.
     async fn serve(&self, incoming: &mut mpsc::Receiver<Bytes>) -> Option<()> {
         let mut probes = interval(PROBE_INTERVAL);
         loop {
@@ -158,10 +158,10 @@ impl GatewayLink<'_> {
     }
 }
 
-impl Drop for GatewayLink<'_> {
+impl Drop for NodeLink<'_> {
     fn drop(&mut self) {
         let mut state = self.membership.state.locked();
-        let leaves = state.owner.remove_gateway(self.id);
+        let leaves = state.owner.remove_node(self.id);
         let delay = state.leave_delay.max(RELINK_DELAY);
         self.membership.complete_leaves_after(&mut state, delay, leaves);
     }

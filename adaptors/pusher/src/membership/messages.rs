@@ -1,4 +1,4 @@
-//! The messages between a gateway and the shard's owner. A change to their JSON needs a new version of the channel.
+//! The messages between a node and the shard's owner. A change to their JSON needs a new version of the channel.
 
 use framegate_adaptor_api::broker::Name;
 use framegate_adaptor_api::uuid::Uuid;
@@ -19,7 +19,7 @@ pub(crate) struct Scope {
     pub(crate) vhost: Name,
 }
 
-/// Identifies a subscription among those of its gateway.
+/// Identifies a subscription among those of its node.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct SubscriptionId {
     #[serde(with = "name")]
@@ -51,7 +51,7 @@ impl TerminationId {
     }
 }
 
-/// What a gateway tells the owner.
+/// What a node tells the owner.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Report {
     /// Asks for a subscription, which has a user in a presence channel. A new link repeats all of them.
@@ -63,12 +63,12 @@ pub(super) enum Report {
     Terminated,
 }
 
-/// What the owner tells a gateway.
+/// What the owner tells a node.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Order {
     Joined(SubscriptionId),
     Refused(SubscriptionId, String),
-    /// All members of a presence channel, for the gateway's first subscription to it.
+    /// All members of a presence channel, for the node's first subscription to it.
     Members(#[serde(with = "name")] Name, Vec<User>),
     MemberAdded(#[serde(with = "name")] Name, User),
     MemberRemoved(#[serde(with = "name")] Name, String),

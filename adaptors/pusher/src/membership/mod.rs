@@ -1,7 +1,7 @@
-//! Tracks who is subscribed to which channel, on all gateways.
+//! Tracks who is subscribed to which channel, on all nodes.
 //!
-//! Each gateway has a *roster* of its own clients, and reports its changes to the shard's owner. The owner's *registry*
-//! applies the limits, answers the HTTP API, causes the webhooks, and tells each gateway about the members of its
+//! Each node has a *roster* of its own clients, and reports its changes to the shard's owner. The owner's *registry*
+//! applies the limits, answers the HTTP API, causes the webhooks, and tells each node about the members of its
 //! channels. A mirror's reports cross a link, and those of the owner's own clients are function calls.
 //!
 //! All changes happen under one lock, so clients and webhooks see them in the same order.
@@ -30,14 +30,14 @@ pub(crate) use self::messages::{Scope, SubscriptionId};
 use self::outbox::Outbox;
 use self::owner::Owner;
 pub(crate) use self::registry::Counts;
-use self::registry::{GatewayId, Leave, Registry};
+use self::registry::{Leave, NodeId, Registry};
 use self::roster::Roster;
 use crate::limits::{DELAYED_LEAVES_MAX, LINK_BACKLOG_BYTES_MAX};
 use crate::socket::Socket;
 use crate::user::User;
 use crate::webhook::{ClientEvent, Webhooks};
 
-/// How a gateway reaches the owner.
+/// How a node reaches the owner.
 #[derive(Default)]
 enum Uplink {
     /// This is the owner.
@@ -163,7 +163,7 @@ impl Membership {
         query(self.state.locked().owner.registry(scope))
     }
 
-    /// Closes a user's connections, and waits for the linked gateways. The others get the order when they link again.
+    /// Closes a user's connections, and waits for the linked nodes. The others get the order when they link again.
     pub(crate) async fn terminate(&self, scope: &Scope, user_id: &str) {
         let confirmations = {
             let mut state = self.state.locked();
@@ -176,7 +176,7 @@ impl Membership {
         }
     }
 
-    /// Returns whether other gateways may have clients.
+    /// Returns whether other nodes may have clients.
     pub(crate) fn is_shared(&self) -> bool {
         self.state.locked().owner.is_shared()
     }
@@ -197,15 +197,15 @@ impl Membership {
 
     fn report(self: &Arc<Self>, state: &mut State, scope: &Scope, report: Report) {
         match &state.uplink {
-            Uplink::Local => self.apply(state, GatewayId::LOCAL, scope, report),
+            Uplink::Local => self.apply(state, NodeId::LOCAL, scope, report),
             Uplink::Linked(outbox) => outbox.push(scope, report),
             Uplink::Unlinked => {}
         }
     }
 
     /// Applies a report on the owner.
-    fn apply(self: &Arc<Self>, state: &mut State, gateway: GatewayId, scope: &Scope, report: Report) {
-        if let Some(leave) = state.owner.apply(gateway, scope, report) {
+    fn apply(self: &Arc<Self>, state: &mut State, node: NodeId, scope: &Scope, report: Report) {
+        if let Some(leave) = state.owner.apply(node, scope, report) {
             let may_wait = state.owner.registry(scope).pending_leaves() <= DELAYED_LEAVES_MAX;
             let delay = if may_wait { state.leave_delay } else { Duration::ZERO };
             self.complete_leaves_after(state, delay, vec![(scope.clone(), leave)]);

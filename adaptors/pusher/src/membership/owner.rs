@@ -1,4 +1,4 @@
-//! The owner's side: applies the gateways' reports to the registries, and sends the resulting orders and webhooks.
+//! The owner's side: applies the nodes' reports to the registries, and sends the resulting orders and webhooks.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -9,17 +9,17 @@ use framegate_adaptor_api::tokio::sync::oneshot;
 
 use super::messages::{Order, Report, Scope, TerminationId};
 use super::outbox::Outbox;
-use super::registry::{Effect, GatewayId, Leave, Registry};
+use super::registry::{Effect, Leave, NodeId, Registry};
 use crate::limits::TERMINATIONS_MAX;
 use crate::webhook::{EventKind, Webhooks};
 
-struct Gateway {
+struct Node {
     outbox: Arc<Outbox<Order>>,
-    /// The terminations that the gateway has yet to confirm, oldest first.
+    /// The terminations that the node has yet to confirm, oldest first.
     unconfirmed: VecDeque<oneshot::Sender<()>>,
 }
 
-impl Gateway {
+impl Node {
     fn terminate(&mut self, termination: &Termination, age: Duration) -> oneshot::Receiver<()> {
         let (sender, receiver) = oneshot::channel();
         self.unconfirmed.push_back(sender);
@@ -47,12 +47,12 @@ pub(super) struct Owner {
     registries: HashMap<Scope, Registry>,
     /// The webhooks of each app, by its id.
     webhooks: HashMap<Name, Arc<Webhooks>>,
-    /// The other gateways.
-    gateways: HashMap<GatewayId, Gateway>,
-    last_gateway: GatewayId,
-    /// The orders for [`GatewayId::LOCAL`].
+    /// The other nodes.
+    nodes: HashMap<NodeId, Node>,
+    last_node: NodeId,
+    /// The orders for [`NodeId::LOCAL`].
     local_orders: Vec<(Scope, Order)>,
-    /// The latest terminations, for the gateways that had no link at the time.
+    /// The latest terminations, for the nodes that had no link at the time.
     terminations: VecDeque<Termination>,
     last_termination: TerminationId,
 }
@@ -71,18 +71,18 @@ impl Owner {
     }
 
     /// Returns the leave that the report has started, if any.
-    pub(super) fn apply(&mut self, gateway: GatewayId, scope: &Scope, report: Report) -> Option<Leave> {
+    pub(super) fn apply(&mut self, node: NodeId, scope: &Scope, report: Report) -> Option<Leave> {
         match report {
             Report::Join(id, user) => {
-                let effects = self.registry(scope).join(gateway, id, user.as_ref());
+                let effects = self.registry(scope).join(node, id, user.as_ref());
                 self.send(scope, effects);
             }
-            Report::Leave(id) => return self.registry(scope).leave(gateway, id),
+            Report::Leave(id) => return self.registry(scope).leave(node, id),
             Report::ClientEvent(event) => self.webhooks.get(&scope.app)?.send_client_event(&event),
             Report::CacheMiss(channel) => {
                 self.webhooks.get(&scope.app)?.send(EventKind::CacheMiss, &channel, &[]);
             }
-            Report::Terminated => _ = self.gateways.get_mut(&gateway)?.unconfirmed.pop_front()?.send(()),
+            Report::Terminated => _ = self.nodes.get_mut(&node)?.unconfirmed.pop_front()?.send(()),
         }
         None
     }
@@ -92,7 +92,7 @@ impl Owner {
         self.send(scope, effects);
     }
 
-    /// Orders every gateway to close a user's connections. Returns the confirmation of each other gateway.
+    /// Orders every node to close a user's connections. Returns the confirmation of each other node.
     pub(super) fn terminate(&mut self, scope: &Scope, user_id: &str) -> Vec<oneshot::Receiver<()>> {
         self.last_termination = self.last_termination.next();
         let termination = Termination {
@@ -102,8 +102,8 @@ impl Owner {
             at: Instant::now(),
         };
         self.local_orders.push((scope.clone(), termination.order(Duration::ZERO)));
-        let gateways = self.gateways.values_mut();
-        let confirmations = gateways.map(|gateway| gateway.terminate(&termination, Duration::ZERO)).collect();
+        let nodes = self.nodes.values_mut();
+        let confirmations = nodes.map(|node| node.terminate(&termination, Duration::ZERO)).collect();
         if self.terminations.len() == TERMINATIONS_MAX {
             self.terminations.pop_front();
         }
@@ -111,27 +111,27 @@ impl Owner {
         confirmations
     }
 
-    /// Returns whether another gateway has ever been linked.
+    /// Returns whether another node has ever been linked.
     pub(super) fn is_shared(&self) -> bool {
-        self.last_gateway != GatewayId::LOCAL
+        self.last_node != NodeId::LOCAL
     }
 
-    pub(super) fn add_gateway(&mut self, outbox: Arc<Outbox<Order>>) -> GatewayId {
-        let mut gateway = Gateway { outbox, unconfirmed: VecDeque::new() };
+    pub(super) fn add_node(&mut self, outbox: Arc<Outbox<Order>>) -> NodeId {
+        let mut node = Node { outbox, unconfirmed: VecDeque::new() };
         for termination in &self.terminations {
-            drop(gateway.terminate(termination, termination.at.elapsed()));
+            drop(node.terminate(termination, termination.at.elapsed()));
         }
-        self.last_gateway.0 += 1;
-        self.gateways.insert(self.last_gateway, gateway);
-        self.last_gateway
+        self.last_node.0 += 1;
+        self.nodes.insert(self.last_node, node);
+        self.last_node
     }
 
-    /// Ends a gateway's subscriptions, and returns their leaves.
-    pub(super) fn remove_gateway(&mut self, gateway: GatewayId) -> Vec<(Scope, Leave)> {
-        self.gateways.remove(&gateway);
+    /// Ends a node's subscriptions, and returns their leaves.
+    pub(super) fn remove_node(&mut self, node: NodeId) -> Vec<(Scope, Leave)> {
+        self.nodes.remove(&node);
         let mut leaves = Vec::new();
         for (scope, registry) in &mut self.registries {
-            leaves.extend(registry.remove_gateway(gateway).into_iter().map(|leave| (scope.clone(), leave)));
+            leaves.extend(registry.remove_node(node).into_iter().map(|leave| (scope.clone(), leave)));
         }
         leaves
     }
@@ -139,8 +139,8 @@ impl Owner {
     fn send(&mut self, scope: &Scope, effects: Vec<Effect>) {
         for effect in effects {
             match effect {
-                Effect::Order(gateway, order) => match self.gateways.get(&gateway) {
-                    Some(gateway) => gateway.outbox.push(scope, order),
+                Effect::Order(node, order) => match self.nodes.get(&node) {
+                    Some(node) => node.outbox.push(scope, order),
                     None => self.local_orders.push((scope.clone(), order)),
                 },
                 Effect::Webhook(kind, channel, user_id) => {

@@ -1,4 +1,4 @@
-//! The owner's table of an app's occupied channels and their members, on all gateways.
+//! The owner's table of an app's occupied channels and their members, on all nodes.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -9,18 +9,18 @@ use crate::limits::{MEMBERS_BYTES_MAX, MEMBERS_MAX};
 use crate::user::User;
 use crate::webhook::EventKind;
 
-/// Identifies the link of a gateway.
+/// Identifies the link of a node.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
-pub(super) struct GatewayId(pub(super) u64);
+pub(super) struct NodeId(pub(super) u64);
 
-impl GatewayId {
-    /// The gateway of the owner's own clients.
+impl NodeId {
+    /// The node of the owner's own clients.
     pub(super) const LOCAL: Self = Self(0);
 }
 
 /// What others must learn of a change.
 pub(super) enum Effect {
-    Order(GatewayId, Order),
+    Order(NodeId, Order),
     /// A webhook's event, with its channel and its user's id.
     Webhook(EventKind, Name, Option<String>),
 }
@@ -45,21 +45,21 @@ struct Member {
     references: usize,
 }
 
-/// The user ids of one gateway's subscriptions to a channel, by their numbers.
+/// The user ids of one node's subscriptions to a channel, by their numbers.
 type Subscriptions = HashMap<u64, Option<String>>;
 
 #[derive(Default)]
 struct OccupiedChannel {
-    /// The gateways that have a subscription.
-    gateways: Vec<(GatewayId, Subscriptions)>,
+    /// The nodes that have a subscription.
+    nodes: Vec<(NodeId, Subscriptions)>,
     pending_leaves: usize,
     members: BTreeMap<String, Member>,
     members_bytes: usize,
 }
 
 impl OccupiedChannel {
-    fn position_of(&self, gateway: GatewayId) -> Option<usize> {
-        self.gateways.iter().position(|(id, _)| *id == gateway)
+    fn position_of(&self, node: NodeId) -> Option<usize> {
+        self.nodes.iter().position(|(id, _)| *id == node)
     }
 
     fn has_room_for(&self, user: &User) -> bool {
@@ -74,8 +74,8 @@ impl OccupiedChannel {
         }
         self.members.insert(user.id().to_owned(), Member { user: user.clone(), references: 1 });
         self.members_bytes += user.bytes();
-        for (gateway, _) in &self.gateways {
-            effects.push(Effect::Order(*gateway, Order::MemberAdded(channel.clone(), user.clone())));
+        for (node, _) in &self.nodes {
+            effects.push(Effect::Order(*node, Order::MemberAdded(channel.clone(), user.clone())));
         }
         effects.push(Effect::Webhook(EventKind::MemberAdded, channel.clone(), Some(user.id().to_owned())));
     }
@@ -88,14 +88,14 @@ impl OccupiedChannel {
         }
         self.members_bytes -= member.user.bytes();
         self.members.remove(&user_id);
-        for (gateway, _) in &self.gateways {
-            effects.push(Effect::Order(*gateway, Order::MemberRemoved(channel.clone(), user_id.clone())));
+        for (node, _) in &self.nodes {
+            effects.push(Effect::Order(*node, Order::MemberRemoved(channel.clone(), user_id.clone())));
         }
         effects.push(Effect::Webhook(EventKind::MemberRemoved, channel.clone(), Some(user_id)));
     }
 
     fn counts(&self) -> Counts {
-        let subscriptions = self.gateways.iter().map(|(_, subscriptions)| subscriptions.len()).sum();
+        let subscriptions = self.nodes.iter().map(|(_, subscriptions)| subscriptions.len()).sum();
         Counts { subscriptions, users: self.members.len() }
     }
 
@@ -111,13 +111,8 @@ pub(crate) struct Registry {
 }
 
 impl Registry {
-    /// Adds a subscription, which has a `user` in a presence channel, and answers its gateway.
-    pub(super) fn join(
-        &mut self,
-        gateway: GatewayId,
-        id: SubscriptionId,
-        user: Option<&User>,
-    ) -> Vec<Effect> {
+    /// Adds a subscription, which has a `user` in a presence channel, and answers its node.
+    pub(super) fn join(&mut self, node: NodeId, id: SubscriptionId, user: Option<&User>) -> Vec<Effect> {
         let mut effects = Vec::new();
         let occupied = self.channels.entry(id.channel.clone()).or_insert_with(|| {
             effects.push(Effect::Webhook(EventKind::ChannelOccupied, id.channel.clone(), None));
@@ -127,45 +122,45 @@ impl Registry {
             if !occupied.has_room_for(user) {
                 let reason =
                     format!("the channel is limited to {MEMBERS_MAX} members and {MEMBERS_BYTES_MAX} bytes");
-                return vec![Effect::Order(gateway, Order::Refused(id, reason))];
+                return vec![Effect::Order(node, Order::Refused(id, reason))];
             }
             occupied.add_member(&id.channel, user, &mut effects);
         }
         let user_id = user.map(|user| user.id().to_owned());
-        if let Some(index) = occupied.position_of(gateway) {
-            occupied.gateways[index].1.insert(id.number, user_id);
+        if let Some(index) = occupied.position_of(node) {
+            occupied.nodes[index].1.insert(id.number, user_id);
         } else {
-            // Most channels have subscribers on one gateway.
-            occupied.gateways.reserve_exact(1);
-            occupied.gateways.push((gateway, HashMap::from([(id.number, user_id)])));
+            // Most channels have subscribers on one node.
+            occupied.nodes.reserve_exact(1);
+            occupied.nodes.push((node, HashMap::from([(id.number, user_id)])));
             if user.is_some() {
-                effects.push(Effect::Order(gateway, Order::Members(id.channel.clone(), occupied.users())));
+                effects.push(Effect::Order(node, Order::Members(id.channel.clone(), occupied.users())));
             }
         }
-        effects.push(Effect::Order(gateway, Order::Joined(id)));
+        effects.push(Effect::Order(node, Order::Joined(id)));
         effects
     }
 
     /// Ends a subscription. Returns `None` if it was refused.
-    pub(super) fn leave(&mut self, gateway: GatewayId, id: SubscriptionId) -> Option<Leave> {
+    pub(super) fn leave(&mut self, node: NodeId, id: SubscriptionId) -> Option<Leave> {
         let occupied = self.channels.get_mut(&id.channel)?;
-        let index = occupied.position_of(gateway)?;
-        let subscriptions = &mut occupied.gateways[index].1;
+        let index = occupied.position_of(node)?;
+        let subscriptions = &mut occupied.nodes[index].1;
         let user_id = subscriptions.remove(&id.number)?;
         if subscriptions.is_empty() {
-            occupied.gateways.swap_remove(index);
+            occupied.nodes.swap_remove(index);
         }
         occupied.pending_leaves += 1;
         self.pending_leaves += 1;
         Some(Leave { channel: id.channel, user_id })
     }
 
-    /// Ends all subscriptions of a gateway.
-    pub(super) fn remove_gateway(&mut self, gateway: GatewayId) -> Vec<Leave> {
+    /// Ends all subscriptions of a node.
+    pub(super) fn remove_node(&mut self, node: NodeId) -> Vec<Leave> {
         let mut leaves = Vec::new();
         for (channel, occupied) in &mut self.channels {
-            let Some(index) = occupied.position_of(gateway) else { continue };
-            let (_, subscriptions) = occupied.gateways.swap_remove(index);
+            let Some(index) = occupied.position_of(node) else { continue };
+            let (_, subscriptions) = occupied.nodes.swap_remove(index);
             occupied.pending_leaves += subscriptions.len();
             leaves.extend(
                 subscriptions.into_values().map(|user_id| Leave { channel: channel.clone(), user_id }),
@@ -188,7 +183,7 @@ impl Registry {
         }
         self.pending_leaves -= 1;
         occupied.pending_leaves -= 1;
-        if occupied.gateways.is_empty() && occupied.pending_leaves == 0 {
+        if occupied.nodes.is_empty() && occupied.pending_leaves == 0 {
             self.channels.remove(&channel);
             effects.push(Effect::Webhook(EventKind::ChannelVacated, channel, None));
         }
@@ -199,7 +194,7 @@ impl Registry {
         let selected = self
             .channels
             .iter()
-            .filter(|(name, occupied)| !occupied.gateways.is_empty() && name.starts_with(prefix));
+            .filter(|(name, occupied)| !occupied.nodes.is_empty() && name.starts_with(prefix));
         selected.map(|(name, occupied)| (name.clone(), occupied.counts())).collect()
     }
 
@@ -225,7 +220,7 @@ mod tests {
     /// Returns whether the user is admitted.
     fn join(registry: &mut Registry, number: u64, user_id: &str, info_bytes: usize) -> bool {
         let user = User::new(user_id.to_owned(), RawValue::from_string("1".repeat(info_bytes)).ok());
-        let effects = registry.join(GatewayId::LOCAL, id(number), Some(&user));
+        let effects = registry.join(NodeId::LOCAL, id(number), Some(&user));
         matches!(effects.last(), Some(Effect::Order(_, Order::Joined(_))))
     }
 
@@ -235,9 +230,9 @@ mod tests {
         assert!(join(&mut registry, 1, "a", 1));
         assert!(join(&mut registry, 2, "b", MEMBERS_BYTES_MAX - 3));
         assert!(!join(&mut registry, 3, "c", 1));
-        assert!(registry.leave(GatewayId::LOCAL, id(3)).is_none());
+        assert!(registry.leave(NodeId::LOCAL, id(3)).is_none());
         assert!(join(&mut registry, 4, "a", 1));
-        let leave = registry.leave(GatewayId::LOCAL, id(2)).unwrap();
+        let leave = registry.leave(NodeId::LOCAL, id(2)).unwrap();
         registry.complete_leave(leave);
         assert!(join(&mut registry, 5, "c", 1));
         assert_eq!(registry.counts(&id(0).channel).subscriptions, 3);

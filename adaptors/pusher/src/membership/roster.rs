@@ -1,4 +1,4 @@
-//! A gateway's table of an app's local subscribers and users, with the member lists that they have been told.
+//! A node's table of an app's local subscribers and users, with the member lists that they have been told.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -81,7 +81,7 @@ pub(super) struct Roster {
     users: HashMap<String, Vec<(Arc<Socket>, Instant)>>,
     last_number: u64,
     last_termination: TerminationId,
-    /// Set while the gateways link to a new owner, whose member lists are therefore incomplete.
+    /// Set while the nodes link to a new owner, whose member lists are therefore incomplete.
     keeps_unlisted_members: bool,
 }
 

@@ -36,7 +36,7 @@ impl AuthorizedSubscribe {
             if !reads_any || !is_wildcard(pattern) {
                 principal.check(Access::Read, Kind::Topic, pattern, vhost)?;
             } else if presence_key::is_reserved(pattern) {
-                // A gateway checks its clients' events itself, and one of release 0.1.4 would pass these to a browser.
+                // A node checks its clients' events itself, and one of release 0.1.4 would pass these to a browser.
                 if principal.without_browser_scopes().is_some() {
                     principal.authorize(Action::ReadSomeTopics(pattern), vhost)?;
                 }

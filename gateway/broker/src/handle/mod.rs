@@ -542,10 +542,10 @@ impl Broker {
         self.executor.send(Command::LoginFailed { vhost: vhost.clone(), label, user, reason });
     }
 
-    /// Reports [`ConnectionEvent::GatewayLost`] for a connection that the server is about to drop.
+    /// Reports [`ConnectionEvent::NodeLost`] for a connection that the server is about to drop.
     #[doc(hidden)]
-    pub fn report_gateway_lost(&self, connection: ConnectionId) {
-        self.executor.send(Command::ConnectionEvent(connection, ConnectionEvent::GatewayLost));
+    pub fn report_node_lost(&self, connection: ConnectionId) {
+        self.executor.send(Command::ConnectionEvent(connection, ConnectionEvent::NodeLost));
     }
 
     /// Begins a graceful stop that runs no job twice; call it before closing the clients' connections.

@@ -62,7 +62,7 @@ impl Broker {
         }
     }
 
-    /// Reports leases that may not have reached their client, because its gateway or link has failed. They stay
+    /// Reports leases that may not have reached their client, because its node or link has failed. They stay
     /// valid, but their expiry counts no attempt unless the client renews them first. A lease that has ended is
     /// ignored. This does not block, and checks no permission.
     #[doc(hidden)]

@@ -1,4 +1,4 @@
-//! The encoding of a [`BrokerError`] between gateways: a JSON array of its variant, texts and numbers.
+//! The encoding of a [`BrokerError`] between nodes: a JSON array of its variant, texts and numbers.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -127,7 +127,7 @@ pub(super) fn decode(bytes: &[u8]) -> Option<BrokerError> {
     })
 }
 
-/// Returns a `&'static str` that equals a string literal of another gateway, or a placeholder beyond the limits.
+/// Returns a `&'static str` that equals a string literal of another node, or a placeholder beyond the limits.
 pub(super) fn intern(text: &str) -> &'static str {
     let mut literals = LITERALS.locked();
     if let Some(literal) = literals.get(text) {

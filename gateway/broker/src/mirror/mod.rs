@@ -1,4 +1,4 @@
-//! A mirror: the stand-in for a shard on a gateway that does not own it.
+//! A mirror: the stand-in for a shard on a node that does not own it.
 //!
 //! A mirror is a broker without data. Its subscriptions read the events that the shard's owner sends over a
 //! [`Channel`], and continue on the channel to the next owner. Its connections send their requests to the owner.

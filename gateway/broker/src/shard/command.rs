@@ -63,7 +63,7 @@ pub(crate) enum Command {
     CallCancelled {
         unread: Vec<Token>,
     },
-    /// The gateway or link that was to forward these leases has failed.
+    /// The node or link that was to forward these leases has failed.
     MarkUncounted(Vec<SentLease>),
     /// A protocol session reports an event on its connection.
     ConnectionEvent(ConnectionId, ConnectionEvent),

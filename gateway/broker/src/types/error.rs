@@ -245,7 +245,7 @@ pub enum BrokerError {
         /// The name, possibly truncated.
         name: String,
     },
-    /// This gateway lost its connection to the shard's owner before the reply arrived. The request may be retried.
+    /// This node lost its connection to the shard's owner before the reply arrived. The request may be retried.
     #[error("the connection to the shard's owner was interrupted; the request may have taken effect")]
     Interrupted,
     /// The payload does not match a [schema](crate::schema) of a topic or queue that it would reach.

@@ -110,7 +110,7 @@ pub enum ConnectionEvent {
     /// The connection is about to close. The reason is included in the `connection.close` event.
     Closing(String),
     /// The client has gone without closing the connection as its protocol provides, as it does when it crashes. The
-    /// jobs that it holds stall when the connection ends, unless a stop or a gateway's failure is the cause.
+    /// jobs that it holds stall when the connection ends, unless a stop or a node's failure is the cause.
     #[doc(hidden)]
     Lost,
     /// The protocol can carry every event up to these sizes, but may be unable to carry other messages.
@@ -136,11 +136,11 @@ pub enum ConnectionEvent {
     /// reply to [`DRAINED`](Self::DRAINED) follows the last one. Its end then deletes no durable auto-delete queue,
     /// counts against no delivery limit, and leaves pulled jobs with their workers.
     Draining,
-    /// The gateway that serves the client has failed, or has stalled until the client gave up. The connection's end then
+    /// The node that serves the client has failed, or has stalled until the client gave up. The connection's end then
     /// deletes no durable auto-delete queue, and counts against no delivery limit. Pulled jobs are requeued, because they
     /// may never have reached a worker.
     #[doc(hidden)]
-    GatewayLost,
+    NodeLost,
     /// A publish or an atomic request that fails ends its channel, so the broker skips the channel's later requests
     /// until [`ChannelClosed`](Self::ChannelClosed). Those that expect an answer get an error. `Cancel`, `Recover`,
     /// `Credit`, `Report` and a `Settle` without a reply still run.
@@ -172,7 +172,7 @@ pub enum ConnectionEvent {
     #[doc(hidden)]
     PullsUnanswered(Vec<ConsumerId>),
     /// The connection is about to close, and gets no further delivery. Its leases, which must have tokens and
-    /// deadlines, stay valid like those of a pull without a connection. This has no effect if a stop or a gateway's
+    /// deadlines, stay valid like those of a pull without a connection. This has no effect if a stop or a node's
     /// failure ends the connection, and a mirror does not support it.
     #[doc(hidden)]
     DetachLeases,

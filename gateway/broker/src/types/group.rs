@@ -206,7 +206,7 @@ pub trait Filter: Send + Sync {
     /// compares its members' filters by it.
     fn describe(&self) -> String;
 
-    /// Returns a text from which the shard's owner can rebuild the filter of a member on another gateway.
+    /// Returns a text from which the shard's owner can rebuild the filter of a member on another node.
     #[doc(hidden)]
     fn export(&self) -> Option<String> {
         None

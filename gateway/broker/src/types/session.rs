@@ -58,7 +58,7 @@ pub struct SessionSpec {
     pub sessions_max: u64,
     /// The message to publish when the connection ends. It is dropped if it violates a schema.
     pub will: Option<Will>,
-    /// When the connection reached its gateway. Without it, the connection is not ordered among those of its client.
+    /// When the connection reached its node. Without it, the connection is not ordered among those of its client.
     pub arrival: Option<Arrival>,
     /// The client's own id, if the client has given up and this is a temporary session for its publishes. They do not
     /// change a retained message that a later connection of that id and user has changed; see
@@ -102,7 +102,7 @@ impl SessionSpec {
     }
 }
 
-/// When a connection reached its gateway. After a stall, connections reach the shard in any order.
+/// When a connection reached its node. After a stall, connections reach the shard in any order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Arrival {

@@ -98,8 +98,8 @@ impl Logins {
         own.or_else(|| self.identity.successor_login(reference))
     }
 
-    /// Finds the login of another gateway's client. Returns `None` if the directory does not decide it: each
-    /// gateway fetches JWT keys by itself, so this node may not know a valid one yet.
+    /// Finds the login of another node's client. Returns `None` if the directory does not decide it: each
+    /// node fetches JWT keys by itself, so this node may not know a valid one yet.
     pub(crate) fn find_login(&self, reference: &str) -> Result<Option<Principal>, Revocation> {
         if self.supplied.is_some() || reference.starts_with(jwt::REFERENCE_PREFIX) {
             return Ok(None);

@@ -1,4 +1,4 @@
-//! The role of an edge gateway: it finds the owners like a standby, but follows no log and claims no shard.
+//! The role of an edge node: it finds the owners like a standby, but follows no log and claims no shard.
 //!
 //! A standby reads the users and vhosts from the log of shard 0. An edge asks that shard's owner for them.
 
@@ -55,7 +55,7 @@ async fn run(node: &Arc<Node>, index: u16) -> Result<Infallible, FatalError> {
     }
 }
 
-/// Waits until another gateway has created the shard's stream. An edge must not, because it cannot tell a
+/// Waits until another node has created the shard's stream. An edge must not, because it cannot tell a
 /// first start from a lost shard.
 async fn open(node: &Arc<Node>, index: u16) -> Result<(Arc<dyn ShardStore>, PlacementGuard), FatalError> {
     let mut logged = String::new();

@@ -166,12 +166,12 @@ async fn has_client_left(shard: &Weak<LocalShard>, link: NonZeroU64) -> bool {
         })
 }
 
-/// Treats a connection's timeout as a gateway failure, unless its standby has been passing on its input.
+/// Treats a connection's timeout as a node failure, unless its standby has been passing on its input.
 async fn check_timeout(shard: Weak<LocalShard>, link: NonZeroU64, connection: ConnectionId) {
     if timeout(ECHO_TIME_MAX, ping_standby(&shard, link)).await != Ok(Some(true))
         && let Some(shard) = shard.upgrade()
     {
-        shard.broker().report_gateway_lost(connection);
+        shard.broker().report_node_lost(connection);
     }
 }
 
@@ -214,7 +214,7 @@ async fn report_lost(shard: &Weak<LocalShard>, link: NonZeroU64) {
             if let Some(connection) = client.broker_connection
                 && client.endpoint.link.is_some_and(|link| lost.contains(&link))
             {
-                shard.broker().report_gateway_lost(connection);
+                shard.broker().report_node_lost(connection);
             }
         }
         *lost = HashSet::new();
@@ -257,7 +257,7 @@ pub(super) fn watch_standby(
     let connections = shard.state().get::<Connections>();
     connections.set_timeout_check(move |link, id| Box::pin(check_timeout(checked.clone(), link, id)));
     let asked = Arc::downgrade(shard);
-    connections.set_gateway_query(move |link| Box::pin(wait_for_answer(asked.clone(), link)));
+    connections.set_node_query(move |link| Box::pin(wait_for_answer(asked.clone(), link)));
     let shard = Arc::downgrade(shard);
     let (end, ended) = oneshot::channel();
     let (release, released) = oneshot::channel();

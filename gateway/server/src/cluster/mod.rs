@@ -2,7 +2,7 @@
 //!
 //! For each shard, a node alternates between two roles. As a standby it follows the log, watches the owner
 //! and forwards its clients. As the owner it runs the broker and serves the links of the standbys. The store
-//! fences a replaced owner, so the timing in this module affects only availability. An edge gateway takes
+//! fences a replaced owner, so the timing in this module affects only availability. An edge node takes
 //! neither role: it only watches the owners.
 
 mod edge;

@@ -1,4 +1,4 @@
-//! Spreads the shards over the gateways.
+//! Spreads the shards over the nodes.
 //!
 //! A standby asks for a shard, because only it knows that it is ready, is not leaving and would claim the
 //! shard. The owner decides, and grants one request at a time. Each side counts its own shards, and a move

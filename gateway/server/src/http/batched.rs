@@ -1,4 +1,4 @@
-//! Parses and authorizes a publish on the gateway that receives it, whose mirror passes it to the owner in a batch.
+//! Parses and authorizes a publish on the node that receives it, whose mirror passes it to the owner in a batch.
 //!
 //! If the owner does not take the publish, the HTTP request is forwarded. The owner therefore decides on every
 //! refusal, such as that of a token which this node does not know yet. Forwarding also holds the request during a

@@ -13,7 +13,7 @@ use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, timeout_at};
 
-/// Shorter than any time after which a client gives up and tries another gateway.
+/// Shorter than any time after which a client gives up and tries another node.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) struct AcceptQueue {

@@ -18,7 +18,7 @@ use crate::shutdown::signalled;
 
 /// How long a shard that is being released goes on serving its channels, for the work of its last clients.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
-/// A gateway needs time to link again, however short the lease is.
+/// A node needs time to link again, however short the lease is.
 const ABSENCE_MIN: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy)]
@@ -61,7 +61,7 @@ impl Kind {
     }
 }
 
-/// Runs the gateway's end of a channel.
+/// Runs the node's end of a channel.
 pub(super) async fn run(kind: Kind, node: &Node, mirror: &MirrorShard, channel: Channel) {
     match kind {
         Kind::Feeds => mirror.mirror().run_feeds(channel).await,
@@ -72,11 +72,11 @@ pub(super) async fn run(kind: Kind, node: &Node, mirror: &MirrorShard, channel: 
 }
 
 /// Runs the owner's end of a channel, until the shard stops.
-pub(super) async fn serve(kind: Kind, node: &Node, shard: &LocalShard, gateway: &str, channel: Channel) {
+pub(super) async fn serve(kind: Kind, node: &Node, shard: &LocalShard, peer: &str, channel: Channel) {
     let serve = async {
         match kind {
             Kind::Feeds => serve_feeds(shard.broker(), channel).await,
-            Kind::Clients => clients::serve(node, shard, gateway, channel).await,
+            Kind::Clients => clients::serve(node, shard, peer, channel).await,
             Kind::Requests => {
                 let users = Arc::clone(&node.users);
                 let adaptors = Arc::new(shard.context().adaptors.clone());
@@ -101,7 +101,7 @@ pub(super) async fn serve(kind: Kind, node: &Node, shard: &LocalShard, gateway: 
     }
 }
 
-/// Serves a channel that another gateway has opened. The request of its call is the gateway's name. The reply is the
+/// Serves a channel that another node has opened. The request of its call is the node's name. The reply is the
 /// owner's time, which a mirror needs before it serves its first client.
 pub(crate) async fn serve_link(
     kind: Kind,
@@ -109,13 +109,13 @@ pub(crate) async fn serve_link(
     shard: &LocalShard,
     mut stream: impl Io,
 ) -> Result<(), LinkError> {
-    let gateway = timeout(HANDSHAKE_TIMEOUT, call::read_message(&mut stream)).await??;
-    let gateway = String::from_utf8_lossy(&gateway).into_owned();
+    let peer = timeout(HANDSHAKE_TIMEOUT, call::read_message(&mut stream)).await??;
+    let peer = String::from_utf8_lossy(&peer).into_owned();
     call::reply(&mut stream, Ok(shard.broker().calendar().now_ms().to_be_bytes().to_vec())).await?;
     let (near, far) = Channel::pair();
-    let served = pin!(join(serve(kind, node, shard, &gateway, near), channel::carry(stream, far)));
-    // A hung gateway leaves its links open, and does not read what is left to send.
-    let absent = shard.standbys().absent(gateway.clone(), node.lease().max(ABSENCE_MIN));
+    let served = pin!(join(serve(kind, node, shard, &peer, near), channel::carry(stream, far)));
+    // A hung node leaves its links open, and does not read what is left to send.
+    let absent = shard.standbys().absent(peer.clone(), node.lease().max(ABSENCE_MIN));
     let mut draining = shard.draining();
     let released = async {
         signalled(&mut draining).await;

@@ -9,17 +9,17 @@ use futures_util::future::BoxFuture;
 use super::MirrorShard;
 use crate::node::{LocalShard, Node};
 
-/// Runs the gateway's end.
+/// Runs the node's end.
 pub(super) async fn run(node: &Node, mirror: &MirrorShard, channel: Channel) {
     let host = Host { node, broker: mirror.broker() };
     mirror.state().get::<Connections>().report_to_owner(&host, channel).await;
 }
 
 /// Runs the owner's end.
-pub(super) async fn serve(node: &Node, shard: &LocalShard, gateway: &str, channel: Channel) {
+pub(super) async fn serve(node: &Node, shard: &LocalShard, peer: &str, channel: Channel) {
     let listeners: Vec<_> = node.listeners.iter().map(|listener| listener.plan.name).collect();
     let connections = shard.state().get::<Connections>();
-    connections.serve_mirror(shard.broker(), gateway, &listeners, channel).await;
+    connections.serve_mirror(shard.broker(), peer, &listeners, channel).await;
 }
 
 struct Host<'a> {

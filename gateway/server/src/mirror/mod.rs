@@ -1,12 +1,12 @@
-//! Mirrors, with which a gateway serves the subscribers of a shard that another gateway owns.
+//! Mirrors, with which a node serves the subscribers of a shard that another node owns.
 //!
 //! A mirror starts with its first client and outlives the shard's owners. It ends when the node stops, or when it has
 //! been unable to serve its clients for as long as a new client would wait.
 //!
-//! Presence, connection lists, limits and closing cover all gateways, except just after a takeover or a broken link.
+//! Presence, connection lists, limits and closing cover all nodes, except just after a takeover or a broken link.
 //! Clients that were already admitted then stay, so a connection limit can be exceeded until they leave.
 //!
-//! A gateway acknowledges a message for its own consumers with automatic acks as it passes the message on, so a failure
+//! A node acknowledges a message for its own consumers with automatic acks as it passes the message on, so a failure
 //! can repeat the message. A WebSocket's other operations go to the owner, and fail with `interrupted` if a takeover
 //! leaves them unanswered.
 

@@ -55,7 +55,7 @@ pub(super) async fn run(node: Arc<Node>, mirror: Arc<MirrorShard>) {
 }
 
 /// Completes when the mirror has been unable to deliver for as long as a new client would wait, or this node is
-/// cut off. Its clients are then better served by another gateway.
+/// cut off. Its clients are then better served by another node.
 async fn wait_for_outage(node: &Node, mirror: &MirrorShard) {
     let mut served_at = Instant::now();
     while served_at.elapsed() < node.owner_timeout() && !node.shards.is_cut_off(mirror.index()) {

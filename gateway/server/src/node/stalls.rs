@@ -3,9 +3,9 @@
 //! A client that has closed its connection looks the same as one that has only finished sending. The end of its
 //! input therefore means that it has left only during or just after a stall.
 //!
-//! A *stall* is about a second or more in which the server or the client's gateway is frozen, holds back its clients
+//! A *stall* is about a second or more in which the server or the client's node is frozen, holds back its clients
 //! because it cannot confirm its lease or its users, or has a client waiting for an owner. It stays recent for 5 s, or
-//! for up to 10 s behind a gateway. Open connections may not notice a gateway's freeze that is shorter than an eighth
+//! for up to 10 s behind a node. Open connections may not notice a node's freeze that is shorter than an eighth
 //! of `cluster.lease_ms` plus 0.5 s.
 
 use std::sync::{Arc, Mutex};

@@ -55,7 +55,7 @@ impl Survey {
         let mut survey = Self::take(config, deployment)?;
         loop {
             let Some(error) = survey.first_loss(config)? else { return Ok(survey) };
-            // Another gateway may be in the middle of a first start. Only two equal surveys show one instant.
+            // Another node may be in the middle of a first start. Only two equal surveys show one instant.
             let previous = std::mem::replace(&mut survey, Self::take(config, deployment)?);
             if survey == previous {
                 return Err(error);
@@ -162,7 +162,7 @@ fn refusal(location: &Location, shard: u16, loss: Loss) -> FatalError {
 /// copy of confirmed data.
 pub(super) fn purge_advice(location: &Location, shard: u16, messages: u64) -> String {
     format!(
-        "{location} was purged, and its remaining messages ({messages}) cannot be replayed; stop every gateway \
+        "{location} was purged, and its remaining messages ({messages}) cannot be replayed; stop every node \
          and delete the stream (nats stream rm), then restore a backup, or create the shard again without its \
          data with: framegate recreate-shard {shard} (see \"Lost shards\" in docs/operations/data.md)"
     )

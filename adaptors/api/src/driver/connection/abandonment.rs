@@ -1,7 +1,7 @@
 //! Notices a peer that has left before its requests were served, as after a timeout while the server stalled.
 //!
 //! Its publishes are still stored, but it must not take a session from its successor or consume. Before those
-//! steps, the driver looks for the end of its input: in the socket, and in the answer of a gateway that forwards it.
+//! steps, the driver looks for the end of its input: in the socket, and in the answer of a node that forwards it.
 //! Without a recent stall, a peer whose input ends has only finished sending, and is served.
 //!
 //! Such a peer's consumers and polls also delete no durable auto-delete queue, and count against no delivery limit.
@@ -60,7 +60,7 @@ where
         let PeerCheck::Passed(checked_at) = self.uplink.check else { return };
         self.uplink.check = PeerCheck::None;
         if now >= checked_at + SLOW_ADMISSION && self.has_input_ended(cx, now) {
-            self.uplink.report(ConnectionEvent::GatewayLost);
+            self.uplink.report(ConnectionEvent::NodeLost);
         }
     }
 

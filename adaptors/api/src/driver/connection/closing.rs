@@ -60,7 +60,7 @@ where
         }
     }
 
-    /// Handles the end of a WebSocket's input. A stopping gateway ends it without a close frame, but still forwards
+    /// Handles the end of a WebSocket's input. A stopping node ends it without a close frame, but still forwards
     /// the deliveries that the broker has acknowledged.
     pub(super) fn on_closed(&mut self, now: Instant) {
         let awaits_deliveries = self.uplink.is_flushing() && self.uplink.has_broker_acks();
@@ -288,7 +288,7 @@ where
 
     /// Closes a connection whose output has stalled. If the session has a last message or automatic acks, the
     /// socket alone stays open for another write timeout, so that a peer that resumes reading gets its output.
-    /// A consumer behind another gateway gets longer, because its progress is not visible here.
+    /// A consumer behind another node gets longer, because its progress is not visible here.
     pub(super) fn close_slow_consumer(&mut self, now: Instant) {
         DriverMetrics::add(&self.metrics.slow_closed_total, 1);
         let reason = CloseReason::SlowConsumer { unwritten: self.transport.unwritten() };
@@ -313,14 +313,14 @@ where
         Some(self.blocked_since? + self.write_timeout())
     }
 
-    /// The last output of a consumer with automatic acks gets longer if it passes through another gateway. That
-    /// gateway's buffers hide a slow reader's progress, and it has a write timeout of its own.
+    /// The last output of a consumer with automatic acks gets longer if it passes through another node. That
+    /// node's buffers hide a slow reader's progress, and it has a write timeout of its own.
     fn write_timeout(&self) -> Duration {
         let is_last = !self.is_live() && self.uplink.auto_ack.is_some();
         if is_last && self.uplink.registration.is_forwarded() { LAST_OUTPUT_TIMEOUT } else { WRITE_TIMEOUT }
     }
 
-    /// Keeps a forwarded client's broker connection open while its gateway is checked.
+    /// Keeps a forwarded client's broker connection open while its node is checked.
     pub(super) fn on_timed_out(&mut self, now: Instant) {
         if self.uplink.check_timeout() && matches!(self.phase, Phase::Closed) {
             self.phase = Phase::Aborting { until: now + CLOSING_TIMEOUT };

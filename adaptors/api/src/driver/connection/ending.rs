@@ -45,7 +45,7 @@ pub(super) struct Ending {
     cause: Cause,
     /// Set once the deliveries have been stopped.
     until: Option<Instant>,
-    /// Whether a timeout has caused it, which may be the fault of the client's gateway.
+    /// Whether a timeout has caused it, which may be the fault of the client's node.
     pub(super) is_timeout: bool,
 }
 
@@ -77,7 +77,7 @@ where
     pub(super) fn poll_ending(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
         let is_waiting = self.is_live() || matches!(self.phase, Phase::Ending);
         let Some(mut ending) = self.ending.take().filter(|_| is_waiting) else { return true };
-        // A stopping gateway ends the input of its clients, and then waits for their last deliveries.
+        // A stopping node ends the input of its clients, and then waits for their last deliveries.
         let limit = if self.uplink.is_flushing() { STOP_FLUSH_TIMEOUT } else { CLOSING_TIMEOUT };
         let until = *ending
             .until

@@ -67,7 +67,7 @@ impl Fixture {
         Self::with_link(pipe, budget, session, None)
     }
 
-    /// With a `link`, the client is connected through another gateway.
+    /// With a `link`, the client is connected through another node.
     fn with_link(pipe: usize, budget: usize, session: FakeSession, link: Option<NonZeroU64>) -> Self {
         let (client, server) = tokio::io::duplex(pipe);
         let broker = FakeBroker::default();

@@ -12,7 +12,7 @@ use crate::driver::store_queue::Step;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::driver) enum PeerCheck {
     None,
-    /// The peer's gateway has been asked.
+    /// The peer's node has been asked.
     Asked,
     /// The peer was there at this time, and the broker has yet to admit the checked requests.
     Passed(Instant),
@@ -76,7 +76,7 @@ impl<P: Port> Uplink<P> {
     }
 
     /// Holds back the queued requests until the fence opens, because the peer may still give up meanwhile, and then
-    /// until its gateway has answered. Returns `false` if the check can run now.
+    /// until its node has answered. Returns `false` if the check can run now.
     pub(in crate::driver) fn delay_check(&mut self) -> bool {
         if self.check == PeerCheck::Left {
             return false;
@@ -85,7 +85,7 @@ impl<P: Port> Uplink<P> {
             self.check = PeerCheck::None;
             self.submitting = Some(opened);
         } else if self.check != PeerCheck::Asked
-            && let Some(answered) = self.registration.ask_gateway()
+            && let Some(answered) = self.registration.ask_node()
         {
             self.check = PeerCheck::Asked;
             self.submitting = Some(answered.map(Ok).boxed());
@@ -98,7 +98,7 @@ impl<P: Port> Uplink<P> {
         if std::mem::take(&mut self.has_unchecked) && has_peer_left {
             if self.check == PeerCheck::Left || self.registration.has_stalled() {
                 // The stall has ended this consumer, so a durable auto-delete queue waits for its successor.
-                self.report(ConnectionEvent::GatewayLost);
+                self.report(ConnectionEvent::NodeLost);
             }
             // The leases then do not count against a delivery limit.
             self.report(ConnectionEvent::AcksOnWrite);

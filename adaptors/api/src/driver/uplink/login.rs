@@ -165,7 +165,7 @@ impl<P: Port> Uplink<P> {
             }
         };
         // The check before a takeover needs this answer.
-        if let Some(answered) = client_id.as_ref().and_then(|_| self.registration.ask_gateway()) {
+        if let Some(answered) = client_id.as_ref().and_then(|_| self.registration.ask_node()) {
             principal = answered.then(|()| principal).boxed();
         }
         LoginAttempt { user, vhost, client_id, principal, is_announced: false, provisional }

@@ -107,7 +107,7 @@ impl Call {
         }
     }
 
-    /// Fails with `NotSupported` if no plugin of this gateway knows a member's filter.
+    /// Fails with `NotSupported` if no plugin of this node knows a member's filter.
     pub(super) fn into_request(self, context: &dyn Any) -> Result<Request, BrokerError> {
         Ok(match self {
             Self::Publish(publish) => Request::Publish(publish),

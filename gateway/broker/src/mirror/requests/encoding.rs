@@ -1,6 +1,6 @@
 //! The encoding of the requests channel: a struct is its fields in order, and an enum is a tag and its fields.
 //!
-//! Gateways of different releases talk to each other, so a change needs a new tag.
+//! Nodes of different releases talk to each other, so a change needs a new tag.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use bytes::Bytes;
 use framegate_frame::Frame;
 
 use super::call::{Call, Calls, ReportedSettle};
-use super::message::{PublishResult, PublisherLogin, ToGateway, ToOwner, UserPages};
+use super::message::{PublishResult, PublisherLogin, ToMirror, ToOwner, UserPages};
 use crate::mirror::error::{self, intern};
 use crate::mirror::wire::{Reader, Writer};
 use crate::presence::{PresentUser, UserPage};
@@ -178,7 +178,7 @@ enums! {
         3 Report(event), 4 Received(bytes), 5 Written(bytes), 6 Close,
         7 LoginFailed { vhost, label, user, reason }, 8 Publishes(batch)
     }
-    ToGateway {
+    ToMirror {
         0 Opened(id), 1 Admitted, 2 Effects(effects, pages), 3 Ended(error), 4 Deferred, 5 Time(now_ms),
         6 Results(results)
     }
@@ -198,7 +198,7 @@ enums! {
     ConnectionEvent {
         0 ChannelOpened(channel), 1 ChannelClosed(channel), 2 ChannelFlow { channel, active }, 3 Failed(error),
         4 Closing(reason), 5 SafeDeliverySize { data_bytes, attribute_bytes }, 6 EventSkipped { topic },
-        7 AcksOnWrite, 8 Draining, 9 GatewayLost, 10 StopsAtFailedPublish { channel_mask },
+        7 AcksOnWrite, 8 Draining, 9 NodeLost, 10 StopsAtFailedPublish { channel_mask },
         11 ClosesAtFailedPublish { last_id };
         Self::Routed(_) | Self::JobReport(_) | Self::PullsUnanswered(_) | Self::DetachLeases
             | Self::ContinuesAtForbiddenPublish { .. } | Self::Lost

@@ -1,4 +1,4 @@
-//! The gateway's queue of messages for the owner, which stays bounded while the channel is stalled.
+//! The node's queue of messages for the owner, which stays bounded while the channel is stalled.
 //!
 //! Batches wait for room, and reports are dropped if there is none. Every other message belongs to a client
 //! that is connected or that the owner has been told about, so it needs no limit of its own.

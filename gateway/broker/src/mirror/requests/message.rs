@@ -1,4 +1,4 @@
-//! The messages of the requests channel. Each is preceded by the connection's id on the gateway.
+//! The messages of the requests channel. Each is preceded by the connection's id on the node.
 
 use super::call::{Call, Calls};
 use crate::presence::UserPage;
@@ -40,7 +40,7 @@ pub(super) enum ToOwner {
     Publishes(PublishBatch),
 }
 
-pub(super) enum ToGateway {
+pub(super) enum ToMirror {
     /// The connection has this id on the owner.
     Opened(ConnectionId),
     /// Without a connection, it announces that the owner takes `Publishes`.
@@ -67,7 +67,7 @@ pub(super) struct PublisherLogin {
     pub(super) principal: String,
     pub(super) protocol: Option<&'static str>,
     pub(super) vhost: Name,
-    /// Identifies the users and keys against which the gateway has checked the credentials.
+    /// Identifies the users and keys against which the node has checked the credentials.
     pub(super) users_version: u64,
 }
 

@@ -8,14 +8,14 @@
 //! | Direction | Limit |
 //! |---|---|
 //! | Requests | One batch, until the owner has admitted it |
-//! | Effects | [`EFFECTS_UNREAD_BYTES_MAX`], until they have left the gateway's outbox |
+//! | Effects | [`EFFECTS_UNREAD_BYTES_MAX`], until they have left the node's outbox |
 //! | Deliveries | The delivery window, until they have been written to the client |
 //!
 //! Publishes without a connection, as over HTTP, share batches and one limit; see [`publish_queue`].
 
 mod call;
+mod clients;
 mod encoding;
-mod gateway;
 mod link;
 mod message;
 mod owner;
@@ -23,7 +23,7 @@ mod publish_queue;
 mod publish_server;
 
 pub use self::call::MemberFilterPlugin;
-pub(super) use self::gateway::Requests;
+pub(super) use self::clients::Requests;
 pub use self::owner::{FindLogin, serve_requests};
 pub use self::publish_queue::{Attempt, attempt_publish};
 pub use self::publish_server::AdmitPublishes;
@@ -31,7 +31,7 @@ use crate::types::request::{Effect, Reply};
 
 /// The size at which a message takes no further requests or effects.
 const MESSAGE_BYTES: usize = 256 * 1024;
-/// The owner sends a connection no more effects while this much has not left the gateway's outbox.
+/// The owner sends a connection no more effects while this much has not left the node's outbox.
 const EFFECTS_UNREAD_BYTES_MAX: usize = 4 * MESSAGE_BYTES;
 
 /// Estimates the memory of an effect. Both sides must arrive at the same number.

@@ -1,4 +1,4 @@
-//! The owner's side: runs a connection, on a task of its own, for each client of another gateway that needs one.
+//! The owner's side: runs a connection, on a task of its own, for each client of another node that needs one.
 
 use std::any::Any;
 use std::collections::VecDeque;
@@ -18,7 +18,7 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::call::Call;
 use super::encoding::{decode, encode};
-use super::message::{PublishBatch, ToGateway, ToOwner, UserPages};
+use super::message::{PublishBatch, ToMirror, ToOwner, UserPages};
 use super::publish_server::{self, AdmitPublishes};
 use super::{EFFECTS_UNREAD_BYTES_MAX, MESSAGE_BYTES, effect_bytes};
 use crate::access::{AccessRules, Principal, Revocation, VhostGrant};
@@ -36,7 +36,7 @@ use crate::types::request::{Effect, Reply};
 const TIME_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Finds a login in the owner's directory by its [reference](crate::LoginValidator::reference). `Ok(None)` means
-/// that only the client's gateway can judge it.
+/// that only the client's node can judge it.
 pub type FindLogin = Box<dyn Fn(&str) -> Result<Option<Principal>, Revocation> + Send + Sync>;
 
 /// What the owner's node provides for all clients.
@@ -49,7 +49,7 @@ struct Host {
 type Context = Arc<Host>;
 type Submission = Pin<Box<dyn Future<Output = Result<(), BrokerError>> + Send>>;
 
-/// Serves the connections of one gateway until the channel ends. That, or dropping the future, closes them and
+/// Serves the connections of one node until the channel ends. That, or dropping the future, closes them and
 /// requeues their deliveries. `context` is passed to each [`MemberFilterPlugin`](super::MemberFilterPlugin).
 /// `draining` must be set when the shard begins to stop.
 pub fn serve_requests<'a>(
@@ -87,7 +87,7 @@ async fn dispatch(
             Some(_) = tasks.join_next() => continue,
             _ = ticks.tick() => {
                 // If the channel is congested, the mirror continues from the previous reading.
-                let _ = outgoing.try_send(encode(ConnectionId(0), &ToGateway::Time(broker.calendar().now_ms())));
+                let _ = outgoing.try_send(encode(ConnectionId(0), &ToMirror::Time(broker.calendar().now_ms())));
                 continue;
             }
         };
@@ -117,7 +117,7 @@ async fn dispatch(
     }
 }
 
-/// Opens a connection that has no permissions until its `Login`. The gateway has applied the connection limits.
+/// Opens a connection that has no permissions until its `Login`. The node has applied the connection limits.
 fn connect(broker: &Broker, peer: &RemotePeer) -> Result<(Connection, Outbox), BrokerError> {
     let grant = VhostGrant::new(peer.vhost.clone(), AccessRules::new(None, None, None));
     let principal = Principal::with_grants(peer.user.clone(), Vec::new(), vec![grant]);
@@ -143,7 +143,7 @@ async fn serve_client(
         Err(error) => Err(error),
     };
     if let Err(error) = result {
-        let message = encode(id, &ToGateway::Ended(error));
+        let message = encode(id, &ToMirror::Ended(error));
         let _ = outgoing.send(message).await;
     }
 }
@@ -152,19 +152,19 @@ async fn serve_client(
 struct Client {
     connection: Connection,
     context: Context,
-    /// The client's login in this node's directory, which may be newer than that of its gateway.
+    /// The client's login in this node's directory, which may be newer than that of its node.
     login: Option<Principal>,
     /// Whether a request may have taken effect.
     has_submitted: bool,
-    /// Whether the gateway has closed the connection, or the broker has ended it, without a stall.
+    /// Whether the node has closed the connection, or the broker has ended it, without a stall.
     is_closed: bool,
     /// The batches that have not been submitted yet.
     batches: VecDeque<Vec<(RequestId, Call)>>,
     /// The messages other than effects that wait for space in the channel.
-    notices: VecDeque<ToGateway>,
+    notices: VecDeque<ToMirror>,
     /// The effects that wait for credit, or for space in the channel.
     effects: VecDeque<Effect>,
-    /// The size of the effects that have been sent, but have not left the gateway's outbox.
+    /// The size of the effects that have been sent, but have not left the node's outbox.
     unread_bytes: usize,
     /// The pages of users that unanswered presence queries want.
     user_queries: HashMap<RequestId, (Name, UserQuery)>,
@@ -179,7 +179,7 @@ struct Client {
 impl Client {
     fn new(connection: Connection, context: Context) -> Self {
         Self {
-            notices: VecDeque::from([ToGateway::Opened(connection.id())]),
+            notices: VecDeque::from([ToMirror::Opened(connection.id())]),
             connection,
             context,
             login: None,
@@ -195,7 +195,7 @@ impl Client {
         }
     }
 
-    /// Runs until the gateway closes the connection, or fails if the broker does.
+    /// Runs until the node closes the connection, or fails if the broker does.
     async fn run(
         &mut self,
         id: ConnectionId,
@@ -222,7 +222,7 @@ impl Client {
                 result = complete(&mut submission) => {
                     result.map_err(|_| BrokerError::Interrupted)?;
                     submission = None;
-                    self.notices.push_back(ToGateway::Admitted);
+                    self.notices.push_back(ToMirror::Admitted);
                 }
                 effects = outbox.recv(), if self.effects.is_empty() => {
                     self.effects = effects.ok_or(BrokerError::Interrupted)?.into();
@@ -290,7 +290,7 @@ impl Client {
     fn submit(&mut self, batch: Vec<(RequestId, Call)>) -> Option<Submission> {
         let is_stopping = self.connection.shared().stopping.load(Ordering::Acquire);
         if is_stopping && batch.iter().any(|(_, call)| call.frame_bytes() > 0) {
-            self.notices.push_back(ToGateway::Deferred);
+            self.notices.push_back(ToMirror::Deferred);
             return None;
         }
         self.has_submitted = true;
@@ -307,7 +307,7 @@ impl Client {
         Some(Box::pin(self.connection.submit(requests)))
     }
 
-    fn take_effects(&mut self) -> ToGateway {
+    fn take_effects(&mut self) -> ToMirror {
         let mut effects = Vec::new();
         let mut pages = Vec::new();
         let mut bytes = 0;
@@ -338,7 +338,7 @@ impl Client {
             effects.push(effect);
         }
         self.unread_bytes += bytes;
-        ToGateway::Effects(effects, UserPages(pages))
+        ToMirror::Effects(effects, UserPages(pages))
     }
 }
 
@@ -346,7 +346,7 @@ impl Drop for Client {
     fn drop(&mut self) {
         // Otherwise the channel has ended or the shard has stalled, which is no failure of the client.
         if !self.is_closed {
-            self.connection.report(ConnectionEvent::GatewayLost);
+            self.connection.report(ConnectionEvent::NodeLost);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The gateway's side of publishes without a connection: collects them into batches for the owner.
+//! The node's side of publishes without a connection: collects them into batches for the owner.
 //!
 //! The next batch is sent once the owner has responded to the previous one. Batches therefore grow with the load,
 //! and an owner that hangs gets no further publishes. A publish that cannot be sent, or that the owner ignores,

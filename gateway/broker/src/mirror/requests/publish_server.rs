@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use super::call::Call;
 use super::encoding::encode;
-use super::message::{PublishBatch, PublishResult, PublisherLogin, ToGateway};
+use super::message::{PublishBatch, PublishResult, PublisherLogin, ToMirror};
 use crate::access::Principal;
 use crate::handle::Broker;
 use crate::mirror::principals::Principals;
@@ -24,7 +24,7 @@ use crate::shared::mailbox;
 use crate::types::ids::{ConnectionId, RequestId};
 use crate::types::name::Name;
 
-/// After this time without a result, the gateway may send its next batch, so that slow publishes delay no others.
+/// After this time without a result, the node may send its next batch, so that slow publishes delay no others.
 const RESPONSE_DELAY_MAX: Duration = Duration::from_millis(5);
 
 /// Takes the `users_version` of an [attempt](super::attempt_publish), and returns `None` if the owner's version differs.
@@ -38,7 +38,7 @@ struct Publisher {
     _tracked: watch::Receiver<bool>,
 }
 
-/// Serves the batches of one gateway until the channel ends.
+/// Serves the batches of one node until the channel ends.
 pub(super) async fn serve(
     broker: &Broker,
     admit: AdmitPublishes<'_>,
@@ -46,10 +46,10 @@ pub(super) async fn serve(
     mut batches: mailbox::Receiver<PublishBatch>,
     outgoing: mpsc::Sender<Bytes>,
 ) {
-    let _ = outgoing.send(encode(ConnectionId(0), &ToGateway::Admitted)).await;
+    let _ = outgoing.send(encode(ConnectionId(0), &ToMirror::Admitted)).await;
     if run_batches(broker, admit, draining, &mut batches, &outgoing).await.is_some() {
-        // The channel may close before the next batch arrives, so the gateway gets the response in advance.
-        let _ = outgoing.send(encode(ConnectionId(0), &ToGateway::Deferred)).await;
+        // The channel may close before the next batch arrives, so the node gets the response in advance.
+        let _ = outgoing.send(encode(ConnectionId(0), &ToMirror::Deferred)).await;
         while batches.recv().await.is_some() {}
     }
 }
@@ -88,7 +88,7 @@ async fn run_batches(
             }
             () = &mut deadline, if owes_response && !must_respond => must_respond = true,
             Ok(permit) = outgoing.reserve(), if must_respond => {
-                permit.send(encode(ConnectionId(0), &ToGateway::Results(mem::take(&mut results))));
+                permit.send(encode(ConnectionId(0), &ToMirror::Results(mem::take(&mut results))));
                 owes_response = false;
                 must_respond = false;
             }

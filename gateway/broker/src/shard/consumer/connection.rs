@@ -98,8 +98,8 @@ pub(super) struct ConnectionConsumers {
     pub(super) is_stopped: bool,
     /// Whether the server is about to close the connection because it stops.
     pub(super) is_draining: bool,
-    /// Whether the gateway that serves the client has failed.
-    pub(super) is_gateway_lost: bool,
+    /// Whether the node that serves the client has failed.
+    pub(super) is_node_lost: bool,
     /// Whether the connection has ever refused a message, for example one that it could not encode. Queues
     /// record refusals to avoid offering the message again, and a disconnect must clear those records.
     pub(super) has_refused: bool,
@@ -117,7 +117,7 @@ impl ConnectionConsumers {
             acks_on_write: false,
             is_stopped: false,
             is_draining: false,
-            is_gateway_lost: false,
+            is_node_lost: false,
             has_refused: false,
             pools: IdMap::default(),
             paused: BTreeSet::new(),

@@ -1,4 +1,4 @@
-//! Marks the connections that the server is about to close, and those whose gateway it has lost.
+//! Marks the connections that the server is about to close, and those whose node it has lost.
 
 use std::sync::atomic::Ordering;
 
@@ -24,26 +24,26 @@ impl Consumers {
         }
     }
 
-    pub(crate) fn set_gateway_lost(&mut self, id: ConnectionId) {
+    pub(crate) fn set_node_lost(&mut self, id: ConnectionId) {
         if let Some(connection) = self.connections.get_mut(&id).filter(|_| id != DETACHED) {
-            connection.is_gateway_lost = true;
+            connection.is_node_lost = true;
         }
     }
 
-    pub(crate) fn is_gateway_lost(&self, id: ConnectionId) -> bool {
-        self.connections.get(&id).is_some_and(|connection| connection.is_gateway_lost)
+    pub(crate) fn is_node_lost(&self, id: ConnectionId) -> bool {
+        self.connections.get(&id).is_some_and(|connection| connection.is_node_lost)
     }
 
     pub(crate) fn is_draining(&self, id: ConnectionId) -> bool {
         self.connections.get(&id).is_some_and(|connection| connection.is_draining)
     }
 
-    /// Returns whether the connection ends because this broker stops, or its client's gateway stops or fails.
+    /// Returns whether the connection ends because this broker stops, or its client's node stops or fails.
     pub(crate) fn is_ended_by_server(&self, id: ConnectionId, ctx: &Context) -> bool {
         ctx.shared.stopping.load(Ordering::Acquire)
             || self
                 .connections
                 .get(&id)
-                .is_some_and(|connection| connection.is_draining || connection.is_gateway_lost)
+                .is_some_and(|connection| connection.is_draining || connection.is_node_lost)
     }
 }

@@ -26,7 +26,7 @@ pub(crate) struct LeaseEntry {
     pub(crate) token: Option<Token>,
     /// Whether the lease lasts only until the message is sent, because the client does not acknowledge.
     pub(crate) is_provisional: bool,
-    /// Whether its end counts no attempt, for example because the delivery may have been lost between gateways.
+    /// Whether its end counts no attempt, for example because the delivery may have been lost between nodes.
     pub(crate) is_uncounted: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Marks the leases whose end counts no attempt: those of HTTP responses that a failed gateway or link may not have
+//! Marks the leases whose end counts no attempt: those of HTTP responses that a failed node or link may not have
 //! forwarded, and those of jobs whose data a quota refused.
 
 use super::Consumers;

@@ -84,7 +84,7 @@ pub(super) fn on_event(shard: &mut Shard, id: ConnectionId, event: ConnectionEve
         }
         ConnectionEvent::EventSkipped { topic } => undeliverable::report(shard, id, &topic, 1),
         ConnectionEvent::AcksOnWrite => shard.consumers.set_acks_on_write(id),
-        ConnectionEvent::GatewayLost => shard.consumers.set_gateway_lost(id),
+        ConnectionEvent::NodeLost => shard.consumers.set_node_lost(id),
         ConnectionEvent::StopsAtFailedPublish { channel_mask } => {
             if shard.outboxes.peer(id).is_some() {
                 shard.failed_channels.add_connection(id, FailureScope::Channel { mask: channel_mask });

@@ -117,7 +117,7 @@ pub(super) fn on_lease_timer(shard: &mut Shard, key: ConsumerKey) {
 }
 
 /// Marks leases that may not have reached their client. They stay valid, because it may still settle them through
-/// another gateway.
+/// another node.
 pub(super) fn mark_uncounted(shard: &mut Shard, leases: Vec<SentLease>) {
     for lease in leases {
         let held = match lease {

@@ -85,7 +85,7 @@ fn unanswered_pull_returns_its_job_while_an_answered_one_stays_active() {
     assert_replay_matches(&mut rig);
 }
 
-/// Pulls the job `a`, which has one attempt, and reports that its gateway has failed. Returns its token.
+/// Pulls the job `a`, which has one attempt, and reports that its node has failed. Returns its token.
 fn pull_uncounted(
     rig: &mut Rig,
     peer: &mut Peer,
@@ -120,7 +120,7 @@ fn uncounted_job_uses_no_attempt_when_it_stalls_or_times_out() {
 }
 
 #[test]
-fn detached_job_of_a_lost_gateway_uses_no_attempt() {
+fn detached_job_of_a_lost_node_uses_no_attempt() {
     let (mut rig, mut peer) = setup();
     let job = NewJob { options: JobOptions { max_attempts: 1, ..options() }, ..new_job("a") };
     push(&mut rig, &mut peer, vec![job]);
@@ -138,7 +138,7 @@ fn detached_job_of_a_lost_gateway_uses_no_attempt() {
         selector: choice,
     };
     call(&mut rig, &mut worker, JobRequest::Pull(request)).expect("pull failed");
-    rig.shard.handle(Command::ConnectionEvent(worker.id, ConnectionEvent::GatewayLost), rig.now);
+    rig.shard.handle(Command::ConnectionEvent(worker.id, ConnectionEvent::NodeLost), rig.now);
     rig.disconnect(worker);
     assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Active));
     rig.wait(60_000);

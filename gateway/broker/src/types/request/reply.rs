@@ -281,7 +281,7 @@ pub enum Effect {
 pub enum CancelReason {
     /// The consumer's queue was deleted.
     QueueDeleted,
-    /// This gateway lost its connection to the shard's owner, and with it the consumer's reply queue.
+    /// This node lost its connection to the shard's owner, and with it the consumer's reply queue.
     Interrupted,
 }
 

@@ -200,8 +200,8 @@ pub(crate) fn detach_leases(
     if !seqs.is_empty() {
         let detached = seqs.iter().filter_map(|seq| leases.remove_entry(seq)).collect();
         let consumer = shard.consumers.adopt_leases(queue, detached, &mut shard.ctx);
-        // A failed gateway may not have forwarded the reply to the pull.
-        let is_uncounted = shard.consumers.is_gateway_lost(connection);
+        // A failed node may not have forwarded the reply to the pull.
+        let is_uncounted = shard.consumers.is_node_lost(connection);
         for seq in seqs {
             attempts.detach((queue, Seq(seq)), consumer);
             if is_uncounted {

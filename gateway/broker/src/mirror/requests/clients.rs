@@ -1,4 +1,4 @@
-//! The gateway's side: sends the requests of a mirror's connections, and fails them if the channel is lost.
+//! The node's side: sends the requests of a mirror's connections, and fails them if the channel is lost.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
@@ -12,7 +12,7 @@ use tokio::sync::{Notify, oneshot};
 use super::call::{Call, Calls};
 use super::encoding::{decode, encode};
 use super::link::Link;
-use super::message::{ToGateway, ToOwner};
+use super::message::{ToMirror, ToOwner};
 use super::publish_queue::PublishQueue;
 use super::{MESSAGE_BYTES, effect_bytes};
 use crate::access::Principal;
@@ -58,7 +58,7 @@ struct Client {
     settles_leases: bool,
     /// Whether the session has reported [`ConnectionEvent::AcksOnWrite`].
     acks_on_write: bool,
-    /// Whether the session has reported [`ConnectionEvent::GatewayLost`].
+    /// Whether the session has reported [`ConnectionEvent::NodeLost`].
     is_abandoned: bool,
     /// The connection's id on the owner, if it is open there.
     owner_id: Option<ConnectionId>,
@@ -178,11 +178,11 @@ impl Client {
             link.send(id, &ToOwner::Report(ConnectionEvent::AcksOnWrite));
         }
         if self.is_abandoned {
-            link.send(id, &ToOwner::Report(ConnectionEvent::GatewayLost));
+            link.send(id, &ToOwner::Report(ConnectionEvent::NodeLost));
         }
     }
 
-    /// Tells the owner that this gateway, and not the client, ends the connection.
+    /// Tells the owner that this node, and not the client, ends the connection.
     fn send_draining(&self, id: ConnectionId, link: &Link) {
         if self.session.is_some() {
             link.send(id, &ToOwner::Report(ConnectionEvent::Draining));
@@ -275,10 +275,10 @@ impl Requests {
                     return tracing::warn!("the shard's owner sent a malformed reply; reconnecting");
                 };
                 match message {
-                    ToGateway::Time(now_ms) => calendar.follow(now_ms),
-                    ToGateway::Admitted if id == ConnectionId(0) => self.publishes.open(),
-                    ToGateway::Deferred if id == ConnectionId(0) => self.publishes.on_deferred(),
-                    ToGateway::Results(results) => self.publishes.on_results(results),
+                    ToMirror::Time(now_ms) => calendar.follow(now_ms),
+                    ToMirror::Admitted if id == ConnectionId(0) => self.publishes.open(),
+                    ToMirror::Deferred if id == ConnectionId(0) => self.publishes.on_deferred(),
+                    ToMirror::Results(results) => self.publishes.on_results(results),
                     message => self.on_message(id, message),
                 }
             }
@@ -295,24 +295,24 @@ impl Requests {
         clients.get_mut(&id).map(|client| run(client, link))
     }
 
-    fn on_message(&self, id: ConnectionId, message: ToGateway) {
+    fn on_message(&self, id: ConnectionId, message: ToMirror) {
         self.with_client(id, |client, link| match (message, &mut client.session) {
-            (ToGateway::Opened(owner_id), _) => client.owner_id = Some(owner_id),
-            (ToGateway::Admitted, Some(session)) => drop(session.submissions.pop_front()),
-            (ToGateway::Deferred, Some(session)) => session.on_deferred(),
-            (ToGateway::Effects(effects, pages), Some(session)) => {
+            (ToMirror::Opened(owner_id), _) => client.owner_id = Some(owner_id),
+            (ToMirror::Admitted, Some(session)) => drop(session.submissions.pop_front()),
+            (ToMirror::Deferred, Some(session)) => session.on_deferred(),
+            (ToMirror::Effects(effects, pages), Some(session)) => {
                 effects.iter().for_each(|effect| session.on_effect(effect));
                 if let Some(users) = &mut client.users {
                     users.arrived.extend(pages.0);
                 }
                 client.push(effects);
             }
-            (ToGateway::Ended(error), _) => {
+            (ToMirror::Ended(error), _) => {
                 link.send(id, &ToOwner::Close);
                 client.interrupt(&error);
             }
-            (ToGateway::Admitted | ToGateway::Deferred | ToGateway::Effects(..), None)
-            | (ToGateway::Time(_) | ToGateway::Results(_), _) => {}
+            (ToMirror::Admitted | ToMirror::Deferred | ToMirror::Effects(..), None)
+            | (ToMirror::Time(_) | ToMirror::Results(_), _) => {}
         });
     }
 
@@ -452,7 +452,7 @@ impl RemoteShard for Requests {
             match event {
                 ConnectionEvent::SafeDeliverySize { .. } => client.settles_leases = true,
                 ConnectionEvent::AcksOnWrite => client.acks_on_write = true,
-                ConnectionEvent::GatewayLost => client.is_abandoned = true,
+                ConnectionEvent::NodeLost => client.is_abandoned = true,
                 ConnectionEvent::Draining => {
                     client.send_draining(id, link);
                     // The deliveries that are on their way are leased, so the session need not wait for them.
