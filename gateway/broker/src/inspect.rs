@@ -83,7 +83,6 @@ pub fn inspect(store: &dyn ShardStore) -> Result<Inspection, StartError> {
 
 /// Like [`inspect()`], and also returns each queue's label, such as `(mqtt session kitchen)`. Only the queues of
 /// sessions have labels, because they all share one name.
-#[doc(hidden)]
 pub fn inspect_with_labels(store: &dyn ShardStore) -> Result<(Inspection, Vec<Option<Name>>), StartError> {
     let shard = ShardId(0);
     let loaded = load(store, shard)?;

@@ -43,13 +43,11 @@ pub mod internal {
     pub use crate::types::problem::{Losses, Place, Problem, Reason};
 }
 mod invariant;
-#[doc(hidden)]
 pub mod json;
 pub mod limits;
 pub mod lock;
 mod metrics;
 pub mod migrate;
-#[doc(hidden)]
 pub mod mirror;
 pub mod policy;
 mod presence;
@@ -61,13 +59,11 @@ mod schedule;
 pub mod schema;
 mod shard;
 mod shared;
-#[doc(hidden)]
 pub mod shared_map;
 mod state;
 #[cfg(test)]
 mod tests;
 mod topology;
-#[doc(hidden)]
 pub mod trace;
 mod types;
 
@@ -76,7 +72,6 @@ pub use access::topic_grant::TopicGrant;
 pub use access::{
     AccessRules, Grant, LoginValidator, Principal, PrivateGroups, Revocation, UserLimits, VhostGrant,
 };
-#[doc(hidden)]
 pub use clock::CalendarClock;
 pub use compat::*;
 pub use feed::{Cursor, FeedEvent, FeedItem, SlowConsumerPolicy, Subscribe, Subscription};
@@ -100,7 +95,6 @@ pub use types::arguments::{
 };
 pub use types::backlog::BACKLOG_TOPIC_PREFIX;
 pub use types::blocking::BlockedReason;
-#[doc(hidden)]
 pub use types::callback::{contain, report_panic};
 pub use types::churn::Churn;
 pub use types::definition::{
@@ -127,7 +121,6 @@ pub use types::job_message::{
     JobOutcome, JobResultCodec,
 };
 pub use types::kv::{KvEntry, WriteBatch};
-#[doc(hidden)]
 pub use types::message::SentLease;
 pub use types::message::{
     Death, DeathReason, Dedup, Delivery, Envelope, Keys, Origin, Position, SharedEvent,
@@ -147,7 +140,6 @@ pub use types::statistics::{
 };
 pub use types::transfer::{Transfer, TransferPath};
 #[cfg(feature = "measure")]
-#[doc(hidden)]
 pub use {feed::measure as measure_feed, topology::measure as measure_topology};
 
 pub use types::flow::{ChildEnd, ChildFailurePolicy, ChildOutcome, JobDependencies, NewDependencies};

@@ -397,7 +397,6 @@ pub(crate) const ROUTES_MAX: usize = 256;
 pub(crate) const ROUTE_DEAD_LETTER_ROUNDS_MAX: u64 = 16;
 
 // The 0.1.0 names of renamed constants.
-#[doc(hidden)]
 pub use self::{
     INLINE_PASS_BYTES_MAX as OWN_PASS_BYTES_MAX, INLINE_PASS_REQUESTS_MAX as OWN_PASS_REQUESTS_MAX,
     JOB_DEPENDENCIES_MAX as JOB_NEEDS_MAX, JOB_DETACHED_WATCHES_MAX as JOB_WATCHES_LEFT_MAX,

@@ -4,5 +4,4 @@
 
 pub use crate::handle::Schemas;
 pub use crate::types::schema::Schema;
-#[doc(hidden)]
 pub use crate::types::schema::{SchemaCompiler, SchemaCounters, Validator, Violation};

@@ -53,7 +53,6 @@ pub use caller::{Caller, Role};
 pub use error::Error;
 pub use model::*;
 pub use plugin::{AdminRoutes, DefinitionsImporter, VhostSelector};
-#[doc(hidden)]
 pub use routing::{Counter, Routing};
 pub use service::Management;
 pub use shards::{ShardCall, ShardService, Shards, Transport};

@@ -237,7 +237,6 @@ impl Caller {
     }
 
     /// Lists the recent problems, newest first. This needs [`Role::Monitor`].
-    #[doc(hidden)]
     pub async fn problems(&self, vhost: Option<&Name>) -> Result<Vec<RecentProblem>, Error> {
         let mut problems = RecentProblem::list(self, vhost).await?;
         problems.sort_by_key(|problem| std::cmp::Reverse(problem.last_ms));

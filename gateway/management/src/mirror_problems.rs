@@ -26,7 +26,6 @@ impl Shards {
     ///
     /// # Errors
     /// 503 if the shard has no reachable owner. The problems are then dropped, as the owner's are in a takeover.
-    #[doc(hidden)]
     pub async fn report_problems(&self, shard: u16, mirror: &Broker) -> Result<(), Error> {
         let problems = mirror.take_problems();
         if problems.is_empty() { Ok(()) } else { self.call(shard, Report(problems)).await }

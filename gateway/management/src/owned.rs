@@ -43,7 +43,6 @@ inventory::submit! { ShardService::of::<CleanUp>() }
 
 impl Caller {
     /// Applies `cleanup` to the objects of a deleted or new user or token, and warns of those that remain.
-    #[doc(hidden)]
     pub async fn clean_up(&self, name: &str, is_token: bool, cleanup: Cleanup) -> Result<Warnings, Error> {
         let directory = self.directory()?;
         let mut warnings = Warnings::default();

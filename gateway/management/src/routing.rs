@@ -95,7 +95,6 @@ impl Caller {
     ///
     /// # Errors
     /// 503 if a shard is unavailable.
-    #[doc(hidden)]
     pub async fn routing(&self, vhost: Option<&Name>) -> Result<Vec<Routing>, Error> {
         self.gather(vhost, ReadRouting { principal: self.principal().clone() }).await
     }

@@ -121,7 +121,6 @@ impl Shards {
     }
 
     /// Returns the status of this node.
-    #[doc(hidden)]
     #[must_use]
     pub fn node_status(&self) -> Node {
         self.0.node_status()

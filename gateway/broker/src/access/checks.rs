@@ -55,7 +55,6 @@ impl Principal {
     }
 
     /// Checks that a login that may publish to `topic` may also change its retained message.
-    #[doc(hidden)]
     pub fn check_retain(&self, topic: &Name, vhost: &Name) -> Result<(), BrokerError> {
         self.authorize(Action::Retain(topic), vhost)
     }
@@ -114,7 +113,6 @@ impl Principal {
     }
 
     /// Like [`may_subscribe`](Self::may_subscribe), with the error.
-    #[doc(hidden)]
     pub fn check_subscription(&self, pattern: &str, vhost: &Name) -> Result<(), BrokerError> {
         self.authorize(Action::SubscribeSession(pattern), vhost)
     }

@@ -43,7 +43,6 @@ impl Principal {
     }
 
     /// Records the rules, such as `read tele.#`, from which all of the user's permissions were compiled.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_topic_rules(mut self, rules: Arc<[String]>) -> Self {
         self.rights_mut().topic_rules = Some(rules);
@@ -51,14 +50,12 @@ impl Principal {
     }
 
     /// Returns the user's topic rules in the order in which they are checked.
-    #[doc(hidden)]
     #[must_use]
     pub fn topic_rules(&self) -> Option<&[String]> {
         self.rights().topic_rules.as_deref()
     }
 
     /// Records the scopes from which all of the permissions of a user or token were compiled.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_scopes(mut self, scopes: Arc<[String]>) -> Self {
         self.rights_mut().scopes = Some(scopes);
@@ -66,7 +63,6 @@ impl Principal {
     }
 
     /// Returns the [scopes](Self::with_scopes) of a user or token.
-    #[doc(hidden)]
     #[must_use]
     pub fn scopes(&self) -> Option<&[String]> {
         self.rights().scopes.as_deref()
@@ -74,7 +70,6 @@ impl Principal {
 
     /// Returns this login with its account's current topic rules or scopes, if they have changed and remove no access.
     /// The caller must set the [client id](Self::with_client_id) again.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_current_rules(&self, vhost: &str) -> Option<Self> {
         let source = if self.scopes().is_some() { Self::scopes } else { Self::topic_rules };

@@ -35,7 +35,6 @@ fn exchange_name(name: &str) -> &str {
 
 impl Principal {
     /// Returns whether the login may perform `action` in `vhost`.
-    #[doc(hidden)]
     #[inline]
     #[must_use]
     pub fn may(&self, action: Action<'_>, vhost: &str) -> bool {
@@ -43,7 +42,6 @@ impl Principal {
     }
 
     /// Like [`may`](Self::may), with an error that names the missing permission.
-    #[doc(hidden)]
     pub fn authorize(&self, action: Action<'_>, vhost: &Name) -> Result<(), BrokerError> {
         self.decide(action, vhost).map_err(|Refusal(access, kind, name)| {
             self.forbidden(access, kind, &Name::stored(name).unwrap_or_default(), vhost)

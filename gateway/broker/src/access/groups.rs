@@ -21,7 +21,6 @@ impl PrivateGroups {
     }
 
     /// Makes each group keep the dead letters that have no other place. The plugin deletes the topics that hold them.
-    #[doc(hidden)]
     #[must_use]
     pub const fn with_dead_letters(self) -> Self {
         Self { has_dead_letter_store: true, ..self }

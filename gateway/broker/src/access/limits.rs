@@ -16,7 +16,6 @@ pub(super) struct Limits {
 }
 
 /// What all logins of one user may use together. `None` means unlimited.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct UserLimits {
@@ -69,7 +68,6 @@ impl Principal {
     }
 
     /// Limits the user's publishes, new topics and webhooks.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_limits(mut self, limits: UserLimits) -> Self {
         self.limits_mut().per_user = limits;

@@ -133,7 +133,6 @@ impl Principal {
     }
 
     /// Keeps the login from learning who subscribes to the topics that it may read.
-    #[doc(hidden)]
     #[must_use]
     pub fn without_presence(mut self) -> Self {
         self.rights_mut().hides_presence = true;
@@ -142,7 +141,6 @@ impl Principal {
 
     /// Lets the user enter every vhost, without any new permission on its objects. A user who
     /// [may monitor](Self::may_monitor) then sees the objects of all vhosts in lists.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_all_vhosts(mut self) -> Self {
         self.rights_mut().grants.push(VhostGrant::new(Name::from_static("*"), AccessRules::default()));
@@ -150,7 +148,6 @@ impl Principal {
     }
 
     /// Removes every permission in `vhost`. Returns `None` if that was the login's last vhost.
-    #[doc(hidden)]
     #[must_use]
     pub fn without_vhost(mut self, vhost: &str) -> Option<Self> {
         if !self.may_enter(vhost) {

@@ -28,7 +28,6 @@ impl Principal {
     }
 
     /// Returns whether the topic permission contains `{client_id}`.
-    #[doc(hidden)]
     #[must_use]
     pub fn depends_on_client_id(&self) -> bool {
         self.client_keys().is_some()

@@ -26,7 +26,6 @@ impl Trust {
 
 impl Principal {
     /// Lowers the login's trust. It is never raised.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_trust(mut self, trust: Trust) -> Self {
         self.identity_mut().trust = self.trust().max(trust);

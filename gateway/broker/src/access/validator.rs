@@ -47,7 +47,6 @@ pub trait LoginValidator: fmt::Debug + Send + Sync {
     fn revocation(&self, principal: &Principal, vhost: &str) -> Option<Revocation>;
 
     /// Returns the permissions that the user of `principal` has now, if the validator knows them.
-    #[doc(hidden)]
     fn current_rights(&self, _principal: &Principal) -> Option<Principal> {
         None
     }
@@ -65,21 +64,18 @@ pub trait LoginValidator: fmt::Debug + Send + Sync {
 
     /// Returns the account id that the sessions of `principal` record. It must be the principal's own, or one
     /// that the principal [replaces](Self::replaces_account).
-    #[doc(hidden)]
     fn session_account(&self, principal: &Principal) -> u64 {
         principal.account()
     }
 
     /// Returns when the last account that `principal` succeeds under its name was deleted, in ms since the Unix
     /// epoch, or zero.
-    #[doc(hidden)]
     fn predecessor_deleted_ms(&self, _principal: &Principal) -> u64 {
         0
     }
 
     /// Returns whether `principal` has only the name of the `account` that created an object, because that account
     /// was deleted. `None` is the account of an object that recorded none.
-    #[doc(hidden)]
     fn reuses_name_of(&self, _principal: &Principal, _account: Option<u64>) -> bool {
         false
     }
@@ -117,7 +113,6 @@ impl Principal {
     }
 
     /// Returns whether this login has the id `account`, or [replaces](LoginValidator::replaces_account) it.
-    #[doc(hidden)]
     #[must_use]
     pub fn continues_account(&self, account: u64) -> bool {
         let replaces = |known: &dyn LoginValidator| {
@@ -127,7 +122,6 @@ impl Principal {
     }
 
     /// Returns the account id that the login's sessions and tasks record.
-    #[doc(hidden)]
     #[must_use]
     pub fn session_account(&self) -> u64 {
         let account = self.account();
@@ -137,7 +131,6 @@ impl Principal {
 
     /// Returns the system time up to which data that records only this login's name belongs to a deleted user or
     /// token. It is zero if there is none.
-    #[doc(hidden)]
     #[must_use]
     pub fn predecessor_deleted_ms(&self) -> u64 {
         self.validator()
@@ -146,7 +139,6 @@ impl Principal {
     }
 
     /// Returns whether this login [reuses the name](LoginValidator::reuses_name_of) of a deleted account.
-    #[doc(hidden)]
     #[must_use]
     pub fn reuses_name_of(&self, account: Option<u64>) -> bool {
         self.validator()
@@ -154,7 +146,6 @@ impl Principal {
     }
 
     /// Returns the login's [reference](LoginValidator::reference), which differs between the tokens of one name.
-    #[doc(hidden)]
     #[must_use]
     pub fn login_reference(&self) -> Option<String> {
         let validator = self.validator()?;

@@ -7,13 +7,11 @@
 //! until they have all read it. Other retained events are replayed from the store.
 
 mod authorizer;
-#[doc(hidden)]
 pub mod batch;
 mod budget;
 mod hub;
 mod loss_table;
 #[cfg(feature = "measure")]
-#[doc(hidden)]
 pub mod measure;
 mod parts;
 mod plan;
@@ -33,7 +31,6 @@ pub use crate::types::cursor::Cursor;
 pub use crate::types::feed_event::{FeedEvent, FeedItem};
 pub use slow::SlowConsumerPolicy;
 // The 0.1.0 name.
-#[doc(hidden)]
 pub use slow::SlowConsumerPolicy as Slow;
 pub use subscribe::{From, StartFilter, Subscribe};
 pub use subscription::Subscription;

@@ -57,7 +57,6 @@ impl From {
 
     /// Returns the start for a subscriber that began at `self` and reconnects at `position`. If a subscriber to last
     /// values has lost events, it receives the retained messages again after the loss notice.
-    #[doc(hidden)]
     #[must_use]
     pub fn resumed_at(&self, position: Self) -> Self {
         match position {
@@ -111,7 +110,6 @@ impl Subscribe {
 }
 
 /// Selects the events that [`From::Last`] counts.
-#[doc(hidden)]
 pub struct StartFilter(pub Box<dyn Fn(&FeedEvent) -> bool + Send + Sync>);
 
 impl fmt::Debug for StartFilter {

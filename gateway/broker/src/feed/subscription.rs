@@ -289,7 +289,6 @@ impl Subscription {
     }
 
     /// Drops the events that have been removed from their topic since the subscription returned them.
-    #[doc(hidden)]
     pub fn drop_removed(&self, items: &mut VecDeque<FeedItem>) {
         self.watch.drop_removed(items);
     }

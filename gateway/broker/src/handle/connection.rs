@@ -177,14 +177,12 @@ impl Connection {
 
     /// Exempts further submissions from [`Broker::refuse_publishes`](super::Broker::refuse_publishes). It is for the
     /// last will of a client that has left.
-    #[doc(hidden)]
     pub fn allow_last_publishes(&mut self) {
         self.submitter.principal.is_leaving = true;
     }
 
     /// Lets further submissions, which must be a last will of `bytes`, proceed while publishers are blocked. It has no
     /// effect once the wills of this alarm have used up their budget.
-    #[doc(hidden)]
     pub fn admit_will(&mut self, bytes: usize) {
         let Shared { gate, space, .. } = self.shared();
         self.submitter.ignores_alarms =
@@ -275,7 +273,6 @@ impl Connection {
 
     /// Returns a function that stops this connection's deliveries for good, and never blocks. After each call, a reply
     /// to [`ConnectionEvent::DRAINED`] follows the last delivery. Returns `None` on a mirror.
-    #[doc(hidden)]
     #[must_use]
     pub fn delivery_stopper(&self) -> Option<Box<dyn Fn() + Send>> {
         if self.shared().remote.get().is_some() {

@@ -18,7 +18,6 @@ const WINDOW_GROWTH: u32 = 4;
 impl Broker {
     /// Like [`subscribe`](Self::subscribe), but [`From::Last`] counts only the events that `filter` selects. The
     /// subscription still yields the other events after its start.
-    #[doc(hidden)]
     pub fn subscribe_filtered<'a>(
         &'a self,
         principal: &'a Principal,

@@ -14,14 +14,12 @@ use crate::types::request::Reply;
 
 impl Broker {
     /// Starts to collect the removals of events.
-    #[doc(hidden)]
     #[must_use]
     pub fn watch_removals(&self) -> RemovalWatcher {
         RemovalWatcher(self.shared().removed_events.subscribe())
     }
 
     /// Removes events from a topic, and returns their number once that is durable.
-    #[doc(hidden)]
     pub async fn remove_events(
         &self,
         principal: &Principal,

@@ -30,7 +30,6 @@ impl KvReplica {
     }
 
     /// Also follows another namespace, whose entries come after those of the earlier ones.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_namespace(mut self, vhost: Name, namespace: Name) -> Self {
         let prefix = ScopedKey { vhost, namespace, key: "".into() };

@@ -27,7 +27,6 @@ impl Broker {
     ///
     /// # Errors
     /// `Limit` otherwise.
-    #[doc(hidden)]
     pub fn admit_webhook(&self, user: &Principal, owned: usize) -> Result<(), BrokerError> {
         let max = user.limits().webhooks_max.map_or(u64::MAX, |max| max.get().into());
         if (owned as u64) < max {
@@ -58,7 +57,6 @@ impl Broker {
     }
 
     /// Returns whether a schema of `topic` would refuse the message. Only its submission counts and logs that.
-    #[doc(hidden)]
     #[must_use]
     pub fn violates_schema(&self, vhost: &Name, topic: &str, frame: &Frame) -> bool {
         violates_schema(self.shared(), vhost, topic, frame)
@@ -105,7 +103,6 @@ impl PublishCheck {
     ///
     /// # Errors
     /// As for `check`.
-    #[doc(hidden)]
     pub fn predict(&self, publish: Publish) -> Result<(), BrokerError> {
         match resolve_publish(self.executor.shared(), &self.principal.load(), &self.vhost, publish) {
             Err(refusal) if is_certain(&refusal.error) => Err(refusal.error),
@@ -117,7 +114,6 @@ impl PublishCheck {
     ///
     /// # Errors
     /// `Forbidden` if one is missing.
-    #[doc(hidden)]
     pub fn check_define(&self, define: Define) -> Result<(), BrokerError> {
         let principal = self.principal.load();
         check_without_arguments(&principal, &self.vhost, define)
@@ -125,7 +121,6 @@ impl PublishCheck {
     }
 
     /// Returns whether a queue or topic has this name. Permissions are not checked.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_queue_or_topic(&self, name: &Name) -> bool {
         let topology = self.executor.shared().topology.load();
@@ -133,7 +128,6 @@ impl PublishCheck {
     }
 
     /// Returns whether a schema of `topic` would refuse the message. Only its submission counts and logs that.
-    #[doc(hidden)]
     #[must_use]
     pub fn violates_schema(&self, topic: &str, frame: &Frame) -> bool {
         violates_schema(self.executor.shared(), &self.vhost, topic, frame)
@@ -144,7 +138,6 @@ impl PublishCheck {
     ///
     /// # Errors
     /// As for `check`.
-    #[doc(hidden)]
     pub fn route(&self, publish: &Publish) -> Result<Option<ConnectionEvent>, BrokerError> {
         let shared = self.executor.shared();
         let principal = self.principal.load();

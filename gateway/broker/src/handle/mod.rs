@@ -388,7 +388,6 @@ impl Broker {
     }
 
     /// Like [`wake_subscribers`](Self::wake_subscribers), but passes their wakers to `wake`, which must wake them all.
-    #[doc(hidden)]
     pub fn wake_subscribers_with(&self, wake: fn(Vec<Waker>)) -> impl Future<Output = ()> + Send + use<> {
         self.shared().hub.clone().run_with(wake)
     }
@@ -503,7 +502,6 @@ impl Broker {
     }
 
     /// Returns the clock for absolute times that come from other machines.
-    #[doc(hidden)]
     #[must_use]
     pub fn calendar(&self) -> &CalendarClock {
         &self.shared().calendar
@@ -521,7 +519,6 @@ impl Broker {
     }
 
     /// Returns whether anything in the vhost receives the broker events of connections. A mirror does not know.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_connection_listeners(&self, vhost: &Name) -> bool {
         let kinds = [EventKind::ConnectionOpen, EventKind::ConnectionClose, EventKind::ConnectionError];
@@ -543,7 +540,6 @@ impl Broker {
     }
 
     /// Reports [`ConnectionEvent::NodeLost`] for a connection that the server is about to drop.
-    #[doc(hidden)]
     pub fn report_node_lost(&self, connection: ConnectionId) {
         self.executor.send(Command::ConnectionEvent(connection, ConnectionEvent::NodeLost));
     }

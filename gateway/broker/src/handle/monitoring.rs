@@ -21,7 +21,6 @@ use crate::types::statistics::{Alarms, ConsumerInfo, QueueStats, Statistics, Top
 
 impl Broker {
     /// Starts to record the spans of sampled messages. Later calls have no effect.
-    #[doc(hidden)]
     pub fn set_tracer(&self, tracer: Tracer) {
         let _ = self.shared().tracer.set(tracer);
     }
@@ -40,14 +39,12 @@ impl Broker {
     }
 
     /// Returns how many unroutable publishes have been dropped since startup, and how many have been returned.
-    #[doc(hidden)]
     #[must_use]
     pub fn unroutable_publishes(&self) -> [u64; 2] {
         self.shared().meter.unroutable.each_ref().map(|count| count.load(Ordering::Relaxed))
     }
 
     /// Returns whether an exchange exists.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_exchange(&self, vhost: &str, name: &str) -> bool {
         self.shared().topology.load().exchange(vhost, name).is_some()
@@ -134,7 +131,6 @@ impl Broker {
     ///
     /// # Errors
     /// `NotFound` if the vhost or the object does not exist.
-    #[doc(hidden)]
     pub async fn monitor(&self, vhost: &Name, query: Query) -> Result<Reply, BrokerError> {
         self.shared().served_vhosts.check(vhost)?;
         let vhost = vhost.clone();
@@ -146,7 +142,6 @@ impl Broker {
     ///
     /// # Errors
     /// `Stopping` or `StorageFailed` if the broker has stopped.
-    #[doc(hidden)]
     pub async fn wait_until_durable(&self) -> Result<(), BrokerError> {
         let (reply, response) = oneshot::channel();
         self.executor.send(Command::AwaitDurable(Records::All, reply));

@@ -55,7 +55,6 @@ impl Drop for PendingCall<'_> {
 impl Broker {
     /// Requeues fetched messages that never reached a client, without counting a delivery attempt. A token whose
     /// lease has ended is ignored. This does not block, and checks no permission.
-    #[doc(hidden)]
     pub fn return_unsent(&self, tokens: Vec<Token>) {
         if !tokens.is_empty() {
             self.executor.send(Command::CallCancelled { unread: tokens });
@@ -65,7 +64,6 @@ impl Broker {
     /// Reports leases that may not have reached their client, because its node or link has failed. They stay
     /// valid, but their expiry counts no attempt unless the client renews them first. A lease that has ended is
     /// ignored. This does not block, and checks no permission.
-    #[doc(hidden)]
     pub fn excuse_leases(&self, leases: Vec<SentLease>) {
         if !leases.is_empty() {
             self.executor.send(Command::MarkUncounted(leases));

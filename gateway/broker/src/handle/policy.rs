@@ -47,7 +47,6 @@ impl Broker {
     ///
     /// # Errors
     /// `Forbidden` if one of them does not allow the queue's name as a key.
-    #[doc(hidden)]
     pub fn check_forwarding(
         &self,
         principal: &Principal,
@@ -63,7 +62,6 @@ impl Broker {
     ///
     /// # Errors
     /// Those with which the publish would be refused before it reaches the shard.
-    #[doc(hidden)]
     pub fn check_publish(
         &self,
         principal: &Principal,

@@ -29,19 +29,16 @@ impl Broker {
 
     /// Makes new presence watchers wait until `delay` from now before their first list, so that the subscribers of
     /// other nodes can rejoin after a takeover. Only the first call has an effect.
-    #[doc(hidden)]
     pub fn delay_presence(&self, delay: Duration) {
         self.shared().presence.delay_watchers(delay);
     }
 
     /// Sets how long a user stays present after their last subscription to a topic has ended.
-    #[doc(hidden)]
     pub fn set_leave_delay_ms(&self, delay_ms: u64) {
         self.shared().presence.leaves.set_delay_ms(delay_ms);
     }
 
     /// Returns that delay, for protocols that keep their own lists of members.
-    #[doc(hidden)]
     #[must_use]
     pub fn leave_delay(&self) -> Duration {
         Duration::from_millis(self.shared().presence.leaves.delay_ms())
@@ -61,7 +58,6 @@ impl Broker {
 impl PublishCheck {
     /// Announces the [`present_users`](Self::present_users) call that follows a successful reply to the
     /// connection's next presence query. A mirror fetches the page together with that reply.
-    #[doc(hidden)]
     pub fn prefetch_present_users(&self, after: Option<&str>, limit: usize) {
         if let Some(remote) = self.executor.shared().remote.get() {
             remote.prefetch_users(self.id, UserQuery { after: after.map(str::to_owned), limit });
@@ -69,7 +65,6 @@ impl PublishCheck {
     }
 
     /// Like [`Broker::present_users`], for the connection's user and vhost.
-    #[doc(hidden)]
     #[must_use]
     pub fn present_users(&self, topic: &Name, after: Option<&str>, limit: usize) -> UserPage {
         if let Some(remote) = self.executor.shared().remote.get() {

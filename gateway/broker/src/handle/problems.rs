@@ -8,7 +8,6 @@ use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::name::Name;
 use crate::types::problem::{Losses, Place, Problem, Reason, Subject};
 
-#[doc(hidden)]
 impl Broker {
     /// Records that a protocol has refused a request without asking the broker. Never blocks.
     pub fn report_refusal(&self, principal: &Principal, vhost: &Name, error: &BrokerError) {
@@ -58,13 +57,11 @@ impl Broker {
 
 impl PublishCheck {
     /// Like [`Broker::report_refusal`], for the client of this connection.
-    #[doc(hidden)]
     pub fn report_refusal(&self, error: &BrokerError) {
         self.executor.shared().report_refusal(&self.principal.load(), &self.vhost, error, None);
     }
 
     /// Like [`Self::report_refusal`], for a refusal that concerns the messages to one exchange and key.
-    #[doc(hidden)]
     pub fn report_refusal_at(&self, error: &BrokerError, exchange: &Name, key: &Name) {
         let subject = Subject::of_address(exchange, key.clone());
         self.executor.shared().report_refusal(&self.principal.load(), &self.vhost, error, Some(&subject));

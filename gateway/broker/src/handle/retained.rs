@@ -18,7 +18,6 @@ use crate::types::name::Name;
 impl Broker {
     /// Returns the next retained messages whose names match `pattern` and sort after `after`, and whether more may
     /// follow. The permissions are those of a subscription, and the limits those of a page of history.
-    #[doc(hidden)]
     pub async fn retained_messages(
         &self,
         principal: &Principal,

@@ -22,7 +22,6 @@ impl Broker {
     }
 
     /// Returns the outcomes of the schema checks since startup.
-    #[doc(hidden)]
     #[must_use]
     pub fn schema_counters(&self) -> &SchemaCounters {
         self.shared().schemas.counters()
@@ -44,7 +43,6 @@ impl Schemas {
 
     /// Returns whether a pattern may be meant for an exchange or a routing key: it matches no queue or topic, in a
     /// vhost whose clients declare exchanges. Elsewhere, it is usual to set a schema before its topics exist.
-    #[doc(hidden)]
     #[must_use]
     pub fn may_mean_exchange(&self, pattern: &str) -> bool {
         let topology = self.broker.shared().topology.load();

@@ -75,14 +75,12 @@ impl Broker {
     }
 
     /// Selects the accounts whose session ids any login may take. The function runs on the shard.
-    #[doc(hidden)]
     pub fn set_ownerless_accounts(&self, is_ownerless: DeletedAccounts) {
         *self.shared().ownerless_accounts.locked() = Some(is_ownerless);
     }
 
     /// Durably ends the sessions of deleted accounts. One that has a connection ends when that closes.
     /// `is_deleted` gets a name and an [account id](Principal::with_account), and runs on the shard.
-    #[doc(hidden)]
     pub async fn disown_sessions(&self, is_deleted: DeletedAccounts) -> Result<(), BrokerError> {
         self.ask(|reply| Command::DisownSessions(is_deleted, reply)).await.map(drop)
     }

@@ -47,7 +47,6 @@ impl Broker {
 
     /// Counts events that a mirror has delivered to the subscribers of `patterns`, or of unrecorded topics if
     /// there are none.
-    #[doc(hidden)]
     pub fn count_remote_deliveries(
         &self,
         vhost: Name,

@@ -47,7 +47,6 @@ impl Broker {
     }
 
     /// Returns the vhosts that have stored data but are not served. It scans all definitions and keys.
-    #[doc(hidden)]
     pub async fn unserved_vhosts(&self) -> Result<Vec<Name>, BrokerError> {
         let stored = self.ask(|reply| Command::Monitor(MonitorRequest::StoredVhosts(reply))).await?;
         Ok(stored.into_iter().filter(|vhost| !vhost.is_empty() && !self.has_vhost(vhost)).collect())

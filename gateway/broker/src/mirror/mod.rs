@@ -60,14 +60,12 @@ pub fn remote_connections(broker: &Broker) -> RemoteConnections {
 
 impl Broker {
     /// Returns whether this is a mirror.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_mirror(&self) -> bool {
         self.shared().remote.get().is_some()
     }
 
     /// Returns whether this is a mirror on a node that is not stopping.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_running_mirror(&self) -> bool {
         self.is_mirror() && !self.shared().is_node_stopping.load(Ordering::Acquire)

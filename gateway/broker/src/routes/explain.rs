@@ -32,7 +32,6 @@ impl Routes {
     ///
     /// # Errors
     /// Fails if the vhost does not exist, or if the broker has stopped.
-    #[doc(hidden)]
     pub async fn explain(
         &self,
         principal: &Principal,

@@ -8,7 +8,6 @@
 //! A route that leaves its vhost or names an exchange is a *relay*, which a protocol's plugin runs. A *bridge* is a
 //! relay to or from a broker that has only topics.
 
-#[doc(hidden)]
 #[allow(missing_docs, reason = "internal to the workspace")]
 pub mod bridge;
 mod bridge_task;
@@ -18,7 +17,6 @@ mod explain;
 mod filter;
 mod forwarder;
 mod refused_queue;
-#[doc(hidden)]
 #[allow(missing_docs, reason = "internal to the workspace")]
 pub mod relay;
 mod relay_task;
@@ -131,7 +129,6 @@ impl Routes {
 
     /// Like [`Self::start_keeping`] if `keeps` is set, and otherwise like [`Self::start_with`]. Until
     /// [`Self::release`], the routes only collect events, so that an import can declare their queues first.
-    #[doc(hidden)]
     pub async fn start_held(
         broker: &Broker,
         vhosts: &[Name],
@@ -144,7 +141,6 @@ impl Routes {
     }
 
     /// Creates the endpoints of the held routes, and starts them. This is idempotent.
-    #[doc(hidden)]
     pub async fn release(&self) -> Result<(), RouteError> {
         self.call_all(&|_, reply| Command::Release(reply)).await
     }
@@ -169,13 +165,11 @@ impl Routes {
     }
 
     /// Starts the relays, which wait until the server can connect them to its vhosts.
-    #[doc(hidden)]
     pub fn set_dialer(&self, dialer: relay::Dialer) {
         self.transports.dialer.send_replace(Some(dialer));
     }
 
     /// Starts the bridges, which wait until the server has prepared their protocol.
-    #[doc(hidden)]
     pub fn set_bridge_runner(&self, runner: bridge::Runner) {
         let bridges = self.context.as_ref().map(|(broker, _)| Bridges { broker: broker.clone(), runner });
         self.transports.bridges.send_replace(bridges);
@@ -263,7 +257,6 @@ impl Routes {
     }
 
     /// Like [`Self::add`], but does not wait for a relay. During an import at startup, none can connect yet.
-    #[doc(hidden)]
     pub async fn add_unbound(
         &self,
         principal: &Principal,

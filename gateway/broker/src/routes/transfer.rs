@@ -82,7 +82,6 @@ impl Broker {
     ///
     /// # Errors
     /// `Locked` if the message is leased or is a job, and `Forbidden` without the permission to read the queue.
-    #[doc(hidden)]
     pub async fn delete_message(
         &self,
         principal: &Principal,
@@ -99,7 +98,6 @@ impl Broker {
     ///
     /// # Errors
     /// As for both of them.
-    #[doc(hidden)]
     pub async fn move_message(
         &self,
         principal: &Principal,

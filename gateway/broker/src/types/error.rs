@@ -294,7 +294,6 @@ impl BrokerError {
     }
 
     /// Refuses a member whose filter is not its group's. An empty text stands for no filter.
-    #[doc(hidden)]
     #[must_use]
     pub fn other_group_filter(group: &Name, current: &str, given: &str) -> Self {
         let [current, given] =

@@ -111,7 +111,6 @@ pub enum ConnectionEvent {
     Closing(String),
     /// The client has gone without closing the connection as its protocol provides, as it does when it crashes. The
     /// jobs that it holds stall when the connection ends, unless a stop or a node's failure is the cause.
-    #[doc(hidden)]
     Lost,
     /// The protocol can carry every event up to these sizes, but may be unable to carry other messages.
     ///
@@ -139,21 +138,18 @@ pub enum ConnectionEvent {
     /// The node that serves the client has failed, or has stalled until the client gave up. The connection's end then
     /// deletes no durable auto-delete queue, and counts against no delivery limit. Pulled jobs are requeued, because they
     /// may never have reached a worker.
-    #[doc(hidden)]
     NodeLost,
     /// A publish or an atomic request that fails ends its channel, so the broker skips the channel's later requests
     /// until [`ChannelClosed`](Self::ChannelClosed). Those that expect an answer get an error. `Cancel`, `Recover`,
     /// `Credit`, `Report` and a `Settle` without a reply still run.
     ///
     /// Unless a publish expects a reply, a full queue, a duplicate and a failed store or engine end no channel.
-    #[doc(hidden)]
     StopsAtFailedPublish {
         /// The bits of a request id that hold its channel number. Zero treats the connection as one channel.
         channel_mask: u32,
     },
     /// Like [`StopsAtFailedPublish`](Self::StopsAtFailedPublish), for a session that closes its connection at every
     /// failure of a publish or an atomic request other than `NotFound`.
-    #[doc(hidden)]
     ClosesAtFailedPublish {
         /// The session closes only at the failure of a request with an id from 1 up to this one.
         last_id: u64,
@@ -162,23 +158,18 @@ pub enum ConnectionEvent {
     /// destinations, and also follows its current route if one was deleted. On the default exchange it follows only
     /// the current route, and fails if that is empty. Created by
     /// [`PublishCheck::route`](crate::PublishCheck::route).
-    #[doc(hidden)]
     Routed(KeptRoute),
     /// Within an atomic request, describes the settlement that follows. Created by [`JobReport::attach`].
-    #[doc(hidden)]
     JobReport(Box<JobReport>),
     /// No reply to the pulls of these consumers has reached the client, or will. Those that wait end, and what they
     /// have leased is requeued without counting an attempt, including jobs that would outlive the connection.
-    #[doc(hidden)]
     PullsUnanswered(Vec<ConsumerId>),
     /// The connection is about to close, and gets no further delivery. Its leases, which must have tokens and
     /// deadlines, stay valid like those of a pull without a connection. This has no effect if a stop or a node's
     /// failure ends the connection, and a mirror does not support it.
-    #[doc(hidden)]
     DetachLeases,
     /// Follows [`ClosesAtFailedPublish`](Self::ClosesAtFailedPublish), and exempts publishes that fail with
     /// `Forbidden` or `SchemaViolation`.
-    #[doc(hidden)]
     ContinuesAtForbiddenPublish {
         /// The exemption covers the requests with an id up to this one.
         last_id: u64,

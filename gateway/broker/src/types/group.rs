@@ -207,7 +207,6 @@ pub trait Filter: Send + Sync {
     fn describe(&self) -> String;
 
     /// Returns a text from which the shard's owner can rebuild the filter of a member on another node.
-    #[doc(hidden)]
     fn export(&self) -> Option<String> {
         None
     }
@@ -251,7 +250,6 @@ pub struct Member {
     /// only selects the events that are dead-lettered at the topic's age limit.
     pub filter: Option<Arc<dyn Filter>>,
     /// The order of the member's events. Only members on the shard's own node can choose it.
-    #[doc(hidden)]
     pub order: DeliveryOrder,
 }
 

@@ -107,7 +107,6 @@ impl UserHeaderPlugin {
     }
 
     /// Makes the descriptor of a bundled adaptor give way when an outside plugin replaces that adaptor.
-    #[doc(hidden)]
     #[must_use]
     pub const fn with_condition(self, is_active: fn() -> bool) -> Self {
         Self { is_active, ..self }
@@ -127,7 +126,6 @@ type AnnotationsFn = fn(&Envelope, &mut dyn FnMut(&str, HeaderValue<'_>));
 
 /// Reads why a message has failed: the dead-letter history that another broker has written into the headers of a
 /// relayed message, and the annotations that consumers have added.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub struct DeathHeaderPlugin {

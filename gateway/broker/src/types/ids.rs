@@ -72,7 +72,6 @@ impl Token {
     }
 
     /// Returns whether the consumer has automatic acks, so that its client will not settle the delivery.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_for_auto_ack(self) -> bool {
         self.0 & Self::VERSION_MASK == Self::AUTO_ACK_VERSION

@@ -150,7 +150,6 @@ impl WriteBatch {
     }
 
     /// Adds the puts and deletes of a batch of another namespace, and nothing else of it.
-    #[doc(hidden)]
     pub fn append_writes(&mut self, mut other: Self) {
         self.writes.append(&mut other.writes);
     }

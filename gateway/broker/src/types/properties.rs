@@ -153,7 +153,6 @@ impl QueueProperties {
     }
 
     /// Returns the default delivery limit of a quorum queue, if it is in force under the effective `policy`.
-    #[doc(hidden)]
     #[must_use]
     pub fn quorum_default_limit(&self, policy: &Map<String, Value>) -> Option<u32> {
         let dead_letters = self.dead_letter_exchange.is_some() || policy.contains_key("dead-letter-exchange");
@@ -164,7 +163,6 @@ impl QueueProperties {
 
     /// Makes the default delivery limit of a new quorum queue apply even without a dead-letter exchange. This has
     /// no effect on another type of queue, or on one that declares a limit.
-    #[doc(hidden)]
     pub fn limit_by_default(&mut self) {
         if self.argument(LIMITED_IF_DEAD_LETTERING).is_some() {
             self.set_argument(LIMITED_BY_DEFAULT, String::new());
@@ -172,7 +170,6 @@ impl QueueProperties {
     }
 
     /// Returns whether the default delivery limit applies even without a dead-letter exchange.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_limited_by_default(&self) -> bool {
         self.argument(LIMITED_BY_DEFAULT).is_some()

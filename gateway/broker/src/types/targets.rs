@@ -136,7 +136,6 @@ impl Targets {
 
 /// The destinations that a publish had when its session buffered it. They are valid only for that publish on that
 /// connection.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeptRoute {
     pub(crate) targets: Box<Targets>,

@@ -130,7 +130,6 @@ pub enum Change {
         is_everywhere: bool,
     },
     /// Gives a user topic rules in place of permissions.
-    #[doc(hidden)]
     SetTopicRules {
         /// The user.
         user: String,

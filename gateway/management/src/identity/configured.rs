@@ -72,7 +72,6 @@ impl Configured {
     }
 
     /// Lets a client certificate without a user log in, as the principal that `rights` builds for its name.
-    #[doc(hidden)]
     pub fn accept_any_certificate(
         &mut self,
         rights: impl Fn(Name) -> Option<Principal> + Send + Sync + RefUnwindSafe + 'static,
@@ -82,7 +81,6 @@ impl Configured {
     }
 
     /// Sets the topic rules that follow those of each stored user who has any.
-    #[doc(hidden)]
     pub fn set_shared_topic_rules(&mut self, rules: Vec<TopicRule>) {
         self.shared_rules = rules.into();
     }

@@ -115,7 +115,6 @@ impl Directory {
     }
 
     /// Returns whether a session of this account has no owner who could log in to resume it.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_ownerless(&self, name: &str, account: u64) -> bool {
         // The directory does not know the users of JWTs, or those of an embedding program.

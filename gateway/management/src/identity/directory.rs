@@ -127,7 +127,6 @@ impl Directory {
     }
 
     /// Returns the stored keys and values, including password hashes, for another node of the cluster.
-    #[doc(hidden)]
     pub fn stored_entries(&self) -> Result<Vec<(String, String)>, IdentityError> {
         self.records.entries()
     }
@@ -165,7 +164,6 @@ impl Directory {
     }
 
     /// Returns whether a token has this secret, even if it has expired.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_token_secret(&self, secret: &str) -> bool {
         with_digest(secret, |digest| self.token_with_digest(digest).is_some())
@@ -194,7 +192,6 @@ impl Directory {
     }
 
     /// Returns the vhosts of `earlier` that have since been deleted and created again.
-    #[doc(hidden)]
     #[must_use]
     pub fn recreated_vhosts(&self, earlier: &Self) -> Vec<String> {
         let created_in = |directory: &Self, name: &str| directory.records.vhosts.get(name)?.created_in;

@@ -214,7 +214,6 @@ impl Identity {
 
     /// Logs in the user or token that [replaces](LoginValidator::replaces_account) the missing one with this
     /// reference.
-    #[doc(hidden)]
     #[must_use]
     pub fn successor_login(&self, reference: &str) -> Option<Principal> {
         let directory = self.directory();

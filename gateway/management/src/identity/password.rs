@@ -144,7 +144,6 @@ impl PasswordHash {
 
     /// Like [`parse`](Self::parse), but also reads the hashes of `mosquitto_passwd`. Those must not be stored,
     /// because a stored user is read with `parse`.
-    #[doc(hidden)]
     pub fn parse_configured(text: &str) -> Result<Self, IdentityError> {
         match Self::parse(text) {
             Err(_) if MosquittoHash::parse(text).is_some() => Ok(Self(Form::Mosquitto(text.to_owned()))),

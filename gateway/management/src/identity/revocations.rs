@@ -183,7 +183,6 @@ impl Identity {
     }
 
     /// Like [`revoke_jwts`](Self::revoke_jwts), with more options.
-    #[doc(hidden)]
     pub async fn apply_revocation(&self, revocation: JwtRevocation<'_>) -> Result<(), RevokeError> {
         let JwtRevocation { actor, vhost, user, ttl, is_everywhere, issued_until_ms } = revocation;
         if !user.starts_with(JWT_USER_PREFIX) || Name::declared(user).is_err() {
@@ -222,7 +221,6 @@ impl Identity {
 
 impl Directory {
     /// Iterates over the vhosts in which the JWT of `login` is revoked.
-    #[doc(hidden)]
     pub fn revoked_vhosts(&self, login: &Principal) -> impl Iterator<Item = &str> + use<'_> {
         let issued_at_ms = login.issued_at_ms().unwrap_or(0);
         let cutoffs = self.records.revocations.get(login.name().as_str());
@@ -234,14 +232,12 @@ impl Directory {
     }
 
     /// Returns whether the JWT of `login` is revoked as a whole.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_revoked_everywhere(&self, login: &Principal) -> bool {
         self.revoked_vhosts(login).any(|vhost| vhost == ANY_VHOST)
     }
 
     /// Returns the revocations in the form of [`stored_entries`](Self::stored_entries).
-    #[doc(hidden)]
     pub fn stored_revocations(&self) -> Result<Vec<(String, String)>, IdentityError> {
         self.records.revocation_entries()
     }

@@ -305,7 +305,6 @@ impl Identity {
     }
 
     /// Like [`follow`](Self::follow), for the [`Directory::stored_entries`] of another node.
-    #[doc(hidden)]
     pub fn follow_entries(&self, entries: Vec<(String, String)>) -> Result<(), IdentityError> {
         let entries = entries.into_iter().map(|(key, value)| KvEntry::new(&key, value));
         Records::decode(entries).map(|records| self.advance(records))

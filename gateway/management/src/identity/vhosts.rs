@@ -180,7 +180,6 @@ impl ServedVhosts {
     }
 
     /// Whether `directory` lacks a vhost that has been served since the last update.
-    #[doc(hidden)]
     pub fn has_lost_vhost(&self, directory: &Directory) -> bool {
         self.applied.as_ref().is_some_and(|applied| {
             let mut changes = directory.records.vhosts.changes_since(applied);

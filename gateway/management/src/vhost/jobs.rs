@@ -40,7 +40,6 @@ impl VhostAdmin {
     }
 
     /// Runs all failed jobs of a queue again, and returns their number.
-    #[doc(hidden)]
     pub async fn retry_failed_jobs(&self, queue: &Name) -> Result<u64, Error> {
         self.caller.require(Role::Operator)?;
         self.queue(queue).await?;

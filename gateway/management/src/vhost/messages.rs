@@ -190,7 +190,6 @@ impl VhostAdmin {
     }
 
     /// Deletes one message that no consumer holds.
-    #[doc(hidden)]
     pub async fn delete_message(&self, queue: &Name, seq: Seq) -> Result<(), Error> {
         self.caller.require(Role::Operator)?;
         let Client { broker, principal, vhost } = self.client.clone();
@@ -204,7 +203,6 @@ impl VhostAdmin {
     }
 
     /// Removes the event at `offset` from a topic, or else all its events. Returns their number.
-    #[doc(hidden)]
     pub async fn remove_events(
         &self,
         topic: &Name,
@@ -224,7 +222,6 @@ impl VhostAdmin {
 
     /// Moves one message that no consumer holds, by default to the queue that was the last to dead-letter it. Returns
     /// the target.
-    #[doc(hidden)]
     pub async fn move_message(&self, queue: &Name, seq: Seq, target: Option<Name>) -> Result<Name, Error> {
         self.caller.require(Role::Operator)?;
         let (mut page, _) = self.peek(queue, seq.0.checked_sub(1).map(Seq), 1).await?;

@@ -28,7 +28,6 @@ impl VhostAdmin {
     ///
     /// # Errors
     /// 403 without [`Role::Administrator`].
-    #[doc(hidden)]
     pub async fn explain(&self, user: &Principal, publish: Publish) -> Result<Explanation, Error> {
         self.caller.require(Role::Administrator)?;
         let routes = self.caller.management().state().get::<Routes>();

@@ -117,7 +117,6 @@ impl VhostAdmin {
     }
 
     /// Returns the result of a read once a crash can no longer undo it. Only the broker's queries wait by themselves.
-    #[doc(hidden)]
     pub async fn once_durable<T>(&self, result: Result<T, Error>) -> Result<T, Error> {
         self.client.broker.wait_until_durable().await?;
         result

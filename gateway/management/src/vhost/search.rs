@@ -40,7 +40,6 @@ pub struct Found {
 impl VhostAdmin {
     /// Reads up to `max` messages after a position. With a `text`, reads only those whose payload, key, attributes or
     /// headers contain it, in any case. Such a page may be empty although more follow.
-    #[doc(hidden)]
     pub async fn find_messages(
         &self,
         source: &MessageSource,

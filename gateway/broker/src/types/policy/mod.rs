@@ -159,7 +159,6 @@ struct Fields {
 
 impl Policy {
     /// The members by which an export marks the ways in which a policy differs from one of RabbitMQ.
-    #[doc(hidden)]
     pub const MARKS: [&str; 2] = ["framegate_lenient", "framegate_limits_classic_queues"];
 
     /// Parses an object with `pattern`, `definition` and, optionally, `priority` and `apply-to` (or
@@ -247,7 +246,6 @@ impl Policy {
     }
 
     /// Returns the [marks](Self::MARKS) with which an import restores what the policy matches and limits.
-    #[doc(hidden)]
     #[must_use]
     pub fn marks(&self) -> Vec<&'static str> {
         let is_lenient = self.skips != self.clone().strict().skips;
@@ -256,7 +254,6 @@ impl Policy {
     }
 
     /// Gives an imported policy the behaviour of RabbitMQ, except for the [marks](Self::MARKS) in its `entry`.
-    #[doc(hidden)]
     #[must_use]
     pub fn imported(self, entry: &Value) -> Self {
         match Self::MARKS.map(|mark| entry[mark] == true) {

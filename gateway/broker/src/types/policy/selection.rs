@@ -87,7 +87,6 @@ impl PolicySet {
 
 impl Policy {
     /// Returns whether the policy matches a queue of this type, or an exchange for `None`.
-    #[doc(hidden)]
     #[must_use]
     pub fn matches(&self, name: &str, queue_type: Option<QueueType>) -> bool {
         self.covers(ObjectClass::of(queue_type)) && self.matches_name(name)
@@ -95,7 +94,6 @@ impl Policy {
 
     /// Returns two policies of one kind that [match](Self::matches) an object with the highest priority, and that
     /// would affect it differently.
-    #[doc(hidden)]
     #[must_use]
     pub fn find_tie<'a>(
         policies: &'a [Self],
@@ -146,7 +144,6 @@ pub struct Applied {
 impl Applied {
     /// Returns what would apply to a queue if its vhost had `policies`. A policy replaces an earlier one of the
     /// same kind and name.
-    #[doc(hidden)]
     #[must_use]
     pub fn for_queue(policies: &[Policy], name: &str, is_quorum: bool) -> Self {
         let mut set = PolicySet::default();
