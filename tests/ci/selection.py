@@ -57,6 +57,18 @@ class Selection(unittest.TestCase):
                 self.commit(path)
                 self.assertEqual(self.selected(), ALWAYS | suites)
 
+    def test_a_change_of_most_areas_defers_the_engines_to_the_next_run(self):
+        engines = {"engines", "kafka", "rocketmq"}
+        self.commit("gateway/bridge/src/lib.rs")
+        self.assertEqual(self.selected(), ALWAYS | engines)
+        for name in SUITES:
+            self.change(f"tests/interop/{name}/file")
+        self.assertEqual(self.selected(decision="defer"), engines)
+        self.assertEqual(self.selected("--all"), SUITES)
+        self.commit("LICENSE")
+        (self.root / ".ci/base").write_bytes(self.git("rev-parse", "HEAD") + b"engines\nkafka\nrocketmq\n")
+        self.assertEqual(self.selected(), ALWAYS | engines)
+
     def test_uncommitted_and_moved_files_count(self):
         self.change("adaptors/stomp/src/new.rs")
         self.git("mv", "adaptors/a2a/src/lib.rs", "moved.rs")
