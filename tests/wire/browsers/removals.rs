@@ -301,6 +301,61 @@ fn a_removal_from_a_burst_takes_exactly_its_own_copies() {
     }
 }
 
+/// Removes an event, and checks that no file has its text when the log reports the erasure.
+fn erase(gateway: &Gateway, offset: u64, text: &str) {
+    let erasures = || gateway.log().matches("erased the removed events").count();
+    let earlier = erasures();
+    assert_eq!(remove(gateway, &format!("?offset={offset}")), 1);
+    wait_until("the erasure", || (erasures() > earlier).then_some(()));
+    assert!(!has_text(&gateway.home().join("data"), text), "{text}");
+}
+
+#[test]
+fn a_removal_takes_exactly_its_own_transient_copies() {
+    // Without a cache, each copy is written to the disk.
+    for cache in ["", "cache_bytes_max = 1\n"] {
+        let gateway = start_with_mqtt(&format!("{QUICK_ERASURE}{cache}"));
+        let mut publisher = v3("publisher").open(&gateway);
+        publisher.publish(&message("room", "retained secret").retained());
+        let mut slow = v5("slow").with_number(RECEIVE_MAX, 1).open(&gateway);
+        slow.subscribe("other", 1);
+        for text in ["sent", "waiting"] {
+            publisher.publish(&message("other", text));
+        }
+        let unacknowledged = slow.expect(PUBLISH).id;
+        slow.subscribe("room", 1);
+        // The events have the same length and millisecond, and the last two have the same content.
+        let burst = ["secret-1", "secret-2", "secret-3", "repeated", "repeated"];
+        publisher.write(&burst.map(|text| message("room", text).with_qos(0).encode(false)).concat());
+        publisher.publish(&message("room", "end"));
+
+        // This relocates the other bodies, which separates the queued retained message from its event.
+        erase(&gateway, 2, "secret-2");
+        erase(&gateway, 0, "retained secret");
+        assert_eq!(remove(&gateway, "?offset=4"), 1);
+        slow.ack(PUBACK, unacknowledged);
+        let mut received = slow.bodies();
+        received.dedup();
+        assert_eq!(received, ["waiting", "secret-1", "secret-3", "repeated", "end"], "{cache}");
+    }
+}
+
+#[test]
+fn a_retained_will_goes_with_its_own_event() {
+    let gateway = start_with_mqtt(QUICK_ERASURE);
+    let connect = |number| v3("").with_will(message("room", format!("secret-{number}")).retained());
+    // Connections that end together publish their wills in the same millisecond.
+    drop(Vec::from_iter((0..8).map(|number| connect(number).open(&gateway))));
+    let events = wait_until("the wills", || Some(history(&gateway)).filter(|events| events.get(7).is_some()));
+    let text = |offset: usize| events[offset][1].as_str().unwrap();
+    let retained = || gateway.admin().get("/retained?topic=room")["messages"].as_array().unwrap().len();
+
+    erase(&gateway, 6, text(6));
+    assert_eq!(retained(), 1);
+    erase(&gateway, 7, text(7));
+    assert_eq!(retained(), 0);
+}
+
 #[test]
 fn no_session_sends_or_repeats_a_removed_event() {
     for query in ["?offset=0,1", ""] {

@@ -1,6 +1,7 @@
 //! The commands that a shard handles, and the channel that carries them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::hash::{BuildHasher as _, RandomState};
 use std::ops::Range;
 use std::sync::mpsc::{Receiver, Sender};
 use std::sync::{Arc, OnceLock};
@@ -8,6 +9,7 @@ use std::thread::Thread;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use framegate_frame::Frame;
 use framegate_storage::{BodyRef, Report, StoreError, StoredBody};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
@@ -110,6 +112,11 @@ pub(crate) enum Command {
         to: AnswerTo,
         history: History,
     },
+    /// The bodies that a removal of events compares have been read, unless the store was unreachable.
+    BodiesHashed {
+        removal: Box<PendingRemoval>,
+        is_interrupted: bool,
+    },
     ChangeVhost {
         vhost: Name,
         change: VhostChange,
@@ -148,6 +155,28 @@ pub(crate) enum Command {
     Abandon,
     /// Requests a clean shutdown. The sender is notified when it is complete.
     Stop(oneshot::Sender<()>),
+}
+
+/// A removal of events that waits for the hashes of stored bodies.
+pub(crate) struct PendingRemoval {
+    pub(crate) to: AnswerTo,
+    pub(crate) vhost: Name,
+    pub(crate) request: EventRemoval,
+    pub(crate) hashes: BodyHashes,
+}
+
+/// Compares bodies without holding them. The key is random, so that a publisher cannot cause a collision.
+#[derive(Default)]
+pub(crate) struct BodyHashes {
+    key: RandomState,
+    /// The bodies that have been read. An unreadable one has no hash.
+    pub(crate) stored: HashMap<BodyRef, Option<u64>>,
+}
+
+impl BodyHashes {
+    pub(crate) fn of_frame(&self, frame: &Frame) -> u64 {
+        self.key.hash_one(frame.as_bytes())
+    }
 }
 
 /// Selects among the records that have been written so far.

@@ -3,7 +3,7 @@
 
 use std::mem;
 
-use crate::shard::command::{KvRead, PageRequest};
+use crate::shard::command::{KvRead, PageRequest, PendingRemoval};
 use crate::shard::ids::AnswerTo;
 use crate::types::error::BrokerError;
 use crate::types::group::HistoryQuery;
@@ -15,6 +15,7 @@ pub(crate) enum DeferredRead {
     Page(PageRequest),
     Kv(KvRead),
     History { to: AnswerTo, vhost: Name, query: HistoryQuery },
+    Removal(Box<PendingRemoval>),
 }
 
 #[derive(Default)]

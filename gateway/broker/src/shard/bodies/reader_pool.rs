@@ -12,7 +12,9 @@ use super::read_ahead::ReadBatch;
 use super::shared_buffers::SharedBuffers;
 use crate::feed::Page;
 use crate::lock::LockExt as _;
-use crate::shard::command::{Command, CommandSender, FetchedBody, JobHead, KvRead, PageRequest};
+use crate::shard::command::{
+    Command, CommandSender, FetchedBody, JobHead, KvRead, PageRequest, PendingRemoval,
+};
 use crate::shard::ids::AnswerTo;
 use crate::shard::log::ShardLog;
 use crate::shard::worker::{WorkerPool, fetch_bodies};
@@ -128,6 +130,7 @@ enum Task {
     Browse(BrowseRead),
     Values(KvRead, Vec<StoredValue>),
     History(AnswerTo, HistoryRead),
+    Hash(Box<PendingRemoval>, Vec<BodyRef>),
     Drop(Frames),
 }
 
@@ -176,6 +179,12 @@ impl ReaderPool {
     pub(crate) fn history(&self, to: AnswerTo, read: HistoryRead) -> Result<(), BrokerError> {
         self.reserve_query()?;
         self.workers.send(Task::History(to, read));
+        Ok(())
+    }
+
+    pub(crate) fn hash(&self, removal: Box<PendingRemoval>, bodies: Vec<BodyRef>) -> Result<(), BrokerError> {
+        self.reserve_query()?;
+        self.workers.send(Task::Hash(removal, bodies));
         Ok(())
     }
 
@@ -252,6 +261,7 @@ impl Reader {
             Task::Values(request, values) => {
                 let _ = request.reply.send(self.read_values(values));
             }
+            Task::Hash(removal, bodies) => self.hash(removal, bodies),
             Task::Drop(frames) => drop(frames),
         }
     }
@@ -287,6 +297,25 @@ impl Reader {
         }
         let messages = items.into_iter().filter_map(BrowseItem::into_browsed).collect();
         self.commands.send(Command::Browsed { to, messages, more, jobs });
+    }
+
+    /// Reads one block at a time, which bounds the memory.
+    fn hash(&self, mut removal: Box<PendingRemoval>, mut bodies: Vec<BodyRef>) {
+        bodies.sort_unstable_by_key(|body| (body.block, body.offset));
+        for of_block in bodies.chunk_by(|a, b| a.block == b.block) {
+            for (body, result) in of_block.iter().zip(fetch_bodies(&*self.store, self.shard, of_block)) {
+                let hash = match BodyRead::new(result, *body, &*self.store, self.shard) {
+                    BodyRead::Frame(frame) => Some(removal.hashes.of_frame(&frame)),
+                    BodyRead::Discarded | BodyRead::Failed(_) => None,
+                    BodyRead::Interrupted => {
+                        self.commands.send(Command::BodiesHashed { removal, is_interrupted: true });
+                        return;
+                    }
+                };
+                removal.hashes.stored.insert(*body, hash);
+            }
+        }
+        self.commands.send(Command::BodiesHashed { removal, is_interrupted: false });
     }
 
     fn read_values(&self, values: Vec<StoredValue>) -> Result<Vec<KvEntry>, BrokerError> {

@@ -1,6 +1,6 @@
 //! Starts body reads, and resumes the work that was waiting for them.
 
-use super::{Shard, dead_letter, group, kv, lifecycle, topic};
+use super::{Shard, dead_letter, group, history, kv, lifecycle, topic};
 use crate::record::SeqSet;
 use crate::shard::bodies::DeferredRead;
 use crate::shard::command::FetchedBody;
@@ -53,6 +53,8 @@ pub(super) fn on_block_closed(shard: &mut Shard, block: &ClosedBlock) {
             DeferredRead::Page(request) => topic::read_page(shard, request),
             DeferredRead::Kv(request) => kv::read(shard, request),
             DeferredRead::History { to, vhost, query } => topic::read_history(shard, to, &vhost, query),
+            // A removal writes records, which this pass would no longer commit.
+            DeferredRead::Removal(removal) => history::read(shard, removal, Vec::new()),
         }
     }
     for queue in shard.bodies.take_awaiting_close() {

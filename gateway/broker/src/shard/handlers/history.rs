@@ -3,6 +3,8 @@
 //! The copies that the broker keeps in order to deliver an event go too: the retained message, the messages that wait
 //! for sessions and routes, and the backlogs and dead letters of webhooks. A copy in a client's queue or in another
 //! topic has been delivered, and stays.
+//!
+//! If a copy can only be recognised by its content, the removal changes nothing, has the bodies read, and starts again.
 
 mod originals;
 
@@ -14,8 +16,10 @@ use self::originals::Originals;
 use super::{Shard, external, group, lifecycle, presence, problems, publish, reply, session, topic};
 use crate::AMQ_TOPIC;
 use crate::record::SeqSet;
+use crate::shard::bodies::DeferredRead;
+use crate::shard::command::{BodyHashes, PendingRemoval};
 use crate::shard::ids::AnswerTo;
-use crate::state::{NO_BLOCK, QueueState, StoredValue, TopicEntry, TopicState};
+use crate::state::{NO_BLOCK, OPEN_BLOCK, QueueState, TopicEntry, TopicState};
 use crate::topology::Targets;
 use crate::types::backlog::is_backlog;
 use crate::types::error::BrokerError;
@@ -30,15 +34,57 @@ use crate::types::request::Reply;
 /// The type of the event that announces a removal.
 const NOTICE_TYPE: &str = "framegate.history.removed";
 
-/// Removes the events, and replies with their number once that is durable.
-pub(super) fn remove(shard: &mut Shard, to: AnswerTo, vhost: &Name, request: &EventRemoval) {
-    let result = try_remove(shard, vhost, request).map(|messages| Reply::Removed { messages });
-    // A repeated request finds nothing, but must also wait for the first one's record.
-    shard.log.request_sync();
-    reply::send(shard, to, shard.log.last_lsn(), result);
+enum Attempt {
+    /// Holds the number of events.
+    Removed(u64),
+    NeedsBodies(Vec<BodyRef>),
 }
 
-fn try_remove(shard: &mut Shard, vhost: &Name, request: &EventRemoval) -> Result<u64, BrokerError> {
+/// Removes the events, and replies with their number once that is durable.
+pub(super) fn remove(shard: &mut Shard, to: AnswerTo, vhost: &Name, request: EventRemoval) {
+    let removal = PendingRemoval { to, vhost: vhost.clone(), request, hashes: BodyHashes::default() };
+    attempt(shard, Box::new(removal));
+}
+
+pub(super) fn on_hashed(shard: &mut Shard, removal: Box<PendingRemoval>, is_interrupted: bool) {
+    if is_interrupted {
+        reply::gated(shard, removal.to, Err(BrokerError::StorageFailed));
+    } else if shard.log.is_writable() {
+        attempt(shard, removal);
+    } else {
+        reply::gated(shard, removal.to, Err(BrokerError::Stopping));
+    }
+}
+
+fn attempt(shard: &mut Shard, removal: Box<PendingRemoval>) {
+    let result = match try_remove(shard, &removal) {
+        Ok(Attempt::NeedsBodies(bodies)) => return read(shard, removal, bodies),
+        Ok(Attempt::Removed(messages)) => Ok(Reply::Removed { messages }),
+        Err(error) => Err(error),
+    };
+    // A repeated request finds nothing, but must also wait for the first one's record.
+    shard.log.request_sync();
+    reply::send(shard, removal.to, shard.log.last_lsn(), result);
+}
+
+/// Has the bodies hashed. The next attempt follows in a later pass.
+pub(super) fn read(shard: &mut Shard, removal: Box<PendingRemoval>, bodies: Vec<BodyRef>) {
+    let to = removal.to;
+    let started = if bodies.iter().any(|body| body.block.0 == OPEN_BLOCK) {
+        shard
+            .deferred_reads
+            .check_capacity()
+            .map(|()| shard.deferred_reads.push(DeferredRead::Removal(removal)))
+    } else {
+        shard.bodies.readers().hash(removal, bodies)
+    };
+    if let Err(error) = started {
+        reply::gated(shard, to, Err(error));
+    }
+}
+
+fn try_remove(shard: &mut Shard, removal: &PendingRemoval) -> Result<Attempt, BrokerError> {
+    let PendingRemoval { vhost, request, hashes, .. } = removal;
     let name = &request.topic;
     if external::is_engine_topic(&shard.ctx.shared, vhost, name) {
         let reason = "is stored in an external engine, such as Kafka or RocketMQ; remove its events there";
@@ -53,15 +99,14 @@ fn try_remove(shard: &mut Shard, vhost: &Name, request: &EventRemoval) -> Result
         }
         None => json!({"topic": name.as_str(), "before": state.entries.next()}),
     };
-    let mut originals = match request.offsets {
-        Some(_) => Originals::at(state, &offsets, &shard.ctx.shared.limits),
-        None => Originals::all(),
-    };
-    let retained = find_retained_copy(shard, state, &originals);
-    if let Some(value) = &retained {
-        originals.add_body(value.body);
-    }
-    let queued = find_queued_copies(shard, state, &originals);
+    let originals = Originals::new(state, request.offsets.is_some().then_some(&offsets), hashes);
+    let retained = session::retained::find(shard, vhost, name);
+    let retained_ms = retained.as_ref().map_or(0, |(_, time_ms)| *time_ms);
+    let retained = retained.map(|(value, _)| value).filter(|value| {
+        let time_ms = publish_time(state, retained_ms, value.body.len, shard.ctx.now.wall_ms);
+        originals.match_copy(value.body, None, time_ms)
+    });
+    let queued = find_queued_copies(shard, state, retained_ms, &originals);
     let mut copies = find_backlog_copies(shard, state, &offsets);
     let sources = copies.iter().map(|(backlog, offsets)| (*backlog, offsets)).chain([(id, &offsets)]);
     let dead_letters: Vec<_> = sources
@@ -72,12 +117,16 @@ fn try_remove(shard: &mut Shard, vhost: &Name, request: &EventRemoval) -> Result
                     || if source == id {
                         request.offsets.is_none()
                     } else {
-                        envelope.key() == name.as_str() && originals.match_copy(body, Some(envelope.time_ms))
+                        envelope.key() == name.as_str() && originals.match_copy(body, None, envelope.time_ms)
                     }
             })
         })
         .collect();
     copies.extend(dead_letters);
+    let unread = originals.into_unread();
+    if !unread.is_empty() {
+        return Ok(Attempt::NeedsBodies(unread));
+    }
 
     if let Some(value) = retained {
         shard.compactor.mark_for_erasure([value.body].into_iter(), &shard.log);
@@ -100,7 +149,7 @@ fn try_remove(shard: &mut Shard, vhost: &Name, request: &EventRemoval) -> Result
             announce(shard, vhost, name, &notice);
         }
     }
-    Ok(count)
+    Ok(Attempt::Removed(count))
 }
 
 /// Returns those of the `requested` offsets that have an event, or else all retained offsets.
@@ -147,14 +196,16 @@ fn find_copy(backlog: &TopicState, topic: &TopicState, original: &TopicEntry) ->
     is_copy.then_some(Seq(offset))
 }
 
-fn find_retained_copy(shard: &Shard, topic: &TopicState, originals: &Originals) -> Option<StoredValue> {
-    let (value, time_ms) = session::retained::find(shard, &topic.vhost, &topic.spec.name)?;
-    // Release 0.1.3 did not store the time, so the newest event that fits stands for the original.
-    let time_ms = Some(time_ms).filter(|time_ms| *time_ms != 0).or_else(|| {
-        let mut newest_first = topic.entries.iter_below(u64::MAX).map(|(_, event)| event);
-        newest_first.find(|event| event.len == value.body.len).map(|event| event.time_ms)
-    });
-    originals.match_copy(value.body, time_ms).then_some(value)
+/// Returns when the message of `len` bytes that was retained at `at_ms` had been published.
+///
+/// `retained_ms` is the time of the current retained message. If that is a later message, or if its time is zero because
+/// release 0.1.3 stored it, the newest event that fits stands for the original.
+fn publish_time(topic: &TopicState, retained_ms: u64, len: u32, at_ms: u64) -> u64 {
+    if (1..=at_ms).contains(&retained_ms) {
+        return retained_ms;
+    }
+    let mut newest_first = topic.entries.iter_below(topic.since(at_ms + 1)).map(|(_, event)| event);
+    newest_first.find(|event| event.len == len).map_or(0, |event| event.time_ms)
 }
 
 /// A copy of an event in one of the broker's own queues.
@@ -165,7 +216,12 @@ struct QueuedCopy {
 }
 
 /// Returns the copies that wait for sessions, shared subscriptions and routes, grouped by queue.
-fn find_queued_copies(shard: &Shard, topic: &TopicState, originals: &Originals) -> Vec<QueuedCopy> {
+fn find_queued_copies(
+    shard: &Shard,
+    topic: &TopicState,
+    retained_ms: u64,
+    originals: &Originals<'_>,
+) -> Vec<QueuedCopy> {
     let name = &topic.spec.name;
     let bound: Vec<_> = shard.topology.current().bound_queues(&topic.vhost, name).collect();
     let may_have_copies = |queue: &&QueueState| match queue.role {
@@ -176,15 +232,19 @@ fn find_queued_copies(shard: &Shard, topic: &TopicState, originals: &Originals) 
     };
     let mut copies = Vec::new();
     for queue in shard.log.queues().filter(may_have_copies) {
-        for (number, slot) in queue.slots.iter() {
+        for (number, slot) in queue.slots.iter().filter(|(_, slot)| originals.has_length(slot.len)) {
             let seq = Seq(number);
+            let Some(envelope) = queue.envelope(seq).filter(|envelope| envelope.keys.contains(name)) else {
+                continue;
+            };
+            // A retained message has the time at which it was queued.
+            let time_ms = match envelope.retained_for() {
+                Some(_) => publish_time(topic, retained_ms, slot.len, slot.time_ms),
+                None => slot.time_ms,
+            };
             let body = BodyRef { block: Pos(slot.block), offset: slot.offset, len: slot.len };
-            if originals.match_copy(body, Some(slot.time_ms))
-                && let Some(envelope) = queue.envelope(seq)
-                && envelope.keys.contains(name)
-                // A retained message has the time at which it was queued.
-                && (envelope.retained_for().is_none() || originals.match_copy(body, None))
-                && !shard.work.is_purged(queue.id, seq)
+            if !shard.work.is_purged(queue.id, seq)
+                && originals.match_copy(body, shard.bodies.frame(queue.id, number), time_ms)
             {
                 copies.push(QueuedCopy { queue: queue.id, seq, body });
             }

@@ -87,6 +87,9 @@ pub(super) fn run_command(shard: &mut Shard, command: Command) {
         }
         Command::Browsed { to, messages, more, jobs } => browse::on_read(shard, to, messages, more, jobs),
         Command::History { to, history } => reply::gated(shard, to, Ok(Reply::History(history))),
+        Command::BodiesHashed { removal, is_interrupted } => {
+            history::on_hashed(shard, removal, is_interrupted)
+        }
         Command::ChangeVhost { vhost, change, reply } => vhost::handle(shard, &vhost, change, reply),
         Command::Monitor(request) => statistics::handle(shard, request),
         Command::Policy { vhost, change, reply } => policy::handle(shard, &vhost, change, reply),
@@ -192,7 +195,7 @@ pub(super) fn handle_task(
             }
         }
         Task::Route(task) => route::handle(shard, to, connection, vhost, task.into_inner()),
-        Task::RemoveEvents(request) => history::remove(shard, to, vhost, &request),
+        Task::RemoveEvents(request) => history::remove(shard, to, vhost, request.into_inner()),
         Task::SettleToken(token, request, principal) => {
             match authorize_token(shard, connection, token, &principal) {
                 Ok(()) => handle(shard, to, connection, vhost, request),

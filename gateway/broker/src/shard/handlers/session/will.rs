@@ -12,6 +12,7 @@ use super::stored;
 use crate::AMQ_TOPIC;
 use crate::access::{Action, Principal, Revocation};
 use crate::metrics::add_in_pass;
+use crate::record::Body;
 use crate::shard::log::frame_len;
 use crate::shard::sessions::{PendingWill, StoredLogin};
 use crate::shared::SETTLEMENT_BYTES;
@@ -181,14 +182,16 @@ fn send(
         shard.ctx.shared.refusals.observe(&error);
         retain = Retain::Unchanged;
     }
+    // The event and the retained message share the stored body, so that a removal of the event finds and erases all.
     if retain != Retain::Unchanged && retained::admit_writer(shard, session, &will.key) {
+        let content = stored.map_or(content, Content::Stored);
         retained::change(shard, vhost, retain, (&will.key, will.persistent, will.ttl_ms), content);
     }
     add_in_pass(&shard.ctx.shared.metrics.published, 1);
     match content {
         Content::Frame(frame, _) if must_wait => delayed_exchange::route_later(shard, vhost, envelope, frame),
         Content::Frame(frame, _) => {
-            publish::distribute_own(shard, vhost, envelope, frame, None, &targets, "a will");
+            publish::distribute_own(shard, vhost, envelope, frame, stored.map(Body::At), &targets, "a will");
         }
         Content::Stored(body) => delayed_exchange::route_stored(shard, vhost, envelope, body),
     }
