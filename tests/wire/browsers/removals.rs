@@ -419,6 +419,28 @@ fn a_session_releases_the_packet_id_of_a_removed_qos_2_message() {
 }
 
 #[test]
+fn the_positions_of_removed_messages_count_as_definitions_until_the_client_returns() {
+    let gateway = start_with_mqtt("[limits]\nlook_every_ms = 10\n");
+    let connect = v5("device").stored();
+    let mut client = connect.open(&gateway);
+    client.subscribe("room", 1);
+    let mut publisher = v3("publisher").open(&gateway);
+    publisher
+        .write(&Vec::from_iter((1..=1000).flat_map(|id| message("room", "spam").with_id(id).encode(false))));
+    for _ in 0..1000 {
+        client.expect(PUBLISH);
+    }
+    client.disconnect();
+
+    let is_charged = || gateway.metric("framegate_definition_bytes") > 5000.0;
+    assert!(!is_charged());
+    assert_eq!(remove(&gateway, ""), 1000);
+    wait_until("the charge", || is_charged().then_some(()));
+    let _client = connect.resume(&gateway);
+    wait_until("its release", || (!is_charged()).then_some(()));
+}
+
+#[test]
 fn routes_and_bridges_skip_a_removed_event_but_a_queue_keeps_its_copy() {
     let gateway = start_with_mqtt("");
     let mut remote = start_with_mqtt("");

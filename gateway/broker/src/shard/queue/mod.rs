@@ -123,6 +123,11 @@ impl Queues {
             self.exclusive.entry(owner).or_default().push(id);
         }
         self.queues.insert(id, Box::new(queue));
+        self.count_arguments(id, log);
+    }
+
+    /// Counts the memory of a queue's current arguments.
+    pub(crate) fn count_arguments(&mut self, id: QueueId, log: &ShardLog) {
         let bytes = log.queue(id).map_or(0, |state| footprint::of_queue(&state.spec.properties));
         self.argument_bytes = self.argument_bytes + bytes - self.arguments.insert(id, bytes).unwrap_or(0);
     }

@@ -270,6 +270,7 @@ fn save_with(shard: &mut Shard, id: QueueId, positions: &[Seq]) {
     if !is_volatile(id) && spec != state.spec {
         stored::share_names(shard, &mut spec);
         shard.log.append(Record::UpdateQueue { id, spec: Box::new(spec) });
+        shard.queues.count_arguments(id, &shard.log);
     }
 }
 
