@@ -82,6 +82,13 @@ fn a_message_that_can_never_cross_is_listed_and_blocks_no_other() {
     assert_eq!(wait_for(&site, "in", "forwarded", 1)["skipped"], 2);
     wait_for_problem(&site, "schema_violation");
     assert_eq!(refused(&site, "in"), ["\"text\""]);
+
+    for (route, topic, cause) in [("out", "up.forbidden", "not authorized"), ("in", "down.a", "schema")] {
+        let page = site.admin().get(&format!("/queues/{route}.refused/messages"));
+        let attributes = &page["messages"][0]["attributes"];
+        assert_eq!(attributes["framegatefromtopic"], topic);
+        assert!(attributes["framegaterefusal"].to_string().contains(cause), "{attributes}");
+    }
 }
 
 #[test]
