@@ -241,12 +241,19 @@ impl Sender<'_> {
         member: &Member,
         deliveries: &[Delivery],
     ) -> (Vec<Seq>, Result<(), Failure>) {
+        let routes = member.routes();
         let mut flags = RetainFlags::new(self.host, self.route);
         let mut items = Vec::new();
         for delivery in deliveries {
             let message = Egress::from_delivery(delivery, &self.host.headers);
             let (key, retain) = match self.route.key_of(&delivery.envelope) {
-                Some(key) => (key.as_str(), flags.is_retained(key, &delivery.frame).await),
+                Some(key) => {
+                    let frame = &delivery.frame;
+                    let retain = flags.is_retained(key, frame).await
+                        && !(replay::is_two_way(&routes, self.route, key)
+                            && flags.is_outdated(key, frame).await);
+                    (key.as_str(), retain)
+                }
                 None => (delivery.envelope.key(), false),
             };
             items.push(Item { key, message, retain, must_keep: delivery.envelope.persistent });

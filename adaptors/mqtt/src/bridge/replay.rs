@@ -4,6 +4,9 @@
 //! answer the subscriptions. They predate the backlog's arrival, so a retained message in the backlog, or the removal of
 //! one, outranks them. It waits for the end of the replay, after which the remote broker's messages are newer again.
 //! MQTT does not mark that end, so a pause stands for it.
+//!
+//! A change that is still in the backlog when such a newer message arrives is sent without its retain flag, so that both
+//! brokers keep the newer one. Changes that cross each other in transit cannot be ordered.
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -143,10 +146,15 @@ impl Replay {
             let mut flags = RetainFlags::new(host, route);
             for message in &page {
                 if let Some(key) = route.key_of(&message.envelope)
-                    && !route.is_echo(key, &message.frame)
                     && flags.is_retained(key, &message.frame).await
                 {
-                    self.0.locked().changes.entry(key.to_string()).or_insert(false);
+                    let changes = &mut self.0.locked().changes;
+                    if !route.is_echo(key, &message.frame) {
+                        changes.entry(key.to_string()).or_insert(false);
+                    } else if changes.get(key.as_str()) == Some(&false) {
+                        // The remote broker's message has replaced the change.
+                        changes.remove(key.as_str());
+                    }
                 }
             }
             let Some(last) = page.last() else { return Ok(()) };

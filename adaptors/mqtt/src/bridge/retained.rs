@@ -40,15 +40,29 @@ impl<'a> RetainFlags<'a> {
         if let Some(private) = adaptor::private(frame) {
             return Head::parse(&private).is_ok_and(|head| head.retain);
         }
+        match self.current(key).await {
+            Ok(Some(current)) => current.as_bytes() == frame.as_bytes(),
+            Ok(None) => frame.data().is_empty(),
+            Err(_) => false,
+        }
+    }
+
+    /// Returns whether the retained message that a local publisher has set is gone, or whether the remote broker has
+    /// set a newer one.
+    pub(super) async fn is_outdated(&mut self, key: &Name, frame: &Frame) -> bool {
+        let route = self.route;
+        !route.is_echo(key, frame)
+            && self.current(key).await.is_ok_and(|current| match current {
+                Some(current) => route.is_echo(key, current),
+                None => !frame.data().is_empty(),
+            })
+    }
+
+    async fn current(&mut self, key: &Name) -> Result<Option<&Frame>, BrokerError> {
         if !self.current.contains_key(key) && topic::has_name(key) {
-            let Ok((mut found, _)) = page(self.host, self.route, key, Name::default(), 1).await else {
-                return false;
-            };
+            let (mut found, _) = page(self.host, self.route, key, Name::default(), 1).await?;
             self.current.insert(key.clone(), found.pop());
         }
-        match self.current.get(key) {
-            Some(Some(event)) => event.frame.as_bytes() == frame.as_bytes(),
-            _ => frame.data().is_empty(),
-        }
+        Ok(self.current.get(key).and_then(Option::as_ref).map(|event| &event.frame))
     }
 }

@@ -136,6 +136,10 @@ fn a_connection_that_ends_for_another_reason_discards_nothing_and_names_the_mess
     expect_log_line(&site, &["quota exceeded (reason code 0x97); the unanswered message is for"]);
 }
 
+fn values(packets: Vec<Packet>) -> Vec<String> {
+    packets.into_iter().map(|packet| format!("{} {}", packet.topic, packet.body())).collect()
+}
+
 #[test]
 fn a_replayed_retained_message_does_not_replace_a_newer_one() {
     for (version, keeps_session) in [("3.1.1", true), ("5", false)] {
@@ -165,9 +169,6 @@ fn a_replayed_retained_message_does_not_replace_a_newer_one() {
         assert_eq!(next(&mut watcher), expected("t/mode", "new", 1, false));
         wait_for(&site, "out", "pending", 0);
 
-        let values = |packets: Vec<Packet>| {
-            Vec::from_iter(packets.iter().map(|packet| format!("{} {}", packet.topic, packet.body())))
-        };
         let newest = ["t/door new", "t/mode new"];
         assert_eq!(values(subscriber(&site, &v5(""), "t/#", 1).take_all()), newest, "{version}");
         assert_eq!(values(cloud.state().retained.values().cloned().collect()), newest, "{version}");
@@ -182,6 +183,47 @@ fn a_replayed_retained_message_does_not_replace_a_newer_one() {
             expect_log_line(&site, &["WARN", "has lost a bridge's session"]);
         }
     }
+}
+
+#[test]
+fn a_waiting_retained_message_does_not_replace_a_newer_one_of_the_remote_broker() {
+    let site = start("");
+    let cloud = Mock::new(|_| Reaction::Refuse(0x97));
+    cloud.open();
+    add_in(&site, "t.#", "t.#", &cloud.url(""));
+    add_out(&site, "t.#", "t.#", &cloud.url(""));
+    let mut device = v5("").open(&site);
+    for (topic, body) in [("t/door", "site"), ("t/fan", "site"), ("t/lamp", "site"), ("t/mode", "")] {
+        device.publish(&message(topic, body).retained());
+    }
+    wait_for_error(&site, "out", "quota exceeded");
+
+    let change = |topic: &str, body: &str| {
+        let packet = message(topic, body).retained();
+        let mut state = cloud.state();
+        if !body.is_empty() {
+            state.retained.insert(topic.to_owned(), packet.clone());
+        }
+        state.deliver(packet);
+    };
+    let wait_for_acks =
+        || wait_until("the acknowledgements", || cloud.state().queue.is_empty().then_some(()));
+    for (topic, body) in [("t/door", "cloud"), ("t/lamp", ""), ("t/mode", "cloud")] {
+        change(topic, body);
+    }
+    wait_for_acks();
+    // The replaced change must not outrank this one in the next connection's replay.
+    cloud.cut();
+    change("t/door", "offline");
+    cloud.state().react = Box::new(|_| Reaction::Accept);
+    cloud.open();
+    wait_for_acks();
+    wait_for(&site, "out", "pending", 0);
+
+    let newest = ["t/door offline", "t/fan site", "t/mode cloud"];
+    assert_eq!(values(subscriber(&site, &v5(""), "t/#", 1).take_all()), newest);
+    assert_eq!(values(cloud.state().retained.values().cloned().collect()), newest);
+    assert_eq!(last_copies(cloud.state().bodies("t/door")), ["site"]);
 }
 
 #[test]
