@@ -350,6 +350,55 @@ fn arguments_are_authorized_and_measured_before_they_are_converted() {
     client.send_method(1, QUEUE_DECLARE, args().short(0).text("new").octet(DURABLE).long_text(&table));
     let reason = client.method().summary();
     assert!(reason.contains("but the limit is 10000"), "{reason}");
+
+    let mut client = crate::messagex::sdk::log_in(&gateway);
+    client.ok("EXCHANGE_DECLARE", json!({"name": "sdk", "type": "headers"}));
+    client.ok("QUEUE_DECLARE", json!({"name": "sdk"}));
+    let binding = json!({"exchangeName": "sdk", "queueName": "sdk", "routingKey": "", "arguments": {"nested": nested_lists()}});
+    let bind = || client.call("BIND", binding).map_err(|failure| failure.message);
+    let reason = within_bound(&gateway, "a binding of the SDK", VALUE_BYTES, bind).unwrap_err();
+    assert!(reason.contains("has too many values"), "{reason}");
+}
+
+/// Returns a list of about `VALUE_BYTES`, whose tree exceeds the bound.
+fn nested_lists() -> serde_json::Value {
+    let deep = (0..8).fold(Node::Zero, |inner, _| Node::List(vec![inner]));
+    serde_json::from_slice(&deep.repeat(Format::Json, VALUE_BYTES)).expect("JSON")
+}
+
+#[test]
+fn the_death_history_of_a_publisher_is_not_parsed_into_a_tree() {
+    let gateway = start();
+    let mut client = crate::messagex::sdk::log_in(&gateway);
+    client.ok("QUEUE_DECLARE", json!({"name": "dead"}));
+    client.ok("QUEUE_DECLARE", json!({"name": "orders", "maxDeliveryCount": 1, "deadLetterQueue": "dead"}));
+    let headers = json!({"x-death": [nested_lists()]});
+    client.ok("BIND", json!({"exchangeName": "amq.direct", "queueName": "orders", "routingKey": "orders"}));
+    client.ok(
+        "PUBLISH",
+        json!({"exchangeName": "amq.direct", "routingKey": "orders", "message": "x", "headers": headers}),
+    );
+    client.ok("CONSUME", json!({"queueName": "orders"}));
+    let tag = client.delivery()["deliveryTag"].take();
+    client.ok("NACK", json!({"deliveryTag": tag, "requeue": true}));
+    let get = || wait_until("the dead letter", || client.get("dead"));
+    let dead = within_bound(&gateway, "a dead letter", VALUE_BYTES, get);
+    assert_eq!(dead["headers"]["x-death"][1]["queue"], "orders");
+}
+
+#[test]
+fn the_lists_of_a_pusher_request_are_counted_before_they_are_parsed() {
+    let gateway = start();
+    // Parsing the first item would give another error.
+    let list = vec!["0"; VALUE_BYTES / 2].join(",");
+    for (path, body) in [
+        ("/events", format!(r#"{{"name":"e","data":"","channels":[{list}]}}"#)),
+        ("/batch_events", format!(r#"{{"batch":[{list}]}}"#)),
+    ] {
+        let send = || pusher::api(&gateway, "POST", path, &[], &body);
+        let response = within_bound(&gateway, path, body.len(), send).text();
+        assert!(response.contains("a request is limited to"), "{path}: {response}");
+    }
 }
 
 #[test]
