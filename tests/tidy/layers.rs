@@ -18,7 +18,7 @@ const BROKER: Layers<'_> = &[
     "json", "lock", "shared_map", "invariant", "limits", "metrics", "histogram", "clock", "rate_limit",
     "access types", "schedule", "topology", "presence", "feed", "trace", "record", "state", "shared", "destination",
     "shard", "runtime", "handle", "mirror", "external", "policy", "schema", "routes", "inspect", "migrate",
-    "backup", "compat", "tests",
+    "backup", "tests",
 ];
 
 #[rustfmt::skip]

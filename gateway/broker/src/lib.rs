@@ -18,12 +18,11 @@
 //! | `destination` | resolving and authorizing what a request addresses |
 //! | `shard` | the state machine: components, and the handlers that coordinate them |
 //! | `runtime` | the threads that run the shard |
-//! | `handle`, `external`, `policy`, `schema`, `routes`, `inspect`, `migrate`, `backup`, `compat` | the entry points |
+//! | `handle`, `external`, `policy`, `schema`, `routes`, `inspect`, `migrate`, `backup` | the entry points |
 
 mod access;
 pub mod backup;
 mod clock;
-mod compat;
 mod destination;
 pub mod external;
 pub mod feed;
@@ -73,7 +72,6 @@ pub use access::{
     AccessRules, Grant, LoginValidator, Principal, PrivateGroups, Revocation, UserLimits, VhostGrant,
 };
 pub use clock::CalendarClock;
-pub use compat::*;
 pub use feed::{Cursor, FeedEvent, FeedItem, SlowConsumerPolicy, Subscribe, Subscription};
 pub use handle::{Broker, Connection, Follower, KvStore, Outbox, Startup};
 pub use handle::{KvReplica, PublishCheck};

@@ -30,8 +30,6 @@ mod watch;
 pub use crate::types::cursor::Cursor;
 pub use crate::types::feed_event::{FeedEvent, FeedItem};
 pub use slow::SlowConsumerPolicy;
-// The 0.1.0 name.
-pub use slow::SlowConsumerPolicy as Slow;
 pub use subscribe::{From, StartFilter, Subscribe};
 pub use subscription::Subscription;
 
