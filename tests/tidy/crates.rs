@@ -257,8 +257,12 @@ fn every_protocol_folder_is_linked_in_and_registered() {
 #[test]
 fn reserved_queue_names_do_not_depend_on_the_linked_protocols() {
     let mut registrations = BTreeMap::<String, usize>::new();
-    for queue in inventory::iter::<framegate_broker::InternalQueue> {
-        *registrations.entry(format!("{queue:?}")).or_default() += 1;
+    for names in inventory::iter::<framegate_broker::ReservedNames> {
+        for (kind, queues) in [("private", names.private_queues), ("write-only", names.write_only_queues)] {
+            for queue in queues {
+                *registrations.entry(format!("{kind} {queue}")).or_default() += 1;
+            }
+        }
     }
     let is_in_bundle = !registrations.is_empty() && registrations.values().all(|count| *count == 2);
     assert!(is_in_bundle, "a protocol and adaptors/bundle must each reserve a queue: {registrations:#?}");

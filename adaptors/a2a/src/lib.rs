@@ -53,7 +53,7 @@ mod tasks;
 use std::sync::Arc;
 
 use framegate_adaptor_api::{DefaultListener, Mount, Protocol, inventory, submit_bundled};
-use framegate_broker::InternalQueue;
+use framegate_broker::ReservedNames;
 
 use crate::adaptor::{A2aAdaptor, NAME};
 use crate::metrics::Counters;
@@ -76,5 +76,10 @@ submit_bundled! {
         .retention(|section| Settings::parse(section).unwrap_or_default().retention())
 }
 
-inventory::submit! { InternalQueue::write_only(queues::REPLY_QUEUE) }
-inventory::submit! { InternalQueue::private(store::layout::LEGACY_QUEUE) }
+inventory::submit! {
+    ReservedNames {
+        private_queues: &[store::layout::LEGACY_QUEUE],
+        write_only_queues: &[queues::REPLY_QUEUE],
+        ..ReservedNames::NONE
+    }
+}

@@ -7,7 +7,7 @@ use framegate_frame::{Frame, names};
 
 /// Where agents reply. Protocols that publish to topics treat names with this prefix as queues.
 pub(crate) const REPLY_QUEUE: &str = "framegate.reply.a2a";
-/// The broker [reserves](framegate_broker::InternalQueue::exists) this publisher, because an internal queue has the same name.
+/// The broker [reserves](framegate_broker::ReservedNames::is_internal_queue) this publisher, because an internal queue has the same name.
 const USER: &str = "framegate.a2a";
 
 /// The identity under which the gateway uses the broker.

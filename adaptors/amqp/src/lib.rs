@@ -86,7 +86,7 @@ use framegate_adaptor_api::host::Bundled;
 use framegate_adaptor_api::session::{Serve, SessionContext};
 use framegate_adaptor_api::sharding::VhostRoutes;
 use framegate_adaptor_api::{DefaultListener, Mount, Protocol, Session, submit_bundled};
-use framegate_broker::{DeathHeaderPlugin, ReplyPrefix, UserHeaderPlugin};
+use framegate_broker::{DeathHeaderPlugin, ReservedNames, UserHeaderPlugin};
 use framegate_management::VhostSelector;
 
 pub use crate::fuzz::{fuzz_content_header, fuzz_frames, fuzz_method, fuzz_table};
@@ -133,8 +133,9 @@ inventory::submit! {
         .with_condition(|| Bundled::is_active(env!("CARGO_PKG_NAME")))
 }
 inventory::submit! { DeathHeaderPlugin::new(deaths::read, v1::annotations::visit) }
-inventory::submit! { ReplyPrefix::new(session::REPLY_PREFIX) }
-inventory::submit! { ReplyPrefix::new(arguments::GENERATED_PREFIX) }
+inventory::submit! {
+    ReservedNames { reply_prefixes: &[session::REPLY_PREFIX, arguments::GENERATED_PREFIX], ..ReservedNames::NONE }
+}
 inventory::submit! { client::RELAY }
 
 // The calls that RabbitMQ's API makes to the owners of shards.

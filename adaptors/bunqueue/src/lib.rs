@@ -75,7 +75,7 @@ use framegate_adaptor_api::payload::MSGPACK;
 use framegate_adaptor_api::session::Serve;
 use framegate_adaptor_api::sharding::VhostRoutes;
 use framegate_adaptor_api::{DefaultListener, Mount, Protocol, submit_bundled};
-use framegate_broker::{InternalQueue, JobResultCodec};
+use framegate_broker::{JobResultCodec, ReservedNames};
 
 use crate::adaptor::{ADAPTOR, Bunqueue};
 use crate::codec::{Raw, result, to_bounded_json};
@@ -115,4 +115,6 @@ submit_bundled! {
 
 inventory::submit! { ReadablePlugin { media_type: MSGPACK, read: |data| Raw::parse(data).and_then(to_bounded_json) } }
 inventory::submit! { JobResultCodec::new(result::to_reply, result::from_reply) }
-inventory::submit! { InternalQueue::private(webhook::LEGACY_QUEUE) }
+inventory::submit! {
+    ReservedNames { private_queues: &[webhook::LEGACY_QUEUE], ..ReservedNames::NONE }
+}

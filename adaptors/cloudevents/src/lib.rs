@@ -45,9 +45,9 @@ use std::sync::Arc;
 
 use framegate_adaptor_api::http::origin::BrowserApi;
 use framegate_adaptor_api::{DefaultListener, Mount, Protocol, inventory, submit_bundled};
+use framegate_broker::ReservedNames;
 use framegate_broker::mirror::MemberFilterPlugin;
 use framegate_broker::routes::FilterPlugin;
-use framegate_broker::{InternalQueue, PrivateGroups, ReplyPrefix};
 
 pub use crate::adaptor::CloudEventsAdaptor;
 use crate::adaptor::NAME;
@@ -77,7 +77,13 @@ submit_bundled! {
 inventory::submit! { wire_codec::JSON_CODEC }
 inventory::submit! { FilterPlugin::new(filter::route::compile) }
 inventory::submit! { MemberFilterPlugin::new(source::group::restore_filter) }
-inventory::submit! { ReplyPrefix::new(http::call::REPLY_PREFIX) }
-inventory::submit! { PrivateGroups::new(webhook::is_webhook_group).with_dead_letters() }
-// Hides the secrets in records that have not been migrated yet.
-inventory::submit! { InternalQueue::private(webhook::LEGACY_QUEUE) }
+inventory::submit! {
+    ReservedNames {
+        // Hides the secrets in records that have not been migrated yet.
+        private_queues: &[webhook::LEGACY_QUEUE],
+        reply_prefixes: &[http::call::REPLY_PREFIX],
+        is_private_group: webhook::is_webhook_group,
+        has_dead_letter_store: webhook::is_webhook_group,
+        ..ReservedNames::NONE
+    }
+}

@@ -58,7 +58,7 @@ mod webhook;
 use std::sync::Arc;
 
 use framegate_adaptor_api::{DefaultListener, Mount, Protocol, submit_bundled};
-use framegate_broker::{InternalQueue, PrivateGroups, ReplyPrefix};
+use framegate_broker::ReservedNames;
 
 use crate::adaptor::MeshMessage;
 use crate::metrics::Counters;
@@ -91,7 +91,11 @@ submit_bundled! {
         })
 }
 
-inventory::submit! { ReplyPrefix::new(http::call::PREFIX) }
-inventory::submit! { PrivateGroups::new(groups::is_private) }
-inventory::submit! { InternalQueue::private(subscriptions::subscription::LEGACY_QUEUE) }
-inventory::submit! { InternalQueue::private(webhook::LEGACY_QUEUE) }
+inventory::submit! {
+    ReservedNames {
+        private_queues: &[subscriptions::subscription::LEGACY_QUEUE, webhook::LEGACY_QUEUE],
+        reply_prefixes: &[http::call::PREFIX],
+        is_private_group: groups::is_private,
+        ..ReservedNames::NONE
+    }
+}

@@ -47,7 +47,7 @@ use std::sync::Arc;
 
 use framegate_adaptor_api::host::Bundled;
 use framegate_adaptor_api::{DefaultListener, Mount, Protocol, submit_bundled};
-use framegate_broker::{ReplyPrefix, UserHeaderPlugin};
+use framegate_broker::{ReservedNames, UserHeaderPlugin};
 
 use crate::headers::ADAPTOR;
 use crate::session::MessagexSession;
@@ -75,4 +75,6 @@ inventory::submit! {
     UserHeaderPlugin::new(ADAPTOR, headers::replace_user)
         .with_condition(|| Bundled::is_active(env!("CARGO_PKG_NAME")))
 }
-inventory::submit! { ReplyPrefix::new(commands::GENERATED_PREFIX) }
+inventory::submit! {
+    ReservedNames { reply_prefixes: &[commands::GENERATED_PREFIX], ..ReservedNames::NONE }
+}

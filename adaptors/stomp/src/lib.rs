@@ -25,7 +25,7 @@ mod session;
 
 use std::sync::Arc;
 
-use framegate_adaptor_api::broker::{ReplyPrefix, UserHeaderPlugin};
+use framegate_adaptor_api::broker::{ReservedNames, UserHeaderPlugin};
 use framegate_adaptor_api::host::Bundled;
 use framegate_adaptor_api::internal::LoginPacket;
 use framegate_adaptor_api::{DefaultListener, Mount, Protocol, inventory, submit_bundled};
@@ -60,4 +60,6 @@ inventory::submit! {
     UserHeaderPlugin::new(NAME, adaptor::replace_user)
         .with_condition(|| Bundled::is_active(env!("CARGO_PKG_NAME")))
 }
-inventory::submit! { ReplyPrefix::new(REPLY_PREFIX) }
+inventory::submit! {
+    ReservedNames { reply_prefixes: &[REPLY_PREFIX], ..ReservedNames::NONE }
+}

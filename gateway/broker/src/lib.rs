@@ -68,9 +68,7 @@ mod types;
 
 pub use access::name_pattern::{InvalidPattern, NamePattern};
 pub use access::topic_grant::TopicGrant;
-pub use access::{
-    AccessRules, Grant, LoginValidator, Principal, PrivateGroups, Revocation, UserLimits, VhostGrant,
-};
+pub use access::{AccessRules, Grant, LoginValidator, Principal, Revocation, UserLimits, VhostGrant};
 pub use clock::CalendarClock;
 pub use feed::{Cursor, FeedEvent, FeedItem, SlowConsumerPolicy, Subscribe, Subscription};
 pub use handle::{Broker, Connection, Follower, KvStore, Outbox, Startup};
@@ -113,7 +111,6 @@ pub use types::headers::{
 pub use types::ids::{
     ConnectionId, ConsumerId, Offset, PoolId, QueueId, RequestId, Seq, Token, TopicId, WatchId,
 };
-pub use types::internal::InternalQueue;
 pub use types::job_message::{
     JOB_COMPLETED_TYPE, JOB_FAILED_TYPE, JOB_GROUP_HEADER, JOB_MAX_BACKOFF_ATTRIBUTE, JOB_OVERDUE_ATTRIBUTE,
     JobOutcome, JobResultCodec,
@@ -127,7 +124,7 @@ pub use types::name::Name;
 pub use types::presence_key::PRESENCE_PREFIX;
 pub use types::refusals::LimitRefusals;
 pub use types::removal::MessageCounters;
-pub use types::reply_address::ReplyPrefix;
+pub use types::reserved_names::ReservedNames;
 pub use types::session::{
     Arrival, ResumedSession, Retain, SessionInfo, SessionPage, SessionRequest, SessionSpec,
     SessionSubscription, SessionTotals, Will,

@@ -5,7 +5,7 @@
 //! cannot tell an `x-death` that a publisher copied from the broker's own, and continues its counts.
 
 use bytes::BytesMut;
-use framegate_broker::InternalQueue;
+use framegate_broker::ReservedNames;
 
 use crate::adaptor::REPLY_TO;
 use crate::codec::{Entry, Properties, Short, Table, TableWriter};
@@ -36,7 +36,7 @@ pub(super) fn adapt(
     let headers = properties.headers.unwrap_or_default();
     let other_user = properties.user_id.take_if(|id| {
         user.is_some_and(|user| id.0 != user.as_bytes())
-            || str::from_utf8(id.0).is_ok_and(InternalQueue::exists)
+            || str::from_utf8(id.0).is_ok_and(ReservedNames::is_internal_queue)
     });
     let reply_to = properties.reply_to.take_if(|address| address.0 == REPLY_TO);
     // RabbitMQ derives a longer one than it accepts from the expiry of an MQTT message.

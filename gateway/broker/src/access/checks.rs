@@ -88,7 +88,7 @@ impl Principal {
     ///
     /// # Errors
     /// `Forbidden` if the user may not read the topic, reads it only through a browser scope or because it is
-    /// public, or the group is [private](super::PrivateGroups).
+    /// public, or the group is [private](crate::ReservedNames::is_private_group).
     pub fn check_group(&self, topic: &Name, group: &str, vhost: &Name) -> Result<(), BrokerError> {
         self.authorize(Action::JoinGroup(topic, group), vhost)
     }

@@ -27,7 +27,6 @@ use std::sync::Arc;
 
 pub use self::action::Action;
 pub use self::grant::{AccessRules, Grant, VhostGrant};
-pub use self::groups::PrivateGroups;
 pub(crate) use self::groups::has_dead_letter_store;
 pub(crate) use self::groups::is_private as is_private_group;
 use self::identity::Identity;
@@ -117,7 +116,7 @@ impl Principal {
         Self::with_grants(name, vec![Name::from_static("administrator")], vec![grant])
     }
 
-    /// The gateway itself: unrestricted, and with access to [internal queues](crate::InternalQueue).
+    /// The gateway itself: unrestricted, and with access to [internal queues](crate::ReservedNames).
     #[must_use]
     pub fn internal(name: Name) -> Self {
         Self { is_internal: true, ..Self::unrestricted(name).with_account(Self::INTERNAL_ACCOUNT) }

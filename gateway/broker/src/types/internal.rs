@@ -3,19 +3,7 @@
 use crate::access::Principal;
 use crate::types::error::{Access, BrokerError};
 use crate::types::name::Name;
-
-/// Reserves a queue name, in every vhost, for [`Principal::internal`](crate::Principal::internal).
-///
-/// Register it with `inventory::submit!`. Registration happens at link time, so that stored records stay
-/// protected while the plugin's listener is off.
-#[derive(Debug)]
-#[non_exhaustive]
-pub struct InternalQueue {
-    name: &'static str,
-    accepts_publishes: bool,
-}
-
-inventory::collect!(InternalQueue);
+use crate::types::reserved_names::ReservedNames;
 
 /// The name of the internal principal as which relays publish.
 pub(crate) const RELAY_USER: &str = "routes";
@@ -53,29 +41,6 @@ pub(crate) const RELAY_AS_PUBLISHED: &str = "amq.as-published";
 #[inline]
 pub(crate) fn is_relay(principal: &Principal) -> bool {
     principal.is_internal() && principal.name().as_str() == RELAY_USER
-}
-
-impl InternalQueue {
-    /// A queue that clients cannot use at all and that no exchange routes to.
-    #[must_use]
-    pub const fn private(name: &'static str) -> Self {
-        Self { name, accepts_publishes: false }
-    }
-
-    /// A queue that clients can publish to, such as a reply address, but cannot read or configure.
-    #[must_use]
-    pub const fn write_only(name: &'static str) -> Self {
-        Self { name, accepts_publishes: true }
-    }
-
-    /// Returns whether an internal queue has this name.
-    ///
-    /// Such a name is also reserved as the [publisher](crate::Envelope::publisher) of a message. Only the gateway
-    /// can set it, and consumers see it only in the queue to which the gateway published the message.
-    #[must_use]
-    pub fn exists(name: &str) -> bool {
-        is_internal(name)
-    }
 }
 
 /// Clients cannot create queues or exchanges whose names have this prefix.
@@ -122,10 +87,13 @@ impl QueueRole {
             _ if is_local_relay_queue(queue) => Self::LocalRelay,
             _ if queue.starts_with(ROUTE_BACKLOG_PREFIX) => Self::RouteBacklog,
             _ if queue.starts_with(OUTBOUND_QUEUE_PREFIX) => Self::EngineOutbound,
-            _ => match inventory::iter::<InternalQueue>.into_iter().find(|plugin| plugin.name == queue) {
-                Some(plugin) => Self::Plugin { accepts_publishes: plugin.accepts_publishes },
-                None => Self::Client,
-            },
+            _ => ReservedNames::all()
+                .find_map(|names| {
+                    let accepts_publishes = names.write_only_queues.contains(&queue);
+                    (accepts_publishes || names.private_queues.contains(&queue))
+                        .then_some(Self::Plugin { accepts_publishes })
+                })
+                .unwrap_or(Self::Client),
         }
     }
 
@@ -157,7 +125,7 @@ pub(crate) fn is_private(queue: &str) -> bool {
     QueueRole::of(queue).denies(Access::Write)
 }
 
-/// Refuses a [reserved](InternalQueue::exists) publisher, which consumers trust, even from a user of that name.
+/// Refuses a [reserved](ReservedNames::is_internal_queue) publisher, which consumers trust, even from a user of that name.
 #[inline]
 pub(crate) fn check_publisher(principal: &Principal, publisher: Option<&Name>) -> Result<(), BrokerError> {
     match publisher {

@@ -85,7 +85,7 @@ impl Envelope {
         self.keys.first().map_or("", Name::as_str)
     }
 
-    /// Returns whether the publisher is [the gateway](crate::InternalQueue::exists).
+    /// Returns whether the publisher is [the gateway](crate::ReservedNames::is_internal_queue).
     #[inline]
     pub(crate) fn is_from_gateway(&self) -> bool {
         self.publisher.as_deref().is_some_and(is_internal)

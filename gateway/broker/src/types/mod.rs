@@ -40,6 +40,7 @@ pub(crate) mod refusals;
 pub(crate) mod removal;
 pub(crate) mod reply_address;
 pub(crate) mod request;
+pub(crate) mod reserved_names;
 pub(crate) mod route;
 pub(crate) mod schedule;
 pub(crate) mod schema;

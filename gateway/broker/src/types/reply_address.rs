@@ -23,28 +23,11 @@
 use framegate_frame::Frame;
 use framegate_frame::names::{EMCORRELATIONID, REPLYTO};
 
-/// A queue name prefix that identifies reply addresses. Register it with `inventory::submit!`.
-///
-/// A topic publish to a name with this prefix goes to the queue of that name and never creates a topic.
-#[derive(Debug)]
-#[non_exhaustive]
-pub struct ReplyPrefix {
-    prefix: &'static str,
-}
+use crate::types::reserved_names::ReservedNames;
 
-inventory::collect!(ReplyPrefix);
-
-impl ReplyPrefix {
-    /// Creates the descriptor for a prefix of generated queue names.
-    #[must_use]
-    pub const fn new(prefix: &'static str) -> Self {
-        Self { prefix }
-    }
-}
-
-/// Returns whether `name` starts with a registered [`ReplyPrefix`].
+/// Returns whether `name` starts with one of the [`ReservedNames::reply_prefixes`].
 pub(crate) fn has_reply_prefix(name: &str) -> bool {
-    inventory::iter::<ReplyPrefix>.into_iter().any(|entry| name.starts_with(entry.prefix))
+    ReservedNames::all().any(|names| names.reply_prefixes.iter().any(|prefix| name.starts_with(prefix)))
 }
 
 /// Returns whether a message sent to `address` is a reply: it has a correlation id and requests no reply.

@@ -10,7 +10,7 @@ use framegate_broker::routes::relay;
 use framegate_broker::schema::Schema;
 use framegate_broker::{
     AMQ_EVENT, AMQ_TOPIC, Access, BindTarget, BindingSpec, Define, ExchangeKind, ExchangeSpec, HeaderValue,
-    InternalQueue, Kind, Name, QueueSpec, QueueType, Request, TopicSpec,
+    Kind, Name, QueueSpec, QueueType, Request, ReservedNames, TopicSpec,
 };
 use framegate_management::internal::schema_warnings;
 use framegate_management::{Error, Management};
@@ -158,7 +158,8 @@ impl Plan {
 fn is_reserved(kind: &str, name: &str) -> bool {
     let is_session = SESSION_QUEUES.iter().any(|prefix| name.starts_with(prefix));
     name.starts_with(RESERVED_PREFIX)
-        || (kind == "queue" && (is_session || relay::is_queue(name) || InternalQueue::exists(name)))
+        || (kind == "queue"
+            && (is_session || relay::is_queue(name) || ReservedNames::is_internal_queue(name)))
 }
 
 /// A queue or a stream, for comparing two declarations.

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use framegate_broker::routes::relay::{self, RelayPlugin};
-use framegate_broker::{InternalQueue, QueueType};
+use framegate_broker::{QueueType, ReservedNames};
 use serde_json::{Value, json};
 
 use super::{MANAGEMENT_URL, Queue};
@@ -119,7 +119,7 @@ impl Queue {
             Some("it belongs to a session of another protocol")
         } else if relay::is_queue(&name) {
             Some("it belongs to a route")
-        } else if InternalQueue::exists(&name) {
+        } else if ReservedNames::is_internal_queue(&name) {
             Some("framegate reserves its name")
         } else if listed["auto_delete"] == true {
             Some("an interruption would auto-delete it")
