@@ -5,9 +5,7 @@ use std::time::Duration;
 
 use framegate_broker::feed::From;
 use framegate_broker::mirror::{Channel, Mirror};
-use framegate_broker::{
-    BrokerError, HeaderTable, Limits, Name, Principal, Publish, Request, RequestId, Startup, Subscribe,
-};
+use framegate_broker::{BrokerError, Config, Name, Principal, Publish, Request, RequestId, Subscribe};
 use framegate_frame::{Frame, FrameKind};
 use framegate_storage_memory::MemoryStore;
 use futures_util::FutureExt as _;
@@ -18,10 +16,9 @@ const MIB: usize = 1024 * 1024;
 
 fn start() -> (Mirror, Principal, Name) {
     let store = Arc::new(MemoryStore::new());
-    let headers = HeaderTable::default();
     let vhost = Name::from_static("/");
-    let startup = Startup { store, limits: Limits::default(), headers, vhosts: vec![vhost.clone()] };
-    let mirror = Mirror::start(startup, Box::new(|| true)).expect("the mirror starts");
+    let config = Config { vhosts: vec![vhost.clone()], ..Config::default() };
+    let mirror = Mirror::start(store, config, Box::new(|| true)).expect("the mirror starts");
     (mirror, Principal::unrestricted(Name::from_static("ann")), vhost)
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use framegate_broker::feed::From;
 use framegate_broker::mirror::{Channel, Mirror, serve_feeds};
 use framegate_broker::{
-    Broker, FeedItem, Name, Principal, Publish, Request, Startup, Subscribe, Subscription,
+    Broker, Config, FeedItem, Name, Principal, Publish, Request, Subscribe, Subscription,
 };
 use framegate_frame::{Frame, FrameKind, Limits};
 use framegate_storage_memory::MemoryStore;
@@ -19,9 +19,8 @@ fn name(text: &str) -> Name {
     Name::new(text).expect("a name")
 }
 
-fn startup() -> Startup {
-    let (limits, headers) = Default::default();
-    Startup { store: Arc::new(MemoryStore::new()), limits, headers, vhosts: vec![name("/"), name("other")] }
+fn config() -> Config {
+    Config { vhosts: vec![name("/"), name("other")], ..Config::default() }
 }
 
 fn event(topic: &str) -> Publish {
@@ -74,8 +73,8 @@ async fn compare_subscribers(owner: &Broker, mirror: &Broker, sent_bytes: &Cell<
 
 #[tokio::test]
 async fn subscribers_with_shared_and_personal_topics_cost_one_copy_of_each_event() {
-    let owner = Broker::start(startup()).expect("a broker");
-    let mirror = Mirror::start(startup(), Box::new(|| true)).expect("a mirror");
+    let owner = Broker::start(Arc::new(MemoryStore::new()), config()).expect("a broker");
+    let mirror = Mirror::start(Arc::new(MemoryStore::new()), config(), Box::new(|| true)).expect("a mirror");
     let (at_mirror, mut down) = Channel::pair();
     let (at_owner, mut up) = Channel::pair();
     let sent_bytes = Cell::new(0);

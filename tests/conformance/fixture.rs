@@ -2,13 +2,12 @@
 
 use std::sync::Arc;
 
-use framegate_broker::{Broker, HeaderTable, Limits, Startup};
+use framegate_broker::{Broker, Config, Limits};
 use framegate_storage::ShardStore;
 use framegate_storage::conformance::{Factory, Loss};
 
 use crate::detachable::DetachableStore;
 use crate::journal::Simulated;
-use crate::support::name;
 
 /// A backend under test.
 pub(crate) enum Backend {
@@ -125,6 +124,5 @@ impl Fixture {
 
 /// Starts a broker on any store.
 pub(crate) fn start(store: Arc<dyn ShardStore>, limits: Limits) -> Broker {
-    let headers = HeaderTable::default();
-    Broker::start(Startup { store, limits, headers, vhosts: vec![name("/")] }).expect("the broker starts")
+    Broker::start(store, Config { limits, ..Config::default() }).expect("the broker starts")
 }

@@ -6,8 +6,7 @@ use std::sync::atomic::Ordering;
 
 use framegate_adaptor_api::store::migrate_queue;
 use framegate_broker::{
-    Broker, BrokerError, HeaderTable, KvStore, Limits, Name, Principal, Publish, Query, Reply, Request,
-    Startup,
+    Broker, BrokerError, Config, KvStore, Limits, Name, Principal, Publish, Query, Reply, Request,
 };
 use framegate_frame::{Frame, FrameKind};
 use framegate_storage_journal::sim::{Crash, SimFiles};
@@ -35,8 +34,7 @@ fn start(files: &SimFiles) -> (Broker, KvStore) {
     let store = Arc::new(Journal::open_with(Arc::new(files.clone()), options).expect("open"));
     let limits = Limits { snapshot_log_bytes: 64 << 10, ..Limits::default() };
     let vhosts = vec![name("/"), name("other")];
-    let broker =
-        Broker::start(Startup { store, limits, headers: HeaderTable::default(), vhosts }).expect("start");
+    let broker = Broker::start(store, Config { limits, vhosts, ..Config::default() }).expect("start");
     let store = broker.kv_store(&name("/"), "plugin");
     (broker, store)
 }

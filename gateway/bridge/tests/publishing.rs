@@ -200,16 +200,17 @@ async fn confirms_wait_for_the_engine_in_order_while_deliveries_continue() {
 }
 
 // No payload is JSON to this compiler, so each one that is checked is refused.
-framegate_adaptor_api::inventory::submit! {
-    SchemaCompiler { compile: |_, _| Ok(Box::new(|_: &Value| Ok(()))), read: |_| Err("unreadable".to_owned()) }
-}
+const COMPILER: SchemaCompiler = SchemaCompiler {
+    compile: |_, _| Ok(Box::new(|_: &Value| Ok(()))),
+    read: |_| Err("unreadable".to_owned()),
+};
 
 #[tokio::test]
 async fn the_schema_of_a_bound_queue_applies_before_the_engine() {
     let setup = Setup::new();
     let gateway = setup.start();
     gateway.bind("work", "orders.new", Default::default()).await;
-    let schema = Schema::from_json("order", &json!({"pattern": "work", "schema": false})).unwrap();
+    let schema = Schema::from_json("order", &json!({"pattern": "work", "schema": false}), COMPILER).unwrap();
     gateway.broker.schemas(&name("/")).put(schema).await.unwrap();
     for delay_ms in [0, 1] {
         let result = gateway.call(Request::Publish(Publish { delay_ms, ..event("orders.new", "x") })).await;

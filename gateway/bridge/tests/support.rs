@@ -7,7 +7,7 @@ use framegate_adaptor_api::Adaptors;
 use framegate_bridge::{BridgeSettings, Bridges, EngineStatus, RecordFormat};
 use framegate_broker::external::ExternalTopics;
 use framegate_broker::{
-    AMQ_TOPIC, BindTarget, BindingSpec, Broker, BrokerError, ConsumerId, Define, Delivery, Fetch, Follower,
+    AMQ_TOPIC, BindTarget, BindingSpec, Broker, BrokerError, Config, ConsumerId, Define, Delivery, Fetch,
     Limits, Name, Principal, Publish, Query, QueueProperties, QueueSpec, Reply, Request,
 };
 use framegate_engine::memory::MemoryEngine;
@@ -46,9 +46,9 @@ impl Setup {
     }
 
     pub(crate) fn start_broker(&self) -> Broker {
-        let mut follower = Follower::new(self.store.clone());
-        follower.set_external_topics(vec![self.settings.topics.clone()]);
-        follower.promote(self.limits.clone(), Default::default(), vec![name("/")]).expect("the broker starts")
+        let external_topics = vec![self.settings.topics.clone()];
+        let config = Config { limits: self.limits.clone(), external_topics, ..Config::default() };
+        Broker::start(self.store.clone(), config).expect("the broker starts")
     }
 
     pub(crate) fn start(&self) -> Gateway {

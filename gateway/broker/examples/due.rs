@@ -9,10 +9,10 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use framegate_broker::{
-    BackoffStrategy, Broker, Connection, Consume, ConsumerId, Define, Delivery, Distribution, Effect,
-    GroupSpec, GroupStart, HeaderTable, JobBackoff, JobOptions, JobRequest, Lease, Limits, Member, Name,
-    NewJob, NewSchedule, Outbox, Outcome, Position, Principal, Publish, QueueProperties, QueueSpec, Request,
-    RequestId, Retry, Settle, Startup, Timing,
+    BackoffStrategy, Broker, Config, Connection, Consume, ConsumerId, Define, Delivery, Distribution, Effect,
+    GroupSpec, GroupStart, JobBackoff, JobOptions, JobRequest, Lease, Member, Name, NewJob, NewSchedule,
+    Outbox, Outcome, Position, Principal, Publish, QueueProperties, QueueSpec, Request, RequestId, Retry,
+    Settle, Timing,
 };
 use framegate_frame::{Frame, FrameKind, Limits as FrameLimits};
 use framegate_storage::ShardStore;
@@ -167,9 +167,7 @@ struct Measurement {
 
 async fn run(case: &str, dir: &std::path::Path) -> Result<Measurement, BoxError> {
     let store: Arc<dyn ShardStore> = Arc::new(Journal::open(Options::new(dir))?);
-    let limits = Limits::default();
-    let headers = HeaderTable::default();
-    let broker = Broker::start(Startup { store, limits, headers, vhosts: vec![name("/")] })?;
+    let broker = Broker::start(store, Config::default())?;
     let (connection, outbox) =
         broker.connect(&Principal::unrestricted(name("bench")), &name("/"), "bench")?;
     let mut bench = Bench { broker, connection, outbox, next: 0 };

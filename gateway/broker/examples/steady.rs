@@ -11,8 +11,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use framegate_broker::{
-    Answer, Broker, Consume, ConsumerId, Define, Effect, HeaderTable, Lease, Limits, Name, Outcome, Position,
-    Principal, Publish, QueueSpec, Request, RequestId, Seq, Settle, Startup,
+    Answer, Broker, Config, Consume, ConsumerId, Define, Effect, Lease, Name, Outcome, Position, Principal,
+    Publish, QueueSpec, Request, RequestId, Seq, Settle,
 };
 use framegate_frame::{Frame, FrameKind, Limits as FrameLimits};
 use framegate_storage::ShardStore;
@@ -76,9 +76,7 @@ fn name(text: &str) -> Name {
 async fn run(messages: u64, group: u64, body_bytes: usize, dir: &Path) -> Result<Measurement, BoxError> {
     let journal = Arc::new(Journal::open(Options::new(dir))?);
     let store: Arc<dyn ShardStore> = Arc::clone(&journal) as Arc<dyn ShardStore>;
-    let limits = Limits::default();
-    let headers = HeaderTable::default();
-    let broker = Broker::start(Startup { store, limits, headers, vhosts: vec![name("/")] })?;
+    let broker = Broker::start(store, Config::default())?;
     let principal = Principal::unrestricted(name("bench"));
     let (connection, mut outbox) = broker.connect(&principal, &name("/"), "bench")?;
     let attributes: [(&str, &str); 0] = [];

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use framegate_broker::{
-    Broker, Connection, ConsumerId, Effect, HeaderTable, JobAck, JobInfo, JobOptions, JobPull, JobReply,
-    JobRequest, JobSelector, Limits, Name, NewJob, Outbox, Principal, Reply, Request, RequestId, Startup,
+    Broker, Config, Connection, ConsumerId, Effect, JobAck, JobInfo, JobOptions, JobPull, JobReply,
+    JobRequest, JobSelector, Name, NewJob, Outbox, Principal, Reply, Request, RequestId,
 };
 use framegate_frame::{Frame, FrameKind, Limits as FrameLimits};
 use framegate_storage::ShardStore;
@@ -82,9 +82,7 @@ fn job(frame: &Frame) -> NewJob {
 /// Returns the elapsed wall time and CPU time in seconds.
 async fn run(jobs: u64, dir: &Path) -> Result<(f64, f64), BoxError> {
     let store: Arc<dyn ShardStore> = Arc::new(Journal::open(Options::new(dir))?);
-    let limits = Limits::default();
-    let headers = HeaderTable::default();
-    let broker = Broker::start(Startup { store, limits, headers, vhosts: vec![name("/")] })?;
+    let broker = Broker::start(store, Config::default())?;
     let mut client = broker.connect(&Principal::unrestricted(name("bench")), &name("/"), "bench")?;
     let attributes: [(&str, &str); 0] = [];
     let frame = Frame::build(FrameKind::Event, attributes, &vec![b'x'; DATA_BYTES], &FrameLimits::GATEWAY)?;

@@ -14,9 +14,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use framegate_broker::{
-    BackoffStrategy, Broker, Connection, ConsumerId, Effect, HeaderTable, JobBackoff, JobCounts, JobInfo,
-    JobOptions, JobPull, JobReply, JobRequest, JobUnique, Limits, Name, NewJob, Outbox, Principal, Reply,
-    Request, RequestId, Startup,
+    BackoffStrategy, Broker, Config, Connection, ConsumerId, Effect, JobBackoff, JobCounts, JobInfo,
+    JobOptions, JobPull, JobReply, JobRequest, JobUnique, Name, NewJob, Outbox, Principal, Reply, Request,
+    RequestId,
 };
 use framegate_frame::{Frame, FrameKind, Limits as FrameLimits};
 use framegate_storage::{ShardStore, StoreError};
@@ -111,9 +111,7 @@ async fn start(dir: &Path) -> Result<(Broker, Client), BoxError> {
         }
     };
     let store: Arc<dyn ShardStore> = Arc::new(journal);
-    let limits = Limits::default();
-    let headers = HeaderTable::default();
-    let broker = Broker::start(Startup { store, limits, headers, vhosts: vec![name("/")] })?;
+    let broker = Broker::start(store, Config::default())?;
     let (connection, outbox) =
         broker.connect(&Principal::unrestricted(name("bench")), &name("/"), "bench")?;
     Ok((broker, Client { connection, outbox, next: 0 }))

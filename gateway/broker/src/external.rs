@@ -7,7 +7,7 @@
 //!   [outbound queue](ExternalTopics::outbound_queue).
 //! - A reader of the engine fills the copy with [`WriteBatch::push_external`](crate::WriteBatch::push_external).
 //!
-//! Declare the topics with [`Follower::set_external_topics`](crate::Follower::set_external_topics).
+//! Declare the topics in [`Config::external_topics`](crate::Config::external_topics).
 
 pub use crate::topology::patterns_overlap;
 pub use crate::types::external::{

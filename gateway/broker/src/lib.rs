@@ -71,7 +71,7 @@ pub use access::topic_grant::TopicGrant;
 pub use access::{AccessRules, Grant, LoginValidator, Principal, Revocation, UserLimits, VhostGrant};
 pub use clock::CalendarClock;
 pub use feed::{Cursor, FeedEvent, FeedItem, SlowConsumerPolicy, Subscribe, Subscription};
-pub use handle::{Broker, Connection, Follower, KvStore, Outbox, Startup};
+pub use handle::{Broker, Connection, Follower, KvStore, Outbox};
 pub use handle::{KvReplica, PublishCheck};
 pub use histogram::{Histogram, Latencies};
 pub use inspect::{
@@ -85,6 +85,7 @@ pub use presence::{PresenceChange, PresenceEvent, PresenceWatcher, PresentUser, 
 pub use routes::Moved;
 pub use schedule::{NewSchedule, PatternError, Schedule, Timing};
 pub use shard::log::recovery::StartError;
+pub use shared::{Config, Hooks};
 pub use types::annotations::Annotations;
 pub use types::arguments::{
     ARGUMENTS_BYTES_MAX, ArgumentError, ArgumentKind, DeclarationRules, QueueArgument, QueueType, span_ms,

@@ -42,8 +42,8 @@ pub const SLICE_MESSAGES_MAX: usize = 1024;
 pub(crate) const WORK_BATCH_MAX: usize = SLICE_MESSAGES_MAX;
 /// Internal: maximum number of batches that one connection may have waiting for the shard.
 pub const PENDING_BATCHES_MAX: usize = 4;
-/// Internal: the default of [`Broker::set_pacing_latency_ms`](crate::Broker::set_pacing_latency_ms).
-pub const PACING_LATENCY_MS: u64 = 200;
+/// Internal: the default of `Limits::pacing_latency_ms`.
+pub(crate) const PACING_LATENCY_MS: u64 = 200;
 /// Internal: the number of requests that a connection may submit while the lease has run out and their replies are
 /// held.
 pub(crate) const FENCED_REQUESTS_MAX: usize = 1024;
@@ -221,6 +221,14 @@ pub struct Limits {
     pub log_queue_bytes_max: usize,
     /// Interval between checks of free disk space and index size.
     pub check_interval_ms: u64,
+    /// The backlog that pacing allows an overloaded queue, as the time that its consumers need to take it. Zero
+    /// disables pacing.
+    pub pacing_latency_ms: u64,
+    /// How long a user stays present after their last subscription to a topic has ended.
+    pub leave_delay_ms: u64,
+    /// Maximum bytes of the deliveries that consumers have not read yet. A frame of 128 KiB or more counts until it
+    /// is dropped, and at the limit such messages wait in their queues.
+    pub unread_bytes_max: usize,
 }
 
 impl Limits {
@@ -276,6 +284,9 @@ impl Default for Limits {
             index_bytes_max: 1024 * 1024 * 1024,
             log_queue_bytes_max: 128 * 1024 * 1024,
             check_interval_ms: 1000,
+            pacing_latency_ms: PACING_LATENCY_MS,
+            leave_delay_ms: 0,
+            unread_bytes_max: usize::MAX,
         }
     }
 }

@@ -9,7 +9,7 @@ use framegate_broker::feed::From;
 use framegate_broker::limits::BACKUPS_MAX;
 use framegate_broker::policy::{Policy, PolicyKind};
 use framegate_broker::{
-    Broker, BrokerError, Define, FeedItem, Limits, Publish, Query, Reply, Request, Startup, Subscribe,
+    Broker, BrokerError, Config, Define, FeedItem, Limits, Publish, Query, Reply, Request, Subscribe,
     Subscription, lost_records,
 };
 use framegate_storage::{ShardId, ShardStore};
@@ -46,9 +46,8 @@ fn start_on_journal(files: &SimFiles, dir: &str, snapshot_log_bytes: u64) -> (Br
     let journal: Arc<dyn ShardStore> =
         Arc::new(Journal::open_with(Arc::new(files.clone()), options).expect("open failed"));
     let limits = Limits { snapshot_log_bytes, cache_bytes_max: 0, ..Limits::default() };
-    let startup =
-        Startup { store: Arc::clone(&journal), limits, headers: Default::default(), vhosts: vec![name("/")] };
-    (Broker::start(startup).expect("start failed"), journal)
+    let config = Config { limits, ..Config::default() };
+    (Broker::start(Arc::clone(&journal), config).expect("start failed"), journal)
 }
 
 async fn drain(broker: &Broker, queue: &str) -> Vec<String> {

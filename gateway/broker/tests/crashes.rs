@@ -13,8 +13,8 @@ use std::sync::atomic::Ordering;
 use crate::mirror::{CrashInjector, Mirror, options};
 use crate::support::{Client, frame, name};
 use framegate_broker::{
-    Answer, Broker, ConsumerId, Delivery, Fetch, HeaderTable, Limits, Outcome, Publish, Reply, Request,
-    Startup, fingerprint,
+    Answer, Broker, Config, ConsumerId, Delivery, Fetch, Limits, Outcome, Publish, Reply, Request,
+    fingerprint,
 };
 use framegate_storage::{ShardId, ShardStore};
 use framegate_storage_journal::Journal;
@@ -88,9 +88,7 @@ async fn recovery_matches_the_log_at_every_crash_point() {
         cache_bytes_max: 16 * 1024,
         ..Limits::default()
     };
-    let headers = HeaderTable::default();
-    let broker =
-        Broker::start(Startup { store, limits, headers, vhosts: vec![name("/")] }).expect("start failed");
+    let broker = Broker::start(store, Config { limits, ..Config::default() }).expect("start failed");
     let mut client = Client::new(&broker);
     run_script(&mut client, &mirror).await;
     let metrics = broker.metrics();

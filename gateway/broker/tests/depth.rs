@@ -11,8 +11,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use crate::support::{Client, frame, name, text};
 use bytes::Bytes;
 use framegate_broker::{
-    Answer, Broker, ConsumerId, Effect, Fetch, HeaderTable, Limits, Publish, Reply, Request, RequestId,
-    Startup,
+    Answer, Broker, Config, ConsumerId, Effect, Fetch, Limits, Publish, Reply, Request, RequestId,
 };
 use framegate_storage::{BodyRef, Caps, ShardId, ShardStore, StoreError, StoreProxy};
 use framegate_storage_journal::sim::SimFiles;
@@ -67,8 +66,7 @@ fn start(
         snapshot_every_ms: 0,
         ..Limits::default()
     };
-    let headers = HeaderTable::default();
-    let broker = Broker::start(Startup { store, limits, headers, vhosts: vec![name("/")] });
+    let broker = Broker::start(store, Config { limits, ..Config::default() });
     (broker.expect("start failed"), journal)
 }
 

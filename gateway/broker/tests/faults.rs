@@ -20,8 +20,8 @@ use std::time::Duration;
 
 use crate::support::{Client, anyone, frame, name, text};
 use framegate_broker::{
-    Answer, Broker, BrokerError, Connection, Effect, HeaderTable, Limits, Outbox, Outcome, Publish, Query,
-    Reply, Request, RequestId, Startup,
+    Answer, Broker, BrokerError, Config, Connection, Effect, Limits, Outbox, Outcome, Publish, Query, Reply,
+    Request, RequestId,
 };
 use framegate_storage::{ShardStore, StoreError};
 use framegate_storage_journal::sim::{Crash, SimFaults, SimFiles};
@@ -42,8 +42,7 @@ fn start(files: &SimFiles) -> Broker {
     let store: Arc<dyn ShardStore> = Arc::new(journal);
     // Disable the disk monitor, so that only a failed write detects a full disk.
     let limits = Limits { disk_free_min_bytes: 0, ..Limits::default() };
-    let headers = HeaderTable::default();
-    Broker::start(Startup { store, limits, headers, vhosts: vec![name("/")] }).expect("start failed")
+    Broker::start(store, Config { limits, ..Config::default() }).expect("start failed")
 }
 
 type Fault = fn(&mut SimFaults);

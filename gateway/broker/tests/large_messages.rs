@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use crate::support::{Client, name};
 use bytes::Bytes;
 use framegate_broker::{
-    Answer, BackoffStrategy, Broker, ConsumerId, HeaderTable, JobBackoff, JobChange, JobOptions, JobPull,
-    JobReply, JobRequest, Limits, NewJob, Outcome, Publish, Query, Reply, Request, Startup, unreadable,
+    Answer, BackoffStrategy, Broker, Config, ConsumerId, JobBackoff, JobChange, JobOptions, JobPull,
+    JobReply, JobRequest, Limits, NewJob, Outcome, Publish, Query, Reply, Request, unreadable,
 };
 use framegate_frame::{Frame, FrameKind, Limits as FrameLimits};
 use framegate_storage::{ShardId, ShardStore};
@@ -20,8 +20,7 @@ fn start(journal: &Arc<Journal>) -> Broker {
     let store: Arc<dyn ShardStore> = Arc::clone(journal) as Arc<dyn ShardStore>;
     // Snapshot often, so that space is reclaimed during the test.
     let limits = Limits { snapshot_every_ms: 100, disk_free_min_bytes: 0, ..Limits::default() };
-    let headers = HeaderTable::default();
-    Broker::start(Startup { store, limits, headers, vhosts: vec![name("/")] }).expect("start failed")
+    Broker::start(store, Config { limits, ..Config::default() }).expect("start failed")
 }
 
 fn frame_of_size(bytes: usize) -> Frame {

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use crate::support::{Client, consumer, frame, name};
 use framegate_broker::{
-    Answer, Broker, Consume, Effect, HeaderTable, Limits, Publish, Query, Reply, Request, RequestId, Startup,
+    Answer, Broker, Config, Consume, Effect, Limits, Publish, Query, Reply, Request, RequestId,
 };
 use framegate_storage::{ShardId, ShardStore};
 use framegate_storage_journal::sim::SimFiles;
@@ -84,8 +84,7 @@ impl Workload {
         let journal = Arc::new(journal);
         let store: Arc<dyn ShardStore> = Arc::clone(&journal) as Arc<dyn ShardStore>;
         let limits = self.limits.clone();
-        let headers = HeaderTable::default();
-        let broker = Broker::start(Startup { store, limits, headers, vhosts: vec![name("/")] });
+        let broker = Broker::start(store, Config { limits, ..Config::default() });
         (broker.expect("start failed"), journal)
     }
 

@@ -8,8 +8,8 @@ use framegate_broker::feed::From;
 use framegate_broker::limits::RING_FRAMES_MAX;
 use framegate_broker::mirror::{Channel, Mirror, serve_feeds};
 use framegate_broker::{
-    Broker, BrokerError, Define, FeedItem, HeaderTable, Limits, PresenceChange, PresenceWatcher, Principal,
-    Publish, Query, Reply, Request, Startup, Subscribe, Subscription,
+    Broker, BrokerError, Config, Define, FeedItem, Limits, PresenceChange, PresenceWatcher, Principal,
+    Publish, Query, Reply, Request, Subscribe, Subscription,
 };
 use framegate_storage_memory::MemoryStore;
 use rand::rngs::StdRng;
@@ -24,9 +24,7 @@ const LOST: &str = "lost";
 
 fn start_mirror_with(is_current: impl Fn() -> bool + Send + Sync + 'static) -> Mirror {
     let store = Arc::new(MemoryStore::new());
-    let headers = HeaderTable::default();
-    let startup = Startup { store, limits: Limits::default(), headers, vhosts: vec![name("/")] };
-    Mirror::start(startup, Box::new(is_current)).expect("the mirror starts")
+    Mirror::start(store, Config::default(), Box::new(is_current)).expect("the mirror starts")
 }
 
 pub(crate) fn start_mirror() -> Mirror {

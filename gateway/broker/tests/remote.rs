@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use framegate_broker::migrate::{Migration, MigrationError};
 use framegate_broker::{
-    Answer, Broker, BrokerError, ConsumerId, FeedItem, Fetch, Follower, HeaderTable, Limits, Publish, Query,
+    Answer, Broker, BrokerError, Config, ConsumerId, FeedItem, Fetch, Follower, Limits, Publish, Query,
     QueueProperties, Reply, Request, StartError, Subscribe, feed,
 };
 use framegate_storage::{
@@ -125,7 +125,7 @@ fn outage() -> StoreError {
 }
 
 fn promote(follower: Follower) -> Broker {
-    follower.promote(Limits::default(), HeaderTable::default(), vec![name("/")]).expect("promoted")
+    follower.promote(Config::default()).expect("promoted")
 }
 
 /// Starts an owner whose queue `q` holds `bodies`.

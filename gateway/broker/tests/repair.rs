@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::mirror::options;
-use crate::support::{Client, name};
-use framegate_broker::{Answer, Broker, HeaderTable, Limits, Outcome, Startup, inspect, lost_records};
+use crate::support::{Client};
+use framegate_broker::{Answer, Broker, Config, Limits, Outcome, inspect, lost_records};
 use framegate_storage::{BodyRef, BodyStatus, Pos, ShardId, ShardStore, StoreError};
 use framegate_storage_journal::sim::{Crash, SimFiles};
 use framegate_storage_journal::{Files as _, Journal, repair_with};
@@ -15,8 +15,7 @@ const MESSAGES: usize = 900;
 
 fn start(store: Arc<dyn ShardStore>) -> Broker {
     let limits = Limits { cache_bytes_max: 0, ..Limits::default() };
-    let headers = HeaderTable::default();
-    Broker::start(Startup { store, limits, headers, vhosts: vec![name("/")] }).expect("start failed")
+    Broker::start(store, Config { limits, ..Config::default() }).expect("start failed")
 }
 
 fn open(files: &SimFiles, dir: &str) -> Result<Journal, StoreError> {

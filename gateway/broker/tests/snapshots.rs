@@ -6,9 +6,7 @@ use std::time::Duration;
 
 use crate::support::{Client, name, start_on, text};
 use bytes::Bytes;
-use framegate_broker::{
-    Answer, Broker, ConsumerId, Fetch, HeaderTable, Limits, Outcome, Reply, Request, Startup,
-};
+use framegate_broker::{Answer, Broker, Config, ConsumerId, Fetch, Limits, Outcome, Reply, Request};
 use framegate_storage::{
     BodyRef, Caps, Claim, Extent, Lsn, Pos, ShardId, ShardStore, StoreError, StoreProxy,
 };
@@ -175,10 +173,7 @@ async fn stop_on_a_full_disk_returns_an_error() {
 async fn dropping_all_handles_releases_the_store() {
     let store: Arc<dyn ShardStore> = Arc::new(MemoryStore::new());
     let weak = Arc::downgrade(&store);
-    let limits = Limits::default();
-    let headers = HeaderTable::default();
-    let broker =
-        Broker::start(Startup { store, limits, headers, vhosts: vec![name("/")] }).expect("start failed");
+    let broker = Broker::start(store, Config::default()).expect("start failed");
     let mut client = Client::new(&broker);
     drop(broker);
     client.declare("q").await;
@@ -233,8 +228,7 @@ async fn transient_read_error_is_retried() {
     });
     let limits = Limits { cache_bytes_max: 0, ..Limits::default() };
     let shared: Arc<dyn ShardStore> = Arc::clone(&store) as Arc<dyn ShardStore>;
-    let headers = HeaderTable::default();
-    let broker = Broker::start(Startup { store: shared, limits, headers, vhosts: vec![name("/")] });
+    let broker = Broker::start(shared, Config { limits, ..Config::default() });
     let broker = broker.expect("start failed");
     let mut client = Client::new(&broker);
     client.declare("q").await;
@@ -259,15 +253,9 @@ async fn failed_extent_release_is_retried_without_failing_the_snapshot() {
         fail_next_read: AtomicBool::new(false),
         fail_releases: AtomicBool::new(true),
     });
-    let headers = HeaderTable::default();
     let limits = snapshot_limits(512 * 1024);
-    let startup = Startup {
-        store: Arc::clone(&flaky) as Arc<dyn ShardStore>,
-        limits,
-        headers,
-        vhosts: vec![name("/")],
-    };
-    let broker = Broker::start(startup).expect("start failed");
+    let config = Config { limits, ..Config::default() };
+    let broker = Broker::start(Arc::clone(&flaky) as Arc<dyn ShardStore>, config).expect("start failed");
     let mut client = Client::new(&broker);
     client.declare("q").await;
     client.declare("filler").await;
@@ -329,13 +317,8 @@ async fn reads_and_snapshots_are_retried_after_the_store_panics() {
         has_read: AtomicBool::new(false),
         has_snapshot: AtomicBool::new(false),
     });
-    let startup = Startup {
-        store: Arc::clone(&store) as Arc<dyn ShardStore>,
-        limits: snapshot_limits(64 * 1024),
-        headers: HeaderTable::default(),
-        vhosts: vec![name("/")],
-    };
-    let broker = Broker::start(startup).expect("start failed");
+    let config = Config { limits: snapshot_limits(64 * 1024), ..Config::default() };
+    let broker = Broker::start(Arc::clone(&store) as Arc<dyn ShardStore>, config).expect("start failed");
     let mut client = Client::new(&broker);
     client.declare("q").await;
     client.declare("filler").await;

@@ -30,6 +30,7 @@ pub mod internal {
     pub use crate::identity::topic_rules::{TopicRule, principal_with_rules};
     pub use crate::model::explanation::{Explanation, ExplanationStep};
     pub use crate::model::problem::RecentProblem;
+    pub use crate::schema_compiler::SCHEMA_COMPILER;
     pub use crate::schema_compiler::keywords::schema_warnings;
     pub use crate::vhost::search::{Found, MessageSource};
 }

@@ -12,6 +12,7 @@ use crate::cli::ImportArgs;
 use crate::config::{Backend, Config, Flags, decode_text, load_text};
 use crate::exit::{Exit, FatalError};
 use crate::listeners::plan;
+use crate::node::hooks;
 use crate::offline::print_line;
 use crate::serve::configuration;
 use crate::storage::{self, Location, Surplus, failure_message};
@@ -106,7 +107,7 @@ fn with_broker<T>(
         shard,
         config.storage.backend.name(),
         follower,
-        adaptors.headers().clone(),
+        hooks::for_data(&adaptors),
     )?;
     let outcome = action(&broker);
     let stopped = runtime.block_on(broker.stop());

@@ -24,7 +24,8 @@ use crate::listeners::{
 };
 use crate::mirror::Mirrors;
 use crate::node::{
-    ExclusiveShards, Listener, Node, ReadinessTracker, ShardTable, collect_adaptors, identity, watch_stalls,
+    ExclusiveShards, Listener, Node, ReadinessTracker, ShardTable, collect_adaptors, hooks, identity,
+    watch_stalls,
 };
 use crate::otlp::SpanExporter;
 use crate::rolling::release_routes;
@@ -174,6 +175,8 @@ async fn start_node(
     let Setup {
         config, planned, tls, adaptors, engines, users, policy, credentials, store, definitions, ..
     } = setup;
+    let span_exporter = SpanExporter::new(&config).map(Arc::new);
+    let hooks = hooks::for_owner(&adaptors, users.identity(), span_exporter.as_deref());
     // A shared store is opened after binding, because a claim contains the cluster listener's address.
     let is_shared = config.storage.backend == Backend::JetStream;
     if !is_shared {
@@ -182,7 +185,7 @@ async fn start_node(
         if let Some(config) = configured.clone() {
             blocking(move || storage::check_presence(&config)).await?;
         }
-        exclusive.recover(&config, &adaptors, users.identity(), store).await?;
+        exclusive.recover(&config, &hooks, users.identity(), store).await?;
         if let Some(config) = configured {
             blocking(move || storage::record_shards(&config, Surplus::Forget)).await?;
         }
@@ -224,6 +227,7 @@ async fn start_node(
             .collect(),
         reloads: Reloads::default(),
         adaptors,
+        hooks,
         engines,
         budget: UnfinishedBudget::new(config.limits.unfinished_bytes_max),
         outbound_max: connections.outbound,
@@ -234,7 +238,7 @@ async fn start_node(
         reachability: cluster::Reachability::default(),
         mirrors: Mirrors::new(config.shards),
         links: credentials.map(|credentials| Links::new(credentials, connections.inbound)),
-        span_exporter: SpanExporter::new(&config).map(Arc::new),
+        span_exporter,
         imported: imported.subscribe(),
         stopping: stopping.subscribe(),
         abort: abort.subscribe(),

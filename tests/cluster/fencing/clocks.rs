@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use framegate_broker::mirror::{Channel, Mirror, serve_requests};
-use framegate_broker::{Follower, Startup};
+use framegate_broker::{Config, Follower};
 use framegate_storage::conformance::Reports;
 use framegate_storage::{
     Block, BlockFlags, Caps, Claim, Generation, Lsn, Owner, Ownership, ReportFn, ShardId, ShardStore,
@@ -147,9 +147,7 @@ fn a_standby_whose_clock_is_ahead_does_not_expire_an_event_early() {
 async fn a_mirror_follows_the_steps_of_its_owners_clock() {
     // The owner is a mirror too, because a test can set a mirror's time.
     let [owner, mirror] = [(); 2].map(|()| {
-        let (limits, headers) = Default::default();
-        let startup = Startup { store: Arc::new(MemoryStore::new()), limits, headers, vhosts: Vec::new() };
-        Mirror::start(startup, Box::new(|| true)).expect("a mirror")
+        Mirror::start(Arc::new(MemoryStore::new()), Config::default(), Box::new(|| true)).expect("a mirror")
     });
     let (near, far) = Channel::pair();
     let steps = async {
@@ -240,8 +238,7 @@ fn a_standby_that_saw_the_last_write_ignores_a_jump_of_the_stores_clock() {
             follower.catch_up().expect("a replay");
         }
         write_an_hour_behind(&store);
-        let (limits, headers) = Default::default();
-        let broker = follower.promote(limits, headers, Vec::new()).expect("a broker");
+        let broker = follower.promote(Config::default()).expect("a broker");
         assert_eq!((broker.clock_offset_ms() - 30_000) / 60_000, expected_minutes);
     }
 }

@@ -16,7 +16,7 @@ use framegate_adaptor_api::{
     Authenticator, Credentials, DriverDeps, DriverMetrics, HttpContext, LoginError, Serve, Session,
     SessionContext, Views, WebSocketRequest, drive_stream, protocols,
 };
-use framegate_broker::{Broker, Limits, Name, Principal, Query, Request, Startup};
+use framegate_broker::{Broker, Config, Hooks, Name, Principal, Query, Request};
 use framegate_storage_memory::MemoryStore;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, WriteHalf};
@@ -94,15 +94,14 @@ impl Gateway {
     fn start() -> Self {
         let session = session_context("fuzz", Value::Null).expect("registry is valid");
         let store = MemoryStore::new();
-        let startup = Startup {
-            store: Arc::new(store.clone()),
-            limits: Limits::default(),
-            headers: session.headers.clone(),
+        let config = Config {
             vhosts: vec![session.vhost.clone()],
+            hooks: Hooks { headers: session.headers.clone(), ..Hooks::default() },
+            ..Config::default()
         };
         let (stop, stopping) = watch::channel(false);
         let http = HttpContext {
-            broker: Broker::start(startup).expect("start broker"),
+            broker: Broker::start(Arc::new(store.clone()), config).expect("start broker"),
             authenticator: Arc::new(AcceptAll),
             adaptors: session.adaptors.clone(),
             budget: session.budget.clone(),

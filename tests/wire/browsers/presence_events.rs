@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use framegate_broker::{
-    BindTarget, BindingSpec, Broker, ConsumerId, Define, Fetch, Name, Principal, QueueSpec, Reply, Request,
-    Startup, Subscribe, feed,
+    BindTarget, BindingSpec, Broker, Config, ConsumerId, Define, Fetch, Name, Principal, QueueSpec, Reply,
+    Request, Subscribe, feed,
 };
 use framegate_storage_memory::MemoryStore;
 use harness::Gateway;
@@ -184,13 +184,8 @@ async fn ten_thousand_users_who_leave_at_once_cause_as_many_events() {
     let vhost = name("/");
     let backend = Principal::unrestricted(name("backend"));
     let store = Arc::new(MemoryStore::new());
-    let startup = Startup {
-        store,
-        limits: Default::default(),
-        headers: Default::default(),
-        vhosts: vec![vhost.clone()],
-    };
-    let broker = Broker::start(startup).expect("a broker");
+    let config = Config { vhosts: vec![vhost.clone()], ..Config::default() };
+    let broker = Broker::start(store, config).expect("a broker");
     let largest_info = json!({"a": "x".repeat(1016)});
     let mut subscriptions = Vec::new();
     for number in 0..USERS {

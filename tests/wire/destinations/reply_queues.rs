@@ -179,7 +179,7 @@ fn a_relay_does_not_forward_the_marker_of_a_dead_letter() {
 async fn a_dead_letter_reaches_an_engine_without_its_marker() {
     use framegate_broker::external::ExternalTopics;
     use framegate_broker::{
-        AMQ_TOPIC, ConsumerId, DeathReason, Define, Fetch, Follower, Limits, Name, Principal, Publish,
+        AMQ_TOPIC, Broker, Config, ConsumerId, DeathReason, Define, Fetch, Name, Principal, Publish,
         QueueProperties, QueueSpec, Reply, Request,
     };
     use framegate_frame::{Frame, FrameKind};
@@ -187,9 +187,9 @@ async fn a_dead_letter_reaches_an_engine_without_its_marker() {
     let name = Name::from_static;
     let topics = ExternalTopics::new(name("main"), name("/"), vec![name("orders.#")]).expect("a valid name");
     let queue = topics.outbound_queue.clone();
-    let mut follower = Follower::new(std::sync::Arc::new(framegate_storage_memory::MemoryStore::new()));
-    follower.set_external_topics(vec![topics]);
-    let broker = follower.promote(Limits::default(), Default::default(), vec![name("/")]).expect("a broker");
+    let store = std::sync::Arc::new(framegate_storage_memory::MemoryStore::new());
+    let config = Config { external_topics: vec![topics], ..Config::default() };
+    let broker = Broker::start(store, config).expect("a broker");
     let bridge = Principal::internal(name("bridge"));
     let vhost = name("/");
 

@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use framegate_adaptor_api::{Inbound, ServerState, StatusLists, Views};
 use framegate_broker::routes::{Endpoint, RouteSpec, Routes};
 use framegate_broker::{
-    Broker, BrokerError, HeaderTable, HeaderValue, HeadersFn, LoginValidator, Name, Principal, Query, Reply,
-    Request, Revocation, Startup,
+    Broker, BrokerError, Config, HeaderTable, HeaderValue, HeadersFn, Hooks, LoginValidator, Name, Principal,
+    Query, Reply, Request, Revocation,
 };
 use framegate_frame::{Frame, FrameKind, Limits};
 use framegate_storage_memory::MemoryStore;
@@ -85,13 +85,12 @@ fn a_header_reader_that_panics_refuses_a_publish_and_stops_no_route() {
     }
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let [vhost, source, target] = ["/", "source", "target"].map(Name::from_static);
-    let startup = Startup {
-        store: Arc::new(MemoryStore::new()),
-        limits: Default::default(),
-        headers: HeaderTable::new([("faulty", read as HeadersFn)]),
+    let config = Config {
         vhosts: vec![vhost.clone()],
+        hooks: Hooks { headers: HeaderTable::new([("faulty", read as HeadersFn)]), ..Hooks::default() },
+        ..Config::default()
     };
-    let broker = Broker::start(startup).expect("a broker");
+    let broker = Broker::start(Arc::new(MemoryStore::new()), config).expect("a broker");
     let user = Principal::unrestricted(vhost.clone());
     let call = |request| runtime.block_on(broker.call(&user, &vhost, request));
     let publish = |attribute| {

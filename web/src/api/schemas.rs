@@ -6,7 +6,7 @@ use axum::extract::Path;
 use axum::routing::get;
 use framegate_broker::schema::Schema;
 use framegate_management::Error;
-use framegate_management::internal::schema_warnings;
+use framegate_management::internal::{SCHEMA_COMPILER, schema_warnings};
 use serde_json::{Map, Value};
 
 use super::input::body;
@@ -38,7 +38,7 @@ async fn store(admin: Admin, Path(name): Path<String>, bytes: Bytes) -> ApiResul
             )));
         }
     }
-    let schema = Schema::from_json(&name, &members.into())?;
+    let schema = Schema::from_json(&name, &members.into(), SCHEMA_COMPILER)?;
     let mut warnings = schema_warnings(schema.document());
     if schema.applies_to_topics() {
         warnings.check_pattern(schema.pattern());

@@ -11,7 +11,7 @@ use axum::response::Response;
 use framegate_adaptor_api::{
     Adaptors, Authenticator, Credentials, HttpContext, LoginError, UnfinishedBudget,
 };
-use framegate_broker::{Broker, Grant, Limits, Name, Principal, Startup};
+use framegate_broker::{Broker, Config, Grant, Hooks, Name, Principal};
 use framegate_storage_memory::MemoryStore;
 use http_body_util::BodyExt as _;
 use serde_json::{Value, json};
@@ -52,12 +52,14 @@ fn grant() -> Grant {
 
 pub(super) fn context(anonymous: bool) -> HttpContext {
     let adaptors = Adaptors::collect().expect("unique adaptor names");
-    let broker = Broker::start(Startup {
-        store: Arc::new(MemoryStore::new()),
-        limits: Limits::default(),
-        headers: adaptors.headers().clone(),
-        vhosts: vec![Name::from_static("/"), Name::from_static("other")],
-    })
+    let broker = Broker::start(
+        Arc::new(MemoryStore::new()),
+        Config {
+            vhosts: vec![Name::from_static("/"), Name::from_static("other")],
+            hooks: Hooks { headers: adaptors.headers().clone(), ..Hooks::default() },
+            ..Config::default()
+        },
+    )
     .expect("a broker");
     let listeners = Arc::new(OnceLock::new());
     listeners.set(vec![("http".to_owned(), "127.0.0.1:8080".to_owned())]).expect("set once");

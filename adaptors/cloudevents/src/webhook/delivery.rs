@@ -333,7 +333,7 @@ mod tests {
     use framegate_adaptor_api::{
         Adaptors, Authenticator, Credentials, HttpContext, LoginError, UnfinishedBudget, Views,
     };
-    use framegate_broker::{Broker, ConsumerId, Limits, Position, Seq, Startup, lost_records};
+    use framegate_broker::{Broker, Config, ConsumerId, Position, Seq, lost_records};
     use framegate_storage::{Block, BlockFlags, ShardId, ShardStore};
     use framegate_storage_memory::MemoryStore;
     use futures_util::future::BoxFuture;
@@ -364,14 +364,9 @@ mod tests {
         store.append(&claim, block).unwrap();
         store.shutdown().unwrap();
         let vhost = Name::from_static("/");
-        let startup = Startup {
-            store,
-            limits: Limits::default(),
-            headers: HeaderTable::default(),
-            vhosts: vec![vhost.clone()],
-        };
+        let config = Config { vhosts: vec![vhost.clone()], ..Config::default() };
         Arc::new(Context::new(&HttpContext {
-            broker: Broker::start(startup).unwrap(),
+            broker: Broker::start(store, config).unwrap(),
             authenticator: Arc::new(DenyAll),
             adaptors: Adaptors::collect().unwrap(),
             budget: UnfinishedBudget::default(),

@@ -89,7 +89,7 @@ pub(crate) struct Membership {
 impl Membership {
     pub(crate) fn start(&self, context: &HttpContext) {
         let mut state = self.state.locked();
-        state.leave_delay = context.broker.leave_delay();
+        state.leave_delay = Duration::from_millis(context.broker.limits().leave_delay_ms);
         if context.broker.is_mirror() {
             state.uplink = Uplink::Unlinked;
         }

@@ -6,14 +6,12 @@ use std::time::{Duration, Instant};
 use framegate_storage::{Block, BlockFlags, Claim, LogStatus, Lsn, Owner, ShardId, ShardStore, StoreError};
 
 use super::startup::{self, ReportChannel};
-use super::{Broker, KvReplica, Startup};
-use crate::limits::Limits;
+use super::{Broker, KvReplica};
 use crate::record::{Encoder, plan_parts, split_block};
 use crate::shard::log::recovery::{Batch, Recovered, StartError, check_bodies};
+use crate::shared::Config;
 use crate::state::RecordLocation;
-use crate::types::external::ExternalTopics;
 use crate::types::fence::Fence;
-use crate::types::headers::HeaderTable;
 use crate::types::name::Name;
 
 const SHARD: ShardId = ShardId(0);
@@ -30,19 +28,18 @@ const EMPTY_READ_DELAY: Duration = Duration::from_millis(20);
 /// ```
 /// use std::sync::Arc;
 ///
-/// use framegate_broker::{Follower, Name};
+/// use framegate_broker::{Config, Follower};
 /// use framegate_storage_memory::MemoryStore;
 ///
 /// let mut follower = Follower::new(Arc::new(MemoryStore::new()));
 /// follower.catch_up()?;
 /// assert!(follower.stored_vhosts().is_empty());
-/// let broker = follower.promote(Default::default(), Default::default(), vec![Name::from_static("/")])?;
+/// let broker = follower.promote(Config::default())?;
 /// # Ok::<(), framegate_broker::StartError>(())
 /// ```
 pub struct Follower {
     store: Arc<dyn ShardStore>,
     phase: Phase,
-    external: Vec<ExternalTopics>,
     /// When the last complete replay began, and where the log ended then.
     last_replay: Option<(Instant, Lsn)>,
     /// The start of the last replay that did not find the newest block yet.
@@ -61,13 +58,7 @@ impl Follower {
     /// Creates a follower that has read nothing yet.
     #[must_use]
     pub fn new(store: Arc<dyn ShardStore>) -> Self {
-        Self { store, phase: Phase::Unloaded, external: Vec::new(), last_replay: None, stored_after: None }
-    }
-
-    /// Sets the topics that the broker will store in [engines](crate::external). Their patterns must not
-    /// overlap.
-    pub fn set_external_topics(&mut self, engines: Vec<ExternalTopics>) {
-        self.external = engines;
+        Self { store, phase: Phase::Unloaded, last_replay: None, stored_after: None }
     }
 
     /// Replays the log to its current end. If the owner has purged blocks that were not read yet, it starts
@@ -113,31 +104,18 @@ impl Follower {
     ///
     /// # Errors
     /// As for `claim`.
-    pub fn promote(
-        self,
-        limits: Limits,
-        headers: HeaderTable,
-        vhosts: Vec<Name>,
-    ) -> Result<Broker, StartError> {
+    pub fn promote(self, config: Config) -> Result<Broker, StartError> {
         let fence = Fence::new(&self.store);
-        self.promote_behind(fence, limits, headers, vhosts)
+        self.promote_behind(fence, config)
     }
 
     /// Like [`promote`](Self::promote), with a fence that need not be the store's.
-    pub(crate) fn promote_behind(
-        mut self,
-        fence: Fence,
-        limits: Limits,
-        headers: HeaderTable,
-        vhosts: Vec<Name>,
-    ) -> Result<Broker, StartError> {
+    pub(crate) fn promote_behind(mut self, fence: Fence, config: Config) -> Result<Broker, StartError> {
         let Phase::Claimed(recovered, claim, reports) = self.phase else {
             self.claim()?;
-            return self.promote_behind(fence, limits, headers, vhosts);
+            return self.promote_behind(fence, config);
         };
-        self.external.retain(|topics| vhosts.contains(&topics.vhost));
-        let startup = Startup { store: Arc::clone(&self.store), limits, headers, vhosts };
-        let executor = startup::start(startup, self.external, fence, *recovered, claim, reports)
+        let executor = startup::start(Arc::clone(&self.store), config, fence, *recovered, claim, reports)
             .inspect_err(|_| release(&*self.store))?;
         Ok(Broker::new(executor, self.store, claim.epoch))
     }

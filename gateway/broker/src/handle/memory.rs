@@ -50,12 +50,6 @@ impl Broker {
         self.shared().unread.used()
     }
 
-    /// Limits [`unread_bytes`](Self::unread_bytes), which is unlimited by default. A frame of 128 KiB or more
-    /// counts until it is dropped, and at the limit such messages wait in their queues.
-    pub fn set_unread_bytes_max(&self, bytes: usize) {
-        self.shared().unread.set_max(bytes);
-    }
-
     /// Returns whether a schema of `topic` would refuse the message. Only its submission counts and logs that.
     #[must_use]
     pub fn violates_schema(&self, vhost: &Name, topic: &str, frame: &Frame) -> bool {

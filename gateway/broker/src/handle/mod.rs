@@ -45,7 +45,7 @@ use crate::metrics::Metrics;
 use crate::runtime::Executor;
 use crate::shard::command::{Command, ReplyTo};
 use crate::shard::log::recovery::StartError;
-use crate::shared::{Shared, SinkSlot};
+use crate::shared::{Config, Shared, SinkSlot};
 use crate::topology::Targets;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::event::{AMQ_EVENT, ConnectionEvent, EventKind};
@@ -68,7 +68,6 @@ pub use policy::Policies;
 #[cfg(test)]
 pub(crate) use route::route as route_request;
 pub use schema::Schemas;
-pub use startup::Startup;
 
 /// A handle to a running broker. Clones are cheap and refer to the same broker.
 ///
@@ -80,18 +79,13 @@ pub use startup::Startup;
 /// ```
 /// use std::sync::Arc;
 ///
-/// use framegate_broker::{Broker, Define, Name, Principal, QueueSpec, Reply, Request, Startup};
+/// use framegate_broker::{Broker, Config, Define, Name, Principal, QueueSpec, Reply, Request};
 /// use framegate_storage_memory::MemoryStore;
 ///
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// let vhost = Name::from_static("/");
-/// let broker = Broker::start(Startup {
-///     store: Arc::new(MemoryStore::new()),
-///     limits: Default::default(),
-///     headers: Default::default(),
-///     vhosts: vec![vhost.clone()],
-/// })?;
+/// let broker = Broker::start(Arc::new(MemoryStore::new()), Config::default())?;
 ///
 /// let user = Principal::unrestricted(Name::from_static("admin"));
 /// let spec = QueueSpec { name: Name::from_static("orders"), ..QueueSpec::default() };
@@ -124,9 +118,8 @@ impl Broker {
     ///
     /// # Errors
     /// See [`StartError`].
-    pub fn start(startup: Startup) -> Result<Self, StartError> {
-        let Startup { store, limits, headers, vhosts } = startup;
-        Follower::new(store).promote(limits, headers, vhosts)
+    pub fn start(store: Arc<dyn ShardStore>, config: Config) -> Result<Self, StartError> {
+        Follower::new(store).promote(config)
     }
 
     fn new(executor: Arc<Executor>, store: Arc<dyn ShardStore>, epoch: Epoch) -> Self {
@@ -176,12 +169,6 @@ impl Broker {
     /// keep the broker running.
     pub fn connection_id_source(&self) -> impl Fn() -> u64 + Send + Sync + 'static + use<> {
         self.shared().admission.id_source()
-    }
-
-    /// Sets the backlog that pacing allows an overloaded queue, as the time that its consumers need to take it.
-    /// Zero disables pacing. The default is [`PACING_LATENCY_MS`](crate::limits::PACING_LATENCY_MS).
-    pub fn set_pacing_latency_ms(&self, latency_ms: u64) {
-        self.shared().pacing_latency_ms.store(latency_ms, Ordering::Relaxed);
     }
 
     /// Like [`connect`](Self::connect), for a task of the server itself, such as a webhook. The connection

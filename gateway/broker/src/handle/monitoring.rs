@@ -11,7 +11,6 @@ use super::pending_call::PendingCall;
 use crate::access::Principal;
 use crate::histogram::Latencies;
 use crate::shard::command::{Command, MonitorRequest, Records};
-use crate::trace::Tracer;
 use crate::types::churn::Churn;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::name::Name;
@@ -20,11 +19,6 @@ use crate::types::request::{Query, Reply};
 use crate::types::statistics::{Alarms, ConsumerInfo, QueueStats, Statistics, TopicStats, TopicSummary};
 
 impl Broker {
-    /// Starts to record the spans of sampled messages. Later calls have no effect.
-    pub fn set_tracer(&self, tracer: Tracer) {
-        let _ = self.shared().tracer.set(tracer);
-    }
-
     /// Returns the free space below which publishers are blocked, under the quota that is in force.
     #[must_use]
     pub fn disk_free_min_bytes(&self) -> u64 {

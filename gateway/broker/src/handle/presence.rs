@@ -33,17 +33,6 @@ impl Broker {
         self.shared().presence.delay_watchers(delay);
     }
 
-    /// Sets how long a user stays present after their last subscription to a topic has ended.
-    pub fn set_leave_delay_ms(&self, delay_ms: u64) {
-        self.shared().presence.leaves.set_delay_ms(delay_ms);
-    }
-
-    /// Returns that delay, for protocols that keep their own lists of members.
-    #[must_use]
-    pub fn leave_delay(&self) -> Duration {
-        Duration::from_millis(self.shared().presence.leaves.delay_ms())
-    }
-
     /// Lists a subscriber as present in `topics`, which it must be allowed to read.
     pub(crate) fn join_presence(
         &self,

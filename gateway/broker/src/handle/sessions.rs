@@ -6,7 +6,6 @@ use super::Broker;
 use super::connection::store::namespace;
 use crate::access::Principal;
 use crate::limits::SESSION_PAGE_MAX;
-use crate::lock::LockExt as _;
 use crate::shard::command::{Command, DeletedAccounts, MonitorRequest};
 use crate::types::error::BrokerError;
 use crate::types::kv::ScopedKey;
@@ -72,11 +71,6 @@ impl Broker {
         self.check_vhost(principal, vhost)?;
         let key = ScopedKey { vhost: vhost.clone(), namespace: namespace(protocol)?, key: id.into() };
         self.ask(|reply| Command::DeleteSession(Box::new((key, principal.clone())), reply)).await.map(drop)
-    }
-
-    /// Selects the accounts whose session ids any login may take. The function runs on the shard.
-    pub fn set_ownerless_accounts(&self, is_ownerless: DeletedAccounts) {
-        *self.shared().ownerless_accounts.locked() = Some(is_ownerless);
     }
 
     /// Durably ends the sessions of deleted accounts. One that has a connection ends when that closes.

@@ -7,7 +7,6 @@ use std::sync::{Arc, OnceLock, Weak};
 use framegate_storage::{Claim, ReportFn, ShardStore};
 
 use crate::clock::{Clock, millis, system_time_ms};
-use crate::limits::Limits;
 use crate::record::body_bytes_max;
 use crate::runtime;
 use crate::runtime::Executor;
@@ -15,23 +14,8 @@ use crate::runtime::executor::ShardDriver;
 use crate::shard::Shard;
 use crate::shard::command::{Command, CommandSender};
 use crate::shard::log::recovery::{Recovered, StartError};
-use crate::shared::Shared;
-use crate::types::external::ExternalTopics;
+use crate::shared::{Config, Shared};
 use crate::types::fence::Fence;
-use crate::types::headers::HeaderTable;
-use crate::types::name::Name;
-
-/// The configuration for [`Broker::start`](crate::Broker::start).
-pub struct Startup {
-    /// The store that holds the log.
-    pub store: Arc<dyn ShardStore>,
-    /// Resource limits.
-    pub limits: Limits,
-    /// The decoders that routing uses to read message headers.
-    pub headers: HeaderTable,
-    /// The vhosts to serve.
-    pub vhosts: Vec<Name>,
-}
 
 /// Carries the store's reports, such as durability and failures, to the shard. They are queued until it runs.
 pub(super) struct ReportChannel {
@@ -59,26 +43,24 @@ impl ReportChannel {
 
 /// Builds the shard from the recovered state, starts its threads and returns its executor.
 pub(super) fn start(
-    startup: Startup,
-    external: Vec<ExternalTopics>,
+    store: Arc<dyn ShardStore>,
+    mut config: Config,
     fence: Fence,
     recovered: Recovered,
     claim: Claim,
     reports: ReportChannel,
 ) -> Result<Arc<Executor>, StartError> {
-    let Startup { store, mut limits, headers, vhosts } = startup;
     let ReportChannel { commands, receiver, executor: executor_slot } = reports;
 
     // A blob is no way around this limit: a transient body, or one for which `put_body` has no room, is inline.
     let body_bytes_max = body_bytes_max(store.caps().block_bytes_max);
-    if limits.message_bytes_max > body_bytes_max {
-        limits.message_bytes_max = body_bytes_max;
+    if config.limits.message_bytes_max > body_bytes_max {
+        config.limits.message_bytes_max = body_bytes_max;
         let backend = store.name();
         tracing::warn!(backend, "the block size lowers limits.message_bytes_max to {body_bytes_max}");
     }
     let stored_vhosts = recovered.state.defined_vhosts();
-    let shared = Shared::new(limits, headers, vhosts, stored_vhosts, external, claim.generation, fence);
-    shared.body_bytes_max.store(body_bytes_max, Ordering::Relaxed);
+    let shared = Shared::new(config, stored_vhosts, body_bytes_max, claim.generation, fence);
     let executor =
         Arc::new(Executor::new(Arc::clone(&shared), commands.clone(), store.caps().body_bytes_min));
     let _ = executor_slot.set(Arc::downgrade(&executor));

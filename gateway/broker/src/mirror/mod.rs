@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use framegate_storage::ShardStore;
 use tokio::sync::mpsc;
 
 use self::feeds::MirroredFeeds;
@@ -22,8 +23,9 @@ use self::requests::Requests;
 pub use self::requests::{
     AdmitPublishes, Attempt, FindLogin, MemberFilterPlugin, attempt_publish, serve_requests,
 };
-use crate::handle::{Broker, Follower, Startup};
+use crate::handle::{Broker, Follower};
 use crate::shard::log::recovery::StartError;
+use crate::shared::Config;
 pub use crate::shared::RemoteConnections;
 use crate::types::fence::Fence;
 
@@ -87,12 +89,11 @@ impl Mirror {
     /// # Errors
     /// As for [`Broker::start`].
     pub fn start(
-        startup: Startup,
+        store: Arc<dyn ShardStore>,
+        config: Config,
         is_current: Box<dyn Fn() -> bool + Send + Sync>,
     ) -> Result<Self, StartError> {
-        let Startup { store, limits, headers, vhosts } = startup;
-        let broker =
-            Follower::new(store).promote_behind(Fence::conditional(is_current), limits, headers, vhosts)?;
+        let broker = Follower::new(store).promote_behind(Fence::conditional(is_current), config)?;
         broker.shared().admission.randomize_ids();
         let ring_bytes_max = broker.limits().ring_bytes_max;
         let feeds = MirroredFeeds::new(broker.shared().hub.clone(), broker.fence().clone(), ring_bytes_max);

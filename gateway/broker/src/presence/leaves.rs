@@ -4,7 +4,7 @@
 //! then, the leave changes nothing. The shard keeps the time.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use super::rooms::Rooms;
@@ -30,19 +30,15 @@ struct Queues {
 
 #[derive(Default)]
 pub(crate) struct DelayedLeaves {
-    delay_ms: AtomicU64,
+    pub(super) delay_ms: u64,
     queues: Mutex<Queues>,
     /// Changes only under the lock. It is atomic so that a pass without leaves takes no lock.
     has_new: AtomicBool,
 }
 
 impl DelayedLeaves {
-    pub(crate) fn delay_ms(&self) -> u64 {
-        self.delay_ms.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn set_delay_ms(&self, delay_ms: u64) {
-        self.delay_ms.store(delay_ms, Ordering::Relaxed);
+    pub(super) fn new(delay_ms: u64) -> Self {
+        Self { delay_ms, ..Self::default() }
     }
 
     /// Queues a leave, unless too many are waiting.
@@ -64,7 +60,7 @@ impl DelayedLeaves {
     pub(crate) fn advance(&self, now_ms: u64, max: usize) -> Option<u64> {
         let mut queues = self.queues.locked();
         self.has_new.store(false, Ordering::Release);
-        let due_ms = now_ms.saturating_add(self.delay_ms());
+        let due_ms = now_ms.saturating_add(self.delay_ms);
         let new = std::mem::take(&mut queues.new);
         queues.scheduled.extend(new.into_iter().map(|leave| (due_ms, leave)));
         let count = queues.scheduled.iter().take(max).take_while(|(due_ms, _)| *due_ms <= now_ms).count();

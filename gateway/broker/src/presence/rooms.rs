@@ -33,6 +33,10 @@ pub(crate) struct Registry {
 }
 
 impl Registry {
+    pub(crate) fn new(leave_delay_ms: u64) -> Self {
+        Self { leaves: Arc::new(DelayedLeaves::new(leave_delay_ms)), ..Self::default() }
+    }
+
     pub(crate) fn delay_watchers(&self, delay: Duration) {
         let until = Instant::now() + delay;
         let _ = self.rejoined.set(Fence::conditional(Box::new(move || Instant::now() >= until)));
@@ -126,7 +130,7 @@ impl Rooms {
         });
         let leave =
             || Leave { rooms: Arc::clone(self), topic: topic.clone(), user: user.clone(), is_announced };
-        if self.leaves.upgrade().is_some_and(|leaves| leaves.delay_ms() > 0 && leaves.try_push(leave())) {
+        if self.leaves.upgrade().is_some_and(|leaves| leaves.delay_ms > 0 && leaves.try_push(leave())) {
             self.backlog.wake_publisher();
         } else {
             self.complete_leave(topic, user, is_announced);

@@ -19,7 +19,7 @@ use super::refused_queue::{RefusedQueue, SetAsideError};
 pub use super::status::{ForwardError, Progress};
 use super::url::RemoteUrl;
 use crate::handle::Broker;
-pub use crate::shared::{AckHolds, DefaultQueueType};
+pub use crate::shared::AckHolds;
 use crate::types::internal::{RELAY_AS_PUBLISHED, RELAY_USER, is_relay_queue};
 use crate::types::name::Name;
 
@@ -155,11 +155,6 @@ pub fn ack_holds(broker: &Broker) -> AckHolds {
 #[non_exhaustive]
 pub struct ConnectHolds {
     pub holds: AckHolds,
-}
-
-/// Supplies the type of the queues that the routes of a vhost create. Only the first call has an effect.
-pub fn set_default_queue_type(broker: &Broker, lookup: DefaultQueueType) {
-    let _ = broker.shared().default_queue_type.set(lookup);
 }
 
 /// Runs relays. Register at most one with `inventory::submit!`.

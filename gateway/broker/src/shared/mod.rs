@@ -3,6 +3,7 @@
 mod ack_holds;
 mod admission;
 mod arguments;
+mod config;
 pub(crate) mod mailbox;
 mod meter;
 mod policies;
@@ -19,8 +20,7 @@ mod user_rates;
 mod vhosts;
 mod window;
 
-use std::panic::AssertUnwindSafe;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
@@ -29,6 +29,7 @@ use framegate_frame::Frame;
 use framegate_storage::{Generation, StoreError};
 use tokio::sync::{broadcast, watch};
 
+use self::config::{AccountTest, DefaultQueueType};
 use self::problems::ProblemLog;
 pub(crate) use self::route_links::{Hop, RouteLink};
 use self::route_links::{RouteLinks, RouteTargets};
@@ -40,17 +41,15 @@ use crate::access::Principal;
 use crate::clock::CalendarClock;
 use crate::feed::{FeedSource, Hub};
 use crate::histogram::Latencies;
-use crate::limits::{Limits, PACING_LATENCY_MS, REMOVALS_UNSENT_MAX};
+use crate::limits::{Limits, REMOVALS_UNSENT_MAX};
 use crate::metrics::Metrics;
 use crate::presence;
 use crate::rate_limit::LogLimit;
 use crate::topology::{Topology, TopologyEditor};
 use crate::trace::Tracer;
-use crate::types::arguments::QueueType;
 use crate::types::blocking::Gate;
 use crate::types::churn::ChurnCounter;
 use crate::types::error::BrokerError;
-use crate::types::external::ExternalTopics;
 use crate::types::fence::{ClaimEnd, Fence};
 use crate::types::headers::HeaderTable;
 use crate::types::history::RemovedEvents;
@@ -58,10 +57,12 @@ use crate::types::kv::KvWrite;
 use crate::types::name::Name;
 use crate::types::refusals::LimitRefusals;
 use crate::types::removal::MessageCounters;
+use crate::types::schema::SchemaCompiler;
 
 pub use ack_holds::AckHolds;
 pub(crate) use admission::{Admission, Permit};
 pub(crate) use arguments::{ArgumentRecord, ArgumentRecords};
+pub use config::{Config, Hooks};
 pub(crate) use meter::{KeyHint, Meter, Path, Tally};
 pub(crate) use policies::{ObjectKind, PolicyTable};
 pub(crate) use read_alarm::{BodySource, ReadAlarm};
@@ -75,17 +76,13 @@ pub(crate) use window::Window;
 /// The largest write that may use the reserve of a quota while publishers are blocked.
 const RESERVE_WRITE_BYTES_MAX: usize = 16 * 1024;
 
-/// Returns the default queue type of a vhost, if it has one.
-pub type DefaultQueueType = Box<dyn Fn(&str) -> Option<QueueType> + Send + Sync>;
-
-type AccountTest = Box<dyn Fn(&str, u64) -> bool + Send + Sync>;
 type LoginRestorer = Box<dyn Fn(&str) -> Option<Principal> + Send + Sync>;
 
 /// The thread-safe state of one broker.
 pub(crate) struct Shared {
     pub(crate) limits: Limits,
     /// The largest frame that fits a block of the store. `limits.message_bytes_max` does not exceed it.
-    pub(crate) body_bytes_max: AtomicUsize,
+    pub(crate) body_bytes_max: usize,
     /// Reads the headers of each protocol's frames.
     pub(crate) headers: HeaderTable,
     /// The vhosts of the initial topology: those that are served at startup, and those that have stored data.
@@ -98,7 +95,7 @@ pub(crate) struct Shared {
     pub(crate) latencies: Latencies,
     pub(crate) meter: Arc<Meter>,
     /// Set if tracing is on.
-    pub(crate) tracer: OnceLock<Tracer>,
+    pub(crate) tracer: Option<Tracer>,
     /// Counts added messages, and removed messages by reason.
     pub(crate) messages: MessageCounters,
     pub(crate) refusals: LimitRefusals,
@@ -114,16 +111,14 @@ pub(crate) struct Shared {
     pub(crate) unread: Arc<UnreadBudget>,
     /// The memory of exchanges, bindings and queue arguments at the last check of resources.
     pub(crate) definition_bytes: AtomicU64,
-    /// The time in which consumers should be able to take a paced queue's backlog. Zero disables pacing.
-    pub(crate) pacing_latency_ms: AtomicU64,
     /// Publishers wait here while flow control blocks them.
     pub(crate) gate: Gate,
     /// Output waits here while the lease has run out.
     pub(crate) fence: Fence,
     /// Wakes the subscribers of topics that have new events.
     pub(crate) hub: Hub,
-    /// Starts the subscriptions of a mirror. Its state is behind locks that tolerate a panic.
-    pub(crate) feed_source: AssertUnwindSafe<OnceLock<Arc<dyn FeedSource>>>,
+    /// Starts the subscriptions of a mirror.
+    pub(crate) feed_source: OnceLock<Arc<dyn FeedSource>>,
     /// Set on a mirror, whose connections are served by the shard's owner.
     pub(crate) remote: OnceLock<Remote>,
     /// Set on a mirror whose node is stopping.
@@ -138,15 +133,16 @@ pub(crate) struct Shared {
     pub(crate) read_alarm: ReadAlarm,
     pub(crate) policies: PolicyTable,
     pub(crate) schemas: SchemaTable,
+    pub(crate) schema_compiler: Option<SchemaCompiler>,
     pub(crate) route_links: RouteLinks,
     pub(crate) route_targets: RouteTargets,
-    pub(crate) default_queue_type: AssertUnwindSafe<OnceLock<DefaultQueueType>>,
+    pub(crate) default_queue_type: Option<DefaultQueueType>,
     pub(crate) ack_holds: AckHolds,
     pub(crate) arguments: ArgumentRecords,
-    /// Finds the login of a stored will. It only reads, so a panic in it cannot expose a broken state.
-    pub(crate) login_restorer: AssertUnwindSafe<OnceLock<LoginRestorer>>,
+    /// Finds the login of a stored will. The users are stored in shard 0, so it is set after the start.
+    pub(crate) login_restorer: OnceLock<LoginRestorer>,
     /// Tells whether the sessions of an account have no owner.
-    pub(crate) ownerless_accounts: std::sync::Mutex<Option<AccountTest>>,
+    pub(crate) is_ownerless: Option<AccountTest>,
     /// Broker time minus system time.
     pub(crate) clock_offset_ms: AtomicI64,
     pub(crate) calendar: CalendarClock,
@@ -159,14 +155,13 @@ pub(crate) struct Shared {
 
 impl Shared {
     pub(crate) fn new(
-        limits: Limits,
-        headers: HeaderTable,
-        mut vhosts: Vec<Name>,
+        Config { limits, mut vhosts, mut external_topics, hooks }: Config,
         stored_vhosts: Vec<Name>,
-        external: Vec<ExternalTopics>,
+        body_bytes_max: usize,
         generation: Generation,
         fence: Fence,
     ) -> Arc<Self> {
+        external_topics.retain(|topics| vhosts.contains(&topics.vhost));
         let served_vhosts = ServedVhosts::new(&vhosts);
         vhosts.extend(stored_vhosts.into_iter().filter(|vhost| !served_vhosts.contains(vhost)));
         let metrics = Metrics::default();
@@ -181,16 +176,18 @@ impl Shared {
             topology: ArcSwap::new(TopologyEditor::new(&vhosts).publish().unwrap_or_default()),
             admission: Admission::new(&limits),
             space: Space::new(&limits),
+            unread: Arc::new(UnreadBudget::new(limits.unread_bytes_max)),
+            presence: presence::Registry::new(limits.leave_delay_ms),
             limits,
-            body_bytes_max: AtomicUsize::new(usize::MAX),
-            headers,
+            body_bytes_max,
+            headers: hooks.headers,
             vhosts,
             served_vhosts,
             generation,
             metrics,
             latencies: Latencies::default(),
             meter: Arc::default(),
-            tracer: OnceLock::new(),
+            tracer: hooks.tracer,
             messages: MessageCounters::default(),
             refusals: LimitRefusals::default(),
             problems: ProblemLog::default(),
@@ -198,29 +195,27 @@ impl Shared {
             timing_log_limit: LogLimit::new(std::time::Duration::from_secs(3600), 1),
             churn: ChurnCounter::default(),
             stopping: AtomicBool::new(false),
-            unread: Arc::default(),
             definition_bytes: AtomicU64::new(0),
-            pacing_latency_ms: AtomicU64::new(PACING_LATENCY_MS),
             gate: Gate::default(),
             fence,
             hub: Hub::default(),
-            feed_source: AssertUnwindSafe(OnceLock::new()),
+            feed_source: OnceLock::new(),
             remote: OnceLock::new(),
             is_node_stopping: AtomicBool::new(false),
             remote_connections: RemoteConnections::default(),
-            presence: presence::Registry::default(),
             removed_events: broadcast::Sender::new(REMOVALS_UNSENT_MAX),
-            sinks: Sinks::new(external),
+            sinks: Sinks::new(external_topics),
             read_alarm: ReadAlarm::default(),
             policies: PolicyTable::default(),
             schemas: SchemaTable::default(),
+            schema_compiler: hooks.schema_compiler,
             route_links: RouteLinks::default(),
             route_targets: RouteTargets::default(),
-            default_queue_type: AssertUnwindSafe(OnceLock::new()),
+            default_queue_type: hooks.default_queue_type,
             ack_holds: AckHolds::default(),
             arguments: ArgumentRecords::default(),
-            login_restorer: AssertUnwindSafe(OnceLock::new()),
-            ownerless_accounts: std::sync::Mutex::new(None),
+            login_restorer: OnceLock::new(),
+            is_ownerless: hooks.is_ownerless,
             clock_offset_ms: AtomicI64::new(0),
             calendar: CalendarClock::default(),
             subscriptions: AtomicU64::new(0),
@@ -232,7 +227,7 @@ impl Shared {
     /// Refuses a frame that the store cannot hold. Publishes have their own, lower limit.
     pub(crate) fn check_body(&self, frame: &Frame) -> Result<(), BrokerError> {
         let bytes = frame.as_bytes().len() as u64;
-        let max = self.body_bytes_max.load(Ordering::Relaxed) as u64;
+        let max = self.body_bytes_max as u64;
         if bytes > max { Err(BrokerError::TooLarge { bytes, max }) } else { Ok(()) }
     }
 

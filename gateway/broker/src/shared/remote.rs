@@ -1,6 +1,5 @@
 //! The interface through which the connections of a mirror reach the shard's owner.
 
-use std::panic::RefUnwindSafe;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 
@@ -73,7 +72,7 @@ pub(crate) type CallResult = Result<(Reply, Vec<Option<ExternalPosition>>), Brok
 pub(crate) type Remote = Arc<dyn RemoteShard>;
 
 /// Takes the place of the shard for every connection of a mirror. No method blocks.
-pub(crate) trait RemoteShard: Send + Sync + RefUnwindSafe {
+pub(crate) trait RemoteShard: Send + Sync {
     /// Registers a connection. `principal` holds its current login.
     fn open(
         &self,

@@ -4,7 +4,7 @@
 //! A large message can exceed any window, so it is charged until the last reference to its frame is dropped.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
@@ -23,7 +23,7 @@ const HUGE_BYTES_MIN: usize = 4 * 1024 * 1024;
 /// huge ones.
 #[derive(Debug)]
 pub(crate) struct UnreadBudget {
-    bytes_max: AtomicUsize,
+    bytes_max: usize,
     window_bytes: AtomicI64,
     frames: Mutex<Frames>,
 }
@@ -46,15 +46,9 @@ fn class(len: usize) -> usize {
     usize::from(len >= HUGE_BYTES_MIN)
 }
 
-impl Default for UnreadBudget {
-    fn default() -> Self {
-        Self { bytes_max: usize::MAX.into(), window_bytes: 0.into(), frames: Mutex::default() }
-    }
-}
-
 impl UnreadBudget {
-    pub(crate) fn set_max(&self, bytes: usize) {
-        self.bytes_max.store(bytes, Ordering::Relaxed);
+    pub(crate) fn new(bytes_max: usize) -> Self {
+        Self { bytes_max, window_bytes: 0.into(), frames: Mutex::default() }
     }
 
     pub(crate) fn used(&self) -> usize {
@@ -66,19 +60,19 @@ impl UnreadBudget {
     }
 
     pub(super) fn are_windows_full(&self) -> bool {
-        self.window_bytes() > self.max() / 4
+        self.window_bytes() > self.bytes_max / 4
     }
 
     /// Checks that a large frame of `len` bytes, stored at `body`, may be delivered now. One frame may exceed
     /// its share, and one that is already in memory for another consumer is free.
     pub(crate) fn check(&self, len: usize, body: Option<BodyRef>) -> Result<(), BrokerError> {
         let frames = self.frames();
-        let share = [self.max() / 4, self.max() / 2][class(len)];
+        let share = [self.bytes_max / 4, self.bytes_max / 2][class(len)];
         let is_shared = || body.is_some() && frames.buffers.values().any(|buffer| buffer.body == body);
         if frames.bytes[class(len)] <= share || is_shared() {
             return Ok(());
         }
-        Err(BrokerError::Limit { what: "bytes of unread deliveries", max: self.max() as u64 })
+        Err(BrokerError::Limit { what: "bytes of unread deliveries", max: self.bytes_max as u64 })
     }
 
     /// Returns the same large frame, charged for as long as any part of it is referenced.
@@ -93,10 +87,6 @@ impl UnreadBudget {
         drop(frames);
         let bytes = Bytes::from_owner(Charged { frame: frame.clone(), budget: Arc::clone(self) });
         Frame::parse(bytes, &Limits::gateway(Limits::GATEWAY_DATA_BYTES_CEILING)).unwrap_or(frame)
-    }
-
-    fn max(&self) -> usize {
-        self.bytes_max.load(Ordering::Relaxed)
     }
 
     fn window_bytes(&self) -> usize {

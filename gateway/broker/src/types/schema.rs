@@ -1,7 +1,6 @@
 //! A named JSON Schema, and the topics and queues that it applies to.
 
 use std::fmt;
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -21,16 +20,14 @@ const VIOLATION_CHARS_MAX: usize = 200;
 /// A compiled JSON Schema.
 pub type Validator = Box<dyn Fn(&Value) -> Result<(), Violation> + Send + Sync>;
 
-/// The implementation of JSON Schema. A higher crate registers it with `inventory::submit!`, so that the broker
-/// compiles in parallel with it.
+/// The implementation of JSON Schema. A higher crate provides it, so that the broker compiles in parallel with it.
+#[derive(Clone, Copy)]
 pub struct SchemaCompiler {
     /// Compiles a schema, or says what is wrong with it. Adds `$schema` to one that is valid only in an older draft.
     pub compile: fn(document: &mut Value, check_formats: bool) -> Result<Validator, String>,
     /// Returns a payload as JSON, or says why it cannot be read.
     pub read: fn(&Frame) -> Result<Value, String>,
 }
-
-inventory::collect!(SchemaCompiler);
 
 /// Where and why a payload does not match a schema.
 #[derive(Debug, Clone)]
@@ -72,21 +69,19 @@ struct Fields {
     mode: &'static str,
     check_formats: bool,
     document: Value,
-    compiler: &'static SchemaCompiler,
-    /// It only reads, so a panic in it cannot expose a broken state.
-    validator: AssertUnwindSafe<Validator>,
+    compiler: SchemaCompiler,
+    validator: Validator,
     checked: AtomicU64,
     invalid: AtomicU64,
 }
 
 impl Schema {
     /// Compiles an object with `pattern`, `schema` and, optionally, `apply_to` (`all`, `topics` or `queues`),
-    /// `mode` (`enforce` or `warn`) and `check_formats` (`true` by default). The program must link
-    /// `framegate-management`, as the server does.
+    /// `mode` (`enforce` or `warn`) and `check_formats` (`true` by default).
     ///
     /// # Errors
     /// `Invalid` for a bad name or member, and for a schema that exceeds a limit or refers to another document.
-    pub fn from_json(name: &str, body: &Value) -> Result<Self, PolicyError> {
+    pub fn from_json(name: &str, body: &Value, compiler: SchemaCompiler) -> Result<Self, PolicyError> {
         let members =
             body.as_object().ok_or_else(|| invalid("body", body, "an object with pattern and schema"))?;
         if let Some(unknown) = members.keys().find(|member| !MEMBERS.contains(&member.as_str())) {
@@ -101,18 +96,22 @@ impl Schema {
             let expected = format!("at most {SCHEMA_BYTES_MAX} bytes and {SCHEMA_DEPTH_MAX} levels of JSON");
             return Err(invalid("schema", document, &expected));
         }
-        Self::compile(name, body)
+        Self::compile(name, body, compiler)
     }
 
     /// Parses the result of [`to_stored`](Self::to_stored).
-    pub(crate) fn from_stored(name: &str, stored: &Value) -> Result<Self, PolicyError> {
+    pub(crate) fn from_stored(
+        name: &str,
+        stored: &Value,
+        compiler: SchemaCompiler,
+    ) -> Result<Self, PolicyError> {
         if stored["version"] != STORED_VERSION {
             return Err(invalid("schema version", &stored["version"], &STORED_VERSION.to_string()));
         }
-        Self::compile(name, stored)
+        Self::compile(name, stored, compiler)
     }
 
-    fn compile(name: &str, body: &Value) -> Result<Self, PolicyError> {
+    fn compile(name: &str, body: &Value, compiler: SchemaCompiler) -> Result<Self, PolicyError> {
         let name = Name::declared(name).map_err(|error| PolicyError::Invalid(format!("schema {error}")))?;
         let pattern = body["pattern"].as_str().and_then(parse_pattern).ok_or_else(|| {
             invalid("pattern", &body["pattern"], "a name, or a topic pattern such as orders.* or orders.#")
@@ -123,9 +122,6 @@ impl Schema {
             Value::Null => true,
             Value::Bool(given) => *given,
             other => return Err(invalid("check_formats", other, "true or false")),
-        };
-        let Some(compiler) = inventory::iter::<SchemaCompiler>.into_iter().next() else {
-            return Err(PolicyError::Invalid("schemas need the crate framegate-management".to_owned()));
         };
         let mut document = body["schema"].clone();
         let validator = (compiler.compile)(&mut document, check_formats)
@@ -138,7 +134,7 @@ impl Schema {
             check_formats,
             document,
             compiler,
-            validator: AssertUnwindSafe(validator),
+            validator,
             checked: AtomicU64::new(0),
             invalid: AtomicU64::new(0),
         })))
@@ -226,7 +222,7 @@ impl Schema {
     pub(crate) fn validate(&self, payload: &mut Payload<'_>) -> Result<(), Violation> {
         let frame = payload.frame;
         match payload.parsed.get_or_insert_with(|| parse_payload(self.0.compiler, frame)) {
-            Ok(value) => (self.0.validator.0)(value),
+            Ok(value) => (self.0.validator)(value),
             Err(reason) => Err(Violation::new("", reason)),
         }
     }
@@ -250,7 +246,7 @@ impl<'a> Payload<'a> {
     }
 }
 
-fn parse_payload(compiler: &SchemaCompiler, frame: &Frame) -> Result<Value, String> {
+fn parse_payload(compiler: SchemaCompiler, frame: &Frame) -> Result<Value, String> {
     if frame.data().len() > SCHEMA_PAYLOAD_BYTES_MAX {
         return Err(format!("value is larger than {SCHEMA_PAYLOAD_BYTES_MAX} bytes"));
     }
@@ -289,18 +285,17 @@ fn choice(body: &Value, member: &str, values: &[&'static str]) -> Result<&'stati
 mod tests {
     use super::*;
 
-    inventory::submit! {
-        SchemaCompiler { compile: |_, _| Ok(Box::new(|_: &Value| Ok(()))), read: |_| Ok(Value::Null) }
-    }
+    const COMPILER: SchemaCompiler =
+        SchemaCompiler { compile: |_, _| Ok(Box::new(|_: &Value| Ok(()))), read: |_| Ok(Value::Null) };
 
     #[test]
     fn schema_format_1_loads_and_a_later_one_is_refused() {
         let fixture = include_str!("../../../../tests/compat/formats/schema.json");
         let mut stored: Value = serde_json::from_str(fixture).unwrap();
-        let schema = Schema::from_stored("order", &stored).unwrap();
+        let schema = Schema::from_stored("order", &stored, COMPILER).unwrap();
         assert!(schema.applies_to_topics() && !schema.applies_to_queues() && !schema.is_enforced());
         assert_eq!(schema.to_stored(), stored);
         stored["version"] = 2.into();
-        assert!(Schema::from_stored("order", &stored).is_err());
+        assert!(Schema::from_stored("order", &stored, COMPILER).is_err());
     }
 }

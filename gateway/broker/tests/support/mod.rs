@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use framegate_broker::{
-    Answer, Broker, BrokerError, Connection, Consume, ConsumerId, Define, Delivery, Effect, HeaderTable,
-    Lease, Limits, Name, Outbox, Outcome, Position, Principal, Publish, QueueProperties, QueueSpec, Reply,
-    Request, RequestId, Seq, Settle, Startup,
+    Answer, Broker, BrokerError, Config, Connection, Consume, ConsumerId, Define, Delivery, Effect, Lease,
+    Limits, Name, Outbox, Outcome, Position, Principal, Publish, QueueProperties, QueueSpec, Reply, Request,
+    RequestId, Seq, Settle,
 };
 use framegate_frame::{Frame, FrameKind, Limits as FrameLimits};
 use framegate_storage::ShardStore;
@@ -43,8 +43,7 @@ pub fn anyone() -> Principal {
 /// Starts a broker on an existing store.
 pub fn start_on(store: &MemoryStore, limits: Limits) -> Broker {
     let store: Arc<dyn ShardStore> = Arc::new(store.clone());
-    let headers = HeaderTable::default();
-    Broker::start(Startup { store, limits, headers, vhosts: vec![name("/")] }).expect("broker starts")
+    Broker::start(store, Config { limits, ..Config::default() }).expect("broker starts")
 }
 
 /// Starts a broker on a new store.

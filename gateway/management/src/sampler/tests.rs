@@ -7,8 +7,8 @@ use framegate_adaptor_api::{Adaptors, Client, HttpContext, UnfinishedBudget, Vie
 use framegate_broker::feed::From;
 use framegate_broker::routes::RouteSpec;
 use framegate_broker::{
-    BindTarget, BindingSpec, Consume, ConsumerId, Define, Effect, Fetch, GroupSpec, Limits, Member, Publish,
-    QueueSpec, Reply, Request, RequestId, Startup, Subscribe, TopicSpec,
+    BindTarget, BindingSpec, Config, Consume, ConsumerId, Define, Effect, Fetch, GroupSpec, Hooks, Member,
+    Publish, QueueSpec, Reply, Request, RequestId, Subscribe, TopicSpec,
 };
 use framegate_frame::{Frame, FrameKind};
 use framegate_storage_memory::MemoryStore;
@@ -38,9 +38,15 @@ impl Shard {
         let vhosts = vec![name("/")];
         let store = Arc::new(MemoryStore::new());
         let headers = adaptors.headers().clone();
-        let broker =
-            Broker::start(Startup { store, limits: Limits::default(), headers, vhosts: vhosts.clone() })
-                .unwrap();
+        let broker = Broker::start(
+            store,
+            Config {
+                vhosts: vhosts.clone(),
+                hooks: Hooks { headers, ..Hooks::default() },
+                ..Config::default()
+            },
+        )
+        .unwrap();
         let routes = Routes::start_with(&broker, &vhosts, &[], Arc::new(Converter::default())).await.unwrap();
         adaptors.state().get_or_init(|| routes);
         let management = Management::new(&HttpContext {

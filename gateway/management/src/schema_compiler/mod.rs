@@ -29,9 +29,8 @@ const OLDER_DRAFTS: [&str; 3] = [
 ];
 const NO_ALTERNATIVE: &str = "value does not match the alternatives that the schema allows";
 
-inventory::submit! {
-    SchemaCompiler { compile, read }
-}
+/// Compiles JSON Schemas, and reads the payloads that they check.
+pub const SCHEMA_COMPILER: SchemaCompiler = SchemaCompiler { compile, read };
 
 /// Generators such as TypeBox write an older draft without naming it. The draft that fits is written into the document,
 /// so that every reader of the stored schema, including release 0.1.3, interprets it in the same way.

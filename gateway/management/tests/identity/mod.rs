@@ -10,7 +10,7 @@ mod vhosts;
 use std::sync::Arc;
 
 use framegate_adaptor_api::{Authenticator as _, Credentials, LoginError, Secret};
-use framegate_broker::{Broker, Name, Principal, Startup};
+use framegate_broker::{Broker, Config, Name, Principal};
 use framegate_management::identity::{
     Change, Configured, Identity, IdentityError, Outcome, Password, PasswordHash, Permission,
 };
@@ -37,9 +37,7 @@ impl Server {
     }
 
     async fn start(store: Arc<MemoryStore>, configured: Configured) -> Self {
-        let (limits, headers) = Default::default();
-        let startup = Startup { store: store.clone(), limits, headers, vhosts: vec![name("/")] };
-        let broker = Broker::start(startup).expect("a broker");
+        let broker = Broker::start(store.clone(), Config::default()).expect("a broker");
         let identity = Identity::new(configured);
         identity.attach(&broker).await.expect("stored entries");
         Self { store, broker, identity }

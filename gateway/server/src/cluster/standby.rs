@@ -191,8 +191,7 @@ impl Standby {
         };
         if claimed.is_some() {
             self.check_placement(&mut follower)?;
-            let headers = self.node.adaptors.headers().clone();
-            let started = storage::promote(config, self.index, *follower, headers);
+            let started = storage::promote(config, self.index, *follower, self.node.hooks.clone());
             if let Some(broker) = tolerate_outage(started)? {
                 return Ok(Attempt::Won(broker));
             }

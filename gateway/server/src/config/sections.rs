@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use framegate_adaptor_api::UNFINISHED_BYTES_MAX;
-use framegate_broker::limits::PACING_LATENCY_MS;
 use framegate_broker::routes::RouteSpec;
 use framegate_broker::{Limits, Name};
 use serde::{Deserialize, Serialize};
@@ -129,7 +128,11 @@ impl Config {
 
     /// Returns the limits of one shard. Memory is divided evenly, because one node may own every shard.
     pub(crate) fn shard_limits(&self) -> Limits {
-        let mut limits = self.limits.broker();
+        let mut limits = Limits {
+            leave_delay_ms: self.presence.leave_delay_ms,
+            unread_bytes_max: self.limits.unfinished_bytes_max / usize::from(self.shards),
+            ..self.limits.broker()
+        };
         for bytes in [
             &mut limits.admission_bytes_max,
             &mut limits.cache_bytes_max,
@@ -252,7 +255,7 @@ macro_rules! limits_section {
                     memory_bytes: None,
                     $($name: broker.$name,)*
                     unfinished_bytes_max: UNFINISHED_BYTES_MAX,
-                    pacing_latency_ms: PACING_LATENCY_MS,
+                    pacing_latency_ms: broker.pacing_latency_ms,
                 }
             }
         }
@@ -263,7 +266,9 @@ macro_rules! limits_section {
                 Limits {
                     connections_max: self.connections_max.unwrap_or(clients),
                     waiters_max: self.waiters_max.unwrap_or(clients),
-                    $($name: self.$name),*
+                    pacing_latency_ms: self.pacing_latency_ms,
+                    $($name: self.$name,)*
+                    ..Limits::default()
                 }
             }
 

@@ -69,7 +69,7 @@ mod tests {
     use std::sync::Arc;
 
     use axum::http::{HeaderValue, header};
-    use framegate_broker::Startup;
+    use framegate_broker::Config;
     use framegate_broker::mirror::Mirror;
     use framegate_storage_memory::MemoryStore;
     use futures_util::{FutureExt as _, stream};
@@ -78,9 +78,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_closed_fence_passes_only_a_response_whose_messages_are_acknowledged() {
-        let (limits, headers) = Default::default();
-        let startup = Startup { store: Arc::new(MemoryStore::new()), limits, headers, vhosts: Vec::new() };
-        let mirror = Mirror::start(startup, Box::new(|| false)).unwrap();
+        let mirror =
+            Mirror::start(Arc::new(MemoryStore::new()), Config::default(), Box::new(|| false)).unwrap();
         let fence = ShardFence { index: 0, fence: mirror.broker().fence().clone(), wait_max: Duration::ZERO };
         let acknowledged = || {
             let mut response = Response::new(Body::from_stream(stream::iter([Ok::<_, io::Error>("events")])));

@@ -9,7 +9,7 @@ use framegate_adaptor_api::http::EngineTopics;
 use framegate_adaptor_api::{HttpContext, ServerState, task};
 use framegate_broker::lock::LockExt as _;
 use framegate_broker::mirror::Mirror;
-use framegate_broker::{Broker, Name, Revocation, Startup};
+use framegate_broker::{Broker, Name, Revocation};
 use framegate_management::identity::{Directory, Identity};
 use framegate_storage_memory::MemoryStore;
 use tokio::sync::{Mutex, watch};
@@ -18,7 +18,7 @@ use crate::engines;
 use crate::exit::FatalError;
 use crate::http::{Routes, ShardFence, build_mirror_routes};
 use crate::listeners::ListenerKind;
-use crate::node::{DIRECTORY_AGE_MAX, Node, collect_adaptors, fan_out};
+use crate::node::{DIRECTORY_AGE_MAX, Node, collect_adaptors, fan_out, hooks};
 use crate::shutdown::{blocking, until_signalled};
 
 /// The stand-in for a shard that another node owns.
@@ -42,23 +42,22 @@ impl MirrorShard {
     pub(super) async fn start(node: &Arc<Node>, index: u16) -> Result<Arc<Self>, FatalError> {
         let config = &node.config;
         let adaptors = collect_adaptors(config)?;
-        let startup = Startup {
-            store: Arc::new(MemoryStore::new()),
+        let store = Arc::new(MemoryStore::new());
+        let mirror_config = framegate_broker::Config {
             limits: config.shard_limits(),
-            headers: adaptors.headers().clone(),
             vhosts: config.vhosts_of(index),
+            external_topics: Vec::new(),
+            hooks: hooks::for_data(&adaptors),
         };
         // This node authorizes the clients, so a revocation that it has missed must stop their deliveries.
         let polls = Arc::clone(&node.poll_identity);
         let age_max = node.lease().min(DIRECTORY_AGE_MAX);
         let is_current = Box::new(move || polls.is_younger_than(age_max));
-        let mirror = blocking(move || Mirror::start(startup, is_current)).await?;
+        let mirror = blocking(move || Mirror::start(store, mirror_config, is_current)).await?;
         let broker = mirror.broker();
         let state = adaptors.state().clone();
         let identity = node.users.identity();
         state.align_broker_clock(broker);
-        broker.set_leave_delay_ms(config.presence.leave_delay_ms);
-        broker.set_unread_bytes_max(node.budget.max() / usize::from(config.shards));
         state.get_or_init(|| {
             Connections::for_shard(index, config.shards)
                 .with_id_source(broker.connection_id_source())

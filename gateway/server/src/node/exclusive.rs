@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use framegate_adaptor_api::Adaptors;
-use framegate_broker::Broker;
+use framegate_broker::{Broker, Hooks};
 use framegate_management::identity::Identity;
 use framegate_storage::ShardStore;
 
@@ -24,7 +23,7 @@ impl ExclusiveShards {
     pub(crate) async fn recover(
         &mut self,
         config: &Config,
-        adaptors: &Adaptors,
+        hooks: &Hooks,
         identity: &Arc<Identity>,
         mut supplied: Option<Arc<dyn ShardStore>>,
     ) -> Result<(), FatalError> {
@@ -47,11 +46,11 @@ impl ExclusiveShards {
         }
         for (index, (follower, store)) in (0..).zip(loaded) {
             let extended = with_stored_vhosts(config, identity);
-            let headers = adaptors.headers().clone();
+            let hooks = hooks.clone();
             let backend = store.name();
             let is_durable = store.caps().durable;
             let broker =
-                blocking(move || storage::start_broker(&extended, index, backend, follower, headers)).await?;
+                blocking(move || storage::start_broker(&extended, index, backend, follower, hooks)).await?;
             self.0.push((broker.clone(), store));
             if is_durable {
                 storage::mark_used(config, index, &broker).await?;

@@ -109,10 +109,6 @@ impl ShardIdentity {
     ) -> Result<Arc<Self>, FatalError> {
         let identity = Arc::clone(node.users.identity());
         identity.install(state);
-        let owners = Arc::downgrade(&identity);
-        broker.set_ownerless_accounts(Box::new(move |name, account| {
-            owners.upgrade().is_some_and(|identity| identity.directory().is_ownerless(name, account))
-        }));
         let vhosts = ServedVhosts::load(broker.clone(), Some(routes)).await.map_err(FatalError::storage)?;
         let connections = state.get::<Connections>();
         let users = Arc::downgrade(&identity);

@@ -4,6 +4,7 @@ mod endpoints;
 mod exclusive;
 pub(crate) mod fan_out;
 mod freshness;
+pub(crate) mod hooks;
 pub(crate) mod identity;
 mod pipe_waker;
 mod readiness;
@@ -20,7 +21,7 @@ use std::time::{Duration, Instant};
 use framegate_adaptor_api::connections::LogLimit;
 use framegate_adaptor_api::internal::{LastEventsDeadline, Reloads};
 use framegate_adaptor_api::{Adaptors, HttpContext, UnfinishedBudget, Views};
-use framegate_broker::{Broker, Name};
+use framegate_broker::{Broker, Hooks, Name};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -64,6 +65,8 @@ pub(crate) struct Node {
     pub(crate) reloads: Reloads,
     /// The adaptors of sessions that have no shard yet. Each shard collects its own adaptors and state.
     pub(crate) adaptors: Adaptors,
+    /// The hooks of the shards that this node owns.
+    pub(crate) hooks: Hooks,
     pub(crate) engines: Vec<PreparedEngine>,
     /// Limits the bytes of partially received messages, across all connections.
     pub(crate) budget: UnfinishedBudget,

@@ -67,9 +67,6 @@ impl LocalShard {
         let adaptors = collect_adaptors(config)?;
         let state = adaptors.state().clone();
         state.align_broker_clock(&broker);
-        if let Some(exporter) = &node.span_exporter {
-            broker.set_tracer(exporter.tracer());
-        }
         state.get_or_init(|| {
             Connections::for_shard(index, config.shards)
                 .with_id_source(broker.connection_id_source())
@@ -77,7 +74,6 @@ impl LocalShard {
         });
         state.get_or_init(|| EngineTopics::new(engines::external_topics(config, index)));
         webhook::set_connection_limit(&state, node.outbound_max / usize::from(config.shards));
-        broker.set_unread_bytes_max(node.budget.max() / usize::from(config.shards));
         let [draining, stopped, abort] = [false; 3].map(watch::Sender::new);
         let waker = Box::pin(broker.wake_subscribers_with(fan_out::spawn_deliveries));
         let mut on_stop = stopped.subscribe();

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use framegate_adaptor_api::{ServerState, task};
-use framegate_broker::routes::{RouteError, Routes, relay};
-use framegate_broker::{Broker, QueueType};
+use framegate_broker::Broker;
+use framegate_broker::routes::{RouteError, Routes};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -35,13 +35,6 @@ pub(crate) async fn start_routes(
     let configured = &node.config.routes;
     let failed = |error: RouteError| FatalError::usage(format!("cannot start routes: {error}"));
     let keeps = node.links.is_some() && !node.shards.succession(index).is_cold_start();
-    // The identity service holds the broker of shard 0.
-    let identity = Arc::downgrade(node.users.identity());
-    let default_type = move |vhost: &str| {
-        let directory = identity.upgrade()?.directory();
-        QueueType::parse(directory.vhost(vhost)?.default_queue_type.as_deref()?)
-    };
-    relay::set_default_queue_type(broker, Box::new(default_type));
     let mut imported = node.imported.clone();
     // A route would create the queues of the definitions without their arguments.
     let is_held = !*imported.borrow();

@@ -12,7 +12,7 @@ mod recreate;
 
 use std::sync::Arc;
 
-use framegate_broker::{Broker, Follower, HeaderTable, StartError};
+use framegate_broker::{Broker, Follower, Hooks, StartError};
 use framegate_storage::{LogStatus, ShardId, ShardStore};
 use framegate_storage_memory::MemoryStore;
 
@@ -90,12 +90,12 @@ pub(crate) fn start_broker(
     shard: u16,
     backend: &str,
     mut follower: Follower,
-    headers: HeaderTable,
+    hooks: Hooks,
 ) -> Result<Broker, FatalError> {
     let claim = follower.claim().map_err(|error| backend_error(backend, error))?;
     plugin::check_log(config, shard, &claim)?;
     check_placement(config, shard, &mut follower)?;
-    promote(config, shard, follower, headers).map_err(|error| backend_error(backend, error))
+    promote(config, shard, follower, hooks).map_err(|error| backend_error(backend, error))
 }
 
 /// Starts the broker of a claimed shard. Blocks.
@@ -105,14 +105,15 @@ pub(crate) fn start_broker(
 pub(crate) fn promote(
     config: &Config,
     shard: u16,
-    mut follower: Follower,
-    headers: HeaderTable,
+    follower: Follower,
+    hooks: Hooks,
 ) -> Result<Broker, StartError> {
-    follower.set_external_topics(engines::external_topics(config, shard));
-    let broker = follower.promote(config.shard_limits(), headers, config.vhosts_of(shard))?;
-    broker.set_pacing_latency_ms(config.limits.pacing_latency_ms);
-    broker.set_leave_delay_ms(config.presence.leave_delay_ms);
-    Ok(broker)
+    follower.promote(framegate_broker::Config {
+        limits: config.shard_limits(),
+        vhosts: config.vhosts_of(shard),
+        external_topics: engines::external_topics(config, shard),
+        hooks,
+    })
 }
 
 /// Runs the checks of a server's startup on the stored data, without changing it. Returns `config` with the

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use framegate_adaptor_api::broker::feed::From as Start;
 use framegate_adaptor_api::broker::{
-    Broker, BrokerError, Consume, ConsumerId, Effect, FeedItem, Fetch, Lease, Name, Outcome, Position,
-    Principal, Query, QueueInfo, QueueSpec, Reply, Request, RequestId, Retain, SessionRequest, SessionSpec,
-    SessionSubscription, Settle, Startup, StoreBatch, Subscribe,
+    Broker, BrokerError, Config, Consume, ConsumerId, Effect, FeedItem, Fetch, Lease, Name, Outcome,
+    Position, Principal, Query, QueueInfo, QueueSpec, Reply, Request, RequestId, Retain, SessionRequest,
+    SessionSpec, SessionSubscription, Settle, StoreBatch, Subscribe,
 };
 use framegate_adaptor_api::connections::{
     ConnectionDetails, ConnectionEnd, ConnectionHandle, Connections, Disconnect,
@@ -349,13 +349,8 @@ impl Server {
         users: impl Fn(&str) -> Principal + Send + Sync + 'static,
     ) -> Self {
         let context = session_context("lines", Value::Null).expect("context");
-        let startup = Startup {
-            store: Arc::new(MemoryStore::new()),
-            limits,
-            headers: Default::default(),
-            vhosts: vec![context.vhost.clone()],
-        };
-        let broker = Broker::start(startup).expect("broker");
+        let config = Config { limits, vhosts: vec![context.vhost.clone()], ..Config::default() };
+        let broker = Broker::start(Arc::new(MemoryStore::new()), config).expect("broker");
         let (_stop, stop) = watch::channel(false);
         let connections = context.state().get();
         let shared = context.state().get();

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use framegate_broker::{Broker, KvEntry, KvStore, Name, Startup};
+use framegate_broker::{Broker, Config, KvEntry, KvStore, Name};
 use framegate_storage_journal::Journal;
 use harness::matrix::with_optional_listeners;
 use harness::peers::mqtt::{Connect, v5};
@@ -63,9 +63,7 @@ pub(super) fn with_broker(mut gateway: Gateway, work: impl AsyncFnOnce(&Broker))
     let journal = Journal::open(framegate_storage_journal::Options::new(gateway.home().join("data")));
     tokio::runtime::Runtime::new().expect("a runtime").block_on(async {
         let store = Arc::new(journal.expect("the journal"));
-        let (limits, headers) = Default::default();
-        let vhosts = vec![Name::from_static("/")];
-        let broker = Broker::start(Startup { store, limits, headers, vhosts }).expect("a broker");
+        let broker = Broker::start(store, Config::default()).expect("a broker");
         work(&broker).await;
         broker.stop().await.expect("a clean stop");
     });

@@ -12,7 +12,7 @@ use framegate_broker::{
     AMQ_EVENT, AMQ_TOPIC, Access, BindTarget, BindingSpec, Define, ExchangeKind, ExchangeSpec, HeaderValue,
     Kind, Name, QueueSpec, QueueType, Request, ReservedNames, TopicSpec,
 };
-use framegate_management::internal::schema_warnings;
+use framegate_management::internal::{SCHEMA_COMPILER, schema_warnings};
 use framegate_management::{Error, Management};
 use futures_util::future::{join_all, try_join_all};
 use serde_json::Value;
@@ -319,7 +319,7 @@ impl<'a> Planner<'a> {
     fn add_schema(&mut self, entry: Fields<'_>) -> Result<(), String> {
         let mut members = entry.0.as_object().cloned().unwrap_or_default();
         members.shift_remove(ORIGIN);
-        let schema = Schema::from_json(entry.required_text("name")?, &members.into())
+        let schema = Schema::from_json(entry.required_text("name")?, &members.into(), SCHEMA_COMPILER)
             .map_err(|error| error.to_string())?;
         self.notes.extend_from_slice(schema_warnings(schema.document()).as_slice());
         self.plan.schemas.insert(schema.name().clone(), schema);

@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use framegate_broker::{
-    AMQ_TOPIC, BindTarget, BindingSpec, Broker, Define, Name, Principal, Publish, Query, QueueSpec, Reply,
-    Request, Startup,
+    AMQ_TOPIC, BindTarget, BindingSpec, Broker, Config, Define, Hooks, Name, Principal, Publish, Query,
+    QueueSpec, Reply, Request,
 };
 use framegate_frame::{Frame, FrameKind, Limits, names};
 use framegate_storage_memory::MemoryStore;
@@ -70,13 +70,13 @@ impl<'a> Rig<'a> {
     pub(super) async fn start(scenario: &'a Scenario, serve: Serve) -> Result<Self, String> {
         let context = session_context(scenario.listener, serde_json::Value::clone(&scenario.settings))
             .map_err(|error| error.to_string())?;
-        let startup = Startup {
-            store: Arc::new(MemoryStore::new()),
-            limits: Default::default(),
-            headers: context.headers.clone(),
+        let config = Config {
             vhosts: vec![context.vhost.clone()],
+            hooks: Hooks { headers: context.headers.clone(), ..Hooks::default() },
+            ..Config::default()
         };
-        let broker = Broker::start(startup).map_err(|error| error.to_string())?;
+        let broker =
+            Broker::start(Arc::new(MemoryStore::new()), config).map_err(|error| error.to_string())?;
         let metrics = Arc::default();
         let stop = watch::Sender::new(false);
         let rig = Self { scenario, serve, broker, context, metrics, stop };

@@ -314,7 +314,7 @@ impl Compactor {
     pub(crate) fn relocate(&mut self, mut bodies: Vec<LiveBody>, ctx: &mut Context) {
         // The block size may have been lowered since a body was stored.
         let selected = bodies.len();
-        let bytes_max = ctx.shared.body_bytes_max.load(Ordering::Relaxed);
+        let bytes_max = ctx.shared.body_bytes_max;
         bodies.retain(|live| live.body.len as usize <= bytes_max);
         if bodies.len() < selected && ctx.should_warn("relocation") {
             let count = selected - bodies.len();

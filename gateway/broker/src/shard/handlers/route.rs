@@ -130,7 +130,7 @@ fn find_or_create(
 /// if the vhost's default is a stream.
 fn default_spec(shard: &Shard, vhost: &Name, name: &Name) -> QueueSpec {
     let spec = QueueSpec { name: name.clone(), durable: true, ..QueueSpec::default() };
-    let default_type = shard.ctx.shared.default_queue_type.get().and_then(|lookup| lookup(vhost));
+    let default_type = shard.ctx.shared.default_queue_type.as_ref().and_then(|lookup| lookup(vhost));
     let rules = DeclarationRules::standard(default_type.unwrap_or_default());
     match rules.parse(spec.clone(), serde_json::Map::new(), &mut |_, _| {}) {
         Ok(Define::Queue(typed)) if typed.properties.is_quorum() => typed,

@@ -13,8 +13,6 @@ mod pacer;
 #[cfg(test)]
 mod tests;
 
-use std::sync::atomic::Ordering;
-
 use tokio::sync::OwnedSemaphorePermit;
 
 use self::controller::BACKLOG_MIN;
@@ -41,7 +39,7 @@ impl Pacing {
         ctx: &mut Context,
     ) -> Option<OwnedSemaphorePermit> {
         let now_ms = ctx.now.mono_ms;
-        let latency_ms = ctx.shared.pacing_latency_ms.load(Ordering::Relaxed);
+        let latency_ms = ctx.shared.limits.pacing_latency_ms;
         if load.ready <= BACKLOG_MIN || latency_ms == 0 {
             return Some(slot);
         }
@@ -57,7 +55,7 @@ impl Pacing {
     /// Releases the slots that are due.
     pub(crate) fn on_timer(&mut self, queue: QueueId, load: QueueLoad, ctx: &mut Context) {
         let Some(pacer) = self.pacers.get_mut(&queue) else { return };
-        pacer.release(load, ctx.now.mono_ms, ctx.shared.pacing_latency_ms.load(Ordering::Relaxed));
+        pacer.release(load, ctx.now.mono_ms, ctx.shared.limits.pacing_latency_ms);
         if pacer.is_holding() {
             ctx.schedule_after(1, Timer::Pacing(queue));
         }

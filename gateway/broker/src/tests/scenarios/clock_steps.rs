@@ -8,8 +8,8 @@ use super::rig::{Rig, frame, info, message, name, queue};
 use crate::access::Principal;
 use crate::clock::{ClockOffset, Now, system_time_ms};
 use crate::destination::resolve_external;
-use crate::limits::Limits;
 use crate::schedule::Timing;
+use crate::shared::Config;
 use crate::types::definition::QueueProperties;
 use crate::types::external::ExternalMessage;
 use crate::types::job::{JobRepeat, JobState};
@@ -86,7 +86,7 @@ fn step_that_is_undone_while_stopped_extends_deadlines_only_by_the_downtime() {
 /// Like `restart`, with a system clock that is `behind_ms` behind the store's.
 fn restart_behind(rig: &Rig, ahead_ms: u64, behind_ms: u64) -> Rig {
     let now = Now { wall_ms: rig.now.wall_ms + ahead_ms, mono_ms: 10 };
-    let mut rig = Rig::start_with_skew(rig.store.clone(), now, Limits::default(), -behind_ms.cast_signed());
+    let mut rig = Rig::start_with_skew(rig.store.clone(), now, Config::default(), -behind_ms.cast_signed());
     rig.run_until_idle();
     rig
 }

@@ -20,12 +20,12 @@ use super::rig::{Rig, name};
 use super::store::Store;
 use crate::access::Principal;
 use crate::clock::Now;
-use crate::handle::{Broker, Startup};
+use crate::handle::Broker;
 use crate::limits::Limits;
 use crate::record::{Joiner, RecordKind};
 use crate::shard::log::recovery::{load, load_log};
+use crate::shared::Config;
 use crate::state::State;
-use crate::types::headers::HeaderTable;
 use crate::types::request::{Query, Reply, Request};
 
 /// A journal's directory and the script that produced it.
@@ -165,10 +165,7 @@ async fn golden_journals_recover_the_expected_state() {
             "{journal} has no record of {missing:?}: add them to golden_script.rs and regenerate it (see golden.rs)"
         );
 
-        let limits = Limits::default();
-        let headers = HeaderTable::default();
-        let broker =
-            Broker::start(Startup { store, limits, headers, vhosts: vec![name("/")] }).expect("start failed");
+        let broker = Broker::start(store, Config::default()).expect("start failed");
         let query = Request::Query(Query::Queue(name("work")));
         let Ok(Reply::Queue(info)) =
             broker.call(&Principal::unrestricted(name("test")), &name("/"), query).await

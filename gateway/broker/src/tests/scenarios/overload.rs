@@ -9,6 +9,7 @@ use tokio::sync::Semaphore;
 use super::rig::{Peer, Rig, info, message, name, pull, queue};
 use crate::clock::Now;
 use crate::limits::Limits;
+use crate::shared::Config;
 use crate::types::definition::QueueProperties;
 use crate::types::request::{Define, Publish, Request};
 use crate::{BindTarget, BindingSpec};
@@ -32,7 +33,10 @@ struct Flood {
 
 impl Flood {
     fn new() -> Self {
-        let mut rig = Rig::new();
+        Self::on(Rig::new())
+    }
+
+    fn on(mut rig: Rig) -> Self {
         let mut publisher = rig.connect();
         let consumer = rig.connect();
         rig.call(&mut publisher, queue("archive", QueueProperties::default())).expect("declare");
@@ -88,8 +92,8 @@ fn any_queue_of_a_fanout_can_slow_the_publisher() {
 
 #[test]
 fn a_latency_of_zero_disables_pacing() {
-    let mut flood = Flood::new();
-    flood.rig.shared().pacing_latency_ms.store(0, Ordering::Relaxed);
+    let limits = Limits { pacing_latency_ms: 0, ..Limits::default() };
+    let mut flood = Flood::on(Rig::configured(Config { limits, ..Config::default() }));
     assert_eq!(flood.run_after_burst(), 50 * OFFERED);
 }
 

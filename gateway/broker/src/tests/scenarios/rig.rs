@@ -20,11 +20,10 @@ use crate::limits::Limits;
 use crate::shard::Shard;
 use crate::shard::command::{self, Batch, Command, CommandSender, NewConnection, Task};
 use crate::shard::log::recovery;
-use crate::shared::{Shared, Window, mailbox};
+use crate::shared::{Config, Shared, Window, mailbox};
 use crate::types::definition::{QueueProperties, QueueSpec};
 use crate::types::error::BrokerError;
 use crate::types::group::History;
-use crate::types::headers::HeaderTable;
 use crate::types::ids::{ConnectionId, ConsumerId, RequestId, Seq};
 use crate::types::message::{DeathReason, Delivery, Position};
 use crate::types::name::Name;
@@ -156,7 +155,14 @@ pub(crate) fn drain_dead_letters(
 impl Rig {
     /// Starts a shard on an empty in-memory store.
     pub(crate) fn new() -> Self {
-        Self::on(&MemoryStore::paused(), Now { wall_ms: 1_000_000, mono_ms: 10 })
+        Self::configured(Config::default())
+    }
+
+    pub(crate) fn configured(config: Config) -> Self {
+        let now = Now { wall_ms: 1_000_000, mono_ms: 10 };
+        let mut rig = Self::start_with_skew(Store::from(&MemoryStore::paused()), now, config, 0);
+        rig.run_until_idle();
+        rig
     }
 
     /// Recovers a shard from a store and runs it until it is idle.
@@ -168,11 +174,11 @@ impl Rig {
 
     /// Recovers a shard without running a pass.
     pub(crate) fn start(store: impl Into<Store>, now: Now, limits: Limits) -> Self {
-        Self::start_with_skew(store.into(), now, limits, 0)
+        Self::start_with_skew(store.into(), now, Config { limits, ..Config::default() }, 0)
     }
 
     /// Like `start`, with a system clock that is `skew_ms` later than the store's.
-    pub(crate) fn start_with_skew(store: Store, now: Now, limits: Limits, skew_ms: i64) -> Self {
+    pub(crate) fn start_with_skew(store: Store, now: Now, config: Config, skew_ms: i64) -> Self {
         let (sender, commands) = CommandSender::channel();
         let reports = sender.clone();
         let durable_lsn = Arc::new(AtomicU64::new(0));
@@ -186,12 +192,10 @@ impl Rig {
         let claim = store.claim(ShardId(0), report).expect("claim failed");
         let mut recovered = recovery::load(&*store, claim.shard).expect("recovery failed");
         recovered.clock_skew_ms = skew_ms;
-        let vhosts = vec![name("/")];
         let generation = claim.generation;
         durable_lsn.store(claim.next.0 - 1, Ordering::SeqCst);
-        let headers = HeaderTable::default();
         let fence = crate::Fence::default();
-        let shared = Shared::new(limits, headers, vhosts, Vec::new(), Vec::new(), generation, fence);
+        let shared = Shared::new(config, Vec::new(), usize::MAX, generation, fence);
         let shard = Shard::new(recovered, claim, store.shared(), Arc::clone(&shared), &sender, now)
             .expect("failed to start");
         Self { store, shard, claim, now, commands, shared, next_connection: 0, durable_lsn }

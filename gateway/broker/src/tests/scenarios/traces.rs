@@ -6,6 +6,7 @@ use super::rig::{Peer, Rig, consumer, dead_letter_to, message, name, pull, queue
 use super::{groups, jobs};
 use crate::feed::{From, Subscribe};
 use crate::limits::{SPANS_BUFFERED_MAX, TRACED_COPIES_MAX};
+use crate::shared::{Config, Hooks};
 use crate::trace::{DroppedSpans, Span, SpanKind, Tracer};
 use crate::types::definition::QueueProperties;
 use crate::types::group::GroupSpec;
@@ -24,11 +25,15 @@ fn sampled(queue: &str) -> Publish {
     Publish { frame: sampled_frame(), ..message(queue, "") }
 }
 
+fn traced_rig(tracer: &Tracer) -> Rig {
+    let hooks = Hooks { tracer: Some(tracer.clone()), ..Hooks::default() };
+    Rig::configured(Config { hooks, ..Config::default() })
+}
+
 /// Starts a traced shard with the queues `q` and `other`.
 fn setup(properties: QueueProperties) -> (Rig, Peer, Tracer) {
-    let mut rig = Rig::new();
     let tracer = Tracer::new(1_000_000);
-    rig.shared().tracer.set(tracer.clone()).unwrap();
+    let mut rig = traced_rig(&tracer);
     let mut peer = rig.connect();
     rig.call(&mut peer, queue("q", properties)).unwrap();
     rig.call(&mut peer, queue("other", QueueProperties::default())).unwrap();
@@ -233,9 +238,8 @@ fn spans_above_the_limits_are_counted() {
 
 #[test]
 fn message_above_the_rate_is_delivered_without_spans() {
-    let mut rig = Rig::new();
     let tracer = Tracer::new(0);
-    rig.shared().tracer.set(tracer.clone()).unwrap();
+    let mut rig = traced_rig(&tracer);
     let mut peer = rig.connect();
     rig.call(&mut peer, queue("q", QueueProperties::default())).unwrap();
     rig.put(&mut peer, sampled("q"));

@@ -14,7 +14,8 @@ const NAMESPACE: &str = "framegate.schema";
 /// Compiles the stored schemas, so that they apply to the first publish. Blocks.
 pub(super) fn load(shard: &Shard) -> Result<(), StartError> {
     store::read_all(&shard.log, NAMESPACE, &|key, stored| {
-        let schema = Schema::from_stored(&key.key, &serde_json::from_slice(stored)?)?;
+        let compiler = shard.ctx.shared.schema_compiler.ok_or("the broker has no schema compiler")?;
+        let schema = Schema::from_stored(&key.key, &serde_json::from_slice(stored)?, compiler)?;
         shard.ctx.shared.schemas.edit(&key.vhost, |set| _ = set.insert(schema.name().clone(), schema));
         Ok(())
     })?;

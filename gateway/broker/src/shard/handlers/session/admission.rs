@@ -3,7 +3,6 @@
 use super::super::{Shard, memory, quota};
 use super::will;
 use crate::access::{Action, Principal, Trust};
-use crate::lock::LockExt as _;
 use crate::shard::sessions::{PendingWill, Session};
 use crate::types::error::BrokerError;
 use crate::types::ids::QueueId;
@@ -40,13 +39,8 @@ fn right_to(shard: &Shard, session: &Session, principal: &Principal) -> Right {
     if session.trust.is_anonymous() && !session.is_disowned() {
         return right_to_anonymous(session, principal);
     }
-    let is_ownerless = shard
-        .ctx
-        .shared
-        .ownerless_accounts
-        .locked()
-        .as_ref()
-        .is_some_and(|test| test(&session.user, session.account));
+    let is_ownerless =
+        shard.ctx.shared.is_ownerless.as_ref().is_some_and(|test| test(&session.user, session.account));
     if is_ownerless && session.has_built_in_user() {
         right_to_anonymous(session, principal)
     } else if is_ownerless
