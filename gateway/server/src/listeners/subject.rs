@@ -1,30 +1,20 @@
 //! Derives user names from the subject of a certificate (RFC 5280 4.1, RFC 4514) that rustls has verified.
 //!
-//! Only the subject and the expiry are decoded. `x509-cert` does not support `UniversalString`, so it would lock out users
-//! whose certificates are valid.
+//! The subject is split here, because `X509Name` drops the encoding of each value, which some names contain. It also
+//! ends silently at a malformed part, which could leave the name of another user.
 //!
 //! ```text
-//! Certificate { TBSCertificate { [0] version?, serial, algorithm, issuer, validity, subject, .. }, .. }
 //! subject = SEQUENCE OF SET OF SEQUENCE { OBJECT IDENTIFIER, a string }
 //! ```
 
 use std::fmt::Write as _;
 
-use crate::config::ClientName;
+use x509_parser::asn1_rs::{Any, FromDer as _, Tag};
+use x509_parser::certificate::{X509Certificate, X509CertificateParser};
+use x509_parser::nom::Parser as _;
+use x509_parser::x509::X509Version;
 
-const SEQUENCE: u8 = 0x30;
-const SET: u8 = 0x31;
-const OBJECT_IDENTIFIER: u8 = 0x06;
-const VERSION: u8 = 0xa0;
-const UTF8_STRING: u8 = 0x0c;
-const NUMERIC_STRING: u8 = 0x12;
-const PRINTABLE_STRING: u8 = 0x13;
-const TELETEX_STRING: u8 = 0x14;
-const IA5_STRING: u8 = 0x16;
-const UTC_TIME: u8 = 0x17;
-const VISIBLE_STRING: u8 = 0x1a;
-const UNIVERSAL_STRING: u8 = 0x1c;
-const BMP_STRING: u8 = 0x1e;
+use crate::config::ClientName;
 
 const COMMON_NAME: &[u8] = &[0x55, 4, 3];
 const PSEUDONYM: &[u8] = &[0x55, 4, 65];
@@ -57,9 +47,10 @@ enum Spelling {
 
 /// Returns the spellings of the user name in a DER certificate, preferred first. Empty if it has none.
 pub(super) fn names(certificate: &[u8], part: ClientName) -> Vec<String> {
+    let Some(subject) = subject(certificate) else { return Vec::new() };
     let spell = |spelling| match part {
-        ClientName::DistinguishedName => distinguished_name(subject(certificate)?, spelling),
-        ClientName::CommonName => common_name(subject(certificate)?),
+        ClientName::DistinguishedName => Some(distinguished_name(&subject, spelling)),
+        ClientName::CommonName => common_name(&subject),
         ClientName::None => None,
     };
     let spellings = [Spelling::Native, Spelling::RabbitMq].into_iter();
@@ -68,70 +59,51 @@ pub(super) fn names(certificate: &[u8], part: ClientName) -> Vec<String> {
 
 /// Whether a DER certificate is X.509 version 1, which omits the version field.
 pub(super) fn is_version_1(certificate: &[u8]) -> bool {
-    let fields = Der(certificate).enter(SEQUENCE).and_then(|mut outer| outer.enter(SEQUENCE));
-    fields.is_some_and(|fields| fields.0.first() != Some(&VERSION))
+    parse(certificate).is_some_and(|parsed| parsed.version() == X509Version::V1)
 }
 
 /// Returns the end of a DER certificate's validity.
 pub(super) fn expiry(certificate: &[u8]) -> Option<jiff::Timestamp> {
-    let mut validity = skip_to_validity(certificate)?.enter(SEQUENCE)?;
-    let _not_before = validity.next()?;
-    let (tag, not_after) = validity.next()?;
-    let text = str::from_utf8(not_after).ok()?;
-    // A two-digit year is between 1950 and 2049 (RFC 5280 4.1.2.5.1).
-    let century = match tag {
-        UTC_TIME if text < "50" => "20",
-        UTC_TIME => "19",
-        _ => "",
-    };
-    let (date, time) = text.split_at_checked("YYYYMMDD".len() - century.len())?;
-    format!("{century}{date}T{time}").parse().ok()
+    jiff::Timestamp::from_second(parse(certificate)?.validity().not_after.timestamp()).ok()
 }
 
-fn subject(certificate: &[u8]) -> Option<Der<'_>> {
-    let mut fields = skip_to_validity(certificate)?;
-    fields.next()?;
-    fields.enter(SEQUENCE)
+fn parse(certificate: &[u8]) -> Option<X509Certificate<'_>> {
+    let (_, parsed) =
+        X509CertificateParser::new().with_deep_parse_extensions(false).parse(certificate).ok()?;
+    Some(parsed)
 }
 
-fn skip_to_validity(certificate: &[u8]) -> Option<Der<'_>> {
-    let mut fields = Der(certificate).enter(SEQUENCE)?.enter(SEQUENCE)?;
-    if fields.0.first() == Some(&VERSION) {
-        fields.next()?;
+/// Returns the attributes of each relative distinguished name (RDN) in the subject.
+fn subject(certificate: &[u8]) -> Option<Vec<Vec<Attribute<'_>>>> {
+    let (_, name) = Any::from_der(parse(certificate)?.tbs_certificate.subject.as_raw()).ok()?;
+    let attributes =
+        |rdn| contents(rdn, Tag::Sequence)?.into_iter().map(Attribute::read).collect::<Option<Vec<_>>>();
+    contents(name.data, Tag::Set)?.into_iter().map(attributes).collect()
+}
+
+/// Returns the contents of consecutive DER values, if all of them have `tag`.
+fn contents(mut der: &[u8], tag: Tag) -> Option<Vec<&[u8]>> {
+    let mut contents = Vec::new();
+    while !der.is_empty() {
+        let (rest, value) = Any::from_der(der).ok().filter(|(_, value)| value.tag() == tag)?;
+        contents.push(value.data);
+        der = rest;
     }
-    for _serial_algorithm_issuer in 0..3 {
-        fields.next()?;
-    }
-    Some(fields)
+    Some(contents)
 }
 
 /// Formats the subject in reverse order, with `,` between RDNs and `+` within one.
-fn distinguished_name(mut subject: Der<'_>, spelling: Spelling) -> Option<String> {
-    let mut parts = Vec::new();
-    while !subject.0.is_empty() {
-        let mut set = subject.enter(SET)?;
-        let mut part = Vec::new();
-        while !set.0.is_empty() {
-            part.push(Attribute::read(&mut set)?.spell(spelling));
-        }
-        parts.push(part.join("+"));
-    }
-    parts.reverse();
-    Some(parts.join(","))
+fn distinguished_name(subject: &[Vec<Attribute<'_>>], spelling: Spelling) -> String {
+    let rdns = subject.iter().rev().map(|rdn| {
+        let attributes: Vec<_> = rdn.iter().map(|attribute| attribute.spell(spelling)).collect();
+        attributes.join("+")
+    });
+    rdns.collect::<Vec<_>>().join(",")
 }
 
-fn common_name(mut subject: Der<'_>) -> Option<String> {
-    let mut names = Vec::new();
-    while !subject.0.is_empty() {
-        let mut set = subject.enter(SET)?;
-        while !set.0.is_empty() {
-            let attribute = Attribute::read(&mut set)?;
-            if attribute.kind == COMMON_NAME {
-                names.push(attribute.text()?);
-            }
-        }
-    }
-    Some(names.join(","))
+fn common_name(subject: &[Vec<Attribute<'_>>]) -> Option<String> {
+    let names = subject.iter().flatten().filter(|attribute| attribute.kind == COMMON_NAME);
+    Some(names.map(Attribute::text).collect::<Option<Vec<_>>>()?.join(","))
 }
 
 /// One attribute of a subject.
@@ -143,25 +115,32 @@ struct Attribute<'a> {
 }
 
 impl<'a> Attribute<'a> {
-    fn read(set: &mut Der<'a>) -> Option<Self> {
-        let mut fields = set.enter(SEQUENCE)?;
-        Some(Self { kind: fields.enter(OBJECT_IDENTIFIER)?.0, value: fields.0 })
+    fn read(fields: &'a [u8]) -> Option<Self> {
+        let (value, kind) = Any::from_der(fields).ok().filter(|(_, kind)| kind.tag() == Tag::Oid)?;
+        Some(Self { kind: kind.data, value })
+    }
+
+    /// Returns the value's first byte, which equals a string's tag only if the value is universal and primitive.
+    fn tag(&self) -> Option<Tag> {
+        self.value.first().map(|byte| Tag(u32::from(*byte)))
     }
 
     /// Decodes the value if it is a string.
     fn text(&self) -> Option<String> {
-        let (tag, bytes) = Der(self.value).next()?;
-        match tag {
-            UTF8_STRING | NUMERIC_STRING | PRINTABLE_STRING | IA5_STRING | VISIBLE_STRING => {
-                String::from_utf8(bytes.to_vec()).ok()
-            }
+        let (_, Any { data: bytes, .. }) = Any::from_der(self.value).ok()?;
+        match self.tag()? {
+            Tag::Utf8String
+            | Tag::NumericString
+            | Tag::PrintableString
+            | Tag::Ia5String
+            | Tag::VisibleString => String::from_utf8(bytes.to_vec()).ok(),
             // In practice, a `TeletexString` contains Latin-1.
-            TELETEX_STRING => Some(bytes.iter().map(|byte| char::from(*byte)).collect()),
-            BMP_STRING => {
+            Tag::TeletexString => Some(bytes.iter().map(|byte| char::from(*byte)).collect()),
+            Tag::BmpString => {
                 let units = bytes.chunks(2).map(|unit| unit.try_into().ok().map(u16::from_be_bytes));
                 String::from_utf16(&units.collect::<Option<Vec<_>>>()?).ok()
             }
-            UNIVERSAL_STRING => bytes
+            Tag::UniversalString => bytes
                 .chunks(4)
                 .map(|unit| char::from_u32(u32::from_be_bytes(unit.try_into().ok()?)))
                 .collect(),
@@ -177,7 +156,7 @@ impl<'a> Attribute<'a> {
         let bytes = self.value.iter();
         let value = match self.text() {
             // RabbitMQ does not decode these types and prints their DER as an Erlang binary.
-            _ if rabbitmq && matches!(self.value, [NUMERIC_STRING | VISIBLE_STRING, ..]) => {
+            _ if rabbitmq && matches!(self.tag(), Some(Tag::NumericString | Tag::VisibleString)) => {
                 escaped(&format!("<<{}>>", bytes.map(u8::to_string).collect::<Vec<_>>().join(",")))
             }
             Some(text) => escaped(&text),
@@ -193,6 +172,7 @@ fn label(kind: &[u8]) -> String {
     if let Some((_, label)) = LABELS.iter().find(|(known, _)| *known == kind) {
         return (*label).to_owned();
     }
+    // `Oid` misreads the first two arcs of an OID from 2.40 on.
     // Each number is in base 128. The first one packs two arcs as `40 * first + second` (X.690 8.19).
     let mut numbers: Vec<u64> = Vec::new();
     let mut number = 0_u64;
@@ -226,35 +206,17 @@ fn escaped(text: &str) -> String {
     out
 }
 
-/// A reader over consecutive DER values.
-struct Der<'a>(&'a [u8]);
-
-impl<'a> Der<'a> {
-    /// Returns the tag and content of the next value, or `None` if it is missing or truncated.
-    fn next(&mut self) -> Option<(u8, &'a [u8])> {
-        let (&[tag, first], rest) = self.0.split_first_chunk()?;
-        let (bytes, rest) = match first {
-            0..=0x7f => (usize::from(first), rest),
-            0x81..=0x84 => {
-                let (length, rest) = rest.split_at_checked(usize::from(first & 0x7f))?;
-                (length.iter().fold(0, |n, byte| n << 8 | usize::from(*byte)), rest)
-            }
-            _ => return None,
-        };
-        let (content, rest) = rest.split_at_checked(bytes)?;
-        self.0 = rest;
-        Some((tag, content))
-    }
-
-    /// Returns a reader over the content of the next value, if it has the given tag.
-    fn enter(&mut self, tag: u8) -> Option<Self> {
-        self.next().filter(|(found, _)| *found == tag).map(|(_, content)| Self(content))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const OBJECT_IDENTIFIER: u8 = 0x06;
+    const UTF8_STRING: u8 = 0x0c;
+    const NUMERIC_STRING: u8 = 0x12;
+    const VISIBLE_STRING: u8 = 0x1a;
+    const UNIVERSAL_STRING: u8 = 0x1c;
+    const SEQUENCE: u8 = 0x30;
+    const SET: u8 = 0x31;
 
     fn name(certificate: &[u8], part: ClientName) -> Option<String> {
         names(certificate, part).into_iter().next()
@@ -265,21 +227,32 @@ mod tests {
         [&[tag, 0x82], &length[..], content].concat()
     }
 
-    /// Builds a certificate up to its subject, from each attribute's OID, tag and value.
+    fn rdn(kind: &[u8], tag: u8, value: &[u8]) -> Vec<u8> {
+        der(SET, &der(SEQUENCE, &[der(OBJECT_IDENTIFIER, kind), der(tag, value)].concat()))
+    }
+
+    /// Builds a certificate from each attribute's OID, tag and value.
     fn certificate(parts: &[(&[u8], u8, &[u8])]) -> Vec<u8> {
-        let part = |(kind, tag, text): &(&[u8], u8, &[u8])| {
-            let fields = [der(OBJECT_IDENTIFIER, kind), der(*tag, text)].concat();
-            der(SET, &der(SEQUENCE, &fields))
-        };
-        let subject = der(SEQUENCE, &parts.iter().flat_map(part).collect::<Vec<_>>());
-        let before = [
-            der(VERSION, &[2, 1, 2]),
-            der(2, &[7]),
-            der(SEQUENCE, &[]),
-            der(SEQUENCE, &[]),
-            der(SEQUENCE, &[]),
-        ];
-        der(SEQUENCE, &der(SEQUENCE, &[before.concat(), subject].concat()))
+        certificate_of(&Vec::from_iter(parts.iter().flat_map(|(kind, tag, value)| rdn(kind, *tag, value))))
+    }
+
+    fn certificate_of(rdns: &[u8]) -> Vec<u8> {
+        let ed25519 = der(SEQUENCE, &der(OBJECT_IDENTIFIER, &[0x2b, 101, 112]));
+        let algorithm_and_bits = [ed25519.clone(), der(3, &[0, 1])].concat();
+        let version = der(0xa0, &[2, 1, 2]);
+        let serial = der(2, &[7]);
+        let issuer = der(SEQUENCE, &[]);
+        let validity = der(SEQUENCE, &der(0x17, b"491231235959Z").repeat(2));
+        let key = der(SEQUENCE, &algorithm_and_bits);
+        let fields = [version, serial, ed25519, issuer, validity, der(SEQUENCE, rdns), key];
+        der(SEQUENCE, &[der(SEQUENCE, &fields.concat()), algorithm_and_bits].concat())
+    }
+
+    #[test]
+    fn malformed_part_does_not_shorten_the_name() {
+        let rdns = [rdn(COMMON_NAME, UTF8_STRING, b"admin"), der(SET, &[0xff])];
+        assert_eq!(name(&certificate_of(&rdns[0]), ClientName::CommonName).as_deref(), Some("admin"));
+        assert_eq!(name(&certificate_of(&rdns.concat()), ClientName::CommonName), None);
     }
 
     #[test]
