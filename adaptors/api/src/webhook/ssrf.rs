@@ -6,36 +6,25 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;
 
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+
 /// A network in CIDR notation, such as `10.0.0.0/8`, or a single address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct IpNetwork {
-    first: IpAddr,
-    bits: u32,
-}
+pub struct IpNetwork(IpNet);
 
 impl IpNetwork {
-    const fn v4(a: u8, b: u8, c: u8, d: u8, bits: u32) -> Self {
-        Self { first: IpAddr::V4(Ipv4Addr::new(a, b, c, d)), bits }
+    const fn v4(a: u8, b: u8, c: u8, d: u8, bits: u8) -> Self {
+        Self(IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::new(a, b, c, d), bits)))
     }
 
-    const fn v6(high: u16, next: u16, bits: u32) -> Self {
-        Self { first: IpAddr::V6(Ipv6Addr::new(high, next, 0, 0, 0, 0, 0, 0)), bits }
+    const fn v6(high: u16, next: u16, bits: u8) -> Self {
+        Self(IpNet::V6(Ipv6Net::new_assert(Ipv6Addr::new(high, next, 0, 0, 0, 0, 0, 0), bits)))
     }
 
     /// Returns whether the network contains `address`.
     #[must_use]
     pub fn contains(&self, address: IpAddr) -> bool {
-        match (self.first, address) {
-            (IpAddr::V4(first), IpAddr::V4(address)) => {
-                let mask = u32::MAX.checked_shl(32 - self.bits).unwrap_or(0);
-                u32::from(first) & mask == u32::from(address) & mask
-            }
-            (IpAddr::V6(first), IpAddr::V6(address)) => {
-                let mask = u128::MAX.checked_shl(128 - self.bits).unwrap_or(0);
-                u128::from(first) & mask == u128::from(address) & mask
-            }
-            _ => false,
-        }
+        self.0.contains(&address)
     }
 }
 
@@ -43,16 +32,13 @@ impl FromStr for IpNetwork {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let invalid =
-            || format!("invalid network {text:?}: expected an IP address or a range such as 10.0.0.0/8");
-        let (address, bits) = text.split_once('/').map_or((text, None), |(a, b)| (a, Some(b)));
-        let first: IpAddr = address.parse().map_err(|_| invalid())?;
-        let bits_max = if first.is_ipv4() { 32 } else { 128 };
-        let bits = bits.map_or(Ok(bits_max), str::parse).map_err(|_| invalid())?;
-        if bits > bits_max {
-            return Err(invalid());
-        }
-        Ok(Self { first, bits })
+        let parse = || match text.split_once('/') {
+            Some((address, bits)) => IpNet::new(address.parse().ok()?, bits.parse().ok()?).ok(),
+            None => text.parse::<IpAddr>().ok().map(IpNet::from),
+        };
+        parse().map(Self).ok_or_else(|| {
+            format!("invalid network {text:?}: expected an IP address or a range such as 10.0.0.0/8")
+        })
     }
 }
 
@@ -256,7 +242,9 @@ mod tests {
 
     #[test]
     fn parse_error_quotes_the_invalid_network() {
-        for text in ["", "localhost", "10.0.0.0/33", "::/129", "10.0.0/8", "10.0.0.0/", "10.0.0.0/x"] {
+        for text in
+            ["", "localhost", "10.0.0.0/33", "::/129", "10.0.0/8", "010.0.0.0/8", "10.0.0.0/", "10.0.0.0/x"]
+        {
             assert!(text.parse::<IpNetwork>().unwrap_err().contains(text), "{text}");
         }
     }
