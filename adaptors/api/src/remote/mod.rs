@@ -1,4 +1,6 @@
 //! Parses the URL of a remote broker, and connects to it. No error quotes a part that may hold a password.
+//!
+//! The crate `url` would change the meaning of stored URLs, in which `#` is an ordinary character and `..` a valid vhost.
 
 mod tls;
 
