@@ -8,7 +8,6 @@
 
 mod block;
 mod caps;
-mod compat;
 mod error;
 mod ids;
 mod ownership;
@@ -22,7 +21,6 @@ pub mod conformance;
 
 pub use block::{Block, BlockFlags, BodyRef, BodyStatus, StoredBlock, StoredBody};
 pub use caps::{Caps, Extent, Usage};
-pub use compat::Front;
 pub use error::{Resource, StoreError};
 pub use ids::{Epoch, Generation, Lsn, Pos, ShardId};
 pub use inventory;

@@ -3,8 +3,6 @@
 use framegate_storage::Pos;
 
 use crate::batch::{BATCH_BYTES, BatchHeader};
-#[allow(deprecated)]
-pub use crate::compat::Place;
 use crate::header::{HEADER_BYTES, SegmentHeader, seed};
 use crate::names::unpack;
 

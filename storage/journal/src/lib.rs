@@ -16,8 +16,6 @@ mod claim;
 mod commit;
 mod committer;
 #[cfg(feature = "faults")]
-mod compat;
-#[cfg(feature = "faults")]
 pub mod damage;
 mod discarded;
 #[cfg(feature = "faults")]
