@@ -28,10 +28,6 @@ pub(crate) fn routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
         .route("/console/icon.svg", get(|| file("image/svg+xml", include_str!("../static/icon.svg"))))
         .route("/console/manual/", get(|| file(HTML, include_str!("../static/manual.html"))))
         .route("/console/manual.js", get(|| file(SCRIPT, include_str!("../static/manual.js"))))
-        // Release 0.1.0 served these files. Their content is now part of the two bundles.
-        .route("/console/agents.js", get(|| file(SCRIPT, "/* Merged into app.js. */\n")))
-        .route("/console/jobs.js", get(|| file(SCRIPT, "/* Merged into app.js. */\n")))
-        .route("/console/jobs.css", get(|| file(STYLE, "/* Merged into style.css. */\n")))
 }
 
 async fn file(content_type: &'static str, text: &'static str) -> impl IntoResponse {

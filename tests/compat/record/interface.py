@@ -24,7 +24,7 @@ CARDS = ".well-known/agent-card.json .well-known/agent.json"
 ROUTES = [
     ("http eventmesh-http eventmesh-admin messagex-http", "GET", "/", "healthz readyz metrics"),
     ("http", "GET", "", "/ /v1/ws"),
-    ("http", "GET", "/console/", "app.js agents.js jobs.js style.css jobs.css icon.svg"),
+    ("http", "GET", "/console/", "app.js style.css icon.svg"),
     ("http", "GET", "/admin/v1/", "overview listeners connections events views queues queues/x queues/x/messages"),
     ("http", "GET", "/admin/v1/", "exchanges bindings topics topics/x job-queues job-queues/x/jobs jobs/x"),
     ("http", "POST", "/admin/v1/", "queues queues/x/purge exchanges bindings topics jobs/x/retry jobs/x/promote"),
