@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 use super::api::{segment, with_query};
 use super::output::Format::{Left, Size, Time};
 use super::output::{Columns, counted, details, escape, field, print_lines, text};
-use super::reply::{MessagePage, decode};
+use super::reply::decode;
 use super::{Api, VhostTarget, print_line};
 use crate::exit::{Exit, FatalError};
 
@@ -48,7 +48,9 @@ struct Message {
 }
 
 #[derive(Default, Serialize, Deserialize)]
-struct Continuation {
+struct Page {
+    messages: Vec<Value>,
+    /// Where the next page starts, if there is one.
     next: Option<u64>,
 }
 
@@ -125,18 +127,13 @@ fn browse(
     while remaining > 0 {
         let max = remaining.min(PAGE_MESSAGES_MAX).to_string();
         let path = with_query(list, &[("max", Some(&max)), ("after", after.as_deref())]);
-        let response = api.get_json(&path)?;
-        let MessagePage { messages, more } = decode(&response)?;
+        let Page { messages, next } = decode(&api.get_json(&path)?)?;
         for message in &messages {
             if !visit(message)? {
                 return Ok(true);
             }
         }
-        // An older server does not say where the next page starts.
-        let last = messages.last().map(decode::<Message>).transpose()?.map(|message| message.seq);
-        let Some(next) = decode::<Continuation>(&response)?.next.or(last).filter(|_| more) else {
-            return Ok(false);
-        };
+        let Some(next) = next else { return Ok(false) };
         after = Some(next.to_string());
         remaining = remaining.saturating_sub(messages.len() as u64);
     }

@@ -103,7 +103,7 @@ fn destination(problem: &RecentProblem) -> String {
     }
 }
 
-/// Returns the problems that `framegate status` summarizes, unless the server is too old to list them.
+/// Returns the problems that `framegate status` summarizes, or `None` if they cannot be read.
 pub(super) fn read_recent(admin: &Admin) -> Option<Value> {
     let since_ms = now_ms().saturating_sub(STATUS_WINDOW_MINUTES * 60_000);
     admin.get(&format!("problems?since_ms={since_ms}")).ok().map(|list| rows(&list).into())

@@ -17,7 +17,8 @@ pub(super) trait Model: Default + Serialize + DeserializeOwned {}
 
 impl<T: Default + Serialize + DeserializeOwned> Model for T {}
 
-/// Converts a reply. The members that an older server omits get their default values.
+/// Converts a reply. Absent members get their default values, because some are optional, and a node that a rolling
+/// update has yet to reach omits the newest ones.
 ///
 /// `#[serde(default)]` on the shared models would do the same, but would also change their OpenAPI schemas.
 pub(super) fn decode<T: Model>(reply: &Value) -> Result<T, FatalError> {
@@ -72,7 +73,7 @@ pub(super) struct Paging {
     pub(super) partial: bool,
 }
 
-/// A page of queued or retained messages, as they arrived.
+/// A page of retained messages, as they arrived.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct MessagePage {
     pub(super) messages: Vec<Value>,

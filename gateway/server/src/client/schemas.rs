@@ -22,7 +22,7 @@ const COLUMNS: &Columns<Schema> = &[
     ("invalid", |entry| json!(entry.invalid), Right),
 ];
 const DETAILS: &Columns<Schema> = &[
-    ("check formats", |entry| json!(entry.check_formats.unwrap_or(true)), Left),
+    ("check formats", |entry| json!(entry.check_formats), Left),
     ("schema", |entry| json!(entry.schema), Left),
 ];
 
@@ -34,8 +34,7 @@ struct Schema {
     pattern: String,
     apply_to: String,
     mode: String,
-    /// A server of release 0.1.3 omits this, and always checks formats.
-    check_formats: Option<bool>,
+    check_formats: bool,
     checked: u64,
     invalid: u64,
     schema: Value,

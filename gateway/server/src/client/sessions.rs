@@ -157,16 +157,14 @@ impl SessionEntry {
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 struct Subscription {
-    pattern: String,
-    /// An older server sends no filter.
-    filter: Option<String>,
+    filter: String,
     group: Option<String>,
     group_ready: Option<u64>,
 }
 
 impl Subscription {
     fn describe(&self) -> String {
-        let pattern = self.filter.as_ref().unwrap_or(&self.pattern);
+        let pattern = &self.filter;
         match (&self.group, self.group_ready) {
             (None, _) => pattern.clone(),
             (Some(group), None | Some(0)) => format!("{pattern} (group {group})"),

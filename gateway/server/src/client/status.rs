@@ -85,17 +85,14 @@ pub(crate) struct HealthArgs {
 pub(super) fn status(target: &VhostTarget) -> Result<Exit, FatalError> {
     let admin = Admin::for_vhost(target)?;
     let mut overview = admin.get("overview")?;
-    // The overview has only the alarms of one node. An older server has no list of nodes.
-    if let (Some(overview), Some(nodes)) = (overview.as_object_mut(), admin.find("nodes")?) {
+    if let Some(overview) = overview.as_object_mut() {
+        // The overview has only the alarms of one node.
+        let nodes = admin.get("nodes")?;
         let alarms = decode_all::<NodeAlarms>(rows(&nodes))?.into_iter().flat_map(|node| node.alarms);
         overview.insert("alarms".to_owned(), alarms.collect());
         overview.insert("nodes".to_owned(), rows(&nodes).into());
-    }
-    if let (Some(overview), Some(totals)) = (overview.as_object_mut(), admin.find("sessions/totals")?) {
-        overview.insert("sessions".to_owned(), totals);
-    }
-    if let (Some(overview), Some(recent)) = (overview.as_object_mut(), problems::read_recent(&admin)) {
-        overview.insert("problems".to_owned(), recent);
+        overview.insert("sessions".to_owned(), admin.get("sessions/totals")?);
+        overview.extend(problems::read_recent(&admin).map(|recent| ("problems".to_owned(), recent)));
     }
     // The overview counts neither event streams nor the subscribers of other nodes.
     if let Some(count) = overview.pointer_mut("/totals/connections")

@@ -87,8 +87,7 @@ struct Version {
     /// The generation of shard 0, in which the revision counts.
     generation: u64,
     revision: u64,
-    /// Always true. An owner of release 0.1.3 compares it, and would otherwise send the state at every poll.
-    #[serde(default)]
+    /// Always true. An owner of release 0.1.4 compares it, and would otherwise send the state at every poll.
     has_revocations: bool,
 }
 
@@ -96,8 +95,7 @@ struct Version {
 #[derive(Serialize, Deserialize)]
 struct ReadDirectory {
     known: Option<Version>,
-    /// Always true. An owner of release 0.1.3 would otherwise leave out the revoked JWT users.
-    #[serde(default)]
+    /// Always true. The owner does not read it.
     reads_revocations: bool,
 }
 

@@ -54,7 +54,7 @@ const CALLS_MAX: usize = 256;
 const CLIENT_RECEIVE_BYTES: usize = 128 * 1024;
 /// The minimum interval between warnings about links that cannot be opened.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
-/// The start of a node's answer to a link for a shard that it does not serve. Release 0.1.3 sends the same text.
+/// The start of a node's answer to a link for a shard that it does not serve. Other nodes compare this text.
 const NOT_SERVED: &str = "it does not serve the shard";
 
 /// The bit of a heartbeat that says that the owner holds its lease.
@@ -69,8 +69,8 @@ pub(crate) struct Preamble {
     pub(crate) shard: u16,
     /// The epoch in which the sender believes the receiver to own the shard.
     pub(crate) epoch: u64,
-    /// The name of the node that the sender wants to reach. Release 0.1.3 neither sends nor reads it.
-    owner: Option<String>,
+    /// The name of the node that the sender wants to reach.
+    owner: String,
     pub(crate) purpose: Purpose,
     /// The random id of a client's link.
     pub(crate) id: Option<NonZeroU64>,
@@ -85,11 +85,11 @@ impl Preamble {
     /// Returns the answer of the node `receiver` if it does not serve the shard.
     pub(crate) fn not_served_by(&self, receiver: &str) -> LinkError {
         // Not `Refused`, because a new node may have been given the address of a dead owner.
-        LinkError::Failed(match &self.owner {
-            Some(owner) if owner != receiver => {
-                format!("its address leads to node {receiver}; check cluster.advertise on {owner}")
-            }
-            _ => format!("{NOT_SERVED} in epoch {}", self.epoch),
+        let Self { owner, epoch, .. } = self;
+        LinkError::Failed(if owner == receiver {
+            format!("{NOT_SERVED} in epoch {epoch}")
+        } else {
+            format!("its address leads to node {receiver}; check cluster.advertise on {owner}")
         })
     }
 }
@@ -302,7 +302,7 @@ impl Links {
         let preamble = Preamble {
             shard,
             epoch: owner.epoch.0,
-            owner: Some(owner.node.clone()),
+            owner: owner.node.clone(),
             purpose: purpose.clone(),
             id,
             fingerprint,

@@ -40,8 +40,7 @@ pub(super) enum Order {
         vhost: String,
         patterns: Vec<String>,
         after: Option<String>,
-        /// Always true. An owner of release 0.1.3 sends [`Item::Shared`] only if this is set.
-        #[serde(default)]
+        /// Always true. The owner does not read it.
         shares_events: bool,
     },
     Unwatch {
