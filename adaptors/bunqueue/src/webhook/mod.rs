@@ -6,7 +6,7 @@
 mod backlog;
 mod command;
 mod delivery;
-mod legacy;
+mod migration;
 mod service;
 mod url;
 

@@ -28,7 +28,7 @@ use super::backlog::{BacklogBudget, VHOST_BYTES_MAX};
 use super::command::{WebhookCommand, WebhookReply, WebhookResult};
 use super::delivery::{DeliveryQueue, Notification};
 use super::url::url_error;
-use super::{Creator, LEGACY_QUEUE, Webhook, authorize, legacy};
+use super::{Creator, LEGACY_QUEUE, Webhook, authorize, migration};
 use crate::adaptor::ADAPTOR;
 use crate::codec::JobCodec;
 use crate::commands::CommandError;
@@ -214,7 +214,7 @@ impl Service {
                 owners_changed(&mut changes).await;
                 Some(((), changes))
             }));
-        legacy::migrate(client).await?;
+        migration::migrate(client).await?;
         for webhook in self.store.load().await? {
             if !self.webhooks.contains_key(&webhook.id) {
                 self.start(webhook);
