@@ -3,7 +3,6 @@
 mod abandoned;
 mod amqp10;
 mod backup;
-mod compat;
 mod cut_off;
 mod edges;
 mod fencing;
@@ -28,6 +27,7 @@ mod pusher;
 mod rabbitmq;
 mod reachability;
 mod relays;
+mod releases;
 mod rolling;
 mod spreading;
 mod standby;

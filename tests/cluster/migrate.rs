@@ -13,11 +13,11 @@ use harness::sse::Sse;
 use harness::{Gateway, Options, http, wait_until};
 use serde_json::{Value, json};
 
-use crate::compat::client::Client;
-use crate::compat::data;
-use crate::compat::recordings::V0_1_0;
 use crate::lost_shards::shop;
 use crate::nats::Nats;
+use crate::releases::client::Client;
+use crate::releases::data;
+use crate::releases::recordings::V0_1_0;
 
 /// The directory that a [`Gateway`] uses, relative to its home.
 const JOURNAL: &str = "data_dir = 'data'\n";

@@ -14,7 +14,7 @@ UNRESOLVABLE_HOST = "x" * 64 + ".invalid"
 
 
 class AccessWriter(WebAppWriter):
-    """Writes the objects of `WebAppWriter` too. tests/wire/compat/data.rs resumes the webhook and the sessions."""
+    """Writes the objects of `WebAppWriter` too. tests/wire/releases/data.rs resumes the webhook and the sessions."""
 
     def write_all(self) -> list[dict[str, Any]]:
         super().write_all()

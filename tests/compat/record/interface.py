@@ -72,7 +72,7 @@ def routes(server):
 
 
 def body_for(method, path):
-    """Keep in step with tests/wire/compat/routes.rs."""
+    """Keep in step with tests/wire/releases/routes.rs."""
     if method == "PUT" and path.endswith("card"):
         return {"name": "x", "description": "x"}
     if path.endswith("/request"):
@@ -114,7 +114,7 @@ def main(binary, release):
                 lines.append(f"{listener} {request} {response.status}{text}\n")
         (INTERFACE / "routes.txt").write_text("".join(lines))
     with tempfile.TemporaryDirectory() as home, Server(binary, config, Path(home), env) as server:
-        # Some metrics appear only once their object exists. Keep in step with tests/wire/compat/metrics.rs.
+        # Some metrics appear only once their object exists. Keep in step with tests/wire/releases/metrics.rs.
         server.call("http", "POST /v1/topics/t/events", {})
         server.call("http", "GET /v1/topics/t/events?group=g&from=earliest")
         server.call("bunqueue", "PUSH", {"queue": "x", "data": 1})

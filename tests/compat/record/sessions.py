@@ -23,7 +23,7 @@ def properties(packet: int, **values: Any) -> Properties:
 
 
 class SessionWriter(ManagementWriter):
-    """Writes the objects of `ManagementWriter` too. tests/wire/compat/data.rs reads the MQTT state back."""
+    """Writes the objects of `ManagementWriter` too. tests/wire/releases/data.rs reads the MQTT state back."""
 
     def write_all(self) -> list[dict[str, Any]]:
         super().write_all()

@@ -7,7 +7,7 @@ from pathlib import Path
 # These defaults depend on the machine.
 VOLATILE = {("[cluster]", "node"), ("[limits]", "connections_max"), ("[limits]", "waiters_max"),
             ("[http]", "streams_max")}
-# Keep these files in step with tests/wire/compat/configuration.rs.
+# Keep these files in step with tests/wire/releases/configuration.rs.
 CREATE_FILES = """
 openssl req -x509 -newkey ed25519 -nodes -subj /CN=host -keyout server.key -out server.pem
 cp server.pem clients.pem

@@ -35,7 +35,7 @@ def jwt(subject: str, scope: str) -> str:
 
 
 class WebAppWriter(SessionWriter):
-    """Writes the objects of `SessionWriter` too. tests/wire/compat/data.rs resumes the pattern webhook."""
+    """Writes the objects of `SessionWriter` too. tests/wire/releases/data.rs resumes the pattern webhook."""
 
     def write_all(self) -> list[dict[str, Any]]:
         super().write_all()

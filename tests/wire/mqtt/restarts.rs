@@ -10,8 +10,8 @@ use harness::{Gateway, Options, wait_until};
 
 use super::stream::Stream;
 use super::{NONE, start, subscriber};
-use crate::compat::data;
-use crate::compat::recordings::V0_1_1;
+use crate::releases::data;
+use crate::releases::recordings::V0_1_1;
 
 const COMPACTING: &str = "storage.segment_bytes = 65536\nlimits.snapshot_every_ms = 50\n";
 

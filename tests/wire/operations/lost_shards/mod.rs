@@ -12,8 +12,8 @@ use harness::{Gateway, Options};
 use self::shop::{
     SHOP, add_vhost, assert_lost, assert_order, check_recreation_of_shard_0, expect_exit, stop, stopped_shop,
 };
-use crate::compat::data;
-use crate::compat::recordings::{V0_1_0, V0_1_1};
+use crate::releases::data;
+use crate::releases::recordings::{V0_1_0, V0_1_1};
 
 const MISSING: &str = "is missing or empty";
 

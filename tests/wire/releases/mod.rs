@@ -13,7 +13,7 @@ macro_rules! test_each_release {
         mod $module {
             $(#[test]
             fn $test() {
-                super::$test(crate::compat::recordings::$release);
+                super::$test(crate::releases::recordings::$release);
             })+
         }
     };

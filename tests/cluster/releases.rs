@@ -1,12 +1,12 @@
 //! The JetStream logs of each release, and the cluster's metrics. `tests/compat/README.md` describes the recordings.
 
-#[path = "../wire/compat/client.rs"]
+#[path = "../wire/releases/client.rs"]
 pub(crate) mod client;
-#[path = "../wire/compat/data.rs"]
+#[path = "../wire/releases/data.rs"]
 pub(crate) mod data;
-#[path = "../wire/compat/metric_names.rs"]
+#[path = "../wire/releases/metric_names.rs"]
 mod metric_names;
-#[path = "../wire/compat/recordings.rs"]
+#[path = "../wire/releases/recordings.rs"]
 pub(crate) mod recordings;
 
 use std::fs;
