@@ -244,9 +244,7 @@ export class Subscriber implements Subscription {
   async #completeIfLast(start: string): Promise<void> {
     try {
       const events = await this.#settings.findEvents(this.#endTypes);
-      // Servers before 0.1.4 ignore the filter.
-      const isLast = events.some(({ type, framegatecursor }) => framegatecursor === start && this.#endTypes.includes(type));
-      if (isLast) this.#complete(start);
+      if (events.some(({ framegatecursor }) => framegatecursor === start)) this.#complete(start);
     } catch (cause) {
       if (this.isEnded) return;
       this.#settings.warn(`cannot tell whether "${this.source.topic}" has already ended: ${messageOf(cause)}`);
