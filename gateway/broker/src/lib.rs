@@ -88,7 +88,8 @@ pub use shard::log::recovery::StartError;
 pub use shared::{Config, Hooks};
 pub use types::annotations::Annotations;
 pub use types::arguments::{
-    ARGUMENTS_BYTES_MAX, ArgumentError, ArgumentKind, DeclarationRules, QueueArgument, QueueType, span_ms,
+    ARGUMENTS_BYTES_MAX, ArgumentError, ArgumentKind, DeclarationRules, DeclaredArguments, QueueArgument,
+    QueueType, span_ms,
 };
 pub use types::backlog::BACKLOG_TOPIC_PREFIX;
 pub use types::blocking::BlockedReason;
@@ -117,6 +118,7 @@ pub use types::job_message::{
     JobOutcome, JobResultCodec,
 };
 pub use types::kv::{KvEntry, WriteBatch};
+pub use types::marks::QueueMarks;
 pub use types::message::SentLease;
 pub use types::message::{
     Death, DeathReason, Dedup, Delivery, Envelope, Keys, Origin, Position, SharedEvent,

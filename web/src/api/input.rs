@@ -104,7 +104,7 @@ impl QueueBody {
                 overflow,
                 single_active: self.single_active,
                 delivery_limit: self.delivery_limit,
-                arguments: Vec::new(),
+                ..QueueProperties::default()
             },
             ..QueueSpec::default()
         })

@@ -182,7 +182,7 @@ pub(super) fn parse_queue(
 }
 
 fn queue_row(call: &Call, queue: &Queue) -> Value {
-    let kind = if queue.properties().is_quorum() { QueueType::Quorum } else { QueueType::Classic };
+    let kind = if queue.is_quorum() { QueueType::Quorum } else { QueueType::Classic };
     // A queue can deliver a new message at once if it has a consumer, and no message waits for one.
     let capacity = if queue.consumers > 0 && queue.ready == 0 { 1.0 } else { 0.0 };
     let oldest_s = queue.oldest_age_ms.map(|age_ms| now_ms().saturating_sub(age_ms) / 1000);

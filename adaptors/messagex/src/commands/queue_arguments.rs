@@ -170,7 +170,7 @@ pub(super) fn arguments_json(properties: &QueueProperties) -> Value {
         arguments["singleActiveConsumer"] = true.into();
     }
     // Limit the number and length of the remaining arguments, so that the response fits a packet.
-    for (name, value) in properties.other_arguments().take(16) {
+    for (name, value) in properties.arguments.iter().take(16) {
         let name = if name == QUEUE_TYPE { "queueType" } else { name };
         arguments[name] = value.get(..80).unwrap_or(value).into();
     }

@@ -7,10 +7,10 @@
 
 use crate::AMQ_TOPIC;
 use crate::access::{Action, Principal};
-use crate::types::arguments::{DEAD_LETTERS_TO_QUEUE, NO_TOPIC_EVENTS, POLICY_EXEMPT};
 use crate::types::definition::QueueSpec;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::internal::{RESERVED_PREFIX, is_remote_relay_queue};
+use crate::types::marks::Mark;
 use crate::types::name::Name;
 use crate::types::reply_address::has_reply_prefix;
 
@@ -66,15 +66,15 @@ pub(super) fn restrict_queue(principal: &Principal, vhost: &Name, spec: &mut Que
     if properties.dead_letter_exchange.as_ref().is_some_and(|exchange| exchange.is_empty())
         && principal.check_key(Access::Write, AMQ_TOPIC, properties.dead_letter_key.as_ref(), vhost).is_err()
     {
-        properties.set_argument(DEAD_LETTERS_TO_QUEUE, String::new());
+        properties.marks.insert(Mark::DeadLettersToQueue);
     }
     if !spec.name.is_empty() && !principal.may(Action::ReadTopicThroughQueue(&spec.name), vhost) {
-        properties.set_argument(NO_TOPIC_EVENTS, String::new());
+        properties.marks.insert(Mark::NoTopicEvents);
     }
     if is_remote_relay_queue(&spec.name)
         && (principal.has_tag("administrator") || principal.has_tag("policymaker"))
     {
-        properties.set_argument(POLICY_EXEMPT, String::new());
+        properties.marks.insert(Mark::PolicyExempt);
     }
 }
 

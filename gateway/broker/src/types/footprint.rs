@@ -36,7 +36,9 @@ pub(crate) fn of_binding(binding: &BindingSpec) -> u64 {
 /// Counts only the arguments, because the number of queues has its own limit. A policy makes a second copy.
 pub(crate) fn of_queue(properties: &QueueProperties) -> u64 {
     let arguments = properties.arguments.iter();
-    arguments.map(|(name, value)| QUEUE_ARGUMENT_BYTES + name.len() + 2 * value.len()).sum::<usize>() as u64
+    let bytes: usize =
+        arguments.map(|(name, value)| QUEUE_ARGUMENT_BYTES + name.len() + 2 * value.len()).sum();
+    (bytes + properties.record().map_or(0, |json| QUEUE_ARGUMENT_BYTES + 2 * json.len())) as u64
 }
 
 /// Counts a session's subscription. A shared one may have a queue to itself.

@@ -29,6 +29,7 @@ pub(crate) mod job_group;
 pub(crate) mod job_message;
 pub(crate) mod job_report;
 pub(crate) mod kv;
+pub(crate) mod marks;
 pub(crate) mod message;
 pub(crate) mod name;
 pub(crate) mod policy;

@@ -3,19 +3,16 @@
 use serde_json::{Map, Value};
 
 use crate::limits::QUORUM_FAILURES_MAX;
+use crate::types::arguments::DeclaredArguments;
 use crate::types::arguments::names::*;
-use crate::types::arguments::{
-    LIMITED_BY_DEFAULT, LIMITED_IF_DEAD_LETTERING, RETAINS_EXHAUSTED, is_reserved,
-};
 use crate::types::definition::QueueSpec;
 use crate::types::error::BrokerError;
+use crate::types::marks::{Mark, QueueMarks};
 use crate::types::name::Name;
 
 /// The default delivery limit of a queue that retains exhausted messages. It is not stored as a limit, because
 /// release 0.1.1 would discard them.
 pub(crate) const RETAINING_DELIVERY_LIMIT: u32 = 4;
-/// The value of [`RETAINS_EXHAUSTED`] in a declaration that restores a queue.
-const RESTORED: &str = "restored";
 
 /// How a queue orders messages by priority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -105,9 +102,13 @@ pub struct QueueProperties {
     pub delivery_limit: Option<u32>,
     /// The declaration's arguments with their values as strings, for display and for comparison on
     /// redeclaration. The broker acts only on `x-queue-type`, `x-dead-letter-strategy` and `x-overflow`,
-    /// whose presence shows that `DropHead` was chosen explicitly and overrides a policy. Read them
-    /// through [`other_arguments`](Self::other_arguments) or [`declared_arguments`](Self::declared_arguments).
+    /// whose presence shows that `DropHead` was chosen explicitly and overrides a policy.
     pub arguments: Vec<(Name, String)>,
+    /// The arguments as the client sent them, unless they follow from the other fields. Read them through
+    /// [`declared_arguments`](Self::declared_arguments).
+    pub declared: Option<Box<DeclaredArguments>>,
+    /// The rules that no argument expresses.
+    pub marks: QueueMarks,
 }
 
 /// A property that differs between two declarations of a queue.
@@ -131,25 +132,26 @@ impl QueueProperties {
     /// [`Death::count`](crate::Death::count) counts its deliveries. A dead-letter queue, reached through the default
     /// exchange, must exist at the declaration, and does not receive rejected messages.
     pub fn retain_exhausted(&mut self) {
-        self.set_argument(RETAINS_EXHAUSTED, String::new());
+        self.marks.insert(Mark::RetainsExhausted);
+        self.marks.insert(Mark::NeedsDeadLetterQueue);
     }
 
     /// Like [`retain_exhausted`](Self::retain_exhausted), for a queue that is restored from an export. Its
     /// dead-letter queue need not exist, because that may have been deleted or be restored later.
     pub fn restore_retain_exhausted(&mut self) {
-        self.set_argument(RETAINS_EXHAUSTED, RESTORED.to_owned());
+        self.marks.insert(Mark::RetainsExhausted);
     }
 
     /// Returns whether the queue [retains exhausted messages](Self::retain_exhausted).
     #[must_use]
     pub fn retains_exhausted(&self) -> bool {
-        self.argument(RETAINS_EXHAUSTED).is_some()
+        self.marks.contains(Mark::RetainsExhausted)
     }
 
     /// Returns the delivery limit, or the default of a queue that [retains exhausted messages](Self::retain_exhausted).
     #[must_use]
     pub fn delivery_limit_or_default(&self) -> Option<u32> {
-        self.delivery_limit.or(self.argument(RETAINS_EXHAUSTED).map(|_| RETAINING_DELIVERY_LIMIT))
+        self.delivery_limit.or(self.retains_exhausted().then_some(RETAINING_DELIVERY_LIMIT))
     }
 
     /// Returns the default delivery limit of a quorum queue, if it is in force under the effective `policy`.
@@ -157,29 +159,28 @@ impl QueueProperties {
     pub fn quorum_default_limit(&self, policy: &Map<String, Value>) -> Option<u32> {
         let dead_letters = self.dead_letter_exchange.is_some() || policy.contains_key("dead-letter-exchange");
         let has_default = self.is_limited_by_default()
-            || (dead_letters && self.argument(LIMITED_IF_DEAD_LETTERING).is_some());
+            || (dead_letters && self.marks.contains(Mark::LimitedIfDeadLettering));
         (has_default && !policy.contains_key("delivery-limit")).then_some(QUORUM_FAILURES_MAX)
     }
 
     /// Makes the default delivery limit of a new quorum queue apply even without a dead-letter exchange. This has
     /// no effect on another type of queue, or on one that declares a limit.
     pub fn limit_by_default(&mut self) {
-        if self.argument(LIMITED_IF_DEAD_LETTERING).is_some() {
-            self.set_argument(LIMITED_BY_DEFAULT, String::new());
+        if self.marks.contains(Mark::LimitedIfDeadLettering) {
+            self.marks.insert(Mark::LimitedByDefault);
         }
     }
 
     /// Returns whether the default delivery limit applies even without a dead-letter exchange.
     #[must_use]
     pub fn is_limited_by_default(&self) -> bool {
-        self.argument(LIMITED_BY_DEFAULT).is_some()
+        self.marks.contains(Mark::LimitedByDefault)
     }
 
     /// Returns the dead-letter queue that must exist when a queue is created with these properties.
     pub(crate) fn required_dead_letter_queue(&self) -> Option<&Name> {
-        self.argument(RETAINS_EXHAUSTED).filter(|value| *value != RESTORED)?;
         self.dead_letter_exchange.as_ref().filter(|exchange| exchange.is_empty())?;
-        self.dead_letter_key.as_ref()
+        self.dead_letter_key.as_ref().filter(|_| self.marks.contains(Mark::NeedsDeadLetterQueue))
     }
 
     /// Returns the properties of a queue that stores every message, and delivers it once it is durable.
@@ -296,9 +297,7 @@ pub(crate) fn compare_specs(current: &QueueSpec, requested: &QueueSpec) -> Resul
         compare(QUEUE_TYPE, current.argument(QUEUE_TYPE), requested.argument(QUEUE_TYPE)),
     )?;
     // Journal format 1 did not store the strategy, so comparing it would refuse unchanged declarations.
-    let is_exempt = |name: &str| {
-        is_reserved(name) || [DEAD_LETTER_STRATEGY, MAX_PRIORITY, OVERFLOW, QUEUE_TYPE].contains(&name)
-    };
+    let is_exempt = |name: &str| [DEAD_LETTER_STRATEGY, MAX_PRIORITY, OVERFLOW, QUEUE_TYPE].contains(&name);
     let names = current.arguments.iter().chain(&requested.arguments).map(|(name, _)| name.as_str());
     names
         .filter(|name| !is_exempt(name))

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use framegate_broker::internal::{Losses, Reason};
 use framegate_broker::policy::{Applied, Policy};
 use framegate_broker::{
-    BindTarget, BindingInfo, ExchangeInfo, GroupCounts, GroupInfo, GroupStats, HeaderValue, Name, Overflow,
-    PriorityMode, QueueInfo, QueueProperties, QueueStats, TopicStats,
+    BindTarget, BindingInfo, ExchangeInfo, GroupCounts, GroupInfo, GroupStats, HeaderValue, Name,
+    PriorityMode, QueueInfo, QueueStats, TopicStats,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -119,7 +119,7 @@ impl Queue {
         let parked = stats.map_or(0, |stats| stats.parked);
         let default_limit = properties.quorum_default_limit(&applied.definition);
         let declared_arguments = properties.declared_arguments();
-        let arguments = properties.other_arguments();
+        let arguments = properties.arguments.iter();
         let arguments = arguments.map(|(key, value)| (key.to_string(), value.as_str().into())).collect();
         Self {
             vhost: vhost.to_owned(),
@@ -165,30 +165,10 @@ impl Queue {
         }
     }
 
-    /// Returns the properties with which the queue was declared.
+    /// Returns whether this is a quorum queue.
     #[must_use]
-    pub fn properties(&self) -> QueueProperties {
-        let name = |text: &Option<String>| Name::new(text.as_deref()?).ok();
-        let argument =
-            |(key, value): (&String, &Value)| Some((Name::new(key).ok()?, value.as_str()?.to_owned()));
-        QueueProperties {
-            deliver_durable: self.deliver == "durable",
-            dead_letter_exchange: name(&self.dead_letter_exchange),
-            dead_letter_key: name(&self.dead_letter_key),
-            priority: match self.max_priority {
-                _ if self.job_queue => PriorityMode::Full,
-                Some(max) => PriorityMode::Max(max),
-                None => PriorityMode::None,
-            },
-            message_ttl_ms: self.message_ttl_ms,
-            expires_ms: self.expires_ms,
-            length_max: self.length_max,
-            bytes_max: self.bytes_max,
-            overflow: Overflow::parse(&self.overflow).unwrap_or_default(),
-            single_active: self.single_active,
-            delivery_limit: self.delivery_limit,
-            arguments: self.arguments.iter().filter_map(argument).collect(),
-        }
+    pub fn is_quorum(&self) -> bool {
+        self.arguments.get("x-queue-type").is_some_and(|kind| kind == "quorum")
     }
 }
 

@@ -1,15 +1,16 @@
 //! Keeps the records of declared arguments in the key-value store, as `queue/NAME` and `topic/NAME`.
 //!
-//! They are not part of a queue's definition, because release 0.1.1 would compare them on redeclaration.
+//! They are not part of a queue's definition, whose arguments are compared on redeclaration.
 
 use super::{Shard, kv, restrictions};
 use crate::invariant::Invariant as _;
 use crate::shared::{ArgumentRecord, ObjectKind};
 use crate::state::{QueueState, StoredValue};
+use crate::types::arguments::DeclaredArguments;
 use crate::types::arguments::names::{DELIVER, DELIVERY_LIMIT};
-use crate::types::arguments::{DECLARED, LIMITED_BY_DEFAULT, LIMITED_IF_DEAD_LETTERING, RETAINS_EXHAUSTED};
 use crate::types::definition::QueueSpec;
 use crate::types::kv::WriteBatch;
+use crate::types::marks::Mark;
 use crate::types::name::Name;
 
 const NAMESPACE: &str = "framegate.arguments";
@@ -77,8 +78,9 @@ pub(super) fn remove(shard: &mut Shard, vhost: &Name, kind: ObjectKind, name: &N
 pub(super) fn report_ineffective(shard: &Shard, state: &QueueState, requested: &QueueSpec) {
     let current = &state.spec.properties;
     let requested = &requested.properties;
-    let is_unlimited =
-        || current.delivery_limit.is_none() && !restrictions::applies(shard, state.id, RETAINS_EXHAUSTED);
+    let is_unlimited = || {
+        current.delivery_limit.is_none() && !restrictions::applies(shard, state.id, Mark::RetainsExhausted)
+    };
     let argument = if requested.delivery_limit.is_some() && is_unlimited() {
         DELIVERY_LIMIT
     } else if requested.deliver_durable && !current.deliver_durable {
@@ -93,18 +95,18 @@ pub(super) fn report_ineffective(shard: &Shard, state: &QueueState, requested: &
     }
 }
 
-/// Returns a queue's definition with its record.
+/// Returns a queue's definition with its record, and the marks that clients can see.
 pub(super) fn declared_spec(shard: &Shard, state: &QueueState) -> QueueSpec {
     let mut spec = state.spec.clone();
     if let Some(json) = shard.ctx.shared.arguments.get(&state.vhost, ObjectKind::Queue, &spec.name) {
-        spec.properties.set_argument(DECLARED, json);
+        spec.properties.declared = Some(Box::new(DeclaredArguments::Record(json)));
     }
-    if restrictions::applies(shard, state.id, RETAINS_EXHAUSTED) {
+    if restrictions::applies(shard, state.id, Mark::RetainsExhausted) {
         spec.properties.retain_exhausted();
     }
-    for mark in [LIMITED_IF_DEAD_LETTERING, LIMITED_BY_DEFAULT] {
+    for mark in [Mark::LimitedIfDeadLettering, Mark::LimitedByDefault] {
         if spec.properties.is_quorum() && restrictions::applies(shard, state.id, mark) {
-            spec.properties.set_argument(mark, String::new());
+            spec.properties.marks.insert(mark);
         }
     }
     spec

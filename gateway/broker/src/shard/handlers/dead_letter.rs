@@ -19,11 +19,11 @@ use crate::shard::queue::death_history::{is_cycle, is_death_header, visit_death_
 use crate::shard::queue::{AcceptedTargets, DeadLetter, SavedRoute};
 use crate::state::{QueueState, TopicState};
 use crate::topology::{RoutingInput, Targets, Topology};
-use crate::types::arguments::{DEAD_LETTERS_TO_QUEUE, RETAINS_EXHAUSTED};
 use crate::types::definition::{HeaderValue, QueueProperties};
 use crate::types::error::BrokerError;
 use crate::types::headers;
 use crate::types::ids::{QueueId, Seq, TopicId};
+use crate::types::marks::Mark;
 use crate::types::message::DeathReason;
 use crate::types::properties::RETAINING_DELIVERY_LIMIT;
 use crate::types::removal::RemovalReason;
@@ -51,7 +51,7 @@ enum Mode {
 /// both happen later.
 pub(super) fn handle(shard: &mut Shard, id: QueueId, seqs: &SeqSet, reason: DeathReason) {
     let Some(properties) = shard.log.properties(id) else { return };
-    let retains = || restrictions::applies(shard, id, RETAINS_EXHAUSTED);
+    let retains = || restrictions::applies(shard, id, Mark::RetainsExhausted);
     let is_retained = reason == DeathReason::DeliveryLimit && retains();
     if properties.dead_letter_exchange.is_none() {
         return if is_retained { retain(shard, id, seqs) } else { discard(shard, id, seqs, reason) };
@@ -156,7 +156,7 @@ pub(super) fn default_limit(shard: &Shard, state: &QueueState, seqs: &SeqSet) ->
         state.slots.get(seq.0).is_some_and(|slot| u32::from(slot.attempts) > RETAINING_DELIVERY_LIMIT)
     };
     // The mark is slower to look up, so it is checked last.
-    (seqs.iter().any(exceeds) && restrictions::applies(shard, state.id, RETAINS_EXHAUSTED))
+    (seqs.iter().any(exceeds) && restrictions::applies(shard, state.id, Mark::RetainsExhausted))
         .then_some(RETAINING_DELIVERY_LIMIT)
 }
 
@@ -215,9 +215,9 @@ pub(super) fn on_bodies_read(shard: &mut Shard, id: QueueId) {
 /// quota.
 pub(super) fn hand_over(shard: &mut Shard, id: QueueId) {
     let at_least_once = shard.log.properties(id).is_some_and(QueueProperties::dead_letters_at_least_once);
-    let is_queue_only = restrictions::applies(shard, id, DEAD_LETTERS_TO_QUEUE);
+    let is_queue_only = restrictions::applies(shard, id, Mark::DeadLettersToQueue);
     let has_quota = shard.ctx.shared.space.has_quota();
-    let retains = restrictions::applies(shard, id, RETAINS_EXHAUSTED);
+    let retains = restrictions::applies(shard, id, Mark::RetainsExhausted);
     let Some(queue) = shard.queues.get_mut(id) else { return };
     let mut pending = queue.take_pending_dead_letters();
     for (seq, reason) in queue.parked_reasons() {
@@ -298,7 +298,7 @@ fn is_addressed_to_source(shard: &Shard, DeadLetter { vhost, envelope, source, .
 /// Returns whether a dead letter may only go to a queue, which is missing.
 fn is_barred(shard: &Shard, dead_letter: &DeadLetter) -> bool {
     names_missing_queue(shard, dead_letter)
-        && restrictions::applies(shard, dead_letter.source, DEAD_LETTERS_TO_QUEUE)
+        && restrictions::applies(shard, dead_letter.source, Mark::DeadLettersToQueue)
 }
 
 fn names_missing_queue(shard: &Shard, dead_letter: &DeadLetter) -> bool {

@@ -11,12 +11,12 @@ use crate::shard::ids::{AnswerTo, is_volatile};
 use crate::shard::queue::Queue;
 use crate::shared::ObjectKind;
 use crate::state::GROUP_BIT;
-use crate::types::arguments::RETAINS_EXHAUSTED;
 use crate::types::definition::{QueueProperties, QueueSpec};
 use crate::types::error::{BrokerError, Kind};
 use crate::types::footprint;
 use crate::types::ids::{ConnectionId, QueueId, Seq};
 use crate::types::internal::{RESERVED_PREFIX, is_relay_queue};
+use crate::types::marks::{Mark, QueueMarks};
 use crate::types::name::Name;
 use crate::types::problem::Place;
 use crate::types::properties::compare_specs;
@@ -103,7 +103,7 @@ fn apply(
             let mut messages = shard.queues.ready_count(queue, &shard.log);
             if if_empty {
                 messages += count_not_ready(shard, queue);
-            } else if restrictions::applies(shard, queue, RETAINS_EXHAUSTED) || is_relay_queue(&name) {
+            } else if restrictions::applies(shard, queue, Mark::RetainsExhausted) || is_relay_queue(&name) {
                 messages += shard.queues.get(queue).map_or(0, Queue::withheld);
             }
             if if_empty && messages > 0 {
@@ -276,11 +276,11 @@ pub(super) fn install_queue(
     let name = spec.name.clone();
     let owner = spec.exclusive.then_some(connection);
     let is_durable = spec.durable && !spec.exclusive;
-    let marks = if is_durable { restrictions::take(&mut spec.properties) } else { Vec::new() };
+    let marks = if is_durable { std::mem::take(&mut spec.properties.marks) } else { QueueMarks::default() };
     let (id, definition_lsn) = log_definition(shard, vhost, spec)?;
     skip_orphans(shard, vhost, &name, id);
     arguments::set(shard, vhost, ObjectKind::Queue, &name, declared, is_durable);
-    restrictions::store(shard, vhost, &name, &marks);
+    restrictions::store(shard, vhost, &name, marks);
     shard.topology.add_queue(vhost, name, id);
     shard.topology.set_dead_lettering(vhost, id, shard.log.properties(id).map(|declared| [declared; 2]));
     let queue = Queue::new(id, definition_lsn, &shard.log).with_declaration(
@@ -358,7 +358,7 @@ pub(super) fn discard_queue(shard: &mut Shard, queue: QueueId, reason: RemovalRe
     unregister(shard, queue);
     shard.log.delete_queue(queue, reason);
     arguments::remove(shard, &vhost, ObjectKind::Queue, &name);
-    restrictions::store(shard, &vhost, &name, &[]);
+    restrictions::store(shard, &vhost, &name, QueueMarks::default());
     policy::remove_object(shard, &vhost, ObjectKind::Queue, &name);
     shard.topology.set_dead_lettering(&vhost, queue, None);
     shard.ctx.shared.problems.remove_object(&vhost, Place::Queue, &name);

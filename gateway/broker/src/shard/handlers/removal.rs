@@ -5,8 +5,8 @@ use crate::invariant::Invariant as _;
 use crate::record::{Record, SeqSet};
 use crate::shard::ids::is_volatile;
 use crate::shard::work::Purge;
-use crate::types::arguments::RETAINS_EXHAUSTED;
 use crate::types::ids::{QueueId, Seq};
+use crate::types::marks::Mark;
 use crate::types::removal::RemovalReason;
 
 /// Removes all ready messages, and the parked ones of a queue that retains exhausted messages. Returns their
@@ -16,7 +16,7 @@ use crate::types::removal::RemovalReason;
 /// in batches.
 pub(super) fn purge(shard: &mut Shard, id: QueueId) -> u64 {
     let ready = shard.queues.ready_count(id, &shard.log);
-    let purges_parked = restrictions::applies(shard, id, RETAINS_EXHAUSTED);
+    let purges_parked = restrictions::applies(shard, id, Mark::RetainsExhausted);
     let Some((state, queue)) =
         shard.log.queue(id).zip(shard.queues.get_mut(id)).invariant("a purged queue exists")
     else {

@@ -15,8 +15,8 @@ use crate::shard::ids::{AnswerTo, is_volatile};
 use crate::shard::queue::death_history::mark_reply_copy;
 use crate::state::QueueState;
 use crate::topology::Targets;
-use crate::types::arguments::NO_TOPIC_EVENTS;
 use crate::types::ids::{QueueId, Seq};
+use crate::types::marks::Mark;
 use crate::types::message::Envelope;
 
 /// Decides whether a publish that looks like a reply goes to the queue that its routing key names. Routing adds
@@ -37,7 +37,7 @@ pub(super) fn resolve_candidate(shard: &Shard, routed: &mut RoutedPublish) {
     // Only the declarer reads an exclusive queue, and the server may have generated its name for a caller.
     let is_shared = !queue.spec.exclusive;
     if is_for_topic
-        || restrictions::applies(shard, queue.id, NO_TOPIC_EVENTS)
+        || restrictions::applies(shard, queue.id, Mark::NoTopicEvents)
         || (is_shared && has_only_barred_consumers(shard, queue))
     {
         targets.queues.pop();

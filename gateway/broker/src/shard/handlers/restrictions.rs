@@ -1,42 +1,44 @@
-//! Keeps the marks of a queue: the restrictions of its declarer's topic permission, whether it retains
-//! exhausted messages or has a default delivery limit, and whether it is exempt from regular policies.
+//! Keeps the [marks](Mark) of queues.
 //!
-//! A mark arrives as an entry of the queue's arguments. That of a durable queue becomes the key `MARK/QUEUE` of
-//! the key-value store, because release 0.1.1 would compare an argument on redeclaration.
+//! A transient queue has them in its properties. Those of a durable queue are not part of its stored definition:
+//! each is the key `NAME/QUEUE` of the key-value store.
 
 use super::{Shard, kv};
 use crate::invariant::Invariant as _;
 use crate::shard::ids::is_volatile;
-use crate::types::arguments::MARKS;
 use crate::types::ids::QueueId;
 use crate::types::kv::{ScopedKey, WriteBatch};
+use crate::types::marks::{Mark, QueueMarks};
 use crate::types::name::Name;
-use crate::types::properties::QueueProperties;
 
 const NAMESPACE: &str = "framegate.restrictions";
+/// The marks that are stored, and their names.
+const STORED: [(Mark, &str); 6] = [
+    (Mark::DeadLettersToQueue, "framegate.dead-letters-to-queue"),
+    (Mark::NoTopicEvents, "framegate.no-topic-events"),
+    (Mark::PolicyExempt, "framegate.policy-exempt"),
+    (Mark::RetainsExhausted, "framegate.retains-exhausted"),
+    (Mark::LimitedIfDeadLettering, "framegate.limited-if-dead-lettering"),
+    (Mark::LimitedByDefault, "framegate.limited-by-default"),
+];
 
 /// Returns whether a queue has a mark.
-pub(super) fn applies(shard: &Shard, queue: QueueId, mark: &str) -> bool {
+pub(super) fn applies(shard: &Shard, queue: QueueId, mark: Mark) -> bool {
     shard.log.queue(queue).is_some_and(|state| match is_volatile(queue) {
-        true => state.spec.properties.argument(mark).is_some(),
-        false => is_stored(shard, &state.vhost, &state.spec.name, mark),
+        true => state.spec.properties.marks.contains(mark),
+        false => STORED
+            .iter()
+            .any(|(stored, name)| *stored == mark && is_stored(shard, &state.vhost, &state.spec.name, name)),
     })
 }
 
-/// Removes the marks from the properties of a new durable queue, and returns them.
-pub(super) fn take(properties: &mut QueueProperties) -> Vec<&'static str> {
-    let marks = MARKS.into_iter().filter(|mark| properties.argument(mark).is_some()).collect();
-    properties.arguments.retain(|(name, _)| !MARKS.contains(&name.as_str()));
-    marks
-}
-
 /// Replaces the stored marks of a queue that is created or deleted.
-pub(super) fn store(shard: &mut Shard, vhost: &Name, queue: &Name, marks: &[&str]) {
+pub(super) fn store(shard: &mut Shard, vhost: &Name, queue: &Name, marks: QueueMarks) {
     let mut batch = WriteBatch::new(vhost.clone(), Name::from_static(NAMESPACE));
-    for mark in MARKS {
-        match (marks.contains(&mark), is_stored(shard, vhost, queue, mark)) {
-            (true, false) => batch.put(&format!("{mark}/{queue}"), b"1".as_slice()),
-            (false, true) => batch.delete(&format!("{mark}/{queue}")),
+    for (mark, name) in STORED {
+        match (marks.contains(mark), is_stored(shard, vhost, queue, name)) {
+            (true, false) => batch.put(&format!("{name}/{queue}"), b"1".as_slice()),
+            (false, true) => batch.delete(&format!("{name}/{queue}")),
             _ => {}
         }
     }

@@ -7,6 +7,7 @@ use crate::types::definition::{BindTarget, BindingSpec, QueueProperties, QueueSp
 use crate::types::error::BrokerError;
 use crate::types::event::ConnectionEvent;
 use crate::types::ids::{ConsumerId, Seq};
+use crate::types::marks::Mark;
 use crate::types::request::{Define, Outcome, Query, Reply, Request};
 
 fn setup() -> (Rig, Peer) {
@@ -373,4 +374,33 @@ fn generated_names_are_unique_and_prefixed() {
     let names = [generate(), generate()];
     assert!(names.iter().all(|n| n.starts_with("amq.gen-") && n.len() > 20), "{names:?}");
     assert_ne!(names[0], names[1]);
+}
+
+/// The texts are a fixture. If they change, the old ones need a migration.
+#[test]
+fn marks_are_stored_in_format_1_and_deleted_with_their_queue() {
+    let keys = |rig: &Rig| -> Vec<String> {
+        let values = rig.shard.logged().kv.iter();
+        values.map(|value| format!("{} {}", value.key.namespace, value.key.key)).collect()
+    };
+    for (mark, key) in [
+        (Mark::DeadLettersToQueue, "framegate.dead-letters-to-queue/q"),
+        (Mark::NoTopicEvents, "framegate.no-topic-events/q"),
+        (Mark::PolicyExempt, "framegate.policy-exempt/q"),
+        (Mark::RetainsExhausted, "framegate.retains-exhausted/q"),
+        (Mark::LimitedIfDeadLettering, "framegate.limited-if-dead-lettering/q"),
+        (Mark::LimitedByDefault, "framegate.limited-by-default/q"),
+    ] {
+        let mut rig = Rig::new();
+        let mut peer = rig.connect();
+        let mut properties = QueueProperties::default();
+        properties.marks.insert(mark);
+        rig.call(&mut peer, queue("q", properties)).expect("declare failed");
+        assert_eq!(keys(&rig), [format!("framegate.restrictions {key}")]);
+        rig.assert_log_matches_state();
+
+        let delete = Define::DeleteQueue { name: name("q"), if_unused: false, if_empty: false };
+        rig.call(&mut peer, Request::Define(delete)).expect("delete failed");
+        assert!(keys(&rig).is_empty(), "{key}");
+    }
 }

@@ -12,13 +12,13 @@ use crate::destination::Authorized;
 use crate::feed::{From, Subscribe};
 use crate::shard::command::{Command, Task};
 use crate::shared::Measurement;
-use crate::types::arguments::DEAD_LETTERS_TO_QUEUE;
 use crate::types::definition::{
     BindTarget, BindingSpec, ExchangeKind, ExchangeSpec, QueueProperties, QueueSpec, TopicSpec,
 };
 use crate::types::error::BrokerError;
 use crate::types::group::GroupSpec;
 use crate::types::job::{JobOptions, JobState};
+use crate::types::marks::Mark;
 use crate::types::request::{Define, JobAck, JobExtend, JobRequest, NewJob, Outcome, Publish, Request};
 
 const QUOTA: u64 = 1 << 20;
@@ -194,7 +194,7 @@ fn restricted_dead_letter_that_outlives_its_queue_reaches_no_topic() {
         let mut properties = QueueProperties { dead_letter_exchange, dead_letter_key, ..Default::default() };
         properties.message_ttl_ms = Some(500);
         if is_restricted {
-            properties.set_argument(DEAD_LETTERS_TO_QUEUE, String::new());
+            properties.marks.insert(Mark::DeadLettersToQueue);
         }
         let source = "q".repeat(100);
         rig.call(&mut peer, queue(&source, properties)).expect("declare failed");

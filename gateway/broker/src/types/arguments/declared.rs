@@ -1,8 +1,8 @@
 //! The arguments of a queue as its client declared them.
 //!
-//! Usually they follow from the queue's properties. Otherwise, requests and replies carry a *record* in the
-//! entry [`DECLARED`] of `QueueProperties::arguments`: the JSON `[declared, effective]`, where `effective` is
-//! what followed from the properties at that time. A setting that has changed since overrides `declared`.
+//! Usually they follow from the queue's properties. Otherwise, requests and replies carry a *record* in
+//! `QueueProperties::declared`: the JSON `[declared, effective]`, where `effective` is what followed from the
+//! properties at that time. A setting that has changed since overrides `declared`.
 
 use serde_json::{Map, Value};
 
@@ -16,52 +16,29 @@ use crate::types::properties::{Overflow, QueueProperties, compare_specs};
 /// The maximum size of a new queue's arguments as JSON.
 pub const ARGUMENTS_BYTES_MAX: usize = 4096;
 
-pub(crate) const DECLARED: &str = "framegate.declared";
-/// Marks a queue whose declarer may not write to the topic that its dead-letter key could come to name.
-pub(crate) const DEAD_LETTERS_TO_QUEUE: &str = "framegate.dead-letters-to-queue";
-/// Marks a queue whose declarer may not read the topic of the same name.
-pub(crate) const NO_TOPIC_EVENTS: &str = "framegate.no-topic-events";
-/// Marks a queue that [retains exhausted messages](QueueProperties::retain_exhausted).
-pub(crate) const RETAINS_EXHAUSTED: &str = "framegate.retains-exhausted";
-/// Marks the queue of a relay behind a URL, whose login could have exempted it from the regular policies itself.
-pub(crate) const POLICY_EXEMPT: &str = "framegate.policy-exempt";
-/// Marks a quorum queue that has the default delivery limit while it has a dead-letter exchange. The queues of
-/// releases up to 0.1.2 lack the mark, and so stay unlimited.
-pub(crate) const LIMITED_IF_DEAD_LETTERING: &str = "framegate.limited-if-dead-lettering";
-/// Marks a quorum queue that has the default delivery limit even without a dead-letter exchange.
-pub(crate) const LIMITED_BY_DEFAULT: &str = "framegate.limited-by-default";
-/// The entries that are stored beside the definition of a durable queue.
-pub(crate) const MARKS: [&str; 6] = [
-    DEAD_LETTERS_TO_QUEUE,
-    NO_TOPIC_EVENTS,
-    POLICY_EXEMPT,
-    RETAINS_EXHAUSTED,
-    LIMITED_IF_DEAD_LETTERING,
-    LIMITED_BY_DEFAULT,
-];
-/// Holds the size of arguments that are too large for a record. They can still redeclare an existing queue.
-const OVERSIZED: &str = "framegate.oversized";
-
 type Arguments = Map<String, Value>;
 
-/// Returns whether an entry of `QueueProperties::arguments` belongs to this module.
-pub(crate) fn is_reserved(name: &str) -> bool {
-    [DECLARED, OVERSIZED].contains(&name) || MARKS.contains(&name)
+/// The arguments of a declaration that do not follow from its properties.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum DeclaredArguments {
+    /// The JSON that [`QueueProperties::declared_arguments`] reads.
+    Record(String),
+    /// The size in bytes of arguments that are too large for a record. They can still redeclare a queue.
+    Oversized(usize),
 }
 
-/// Adds a record to `properties` if they need one, and returns whether they did.
-pub(super) fn attach(properties: &mut QueueProperties, declared: Arguments, effective: Arguments) -> bool {
+/// Returns what a declaration must carry so that `declared` can be restored.
+pub(super) fn record(declared: Arguments, effective: Arguments) -> Option<Box<DeclaredArguments>> {
     if declared == effective {
-        return false;
+        return None;
     }
     let declared = Value::from(declared).to_string();
-    properties.arguments.push(match declared.len() {
+    Some(Box::new(match declared.len() {
         ..=ARGUMENTS_BYTES_MAX => {
-            (Name::from_static(DECLARED), format!("[{declared},{}]", Value::from(effective)))
+            DeclaredArguments::Record(format!("[{declared},{}]", Value::from(effective)))
         }
-        bytes => (Name::from_static(OVERSIZED), format!("{bytes} bytes")),
-    });
-    true
+        bytes => DeclaredArguments::Oversized(bytes),
+    }))
 }
 
 /// Returns the declared arguments of an object whose settings are now `effective`.
@@ -106,31 +83,34 @@ impl QueueProperties {
         arguments
     }
 
-    /// Returns the entries of [`arguments`](Self::arguments), without those that the broker keeps for itself.
-    pub fn other_arguments(&self) -> impl Iterator<Item = &(Name, String)> {
-        self.arguments.iter().filter(|(name, _)| !is_reserved(name))
-    }
-
     /// Checks the size of the declared arguments, as the broker does when it creates a queue.
     ///
     /// # Errors
     /// `Invalid` if they exceed [`ARGUMENTS_BYTES_MAX`].
     pub fn check_arguments_size(&self) -> Result<(), BrokerError> {
-        let Some(size) = self.argument(OVERSIZED) else { return Ok(()) };
+        let Some(DeclaredArguments::Oversized(bytes)) = self.declared.as_deref() else { return Ok(()) };
         let reason = "are larger than 4096 bytes of JSON";
-        Err(BrokerError::Invalid { what: "queue arguments", value: size.to_owned(), reason })
+        Err(BrokerError::Invalid { what: "queue arguments", value: format!("{bytes} bytes"), reason })
+    }
+
+    pub(crate) fn record(&self) -> Option<&str> {
+        match self.declared.as_deref()? {
+            DeclaredArguments::Record(json) => Some(json),
+            DeclaredArguments::Oversized(_) => None,
+        }
     }
 
     /// Removes and returns the record of a new queue or stream.
     pub(crate) fn take_record(&mut self) -> Result<Option<String>, BrokerError> {
         self.check_arguments_size()?;
-        let index = self.arguments.iter().position(|(name, _)| name == DECLARED);
-        Ok(index.map(|index| self.arguments.remove(index).1))
+        let record = self.record().map(str::to_owned);
+        self.declared = None;
+        Ok(record)
     }
 
     /// Returns what the client sent, without any default.
     pub(crate) fn sent_arguments(&self) -> Arguments {
-        restore(self.argument(DECLARED), self.effective_arguments())
+        restore(self.record(), self.effective_arguments())
     }
 
     /// Returns the arguments that would give these properties.
@@ -150,7 +130,7 @@ impl QueueProperties {
             (DELIVERY_LIMIT, self.delivery_limit.map(Value::from)),
             (DELIVER, (self.deliver_durable && !self.is_job_queue()).then(|| "durable".into())),
         ]);
-        for (name, text) in self.other_arguments() {
+        for (name, text) in &self.arguments {
             let kind = QueueArgument::find(name).map(QueueArgument::kind);
             let integer =
                 text.parse::<u64>().ok().filter(|_| matches!(kind, Some(ArgumentKind::Integer { .. })));
@@ -173,7 +153,7 @@ impl QueueSpec {
     pub(crate) fn stream(&self) -> Option<TopicSpec> {
         let properties = &self.properties;
         let is_stream = properties.argument(QUEUE_TYPE) == Some(QueueType::Stream.as_str())
-            && properties.arguments.iter().any(|(name, _)| name == DECLARED || name == OVERSIZED);
+            && properties.declared.is_some();
         let age_ms_max = || properties.argument(MAX_AGE)?.parse().ok();
         is_stream.then(|| TopicSpec::stream(self.name.clone(), age_ms_max(), properties.bytes_max))
     }

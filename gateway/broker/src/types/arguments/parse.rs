@@ -2,10 +2,11 @@
 
 use serde_json::{Map, Value};
 
-use super::declared::{LIMITED_IF_DEAD_LETTERING, attach, effective_stream_arguments};
+use super::declared::{effective_stream_arguments, record};
 use super::names::*;
 use super::table::{QueueArgument, QueueType, Support, format_span, span_ms};
 use crate::types::definition::{QueueSpec, TopicSpec};
+use crate::types::marks::{Mark, QueueMarks};
 use crate::types::name::Name;
 use crate::types::properties::{Overflow, PriorityMode, QueueProperties};
 use crate::types::request::Define;
@@ -105,16 +106,16 @@ impl DeclarationRules {
         }
         spec.properties = self.properties(queue_type, &effective, ignored);
         if queue_type != QueueType::Stream {
-            let effective = spec.properties.effective_arguments();
-            attach(&mut spec.properties, arguments, effective);
+            spec.properties.declared = record(arguments, spec.properties.effective_arguments());
             return Ok(Define::Queue(spec));
         }
         let age_ms_max = exact_age_ms.or_else(|| span_ms(text(MAX_AGE)?));
         let topic = TopicSpec::stream(spec.name.clone(), age_ms_max, spec.properties.bytes_max);
-        if !attach(&mut spec.properties, arguments, effective_stream_arguments(&topic)) {
+        spec.properties.declared = record(arguments, effective_stream_arguments(&topic));
+        if spec.properties.declared.is_none() {
             return Ok(Define::Topic(topic));
         }
-        // `TopicSpec` has no room for the declared arguments, so they travel in a queue declaration.
+        // Arguments belong to queue declarations. `QueueSpec::stream` recovers the topic from this one.
         spec.properties.arguments.extend(age_ms_max.map(|ms| (Name::from_static(MAX_AGE), ms.to_string())));
         Ok(Define::Queue(spec))
     }
@@ -191,13 +192,16 @@ impl DeclarationRules {
         }
         let timeout_ms = number(CONSUMER_TIMEOUT).map(|ms| ms.to_string());
         let lacks_limit = !arguments.contains_key(DELIVERY_LIMIT) && self.quorum_delivery_limit.is_none();
+        let mut marks = QueueMarks::default();
+        if is_quorum && lacks_limit {
+            marks.insert(Mark::LimitedIfDeadLettering);
+        }
         let without_field = [
             (QUEUE_TYPE, (queue_type != QueueType::Classic).then_some(queue_type.as_str())),
             (CONSUMER_TIMEOUT, timeout_ms.as_deref()),
             // An explicit default takes precedence over a policy, so it must differ from an absent argument.
             (OVERFLOW, overflow.filter(|overflow| *overflow == Overflow::default()).map(Overflow::as_str)),
             (DEAD_LETTER_STRATEGY, strategy.filter(|_| is_quorum)),
-            (LIMITED_IF_DEAD_LETTERING, (is_quorum && lacks_limit).then_some("")),
         ];
         let priority = number(MAX_PRIORITY).and_then(|max| u8::try_from(max).ok()).filter(|max| *max > 0);
         QueueProperties {
@@ -219,6 +223,8 @@ impl DeclarationRules {
                 .into_iter()
                 .filter_map(|(name, value)| Some((Name::from_static(name), value?.to_owned())))
                 .collect(),
+            marks,
+            ..QueueProperties::default()
         }
     }
 }

@@ -16,11 +16,11 @@ use crate::shard::ids::is_volatile;
 use crate::shard::log::recovery::StartError;
 use crate::shard::policy::{Object, Target};
 use crate::shared::ObjectKind;
-use crate::types::arguments::POLICY_EXEMPT;
 use crate::types::definition::TopicSpec;
 use crate::types::error::BrokerError;
 use crate::types::ids::{QueueId, TopicId};
 use crate::types::internal::{DIRECT_REPLY_PREFIX, is_internal, is_local_relay_queue, is_remote_relay_queue};
+use crate::types::marks::Mark;
 use crate::types::name::Name;
 use crate::types::policy::{ObjectClass, Selection};
 use crate::types::properties::QueueProperties;
@@ -129,7 +129,7 @@ fn install(
     // These queues are the backlog of a route or of a caller, which only the operator's caps limit.
     let is_backlog = matches!(target, Target::Queue(id) if is_local_relay_queue(name)
         || name.starts_with(DIRECT_REPLY_PREFIX)
-        || (is_remote_relay_queue(name) && restrictions::applies(shard, *id, POLICY_EXEMPT)));
+        || (is_remote_relay_queue(name) && restrictions::applies(shard, *id, Mark::PolicyExempt)));
     let selection = if is_backlog { selection.and_then(Selection::without_regular) } else { selection };
     if !shard.ctx.shared.policies.select(vhost, *kind, name, selection.as_ref()) {
         return;
