@@ -1,7 +1,7 @@
 //! Q4: queues with priorities.
 
 use framegate_broker::{
-    Answer, Consume, Delivery, Effect, Outcome, PriorityMode, Publish, QueueProperties, Request, RequestId,
+    Answer, Consume, Delivery, Effect, Outcome, Publish, QueueProperties, Request, RequestId,
 };
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
@@ -22,7 +22,7 @@ const BATCH: u64 = 500;
 const FIRST_REQUEST: u64 = 1_000_000;
 
 async fn declare(client: &mut Client, queue: &str) {
-    let properties = QueueProperties { priority: PriorityMode::Full, ..QueueProperties::default() };
+    let properties = QueueProperties { is_job_queue: true, ..QueueProperties::default() };
     client.declare_with(queue, properties).await;
 }
 

@@ -97,7 +97,7 @@ pub use types::callback::{contain, report_panic};
 pub use types::churn::Churn;
 pub use types::definition::{
     Arguments, BindTarget, BindingSpec, ExchangeKind, ExchangeSpec, HashOn, HashProperty, HeaderValue,
-    Overflow, PriorityMode, QueueProperties, QueueSpec, TopicSpec,
+    Overflow, QueueProperties, QueueSpec, TopicSpec,
 };
 pub use types::error::{Access, BrokerError, ErrorCase, Kind};
 pub use types::event::{AMQ_EVENT, ConnectionEvent, EventInfo, EventKind, SettleDetails, SettleVerb};

@@ -4,7 +4,7 @@ use axum::body::Bytes;
 use framegate_adaptor_api::read_object;
 use framegate_broker::{
     Arguments, BindTarget, BindingSpec, BrokerError, ErrorCase, ExchangeKind, ExchangeSpec, HeaderValue,
-    Name, Overflow, PriorityMode, QueueProperties, QueueSpec, TopicSpec,
+    Name, Overflow, QueueProperties, QueueSpec, TopicSpec,
 };
 use framegate_management::Error;
 use serde::de::DeserializeOwned;
@@ -96,7 +96,7 @@ impl QueueBody {
                 deliver_durable: self.deliver_durable,
                 dead_letter_exchange: exchange,
                 dead_letter_key: key,
-                priority: self.max_priority.map_or(PriorityMode::None, PriorityMode::Max),
+                max_priority: self.max_priority,
                 message_ttl_ms: self.message_ttl_ms,
                 expires_ms: self.expires_ms,
                 length_max: self.length_max,

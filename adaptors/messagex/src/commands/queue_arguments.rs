@@ -8,8 +8,8 @@
 //! and, unless it is a quorum queue, `deliveryLimit`.
 
 use framegate_broker::{
-    ArgumentError, ArgumentKind, DeclarationRules, Define, Overflow, PriorityMode, QueueArgument,
-    QueueProperties, QueueSpec, QueueType,
+    ArgumentError, ArgumentKind, DeclarationRules, Define, Overflow, QueueArgument, QueueProperties,
+    QueueSpec, QueueType,
 };
 use serde_json::{Map, Value};
 
@@ -153,10 +153,7 @@ pub(super) fn arguments_json(properties: &QueueProperties) -> Value {
         ("maxLength", properties.length_max),
         ("maxLengthBytes", properties.bytes_max),
         ("deliveryLimit", properties.delivery_limit.map(u64::from)),
-        (
-            "maxPriority",
-            if let PriorityMode::Max(max) = properties.priority { Some(max.into()) } else { None },
-        ),
+        ("maxPriority", properties.effective_max_priority().map(u64::from)),
     ];
     for (name, value) in numbers {
         if let Some(value) = value {
@@ -170,7 +167,7 @@ pub(super) fn arguments_json(properties: &QueueProperties) -> Value {
         arguments["singleActiveConsumer"] = true.into();
     }
     // Limit the number and length of the remaining arguments, so that the response fits a packet.
-    for (name, value) in properties.arguments.iter().take(16) {
+    for (name, value) in properties.other_arguments().iter().take(16) {
         let name = if name == QUEUE_TYPE { "queueType" } else { name };
         arguments[name] = value.get(..80).unwrap_or(value).into();
     }

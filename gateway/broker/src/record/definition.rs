@@ -15,21 +15,24 @@
 //!            4 dead-letter key, 5 limits), [dead-letter exchange], [dead-letter key], [limits],
 //!            list of (argument name, value as text)
 //! limits     presence mask varint, then the field of each set bit:
-//!            0 maximum priority u8, 1 full priority range (no field), 2 message TTL, 3 queue expiry,
+//!            0 maximum priority u8, 1 job queue (no field), 2 message TTL, 3 queue expiry,
 //!            4 maximum length, 5 maximum size, 6 overflow policy u8 (1 reject, 2 reject and dead-letter),
 //!            7 single active consumer (no field), 8 delivery limit
 //! topic      name, maximum age, maximum size (each stored plus one, with 0 for `None`)
 //! arguments  list of (name, type u8, value)
 //! ```
+//!
+//! The maximum priority of a job queue is not among its limits, but is its last argument, `x-max-priority`.
 
 use framegate_storage::put_varint;
 
 use super::decode::{DecodeError, Fields};
 use super::envelope::encode_text;
 use super::{Record, RecordKind};
+use crate::types::arguments::names::MAX_PRIORITY;
 use crate::types::definition::{
-    Arguments, BindTarget, BindingSpec, ExchangeKind, ExchangeSpec, HeaderValue, Overflow, PriorityMode,
-    QueueProperties, QueueSpec, TopicSpec,
+    Arguments, BindTarget, BindingSpec, ExchangeKind, ExchangeSpec, HeaderValue, Overflow, QueueProperties,
+    QueueSpec, TopicSpec,
 };
 use crate::types::ids::{QueueId, TopicId};
 use crate::types::name::Name;
@@ -110,8 +113,9 @@ fn encode_queue(out: &mut Vec<u8>, spec: &QueueSpec) {
         put_varint(out, mask);
         out.extend_from_slice(&limits);
     }
-    put_varint(out, properties.arguments.len() as u64);
-    for (name, value) in &properties.arguments {
+    let arguments = properties.other_arguments();
+    put_varint(out, arguments.len() as u64);
+    for (name, value) in &arguments {
         encode_text(out, name);
         encode_text(out, value);
     }
@@ -121,13 +125,12 @@ fn encode_queue(out: &mut Vec<u8>, spec: &QueueSpec) {
 fn encode_limits(properties: &QueueProperties) -> (u64, Vec<u8>) {
     let mut mask = 0;
     let mut out = Vec::new();
-    match properties.priority {
-        PriorityMode::None => {}
-        PriorityMode::Max(max) => {
-            mask |= 1;
-            out.push(max);
-        }
-        PriorityMode::Full => mask |= 2,
+    if let Some(max) = properties.effective_max_priority() {
+        mask |= 1;
+        out.push(max);
+    }
+    if properties.is_job_queue {
+        mask |= 2;
     }
     for (bit, value) in [
         (4, properties.message_ttl_ms),
@@ -167,10 +170,9 @@ fn decode_limits(f: &mut Fields<'_>, properties: &mut QueueProperties) -> Result
         return Err(DecodeError(format!("queue properties {mask:#x} are unknown to this version")));
     }
     if mask & 1 != 0 {
-        properties.priority = PriorityMode::Max(f.byte("maximum priority")?);
-    } else if mask & 2 != 0 {
-        properties.priority = PriorityMode::Full;
+        properties.max_priority = Some(f.byte("maximum priority")?);
     }
+    properties.is_job_queue = mask & 2 != 0;
     let mut optional = |bit, field| if mask & bit != 0 { f.varint(field).map(Some) } else { Ok(None) };
     properties.message_ttl_ms = optional(4, "message ttl")?;
     properties.expires_ms = optional(8, "queue expiry")?;
@@ -297,6 +299,11 @@ fn decode_queue(f: &mut Fields<'_>) -> Result<QueueSpec, DecodeError> {
     properties.arguments = (0..count)
         .map(|_| Ok((f.name("argument")?, f.text("value")?.to_owned())))
         .collect::<Result<_, _>>()?;
+    if properties.is_job_queue
+        && let Some(index) = properties.arguments.iter().rposition(|(name, _)| name == MAX_PRIORITY)
+    {
+        properties.max_priority = properties.arguments.remove(index).1.parse().ok();
+    }
     Ok(QueueSpec {
         name,
         prefix: "",
@@ -368,4 +375,25 @@ fn decode_value(f: &mut Fields<'_>) -> Result<HeaderValue<'static>, DecodeError>
 /// Packs flags into a byte, least significant bit first.
 fn pack(bits: &[bool]) -> u8 {
     bits.iter().enumerate().fold(0, |byte, (n, bit)| byte | (u8::from(*bit) << n))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn job_queue_stores_its_maximum_priority_as_an_argument() {
+        let stored = b"\x01q\x21\x02\x02\x0ax-overflow\x09drop-head\x0ex-max-priority\x015";
+        let spec = decode_queue(&mut Fields { rest: stored }).unwrap();
+        let expected = QueueProperties {
+            is_job_queue: true,
+            max_priority: Some(5),
+            arguments: vec![(Name::from_static("x-overflow"), "drop-head".to_owned())],
+            ..QueueProperties::default()
+        };
+        assert_eq!(spec.properties, expected);
+        let mut encoded = Vec::new();
+        encode_queue(&mut encoded, &spec);
+        assert_eq!(encoded, stored);
+    }
 }

@@ -5,9 +5,7 @@ use framegate_storage::{BodyRef, Lsn, Pos};
 
 use super::*;
 use crate::tests::rng::TestRng;
-use crate::types::definition::{
-    BindTarget, ExchangeKind, HashOn, HeaderValue, Overflow, PriorityMode, QueueProperties,
-};
+use crate::types::definition::{BindTarget, ExchangeKind, HashOn, HeaderValue, Overflow, QueueProperties};
 use crate::types::group::{Distribution, GroupCounts, GroupSpec, GroupStart, KeySource, Retry};
 use crate::types::message::{Death, DeathReason, Dedup};
 
@@ -96,7 +94,7 @@ fn samples() -> Vec<(&'static str, Record)> {
     };
     let limited = QueueSpec {
         properties: QueueProperties {
-            priority: PriorityMode::Max(9),
+            max_priority: Some(9),
             message_ttl_ms: Some(0),
             expires_ms: Some(300),
             length_max: Some(u64::MAX),
@@ -109,7 +107,7 @@ fn samples() -> Vec<(&'static str, Record)> {
         ..spec.clone()
     };
     let all_priorities = QueueProperties {
-        priority: PriorityMode::Full,
+        is_job_queue: true,
         overflow: Overflow::RejectPublish,
         ..QueueProperties::default()
     };

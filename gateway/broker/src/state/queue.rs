@@ -10,7 +10,7 @@ use super::pages::{Pages, Vacant};
 use crate::limits::QUORUM_FAILURES_MAX;
 use crate::record::{Body, Extras, reason_code, reason_from_code};
 use crate::types::annotations::Annotations;
-use crate::types::definition::{PriorityMode, QueueProperties, QueueSpec};
+use crate::types::definition::{QueueProperties, QueueSpec};
 use crate::types::ids::{QueueId, Seq};
 use crate::types::internal::QueueRole;
 use crate::types::job_group::JobGroup;
@@ -370,17 +370,14 @@ impl QueueState {
         self.role == QueueRole::Client && self.spec.properties.is_quorum()
     }
 
-    /// Returns the mode that covers the priorities in [`DeliveryAttrs`].
-    pub(crate) fn priority_mode(&self) -> PriorityMode {
-        match self.spec.properties.priority {
-            PriorityMode::None if self.has_high_priority => PriorityMode::Max(1),
-            declared => declared,
-        }
+    /// Returns whether the priorities in [`DeliveryAttrs`] can differ.
+    pub(crate) fn has_priorities(&self) -> bool {
+        self.spec.properties.has_priorities() || self.has_high_priority
     }
 
     /// Returns whether messages can have a non-default [`DeliveryAttrs`].
     pub(crate) fn has_delivery_attrs(&self) -> bool {
-        self.priority_mode() != PriorityMode::None || self.properties().bytes_max.is_some()
+        self.has_priorities() || self.properties().bytes_max.is_some()
     }
 
     pub(crate) fn delivery_attrs(&self, seq: Seq) -> DeliveryAttrs {
@@ -393,21 +390,21 @@ impl QueueState {
             0 => slot.and_then(Slot::payload_bytes).unwrap_or(0),
             recorded => recorded,
         };
-        if self.spec.properties.priority == PriorityMode::None {
+        if !self.spec.properties.has_priorities() {
             // The first message of high priority must not change the attributes of the waiting ones.
             let bytes = if self.properties().bytes_max.is_some() { bytes } else { 0 };
             let is_high =
                 self.has_high_priority && extras.is_some_and(|e| is_high_priority(e.priority, e.attempts));
             return DeliveryAttrs { priority: is_high.into(), bytes, ..DeliveryAttrs::default() };
         }
-        let priority = self.spec.properties.priority.rank(extras.as_ref().and_then(|e| e.priority));
+        let priority = self.spec.properties.rank(extras.as_ref().and_then(|e| e.priority));
         DeliveryAttrs {
             priority,
             bytes,
             newest_first: extras.as_ref().is_some_and(|e| e.newest_first),
             due_ms: extras
                 .as_ref()
-                .filter(|_| self.spec.properties.is_job_queue())
+                .filter(|_| self.spec.properties.is_job_queue)
                 .map_or(0, |e| e.deliver_at_ms),
             group: extras.and_then(|e| e.job_group),
         }

@@ -2,7 +2,7 @@
 
 pub use crate::types::exchange::{ExchangeKind, HashOn, HashProperty};
 use crate::types::name::Name;
-pub use crate::types::properties::{Overflow, PriorityMode, QueueProperties};
+pub use crate::types::properties::{Overflow, QueueProperties};
 
 /// A typed value of a binding argument or a message header.
 #[derive(Debug, Clone, PartialEq)]

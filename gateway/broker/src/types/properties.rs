@@ -14,32 +14,6 @@ use crate::types::name::Name;
 /// release 0.1.1 would discard them.
 pub(crate) const RETAINING_DELIVERY_LIMIT: u32 = 4;
 
-/// How a queue orders messages by priority.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum PriorityMode {
-    /// First in, first out. Priorities are ignored.
-    #[default]
-    None,
-    /// Highest priority first, and FIFO within a priority. Priorities are clamped to `0..=n`, where `n` is at
-    /// least 1, and default to 0.
-    Max(u8),
-    /// The order of a job queue: like `Max`, but over the whole range of `i32`, and by due time within a
-    /// priority.
-    Full,
-}
-
-impl PriorityMode {
-    /// Returns a message's effective priority in this mode.
-    #[must_use]
-    pub fn rank(self, priority: Option<i32>) -> i32 {
-        match self {
-            Self::None => 0,
-            Self::Max(max) => priority.unwrap_or(0).clamp(0, max.into()),
-            Self::Full => priority.unwrap_or(0),
-        }
-    }
-}
-
 /// The behaviour of a queue when a publish exceeds its length or byte limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Overflow {
@@ -81,8 +55,12 @@ pub struct QueueProperties {
     pub dead_letter_exchange: Option<Name>,
     /// The routing key for dead letters, or `None` to keep the original keys.
     pub dead_letter_key: Option<Name>,
-    /// The priority ordering.
-    pub priority: PriorityMode,
+    /// The highest priority, at least 1. Messages are delivered by priority, which is clamped to `0..=max` and
+    /// defaults to 0, and then in order. With `None`, priorities are ignored.
+    pub max_priority: Option<u8>,
+    /// Whether the queue has the order of jobs: by priority over the whole range of `i32`, whatever
+    /// `max_priority` is, and then by due time. The first job request for a queue sets this.
+    pub is_job_queue: bool,
     /// The TTL of messages without a shorter one. With 0, a message expires unless it is delivered
     /// immediately.
     pub message_ttl_ms: Option<u64>,
@@ -224,34 +202,34 @@ impl QueueProperties {
         if self.expires_ms == Some(0) {
             return invalid(EXPIRES, "must be at least 1 ms");
         }
-        if self.priority == PriorityMode::Max(0) {
+        if self.max_priority == Some(0) {
             return invalid(MAX_PRIORITY, "must be at least 1");
         }
         Ok(())
     }
 
-    pub(crate) fn is_job_queue(&self) -> bool {
-        self.priority == PriorityMode::Full
+    pub(crate) fn has_priorities(&self) -> bool {
+        self.is_job_queue || self.max_priority.is_some()
     }
 
-    /// Switches to the order of a job queue. A declared maximum priority moves to `arguments`, so that the
-    /// original declaration still matches.
-    pub(crate) fn enable_job_order(&mut self) {
-        if let PriorityMode::Max(max) = self.priority {
-            self.arguments.push((Name::from_static(MAX_PRIORITY), max.to_string()));
-        }
-        self.priority = PriorityMode::Full;
+    /// Returns a message's effective priority.
+    pub(crate) fn rank(&self, priority: Option<i32>) -> i32 {
+        let priority = priority.unwrap_or(0);
+        if self.is_job_queue { priority } else { priority.clamp(0, self.max_priority.unwrap_or(0).into()) }
     }
 
-    /// Returns the declared `x-max-priority`, which a job queue keeps in `arguments`.
-    pub(super) fn max_priority(&self) -> Option<u8> {
-        match self.priority {
-            PriorityMode::None => None,
-            PriorityMode::Max(max) => Some(max),
-            PriorityMode::Full => {
-                self.arguments.iter().find(|(name, _)| name == MAX_PRIORITY)?.1.parse().ok()
-            }
-        }
+    /// Returns `max_priority` if it is in force.
+    #[must_use]
+    pub fn effective_max_priority(&self) -> Option<u8> {
+        self.max_priority.filter(|_| !self.is_job_queue)
+    }
+
+    /// Returns `arguments` as they are stored and shown. They include a `max_priority` that is not in force.
+    #[must_use]
+    pub fn other_arguments(&self) -> Vec<(Name, String)> {
+        let overridden = self.max_priority.filter(|_| self.is_job_queue);
+        let overridden = overridden.map(|max| (Name::from_static(MAX_PRIORITY), max.to_string()));
+        self.arguments.iter().cloned().chain(overridden).collect()
     }
 }
 
@@ -269,10 +247,10 @@ pub(crate) fn compare_specs(current: &QueueSpec, requested: &QueueSpec) -> Resul
         result => result,
     };
     // Clients cannot declare a job queue's properties, so it must match a declaration without arguments.
-    if !current.is_job_queue() {
+    if !current.is_job_queue {
         let deliver = compare("deliver", Some(current.deliver_durable), Some(requested.deliver_durable));
         // A job queue's properties imply no argument, so they would pass for a plain declaration.
-        if requested.is_job_queue() { deliver? } else { unless_sent_alike(DELIVER, deliver)? }
+        if requested.is_job_queue { deliver? } else { unless_sent_alike(DELIVER, deliver)? }
     }
     compare(
         DEAD_LETTER_EXCHANGE,
@@ -280,7 +258,7 @@ pub(crate) fn compare_specs(current: &QueueSpec, requested: &QueueSpec) -> Resul
         requested.dead_letter_exchange.as_ref(),
     )?;
     compare(DEAD_LETTER_KEY, current.dead_letter_key.as_ref(), requested.dead_letter_key.as_ref())?;
-    compare(MAX_PRIORITY, current.max_priority(), requested.max_priority())?;
+    compare(MAX_PRIORITY, current.max_priority, requested.max_priority)?;
     compare(MESSAGE_TTL, current.message_ttl_ms, requested.message_ttl_ms)?;
     compare(EXPIRES, current.expires_ms, requested.expires_ms)?;
     compare(MAX_LENGTH, current.length_max, requested.length_max)?;
@@ -322,17 +300,18 @@ mod tests {
 
     #[test]
     fn priority_is_clamped_to_the_queue_range() {
-        let max = PriorityMode::Max(9);
+        let max = QueueProperties { max_priority: Some(9), ..QueueProperties::default() };
         assert_eq!([None, Some(-3), Some(4), Some(40)].map(|p| max.rank(p)), [0, 0, 4, 9]);
-        assert_eq!([None, Some(i32::MIN), Some(5)].map(|p| PriorityMode::Full.rank(p)), [0, i32::MIN, 5]);
-        assert_eq!(PriorityMode::None.rank(Some(7)), 0);
+        let jobs = QueueProperties { is_job_queue: true, ..max };
+        assert_eq!([None, Some(i32::MIN), Some(40)].map(|p| jobs.rank(p)), [0, i32::MIN, 40]);
+        assert_eq!(QueueProperties::default().rank(Some(7)), 0);
     }
 
     #[test]
     fn job_queue_matches_a_declaration_without_arguments() {
         let plain = QueueSpec { durable: true, ..QueueSpec::default() };
         let mut jobs = plain.clone();
-        jobs.properties.priority = PriorityMode::Full;
+        jobs.properties.is_job_queue = true;
         jobs.properties.deliver_durable = true;
         assert_eq!(compare_specs(&jobs, &plain), Ok(()));
         jobs.properties.length_max = Some(5);
@@ -346,7 +325,7 @@ mod tests {
         let changes: [(&str, &str, &str, Change); 11] = [
             ("durable", "true", "false", |s| s.durable = false),
             ("exclusive", "false", "true", |s| s.exclusive = true),
-            ("x-max-priority", "none", "9", |s| s.properties.priority = PriorityMode::Max(9)),
+            ("x-max-priority", "none", "9", |s| s.properties.max_priority = Some(9)),
             ("x-message-ttl", "none", "1", |s| s.properties.message_ttl_ms = Some(1)),
             ("x-expires", "none", "2", |s| s.properties.expires_ms = Some(2)),
             ("x-max-length", "none", "3", |s| s.properties.length_max = Some(3)),
@@ -370,15 +349,15 @@ mod tests {
             );
             assert_eq!(compare_specs(&other, &other), Ok(()));
         }
-        let mut full = base.clone();
-        full.properties.priority = PriorityMode::Full;
-        assert_eq!(compare_specs(&full, &base), Ok(()), "full priorities are ignored on redeclaration");
+        let mut jobs = base.clone();
+        jobs.properties.is_job_queue = true;
+        assert_eq!(compare_specs(&jobs, &base), Ok(()), "the order of jobs is ignored on redeclaration");
     }
 
     #[test]
     fn zero_expiry_and_zero_max_priority_are_invalid() {
         let expires = QueueProperties { expires_ms: Some(0), ..QueueProperties::default() };
-        let priority = QueueProperties { priority: PriorityMode::Max(0), ..QueueProperties::default() };
+        let priority = QueueProperties { max_priority: Some(0), ..QueueProperties::default() };
         for properties in [expires, priority] {
             assert!(matches!(properties.check(), Err(BrokerError::Invalid { .. })));
         }

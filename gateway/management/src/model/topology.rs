@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use framegate_broker::internal::{Losses, Reason};
 use framegate_broker::policy::{Applied, Policy};
 use framegate_broker::{
-    BindTarget, BindingInfo, ExchangeInfo, GroupCounts, GroupInfo, GroupStats, HeaderValue, Name,
-    PriorityMode, QueueInfo, QueueStats, TopicStats,
+    BindTarget, BindingInfo, ExchangeInfo, GroupCounts, GroupInfo, GroupStats, HeaderValue, Name, QueueInfo,
+    QueueStats, TopicStats,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -119,8 +119,9 @@ impl Queue {
         let parked = stats.map_or(0, |stats| stats.parked);
         let default_limit = properties.quorum_default_limit(&applied.definition);
         let declared_arguments = properties.declared_arguments();
-        let arguments = properties.arguments.iter();
-        let arguments = arguments.map(|(key, value)| (key.to_string(), value.as_str().into())).collect();
+        let max_priority = properties.effective_max_priority();
+        let arguments = properties.other_arguments().into_iter();
+        let arguments = arguments.map(|(key, value)| (key.to_string(), value.into())).collect();
         Self {
             vhost: vhost.to_owned(),
             name: info.name.to_string(),
@@ -128,11 +129,11 @@ impl Queue {
             durable: info.durable,
             exclusive: info.exclusive,
             auto_delete: info.auto_delete,
-            job_queue: properties.priority == PriorityMode::Full,
+            job_queue: properties.is_job_queue,
             deliver: if properties.deliver_durable { "durable" } else { "applied" }.to_owned(),
             dead_letter_exchange: text(properties.dead_letter_exchange),
             dead_letter_key: text(properties.dead_letter_key),
-            max_priority: if let PriorityMode::Max(max) = properties.priority { Some(max) } else { None },
+            max_priority,
             message_ttl_ms: properties.message_ttl_ms,
             expires_ms: properties.expires_ms,
             length_max: properties.length_max,

@@ -14,7 +14,6 @@ use crate::state::{DeliveryAttrs, Times};
 use crate::types::event::EventKind;
 use crate::types::ids::{QueueId, Seq};
 use crate::types::message::Envelope;
-use crate::types::properties::QueueProperties;
 use crate::types::removal::RemovalReason;
 
 /// Delivers a message directly if possible, and enqueues it otherwise.
@@ -32,7 +31,7 @@ pub(super) fn deliver_or_enqueue(
         deliver_directly(shard, queue, key, envelope, frame);
         return (Lsn(0), body);
     }
-    if shard.log.properties(queue).is_some_and(QueueProperties::is_job_queue) {
+    if shard.log.properties(queue).is_some_and(|properties| properties.is_job_queue) {
         job::apply_headers(shard, envelope, frame);
     }
     let (_, lsn, body) = enqueue(shard, queue, envelope, Some(frame), body, frame_len(frame));
@@ -82,7 +81,7 @@ pub(super) fn enqueue_as(
         if properties.bytes_max.is_some() { frame.map_or(len, overflow::data_bytes) } else { 0 };
     let times = Times::of(envelope);
     // The payload of a job can be replaced.
-    let payload_bytes = frame.filter(|_| !properties.is_job_queue()).map(overflow::data_bytes);
+    let payload_bytes = frame.filter(|_| !properties.is_job_queue).map(overflow::data_bytes);
 
     shard.ctx.shared.messages.count_added(1);
     let (lsn, written) = if (must_survive || properties.is_quorum()) && !is_volatile(queue) {

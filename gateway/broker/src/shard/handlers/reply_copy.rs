@@ -32,7 +32,7 @@ pub(super) fn resolve_candidate(shard: &Shard, routed: &mut RoutedPublish) {
     let queue = targets.queues.last().and_then(|id| shard.log.queue(*id));
     let Some(queue) = queue.filter(|queue| publish.keys.first() == Some(&queue.spec.name)) else { return };
     let is_for_topic = !is_volatile(queue.id)
-        && (queue.spec.properties.is_job_queue()
+        && (queue.spec.properties.is_job_queue
             || topic::find(shard, &queue.vhost, &queue.spec.name).is_some_and(|topic| !topic.is_implicit()));
     // Only the declarer reads an exclusive queue, and the server may have generated its name for a caller.
     let is_shared = !queue.spec.exclusive;

@@ -153,7 +153,7 @@ fn queue_stats(shard: &Shard, state: &QueueState) -> Option<QueueStats> {
     Some(QueueStats {
         vhost: state.vhost.clone(),
         name: state.spec.name.clone(),
-        is_job_queue: state.spec.properties.is_job_queue(),
+        is_job_queue: state.spec.properties.is_job_queue,
         owner: queue.owner(),
         ready,
         unacked,

@@ -27,7 +27,7 @@ use crate::shard::timers::{Deadline, Timer};
 use crate::state::{DeliveryAttrs, QueueState, TimeIndex};
 use crate::types::ids::{ConnectionId, QueueId, Seq};
 use crate::types::message::DeathReason;
-use crate::types::properties::{Overflow, PriorityMode};
+use crate::types::properties::Overflow;
 
 /// Tracks which of a queue's messages can be delivered, and in what order.
 ///
@@ -94,7 +94,7 @@ impl Queue {
             owner: None,
             definition_lsn,
             first_topology_version: 0,
-            ready: Ready::new(first, state.map_or(PriorityMode::None, QueueState::priority_mode)),
+            ready: Ready::new(first, state.is_some_and(QueueState::has_priorities)),
             visible_up_to: u64::MAX,
             delivered_before_restart: state.map_or(0, |state| state.delivered),
             leased: 0,

@@ -15,7 +15,6 @@ use crate::record::SeqSet;
 use crate::state::{DeliveryAttrs, QueueState};
 use crate::types::ids::Seq;
 use crate::types::job_group::JobGroup;
-use crate::types::properties::PriorityMode;
 
 /// The ready and delayed messages of one queue.
 #[derive(Debug)]
@@ -39,22 +38,22 @@ pub(crate) struct Ready {
 
 impl Ready {
     /// In a FIFO queue, all messages from `first` are ready. A priority queue needs each one inserted.
-    pub(super) fn new(first: u64, priority: PriorityMode) -> Self {
+    pub(super) fn new(first: u64, has_priorities: bool) -> Self {
         Self {
             cursor: first,
             requeued: BitSet::default(),
             cursors: None,
             delayed: BitSet::default(),
-            lanes: (priority != PriorityMode::None).then(BTreeMap::new),
+            lanes: has_priorities.then(BTreeMap::new),
             job_groups: None,
             hidden: BTreeMap::new(),
             bytes: 0,
         }
     }
 
-    /// Returns the same messages in the order of the queue's new priority mode.
+    /// Returns the same messages in the queue's new order.
     pub(super) fn reordered(&self, queue: &QueueState) -> Self {
-        let mut ready = Self::new(self.cursor, queue.spec.properties.priority);
+        let mut ready = Self::new(self.cursor, queue.spec.properties.has_priorities());
         for &(first, len) in self.all(queue).runs() {
             for (seq, _) in queue.slots.iter_from(first).take_while(|(seq, _)| *seq < first + len) {
                 ready.insert(seq, queue.delivery_attrs(Seq(seq)));
@@ -68,7 +67,7 @@ impl Ready {
 
     /// Sorts the ready messages into lanes when a quorum queue gets its first message of high priority.
     pub(super) fn ensure_lanes(&mut self, queue: &QueueState) {
-        if self.lanes.is_some() || queue.priority_mode() == PriorityMode::None {
+        if self.lanes.is_some() || !queue.has_priorities() {
             return;
         }
         let mut lanes = BTreeMap::<_, Lane>::new();

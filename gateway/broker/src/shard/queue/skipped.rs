@@ -208,14 +208,13 @@ impl Skipped {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::properties::PriorityMode;
 
     #[test]
     fn estimate_covers_the_memory_of_skipped_messages_as_they_come_and_go() {
         const COUNT: u64 = 8000;
         for removed in [0, COUNT - 1000] {
             let mut skipped = Skipped::default();
-            let mut ready = Ready::new(COUNT, PriorityMode::None);
+            let mut ready = Ready::new(COUNT, false);
             let allocations = allocation_counter::measure(|| {
                 for seq in 0..COUNT {
                     skipped.refuse(seq, (ConnectionId(1), None), DeliveryAttrs::default(), 0);

@@ -103,7 +103,7 @@ impl Model {
         let queue = &self.state.queues[name];
         let declared = &queue.declared;
         let old = &queue.spec.properties;
-        let mut new = QueueProperties { priority: old.priority, ..declared.clone() };
+        let mut new = QueueProperties { is_job_queue: old.is_job_queue, ..declared.clone() };
         let matching = || self.state.policies.iter().filter(|(_, policy)| policy.applies_to(queue));
         // The operator policy comes last, because its overflow behaviour wins.
         for kind in [PolicyKind::Regular, PolicyKind::Operator] {

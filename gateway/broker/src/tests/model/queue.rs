@@ -10,7 +10,7 @@ use super::route::without_moves;
 use crate::limits::DEATHS_MAX;
 use crate::shard::ids::DETACHED;
 use crate::shard::queue::Recipient;
-use crate::types::definition::{PriorityMode, QueueProperties, QueueSpec};
+use crate::types::definition::{QueueProperties, QueueSpec};
 use crate::types::ids::{ConnectionId, ConsumerId, Seq, Token};
 use crate::types::job_group::JobGroup;
 use crate::types::message::{Death, DeathReason, Envelope};
@@ -247,7 +247,7 @@ impl Queue {
 
     /// Makes this a job queue, which forgets the refusals of its messages.
     pub(super) fn enable_job_order(&mut self) {
-        if std::mem::replace(&mut self.spec.properties.priority, PriorityMode::Full) != PriorityMode::Full {
+        if !std::mem::replace(&mut self.spec.properties.is_job_queue, true) {
             self.forget_refusals();
         }
     }
@@ -259,32 +259,27 @@ impl Queue {
         }
     }
 
-    /// Returns whether a redeclaration is equivalent. Policies play no part, and a job queue matches one
-    /// without priorities.
+    /// Returns whether a redeclaration is equivalent. Policies play no part, and a job queue matches its
+    /// first declaration.
     pub(super) fn matches(&self, spec: &QueueSpec) -> bool {
         let mut spec = spec.clone();
-        if (self.spec.properties.priority, spec.properties.priority)
-            == (PriorityMode::Full, PriorityMode::None)
-        {
-            spec.properties.priority = PriorityMode::Full;
-        }
-        let properties = QueueProperties { priority: self.spec.properties.priority, ..self.declared.clone() };
+        let is_job_queue = self.spec.properties.is_job_queue;
+        spec.properties.is_job_queue |= is_job_queue;
+        let properties = QueueProperties { is_job_queue, ..self.declared.clone() };
         QueueSpec { properties, ..self.spec.clone() } == spec
     }
 
     /// Returns a message's job group. Queues without priorities ignore groups.
     pub(super) fn group_of(&self, message: &Message) -> Option<JobGroup> {
-        message.envelope.job_group.filter(|_| self.spec.properties.priority != PriorityMode::None)
+        message.envelope.job_group.filter(|_| self.spec.properties.has_priorities())
     }
 
     /// Returns a message's effective priority. A quorum queue has two levels.
     pub(crate) fn rank(&self, message: &Message) -> i32 {
-        match self.spec.properties.priority {
-            PriorityMode::None if self.declared.is_quorum() => {
-                i32::from(message.envelope.priority > Some(4) && message.attempts < 20)
-            }
-            mode => mode.rank(message.envelope.priority),
+        if self.declared.is_quorum() && !self.spec.properties.has_priorities() {
+            return i32::from(message.envelope.priority > Some(4) && message.attempts < 20);
         }
+        self.spec.properties.rank(message.envelope.priority)
     }
 
     /// Returns the index of the next ungrouped message. Within the highest priority, LIFO messages go first,
@@ -295,11 +290,9 @@ impl Queue {
         let eligible = |m: &&Message| is_eligible(m);
         let highest = self.messages.iter().filter(eligible).map(rank).max()?;
         let is_next = |m: &Message| is_eligible(m) && rank(m) == highest;
-        let has_order = self.spec.properties.priority != PriorityMode::None;
+        let has_order = self.spec.properties.has_priorities();
         let newest = self.messages.iter().rposition(|m| m.envelope.newest_first && is_next(m));
-        let has_due_time = |m: &Message| {
-            self.spec.properties.priority == PriorityMode::Full && m.envelope.deliver_at_ms != 0
-        };
+        let has_due_time = |m: &Message| self.spec.properties.is_job_queue && m.envelope.deliver_at_ms != 0;
         let candidates = || self.messages.iter().enumerate().filter(|(_, m)| is_next(m));
         let arrived =
             candidates().find(|(_, m)| !has_due_time(m)).map(|(index, m)| (m.envelope.time_ms, index));
@@ -422,7 +415,7 @@ impl Queue {
         self.kept_until_ms = self.spec.properties.expires_ms.map_or(0, |_| mono_ms + 180_000);
         self.group_usage = GroupUsage::default();
         self.standbys.clear();
-        let has_priorities = self.spec.properties.priority != PriorityMode::None || self.declared.is_quorum();
+        let has_priorities = self.spec.properties.has_priorities() || self.declared.is_quorum();
         self.gate = Gate::Immediate;
         for message in &mut self.messages {
             message.prior_delivery = match message.delivered_ms.take() {

@@ -13,8 +13,7 @@ use crate::shard::queue::JOB_ARCHIVE_QUEUE;
 use crate::state::{Dependency, JobEntry, JobLinks, OPEN_BLOCK};
 use crate::types::annotations::Annotations;
 use crate::types::definition::{
-    BindTarget, BindingSpec, ExchangeKind, ExchangeSpec, HeaderValue, PriorityMode, QueueProperties,
-    QueueSpec, TopicSpec,
+    BindTarget, BindingSpec, ExchangeKind, ExchangeSpec, HeaderValue, QueueProperties, QueueSpec, TopicSpec,
 };
 use crate::types::flow::{ChildFailurePolicy, ChildOutcome};
 use crate::types::group::{Distribution, GroupSpec, KeySource};
@@ -263,7 +262,7 @@ pub(super) fn format_1(script: &mut Script) {
     let dead_letters = QueueProperties {
         dead_letter_exchange: Some(name("")),
         dead_letter_key: Some(name("dead")),
-        priority: PriorityMode::Max(9),
+        max_priority: Some(9),
         length_max: Some(1000),
         arguments: vec![(name("x-max-length"), "1000".to_owned())],
         ..QueueProperties::default()

@@ -2,7 +2,7 @@
 
 use super::jobs::{assert_replay_matches, call, counts, ids, new_job, options, pull, push, setup, state};
 use super::rig::{Rig, consumer, queue, seq, settlement};
-use crate::types::definition::{PriorityMode, QueueProperties};
+use crate::types::definition::QueueProperties;
 use crate::types::job::{JobOptions, JobState};
 use crate::types::job_group::NewGroup;
 use crate::types::request::{JobChange, JobReply, JobRequest, NewJob, Outcome, Request};
@@ -144,10 +144,11 @@ fn jobs_run_by_due_time_also_after_a_restart() {
 
 #[test]
 fn declared_queue_honours_job_options_and_can_be_declared_again() {
-    for priority in [PriorityMode::None, PriorityMode::Max(2)] {
+    for max_priority in [None, Some(2)] {
         let (mut rig, mut peer) = setup();
-        let declare = |priority| queue("q", QueueProperties { priority, ..QueueProperties::default() });
-        rig.call(&mut peer, declare(priority)).expect("declare failed");
+        let declare =
+            |max_priority| queue("q", QueueProperties { max_priority, ..QueueProperties::default() });
+        rig.call(&mut peer, declare(max_priority)).expect("declare failed");
         let with_priority = |priority: i32| NewJob {
             options: JobOptions { priority, ..options() },
             ..new_job(&priority.to_string())
@@ -161,8 +162,8 @@ fn declared_queue_honours_job_options_and_can_be_declared_again() {
             vec![with_priority(1), with_priority(5), with_priority(9), lifo("lifo", 1)],
         );
         assert_eq!(ids(&pull(&mut rig, &mut peer)), ["9", "5", "lifo", "1", "a1", "b1", "a2"]);
-        rig.call(&mut peer, declare(priority)).expect("an equivalent declaration");
-        assert!(rig.call(&mut peer, declare(PriorityMode::Max(3))).is_err());
+        rig.call(&mut peer, declare(max_priority)).expect("an equivalent declaration");
+        assert!(rig.call(&mut peer, declare(Some(3))).is_err());
         assert_replay_matches(&mut rig);
     }
 }

@@ -2,12 +2,16 @@
 
 use super::rig::{Peer, Rig, consumer, message, name, queue, seq, settlement};
 use crate::tests::rng::TestRng;
-use crate::types::definition::{PriorityMode, QueueProperties};
+use crate::types::definition::QueueProperties;
 use crate::types::ids::{ConsumerId, Seq};
 use crate::types::request::{Define, Outcome, Publish, Reply, Request};
 
-fn priority_queue(priority: PriorityMode) -> QueueProperties {
-    QueueProperties { priority, ..QueueProperties::default() }
+fn priority_queue() -> QueueProperties {
+    QueueProperties { max_priority: Some(9), ..QueueProperties::default() }
+}
+
+fn job_queue() -> QueueProperties {
+    QueueProperties { is_job_queue: true, ..QueueProperties::default() }
 }
 
 fn with_priority(priority: Option<i32>, body: &str) -> Publish {
@@ -15,10 +19,10 @@ fn with_priority(priority: Option<i32>, body: &str) -> Publish {
 }
 
 /// Declares a priority queue and publishes the given messages.
-fn setup(priority: PriorityMode, messages: &[(Option<i32>, &str)]) -> (Rig, Peer) {
+fn setup(properties: QueueProperties, messages: &[(Option<i32>, &str)]) -> (Rig, Peer) {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
-    rig.call(&mut peer, queue("q", priority_queue(priority))).expect("declare failed");
+    rig.call(&mut peer, queue("q", properties)).expect("declare failed");
     for (priority, body) in messages {
         rig.put(&mut peer, with_priority(*priority, body));
     }
@@ -41,28 +45,28 @@ fn delivery_is_ordered_by_priority_then_age() {
         (Some(3), "b3"),
         (Some(-4), "below"),
     ];
-    let (mut rig, mut peer) = setup(PriorityMode::Max(9), &messages);
+    let (mut rig, mut peer) = setup(priority_queue(), &messages);
     assert_eq!(drain(&mut rig, &mut peer), ["a9", "b9", "a3", "b3", "none", "below"]);
     rig.assert_log_matches_state();
 }
 
 #[test]
-fn full_priorities_span_the_i32_range() {
+fn priorities_of_a_job_queue_span_the_i32_range() {
     let messages = [(None, "0"), (Some(i32::MIN), "min"), (Some(i32::MAX), "max"), (Some(-1), "-1")];
-    let (mut rig, mut peer) = setup(PriorityMode::Full, &messages);
+    let (mut rig, mut peer) = setup(job_queue(), &messages);
     assert_eq!(drain(&mut rig, &mut peer), ["max", "0", "-1", "min"]);
 }
 
 #[test]
 fn queue_without_priorities_is_fifo() {
-    let (mut rig, mut peer) = setup(PriorityMode::None, &[(Some(1), "a"), (Some(9), "b")]);
+    let (mut rig, mut peer) = setup(QueueProperties::default(), &[(Some(1), "a"), (Some(9), "b")]);
     assert_eq!(drain(&mut rig, &mut peer), ["a", "b"]);
 }
 
 #[test]
 fn requeued_message_keeps_its_position_within_its_priority() {
     let messages = [(Some(1), "a1"), (Some(5), "a5"), (Some(5), "b5"), (Some(1), "b1")];
-    let (mut rig, mut peer) = setup(PriorityMode::Max(9), &messages);
+    let (mut rig, mut peer) = setup(priority_queue(), &messages);
     rig.send(&mut peer, vec![Request::Consume(consumer(1, "q", Some(3)))]);
     rig.run_until_idle();
     let received = peer.deliveries();
@@ -79,7 +83,7 @@ fn requeued_message_keeps_its_position_within_its_priority() {
 
 #[test]
 fn a_delayed_message_enters_its_priority_when_it_is_due() {
-    let (mut rig, mut peer) = setup(PriorityMode::Max(9), &[]);
+    let (mut rig, mut peer) = setup(priority_queue(), &[]);
     rig.put(&mut peer, Publish { delay_ms: 500, ..with_priority(Some(5), "late5") });
     rig.put(&mut peer, with_priority(Some(5), "b5"));
     rig.put(&mut peer, with_priority(Some(1), "a1"));
@@ -96,7 +100,7 @@ fn a_delayed_message_enters_its_priority_when_it_is_due() {
 #[test]
 fn order_survives_a_restart_and_purge_clears_all_priorities() {
     let messages = [(Some(1), "a1"), (Some(5), "a5"), (Some(1), "b1"), (Some(9), "a9")];
-    let (mut rig, mut peer) = setup(PriorityMode::Max(9), &messages);
+    let (mut rig, mut peer) = setup(priority_queue(), &messages);
     rig.put(&mut peer, Publish { delay_ms: 500, ..with_priority(Some(7), "late7") });
     rig = Rig::on(&rig.store, rig.now);
     let mut peer = rig.connect();
@@ -120,7 +124,7 @@ fn order_survives_a_restart_and_purge_clears_all_priorities() {
 fn random_priorities_are_delivered_in_sorted_order() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
-    rig.call(&mut peer, queue("q", priority_queue(PriorityMode::Full))).expect("declare failed");
+    rig.call(&mut peer, queue("q", job_queue())).expect("declare failed");
     let mut rng = TestRng::new(1);
     let mut expected = Vec::new();
     for number in 0..3000_i32 {

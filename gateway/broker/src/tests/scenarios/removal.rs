@@ -9,7 +9,7 @@ use super::jobs;
 use super::rig::{
     Peer, Rig, consumer, dead_letter_to, info, message, name, pull, queue, seq, settlement, text,
 };
-use crate::types::definition::{Overflow, PriorityMode, QueueProperties, TopicSpec};
+use crate::types::definition::{Overflow, QueueProperties, TopicSpec};
 use crate::types::error::BrokerError;
 use crate::types::ids::{ConsumerId, PoolId};
 use crate::types::job::JobOptions;
@@ -172,7 +172,7 @@ fn undeliverable_attempts_never_exceed_the_delivery_limit() {
 
 #[test]
 fn undeliverable_message_keeps_its_place_when_no_target_accepts_it() {
-    let prioritized = QueueProperties { priority: PriorityMode::Full, ..Default::default() };
+    let prioritized = QueueProperties { is_job_queue: true, ..Default::default() };
     let limited = QueueProperties { delivery_limit: Some(0), ..Default::default() };
     for properties in
         [prioritized, limited, dead_letter_to("missing"), dead_letter_to("full"), dead_letter_to("q")]
@@ -358,7 +358,7 @@ fn unacknowledged_message_prevents_deleting_only_a_quorum_queue_as_empty() {
 #[test]
 fn dead_letters_await_their_target_through_restarts_and_a_purge() {
     let fifo = QueueProperties { delivery_limit: Some(0), ..dead_letter_to("target") };
-    let prioritized = QueueProperties { priority: PriorityMode::Full, ..fifo.clone() };
+    let prioritized = QueueProperties { is_job_queue: true, ..fifo.clone() };
     let limited = QueueProperties { bytes_max: Some(1000), ..fifo.clone() };
     for properties in [fifo, prioritized, limited] {
         let mut scenario = Scenario::new(at_least_once(properties));

@@ -125,10 +125,10 @@ impl QueueProperties {
             (OVERFLOW, overflow.map(|overflow| overflow.as_str().into())),
             (DEAD_LETTER_EXCHANGE, name(&self.dead_letter_exchange)),
             (DEAD_LETTER_KEY, name(&self.dead_letter_key)),
-            (MAX_PRIORITY, self.max_priority().map(Value::from)),
+            (MAX_PRIORITY, self.max_priority.map(Value::from)),
             (SINGLE_ACTIVE, self.single_active.then_some(Value::Bool(true))),
             (DELIVERY_LIMIT, self.delivery_limit.map(Value::from)),
-            (DELIVER, (self.deliver_durable && !self.is_job_queue()).then(|| "durable".into())),
+            (DELIVER, (self.deliver_durable && !self.is_job_queue).then(|| "durable".into())),
         ]);
         for (name, text) in &self.arguments {
             let kind = QueueArgument::find(name).map(QueueArgument::kind);

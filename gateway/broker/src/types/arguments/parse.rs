@@ -8,7 +8,7 @@ use super::table::{QueueArgument, QueueType, Support, format_span, span_ms};
 use crate::types::definition::{QueueSpec, TopicSpec};
 use crate::types::marks::{Mark, QueueMarks};
 use crate::types::name::Name;
-use crate::types::properties::{Overflow, PriorityMode, QueueProperties};
+use crate::types::properties::{Overflow, QueueProperties};
 use crate::types::request::Define;
 
 /// The reason why a declaration is invalid. Each protocol words it in its own way.
@@ -203,12 +203,12 @@ impl DeclarationRules {
             (OVERFLOW, overflow.filter(|overflow| *overflow == Overflow::default()).map(Overflow::as_str)),
             (DEAD_LETTER_STRATEGY, strategy.filter(|_| is_quorum)),
         ];
-        let priority = number(MAX_PRIORITY).and_then(|max| u8::try_from(max).ok()).filter(|max| *max > 0);
+        let max_priority = number(MAX_PRIORITY).and_then(|max| u8::try_from(max).ok()).filter(|max| *max > 0);
         QueueProperties {
             deliver_durable: arguments.contains_key(DELIVER),
             dead_letter_exchange: name(DEAD_LETTER_EXCHANGE),
             dead_letter_key: name(DEAD_LETTER_KEY),
-            priority: priority.map_or(PriorityMode::None, PriorityMode::Max),
+            max_priority,
             message_ttl_ms: number(MESSAGE_TTL),
             expires_ms: number(EXPIRES),
             length_max: number(MAX_LENGTH),

@@ -75,7 +75,7 @@ pub(super) fn convert_to_job(shard: &mut Shard, location: Location) -> Option<Jo
 pub(super) fn convert_routed(shard: &mut Shard, queue: QueueId, seqs: &SeqSet) {
     let converts = shard.log.logged().queue(queue).is_some_and(|state| {
         state.id == queue
-            && state.spec.properties.is_job_queue()
+            && state.spec.properties.is_job_queue
             && state.properties().dead_letter_exchange.is_none()
             && shard.ctx.shared.route_targets.contains(&state.vhost, &state.spec.name)
     });

@@ -46,7 +46,7 @@ pub(super) fn start_pull(
     };
     // A read-only worker must not change the delivery order for the queue's other consumers.
     let may = |access| principal.check(access, Kind::Queue, &request.queue, vhost).is_ok();
-    if shard.log.properties(id).is_some_and(|queue| !queue.is_job_queue())
+    if shard.log.properties(id).is_some_and(|queue| !queue.is_job_queue)
         && (may(Access::Write) || may(Access::Configure))
     {
         enable_job_order(shard, id);

@@ -20,7 +20,7 @@ use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::ids::{ConnectionId, QueueId, Seq};
 use crate::types::job::{JobPhase, JobQueuePolicy};
 use crate::types::name::Name;
-use crate::types::properties::{PriorityMode, QueueProperties};
+use crate::types::properties::QueueProperties;
 use crate::types::removal::RemovalReason;
 
 pub(super) fn find_queue(shard: &Shard, vhost: &Name, name: &Name) -> Option<QueueId> {
@@ -61,11 +61,11 @@ pub(super) fn find_or_create(
 
 /// Makes a queue that another protocol declared honour priorities, groups and due times.
 pub(super) fn enable_job_order(shard: &mut Shard, id: QueueId) {
-    let Some(state) = shard.log.queue(id).filter(|state| !state.spec.properties.is_job_queue()) else {
+    let Some(state) = shard.log.queue(id).filter(|state| !state.spec.properties.is_job_queue) else {
         return;
     };
     let mut spec = Box::new(state.spec.clone());
-    spec.properties.enable_job_order();
+    spec.properties.is_job_queue = true;
     shard.log.append_synced(Record::UpdateQueue { id, spec });
     if let (Some(state), Some(queue)) = (shard.log.queue(id), shard.queues.get_mut(id)) {
         queue.reorder(state);
@@ -77,7 +77,7 @@ pub(super) fn enable_job_order(shard: &mut Shard, id: QueueId) {
 /// once that is durable.
 fn default_spec(name: &Name) -> QueueSpec {
     let properties =
-        QueueProperties { deliver_durable: true, priority: PriorityMode::Full, ..QueueProperties::default() };
+        QueueProperties { deliver_durable: true, is_job_queue: true, ..QueueProperties::default() };
     QueueSpec { name: name.clone(), durable: true, properties, ..QueueSpec::default() }
 }
 

@@ -59,7 +59,7 @@ fn store_result(shard: &mut Shard, queue: QueueId, seqs: &SeqSet, json: &str) {
 /// Fails the attempts of jobs. A plain message in a job queue becomes a job, as it does for any other worker.
 fn fail(shard: &mut Shard, queue: QueueId, seqs: SeqSet, error: &str) -> SeqSet {
     let state = shard.log.logged().queue(queue).filter(|state| state.id == queue);
-    if state.is_some_and(|state| state.spec.properties.is_job_queue()) {
+    if state.is_some_and(|state| state.spec.properties.is_job_queue) {
         for seq in seqs.iter() {
             if !shard.log.logged().jobs.is_job(queue, seq.0) {
                 convert_to_job(shard, (queue, seq));

@@ -50,7 +50,7 @@ fn job_queues<'a>(shard: &'a Shard, vhost: &Name) -> impl Iterator<Item = &'a Qu
     let state = shard.log.logged();
     let has_jobs = move |queue: &&QueueState| {
         state.jobs.has_queue(queue.id)
-            || (queue.spec.properties.is_job_queue()
+            || (queue.spec.properties.is_job_queue
                 && (queue.count > 0 || shard.jobs.stats.is_used(state, queue.id)))
     };
     state.queues().filter(has_jobs).filter(|queue| queue.vhost == *vhost)
@@ -108,7 +108,7 @@ fn queue_stats(shard: &Shard, queue: &QueueState) -> JobQueueStats {
 /// that have a job entry are counted when they complete.
 pub(crate) fn count_acked_messages(shard: &mut Shard, id: QueueId, seqs: &SeqSet) {
     let is_counted = |queue: &QueueState| {
-        queue.spec.properties.is_job_queue() && id.0 & VOLATILE_BIT == 0 && !queue.role.is_internal()
+        queue.spec.properties.is_job_queue && id.0 & VOLATILE_BIT == 0 && !queue.role.is_internal()
     };
     if !shard.log.queue(id).is_some_and(is_counted) {
         return;

@@ -15,7 +15,7 @@ use crate::types::request::JobLimits;
 pub(crate) fn may_deliver(shard: &mut Shard, queue: QueueId) -> bool {
     if shard.jobs.attempts.is_stopping()
         && (shard.log.kind(queue) == QueueKind::Job
-            || shard.log.properties(queue).is_some_and(|queue| queue.is_job_queue()))
+            || shard.log.properties(queue).is_some_and(|queue| queue.is_job_queue))
     {
         return false;
     }

@@ -11,7 +11,7 @@ use super::commands::{Binding, DeliveryOptions, Message, SettleMode, Settlement}
 use crate::tests::scenarios::rig::name;
 use crate::types::definition::{
     Arguments, BindTarget, BindingSpec, ExchangeKind, ExchangeSpec, HashOn, HeaderValue, Overflow,
-    PriorityMode, QueueProperties, QueueSpec, TopicSpec,
+    QueueProperties, QueueSpec, TopicSpec,
 };
 use crate::types::event::AMQ_EVENT;
 use crate::types::ids::{ConnectionId, ConsumerId, PoolId, Seq, Token};
@@ -112,12 +112,10 @@ pub(super) fn queue_spec(number: u64, mismatch: bool) -> QueueSpec {
         "gated" => QueueProperties { deliver_durable: true, ..QueueProperties::default() },
         // Dead-letters through a fanout exchange with the original key.
         "ttl" => QueueProperties { dead_letter_exchange: Some(name("fanout")), ..QueueProperties::default() },
-        "ranked" => QueueProperties { priority: PriorityMode::Max(3), ..QueueProperties::default() },
-        "brief" => QueueProperties {
-            message_ttl_ms: Some(600),
-            priority: PriorityMode::Full,
-            ..dead_letter_to("d.brief")
-        },
+        "ranked" => QueueProperties { max_priority: Some(3), ..QueueProperties::default() },
+        "brief" => {
+            QueueProperties { message_ttl_ms: Some(600), is_job_queue: true, ..dead_letter_to("d.brief") }
+        }
         "limited" => QueueProperties { delivery_limit: Some(1), ..dead_letter_to("d.limited") },
         "short" => QueueProperties { length_max: Some(3), ..dead_letter_to("d.short") },
         // A message that expires in both queues is dropped as a cycle.

@@ -65,7 +65,7 @@ impl Model {
         for (index, message) in queue.messages.iter().enumerate().filter(|(_, message)| is_available(message))
         {
             let Some(group) = queue.group_of(message) else { continue };
-            let rank = queue.spec.properties.priority.rank(message.envelope.priority);
+            let rank = queue.spec.properties.rank(message.envelope.priority);
             let first = heads.entry(group).or_insert((rank, index));
             *first = (*first).min((rank, index));
         }

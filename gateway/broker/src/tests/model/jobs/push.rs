@@ -8,7 +8,7 @@ use std::rc::Rc;
 use framegate_frame::Frame;
 
 use super::{Body, JobResult, Links, Model, ModelJob, record_state};
-use crate::types::definition::{PriorityMode, QueueProperties, QueueSpec};
+use crate::types::definition::{QueueProperties, QueueSpec};
 use crate::types::ids::ConnectionId;
 use crate::types::job::{Job, JobId, JobOptions, JobPhase, JobState, JobUnique};
 use crate::types::job_group::JobGroup;
@@ -20,7 +20,7 @@ use crate::types::request::{JobEventKind, JobReply, NewJob};
 /// Returns the definition of a queue that a job request creates.
 pub(crate) fn job_queue(name: &Name) -> QueueSpec {
     let properties =
-        QueueProperties { deliver_durable: true, priority: PriorityMode::Full, ..QueueProperties::default() };
+        QueueProperties { deliver_durable: true, is_job_queue: true, ..QueueProperties::default() };
     QueueSpec { name: name.clone(), durable: true, properties, ..QueueSpec::default() }
 }
 

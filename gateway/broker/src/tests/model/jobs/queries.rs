@@ -285,7 +285,7 @@ impl Model {
         let mut counts: BTreeMap<i32, u64> = BTreeMap::new();
         let Some(queue) = self.state.queues.get(name) else { return Vec::new() };
         for message in queue.messages.iter().filter(|message| message.lease().is_none()) {
-            *counts.entry(queue.spec.properties.priority.rank(message.envelope.priority)).or_default() += 1;
+            *counts.entry(queue.spec.properties.rank(message.envelope.priority)).or_default() += 1;
         }
         counts.into_iter().collect()
     }

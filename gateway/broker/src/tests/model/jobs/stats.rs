@@ -77,7 +77,7 @@ impl Model {
     /// Counts a plain message that a consumer acknowledged, if its queue is a job queue.
     pub(crate) fn count_acked_message(&mut self, name: &Name) {
         let queue = self.state.queues.get(name);
-        if queue.is_some_and(|queue| queue.is_stored() && queue.spec.properties.is_job_queue()) {
+        if queue.is_some_and(|queue| queue.is_stored() && queue.spec.properties.is_job_queue) {
             let now_ms = self.now.wall_ms;
             let stats = self.jobs_mut().stats.entry(name.clone()).or_default();
             stats.finished[COMPLETED].current_minute_ms.push(now_ms);
