@@ -26,9 +26,7 @@ pub fn run(input: &[u8]) -> bool {
             let _ = expression.unknown_function();
             expression.evaluate(&SampleEvent).is_ok()
         }),
-        Some(("cron", text)) => {
-            Timing::Pattern { text: text.into(), zone: Some("UTC".into()) }.check().is_ok()
-        }
+        Some(("cron", text)) => Timing::pattern(text, Some("UTC")).check().is_ok(),
         Some(("cursor", text)) => {
             let Ok(cursor) = text.parse::<Cursor>() else { return false };
             assert_eq!(cursor.to_string().parse::<Cursor>().ok(), Some(cursor));

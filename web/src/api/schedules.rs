@@ -42,7 +42,7 @@ pub(super) struct ScheduleRow<'a> {
 fn row(schedule: &Schedule) -> ScheduleRow<'_> {
     let (every_ms, pattern, timezone) = match &schedule.what.timing {
         Timing::Every(every_ms) => (Some(*every_ms), None, None),
-        Timing::Pattern { text, zone } => (None, Some(&**text), zone.as_deref()),
+        Timing::Pattern { text, zone, .. } => (None, Some(&**text), zone.as_deref()),
     };
     ScheduleRow {
         name: &schedule.name,

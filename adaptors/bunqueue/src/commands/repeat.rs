@@ -1,7 +1,5 @@
 //! Parses the `repeat` option, which schedules a successor when a job completes.
 
-use std::sync::Arc;
-
 use framegate_broker::limits::JOB_ID_BYTES_MAX;
 use framegate_broker::{JobRepeat, Timing};
 
@@ -32,8 +30,7 @@ pub(crate) fn repeat(
         },
         (None, Some(pattern)) => {
             check_size("cron expression", pattern.len(), "bytes", JOB_ID_BYTES_MAX)?;
-            let zone = fields.text("tz").filter(|zone| !zone.is_empty()).map(Arc::from);
-            let timing = Timing::Pattern { text: Arc::from(pattern), zone };
+            let timing = Timing::pattern(pattern, fields.text("tz").filter(|zone| !zone.is_empty()));
             timing
                 .check()
                 .map_err(|error| format!("Invalid repeat pattern: {}", describe_pattern_error(&error)))?;

@@ -140,7 +140,7 @@ pub(crate) fn emit_command_event(hub: &Hub, audience: Audience, event: &CommandE
 fn schedule_data(schedule: &Schedule) -> Map<String, Value> {
     let timing = match &schedule.what.timing {
         Timing::Every(ms) => ("every", json!(ms)),
-        timing @ Timing::Pattern { .. } => ("pattern", json!(timing.expression())),
+        Timing::Pattern { text, .. } => ("pattern", json!(&**text)),
     };
     let fields = [
         ("name", json!(&*schedule.name)),

@@ -131,8 +131,7 @@ fn timing(codec: &JobCodec, fields: &Fields<'_>) -> Result<Timing, CommandError>
         if fields.is_truthy("repeatEvery") {
             warn_ignored(codec.server_state(), "repeatEvery", "together with schedule");
         }
-        let zone = fields.text("timezone").filter(|zone| !zone.is_empty()).map(Arc::from);
-        return Ok(Timing::Pattern { text: Arc::from(text), zone });
+        return Ok(Timing::pattern(text, fields.text("timezone").filter(|zone| !zone.is_empty())));
     }
     if fields.item("repeatEvery").is_none() {
         return Err("Cron job must have either schedule or repeatEvery".into());
@@ -158,7 +157,7 @@ pub(super) fn put_times(map: &mut MapWriter<'_>, schedule: &Schedule) {
 fn put_timing(map: &mut MapWriter<'_>, schedule: &Schedule) {
     let (pattern, every_ms) = match &schedule.what.timing {
         Timing::Every(ms) => (None, Some(*ms)),
-        timing @ Timing::Pattern { .. } => (timing.expression(), None),
+        Timing::Pattern { text, .. } => (Some(&**text), None),
     };
     map.text_or_nil("schedule", pattern);
     map.int_or_nil("repeatEvery", every_ms.map(to_i64));

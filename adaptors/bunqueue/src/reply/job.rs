@@ -219,8 +219,8 @@ fn put_repeat(mut map: MapWriter<'_>, repeat: &JobRepeat, options: &Fields<'_>) 
     let options = options.map("repeat").ok().flatten().unwrap_or_default();
     match &repeat.timing {
         Timing::Every(every_ms) => map.int("every", to_i64(*every_ms)),
-        timing @ Timing::Pattern { zone, .. } => {
-            map.text_or_nil("pattern", timing.expression());
+        Timing::Pattern { text, zone, .. } => {
+            map.text("pattern", text);
             if let Some(zone) = zone {
                 map.text("tz", zone);
             }

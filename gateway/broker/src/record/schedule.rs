@@ -19,12 +19,12 @@ use super::envelope::encode_text;
 use super::job::{decode_optional, encode_optional, text};
 use super::job_options::{decode_options, encode_options};
 use super::{Record, RecordKind};
-use crate::schedule::{NewSchedule, Schedule, Timing, legacy};
+use crate::schedule::{NewSchedule, Schedule, Timing};
 
 const EVERY: u8 = 0;
 const PATTERN: u8 = 1;
 const PATTERN_IN_ZONE: u8 = 2;
-/// Format 2: patterns whose day fields would combine differently under format 1 (see `schedule::legacy`).
+/// Format 2: patterns that match either day field, where the types above would require both.
 const EITHER_DAY: u8 = 3;
 const EITHER_DAY_IN_ZONE: u8 = 4;
 
@@ -47,16 +47,25 @@ pub(super) fn encode(out: &mut Vec<u8>, record: &Record) -> bool {
     true
 }
 
+/// Returns whether format 1 requires both day fields of an expression to match, although a new schedule would
+/// accept either. That is so if one of them starts with `*`, as in `0 9 */2 * 1`.
+fn day_rules_differ(expression: &str) -> bool {
+    let mut fields = expression.split_whitespace().rev();
+    let (Some(weekdays), Some(days)) = (fields.next(), fields.nth(1)) else { return false };
+    days != "*" && weekdays != "*" && (days.starts_with('*') || weekdays.starts_with('*'))
+}
+
 pub(super) fn encode_timing(out: &mut Vec<u8>, timing: &Timing) {
     match timing {
         Timing::Every(ms) => {
             out.push(EVERY);
             put_varint(out, *ms);
         }
-        Timing::Pattern { text, zone } => {
-            let (text, [plain, in_zone]) = match legacy::strip_suffix(text) {
-                None if legacy::is_affected(text) => (&**text, [EITHER_DAY, EITHER_DAY_IN_ZONE]),
-                unmarked => (unmarked.unwrap_or(text), [PATTERN, PATTERN_IN_ZONE]),
+        Timing::Pattern { text, zone, needs_both_days } => {
+            let [plain, in_zone] = if day_rules_differ(text) && !needs_both_days {
+                [EITHER_DAY, EITHER_DAY_IN_ZONE]
+            } else {
+                [PATTERN, PATTERN_IN_ZONE]
             };
             out.push(if zone.is_some() { in_zone } else { plain });
             encode_text(out, text);
@@ -75,10 +84,8 @@ pub(super) fn decode_timing(f: &mut Fields<'_>) -> Result<Timing, DecodeError> {
             let zone = matches!(tag, PATTERN_IN_ZONE | EITHER_DAY_IN_ZONE)
                 .then(|| text(f, "time zone"))
                 .transpose()?;
-            Timing::Pattern {
-                text: if tag < EITHER_DAY { legacy::add_suffix(pattern) } else { pattern },
-                zone,
-            }
+            let needs_both_days = tag < EITHER_DAY && day_rules_differ(&pattern);
+            Timing::Pattern { text: pattern, zone, needs_both_days }
         }
         other => return Err(DecodeError(format!("unknown schedule timing type {other}"))),
     })
@@ -156,11 +163,12 @@ mod tests {
         let format_1 = b"\x02\x0b0 0 */2 * 1\x03UTC";
         let old = decode_timing(&mut Fields { rest: format_1 }).unwrap();
         assert_eq!(first(&old), 4 * DAY_MS, "Monday, 5 January 1970");
-        assert_eq!(old.expression(), Some("0 0 */2 * 1"));
+        assert!(matches!(&old, Timing::Pattern { text, .. } if &**text == "0 0 */2 * 1"), "{old:?}");
         assert_eq!(encode(&old), format_1);
 
-        let mut new = Timing::Pattern { text: "0 0 */2 * 1".into(), zone: Some("UTC".into()) };
+        let mut new = Timing::pattern("0 0 */2 * 1", Some("UTC"));
         assert_eq!(first(&new), 2 * DAY_MS, "Saturday, 3 January 1970");
+        assert_eq!(encode(&new), b"\x04\x0b0 0 */2 * 1\x03UTC");
         assert_eq!(decode_timing(&mut Fields { rest: &encode(&new) }).unwrap(), new);
         new.inherit_day_rule(&old);
         assert_eq!(new, old);

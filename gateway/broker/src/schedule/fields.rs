@@ -9,13 +9,6 @@ use super::PatternError;
 /// The longest gap between two matching dates: 29 February on a given weekday, across a century.
 const SEARCH_YEARS: i16 = 40;
 
-/// How day of month and day of week combine when neither is `*`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum DayRule {
-    Either,
-    Both,
-}
-
 /// A set of numbers below 64.
 #[derive(Debug, Clone, Copy, Default)]
 struct Set(u64);
@@ -172,13 +165,14 @@ pub(super) struct Fields {
     days: DaysOfMonth,
     months: Set,
     weekdays: DaysOfWeek,
-    day_rule: DayRule,
+    /// A date must match both `days` and `weekdays`, instead of either.
+    needs_both_days: bool,
     /// The hour field starts with `*`.
     pub(super) any_hour: bool,
 }
 
 impl Fields {
-    pub(super) fn parse(text: &str, day_rule: DayRule) -> Result<Self, PatternError> {
+    pub(super) fn parse(text: &str, needs_both_days: bool) -> Result<Self, PatternError> {
         let mut fields: Vec<&str> = expand(text.trim()).split_ascii_whitespace().collect();
         if fields.len() == 5 {
             fields.insert(0, "0");
@@ -194,7 +188,7 @@ impl Fields {
                 days: DaysOfMonth::parse(days)?,
                 months: MONTH.list(months)?,
                 weekdays: DaysOfWeek::parse(weekdays)?,
-                day_rule: if days == "*" || weekdays == "*" { DayRule::Both } else { day_rule },
+                needs_both_days: needs_both_days || days == "*" || weekdays == "*",
                 any_hour: hours.starts_with('*'),
             })
         };
@@ -220,9 +214,10 @@ impl Fields {
     }
 
     fn matches_day(&self, date: Date) -> bool {
-        match self.day_rule {
-            DayRule::Either => self.days.matches(date) || self.weekdays.matches(date),
-            DayRule::Both => self.days.matches(date) && self.weekdays.matches(date),
+        if self.needs_both_days {
+            self.days.matches(date) && self.weekdays.matches(date)
+        } else {
+            self.days.matches(date) || self.weekdays.matches(date)
         }
     }
 

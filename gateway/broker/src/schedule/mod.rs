@@ -1,10 +1,7 @@
 //! Job schedules and the calculation of their run times. The shard fires them and handles missed runs.
 
 mod fields;
-pub(crate) mod legacy;
 mod pattern;
-
-use std::sync::Arc;
 
 pub use crate::types::schedule::{NewSchedule, PatternError, Schedule, Timing};
 pub(crate) use pattern::Pattern;
@@ -27,22 +24,13 @@ impl Timing {
         self.parse().map(drop)
     }
 
-    /// The cron expression as the client wrote it; `None` for an interval. It differs from `text` only for
-    /// stored schedules that keep the day-field rule of journal format 1.
-    #[must_use]
-    pub fn expression(&self) -> Option<&str> {
-        match self {
-            Self::Every(_) => None,
-            Self::Pattern { text, .. } => Some(legacy::strip_suffix(text).unwrap_or(text)),
-        }
-    }
-
     /// Keeps the day-field rule of a stored schedule that is declared again with the same expression.
     pub(crate) fn inherit_day_rule(&mut self, stored: &Self) {
-        if self.expression() == stored.expression()
-            && let (Self::Pattern { text, .. }, Self::Pattern { text: stored, .. }) = (self, stored)
+        if let Self::Pattern { text, needs_both_days, .. } = self
+            && let Self::Pattern { text: stored_text, needs_both_days: stored_rule, .. } = stored
+            && *text == *stored_text
         {
-            *text = Arc::clone(stored);
+            *needs_both_days = *stored_rule;
         }
     }
 
@@ -56,8 +44,9 @@ impl Timing {
         match self {
             Self::Every(0) => Err(PatternError::Field),
             Self::Every(ms) => Ok(ParsedTiming::Every(*ms)),
-            Self::Pattern { text, zone } => {
-                Ok(ParsedTiming::Pattern(Box::new(Pattern::parse(text, zone.as_deref())?), offset))
+            Self::Pattern { text, zone, needs_both_days } => {
+                let pattern = Pattern::parse(text, zone.as_deref(), *needs_both_days)?;
+                Ok(ParsedTiming::Pattern(Box::new(pattern), offset))
             }
         }
     }

@@ -7,8 +7,8 @@ use jiff::civil::DateTime;
 use jiff::tz::{AmbiguousOffset, TimeZone};
 use jiff::{SignedDuration, Timestamp};
 
-use super::fields::{DayRule, Fields};
-use super::{PatternError, legacy};
+use super::PatternError;
+use super::fields::Fields;
 
 /// Longest name of a time zone.
 const ZONE_BYTES_MAX: usize = 64;
@@ -24,11 +24,8 @@ pub(crate) struct Pattern {
 
 impl Pattern {
     /// Parses an expression in the given IANA time zone, or in the system time zone.
-    pub(crate) fn parse(text: &str, zone: Option<&str>) -> Result<Self, PatternError> {
-        let fields = match legacy::strip_suffix(text) {
-            Some(expression) => Fields::parse(expression, DayRule::Both)?,
-            None => Fields::parse(text, DayRule::Either)?,
-        };
+    pub(crate) fn parse(text: &str, zone: Option<&str>, needs_both_days: bool) -> Result<Self, PatternError> {
+        let fields = Fields::parse(text, needs_both_days)?;
         let zone = match zone {
             Some(name) if name.len() <= ZONE_BYTES_MAX => {
                 TimeZone::get(name).map_err(|_| PatternError::Zone(name.to_owned()))?
@@ -81,7 +78,7 @@ mod tests {
 
     /// Returns the next `count` occurrences as strings.
     fn times(text: &str, zone: &str, after: &str, count: usize) -> Vec<String> {
-        let pattern = Pattern::parse(text, Some(zone)).expect("valid expression");
+        let pattern = Pattern::parse(text, Some(zone), false).expect("valid expression");
         let mut at = ms(after);
         (0..count)
             .map(|_| {
@@ -175,7 +172,7 @@ mod tests {
 
     #[test]
     fn invalid_expressions_are_rejected() {
-        let error = |text: &str, zone| Pattern::parse(text, zone).expect_err(text);
+        let error = |text: &str, zone| Pattern::parse(text, zone, false).expect_err(text);
         assert_eq!(error("nonsense", None), PatternError::Fields(1));
         assert_eq!(error("* * * *", None), PatternError::Fields(4));
         assert_eq!(error("* * * * * * *", None), PatternError::Fields(7));
@@ -186,21 +183,21 @@ mod tests {
         }
         assert_eq!(error("* * * * *", Some("Mars/Base")), PatternError::Zone("Mars/Base".to_owned()));
         assert_eq!(error("0 0 30 2 *", None), PatternError::Never);
-        assert!(Pattern::parse("* * * * *", None).is_ok(), "the time zone is optional");
+        assert!(Pattern::parse("* * * * *", None, false).is_ok(), "the time zone is optional");
     }
 
     proptest! {
         #[test]
         fn parsing_never_panics(text in "[0-9*,/LW#A-Za-z @-]{0,40}", zone in "[A-Za-z/_+0-9-]{0,20}") {
-            let _ = Pattern::parse(&text, Some(&zone));
-            let _ = Pattern::parse(&text, None);
+            let _ = Pattern::parse(&text, Some(&zone), false);
+            let _ = Pattern::parse(&text, None, false);
         }
 
         #[test]
         fn next_returns_the_earliest_later_occurrence(
             minute in 0..60_u64, step in 1..24_u64, after in 0..4_000_000_000_u64,
         ) {
-            let pattern = Pattern::parse(&format!("{minute} */{step} * * *"), Some("America/New_York")).expect("valid expression");
+            let pattern = Pattern::parse(&format!("{minute} */{step} * * *"), Some("America/New_York"), false).expect("valid expression");
             let after_ms = after * 1000;
             let next = pattern.next(after_ms).expect("next occurrence");
             prop_assert!(next > after_ms);

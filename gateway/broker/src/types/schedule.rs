@@ -51,7 +51,7 @@ pub struct NewSchedule {
 /// ```
 /// use framegate_broker::{PatternError, Timing};
 ///
-/// let cron = |text: &str| Timing::Pattern { text: text.into(), zone: Some("Europe/Rome".into()) };
+/// let cron = |text: &str| Timing::pattern(text, Some("Europe/Rome"));
 /// assert_eq!(cron("0 9 * * MON-FRI").check(), Ok(()));
 /// assert_eq!(cron("0 0 30 2 *").check(), Err(PatternError::Never));
 /// ```
@@ -61,12 +61,22 @@ pub enum Timing {
     Every(u64),
     /// A cron expression.
     Pattern {
-        /// Five fields, six with leading seconds, or a name such as `@daily`. For display, use
-        /// [`Timing::expression`].
+        /// Five fields, six with leading seconds, or a name such as `@daily`.
         text: Arc<str>,
         /// The IANA time zone name, or `None` for the system time zone.
         zone: Option<Arc<str>>,
+        /// Whether a date must match both the day of the month and the day of the week, instead of either. Only
+        /// schedules from journal format 1 have this rule, and only if one of these fields starts with `*`.
+        needs_both_days: bool,
     },
+}
+
+impl Timing {
+    /// Returns the timing of a new cron expression, without validating it.
+    #[must_use]
+    pub fn pattern(text: &str, zone: Option<&str>) -> Self {
+        Self::Pattern { text: text.into(), zone: zone.map(Arc::from), needs_both_days: false }
+    }
 }
 
 /// The reason a cron expression is invalid.

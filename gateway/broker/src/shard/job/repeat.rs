@@ -112,7 +112,7 @@ mod tests {
 
     #[test]
     fn cron_patterns_follow_the_calendar() {
-        let timing = Timing::Pattern { text: "*/5 * * * * *".into(), zone: Some("UTC".into()) };
+        let timing = Timing::pattern("*/5 * * * * *", Some("UTC"));
         let repeat = JobRepeat { timing, ..every(1) };
         assert_eq!(repeat.next_ms(1_000_000_001_000), Some(1_000_000_005_000));
         assert_eq!(

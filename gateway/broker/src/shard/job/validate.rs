@@ -92,7 +92,7 @@ fn check_options(options: &JobOptions) -> CheckResult {
 }
 
 fn check_timing(timing: &Timing) -> CheckResult {
-    let Timing::Pattern { text, zone } = timing else { return Ok(()) };
+    let Timing::Pattern { text, zone, .. } = timing else { return Ok(()) };
     check_string("cron expression", Some(text), JOB_ID_BYTES_MAX)?;
     check_string("time zone", zone.as_deref(), JOB_ID_BYTES_MAX)
 }

@@ -372,10 +372,7 @@ pub(super) fn format_1(script: &mut Script) {
     script.log(Record::PauseJobs { queue: jobs, paused: true });
     let lock = JobLock { token: Token(77), started_ms: NOW_MS, renewed_ms: NOW_MS + 1, lock_ms: 30_000 };
     script.log(Record::JobLock { queue: jobs, seq: job, lock: Some(lock) });
-    script.log(schedule(
-        "daily",
-        Timing::Pattern { text: "0 3 * * *".into(), zone: Some("Europe/Berlin".into()) },
-    ));
+    script.log(schedule("daily", Timing::pattern("0 3 * * *", Some("Europe/Berlin"))));
     script.log(schedule("gone", Timing::Every(1000)));
     script.log(Record::DeleteSchedule { key: (vhost.clone(), "gone".into()) });
     script.flow(jobs, &vhost);

@@ -30,7 +30,7 @@ fn every(ms: u64) -> NewSchedule {
 }
 
 fn pattern(text: &str) -> Timing {
-    Timing::Pattern { text: text.into(), zone: Some("UTC".into()) }
+    Timing::pattern(text, Some("UTC"))
 }
 
 fn request(id: &str, spec: NewSchedule, at_once: bool) -> JobRequest {
@@ -254,7 +254,7 @@ fn snapshot_preserves_schedules() {
         ..every(1)
     };
     upsert(&mut rig, &mut peer, "b", weekdays);
-    let local_daily = Timing::Pattern { text: "@daily".into(), zone: None };
+    let local_daily = Timing::pattern("@daily", None);
     upsert(&mut rig, &mut peer, "c", NewSchedule { timing: local_daily, ..every(1) });
     wait(&mut rig, 1000);
     assert_replay_matches(&mut rig);

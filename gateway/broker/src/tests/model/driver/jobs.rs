@@ -239,7 +239,7 @@ impl JobCommand {
         let n = self.flags / 17 + index;
         let now_ms = model.now.wall_ms;
         let every_ms = [1, 70, 400][(n / 5 % 3) as usize];
-        let cron = Timing::Pattern { text: Arc::from("*/2 * * * * *"), zone: None };
+        let cron = Timing::pattern("*/2 * * * * *", None);
         let repeat = JobRepeat {
             timing: if (n / 15).is_multiple_of(4) { cron } else { Timing::Every(every_ms) },
             count: 0,
@@ -516,9 +516,7 @@ impl JobCommand {
     fn schedule(&self, message: u64) -> NewSchedule {
         let every_ms = [400, 1500, 20_000][(self.number % 3) as usize];
         let timing = match pick(&SCHEDULES, self.job) {
-            "by pattern" => {
-                Timing::Pattern { text: Arc::from("*/7 * * * * *"), zone: Some(Arc::from("UTC")) }
-            }
+            "by pattern" => Timing::pattern("*/7 * * * * *", Some("UTC")),
             _ => Timing::Every(every_ms),
         };
         NewSchedule {
