@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use framegate_adaptor_api::broker::{AccessRules, Name, NamePattern, Principal, VhostGrant};
+use framegate_adaptor_api::broker::{AccessRules, Grant, Name, NamePattern, Principal};
 use framegate_adaptor_api::{Authenticator, Credentials, LoginError, ServerState};
 
 use crate::NAME;
@@ -33,14 +33,10 @@ impl App {
     pub(crate) fn new(settings: AppSettings, state: &ServerState) -> Self {
         let all = NamePattern::new("").ok();
         let topics = AccessRules::new(None, all.clone(), all);
-        let grant = VhostGrant::by_kind(
-            Name::from_static("*"),
-            AccessRules::default(),
-            topics,
-            AccessRules::default(),
-        );
+        let grant =
+            Grant::by_kind(Name::from_static("*"), AccessRules::default(), topics, AccessRules::default());
         let name = Name::new(&format!("{NAME}:{}", settings.id)).unwrap_or_default();
-        let built_in_login = Principal::with_grants(name, Vec::new(), vec![grant]).with_protocol(NAME);
+        let built_in_login = Principal::new(name, Vec::new(), vec![grant]).with_protocol(NAME);
         Self {
             id: Name::new(&settings.id).unwrap_or_default(),
             verifier: Verifier::new(&settings.key, &settings.secret),

@@ -68,7 +68,7 @@ mod types;
 
 pub use access::name_pattern::{InvalidPattern, NamePattern};
 pub use access::topic_grant::TopicGrant;
-pub use access::{AccessRules, Grant, LoginValidator, Principal, Revocation, UserLimits, VhostGrant};
+pub use access::{AccessRules, Grant, LoginValidator, Principal, Revocation, UserLimits};
 pub use clock::CalendarClock;
 pub use feed::{Cursor, FeedEvent, FeedItem, SlowConsumerPolicy, Subscribe, Subscription};
 pub use handle::{Broker, Connection, Follower, KvStore, Outbox};

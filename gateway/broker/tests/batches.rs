@@ -75,8 +75,7 @@ async fn each_publish_of_a_run_is_checked() {
     let broker = start_on(&MemoryStore::new(), Limits { message_bytes_max: 1000, ..Limits::default() });
     let mut client = Client::new(&broker);
     client.declare("q").await;
-    let write = regex_lite::Regex::new("^amq\\.default$").ok();
-    let grant = Grant { vhost: name("/"), configure: None, write, read: None };
+    let grant = Grant::parse(name("/"), "", r"^amq\.default$", "").expect("valid pattern");
     let user = Principal::new(name("ann"), Vec::new(), vec![grant]).with_publisher_identity();
     let batch = vec![
         publish("", "q", frame("first")),

@@ -47,7 +47,7 @@ impl Authenticator for TokenIsTag {
 
 /// Grants entry to every vhost but no permissions.
 fn grant() -> Grant {
-    Grant { vhost: Name::from_static("*"), configure: None, write: None, read: None }
+    Grant::parse(Name::from_static("*"), "", "", "").expect("valid patterns")
 }
 
 pub(super) fn context(anonymous: bool) -> HttpContext {

@@ -8,7 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::info::PresenceInfo;
 use super::key_rules::KeyRule;
-use super::{AccessRules, Identity, Inner, Limits, Principal, Rights, Trust, UserLimits, VhostGrant};
+use super::{AccessRules, Grant, Identity, Inner, Limits, Principal, Rights, Trust, UserLimits};
 use crate::access::name_pattern::{InvalidPattern, NamePattern};
 use crate::access::topic_grant::TopicGrant;
 use crate::types::glob::Glob;
@@ -141,7 +141,7 @@ fn encode(rules: &AccessRules) -> EncodedRules {
     rules.0.each_ref().map(|pattern| pattern.as_ref().map(NamePattern::to_string))
 }
 
-fn encode_globs(grants: &[VhostGrant]) -> Vec<Vec<Vec<String>>> {
+fn encode_globs(grants: &[Grant]) -> Vec<Vec<Vec<String>>> {
     let mut all = Vec::new();
     for pattern in grants.iter().flat_map(|grant| &grant.rules).flat_map(|rules| rules.0.iter().flatten()) {
         let Some(globs) = pattern.globs() else { continue };
@@ -206,7 +206,7 @@ impl<'de> Deserialize<'de> for Principal {
         for (vhost, rules) in encoded.grants {
             let key_rules = all_key_rules.next().into_iter().flatten().map(decode_key_rule);
             let key_rules = key_rules.collect::<Result<_, InvalidPattern>>().map_err(D::Error::custom)?;
-            inner.rights.grants.push(VhostGrant {
+            inner.rights.grants.push(Grant {
                 vhost: name(&vhost)?,
                 rules: rules.map(&mut decode),
                 key_rules,
@@ -230,9 +230,9 @@ mod tests {
     fn key_rule_with_many_globs_reaches_another_node() {
         let globs: Vec<_> = (0..128).map(|n| Glob::with_any_text([&format!("rooms.{n:036}."), ""])).collect();
         let pattern = NamePattern::from_globs(&globs).unwrap();
-        let grant = VhostGrant::new(Name::from_static("/"), AccessRules::new(None, None, None));
+        let grant = Grant::new(Name::from_static("/"), AccessRules::new(None, None, None));
         let grant = grant.with_key_rule(Access::Read, pattern.clone(), pattern);
-        let sent = Principal::with_grants(Name::from_static("ann"), Vec::new(), vec![grant]);
+        let sent = Principal::new(Name::from_static("ann"), Vec::new(), vec![grant]);
         let received: Principal = serde_json::from_str(&serde_json::to_string(&sent).unwrap()).unwrap();
         let keys = &received.rights().grants[0].key_rules[0].keys;
         assert_eq!([127, 128].map(|n| keys.is_match(&format!("rooms.{n:036}.chat"))), [true, false]);

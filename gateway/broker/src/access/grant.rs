@@ -1,23 +1,9 @@
 //! A user's permissions in one vhost.
 
 use super::key_rules::KeyRule;
-use crate::access::name_pattern::NamePattern;
+use crate::access::name_pattern::{InvalidPattern, NamePattern};
 use crate::types::error::{Access, Kind};
 use crate::types::name::Name;
-
-/// A user's permissions in a vhost. Each pattern is applied to an object's name, and `None` denies all
-/// access.
-#[derive(Debug, Clone)]
-pub struct Grant {
-    /// The vhost, or `*` for every vhost.
-    pub vhost: Name,
-    /// The objects that the user may declare, delete, bind and purge.
-    pub configure: Option<regex_lite::Regex>,
-    /// The objects that the user may publish to.
-    pub write: Option<regex_lite::Regex>,
-    /// The objects that the user may consume from and subscribe to.
-    pub read: Option<regex_lite::Regex>,
-}
 
 /// The names that a user may configure, write and read. The default allows nothing.
 #[derive(Debug, Clone, Default)]
@@ -51,15 +37,25 @@ impl AccessRules {
     }
 }
 
-/// Like [`Grant`], but with PCRE-style patterns, which may differ between queues, topics and exchanges.
+/// A user's permissions in a vhost, which may differ between queues, topics and exchanges.
 #[derive(Debug, Clone)]
-pub struct VhostGrant {
+pub struct Grant {
     pub(super) vhost: Name,
     pub(super) rules: [AccessRules; 3],
     pub(super) key_rules: Vec<KeyRule>,
 }
 
-impl VhostGrant {
+impl Grant {
+    /// Like [`new`](Self::new), with the text of each [pattern](NamePattern). As in RabbitMQ, a pattern is
+    /// searched for in an object's name, and the empty one allows nothing.
+    ///
+    /// # Errors
+    /// A pattern is malformed, or exceeds a size limit.
+    pub fn parse(vhost: Name, configure: &str, write: &str, read: &str) -> Result<Self, InvalidPattern> {
+        let pattern = |text: &str| (!text.is_empty()).then(|| NamePattern::strict(text)).transpose();
+        Ok(Self::new(vhost, AccessRules::new(pattern(configure)?, pattern(write)?, pattern(read)?)))
+    }
+
     /// Applies the same rules to every object of `vhost`, or of every vhost if it is `*`.
     #[must_use]
     pub fn new(vhost: Name, rules: AccessRules) -> Self {
@@ -90,11 +86,5 @@ impl VhostGrant {
     pub(super) fn covers(&self, other: &Self) -> bool {
         self.rules.iter().zip(&other.rules).all(|(ours, theirs)| ours.covers(theirs))
             && [Access::Write, Access::Read].into_iter().all(|access| self.covers_keys(other, access))
-    }
-}
-
-impl From<Grant> for VhostGrant {
-    fn from(Grant { vhost, configure, write, read }: Grant) -> Self {
-        Self::new(vhost, AccessRules([configure, write, read].map(|regex| regex.map(NamePattern::from))))
     }
 }

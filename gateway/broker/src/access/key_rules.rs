@@ -1,6 +1,6 @@
 //! Restrictions of routing keys that select exchanges by a pattern, as the scopes of RabbitMQ's tokens do.
 
-use super::grant::VhostGrant;
+use super::grant::Grant;
 use crate::AMQ_TOPIC;
 use crate::access::name_pattern::NamePattern;
 use crate::types::error::{Access, Kind};
@@ -13,7 +13,7 @@ pub(super) struct KeyRule {
     pub(super) keys: NamePattern,
 }
 
-impl VhostGrant {
+impl Grant {
     /// Allows `keys` on `exchanges`: binding keys for `Read`, and otherwise routing keys. An exchange that
     /// any rule matches allows only the keys of such rules. On `amq.topic`, they also apply to topic names.
     ///

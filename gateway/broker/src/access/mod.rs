@@ -26,7 +26,7 @@ mod validator;
 use std::sync::Arc;
 
 pub use self::action::Action;
-pub use self::grant::{AccessRules, Grant, VhostGrant};
+pub use self::grant::{AccessRules, Grant};
 pub(crate) use self::groups::has_dead_letter_store;
 pub(crate) use self::groups::is_private as is_private_group;
 use self::identity::Identity;
@@ -81,15 +81,9 @@ struct Inner {
 pub(crate) const HIDDEN_NAME: &str = "<hidden>";
 
 impl Principal {
-    /// Creates a user with the given tags and permissions.
+    /// Creates a user with the given tags and permissions. The first grant for a vhost applies to it.
     #[must_use]
     pub fn new(name: Name, tags: Vec<Name>, grants: Vec<Grant>) -> Self {
-        Self::with_grants(name, tags, grants.into_iter().map(VhostGrant::from).collect())
-    }
-
-    /// Like [`new`](Self::new), with PCRE-style patterns. The first grant for a vhost applies to it.
-    #[must_use]
-    pub fn with_grants(name: Name, tags: Vec<Name>, grants: Vec<VhostGrant>) -> Self {
         Self::from_inner(Inner {
             identity: Identity { name, ..Identity::default() },
             rights: Rights { tags, grants, ..Rights::default() },
@@ -112,8 +106,8 @@ impl Principal {
     #[must_use]
     pub fn unrestricted(name: Name) -> Self {
         let all = NamePattern::new("").ok();
-        let grant = VhostGrant::new(Name::from_static("*"), AccessRules::new(all.clone(), all.clone(), all));
-        Self::with_grants(name, vec![Name::from_static("administrator")], vec![grant])
+        let grant = Grant::new(Name::from_static("*"), AccessRules::new(all.clone(), all.clone(), all));
+        Self::new(name, vec![Name::from_static("administrator")], vec![grant])
     }
 
     /// The gateway itself: unrestricted, and with access to [internal queues](crate::ReservedNames).
@@ -127,7 +121,7 @@ impl Principal {
     #[must_use]
     pub fn reader(name: Name, vhost: Name, pattern: &str) -> Self {
         let rules = AccessRules::new(None, None, NamePattern::restore(pattern).ok());
-        Self::with_grants(name, Vec::new(), vec![VhostGrant::new(vhost, rules)])
+        Self::new(name, Vec::new(), vec![Grant::new(vhost, rules)])
     }
 
     /// Returns whether this is [the gateway itself](Self::internal).

@@ -48,7 +48,7 @@ enum Matcher {
     Prefix(String),
     /// An automaton for many globs would exceed its size limit.
     Globs(Box<[Glob]>),
-    /// From a [`Grant`](crate::Grant), whose dialect must not change.
+    /// From a permission in the configuration, whose dialect must not change.
     Lite(regex_lite::Regex),
     Regex(Box<fancy_regex::Regex>),
 }
@@ -178,7 +178,7 @@ impl NamePattern {
         Matcher::regex(&translated).map_err(|reason| InvalidPattern::new(text, reason))
     }
 
-    /// Compiles the text of any existing pattern, including one from globs or a `Grant` that exceeds the limits.
+    /// Compiles the text of any existing pattern, including one from globs or `regex_lite` that exceeds the limits.
     pub(crate) fn restore(text: &str) -> Result<Self, InvalidPattern> {
         Self::new(text).or_else(|error| regex_lite::Regex::new(text).map(Self::from).map_err(|_| error))
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{AccessRules, Principal, VhostGrant};
+use super::{AccessRules, Grant, Principal};
 use crate::access::name_pattern::NamePattern;
 use crate::access::topic_grant::TopicGrant;
 use crate::types::error::{Access, Kind};
@@ -11,7 +11,7 @@ use crate::types::name::Name;
 #[derive(Debug, Clone, Default)]
 pub(super) struct Rights {
     pub(super) tags: Vec<Name>,
-    pub(super) grants: Vec<VhostGrant>,
+    pub(super) grants: Vec<Grant>,
     pub(super) topic_grants: Vec<TopicGrant>,
     /// The vhosts to which no grant applies, not even that for `*`.
     pub(super) excluded_vhosts: Vec<Box<str>>,
@@ -27,7 +27,7 @@ pub(super) struct Rights {
 }
 
 impl Rights {
-    pub(super) fn grant(&self, vhost: &str) -> Option<&VhostGrant> {
+    pub(super) fn grant(&self, vhost: &str) -> Option<&Grant> {
         if self.excluded_vhosts.iter().any(|excluded| **excluded == *vhost) {
             return None;
         }
@@ -143,7 +143,7 @@ impl Principal {
     /// [may monitor](Self::may_monitor) then sees the objects of all vhosts in lists.
     #[must_use]
     pub fn with_all_vhosts(mut self) -> Self {
-        self.rights_mut().grants.push(VhostGrant::new(Name::from_static("*"), AccessRules::default()));
+        self.rights_mut().grants.push(Grant::new(Name::from_static("*"), AccessRules::default()));
         self
     }
 

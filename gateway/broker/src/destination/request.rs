@@ -306,7 +306,7 @@ fn check(principal: &Principal, vhost: &Name, request: &Request) -> Result<(), B
 mod tests {
     use super::*;
     use crate::access::name_pattern::NamePattern;
-    use crate::access::{AccessRules, Grant, VhostGrant};
+    use crate::access::{AccessRules, Grant};
     use crate::types::arguments::{DeclarationRules, QueueType};
     use crate::types::definition::QueueSpec;
 
@@ -321,18 +321,17 @@ mod tests {
         let all = || AccessRules::new(NamePattern::new(".*").ok(), None, None);
         let none = AccessRules::default;
         for (queues, topics, is_allowed) in [(all(), none(), false), (none(), all(), true)] {
-            let grant = VhostGrant::by_kind(vhost.clone(), queues, topics, none());
-            let user = Principal::with_grants(Name::from_static("ann"), Vec::new(), vec![grant]);
+            let grant = Grant::by_kind(vhost.clone(), queues, topics, none());
+            let user = Principal::new(Name::from_static("ann"), Vec::new(), vec![grant]);
             assert_eq!(check(&user, &vhost, &request).is_ok(), is_allowed);
         }
     }
 
     #[test]
     fn patterns_match_the_default_exchange_and_generated_queue_names() {
-        let pattern = |text: &str| regex_lite::Regex::new(&format!("^(?:{text})$")).ok();
+        let whole = |text: &str| format!("^(?:{text})$");
         let user = |configure, write| {
-            let vhost = Name::from_static("/");
-            let grant = Grant { vhost, configure: pattern(configure), write: pattern(write), read: None };
+            let grant = Grant::parse(Name::from_static("/"), &whole(configure), &whole(write), "").unwrap();
             Principal::new(Name::from_static("ann"), Vec::new(), vec![grant])
         };
         let vhost = Name::from_static("/");

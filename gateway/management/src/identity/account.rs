@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use aws_lc_rs::hmac;
-use framegate_broker::{AccessRules, Name, NamePattern, Principal, TopicGrant, VhostGrant};
+use framegate_broker::{AccessRules, Grant, Name, NamePattern, Principal, TopicGrant};
 use subtle::ConstantTimeEq as _;
 
 use super::GUEST;
@@ -147,10 +147,10 @@ fn compile(
     }
     let pattern = |text: &str| NamePattern::new(text).ok().filter(|_| !text.is_empty());
     let grants = permissions.iter().map(|Permission { vhost, configure, write, read }| {
-        VhostGrant::new(to_name(vhost), AccessRules::new(pattern(configure), pattern(write), pattern(read)))
+        Grant::new(to_name(vhost), AccessRules::new(pattern(configure), pattern(write), pattern(read)))
     });
     let topic_grants = topic_permissions.iter().map(|TopicPermission { vhost, exchange, write, read }| {
         TopicGrant::with_patterns(to_name(vhost), to_name(exchange), pattern(write), pattern(read))
     });
-    Principal::with_grants(to_name(name), tags, grants.collect()).with_topic_grants(topic_grants.collect())
+    Principal::new(to_name(name), tags, grants.collect()).with_topic_grants(topic_grants.collect())
 }

@@ -3,9 +3,7 @@
 //! The rules compile to ordinary permission patterns, so every protocol enforces them in the usual way.
 
 use framegate_adaptor_api::Warnings;
-use framegate_broker::{
-    AMQ_TOPIC, Access, AccessRules, Name, NamePattern, Principal, TopicGrant, VhostGrant,
-};
+use framegate_broker::{AMQ_TOPIC, Access, AccessRules, Grant, Name, NamePattern, Principal, TopicGrant};
 
 const USERNAME: &str = "{username}";
 const CLIENT_ID: &str = "{client_id}";
@@ -145,8 +143,8 @@ pub fn principal_with_rules(
     }
     let [write, read] = [Access::Write, Access::Read].map(|access| compile(&rules, access, &name, ANY_TEXT));
     let topics = AccessRules::new(None, write?, read?);
-    let grant = VhostGrant::by_kind(vhost, AccessRules::default(), topics, AccessRules::default());
-    Ok(Principal::with_grants(name, tags, vec![grant])
+    let grant = Grant::by_kind(vhost, AccessRules::default(), topics, AccessRules::default());
+    Ok(Principal::new(name, tags, vec![grant])
         .with_topic_grants(topic_grants)
         .with_topic_rules(texts)
         .without_presence())

@@ -1,7 +1,7 @@
 //! Reads `[auth]` and the files that it names.
 
 use framegate_adaptor_api::http::origin::ANONYMOUS_READER;
-use framegate_broker::{Grant, Name, NamePattern, Principal, TopicGrant};
+use framegate_broker::{AccessRules, Grant, Name, NamePattern, Principal, TopicGrant};
 use framegate_management::identity::{
     Configured, JWT_USER_PREFIX, Password, PasswordHash, Permission, TopicPermission,
 };
@@ -182,12 +182,13 @@ impl Entry<'_> {
         let mut grants = Vec::new();
         for (index, permission) in self.objects.iter().enumerate() {
             let key = format!("{}.permissions[{index}]", self.path);
-            grants.push(Grant {
-                vhost: self.name(&permission.vhost, &key)?,
-                configure: self.pattern(&permission.configure, &key)?,
-                write: self.pattern(&permission.write, &key)?,
-                read: self.pattern(&permission.read, &key)?,
-            });
+            let vhost = self.name(&permission.vhost, &key)?;
+            let rules = AccessRules::new(
+                self.pattern(&permission.configure, &key)?,
+                self.pattern(&permission.write, &key)?,
+                self.pattern(&permission.read, &key)?,
+            );
+            grants.push(Grant::new(vhost, rules));
         }
         let mut topic_grants = Vec::new();
         for (index, permission) in self.keys.iter().enumerate() {
@@ -223,20 +224,21 @@ impl Entry<'_> {
     /// Compiles the pattern of a topic permission. Only the PCRE-style dialect accepts the braces of variables.
     fn key_pattern(&self, text: &str, key: &str) -> Result<Option<NamePattern>, ConfigError> {
         if !["{username}", "{vhost}", "{client_id}"].iter().any(|variable| text.contains(variable)) {
-            return Ok(self.pattern(text, key)?.map(NamePattern::from));
+            return self.pattern(text, key);
         }
         let compiled = NamePattern::strict(&anchored(text));
         compiled.map(Some).map_err(|e| self.origins.error(key, format!("{text:?}"), e.reason().to_owned()))
     }
 
     /// Compiles a pattern. `.*` becomes the empty pattern, which the broker skips.
-    fn pattern(&self, text: &str, key: &str) -> Result<Option<regex_lite::Regex>, ConfigError> {
+    fn pattern(&self, text: &str, key: &str) -> Result<Option<NamePattern>, ConfigError> {
         let compiled = match text {
             "" => return Ok(None),
             ".*" => regex_lite::Regex::new(""),
             other => regex_lite::Regex::new(&anchored(other)),
         };
-        compiled.map(Some).map_err(|e| self.origins.error(key, format!("{text:?}"), e.to_string()))
+        let regex = compiled.map_err(|e| self.origins.error(key, format!("{text:?}"), e.to_string()))?;
+        Ok(Some(regex.into()))
     }
 }
 

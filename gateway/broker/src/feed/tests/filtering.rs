@@ -60,8 +60,7 @@ fn lossy_policy_does_not_apply_to_the_initial_replay() {
 fn unauthorized_topics_are_filtered_live_and_in_replay() {
     let authorizer = |pattern: &str| {
         let vhost = Name::from_static("/");
-        let read = regex_lite::Regex::new(pattern).ok();
-        let grant = Grant { vhost: vhost.clone(), configure: None, write: None, read };
+        let grant = Grant::parse(vhost.clone(), "", "", pattern).expect("valid pattern");
         Some(TopicAuthorizer::new(Principal::new(Name::from_static("ann"), Vec::new(), vec![grant]), vhost))
     };
     for (pattern, count) in [("^t$", 22), ("^u$", 0)] {
@@ -80,8 +79,7 @@ fn unauthorized_topics_are_filtered_live_and_in_replay() {
 #[test]
 fn position_passes_unreadable_events_and_a_renewal_widens_the_subscription() {
     let reader_of = |pattern: &str| {
-        let read = regex_lite::Regex::new(pattern).ok();
-        let grant = Grant { vhost: Name::from_static("/"), configure: None, write: None, read };
+        let grant = Grant::parse(Name::from_static("/"), "", "", pattern).expect("valid pattern");
         Principal::new(Name::from_static("ann"), Vec::new(), vec![grant])
     };
     let mut feed = Fixture::new();

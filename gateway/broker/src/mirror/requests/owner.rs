@@ -21,7 +21,7 @@ use super::encoding::{decode, encode};
 use super::message::{PublishBatch, ToMirror, ToOwner, UserPages};
 use super::publish_server::{self, AdmitPublishes};
 use super::{EFFECTS_UNREAD_BYTES_MAX, MESSAGE_BYTES, effect_bytes};
-use crate::access::{AccessRules, Principal, Revocation, VhostGrant};
+use crate::access::{AccessRules, Grant, Principal, Revocation};
 use crate::handle::{Broker, Connection, Outbox};
 use crate::mirror::Channel;
 use crate::shared::{LARGE_BYTES_MIN, RemotePeer, UserQuery, mailbox};
@@ -119,8 +119,8 @@ async fn dispatch(
 
 /// Opens a connection that has no permissions until its `Login`. The node has applied the connection limits.
 fn connect(broker: &Broker, peer: &RemotePeer) -> Result<(Connection, Outbox), BrokerError> {
-    let grant = VhostGrant::new(peer.vhost.clone(), AccessRules::new(None, None, None));
-    let principal = Principal::with_grants(peer.user.clone(), Vec::new(), vec![grant]);
+    let grant = Grant::new(peer.vhost.clone(), AccessRules::new(None, None, None));
+    let principal = Principal::new(peer.user.clone(), Vec::new(), vec![grant]);
     broker.connect_internal(&principal, &peer.vhost, &peer.label)
 }
 

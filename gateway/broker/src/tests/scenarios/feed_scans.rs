@@ -233,8 +233,7 @@ fn replay_over_many_topics_reports_only_the_events_that_expire_during_it() {
 #[test]
 fn unreadable_topics_give_neither_last_events_nor_loss_notices() {
     let mut fixture = Fixture::new();
-    let read = regex_lite::Regex::new("^ann").ok();
-    let grant = Grant { vhost: name("/"), configure: None, write: None, read };
+    let grant = Grant::parse(name("/"), "", "", "^ann").expect("valid pattern");
     fixture.user = Principal::new(name("ann"), Vec::new(), vec![grant]);
     fixture.declare_short_lived("bob");
     let cursor = fixture.subscribe(&["#"], From::Latest).cursor();

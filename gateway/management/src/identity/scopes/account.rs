@@ -125,7 +125,7 @@ pub fn principal_with_scopes(name: Name, tags: Vec<Name>, texts: &[String]) -> P
     scopes.tags.retain(|tag| !tags.contains(tag));
     scopes.tags.splice(..0, tags.clone());
     let principal = scopes.account_principal(name.clone(), &mut LoginSize::default());
-    principal.unwrap_or_else(|_| Principal::with_grants(name, tags, Vec::new())).with_scopes(texts.into())
+    principal.unwrap_or_else(|_| Principal::new(name, tags, Vec::new())).with_scopes(texts.into())
 }
 
 impl Scopes {

@@ -5,9 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use framegate_broker::{
-    AMQ_TOPIC, Access, AccessRules, Glob, Kind, Name, NamePattern, Principal, VhostGrant,
-};
+use framegate_broker::{AMQ_TOPIC, Access, AccessRules, Glob, Grant, Kind, Name, NamePattern, Principal};
 
 use super::size::LoginSize;
 use super::syntax::{ANY, Form, Scope, decode_name, glob, name_globs, topic_globs};
@@ -56,7 +54,7 @@ pub(super) fn principal(
     let vhosts: Vec<Name> = vhosts.into_iter().map(|(_, vhost)| vhost).collect();
     size.add_principal(&name, &tags, &vhosts);
     let grants = vhosts.into_iter().map(|vhost| grant(vhost, scopes, size)).collect::<Result<_, _>>()?;
-    let principal = Principal::with_grants(name, tags, grants);
+    let principal = Principal::new(name, tags, grants);
     // In RabbitMQ, a scope on a name gives no right on `amq.topic`.
     let has_topic_scope = scopes.iter().any(|scope| matches!(scope.form, Form::Native(Some(Kind::Topic))));
     let has_topic_keys = has_topic_scope || !scopes.iter().any(Scope::is_rabbitmq);
@@ -131,10 +129,10 @@ impl Rights {
 
     fn restrict_keys(
         mut self,
-        mut grant: VhostGrant,
+        mut grant: Grant,
         access: Access,
         size: &mut LoginSize,
-    ) -> Result<VhostGrant, String> {
+    ) -> Result<Grant, String> {
         if self.keys.is_empty() {
             return Ok(grant);
         }
@@ -149,7 +147,7 @@ impl Rights {
     }
 }
 
-fn grant(vhost: Name, scopes: &[Scope], size: &mut LoginSize) -> Result<VhostGrant, String> {
+fn grant(vhost: Name, scopes: &[Scope], size: &mut LoginSize) -> Result<Grant, String> {
     let [configure, write, read] =
         [Access::Configure, Access::Write, Access::Read].map(|access| Rights::of(scopes, access, &vhost));
     let configure = configure?;
@@ -162,8 +160,7 @@ fn grant(vhost: Name, scopes: &[Scope], size: &mut LoginSize) -> Result<VhostGra
         };
         Ok(AccessRules::new(pattern(&configure)?, pattern(&write)?, pattern(&read)?))
     };
-    let grant =
-        VhostGrant::by_kind(vhost, rules(|r| &r.queues)?, rules(|r| &r.topics)?, rules(|r| &r.exchanges)?);
+    let grant = Grant::by_kind(vhost, rules(|r| &r.queues)?, rules(|r| &r.topics)?, rules(|r| &r.exchanges)?);
     let grant = write.restrict_keys(grant, Access::Write, size)?;
     read.restrict_keys(grant, Access::Read, size)
 }

@@ -4,7 +4,7 @@
 //! matched without a regex, so a login does not grow when it is used. The constants describe the broker's private
 //! types, and `tests/wire/churn/jwt_cache.rs` compares the result with the allocator's count.
 
-use framegate_broker::{Glob, Name, NamePattern, VhostGrant};
+use framegate_broker::{Glob, Grant, Name, NamePattern};
 use serde_json::Value;
 
 /// A principal without its grants, with its validator.
@@ -29,7 +29,7 @@ impl LoginSize {
 
     /// Adds a principal that has a grant for each of `vhosts`, without the grants' patterns.
     pub(super) fn add_principal(&mut self, name: &Name, tags: &[Name], vhosts: &[Name]) {
-        self.0 += PRINCIPAL_BYTES + vec_bytes::<Name>(tags.len()) + vec_bytes::<VhostGrant>(vhosts.len());
+        self.0 += PRINCIPAL_BYTES + vec_bytes::<Name>(tags.len()) + vec_bytes::<Grant>(vhosts.len());
         let names = tags.iter().chain(vhosts).chain([name]);
         self.0 += names.map(|name| SHARED_BYTES + name.len()).sum::<usize>();
     }
