@@ -1,6 +1,7 @@
 //! Verifies the signatures with which an app's backend authorizes subscriptions and API requests.
 
 use aws_lc_rs::hmac;
+use data_encoding::HEXLOWER_PERMISSIVE;
 use framegate_adaptor_api::axum::http::Method;
 use framegate_adaptor_api::http::Query;
 use md5::{Digest as _, Md5};
@@ -77,5 +78,5 @@ pub(crate) fn check_body(query: &Query, body: &[u8]) -> Result<(), &'static str>
 }
 
 fn decode_hex(text: &str) -> Option<Vec<u8>> {
-    (0..text.len()).step_by(2).map(|start| u8::from_str_radix(text.get(start..start + 2)?, 16).ok()).collect()
+    HEXLOWER_PERMISSIVE.decode(text.as_bytes()).ok()
 }

@@ -4,6 +4,7 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderValue, Response, header};
 use bytes::Bytes;
+use data_encoding::HEXLOWER;
 use framegate_adaptor_api::http::base_url;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
@@ -83,7 +84,7 @@ pub(crate) fn topic_card(gateway: &Gateway, topic: &str, request: &Request) -> R
 fn cached(card: &Value, changed_ms: u64, headers: &HeaderMap) -> Response<Body> {
     let body = card.to_string();
     let digest = Sha256::digest(&body);
-    let tag = format!("\"{}\"", digest.iter().take(8).map(|byte| format!("{byte:02x}")).collect::<String>());
+    let tag = format!("\"{}\"", HEXLOWER.encode(&digest[..8]));
     let changed = http_date(changed_ms);
     let is_unmodified = match header_str(headers, "if-none-match") {
         Some(candidate) => candidate

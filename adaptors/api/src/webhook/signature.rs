@@ -16,6 +16,7 @@ use aws_lc_rs::{hmac, rand};
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use data_encoding::HEXLOWER;
 
 const SYMMETRIC: &str = "whsec_";
 const PRIVATE: &str = "whsk_";
@@ -64,7 +65,7 @@ impl Signature {
             }
             Self::HmacHex { header, secret } => {
                 let tag = hmac_sha256(secret.as_bytes(), b"", body);
-                let hex: String = tag.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+                let hex = HEXLOWER.encode(tag.as_ref());
                 headers.extend(HeaderValue::try_from(hex).map(|value| (header.clone(), value)));
             }
         }

@@ -3,6 +3,7 @@
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, HeaderValue};
 use bytes::Bytes;
+use data_encoding::HEXLOWER;
 use framegate_adaptor_api::metadata::TraceContext;
 use framegate_adaptor_api::webhook::Payload;
 use framegate_adaptor_api::{AdaptError, Egress};
@@ -91,9 +92,7 @@ fn webhook_id<'a>(events: impl IntoIterator<Item = Egress<'a>>) -> String {
             hash.update(part.as_bytes());
         }
     }
-    let digest = hash.finalize();
-    let hex: String = digest.iter().take(16).map(|byte| format!("{byte:02x}")).collect();
-    format!("msg_{hex}")
+    format!("msg_{}", HEXLOWER.encode(&hash.finalize()[..16]))
 }
 
 #[derive(Default)]

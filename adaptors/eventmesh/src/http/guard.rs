@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use aws_lc_rs::hmac;
 use axum::http::StatusCode;
+use data_encoding::HEXLOWER_PERMISSIVE;
 use framegate_adaptor_api::rate_limit::RateLimiter;
 use framegate_broker::lock::LockExt as _;
 use framegate_broker::{Access, Kind, Name, Principal};
@@ -92,10 +93,8 @@ impl Guard {
 fn is_signed(key: &hmac::Key, frame: &Frame) -> bool {
     let text = |name| frame.attr(name).unwrap_or_default();
     let signed = format!("{}|{}|{}", text(names::ID), text(names::SOURCE), text(names::TYPE));
-    let signature = text(names::EMSIGNATURE);
-    let byte = |at| signature.get(at..at + 2).and_then(|hex| u8::from_str_radix(hex, 16).ok());
-    let bytes: Option<Vec<u8>> = (0..signature.len()).step_by(2).map(byte).collect();
-    bytes.is_some_and(|bytes| hmac::verify(key, signed.as_bytes(), &bytes).is_ok())
+    let signature = HEXLOWER_PERMISSIVE.decode(text(names::EMSIGNATURE).as_bytes());
+    signature.is_ok_and(|bytes| hmac::verify(key, signed.as_bytes(), &bytes).is_ok())
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use data_encoding::HEXLOWER;
 use framegate_adaptor_api::UNFINISHED_BYTES_MAX;
 use framegate_broker::routes::RouteSpec;
 use framegate_broker::{Limits, Name};
@@ -115,7 +116,7 @@ impl Config {
         let placed: Vec<_> = self.placement.iter().filter(|(_, shard)| **shard != 0).collect();
         let text = serde_json::json!([self.shards, placed]).to_string();
         let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, text.as_bytes());
-        digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+        HEXLOWER.encode(digest.as_ref())
     }
 
     /// Estimates how many streams a listener can hold, before the listeners are bound.

@@ -9,6 +9,7 @@
 
 use std::fmt::Write as _;
 
+use data_encoding::HEXUPPER;
 use x509_parser::asn1_rs::{Any, FromDer as _, Tag};
 use x509_parser::certificate::{X509Certificate, X509CertificateParser};
 use x509_parser::nom::Parser as _;
@@ -153,15 +154,15 @@ impl<'a> Attribute<'a> {
         let rabbitmq = spelling == Spelling::RabbitMq;
         let label =
             if rabbitmq && self.kind == PSEUDONYM { "PSEUDONYM".to_owned() } else { label(self.kind) };
-        let bytes = self.value.iter();
         let value = match self.text() {
             // RabbitMQ does not decode these types and prints their DER as an Erlang binary.
             _ if rabbitmq && matches!(self.tag(), Some(Tag::NumericString | Tag::VisibleString)) => {
-                escaped(&format!("<<{}>>", bytes.map(u8::to_string).collect::<Vec<_>>().join(",")))
+                let bytes: Vec<_> = self.value.iter().map(u8::to_string).collect();
+                escaped(&format!("<<{}>>", bytes.join(",")))
             }
             Some(text) => escaped(&text),
             // RFC 4514 2.4.
-            None => format!("#{}", bytes.map(|byte| format!("{byte:02X}")).collect::<String>()),
+            None => format!("#{}", HEXUPPER.encode(self.value)),
         };
         format!("{label}={value}")
     }

@@ -9,6 +9,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use data_encoding::HEXLOWER;
 use framegate_storage::Owner;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -36,7 +37,7 @@ impl ClaimSettings {
     pub(crate) fn new(config: &Config, shard: u16) -> Self {
         let placed = config.engines.iter().filter(|(_, engine)| config.shard_of(&engine.vhost) == shard);
         let engines: Value = placed.map(|(name, engine)| describe_engine(config, name, engine)).collect();
-        let engines = Sha256::digest(engines.to_string()).iter().map(|byte| format!("{byte:02x}")).collect();
+        let engines = HEXLOWER.encode(&Sha256::digest(engines.to_string()));
         Self { retention: Retention::new(config), engines }
     }
 

@@ -6,6 +6,7 @@ use axum::http::HeaderMap;
 use axum::http::header::CONTENT_TYPE;
 use bytes::Bytes;
 use framegate_frame::names::{DATACONTENTTYPE, ID, SOURCE, SPECVERSION, TYPE};
+use percent_encoding::percent_decode_str;
 
 use super::PublishContext;
 use crate::codec::Codec;
@@ -99,32 +100,11 @@ fn decode_escaped(value: &[u8], strict: bool) -> Result<String, &'static str> {
     if strict && raw.bytes().any(|byte| !(0x21..=0x7E).contains(&byte) && byte != b' ') {
         return Err("has a character that must be percent-encoded");
     }
-    let bytes = raw.as_bytes();
-    let mut decoded = Vec::with_capacity(bytes.len());
-    let mut at = 0;
-    while let Some(&byte) = bytes.get(at) {
-        let escape = (byte == b'%').then(|| bytes.get(at + 1..at + 3).and_then(hex_pair));
-        match escape {
-            Some(Some(value)) => {
-                decoded.push(value);
-                at += 3;
-            }
-            Some(None) if strict => return Err("has a percent sign without two hex digits"),
-            _ => {
-                decoded.push(byte);
-                at += 1;
-            }
-        }
+    let has_digits = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    if strict && !raw.split('%').skip(1).all(has_digits) {
+        return Err("has a percent sign without two hex digits");
     }
-    String::from_utf8(decoded).map_err(|_| "is not UTF-8 after percent-decoding")
-}
-
-fn hex_pair(pair: &[u8]) -> Option<u8> {
-    let digit = |byte: u8| char::from(byte).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
-    match pair {
-        [high, low] => Some(digit(*high)? << 4 | digit(*low)?),
-        _ => None,
-    }
+    String::from_utf8(percent_decode_str(&raw).collect()).map_err(|_| "is not UTF-8 after percent-decoding")
 }
 
 /// Returns the content of a quoted string, or any other value unchanged.

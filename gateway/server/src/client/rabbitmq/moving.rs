@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use data_encoding::HEXLOWER;
 use framegate_broker::QueueType;
 use indicatif::{ProgressBar, ProgressFinish};
 use serde_json::{Value, json};
@@ -92,8 +93,7 @@ impl Queue {
     fn route_name(&self) -> String {
         // The prefix would make a long name too long.
         if self.name.len() > 200 {
-            let digest = Sha256::digest(self.name.as_bytes());
-            return digest.iter().fold("import:".to_owned(), |name, byte| format!("{name}{byte:02x}"));
+            return format!("import:{}", HEXLOWER.encode(&Sha256::digest(self.name.as_bytes())));
         }
         format!("import:{}", self.name)
     }
