@@ -256,7 +256,7 @@ fn general_handlers_reach_jobs_groups_and_sessions_only_through_the_life_cycle()
 #[test]
 fn plugin_api_modules_import_only_lower_layers() {
     // The released items must see every server and every descriptor, and a macro can name only public paths.
-    let known = [("plugin::registry", "compat"), ("plugin::table", "compat"), ("compat::registries", "host")];
+    let known = [("plugin::table", "compat"), ("compat::registries", "host")];
     assert_layered("adaptors/api/src", PLUGIN_API, &known);
 }
 

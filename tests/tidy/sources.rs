@@ -60,8 +60,6 @@ const IMMUTABLE_TYPES: &[&str] = &[
 
 /// The permitted mutable statics, as path prefix and name.
 const STATIC_EXCEPTIONS: &[(&str, &str)] = &[
-    // The released `counters()` reports on the whole process.
-    ("adaptors/api/src/compat/", "SERVERS"),
     // Task-locals that need no cell. Their values belong to one request.
     ("adaptors/api/src/http/link_leases.rs", "CURRENT"),
     ("adaptors/api/src/http/long_poll.rs", "LIMIT"),

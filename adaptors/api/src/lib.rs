@@ -113,7 +113,6 @@ pub use session::Session;
 #[doc(hidden)]
 pub use testing::compliance;
 #[doc(hidden)]
-#[allow(deprecated)]
 pub use {
     adaptor::{
         AdaptError, AdaptorLayer, Adaptors, Egress, Inbound, InboundOptions, PartialInbound, Preview,
@@ -121,8 +120,8 @@ pub use {
     },
     codec::WireCodecPlugin,
     compat::{
-        AdaptorPlugin, CounterPlugin, ImportPlugin, PreviewPlugin, RecordQueue, RetentionPlugin,
-        ServerCounterPlugin, TaskPlugin, UnackedUuids, counters, origin_may_ask, post,
+        AdaptorPlugin, CounterPlugin, ImportPlugin, PreviewPlugin, RetentionPlugin, ServerCounterPlugin,
+        TaskPlugin,
     },
     host::{
         AskBroker, DriverDeps, DriverMetrics, Import, OpenImport, ProtocolPlugin, RegistryError,

@@ -182,7 +182,6 @@ impl Adaptors {
         let mut by_name = BTreeMap::new();
         let mut headers = Vec::new();
         let state = ServerState::default();
-        crate::compat::register_server(&state);
         let mut layers: Vec<_> = inventory::iter::<AdaptorLayer>.into_iter().collect();
         layers.sort_by_key(|layer| layer.name);
         let mut has_layers = false;

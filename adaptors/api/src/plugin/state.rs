@@ -4,7 +4,7 @@ use std::any::{Any, TypeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use framegate_broker::lock::LockExt as _;
 use framegate_broker::{Broker, CalendarClock, contain};
@@ -53,20 +53,7 @@ impl Drop for Inner {
     }
 }
 
-/// A reference that does not keep a server's state alive.
-pub(crate) struct WeakServerState(Weak<Inner>);
-
-impl WeakServerState {
-    pub(crate) fn upgrade(&self) -> Option<ServerState> {
-        self.0.upgrade().map(ServerState)
-    }
-}
-
 impl ServerState {
-    pub(crate) fn downgrade(&self) -> WeakServerState {
-        WeakServerState(Arc::downgrade(&self.0))
-    }
-
     /// Returns the server's `T`, creating the default on first use.
     #[must_use]
     pub fn get<T: Default + Send + Sync + 'static>(&self) -> Arc<T> {

@@ -5,7 +5,6 @@
 use std::collections::VecDeque;
 
 use framegate_broker::{ConsumerId, Seq};
-use uuid::Uuid;
 
 /// The ring is compacted when settled entries outnumber live ones by this many.
 const HOLES_SLACK: usize = 64;
@@ -20,9 +19,6 @@ pub enum UnackedError {
     /// The delivery is already settled or released.
     #[error("delivery tag {0} is already settled")]
     Settled(u64),
-    /// The tag is unknown to this session.
-    #[error("delivery tag '{0}' is unknown")]
-    Foreign(String),
 }
 
 /// A consumer and the positions of its deliveries, in delivery order.
@@ -219,111 +215,7 @@ impl Unacked {
     }
 }
 
-/// Unsettled deliveries with UUID tags.
-///
-/// A tag combines a counter with 60 random bits per table, so it is cheap and invalid in other sessions.
-#[derive(Debug)]
-#[deprecated(since = "0.1.2", note = "use `Unacked`, and derive the protocol's tags from its numbers")]
-pub struct UnackedUuids {
-    /// The upper half of every tag: the table's random bits and the UUID version.
-    high: u64,
-    inner: Unacked,
-}
-
-/// Version 8 (custom) in the upper half of a UUID, variant 1 in the lower half.
-const VERSION_MASK: u64 = 0xf000;
-const VERSION: u64 = 0x8000;
-const VARIANT: u64 = 1 << 63;
-const COUNTER_MASK: u64 = (1 << 62) - 1;
-
-#[allow(deprecated)]
-impl UnackedUuids {
-    /// Creates an empty table.
-    #[must_use]
-    pub fn new() -> Self {
-        Self::with_random(Uuid::new_v4().as_u64_pair().0)
-    }
-
-    /// Like `new`, with fixed random bits for deterministic tests.
-    #[must_use]
-    pub fn with_random(random: u64) -> Self {
-        Self { high: random & !VERSION_MASK | VERSION, inner: Unacked::new() }
-    }
-
-    /// Adds a delivery and returns its tag.
-    pub fn push(&mut self, consumer: ConsumerId, seq: Seq) -> Uuid {
-        let number = self.inner.push(consumer, seq);
-        self.tag(number)
-    }
-
-    /// Allocates a tag for an auto-ack delivery.
-    pub fn skip(&mut self) -> Uuid {
-        let number = self.inner.skip();
-        self.tag(number)
-    }
-
-    /// Removes a delivery. `tag` may use any common UUID format.
-    ///
-    /// # Errors
-    /// `Foreign` if the tag is not outstanding.
-    pub fn take(&mut self, tag: &str) -> Result<(ConsumerId, Seq), UnackedError> {
-        let number = self.number(tag)?;
-        self.inner.take(number).map_err(|_| Self::foreign(tag))
-    }
-
-    /// Looks up a delivery.
-    ///
-    /// # Errors
-    /// `Foreign` if the tag is not outstanding.
-    pub fn get(&self, tag: &str) -> Result<(ConsumerId, Seq), UnackedError> {
-        let number = self.number(tag)?;
-        self.inner.get(number).map_err(|_| Self::foreign(tag))
-    }
-
-    /// Returns the underlying table of numeric tags.
-    pub fn numbered(&mut self) -> &mut Unacked {
-        &mut self.inner
-    }
-
-    /// Returns the number of unsettled deliveries.
-    #[must_use]
-    pub fn len(&self) -> usize {
-        self.inner.len()
-    }
-
-    /// Returns whether all deliveries are settled.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.inner.is_empty()
-    }
-
-    fn tag(&self, number: u64) -> Uuid {
-        Uuid::from_u64_pair(self.high, number & COUNTER_MASK | VARIANT)
-    }
-
-    fn number(&self, tag: &str) -> Result<u64, UnackedError> {
-        let (high, low) = Uuid::try_parse(tag).map_err(|_| Self::foreign(tag))?.as_u64_pair();
-        let number = low & COUNTER_MASK;
-        if high != self.high || number | VARIANT != low {
-            return Err(Self::foreign(tag));
-        }
-        Ok(number)
-    }
-
-    fn foreign(tag: &str) -> UnackedError {
-        UnackedError::Foreign(tag.chars().take(80).collect())
-    }
-}
-
-#[allow(deprecated)]
-impl Default for UnackedUuids {
-    fn default() -> Self {
-        Self::new()
-    }
-}
-
 #[cfg(test)]
-#[allow(deprecated)]
 mod tests {
     use super::*;
 
@@ -382,19 +274,5 @@ mod tests {
         table.forget(A);
         assert_eq!(table.take(1), Err(UnackedError::Settled(1)));
         assert_eq!(table.take_all(), vec![(B, vec![Seq(102), Seq(104)])]);
-    }
-
-    #[test]
-    fn uuid_tags_are_valid_only_in_their_session() {
-        let mut tags = UnackedUuids::with_random(7);
-        let mut other = UnackedUuids::with_random(8);
-        let tag = tags.push(A, Seq(5)).to_string();
-        let foreign = other.push(A, Seq(5)).to_string();
-        assert_eq!(tags.get(&tag), Ok((A, Seq(5))));
-        assert_eq!(tags.take(&foreign), Err(UnackedError::Foreign(foreign)));
-        assert_eq!(tags.take("nonsense"), Err(UnackedError::Foreign("nonsense".into())));
-        assert_eq!(tags.take(&tag.to_uppercase()), Ok((A, Seq(5))));
-        assert_eq!(tags.take(&tag), Err(UnackedError::Foreign(tag.clone())));
-        assert_eq!(Uuid::parse_str(&tag).unwrap().get_version_num(), 8);
     }
 }
