@@ -8,13 +8,13 @@ use std::sync::{Arc, Mutex};
 
 use bytes::{Bytes, BytesMut};
 use framegate_adaptor_api::{
-    AdaptError, AdaptorLayer, Egress, FrameAdaptor, Inbound, PartialInbound, ServerCounterPlugin,
-    ServerState, WireMessage, WireRef, inventory,
+    AdaptError, AdaptorLayer, Egress, FrameAdaptor, Inbound, PartialInbound, Protocol, ServerState,
+    WireMessage, WireRef, inventory,
 };
 use framegate_frame::Frame;
 
 inventory::submit! { AdaptorLayer::new("counting", wrap) }
-inventory::submit! { ServerCounterPlugin::new("conversions", snapshot) }
+inventory::submit! { Protocol::new("conversions", &[]).counters(snapshot, &[]) }
 
 #[derive(Default)]
 struct Counts(Mutex<BTreeMap<&'static str, u64>>);

@@ -31,8 +31,8 @@ use framegate_adaptor_api::connections::{CloseNotice, ConnectionEnd};
 use framegate_adaptor_api::frame::{Frame, FrameKind, Limits};
 use framegate_adaptor_api::store::StoreBatch;
 use framegate_adaptor_api::{
-    Credentials, DefaultListener, Inbound, Login, LoginError, Mount, Outbound, Progress, ProtocolPlugin,
-    ServerCounterPlugin, ServerState, Session, SessionContext, SessionError, Welcome, inventory,
+    Credentials, DefaultListener, Inbound, Login, LoginError, Mount, Outbound, Progress, Protocol,
+    ServerState, Session, SessionContext, SessionError, Welcome, inventory,
 };
 
 const CONSUMER: ConsumerId = ConsumerId(1);
@@ -43,9 +43,8 @@ static MOUNTS: [Mount; 2] = [
 ];
 static OTHER_MOUNTS: [Mount; 1] = [Mount::stream("bystander", DefaultListener::Off(7103), open)];
 
-inventory::submit! { ProtocolPlugin::new("stateful", &MOUNTS) }
-inventory::submit! { ProtocolPlugin::new("bystander", &OTHER_MOUNTS) }
-inventory::submit! { ServerCounterPlugin::new("stateful", counters) }
+inventory::submit! { Protocol::new("stateful", &MOUNTS).counters(counters, &[]) }
+inventory::submit! { Protocol::new("bystander", &OTHER_MOUNTS) }
 
 #[derive(Default)]
 struct Broken(OnceLock<()>);

@@ -32,7 +32,7 @@ const SHARD: Layers<'_> = &[
 const PLUGIN_API: Layers<'_> = &[
     "close_code", "counter", "nearest", "task", "remote", "time", "json", "msgpack", "store",
     "codec connections driver http metadata payload plugin session sharding",
-    "owner", "adaptor", "state", "util", "webhook", "compat", "simple", "host", "internal", "prelude", "testing",
+    "owner", "adaptor", "state", "util", "webhook", "simple", "host", "internal", "prelude", "testing",
 ];
 
 #[rustfmt::skip]
@@ -255,9 +255,7 @@ fn general_handlers_reach_jobs_groups_and_sessions_only_through_the_life_cycle()
 
 #[test]
 fn plugin_api_modules_import_only_lower_layers() {
-    // The released items must see every server and every descriptor, and a macro can name only public paths.
-    let known = [("plugin::table", "compat"), ("compat::registries", "host")];
-    assert_layered("adaptors/api/src", PLUGIN_API, &known);
+    assert_layered("adaptors/api/src", PLUGIN_API, &[]);
 }
 
 #[test]

@@ -45,7 +45,6 @@ fn comments_cite_only_documents_in_the_repository() {
 const IMMUTABLE_TYPES: &[&str] = &[
     "&[Route]",
     "&str",
-    "CopyName",
     "IpAddr",
     "[u8;",
     "[QueueArgument;",
@@ -54,7 +53,6 @@ const IMMUTABLE_TYPES: &[&str] = &[
     "LazyLock<ProtocolTable>",
     "LazyLock<String>",
     "LazyLock<Vec<(Route, Inputs)>>",
-    "LazyLock<Vec<&PrivateFilterPlugin>>",
     "LazyLock<Vec<&UserHeaderPlugin>>",
 ];
 

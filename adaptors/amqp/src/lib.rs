@@ -82,12 +82,11 @@ mod versions;
 
 use std::sync::Arc;
 
-use framegate_adaptor_api::host::Bundled;
+use framegate_adaptor_api::host::is_active;
 use framegate_adaptor_api::session::{Serve, SessionContext};
 use framegate_adaptor_api::sharding::VhostRoutes;
 use framegate_adaptor_api::{DefaultListener, Mount, Protocol, Session, submit_bundled};
 use framegate_broker::{DeathHeaderPlugin, ReservedNames, UserHeaderPlugin};
-use framegate_management::VhostSelector;
 
 pub use crate::fuzz::{fuzz_content_header, fuzz_frames, fuzz_method, fuzz_table};
 use crate::headers::ADAPTOR;
@@ -112,31 +111,31 @@ submit_bundled! {
         .headers(headers::read)
         .preview(management::render)
         .private_filter(private_filter::filter)
+        .named_adaptor(v1::message::ADAPTOR, || Arc::new(v1::message::Amqp10))
+        .headers(v1::message::read_headers)
+        .preview(v1::message::render)
+        .private_filter(v1::message::filter)
         // The vhost is in the path, so no route reads the `vhost` query parameter.
-        .vhost_routes(&[VhostRoutes::new(management::LISTENER, |_| false, management::router)])
-        .extensions(&[
-            &VhostSelector::new(management::LISTENER, management::vhost_of),
-            &management::ADMIN_ROUTES,
-            &management::IMPORTER,
-            &v1::message::PLUGIN,
-            &v1::message::PREVIEW,
-            &v1::message::PRIVATE_FILTER,
+        .vhost_routes(&[
+            VhostRoutes::new(management::LISTENER, |_| false, management::router)
+                .with_vhost_in_path(management::vhost_of),
         ])
 }
 
 inventory::submit! {
     UserHeaderPlugin::new(ADAPTOR, headers::replace_user)
-        .with_condition(|| Bundled::is_active(env!("CARGO_PKG_NAME")))
+        .with_condition(|| is_active(env!("CARGO_PKG_NAME")))
 }
 inventory::submit! {
     UserHeaderPlugin::new(v1::message::ADAPTOR, v1::message::replace_user)
-        .with_condition(|| Bundled::is_active(env!("CARGO_PKG_NAME")))
+        .with_condition(|| is_active(env!("CARGO_PKG_NAME")))
 }
 inventory::submit! { DeathHeaderPlugin::new(deaths::read, v1::annotations::visit) }
 inventory::submit! {
     ReservedNames { reply_prefixes: &[session::REPLY_PREFIX, arguments::GENERATED_PREFIX], ..ReservedNames::NONE }
 }
 inventory::submit! { client::RELAY }
+inventory::submit! { management::ADMIN_PLUGIN }
 
 // The calls that RabbitMQ's API makes to the owners of shards.
 inventory::submit! { management::EXPORT_SHARD }

@@ -4,7 +4,7 @@
 //! a complete example.
 
 use std::borrow::Cow;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
 pub use bytes::Bytes;
 pub use framegate_frame::{
@@ -106,31 +106,6 @@ impl WireCodecPlugin {
 /// Returns the part of a private attribute that is safe to deliver, or `None` if it is malformed.
 pub type PrivateFilter = fn(&[u8]) -> Option<Cow<'_, [u8]>>;
 
-/// Lets an adaptor's private attribute pass through a topic engine. Superseded by
-/// [`Protocol::private_filter`](crate::Protocol::private_filter).
-#[derive(Debug, Clone, Copy)]
-pub struct PrivateFilterPlugin {
-    adaptor: &'static str,
-    filter: PrivateFilter,
-}
-
-impl PrivateFilterPlugin {
-    /// Creates the descriptor, to be passed to `inventory::submit!`.
-    #[must_use]
-    pub const fn new(adaptor: &'static str, filter: PrivateFilter) -> Self {
-        Self { adaptor, filter }
-    }
-
-    /// Returns the filter of an adaptor, if it has one.
-    #[must_use]
-    pub fn find(adaptor: &str) -> Option<PrivateFilter> {
-        // Searching the plugin registry is too slow for every message, and its result is fixed at link time.
-        static ACTIVE: LazyLock<Vec<&PrivateFilterPlugin>> =
-            LazyLock::new(|| crate::plugin::table::registered::<PrivateFilterPlugin>().collect());
-        ACTIVE.iter().find(|plugin| plugin.adaptor == adaptor).map(|plugin| plugin.filter)
-    }
-}
-
 inventory::collect!(WireCodecPlugin);
 
 inventory::submit! { WireCodecPlugin::new(FRAME, || Arc::new(FrameCodec::default())).with_fallback() }
@@ -155,28 +130,7 @@ fn find(plugins: &[WireCodecPlugin], name: &str) -> Result<WireCodecPlugin, Regi
 
 #[cfg(test)]
 mod tests {
-    use std::any::Any;
-    use std::sync::atomic::{AtomicUsize, Ordering};
-
     use super::*;
-    use crate::host::ListedCopy;
-
-    static SEARCHES: AtomicUsize = AtomicUsize::new(0);
-
-    fn count_search(descriptor: &dyn Any) -> bool {
-        SEARCHES.fetch_add(usize::from(descriptor.is::<PrivateFilterPlugin>()), Ordering::Relaxed);
-        false
-    }
-
-    inventory::submit! { PrivateFilterPlugin::new("counted", |_| None) }
-    inventory::submit! { ListedCopy(count_search) }
-
-    #[test]
-    fn the_registry_is_searched_for_private_filters_once() {
-        let found = ["counted", "missing", "counted"].map(|name| PrivateFilterPlugin::find(name).is_some());
-        assert_eq!(found, [true, false, true]);
-        assert_eq!(SEARCHES.load(Ordering::Relaxed), 1);
-    }
 
     fn registry(names: &[&'static str]) -> Result<Vec<WireCodecPlugin>, RegistryError> {
         sorted(

@@ -59,7 +59,7 @@
 //!
 //! A plugin that compiles against one release compiles against later ones, and behaves the same:
 //!
-//! - No documented item or path is removed, or changes its signature. Superseded items are listed in [`compat`].
+//! - No documented item or path is removed, or changes its signature.
 //! - A trait grows only by methods with a default, and the default keeps the earlier behaviour.
 //! - A struct or enum without `#[non_exhaustive]` gets no new field or variant, so literals and exhaustive
 //!   matches keep compiling. New options arrive as methods.
@@ -72,7 +72,6 @@
 pub mod adaptor;
 pub mod close_code;
 pub mod codec;
-pub mod compat;
 pub mod connections;
 mod counter;
 mod driver;
@@ -119,14 +118,9 @@ pub use {
         ReadablePlugin, WireField, WireMessage, WireRef, encode_with_to_wire, readable,
     },
     codec::WireCodecPlugin,
-    compat::{
-        AdaptorPlugin, CounterPlugin, ImportPlugin, PreviewPlugin, RetentionPlugin, ServerCounterPlugin,
-        TaskPlugin,
-    },
     host::{
         AskBroker, DriverDeps, DriverMetrics, Import, OpenImport, ProtocolPlugin, RegistryError,
-        ServerSocket, drive_stream, drive_websocket, imports, protocols, server_counters, start_tasks,
-        websocket_router,
+        ServerSocket, drive_stream, drive_websocket, imports, protocols, server_counters, websocket_router,
     },
     http::{
         BodyError, Call, CallError, Client, Clocks, HttpContext, Tick, credentials_of, is_origin_allowed,
@@ -154,7 +148,6 @@ pub use {
     json::object::read_members,
     nearest::nearest_name,
     plugin::owned::{Cleanup, OwnedObjects, OwnedServices},
-    plugin::spelling::SpellingPlugin,
 };
 
 // The crates whose types appear in this API, so that a plugin needs no other dependency.

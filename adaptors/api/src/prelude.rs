@@ -14,6 +14,5 @@ pub use crate::session::{Login, LoginError, Outbound, Progress, SessionContext, 
 pub use crate::store::StoreBatch;
 pub use crate::{DefaultListener, FrameAdaptor, Mount, Protocol, Session, inventory};
 
-// Superseded by `Protocol`.
 #[doc(hidden)]
-pub use crate::{AdaptorPlugin, ProtocolPlugin};
+pub use crate::ProtocolPlugin;

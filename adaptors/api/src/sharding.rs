@@ -10,7 +10,6 @@
 use axum::Router;
 use axum::extract::Request;
 use axum::http::{Method, Uri};
-use serde_json::Value;
 use tokio::sync::watch;
 
 #[doc(hidden)]
@@ -25,6 +24,7 @@ pub use crate::driver::peer_close::{detect_peer_close, report_peer_close};
 use crate::http::DirectRoute;
 use crate::http::client::HttpContext;
 use crate::plugin::mirror_channel::MirrorChannel;
+use crate::plugin::table;
 
 tokio::task_local! {
     static CLIENT_STOPPING: watch::Receiver<bool>;
@@ -45,37 +45,13 @@ pub fn client_stopping(stopping: &watch::Receiver<bool>) -> watch::Receiver<bool
     CLIENT_STOPPING.try_with(Clone::clone).unwrap_or_else(|_| stopping.clone())
 }
 
-/// Registers a protocol whose configuration assigns vhosts to paths. Superseded by
-/// [`Protocol::path_vhost`](crate::Protocol::path_vhost).
-pub struct PathVhost {
-    protocol: &'static str,
-    select: SelectVhost,
-}
-
-type SelectVhost = for<'a> fn(&'a Value, &str) -> Option<&'a str>;
-
-impl PathVhost {
-    /// Creates the descriptor. `select` takes the protocol's configuration section and an encoded path, and returns
-    /// `None` for the listener's vhost.
-    #[must_use]
-    pub const fn new(protocol: &'static str, select: SelectVhost) -> Self {
-        Self { protocol, select }
-    }
-
-    /// Returns the vhost that the `settings` of `protocol` assign to `path`.
-    #[must_use]
-    pub fn select<'a>(protocol: &str, settings: &'a Value, path: &str) -> Option<&'a str> {
-        let descriptor = crate::plugin::table::matching::<Self>(|entry| entry.protocol == protocol).next()?;
-        (descriptor.select)(settings, path)
-    }
-}
-
 /// The routes of an HTTP mount that act on the vhost in the `vhost` query parameter. Pass them to
 /// [`Protocol::vhost_routes`](crate::Protocol::vhost_routes).
 pub struct VhostRoutes {
     mount: &'static str,
     matches: fn(&str) -> bool,
     build: fn(&HttpContext) -> Router,
+    vhost_in_path: fn(&str) -> Option<String>,
     direct: Option<BuildDirect>,
     is_mirrored: Option<fn(&Method, &Uri) -> bool>,
     is_batched: Option<fn(&Request) -> bool>,
@@ -83,8 +59,6 @@ pub struct VhostRoutes {
 }
 
 type BuildDirect = fn(&HttpContext) -> Box<dyn DirectRoute>;
-
-inventory::collect!(VhostRoutes);
 
 impl VhostRoutes {
     /// Creates the descriptor. `matches` recognizes the paths of the routes that `build` returns.
@@ -96,7 +70,28 @@ impl VhostRoutes {
         matches: fn(&str) -> bool,
         build: fn(&HttpContext) -> Router,
     ) -> Self {
-        Self { mount, matches, build, direct: None, is_mirrored: None, is_batched: None, channel: None }
+        Self {
+            mount,
+            matches,
+            build,
+            vhost_in_path: |_| None,
+            direct: None,
+            is_mirrored: None,
+            is_batched: None,
+            channel: None,
+        }
+    }
+
+    /// Declares that paths may name their vhost. `select` takes an encoded path, and returns the decoded vhost.
+    #[must_use]
+    pub const fn with_vhost_in_path(self, select: fn(&str) -> Option<String>) -> Self {
+        Self { vhost_in_path: select, ..self }
+    }
+
+    /// Returns the vhost that `path` names.
+    #[must_use]
+    pub fn vhost_in_path(&self, path: &str) -> Option<String> {
+        (self.vhost_in_path)(path)
     }
 
     /// Adds a shortcut to some of these routes. Like `build`, `direct` runs on every shard.
@@ -152,7 +147,7 @@ impl VhostRoutes {
     /// Returns the descriptor of a mount, if it has one.
     #[must_use]
     pub fn find(mount: &str) -> Option<&'static Self> {
-        crate::plugin::table::matching::<Self>(|routes| routes.mount == mount).next()
+        table::active().flat_map(|protocol| protocol.vhost_routes).find(|routes| routes.mount == mount)
     }
 
     /// Returns whether `path` belongs to these routes.

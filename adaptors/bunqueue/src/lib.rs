@@ -108,12 +108,15 @@ submit_bundled! {
         .preview(preview::render)
         // Stored options are only echoed to clients, so any well-formed value is safe.
         .private_filter(|options| Raw::parse(options).map(|_| options.into()))
+        .readable(&[ReadablePlugin {
+            media_type: MSGPACK,
+            read: |data| Raw::parse(data).and_then(to_bounded_json),
+        }])
         .task(|context| drop(Services::start(context)))
         .vhost_routes(&[VhostRoutes::new(HTTP_LISTENER, |_| true, http::other_shard_router)])
         .import(IMPORT)
 }
 
-inventory::submit! { ReadablePlugin { media_type: MSGPACK, read: |data| Raw::parse(data).and_then(to_bounded_json) } }
 inventory::submit! { JobResultCodec::new(result::to_reply, result::from_reply) }
 inventory::submit! {
     ReservedNames { private_queues: &[webhook::LEGACY_QUEUE], ..ReservedNames::NONE }

@@ -45,7 +45,7 @@ mod unsettled;
 
 use std::sync::Arc;
 
-use framegate_adaptor_api::host::Bundled;
+use framegate_adaptor_api::host::is_active;
 use framegate_adaptor_api::{DefaultListener, Mount, Protocol, submit_bundled};
 use framegate_broker::{ReservedNames, UserHeaderPlugin};
 
@@ -73,7 +73,7 @@ submit_bundled! {
 
 inventory::submit! {
     UserHeaderPlugin::new(ADAPTOR, headers::replace_user)
-        .with_condition(|| Bundled::is_active(env!("CARGO_PKG_NAME")))
+        .with_condition(|| is_active(env!("CARGO_PKG_NAME")))
 }
 inventory::submit! {
     ReservedNames { reply_prefixes: &[commands::GENERATED_PREFIX], ..ReservedNames::NONE }

@@ -140,6 +140,6 @@ fn plugin_names_its_listener_and_checks_its_settings() {
     let plugin = framegate_adaptor_api::protocols().unwrap()[0];
     assert_eq!((plugin.name, plugin.mounts[0].name), ("messagex", "messagex"));
     assert_eq!(plugin.mounts[0].default, framegate_adaptor_api::DefaultListener::Port(5678));
-    assert!((plugin.check)(&Value::Null).is_ok());
-    assert!((plugin.check)(&json!({"idle": 1})).unwrap_err().contains("idle"));
+    assert!(plugin.validate(&Value::Null).is_ok());
+    assert!(plugin.validate(&json!({"idle": 1})).unwrap_err().contains("idle"));
 }

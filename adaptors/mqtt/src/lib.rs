@@ -20,8 +20,7 @@ mod topic;
 use std::sync::Arc;
 
 use framegate_adaptor_api::broker::UserHeaderPlugin;
-use framegate_adaptor_api::host::{Bundled, ConfigImport};
-use framegate_adaptor_api::internal::LoginPacket;
+use framegate_adaptor_api::host::{ConfigImport, is_active};
 use framegate_adaptor_api::{DefaultListener, Mount, Protocol, inventory, submit_bundled};
 
 use crate::session::MqttSession;
@@ -48,12 +47,12 @@ submit_bundled! {
         .private_filter(adaptor::filter_private)
         .counters(counters::read, counters::HELP)
         .spelling(topic::swapped)
-        .extensions(&[&LoginPacket { protocol: NAME }])
+        .login_packet()
         .config_import(ConfigImport { server: "mosquitto", convert: import::convert })
 }
 
 inventory::submit! {
     UserHeaderPlugin::new(NAME, adaptor::replace_user)
-        .with_condition(|| Bundled::is_active(env!("CARGO_PKG_NAME")))
+        .with_condition(|| is_active(env!("CARGO_PKG_NAME")))
 }
 inventory::submit! { bridge::PLUGIN }

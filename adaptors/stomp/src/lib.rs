@@ -26,8 +26,7 @@ mod session;
 use std::sync::Arc;
 
 use framegate_adaptor_api::broker::{ReservedNames, UserHeaderPlugin};
-use framegate_adaptor_api::host::Bundled;
-use framegate_adaptor_api::internal::LoginPacket;
+use framegate_adaptor_api::host::is_active;
 use framegate_adaptor_api::{DefaultListener, Mount, Protocol, inventory, submit_bundled};
 
 use crate::session::StompSession;
@@ -53,12 +52,12 @@ submit_bundled! {
         .adaptor(|| Arc::new(adaptor::Stomp))
         .headers(adaptor::read_headers)
         .private_filter(adaptor::filter_private)
-        .extensions(&[&LoginPacket { protocol: NAME }])
+        .login_packet()
 }
 
 inventory::submit! {
     UserHeaderPlugin::new(NAME, adaptor::replace_user)
-        .with_condition(|| Bundled::is_active(env!("CARGO_PKG_NAME")))
+        .with_condition(|| is_active(env!("CARGO_PKG_NAME")))
 }
 inventory::submit! {
     ReservedNames { reply_prefixes: &[REPLY_PREFIX], ..ReservedNames::NONE }

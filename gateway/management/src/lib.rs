@@ -5,7 +5,7 @@
 //! through [`Shards`], on whichever nodes they run.
 //!
 //! A plugin adds its own calls between nodes with [`ShardCall`], and routes of the admin API with
-//! [`AdminRoutes`].
+//! [`AdminPlugin`].
 
 // The body of an `async fn` is compiled into every crate that awaits it. Large ones that several crates use
 // therefore return a `BoxFuture`, or call a `_boxed` twin if their signature is public.
@@ -53,7 +53,7 @@ mod vhost;
 pub use caller::{Caller, Role};
 pub use error::Error;
 pub use model::*;
-pub use plugin::{AdminRoutes, DefinitionsImporter, VhostSelector};
+pub use plugin::AdminPlugin;
 pub use routing::{Counter, Routing};
 pub use service::Management;
 pub use shards::{ShardCall, ShardService, Shards, Transport};

@@ -1,6 +1,6 @@
 //! Imports the definitions files of the configuration before a node serves clients.
 //!
-//! The owner of shard 0 imports them, through the `DefinitionsImporter` that a plugin registers. Until it has
+//! The owner of shard 0 imports them, through the reader that an `AdminPlugin` registers. Until it has
 //! finished, only the cluster listener accepts connections, and routes only collect their backlogs.
 
 use std::io::{self, Read as _};
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use framegate_broker::{Name, Principal};
-use framegate_management::{DefinitionsImporter, Error, Management, ShardCall, ShardService};
+use framegate_management::{AdminPlugin, Error, Management, ShardCall, ShardService};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
@@ -115,7 +115,7 @@ impl ShardCall for Definitions {
             return Ok(false);
         }
         let caller = shard.caller(Principal::unrestricted(Name::from_static(USER)));
-        let import = DefinitionsImporter::import(caller, self.files);
+        let import = AdminPlugin::import_definitions(caller, self.files);
         if is_unchanged && self.is_clustered {
             // One shard with a full stream must not keep restarted nodes from serving the others. The import is
             // abandoned, because it would otherwise undo the changes that operators make meanwhile.

@@ -3,8 +3,9 @@
 
 use std::path::Path;
 
-use framegate_adaptor_api::host::{ConfigImport, registered};
-use framegate_adaptor_api::{Adaptors, ImportPlugin, OpenImport, imports, protocols};
+use framegate_adaptor_api::host::{ConfigImport, Importer};
+use framegate_adaptor_api::internal::config_imports;
+use framegate_adaptor_api::{Adaptors, OpenImport, imports, protocols};
 use framegate_broker::{Follower, Name, Principal};
 
 use crate::auth::AuthSettings;
@@ -19,7 +20,7 @@ use crate::storage::{self, Location, Surplus, failure_message};
 use crate::terminal;
 
 pub(crate) fn import(args: &ImportArgs, path: &Path) -> Result<Exit, FatalError> {
-    let converters: Vec<&ConfigImport> = registered::<ConfigImport>().collect();
+    let converters = config_imports();
     if let Some(converter) = converters.iter().find(|known| known.server.eq_ignore_ascii_case(&args.protocol))
     {
         if args.config.is_some() || args.data_dir.is_some() {
@@ -116,7 +117,7 @@ fn with_broker<T>(
 }
 
 fn find(
-    plugins: &[&ImportPlugin],
+    plugins: &[Importer],
     converters: &[&ConfigImport],
     protocol: &str,
 ) -> Result<OpenImport, FatalError> {
@@ -142,11 +143,11 @@ mod tests {
 
     #[test]
     fn missing_import_feature_error_gives_the_build_command() {
-        let disabled = ImportPlugin { protocol: "other", open: None };
-        let error = find(&[&disabled], &[], "other").expect_err("refused");
+        let disabled = Importer { protocol: "other", open: None };
+        let error = find(&[disabled], &[], "other").expect_err("refused");
         assert_eq!(error.exit, Exit::Usage);
         assert!(error.message.contains("cargo build --release --locked -p framegate --features import"));
-        let error = find(&[&disabled], &[], "unknown").expect_err("refused");
+        let error = find(&[disabled], &[], "unknown").expect_err("refused");
         assert_eq!(error.message, "cannot import from 'unknown'; expected one of: other, rabbitmq");
     }
 }

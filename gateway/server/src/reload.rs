@@ -4,8 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use framegate_adaptor_api::host::registered;
-use framegate_adaptor_api::internal::ReloadableKeys;
+use framegate_adaptor_api::internal::reloadable_keys;
 use framegate_management::identity::Source::Stored;
 use serde_json::{Map, Value};
 
@@ -57,7 +56,7 @@ pub(crate) fn reload(
         links.replace_credentials(credentials);
         rolling::announce_reload(node);
     }
-    for &ReloadableKeys { protocol, .. } in registered::<ReloadableKeys>() {
+    for (protocol, _) in reloadable_keys() {
         node.reloads.apply(protocol, applied.protocols.get(protocol).cloned().unwrap_or_default());
     }
     warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
@@ -88,7 +87,7 @@ fn with_reloadable_settings(running: &Config, new: &Config) -> Config {
             *tls = new.clone();
         }
     }
-    for &ReloadableKeys { protocol, keys } in registered::<ReloadableKeys>() {
+    for (protocol, keys) in reloadable_keys() {
         let wanted = new.protocols.get(protocol).and_then(Value::as_object);
         let running = applied.protocols.remove(protocol);
         let fixed = running

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use framegate_adaptor_api::internal::Reloads;
-use framegate_adaptor_api::{Adaptors, Authenticator, ProtocolPlugin, UnfinishedBudget, protocols};
+use framegate_adaptor_api::{Adaptors, Authenticator, Protocol, UnfinishedBudget, protocols};
 use framegate_broker::routes::Routes;
 use framegate_storage::ShardStore;
 use tokio::sync::watch;
@@ -48,7 +48,7 @@ pub(crate) struct Setup {
     warnings: Vec<String>,
     planned: Vec<ListenerPlan>,
     tls: BTreeMap<&'static str, Tls>,
-    protocols: Vec<&'static ProtocolPlugin>,
+    protocols: Vec<&'static Protocol>,
     adaptors: Adaptors,
     engines: Vec<PreparedEngine>,
     users: Arc<Logins>,
@@ -112,8 +112,8 @@ impl Setup {
         cancelled: watch::Receiver<bool>,
     ) -> Result<Shutdown, FatalError> {
         self.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
-        for (protocol, plugin) in framegate_adaptor_api::host::replaced_protocols() {
-            tracing::info!(protocol, plugin, "an outside plugin replaces a bundled protocol");
+        for &(bundled, plugin) in framegate_adaptor_api::host::replaced_protocols() {
+            tracing::info!(protocol = bundled.name, plugin, "an outside plugin replaces a bundled protocol");
         }
         if self.config.auth.allow_anonymous {
             tracing::warn!("clients without credentials have all rights on every listener (allow_anonymous)");

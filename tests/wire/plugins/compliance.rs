@@ -17,27 +17,6 @@ fn every_registered_adaptor_and_session_complies() {
     println!("{report}");
 }
 
-#[test]
-fn inventory_lists_each_bundled_protocol_and_adaptor_once() {
-    use framegate_adaptor_api::{AdaptorPlugin, ProtocolPlugin, TaskPlugin, inventory};
-
-    for name in ["a2a", "amqp", "bunqueue", "cloudevents", "eventmesh", "messagex", "mqtt", "pusher", "stomp"]
-    {
-        let listed = inventory::iter::<ProtocolPlugin>.into_iter().filter(|plugin| plugin.name == name);
-        assert_eq!(listed.count(), 1, "{name}");
-    }
-    assert_eq!(
-        inventory::iter::<AdaptorPlugin>.into_iter().filter(|plugin| plugin.name == "amqp").count(),
-        1
-    );
-    assert_eq!(
-        inventory::iter::<TaskPlugin>.into_iter().filter(|task| task.protocol == "bunqueue").count(),
-        1
-    );
-    let started = framegate_adaptor_api::host::registered::<TaskPlugin>();
-    assert_eq!(started.filter(|task| task.protocol == "bunqueue").count(), 1);
-}
-
 fn assert_complies(scenario: Scenario) {
     check_scenarios(&framegate_adaptor_api::protocols().expect("a valid registry"), &[scenario]).assert();
 }

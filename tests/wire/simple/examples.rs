@@ -8,14 +8,14 @@ mod redis;
 use framegate_adaptor_api::compliance::{
     Samples, Scenario, Transcripts, check_adaptors, check_scenarios, check_sessions,
 };
-use framegate_adaptor_api::{Adaptors, ProtocolPlugin, WireMessage};
+use framegate_adaptor_api::{Adaptors, Protocol, WireMessage};
 
 const QUEUE: &str = Scenario::QUEUE;
 const TOPIC: &str = Scenario::TOPIC;
 const BODY: &str = Scenario::BODY;
 
-fn plugin(name: &str) -> [&'static ProtocolPlugin; 1] {
-    [ProtocolPlugin::find(name).expect(name)]
+fn plugin(name: &str) -> [&'static Protocol; 1] {
+    [Protocol::find(name).expect(name)]
 }
 
 #[test]

@@ -13,7 +13,7 @@ fn context(anonymous: bool) -> SessionContext {
 }
 
 fn lines(anonymous: bool) -> SessionScript {
-    let Serve::Stream(open) = ProtocolPlugin::find("lines").expect("lines").mounts[0].serve else {
+    let Serve::Stream(open) = Protocol::find("lines").expect("lines").mounts[0].serve else {
         panic!("expected a stream listener")
     };
     let mut script = SessionScript::new(open(&context(anonymous)));

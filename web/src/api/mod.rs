@@ -46,7 +46,7 @@ use axum::routing::get;
 use framegate_adaptor_api::http::{self, JsonBody};
 use framegate_adaptor_api::{HttpContext, UnfinishedBudget};
 use framegate_broker::{Name, Reply};
-use framegate_management::{AdminRoutes, Caller, Error, Management, Role, VhostAdmin};
+use framegate_management::{AdminPlugin, Caller, Error, Management, Role, VhostAdmin};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -81,7 +81,7 @@ pub fn router(context: &HttpContext) -> Router {
         .merge(policies::routes())
         .merge(schemas::routes())
         .merge(identity::routes())
-        .merge(AdminRoutes::build_all(context))
+        .merge(AdminPlugin::build_all(context))
         // Each layer covers the routes above it.
         .route_layer(check.clone())
         .route_layer(from_fn(require_role))

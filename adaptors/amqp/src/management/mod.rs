@@ -53,7 +53,7 @@ use axum::response::{IntoResponse, Redirect, Response};
 use framegate_adaptor_api::HttpContext;
 use framegate_management::Management;
 
-pub(crate) use self::definitions::{ADMIN_ROUTES, EXPORT_SHARD, IMPORT_SHARD, IMPORTER, RELAY_CONNECTS};
+pub(crate) use self::definitions::{ADMIN_PLUGIN, EXPORT_SHARD, IMPORT_SHARD, RELAY_CONNECTS};
 use self::error::ApiResult;
 pub(crate) use self::policies::LIST_POLICIES;
 pub(crate) use self::preview::render;

@@ -2,7 +2,7 @@
 
 use super::{Connections, Registration, Severity};
 use crate::counter::Counter;
-use crate::plugin::counters::ServerCounterPlugin;
+use crate::plugin::counters::Counters;
 
 #[derive(Default)]
 pub(super) struct Losses {
@@ -21,16 +21,16 @@ const HELP: &[(&str, &str)] = &[
     ),
 ];
 
-inventory::submit! {
-    ServerCounterPlugin::new("plugin", |state| {
+pub(crate) const LOSS_COUNTERS: Counters = Counters {
+    read: |state| {
         // Only the server may create the list, because it sets the range of ids.
         let (deliveries, wills) = state
             .existing::<Connections>()
             .map_or((0, 0), |list| (list.losses.deliveries.get(), list.losses.wills.get()));
         vec![("lost_deliveries", deliveries), ("dropped_wills", wills)]
-    })
-    .with_help(HELP)
-}
+    },
+    help: HELP,
+};
 
 impl Registration {
     /// Reports acknowledged deliveries that a session could not encode, because it has panicked.

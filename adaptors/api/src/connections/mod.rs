@@ -36,6 +36,7 @@ pub use entry::ConnectionHandle;
 pub use framegate_broker::rate_limit::LogLimit;
 pub use http::{HttpPeer, Tracked};
 pub(crate) use log::Severity;
+pub(crate) use losses::LOSS_COUNTERS;
 #[doc(hidden)]
 pub use mirror::MirrorHost;
 pub use notice::CloseNotice;

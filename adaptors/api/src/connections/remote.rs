@@ -23,7 +23,7 @@ use super::{
     ClientId, ConnectionDetails, Connections, Endpoint, LoginStage, RenewalError, VHOST_CONNECTIONS,
 };
 use crate::plugin::mirror_channel::{receive_values, send_values};
-use crate::{Credentials, ProtocolPlugin};
+use crate::{Credentials, Protocol};
 
 /// How long a silent node may delay a list, a sample or a change of users.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
@@ -323,7 +323,7 @@ fn remove(table: &mut Table, id: ClientId) {
 }
 
 fn protocol_name(name: &str) -> &'static str {
-    ProtocolPlugin::find(name).map_or(UNKNOWN, |plugin| plugin.name)
+    Protocol::find(name).map_or(UNKNOWN, |plugin| plugin.name)
 }
 
 fn names(texts: &[String]) -> Result<Vec<Name>, BrokerError> {

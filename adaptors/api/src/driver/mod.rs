@@ -69,7 +69,7 @@ use self::stream::StreamTransport;
 use self::transport::Transport;
 use self::websocket::WebSocketTransport;
 use crate::connections::{self, Endpoint, Registration};
-use crate::plugin::registry::ProtocolPlugin;
+use crate::plugin::protocol::Protocol;
 use crate::session::{Session, SessionContext};
 
 pub use self::deps::DriverDeps;
@@ -113,7 +113,7 @@ fn register(context: &SessionContext, transport: connections::Transport) -> Regi
 }
 
 fn endpoint_of(context: &SessionContext) -> Endpoint {
-    let protocol = ProtocolPlugin::of_mount(context.listener).map_or(context.listener, |plugin| plugin.name);
+    let protocol = Protocol::of_mount(context.listener).map_or(context.listener, |plugin| plugin.name);
     Endpoint::new(protocol, context.listener, context.peer)
 }
 

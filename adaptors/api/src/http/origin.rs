@@ -256,8 +256,6 @@ pub struct BrowserApi {
     stream: Option<StreamRoute>,
 }
 
-inventory::collect!(BrowserApi);
-
 impl BrowserApi {
     /// Creates the descriptor.
     #[must_use]
@@ -284,14 +282,18 @@ impl BrowserApi {
 
     /// Returns the route that serves event streams at `path`, if an API has declared one.
     pub(super) fn find_stream(path: &str) -> Option<&'static StreamRoute> {
-        let apis = crate::plugin::table::matching::<Self>(|api| path.starts_with(api.prefix));
+        let apis = Self::all().filter(|api| path.starts_with(api.prefix));
         apis.filter_map(|api| api.stream.as_ref()).find(|route| route.path == path.trim_end_matches('/'))
     }
 
     /// Returns the API of a protocol, if it has one.
     #[must_use]
     pub fn find(protocol: &str) -> Option<&'static Self> {
-        crate::plugin::table::matching::<Self>(|api| api.protocol == protocol).next()
+        Self::all().find(|api| api.protocol == protocol)
+    }
+
+    fn all() -> impl Iterator<Item = &'static Self> {
+        crate::plugin::table::active().filter_map(|protocol| protocol.browser_api.as_ref())
     }
 }
 

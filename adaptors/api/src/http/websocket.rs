@@ -29,9 +29,8 @@ use crate::http::client::{HttpContext, credentials_of};
 use crate::http::origin::{self, DefaultLogin, OriginAccess, REFUSAL_DETAIL};
 use crate::http::origin_pattern;
 use crate::http::problem::problem;
-use crate::plugin::login_packet::LoginPacket;
-use crate::plugin::registry::{Mount, OpenWebSocket, ProtocolPlugin, Serve, WebSocketRequest};
-use crate::plugin::table::registered;
+use crate::plugin::protocol::Protocol;
+use crate::plugin::registry::{Mount, OpenWebSocket, Serve, WebSocketRequest};
 use crate::session::auth::Authenticator;
 use crate::session::{Credentials, LoginError, Session, SessionContext};
 use crate::sharding::client_stopping;
@@ -44,6 +43,7 @@ struct Endpoint {
     listener: &'static str,
     subprotocols: &'static [&'static str],
     open: OpenWebSocket,
+    has_login_packet: bool,
     context: HttpContext,
     /// The settings without the keys that only the server knows.
     session_settings: Arc<serde_json::Value>,
@@ -60,7 +60,7 @@ pub fn websocket_router(
     metrics: &Arc<DriverMetrics>,
 ) -> Option<Router> {
     let Serve::WebSocket { path, subprotocols, open } = mount.serve else { return None };
-    let plugin = ProtocolPlugin::of_mount(mount.name);
+    let plugin = Protocol::of_mount(mount.name);
     let settings = &context.settings;
     let endpoint = Arc::new(Endpoint {
         protocol: plugin.map_or(mount.name, |plugin| plugin.name),
@@ -69,6 +69,7 @@ pub fn websocket_router(
         listener: mount.name,
         subprotocols,
         open,
+        has_login_packet: plugin.is_some_and(|plugin| plugin.has_login_packet),
         context: context.clone(),
         metrics: Arc::clone(metrics),
     });
@@ -102,7 +103,7 @@ impl Endpoint {
         let settings = &self.context.settings;
         // Programs behind a proxy send a foreign origin too. Such a client gets only the login of its own packet.
         let is_stranger = !self.context.allows_anonymous()
-            && registered::<LoginPacket>().any(|hook| hook.protocol == self.protocol)
+            && self.has_login_packet
             && origin::is_stranger(headers, extensions, settings);
         // Only the policy reads `cors_origins`, because it tells a listed page from one that `*` admits.
         let access = match is_origin_allowed(uri, headers, &serde_json::Value::Null) {

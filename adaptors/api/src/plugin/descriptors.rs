@@ -1,13 +1,11 @@
-//! Constructors for the plugin descriptors, and the configuration keys that the server handles for a plugin.
+//! Constructors for mounts, and the configuration keys that the server handles for a plugin.
 
 use std::sync::Arc;
 
-use framegate_broker::HeadersFn;
 use serde_json::Value;
 
-use super::adaptor::FrameAdaptor;
-use super::registry::{AdaptorPlugin, DefaultListener, Mount, OpenWebSocket, ProtocolPlugin, Serve};
-use super::table::matching;
+use super::protocol::Protocol;
+use super::registry::{DefaultListener, Mount, OpenWebSocket, Serve};
 use crate::http::client::HttpContext;
 use crate::http::cors::check_origin;
 use crate::session::{Session, SessionContext};
@@ -15,33 +13,7 @@ use crate::session::{Session, SessionContext};
 /// The key that lists the origins whose pages may open a plugin's WebSockets.
 const CORS_ORIGINS: &str = "cors_origins";
 
-impl AdaptorPlugin {
-    /// Describes an adaptor that stores no headers in its private attribute.
-    #[must_use]
-    pub const fn new(name: &'static str, build: fn() -> Arc<dyn FrameAdaptor>) -> Self {
-        Self { name, build, headers: None }
-    }
-
-    /// Sets the function through which other protocols and headers exchanges read the adaptor's headers.
-    #[must_use]
-    pub const fn with_headers(self, headers: HeadersFn) -> Self {
-        Self { headers: Some(headers), ..self }
-    }
-}
-
-impl ProtocolPlugin {
-    /// Describes a protocol that has no configuration keys.
-    #[must_use]
-    pub const fn new(name: &'static str, mounts: &'static [Mount]) -> Self {
-        Self { name, mounts, check: check_no_keys }
-    }
-
-    /// Sets the function that validates the protocol's configuration section.
-    #[must_use]
-    pub const fn with_check(self, check: fn(&Value) -> Result<(), String>) -> Self {
-        Self { check, ..self }
-    }
-
+impl Protocol {
     /// Validates the protocol's configuration section.
     ///
     /// If the protocol has a WebSocket mount, the section may have `cors_origins` even though `check` does
@@ -65,27 +37,6 @@ impl ProtocolPlugin {
             .map_or_else(|| Arc::clone(section), |(_, own_keys)| Arc::new(own_keys))
     }
 
-    /// Returns the registered protocol with this name.
-    #[must_use]
-    pub fn find(name: &str) -> Option<&'static Self> {
-        matching::<Self>(|plugin| plugin.name == name).next()
-    }
-
-    /// Returns the registered protocol that has the mount `name`.
-    pub(crate) fn of_mount(name: &str) -> Option<&'static Self> {
-        matching::<Self>(|plugin| plugin.mounts.iter().any(|mount| mount.name == name)).next()
-    }
-
-    /// Iterates over the kind and the text of each name that no other protocol may have.
-    pub(crate) fn claims(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
-        let listeners = self.mounts.iter().map(|mount| ("listener", mount.name));
-        let paths = self.mounts.iter().filter_map(|mount| match mount.serve {
-            Serve::WebSocket { path, .. } => Some(("path", path)),
-            _ => None,
-        });
-        [("protocol", self.name)].into_iter().chain(listeners).chain(paths)
-    }
-
     /// Returns the value of `cors_origins` and the other keys, unless the plugin accepts the section whole.
     fn split_server_keys(&self, section: &Value) -> Option<(Value, Value)> {
         let has_websocket = self.mounts.iter().any(|mount| matches!(mount.serve, Serve::WebSocket { .. }));
@@ -95,7 +46,7 @@ impl ProtocolPlugin {
     }
 }
 
-fn check_no_keys(section: &Value) -> Result<(), String> {
+pub(super) fn check_no_keys(section: &Value) -> Result<(), String> {
     match section {
         Value::Null => Ok(()),
         Value::Object(keys) => match keys.keys().next() {

@@ -5,6 +5,8 @@ use std::path::Path;
 
 use framegate_broker::{BrokerError, Reply, Request};
 
+use super::table;
+
 /// Sends a request to the broker and blocks until it replies.
 pub type AskBroker<'a> = dyn FnMut(Request) -> Result<Reply, BrokerError> + 'a;
 
@@ -16,8 +18,9 @@ pub type Import = Box<dyn FnOnce(&mut AskBroker<'_>) -> Result<Vec<String>, Stri
 /// Opens a file read-only. Fails if it is corrupt or has an unknown format or version.
 pub type OpenImport = fn(&Path) -> Result<Import, String>;
 
-/// Registers an importer. Superseded by [`Protocol::import`](crate::Protocol::import).
-pub struct ImportPlugin {
+/// What a protocol has passed to [`Protocol::import`](crate::Protocol::import).
+#[derive(Clone, Copy)]
+pub struct Importer {
     /// Registry name of the protocol.
     pub protocol: &'static str,
     /// `None` if the `import` feature is disabled.
@@ -30,7 +33,7 @@ pub type ReadText = fn(&Path) -> std::io::Result<String>;
 
 type Convert = fn(&Path, ReadText, &mut Vec<String>) -> Result<serde_json::Value, String>;
 
-/// Registers a converter for another server's configuration file.
+/// A converter for another server's configuration file.
 #[doc(hidden)]
 pub struct ConfigImport {
     /// The other server's name on the command line.
@@ -39,12 +42,14 @@ pub struct ConfigImport {
     pub convert: Convert,
 }
 
-inventory::collect!(ConfigImport);
-
 /// Returns the registered importers, sorted by protocol.
 #[must_use]
-pub fn imports() -> Vec<&'static ImportPlugin> {
-    let mut all: Vec<&ImportPlugin> = super::table::registered().collect();
-    all.sort_by_key(|plugin| plugin.protocol);
-    all
+pub fn imports() -> Vec<Importer> {
+    table::active().filter_map(|protocol| protocol.import).collect()
+}
+
+/// Returns the registered converters of configuration files.
+#[must_use]
+pub fn config_imports() -> Vec<&'static ConfigImport> {
+    table::active().filter_map(|protocol| protocol.config_import.as_ref()).collect()
 }

@@ -4,8 +4,8 @@ use bytes::Bytes;
 
 use super::adaptor::{AdaptError, Egress, FrameAdaptor, WireMessage};
 use super::registry::Adaptors;
-use super::table::registered;
-use crate::payload::{Accept, Converter};
+use super::table;
+use crate::payload::Accept;
 
 /// A message as a consumer without options would receive it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -31,30 +31,15 @@ impl Preview {
     }
 }
 
-type Render = fn(&dyn FrameAdaptor, &Converter, Egress<'_>) -> Result<Preview, AdaptError>;
-
-/// Replaces an adaptor's default preview. Superseded by [`Protocol::preview`](crate::Protocol::preview).
-pub struct PreviewPlugin {
-    adaptor: &'static str,
-    render: Render,
-}
-
-impl PreviewPlugin {
-    /// Creates the descriptor. `render` receives the stored message, and must have no side effects.
-    #[must_use]
-    pub const fn new(adaptor: &'static str, render: Render) -> Self {
-        Self { adaptor, render }
-    }
-}
-
 impl Adaptors {
     /// Returns how `adaptor` would deliver a stored message.
     ///
     /// # Errors
     /// `Undeliverable` if the protocol cannot represent the message.
     pub fn preview(&self, adaptor: &dyn FrameAdaptor, message: Egress<'_>) -> Result<Preview, AdaptError> {
-        match registered::<PreviewPlugin>().find(|plugin| plugin.adaptor == adaptor.name()) {
-            Some(plugin) => (plugin.render)(adaptor, self.converter(), message),
+        let entry = table::adaptors().find(|entry| entry.name == adaptor.name());
+        match entry.and_then(|entry| entry.preview) {
+            Some(render) => render(adaptor, self.converter(), message),
             None => {
                 let frame = &self.converter().convert(message.frame, Accept::Default);
                 adaptor.to_wire(Egress { frame, ..message }).map(Preview::new)

@@ -1,28 +1,37 @@
 //! The descriptor with which a protocol declares everything that it provides.
 
-use std::any::Any;
 use std::sync::Arc;
 
 use framegate_broker::HeadersFn;
 use serde_json::Value;
 
 use super::adaptor::{AdaptError, Egress, FrameAdaptor};
-use super::counters::ServerCounterPlugin;
-use super::import::{ConfigImport, ImportPlugin, OpenImport};
-use super::preview::{Preview, PreviewPlugin};
-use super::registry::{AdaptorPlugin, Mount, ProtocolPlugin, TaskPlugin};
-use super::reload::ReloadableKeys;
-use super::retention::RetentionPlugin;
-use super::spelling::SpellingPlugin;
+use super::counters::Counters;
+use super::descriptors::check_no_keys;
+use super::import::{ConfigImport, Importer, OpenImport};
+use super::preview::Preview;
+use super::readable::ReadablePlugin;
+use super::registry::Mount;
 use super::state::ServerState;
-use crate::codec::{PrivateFilter, PrivateFilterPlugin};
+use crate::codec::PrivateFilter;
 use crate::http::client::HttpContext;
 use crate::http::origin::BrowserApi;
 use crate::payload::Converter;
-use crate::sharding::{PathVhost, VhostRoutes};
+use crate::sharding::VhostRoutes;
 
-/// One thing that a protocol provides. The code that uses it finds it by its type.
-pub(crate) type Part = &'static (dyn Any + Sync);
+pub(super) type ReadRetention = fn(&Value) -> Vec<(&'static str, u64)>;
+type Render = fn(&dyn FrameAdaptor, &Converter, Egress<'_>) -> Result<Preview, AdaptError>;
+type SelectVhost = for<'a> fn(&'a Value, &str) -> Option<&'a str>;
+
+/// A protocol's adaptor, with the hooks that belong to it.
+#[derive(Clone, Copy)]
+pub(super) struct Adaptor {
+    pub(super) name: &'static str,
+    pub(super) build: fn() -> Arc<dyn FrameAdaptor>,
+    pub(super) headers: Option<HeadersFn>,
+    pub(super) preview: Option<Render>,
+    pub(super) private_filter: Option<PrivateFilter>,
+}
 
 /// Declares a protocol: its name, its listeners and its optional hooks.
 ///
@@ -44,28 +53,35 @@ pub(crate) type Part = &'static (dyn Any + Sync);
 /// fn routes(_: &HttpContext) -> axum::Router {
 ///     axum::Router::new().route("/ping", axum::routing::get(async || "pong"))
 /// }
-/// # assert!(ProtocolPlugin::find("ping").is_some());
+/// # assert!(Protocol::find("ping").is_some());
 /// ```
 #[must_use]
 pub struct Protocol {
+    /// The lowercase name, which also names the protocol's configuration section.
+    pub name: &'static str,
+    /// The protocol's endpoints.
+    pub mounts: &'static [Mount],
     /// The package that declared it with `submit_bundled!`.
     pub(super) package: Option<&'static str>,
-    pub(crate) listeners: ProtocolPlugin,
-    pub(crate) adaptor: Option<AdaptorPlugin>,
-    pub(crate) task: Option<TaskPlugin>,
-    pub(crate) import: Option<ImportPlugin>,
-    preview: Option<PreviewPlugin>,
-    private_filter: Option<PrivateFilterPlugin>,
-    counters: Option<ServerCounterPlugin>,
-    retention: Option<RetentionPlugin>,
-    reloadable: Option<ReloadableKeys>,
-    browser_api: Option<BrowserApi>,
-    vhost_routes: &'static [VhostRoutes],
-    path_vhost: Option<PathVhost>,
-    spelling: Option<SpellingPlugin>,
-    config_import: Option<ConfigImport>,
-    extensions: &'static [Part],
+    pub(super) check: fn(&Value) -> Result<(), String>,
+    /// The one that was added last comes first.
+    pub(super) adaptors: [Option<Adaptor>; 2],
+    pub(super) readable: &'static [ReadablePlugin],
+    pub(super) counters: Option<Counters>,
+    pub(super) task: Option<fn(&HttpContext)>,
+    pub(crate) browser_api: Option<BrowserApi>,
+    pub(crate) vhost_routes: &'static [VhostRoutes],
+    pub(super) path_vhost: Option<SelectVhost>,
+    pub(super) retention: Option<ReadRetention>,
+    pub(super) import: Option<Importer>,
+    pub(super) reloadable: &'static [&'static str],
+    pub(super) spelling: Option<fn(&str) -> String>,
+    pub(crate) has_login_packet: bool,
+    pub(super) config_import: Option<ConfigImport>,
 }
+
+/// A registered protocol, as [`Protocol::find`] returns it.
+pub type ProtocolPlugin = Protocol;
 
 inventory::collect!(Protocol);
 
@@ -73,22 +89,23 @@ impl Protocol {
     /// Declares a protocol without settings. The lowercase `name` also names its section `[protocols.NAME]`.
     pub const fn new(name: &'static str, mounts: &'static [Mount]) -> Self {
         Self {
+            name,
+            mounts,
             package: None,
-            listeners: ProtocolPlugin::new(name, mounts),
-            adaptor: None,
-            task: None,
-            import: None,
-            preview: None,
-            private_filter: None,
+            check: check_no_keys,
+            adaptors: [None; 2],
+            readable: &[],
             counters: None,
-            retention: None,
-            reloadable: None,
+            task: None,
             browser_api: None,
             vhost_routes: &[],
             path_vhost: None,
+            retention: None,
+            import: None,
+            reloadable: &[],
             spelling: None,
+            has_login_packet: false,
             config_import: None,
-            extensions: &[],
         }
     }
 
@@ -96,28 +113,35 @@ impl Protocol {
     ///
     /// An error should name the key, its value and the allowed values.
     pub const fn check(self, check: fn(&Value) -> Result<(), String>) -> Self {
-        Self { listeners: self.listeners.with_check(check), ..self }
+        Self { check, ..self }
     }
 
     /// Adds the [`FrameAdaptor`] that converts the protocol's messages. It has the protocol's name, and `build` runs once
     /// for each server.
     pub const fn adaptor(self, build: fn() -> Arc<dyn FrameAdaptor>) -> Self {
-        let name = self.listeners.name;
+        let name = self.name;
         self.named_adaptor(name, build)
     }
 
     /// Like [`adaptor`](Self::adaptor), for an adaptor whose name differs from the protocol's.
+    ///
+    /// A protocol may have two adaptors. Hooks such as [`headers`](Self::headers) belong to the one that precedes them.
+    ///
+    /// # Panics
+    /// At compile time, for a third adaptor.
     pub const fn named_adaptor(self, name: &'static str, build: fn() -> Arc<dyn FrameAdaptor>) -> Self {
-        Self { adaptor: Some(AdaptorPlugin::new(name, build)), ..self }
+        let [previous, None] = self.adaptors else { panic!("a protocol may have at most two adaptors") };
+        let adaptor = Adaptor { name, build, headers: None, preview: None, private_filter: None };
+        Self { adaptors: [Some(adaptor), previous], ..self }
     }
 
     /// Lets other protocols and headers exchanges read the headers that the adaptor keeps in its private attribute.
     ///
     /// # Panics
     /// At compile time, unless [`adaptor`](Self::adaptor) comes first.
-    pub const fn headers(self, read: HeadersFn) -> Self {
-        let adaptor = self.declared_adaptor();
-        Self { adaptor: Some(AdaptorPlugin::new(adaptor.name, adaptor.build).with_headers(read)), ..self }
+    pub const fn headers(mut self, read: HeadersFn) -> Self {
+        self.last_adaptor().headers = Some(read);
+        self
     }
 
     /// Renders a stored message for the console's message inspector, without side effects.
@@ -128,10 +152,11 @@ impl Protocol {
     /// # Panics
     /// At compile time, unless [`adaptor`](Self::adaptor) comes first.
     pub const fn preview(
-        self,
+        mut self,
         render: fn(&dyn FrameAdaptor, &Converter, Egress<'_>) -> Result<Preview, AdaptError>,
     ) -> Self {
-        Self { preview: Some(PreviewPlugin::new(self.declared_adaptor().name, render)), ..self }
+        self.last_adaptor().preview = Some(render);
+        self
     }
 
     /// Lets the adaptor's private attribute pass through a topic engine, which otherwise drops it.
@@ -141,8 +166,14 @@ impl Protocol {
     ///
     /// # Panics
     /// At compile time, unless [`adaptor`](Self::adaptor) comes first.
-    pub const fn private_filter(self, filter: PrivateFilter) -> Self {
-        Self { private_filter: Some(PrivateFilterPlugin::new(self.declared_adaptor().name, filter)), ..self }
+    pub const fn private_filter(mut self, filter: PrivateFilter) -> Self {
+        self.last_adaptor().private_filter = Some(filter);
+        self
+    }
+
+    /// Lets the console show binary payloads of these media types as JSON.
+    pub const fn readable(self, readable: &'static [ReadablePlugin]) -> Self {
+        Self { readable, ..self }
     }
 
     /// Exports counters as `framegate_PROTOCOL_COUNTER_total`. `read` returns the name and value of each.
@@ -153,14 +184,14 @@ impl Protocol {
         read: fn(&ServerState) -> Vec<(&'static str, u64)>,
         help: &'static [(&'static str, &'static str)],
     ) -> Self {
-        Self { counters: Some(ServerCounterPlugin::new(self.listeners.name, read).with_help(help)), ..self }
+        Self { counters: Some(Counters { read, help }), ..self }
     }
 
     /// Starts a background task once for each TCP listener, after all listeners are bound.
     ///
     /// `start` must not block, and the task must end when [`HttpContext::stopping`] becomes `true`.
     pub const fn task(self, start: fn(&HttpContext)) -> Self {
-        Self { task: Some(TaskPlugin { protocol: self.listeners.name, start }), ..self }
+        Self { task: Some(start), ..self }
     }
 
     /// Declares routes that web pages of any origin may call.
@@ -177,7 +208,7 @@ impl Protocol {
     ///
     /// `select` takes the protocol's configuration section and an encoded path. It returns `None` for the listener's vhost.
     pub const fn path_vhost(self, select: for<'a> fn(&'a Value, &str) -> Option<&'a str>) -> Self {
-        Self { path_vhost: Some(PathVhost::new(self.listeners.name, select)), ..self }
+        Self { path_vhost: Some(select), ..self }
     }
 
     /// Lists the settings that limit how long or how much the protocol stores. A higher value must keep more data.
@@ -185,71 +216,46 @@ impl Protocol {
     /// `read` takes the configuration section, and returns each key with its effective value. A cluster refuses a node with a lower
     /// value than the owner of a shard, because that node would remove data when it takes over.
     pub const fn retention(self, read: fn(&Value) -> Vec<(&'static str, u64)>) -> Self {
-        Self { retention: Some(RetentionPlugin::new(self.listeners.name, read)), ..self }
+        Self { retention: Some(read), ..self }
     }
 
     /// Adds `framegate import NAME`, which restores another server's data file. `open` is `None` in a build without the
     /// `import` feature.
     pub const fn import(self, open: Option<OpenImport>) -> Self {
-        Self { import: Some(ImportPlugin { protocol: self.listeners.name, open }), ..self }
+        Self { import: Some(Importer { protocol: self.name, open }), ..self }
     }
 
-    /// Names the keys of the protocol's section that it applies without a restart, through `internal::Reloads`.
-    #[doc(hidden)]
+    const fn last_adaptor(&mut self) -> &mut Adaptor {
+        self.adaptors[0].as_mut().expect("call `adaptor` before the hooks that belong to it")
+    }
+}
+
+// Only the bundled protocols use these.
+#[doc(hidden)]
+impl Protocol {
+    /// Names the top-level keys of the protocol's section that it applies without a restart, through `internal::Reloads`.
     pub const fn reloadable(self, keys: &'static [&'static str]) -> Self {
-        Self { reloadable: Some(ReloadableKeys { protocol: self.listeners.name, keys }), ..self }
+        Self { reloadable: keys, ..self }
     }
 
     /// Converts a topic or pattern to the protocol's own spelling, for the operators who look at its clients.
-    #[doc(hidden)]
     pub const fn spelling(self, spell: fn(&str) -> String) -> Self {
-        Self { spelling: Some(SpellingPlugin::new(self.listeners.name, spell)), ..self }
+        Self { spelling: Some(spell), ..self }
+    }
+
+    /// Declares that WebSocket clients log in with a packet, so that pages of any origin may connect to a listener that
+    /// requires a login.
+    pub const fn login_packet(self) -> Self {
+        Self { has_login_packet: true, ..self }
     }
 
     /// Adds a converter for another server's configuration file.
-    #[doc(hidden)]
     pub const fn config_import(self, import: ConfigImport) -> Self {
         Self { config_import: Some(import), ..self }
     }
 
-    /// Adds descriptors that higher crates define, such as the routes of the admin API.
-    #[doc(hidden)]
-    pub const fn extensions(self, extensions: &'static [&'static (dyn Any + Sync)]) -> Self {
-        Self { extensions, ..self }
-    }
-
     /// Lets an outside plugin replace the protocol, if `package` is `framegate-NAME`.
-    #[doc(hidden)]
     pub const fn bundled(self, package: &'static str) -> Self {
         Self { package: Some(package), ..self }
-    }
-
-    const fn declared_adaptor(&self) -> &AdaptorPlugin {
-        self.adaptor.as_ref().expect("call `adaptor` before the hooks that belong to it")
-    }
-
-    /// Returns everything that the protocol provides.
-    pub(super) fn parts(&'static self) -> Vec<Part> {
-        fn part<T: Any + Sync>(hook: &'static Option<T>) -> Option<Part> {
-            hook.as_ref().map(|hook| hook as Part)
-        }
-
-        let hooks = [
-            Some(&self.listeners as Part),
-            part(&self.adaptor),
-            part(&self.task),
-            part(&self.import),
-            part(&self.preview),
-            part(&self.private_filter),
-            part(&self.counters),
-            part(&self.retention),
-            part(&self.reloadable),
-            part(&self.browser_api),
-            part(&self.path_vhost),
-            part(&self.spelling),
-            part(&self.config_import),
-        ];
-        let routes = self.vhost_routes.iter().map(|routes| routes as Part);
-        hooks.into_iter().flatten().chain(routes).chain(self.extensions.iter().copied()).collect()
     }
 }

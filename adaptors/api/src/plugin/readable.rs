@@ -2,17 +2,16 @@
 
 use serde_json::Value;
 
+use super::table;
 use crate::payload::{MediaClass, essence};
 
-/// Registers a possibly lossy JSON rendering for a media type.
+/// A possibly lossy JSON rendering for a media type. Pass it to [`Protocol::readable`](crate::Protocol::readable).
 pub struct ReadablePlugin {
     /// The media type in lower case, without parameters.
     pub media_type: &'static str,
     /// Returns `None` if the data is invalid.
     pub read: fn(&[u8]) -> Option<Value>,
 }
-
-inventory::collect!(ReadablePlugin);
 
 /// Returns `data` as JSON if it is JSON already or a plugin supports its media type.
 #[must_use]
@@ -21,17 +20,20 @@ pub fn readable(media_type: &str, data: &[u8]) -> Option<Value> {
     if MediaClass::of(&essence) == MediaClass::Json {
         return framegate_broker::json::parse(data).ok();
     }
-    let plugin = inventory::iter::<ReadablePlugin>.into_iter().find(|plugin| plugin.media_type == essence);
-    plugin.and_then(|plugin| (plugin.read)(data))
+    let mut plugins = table::linked().flat_map(|protocol| protocol.readable);
+    (plugins.find(|plugin| plugin.media_type == essence)?.read)(data)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    inventory::submit! {
-        ReadablePlugin { media_type: "application/x-length", read: |data| (!data.is_empty()).then(|| data.len().into()) }
-    }
+    const LENGTH: ReadablePlugin = ReadablePlugin {
+        media_type: "application/x-length",
+        read: |data| (!data.is_empty()).then(|| data.len().into()),
+    };
+
+    inventory::submit! { crate::Protocol::new("length", &[]).readable(&[LENGTH]) }
 
     #[test]
     fn data_is_read_by_its_media_type() {

@@ -1,9 +1,9 @@
-//! The registry of adaptors and protocols. Plugins submit their descriptors with `inventory`.
+//! A protocol's mounts, and the adaptors of a server.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use framegate_broker::{HeaderTable, HeadersFn};
+use framegate_broker::HeaderTable;
 
 use crate::http::client::HttpContext;
 use crate::metadata::EVENT_ADAPTOR;
@@ -11,29 +11,8 @@ use crate::payload::Converter;
 use crate::plugin::adaptor::{AdaptError, Egress, FrameAdaptor, Inbound, WireMessage};
 use crate::plugin::contained::Contained;
 use crate::plugin::state::ServerState;
-use crate::plugin::table::registered;
+use crate::plugin::table;
 use crate::session::{Session, SessionContext};
-
-/// Registers a [`FrameAdaptor`]. Superseded by [`Protocol::adaptor`](crate::Protocol::adaptor).
-pub struct AdaptorPlugin {
-    /// Registry name, lower case.
-    pub name: &'static str,
-    /// Creates the adaptor, once per server.
-    pub build: fn() -> Arc<dyn FrameAdaptor>,
-    /// Reads the headers of the adaptor's frames, if it stores them in its private attribute.
-    pub headers: Option<HeadersFn>,
-}
-
-/// The name and the listeners of a registered protocol. To register one, prefer [`Protocol`](crate::Protocol).
-pub struct ProtocolPlugin {
-    /// Registry name, lower case; also the name of its section in the configuration.
-    pub name: &'static str,
-    /// The protocol's endpoints.
-    pub mounts: &'static [Mount],
-    /// Validates the protocol's configuration section, which is `Null` if absent. An error names the key, its
-    /// value and the allowed values.
-    pub check: fn(&serde_json::Value) -> Result<(), String>,
-}
 
 /// An endpoint of a protocol.
 pub struct Mount {
@@ -93,23 +72,6 @@ pub struct WebSocketRequest {
     pub credentials: Option<crate::session::Credentials>,
     /// The `Origin` header.
     pub origin: Option<String>,
-}
-
-/// Registers a background task of a protocol. Superseded by [`Protocol::task`](crate::Protocol::task).
-///
-/// It starts on the runtime once per stream listener, after all listeners are bound, and must end when
-/// [`HttpContext::stopping`] becomes `true`.
-pub struct TaskPlugin {
-    /// Registry name of the protocol.
-    pub protocol: &'static str,
-    /// Spawns the task without blocking.
-    pub start: fn(&HttpContext),
-}
-
-/// Starts the background tasks of `protocol`.
-pub fn start_tasks(protocol: &str, context: &HttpContext) {
-    let tasks = registered::<TaskPlugin>().filter(|task| task.protocol == protocol);
-    tasks.for_each(|task| (task.start)(context));
 }
 
 type WrapAdaptor = fn(Arc<dyn FrameAdaptor>, &ServerState) -> Arc<dyn FrameAdaptor>;
@@ -185,7 +147,7 @@ impl Adaptors {
         let mut layers: Vec<_> = inventory::iter::<AdaptorLayer>.into_iter().collect();
         layers.sort_by_key(|layer| layer.name);
         let mut has_layers = false;
-        for plugin in registered::<AdaptorPlugin>() {
+        for plugin in table::adaptors() {
             let own = (plugin.build)();
             let mut adaptor =
                 layers.iter().fold(Arc::clone(&own), |inner, layer| (layer.wrap)(inner, &state));
@@ -262,25 +224,4 @@ impl Adaptors {
     pub fn headers(&self) -> &HeaderTable {
         &self.headers
     }
-}
-
-/// Returns the registered protocols, sorted by name. An outside plugin replaces a bundled one of its name.
-///
-/// # Errors
-/// Fails on a duplicate protocol name, listener name or WebSocket path.
-pub fn protocols() -> Result<Vec<&'static ProtocolPlugin>, RegistryError> {
-    let mut all: Vec<&ProtocolPlugin> = registered().collect();
-    all.sort_by_key(|p| p.name);
-    let mut seen = BTreeMap::new();
-    for plugin in &all {
-        for (kind, name) in plugin.claims() {
-            if let Some(other) = seen.insert((kind, name), plugin.name) {
-                return Err(RegistryError(format!(
-                    "{kind} '{name}' is claimed by '{other}' and by '{}'",
-                    plugin.name
-                )));
-            }
-        }
-    }
-    Ok(all)
 }

@@ -6,15 +6,12 @@ use std::sync::{Arc, Mutex, Weak};
 use framegate_broker::lock::LockExt as _;
 use serde_json::Value;
 
-/// The keys of a protocol's section that take effect without a restart.
-pub struct ReloadableKeys {
-    /// The name of the protocol and of its section.
-    pub protocol: &'static str,
-    /// Top-level keys of the section.
-    pub keys: &'static [&'static str],
-}
+use super::table;
 
-inventory::collect!(ReloadableKeys);
+/// Iterates over the protocols whose sections have keys that take effect without a restart, each with those keys.
+pub fn reloadable_keys() -> impl Iterator<Item = (&'static str, &'static [&'static str])> {
+    table::active().map(|protocol| (protocol.name, protocol.reloadable)).filter(|(_, keys)| !keys.is_empty())
+}
 
 /// Applies a protocol's settings.
 pub trait Reload: Send + Sync {

@@ -1,168 +1,199 @@
-//! The table of what the linked protocols provide, in which a plugin from outside the repository replaces a bundled protocol.
-//!
-//! The broker's descriptors that protect or decode stored data, such as `InternalQueue`, are not in the table, and stay in effect.
+//! The table of the linked protocols, in which a plugin from outside the repository replaces a bundled protocol.
 
-use std::any::Any;
+use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use super::protocol::{Part, Protocol};
-use super::registry::{AdaptorPlugin, DefaultListener, ProtocolPlugin};
-use crate::compat::registries::{submitted, wrapped};
+use serde_json::Value;
+
+use super::protocol::{Adaptor, Protocol, ReadRetention};
+use super::registry::{DefaultListener, RegistryError, Serve};
+use crate::codec::PrivateFilter;
+use crate::http::client::HttpContext;
 
 /// The linked plugins cannot change, so replacements are decided once.
-static TABLE: LazyLock<ProtocolTable> = LazyLock::new(ProtocolTable::collect);
+static TABLE: LazyLock<ProtocolTable> = LazyLock::new(|| ProtocolTable::new(inventory::iter::<Protocol>));
 
+#[derive(Default)]
 struct ProtocolTable {
-    /// The parts of the protocols that are in effect.
-    parts: Vec<Part>,
-    replacements: Vec<Replacement>,
-}
-
-struct Replacement {
-    package: &'static str,
-    bundled: &'static str,
-    outside: &'static str,
-}
-
-/// A part of a protocol, with the package that submitted it through `submit_bundled!`.
-struct Entry {
-    package: Option<&'static str>,
-    part: Part,
-}
-
-impl Entry {
-    /// Returns the package and the protocol, if this entry declares a bundled protocol.
-    fn bundled(&self) -> Option<(&'static str, &'static ProtocolPlugin)> {
-        let package = self.package?;
-        let protocol = downcast::<ProtocolPlugin>(self.part)?;
-        // A copy of a bundled protocol in another package is an outside plugin.
-        (package.strip_prefix("framegate-") == Some(protocol.name)).then_some((package, protocol))
-    }
+    active: Vec<&'static Protocol>,
+    replaced: Vec<(&'static Protocol, &'static str)>,
 }
 
 impl ProtocolTable {
-    fn collect() -> Self {
-        let mut entries = Vec::new();
-        for protocol in inventory::iter::<Protocol> {
-            entries
-                .extend(protocol.parts().into_iter().map(|part| Entry { package: protocol.package, part }));
-        }
-        entries.extend(wrapped().map(|(package, part)| Entry { package: Some(package), part }));
-
-        let mut replacements = Vec::new();
-        for (package, bundled) in entries.iter().filter_map(Entry::bundled) {
-            if let Some(outside) = replacement(bundled, &entries) {
-                replacements.push(Replacement { package, bundled: bundled.name, outside });
+    fn new(protocols: impl IntoIterator<Item = &'static Protocol>) -> Self {
+        let mut linked = Vec::from_iter(protocols);
+        linked.sort_by_key(|protocol| protocol.name);
+        let mut table = Self::default();
+        for &protocol in &linked {
+            match linked.iter().find(|other| other.replaces(protocol)) {
+                Some(outside) => table.replaced.push((protocol, outside.name)),
+                None => table.active.push(protocol),
             }
         }
-        entries.retain(|entry| replacements.iter().all(|replaced| entry.package != Some(replaced.package)));
-        Self { parts: entries.iter().map(|entry| entry.part).collect(), replacements }
+        table
     }
 }
 
-fn downcast<T: Any>(part: Part) -> Option<&'static T> {
-    let part: &'static dyn Any = part;
-    part.downcast_ref()
-}
-
-/// Returns the name of the outside plugin that replaces `bundled`.
-fn replacement(bundled: &ProtocolPlugin, entries: &[Entry]) -> Option<&'static str> {
-    // A protocol that nobody uses by default also gives up its listener names, its paths and its adaptor's
-    // name, so that adding it to the bundle does not break the plugins that have them.
-    let is_optional = bundled.mounts.iter().all(|mount| match mount.default {
-        DefaultListener::Off(_) | DefaultListener::Secure(_) => true,
-        DefaultListener::Shared(host) => bundled.mounts.iter().any(|own| own.name == host),
-        DefaultListener::Port(_) => false,
-    });
-    let conflicts = |outside: &&ProtocolPlugin| {
-        outside.name == bundled.name
-            || (is_optional && outside.claims().any(|claim| bundled.claims().any(|own| own == claim)))
-    };
-    let outside = entries.iter().filter(|entry| entry.bundled().is_none());
-    let mut protocols = submitted(|_| true).chain(outside.filter_map(|entry| downcast(entry.part)));
-    if let Some(protocol) = protocols.find(conflicts) {
-        return Some(protocol.name);
+impl Protocol {
+    /// Returns the registered protocol with this name.
+    #[must_use]
+    pub fn find(name: &str) -> Option<&'static Self> {
+        active().find(|protocol| protocol.name == name)
     }
 
-    let outside = entries.iter().filter(|entry| entry.package.is_none());
-    let mut adaptors =
-        submitted::<AdaptorPlugin>(|_| true).chain(outside.filter_map(|entry| downcast(entry.part)));
-    adaptors.find(|adaptor| is_optional && adaptor.name == bundled.name).map(|adaptor| adaptor.name)
+    /// Returns the registered protocol that has the mount `name`.
+    pub(crate) fn of_mount(name: &str) -> Option<&'static Self> {
+        active().find(|protocol| protocol.mounts.iter().any(|mount| mount.name == name))
+    }
+
+    /// A copy of a bundled protocol in another package is an outside plugin.
+    fn is_bundled(&self) -> bool {
+        self.package.and_then(|package| package.strip_prefix("framegate-")) == Some(self.name)
+    }
+
+    fn replaces(&self, bundled: &Self) -> bool {
+        if self.is_bundled() || !bundled.is_bundled() {
+            return false;
+        }
+        // A protocol that nobody uses by default also gives up its listener names, its paths and its adaptor's
+        // name, so that adding it to the bundle does not break the plugins that have them.
+        let is_optional = bundled.mounts.iter().all(|mount| match mount.default {
+            DefaultListener::Off(_) | DefaultListener::Secure(_) => true,
+            DefaultListener::Shared(host) => bundled.mounts.iter().any(|own| own.name == host),
+            DefaultListener::Port(_) => false,
+        });
+        let conflicts = self.claims().any(|claim| bundled.claims().any(|own| own == claim))
+            || self.adaptors.iter().flatten().any(|adaptor| adaptor.name == bundled.name);
+        self.name == bundled.name || (is_optional && conflicts)
+    }
+
+    /// Iterates over the kind and the text of each name that no other protocol may have.
+    fn claims(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
+        let listeners = self.mounts.iter().map(|mount| ("listener", mount.name));
+        let paths = self.mounts.iter().filter_map(|mount| match mount.serve {
+            Serve::WebSocket { path, .. } => Some(("path", path)),
+            _ => None,
+        });
+        [("protocol", self.name)].into_iter().chain(listeners).chain(paths)
+    }
 }
 
-/// Iterates over the descriptors of one type, without those of replaced protocols.
-pub fn registered<T: inventory::Collect>() -> impl Iterator<Item = &'static T> {
-    matching(|_| true)
+/// Iterates over the protocols that are in effect, in name order.
+pub(crate) fn active() -> impl Iterator<Item = &'static Protocol> {
+    TABLE.active.iter().copied()
 }
 
-/// Like [`registered`], but tests `filter` first, which is cheaper.
-pub(crate) fn matching<T: inventory::Collect>(
-    filter: impl Fn(&T) -> bool + Copy,
-) -> impl Iterator<Item = &'static T> {
-    let declared = TABLE.parts.iter().filter_map(move |part| downcast(*part).filter(|part| filter(part)));
-    submitted(filter).chain(declared)
+/// Iterates over the protocols that are in effect, and then over the replaced ones, whose data may still be stored.
+pub(crate) fn linked() -> impl Iterator<Item = &'static Protocol> {
+    active().chain(TABLE.replaced.iter().map(|(bundled, _)| *bundled))
 }
 
-/// Returns the name of each bundled protocol that is replaced, with that of the plugin that replaces it.
+/// Iterates over the adaptors of the protocols that are in effect.
+pub(super) fn adaptors() -> impl Iterator<Item = &'static Adaptor> {
+    active().flat_map(|protocol| protocol.adaptors.iter().flatten())
+}
+
+/// Returns the registered protocols, sorted by name. An outside plugin replaces a bundled one of its name.
+///
+/// # Errors
+/// Fails on a duplicate protocol name, listener name or WebSocket path.
+pub fn protocols() -> Result<Vec<&'static Protocol>, RegistryError> {
+    let mut seen = BTreeMap::new();
+    for protocol in active() {
+        for (kind, name) in protocol.claims() {
+            if let Some(other) = seen.insert((kind, name), protocol.name) {
+                return Err(RegistryError(format!(
+                    "{kind} '{name}' is claimed by '{other}' and by '{}'",
+                    protocol.name
+                )));
+            }
+        }
+    }
+    Ok(active().collect())
+}
+
+/// Returns each bundled protocol that is replaced, with the name of the plugin that replaces it.
 #[must_use]
-pub fn replaced_protocols() -> Vec<(&'static str, &'static str)> {
-    TABLE.replacements.iter().map(|replacement| (replacement.bundled, replacement.outside)).collect()
+pub fn replaced_protocols() -> &'static [(&'static Protocol, &'static str)] {
+    &TABLE.replaced
 }
 
-/// Returns whether the protocol of `package` is in effect.
-pub(crate) fn is_active(package: &str) -> bool {
-    TABLE.replacements.iter().all(|replacement| replacement.package != package)
+/// Returns `false` if an outside plugin replaces the protocol of `package`.
+#[must_use]
+pub fn is_active(package: &str) -> bool {
+    TABLE.replaced.iter().all(|(bundled, _)| bundled.package != Some(package))
+}
+
+/// Starts the background task of `protocol`, if it has one.
+pub fn start_task(protocol: &str, context: &HttpContext) {
+    if let Some(start) = Protocol::find(protocol).and_then(|protocol| protocol.task) {
+        start(context);
+    }
+}
+
+/// Returns the vhost that the `settings` of `protocol` assign to `path`.
+#[must_use]
+pub fn path_vhost<'a>(protocol: &str, settings: &'a Value, path: &str) -> Option<&'a str> {
+    let select = Protocol::find(protocol)?.path_vhost?;
+    select(settings, path)
+}
+
+/// Returns the filter for the private attribute of the adaptor `name`, if it has one.
+#[must_use]
+pub fn private_filter(name: &str) -> Option<PrivateFilter> {
+    adaptors().find(|adaptor| adaptor.name == name)?.private_filter
+}
+
+/// Iterates over the protocols that have retention settings, each with the function that reads them from its section.
+pub fn retention_readers() -> impl Iterator<Item = (&'static str, ReadRetention)> {
+    active().filter_map(|protocol| Some((protocol.name, protocol.retention?)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::host::Bundled;
-    use crate::{Mount, RetentionPlugin, protocols};
+    use crate::Mount;
 
     const fn mount(name: &'static str, default: DefaultListener) -> Mount {
         Mount::http(name, default, |_| axum::Router::new())
     }
 
-    const fn declare(name: &'static str, mounts: &'static [Mount]) -> Protocol {
-        Protocol::new(name, mounts).retention(|_| Vec::new())
-    }
-
-    // "one" and "four" lose their names, and "two" and "five" their listeners. The first three use the released descriptors.
-    const SAME_NAME: ProtocolPlugin =
-        ProtocolPlugin::new("one", &[mount("one-old", DefaultListener::Port(1))]);
-    const SAME_LISTENER: ProtocolPlugin =
-        ProtocolPlugin::new("two", &[mount("taken", DefaultListener::Off(1))]);
-    const KEPT: ProtocolPlugin = ProtocolPlugin::new("three", &[mount("three", DefaultListener::Off(1))]);
-    const OUTSIDE: &[Mount] = &[mount("taken", DefaultListener::Off(1))];
-
-    inventory::submit! { Bundled::new("framegate-one", &SAME_NAME) }
-    inventory::submit! { Bundled::new("framegate-one", &RetentionPlugin::new("one", |_| Vec::new())) }
-    inventory::submit! { Bundled::new("framegate-two", &SAME_LISTENER) }
-    inventory::submit! { Bundled::new("framegate-three", &KEPT) }
-    inventory::submit! { Bundled::new("framegate-three", &RetentionPlugin::new("three", |_| Vec::new())) }
-    inventory::submit! { ProtocolPlugin::new("one", OUTSIDE) }
-
-    const FOUR_OLD: &[Mount] = &[mount("four-old", DefaultListener::Port(1))];
-    const FOUR_NEW: &[Mount] = &[mount("four-new", DefaultListener::Off(1))];
-    const SIX: &[Mount] = &[mount("six", DefaultListener::Off(1))];
-
-    inventory::submit! { declare("four", FOUR_OLD).bundled("framegate-four") }
-    inventory::submit! { declare("five", OUTSIDE).bundled("framegate-five") }
-    inventory::submit! { declare("six", SIX).bundled("framegate-six") }
-    inventory::submit! { Protocol::new("four", FOUR_NEW) }
+    const ON: &[Mount] = &[mount("chat", DefaultListener::Port(1))];
+    const OFF: &[Mount] = &[mount("chat", DefaultListener::Off(1))];
 
     #[test]
-    fn an_outside_plugin_replaces_every_descriptor_of_a_bundled_protocol() {
-        let mut replaced = replaced_protocols();
-        replaced.sort_unstable();
-        assert_eq!(replaced, [("five", "one"), ("four", "four"), ("one", "one"), ("two", "one")]);
-        let listeners =
-            |name| Some(protocols().unwrap().into_iter().find(|plugin| plugin.name == name)?.mounts[0].name);
-        assert_eq!(["one", "two", "three"].map(listeners), [Some("taken"), None, Some("three")]);
-        assert_eq!(["four", "five", "six"].map(listeners), [Some("four-new"), None, Some("six")]);
-        let mut retained: Vec<_> = registered::<RetentionPlugin>().map(RetentionPlugin::protocol).collect();
-        retained.sort_unstable();
-        assert_eq!(retained, ["six", "three"]);
+    fn an_outside_plugin_replaces_a_bundled_protocol_that_it_conflicts_with() {
+        let with_adaptor = || Protocol::new("mine", &[]).named_adaptor("chat", || unreachable!());
+        for (case, mounts, other, is_replaced) in [
+            ("the same name", ON, Protocol::new("chat", &[]), true),
+            ("a copy in another package", ON, Protocol::new("chat", ON).bundled("my-chat"), true),
+            ("the listener of an optional protocol", OFF, Protocol::new("mine", OFF), true),
+            ("the adaptor of an optional protocol", OFF, with_adaptor(), true),
+            ("the listener of a default protocol", ON, Protocol::new("mine", OFF), false),
+            ("the adaptor of a default protocol", ON, with_adaptor(), false),
+            ("another bundled protocol", OFF, Protocol::new("mine", OFF).bundled("framegate-mine"), false),
+            ("no conflict", OFF, Protocol::new("mine", &[]), false),
+        ] {
+            let other_name = other.name;
+            let linked: &'static [Protocol] =
+                vec![Protocol::new("chat", mounts).bundled("framegate-chat"), other].leak();
+            let table = ProtocolTable::new(linked);
+            let replaced = table.replaced.iter().map(|(bundled, outside)| (bundled.package, *outside));
+            let expected = is_replaced.then_some((Some("framegate-chat"), other_name));
+            assert_eq!(Vec::from_iter(replaced), Vec::from_iter(expected), "{case}");
+            assert_eq!(table.active.len(), if is_replaced { 1 } else { 2 }, "{case}");
+        }
+    }
+
+    #[test]
+    fn a_hook_belongs_to_the_adaptor_before_it() {
+        let protocol = Protocol::new("chat", &[])
+            .adaptor(|| unreachable!())
+            .private_filter(|_| None)
+            .named_adaptor("chat2", || unreachable!())
+            .headers(|_, _| {});
+        let adaptors = protocol.adaptors.iter().flatten();
+        let hooks = adaptors.map(|one| (one.name, one.private_filter.is_some(), one.headers.is_some()));
+        assert_eq!(Vec::from_iter(hooks), [("chat2", false, true), ("chat", true, false)]);
     }
 }

@@ -134,7 +134,7 @@ pub trait SimpleProtocol: Default + Send + 'static {
 /// # }
 /// register_protocol!(Chat, name: "chat", tcp: 7000, websocket: 7001, path: "/", subprotocols: ["chat.v1"]);
 ///
-/// let mount = &ProtocolPlugin::find("chat").expect("a registered plugin").mounts[1];
+/// let mount = &Protocol::find("chat").expect("a registered plugin").mounts[1];
 /// assert!(matches!(mount.serve, Serve::WebSocket { path: "/", subprotocols: ["chat.v1"], .. }));
 /// ```
 #[macro_export]
@@ -162,12 +162,11 @@ macro_rules! register_protocol {
                 ),)?
                 $($crate::Mount::http(concat!($name, "-http"), $crate::DefaultListener::Off($http), $routes),)?
             ];
-            $crate::submit_listed!(
+            $crate::inventory::submit! {
                 $crate::Protocol::new($name, MOUNTS)
                     $(.check(|section| $crate::simple::read_settings::<$settings>(section).map(|_| ())))?
-                    .adaptor(|| $crate::simple::adaptor($name)),
-                hooks: adaptor
-            );
+                    .adaptor(|| $crate::simple::adaptor($name))
+            }
         };
     };
 }

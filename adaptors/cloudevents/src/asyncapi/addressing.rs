@@ -1,6 +1,6 @@
 //! How the clients of each protocol address a topic or queue.
 
-use framegate_adaptor_api::SpellingPlugin;
+use framegate_adaptor_api::internal::spell;
 use framegate_broker::Kind;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
@@ -25,9 +25,7 @@ impl Addressing {
     /// Returns the form that a listener's protocol uses, or `None` if it has no known address for this kind.
     pub(super) fn of(protocol: &'static str, kind: Kind) -> Option<Self> {
         match (protocol, kind) {
-            (_, Kind::Topic) if SpellingPlugin::spell(protocol, "a.b") != "a.b" => {
-                Some(Self::Spelled(protocol))
-            }
+            (_, Kind::Topic) if spell(protocol, "a.b") != "a.b" => Some(Self::Spelled(protocol)),
             ("amqp" | "messagex", _) | ("eventmesh", Kind::Topic) | ("bunqueue", Kind::Queue) => {
                 Some(Self::Plain)
             }
@@ -49,7 +47,7 @@ impl Addressing {
     /// Returns a name or pattern as these clients write it.
     pub(super) fn spell(self, name: &str) -> String {
         match self {
-            Self::Spelled(protocol) => SpellingPlugin::spell(protocol, name),
+            Self::Spelled(protocol) => spell(protocol, name),
             _ => name.to_owned(),
         }
     }

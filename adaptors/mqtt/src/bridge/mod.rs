@@ -28,7 +28,7 @@ use std::sync::Arc;
 use framegate_adaptor_api::broker::routes::bridge::{Bridge, BridgePlugin, Direction, Runner};
 use framegate_adaptor_api::broker::{Broker, Envelope, HeaderTable, Name};
 use framegate_adaptor_api::frame::Frame;
-use framegate_adaptor_api::host::Bundled;
+use framegate_adaptor_api::host::is_active;
 use framegate_adaptor_api::payload::Converter;
 use framegate_adaptor_api::{FrameAdaptor, HttpContext, SteadyClock};
 
@@ -43,7 +43,7 @@ use crate::topic;
 pub(crate) const PLUGIN: BridgePlugin = BridgePlugin {
     protocol: crate::NAME,
     schemes: [url::SCHEMES[0].0, url::SCHEMES[1].0],
-    is_active: || Bundled::is_active(env!("CARGO_PKG_NAME")),
+    is_active: || is_active(env!("CARGO_PKG_NAME")),
     check_url: |url| url::parse(url.expose(), "").map(drop),
     check_topic,
     start,

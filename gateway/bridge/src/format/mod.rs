@@ -51,7 +51,7 @@
 //!
 //! Each event gets the attributes `emmqpartition` and `emmqoffset`, and the id `<topic>/<partition>/<offset>` if it has
 //! none. Reserved attributes are removed, and protocol-specific data is dropped unless its adaptor's
-//! `PrivateFilterPlugin` accepts it.
+//! `private_filter` accepts it.
 //!
 //! An undecodable record becomes an event of type `framegate.undecodable`. That event has the value, up to 64 MiB, and
 //! the attributes `topic`, `partition`, `offset`, `reason`, `key` and `headers`, each cut at 1 KiB. `headers` is a URL

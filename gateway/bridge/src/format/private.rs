@@ -6,7 +6,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use framegate_adaptor_api::codec::PrivateFilterPlugin;
+use framegate_adaptor_api::internal::private_filter;
 use framegate_frame::{Frame, Private, unescape_bytes};
 
 use super::FormatError;
@@ -17,7 +17,7 @@ const BYTES_MAX: usize = LIMITS.value_bytes_max / 2;
 
 /// Returns the header's value, or `None` if there is no private attribute that a reader would accept.
 pub(super) fn to_header(frame: &Frame) -> Result<Option<Bytes>, FormatError> {
-    let private = frame.private().filter(|(adaptor, _)| PrivateFilterPlugin::find(adaptor).is_some());
+    let private = frame.private().filter(|(adaptor, _)| private_filter(adaptor).is_some());
     let Some((adaptor, escaped)) = private else { return Ok(None) };
     let bytes = unescape_bytes(escaped)?;
     if bytes.len() > BYTES_MAX {
@@ -49,7 +49,7 @@ impl<'a> Filtered<'a> {
     }
 
     fn new(adaptor: &'a str, bytes: &[u8]) -> Option<Self> {
-        let filter = PrivateFilterPlugin::find(adaptor).filter(|_| bytes.len() <= BYTES_MAX)?;
+        let filter = private_filter(adaptor).filter(|_| bytes.len() <= BYTES_MAX)?;
         let bytes = filter(bytes).filter(|bytes| bytes.len() <= BYTES_MAX)?;
         Some(Self { adaptor, bytes: bytes.into_owned() })
     }

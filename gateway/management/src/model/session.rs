@@ -1,6 +1,6 @@
 //! Stored sessions, and their totals.
 
-use framegate_adaptor_api::SpellingPlugin;
+use framegate_adaptor_api::internal::spell;
 use framegate_broker::{SessionInfo, SessionSpec};
 use serde::Serialize;
 
@@ -55,7 +55,7 @@ impl From<SessionInfo> for Session {
         let listed = info.subscriptions.iter().zip(info.group_ready);
         let subscriptions = listed.map(|(subscription, group_ready)| SessionSubscription {
             pattern: subscription.pattern.to_string(),
-            filter: SpellingPlugin::spell(&info.protocol, &subscription.pattern),
+            filter: spell(&info.protocol, &subscription.pattern),
             group: (!subscription.group.is_empty()).then(|| subscription.group.to_string()),
             group_ready,
         });

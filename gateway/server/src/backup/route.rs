@@ -19,7 +19,7 @@ use framegate_adaptor_api::openapi::{Document, Operation, number};
 use framegate_adaptor_api::{HttpContext, task};
 use framegate_broker::BrokerError;
 use framegate_broker::backup::SectionWriter;
-use framegate_management::{AdminRoutes, Caller, Error, Role};
+use framegate_management::{AdminPlugin, Caller, Error, Role};
 use serde_json::json;
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
@@ -36,7 +36,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(30);
 const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 const SEND_BYTES: usize = 256 * 1024;
 
-inventory::submit! { AdminRoutes::new(routes, describe) }
+inventory::submit! { AdminPlugin::new(routes, describe) }
 
 fn routes(context: &HttpContext) -> Router {
     Router::new().route("/shards/{shard}/backup", get(serve)).with_state(context.stopping.clone())

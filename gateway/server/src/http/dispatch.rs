@@ -14,8 +14,8 @@ use axum::response::Response;
 use axum::{Extension, Router};
 use framegate_adaptor_api::Serve;
 use framegate_adaptor_api::http::Query;
-use framegate_adaptor_api::sharding::{PathVhost, VhostRoutes};
-use framegate_management::VhostSelector;
+use framegate_adaptor_api::internal::path_vhost;
+use framegate_adaptor_api::sharding::VhostRoutes;
 use tower::ServiceExt as _;
 
 use super::batched::try_publish;
@@ -160,13 +160,13 @@ fn select_shard(node: &Node, listener: &Listener, uri: &Uri) -> u16 {
         return index;
     }
     let mut mounts = listener.plan.mounts().iter();
-    if let Some(vhost) = mounts.find_map(|http| VhostSelector::select(http.mount.name, path)) {
+    if let Some(vhost) = mounts.find_map(|http| VhostRoutes::find(http.mount.name)?.vhost_in_path(path)) {
         return config.shard_of(&vhost);
     }
     for http in listener.plan.mounts() {
         let reloaded = node.reloads.section(http.protocol);
         if let Some(settings) = reloaded.as_deref().or(config.protocols.get(http.protocol))
-            && let Some(vhost) = PathVhost::select(http.protocol, settings, path)
+            && let Some(vhost) = path_vhost(http.protocol, settings, path)
         {
             return config.shard_of(vhost);
         }

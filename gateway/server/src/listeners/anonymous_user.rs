@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use framegate_adaptor_api::{Authenticator, Credentials, LoginError, Mount, ProtocolPlugin, Serve};
+use framegate_adaptor_api::{Authenticator, Credentials, LoginError, Mount, Protocol, Serve};
 use framegate_broker::Principal;
 use framegate_broker::internal::Trust;
 use futures_util::future::BoxFuture;
@@ -13,7 +13,7 @@ use crate::config::{Config, ConfigError, Origins};
 /// Allows the setting only for TCP protocols and their own WebSocket listeners. On another HTTP listener, any web
 /// page could act as the user.
 pub(super) fn check(
-    protocols: &[&'static ProtocolPlugin],
+    protocols: &[&'static Protocol],
     config: &Config,
     origins: &Origins,
 ) -> Result<(), ConfigError> {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use framegate_adaptor_api::http::origin::BrowserApi;
-use framegate_adaptor_api::{DefaultListener, Mount, ProtocolPlugin, Serve, Session, SessionContext};
+use framegate_adaptor_api::{DefaultListener, Mount, Protocol, Serve, Session, SessionContext};
 use framegate_broker::Name;
 
 use super::anonymous_user;
@@ -98,7 +98,7 @@ pub(crate) struct HttpMount {
 /// Fails for an unknown listener or protocol, a mount that shares a listener that is not HTTP, or TLS
 /// or PROXY settings that are invalid or would have no effect.
 pub(crate) fn plan(
-    protocols: &[&'static ProtocolPlugin],
+    protocols: &[&'static Protocol],
     config: &Config,
     origins: &Origins,
 ) -> Result<Vec<ListenerPlan>, ConfigError> {
@@ -198,7 +198,7 @@ fn trusted_proxies(name: &str, config: &Config, origins: &Origins) -> Result<Opt
 
 /// Plans the listeners that have a `kind`. Each serves what the built-in listener of that name would.
 fn additional_listeners(
-    protocols: &[&'static ProtocolPlugin],
+    protocols: &[&'static Protocol],
     http_listeners: &BTreeMap<&'static str, (Address, Vec<HttpMount>)>,
     config: &Config,
     origins: &Origins,
@@ -232,7 +232,7 @@ fn additional_listeners(
 
 /// Returns the effective settings of every listener, omitting mounts that share another listener.
 pub(crate) fn effective(
-    protocols: &[&'static ProtocolPlugin],
+    protocols: &[&'static Protocol],
     planned: &[ListenerPlan],
 ) -> BTreeMap<String, ListenerSection> {
     let is_standalone = |mount: &&Mount| !matches!(mount.default, DefaultListener::Shared(_));
@@ -335,7 +335,7 @@ fn check_tls(
 
 /// Rejects unknown listeners and protocols, and lets each protocol validate its own section.
 fn check_names(
-    protocols: &[&'static ProtocolPlugin],
+    protocols: &[&'static Protocol],
     config: &Config,
     origins: &Origins,
 ) -> Result<(), ConfigError> {
@@ -409,9 +409,9 @@ mod tests {
         }
     }
 
-    static TOY: ProtocolPlugin = ProtocolPlugin {
-        name: "toy",
-        mounts: &[
+    static TOY: Protocol = Protocol::new(
+        "toy",
+        &[
             Mount { name: "toy", default: DefaultListener::Port(7000), serve: Serve::Stream(no_session) },
             Mount { name: "toy-http", default: DefaultListener::Off(7001), serve: Serve::Http(no_routes) },
             Mount {
@@ -425,8 +425,8 @@ mod tests {
                 serve: Serve::Http(no_routes),
             },
         ],
-        check: check_size_is_even,
-    };
+    )
+    .check(check_size_is_even);
 
     fn planned(listen: &[(&str, &str)]) -> Result<Vec<ListenerPlan>, String> {
         let listen = listen.iter().map(|(n, a)| ((*n).to_owned(), (*a).to_owned())).collect();

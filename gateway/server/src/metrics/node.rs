@@ -4,8 +4,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use framegate_adaptor_api::connections::Connections;
-use framegate_adaptor_api::host::state_counters;
-use framegate_adaptor_api::{ServerCounterPlugin, server_counters};
+use framegate_adaptor_api::internal::counter_help;
+use framegate_adaptor_api::server_counters;
 use framegate_broker::{Broker, LimitRefusals, Metrics};
 use framegate_storage::ShardId;
 use prometheus_client::metrics::counter::ConstCounter;
@@ -77,7 +77,8 @@ fn collect_shard(samples: &mut Samples, shard: &LocalShard) {
 
 /// A mirror outlives this node's ownership of the shard, so its counters are series of their own.
 fn collect_mirror(samples: &mut Samples, mirror: &MirrorShard) {
-    let counters: Vec<_> = state_counters(mirror.state()).filter(|(.., value)| *value > 0).collect();
+    let mut counters = server_counters(mirror.state());
+    counters.retain(|(.., value)| *value > 0);
     samples.with_label("mirror", true, |samples| {
         collect_protocols(samples, &counters);
         collect_refusals(samples, mirror.broker().limit_refusals());
@@ -86,7 +87,7 @@ fn collect_mirror(samples: &mut Samples, mirror: &MirrorShard) {
 
 fn collect_protocols(samples: &mut Samples, counters: &[(&str, &str, u64)]) {
     for &(protocol, name, value) in counters {
-        let help = ServerCounterPlugin::help(protocol, name)
+        let help = counter_help(protocol, name)
             .map_or_else(|| format!("Protocol {protocol}: {}", name.replace('_', " ")), str::to_owned);
         samples.counter(&format!("{protocol}_{name}"), &help, value);
     }

@@ -132,7 +132,7 @@ impl Node {
     /// Returns a protocol's settings without the keys that only the server knows.
     pub(crate) fn session_settings(&self, protocol: &str) -> Arc<serde_json::Value> {
         let section = self.settings(protocol);
-        let plugin = framegate_adaptor_api::ProtocolPlugin::find(protocol);
+        let plugin = framegate_adaptor_api::Protocol::find(protocol);
         plugin.map(|plugin| plugin.session_settings(&section)).unwrap_or(section)
     }
 

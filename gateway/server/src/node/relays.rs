@@ -10,8 +10,7 @@ use std::time::Duration;
 use framegate_adaptor_api::connections::Endpoint;
 use framegate_adaptor_api::sharding::{Handshake, resume_stream};
 use framegate_adaptor_api::{
-    Authenticator, Credentials, DriverDeps, HttpContext, LoginError, ProtocolPlugin, Serve, SessionContext,
-    task,
+    Authenticator, Credentials, DriverDeps, HttpContext, LoginError, Protocol, Serve, SessionContext, task,
 };
 use framegate_broker::routes::Routes;
 use framegate_broker::routes::bridge::BridgePlugin;
@@ -65,8 +64,7 @@ async fn dial(node: Weak<Node>, vhost: Name) -> Result<Box<dyn Stream>, String> 
 
 /// Serves a relay's connection until it closes.
 pub(crate) async fn serve(node: &Node, shard: &LocalShard, stream: Box<dyn Io>) {
-    let Some(protocol) = RelayPlugin::find().ok().and_then(|relay| ProtocolPlugin::find(relay.protocol))
-    else {
+    let Some(protocol) = RelayPlugin::find().ok().and_then(|relay| Protocol::find(relay.protocol)) else {
         return;
     };
     let open = protocol.mounts.iter().find_map(|mount| match mount.serve {

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use framegate_adaptor_api::connections::Connections;
 use framegate_adaptor_api::http::EngineTopics;
+use framegate_adaptor_api::internal::start_task;
 use framegate_adaptor_api::sharding::FailedLogin;
-use framegate_adaptor_api::{HttpContext, ServerState, Views, start_tasks, task, webhook};
+use framegate_adaptor_api::{HttpContext, ServerState, Views, task, webhook};
 use framegate_bridge::Bridges;
 use framegate_broker::{Broker, Name};
 use framegate_management::Management;
@@ -315,7 +316,7 @@ fn start_services(
             ListenerKind::Stream { protocol, open } => {
                 let context = HttpContext { settings: node.session_settings(protocol), ..context };
                 if has_vhost {
-                    start_tasks(protocol, &context);
+                    start_task(protocol, &context);
                 }
                 Service::Stream(StreamServer::new(protocol, open, context, listener))
             }

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use framegate_adaptor_api::RetentionPlugin;
+use framegate_adaptor_api::internal::retention_readers;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -23,9 +23,8 @@ impl Retention {
         values.insert("limits.topic_age_ms_max".to_owned(), config.limits.topic_age_ms_max);
         values.insert("limits.topic_bytes_max".to_owned(), config.limits.topic_bytes_max);
         values.insert("limits.topic_idle_ms".to_owned(), config.limits.topic_idle_ms);
-        for plugin in framegate_adaptor_api::host::registered::<RetentionPlugin>() {
-            let protocol = plugin.protocol();
-            for (key, value) in plugin.read(config.protocols.get(protocol).unwrap_or(&Value::Null)) {
+        for (protocol, read) in retention_readers() {
+            for (key, value) in read(config.protocols.get(protocol).unwrap_or(&Value::Null)) {
                 values.insert(format!("protocols.{protocol}.{key}"), value);
             }
         }

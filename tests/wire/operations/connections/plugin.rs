@@ -4,14 +4,14 @@ use framegate_adaptor_api::broker::{Define, Limits, Name, Principal, QueueProper
 use framegate_adaptor_api::compliance::{Report, Scenario, check_scenarios};
 use framegate_adaptor_api::connections::{Disconnect, DisconnectCause};
 use framegate_adaptor_api::{
-    DefaultListener, Mount, ProtocolPlugin, SUBSCRIPTIONS_MAX, Session, SessionContext, server_counters,
+    DefaultListener, Mount, Protocol, SUBSCRIPTIONS_MAX, Session, SessionContext, server_counters,
 };
 
 use super::lines::{self, Bug, Client, Server, administrator, message};
 
 fn check(open: fn(&SessionContext) -> Box<dyn Session>) -> Report {
     let mounts = Box::leak(Box::new([Mount::stream("lines", DefaultListener::Off(1), open)]));
-    check_scenarios(&[&ProtocolPlugin::new("lines", mounts)], &[scenario("lines")])
+    check_scenarios(&[&Protocol::new("lines", mounts)], &[scenario("lines")])
 }
 
 pub(super) fn scenario(listener: &'static str) -> Scenario {

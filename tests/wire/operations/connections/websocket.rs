@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use framegate_adaptor_api::compliance::{Transcripts, check_scenarios, check_sessions};
 use framegate_adaptor_api::{
-    DefaultListener, HttpContext, LoginError, MessageFormat, Mount, Outbound, Progress, ProtocolPlugin,
-    Session, SessionError, Views, Welcome, broker::Effect, read_section, websocket_router,
+    DefaultListener, HttpContext, LoginError, MessageFormat, Mount, Outbound, Progress, Protocol, Session,
+    SessionError, Views, Welcome, broker::Effect, read_section, websocket_router,
 };
 use serde_json::json;
 use tungstenite::{Message, WebSocket};
@@ -16,7 +16,7 @@ use super::lines::{self, Bug, Server, administrator};
 const OFF: DefaultListener = DefaultListener::Off(1);
 static MOUNTS: [Mount; 1] =
     [Mount::websocket("lines-ws", OFF, "/lines", &[], |context, _| Ok(lines::open(context, Bug::None)))];
-static PLUGIN: ProtocolPlugin = ProtocolPlugin::new("lines", &MOUNTS);
+static PLUGIN: Protocol = Protocol::new("lines", &MOUNTS);
 
 fn with_socket(test: impl FnOnce(WebSocket<TcpStream>)) {
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -140,7 +140,7 @@ impl Session for Binary {
 fn compliance_suite_passes_binary_input_unchanged() {
     static MOUNTS: [Mount; 1] = [Mount::websocket("binary", OFF, "/", &[], |_, _| Ok(Box::new(Binary)))];
     let transcripts = [Transcripts::new("binary", vec![b"\xff\xfe".to_vec()])];
-    let report = check_sessions(&[&ProtocolPlugin::new("binary", &MOUNTS)], &transcripts);
+    let report = check_sessions(&[&Protocol::new("binary", &MOUNTS)], &transcripts);
     assert!(
         report.violations.iter().any(|violation| violation.contains(r#""\xff\xfe": panicked"#)),
         "{report}"
@@ -163,10 +163,10 @@ fn server_owns_cors_origins_of_a_websocket_plugin() {
         assert!(PLUGIN.validate(&section).unwrap_err().starts_with(error), "{section}");
     }
 
-    let with_key = ProtocolPlugin::new("lines", &MOUNTS)
-        .with_check(|section| read_section("lines", &["size"], section, |_| Ok(())));
+    let with_key = Protocol::new("lines", &MOUNTS)
+        .check(|section| read_section("lines", &["size"], section, |_| Ok(())));
     let section = Arc::new(json!({"cors_origins": ["*"], "size": 1}));
     assert_eq!(with_key.validate(&section), Ok(()));
     assert_eq!(*with_key.session_settings(&section), json!({"size": 1}));
-    assert!(ProtocolPlugin::new("tcp-only", &[]).validate(&origins).is_err(), "the key would have no effect");
+    assert!(Protocol::new("tcp-only", &[]).validate(&origins).is_err(), "the key would have no effect");
 }

@@ -10,7 +10,7 @@ pub(crate) mod schemas;
 use std::sync::LazyLock;
 
 use framegate_adaptor_api::openapi::{Document, list, schema, text};
-use framegate_management::AdminRoutes;
+use framegate_management::AdminPlugin;
 use serde_json::{Map, Value, json};
 
 use super::Json;
@@ -56,7 +56,7 @@ pub(super) static DOCUMENT: LazyLock<Document> = LazyLock::new(|| {
         document = document.schemas([(&name, schema)]);
     }
     operations::add(&mut document);
-    AdminRoutes::describe_all(&mut document);
+    AdminPlugin::describe_all(&mut document);
     document
 });
 

@@ -10,16 +10,18 @@ use framegate_adaptor_api::HttpContext;
 use framegate_adaptor_api::http::Query;
 use framegate_adaptor_api::openapi::{Document, Operation, closed};
 use framegate_broker::Name;
-use framegate_management::{AdminRoutes, Caller, Error};
+use framegate_management::{AdminPlugin, Caller, Error};
 use serde_json::json;
 
 use super::export::export;
-use super::files::SECTIONS;
+use super::files::{SECTIONS, import_files};
 use super::import::{Options, import};
 use crate::management::error::json_response;
 use crate::management::fields::parse_object;
 
-pub(crate) const ADMIN_ROUTES: AdminRoutes = AdminRoutes::new(routes, describe);
+pub(crate) const ADMIN_PLUGIN: AdminPlugin = AdminPlugin::new(routes, describe)
+    .with_importer(|caller, files| Box::pin(import_files(caller, files)))
+    .bundled(env!("CARGO_PKG_NAME"));
 
 /// The members, besides the sections, with which RabbitMQ and LavinMQ describe an export.
 const DESCRIPTIONS: [&str; 12] = [

@@ -4,7 +4,7 @@
 //! Clients, health probes and routes wait for the import. In a cluster, each server waits up to 5 minutes for
 //! the shards to have owners, and abandons the import of unchanged files after 10 seconds.
 
-use framegate_management::{Caller, DefinitionsImporter, Error};
+use framegate_management::{Caller, Error};
 use serde_json::{Map, Value};
 
 use super::import::{Options, import};
@@ -26,10 +26,7 @@ pub(super) const SECTIONS: [&str; 11] = [
     SCHEMAS,
 ];
 
-pub(crate) const IMPORTER: DefinitionsImporter =
-    DefinitionsImporter::new(|caller, files| Box::pin(import_files(caller, files)));
-
-async fn import_files(caller: Caller, files: Vec<(String, Value)>) -> Result<(), Error> {
+pub(super) async fn import_files(caller: Caller, files: Vec<(String, Value)>) -> Result<(), Error> {
     import(&caller, None, &merge(files).map_err(Error::invalid)?, Options::default()).await.map(drop)
 }
 

@@ -21,9 +21,8 @@ use framegate_broker::{
 };
 use framegate_management::{Error, Management};
 
-pub(crate) use self::admin::ADMIN_ROUTES;
+pub(crate) use self::admin::ADMIN_PLUGIN;
 pub(crate) use self::export::EXPORT_SHARD;
-pub(crate) use self::files::IMPORTER;
 pub(crate) use self::import::IMPORT_SHARD;
 pub(crate) use self::pause::RELAY_CONNECTS;
 use super::error::{ApiResult, json_response, no_content};

@@ -18,21 +18,19 @@ mod stored;
 mod values;
 
 use std::any::Any;
-use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use framegate_adaptor_api::codec::PrivateFilterPlugin;
-use framegate_adaptor_api::compat::{AdaptorPlugin, PreviewPlugin};
 use framegate_adaptor_api::{
     AdaptError, Egress, FrameAdaptor, Inbound, WireMessage, WireRef, encode_with_to_wire,
 };
 use framegate_frame::{Limits, Private};
 
 pub(super) use self::delivery::DeliveryFormat;
+pub(crate) use self::preview::render;
 pub(crate) use self::properties::legacy_properties;
 pub(super) use self::sections::Sections;
 use self::stored::Form;
-pub(crate) use self::stored::replace_user;
+pub(crate) use self::stored::{filter, read_headers, replace_user};
 pub(super) use self::values::{put_json, to_json, to_table};
 use crate::adaptor::DecodeContext;
 use crate::codec::{Properties, Short};
@@ -41,14 +39,9 @@ use crate::incoming::Incoming;
 /// Name of the adaptor; its private attribute is `~amqp10`.
 pub(crate) const ADAPTOR: &str = "amqp10";
 
-pub(crate) const PLUGIN: AdaptorPlugin =
-    AdaptorPlugin::new(ADAPTOR, || Arc::new(Amqp10)).with_headers(stored::read_headers);
-pub(crate) const PREVIEW: PreviewPlugin = PreviewPlugin::new(ADAPTOR, preview::render);
-pub(crate) const PRIVATE_FILTER: PrivateFilterPlugin = PrivateFilterPlugin::new(ADAPTOR, stored::filter);
-
 /// Converts AMQP 1.0 messages. The head and the body together are the encoded sections.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Amqp10;
+pub(crate) struct Amqp10;
 
 impl FrameAdaptor for Amqp10 {
     fn name(&self) -> &'static str {

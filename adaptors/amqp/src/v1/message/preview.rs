@@ -31,7 +31,7 @@ const PROPERTY_NAMES: [&str; 13] = [
     "reply-to-group-id",
 ];
 
-pub(super) fn render(
+pub(crate) fn render(
     adaptor: &dyn FrameAdaptor,
     converter: &Converter,
     message: Egress<'_>,

@@ -99,7 +99,7 @@ pub(super) fn decode(encoded: &[u8]) -> Option<(Form, Sections<'_>)> {
 }
 
 /// Calls `visit` for each header of a frame that was published over AMQP 1.0.
-pub(super) fn read_headers(frame: &Frame, visit: &mut dyn FnMut(&str, HeaderValue<'_>)) {
+pub(crate) fn read_headers(frame: &Frame, visit: &mut dyn FnMut(&str, HeaderValue<'_>)) {
     let Some(encoded) = of(frame) else { return };
     let Some((_, sections)) = decode(&encoded) else { return };
     for (name, item) in sections.headers() {
@@ -108,7 +108,7 @@ pub(super) fn read_headers(frame: &Frame, visit: &mut dyn FnMut(&str, HeaderValu
 }
 
 /// Validates a value that was read from a topic engine, where any client can write it.
-pub(super) fn filter(encoded: &[u8]) -> Option<Cow<'_, [u8]>> {
+pub(crate) fn filter(encoded: &[u8]) -> Option<Cow<'_, [u8]>> {
     decode(encoded).map(|_| encoded.into())
 }
 

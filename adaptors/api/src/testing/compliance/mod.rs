@@ -34,7 +34,8 @@ mod sessions;
 #[cfg(test)]
 mod tests;
 
-use crate::plugin::registry::{Adaptors, protocols};
+use crate::plugin::registry::Adaptors;
+use crate::plugin::table::protocols;
 
 pub use adaptors::{Samples, check_adaptors};
 pub use frames::synthetic_frames;

@@ -4,14 +4,15 @@ use super::report::{Report, preview};
 use super::rig::{Fault, Rig, TestClient};
 use super::scenario::{Acknowledge, Exchange, Scenario};
 use crate::connections::{Connections, Disconnect, DisconnectCause};
-use crate::plugin::registry::{ProtocolPlugin, Serve};
+use crate::plugin::protocol::Protocol;
+use crate::plugin::registry::Serve;
 
 /// Runs each scenario against its mount in `protocols`, with a new in-memory broker for each check.
 ///
 /// # Panics
 /// If it is called from asynchronous code, because it blocks on a runtime of its own.
 #[must_use]
-pub fn check_scenarios(protocols: &[&ProtocolPlugin], scenarios: &[Scenario]) -> Report {
+pub fn check_scenarios(protocols: &[&Protocol], scenarios: &[Scenario]) -> Report {
     let mut report = Report::default();
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_time().build() {
         Ok(runtime) => runtime,

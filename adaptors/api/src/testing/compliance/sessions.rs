@@ -5,7 +5,8 @@ use std::time::Duration;
 use super::mutation::mutate;
 use super::random::Random;
 use super::report::{Report, preview};
-use crate::plugin::registry::{ProtocolPlugin, Serve, WebSocketRequest};
+use crate::plugin::protocol::Protocol;
+use crate::plugin::registry::{Serve, WebSocketRequest};
 use crate::session::{MessageFormat, Session, SessionContext};
 use crate::testing::{SessionScript, session_context};
 
@@ -56,7 +57,7 @@ impl Outcome {
 
 /// Checks every stream and WebSocket mount of `protocols`.
 #[must_use]
-pub fn check_sessions(protocols: &[&ProtocolPlugin], transcripts: &[Transcripts]) -> Report {
+pub fn check_sessions(protocols: &[&Protocol], transcripts: &[Transcripts]) -> Report {
     let mut report = Report::default();
     let mounts = protocols.iter().flat_map(|plugin| plugin.mounts);
     for mount in mounts.clone() {

@@ -10,9 +10,9 @@ use framegate_frame::{Frame, FrameBuilder, FrameHead, FrameKind, Limits, Private
 
 use super::{Samples, Transcripts, check_adaptors, check_sessions};
 use crate::{
-    AdaptError, AdaptorPlugin, Adaptors, DefaultListener, Egress, FrameAdaptor, Inbound, LoginError, Mount,
-    Outbound, Packet, Progress, ProtocolPlugin, Serve, Session, SessionContext, SessionError, Welcome,
-    WireMessage, next_packet,
+    AdaptError, Adaptors, DefaultListener, Egress, FrameAdaptor, Inbound, LoginError, Mount, Outbound,
+    Packet, Progress, Protocol, Serve, Session, SessionContext, SessionError, Welcome, WireMessage,
+    next_packet,
 };
 
 /// An adaptor whose heads are `name=value` pairs separated by `;`.
@@ -151,7 +151,7 @@ fn faulty(_: &SessionContext) -> Box<dyn Session> {
 fn check_echo(open: fn(&SessionContext) -> Box<dyn Session>) -> super::Report {
     let mount = Mount { name: "echo", default: DefaultListener::Off(1), serve: Serve::Stream(open) };
     let mounts = Box::leak(Box::new([mount]));
-    let plugin = ProtocolPlugin { name: "echo", mounts, check: |_| Ok(()) };
+    let plugin = Protocol::new("echo", mounts);
     let inputs = vec![b"\0\0\0\x05hello\0\0\0\x05world".to_vec()];
     check_sessions(&[&plugin], &[Transcripts { listener: "echo", inputs }])
 }
@@ -167,16 +167,10 @@ fn dependence_on_fragmentation_is_detected() {
     assert!(report.violations.iter().any(|violation| violation.contains("byte by byte")), "{report:?}");
 }
 
-crate::inventory::submit! {
-    AdaptorPlugin { name: "pairs", build: || Arc::new(Pairs { fault: Fault::None }), headers: None }
-}
+const MOUNTS: &[Mount] = &[Mount::stream("echo", DefaultListener::Off(1), correct)];
 
 crate::inventory::submit! {
-    ProtocolPlugin {
-        name: "echo",
-        mounts: &[Mount { name: "echo", default: DefaultListener::Off(1), serve: Serve::Stream(correct) }],
-        check: |_| Ok(()),
-    }
+    Protocol::new("echo", MOUNTS).named_adaptor("pairs", || Arc::new(Pairs { fault: Fault::None }))
 }
 
 #[test]

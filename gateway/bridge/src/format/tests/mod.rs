@@ -10,9 +10,8 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use framegate_adaptor_api::codec::PrivateFilterPlugin;
 use framegate_adaptor_api::{
-    AdaptError, AdaptorPlugin, Adaptors, Egress, FrameAdaptor, Inbound, WireMessage, inventory,
+    AdaptError, Adaptors, Egress, FrameAdaptor, Inbound, Protocol, WireMessage, inventory,
 };
 use framegate_broker::external::ExternalMessage;
 use framegate_broker::{HeaderValue, Name};
@@ -56,9 +55,14 @@ fn listed_filter(bytes: &[u8]) -> Option<Cow<'_, [u8]>> {
     pairs.iter().all(|pair| pair.contains('=')).then(|| pairs.join(",").into_bytes().into())
 }
 
-inventory::submit! { AdaptorPlugin { name: "listed", build: || Arc::new(Listed), headers: Some(listed_headers) } }
-inventory::submit! { AdaptorPlugin { name: "unfiltered", build: || Arc::new(Listed), headers: Some(listed_headers) } }
-inventory::submit! { PrivateFilterPlugin::new("listed", listed_filter) }
+inventory::submit! {
+    Protocol::new("listed", &[])
+        .adaptor(|| Arc::new(Listed))
+        .headers(listed_headers)
+        .private_filter(listed_filter)
+        .named_adaptor("unfiltered", || Arc::new(Listed))
+        .headers(listed_headers)
+}
 
 fn format(codec: &str) -> RecordFormat {
     RecordFormat::new(codec, &Adaptors::collect().unwrap()).unwrap()
