@@ -48,21 +48,20 @@ impl From<Bytes> for SplitJson {
 }
 
 impl Codec {
-    pub(crate) fn new(adaptors: &Adaptors) -> Arc<Self> {
-        let state = adaptors.state().clone();
+    pub(crate) fn new(adaptors: &Adaptors, state: &ServerState) -> Arc<Self> {
         Arc::new(Self {
             adaptor: adaptors.resolve(NAME),
             converter: adaptors.converter().clone(),
             accept: Accept::Default,
             headers: adaptors.headers().clone(),
             counters: state.get(),
-            state,
+            state: state.clone(),
         })
     }
 
     #[cfg(test)]
     pub(crate) fn for_tests() -> Arc<Self> {
-        Self::new(&Adaptors::collect().unwrap())
+        Self::new(&Adaptors::collect().unwrap(), &ServerState::default())
     }
 
     /// Returns the codec for a consumer. `Accept::Default` keeps this codec's representation.

@@ -15,6 +15,7 @@ use crate::{Caller, Error, Node, ShardCall, ShardService, Shards, Transport};
 pub struct Management {
     broker: Broker,
     adaptors: Adaptors,
+    state: ServerState,
     placement: Placement,
 }
 
@@ -31,9 +32,10 @@ impl Management {
     pub fn new(context: &HttpContext) -> Self {
         let broker = context.broker.clone();
         let adaptors = context.adaptors.clone();
-        match context.state().get::<OnceLock<Placement>>().get() {
-            Some(placement) => Self { broker, adaptors, placement: placement.clone() },
-            None => SingleShard { broker, adaptors }.into_service(),
+        let state = context.state.clone();
+        match context.state.get::<OnceLock<Placement>>().get() {
+            Some(placement) => Self { broker, adaptors, state, placement: placement.clone() },
+            None => SingleShard { broker, adaptors, state }.into_service(),
         }
     }
 
@@ -74,7 +76,7 @@ impl Management {
     /// Returns the shard's plugin state.
     #[must_use]
     pub fn state(&self) -> &ServerState {
-        self.adaptors.state()
+        &self.state
     }
 
     /// Returns the shard's index.
@@ -117,12 +119,13 @@ impl Management {
 struct SingleShard {
     broker: Broker,
     adaptors: Adaptors,
+    state: ServerState,
 }
 
 impl SingleShard {
     fn into_service(self) -> Management {
         let placement = Placement { index: 0, shards: Shards::new(self.clone()) };
-        Management { broker: self.broker, adaptors: self.adaptors, placement }
+        Management { broker: self.broker, adaptors: self.adaptors, state: self.state, placement }
     }
 }
 

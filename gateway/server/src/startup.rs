@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use framegate_adaptor_api::internal::Reloads;
-use framegate_adaptor_api::{Adaptors, Authenticator, Protocol, UnfinishedBudget, protocols};
+use framegate_adaptor_api::{Adaptors, Authenticator, Protocol, ServerState, UnfinishedBudget, protocols};
 use framegate_broker::routes::Routes;
 use framegate_storage::ShardStore;
 use tokio::sync::watch;
@@ -50,6 +50,7 @@ pub(crate) struct Setup {
     tls: BTreeMap<&'static str, Tls>,
     protocols: Vec<&'static Protocol>,
     adaptors: Adaptors,
+    state: ServerState,
     engines: Vec<PreparedEngine>,
     users: Arc<Logins>,
     policy: Policy,
@@ -63,7 +64,8 @@ impl Setup {
     pub(crate) fn new(config: Config, origins: &Origins, components: Components) -> Result<Self, FatalError> {
         check_components(&config, &components)?;
         let protocols = protocols().map_err(FatalError::usage)?;
-        let adaptors = collect_adaptors(&config)?;
+        let state = ServerState::default();
+        let adaptors = collect_adaptors(&config, &state)?;
         let mut planned = plan(&protocols, &config, origins).map_err(FatalError::usage)?;
         planned.retain(|listener| components.default_listeners || !listener.is_default);
         let auth = AuthSettings::load(&config.auth, &config.vhosts, origins).map_err(FatalError::usage)?;
@@ -87,6 +89,7 @@ impl Setup {
             tls,
             protocols,
             adaptors,
+            state,
             users,
             policy,
             store: components.store,
@@ -173,7 +176,18 @@ async fn start_node(
     exclusive: &mut ExclusiveShards,
 ) -> Result<Shutdown, FatalError> {
     let Setup {
-        config, planned, tls, adaptors, engines, users, policy, credentials, store, definitions, ..
+        config,
+        planned,
+        tls,
+        adaptors,
+        state,
+        engines,
+        users,
+        policy,
+        credentials,
+        store,
+        definitions,
+        ..
     } = setup;
     let span_exporter = SpanExporter::new(&config).map(Arc::new);
     let hooks = hooks::for_owner(&adaptors, users.identity(), span_exporter.as_deref());
@@ -227,6 +241,7 @@ async fn start_node(
             .collect(),
         reloads: Reloads::default(),
         adaptors,
+        state,
         hooks,
         engines,
         budget: UnfinishedBudget::new(config.limits.unfinished_bytes_max),

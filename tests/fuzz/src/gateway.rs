@@ -104,6 +104,7 @@ impl Gateway {
             broker: Broker::start(Arc::new(store.clone()), config).expect("start broker"),
             authenticator: Arc::new(AcceptAll),
             adaptors: session.adaptors.clone(),
+            state: session.state.clone(),
             budget: session.budget.clone(),
             vhost: session.vhost.clone(),
             anonymous: true,

@@ -9,7 +9,7 @@ use axum::body::Body;
 use axum::http::{Request, StatusCode, header};
 use axum::response::Response;
 use framegate_adaptor_api::{
-    Adaptors, Authenticator, Credentials, HttpContext, LoginError, UnfinishedBudget,
+    Adaptors, Authenticator, Credentials, HttpContext, LoginError, ServerState, UnfinishedBudget,
 };
 use framegate_broker::{Broker, Config, Grant, Hooks, Name, Principal};
 use framegate_storage_memory::MemoryStore;
@@ -67,6 +67,7 @@ pub(super) fn context(anonymous: bool) -> HttpContext {
         broker,
         authenticator: Arc::new(TokenIsTag),
         adaptors,
+        state: ServerState::default(),
         budget: UnfinishedBudget::default(),
         vhost: Name::from_static("/"),
         anonymous,

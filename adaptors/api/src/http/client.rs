@@ -27,6 +27,8 @@ pub struct HttpContext {
     pub authenticator: Arc<dyn Authenticator>,
     /// Adaptors by name.
     pub adaptors: Adaptors,
+    /// The state shared by the whole server.
+    pub state: ServerState,
     /// The server's memory budget for incomplete messages.
     pub budget: UnfinishedBudget,
     /// Vhost of the listener.
@@ -49,7 +51,7 @@ impl HttpContext {
     /// Returns the state shared by the whole server.
     #[must_use]
     pub fn state(&self) -> &ServerState {
-        self.adaptors.state()
+        &self.state
     }
 
     /// Returns whether requests without credentials are served now. Creating the first user ends that.

@@ -183,6 +183,7 @@ impl Endpoint {
             anonymous: context.allows_anonymous(),
             headers: context.adaptors.headers().clone(),
             adaptors: context.adaptors.clone(),
+            state: context.state.clone(),
             budget: context.budget.clone(),
             settings: Arc::clone(&self.session_settings),
             message_bytes_max: context.message_bytes_max,

@@ -125,32 +125,37 @@ inventory::collect!(AdaptorLayer);
 #[error("{0}")]
 pub struct RegistryError(pub String);
 
-/// The adaptors and shared state of one server. Cheap to clone.
+/// The adaptors of one server. Cheap to clone.
 #[derive(Clone)]
 pub struct Adaptors {
     by_name: Arc<BTreeMap<&'static str, Arc<dyn FrameAdaptor>>>,
     headers: HeaderTable,
     converter: Converter,
     has_layers: bool,
-    state: ServerState,
 }
 
 impl Adaptors {
-    /// Builds and wraps all registered adaptors, with a new [`ServerState`].
+    /// Builds and wraps all registered adaptors for use outside a server, as in a test.
     ///
     /// # Errors
     /// Fails if two adaptors have the same name.
     pub fn collect() -> Result<Self, RegistryError> {
+        Self::for_server(&ServerState::default())
+    }
+
+    /// Builds all registered adaptors, and wraps them in layers that use the server's `state`.
+    ///
+    /// # Errors
+    /// Fails if two adaptors have the same name.
+    pub fn for_server(state: &ServerState) -> Result<Self, RegistryError> {
         let mut by_name = BTreeMap::new();
         let mut headers = Vec::new();
-        let state = ServerState::default();
         let mut layers: Vec<_> = inventory::iter::<AdaptorLayer>.into_iter().collect();
         layers.sort_by_key(|layer| layer.name);
         let mut has_layers = false;
         for plugin in table::adaptors() {
             let own = (plugin.build)();
-            let mut adaptor =
-                layers.iter().fold(Arc::clone(&own), |inner, layer| (layer.wrap)(inner, &state));
+            let mut adaptor = layers.iter().fold(Arc::clone(&own), |inner, layer| (layer.wrap)(inner, state));
             if !Arc::ptr_eq(&adaptor, &own) {
                 adaptor = Arc::new(Contained(adaptor));
                 has_layers = true;
@@ -162,7 +167,7 @@ impl Adaptors {
         }
         let headers = HeaderTable::new(headers);
         let converter = Converter::new(by_name.get(EVENT_ADAPTOR).cloned(), headers.clone());
-        Ok(Self { by_name: Arc::new(by_name), headers, converter, has_layers, state })
+        Ok(Self { by_name: Arc::new(by_name), headers, converter, has_layers })
     }
 
     /// Sets whether consumers that state no preference receive JSON. Earlier clones are not affected.
@@ -192,7 +197,6 @@ impl Adaptors {
             headers: HeaderTable::default(),
             converter: Converter::default(),
             has_layers: false,
-            state: ServerState::default(),
         }
     }
 
@@ -206,12 +210,6 @@ impl Adaptors {
     #[must_use]
     pub fn resolve(&self, name: &'static str) -> Arc<dyn FrameAdaptor> {
         self.get(name).cloned().unwrap_or_else(|| Arc::new(Unregistered(name)))
-    }
-
-    /// Returns the state of the server that these adaptors were collected for.
-    #[must_use]
-    pub fn state(&self) -> &ServerState {
-        &self.state
     }
 
     /// Iterates over the adaptors in name order.

@@ -94,6 +94,8 @@ pub struct SessionContext {
     pub headers: HeaderTable,
     /// Adaptors by name.
     pub adaptors: Adaptors,
+    /// The state shared by the whole server.
+    pub state: ServerState,
     /// The server's memory budget for client input.
     pub budget: UnfinishedBudget,
     /// The plugin's section of the configuration; `Null` when absent.
@@ -106,7 +108,7 @@ impl SessionContext {
     /// Returns the state shared by the whole server.
     #[must_use]
     pub fn state(&self) -> &ServerState {
-        self.adaptors.state()
+        &self.state
     }
 }
 

@@ -13,6 +13,7 @@ use framegate_broker::{
 };
 
 use crate::plugin::registry::{Adaptors, RegistryError};
+use crate::plugin::state::ServerState;
 use crate::session::budget::UnfinishedBudget;
 use crate::session::outbound::{Chunk, Close, Outbound};
 use crate::session::{
@@ -27,7 +28,8 @@ pub fn session_context(
     listener: &'static str,
     settings: serde_json::Value,
 ) -> Result<SessionContext, RegistryError> {
-    let adaptors = Adaptors::collect()?;
+    let state = ServerState::default();
+    let adaptors = Adaptors::for_server(&state)?;
     Ok(SessionContext {
         peer: SocketAddr::from((Ipv4Addr::LOCALHOST, 40_000)),
         listener,
@@ -35,6 +37,7 @@ pub fn session_context(
         anonymous: true,
         headers: adaptors.headers().clone(),
         adaptors,
+        state,
         budget: UnfinishedBudget::default(),
         settings: Arc::new(settings),
         message_bytes_max: 64 * 1024 * 1024,

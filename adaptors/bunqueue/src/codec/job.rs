@@ -30,10 +30,10 @@ pub(crate) struct JobCodec {
 }
 
 impl JobCodec {
-    pub(crate) fn new(adaptors: &Adaptors) -> Self {
+    pub(crate) fn new(adaptors: &Adaptors, state: &ServerState) -> Self {
         Self {
             adaptor: adaptors.resolve(ADAPTOR),
-            state: adaptors.state().clone(),
+            state: state.clone(),
             converter: adaptors.converter().clone(),
             headers: Arc::new(adaptors.headers().clone()),
             attributes_key: None,

@@ -57,7 +57,7 @@ pub(super) async fn run(hub: Arc<Hub>, context: HttpContext) {
         let mut watcher = Watcher {
             hub: &hub,
             client,
-            codec: JobCodec::new(&context.adaptors),
+            codec: JobCodec::new(&context.adaptors, &context.state),
             changed,
             empty_pulls,
             idle,

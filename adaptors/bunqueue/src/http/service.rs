@@ -64,7 +64,7 @@ impl HttpService {
             settings,
             services,
             metrics: context.state().get(),
-            codec: JobCodec::new(&context.adaptors).configured(&context.settings),
+            codec: JobCodec::new(&context.adaptors, &context.state).configured(&context.settings),
             budget: context.state().get(),
             document,
         }

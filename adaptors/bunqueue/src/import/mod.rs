@@ -16,7 +16,7 @@ mod tests;
 use std::path::Path;
 
 use bytes::BytesMut;
-use framegate_adaptor_api::{Adaptors, AskBroker, Import, now_ms};
+use framegate_adaptor_api::{Adaptors, AskBroker, Import, ServerState, now_ms};
 use framegate_broker::limits::JOBS_COMPLETED_MAX;
 use rusqlite::ToSql;
 
@@ -33,7 +33,8 @@ const SOURCE_SERVER: &str = "bunqueue 2.9.5";
 /// Validates a database and returns the function that imports it.
 pub(crate) fn open(file: &Path) -> Result<Import, String> {
     let database = Database::open(file)?;
-    let codec = JobCodec::new(&Adaptors::collect().map_err(|error| error.to_string())?);
+    let adaptors = Adaptors::collect().map_err(|error| error.to_string())?;
+    let codec = JobCodec::new(&adaptors, &ServerState::default());
     Ok(Box::new(move |broker| {
         let mut report = Report::default();
         settings::restore(&database, broker, &mut report)?;

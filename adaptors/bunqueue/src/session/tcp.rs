@@ -82,7 +82,10 @@ impl BunqueueSession {
             refusal: None,
             auth_failures: 0,
             presence: Presence::new(Transport::Tcp, &services),
-            handler: Handler::new(services, JobCodec::new(&context.adaptors).configured(&context.settings)),
+            handler: Handler::new(
+                services,
+                JobCodec::new(&context.adaptors, &context.state).configured(&context.settings),
+            ),
         }
     }
 

@@ -78,8 +78,10 @@ impl WsSession {
         let presence = Presence::new(Transport::WebSocket, &services);
         let (connection, outbox) = client.connect("bunqueue over WebSocket")?;
         let subscription = services.hub.subscribe(&context, None).await?;
-        let mut handler =
-            Handler::new(services, JobCodec::new(&context.adaptors).configured(&context.settings));
+        let mut handler = Handler::new(
+            services,
+            JobCodec::new(&context.adaptors, &context.state).configured(&context.settings),
+        );
         handler.set_principal(&client.principal);
         Ok(Self {
             stopping: client_stopping(&context.stopping),

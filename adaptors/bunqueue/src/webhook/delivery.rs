@@ -189,7 +189,7 @@ mod tests {
 
     #[test]
     fn body_describes_the_event() {
-        let codec = JobCodec::new(&framegate_adaptor_api::Adaptors::collect().unwrap());
+        let codec = JobCodec::new(&framegate_adaptor_api::Adaptors::collect().unwrap(), &Default::default());
         let backlog = BacklogBudget::new(WEBHOOK_BYTES_MAX);
         let result = Some(bytes::Bytes::from_static(b"\x81\xA2ok\xC3"));
         let notification =

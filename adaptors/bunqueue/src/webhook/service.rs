@@ -173,7 +173,7 @@ impl Service {
         let client = Client { broker: context.broker.clone(), principal, vhost: context.vhost.clone() };
         Self {
             store: RecordStore::new(&context.broker, &context.vhost),
-            codec: JobCodec::new(&context.adaptors),
+            codec: JobCodec::new(&context.adaptors, &context.state),
             http: HttpClient::for_server(&context, address_filter.clone(), WEBHOOK_TIMEOUT),
             context,
             client,

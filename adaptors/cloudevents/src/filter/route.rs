@@ -4,7 +4,7 @@ use std::any::Any;
 use std::sync::Arc;
 
 use framegate_adaptor_api::payload::Converter;
-use framegate_adaptor_api::{Adaptors, Egress};
+use framegate_adaptor_api::{Adaptors, Egress, ServerState};
 use framegate_broker::Delivery;
 use framegate_broker::routes::Predicate;
 
@@ -19,7 +19,8 @@ pub(crate) fn compile(text: &str, context: &dyn Any) -> Result<Predicate, String
     if let Some(function) = expression.unknown_function() {
         return Err(format!("unknown function {function}"));
     }
-    let mut codec = Codec::new(&Adaptors::collect().map_err(|error| error.to_string())?);
+    let adaptors = Adaptors::collect().map_err(|error| error.to_string())?;
+    let mut codec = Codec::new(&adaptors, &ServerState::default());
     if let Some(converter) = context.downcast_ref::<Converter>() {
         codec = codec.with_converter(converter.clone());
     }

@@ -39,7 +39,12 @@ impl Context {
     pub(crate) fn new(http: &HttpContext) -> Self {
         let mut settings = Settings::from_validated(&http.settings);
         settings.event_bytes_max = settings.event_bytes_max.min(http.message_bytes_max);
-        Self { http: http.clone(), settings, codec: Codec::new(&http.adaptors), openapi: OnceLock::new() }
+        Self {
+            http: http.clone(),
+            settings,
+            codec: Codec::new(&http.adaptors, &http.state),
+            openapi: OnceLock::new(),
+        }
     }
 
     fn openapi(&self) -> Bytes {

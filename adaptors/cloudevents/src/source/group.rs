@@ -9,7 +9,7 @@ use std::mem::discriminant;
 use std::sync::Arc;
 
 use framegate_adaptor_api::payload::Accept;
-use framegate_adaptor_api::{Adaptors, Client, Egress};
+use framegate_adaptor_api::{Client, Egress, HttpContext};
 use framegate_broker::{
     BrokerError, Define, Distribution, Envelope, Filter, GroupSpec, GroupStart, KeySource, Kind, Member,
     Name, Offset, Origin, Query as BrokerQuery, Reply, Request, Retry,
@@ -180,11 +180,12 @@ pub(crate) fn member_filter(
     Arc::new(MemberFilter { filters, codec, origin })
 }
 
-/// Rebuilds the filter of a member on another gateway. `context` holds the shard's adaptors.
+/// Rebuilds the filter of a member on another gateway. `context` is the shard's [`HttpContext`].
 pub(crate) fn restore_filter(text: &str, context: &dyn Any) -> Option<Arc<dyn Filter>> {
     let (topic, accept, filters): (String, Option<String>, Filters) = serde_json::from_str(text).ok()?;
     let accept = accept.map_or(Ok(Accept::Default), |accept| accept.parse()).ok()?;
-    let codec = Codec::new(context.downcast_ref::<Adaptors>()?).with_accept(accept);
+    let context = context.downcast_ref::<HttpContext>()?;
+    let codec = Codec::new(&context.adaptors, &context.state).with_accept(accept);
     Some(member_filter(Name::default(), Name::topic(&topic).ok()?, filters, codec))
 }
 

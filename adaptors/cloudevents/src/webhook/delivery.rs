@@ -331,7 +331,7 @@ impl Handler for SubscriptionHandler {
 mod tests {
     use framegate_adaptor_api::webhook::Secret;
     use framegate_adaptor_api::{
-        Adaptors, Authenticator, Credentials, HttpContext, LoginError, UnfinishedBudget, Views,
+        Adaptors, Authenticator, Credentials, HttpContext, LoginError, ServerState, UnfinishedBudget, Views,
     };
     use framegate_broker::{Broker, Config, ConsumerId, Position, Seq, lost_records};
     use framegate_storage::{Block, BlockFlags, ShardId, ShardStore};
@@ -369,6 +369,7 @@ mod tests {
             broker: Broker::start(store, config).unwrap(),
             authenticator: Arc::new(DenyAll),
             adaptors: Adaptors::collect().unwrap(),
+            state: ServerState::default(),
             budget: UnfinishedBudget::default(),
             vhost,
             anonymous: false,

@@ -44,7 +44,7 @@ impl Publisher {
         let mut settings = Settings::from_validated(&context.settings);
         settings.event_bytes_max = settings.event_bytes_max.min(context.message_bytes_max);
         let publisher = Arc::new(Self {
-            codec: Codec::new(&context.adaptors),
+            codec: Codec::new(&context.adaptors, &context.state),
             settings,
             headers: HeaderMap::new(),
             section: Arc::clone(&context.settings),

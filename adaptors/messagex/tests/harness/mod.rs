@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use framegate_adaptor_api::{
-    Adaptors, Chunk, LoginError, Outbound, Progress, Serve, Session, SessionContext, SessionError,
-    UnfinishedBudget, Welcome, protocols,
+    Adaptors, Chunk, LoginError, Outbound, Progress, Serve, ServerState, Session, SessionContext,
+    SessionError, UnfinishedBudget, Welcome, protocols,
 };
 use framegate_broker::{
     BrokerError, ConnectionId, ConsumerId, Delivery, Effect, Envelope, Kind, Name, Origin, Position, Query,
@@ -25,6 +25,7 @@ pub(crate) fn context(anonymous: bool, settings: Value) -> SessionContext {
         anonymous,
         headers: adaptors.headers().clone(),
         adaptors,
+        state: ServerState::default(),
         budget: UnfinishedBudget::default(),
         settings: Arc::new(settings),
         message_bytes_max: 1 << 24,

@@ -3,7 +3,7 @@
 use std::sync::OnceLock;
 
 use framegate_adaptor_api::payload::Converter;
-use framegate_adaptor_api::{Adaptors, Client, HttpContext, UnfinishedBudget, Views};
+use framegate_adaptor_api::{Adaptors, Client, HttpContext, ServerState, UnfinishedBudget, Views};
 use framegate_broker::feed::From;
 use framegate_broker::routes::RouteSpec;
 use framegate_broker::{
@@ -48,11 +48,13 @@ impl Shard {
         )
         .unwrap();
         let routes = Routes::start_with(&broker, &vhosts, &[], Arc::new(Converter::default())).await.unwrap();
-        adaptors.state().get_or_init(|| routes);
+        let state = ServerState::default();
+        state.get_or_init(|| routes);
         let management = Management::new(&HttpContext {
             broker,
             authenticator: Identity::new(Configured::new(["/"])),
             adaptors,
+            state,
             budget: UnfinishedBudget::default(),
             vhost: name("/"),
             anonymous: true,

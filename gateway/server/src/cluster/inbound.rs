@@ -36,7 +36,7 @@ use crate::shutdown::until_signalled;
 
 /// Serves a link until it closes.
 pub(crate) async fn serve_link(node: Arc<Node>, stream: AcceptedStream, peer: SocketAddr) {
-    let should_warn = |reason| node.adaptors.state().should_warn(CLUSTER, &format!("{} {reason}", peer.ip()));
+    let should_warn = |reason| node.state.should_warn(CLUSTER, &format!("{} {reason}", peer.ip()));
     match serve(&node, stream).await {
         Ok(()) => {}
         Err(LinkError::Refused(reason)) if should_warn(reason.clone()) => {

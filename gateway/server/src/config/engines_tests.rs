@@ -34,7 +34,7 @@ fn check(text: &str, env: &[(&str, &str)]) -> Result<(Config, Origins), String> 
     std::fs::write(&file, text).expect("write");
     let env = env.iter().map(|(name, value)| (format!("FRAMEGATE_{name}"), (*value).to_owned()));
     let (config, origins) = load(Some(file.path()), env, &Flags::default()).map_err(|e| e.to_string())?;
-    let adaptors = collect_adaptors(&config).expect("adaptors");
+    let adaptors = collect_adaptors(&config, &Default::default()).expect("adaptors");
     prepare(&config, &adaptors, &origins).map_err(|e| e.to_string())?;
     Ok((config, origins))
 }

@@ -51,6 +51,7 @@ impl StreamDispatcher {
             anonymous: node.allows_anonymous(),
             headers: node.adaptors.headers().clone(),
             adaptors: node.adaptors.clone(),
+            state: node.state.clone(),
             budget: node.budget.clone(),
             settings: node.session_settings(protocol),
             message_bytes_max: config.limits.message_bytes_max,

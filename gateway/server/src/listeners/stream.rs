@@ -64,6 +64,7 @@ impl StreamServer {
             anonymous,
             headers: shared.adaptors.headers().clone(),
             adaptors: shared.adaptors,
+            state: shared.state,
             budget: shared.budget,
             settings: shared.settings,
             message_bytes_max: shared.message_bytes_max,

@@ -79,10 +79,10 @@ pub(super) async fn serve(kind: Kind, node: &Node, shard: &LocalShard, peer: &st
             Kind::Clients => clients::serve(node, shard, peer, channel).await,
             Kind::Requests => {
                 let users = Arc::clone(&node.users);
-                let adaptors = Arc::new(shard.context().adaptors.clone());
+                let context = Arc::new(shard.context().clone());
                 let find_login = Box::new(move |reference: &str| users.find_login(reference));
                 let admit = |version: u64| (version == node.users_version()).then(|| shard.work_guard());
-                serve_requests(shard.broker(), adaptors, find_login, &admit, shard.draining(), channel).await;
+                serve_requests(shard.broker(), context, find_login, &admit, shard.draining(), channel).await;
             }
             Kind::Protocol(ends) => (ends.serve)(shard.context(), channel).await,
         }

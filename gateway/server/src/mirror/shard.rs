@@ -41,7 +41,8 @@ pub(crate) struct MirrorShard {
 impl MirrorShard {
     pub(super) async fn start(node: &Arc<Node>, index: u16) -> Result<Arc<Self>, FatalError> {
         let config = &node.config;
-        let adaptors = collect_adaptors(config)?;
+        let state = ServerState::default();
+        let adaptors = collect_adaptors(config, &state)?;
         let store = Arc::new(MemoryStore::new());
         let mirror_config = framegate_broker::Config {
             limits: config.shard_limits(),
@@ -55,7 +56,6 @@ impl MirrorShard {
         let is_current = Box::new(move || polls.is_younger_than(age_max));
         let mirror = blocking(move || Mirror::start(store, mirror_config, is_current)).await?;
         let broker = mirror.broker();
-        let state = adaptors.state().clone();
         let identity = node.users.identity();
         state.align_broker_clock(broker);
         state.get_or_init(|| {
@@ -73,7 +73,7 @@ impl MirrorShard {
         let waker = Box::pin(broker.wake_subscribers_with(fan_out::spawn_deliveries));
         let mut on_drain = draining.subscribe();
         task::spawn(async move { until_signalled(&mut on_drain, waker).await });
-        let context = node.http_context(broker, adaptors, draining.subscribe());
+        let context = node.http_context(broker, adaptors, &state, draining.subscribe());
         let mut routes = BTreeMap::new();
         for listener in node.listeners.iter().filter(|l| matches!(l.plan.kind, ListenerKind::Http(_))) {
             let context = HttpContext { vhost: listener.plan.vhost.clone(), ..context.clone() };

@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 
 use framegate_adaptor_api::connections::LogLimit;
 use framegate_adaptor_api::internal::{LastEventsDeadline, Reloads};
-use framegate_adaptor_api::{Adaptors, HttpContext, UnfinishedBudget, Views};
+use framegate_adaptor_api::{Adaptors, HttpContext, ServerState, UnfinishedBudget, Views};
 use framegate_broker::{Broker, Hooks, Name};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -65,6 +65,8 @@ pub(crate) struct Node {
     pub(crate) reloads: Reloads,
     /// The adaptors of sessions that have no shard yet. Each shard collects its own adaptors and state.
     pub(crate) adaptors: Adaptors,
+    /// The state of those sessions, and of the node itself.
+    pub(crate) state: ServerState,
     /// The hooks of the shards that this node owns.
     pub(crate) hooks: Hooks,
     pub(crate) engines: Vec<PreparedEngine>,
@@ -103,16 +105,18 @@ impl Node {
         &self,
         broker: &Broker,
         adaptors: Adaptors,
+        state: &ServerState,
         stopping: watch::Receiver<bool>,
     ) -> HttpContext {
-        adaptors.state().get_or_init(|| endpoints::list(self));
-        adaptors.state().get_or_init(|| self.reloads.clone());
+        state.get_or_init(|| endpoints::list(self));
+        state.get_or_init(|| self.reloads.clone());
         let last_events = self.last_events_deadline();
-        adaptors.state().get_or_init(|| last_events);
+        state.get_or_init(|| last_events);
         HttpContext {
             broker: broker.clone(),
             authenticator: self.users.clone(),
             adaptors,
+            state: state.clone(),
             budget: self.budget.clone(),
             vhost: Name::from_static("/"),
             anonymous: self.allows_anonymous(),
@@ -126,7 +130,7 @@ impl Node {
 
     /// Returns the deadline that the subscribers of all shards and mirrors share.
     pub(crate) fn last_events_deadline(&self) -> LastEventsDeadline {
-        Arc::unwrap_or_clone(self.adaptors.state().get())
+        Arc::unwrap_or_clone(self.state.get())
     }
 
     /// Returns a protocol's settings without the keys that only the server knows.
@@ -177,7 +181,9 @@ impl Node {
     }
 }
 
-/// Builds the adaptors with new, empty plugin state.
-pub(crate) fn collect_adaptors(config: &Config) -> Result<Adaptors, FatalError> {
-    Ok(Adaptors::collect().map_err(FatalError::usage)?.with_prefer_json(config.conversion.prefer_json))
+/// Builds the adaptors of a node or a shard.
+pub(crate) fn collect_adaptors(config: &Config, state: &ServerState) -> Result<Adaptors, FatalError> {
+    Ok(Adaptors::for_server(state)
+        .map_err(FatalError::usage)?
+        .with_prefer_json(config.conversion.prefer_json))
 }

@@ -92,6 +92,7 @@ pub(crate) async fn serve(node: &Node, shard: &LocalShard, stream: Box<dyn Io>) 
         anonymous: false,
         headers: shared.adaptors.headers().clone(),
         adaptors: shared.adaptors,
+        state: shared.state,
         budget: shared.budget,
         settings: node.session_settings(protocol.name),
         message_bytes_max: shared.message_bytes_max,

@@ -65,8 +65,8 @@ impl LocalShard {
         store: Arc<dyn ShardStore>,
     ) -> Result<Arc<Self>, FatalError> {
         let config = &node.config;
-        let adaptors = collect_adaptors(config)?;
-        let state = adaptors.state().clone();
+        let state = ServerState::default();
+        let adaptors = collect_adaptors(config, &state)?;
         state.align_broker_clock(&broker);
         state.get_or_init(|| {
             Connections::for_shard(index, config.shards)
@@ -100,7 +100,7 @@ impl LocalShard {
         };
         let bridges = blocking(start_bridges).await?;
         let bridges = state.get_or_init(|| bridges);
-        let context = node.http_context(&broker, adaptors, draining.subscribe());
+        let context = node.http_context(&broker, adaptors, &state, draining.subscribe());
         let management = crate::management::start_shard(node, index, &context);
         let services = match start_services(node, index, &context) {
             Ok(services) => services,

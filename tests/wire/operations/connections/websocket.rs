@@ -30,6 +30,7 @@ fn with_socket(test: impl FnOnce(WebSocket<TcpStream>)) {
         broker: deps.broker,
         authenticator: deps.authenticator,
         adaptors: session.adaptors,
+        state: session.state,
         budget: session.budget,
         vhost: session.vhost,
         anonymous: false,

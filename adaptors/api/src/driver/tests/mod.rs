@@ -28,6 +28,7 @@ use super::metrics::DriverMetrics;
 use super::stream::StreamTransport;
 use crate::connections::{ConnectionHandle, Registration, Transport};
 use crate::plugin::registry::Adaptors;
+use crate::plugin::state::ServerState;
 use crate::session::SessionContext;
 use crate::session::budget::UnfinishedBudget;
 
@@ -51,6 +52,7 @@ fn context(budget: &UnfinishedBudget) -> SessionContext {
         anonymous: true,
         headers: adaptors.headers().clone(),
         adaptors,
+        state: ServerState::default(),
         budget: budget.clone(),
         settings: Arc::default(),
         message_bytes_max: 1 << 20,

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use framegate_adaptor_api::{
-    Adaptors, Chunk, Credentials, LoginError, Outbound, Secret, Session, SessionContext, Subscribed,
-    UnfinishedBudget, WebSocketRequest, Welcome,
+    Adaptors, Chunk, Credentials, LoginError, Outbound, Secret, ServerState, Session, SessionContext,
+    Subscribed, UnfinishedBudget, WebSocketRequest, Welcome,
 };
 use framegate_broker::feed::From as Start;
 use framegate_broker::{
@@ -28,6 +28,7 @@ fn context(anonymous: bool) -> SessionContext {
         anonymous,
         headers: HeaderTable::default(),
         adaptors: Adaptors::collect().unwrap(),
+        state: ServerState::default(),
         budget: UnfinishedBudget::default(),
         settings: Arc::new(Value::Null),
         message_bytes_max: 64 << 20,
