@@ -246,8 +246,7 @@ impl Routes {
     ///
     /// # Errors
     /// Fails if the route is invalid, closes a cycle or reuses a name, or if `principal` may not read the
-    /// source, write to the target and configure both. A relay or bridge with a name needs the permissions of a
-    /// target on its queue `ROUTE.refused` too. Only an administrator may name a remote broker.
+    /// source, write to the target and configure both. Only an administrator may name a remote broker.
     pub async fn add(&self, principal: &Principal, spec: RouteSpec) -> Result<RouteInfo, RouteError> {
         let (mut route, progress) = self.add_unbound(principal, spec).await?;
         if route.spec.copies() && !route.spec.source().is_own {
@@ -277,7 +276,7 @@ impl Routes {
     /// Deletes a route. A route from a topic or exchange still forwards its backlog, unless `force` discards that.
     ///
     /// # Errors
-    /// Fails if the route does not exist or is configured, or if `principal` lacks the permissions on its ends.
+    /// Fails if the route does not exist or is configured, or if `principal` could not have added it.
     pub async fn delete(
         &self,
         principal: &Principal,

@@ -223,11 +223,7 @@ impl RouteSpec {
     /// Returns the given or default name.
     #[must_use]
     pub fn name(&self) -> String {
-        self.name.clone().unwrap_or_else(|| self.default_name())
-    }
-
-    fn default_name(&self) -> String {
-        format!("{}->{}", self.from, self.to)
+        self.name.clone().unwrap_or_else(|| format!("{}->{}", self.from, self.to))
     }
 
     /// Returns the name of the queue that keeps what the target will never accept.
@@ -404,21 +400,11 @@ impl RouteSpec {
         }
     }
 
-    /// Checks the permissions that [`Routes::add`](super::Routes::add) requires.
+    /// Checks the permissions on both ends that [`Routes::add`](super::Routes::add) requires.
     ///
     /// # Errors
     /// Fails if `principal` lacks one, or if a name is invalid.
     pub fn authorize(&self, principal: &Principal) -> Result<(), BrokerError> {
-        self.authorize_ends(principal)?;
-        // The choice of a name must not let its creator write to another user's queue. A move sets nothing aside.
-        if self.is_relay() && !self.until_empty && self.name() != self.default_name() {
-            let refused = Endpoint::Queue(Name::new(&self.refused_queue())?);
-            destination::check_route_endpoint(principal, &Name::new(self.vhost())?, Access::Write, &refused)?;
-        }
-        Ok(())
-    }
-
-    pub(super) fn authorize_ends(&self, principal: &Principal) -> Result<(), BrokerError> {
         self.source().authorize(principal, Access::Read)?;
         self.target().authorize(principal, Access::Write)
     }
@@ -431,6 +417,12 @@ impl RouteSpec {
     ) -> Result<(), BrokerError> {
         let source = self.source();
         let target = self.target();
+        // A route's name must not let its creator write to another user's queue.
+        let own_vhost = Name::new(self.vhost())?;
+        let refused = Name::new(&self.refused_queue())?;
+        if shared.topology.load().queue(&own_vhost, &refused).is_some() {
+            principal.check(Access::Write, Kind::Queue, &refused, &own_vhost)?;
+        }
         // The keys of a bridge are the names of its topics, which `authorize` has checked.
         if target.url.is_some() || self.is_bridge() {
             return Ok(());

@@ -390,7 +390,7 @@ impl Supervisor {
         for RunningRoute { stored, .. } in
             self.routes.values().filter(|route| route.stored.spec.name() == name)
         {
-            stored.spec.authorize_ends(principal)?;
+            stored.spec.authorize(principal)?;
             if stored.origin == RouteOrigin::Config && !stored.draining {
                 is_configured = true;
             } else {

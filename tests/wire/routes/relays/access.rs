@@ -142,18 +142,11 @@ fn each_end_needs_the_permissions_of_its_own_vhost_and_a_remote_one_an_administr
     }
     assert_eq!(add("ann", json!({"from": "queue:ann", "from_vhost": "shared", "to": "queue:in"})), 403);
 
-    // The queue `ROUTE.refused` does not exist yet.
-    let mqtt = format!("mqtt://{}", gateway.address("amqp"));
-    for (route, status) in [
-        (json!({"name": "bob", "from": "queue:cy.1", "to": "exchange:cy"}), 403),
-        (json!({"name": "bob", "from": "topic:cy", "to": "topic:cy", "to_url": mqtt}), 403),
-        (json!({"name": "cy", "from": "queue:cy.1", "to": "exchange:cy"}), 201),
-        (json!({"from": "queue:cy.2", "to": "exchange:cy"}), 201),
-        (json!({"name": "move", "from": "queue:cy.3", "to": "exchange:cy", "until_empty": true}), 201),
-        (json!({"name": "local", "from": "queue:cy.4", "to": "queue:cy.5"}), 201),
-    ] {
-        assert_eq!(add("cy", route.clone()), status, "{route}");
-    }
+    // A route's name must not lead its refused messages into an existing queue of others.
+    let named = |name: &str| json!({"name": name, "from": "queue:cy.1", "to": "exchange:cy"});
+    gateway.admin().token("ann-token-0123456789").post("/queues", json!({"name": "bob.refused"}));
+    assert_eq!(add("cy", named("bob")), 403);
+    assert_eq!(add("cy", named("other")), 201);
 }
 
 #[test]
@@ -183,23 +176,22 @@ fn an_imported_shovel_needs_the_permissions_of_its_route() {
         ("amqp-http", "/api/definitions", "closed"),
     ] {
         let file = json!({"parameters": [
-            shovel("ann.closed-source", "/", ("/closed", "ann"), ("", "ann.1")),
-            shovel("ann.unreadable", "/", ("/shared", "ann"), ("", "ann.2")),
-            shovel("ann.unwritable", "/", ("", "ann.3"), ("/shared", "bob")),
-            shovel("ann.own-vhost", "/", ("", "bob"), ("", "ann.4")),
-            shovel("ann.stored-elsewhere", home, ("/closed", "a"), ("/closed", "b")),
-            shovel("bob", "/", ("", "ann.6"), ("/shared", "ann")),
-            shovel("ann.allowed", "/", ("", "ann.5"), ("/shared", "ann")),
+            shovel("closed-source", "/", ("/closed", "ann"), ("", "ann.1")),
+            shovel("unreadable", "/", ("/shared", "ann"), ("", "ann.2")),
+            shovel("unwritable", "/", ("", "ann.3"), ("/shared", "bob")),
+            shovel("own-vhost", "/", ("", "bob"), ("", "ann.4")),
+            shovel("stored-elsewhere", home, ("/closed", "a"), ("/closed", "b")),
+            shovel("allowed", "/", ("", "ann.5"), ("/shared", "ann")),
         ]});
         let response =
             gateway.http_on(listener).headers(&login).send_text(&format!("POST {path}"), &file.to_string());
         let text = response.text();
         assert!(response.status < 300, "{path}: {text}");
         if listener == "http" {
-            assert_eq!(text.matches(": skipped: ").count(), 6, "{path}: {text}");
+            assert_eq!(text.matches(": skipped: ").count(), 5, "{path}: {text}");
         }
-        assert_eq!(routes("%2F"), ["ann.allowed"], "{path}");
+        assert_eq!(routes("%2F"), ["allowed"], "{path}");
         assert!(routes("closed").is_empty(), "{path}");
-        gateway.admin().delete("/routes/ann.allowed");
+        gateway.admin().delete("/routes/allowed");
     }
 }
