@@ -329,3 +329,34 @@ impl Output {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn start_positions_keep_the_encoding_of_release_0_1_4() {
+        for (from, json) in [
+            (From::Latest, r#""Latest""#),
+            (From::Earliest, r#""Earliest""#),
+            (From::After("a.0:10".to_owned()), r#"{"After":"a.0:10"}"#),
+            (From::After("nonsense".to_owned()), r#"{"After":"nonsense"}"#),
+            (From::Time(1), r#"{"Time":1}"#),
+            (From::Ago(2), r#"{"Ago":2}"#),
+            (From::Last(3), r#"{"Last":3}"#),
+            (From::Offset(Offset(4)), r#"{"Offset":4}"#),
+            (From::Offset(Offset(4)).with_loss_notice(), r#"{"After":"offset:4"}"#),
+            (From::last_per_topic(), r#"{"After":"last_per_topic"}"#),
+        ] {
+            let expected = format!(r#"{{"Join":{{"seat":1,"watch":2,"principal":"{{}}","from":{json}}}}}"#);
+            let order =
+                Order::Join { id: 1, watch: 2, principal: "{}".to_owned(), from: Position(from.clone()) };
+            assert_eq!(serde_json::to_string(&order).unwrap(), expected);
+            let decoded: Order = serde_json::from_str(&expected).unwrap();
+            assert!(
+                matches!(decoded, Order::Join { from: Position(decoded), .. } if decoded == from),
+                "{json}"
+            );
+        }
+    }
+}

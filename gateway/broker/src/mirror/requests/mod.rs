@@ -21,6 +21,8 @@ mod message;
 mod owner;
 mod publish_queue;
 mod publish_server;
+#[cfg(test)]
+mod tests;
 
 pub use self::call::MemberFilterPlugin;
 pub(super) use self::clients::Requests;
