@@ -6,7 +6,8 @@ use std::sync::atomic::Ordering;
 
 use framegate_adaptor_api::store::migrate_queue;
 use framegate_broker::{
-    Broker, BrokerError, Config, KvStore, Limits, Name, Principal, Publish, Query, Reply, Request,
+    Broker, BrokerError, Config, KvStore, Limits, Name, Principal, Publish, PublishKind, Query, Reply,
+    Request,
 };
 use framegate_frame::{Frame, FrameKind};
 use framegate_storage_journal::sim::{Crash, SimFiles};
@@ -51,7 +52,7 @@ async fn entries(store: &KvStore, prefix: &str) -> Vec<(String, Vec<u8>)> {
 fn record(id: &str, data: &[u8]) -> Publish {
     let frame = Frame::build(FrameKind::Event, [("id", id)], data, &framegate_frame::Limits::GATEWAY);
     let publish = Publish::new(name(""), name(QUEUE), frame.expect("invalid frame"));
-    Publish { persistent: true, create_queue: true, publisher: Some(name(QUEUE)), ..publish }
+    Publish { persistent: true, kind: PublishKind::Queue, publisher: Some(name(QUEUE)), ..publish }
 }
 
 async fn queue_length(broker: &Broker) -> Option<u64> {

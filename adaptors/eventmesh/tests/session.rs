@@ -6,8 +6,8 @@ use std::time::Duration;
 use crate::harness::{Generation, Peer, agent, delivery, frame};
 use framegate_adaptor_api::{Credentials, LoginError};
 use framegate_broker::{
-    BrokerError, Credit, Define, Effect, Kind, Lease, Name, Outcome, Published, QueueInfo, QueueProperties,
-    Reply, Request, RequestId, Seq, Settle,
+    BrokerError, Credit, Define, Effect, Kind, Lease, Name, Outcome, PublishKind, Published, QueueInfo,
+    QueueProperties, Reply, Request, RequestId, Seq, Settle,
 };
 use serde_json::{Value, json};
 
@@ -129,7 +129,7 @@ fn publish_ack_reports_the_brokers_result() {
     assert!(peer.received().is_empty(), "acked before the message was stored");
     let (id, Request::Publish(publish)) = peer.request() else { panic!("no publish") };
     assert_eq!((publish.exchange.as_str(), publish.keys[0].as_str()), ("amq.topic", "t"));
-    assert_eq!((publish.create_topic, publish.persistent, publish.ttl_ms), (true, true, Some(4000)));
+    assert_eq!((publish.kind, publish.persistent, publish.ttl_ms), (PublishKind::Topic, true, Some(4000)));
     assert_eq!(publish.frame.data(), b"hello");
     peer.script.effect(Effect::Reply(id, Ok(Reply::Published(Published::default()))));
     assert_eq!(status(&peer.receive_one()), ok("ASYNC_MESSAGE_TO_SERVER_ACK", "10"));

@@ -4,7 +4,8 @@
 use crate::harness::{Peer, delivery, text_frame};
 use framegate_broker::{
     Answer, BindTarget, BindingInfo, Define, ExchangeInfo, ExchangeKind, HashOn, HashProperty, HeaderValue,
-    Lease, Name, Outcome, Published, Query, QueueInfo, QueueProperties, Reply, Request, Seq, Settle, Stats,
+    Lease, Name, Outcome, PublishKind, Published, Query, QueueInfo, QueueProperties, Reply, Request, Seq,
+    Settle, Stats,
 };
 use serde_json::{Value, json};
 
@@ -263,7 +264,7 @@ fn publish_response_is_the_confirm() {
         |request| {
             matches!(request, Request::Publish(publish) if publish.exchange == "shop" && publish.keys[0] == "order.new"
                 && publish.answer == Answer::Reply && publish.persistent && !publish.mandatory
-                && !publish.create_queue && !publish.create_topic
+                && publish.kind == PublishKind::Routed
                 && publish.priority == Some(4) && publish.ttl_ms == Some(5000)
                 && publish.publisher.as_deref() == Some("guest")
                 && publish.frame.data() == br#"{"id":7}"# && publish.frame.attr("id") == Some("m-1"))

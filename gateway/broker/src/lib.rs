@@ -150,8 +150,8 @@ pub use types::job_group::{
 };
 pub use types::request::{
     Answer, BindingInfo, Browse, Browsed, CancelReason, ConnectionInfo, Consume, Credit, Define, Effect,
-    ExchangeInfo, Fetch, Lease, Outcome, Publish, Published, Query, QueueInfo, Reply, Request, Settle, Stats,
-    TopicInfo,
+    ExchangeInfo, Fetch, Lease, Outcome, Publish, PublishKind, Published, Query, QueueInfo, Reply, Request,
+    Settle, Stats, TopicInfo,
 };
 pub use types::request::{DlqFilter, DlqList, DlqStats, JobHistory, JobQueueStats, JobStats, JobTotals};
 pub use types::request::{

@@ -9,7 +9,7 @@ use framegate_broker::limits::RING_FRAMES_MAX;
 use framegate_broker::mirror::{Channel, Mirror, serve_feeds};
 use framegate_broker::{
     Broker, BrokerError, Config, Define, FeedItem, Limits, PresenceChange, PresenceWatcher, Principal,
-    Publish, Query, Reply, Request, Subscribe, Subscription,
+    Publish, PublishKind, Query, Reply, Request, Subscribe, Subscription,
 };
 use framegate_storage_memory::MemoryStore;
 use rand::rngs::StdRng;
@@ -74,7 +74,8 @@ async fn subscribe(broker: &Broker, pattern: &str, from: From) -> Subscription {
 }
 
 async fn send(owner: &Broker, topic: &str, body: &str, is_retained: bool) {
-    let publish = Publish { create_topic: is_retained, ..Publish::to_topic(name(topic), frame(body)) };
+    let kind = if is_retained { PublishKind::Topic } else { PublishKind::Routed };
+    let publish = Publish { kind, ..Publish::to_topic(name(topic), frame(body)) };
     owner.call(&anyone(), &name("/"), Request::Publish(publish)).await.expect("published");
 }
 

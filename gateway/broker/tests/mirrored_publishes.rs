@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use framegate_broker::mirror::{Attempt, Channel, attempt_publish, serve_requests};
-use framegate_broker::{Publish, Request};
+use framegate_broker::{Publish, PublishKind, Request};
 use tokio::sync::watch;
 use tokio::task::{JoinSet, yield_now};
 
@@ -41,7 +41,7 @@ async fn a_stopping_owner_answers_the_publish_that_it_took_and_returns_one_in_tr
 
         let user = anyone();
         let vhost = name("/");
-        let publish = Publish { create_topic: true, ..Publish::to_topic(name("t"), frame("a")) };
+        let publish = Publish { kind: PublishKind::Topic, ..Publish::to_topic(name("t"), frame("a")) };
         let call = pin!(mirror.broker().call(&user, &vhost, Request::Publish(publish)));
         let ((result, attempt), ()) = tokio::join!(attempt_publish(0, call), async {
             let batch = link.incoming.recv().await.expect("a batch");

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use framegate_adaptor_api::broker::{BrokerError, ConnectionId, Credit, Kind};
+use framegate_adaptor_api::broker::{BrokerError, ConnectionId, Credit, Kind, PublishKind};
 use framegate_adaptor_api::prelude::*;
 use framegate_adaptor_api::testing::{SessionScript, session_context};
 use framegate_adaptor_api::{Serve, WireField, simple};
@@ -239,6 +239,5 @@ fn a_protocol_can_publish_an_ephemeral_event() {
     let Some((_, Request::Publish(publish))) = script.take_requests().pop() else {
         panic!("expected a publish")
     };
-    let expected = publish.clone().into_ephemeral();
-    assert_eq!((publish.exchange, publish.create_topic), (expected.exchange, expected.create_topic));
+    assert_eq!((publish.exchange.as_str(), publish.kind), ("amq.topic", PublishKind::Ephemeral));
 }

@@ -5,7 +5,7 @@ use axum::body::Bytes;
 use axum::extract::Path;
 use axum::routing::{get, post};
 use framegate_broker::internal::Reason;
-use framegate_broker::{AMQ_TOPIC, Name, Principal, Publish};
+use framegate_broker::{AMQ_TOPIC, Name, Principal, Publish, PublishKind};
 use framegate_management::Error;
 use framegate_management::identity::JWT_USER_PREFIX;
 
@@ -45,7 +45,7 @@ async fn explain_topic(admin: Admin, Path(topic): Path<String>, bytes: Bytes) ->
     let message = body::<PublishBody>(&bytes)?.without_key()?;
     let publish = message.into_publish(Name::from_static(AMQ_TOPIC), Name::topic(&topic)?)?;
     let Some(client_id) = admin.query.get("client_id") else {
-        return explain(&admin, Publish { create_topic: true, ..publish }).await;
+        return explain(&admin, Publish { kind: PublishKind::Topic, ..publish }).await;
     };
     let vhost = admin.vhost()?;
     let device = publisher(&admin)?.with_client_id(client_id, vhost.name());
@@ -56,7 +56,7 @@ async fn explain_queue(admin: Admin, Path(queue): Path<String>, bytes: Bytes) ->
     let publish =
         body::<PublishBody>(&bytes)?.without_key()?.into_publish(Name::default(), queue_name(&queue)?)?;
     // As over HTTP, this needs the permission on the queue, and does not create it.
-    explain(&admin, Publish { create_queue: true, needs_queue: true, mandatory: true, ..publish }).await
+    explain(&admin, Publish { kind: PublishKind::Queue, needs_queue: true, mandatory: true, ..publish }).await
 }
 
 async fn explain_exchange(admin: Admin, Path(exchange): Path<String>, bytes: Bytes) -> ApiResult {

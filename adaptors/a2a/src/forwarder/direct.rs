@@ -15,7 +15,9 @@
 
 use bytes::Bytes;
 use framegate_adaptor_api::HttpContext;
-use framegate_broker::{BrokerError, Delivery, JOB_FAILED_TYPE, Name, Principal, Publish, Request};
+use framegate_broker::{
+    BrokerError, Delivery, JOB_FAILED_TYPE, Name, Principal, Publish, PublishKind, Request,
+};
 use framegate_frame::{Frame, Limits, names};
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -189,7 +191,7 @@ fn permitted_form(
 ) -> Result<(Principal, Publish), BrokerError> {
     let check = |login: Principal, by_name: bool| {
         let publish = Publish {
-            create_queue: by_name,
+            kind: if by_name { PublishKind::Queue } else { PublishKind::Routed },
             // Routing silently skips forbidden sessions, so a reply without a recipient must be an error.
             needs_queue: true,
             mandatory: true,

@@ -5,7 +5,7 @@
 use std::borrow::Cow;
 
 use framegate_adaptor_api::{AdaptError, Outbound, PartialInbound, WireField, WireRef};
-use framegate_broker::{Answer, Keys, Name, Publish};
+use framegate_broker::{Answer, Keys, Name, Publish, PublishKind};
 
 use super::channel::{Channel, LastQueue, Mode};
 use super::connection::{ConnectionState, name};
@@ -167,8 +167,7 @@ impl Channel {
             exchange,
             keys,
             mandatory,
-            create_topic: false,
-            create_queue: false,
+            kind: PublishKind::Routed,
             needs_queue: false,
             answer: if is_confirmed { Answer::Cumulative } else { Answer::None },
             refuse_held: false,

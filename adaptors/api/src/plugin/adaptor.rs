@@ -3,7 +3,9 @@
 use std::any::Any;
 
 use bytes::{Bytes, BytesMut};
-use framegate_broker::{Answer, Delivery, Envelope, FeedEvent, HeaderTable, Keys, Name, Origin, Publish};
+use framegate_broker::{
+    Answer, Delivery, Envelope, FeedEvent, HeaderTable, Keys, Name, Origin, Publish, PublishKind,
+};
 use framegate_frame::Frame;
 
 use super::partial::PartialInbound;
@@ -56,14 +58,18 @@ impl Inbound {
     #[must_use]
     pub fn into_topic_publish(self, topic: Name) -> Publish {
         let publish = self.into_publish(Name::from_static(framegate_broker::AMQ_TOPIC), topic);
-        Publish { create_topic: true, answer: Answer::Reply, ..publish }
+        Publish { kind: PublishKind::Topic, answer: Answer::Reply, ..publish }
     }
 
     /// Creates a publish to a queue, which is created as durable if necessary. The reply is
     /// `Reply::Published`.
     #[must_use]
     pub fn into_queue_publish(self, queue: Name) -> Publish {
-        Publish { create_queue: true, answer: Answer::Reply, ..self.into_publish(Name::default(), queue) }
+        Publish {
+            kind: PublishKind::Queue,
+            answer: Answer::Reply,
+            ..self.into_publish(Name::default(), queue)
+        }
     }
 }
 

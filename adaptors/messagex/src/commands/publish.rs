@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use framegate_broker::{AMQ_TOPIC, Answer, BrokerError, Kind, Name, Publish, Reply, Request};
+use framegate_broker::{AMQ_TOPIC, Answer, BrokerError, Kind, Name, Publish, PublishKind, Reply, Request};
 use serde::Serialize;
 use serde_json::json;
 use uuid::Uuid;
@@ -68,8 +68,8 @@ impl Handler {
             was_returned: false,
         };
         if uses_queue_permission {
-            // Together, these flags address an existing queue or stream instead of the default exchange.
-            publish = Publish { create_queue: true, needs_queue: true, mandatory: true, ..publish };
+            // Together, these fields address an existing queue or stream instead of the default exchange.
+            publish = Publish { kind: PublishKind::Queue, needs_queue: true, mandatory: true, ..publish };
         } else if publication.queue.is_some() && !publish.mandatory {
             // With `mandatory`, a stream of that name also counts as a destination.
             publish = Publish { needs_queue: true, mandatory: true, ..publish };
@@ -81,10 +81,8 @@ impl Handler {
     pub(super) fn topic_publish(&mut self, call: &mut Call<'_, '_>) -> Result<(), Failure> {
         let topic = cached_name(&mut self.last_key, call.payload.text_or_empty(Key::Topic))?;
         let (mut publish, message_id) = self.decode(call.payload, Name::from_static(AMQ_TOPIC), topic)?;
-        publish.create_topic = true;
-        if call.payload.flag(Key::Ephemeral) {
-            publish = publish.into_ephemeral();
-        }
+        publish.kind =
+            if call.payload.flag(Key::Ephemeral) { PublishKind::Ephemeral } else { PublishKind::Topic };
         self.request(call, Request::Publish(publish), Continuation::TopicPublished(message_id));
         Ok(())
     }

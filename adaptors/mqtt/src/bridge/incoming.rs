@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use framegate_adaptor_api::broker::routes::bridge::{Direction, Phase};
-use framegate_adaptor_api::broker::{AMQ_TOPIC, BrokerError, Kind, Name, Publish, Retain, StoreBatch};
+use framegate_adaptor_api::broker::{
+    AMQ_TOPIC, BrokerError, Kind, Name, Publish, PublishKind, Retain, StoreBatch,
+};
 use framegate_adaptor_api::connections::LogLimit;
 use framegate_adaptor_api::frame::Frame;
 use framegate_adaptor_api::tokio::sync::{mpsc, watch};
@@ -328,11 +330,12 @@ fn to_batch(host: &Host, key: &str, message: Inbound, retain: Retain) -> Result<
     if topic::is_reserved(&key) {
         return Err(Fault::invalid(reason::NOT_AUTHORIZED, "topic", &name, "is reserved for the server"));
     }
-    let create_topic = host.settings.keeps_history(&key) && retain != Retain::Clear;
+    let is_stored = host.settings.keeps_history(&key) && retain != Retain::Clear;
+    let kind = if is_stored { PublishKind::Topic } else { PublishKind::Routed };
     let publish = message.into_publish(Name::from_static(AMQ_TOPIC), key);
     let mut batch = StoreBatch::default();
     // During an alarm, a refusal lets the route show why it waits.
-    batch.push_retained(Publish { create_topic, refuse_held: true, ..publish }, retain);
+    batch.push_retained(Publish { kind, refuse_held: true, ..publish }, retain);
     Ok(batch)
 }
 

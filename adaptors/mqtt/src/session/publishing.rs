@@ -13,7 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use framegate_adaptor_api::Outbound;
 use framegate_adaptor_api::broker::{
-    AMQ_TOPIC, Answer, BrokerError, ConnectionEvent, Name, Publish, Request, RequestId, Retain, StoreBatch,
+    AMQ_TOPIC, Answer, BrokerError, ConnectionEvent, Name, Publish, PublishKind, Request, RequestId, Retain,
+    StoreBatch,
 };
 
 use super::acks::Waiting;
@@ -194,8 +195,9 @@ impl MqttSession {
         if self.publishing.exchange.is_empty() {
             self.publishing.exchange = Name::from_static(AMQ_TOPIC);
         }
-        let create_topic = self.settings.keeps_history(&key) && retain_of(packet) != Retain::Clear;
-        Ok(Publish { create_topic, ..message.into_publish(self.publishing.exchange.clone(), key) })
+        let is_stored = self.settings.keeps_history(&key) && retain_of(packet) != Retain::Clear;
+        let kind = if is_stored { PublishKind::Topic } else { PublishKind::Routed };
+        Ok(Publish { kind, ..message.into_publish(self.publishing.exchange.clone(), key) })
     }
 
     /// Returns whether the client may not publish to the topic that it has named last.

@@ -30,7 +30,7 @@ use crate::types::job_message::JOB_REPLY_PREFIX;
 use crate::types::message::{Death, Keys};
 use crate::types::name::Name;
 use crate::types::problem::Refusal;
-use crate::types::request::Publish;
+use crate::types::request::{Publish, PublishKind};
 use crate::types::session::Retain;
 use crate::types::{internal, reply_address};
 
@@ -46,13 +46,14 @@ pub(crate) enum Address {
 
 impl Address {
     fn of(principal: &Principal, publish: &Publish) -> Self {
+        let create = publish.kind == PublishKind::Topic;
         // The client of a session knows only topics.
-        let is_topic = publish.create_topic || (principal.has_client_id() && publish.exchange == AMQ_TOPIC);
+        let is_topic = create || (principal.has_client_id() && publish.exchange == AMQ_TOPIC);
         match publish.keys.first() {
-            Some(_) if publish.is_ephemeral() => Self::Ephemeral,
+            Some(_) if publish.kind == PublishKind::Ephemeral => Self::Ephemeral,
             Some(key) if is_topic && reply_address::has_reply_prefix(key) => Self::Reply,
-            Some(_) if is_topic => Self::Topic { create: publish.create_topic },
-            Some(_) if publish.create_queue => Self::Queue { create: !publish.needs_queue },
+            Some(_) if is_topic => Self::Topic { create },
+            Some(_) if publish.kind == PublishKind::Queue => Self::Queue { create: !publish.needs_queue },
             _ => Self::Exchange,
         }
     }
@@ -120,7 +121,7 @@ pub(crate) fn resolve_publish(
     vhost: &Name,
     mut publish: Publish,
 ) -> Result<RoutedPublish, Box<Refusal>> {
-    if publish.is_retained() {
+    if publish.kind == PublishKind::Retained {
         return super::session::resolve_retained(shared, principal, vhost, publish);
     }
     internal::check_publisher(principal, publish.publisher.as_ref())
@@ -290,7 +291,6 @@ impl Resolver<'_> {
         publish: &mut Publish,
         targets: &mut Targets,
     ) -> Result<Creation, BrokerError> {
-        publish.exchange = Name::from_static(AMQ_TOPIC);
         publish.keys.truncate(1);
         publish.persistent = false;
         publish.delay_ms = 0;

@@ -10,7 +10,7 @@ use crate::topology::Targets;
 use crate::types::ids::QueueId;
 use crate::types::internal::check_publisher;
 use crate::types::name::Name;
-use crate::types::request::Publish;
+use crate::types::request::{Publish, PublishKind};
 
 /// An authorized route to a single queue, which depends only on the exchange and the routing key. It is valid
 /// for the principal that it was resolved for, until the caller next waits.
@@ -63,7 +63,7 @@ impl RepeatedRoute {
 #[inline]
 fn plain_key(publish: &Publish) -> Option<&Name> {
     // A repeated route leads to a queue, so it satisfies `needs_queue`.
-    let is_plain = !(publish.create_topic || publish.create_queue) && publish.delay_ms == 0;
+    let is_plain = publish.kind == PublishKind::Routed && publish.delay_ms == 0;
     match &publish.keys[..] {
         [key] if is_plain => Some(key),
         _ => None,

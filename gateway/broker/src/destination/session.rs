@@ -12,7 +12,7 @@ use crate::types::error::BrokerError;
 use crate::types::name::Name;
 use crate::types::problem::Refusal;
 use crate::types::reply_address::has_reply_prefix;
-use crate::types::request::Publish;
+use crate::types::request::{Publish, PublishKind};
 use crate::types::session::{Retain, SessionRequest, Will};
 
 /// Checks a request. The shard checks the owner of a session, which only it knows.
@@ -60,7 +60,7 @@ pub(crate) fn authorize_session(
     Ok(Authorized(request))
 }
 
-/// Authorizes and routes a publish that [`Publish::into_retained`] has marked.
+/// Authorizes and routes a [`PublishKind::Retained`] publish.
 #[cold]
 #[inline(never)]
 pub(super) fn resolve_retained(
@@ -70,7 +70,7 @@ pub(super) fn resolve_retained(
     mut publish: Publish,
 ) -> Result<RoutedPublish, Box<Refusal>> {
     check_retained(principal, vhost, &publish).map_err(|error| Refusal::of_publish(error, &publish))?;
-    publish.exchange = Name::from_static(AMQ_TOPIC);
+    publish.kind = PublishKind::Topic;
     let mut routed = resolve_publish(shared, principal, vhost, publish)?;
     if routed.publish.frame.data().is_empty() {
         routed.creation = Creation::Nothing;

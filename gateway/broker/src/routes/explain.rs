@@ -21,7 +21,7 @@ use crate::types::ids::{ConsumerId, Seq};
 use crate::types::message::{Delivery, Envelope, Origin, Position};
 use crate::types::name::Name;
 use crate::types::problem::Reason;
-use crate::types::request::Publish;
+use crate::types::request::{Publish, PublishKind};
 use crate::types::route::Endpoint;
 use crate::types::schema::{Schema, Violation};
 
@@ -202,7 +202,7 @@ impl Explainer<'_> {
         let publish = match &spec.to {
             Endpoint::Topic(topic) => Publish::to_topic(topic.clone(), frame.clone()),
             queue => Publish {
-                create_queue: true,
+                kind: PublishKind::Queue,
                 ..Publish::new(Name::default(), queue.name().clone(), frame.clone())
             },
         };

@@ -105,10 +105,7 @@ impl Destination {
     }
 
     pub(crate) fn of_publish(publish: &Publish) -> Self {
-        let is_named_by_key = publish.exchange.is_empty()
-            || publish.exchange == AMQ_TOPIC
-            || publish.is_retained()
-            || publish.is_ephemeral();
+        let is_named_by_key = publish.exchange.is_empty() || publish.exchange == AMQ_TOPIC;
         match publish.keys.first() {
             Some(key) if is_named_by_key => Self::new(key),
             key => Self { routing_key: key.map(|key| public_name(key)), ..Self::new(&publish.exchange) },

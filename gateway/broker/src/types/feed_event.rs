@@ -114,7 +114,7 @@ impl FeedEvent {
         Self { is_ephemeral: true, ..self }
     }
 
-    /// Returns whether the event was [published as ephemeral](crate::Publish::into_ephemeral).
+    /// Returns whether the event was [published as ephemeral](crate::PublishKind::Ephemeral).
     #[must_use]
     pub fn is_ephemeral(&self) -> bool {
         self.is_ephemeral

@@ -305,9 +305,7 @@ pub(crate) struct Subject {
 impl Subject {
     pub(crate) fn of_publish(publish: &Publish) -> Self {
         let key = publish.keys.first().cloned().unwrap_or_default();
-        let is_marked = publish.is_retained() || publish.is_ephemeral();
-        let exchange = if is_marked { Name::from_static(AMQ_TOPIC) } else { publish.exchange.clone() };
-        let address = Self::of_address(&exchange, key);
+        let address = Self::of_address(&publish.exchange, key);
         Self { message_id: shorten(publish.frame.attr(names::ID)), ..address }
     }
 

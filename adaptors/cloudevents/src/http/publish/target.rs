@@ -65,8 +65,8 @@ impl Target {
     pub(super) fn publish(self, message: Inbound) -> Publish {
         let publish = match self {
             Self::Topic(topic) => return message.into_topic_publish(topic),
-            // `create_queue` makes the broker check the permission on the queue instead of the default
-            // exchange. No queue is created, because `needs_queue` is set below.
+            // This needs the permission on the queue instead of the default exchange. No queue is created, because
+            // `needs_queue` is set below.
             Self::Queue(queue) => message.into_queue_publish(queue),
             Self::Exchange { name, key } => message.into_publish(name, key),
         };

@@ -2,7 +2,7 @@
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use bytes::Bytes;
-use framegate_broker::{Offset, Published};
+use framegate_broker::{Offset, PublishKind, Published};
 use rand::rngs::SmallRng;
 use rand::{RngCore as _, SeedableRng as _};
 use serde_json::json;
@@ -88,7 +88,7 @@ fn all_modes_produce_the_same_publish() {
     );
     let Ok(Submission::Batch(events)) = batch else { panic!("{batch:?}") };
     assert_eq!(events[0].as_ref().unwrap().publish.frame, binary.publish.frame);
-    assert!(binary.publish.persistent && binary.publish.create_topic);
+    assert!(binary.publish.persistent && binary.publish.kind == PublishKind::Topic);
     assert_eq!((binary.publish.exchange.as_str(), binary.publish.keys[0].as_str()), ("amq.topic", "t"));
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use framegate_broker::PublishKind;
 use rand::rngs::SmallRng;
 use rand::{RngCore as _, SeedableRng as _};
 
@@ -77,7 +78,7 @@ fn publish_is_confirmed_after_it_is_stored() {
     assert!(client.messages().is_empty(), "no confirm before the event is stored");
     let (id, request) = client.request();
     let Request::Publish(publish) = request else { panic!("{request:?}") };
-    assert!(publish.create_topic && publish.persistent && publish.dedup.is_some());
+    assert!(publish.kind == PublishKind::Topic && publish.persistent && publish.dedup.is_some());
     assert_eq!(publish.keys[0], "t");
     let published = Published { offset: Some(Offset(5)), cursor: Some(cursor(9)), ..Published::default() };
     client.effect(Effect::Reply(id, Ok(Reply::Published(published))));

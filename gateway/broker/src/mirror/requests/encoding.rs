@@ -9,6 +9,7 @@ use framegate_frame::Frame;
 
 use super::call::{Call, Calls, ReportedSettle};
 use super::message::{PublishResult, PublisherLogin, ToMirror, ToOwner, UserPages};
+use crate::AMQ_TOPIC;
 use crate::mirror::error::{self, intern};
 use crate::mirror::wire::{Reader, Writer};
 use crate::presence::{PresentUser, UserPage};
@@ -28,8 +29,13 @@ use crate::types::job_report::JobReport;
 use crate::types::message::{Dedup, Delivery, Envelope, Keys, Origin, Position, SharedEvent};
 use crate::types::name::Name;
 use crate::types::request::{
-    Answer, CancelReason, Consume, Effect, Lease, Outcome, Publish, Published, QueueInfo, Reply, Settle,
+    Answer, CancelReason, Consume, Effect, Lease, Outcome, Publish, PublishKind, Published, QueueInfo, Reply,
+    Settle,
 };
+
+/// With the flag for a topic, these exchanges stand for [`PublishKind::Ephemeral`] and [`PublishKind::Retained`].
+const EPHEMERAL_EXCHANGE: &str = "amq.ephemeral";
+const RETAIN_EXCHANGE: &str = "amq.retain";
 
 pub(super) fn encode(id: ConnectionId, message: &impl Field) -> Bytes {
     let mut out = Writer::default();
@@ -144,10 +150,6 @@ structs! {
     UserPage { users, total, next }
     PresentUser { user, name, connections, since_ms; info: None, pending_leaves: 0 }
     Presence { subscribers, members }
-    Publish {
-        exchange, keys, mandatory, create_topic, create_queue, needs_queue, answer, refuse_held, persistent,
-        priority, ttl_ms, delay_ms, delay_by_exchange, dedup, publisher, frame
-    }
     PublisherLogin { principal, protocol, vhost, users_version }
     PublishResult { id, reply, positions }
     ExternalPosition { partition, offset }
@@ -216,6 +218,57 @@ enums! {
     Distribution { 0 LoadBalance, 1 Sticky(source), 2 Filtered }
     KeySource { 0 RoutingKey, 1 Attribute(name), 2 Header(name) }
     MemberState { 0 Healthy, 1 Slow }
+}
+
+impl Field for Publish {
+    fn write(&self, out: &mut Writer) {
+        let exchange = match self.kind {
+            PublishKind::Ephemeral => EPHEMERAL_EXCHANGE,
+            PublishKind::Retained => RETAIN_EXCHANGE,
+            _ => self.exchange.as_str(),
+        };
+        out.bytes(exchange.as_bytes());
+        self.keys.write(out);
+        let is_to_topic = !matches!(self.kind, PublishKind::Routed | PublishKind::Queue);
+        (self.mandatory, (is_to_topic, self.kind == PublishKind::Queue)).write(out);
+        ((self.needs_queue, self.answer), (self.refuse_held, self.persistent)).write(out);
+        ((self.priority, self.ttl_ms), (self.delay_ms, self.delay_by_exchange)).write(out);
+        self.dedup.write(out);
+        self.publisher.write(out);
+        self.frame.write(out);
+    }
+
+    fn read(input: &mut Reader<'_>) -> Option<Self> {
+        let mut exchange = Name::read(input)?;
+        let (keys, mandatory) = Field::read(input)?;
+        let kind = match <(bool, bool)>::read(input)? {
+            (true, _) if exchange == EPHEMERAL_EXCHANGE => PublishKind::Ephemeral,
+            (true, _) if exchange == RETAIN_EXCHANGE => PublishKind::Retained,
+            (true, _) => PublishKind::Topic,
+            (false, true) => PublishKind::Queue,
+            (false, false) => PublishKind::Routed,
+        };
+        if matches!(kind, PublishKind::Ephemeral | PublishKind::Retained) {
+            exchange = Name::from_static(AMQ_TOPIC);
+        }
+        Some(Self {
+            exchange,
+            keys,
+            mandatory,
+            kind,
+            needs_queue: Field::read(input)?,
+            answer: Field::read(input)?,
+            refuse_held: Field::read(input)?,
+            persistent: Field::read(input)?,
+            priority: Field::read(input)?,
+            ttl_ms: Field::read(input)?,
+            delay_ms: Field::read(input)?,
+            delay_by_exchange: Field::read(input)?,
+            dedup: Field::read(input)?,
+            publisher: Field::read(input)?,
+            frame: Field::read(input)?,
+        })
+    }
 }
 
 /// The reports of settlements follow the last call, each after its call's index. Release 0.1.3 ignores them.

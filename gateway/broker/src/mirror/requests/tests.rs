@@ -12,7 +12,9 @@ use crate::types::external::ExternalPosition;
 use crate::types::ids::{ConnectionId, ConsumerId, Offset, RequestId, Seq};
 use crate::types::job_report::JobReport;
 use crate::types::name::Name;
-use crate::types::request::{Effect, Lease, Outcome, Publish, Published, Reply, Request, Settle};
+use crate::types::request::{
+    Effect, Lease, Outcome, Publish, PublishKind, Published, Reply, Request, Settle,
+};
 
 /// The bytes of `frame()`, for which the tables have an `F`.
 const FRAME: &str = "18ef010300000000000001000000010002696400000001316d";
@@ -53,7 +55,7 @@ fn check_requests(requests: &[Request], expected: &str) {
 #[test]
 fn publishes_keep_their_encoding() {
     let routed = |exchange| Publish::new(name(exchange), name("k"), frame());
-    let queue = || Publish { create_queue: true, ..Publish::new(name(""), name("q"), frame()) };
+    let queue = || Publish { kind: PublishKind::Queue, ..Publish::new(name(""), name("q"), frame()) };
     let topic = || Publish::to_topic(name("t"), frame());
     let options = Publish {
         refuse_held: true,
@@ -70,7 +72,7 @@ fn publishes_keep_their_encoding() {
         (routed("amq.ephemeral"), "07020101000d616d712e657068656d6572616c01016b00000000000000000000000000F"),
         (routed("amq.retain"), "07020101000a616d712e72657461696e01016b00000000000000000000000000F"),
         (
-            Publish { create_topic: false, ..topic() },
+            Publish { kind: PublishKind::Routed, ..topic() },
             "070201010009616d712e746f70696301017400000000020001000000000000F",
         ),
         (queue(), "07020101000001017100000100000000000000000000F"),

@@ -10,7 +10,7 @@ use crate::types::event::EventKind;
 use crate::types::ids::{ConnectionId, ConsumerId, RequestId};
 use crate::types::message::Envelope;
 use crate::types::name::Name;
-use crate::types::request::{Answer, Define, Publish, Request};
+use crate::types::request::{Answer, Define, Publish, PublishKind, Request};
 
 /// The deduplication window.
 const DEDUP_WINDOW_MS: u64 = 10 * 60 * 1000;
@@ -238,18 +238,18 @@ impl Model {
         // A message with a deduplication key reaches all of its targets or none.
         let is_full = |name: &Name| self.would_refuse(name, &publish.frame);
         if publish.dedup.is_some() && self.queues_of(&envelope, &publish.frame).iter().any(is_full) {
-            if publish.create_topic || !self.topics_of(&envelope, &publish.frame).is_empty() {
+            if publish.kind == PublishKind::Topic || !self.topics_of(&envelope, &publish.frame).is_empty() {
                 self.record_coverage("event refused as a whole");
             }
             return Err("queue full");
         }
         let key = publish.keys.first().cloned().unwrap_or_default();
-        if publish.create_topic && !self.state.topics.contains_key(&key) {
+        if publish.kind == PublishKind::Topic && !self.state.topics.contains_key(&key) {
             self.create_topic(TopicSpec { name: key.clone(), age_ms_max: None, bytes_max: None });
         }
         let is_routable = !self.queues_of(&envelope, &publish.frame).is_empty()
             || !self.topics_of(&envelope, &publish.frame).is_empty();
-        if publish.create_queue && !is_routable {
+        if publish.kind == PublishKind::Queue && !is_routable {
             self.create_queue(QueueSpec { name: key, durable: true, ..QueueSpec::default() }, id);
             self.record_coverage("queue created by publish");
         }

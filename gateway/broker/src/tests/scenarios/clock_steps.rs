@@ -13,7 +13,7 @@ use crate::shared::Config;
 use crate::types::definition::QueueProperties;
 use crate::types::external::ExternalMessage;
 use crate::types::job::{JobRepeat, JobState};
-use crate::types::request::{JobRequest, NewJob, Publish};
+use crate::types::request::{JobRequest, NewJob, Publish, PublishKind};
 
 const STEP_MS: u64 = 365 * 86_400_000;
 const TTL_MS: u64 = 60_000;
@@ -32,7 +32,7 @@ fn with_deadlines(mut rig: Rig) -> Rig {
     rig.call(&mut peer, queue("ttl", QueueProperties::default())).expect("declare failed");
     rig.put(&mut peer, Publish { ttl_ms: Some(TTL_MS), ..message("ttl", "message") });
     let event = Publish::new(name(crate::AMQ_TOPIC), name("topic"), frame("event"));
-    rig.put(&mut peer, Publish { create_topic: true, ..event });
+    rig.put(&mut peer, Publish { kind: PublishKind::Topic, ..event });
     jobs::push(&mut rig, &mut peer, vec![NewJob { delay_ms: TTL_MS, ..jobs::new_job("job") }]);
     rig
 }

@@ -6,7 +6,7 @@ use crate::types::definition::{
 };
 use crate::types::error::BrokerError;
 use crate::types::message::Dedup;
-use crate::types::request::{Answer, Define, Effect, Publish, Query, Reply, Request};
+use crate::types::request::{Answer, Define, Effect, Publish, PublishKind, Query, Reply, Request};
 
 fn declare_delayed(exchange: &str, inner: ExchangeKind) -> Request {
     let spec = ExchangeSpec {
@@ -199,7 +199,7 @@ fn hidden_queue_is_inaccessible_to_clients() {
     assert!(matches!(pulled, Err(BrokerError::NotFound { .. })), "{pulled:?}");
     let declared = rig.call(&mut peer, queue(hidden, QueueProperties::default()));
     assert!(matches!(declared, Err(BrokerError::Reserved { .. })), "{declared:?}");
-    let push = Publish { create_queue: true, ..delayed_publish("", hidden, "x", 0) };
+    let push = Publish { kind: PublishKind::Queue, ..delayed_publish("", hidden, "x", 0) };
     let pushed = rig.call(&mut peer, Request::Publish(push));
     assert!(matches!(pushed, Err(BrokerError::Reserved { .. })), "{pushed:?}");
 }

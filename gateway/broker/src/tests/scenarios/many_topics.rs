@@ -16,7 +16,7 @@ use crate::types::definition::TopicSpec;
 use crate::types::error::BrokerError;
 use crate::types::message::Dedup;
 use crate::types::policy::{Policy, PolicyChange, PolicyKind};
-use crate::types::request::{Define, Publish, Reply, Request};
+use crate::types::request::{Define, Publish, PublishKind, Reply, Request};
 
 fn start(limits: Limits) -> (Rig, Peer) {
     let limits = Limits { snapshot_every_ms: 0, ..limits };
@@ -227,7 +227,10 @@ fn subscriber_of_a_topic_that_was_not_created_learns_of_an_unretained_event() {
         rig.read(&mut subscription)
     };
     assert!(resume(&mut rig).is_empty());
-    rig.put(&mut peer, Publish { create_topic: false, ..Publish::to_topic(name("second"), frame("x")) });
+    rig.put(
+        &mut peer,
+        Publish { kind: PublishKind::Routed, ..Publish::to_topic(name("second"), frame("x")) },
+    );
     let items = resume(&mut rig);
     assert!(matches!(items[..], [FeedItem::Lost { .. }]), "{items:?}");
 }

@@ -12,7 +12,7 @@ use crate::shared::ObjectKind;
 use crate::types::definition::{QueueProperties, QueueSpec};
 use crate::types::error::BrokerError;
 use crate::types::policy::{Policy, PolicyChange, PolicyKind};
-use crate::types::request::{Define, JobRequest, NewJob, Publish, Reply, Request};
+use crate::types::request::{Define, JobRequest, NewJob, Publish, PublishKind, Reply, Request};
 
 type Answer = oneshot::Receiver<Result<Reply, BrokerError>>;
 
@@ -153,7 +153,8 @@ fn overlapping_changes_apply_in_order() {
 #[test]
 fn creations_wait_for_their_policy_while_other_vhosts_go_on() {
     let names = || (0..20).map(queue_name);
-    let creating = |queue: &str| Request::Publish(Publish { create_queue: true, ..message(queue, "m") });
+    let creating =
+        |queue: &str| Request::Publish(Publish { kind: PublishKind::Queue, ..message(queue, "m") });
     let declarations =
         names().flat_map(|name| [queue(&name, QueueProperties::default()), creating(&name), creating(&name)]);
     let twice = || names().chain(names());

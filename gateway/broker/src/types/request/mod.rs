@@ -138,12 +138,8 @@ pub struct Publish {
     pub keys: Keys,
     /// Whether an unroutable message is returned. `Effect::Returned` precedes the confirmation.
     pub mandatory: bool,
-    /// Whether to create the topic named by the first key if it does not exist. `exchange` must be
-    /// `amq.topic`.
-    pub create_topic: bool,
-    /// Whether to create the target as a durable queue if it does not exist, which needs the configure
-    /// permission. A declared topic of that name takes the message instead.
-    pub create_queue: bool,
+    /// What the first key names.
+    pub kind: PublishKind,
     /// Whether to fail with `NotFound` if no queue matches. An enclosing atomic request fails too.
     /// With `mandatory`, a topic, a subscriber or a delayed exchange also counts as a match.
     pub needs_queue: bool,
@@ -170,10 +166,25 @@ pub struct Publish {
     pub frame: Frame,
 }
 
-/// Marks an ephemeral publish, because `Publish` cannot gain a field. No exchange has this name.
-const EPHEMERAL_EXCHANGE: &str = "amq.ephemeral";
-/// Marks a retained publish in the same way.
-const RETAIN_EXCHANGE: &str = "amq.retain";
+/// What a publish addresses, which also decides the permission that it needs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PublishKind {
+    /// The exchange, whose bindings select the destinations. Nothing is created.
+    Routed,
+    /// A queue, through the default exchange. Unless `needs_queue` is set, a missing queue is created as durable, which
+    /// needs the configure permission. A declared topic of that name takes the message instead.
+    Queue,
+    /// A topic, through `amq.topic`. It is created if it does not exist.
+    Topic,
+    /// Only the current subscribers of a topic, as for a typing indicator.
+    ///
+    /// The event is not stored, delayed or deduplicated, and creates no topic. It does not wait for the disk, so it
+    /// can overtake events that are not confirmed yet.
+    Ephemeral,
+    /// Like `Topic`, and also replaces the topic's [retained message](crate::Retain). A message without data clears
+    /// it instead, and creates no topic.
+    Retained,
+}
 
 impl Publish {
     /// Creates a transient, unconfirmed publish with default options.
@@ -183,8 +194,7 @@ impl Publish {
             exchange,
             keys: smallvec::smallvec![key],
             mandatory: false,
-            create_topic: false,
-            create_queue: false,
+            kind: PublishKind::Routed,
             needs_queue: false,
             answer: Answer::None,
             refuse_held: false,
@@ -203,39 +213,23 @@ impl Publish {
     #[must_use]
     pub fn to_topic(topic: Name, frame: Frame) -> Self {
         Self {
-            create_topic: true,
+            kind: PublishKind::Topic,
             persistent: true,
             answer: Answer::Reply,
             ..Self::new(Name::from_static(crate::AMQ_TOPIC), topic, frame)
         }
     }
 
-    /// Turns a publish to a topic into an ephemeral event, such as a typing indicator.
-    ///
-    /// Only the current subscribers receive the event. It is not stored, delayed or deduplicated, and creates no
-    /// topic. It does not wait for the disk, so it can overtake events that are not confirmed yet.
-    ///
-    /// The choice is kept in `exchange` and `create_topic`, so do not change those afterwards.
+    /// Makes a publish to a topic [ephemeral](PublishKind::Ephemeral).
     #[must_use]
     pub fn into_ephemeral(self) -> Self {
-        Self { exchange: Name::from_static(EPHEMERAL_EXCHANGE), create_topic: true, ..self }
+        Self { kind: PublishKind::Ephemeral, ..self }
     }
 
-    pub(crate) fn is_ephemeral(&self) -> bool {
-        self.create_topic && self.exchange == EPHEMERAL_EXCHANGE
-    }
-
-    /// Makes a publish to a topic also replace the topic's [retained message](crate::Retain). A message without
-    /// data clears it instead, and creates no topic.
-    ///
-    /// The choice is kept in `exchange` and `create_topic`, so do not change those afterwards.
+    /// Makes a publish to a topic [retained](PublishKind::Retained).
     #[must_use]
     pub fn into_retained(self) -> Self {
-        Self { exchange: Name::from_static(RETAIN_EXCHANGE), create_topic: true, ..self }
-    }
-
-    pub(crate) fn is_retained(&self) -> bool {
-        self.create_topic && self.exchange == RETAIN_EXCHANGE
+        Self { kind: PublishKind::Retained, ..self }
     }
 }
 

@@ -17,7 +17,7 @@ use crate::types::event::AMQ_EVENT;
 use crate::types::ids::{ConnectionId, ConsumerId, PoolId, Seq, Token};
 use crate::types::message::Dedup;
 use crate::types::name::Name;
-use crate::types::request::{Answer, Consume, Fetch, Lease, Outcome, Publish, Request, Settle};
+use crate::types::request::{Answer, Consume, Fetch, Lease, Outcome, Publish, PublishKind, Request, Settle};
 
 /// The test queues. `queue_spec` derives their properties from their names.
 pub(super) const QUEUES: [&str; 27] = [
@@ -285,8 +285,9 @@ pub(super) fn publish(model: &Model, params: &Message, number: u64) -> Publish {
     let mut publish = match params.target % 24 {
         0..=2 => {
             let key = if params.key.is_multiple_of(8) { "live" } else { pick(&TOPICS, params.key) };
-            let create_topic = key != "live" && params.key % 16 > 2;
-            Publish { create_topic, ..Publish::new(name("amq.topic"), name(key), frame) }
+            let kind =
+                if key != "live" && params.key % 16 > 2 { PublishKind::Topic } else { PublishKind::Routed };
+            Publish { kind, ..Publish::new(name("amq.topic"), name(key), frame) }
         }
         3..=10 => {
             let exchange = if params.target.is_multiple_of(97) {
@@ -297,7 +298,7 @@ pub(super) fn publish(model: &Model, params: &Message, number: u64) -> Publish {
             Publish::new(name(exchange), name(pick(&KEYS, params.key)), frame)
         }
         11 => Publish::new(name(""), name(pick(&TOPICS, params.key)), frame),
-        12 => Publish { create_queue: true, ..Publish::new(name(""), name("made"), frame) },
+        12 => Publish { kind: PublishKind::Queue, ..Publish::new(name(""), name("made"), frame) },
         _ => Publish::new(name(""), queue_name(params.key), frame),
     };
     let has_long_queue = model.state.queues.values().any(|q| q.messages.len() > MESSAGES_MAX);
@@ -305,8 +306,7 @@ pub(super) fn publish(model: &Model, params: &Message, number: u64) -> Publish {
         // A queue is long enough already, so make the message unroutable.
         publish.exchange = name("");
         publish.keys = smallvec::smallvec![name("nowhere")];
-        publish.create_queue = false;
-        publish.create_topic = false;
+        publish.kind = PublishKind::Routed;
     }
     publish.persistent = !params.flags.is_multiple_of(3);
     publish.mandatory = (params.flags / 3).is_multiple_of(3);

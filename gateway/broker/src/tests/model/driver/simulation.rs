@@ -25,7 +25,7 @@ use crate::types::ids::{ConnectionId, ConsumerId, Offset, PoolId, QueueId};
 use crate::types::message::Delivery;
 use crate::types::name::Name;
 use crate::types::problem::Reason;
-use crate::types::request::{Credit, Define, Fetch, Outcome, Publish, Query, Reply, Request};
+use crate::types::request::{Credit, Define, Fetch, Outcome, Publish, PublishKind, Query, Reply, Request};
 
 /// More passes than this for one command indicate a livelock.
 const PASSES_MAX: usize = 1000;
@@ -486,15 +486,7 @@ impl Simulation {
             let publish = requests::publish(&self.model, message, self.messages);
             let exchange = Name::default();
             let keys = smallvec::smallvec![generated.clone()];
-            let create_queue = false;
-            let create_topic = false;
-            requests.push(Request::Publish(Publish {
-                exchange,
-                keys,
-                create_queue,
-                create_topic,
-                ..publish
-            }));
+            requests.push(Request::Publish(Publish { exchange, keys, kind: PublishKind::Routed, ..publish }));
         }
         let consumer = ConsumerId(90);
         let queue = generated;
@@ -561,7 +553,7 @@ impl Simulation {
 /// Reduces a batch to one that the model can predict. A batch is routed before it is applied, so publishes
 /// that create their target are not mixed with others.
 fn predictable_batch(model: &Model, mut requests: Vec<Request>) -> Vec<Request> {
-    let creates_target = |r: &Request| matches!(r, Request::Publish(p) if p.create_queue || p.create_topic);
+    let creates_target = |r: &Request| matches!(r, Request::Publish(p) if p.kind != PublishKind::Routed);
     if requests.iter().any(creates_target) {
         requests.retain(|r| creates_target(r) || !matches!(r, Request::Publish(_)));
     }
