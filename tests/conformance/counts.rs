@@ -41,7 +41,7 @@ async fn pull(client: &mut Client, max: u32, wait_ms: u64) -> (Vec<Delivery>, u6
 
 async fn settle(client: &mut Client, positions: Vec<Seq>, outcome: Outcome) {
     let lease = Lease::Positions(ConsumerId(1), positions);
-    let settle = Settle { lease, outcome, answer: true };
+    let settle = Settle::new(lease, outcome).with_reply();
     client.call(Request::Settle(settle)).await.expect("settle failed");
 }
 

@@ -105,7 +105,7 @@ impl Session {
                 }
                 let positions = selected.iter().filter_map(|n| self.leased.remove(n)).collect();
                 let lease = Lease::Positions(ConsumerId(1), positions);
-                let settle = Settle { lease, outcome: Outcome::Ack, answer: false };
+                let settle = Settle::new(lease, Outcome::Ack);
                 self.send(Request::Settle(settle)).await;
                 model.acked.extend(selected.iter().map(|n| (*n, false)));
                 self.acks.extend(selected);

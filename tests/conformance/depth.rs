@@ -65,7 +65,7 @@ pub(crate) async fn q12_deep_queue(fixture: &mut Fixture) -> String {
         unsettled.push(seq(&delivery));
         if unsettled.len() as u64 == BATCH {
             let lease = Lease::Positions(ConsumerId(1), std::mem::take(&mut unsettled));
-            let settle = Settle { lease, outcome: Outcome::Ack, answer: false };
+            let settle = Settle::new(lease, Outcome::Ack);
             client.send(Request::Settle(settle)).await;
         }
     }

@@ -134,7 +134,7 @@ async fn check_settlement(client: &mut Client, other: &mut Client) {
     let positions: Vec<Seq> = leased.iter().map(seq).collect();
     let settle = |consumer, positions: Vec<Seq>| {
         let lease = Lease::Positions(ConsumerId(consumer), positions);
-        Request::Settle(Settle { lease, outcome: Outcome::Ack, answer: true })
+        Request::Settle(Settle::new(lease, Outcome::Ack).with_reply())
     };
     let mut unknown = positions.clone();
     unknown.push(Seq(9999));

@@ -224,7 +224,7 @@ impl Handler {
         if let Position::Queue(seq) = delivery.position {
             let lease = Lease::Positions(delivery.consumer, vec![seq]);
             let id = self.in_progress.untracked();
-            out.request(id, Request::Settle(Settle { lease, outcome, answer: false }));
+            out.request(id, Request::Settle(Settle::new(lease, outcome)));
         }
     }
 
@@ -235,10 +235,7 @@ impl Handler {
         {
             let lease = Lease::Positions(consumer, seqs);
             let outcome = Outcome::Requeue { delay_ms: 0 };
-            out.request(
-                self.in_progress.untracked(),
-                Request::Settle(Settle { lease, outcome, answer: false }),
-            );
+            out.request(self.in_progress.untracked(), Request::Settle(Settle::new(lease, outcome)));
         }
     }
 

@@ -149,7 +149,7 @@ fn oversized_delivery_is_settled_as_undeliverable() {
         assert!(peer.received().is_empty());
         let (_, request) = peer.request();
         assert!(
-            matches!(&request, Request::Settle(Settle { lease: Lease::Positions(id, seqs), outcome: Outcome::Undeliverable, answer: false })
+            matches!(&request, Request::Settle(Settle { lease: Lease::Positions(id, seqs), outcome: Outcome::Undeliverable, answer: false, .. })
                 if *id == consumer && seqs == &[Seq(5)]),
             "{request:?}"
         );

@@ -181,5 +181,5 @@ fn label_unsendable(Delivery { envelope, frame, .. }: &Delivery, error: &BrokerE
 }
 
 fn settlement(delivery: &Delivery, outcome: Outcome) -> Option<Request> {
-    Some(Request::Settle(Settle { lease: Lease::Token(delivery.token?), outcome, answer: true }))
+    Some(Request::Settle(Settle::new(Lease::Token(delivery.token?), outcome).with_reply()))
 }

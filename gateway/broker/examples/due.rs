@@ -334,7 +334,7 @@ async fn prepare_retries(bench: &mut Bench, due: &[u64]) -> Result<(), BoxError>
             let Position::Queue(seq) = delivery.position else { continue };
             let lease = Lease::Positions(delivery.consumer, vec![seq]);
             let outcome = Outcome::Requeue { delay_ms: due[n].saturating_sub(now).max(1) };
-            requeues.push(Request::Settle(Settle { lease, outcome, answer: false }));
+            requeues.push(Request::Settle(Settle::new(lease, outcome)));
         }
         bench.send(requeues).await?;
     }

@@ -105,7 +105,7 @@ async fn run(messages: u64, group: u64, body_bytes: usize, dir: &Path) -> Result
         let mut batch = Vec::with_capacity(group as usize + 1);
         if !unacked.is_empty() {
             let lease = Lease::Positions(ConsumerId(1), std::mem::take(&mut unacked));
-            let settle = Settle { lease, outcome: Outcome::Ack, answer: false };
+            let settle = Settle::new(lease, Outcome::Ack);
             batch.push((RequestId(next), Request::Settle(settle)));
             next += 1;
         }

@@ -137,7 +137,7 @@ async fn atomic_request_cannot_settle_a_delivery_twice() {
     let delivery = client.delivery().await;
     let ack = || {
         let lease = Lease::Positions(ConsumerId(1), vec![seq(&delivery)]);
-        Request::Settle(Settle { lease, outcome: Outcome::Ack, answer: false })
+        Request::Settle(Settle::new(lease, Outcome::Ack))
     };
     let reply = client.call(Request::Atomic(vec![ack(), ack()])).await;
     assert!(matches!(reply, Err(BrokerError::UnknownDelivery)), "{reply:?}");

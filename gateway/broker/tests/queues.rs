@@ -40,7 +40,7 @@ async fn settlement_is_atomic_and_rejects_unknown_deliveries() {
     client.consume(1, "q", None).await;
     let delivery = client.delivery().await;
     let lease = Lease::Positions(ConsumerId(1), vec![crate::support::seq(&delivery), Seq(99)]);
-    let settle = Settle { lease, outcome: Outcome::Ack, answer: true };
+    let settle = Settle::new(lease, Outcome::Ack).with_reply();
     assert!(matches!(client.call(Request::Settle(settle)).await, Err(BrokerError::UnknownDelivery)));
     client.settle(&[&delivery], Outcome::Ack).await.expect("still leased");
     assert!(matches!(client.settle(&[&delivery], Outcome::Ack).await, Err(BrokerError::UnknownDelivery)));
@@ -173,8 +173,7 @@ async fn token_settles_from_any_connection_until_the_lease_expires() {
         )
         .await;
     let Ok(Reply::Fetched { messages, .. }) = fetched else { panic!("{fetched:?}") };
-    let settle =
-        |token| Request::Settle(Settle { lease: Lease::Token(token), outcome: Outcome::Ack, answer: true });
+    let settle = |token| Request::Settle(Settle::new(Lease::Token(token), Outcome::Ack).with_reply());
     other
         .call(settle(messages[0].token.expect("missing token")))
         .await

@@ -122,7 +122,7 @@ async fn dead_letters_share_a_body_that_no_longer_fits_a_block() {
             restart_with_small_blocks(gateway, &store, "limits.cache_bytes_max = 4096").await;
         define(&client, "target", durable, properties).await;
         let lease = Lease::Token(fetch(&client, "source").await.token.expect("a token"));
-        let reject = Settle { lease, outcome: Outcome::Reject, answer: true };
+        let reject = Settle::new(lease, Outcome::Reject).with_reply();
         client.call(Request::Settle(reject)).await.expect("a rejection");
         let path = format!("/admin/v1/queues/{last}");
         wait_until("the dead letter", || {

@@ -148,7 +148,7 @@ fn to_request(action: Action) -> Request {
             ..queues::publish(Name::from_static(REPLY_QUEUE), frame)
         }),
         Action::Settle(seq, outcome) => {
-            Request::Settle(Settle { lease: Lease::Positions(REQUESTS, vec![seq]), outcome, answer: false })
+            Request::Settle(Settle::new(Lease::Positions(REQUESTS, vec![seq]), outcome))
         }
     }
 }

@@ -363,9 +363,5 @@ impl Writer {
 }
 
 fn acknowledge(replies: Vec<Seq>) -> Request {
-    Request::Settle(Settle {
-        lease: Lease::Positions(CONSUMER, replies),
-        outcome: Outcome::Ack,
-        answer: false,
-    })
+    Request::Settle(Settle::new(Lease::Positions(CONSUMER, replies), Outcome::Ack))
 }

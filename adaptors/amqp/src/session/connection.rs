@@ -214,16 +214,10 @@ impl ConnectionState {
         let SettleBatch { channel, consumer, outcome, verb, seqs } = batch;
         let id = self.next_id(channel);
         let multiple = seqs.len() > 1;
-        let settle = Settle { lease: Lease::Positions(consumer, seqs), outcome, answer: false };
-        let request = match verb {
-            Some(verb) => {
-                let details =
-                    SettleDetails { word: verb, channel: Some(channel.into()), tag: None, multiple };
-                Request::SettleAs(settle, details)
-            }
-            None => Request::Settle(settle),
-        };
-        out.request(id, request);
+        let details =
+            verb.map(|word| SettleDetails { word, channel: Some(channel.into()), tag: None, multiple });
+        let settle = Settle::new(Lease::Positions(consumer, seqs), outcome);
+        out.request(id, Request::Settle(Settle { details, ..settle }));
     }
 
     /// Reports a channel event, after any batched settlements.

@@ -230,7 +230,7 @@ impl Channel {
                     holders.push(consumer);
                 }
                 let lease = Lease::Positions(consumer, seqs);
-                requests.push(Request::Settle(Settle { lease, outcome, answer: false }));
+                requests.push(Request::Settle(Settle::new(lease, outcome)));
             }
         }
         (requests, holders)

@@ -74,7 +74,7 @@ fn broker_reply(id: RequestId, request: &Request) -> Vec<Effect> {
         Request::Publish(publish) if publish.answer == framegate_broker::Answer::Cumulative => {
             return vec![Effect::Confirmed { upto: id }];
         }
-        Request::Publish(_) | Request::Settle(_) | Request::SettleAs(..) | Request::Report(_) => {
+        Request::Publish(_) | Request::Settle(_) | Request::Report(_) => {
             return Vec::new();
         }
         Request::Define(Define::Queue(spec)) => queue(&spec.name),
@@ -262,7 +262,9 @@ fn channel_events_and_settle_verbs_are_reported() {
     script.feed(&[nack, reject, requeue, close].concat());
     let requests: Vec<Request> = script.take_requests().into_iter().map(|(_, request)| request).collect();
     let settlement = |request: &Request| match request {
-        Request::SettleAs(settle, details) => Some((details.word, settle.outcome, details.channel)),
+        Request::Settle(settle) => {
+            settle.details.map(|details| (details.word, settle.outcome, details.channel))
+        }
         _ => None,
     };
     let requeued = Outcome::Requeue { delay_ms: 0 };

@@ -81,7 +81,7 @@ impl ReadBatching {
                 self.tally.publishes = self.tally.publishes.saturating_add(1);
                 self.tally.last_publish = Some(id);
             }
-            Request::Settle(settle) | Request::SettleAs(settle, _) if !settle.answer => {
+            Request::Settle(settle) if !settle.answer => {
                 let count = match &settle.lease {
                     Lease::Positions(_, seqs) => u32::try_from(seqs.len()).unwrap_or(u32::MAX),
                     Lease::Token(_) => 1,

@@ -20,7 +20,7 @@ impl PendingReplies {
         match request {
             Request::Publish(publish) if publish.answer == Answer::Cumulative => self.watermark = Some(id),
             Request::Publish(publish) if publish.answer == Answer::None => {}
-            Request::Settle(settle) | Request::SettleAs(settle, _) if !settle.answer => {}
+            Request::Settle(settle) if !settle.answer => {}
             Request::Report(_) => {}
             Request::Fetch(fetch) | Request::FetchGroup(fetch, _) if fetch.wait_ms > 0 => {
                 self.long_polls.push(id);

@@ -249,7 +249,7 @@ impl Outbound {
     /// socket has taken that output, so a connection that closes first leaves the message in its queue.
     /// Without a driver, as in a unit test, it is an ordinary request.
     pub fn ack_after_write(&mut self, id: RequestId, lease: Lease) {
-        let request = Request::Settle(Settle { lease, outcome: Outcome::Ack, answer: false });
+        let request = Request::Settle(Settle::new(lease, Outcome::Ack));
         match self.account {
             Some(_) => self.request_after_write(id, request),
             None => self.request(id, request),

@@ -71,7 +71,7 @@ pub async fn migrate_queue(
         }
         if !seqs.is_empty() {
             let lease = Lease::Positions(CONSUMER, seqs);
-            batch.push(Request::Settle(Settle { lease, outcome: Outcome::Ack, answer: false }));
+            batch.push(Request::Settle(Settle::new(lease, Outcome::Ack)));
             connection.commit(RequestId(2), batch).await?;
             next_reply(&mut outbox).await?;
         }

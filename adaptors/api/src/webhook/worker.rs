@@ -543,8 +543,7 @@ impl<H: Handler> Session<'_, H> {
                 continue;
             }
             self.last_request.0 += 1;
-            let settle =
-                Settle { lease: Lease::Positions(delivery.consumer, vec![seq]), outcome, answer: false };
+            let settle = Settle::new(Lease::Positions(delivery.consumer, vec![seq]), outcome);
             requests.push((self.last_request, Request::Settle(settle)));
         }
         if self.worker.limits_bytes {

@@ -14,7 +14,7 @@
 
 use framegate_adaptor_api::{Client, CompactJson, read_object};
 use framegate_broker::internal::JobReport;
-use framegate_broker::{BrokerError, Lease, Outcome, Settle, Token};
+use framegate_broker::{BrokerError, Lease, Outcome, Request, Settle, Token};
 use futures_util::future::join_all;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -137,7 +137,8 @@ pub(crate) async fn settle_all(client: &Client, codec: &Codec, body: &[u8]) -> R
     let results = join_all(settlements.iter().map(async |settlement| match token(&settlement.id) {
         Some(token) => {
             let settle = Settle::new(Lease::Token(token), settlement.outcome).with_reply();
-            client.call(JobReport::attach(settlement.report.clone(), settle)).await.map(drop)
+            let report = settlement.report.clone();
+            client.call(Request::Settle(Settle { report, ..settle })).await.map(drop)
         }
         None => Err(BrokerError::UnknownDelivery),
     }));

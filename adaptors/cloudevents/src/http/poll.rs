@@ -121,7 +121,7 @@ pub(crate) async fn poll(
 
 /// Settles one delivery. Fails with `UnknownDelivery` if it is not outstanding.
 pub(crate) async fn settle(client: &Client, token: Token, outcome: Outcome) -> Result<(), BrokerError> {
-    let settle = Settle { lease: Lease::Token(token), outcome, answer: true };
+    let settle = Settle::new(Lease::Token(token), outcome).with_reply();
     client.call(Request::Settle(settle)).await.map(drop)
 }
 

@@ -140,7 +140,7 @@ impl QueueSource {
             if !positions.is_empty() {
                 self.last_request.0 += 1;
                 let lease = Lease::Positions(CONSUMER, mem::take(positions));
-                requests.push((self.last_request, Request::Settle(Settle { lease, outcome, answer: false })));
+                requests.push((self.last_request, Request::Settle(Settle::new(lease, outcome))));
             }
         }
         // No effect is read while a settlement is pending, so this never replaces one.

@@ -282,7 +282,7 @@ impl Session for BindingSession {
                 } else {
                     self.codec.counters.undeliverable.add(1);
                     if let Some(lease) = lease {
-                        let settle = Settle { lease, outcome: Outcome::Undeliverable, answer: false };
+                        let settle = Settle::new(lease, Outcome::Undeliverable);
                         self.submit(Request::Settle(settle), out);
                     }
                 }

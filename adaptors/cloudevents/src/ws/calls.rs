@@ -139,7 +139,7 @@ impl Calls {
         out: &mut Outbound,
     ) {
         if let Some(token) = delivery.token {
-            let settle = Settle { lease: Lease::Token(token), outcome: Outcome::Ack, answer: false };
+            let settle = Settle::new(Lease::Token(token), Outcome::Ack);
             pipeline.submit_untracked(Request::Settle(settle), out);
         }
         let Some(call) = self.take(delivery.frame.attr(EMCORRELATIONID).unwrap_or_default()) else { return };

@@ -12,10 +12,9 @@ use framegate_adaptor_api::{
     Credentials, LoginError, Outbound, Progress, Session, SessionContext, SessionError, Subscribed, Welcome,
     close_code, now_ms,
 };
-use framegate_broker::internal::JobReport;
 use framegate_broker::{
     Answer, BrokerError, CancelReason, ConsumerId, Cursor, Effect, FeedItem, Name, PresenceEvent, Principal,
-    Publish, Query, Reply, Request,
+    Publish, Query, Reply, Request, Settle,
 };
 use serde_json::json;
 
@@ -181,8 +180,8 @@ impl JsonSession {
             Op::Control { sub, control, report } => {
                 match self.subscriptions.control(ticket.sub.insert(sub), control, pipeline, out) {
                     Ok(Some(settle)) => {
-                        let request = JobReport::attach(report.map(|report| *report), settle);
-                        pipeline.submit(request, Pending::Settle(ticket), out);
+                        let settle = Settle { report: report.map(|report| *report), ..settle };
+                        pipeline.submit(Request::Settle(settle), Pending::Settle(ticket), out);
                     }
                     Ok(None) => pipeline.succeed(ticket, ()),
                     Err(problem) => pipeline.fail(ticket, problem),

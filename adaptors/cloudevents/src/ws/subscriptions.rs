@@ -182,11 +182,7 @@ impl Subscriptions {
             self.changed.push(consumer);
         }
         let settle = |positions, outcome| {
-            Ok(is_leased.then_some(Settle {
-                lease: Lease::Positions(consumer, positions),
-                outcome,
-                answer: true,
-            }))
+            Ok(is_leased.then_some(Settle::new(Lease::Positions(consumer, positions), outcome).with_reply()))
         };
         match control {
             Control::Unsubscribe => {
@@ -364,7 +360,7 @@ impl Subscriptions {
         } else {
             self.codec.counters.undeliverable.add(1);
             if entry.requires_acks() || is_provisional {
-                let settle = Settle { lease: lease(), outcome: Outcome::Undeliverable, answer: false };
+                let settle = Settle::new(lease(), Outcome::Undeliverable);
                 pipeline.submit_untracked(Request::Settle(settle), out);
             }
         }

@@ -248,7 +248,7 @@ impl Dispatcher {
 
     fn settle(&mut self, consumer: ConsumerId, position: Seq, outcome: Outcome, out: &mut Outbound) {
         let lease = Lease::Positions(consumer, vec![position]);
-        self.link.submit(Request::Settle(Settle { lease, outcome, answer: false }), out);
+        self.link.submit(Request::Settle(Settle::new(lease, outcome)), out);
     }
 
     /// Fails the calls that have timed out. `now` is the age of the connection.

@@ -67,7 +67,7 @@ impl DeliveryEncoder {
 
 /// Settles a delivery by its token. Fails with `UnknownDelivery` if its lease has ended.
 pub(crate) async fn settle(client: &Client, token: Token, outcome: Outcome) -> Result<(), BrokerError> {
-    let settle = Settle { lease: Lease::Token(token), outcome, answer: true };
+    let settle = Settle::new(Lease::Token(token), outcome).with_reply();
     client.call(Request::Settle(settle)).await.map(drop)
 }
 
@@ -171,7 +171,7 @@ impl Stream {
                         None => {
                             let lease = Lease::Token(token);
                             let outcome = Outcome::Undeliverable;
-                            self.submit(Request::Settle(Settle { lease, outcome, answer: false })).await?;
+                            self.submit(Request::Settle(Settle::new(lease, outcome))).await?;
                         }
                     }
                 }

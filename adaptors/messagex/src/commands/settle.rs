@@ -93,12 +93,8 @@ impl Handler {
             return Ok(());
         }
         let settles = leases.into_iter().map(|(consumer, seqs)| {
-            let lease = Lease::Positions(consumer, seqs);
-            let settle = Settle { lease, outcome, answer: true };
-            match settle_details(verb, outcome) {
-                Some(details) => Request::SettleAs(settle, details),
-                None => Request::Settle(settle),
-            }
+            let settle = Settle::new(Lease::Positions(consumer, seqs), outcome).with_reply();
+            Request::Settle(Settle { details: settle_details(verb, outcome), ..settle })
         });
         self.submit_settles(verb, count, settles.collect(), call);
         Ok(())

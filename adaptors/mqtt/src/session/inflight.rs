@@ -119,17 +119,17 @@ pub(super) fn position_id(seq: u64) -> u16 {
 
 /// Settles a delivery, together with the previous one if that is possible.
 pub(super) fn settle_delivery(consumer: ConsumerId, seq: Seq, outcome: Outcome, out: &mut Outbound) {
-    match out.requests.last_mut() {
-        Some((_, Request::Settle(Settle { lease: Lease::Positions(earlier, seqs), outcome: same, .. })))
-            if (*earlier, *same) == (consumer, outcome) =>
-        {
-            seqs.push(seq);
-        }
-        _ => out.request(
-            request::IGNORED,
-            Request::Settle(Settle::new(Lease::Positions(consumer, vec![seq]), outcome)),
-        ),
+    if let Some((_, Request::Settle(last))) = out.requests.last_mut()
+        && (last.outcome, last.details) == (outcome, None)
+        && let Lease::Positions(earlier, seqs) = &mut last.lease
+        && *earlier == consumer
+    {
+        return seqs.push(seq);
     }
+    out.request(
+        request::IGNORED,
+        Request::Settle(Settle::new(Lease::Positions(consumer, vec![seq]), outcome)),
+    );
 }
 
 /// Submits the client's acknowledgement, together with the previous one if that is possible. Unlike a plain
@@ -137,19 +137,17 @@ pub(super) fn settle_delivery(consumer: ConsumerId, seq: Seq, outcome: Outcome, 
 fn submit_ack(acks: &mut Acks, consumer: ConsumerId, seq: Seq, out: &mut Outbound) {
     // A publish in a commit is not among the requests, and the acknowledgement must not overtake it.
     let may_merge = !acks.take_has_new_request();
-    match out.requests.last_mut() {
-        Some((_, Request::SettleAs(Settle { lease: Lease::Positions(earlier, seqs), .. }, details)))
-            if may_merge && *earlier == consumer =>
-        {
-            seqs.push(seq);
-            details.multiple = true;
-        }
-        _ => {
-            let settle = Settle::new(Lease::Positions(consumer, vec![seq]), Outcome::Ack);
-            let details = SettleDetails { word: SettleVerb::Ack, channel: None, tag: None, multiple: false };
-            out.request(request::IGNORED, Request::SettleAs(settle, details));
-        }
+    if let Some((_, Request::Settle(last))) = out.requests.last_mut()
+        && let Settle { lease: Lease::Positions(earlier, seqs), details: Some(details), .. } = last
+        && may_merge
+        && *earlier == consumer
+    {
+        details.multiple = true;
+        return seqs.push(seq);
     }
+    let settle = Settle::new(Lease::Positions(consumer, vec![seq]), Outcome::Ack);
+    let details = SettleDetails { word: SettleVerb::Ack, channel: None, tag: None, multiple: false };
+    out.request(request::IGNORED, Request::Settle(Settle { details: Some(details), ..settle }));
 }
 
 impl MqttSession {

@@ -292,7 +292,6 @@ fn check(principal: &Principal, vhost: &Name, request: &Request) -> Result<(), B
         Request::Credit(_)
         | Request::Cancel(_)
         | Request::Settle(_)
-        | Request::SettleAs(..)
         | Request::Annotate(..)
         | Request::Release(_)
         | Request::Report(_)

@@ -22,7 +22,6 @@ use crate::types::error::BrokerError;
 use crate::types::event::ConnectionEvent;
 use crate::types::ids::RequestId;
 use crate::types::internal;
-use crate::types::job_report::JobReport;
 use crate::types::kv::WriteBatch;
 use crate::types::name::Name;
 use crate::types::problem::Refusal;
@@ -104,9 +103,6 @@ pub(super) fn resolve(shared: &Shared, principal: &Principal, vhost: &Name, mut 
             }
         }
         Request::Atomic(requests) => {
-            if let Some((report, settle)) = JobReport::detach(&requests) {
-                return Task::SettleJob(Box::new((settle, report, principal.clone())));
-            }
             let mut tasks = Vec::with_capacity(requests.len());
             let mut kept = None;
             for request in requests {
@@ -159,8 +155,7 @@ pub(super) fn resolve(shared: &Shared, principal: &Principal, vhost: &Name, mut 
         }
         request => match destination::authorize(shared, principal, vhost, request) {
             Ok(request) => match *request {
-                Request::Settle(Settle { lease: Lease::Token(token), .. })
-                | Request::SettleAs(Settle { lease: Lease::Token(token), .. }, _) => {
+                Request::Settle(Settle { lease: Lease::Token(token), .. }) => {
                     Task::SettleToken(token, request, Box::new(principal.clone()))
                 }
                 Request::Fetch(_) | Request::Browse(_) if !principal.may_receive_all(vhost) => {
@@ -303,7 +298,10 @@ pub(super) fn fanout_bytes(task: &Task) -> usize {
 pub(super) fn needs_caller(task: &Task) -> bool {
     match task {
         Task::Publish(routed) => !routed.creation.is_topic(),
-        Task::KvWrite(..) | Task::SettleToken(..) => false,
+        Task::SettleToken(_, request, _) => {
+            matches!(**request, Request::Settle(Settle { report: Some(_), .. }))
+        }
+        Task::KvWrite(..) => false,
         _ => true,
     }
 }

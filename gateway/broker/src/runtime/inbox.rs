@@ -106,7 +106,7 @@ impl Inbox {
 
 fn settles(task: &Task) -> bool {
     match task {
-        Task::Request(request) => matches!(**request, Request::Settle(_) | Request::SettleAs(..)),
+        Task::Request(request) => matches!(**request, Request::Settle(_)),
         _ => matches!(task, Task::SettleToken(..)),
     }
 }

@@ -29,13 +29,12 @@ use crate::types::group::History;
 use crate::types::history::EventRemoval;
 use crate::types::ids::{ConnectionId, QueueId, RequestId, Seq, Token, WatchId};
 use crate::types::job::JobState;
-use crate::types::job_report::JobReport;
 use crate::types::kv::{KeyRange, KvEntry, KvWrite, ScopedKey};
 use crate::types::message::SentLease;
 use crate::types::name::Name;
 use crate::types::policy::PolicyChange;
 use crate::types::problem::Refusal;
-use crate::types::request::{Answer, Browsed, Effect, JobRequest, Query, Reply, Request, Settle};
+use crate::types::request::{Answer, Browsed, Effect, JobRequest, Query, Reply, Request};
 use crate::types::route::RouteTask;
 use crate::types::session::{SessionPage, SessionRequest, SessionSpec, SessionTotals};
 use crate::types::session_store::Eviction;
@@ -289,8 +288,6 @@ pub(crate) enum Task {
     RemoveEvents(Authorized<EventRemoval>),
     /// A settlement by token. Only the shard knows the token's queue, on which the principal needs a permission.
     SettleToken(Token, Authorized<Request>, Box<Principal>),
-    /// A settlement with a job's result or error. Like `SettleToken`, the shard authorizes it.
-    SettleJob(Box<(Settle, JobReport, Principal)>),
     /// A pull or browse by a user who may not read every topic. Only the shard knows which messages are reply copies.
     RestrictedRead(Authorized<Request>, Box<Principal>),
     Request(Authorized<Request>),

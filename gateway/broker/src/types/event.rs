@@ -1,7 +1,6 @@
 //! Broker event types, and the connection details that protocols report for them.
 
 use crate::types::ids::{ConsumerId, RequestId};
-use crate::types::job_report::JobReport;
 use crate::types::name::Name;
 use crate::types::targets::KeptRoute;
 
@@ -159,8 +158,6 @@ pub enum ConnectionEvent {
     /// the current route, and fails if that is empty. Created by
     /// [`PublishCheck::route`](crate::PublishCheck::route).
     Routed(KeptRoute),
-    /// Within an atomic request, describes the settlement that follows. Created by [`JobReport::attach`].
-    JobReport(Box<JobReport>),
     /// No reply to the pulls of these consumers has reached the client, or will. Those that wait end, and what they
     /// have leased is requeued without counting an attempt, including jobs that would outlive the connection.
     PullsUnanswered(Vec<ConsumerId>),

@@ -173,7 +173,7 @@ impl Client {
     /// Settles deliveries of one consumer.
     pub async fn settle(&mut self, deliveries: &[&Delivery], outcome: Outcome) -> Result<Reply, BrokerError> {
         let lease = Lease::Positions(deliveries[0].consumer, deliveries.iter().map(|d| seq(d)).collect());
-        self.call(Request::Settle(Settle { lease, outcome, answer: true })).await
+        self.call(Request::Settle(Settle::new(lease, outcome).with_reply())).await
     }
 }
 

@@ -156,7 +156,7 @@ impl VhostAdmin {
             begin_removal().await;
         }
         let settle =
-            |(token, outcome)| Request::Settle(Settle { lease: Lease::Token(token), outcome, answer: true });
+            |(token, outcome)| Request::Settle(Settle::new(Lease::Token(token), outcome).with_reply());
         let settlements: Vec<_> = leases.iter().map(|lease| self.client.call(settle(*lease))).collect();
         // An error must not withhold the messages, because the other settlements have removed theirs.
         join_all(settlements).await;

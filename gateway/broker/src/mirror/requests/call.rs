@@ -8,7 +8,6 @@ use crate::types::callback::{DropGuard, contain};
 use crate::types::error::BrokerError;
 use crate::types::group::{DeliveryOrder, Filter, GroupSpec, HistoryQuery, Member};
 use crate::types::ids::{ConsumerId, RequestId};
-use crate::types::job_report::JobReport;
 use crate::types::name::Name;
 use crate::types::request::{Answer, Consume, Credit, Define, Publish, Query, Request, Settle};
 
@@ -41,18 +40,12 @@ pub(super) enum Call {
     Mailbox(ConsumerId, &'static str),
     Credit(ConsumerId, Option<u32>),
     Cancel(ConsumerId),
-    Settle(ReportedSettle),
+    Settle(Settle),
     Recover(Option<ConsumerId>),
     DefineGroup(GroupSpec),
     Group(Name, Name),
     History(HistoryQuery),
     Presence(Name, Option<UserQuery>),
-}
-
-/// A settlement, with the result or error of its job.
-pub(super) struct ReportedSettle {
-    pub(super) settle: Settle,
-    pub(super) report: Option<JobReport>,
 }
 
 /// The calls of one batch. It must be the last field of a message, because its encoding has an optional end.
@@ -70,10 +63,7 @@ impl Call {
         };
         Some(match request {
             Request::Publish(_) => Self::Publish(publish(request)?),
-            Request::Atomic(parts) => match JobReport::detach(&parts) {
-                Some((report, settle)) => Self::Settle(ReportedSettle { settle, report: Some(report) }),
-                None => Self::Atomic(parts.into_iter().map(publish).collect::<Option<_>>()?),
-            },
+            Request::Atomic(parts) => Self::Atomic(parts.into_iter().map(publish).collect::<Option<_>>()?),
             Request::Consume(consume) => Self::Consume(consume),
             Request::ConsumeGroup(consume, Member { group, name, filter, order: DeliveryOrder::Oldest }) => {
                 let filter = match filter {
@@ -88,7 +78,7 @@ impl Call {
             Request::Mailbox { consumer, prefix } => Self::Mailbox(consumer, prefix),
             Request::Credit(Credit::Consumer(consumer, prefetch)) => Self::Credit(consumer, prefetch),
             Request::Cancel(consumer) => Self::Cancel(consumer),
-            Request::Settle(settle) => Self::Settle(ReportedSettle { settle, report: None }),
+            Request::Settle(settle) if settle.details.is_none() => Self::Settle(settle),
             Request::Recover(consumer) => Self::Recover(consumer),
             Request::Define(Define::Group(spec)) => Self::DefineGroup(spec),
             Request::Query(Query::Group { topic, group }) => Self::Group(topic, group),
@@ -120,7 +110,7 @@ impl Call {
             Self::Mailbox(consumer, prefix) => Request::Mailbox { consumer, prefix },
             Self::Credit(consumer, prefetch) => Request::Credit(Credit::Consumer(consumer, prefetch)),
             Self::Cancel(consumer) => Request::Cancel(consumer),
-            Self::Settle(ReportedSettle { settle, report }) => JobReport::attach(report, settle),
+            Self::Settle(settle) => Request::Settle(settle),
             Self::Recover(consumer) => Request::Recover(consumer),
             Self::DefineGroup(spec) => Request::Define(Define::Group(spec)),
             Self::Group(topic, group) => Request::Query(Query::Group { topic, group }),
@@ -133,7 +123,7 @@ impl Call {
     pub(super) fn has_reply(&self) -> bool {
         match self {
             Self::Publish(publish) => publish.answer == Answer::Reply,
-            Self::Settle(reported) => reported.settle.answer,
+            Self::Settle(settle) => settle.answer,
             _ => true,
         }
     }

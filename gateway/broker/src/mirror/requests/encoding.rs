@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use framegate_frame::Frame;
 
-use super::call::{Call, Calls, ReportedSettle};
+use super::call::{Call, Calls};
 use super::message::{PublishResult, PublisherLogin, ToMirror, ToOwner, UserPages};
 use crate::AMQ_TOPIC;
 use crate::mirror::error::{self, intern};
@@ -158,8 +158,7 @@ structs! {
     Consume { consumer, queue, prefetch, pool, exclusive, auto_ack, lease_ms, tokens, priority }
     Delivery { consumer, position, token, attempt, redelivered, envelope, frame, origin }
     Origin { vhost, name, id, seq }
-    Settle { lease, outcome, answer }
-    ReportedSettle { settle; report: None }
+    Settle { lease, outcome, answer; report: None, details: None }
     GroupSpec { topic, name, start, distribution, retry, dead_letter_topic, ttl_ms, lease_ms }
     Retry { attempts_max, base_ms, max_ms, jitter_percent }
     GroupInfo { spec, floor, settled_above, gaps, lag, unacked, waiting, paused, counts, members; filter: None }
@@ -202,7 +201,7 @@ enums! {
         4 Closing(reason), 5 SafeDeliverySize { data_bytes, attribute_bytes }, 6 EventSkipped { topic },
         7 AcksOnWrite, 8 Draining, 9 NodeLost, 10 StopsAtFailedPublish { channel_mask },
         11 ClosesAtFailedPublish { last_id };
-        Self::Routed(_) | Self::JobReport(_) | Self::PullsUnanswered(_) | Self::DetachLeases
+        Self::Routed(_) | Self::PullsUnanswered(_) | Self::DetachLeases
             | Self::ContinuesAtForbiddenPublish { .. } | Self::Lost
     }
     JobReport { 0 Result(json), 1 Error(error) }
@@ -276,7 +275,7 @@ impl Field for Calls {
     fn write(&self, out: &mut Writer) {
         self.0.write(out);
         for (index, (_, call)) in self.0.iter().enumerate() {
-            if let Call::Settle(ReportedSettle { report: Some(report), .. }) = call {
+            if let Call::Settle(Settle { report: Some(report), .. }) = call {
                 index.write(out);
                 report.write(out);
             }
@@ -286,8 +285,8 @@ impl Field for Calls {
     fn read(input: &mut Reader<'_>) -> Option<Self> {
         let mut calls = Vec::<(RequestId, Call)>::read(input)?;
         while !input.is_empty() {
-            let (_, Call::Settle(reported)) = calls.get_mut(usize::read(input)?)? else { return None };
-            reported.report = Some(JobReport::read(input)?);
+            let (_, Call::Settle(settle)) = calls.get_mut(usize::read(input)?)? else { return None };
+            settle.report = Some(JobReport::read(input)?);
         }
         Some(Self(calls))
     }

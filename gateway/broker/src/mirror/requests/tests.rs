@@ -93,7 +93,7 @@ fn publishes_keep_their_encoding() {
 #[test]
 fn settlements_keep_their_encoding() {
     let settle = |outcome| Settle::new(Lease::Positions(ConsumerId(2), vec![Seq(3)]), outcome);
-    let reported = |settle, report| JobReport::attach(Some(report), settle);
+    let reported = |settle: Settle, report| Request::Settle(Settle { report: Some(report), ..settle });
     let completed = reported(settle(Outcome::Ack).with_reply(), JobReport::Result("42".to_owned()));
     let failed = reported(settle(Outcome::Requeue { delay_ms: 9 }), JobReport::Error("no".to_owned()));
     for (requests, expected) in [

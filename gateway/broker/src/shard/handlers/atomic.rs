@@ -20,7 +20,7 @@ use crate::types::event::ConnectionEvent;
 use crate::types::ids::ConnectionId;
 use crate::types::name::Name;
 use crate::types::problem::Refusal;
-use crate::types::request::{Answer, Outcome, Publish, Reply, Request};
+use crate::types::request::{Answer, Outcome, Publish, Reply, Request, Settle};
 use crate::types::session::Retain;
 use crate::types::targets::{KeptRoute, Targets};
 
@@ -193,7 +193,7 @@ fn validate(
                 if let Task::SettleToken(token, _, principal) = task {
                     request::authorize_token(shard, connection, *token, principal)?;
                 }
-                let (Request::Settle(settle) | Request::SettleAs(settle, _)) = &**request else {
+                let Request::Settle(settle @ Settle { report: None, .. }) = &**request else {
                     return Err(UNSUPPORTED.into());
                 };
                 let (key, seqs) = match shard.consumers.resolve_orphans(connection, &settle.lease) {
@@ -219,7 +219,6 @@ fn validate(
             | Task::Job(..)
             | Task::Route(_)
             | Task::RemoveEvents(_)
-            | Task::SettleJob(_)
             | Task::RestrictedRead(..) => {
                 return Err(UNSUPPORTED.into());
             }

@@ -40,8 +40,8 @@ pub(super) fn skip(shard: &mut Shard, connection: ConnectionId, id: RequestId, t
             | Request::Release(_)
             | Request::Credit(_)
             | Request::Report(_)
-            | Request::Settle(Settle { answer: false, .. }) => return false,
-            Request::SettleAs(Settle { lease: Lease::Positions(consumer, _), answer: false, .. }, _) => {
+            | Request::Settle(Settle { answer: false, details: None, .. }) => return false,
+            Request::Settle(Settle { lease: Lease::Positions(consumer, _), answer: false, .. }) => {
                 // The session requeues the messages of its consumers, but may have forgotten a fetch or a
                 // cancelled consumer with this settlement.
                 if !shard.consumers.is_active((connection, *consumer)) {

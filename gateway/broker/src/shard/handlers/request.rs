@@ -17,7 +17,7 @@ use crate::types::error::{BrokerError, Kind};
 use crate::types::ids::{ConnectionId, QueueId, Token};
 use crate::types::name::Name;
 use crate::types::problem::Subject;
-use crate::types::request::{Lease, Query, Reply, Request};
+use crate::types::request::{Query, Reply, Request};
 
 pub(super) fn handle_command(shard: &mut Shard, command: Command) {
     if let Some(command) = policy::admit(shard, command) {
@@ -202,17 +202,6 @@ pub(super) fn handle_task(
                 Err(error) => reply::gated(shard, to, Err(error)),
             }
         }
-        Task::SettleJob(task) => {
-            let (request, report, principal) = *task;
-            let authorized = match request.lease {
-                Lease::Token(token) => authorize_token(shard, connection, token, &principal),
-                Lease::Positions(..) => Ok(()),
-            };
-            match authorized.and_then(|()| job::admit_report(shard, &report)) {
-                Ok(()) => settle::handle_with_report(shard, to, connection, request, None, Some(&report)),
-                Err(error) => reply::gated(shard, to, Err(error)),
-            }
-        }
         Task::RestrictedRead(request, principal) => {
             shard.outboxes.set_reader(to, &principal, vhost);
             handle(shard, to, connection, vhost, request);
@@ -289,8 +278,7 @@ pub(super) fn handle(
         Request::Cancel(_) => {
             reply::ungated(shard, to, Err(not_found(Kind::Consumer, &Name::default(), vhost)));
         }
-        Request::Settle(request) => settle::handle(shard, to, connection, request, None),
-        Request::SettleAs(request, details) => settle::handle(shard, to, connection, request, Some(details)),
+        Request::Settle(request) => settle::handle(shard, to, connection, request),
         Request::Recover(consumer) => settle::recover(shard, to, connection, consumer),
         Request::Release(consumer) => settle::release_all(shard, (connection, consumer)),
         Request::Annotate(lease, added) => {

@@ -3,38 +3,22 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use super::{Shard, consume, dead_letter, expiry, lifecycle, poison, reply, undeliverable};
+use super::{Shard, consume, dead_letter, expiry, job, lifecycle, poison, reply, undeliverable};
 use crate::metrics::Metrics;
 use crate::record::SeqSet;
 use crate::shard::consumer::{Leases, Released};
 use crate::shard::ids::{AnswerTo, ConsumerKey, DETACHED};
-use crate::types::event::SettleDetails;
 use crate::types::ids::{ConnectionId, ConsumerId, QueueId, Seq};
-use crate::types::job_report::JobReport;
 use crate::types::message::{DeathReason, SentLease};
 use crate::types::request::{Lease, Outcome, Reply, Settle};
 
 /// Settles all the deliveries that a request names, or none if any of them is unknown.
-pub(super) fn handle(
-    shard: &mut Shard,
-    to: AnswerTo,
-    connection: ConnectionId,
-    request: Settle,
-    details: Option<SettleDetails>,
-) {
-    handle_with_report(shard, to, connection, request, details, None);
-}
-
-/// Like [`handle`], and applies a consumer's `report` to the jobs among the messages.
-#[inline]
-pub(super) fn handle_with_report(
-    shard: &mut Shard,
-    to: AnswerTo,
-    connection: ConnectionId,
-    mut request: Settle,
-    details: Option<SettleDetails>,
-    report: Option<&JobReport>,
-) {
+pub(super) fn handle(shard: &mut Shard, to: AnswerTo, connection: ConnectionId, mut request: Settle) {
+    if let Some(report) = &request.report
+        && let Err(error) = job::admit_report(shard, report)
+    {
+        return reply::gated(shard, to, Err(error));
+    }
     shard.consumers.settle_orphans(connection, &mut request.lease);
     let (key, seqs) = match shard.consumers.resolve_lease(connection, request.lease) {
         Ok(lease) => lease,
@@ -44,8 +28,8 @@ pub(super) fn handle_with_report(
     if let Outcome::Extend { lease_ms } = request.outcome {
         shard.consumers.extend_leases(key, &seqs, lease_ms, &mut shard.ctx);
     } else if let Some((queue, seqs)) = release(shard, key, seqs) {
-        shard.emit().messages_settled(key, queue, &seqs, request.outcome, details);
-        let seqs = match report {
+        shard.emit().messages_settled(key, queue, &seqs, request.outcome, request.details);
+        let seqs = match &request.report {
             Some(report) => lifecycle::report(shard, queue, seqs, report),
             None => seqs,
         };
@@ -56,7 +40,7 @@ pub(super) fn handle_with_report(
         let result = Ok(Reply::Settled { count });
         // Waiting would delay all later replies of a consumer's connection, and a lost ack only repeats a delivery.
         // A job's result, however, would be lost.
-        if matches!(to, AnswerTo::Request(..)) && report.is_none() {
+        if matches!(to, AnswerTo::Request(..)) && request.report.is_none() {
             reply::ungated(shard, to, result);
         } else {
             reply::gated(shard, to, result);

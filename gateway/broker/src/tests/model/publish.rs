@@ -48,7 +48,7 @@ impl Model {
                 (Gate::Immediate, ExpectedReply::Done)
             }
             Request::Cancel(consumer) => (Gate::At(0), self.cancel(id, *consumer)),
-            Request::Settle(settle) | Request::SettleAs(settle, _) => match self.settle(id, settle) {
+            Request::Settle(settle) => match self.settle(id, settle) {
                 Ok(count) if settle.answer => (Gate::Immediate, ExpectedReply::Settled(count)),
                 Ok(_) => return self.remove_idle_consumers(),
                 Err(error) => (Gate::Immediate, ExpectedReply::Error(error)),

@@ -131,7 +131,7 @@ fn uncounted_lease_expires_without_an_attempt_unless_its_client_extends_it() {
         rig.shard.handle(Command::MarkUncounted(vec![SentLease::Message(token)]), rig.now);
         if is_extended {
             let outcome = Outcome::Extend { lease_ms: 1000 };
-            let settle = Settle { lease: Lease::Token(token), outcome, answer: true };
+            let settle = Settle::new(Lease::Token(token), outcome).with_reply();
             let mut answer = call(&mut rig, Request::Settle(settle));
             rig.run_until_idle();
             assert!(matches!(answer.try_recv(), Ok(Ok(Reply::Settled { count: 1 }))));
@@ -150,7 +150,7 @@ fn ack_reply_waits_for_durability() {
     let mut pulled = pull(&mut rig);
     publish(&mut rig, &mut peer, &["a"]);
     let token = expect_fetched(&mut pulled)[0].token.expect("missing token");
-    let settle = Settle { lease: Lease::Token(token), outcome: Outcome::Ack, answer: true };
+    let settle = Settle::new(Lease::Token(token), Outcome::Ack).with_reply();
     let mut answer = call(&mut rig, Request::Settle(settle));
     assert!(answer.try_recv().is_err(), "the ack is not durable yet");
     rig.run_until_idle();

@@ -12,7 +12,7 @@ use crate::types::definition::{
 };
 use crate::types::event::{AMQ_EVENT, ConnectionEvent, EventKind, SettleDetails, SettleVerb};
 use crate::types::ids::Seq;
-use crate::types::request::{Answer, Define, Effect, Outcome, Publish, Query, Reply, Request};
+use crate::types::request::{Answer, Define, Effect, Outcome, Publish, Query, Reply, Request, Settle};
 
 fn binding(exchange: &str, queue: &str, key: &str) -> BindingSpec {
     let target = BindTarget::Queue(name(queue));
@@ -188,8 +188,8 @@ fn protocol_reports_and_settlement_details_appear_in_events() {
     rig.send(&mut peer, vec![Request::Consume(consumer(1, "q", None))]);
     rig.run_until_idle();
     let details = SettleDetails { word: SettleVerb::Nack, channel: Some(3), tag: Some(77), multiple: true };
-    rig.call(&mut peer, Request::SettleAs(settlement(1, &[Seq(1)], Outcome::Reject), details))
-        .expect("settle failed");
+    let nack = Settle { details: Some(details), ..settlement(1, &[Seq(1)], Outcome::Reject) };
+    rig.call(&mut peer, Request::Settle(nack)).expect("settle failed");
     rig.disconnect(peer);
     let failing = rig.connect();
     rig.shard.handle(

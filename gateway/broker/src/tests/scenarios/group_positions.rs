@@ -57,11 +57,8 @@ fn seek_restarts_delivery_and_revokes_leases() {
         replayed.iter().map(|delivery| (text(delivery), delivery.redelivered)).collect::<Vec<_>>(),
         [("a".into(), true), ("b".into(), true)]
     );
-    let stale_ack = Settle {
-        lease: Lease::Token(received[1].token.expect("missing token")),
-        outcome: Outcome::Ack,
-        answer: true,
-    };
+    let stale_ack =
+        Settle::new(Lease::Token(received[1].token.expect("missing token")), Outcome::Ack).with_reply();
     assert!(rig.call(&mut peer, Request::Settle(stale_ack)).is_err(), "the old lease is revoked");
     rig.call(&mut peer, seek(GroupStart::Offset(Offset(3)))).expect("seek failed");
     assert_eq!(texts(&peer.deliveries()), ["d"]);

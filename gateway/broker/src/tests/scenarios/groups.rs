@@ -383,11 +383,7 @@ fn pull_returns_ready_events_that_settle_by_token() {
         panic!("expected a fetch reply")
     };
     assert_eq!((texts(&messages), remaining), (vec!["a".into(), "b".into()], 1));
-    let ack = Settle {
-        lease: Lease::Token(messages[0].token.expect("missing token")),
-        outcome: Outcome::Ack,
-        answer: true,
-    };
+    let ack = Settle::new(Lease::Token(messages[0].token.expect("missing token")), Outcome::Ack).with_reply();
     rig.call(&mut peer, Request::Settle(ack)).expect("settle failed");
     assert_eq!(info(&mut rig, &mut peer, "g").floor, Offset(1));
     let Ok(Reply::Fetched { messages, .. }) = rig.call(&mut peer, pull()) else {

@@ -117,7 +117,7 @@ pub(crate) fn queue(queue_name: &str, properties: QueueProperties) -> Request {
 }
 
 pub(crate) fn settlement(consumer: u32, seqs: &[Seq], outcome: Outcome) -> Settle {
-    Settle { lease: Lease::Positions(ConsumerId(consumer), seqs.to_vec()), outcome, answer: true }
+    Settle::new(Lease::Positions(ConsumerId(consumer), seqs.to_vec()), outcome).with_reply()
 }
 
 /// Returns properties that dead-letter to the queue `key` through the default exchange.

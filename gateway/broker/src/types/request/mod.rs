@@ -28,6 +28,7 @@ use crate::types::definition::{BindingSpec, ExchangeSpec, QueueSpec, TopicSpec};
 use crate::types::event::{ConnectionEvent, SettleDetails};
 use crate::types::group::{GroupSpec, GroupStart, HistoryQuery, Member};
 use crate::types::ids::{ConsumerId, PoolId, Seq, Token};
+use crate::types::job_report::JobReport;
 use crate::types::message::{DeathReason, Dedup, Keys};
 use crate::types::name::Name;
 
@@ -67,8 +68,6 @@ pub enum Request {
     Cancel(ConsumerId),
     /// Settles leased messages. [`Reply::Settled`] is sent only with [`Settle::answer`], but an error always.
     Settle(Settle),
-    /// Like `Settle`, with protocol details for broker events.
-    SettleAs(Settle, SettleDetails),
     /// Reports a protocol-level event. There is no reply.
     Report(ConnectionEvent),
     /// Requeues all unsettled deliveries of the connection, or of one consumer. The reply is
@@ -351,13 +350,18 @@ pub struct Settle {
     /// Whether to send `Reply::Settled`. An unknown delivery is always reported. A connection gets the reply
     /// immediately, and a connectionless call gets it once the settlement is durable.
     pub answer: bool,
+    /// The result or error of a job. An atomic request refuses a settlement that has one.
+    pub report: Option<JobReport>,
+    /// The client's command, for broker events. A settlement that has one is skipped behind a failed publish that
+    /// ends its channel.
+    pub details: Option<SettleDetails>,
 }
 
 impl Settle {
     /// Creates a settlement that gets a reply only if it fails.
     #[must_use]
     pub fn new(lease: Lease, outcome: Outcome) -> Self {
-        Self { lease, outcome, answer: false }
+        Self { lease, outcome, answer: false, report: None, details: None }
     }
 
     /// Also asks for [`Reply::Settled`].

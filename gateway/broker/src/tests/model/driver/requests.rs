@@ -398,7 +398,7 @@ pub(super) fn settle_request(
     if params.mode == SettleMode::ByToken {
         let token = *tokens.get((params.pick % (tokens.len() as u64).max(1)) as usize)?;
         let lease = Lease::Token(token);
-        return Some(Request::Settle(Settle { lease, outcome: params.outcome, answer }));
+        return Some(Request::Settle(Settle { answer, ..Settle::new(lease, params.outcome) }));
     }
     let LeasedDelivery { consumer, .. } = held.get((params.pick % (held.len() as u64).max(1)) as usize)?;
     let mut seqs: Vec<Seq> =
@@ -412,5 +412,5 @@ pub(super) fn settle_request(
         _ => {}
     }
     let lease = Lease::Positions(*consumer, seqs);
-    Some(Request::Settle(Settle { lease, outcome: params.outcome, answer }))
+    Some(Request::Settle(Settle { answer, ..Settle::new(lease, params.outcome) }))
 }
