@@ -40,6 +40,7 @@ pub mod internal {
     pub use crate::types::history::{EventRemoval, RemovalWatcher};
     pub use crate::types::job_report::JobReport;
     pub use crate::types::problem::{Losses, Place, Problem, Reason};
+    pub use crate::types::targets::KeptRoute;
 }
 mod invariant;
 pub mod json;

@@ -178,6 +178,7 @@ impl Channel {
             delay_by_exchange: true,
             dedup: None,
             publisher: body.publisher,
+            routed: None,
             frame: inbound.frame,
         };
         connection.has_published = true;

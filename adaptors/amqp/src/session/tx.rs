@@ -5,9 +5,7 @@
 use std::collections::HashSet;
 
 use framegate_adaptor_api::{Held, Outbound};
-use framegate_broker::{
-    BrokerError, ConnectionEvent, ConsumerId, Define, Lease, Name, Outcome, Publish, Request, Settle,
-};
+use framegate_broker::{BrokerError, ConsumerId, Define, Lease, Name, Outcome, Publish, Request, Settle};
 
 use super::channel::{Channel, Mode};
 use super::connection::ConnectionState;
@@ -41,13 +39,8 @@ pub(super) struct TxUsage {
 /// One buffered operation of a transaction.
 #[derive(Debug)]
 pub(super) enum Part {
-    /// A publish and its route.
-    Publish(Box<(Publish, Option<ConnectionEvent>)>),
-    Settle {
-        tag: u64,
-        multiple: bool,
-        outcome: Outcome,
-    },
+    Publish(Box<Publish>),
+    Settle { tag: u64, multiple: bool, outcome: Outcome },
 }
 
 impl Tx {
@@ -66,7 +59,7 @@ impl Tx {
             return Err(Failure::new(Code::ResourceError, method, text));
         }
         let held = match &mut part {
-            Part::Publish(routed) => out.hold_routed(&mut self.held, &routed.0).map(|route| routed.1 = route),
+            Part::Publish(publish) => out.hold_routed(&mut self.held, publish),
             Part::Settle { .. } => out.hold(&mut self.held, SETTLE_BYTES),
         };
         held.map_err(|error| match &error {
@@ -144,7 +137,7 @@ impl Channel {
         let exchange: Name = publish.exchange.clone();
         let bytes = publish.frame.as_bytes().len();
         if let Mode::Tx(tx) = &mut self.mode {
-            tx.add(&mut connection.tx_usage, Part::Publish(Box::new((publish, None))), bytes, method, out)?;
+            tx.add(&mut connection.tx_usage, Part::Publish(Box::new(publish)), bytes, method, out)?;
         }
         if !exchange.is_empty() && self.checked_exchange.as_ref() != Some(&exchange) {
             self.checked_exchange = Some(exchange.clone());
@@ -207,10 +200,8 @@ impl Channel {
         let mut holders = Vec::new();
         for part in parts {
             let (tag, multiple, outcome) = match part {
-                Part::Publish(routed) => {
-                    let (publish, route) = *routed;
-                    requests.extend(route.map(Request::Report));
-                    requests.push(Request::Publish(publish));
+                Part::Publish(publish) => {
+                    requests.push(Request::Publish(*publish));
                     continue;
                 }
                 Part::Settle { tag, multiple, outcome } => (tag, multiple, outcome),

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use framegate_broker::lock::LockExt as _;
-use framegate_broker::{BrokerError, ConnectionEvent, Name, Publish, PublishCheck, Request};
+use framegate_broker::{BrokerError, Name, Publish, PublishCheck, Request};
 
 use super::budget::{Hold, UnfinishedBudget};
 
@@ -58,12 +58,10 @@ impl Account {
     pub(crate) fn charge_routed(
         self: &Arc<Self>,
         held: &mut Held,
-        publish: &Publish,
-    ) -> Result<Option<ConnectionEvent>, BrokerError> {
-        let route = self.check.route(publish)?;
-        let route_bytes = if let Some(ConnectionEvent::Routed(kept)) = &route { kept.bytes() } else { 0 };
-        self.charge(held, publish_bytes(publish) + route_bytes)?;
-        Ok(route)
+        publish: &mut Publish,
+    ) -> Result<(), BrokerError> {
+        publish.routed = self.check.route(publish)?;
+        self.charge(held, publish_bytes(publish) + publish.routed.as_ref().map_or(0, |route| route.bytes()))
     }
 
     pub(crate) fn charge(self: &Arc<Self>, held: &mut Held, bytes: usize) -> Result<(), BrokerError> {

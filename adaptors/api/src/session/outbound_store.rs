@@ -1,8 +1,6 @@
 //! The methods with which a session uses the key-value store and claims names.
 
-use framegate_broker::{
-    BrokerError, ConnectionEvent, Publish, RequestId, SessionRequest, StoreBatch, StoreRequest,
-};
+use framegate_broker::{BrokerError, Publish, RequestId, SessionRequest, StoreBatch, StoreRequest};
 
 use super::held::Held;
 use super::outbound::Outbound;
@@ -25,18 +23,13 @@ impl Outbound {
         self.push_store(id, StoreRequest::Commit(batch));
     }
 
-    /// Like [`hold_publish`](Self::hold_publish), and also returns the current route of the publish. Report that
-    /// directly before the publish, within the atomic request.
+    /// Like [`hold_publish`](Self::hold_publish), and also keeps the current route in [`Publish::routed`].
     ///
     /// # Errors
     /// As for `hold_publish`.
     #[doc(hidden)]
-    pub fn hold_routed(
-        &self,
-        held: &mut Held,
-        publish: &Publish,
-    ) -> Result<Option<ConnectionEvent>, BrokerError> {
-        self.account.as_ref().map_or(Ok(None), |account| account.charge_routed(held, publish))
+    pub fn hold_routed(&self, held: &mut Held, publish: &mut Publish) -> Result<(), BrokerError> {
+        self.account.as_ref().map_or(Ok(()), |account| account.charge_routed(held, publish))
     }
 
     /// Reads a key. The reply is `Reply::Value`, once the value is durable. It reflects the session's earlier

@@ -126,7 +126,7 @@ fn resolve_will(
     if bytes > max {
         return Err(BrokerError::TooLarge { bytes, max });
     }
-    Validation { shared, principal, vhost }.check_publish(&routed, None)?;
+    Validation { shared, principal, vhost }.check_publish(&routed)?;
     Ok(Will { publish: routed.publish, ..will })
 }
 

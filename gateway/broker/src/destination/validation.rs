@@ -47,20 +47,15 @@ pub(crate) struct Validation<'a> {
 }
 
 impl Validation<'_> {
-    /// Checks a publish. One in a transaction has a `fallback`, which it takes if its targets no longer exist.
-    pub(crate) fn check_publish(
-        &self,
-        routed: &RoutedPublish,
-        fallback: Option<&Targets>,
-    ) -> Result<(), BrokerError> {
-        self.judge_publish(routed, fallback, &mut self.enforce())
+    /// Checks a publish. One in a transaction has a second route, which it takes if its targets no longer exist.
+    pub(crate) fn check_publish(&self, routed: &RoutedPublish) -> Result<(), BrokerError> {
+        self.judge_publish(routed, &mut self.enforce())
     }
 
     /// Like `check_publish`, but passes the outcome of each schema to `judge`, and counts nothing.
     pub(crate) fn judge_publish(
         &self,
         routed: &RoutedPublish,
-        fallback: Option<&Targets>,
         judge: &mut Judge<'_>,
     ) -> Result<(), BrokerError> {
         let RoutedPublish { publish, targets, creation, retain, .. } = routed;
@@ -72,6 +67,7 @@ impl Validation<'_> {
         let later = self.route_later(&topology, publish, targets);
         let mut topics = Names::new();
         let mut queues = Names::new();
+        let fallback = publish.routed.as_ref().map(|other| &other.targets);
         for targets in [targets, &later].into_iter().chain(fallback) {
             // Subscribers receive a message by its key, even if no topic stores it.
             if targets.via_amq_topic || !targets.sessions.is_empty() || publish.exchange == AMQ_TOPIC {

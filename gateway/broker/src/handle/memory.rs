@@ -15,7 +15,6 @@ use crate::shard::command::RoutedPublish;
 use crate::shared::Shared;
 use crate::state::has_durable_target;
 use crate::types::error::{BrokerError, Kind};
-use crate::types::event::ConnectionEvent;
 use crate::types::ids::ConnectionId;
 use crate::types::name::Name;
 use crate::types::request::{Define, Publish};
@@ -132,13 +131,13 @@ impl PublishCheck {
     ///
     /// # Errors
     /// As for `check`.
-    pub fn route(&self, publish: &Publish) -> Result<Option<ConnectionEvent>, BrokerError> {
+    pub fn route(&self, publish: &Publish) -> Result<Option<Box<KeptRoute>>, BrokerError> {
         let shared = self.executor.shared();
         let principal = self.principal.load();
         let refusal = match resolve_publish(shared, &principal, &self.vhost, publish.clone()) {
             Ok(routed) if keeps_route(&routed) => {
-                let kept = KeptRoute { delay_ms: routed.publish.delay_ms, targets: Box::new(routed.targets) };
-                return Ok(Some(ConnectionEvent::Routed(kept)));
+                let kept = KeptRoute { delay_ms: routed.publish.delay_ms, targets: routed.targets };
+                return Ok(Some(Box::new(kept)));
             }
             Err(refusal) => refusal,
             Ok(_) => return Ok(None),

@@ -15,11 +15,9 @@ use crate::limits::{FANOUT_BYTES_PER_QUEUE, PASS_REQUESTS_MAX};
 use crate::runtime::Executor;
 use crate::shard::command::Task;
 use crate::shared::Shared;
-use crate::topology::Targets;
 use crate::trace::{Destination, Operation, Share, error_type};
 use crate::types::blocking::BlockedReason;
 use crate::types::error::BrokerError;
-use crate::types::event::ConnectionEvent;
 use crate::types::ids::RequestId;
 use crate::types::internal;
 use crate::types::kv::WriteBatch;
@@ -46,7 +44,7 @@ pub(super) fn validate(shared: &Shared, principal: &Principal, vhost: &Name, mut
     let validation = Validation { shared, principal, vhost };
     match &mut task {
         Task::Publish(routed) => {
-            if let Err(error) = validation.check_publish(routed, None) {
+            if let Err(error) = validation.check_publish(routed) {
                 if let Some(share) = routed.trace.take() {
                     let target = Destination::of_publish(&routed.publish);
                     trace_refusal(shared, vhost, share, &routed.publish.frame, &target, &error);
@@ -58,10 +56,9 @@ pub(super) fn validate(shared: &Shared, principal: &Principal, vhost: &Name, mut
             }
         }
         Task::Atomic(tasks) => {
-            for (index, step) in tasks.iter().enumerate() {
+            for step in tasks.iter() {
                 if let Task::Publish(routed) = step
-                    && let Err(error) =
-                        validation.check_publish(routed, tasks.get(index + 1).and_then(fallback))
+                    && let Err(error) = validation.check_publish(routed)
                 {
                     return Task::RefusedPublish(Refusal::of_publish(error, &routed.publish), Answer::Reply);
                 }
@@ -74,13 +71,6 @@ pub(super) fn validate(shared: &Shared, principal: &Principal, vhost: &Name, mut
         _ => {}
     }
     task
-}
-
-/// Returns the second route that follows a publish in a transaction.
-fn fallback(task: &Task) -> Option<&Targets> {
-    let Task::Request(request) = task else { return None };
-    let Request::Report(ConnectionEvent::Routed(other)) = &**request else { return None };
-    Some(&*other.targets)
 }
 
 /// Authorizes and routes a request. The task must still pass [`validate`].
@@ -104,36 +94,14 @@ pub(super) fn resolve(shared: &Shared, principal: &Principal, vhost: &Name, mut 
         }
         Request::Atomic(requests) => {
             let mut tasks = Vec::with_capacity(requests.len());
-            let mut kept = None;
             for request in requests {
-                if let Request::Report(ConnectionEvent::Routed(earlier)) = request {
-                    kept = Some(earlier);
-                    continue;
-                }
                 let mut task = resolve(shared, principal, vhost, request);
-                let (Task::Publish(routed), Some(mut other)) = (&mut task, kept.take()) else {
-                    tasks.push(task);
-                    continue;
-                };
-                // The default exchange has no bindings, so its messages always take the current route.
-                if !routed.publish.exchange.is_empty() {
-                    mem::swap(&mut routed.targets, &mut *other.targets);
-                    mem::swap(&mut routed.publish.delay_ms, &mut other.delay_ms);
-                    // An engine takes its message before the shard does, and must not get a second copy.
-                    for target in &routed.targets.external[..] {
-                        other.targets.queues.retain(|queue| Some(*queue) != target.outbound_queue);
-                    }
-                    if let Err(error) = destination::check_kept_route(shared, principal, vhost, routed) {
-                        tasks.push(Task::RefusedPublish(
-                            Refusal::of_publish(error, &routed.publish),
-                            Answer::Reply,
-                        ));
-                        continue;
-                    }
+                if let Task::Publish(routed) = &mut task
+                    && let Err(error) = restore_route(shared, principal, vhost, routed)
+                {
+                    task = Task::RefusedPublish(Refusal::of_publish(error, &routed.publish), Answer::Reply);
                 }
                 tasks.push(task);
-                // Only the shard knows whether the targets still exist, so it gets both routes.
-                tasks.push(route(shared, principal, vhost, Request::Report(ConnectionEvent::Routed(other))));
             }
             check_atomic_size(shared, Task::Atomic(tasks))
         }
@@ -166,6 +134,29 @@ pub(super) fn resolve(shared: &Shared, principal: &Principal, vhost: &Name, mut 
             Err(error) => Task::Refused(error),
         },
     }
+}
+
+/// Swaps the current route of a publish for the one that it has kept. Only the shard knows whether those targets still
+/// exist, so the current route stays with the publish.
+fn restore_route(
+    shared: &Shared,
+    principal: &Principal,
+    vhost: &Name,
+    routed: &mut RoutedPublish,
+) -> Result<(), BrokerError> {
+    let RoutedPublish { publish, targets, .. } = &mut *routed;
+    let Some(other) = publish.routed.as_deref_mut() else { return Ok(()) };
+    // The default exchange has no bindings, so its messages always take the current route.
+    if publish.exchange.is_empty() {
+        return Ok(());
+    }
+    mem::swap(targets, &mut other.targets);
+    mem::swap(&mut publish.delay_ms, &mut other.delay_ms);
+    // An engine takes its message before the shard does, and must not get a second copy.
+    for target in &targets.external[..] {
+        other.targets.queues.retain(|queue| Some(*queue) != target.outbound_queue);
+    }
+    destination::check_kept_route(shared, principal, vhost, routed)
 }
 
 /// Routes a publish that is traced.

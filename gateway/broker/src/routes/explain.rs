@@ -137,7 +137,7 @@ impl Explainer<'_> {
             Ok(())
         };
         let validation = Validation { shared: self.broker.shared(), principal, vhost: self.vhost };
-        validation.judge_publish(routed, None, &mut judge).is_ok()
+        validation.judge_publish(routed, &mut judge).is_ok()
             && self.steps.iter().all(|step| step.outcome != Stops)
     }
 

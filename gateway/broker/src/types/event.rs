@@ -2,7 +2,6 @@
 
 use crate::types::ids::{ConsumerId, RequestId};
 use crate::types::name::Name;
-use crate::types::targets::KeptRoute;
 
 /// The predeclared exchange for broker events. Clients may bind to it but not publish to it.
 pub const AMQ_EVENT: &str = "amq.framegate.event";
@@ -153,11 +152,6 @@ pub enum ConnectionEvent {
         /// The session closes only at the failure of a request with an id from 1 up to this one.
         last_id: u64,
     },
-    /// Within an atomic request, the publish that follows was routed earlier. It is authorized again, but keeps these
-    /// destinations, and also follows its current route if one was deleted. On the default exchange it follows only
-    /// the current route, and fails if that is empty. Created by
-    /// [`PublishCheck::route`](crate::PublishCheck::route).
-    Routed(KeptRoute),
     /// No reply to the pulls of these consumers has reached the client, or will. Those that wait end, and what they
     /// have leased is requeued without counting an attempt, including jobs that would outlive the connection.
     PullsUnanswered(Vec<ConsumerId>),

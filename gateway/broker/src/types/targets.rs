@@ -138,7 +138,7 @@ impl Targets {
 /// connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeptRoute {
-    pub(crate) targets: Box<Targets>,
+    pub(crate) targets: Targets,
     /// Whether a publish is delayed depends on the type of its exchange, so the delay is part of the route.
     pub(crate) delay_ms: u64,
 }
@@ -147,8 +147,8 @@ impl KeptRoute {
     /// Returns an estimate of its memory.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        let Targets { queues, sessions, topics, watches, .. } = &*self.targets;
+        let Targets { queues, sessions, topics, watches, .. } = &self.targets;
         let ids = queues.capacity() + sessions.capacity() + topics.capacity() + watches.capacity();
-        size_of::<Targets>() + ids * size_of::<QueueId>() + size_of_val(&*self.targets.delayed_exchanges)
+        size_of::<Self>() + ids * size_of::<QueueId>() + size_of_val(&*self.targets.delayed_exchanges)
     }
 }

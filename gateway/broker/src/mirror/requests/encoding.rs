@@ -201,7 +201,7 @@ enums! {
         4 Closing(reason), 5 SafeDeliverySize { data_bytes, attribute_bytes }, 6 EventSkipped { topic },
         7 AcksOnWrite, 8 Draining, 9 NodeLost, 10 StopsAtFailedPublish { channel_mask },
         11 ClosesAtFailedPublish { last_id };
-        Self::Routed(_) | Self::PullsUnanswered(_) | Self::DetachLeases
+        Self::PullsUnanswered(_) | Self::DetachLeases
             | Self::ContinuesAtForbiddenPublish { .. } | Self::Lost
     }
     JobReport { 0 Result(json), 1 Error(error) }
@@ -265,6 +265,7 @@ impl Field for Publish {
             delay_by_exchange: Field::read(input)?,
             dedup: Field::read(input)?,
             publisher: Field::read(input)?,
+            routed: None,
             frame: Field::read(input)?,
         })
     }

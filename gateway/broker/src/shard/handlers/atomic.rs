@@ -16,7 +16,6 @@ use crate::shard::ids::{AnswerTo, IdMap};
 use crate::shard::log::frame_len;
 use crate::state::has_durable_target;
 use crate::types::error::BrokerError;
-use crate::types::event::ConnectionEvent;
 use crate::types::ids::ConnectionId;
 use crate::types::name::Name;
 use crate::types::problem::Refusal;
@@ -81,20 +80,19 @@ pub(super) fn handle(
     );
 }
 
-/// Checks each publish that was routed earlier, and removes the task behind it, which holds its other route.
+/// Checks each publish that was routed earlier.
 ///
-/// That is the current route, except on the default exchange, where it only shows that a target was durable.
-fn replace_deleted_targets(shard: &Shard, tasks: &mut Vec<Task>) -> Result<(), BrokerError> {
-    let mut has_routes = false;
-    for index in 1..tasks.len() {
-        if let [.., Task::Publish(routed), next] = &mut tasks[..=index]
-            && let Some(other) = other_route(next)
+/// Routing has left the current route in `Publish::routed`. On the default exchange, it has left the earlier one, which
+/// only shows that a target was durable.
+fn replace_deleted_targets(shard: &Shard, tasks: &mut [Task]) -> Result<(), BrokerError> {
+    for task in tasks {
+        if let Task::Publish(routed) = task
+            && let Some(other) = routed.publish.routed.take()
         {
-            has_routes = true;
             let is_by_name = routed.publish.exchange.is_empty();
             let was_durable = is_by_name || has_durable_target(&routed.targets);
             if remove_deleted_targets(shard, &mut routed.targets) && !is_by_name {
-                follow_current_route(shard, routed, other);
+                follow_current_route(shard, routed, &other);
             }
             // The request may acknowledge the message's only other copy. A subscriber that has left fails no commit.
             if was_durable && !is_stored_durably(routed) {
@@ -106,21 +104,12 @@ fn replace_deleted_targets(shard: &Shard, tasks: &mut Vec<Task>) -> Result<(), B
             }
         }
     }
-    if has_routes {
-        tasks.retain(|task| other_route(task).is_none());
-    }
     Ok(())
 }
 
 /// Returns whether a durable target or an engine keeps the message. A subscriber's copy may vanish at any time.
 fn is_stored_durably(RoutedPublish { targets, receipt, .. }: &RoutedPublish) -> bool {
     receipt.is_some() || has_durable_target(targets) || !targets.delayed_exchanges.is_empty()
-}
-
-fn other_route(task: &Task) -> Option<&KeptRoute> {
-    let Task::Request(request) = task else { return None };
-    let Request::Report(ConnectionEvent::Routed(other)) = &**request else { return None };
-    Some(other)
 }
 
 /// Returns whether a queue or topic was removed.

@@ -101,8 +101,6 @@ pub(super) fn on_event(shard: &mut Shard, id: ConnectionId, event: ConnectionEve
         }
         ConnectionEvent::PullsUnanswered(consumers) => pull::on_pulls_unanswered(shard, id, &consumers),
         ConnectionEvent::DetachLeases => detach_leases(shard, id),
-        // Routing consumes this event.
-        ConnectionEvent::Routed(_) => {}
         ConnectionEvent::Draining => {
             shard.consumers.set_draining(id);
             stop_deliveries(shard, id);

@@ -31,6 +31,7 @@ use crate::types::ids::{ConsumerId, PoolId, Seq, Token};
 use crate::types::job_report::JobReport;
 use crate::types::message::{DeathReason, Dedup, Keys};
 use crate::types::name::Name;
+use crate::types::targets::KeptRoute;
 
 /// A request to the broker. The requests of a batch are processed in order.
 ///
@@ -161,6 +162,10 @@ pub struct Publish {
     pub dedup: Option<Dedup>,
     /// The user id to forward to consumers.
     pub publisher: Option<Name>,
+    /// Within an atomic request, the destinations that [`PublishCheck::route`](crate::PublishCheck::route) found
+    /// earlier. The publish is authorized again, but keeps them, and also follows its current route if one was
+    /// deleted. On the default exchange it follows only the current route, and fails if that is empty.
+    pub routed: Option<Box<KeptRoute>>,
     /// The message.
     pub frame: Frame,
 }
@@ -204,6 +209,7 @@ impl Publish {
             delay_by_exchange: false,
             dedup: None,
             publisher: None,
+            routed: None,
             frame,
         }
     }
