@@ -96,6 +96,7 @@ pub use types::backlog::BACKLOG_TOPIC_PREFIX;
 pub use types::blocking::BlockedReason;
 pub use types::callback::{contain, report_panic};
 pub use types::churn::Churn;
+pub use types::connection::{ConnectionCommand, ConnectionOptions, FailureScope, SafeSize};
 pub use types::definition::{
     Arguments, BindTarget, BindingSpec, ExchangeKind, ExchangeSpec, HashOn, HashProperty, HeaderValue,
     Overflow, QueueProperties, QueueSpec, TopicSpec,

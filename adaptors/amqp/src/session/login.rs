@@ -2,7 +2,7 @@
 
 use framegate_adaptor_api::connections::VHOST_CONNECTIONS;
 use framegate_adaptor_api::{LoginError, Outbound, SessionError, Welcome};
-use framegate_broker::{BrokerError, ConnectionEvent};
+use framegate_broker::{BrokerError, ConnectionOptions, FailureScope, Request};
 
 use super::{AmqpSession, State, handshake};
 use crate::client::vhost_token;
@@ -98,7 +98,8 @@ impl AmqpSession {
             .vhost_token
             .then(|| vhost_token::token(connection.state(), &connection.vhost));
         let vhost_token = vhost_token.unwrap_or_default();
-        connection.report(0, ConnectionEvent::StopsAtFailedPublish { channel_mask: u16::MAX.into() }, out);
+        let options = ConnectionOptions::closing(FailureScope::Channel { mask: u16::MAX.into() });
+        connection.request(0, Request::Configure(options), out);
         self.heartbeat.set(self.heartbeat_s, self.now);
         self.state = State::Open;
         put_method(out.buffer(), 0, &Method::ConnectionOpenOk { reserved_1: Short(vhost_token.as_bytes()) });

@@ -10,9 +10,9 @@ use framegate_adaptor_api::testing::{SessionScript, session_context};
 use framegate_adaptor_api::{Serve, Subscribed, protocols};
 use framegate_amqp as _;
 use framegate_broker::{
-    BrokerError, ConnectionEvent, Consume, Credit, Cursor, Define, Delivery, Effect, Envelope, FeedEvent,
-    FeedItem, Keys, Name, Offset, Origin, Outcome, Position, Query, QueueInfo, Reply, Request, RequestId,
-    Seq, SettleVerb, TopicId, TopicInfo,
+    BrokerError, ConnectionEvent, ConnectionOptions, Consume, Credit, Cursor, Define, Delivery, Effect,
+    Envelope, FailureScope, FeedEvent, FeedItem, Keys, Name, Offset, Origin, Outcome, Position, Query,
+    QueueInfo, Reply, Request, RequestId, Seq, SettleVerb, TopicId, TopicInfo,
 };
 use framegate_frame::{Frame, FrameKind, Limits};
 
@@ -74,7 +74,7 @@ fn broker_reply(id: RequestId, request: &Request) -> Vec<Effect> {
         Request::Publish(publish) if publish.answer == framegate_broker::Answer::Cumulative => {
             return vec![Effect::Confirmed { upto: id }];
         }
-        Request::Publish(_) | Request::Settle(_) | Request::Report(_) => {
+        Request::Publish(_) | Request::Settle(_) | Request::Report(_) | Request::Configure(_) => {
             return Vec::new();
         }
         Request::Define(Define::Queue(spec)) => queue(&spec.name),
@@ -243,11 +243,11 @@ fn acks_in_one_read_are_batched() {
 #[test]
 fn channel_events_and_settle_verbs_are_reported() {
     let mut script = opened();
-    let opening = script.take_requests().into_iter().map(|(_, request)| request);
-    let reported = |request| if let Request::Report(event) = request { Some(event) } else { None };
-    assert_eq!(
-        opening.filter_map(reported).collect::<Vec<_>>(),
-        [ConnectionEvent::StopsAtFailedPublish { channel_mask: 0xffff }, ConnectionEvent::ChannelOpened(1)]
+    let opening: Vec<_> = script.take_requests().into_iter().map(|(_, request)| request).collect();
+    let expected = ConnectionOptions::closing(FailureScope::Channel { mask: 0xffff });
+    assert!(
+        matches!(opening[..], [Request::Configure(options), Request::Report(ConnectionEvent::ChannelOpened(1))] if options == expected),
+        "{opening:?}"
     );
     script.feed(&consume("t"));
     for seq in 1..=3 {

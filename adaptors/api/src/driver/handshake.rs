@@ -357,7 +357,8 @@ impl BrokerConnection for NoBroker {
     }
 
     fn submit(&self, batch: Vec<(RequestId, Request)>) -> BoxFuture<'static, Result<(), BrokerError>> {
-        let only_reports = batch.iter().all(|(_, request)| matches!(request, Request::Report(_)));
+        let only_reports =
+            batch.iter().all(|(_, request)| matches!(request, Request::Report(_) | Request::Configure(_)));
         Box::pin(future::ready(only_reports.then_some(()).ok_or(NO_BROKER)))
     }
 

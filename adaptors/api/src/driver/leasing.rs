@@ -1,7 +1,7 @@
 //! Keeps the messages of an auto-ack consumer in the broker until its session has written them.
 
 use framegate_broker::{
-    ConnectionEvent, Delivery, Effect, Lease, Outcome, Reply, Request, RequestId, Settle,
+    ConnectionOptions, Delivery, Effect, Lease, Outcome, Reply, Request, RequestId, Settle,
 };
 
 use crate::session::outbound::Outbound;
@@ -66,5 +66,5 @@ impl Leasing {
 /// Returns the request that makes the broker lease every delivery. It precedes each request for automatic acks, so
 /// that other connections never send it.
 pub(super) fn lease_all() -> (RequestId, Request) {
-    (OWN_REQUEST, Request::Report(ConnectionEvent::SafeDeliverySize { data_bytes: 0, attribute_bytes: 0 }))
+    (OWN_REQUEST, Request::Configure(ConnectionOptions::safe_up_to(0, 0)))
 }

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use framegate_broker::feed::StartFilter;
 use framegate_broker::{
-    Broker, BrokerError, Connection, ConnectionEvent, ConnectionId, Cursor, Effect, Eviction, FeedItem, Name,
-    PresenceWatcher, Principal, PublishCheck, Request, RequestId, SlowConsumerPolicy, StoreBatch,
+    Broker, BrokerError, Connection, ConnectionCommand, ConnectionId, Cursor, Effect, Eviction, FeedItem,
+    Name, PresenceWatcher, Principal, PublishCheck, Request, RequestId, SlowConsumerPolicy, StoreBatch,
     StoreRequest, Subscribe, Subscription,
 };
 use futures_util::future::BoxFuture;
@@ -78,8 +78,8 @@ pub(super) trait BrokerConnection: Send {
     fn submit(&self, batch: Vec<(RequestId, Request)>) -> BoxFuture<'static, Result<(), BrokerError>>;
     /// Reports that `bytes` of deliveries have been written, which reopens the delivery window.
     fn written(&self, bytes: usize);
-    /// Reports why the connection is closing.
-    fn report(&self, _event: ConnectionEvent) {}
+    /// See [`Connection::send`].
+    fn send(&self, _command: ConnectionCommand) {}
     /// See [`Connection::delivery_stopper`].
     fn delivery_stopper(&self) -> Option<Box<dyn Fn() + Send>> {
         None
@@ -240,8 +240,8 @@ impl BrokerConnection for Connection {
         Connection::written(self, bytes);
     }
 
-    fn report(&self, event: ConnectionEvent) {
-        Connection::report(self, event);
+    fn send(&self, command: ConnectionCommand) {
+        Connection::send(self, command);
     }
 
     fn delivery_stopper(&self) -> Option<Box<dyn Fn() + Send>> {

@@ -96,7 +96,8 @@ impl ReadBatching {
             | Request::DefineAnyDurability(_)
             | Request::Cancel(_)
             | Request::Credit(_)
-            | Request::Report(_) => {
+            | Request::Report(_)
+            | Request::Configure(_) => {
                 self.tally.is_urgent = true;
             }
             _ => (self.tally.is_urgent, self.is_interactive) = (true, true),

@@ -21,7 +21,7 @@ impl PendingReplies {
             Request::Publish(publish) if publish.answer == Answer::Cumulative => self.watermark = Some(id),
             Request::Publish(publish) if publish.answer == Answer::None => {}
             Request::Settle(settle) if !settle.answer => {}
-            Request::Report(_) => {}
+            Request::Report(_) | Request::Configure(_) => {}
             Request::Fetch(fetch) | Request::FetchGroup(fetch, _) if fetch.wait_ms > 0 => {
                 self.long_polls.push(id);
             }

@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 use std::task::{Context, Poll};
 
 use framegate_broker::{
-    BrokerError, ConnectionEvent, Delivery, Effect, JobInfo, JobReply, JobRequest, Name, Principal,
+    BrokerError, ConnectionCommand, Delivery, Effect, JobInfo, JobReply, JobRequest, Name, Principal,
     PublishCheck, Reply, Request, RequestId, StoreRequest,
 };
 use futures_util::FutureExt as _;
@@ -153,7 +153,8 @@ impl<P: Port> Uplink<P> {
         }
         let mut bytes = self.waiting_bytes();
         let had_auto_ack = self.auto_ack.is_some();
-        if !requests.iter().all(|(_, request)| matches!(request, Request::Report(_))) {
+        if !requests.iter().all(|(_, request)| matches!(request, Request::Report(_) | Request::Configure(_)))
+        {
             self.batching.get_or_insert_with(|| Box::new(ReadBatching::new(Instant::now())));
         }
         for (id, request) in &requests {
@@ -361,10 +362,10 @@ impl<P: Port> Uplink<P> {
         self.unwritten_bytes = 0;
     }
 
-    /// Reports why the connection is closing.
-    pub(super) fn report(&self, event: ConnectionEvent) {
+    /// Sends a command to the broker connection. Without one, it reports the failed login.
+    pub(super) fn send(&self, command: ConnectionCommand) {
         if let Some(current) = &self.current {
-            current.connection.report(event);
+            current.connection.send(command);
         } else if let Some(FailedLogin { vhost, user, error }) = self.failed_login.as_deref() {
             self.port.report_failed_login(vhost, &self.label, user, error);
         }
@@ -373,7 +374,7 @@ impl<P: Port> Uplink<P> {
     /// Tells the broker that the server is stopping. Returns whether acknowledged deliveries may be on their way.
     pub(super) fn begin_flush(&mut self) -> bool {
         let Some(current) = &self.current else { return false };
-        current.connection.report(ConnectionEvent::Draining);
+        current.connection.send(ConnectionCommand::Drain);
         let Some(auto_ack) = &mut self.auto_ack else { return false };
         auto_ack.stage = Stage::Flushing;
         true

@@ -19,7 +19,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use framegate_broker::{
-    Arrival, BrokerError, ConnectionEvent, ConsumerId, Cursor, Effect, FeedItem, HeaderTable, Name,
+    Arrival, BrokerError, ConnectionOptions, ConsumerId, Cursor, Effect, FeedItem, HeaderTable, Name,
     PresenceEvent, Principal, Request, RequestId,
 };
 
@@ -503,7 +503,7 @@ pub trait Session: Send {
     ///
     /// By default, the broker keeps each message of an auto-ack consumer until [`Self::effect`] has written it. A size
     /// makes delivery faster, because the broker removes smaller messages at once. The session then settles the
-    /// others; see [`ConnectionEvent::SafeDeliverySize`]. If the server [has layers](Adaptors::has_layers), no size
+    /// others; see [`ConnectionOptions::safe_delivery_size`]. If the server [has layers](Adaptors::has_layers), no size
     /// is safe.
     fn safe_delivery_size(&self) -> Option<(usize, usize)> {
         None
@@ -526,10 +526,10 @@ pub(crate) fn finish_login(
     if result.is_ok()
         && let Some((data_bytes, attribute_bytes)) = session.safe_delivery_size()
     {
-        // The broker does not reply to a report, so this id cannot collide with the session's request ids.
+        // The broker does not reply to this request, so its id cannot collide with the session's request ids.
         out.request(
             RequestId(0),
-            Request::Report(ConnectionEvent::SafeDeliverySize { data_bytes, attribute_bytes }),
+            Request::Configure(ConnectionOptions::safe_up_to(data_bytes, attribute_bytes)),
         );
     }
     session.logged_in(result, out)

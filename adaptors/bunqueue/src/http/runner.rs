@@ -8,7 +8,7 @@ use framegate_adaptor_api::http::LinkLeases;
 use framegate_adaptor_api::metadata::TraceContext;
 use framegate_adaptor_api::{Client, Outbound, Warnings};
 use framegate_broker::{
-    BrokerError, Connection, ConnectionEvent, ConsumerId, Effect, JobId, JobInfo, JobPull, JobReply,
+    BrokerError, Connection, ConnectionCommand, ConsumerId, Effect, JobId, JobInfo, JobPull, JobReply,
     JobRequest, JobStats, Reply, Request, RequestId, SentLease,
 };
 use serde_json::{Value, json};
@@ -53,7 +53,7 @@ struct PullConnection {
 impl Drop for PullConnection {
     fn drop(&mut self) {
         if !self.is_answered {
-            self.connection.report(ConnectionEvent::PullsUnanswered(vec![self.consumer]));
+            self.connection.send(ConnectionCommand::CancelPulls(vec![self.consumer]));
         }
     }
 }

@@ -19,7 +19,9 @@ use framegate_adaptor_api::connections::Tracked;
 use framegate_adaptor_api::internal::LoginClient;
 use framegate_adaptor_api::sharding::client_stopping;
 use framegate_adaptor_api::{Client, Credentials, HttpContext, Outbound, Secret, close_code};
-use framegate_broker::{BrokerError, Connection, ConnectionEvent, Effect, JobInfo, JobReply, Outbox, Reply};
+use framegate_broker::{
+    BrokerError, Connection, ConnectionCommand, ConnectionEvent, Effect, JobInfo, JobReply, Outbox, Reply,
+};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -62,7 +64,7 @@ impl Drop for WsSession {
     fn drop(&mut self) {
         let consumers = self.handler.unanswered_pulls();
         if !consumers.is_empty() {
-            self.connection.report(ConnectionEvent::PullsUnanswered(consumers));
+            self.connection.send(ConnectionCommand::CancelPulls(consumers));
         }
     }
 }
@@ -179,7 +181,7 @@ impl WsSession {
                 }
             }
         }
-        self.connection.report(ConnectionEvent::Draining);
+        self.connection.send(ConnectionCommand::Drain);
         let close = CloseFrame { code: close_code::AWAY, reason: "the server is stopping".into() };
         let _ = timeout(SEND_TIMEOUT, socket.send(Message::Close(Some(close)))).await;
         Ok(End::Closed)

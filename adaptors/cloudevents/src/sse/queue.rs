@@ -9,8 +9,8 @@ use std::task::{Context, Poll, ready};
 
 use framegate_adaptor_api::Client;
 use framegate_broker::{
-    BrokerError, Connection, ConnectionEvent, ConnectionId, Consume, ConsumerId, Delivery, Effect, Lease,
-    Outbox, Outcome, Position, Principal, Reply, Request, RequestId, Seq, Settle,
+    BrokerError, Connection, ConnectionCommand, ConnectionId, ConnectionOptions, Consume, ConsumerId,
+    Delivery, Effect, Lease, Outbox, Outcome, Position, Principal, Reply, Request, RequestId, Seq, Settle,
 };
 use futures_util::future::{BoxFuture, FutureExt as _};
 use futures_util::stream::{self, BoxStream, StreamExt as _};
@@ -104,7 +104,7 @@ impl QueueSource {
             ..Consume::new(CONSUMER, source.name().clone())
         };
         if credit.is_none() {
-            connection.report(ConnectionEvent::AcksOnWrite);
+            connection.send(ConnectionCommand::Configure(ConnectionOptions::ACKS_ON_WRITE));
         }
         call(&connection, &mut outbox, source.start(consume, &codec), &mut first).await?;
         let later = stream::unfold(outbox, |mut outbox| async move { Some((outbox.recv().await?, outbox)) });
@@ -174,11 +174,11 @@ impl Drop for QueueSource {
     fn drop(&mut self) {
         let is_stopping = *self.stopping.borrow();
         if !self.auto_ack && !is_stopping {
-            self.connection.report(ConnectionEvent::DetachLeases);
+            self.connection.send(ConnectionCommand::DetachLeases);
         }
         // The client will reconnect, so a durable auto-delete queue must stay.
         if is_stopping || self.ends_at.is_some_and(|end| end <= Instant::now()) {
-            self.connection.report(ConnectionEvent::Draining);
+            self.connection.send(ConnectionCommand::Drain);
         }
     }
 }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use framegate_adaptor_api::Client;
 use framegate_adaptor_api::payload::Accept;
 use framegate_broker::{
-    BrokerError, Connection, ConnectionEvent, ConnectionId, Consume, ConsumerId, Define, Delivery, Effect,
+    BrokerError, Connection, ConnectionCommand, ConnectionId, Consume, ConsumerId, Define, Delivery, Effect,
     GroupStart, Lease, Name, Outbox, Outcome, Request, RequestId, Settle, Token,
 };
 use tokio::sync::watch;
@@ -100,7 +100,7 @@ impl Drop for Stream {
     fn drop(&mut self) {
         // A stop is not the client's failure, so the events that it holds count no attempt.
         if *self.stopping.borrow() {
-            self.connection.report(ConnectionEvent::Draining);
+            self.connection.send(ConnectionCommand::Drain);
         }
         self.mailbox.touch();
     }

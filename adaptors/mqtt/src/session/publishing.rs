@@ -13,8 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use framegate_adaptor_api::Outbound;
 use framegate_adaptor_api::broker::{
-    AMQ_TOPIC, Answer, BrokerError, ConnectionEvent, Name, Publish, PublishKind, Request, RequestId, Retain,
-    StoreBatch,
+    AMQ_TOPIC, Answer, BrokerError, ConnectionOptions, FailureScope, Name, Publish, PublishKind, Request,
+    RequestId, Retain, StoreBatch,
 };
 
 use super::acks::Waiting;
@@ -116,15 +116,9 @@ impl MqttSession {
         if !std::mem::replace(&mut self.publishing.has_reported_refusals, true) {
             // 5.0 reports the refusal of a numbered request in its acknowledgement.
             let last_id = if self.writer.is_v5() { request::QOS_0.0 } else { u64::MAX };
-            out.request(
-                request::IGNORED,
-                Request::Report(ConnectionEvent::ClosesAtFailedPublish { last_id }),
-            );
-            let last_id = if self.acknowledges_forbidden() { u64::MAX } else { request::QOS_0.0 };
-            out.request(
-                request::IGNORED,
-                Request::Report(ConnectionEvent::ContinuesAtForbiddenPublish { last_id }),
-            );
+            let last_exempt_id = if self.acknowledges_forbidden() { u64::MAX } else { request::QOS_0.0 };
+            let options = ConnectionOptions::closing(FailureScope::Connection { last_id, last_exempt_id });
+            out.request(request::IGNORED, Request::Configure(options));
         }
         let key = self.publishing.resolve(packet)?;
         let ack = (if packet.qos == 1 { Ack::Acknowledged } else { Ack::Received }, packet.id);

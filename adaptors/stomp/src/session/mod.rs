@@ -16,7 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use framegate_adaptor_api::broker::{
-    BrokerError, ConnectionEvent, ConsumerId, Effect, FeedItem, Principal, Reply, Request, RequestId,
+    BrokerError, ConnectionOptions, ConsumerId, Effect, FailureScope, FeedItem, Principal, Reply, Request,
+    RequestId,
 };
 use framegate_adaptor_api::connections::{CloseNotice, ConnectionDetails, Disconnect};
 use framegate_adaptor_api::{
@@ -255,8 +256,8 @@ impl Session for StompSession {
         if self.state == State::LoggingIn {
             self.state = State::Connected;
             self.deliveries.start(&session, self.version);
-            let stops = ConnectionEvent::StopsAtFailedPublish { channel_mask: 0 };
-            out.request(OWN_SETTLEMENT, Request::Report(stops));
+            let options = ConnectionOptions::closing(FailureScope::Channel { mask: 0 });
+            out.request(OWN_SETTLEMENT, Request::Configure(options));
             let heartbeat = self.heartbeat.header();
             let headers = [
                 ("version", self.version.as_str()),

@@ -295,6 +295,7 @@ fn check(principal: &Principal, vhost: &Name, request: &Request) -> Result<(), B
         | Request::Annotate(..)
         | Request::Release(_)
         | Request::Report(_)
+        | Request::Configure(_)
         | Request::Recover(_) => Ok(()),
         // The shard refuses these unless they come as their own kinds of task.
         Request::Publish(_) | Request::Atomic(_) | Request::Job(_) => Ok(()),

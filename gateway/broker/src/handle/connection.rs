@@ -18,6 +18,7 @@ use crate::runtime::Executor;
 use crate::shard::command::{Batch, Command, NewConnection, Peer, StoreStep, Task};
 use crate::shared::{Meter, Remote, RemotePeer, Shared, Window, mailbox};
 use crate::types::blocking::BlockedReason;
+use crate::types::connection::ConnectionCommand;
 use crate::types::error::BrokerError;
 use crate::types::event::ConnectionEvent;
 use crate::types::fence::Fence;
@@ -263,16 +264,21 @@ impl Connection {
         self.submitter.executor.shared()
     }
 
-    /// Reports a protocol event, which is ordered after the requests submitted so far. Never blocks.
-    pub fn report(&self, event: ConnectionEvent) {
+    /// Sends a command, which is ordered after the requests submitted so far. Never blocks.
+    pub fn send(&self, command: ConnectionCommand) {
         if let Some(remote) = self.shared().remote.get() {
-            return remote.report(self.id(), event);
+            return remote.send(self.id(), command);
         }
-        self.submitter.executor.send(Command::ConnectionEvent(self.id(), event));
+        self.submitter.executor.send(Command::Connection(self.id(), command));
+    }
+
+    /// Sends [`ConnectionCommand::Report`].
+    pub fn report(&self, event: ConnectionEvent) {
+        self.send(ConnectionCommand::Report(event));
     }
 
     /// Returns a function that stops this connection's deliveries for good, and never blocks. After each call, a reply
-    /// to [`ConnectionEvent::DRAINED`] follows the last delivery. Returns `None` on a mirror.
+    /// to [`ConnectionCommand::DRAINED`] follows the last delivery. Returns `None` on a mirror.
     #[must_use]
     pub fn delivery_stopper(&self) -> Option<Box<dyn Fn() + Send>> {
         if self.shared().remote.get().is_some() {

@@ -8,8 +8,8 @@ use tokio::sync::oneshot;
 use crate::runtime::Executor;
 use crate::shard::command::{Command, RoutedPublish, Task};
 use crate::shared::{Shared, SinkSlot};
+use crate::types::connection::{ConnectionOptions, FailureScope};
 use crate::types::error::BrokerError;
-use crate::types::event::ConnectionEvent;
 use crate::types::external::{ExternalMessage, ExternalPosition, Receipt};
 use crate::types::ids::RequestId;
 use crate::types::problem::{Refusal, Subject};
@@ -26,10 +26,14 @@ pub(super) struct EngineWait {
 impl EngineWait {
     pub(super) fn on_request(&self, request: &Request) {
         match request {
-            Request::Report(
-                ConnectionEvent::StopsAtFailedPublish { channel_mask: 0 }
-                | ConnectionEvent::ClosesAtFailedPublish { last_id: u64::MAX },
-            ) => self.closes_at_refusal.store(true, Ordering::Relaxed),
+            Request::Configure(ConnectionOptions {
+                on_failed_publish:
+                    Some(
+                        FailureScope::Channel { mask: 0 }
+                        | FailureScope::Connection { last_id: u64::MAX, .. },
+                    ),
+                ..
+            }) => self.closes_at_refusal.store(true, Ordering::Relaxed),
             Request::Consume(consume) if !consume.auto_ack => self.on_consumer(),
             Request::ConsumeGroup(..) => self.on_consumer(),
             _ => {}

@@ -47,8 +47,9 @@ use crate::shard::command::{Command, ReplyTo};
 use crate::shard::log::recovery::StartError;
 use crate::shared::{Config, Shared, SinkSlot};
 use crate::topology::Targets;
+use crate::types::connection::ConnectionCommand;
 use crate::types::error::{Access, BrokerError, Kind};
-use crate::types::event::{AMQ_EVENT, ConnectionEvent, EventKind};
+use crate::types::event::{AMQ_EVENT, EventKind};
 use crate::types::external::{ExternalPosition, TopicSink};
 use crate::types::fence::{ClaimEnd, Fence};
 use crate::types::headers::HeaderTable;
@@ -526,9 +527,9 @@ impl Broker {
         self.executor.send(Command::LoginFailed { vhost: vhost.clone(), label, user, reason });
     }
 
-    /// Reports [`ConnectionEvent::NodeLost`] for a connection that the server is about to drop.
+    /// Sends [`ConnectionCommand::NodeLost`] for a connection that the server is about to drop.
     pub fn report_node_lost(&self, connection: ConnectionId) {
-        self.executor.send(Command::ConnectionEvent(connection, ConnectionEvent::NodeLost));
+        self.executor.send(Command::Connection(connection, ConnectionCommand::NodeLost));
     }
 
     /// Begins a graceful stop that runs no job twice; call it before closing the clients' connections.

@@ -22,8 +22,8 @@ use crate::destination::{Authorized, AuthorizedSubscribe, Verdicts};
 use crate::feed::{Page, PageQuery};
 use crate::shared::{Permit, Window, mailbox};
 use crate::state::{JobEntry, RangeSet};
+use crate::types::connection::ConnectionCommand;
 use crate::types::error::{BrokerError, Kind};
-use crate::types::event::ConnectionEvent;
 use crate::types::explanation::DryRun;
 use crate::types::group::History;
 use crate::types::history::EventRemoval;
@@ -66,8 +66,7 @@ pub(crate) enum Command {
     },
     /// The node or link that was to forward these leases has failed.
     MarkUncounted(Vec<SentLease>),
-    /// A protocol session reports an event on its connection.
-    ConnectionEvent(ConnectionId, ConnectionEvent),
+    Connection(ConnectionId, ConnectionCommand),
     /// All listeners are bound. Holds their names and addresses.
     Started(Vec<(String, String)>),
     /// A client disconnected after a failed login.

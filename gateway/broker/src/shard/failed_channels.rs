@@ -1,16 +1,10 @@
 //! The channels on which a publish has failed, and whose sessions have yet to close them.
 
 use super::ids::{IdMap, IdSet};
+use crate::types::connection::FailureScope;
 use crate::types::error::BrokerError;
 use crate::types::ids::{ConnectionId, RequestId};
 use crate::types::request::Answer;
-
-/// What a failed publish ends. The fields are those of the session's `ConnectionEvent`.
-#[derive(Clone, Copy)]
-pub(crate) enum FailureScope {
-    Channel { mask: u32 },
-    Connection { last_id: u64, last_exempt_id: u64 },
-}
 
 impl FailureScope {
     fn is_ended_by(self, id: RequestId, answer: Answer, error: &BrokerError) -> bool {
@@ -47,13 +41,6 @@ pub(crate) struct FailedChannels {
 impl FailedChannels {
     pub(crate) fn add_connection(&mut self, connection: ConnectionId, scope: FailureScope) {
         self.scopes.insert(connection, scope);
-    }
-
-    /// Keeps a forbidden request with an id up to `last_id` from ending its connection.
-    pub(crate) fn exempt_forbidden(&mut self, connection: ConnectionId, last_id: u64) {
-        if let Some(FailureScope::Connection { last_exempt_id, .. }) = self.scopes.get_mut(&connection) {
-            *last_exempt_id = last_id;
-        }
     }
 
     pub(crate) fn remove_connection(&mut self, connection: ConnectionId) {

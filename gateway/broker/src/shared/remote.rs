@@ -10,8 +10,8 @@ use super::mailbox;
 use crate::access::Principal;
 use crate::lock::LockExt as _;
 use crate::presence::UserPage;
+use crate::types::connection::ConnectionCommand;
 use crate::types::error::BrokerError;
-use crate::types::event::ConnectionEvent;
 use crate::types::external::ExternalPosition;
 use crate::types::ids::{ConnectionId, RequestId};
 use crate::types::name::Name;
@@ -100,7 +100,7 @@ pub(crate) trait RemoteShard: Send + Sync {
     /// Reports that the principal has been replaced.
     fn renew(&self, id: ConnectionId);
 
-    fn report(&self, id: ConnectionId, event: ConnectionEvent);
+    fn send(&self, id: ConnectionId, command: ConnectionCommand);
 
     /// Reports that effects have left the outbox.
     fn received(&self, id: ConnectionId, effects: &[Effect]);

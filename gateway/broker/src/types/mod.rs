@@ -6,6 +6,7 @@ pub(crate) mod backlog;
 pub(crate) mod blocking;
 pub(crate) mod callback;
 pub(crate) mod churn;
+pub(crate) mod connection;
 pub(crate) mod cursor;
 pub(crate) mod dead_letter_store;
 pub(crate) mod definition;

@@ -12,7 +12,7 @@
 
 use std::task::Context;
 
-use framegate_broker::ConnectionEvent;
+use framegate_broker::ConnectionCommand;
 use tokio::time::Instant;
 
 use super::Connection;
@@ -60,7 +60,7 @@ where
         let PeerCheck::Passed(checked_at) = self.uplink.check else { return };
         self.uplink.check = PeerCheck::None;
         if now >= checked_at + SLOW_ADMISSION && self.has_input_ended(cx, now) {
-            self.uplink.report(ConnectionEvent::NodeLost);
+            self.uplink.send(ConnectionCommand::NodeLost);
         }
     }
 

@@ -8,7 +8,7 @@ use std::io;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use framegate_broker::{BrokerError, ConnectionEvent};
+use framegate_broker::{BrokerError, ConnectionCommand, ConnectionEvent};
 use futures_util::FutureExt as _;
 use tokio::time::Instant;
 
@@ -434,13 +434,13 @@ where
         }
         self.feeds.end_all();
         self.uplink.cancel_login();
-        self.uplink.report(reason.to_event());
+        self.uplink.send(ConnectionCommand::Report(reason.to_event()));
         // A client that closes cleanly sends a close frame, or a packet at which its session closes.
         if matches!(reason, CloseReason::Peer)
             && !self.transport.has_peer_closed()
             && self.uplink.principal().is_some()
         {
-            self.uplink.report(ConnectionEvent::Lost);
+            self.uplink.send(ConnectionCommand::Report(ConnectionEvent::Lost));
         }
         let end = reason.to_end();
         // A failed login has its own line.
@@ -477,7 +477,7 @@ impl<P: Port, W> Connection<P, W> {
     fn report_unanswered_pulls(&mut self) {
         let consumers = self.out.take_unanswered_pulls();
         if !consumers.is_empty() {
-            self.uplink.report(ConnectionEvent::PullsUnanswered(consumers));
+            self.uplink.send(ConnectionCommand::CancelPulls(consumers));
         }
     }
 }

@@ -5,7 +5,7 @@
 
 use std::task::{Context, Poll};
 
-use framegate_broker::{BrokerError, ConnectionEvent, Effect};
+use framegate_broker::{BrokerError, ConnectionCommand, Effect};
 use futures_util::FutureExt as _;
 use tokio::time::{Instant, sleep};
 
@@ -66,7 +66,7 @@ where
         // The broker may stop before this connection ends, and would store these jobs as active.
         let consumers = self.out.take_unanswered_pulls();
         if !consumers.is_empty() {
-            self.uplink.report(ConnectionEvent::PullsUnanswered(consumers));
+            self.uplink.send(ConnectionCommand::CancelPulls(consumers));
         }
     }
 
@@ -115,7 +115,7 @@ where
                     busy = true;
                     let mut effects = effects.into_iter();
                     while let Some(effect) = effects.next() {
-                        if matches!(effect, Effect::Reply(ConnectionEvent::DRAINED, _)) {
+                        if matches!(effect, Effect::Reply(ConnectionCommand::DRAINED, _)) {
                             is_flushed = self.uplink.is_flushing();
                             continue;
                         }

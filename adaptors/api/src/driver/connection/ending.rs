@@ -10,7 +10,7 @@
 
 use std::task::Context;
 
-use framegate_broker::{ConnectionEvent, Effect, Reply};
+use framegate_broker::{ConnectionCommand, Effect, Reply};
 use tokio::time::Instant;
 
 use super::Connection;
@@ -130,7 +130,7 @@ where
             self.uplink.on_effect(&effect);
             let is_skipped = match &effect {
                 Effect::Delivery(delivery) => delivery.token.is_some() || self.phase.is_socket_lost(),
-                other => matches!(other, Effect::Reply(ConnectionEvent::DRAINED, _)),
+                other => matches!(other, Effect::Reply(ConnectionCommand::DRAINED, _)),
             };
             if !is_skipped {
                 let session = &mut *self.session;

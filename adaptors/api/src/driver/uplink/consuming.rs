@@ -1,6 +1,6 @@
 //! Holds back the requests that take messages until the driver has checked that their peer has not left.
 
-use framegate_broker::{ConnectionEvent, Credit, Request, SessionRequest, StoreRequest};
+use framegate_broker::{ConnectionCommand, ConnectionOptions, Credit, Request, SessionRequest, StoreRequest};
 use futures_util::FutureExt as _;
 use tokio::time::Instant;
 
@@ -98,10 +98,10 @@ impl<P: Port> Uplink<P> {
         if std::mem::take(&mut self.has_unchecked) && has_peer_left {
             if self.check == PeerCheck::Left || self.registration.has_stalled() {
                 // The stall has ended this consumer, so a durable auto-delete queue waits for its successor.
-                self.report(ConnectionEvent::NodeLost);
+                self.send(ConnectionCommand::NodeLost);
             }
             // The leases then do not count against a delivery limit.
-            self.report(ConnectionEvent::AcksOnWrite);
+            self.send(ConnectionCommand::Configure(ConnectionOptions::ACKS_ON_WRITE));
             self.store.for_each_step(remove_step_credit);
             self.queued.iter_mut().for_each(|(_, request)| remove_credit(request));
         }

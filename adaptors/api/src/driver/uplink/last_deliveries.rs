@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::task::{Context, Poll, ready};
 
-use framegate_broker::{ConnectionEvent, Effect, StoreRequest};
+use framegate_broker::{ConnectionCommand, Effect, StoreRequest};
 use futures_util::stream::StreamExt as _;
 
 use super::Uplink;
@@ -69,7 +69,7 @@ impl<P: Port> Uplink<P> {
             && let Some(mut effects) = ready!(current.effects.poll_next_unpin(cx))
         {
             let count = effects.len();
-            effects.retain(|effect| !matches!(effect, Effect::Reply(ConnectionEvent::DRAINED, _)));
+            effects.retain(|effect| !matches!(effect, Effect::Reply(ConnectionCommand::DRAINED, _)));
             let is_last = effects.len() < count;
             self.backlog.push_back(effects);
             if is_last {

@@ -21,15 +21,12 @@ use crate::lock::LockExt as _;
 use crate::mirror::Channel;
 use crate::presence::UserPage;
 use crate::shared::{CallResult, RemotePeer, RemoteShard, UserQuery, mailbox};
+use crate::types::connection::{ConnectionCommand, ConnectionOptions};
 use crate::types::error::BrokerError;
 use crate::types::event::ConnectionEvent;
 use crate::types::ids::{ConnectionId, ConsumerId, RequestId};
 use crate::types::name::Name;
 use crate::types::request::{Answer, CancelReason, Effect, Reply, Request};
-
-/// Makes the owner lease every delivery until the session has encoded it. An automatic ack at the owner would lose
-/// the deliveries that a broken link, a closed fence or a revocation keeps from the client.
-const LEASE_ALL: ConnectionEvent = ConnectionEvent::SafeDeliverySize { data_bytes: 0, attribute_bytes: 0 };
 
 /// The connections of a mirror.
 #[derive(Default)]
@@ -56,9 +53,9 @@ struct Client {
     outbox: Option<mailbox::Sender<Vec<Effect>>>,
     /// Whether the session settles the deliveries that are leased despite automatic acks.
     settles_leases: bool,
-    /// Whether the session has reported [`ConnectionEvent::AcksOnWrite`].
+    /// Whether the session has set [`ConnectionOptions::acks_on_write`].
     acks_on_write: bool,
-    /// Whether the session has reported [`ConnectionEvent::NodeLost`].
+    /// Whether the session has sent [`ConnectionCommand::NodeLost`].
     is_abandoned: bool,
     /// The connection's id on the owner, if it is open there.
     owner_id: Option<ConnectionId>,
@@ -172,20 +169,23 @@ impl Client {
     /// Tells the owner how the session settles its deliveries. Unlike other reports, these must not be dropped.
     fn send_lease_modes(&self, id: ConnectionId, link: &Link) {
         if self.settles_leases {
-            link.send(id, &ToOwner::Report(LEASE_ALL));
+            // The owner leases every delivery until the session has encoded it. An automatic ack there would lose the
+            // deliveries that a broken link, a closed fence or a revocation keeps from the client.
+            let lease_all = ConnectionOptions::safe_up_to(0, 0);
+            link.send(id, &ToOwner::Command(ConnectionCommand::Configure(lease_all)));
         }
         if self.acks_on_write {
-            link.send(id, &ToOwner::Report(ConnectionEvent::AcksOnWrite));
+            link.send(id, &ToOwner::Command(ConnectionCommand::Configure(ConnectionOptions::ACKS_ON_WRITE)));
         }
         if self.is_abandoned {
-            link.send(id, &ToOwner::Report(ConnectionEvent::NodeLost));
+            link.send(id, &ToOwner::Command(ConnectionCommand::NodeLost));
         }
     }
 
     /// Tells the owner that this node, and not the client, ends the connection.
     fn send_draining(&self, id: ConnectionId, link: &Link) {
         if self.session.is_some() {
-            link.send(id, &ToOwner::Report(ConnectionEvent::Draining));
+            link.send(id, &ToOwner::Command(ConnectionCommand::Drain));
         }
     }
 
@@ -316,12 +316,19 @@ impl Requests {
         });
     }
 
-    /// Converts a request. Returns `None` if it needs no call, because it is a report or has been refused.
+    /// Converts a request. Returns `None` if it needs no call, because it is a command or has been refused.
     fn prepare(&self, id: ConnectionId, request_id: RequestId, request: Request) -> Option<Call> {
-        if let Request::Report(event) = request {
-            self.report(id, event);
-            return None;
-        }
+        let request = match request {
+            Request::Report(event) => {
+                self.send(id, ConnectionCommand::Report(event));
+                return None;
+            }
+            Request::Configure(options @ ConnectionOptions { on_failed_publish: None, .. }) => {
+                self.send(id, ConnectionCommand::Configure(options));
+                return None;
+            }
+            request => request,
+        };
         let is_cumulative =
             matches!(&request, Request::Publish(publish) if publish.answer == Answer::Cumulative);
         let mut call = Call::new(request);
@@ -447,31 +454,33 @@ impl RemoteShard for Requests {
         });
     }
 
-    fn report(&self, id: ConnectionId, event: ConnectionEvent) {
+    fn send(&self, id: ConnectionId, command: ConnectionCommand) {
         self.with_client(id, |client, link| {
-            match event {
-                ConnectionEvent::SafeDeliverySize { .. } => client.settles_leases = true,
-                ConnectionEvent::AcksOnWrite => client.acks_on_write = true,
-                ConnectionEvent::NodeLost => client.is_abandoned = true,
-                ConnectionEvent::Draining => {
+            match command {
+                ConnectionCommand::Configure(options) => {
+                    client.settles_leases |= options.safe_delivery_size.is_some();
+                    client.acks_on_write |= options.acks_on_write;
+                }
+                ConnectionCommand::NodeLost => client.is_abandoned = true,
+                ConnectionCommand::Drain => {
                     client.send_draining(id, link);
                     // The deliveries that are on their way are leased, so the session need not wait for them.
-                    return client.push(vec![Effect::Reply(ConnectionEvent::DRAINED, Ok(Reply::Done))]);
+                    return client.push(vec![Effect::Reply(ConnectionCommand::DRAINED, Ok(Reply::Done))]);
                 }
                 // Release 0.1.4 cannot decode this event, and a failure has the same effect on a consumer's jobs.
-                ConnectionEvent::Lost => {
+                ConnectionCommand::Report(ConnectionEvent::Lost) => {
                     if client.session.is_some() {
                         let failed = ConnectionEvent::Failed("the connection was lost".to_owned());
-                        link.report(id, &ToOwner::Report(failed));
+                        link.report(id, &ToOwner::Command(ConnectionCommand::Report(failed)));
                     }
                     return;
                 }
-                event => {
+                command => {
                     if client.session.is_none() && client.owner_id.is_none() {
                         // The owner, or its interest in broker events, may be newer than the connection.
                         client.is_announced |= link.report(id, &ToOwner::Announce(client.peer.clone()));
                     }
-                    link.report(id, &ToOwner::Report(event));
+                    link.report(id, &ToOwner::Command(command));
                     return;
                 }
             }

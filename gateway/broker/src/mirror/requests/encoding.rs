@@ -14,6 +14,7 @@ use crate::mirror::error::{self, intern};
 use crate::mirror::wire::{Reader, Writer};
 use crate::presence::{PresentUser, UserPage};
 use crate::shared::{RemotePeer, UserQuery};
+use crate::types::connection::{ConnectionCommand, ConnectionOptions};
 use crate::types::cursor::Cursor;
 use crate::types::definition::QueueProperties;
 use crate::types::error::BrokerError;
@@ -176,7 +177,7 @@ structs! {
 enums! {
     ToOwner {
         0 Announce(peer), 1 Login { peer, principal, protocol, reference }, 2 Submit(calls),
-        3 Report(event), 4 Received(bytes), 5 Written(bytes), 6 Close,
+        3 Command(command), 4 Received(bytes), 5 Written(bytes), 6 Close,
         7 LoginFailed { vhost, label, user, reason }, 8 Publishes(batch)
     }
     ToMirror {
@@ -196,14 +197,6 @@ enums! {
         6 Presence(presence), 7 History(page);
         _
     }
-    ConnectionEvent {
-        0 ChannelOpened(channel), 1 ChannelClosed(channel), 2 ChannelFlow { channel, active }, 3 Failed(error),
-        4 Closing(reason), 5 SafeDeliverySize { data_bytes, attribute_bytes }, 6 EventSkipped { topic },
-        7 AcksOnWrite, 8 Draining, 9 NodeLost, 10 StopsAtFailedPublish { channel_mask },
-        11 ClosesAtFailedPublish { last_id };
-        Self::PullsUnanswered(_) | Self::DetachLeases
-            | Self::ContinuesAtForbiddenPublish { .. } | Self::Lost
-    }
     JobReport { 0 Result(json), 1 Error(error) }
     Answer { 0 None, 1 Cumulative, 2 Reply }
     Lease { 0 Positions(consumer, positions), 1 Token(token) }
@@ -217,6 +210,48 @@ enums! {
     Distribution { 0 LoadBalance, 1 Sticky(source), 2 Filtered }
     KeySource { 0 RoutingKey, 1 Attribute(name), 2 Header(name) }
     MemberState { 0 Healthy, 1 Slow }
+}
+
+/// One message sets one option. Commands that a mirror does not support are written as a malformed message.
+impl Field for ConnectionCommand {
+    fn write(&self, out: &mut Writer) {
+        match self.clone() {
+            Self::Report(ConnectionEvent::ChannelOpened(channel)) => (0_u8, channel).write(out),
+            Self::Report(ConnectionEvent::ChannelClosed(channel)) => (1_u8, channel).write(out),
+            Self::Report(ConnectionEvent::ChannelFlow { channel, active }) => {
+                (2_u8, (channel, active)).write(out)
+            }
+            Self::Report(ConnectionEvent::Failed(error)) => (3_u8, error).write(out),
+            Self::Report(ConnectionEvent::Closing(reason)) => (4_u8, reason).write(out),
+            Self::Configure(ConnectionOptions { safe_delivery_size: Some(size), .. }) => {
+                (5_u8, (size.data_bytes, size.attribute_bytes)).write(out);
+            }
+            Self::Report(ConnectionEvent::EventSkipped { topic }) => (6_u8, topic).write(out),
+            Self::Configure(ConnectionOptions::ACKS_ON_WRITE) => 7_u8.write(out),
+            Self::Drain => 8_u8.write(out),
+            Self::NodeLost => 9_u8.write(out),
+            _ => u8::MAX.write(out),
+        }
+    }
+
+    fn read(input: &mut Reader<'_>) -> Option<Self> {
+        Some(match u8::read(input)? {
+            0 => Self::Report(ConnectionEvent::ChannelOpened(Field::read(input)?)),
+            1 => Self::Report(ConnectionEvent::ChannelClosed(Field::read(input)?)),
+            2 => {
+                let (channel, active) = Field::read(input)?;
+                Self::Report(ConnectionEvent::ChannelFlow { channel, active })
+            }
+            3 => Self::Report(ConnectionEvent::Failed(Field::read(input)?)),
+            4 => Self::Report(ConnectionEvent::Closing(Field::read(input)?)),
+            5 => Self::Configure(ConnectionOptions::safe_up_to(Field::read(input)?, Field::read(input)?)),
+            6 => Self::Report(ConnectionEvent::EventSkipped { topic: Field::read(input)? }),
+            7 => Self::Configure(ConnectionOptions::ACKS_ON_WRITE),
+            8 => Self::Drain,
+            9 => Self::NodeLost,
+            _ => return None,
+        })
+    }
 }
 
 impl Field for Publish {

@@ -3,8 +3,8 @@
 use super::call::{Call, Calls};
 use crate::presence::UserPage;
 use crate::shared::RemotePeer;
+use crate::types::connection::ConnectionCommand;
 use crate::types::error::BrokerError;
-use crate::types::event::ConnectionEvent;
 use crate::types::external::ExternalPosition;
 use crate::types::ids::{ConnectionId, RequestId};
 use crate::types::name::Name;
@@ -23,7 +23,7 @@ pub(super) enum ToOwner {
     },
     /// Answered by `Admitted` or `Deferred`.
     Submit(Calls),
-    Report(ConnectionEvent),
+    Command(ConnectionCommand),
     /// Effects of this [size](super::effect_bytes) have left the outbox.
     Received(usize),
     /// Deliveries of this size have been written to the client.

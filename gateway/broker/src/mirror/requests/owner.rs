@@ -25,8 +25,8 @@ use crate::access::{AccessRules, Grant, Principal, Revocation};
 use crate::handle::{Broker, Connection, Outbox};
 use crate::mirror::Channel;
 use crate::shared::{LARGE_BYTES_MIN, RemotePeer, UserQuery, mailbox};
+use crate::types::connection::ConnectionCommand;
 use crate::types::error::{Access, BrokerError, Kind};
-use crate::types::event::ConnectionEvent;
 use crate::types::fence::Fence;
 use crate::types::ids::{ConnectionId, RequestId};
 use crate::types::name::Name;
@@ -269,7 +269,7 @@ impl Client {
                 });
             }
             ToOwner::Submit(batch) => self.batches.push_back(batch.0),
-            ToOwner::Report(event) => self.connection.report(event),
+            ToOwner::Command(command) => self.connection.send(command),
             ToOwner::Received(bytes) => self.unread_bytes = self.unread_bytes.saturating_sub(bytes),
             ToOwner::Written(bytes) => {
                 // The count may include deliveries of the previous owner.
@@ -346,7 +346,7 @@ impl Drop for Client {
     fn drop(&mut self) {
         // Otherwise the channel has ended or the shard has stalled, which is no failure of the client.
         if !self.is_closed {
-            self.connection.report(ConnectionEvent::NodeLost);
+            self.connection.send(ConnectionCommand::NodeLost);
         }
     }
 }

@@ -7,6 +7,7 @@ use framegate_frame::{Frame, FrameKind, Limits};
 use super::call::{Call, Calls};
 use super::encoding::{Field, decode, encode};
 use super::message::{PublishResult, ToMirror, ToOwner, UserPages};
+use crate::types::connection::{ConnectionCommand, ConnectionOptions};
 use crate::types::event::ConnectionEvent;
 use crate::types::external::ExternalPosition;
 use crate::types::ids::{ConnectionId, ConsumerId, Offset, RequestId, Seq};
@@ -109,21 +110,21 @@ fn settlements_keep_their_encoding() {
 }
 
 #[test]
-fn reports_keep_their_encoding() {
-    for (event, expected) in [
-        (ConnectionEvent::ChannelOpened(1), "07030001"),
-        (ConnectionEvent::ChannelClosed(1), "07030101"),
-        (ConnectionEvent::ChannelFlow { channel: 1, active: true }, "0703020101"),
-        (ConnectionEvent::Failed("why".to_owned()), "07030303776879"),
-        (ConnectionEvent::Closing("why".to_owned()), "07030403776879"),
-        (ConnectionEvent::SafeDeliverySize { data_bytes: 1, attribute_bytes: 2 }, "0703050102"),
-        (ConnectionEvent::EventSkipped { topic: name("t") }, "0703060174"),
-        (ConnectionEvent::AcksOnWrite, "070307"),
-        (ConnectionEvent::Draining, "070308"),
-        (ConnectionEvent::NodeLost, "070309"),
+fn commands_keep_their_encoding() {
+    for (command, expected) in [
+        (ConnectionCommand::Report(ConnectionEvent::ChannelOpened(1)), "07030001"),
+        (ConnectionCommand::Report(ConnectionEvent::ChannelClosed(1)), "07030101"),
+        (ConnectionCommand::Report(ConnectionEvent::ChannelFlow { channel: 1, active: true }), "0703020101"),
+        (ConnectionCommand::Report(ConnectionEvent::Failed("why".to_owned())), "07030303776879"),
+        (ConnectionCommand::Report(ConnectionEvent::Closing("why".to_owned())), "07030403776879"),
+        (ConnectionCommand::Configure(ConnectionOptions::safe_up_to(1, 2)), "0703050102"),
+        (ConnectionCommand::Report(ConnectionEvent::EventSkipped { topic: name("t") }), "0703060174"),
+        (ConnectionCommand::Configure(ConnectionOptions::ACKS_ON_WRITE), "070307"),
+        (ConnectionCommand::Drain, "070308"),
+        (ConnectionCommand::NodeLost, "070309"),
     ] {
-        let decoded = round_trip(&ToOwner::Report(event.clone()), expected);
-        assert!(matches!(decoded, ToOwner::Report(decoded) if decoded == event), "{event:?}");
+        let decoded = round_trip(&ToOwner::Command(command.clone()), expected);
+        assert!(matches!(decoded, ToOwner::Command(decoded) if decoded == command), "{command:?}");
     }
 }
 

@@ -7,13 +7,14 @@ use std::sync::Arc;
 
 use framegate_frame::Frame;
 
-use super::delivery::{DeliveryMode, SafeSize};
+use super::delivery::DeliveryMode;
 use super::lease::{LeaseEntry, LeaseSet, lease_deadline};
 use crate::metrics::Metrics;
 use crate::shard::context::Context;
 use crate::shard::ids::{ConsumerKey, IdMap};
 use crate::shard::log::QueueKind;
 use crate::shared::Window;
+use crate::types::connection::SafeSize;
 use crate::types::ids::{ConsumerId, PoolId, QueueId, Token};
 use crate::types::message::{Delivery, Envelope};
 use crate::types::request::{Consume, Credit};

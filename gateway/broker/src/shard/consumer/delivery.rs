@@ -3,6 +3,7 @@
 use framegate_frame::{Frame, FrameKind};
 
 use crate::shard::ids::{AnswerTo, ConsumerKey};
+use crate::types::connection::SafeSize;
 use crate::types::ids::{ConsumerId, QueueId, Seq};
 use crate::types::message::{Delivery, Envelope, Origin, Position};
 
@@ -51,13 +52,6 @@ pub(crate) struct Pull {
     pub(crate) queue: QueueId,
     pub(crate) max: usize,
     pub(crate) mode: DeliveryMode,
-}
-
-/// The sizes up to which a connection's protocol is guaranteed to be able to encode an event.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct SafeSize {
-    pub(crate) data_bytes: usize,
-    pub(crate) attribute_bytes: usize,
 }
 
 impl SafeSize {

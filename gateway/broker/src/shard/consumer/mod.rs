@@ -29,12 +29,13 @@ use crate::shard::ids::{AnswerTo, ConsumerKey, DETACHED, IdMap, PullId, QueueTab
 use crate::shard::log::{QueueKind, ShardLog};
 use crate::shard::queue::Recipient;
 use crate::shared::Window;
+use crate::types::connection::ConnectionOptions;
 use crate::types::error::BrokerError;
 use crate::types::ids::{ConnectionId, ConsumerId, PoolId, QueueId, Seq, Token};
 use crate::types::message::{Delivery, Envelope};
 use crate::types::request::{Consume, Credit, Fetch, Lease};
 
-pub(crate) use delivery::{DeliveryMode, Pull, SafeSize, new_delivery};
+pub(crate) use delivery::{DeliveryMode, Pull, new_delivery};
 pub(crate) use lease::{LeaseEntry, Leases};
 pub(crate) use wait_list::{WaitEntry, Waiter};
 
@@ -338,15 +339,10 @@ impl Consumers {
         Some(mode)
     }
 
-    pub(crate) fn set_safe_size(&mut self, id: ConnectionId, size: SafeSize) {
+    pub(crate) fn configure(&mut self, id: ConnectionId, options: ConnectionOptions) {
         if let Some(connection) = self.connections.get_mut(&id).filter(|_| id != DETACHED) {
-            connection.safe_size = Some(size);
-        }
-    }
-
-    pub(crate) fn set_acks_on_write(&mut self, id: ConnectionId) {
-        if let Some(connection) = self.connections.get_mut(&id).filter(|_| id != DETACHED) {
-            connection.acks_on_write = true;
+            connection.safe_size = options.safe_delivery_size.or(connection.safe_size);
+            connection.acks_on_write |= options.acks_on_write;
         }
     }
 

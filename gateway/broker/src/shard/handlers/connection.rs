@@ -1,4 +1,4 @@
-//! Opens and closes connections, and handles the events that their sessions report.
+//! Opens and closes connections, and handles their commands and events.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,10 +8,10 @@ use framegate_storage::Lsn;
 use super::{Shard, consume, define, expiry, job, lifecycle, pull, session, settle, undeliverable};
 use crate::limits::WORK_BATCH_MAX;
 use crate::shard::command::{NewConnection, Peer};
-use crate::shard::consumer::{Leases, SafeSize};
-use crate::shard::failed_channels::FailureScope;
+use crate::shard::consumer::Leases;
 use crate::shard::ids::DETACHED;
 use crate::shared::Window;
+use crate::types::connection::{ConnectionCommand, ConnectionOptions};
 use crate::types::event::{ConnectionEvent, EventKind};
 use crate::types::ids::{ConnectionId, QueueId};
 use crate::types::name::Name;
@@ -52,6 +52,27 @@ pub(super) fn resume(shard: &mut Shard, id: ConnectionId) {
     job::send_events(shard, id);
 }
 
+pub(super) fn on_command(shard: &mut Shard, id: ConnectionId, command: ConnectionCommand) {
+    match command {
+        ConnectionCommand::Report(event) => on_event(shard, id, event),
+        ConnectionCommand::Configure(options) => configure(shard, id, options),
+        ConnectionCommand::Drain => {
+            shard.consumers.set_draining(id);
+            stop_deliveries(shard, id);
+        }
+        ConnectionCommand::NodeLost => shard.consumers.set_node_lost(id),
+        ConnectionCommand::CancelPulls(consumers) => pull::on_pulls_unanswered(shard, id, &consumers),
+        ConnectionCommand::DetachLeases => detach_leases(shard, id),
+    }
+}
+
+pub(super) fn configure(shard: &mut Shard, id: ConnectionId, options: ConnectionOptions) {
+    shard.consumers.configure(id, options);
+    if let Some(scope) = options.on_failed_publish.filter(|_| shard.outboxes.peer(id).is_some()) {
+        shard.failed_channels.add_connection(id, scope);
+    }
+}
+
 pub(super) fn on_event(shard: &mut Shard, id: ConnectionId, event: ConnectionEvent) {
     match event {
         ConnectionEvent::ChannelOpened(channel) => {
@@ -79,39 +100,14 @@ pub(super) fn on_event(shard: &mut Shard, id: ConnectionId, event: ConnectionEve
                 shard.outboxes.set_close_reason(id, reason);
             }
         }
-        ConnectionEvent::SafeDeliverySize { data_bytes, attribute_bytes } => {
-            shard.consumers.set_safe_size(id, SafeSize { data_bytes, attribute_bytes });
-        }
         ConnectionEvent::EventSkipped { topic } => undeliverable::report(shard, id, &topic, 1),
-        ConnectionEvent::AcksOnWrite => shard.consumers.set_acks_on_write(id),
-        ConnectionEvent::NodeLost => shard.consumers.set_node_lost(id),
-        ConnectionEvent::StopsAtFailedPublish { channel_mask } => {
-            if shard.outboxes.peer(id).is_some() {
-                shard.failed_channels.add_connection(id, FailureScope::Channel { mask: channel_mask });
-            }
-        }
-        ConnectionEvent::ClosesAtFailedPublish { last_id } => {
-            if shard.outboxes.peer(id).is_some() {
-                let scope = FailureScope::Connection { last_id, last_exempt_id: 0 };
-                shard.failed_channels.add_connection(id, scope);
-            }
-        }
-        ConnectionEvent::ContinuesAtForbiddenPublish { last_id } => {
-            shard.failed_channels.exempt_forbidden(id, last_id);
-        }
-        ConnectionEvent::PullsUnanswered(consumers) => pull::on_pulls_unanswered(shard, id, &consumers),
-        ConnectionEvent::DetachLeases => detach_leases(shard, id),
-        ConnectionEvent::Draining => {
-            shard.consumers.set_draining(id);
-            stop_deliveries(shard, id);
-        }
     }
 }
 
 /// Stops all deliveries to a connection, and sends the reply that follows the last one.
 pub(super) fn stop_deliveries(shard: &mut Shard, id: ConnectionId) {
     shard.consumers.stop_deliveries(id);
-    let drained = Effect::Reply(ConnectionEvent::DRAINED, Ok(Reply::Done));
+    let drained = Effect::Reply(ConnectionCommand::DRAINED, Ok(Reply::Done));
     shard.outboxes.push_ordered(id, Lsn(0), drained, &shard.log);
 }
 

@@ -40,6 +40,7 @@ pub(super) fn skip(shard: &mut Shard, connection: ConnectionId, id: RequestId, t
             | Request::Release(_)
             | Request::Credit(_)
             | Request::Report(_)
+            | Request::Configure(_)
             | Request::Settle(Settle { answer: false, details: None, .. }) => return false,
             Request::Settle(Settle { lease: Lease::Positions(consumer, _), answer: false, .. }) => {
                 // The session requeues the messages of its consumers, but may have forgotten a fetch or a

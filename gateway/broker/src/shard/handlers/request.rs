@@ -69,7 +69,7 @@ pub(super) fn run_command(shard: &mut Shard, command: Command) {
         }
         Command::CallCancelled { unread } => pull::on_call_cancelled(shard, unread),
         Command::MarkUncounted(leases) => settle::mark_uncounted(shard, leases),
-        Command::ConnectionEvent(id, event) => connection::on_event(shard, id, event),
+        Command::Connection(id, command) => connection::on_command(shard, id, command),
         Command::Started(listeners) => shard.emit().broker_started(&listeners),
         Command::LoginFailed { vhost, label, user, reason } => {
             shard.emit().login_failed(&vhost, &label, &user, &reason);
@@ -288,6 +288,7 @@ pub(super) fn handle(
             }
         }
         Request::Report(event) => connection::on_event(shard, connection, event),
+        Request::Configure(options) => connection::configure(shard, connection, options),
         Request::Browse(request) => browse::handle(shard, to, connection, vhost, &request),
         Request::Define(request) => define::handle(shard, to, connection, vhost, request),
         Request::DefineAnyDurability(mut request) => {

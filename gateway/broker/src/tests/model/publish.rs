@@ -64,7 +64,7 @@ impl Model {
                 ((Gate::Immediate, reply), _) => (self.read_gate(&reply), reply),
                 (expected, _) => expected,
             },
-            Request::Query(_) | Request::Browse(_) | Request::Report(_) => return,
+            Request::Query(_) | Request::Browse(_) | Request::Report(_) | Request::Configure(_) => return,
             Request::ConsumeGroup(consume, member) => {
                 new_consumer = Some(consume.consumer);
                 (after_definitions, self.consume_group(id, consume, member))

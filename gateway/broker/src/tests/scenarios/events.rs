@@ -7,6 +7,7 @@ use crate::destination::AuthorizedSubscribe;
 use crate::feed::{From, Subscribe};
 use crate::limits::EVENTS_KEPT_MAX;
 use crate::shard::command::Command;
+use crate::types::connection::ConnectionCommand;
 use crate::types::definition::{
     BindTarget, BindingSpec, ExchangeKind, ExchangeSpec, QueueProperties, QueueSpec,
 };
@@ -193,7 +194,10 @@ fn protocol_reports_and_settlement_details_appear_in_events() {
     rig.disconnect(peer);
     let failing = rig.connect();
     rig.shard.handle(
-        Command::ConnectionEvent(failing.id, ConnectionEvent::Failed("odd byte".to_owned())),
+        Command::Connection(
+            failing.id,
+            ConnectionCommand::Report(ConnectionEvent::Failed("odd byte".to_owned())),
+        ),
         rig.now,
     );
     rig.disconnect(failing);

@@ -5,7 +5,7 @@
 use super::groups::{declare, event, group, info, join, member, publish, settle, take, texts};
 use super::rig::{Peer, Rig, name};
 use crate::limits::{GROUP_GAP_MAX, Limits, UNDELIVERABLE_MAX};
-use crate::types::event::ConnectionEvent;
+use crate::types::connection::ConnectionOptions;
 use crate::types::group::{Distribution, GroupSpec, KeySource, Member};
 use crate::types::ids::ConsumerId;
 use crate::types::request::{Consume, Fetch, Outcome, Reply, Request};
@@ -100,10 +100,7 @@ fn refusal_by_a_pull_applies_to_later_pulls_of_its_connection() {
 fn event_refused_by_an_auto_ack_member_does_not_pause_the_group_at_the_gap_limit() {
     let mut rig = Rig::new();
     let mut peer = rig.connect_with_window(1 << 30);
-    rig.send(
-        &mut peer,
-        vec![Request::Report(ConnectionEvent::SafeDeliverySize { data_bytes: 1, attribute_bytes: 1024 })],
-    );
+    rig.send(&mut peer, vec![Request::Configure(ConnectionOptions::safe_up_to(1, 1024))]);
     declare(&mut rig, &mut peer, group("g"));
     join(&mut rig, &mut peer, "g", Consume { auto_ack: true, ..member(1, None) });
     publish(&mut rig, &mut peer, &["refused"]);

@@ -6,7 +6,7 @@ use super::jobs::{
 use super::rig::{Peer, Rig, message, name};
 use crate::shard::command::Command;
 use crate::shard::ids::DETACHED;
-use crate::types::event::ConnectionEvent;
+use crate::types::connection::ConnectionCommand;
 use crate::types::ids::{ConsumerId, Token};
 use crate::types::job::{JobOptions, JobReason, JobState};
 use crate::types::job_group::JobSelector;
@@ -51,8 +51,8 @@ fn abandoned_pull_returns_its_job_without_using_an_attempt() {
         call(&mut rig, &mut worker, JobRequest::Pull(request)).expect("pull failed");
         assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Active));
 
-        let event = ConnectionEvent::PullsUnanswered(vec![consumer]);
-        rig.shard.handle(Command::ConnectionEvent(worker.id, event), rig.now);
+        let command = ConnectionCommand::CancelPulls(vec![consumer]);
+        rig.shard.handle(Command::Connection(worker.id, command), rig.now);
         rig.disconnect(worker);
         assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Waiting));
         assert_replay_matches(&mut rig);
@@ -76,8 +76,8 @@ fn unanswered_pull_returns_its_job_while_an_answered_one_stays_active() {
             JobPull { consumer, queue, max: 1, wait_ms: 0, lock_ms, detach: true, selector: choice };
         call(&mut rig, &mut worker, JobRequest::Pull(request)).expect("pull failed");
     }
-    let event = ConnectionEvent::PullsUnanswered(vec![ConsumerId(2)]);
-    rig.shard.handle(Command::ConnectionEvent(worker.id, event), rig.now);
+    let command = ConnectionCommand::CancelPulls(vec![ConsumerId(2)]);
+    rig.shard.handle(Command::Connection(worker.id, command), rig.now);
     rig.disconnect(worker);
     assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Active));
     let jobs = pull(&mut rig, &mut peer);
@@ -138,7 +138,7 @@ fn detached_job_of_a_lost_node_uses_no_attempt() {
         selector: choice,
     };
     call(&mut rig, &mut worker, JobRequest::Pull(request)).expect("pull failed");
-    rig.shard.handle(Command::ConnectionEvent(worker.id, ConnectionEvent::NodeLost), rig.now);
+    rig.shard.handle(Command::Connection(worker.id, ConnectionCommand::NodeLost), rig.now);
     rig.disconnect(worker);
     assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Active));
     rig.wait(60_000);

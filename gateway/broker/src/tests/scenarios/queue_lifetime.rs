@@ -3,9 +3,10 @@
 use super::rig::{
     Peer, Rig, consumer, dead_letter_to, drain_dead_letters, message, name, pull, queue, settlement,
 };
+use crate::shard::command::Command;
+use crate::types::connection::ConnectionCommand;
 use crate::types::definition::{BindTarget, BindingSpec, QueueProperties, QueueSpec};
 use crate::types::error::BrokerError;
-use crate::types::event::ConnectionEvent;
 use crate::types::ids::{ConsumerId, Seq};
 use crate::types::marks::Mark;
 use crate::types::request::{Define, Outcome, Query, Reply, Request};
@@ -62,7 +63,7 @@ fn expiry_waits_for_a_consumer_that_the_server_disconnected() {
     let (mut rig, mut peer) = setup();
     let mut reader = rig.connect();
     rig.call(&mut reader, Request::Consume(consumer(1, "q", None))).expect("consume failed");
-    rig.send(&mut reader, vec![Request::Report(ConnectionEvent::Draining)]);
+    rig.shard.handle(Command::Connection(reader.id, ConnectionCommand::Drain), rig.now);
     rig.run_until_idle();
     rig.disconnect(reader);
     rig.call(&mut peer, declare_expiring()).expect("declare failed");

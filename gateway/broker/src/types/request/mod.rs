@@ -24,6 +24,7 @@ pub use reply::{
 pub use restored::{RestoredDependency, RestoredJob};
 
 use crate::types::annotations::Annotations;
+use crate::types::connection::ConnectionOptions;
 use crate::types::definition::{BindingSpec, ExchangeSpec, QueueSpec, TopicSpec};
 use crate::types::event::{ConnectionEvent, SettleDetails};
 use crate::types::group::{GroupSpec, GroupStart, HistoryQuery, Member};
@@ -71,6 +72,8 @@ pub enum Request {
     Settle(Settle),
     /// Reports a protocol-level event. There is no reply.
     Report(ConnectionEvent),
+    /// Sets options of the connection. There is no reply.
+    Configure(ConnectionOptions),
     /// Requeues all unsettled deliveries of the connection, or of one consumer. The reply is
     /// [`Reply::Settled`], and it precedes the redeliveries.
     Recover(Option<ConsumerId>),

@@ -24,7 +24,7 @@ pub(crate) fn admit(shard: &mut Shard, command: Command) -> Option<Command> {
     let vhost = match &command {
         Command::Batch(batch) => shard.outboxes.peer(batch.connection).map(|peer| &peer.vhost),
         Command::Store(command) => shard.outboxes.peer(command.connection).map(|peer| &peer.vhost),
-        Command::Disconnect(id) | Command::ConnectionEvent(id, _) => {
+        Command::Disconnect(id) | Command::Connection(id, _) => {
             shard.outboxes.peer(*id).map(|peer| &peer.vhost)
         }
         Command::Call { vhost, .. }

@@ -19,6 +19,7 @@ use crate::limits::Limits;
 use crate::shard::command::Command;
 use crate::tests::scenarios::rig::{Peer, Rig, name};
 use crate::tests::scenarios::store::Store;
+use crate::types::connection::ConnectionCommand;
 use crate::types::definition::QueueSpec;
 use crate::types::event::ConnectionEvent;
 use crate::types::ids::{ConnectionId, ConsumerId, Offset, PoolId, QueueId};
@@ -384,7 +385,8 @@ impl Simulation {
             }
             ModelCommand::LoseConnection(peer) => {
                 let id = self.peers[*peer as usize].id;
-                self.rig.shard.handle(Command::ConnectionEvent(id, ConnectionEvent::Lost), self.rig.now);
+                let lost = ConnectionCommand::Report(ConnectionEvent::Lost);
+                self.rig.shard.handle(Command::Connection(id, lost), self.rig.now);
                 self.model.lose_worker(id);
                 self.reconnect(*peer as usize);
                 return Ok(());
