@@ -133,7 +133,7 @@ async fn every_start_gives_the_same_events_and_cursors_as_on_the_owner() {
         From::Earliest,
         From::Last(5),
         From::Ago(3_600_000),
-        From::last_per_topic(),
+        From::LastPerTopic,
         From::After(first.cursor().to_string()),
         From::After("malformed".to_owned()),
     ];
@@ -166,7 +166,7 @@ async fn readable_retained_messages_precede_the_last_events_through_a_change_of_
     publish(&owner, &topics.remove(0), "stored").await;
     topics.push("stored".to_owned());
     let ann = Principal::reader(name("ann"), name("/"), "^t\\.[0-9]+$");
-    let mut feed = subscribe_as(&ann, mirror.broker(), "t.*", From::last_per_topic()).await;
+    let mut feed = subscribe_as(&ann, mirror.broker(), "t.*", From::LastPerTopic).await;
     let from_start = From::After(feed.position().to_string());
 
     link.cut().await;

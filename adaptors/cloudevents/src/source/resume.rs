@@ -14,8 +14,6 @@ use crate::http::problem::Problem;
 use crate::http::query::{CURSOR_PARAMETERS, Query};
 use crate::limits::{CURSOR_BYTES_MAX, REWIND_MAX};
 
-const LAST_PER_TOPIC: &str = "last_per_topic";
-
 /// Returns the requested start position, which defaults to the latest event.
 ///
 /// `Last-Event-ID` overrides its query parameters, which override `from`, `since` or `rewind`. With a cursor,
@@ -28,7 +26,11 @@ pub(crate) fn start(headers: Option<&HeaderMap>, query: &Query) -> Result<From, 
         .filter(|value| !value.is_empty());
     let parameter = || CURSOR_PARAMETERS.iter().find_map(|name| last_value(query, name));
     if let Some(cursor) = header.as_deref().or_else(parameter) {
-        return Ok(from.unwrap_or(From::Latest).resumed_at(parse_position(cursor)?));
+        return if from == Some(From::LastPerTopic) {
+            last_values_after(cursor)
+        } else {
+            parse_position(cursor)
+        };
     }
     if let Some(from) = from {
         return Ok(from);
@@ -69,14 +71,12 @@ fn last_value<'a>(query: &'a http::Query, name: &str) -> Option<&'a str> {
 /// Fails with 400 if the value is malformed.
 fn from_parameter(query: &Query) -> Result<Option<From>, Problem> {
     match query.get("from").map(parse_position).transpose()? {
-        Some(From::After(text)) if text != LAST_PER_TOPIC && text.parse::<Cursor>().is_err() => {
-            Err(Problem::at(
-                Location::Query("from"),
-                &format!(
-                    "{text:?} is invalid: expected latest, earliest, last_per_topic, a cursor, offset:N or an RFC 3339 time"
-                ),
-            ))
-        }
+        Some(From::After(text)) if text.parse::<Cursor>().is_err() => Err(Problem::at(
+            Location::Query("from"),
+            &format!(
+                "{text:?} is invalid: expected latest, earliest, last_per_topic, a cursor, offset:N or an RFC 3339 time"
+            ),
+        )),
         from => Ok(from),
     }
 }
@@ -105,13 +105,19 @@ pub(crate) fn parse_position(text: &str) -> Result<From, Problem> {
         Some(GroupStart::Latest) => Ok(From::Latest),
         Some(GroupStart::Offset(offset)) => Ok(From::Offset(offset)),
         Some(GroupStart::Time(ms)) => Ok(From::Time(ms)),
-        None if text == LAST_PER_TOPIC => Ok(From::last_per_topic()),
+        None if text == "last_per_topic" => Ok(From::LastPerTopic),
         None if text.len() > CURSOR_BYTES_MAX => {
             let detail = format!("a cursor of {} bytes is longer than {CURSOR_BYTES_MAX}", text.len());
             Err(Problem::new(400, "bad_request", detail))
         }
         None => Ok(From::After(text.to_owned())),
     }
+}
+
+/// Like [`parse_position`], for a client that started at `last_per_topic` and reconnects.
+pub(crate) fn last_values_after(text: &str) -> Result<From, Problem> {
+    let position = parse_position(text)?;
+    Ok(text.parse().map_or(position, From::LastPerTopicAfter))
 }
 
 /// Parses a timestamp. Times before 1970 select the earliest event.

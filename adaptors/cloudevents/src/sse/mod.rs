@@ -108,7 +108,7 @@ pub(crate) async fn open(
                 .with_live_notice(request.announces_live)
                 .with_ending(&request.ending)
                 .with_losses(Losses::new(request.has_control, *slow));
-            let has_cursor = matches!(from, Start::After(_)) && !from.is_last_per_topic();
+            let has_cursor = matches!(from, Start::After(_) | Start::LastPerTopicAfter(_));
             (
                 Box::new(StreamBody::new(source, &client.principal, options((!has_cursor).then_some(start)))),
                 resumed,

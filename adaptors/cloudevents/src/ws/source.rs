@@ -49,12 +49,12 @@ pub(super) fn source(members: Members<'_>, filters: &Filters) -> Result<Source, 
             let policy = parse_slow_consumer_policy(&query)?;
             let mut from = members.from.map_or(Ok(Start::Latest), start)?;
             if let Some(cursor) = members.after.filter(|text| !text.is_empty()) {
-                if !from.is_last_per_topic() {
+                if from != Start::LastPerTopic {
                     return Err(bad_request(
                         "after requires from last_per_topic; otherwise, pass the cursor as from",
                     ));
                 }
-                from = from.resumed_at(resume::parse_position(&cursor)?);
+                from = resume::last_values_after(&cursor)?;
             }
             let patterns = vec![Name::declared(&topic)?];
             resume::check_topics(&from, &patterns)?;

@@ -24,7 +24,10 @@ pub(super) fn parse_start(payload: &Payload<'_>, patterns: &[Name]) -> Result<St
         Some(Start::Offset(_)) if !matches!(patterns, [topic] if !topic.contains(['*', '#'])) => {
             Err(Failure::field("from", format_args!("can be '{text}' only for one topic without wildcards")))
         }
-        Some(start) if !matches!(start, Start::After(_)) && count(payload, Key::Rewind) > Some(0) => {
+        Some(start)
+            if !matches!(start, Start::After(_) | Start::LastPerTopic)
+                && count(payload, Key::Rewind) > Some(0) =>
+        {
             Err(Failure::field("from", "excludes 'rewind', unless it is a cursor"))
         }
         Some(start) => Ok(start),
@@ -39,7 +42,7 @@ fn parse_position(text: &str) -> Option<Start> {
     Some(match (text, text.strip_prefix("offset:")) {
         ("latest", _) => Start::Latest,
         ("earliest", _) => Start::Earliest,
-        ("last_per_topic", _) => Start::last_per_topic(),
+        ("last_per_topic", _) => Start::LastPerTopic,
         (_, Some(offset)) => Start::Offset(Offset(offset.parse().ok()?)),
         _ if text.parse::<Cursor>().is_ok() => Start::After(text.to_owned()),
         _ => Start::Time(u64::try_from(text.parse::<jiff::Timestamp>().ok()?.as_millisecond()).unwrap_or(0)),

@@ -23,7 +23,7 @@ impl Broker {
     ) -> Pin<Box<dyn Future<Output = Result<Subscription, BrokerError>> + Send + 'a>> {
         Box::pin(async move {
             let starts_again = cursor.is_of_retained_message();
-            let from = if starts_again { From::last_per_topic() } else { From::After(cursor.to_string()) };
+            let from = if starts_again { From::LastPerTopic } else { From::After(cursor.to_string()) };
             let mut subscription = self.subscribe(principal, vhost, Subscribe { patterns, from }).await?;
             if !starts_again {
                 if subscription.resumed_exactly() {

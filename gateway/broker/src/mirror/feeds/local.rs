@@ -480,7 +480,8 @@ impl Feed {
 
 impl RemoteSubscription {
     fn join(&self, id: u64) -> Order {
-        let from = Position(self.starting.as_ref().map_or(From::Latest, |starting| starting.from.clone()));
+        let from =
+            self.starting.as_ref().map_or(Position::Latest, |starting| Position::encode(&starting.from));
         Order::Join { id, watch: self.watch.0, principal: encode_principal(&self.principal), from }
     }
 

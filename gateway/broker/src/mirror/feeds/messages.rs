@@ -85,25 +85,53 @@ pub(super) struct PageOrder {
     pub(super) retained_after: Option<String>,
 }
 
-/// A [`From`].
+/// A [`From`]. The other starts are texts in `After` that no cursor has.
 #[derive(Serialize, Deserialize)]
-#[serde(remote = "From")]
-enum FromFields {
+pub(super) enum Position {
     Latest,
     Earliest,
     After(String),
     Time(u64),
     Ago(u64),
     Last(u32),
-    Offset(#[serde(with = "OffsetField")] Offset),
+    Offset(u64),
 }
 
-#[derive(Serialize, Deserialize)]
-#[serde(remote = "Offset")]
-struct OffsetField(u64);
+impl Position {
+    const LAST_PER_TOPIC: &str = "last_per_topic";
+    const OFFSET_PREFIX: &str = "offset:";
 
-#[derive(Serialize, Deserialize)]
-pub(super) struct Position(#[serde(with = "FromFields")] pub(super) From);
+    pub(super) fn encode(from: &From) -> Self {
+        match from {
+            From::Latest => Self::Latest,
+            From::Earliest => Self::Earliest,
+            From::After(text) => Self::After(text.clone()),
+            From::Time(time_ms) => Self::Time(*time_ms),
+            From::Ago(ms) => Self::Ago(*ms),
+            From::Last(count) => Self::Last(*count),
+            From::Offset(offset) => Self::Offset(offset.0),
+            From::CheckedOffset(offset) => Self::After(format!("{}{}", Self::OFFSET_PREFIX, offset.0)),
+            // The mirror's `Broker::subscribe` replaces the second with another start.
+            From::LastPerTopic | From::LastPerTopicAfter(_) => Self::After(Self::LAST_PER_TOPIC.to_owned()),
+        }
+    }
+
+    pub(super) fn decode(self) -> From {
+        match self {
+            Self::Latest => From::Latest,
+            Self::Earliest => From::Earliest,
+            Self::After(text) if text == Self::LAST_PER_TOPIC => From::LastPerTopic,
+            Self::After(text) => match text.strip_prefix(Self::OFFSET_PREFIX).map(str::parse::<u64>) {
+                Some(Ok(offset)) => From::CheckedOffset(Offset(offset)),
+                _ => From::After(text),
+            },
+            Self::Time(time_ms) => From::Time(time_ms),
+            Self::Ago(ms) => From::Ago(ms),
+            Self::Last(count) => From::Last(count),
+            Self::Offset(offset) => From::Offset(Offset(offset)),
+        }
+    }
+}
 
 /// A report of the owner. Errors are [encoded](crate::mirror::error), and cursors are text.
 #[derive(Serialize, Deserialize)]
@@ -345,18 +373,17 @@ mod tests {
             (From::Ago(2), r#"{"Ago":2}"#),
             (From::Last(3), r#"{"Last":3}"#),
             (From::Offset(Offset(4)), r#"{"Offset":4}"#),
-            (From::Offset(Offset(4)).with_loss_notice(), r#"{"After":"offset:4"}"#),
-            (From::last_per_topic(), r#"{"After":"last_per_topic"}"#),
+            (From::CheckedOffset(Offset(4)), r#"{"After":"offset:4"}"#),
+            (From::LastPerTopic, r#"{"After":"last_per_topic"}"#),
         ] {
             let expected = format!(r#"{{"Join":{{"seat":1,"watch":2,"principal":"{{}}","from":{json}}}}}"#);
             let order =
-                Order::Join { id: 1, watch: 2, principal: "{}".to_owned(), from: Position(from.clone()) };
+                Order::Join { id: 1, watch: 2, principal: "{}".to_owned(), from: Position::encode(&from) };
             assert_eq!(serde_json::to_string(&order).unwrap(), expected);
-            let decoded: Order = serde_json::from_str(&expected).unwrap();
-            assert!(
-                matches!(decoded, Order::Join { from: Position(decoded), .. } if decoded == from),
-                "{json}"
-            );
+            let Order::Join { from: position, .. } = serde_json::from_str(&expected).unwrap() else {
+                panic!("{json}")
+            };
+            assert_eq!(position.decode(), from);
         }
     }
 }

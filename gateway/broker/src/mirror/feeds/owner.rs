@@ -12,7 +12,7 @@ use framegate_storage::Lsn;
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::messages::{Change, Joined, Notice, Order, Output, PageOrder, Position};
+use super::messages::{Change, Joined, Notice, Order, Output, PageOrder};
 use super::ready::{Key, ReadyQueue};
 use crate::access::Principal;
 use crate::destination::AuthorizedSubscribe;
@@ -190,7 +190,8 @@ impl Server {
                     self.watch(watch, &vhost, &patterns, after)?;
                 }
                 Order::Unwatch { watch } => self.unwatch(watch),
-                Order::Join { id, watch, principal, from: Position(from) } => {
+                Order::Join { id, watch, principal, from } => {
+                    let from = from.decode();
                     let principal = self.principals.decode(principal)?;
                     self.join(id, watch, principal, from);
                 }

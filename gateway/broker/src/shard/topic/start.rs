@@ -73,13 +73,12 @@ impl StartSearch {
             From::Latest | From::Earliest => FirstEvent::Oldest,
             From::Time(time_ms) => FirstEvent::Since(*time_ms),
             From::Ago(ms) => FirstEvent::Since(now_ms.saturating_sub(*ms)),
-            From::Offset(offset) => FirstEvent::AtOffset(offset.0),
+            From::Offset(offset) | From::CheckedOffset(offset) => FirstEvent::AtOffset(offset.0),
             From::Last(count) => FirstEvent::AmongLast(*count as usize),
-            From::After(_) if from.is_last_per_topic() => FirstEvent::Last,
-            From::After(text) => match text.parse::<Cursor>() {
-                Ok(cursor) => FirstEvent::After(cursor.position),
-                Err(_) => from.checked_offset().map_or(FirstEvent::Oldest, FirstEvent::AtOffset),
-            },
+            From::LastPerTopic | From::LastPerTopicAfter(_) => FirstEvent::Last,
+            From::After(text) => {
+                text.parse::<Cursor>().map_or(FirstEvent::Oldest, |cursor| FirstEvent::After(cursor.position))
+            }
         };
         let patterns = if *from == From::Latest { &[][..] } else { patterns.as_slice() };
         Self {
@@ -142,10 +141,11 @@ impl StartSearch {
             From::Earliest => after(earliest),
             From::Time(_) | From::Ago(_) | From::Offset(_) => after(before_first),
             From::Last(_) => after(self.newest.peek().map_or(visible, |Reverse(lsn)| Lsn(lsn - 1))),
-            from @ From::After(_) if from.is_last_per_topic() => {
+            // `Broker::subscribe` replaces the second with another start.
+            From::LastPerTopic | From::LastPerTopicAfter(_) => {
                 result(Start::LastEvents { after: before_first, at: visible }, cursor_at(before_first))
             }
-            From::After(requested) if request.from.checked_offset().is_some() => {
+            From::CheckedOffset(offset) => {
                 // An expired topic is deleted, and subscribing creates it again with new offsets.
                 let had_events = |name: &Name| {
                     let last = log.logged().feeds.deleted.get(&Some((vhost.clone(), name.clone())));
@@ -153,7 +153,8 @@ impl StartSearch {
                 };
                 let is_lost =
                     self.is_offset_removed || (!self.has_appended && request.patterns.iter().any(had_events));
-                StartPosition { inexact_cursor: is_lost.then(|| requested.clone()), ..after(before_first) }
+                let inexact_cursor = is_lost.then(|| format!("offset:{}", offset.0));
+                StartPosition { inexact_cursor, ..after(before_first) }
             }
             From::After(requested) => {
                 let cursor = requested.parse::<Cursor>().ok();

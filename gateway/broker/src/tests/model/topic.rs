@@ -197,7 +197,10 @@ impl Model {
                     self.events[*index].retained.is_some_and(|position| position.offset >= offset.0)
                 });
             }
-            From::After(_) if from.is_last_per_topic() => {
+            From::CheckedOffset(_) | From::LastPerTopicAfter(_) => {
+                panic!("the driver does not start at {from:?}")
+            }
+            From::LastPerTopic => {
                 let last = |topic: &Topic| topic.events.iter().copied().rfind(|index| *index < visible);
                 retained.retain(|index| topics.iter().any(|topic| last(topic) == Some(*index)));
             }

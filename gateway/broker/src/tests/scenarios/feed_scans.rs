@@ -130,7 +130,7 @@ fn round(value: usize) -> Vec<String> {
 fn last_events_are_those_at_the_start_and_every_later_event_follows() {
     let mut fixture = Fixture::new();
     fixture.publish(&["a.1=1", "a.2=1", "b=1", "a=1", "ab=1", "a.1=2", "c=1"]);
-    let mut subscription = fixture.subscribe(&["a.#", "a.*", "a.1", "b", "empty"], From::last_per_topic());
+    let mut subscription = fixture.subscribe(&["a.#", "a.*", "a.1", "b", "empty"], From::LastPerTopic);
     assert!(subscription.resumed_exactly() && !subscription.is_caught_up());
     fixture.publish(&["a.2=2", "a.2=3"]);
     let expected = ["a.2=1", "b=1", "a=1", "a.1=2", "a.2=2", "a.2=3"];
@@ -138,7 +138,7 @@ fn last_events_are_those_at_the_start_and_every_later_event_follows() {
     assert!(subscription.is_caught_up());
     fixture.publish(&["b=2"]);
     assert_eq!(fixture.read(&mut subscription, usize::MAX), ["b=2"]);
-    assert_eq!(fixture.replay(&["none.#"], From::last_per_topic()), [""; 0]);
+    assert_eq!(fixture.replay(&["none.#"], From::LastPerTopic), [""; 0]);
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn last_events_ignore_the_ring_of_a_slow_subscriber_and_are_never_skipped() {
     for policy in
         [SlowConsumerPolicy::Waits, SlowConsumerPolicy::DropsOldest(1), SlowConsumerPolicy::LatestOnly]
     {
-        let mut subscription = fixture.subscribe(&["#"], From::last_per_topic());
+        let mut subscription = fixture.subscribe(&["#"], From::LastPerTopic);
         subscription.set_slow_consumer_policy(policy);
         assert_eq!(fixture.read(&mut subscription, usize::MAX), ["a=1", "b=2", "c=2"], "{policy:?}");
     }
@@ -159,7 +159,7 @@ fn last_events_ignore_the_ring_of_a_slow_subscriber_and_are_never_skipped() {
 fn resuming_among_the_last_events_after_a_restart_misses_none() {
     let mut fixture = Fixture::new();
     fixture.publish(&["a=1", "b=1", "a=2", "c=1"]);
-    let mut subscription = fixture.subscribe(&["*"], From::last_per_topic());
+    let mut subscription = fixture.subscribe(&["*"], From::LastPerTopic);
     let mut cursors = vec![subscription.cursor()];
     for _ in 0..3 {
         fixture.read(&mut subscription, 1);
@@ -171,7 +171,7 @@ fn resuming_among_the_last_events_after_a_restart_misses_none() {
     for (index, cursor) in cursors.into_iter().enumerate() {
         assert_eq!(fixture.replay(&["*"], after(cursor)), last[index..]);
     }
-    assert_eq!(fixture.replay(&["*"], From::last_per_topic()), last);
+    assert_eq!(fixture.replay(&["*"], From::LastPerTopic), last);
 }
 
 #[test]
@@ -180,7 +180,7 @@ fn wildcard_over_many_topics_looks_at_each_a_few_times_and_in_short_passes() {
     let rounds = [round(0), round(1), round(2)];
     fixture.publish(&rounds[..2].concat());
     TOPICS_VISITED.set(0);
-    let mut subscription = fixture.subscribe(&["t.*"], From::last_per_topic());
+    let mut subscription = fixture.subscribe(&["t.*"], From::LastPerTopic);
     let mut received = fixture.read(&mut subscription, 300);
     fixture.publish(&rounds[2]);
     received.extend(fixture.read(&mut subscription, usize::MAX));
@@ -192,7 +192,7 @@ fn wildcard_over_many_topics_looks_at_each_a_few_times_and_in_short_passes() {
     assert_eq!(fixture.replay(&["*.*", "t.7"], From::Last(5)), rounds[2][MANY - 5..]);
 
     TOPICS_VISITED.set(0);
-    assert_eq!(fixture.replay(&["t.1.#"], From::last_per_topic()), ["t.1=2"]);
+    assert_eq!(fixture.replay(&["t.1.#"], From::LastPerTopic), ["t.1=2"]);
     assert_eq!(fixture.replay(&["#"], From::Latest), [""; 0]);
     assert_eq!(TOPICS_VISITED.get(), 2, "a prefix selects its topics, and a live start needs none");
 }
@@ -204,7 +204,7 @@ fn replay_over_many_topics_is_complete_without_memory_for_its_plan() {
     fixture.publish(&rounds.concat());
     let _others = fixture.rig.shard.topics().plan_pool().exhaust();
     TOPICS_VISITED.set(0);
-    assert_eq!(fixture.replay(&["t.*"], From::last_per_topic()), rounds[1]);
+    assert_eq!(fixture.replay(&["t.*"], From::LastPerTopic), rounds[1]);
     assert!(TOPICS_VISITED.get() > 8 * MANY, "a small plan takes many scans");
     assert_eq!(fixture.replay(&["t.*"], From::Earliest), rounds.concat());
 }
@@ -238,7 +238,7 @@ fn unreadable_topics_give_neither_last_events_nor_loss_notices() {
     fixture.declare_short_lived("bob");
     let cursor = fixture.subscribe(&["#"], From::Latest).cursor();
     fixture.publish(&["ann=1", "bob=1", "ann=2"]);
-    assert_eq!(fixture.replay(&["#"], From::last_per_topic()), ["ann=2"]);
+    assert_eq!(fixture.replay(&["#"], From::LastPerTopic), ["ann=2"]);
     fixture.expire_short_lived();
     assert_eq!(fixture.replay(&["#"], after(cursor)), ["ann=1", "ann=2"]);
 }

@@ -541,7 +541,7 @@ impl Simulation {
             2 => From::Time(self.rig.now.wall_ms.saturating_sub(at % 10_000)),
             3 => From::Last((at % 6) as u32),
             4 if is_single_topic => From::Offset(Offset(at % 20)),
-            5 if at.is_multiple_of(2) => From::last_per_topic(),
+            5 if at.is_multiple_of(2) => From::LastPerTopic,
             5 => From::After("nonsense".to_owned()),
             _ => {
                 let cursors: Vec<_> = self.model.events.iter().filter_map(|e| e.cursor).collect();
